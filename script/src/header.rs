@@ -16,6 +16,11 @@ pub struct Header {
 }
 
 impl Header {
+    /// Whether a script has a valid shebang with the flag `no-writes`.
+    pub fn declares_no_writes(text: &[u8]) -> bool {
+        Self::parse_shebang(text).is_ok_and(|(header, _)| header.only_reads)
+    }
+
     /// Splits a script into its header and its code. Line numbers are preserved.
     pub(crate) fn parse_shebang(text: &[u8]) -> Result<(Self, &[u8]), String> {
         if !text.starts_with(b"#!") {
@@ -64,7 +69,7 @@ impl FunctionFlags {
     }
 
     /// The header of a script with the same flags.
-    pub(crate) fn header(self) -> Header {
+    pub fn header(self) -> Header {
         Header { is_stated: true, only_reads: self.0 & 1 != 0, ignores_memory: self.0 & 2 != 0 }
     }
 }

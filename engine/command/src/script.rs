@@ -21,7 +21,7 @@ use piccolo_resp::{Args, Reply, number};
 use piccolo_schema::database::Database;
 use piccolo_schema::ids::Slot;
 use piccolo_schema::time::{Moment, UnixMillis};
-use piccolo_script::{Code, Input, Machine};
+use piccolo_script::{Code, Header, Input, Machine};
 use piccolo_store::keyspace::Keyspace;
 use piccolo_text::log_limiter::LogLimiter;
 
@@ -29,6 +29,7 @@ use super::acl::audit::Audit;
 use super::durability::Durability;
 use super::function::{FUNCTION_NOT_FOUND_ERROR, Function, NO_LEASE_ERROR, NoLease, SharedCatalog};
 use super::pubsub::UncommittedMessages;
+use super::spec::{Command, Place, ScriptGivenBy};
 use super::time::TimeSource;
 use cache::{ScriptCache, ScriptSha};
 use caller::{CallerCache, split_key_count};
@@ -140,6 +141,34 @@ impl ScriptingState {
     /// The error reply if scripts are turned off, or the source does not compile.
     pub fn check_compiles(&mut self, text: &[u8]) -> Result<(), String> {
         get_or_start_vm(&mut self.vm, &mut self.next_random_seed, &self.timer)?.load(text).map(drop)
+    }
+
+    /// Whether a command runs a script or function with the flag `no-writes`. `word` is its first
+    /// argument, which is the source even for EVALSHA once the command `is_queued`.
+    ///
+    /// # Errors
+    ///
+    /// For a function, if the shard has no lease.
+    pub fn declares_no_writes(
+        &self,
+        command: &Command,
+        word: &[u8],
+        is_queued: bool,
+        now: Moment,
+    ) -> Result<bool, NoLease> {
+        Ok(match command.place {
+            _ if command.calls_function() => self
+                .libraries
+                .lock()
+                .current(now)?
+                .function(word)
+                .is_some_and(|it| it.declares_no_writes()),
+            Place::Script(ScriptGivenBy::Name) if !is_queued => ScriptSha::parse(word)
+                .and_then(|name| self.cache.get(&name))
+                .is_some_and(|text| Header::declares_no_writes(text)),
+            Place::Script(_) => Header::declares_no_writes(word),
+            _ => false,
+        })
     }
 
     /// Adds a source to the script cache.

@@ -46,6 +46,11 @@ impl Function {
         })
     }
 
+    /// Whether the function has the flag `no-writes`.
+    pub fn declares_no_writes(&self) -> bool {
+        self.flags.header().only_reads
+    }
+
     pub(crate) fn locality(&self) -> Locality {
         match (self.has_left_slot.load(Relaxed), self.uses_only_declared_keys) {
             (true, _) => Locality::HasLeftSlot,

@@ -240,3 +240,30 @@ fn lua_code_sees_the_name_of_the_server() {
     let load = load_after("local name = server.SERVER_NAME", "return {name, server.SERVER_NAME}");
     assert_reply(&mut Node::new(None), &(load + "\nFCALL f 0"), "*2 $7 piccolo $7 piccolo");
 }
+
+#[test]
+fn a_write_pause_spares_code_that_declares_no_writes() {
+    for (flag, quoted, is_spared) in [("no-writes", "'no-writes'", true), ("", "", false)] {
+        let mut node = Node::new(None);
+        let fields =
+            format!("function_name='g', callback=function() return 7 end, flags={{{quoted}}}");
+        node.call(node.client, &load_after(&format!("redis.register_function{{{fields}}}"), ""));
+        let script = format!("\"#!lua flags={flag}\\nreturn 7\"");
+        let sha = node.call(node.client, &format!("SCRIPT LOAD {script}")).replace("$40 ", "");
+        // The lease on the libraries expires.
+        node.wait(120_000);
+        for call in ["FCALL g".into(), format!("EVAL {script}"), format!("EVALSHA {sha}")] {
+            for (before, during) in [
+                (String::new(), format!("{call} 1 a")),
+                (format!("MULTI\n{call} 1 a"), "EXEC".into()),
+            ] {
+                let client = node.connect();
+                node.call(client, &before);
+                node.call(node.client, "CLIENT PAUSE 60000 WRITE");
+                assert_eq!(node.call(client, &during).ends_with(":7"), is_spared, "{call}");
+                node.call(node.client, "CLIENT UNPAUSE");
+                assert_eq!(node.call(client, "").ends_with(":7"), !is_spared, "{call}");
+            }
+        }
+    }
+}

@@ -72,8 +72,11 @@ impl Clients {
                         None => resolve(&mut batch.last_command_prefix, unread, at, &args),
                     }
                     .map_err(|error| Box::new(Rejection::Command(error)));
-                    if paused
-                        .is_some_and(|paused| paused.blocks_command(&command, session, at == 0))
+                    if let Some(paused) = paused
+                        && let Ok(command) = command
+                        && let words = (unread, &batch.argument_spans[first..])
+                        && let scripts = (&*slots.scripts, context.now.moment)
+                        && paused.blocks_command(command, words, scripts, session, at == 0)
                     {
                         session.parser = Parser::new(limits);
                         batch.argument_spans.truncate(first);

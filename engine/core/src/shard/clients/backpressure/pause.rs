@@ -1,9 +1,12 @@
 //! Pauses the commands of this node's clients: for CLIENT PAUSE, or while the disk is behind.
 
+use piccolo_command::script::ScriptingState;
 use piccolo_command::{Command, Place, SessionCommand};
+use piccolo_resp::{Args, Span};
 use piccolo_schema::time::Moment;
 
 use crate::shard::clients::session::{Pause, Session};
+use crate::shard::task::with_args;
 
 /// Maximum pause in milliseconds: one hour, so that a pause from a typo ends by itself.
 pub(crate) const PAUSE_MILLIS_MAX: u64 = 3_600_000;
@@ -28,14 +31,20 @@ impl ClientPause {
     }
 
     /// Whether a client's command must wait. If it is the `first` unexecuted command, the session
-    /// is paused, so later commands wait too. An invalid command is refused without waiting.
-    pub(crate) fn blocks_command<E>(
+    /// is paused, so later commands wait too. The arguments come in parts, so that the parser can
+    /// keep its [`Args`] in registers.
+    #[cold]
+    #[inline(never)]
+    pub(crate) fn blocks_command(
         self,
-        command: &Result<&'static Command, E>,
+        command: &Command,
+        (input, spans): (&[u8], &[Span]),
+        (scripts, now): (&ScriptingState, Moment),
         session: &mut Session,
         first: bool,
     ) -> bool {
-        let waits = command.as_ref().is_ok_and(|command| self.applies_to(command, session));
+        let waits = self.includes_reads
+            || may_write(command, &Args::new(input, spans), session, scripts, now);
         if waits && first {
             session.pause = Pause::UntilUnpaused;
         }
@@ -50,13 +59,29 @@ impl ClientPause {
         }
         waits
     }
+}
 
-    /// Whether the pause covers a command. A write pause also covers an EXEC with a queued write.
-    fn applies_to(self, command: &Command, session: &Session) -> bool {
-        let exec = matches!(command.place, Place::Session(SessionCommand::Exec));
-        let queued = session.transaction.as_ref();
-        self.includes_reads
-            || command.is_write()
-            || exec && queued.is_some_and(|t| t.commands.iter().any(|one| one.command.is_write()))
+/// Whether a command may write, or is an EXEC with such a command.
+fn may_write(
+    command: &Command,
+    args: &Args<'_>,
+    session: &Session,
+    scripts: &ScriptingState,
+    now: Moment,
+) -> bool {
+    let only_reads = |command, args: &Args<'_>, is_queued| {
+        scripts.declares_no_writes(command, args.get(1), is_queued, now)
+    };
+    match command.place {
+        Place::Session(SessionCommand::Exec) => {
+            let queue = session.transaction.iter().flat_map(|it| &it.commands);
+            queue.filter(|it| it.command.is_write()).any(|it| {
+                !matches!(it.command.place, Place::Script(_))
+                    || with_args(it, |args| only_reads(it.command, args, true)) != Ok(true)
+            })
+        }
+        // Without a lease, FCALL waits for one, and is then checked again.
+        Place::Script(_) if command.is_write() => only_reads(command, args, false) == Ok(false),
+        _ => command.is_write(),
     }
 }
