@@ -5,6 +5,7 @@
 //! | `library` | checks a library's source, and encodes the library |
 //! | `catalog` | a shard's copy of all libraries |
 //! | `change` | parses the subcommands that change libraries, and finds their conflicts |
+//! | `draft` | combines the changes of a transaction |
 //! | `replies` | the subcommands that only read |
 //! | [`stored`] | the libraries in their slot |
 //! | `lease`, `grantor`, `message` | keep the copies current |
@@ -13,6 +14,7 @@
 
 mod catalog;
 mod change;
+mod draft;
 mod grantor;
 mod lease;
 mod library;
@@ -25,11 +27,12 @@ use piccolo_resp::{Args, number};
 
 pub use catalog::Catalog;
 pub use change::Change;
+pub use draft::Draft;
 pub use grantor::Grantor;
 pub use lease::{LeasedCatalog, NO_LEASE_ERROR, NoLease, SharedCatalog};
 pub use library::Function;
 pub use message::Message;
-pub use replies::{write_dump, write_list, write_stats};
+pub use replies::write_query;
 pub use rows::FunctionCommand;
 pub(crate) use rows::ROWS;
 

@@ -9,7 +9,7 @@ use super::library::{Function, Library};
 use super::message::Update;
 
 /// All libraries of the cluster, as of one version.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct Catalog {
     /// A hash that differs after each change; 0 until the shard has received a copy.
     pub(super) version: u64,

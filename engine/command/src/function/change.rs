@@ -19,6 +19,9 @@ const CATALOG_FULL_ERROR: &str = "LIMIT all function libraries together may take
     Nothing was changed; delete unused libraries.";
 const LIBRARY_NOT_FOUND_ERROR: &str = "ERR Library not found";
 
+/// A library's name and its record, which is empty if the library is deleted.
+type NamedRecord<'a> = (&'a [u8], &'a [u8]);
+
 /// What happens to the libraries that are already loaded.
 #[derive(PartialEq, Eq, Debug)]
 enum Policy {
@@ -116,6 +119,14 @@ impl Change {
     ///
     /// The error reply for the client.
     pub fn to_request(&self, catalog: &Catalog) -> Result<Option<Vec<u8>>, String> {
+        Ok(encode_request(catalog.version, &self.changed_records(catalog)?))
+    }
+
+    /// The libraries that would differ from `catalog`.
+    pub(super) fn changed_records<'a>(
+        &'a self,
+        catalog: &'a Catalog,
+    ) -> Result<Vec<NamedRecord<'a>>, String> {
         let removed = self.removed_libraries(catalog)?;
         let functions = removed.iter().flat_map(|library| &library.functions);
         let freed: BTreeSet<_> = functions.map(|it| it.name.to_ascii_lowercase()).collect();
@@ -135,10 +146,8 @@ impl Change {
         let deleted = removed.iter().filter(|library| !self.added.contains_key(&library.name));
         let new = self.added.values().filter(|(library, _)| !catalog.contains(library));
         let mut records: Vec<_> = new.map(|(it, record)| (&it.name[..], &record[..])).collect();
-        let name = if records.is_empty() { "LIBRARY.DELETE" } else { "LIBRARY.STORE" };
         records.extend(deleted.map(|library| (&library.name[..], &b""[..])));
-        let encode = || encode_command(&[name.as_bytes()], &[catalog.version], &records);
-        Ok((!records.is_empty()).then(encode))
+        Ok(records)
     }
 
     /// For a cluster client's DELETE: the key that exists if the library has just been deleted.
@@ -181,6 +190,13 @@ impl Change {
         let quote = if self.loaded_name.is_some() { "'" } else { "" };
         format!("ERR Library {quote}{}{quote} already exists", excerpt(&library.name))
     }
+}
+
+/// The internal command that stores records if the libraries have `version`; `None` for no records.
+pub(super) fn encode_request(version: u64, records: &[NamedRecord<'_>]) -> Option<Vec<u8>> {
+    let only_deletes = records.iter().all(|(_, record)| record.is_empty());
+    let name = if only_deletes { "LIBRARY.DELETE" } else { "LIBRARY.STORE" };
+    (!records.is_empty()).then(|| encode_command(&[name.as_bytes()], &[version], records))
 }
 
 /// The policy and the sources of FUNCTION RESTORE.

@@ -65,7 +65,7 @@ impl Function {
 }
 
 /// A library whose source has been checked.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct Library {
     pub(super) name: Vec<u8>,
     pub(super) source: Arc<[u8]>,

@@ -3,15 +3,30 @@
 use piccolo_resp::{Args, Reply};
 
 use super::catalog::Catalog;
-use super::excerpt;
 use super::library::Library;
+use super::{FunctionCommand, excerpt};
 use crate::glob;
 use crate::script::gauges::RunningFunction;
 
 const ENGINE: &[u8] = b"LUA";
 
+/// Answers a subcommand that only reads.
+pub fn write_query(
+    which: FunctionCommand,
+    catalog: &Catalog,
+    running: Option<&RunningFunction>,
+    args: &Args<'_>,
+    reply: &mut Reply<'_>,
+) {
+    match which {
+        FunctionCommand::Dump => write_dump(catalog, reply),
+        FunctionCommand::Stats => write_stats(catalog, running, reply),
+        _ => write_list(catalog, args, reply),
+    }
+}
+
 /// `FUNCTION LIST [LIBRARYNAME pattern] [WITHCODE]`. The pattern ignores case.
-pub fn write_list(catalog: &Catalog, args: &Args<'_>, reply: &mut Reply<'_>) {
+fn write_list(catalog: &Catalog, args: &Args<'_>, reply: &mut Reply<'_>) {
     let (mut with_code, mut pattern, mut words) = (false, None, args.iter().skip(2));
     while let Some(word) = words.next() {
         if !with_code && word.eq_ignore_ascii_case(b"withcode") {
@@ -57,12 +72,12 @@ fn write_library(library: &Library, with_code: bool, reply: &mut Reply<'_>) {
 }
 
 /// `FUNCTION DUMP`.
-pub fn write_dump(catalog: &Catalog, reply: &mut Reply<'_>) {
+fn write_dump(catalog: &Catalog, reply: &mut Reply<'_>) {
     reply.bulk(&piccolo_rdb::functions::encode(catalog.libraries.values().map(|it| &*it.source)));
 }
 
 /// `FUNCTION STATS`.
-pub fn write_stats(catalog: &Catalog, running: Option<&RunningFunction>, reply: &mut Reply<'_>) {
+fn write_stats(catalog: &Catalog, running: Option<&RunningFunction>, reply: &mut Reply<'_>) {
     reply.map(2);
     reply.bulk(b"running_script");
     if let Some(RunningFunction { words, duration }) = running {

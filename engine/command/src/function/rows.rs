@@ -26,17 +26,17 @@ pub(crate) const ROWS: &[Row] = commands! {
 
 const FUNCTION: &[Row] = commands! {
     requires FUNCTIONS;
-    "function|delete" 3 [WRITE NOSCRIPT NOQUEUE] (0 0 0) Scripting "7.0.0" PLACE,
+    "function|delete" 3 [WRITE NOSCRIPT] (0 0 0) Scripting "7.0.0" PLACE,
         "Delete a library",
         function: Some(FunctionCommand::Delete), tips: CHANGE_TIPS,
-        note: "Whole cluster.";
+        note: "Whole cluster. Inside MULTI, [without commands on keys](functions.md#transactions).";
     "function|dump" 2 [NOSCRIPT] (0 0 0) Scripting "7.0.0" PLACE,
         "Serialize all libraries",
         function: Some(FunctionCommand::Dump);
-    "function|flush" -2 [WRITE NOSCRIPT NOQUEUE] (0 0 0) Scripting "7.0.0" PLACE,
+    "function|flush" -2 [WRITE NOSCRIPT] (0 0 0) Scripting "7.0.0" PLACE,
         "Delete all libraries",
         function: Some(FunctionCommand::Flush), tips: CHANGE_TIPS,
-        note: "Whole cluster.";
+        note: "Whole cluster. Inside MULTI, [without commands on keys](functions.md#transactions).";
     "function|help" 2 [LOADING STALE UNLISTED] (0 0 0) Scripting "7.0.0"
         Session(SessionCommand::Help),
         "Show helpful text about the subcommands";
@@ -47,14 +47,14 @@ const FUNCTION: &[Row] = commands! {
     "function|list" -2 [NOSCRIPT] (0 0 0) Scripting "7.0.0" PLACE,
         "List the libraries and their functions",
         function: Some(FunctionCommand::List), tips: &[tip::UNORDERED];
-    "function|load" -3 [WRITE DENYOOM NOSCRIPT NOQUEUE] (0 0 0) Scripting "7.0.0" PLACE,
+    "function|load" -3 [WRITE DENYOOM NOSCRIPT] (0 0 0) Scripting "7.0.0" PLACE,
         "Add or replace a library",
         function: Some(FunctionCommand::Load), tips: CHANGE_TIPS,
-        note: "Whole cluster.";
-    "function|restore" -3 [WRITE DENYOOM NOSCRIPT NOQUEUE] (0 0 0) Scripting "7.0.0" PLACE,
+        note: "Whole cluster. Inside MULTI, [without commands on keys](functions.md#transactions).";
+    "function|restore" -3 [WRITE DENYOOM NOSCRIPT] (0 0 0) Scripting "7.0.0" PLACE,
         "Load the libraries of a dump",
         function: Some(FunctionCommand::Restore), tips: CHANGE_TIPS,
-        note: "Whole cluster.";
+        note: "Whole cluster. Inside MULTI, [without commands on keys](functions.md#transactions).";
     "function|stats" 2 [NOSCRIPT] (0 0 0) Scripting "7.0.0" PLACE,
         "Count the libraries, and show a function that is running on this node",
         function: Some(FunctionCommand::Stats),
@@ -98,6 +98,11 @@ impl Command {
     /// Which subcommand of FUNCTION this is. It takes precedence over the command's [`Place`].
     pub fn function(&self) -> Option<FunctionCommand> {
         self.row().function
+    }
+
+    /// Whether this is FUNCTION LOAD, DELETE, FLUSH or RESTORE.
+    pub fn changes_libraries(&self) -> bool {
+        matches!(self.place, Place::Texts(_)) && self.is_write() && self.function().is_some()
     }
 
     /// Whether this is SCRIPT SHOW. It takes precedence over the command's [`Place`].

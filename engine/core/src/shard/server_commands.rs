@@ -10,6 +10,7 @@ mod config;
 pub(crate) mod dispatch;
 mod hello;
 mod info;
+mod libraries;
 mod memory;
 mod migrate;
 mod persistence;

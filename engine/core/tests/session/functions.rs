@@ -44,7 +44,39 @@ fn a_queued_call_runs_the_code_of_the_time_of_exec() {
     let other = node.connect();
     node.call(other, &[load("f", "return 2"), load("g", "return 3")].join("\n"));
     assert_reply(&mut node, "EXEC", "*4 :2 :2 :3 -ERR Function not found");
-    assert_reply(&mut node, "MULTI\nFUNCTION FLUSH", "not allowed inside a transaction");
+}
+
+#[test]
+fn the_changes_of_a_transaction_apply_in_order_at_exec() {
+    let mut node = node_with("return 1");
+    let (other, [g, invalid]) = (node.connect(), ["return 2", "("].map(|body| load("g", body)));
+    let deletes = "FUNCTION DELETE f\nFUNCTION DELETE f";
+    node.call(node.client, &format!("MULTI\n{invalid}\n{g}\n{deletes}\nPING\nFUNCTION LIST"));
+    assert_eq!(node.call(other, "FCALL f 0\nFCALL g 0"), ":1 -ERR Function not found");
+    let replies = "$1 g +OK -ERR Library not found +PONG *1 *6 $12 library_name $1 g";
+    assert_reply(&mut node, "EXEC", replies);
+    assert_eq!(node.call(other, "FCALL f 0\nFCALL g 0"), "-ERR Function not found :2");
+    assert_reply(&mut node, &format!("MULTI\nFUNCTION FLUSH\n{g}\nEXEC\nFCALL g 0"), "+OK $1 g :2");
+}
+
+#[test]
+fn a_transaction_starts_again_if_another_change_comes_first() {
+    let mut node = node_with("return 1");
+    let (other, add) = (node.connect(), load("g", "").replace("REPLACE ", ""));
+    node.call(node.client, &format!("MULTI\n{add}{}", "\nPING".repeat(20)));
+    node.shard.received(node.client, b"EXEC\r\n");
+    (0..8).for_each(|_| node.shard.turn());
+    assert_eq!(node.call(other, &add), "$1 g");
+    assert_reply(&mut node, "", "*21 -ERR Library 'g' already exists +PONG");
+}
+
+#[test]
+fn a_transaction_with_both_libraries_and_keys_changes_nothing() {
+    let mut node = node_with("return 1");
+    for start in ["MULTI\nSET a 1", "MULTI\nFCALL f 0", "MULTI\nPUBLISH c m", "WATCH a\nMULTI"] {
+        let lines = format!("{start}\nFUNCTION FLUSH\nEXEC\nFCALL f 0\nDBSIZE");
+        assert_reply(&mut node, &lines, "Send the FUNCTION commands separately. :1 :0");
+    }
 }
 
 #[test]

@@ -93,8 +93,11 @@ impl ServerCommandCall<'_> {
             self.send_error(CROSS_SLOT);
             return true;
         }
-        self.attribute_to_caller(&mut queue);
         let (watched, selected) = (watched.into_keys(), transaction.selected_database);
+        if queue.iter().any(|queued| queued.command.changes_libraries()) {
+            return self.exec_library_changes(queue, !watched.is_empty(), selected, bytes);
+        }
+        self.attribute_to_caller(&mut queue);
         let context = &self.env.context;
         let is_atomic = transactions::are_available(context, listener_kind)
             && transactions::exec_needs_coordinator(
@@ -189,7 +192,7 @@ impl ServerCommandCall<'_> {
 
     /// Discards the transaction and the watched keys, and replies with an error. Always returns
     /// true: EXEC need not wait.
-    fn refuse_exec(&mut self, text: &str) -> bool {
+    pub(super) fn refuse_exec(&mut self, text: &str) -> bool {
         if let Some(session) = self.clients.connections.session(self.connection_id) {
             (session.transaction, session.watched) = (None, WatchList::default());
         }
@@ -198,7 +201,7 @@ impl ServerCommandCall<'_> {
     }
 
     /// The replies to the queued commands that need no slot.
-    fn replies_to_slotless_commands(
+    pub(super) fn replies_to_slotless_commands(
         &self,
         queue: &[QueuedCommand],
         resp3: bool,

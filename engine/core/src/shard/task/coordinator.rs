@@ -51,8 +51,8 @@ const UNREACHABLE_RETRY_TIME_MAX: Duration = Duration::from_secs(5);
 /// How long a transaction is repeated after conflicts and lost locks.
 const RETRY_TIME_MAX: Duration = Duration::from_secs(30);
 
-const REPLIES_TOO_LONG_ERROR: &str = "LIMIT the replies of the transaction exceed the memory for \
-    clients. Nothing was changed; read less at once.";
+pub(super) const REPLIES_TOO_LONG_ERROR: &str = "LIMIT the replies of the transaction exceed the \
+    memory for clients. Nothing was changed; read less at once.";
 const NOT_LOCKED_ERROR: &str = "CLUSTERDOWN the transaction could not lock its keys in time: a \
     slot has no leader, or other transactions hold its keys. Nothing was changed; try again.";
 

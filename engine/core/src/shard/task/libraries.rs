@@ -1,5 +1,7 @@
 //! The tasks that change the function libraries, and that wait for a lease on them.
 
+mod transaction;
+
 use std::time::Duration;
 
 use piccolo_command::ReplyErrorKind;
@@ -13,6 +15,8 @@ use super::Task;
 use super::coordinator::{error_reply, write_reply};
 use super::coroutine::{Coroutine, Io};
 use super::slot_request::{SlotRequest, encode_command};
+
+pub(crate) use transaction::LibraryTransaction;
 
 /// How long a change is repeated while other changes come first.
 const RETRY_TIME_MAX: Duration = Duration::from_secs(30);
@@ -45,9 +49,7 @@ async fn check_and_store(
     change: &mut Change,
     scripts: &CrossSlotScripts,
 ) -> Result<(), Vec<u8>> {
-    while change.check_next_library(scripts).map_err(|text| error_reply(&text))? {
-        io.yield_turn().await;
-    }
+    check_libraries(io, change, scripts).await.map_err(|text| error_reply(&text))?;
     let (libraries, started_at) = (&scripts.libraries, io.now().moment);
     while io.now().moment.since(started_at) < RETRY_TIME_MAX {
         // A stored change whose client got UNKNOWN must not take effect after this one.
@@ -59,14 +61,33 @@ async fn check_and_store(
             Err(_) if was_just_deleted(io, change).await? => return Ok(()),
             Err(text) => return Err(error_reply(&text)),
         };
-        let answer = io.send(request(RequestKind::Sweep, true, body)).await;
-        if value::integer(&answer).ok_or(answer)? == 1 {
-            libraries.lock().release();
-            let settled = io.with_libraries(libraries, |_| ()).await;
-            return settled.map_err(|_| error_reply(UNCONFIRMED_ERROR));
+        if store(io, libraries, body).await? {
+            return Ok(());
         }
     }
     Err(error_reply(CONTENDED_ERROR))
+}
+
+/// Compiles the new libraries of a change, one in each turn.
+async fn check_libraries(
+    io: &Io,
+    change: &mut Change,
+    scripts: &CrossSlotScripts,
+) -> Result<(), String> {
+    while change.check_next_library(scripts)? {
+        io.yield_turn().await;
+    }
+    Ok(())
+}
+
+/// Sends a change, and waits until it is in effect. Returns false if another change came first.
+async fn store(io: &Io, libraries: &SharedCatalog, body: Vec<u8>) -> Result<bool, Vec<u8>> {
+    let answer = io.send(request(RequestKind::Sweep, true, body)).await;
+    if value::integer(&answer).ok_or(answer)? != 1 {
+        return Ok(false);
+    }
+    libraries.lock().release();
+    io.with_libraries(libraries, |_| true).await.map_err(|_| error_reply(UNCONFIRMED_ERROR))
 }
 
 /// Whether a cluster client deletes a library that is gone, presumably by its call to another node.

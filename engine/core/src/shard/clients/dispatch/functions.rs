@@ -7,7 +7,7 @@ use piccolo_command::function::{
 use piccolo_command::script::Caller;
 use piccolo_command::script::gauges::ScriptKind;
 
-use super::multi::reply_or_queue;
+use super::multi::{queue, reply_or_queue};
 use super::{DispatchResult, Invocation, refuse_and_fail_transaction};
 use crate::shard::clients::Clients;
 use crate::shard::clients::session::ListenerKind;
@@ -67,14 +67,12 @@ impl Clients {
         }
         let libraries = slots.scripts.libraries.lock();
         let catalog = libraries.last_known();
-        reply_or_queue(&mut self.connections, slots, &env.context, call, |reply| match which {
-            FunctionCommand::Dump => function::write_dump(catalog, reply),
-            FunctionCommand::Stats => function::write_stats(catalog, running.as_ref(), reply),
-            _ => function::write_list(catalog, &call.args, reply),
+        reply_or_queue(&mut self.connections, slots, &env.context, call, |reply| {
+            function::write_query(which, catalog, running.as_ref(), &call.args, reply);
         })
     }
 
-    /// Starts the task for a change, once the client's earlier commands are answered.
+    /// Queues a change, or starts its task once the client's earlier commands are answered.
     fn change_libraries(
         &mut self,
         slots: &mut Slots,
@@ -86,6 +84,9 @@ impl Clients {
         let Some(session) = self.connections.session(client) else {
             return DispatchResult::Accepted;
         };
+        if session.transaction.is_some() {
+            return queue(&mut self.connections, slots, context, call, Vec::new());
+        }
         if !session.replies.is_empty() {
             session.pause_until_answered();
             return DispatchResult::MustWait;
