@@ -124,14 +124,43 @@ fn waitaof_in_a_function_counts_the_disk_with_sync_always() {
 }
 
 #[test]
-fn the_time_limit_is_a_read_only_setting_under_the_names_of_redis() {
+fn the_busy_threshold_has_two_names_and_starts_at_the_time_limit() {
     let node = Node::start_single("functions-config", &["--script-time-max", "1234"]);
     let mut client = node.connect();
-    for name in ["busy-reply-threshold", "lua-time-limit"] {
-        let pair = [name, "1234"].map(|word| Reply::bulk(word.as_bytes()));
+    for (name, millis) in [("busy-reply-threshold", "1234"), ("lua-time-limit", "10")] {
+        let pair = [name, millis].map(|word| Reply::bulk(word.as_bytes()));
         assert_eq!(client.call(&["CONFIG", "GET", name]), Reply::Array(pair.into()));
-        assert_eq!(client.call(&["CONFIG", "SET", name, "1234"]), Reply::ok());
-        let refusal = client.call(&["CONFIG", "SET", name, "10"]);
-        assert!(refusal.error().unwrap().contains("--script-time-max"));
+        assert_eq!(client.call(&["CONFIG", "SET", name, "10"]), Reply::ok());
+        assert!(client.call(&["CONFIG", "SET", name, "-1"]).error().unwrap().contains("between"));
+    }
+}
+
+#[test]
+fn other_shards_and_new_clients_get_busy_until_the_right_kill() {
+    let node =
+        Node::start_single("functions-busy", &["--shards", "2", "--script-time-max", "60000"]);
+    let [mut busy, mut other] = [(); 2].map(|()| node.connect());
+    let endless = "while true do end";
+    assert_eq!(other.call_retrying(&["FUNCTION", "LOAD", &library(endless)]).text(), "shop");
+    assert_eq!(other.call(&["CONFIG", "SET", "busy-reply-threshold", "10"]), Reply::ok());
+    for (call, right, wrong) in [
+        (["FCALL", "f", "0"], "FUNCTION", "SCRIPT"),
+        (["EVAL", endless, "0"], "SCRIPT", "FUNCTION"),
+    ] {
+        busy.send(&command(&call)).unwrap();
+        let error = until(HANG_TIMEOUT, "PING fails", || {
+            let reply = other.call(&["PING"]);
+            reply.error().map(str::to_owned).ok_or(reply.text())
+        });
+        assert!(error.starts_with("BUSY") && error.contains(right), "{error}");
+        for words in [["GET", "a"], ["GET", "b"], [wrong, "KILL"]] {
+            assert_eq!(node.connect().call(&words).error(), Some(&*error));
+        }
+        assert_eq!(other.call(&["FUNCTION", "STATS"]).error().is_none(), right == "FUNCTION");
+        assert_eq!(other.call(&["MULTI"]), Reply::ok());
+        assert!(other.call(&["EXEC"]).error().unwrap().starts_with("EXECABORT"));
+        assert_eq!(other.call(&[right, "KILL"]), Reply::ok());
+        assert_eq!(other.call(&["PING"]).text(), "PONG");
+        assert!(busy.receive().unwrap().error().unwrap().contains("killed by user"));
     }
 }

@@ -17,20 +17,25 @@ use super::spec::SessionCommand::{
 /// The table rows of the subcommands of CLIENT.
 pub(super) const CLIENT: &[Row] = commands! {
     "client|getname" 2 [NOSCRIPT LOADING STALE NOQUEUE] (0 0 0) Connection "2.6.9" Session(Client),
-        "Get the name of the connection";
+        "Get the name of the connection",
+        allows_busy: true;
     "client|caching" 3 [NOSCRIPT LOADING STALE NOQUEUE] (0 0 0) Connection "6.0.0" Session(Client),
         "Choose whether the keys of the next command are tracked",
+        allows_busy: true,
         messaging: Some(ClientCaching);
     "client|capa" -3 [NOSCRIPT LOADING STALE NOQUEUE] (0 0 0) Connection "8.0.0" Session(Client),
         "Declare the capabilities of the client",
+        allows_busy: true,
         note: "A Valkey command. No node sends `-REDIRECT`.";
     "client|getredir" 2 [NOSCRIPT LOADING STALE NOQUEUE] (0 0 0) Connection "6.0.0" Session(Client),
         "Get the id of the client that receives invalidation messages",
+        allows_busy: true,
         messaging: Some(ClientGetRedir);
     "client|help" 2 [LOADING STALE UNLISTED] (0 0 0) Connection "5.0.0" Session(Help),
         "Show helpful text about the subcommands";
     "client|id" 2 [NOSCRIPT LOADING STALE NOQUEUE] (0 0 0) Connection "5.0.0" Session(Client),
-        "Return the id of the connection";
+        "Return the id of the connection",
+        allows_busy: true;
     "client|info" 2 [NOSCRIPT LOADING STALE NOQUEUE] (0 0 0) Connection "6.2.0" Session(Client),
         "Return information about the connection",
         tips: &[tip::NONDETERMINISTIC];
@@ -47,20 +52,25 @@ pub(super) const CLIENT: &[Row] = commands! {
     "client|no-evict" 3 [ADMIN NOSCRIPT LOADING STALE NOQUEUE] (0 0 0) Connection "7.0.0"
         Session(Client),
         "Exempt the connection from client eviction",
+        allows_busy: true,
         note: "Accepted and ignored.";
     "client|no-touch" 3 [NOSCRIPT LOADING STALE NOQUEUE] (0 0 0) Connection "7.2.0" Session(Client),
         "Stop counting this connection's key accesses",
+        allows_busy: true,
         note: "Accepted and ignored.";
     "client|pause" -3 [ADMIN NOSCRIPT LOADING STALE NOQUEUE] (0 0 0) Connection "3.0.0"
         Session(Client),
         "Suspend commands from this node's clients",
         note: "At most an hour. Does not pause other nodes' clients, expiry or rebalancing.";
     "client|reply" 3 [NOSCRIPT LOADING STALE NOQUEUE] (0 0 0) Connection "3.2.0" Session(Client),
-        "Turn replies to commands on or off";
+        "Turn replies to commands on or off",
+        allows_busy: true;
     "client|setinfo" 4 [NOSCRIPT LOADING STALE NOQUEUE] (0 0 0) Connection "7.2.0" Session(Client),
-        "Set the name or version of the client library";
+        "Set the name or version of the client library",
+        allows_busy: true;
     "client|setname" 3 [NOSCRIPT LOADING STALE NOQUEUE] (0 0 0) Connection "2.6.9" Session(Client),
-        "Name the connection";
+        "Name the connection",
+        allows_busy: true;
     "client|tracking" -3 [NOSCRIPT LOADING STALE NOQUEUE] (0 0 0) Connection "6.0.0"
         Session(Client),
         "Turn client-side caching on or off",
@@ -194,7 +204,8 @@ pub(super) const CONFIG: &[Row] = commands! {
         secrets: &[("requirepass", 1), ("masterauth", 1)],
         note: "`atomicity`, `maxmemory`, `maxmemory-policy`, `requirepass` (not empty if other \
             machines can reach the node), `slowlog-log-slower-than` (-1 or more), \
-            `slowlog-max-len` and `acllog-max-len` (up to 16384), `acl-pubsub-default`. \
+            `slowlog-max-len` and `acllog-max-len` (up to 16384), `acl-pubsub-default`, \
+            [`busy-reply-threshold`](scripts.md#long-running-scripts). \
             `notify-keyspace-events` applies to the whole cluster. \
             `hash-max-listpack-entries` and similar settings are accepted and ignored.";
 };

@@ -56,6 +56,8 @@ pub(super) struct Row {
     pub(super) function: Option<FunctionCommand>,
     /// Whether this is SCRIPT SHOW, which the exhaustive `ScriptCommand` cannot name.
     pub(super) shows_script: bool,
+    /// Whether the command runs while others get BUSY because of a script.
+    pub(super) allows_busy: bool,
     /// The flags of each of Redis' key specifications, separated by spaces. The default is
     /// `RW access update` for a write, and otherwise `RO access`.
     pub(super) key_flags: &'static [&'static str],
@@ -94,6 +96,7 @@ impl Row {
             acl: None,
             function: None,
             shows_script: false,
+            allows_busy: false,
             key_flags: &[],
             tips: &[],
             categories: "",

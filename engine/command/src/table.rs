@@ -389,19 +389,24 @@ const BASIC: &[Row] = commands! {
     "hello" -1 [NOSCRIPT LOADING STALE FAST NO_AUTH NOQUEUE] (0 0 0) Connection "6.0.0"
         Session(Hello),
         "Choose the version of the protocol, authenticate and name the connection",
+        allows_busy: true,
         secrets: &[("auth", 2)],
         note: "Versions 2 and 3; `AUTH` and `SETNAME`.";
     "auth" -2 [NOSCRIPT LOADING STALE FAST NO_AUTH NOQUEUE] (0 0 0) Connection "1.0.0"
         Session(Auth),
         "Authenticate to the server",
+        allows_busy: true,
         secrets: &[("auth", usize::MAX)];
     "select" 2 [LOADING STALE FAST] (0 0 0) Connection "1.0.0" Session(Select),
         "Change the selected database for the current connection",
+        allows_busy: true,
         note: "0 to 31, or 0 to 15 on the cluster port: see [databases](databases.md).";
     "quit" -1 [NOSCRIPT LOADING STALE FAST NO_AUTH] (0 0 0) Connection "1.0.0" Session(Quit),
-        "Close the connection";
+        "Close the connection",
+        allows_busy: true;
     "reset" 1 [NOSCRIPT LOADING STALE FAST NO_AUTH] (0 0 0) Connection "6.2.0" Session(Reset),
-        "Reset the connection";
+        "Reset the connection",
+        allows_busy: true;
     "client" -2 [] (0 0 0) Connection "2.4.0" CONTAINER,
         "A container for client connection commands",
         subcommands: containers::CLIENT, help: help::CLIENT;
@@ -423,6 +428,7 @@ const BASIC: &[Row] = commands! {
         subcommands: containers::SLOWLOG, help: help::SLOWLOG;
     "shutdown" -1 [ADMIN NOSCRIPT LOADING STALE NO_MULTI] (0 0 0) Server "1.0.0" Session(Shutdown),
         "Transfer leadership of this node's slots, and stop the node",
+        allows_busy: true,
         note: "The same as SIGTERM: other nodes lead this node's slots until it restarts. `ABORT` \
             is refused, as is `SAVE` without `--data-dir`. `NOW` and `FAILOVER` change nothing. \
             `SAFE` [checks the cluster](operating.md#before-you-stop-a-node), unless `FORCE` is \
@@ -443,19 +449,23 @@ const BASIC: &[Row] = commands! {
         tips: &[tip::NONDETERMINISTIC],
         note: "This node's clock. A connection never gets the same microsecond twice.";
     "multi" 1 [NOSCRIPT LOADING STALE FAST] (0 0 0) Transactions "1.2.0" Session(Multi),
-        "Mark the start of a transaction block";
+        "Mark the start of a transaction block",
+        allows_busy: true;
     "exec" 1 [NOSCRIPT LOADING STALE] (0 0 0) Transactions "1.2.0" Session(Exec),
         "Execute all commands issued after MULTI",
         note: "Atomic. See [transactions](transactions.md).";
     "discard" 1 [NOSCRIPT LOADING STALE FAST] (0 0 0) Transactions "2.0.0" Session(Discard),
-        "Discard all commands issued after MULTI";
+        "Discard all commands issued after MULTI",
+        allows_busy: true;
     "watch" -2 [NOSCRIPT LOADING STALE FAST] (1 -1 1) Transactions "2.2.0" Session(Watch),
         "Watch the given keys to determine execution of the MULTI/EXEC block",
+        allows_busy: true,
         key_flags: &["RO"],
         note: "For an absent key or a stream, `EXEC` may also abort after a failover, a slot \
             migration, or [very many other watched keys](limits.md).";
     "unwatch" 1 [NOSCRIPT LOADING STALE FAST] (0 0 0) Transactions "2.2.0" Session(Unwatch),
-        "Forget about all watched keys";
+        "Forget about all watched keys",
+        allows_busy: true;
     "cluster" -2 [] (0 0 0) Cluster "3.0.0" CONTAINER,
         "A container for cluster commands, on the cluster port",
         subcommands: containers::CLUSTER, help: help::CLUSTER;

@@ -59,6 +59,13 @@ impl ReactorQueues {
         self.unsent_by_shard[self.last_assigned_shard].push_back(connection);
     }
 
+    /// Makes the next assignment pass over blocked shards, unless all are blocked.
+    pub(super) fn skip_blocked_shards(&mut self, is_blocked: impl Fn(usize) -> bool) {
+        let (last, count) = (self.last_assigned_shard, self.unsent_by_shard.len());
+        let skipped = (1..=count).take_while(|step| is_blocked((last + step) % count)).count();
+        self.last_assigned_shard = (last + skipped) % count;
+    }
+
     /// Queues `control` for every shard; `flush` sends it.
     pub(super) fn broadcast(&mut self, control: &Control) {
         for pending in &mut self.unsent_by_shard {

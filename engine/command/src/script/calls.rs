@@ -249,9 +249,7 @@ impl ScriptRun<'_, '_> {
         if let Some(text) = self.limit_error {
             return Some(text.to_owned());
         }
-        if let Some(args) = self.function_call {
-            self.gauges.on_function_progress(args, self.timer.elapsed());
-        }
+        self.gauges.on_progress(self.function_call, self.timer.elapsed());
         self.timer.has_expired().then(|| {
             self.gauges.count_timeout();
             let millis = self.timer.time_limit.max.as_millis();

@@ -1,16 +1,21 @@
 //! The script metrics of a shard, and the flag by which other threads kill a running script.
 
-use std::sync::atomic::{AtomicU8, AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
+use std::sync::atomic::{AtomicU8, AtomicU64};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use piccolo_resp::Args;
 
 use super::caller::split_key_count;
+use crate::function::FunctionCommand;
+use crate::{Command, Place, ScriptCommand};
 
 const IDLE: u8 = 0;
 /// Set in addition to [`ScriptKind::state`].
 const KILLED: u8 = 4;
+/// Likewise, once `running_millis` refers to the running script.
+const TIMED: u8 = 8;
 
 /// How many arguments of a call FUNCTION STATS shows, and how many bytes of each.
 const SHOWN_WORDS_MAX: usize = 32;
@@ -38,6 +43,24 @@ impl ScriptKind {
         match self {
             Self::Eval => "ERR Script killed by user with SCRIPT KILL...",
             Self::Function => "ERR Script killed by user with FUNCTION KILL.",
+        }
+    }
+
+    /// The error for other commands while such code runs. Clients match Redis' text.
+    pub fn busy_error(self) -> String {
+        let container = if self == Self::Eval { "SCRIPT" } else { "FUNCTION" };
+        format!(
+            "BUSY Redis is busy running a script. You can only call {container} KILL or SHUTDOWN \
+             NOSAVE."
+        )
+    }
+
+    /// Whether a command is exempt from [`Self::busy_error`].
+    pub fn allows_while_busy(self, command: &Command) -> bool {
+        match (command.function(), command.place) {
+            (Some(FunctionCommand::Kill | FunctionCommand::Stats), _) => self == Self::Function,
+            (_, Place::Texts(ScriptCommand::Kill)) => self == Self::Eval,
+            _ => command.row().allows_busy,
         }
     }
 
@@ -71,8 +94,9 @@ pub struct ScriptGauges {
     bytes: AtomicU64,
     cached_scripts: AtomicU64,
     timeout_count: AtomicU64,
-    /// `IDLE`, or the kind of the running script and whether it was `KILLED`.
+    /// `IDLE`, or the kind of the running script and its flags `KILLED` and `TIMED`.
     state: AtomicU8,
+    running_millis: AtomicU64,
     /// Scripts across slots that have taken long enough to be killed while they are suspended.
     slow_script_count_by_kind: [AtomicU64; 2],
     /// The number of KILL commands so far. A suspended script stops if it changes.
@@ -128,8 +152,28 @@ impl ScriptGauges {
         }
     }
 
-    /// Reports that the call of a function has run for `duration`.
-    pub(super) fn on_function_progress(&self, args: &Args<'_>, duration: Duration) {
+    /// Reports that a script, or the call of a function, has run for `duration`.
+    #[inline]
+    pub(super) fn on_progress(&self, function_call: Option<&Args<'_>>, duration: Duration) {
+        if duration >= SHOWN_DURATION_MIN {
+            if let Some(args) = function_call {
+                self.on_function_progress(args, duration);
+            }
+            self.running_millis.store(duration.as_millis() as u64, Relaxed);
+            self.state.fetch_or(TIMED, Release);
+        }
+    }
+
+    /// The kind of the script that has blocked the shard for `duration`, unless it was killed.
+    pub fn running_for(&self, duration: Duration) -> Option<ScriptKind> {
+        let state = self.state.load(Acquire);
+        [ScriptKind::Eval, ScriptKind::Function]
+            .into_iter()
+            .find(|kind| state == kind.state() | TIMED)
+            .filter(|_| Duration::from_millis(self.running_millis.load(Relaxed)) >= duration)
+    }
+
+    fn on_function_progress(&self, args: &Args<'_>, duration: Duration) {
         let describe = || {
             let words = args.iter().take(SHOWN_WORDS_MAX);
             let mut words: Vec<_> =
@@ -137,9 +181,7 @@ impl ScriptGauges {
             words[2] = split_key_count(&words[2]).0.to_vec();
             RunningFunction { words, duration }
         };
-        if duration >= SHOWN_DURATION_MIN {
-            self.running_function().get_or_insert_with(describe).duration = duration;
-        }
+        self.running_function().get_or_insert_with(describe).duration = duration;
     }
 
     /// The function that the shard is running, unless it has only just started.
@@ -166,9 +208,8 @@ impl ScriptGauges {
     /// As [`Self::kill`], for either scripts or functions.
     pub fn kill_kind(&self, kind: ScriptKind) -> bool {
         self.kill_count_by_kind[kind as usize].fetch_add(1, Relaxed);
-        let (Ok(state) | Err(state)) =
-            self.state.compare_exchange(kind.state(), kind.state() | KILLED, Relaxed, Relaxed);
-        state & !KILLED == kind.state()
+        let kill = |state| (state & !(KILLED | TIMED) == kind.state()).then_some(state | KILLED);
+        self.state.fetch_update(Relaxed, Relaxed, kill).is_ok()
             || self.slow_script_count_by_kind[kind as usize].load(Relaxed) > 0
     }
 }

@@ -11,6 +11,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use piccolo_command::Command;
+use piccolo_command::script::gauges::ScriptKind;
 use piccolo_command::script::timer::ScriptTime;
 use piccolo_resp::Args;
 use piccolo_schema::database::Database;
@@ -54,7 +55,8 @@ pub(crate) struct Context {
     pub(crate) users: UserView,
     /// Some client of the node listens with MONITOR.
     pub(crate) is_monitored: bool,
-    /// The users are confirmed and the node is not monitored: one flag for the fast paths to test.
+    /// The users are confirmed, the node is not monitored, and no script was busy at the last tick:
+    /// one flag for the fast paths to test.
     pub(crate) skips_checks: bool,
     /// The node's memory limit and eviction policy.
     pub(crate) memory: MemoryLimit,
@@ -105,6 +107,7 @@ impl Context {
                 event_classes: EventClasses::default(),
                 sentinel_names: [DEFAULT_SENTINEL_NAME.to_owned()].into(),
                 script_time_max: ScriptTime::default().max,
+                busy_reply_threshold: None,
                 tracking_keys_max: 250_000,
             },
             users: UserView::new(shared[0].users().clone()),
@@ -176,6 +179,7 @@ impl Context {
             // Spreads with its version, in a direct request.
             Setting::EventClasses(_) => {}
             Setting::Atomicity(atomicity) => self.settings.atomicity = *atomicity,
+            Setting::BusyReplyThreshold(time) => self.settings.busy_reply_threshold = Some(*time),
             Setting::TrackingKeysMax(keys) => self.settings.tracking_keys_max = *keys,
             Setting::SlowlogEntriesMax(entries) => self.slowlog.set_entries_max(*entries),
         }
@@ -183,7 +187,17 @@ impl Context {
     }
 
     pub(crate) fn update_skips_checks(&mut self) {
-        self.skips_checks = self.users.is_confirmed && !self.is_monitored;
+        self.skips_checks =
+            self.users.is_confirmed && !self.is_monitored && self.busy_scripts().next().is_none();
+    }
+
+    /// The scripts that have blocked other shards for longer than `busy-reply-threshold`.
+    pub(crate) fn busy_scripts(&self) -> impl Iterator<Item = ScriptKind> {
+        let Settings { busy_reply_threshold, script_time_max, .. } = self.settings;
+        let threshold = busy_reply_threshold.filter(|it| !it.is_zero() && *it < script_time_max);
+        threshold.into_iter().flat_map(|threshold| {
+            self.shared.iter().filter_map(move |it| it.scripts.running_for(threshold))
+        })
     }
 
     /// Derives the default user's password from the settings.

@@ -108,6 +108,7 @@ impl Shard {
         slots.scripts.lastsave_reply = super::server_commands::last_save_unix_seconds(&env.context);
         slots.scripts.durability = super::server_commands::durability(&env.context);
         slots.scripts.publish_memory();
+        env.context.update_skips_checks();
         if let Some(warning) = slots.scripts.take_warning(env.context.now.moment) {
             env.context.warn(warning);
         }

@@ -2,6 +2,7 @@
 
 use std::io::{self, ErrorKind, Write};
 use std::sync::Arc;
+use std::time::Duration;
 
 use mio::net::TcpStream;
 use mio::{Interest, Registry, Token};
@@ -18,6 +19,9 @@ use crate::io::listeners::{ConnectionKind, LISTENER_COUNT, Listener};
 
 /// Maximum connections accepted per listener in one pass, so that gossip is not starved.
 const ACCEPTS_PER_PASS_MAX: usize = 256;
+
+/// A shard whose script has run this long gets no new clients, so that they can send SCRIPT KILL.
+const BLOCKING_SCRIPT_TIME_MIN: Duration = Duration::from_millis(10);
 
 /// The listeners of the client, cluster and peer ports, and the admission of clients.
 #[derive(Debug)]
@@ -129,6 +133,7 @@ impl Acceptor {
                     }
                     (Ok((stream, address)), ConnectionKind::Client(kind)) => {
                         if let Some(stream) = self.admit(stream, kind, shutdown) {
+                            shards.skip_blocked_shards(|shard| self.is_blocked_by_script(shard));
                             shards.assign_to_next_shard(ReactorToShardMessage::Client(
                                 stream, address, kind,
                             ));
@@ -141,6 +146,10 @@ impl Acceptor {
                 }
             }
         }
+    }
+
+    fn is_blocked_by_script(&self, shard: usize) -> bool {
+        self.shard_counters[shard].scripts.running_for(BLOCKING_SCRIPT_TIME_MIN).is_some()
     }
 
     /// Decides when to retry after an `accept` error, and logs unexpected errors.

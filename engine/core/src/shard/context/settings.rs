@@ -33,8 +33,10 @@ pub(crate) struct Settings {
     pub(crate) sentinel_names: BTreeSet<String>,
     /// `tracking-table-max-keys`, for each shard; 0 for no limit.
     pub(crate) tracking_keys_max: usize,
-    /// The time limit of scripts, for CONFIG GET.
+    /// The time limit of scripts.
     pub(crate) script_time_max: Duration,
+    /// `busy-reply-threshold`, once it has been set.
+    pub(crate) busy_reply_threshold: Option<Duration>,
 }
 
 /// A run-time change of one setting.
@@ -58,6 +60,8 @@ pub(crate) enum Setting {
     EventClasses(EventClasses),
     /// The most keys that each shard tracks for its clients.
     TrackingKeysMax(usize),
+    /// How long a script runs before other clients get BUSY; zero for never.
+    BusyReplyThreshold(Duration),
     /// Which commands of this node's clients run as transactions across slots.
     Atomicity(Atomicity),
 }

@@ -1,5 +1,7 @@
 //! The CONFIG command: reads a node's settings, and changes some of them at run time.
 
+use std::time::Duration;
+
 use piccolo_command::MEMBER_TOO_OLD_ERROR;
 use piccolo_command::acl::DEFAULT_USER;
 use piccolo_command::acl::audit::LOG_ENTRIES_MAX;
@@ -25,11 +27,8 @@ const REWRITE_UNSUPPORTED_ERROR: &str = "ERR Rewriting config file: not supporte
 
 const NOT_AN_INTEGER_ERROR: &str = "argument couldn't be parsed into an integer";
 
-/// Redis' names for how long a script can keep other clients waiting. They are read-only: Redis
-/// lets the script continue after that time, so a value that suits Redis would abort scripts here.
-const SCRIPT_TIME_SETTINGS: [&str; 2] = ["busy-reply-threshold", "lua-time-limit"];
-const SCRIPT_TIME_IMMUTABLE_ERROR: &str = "a slow script is rolled back instead of causing BUSY \
-     replies; set that limit with --script-time-max";
+/// The current and the former name of one setting.
+const BUSY_THRESHOLD_NAMES: [&str; 2] = ["busy-reply-threshold", "lua-time-limit"];
 
 /// Redis' settings for the compact encoding of collections (listpack, ziplist, intset). Here the
 /// limits are fixed. No reply about elements depends on them, so CONFIG SET accepts any number to
@@ -103,8 +102,8 @@ fn all(context: &Context, listener_kind: ListenerKind) -> Vec<(&'static str, Vec
         ("tracking-table-max-keys", text(&settings.tracking_keys_max.to_string())),
     ];
     all.extend(COMPACT_ENCODING_SETTINGS.map(|(name, limit)| (name, text(&limit.to_string()))));
-    let script_millis = settings.script_time_max.as_millis().to_string();
-    all.extend(SCRIPT_TIME_SETTINGS.map(|name| (name, text(&script_millis))));
+    let busy_millis = settings.busy_reply_threshold.unwrap_or(settings.script_time_max).as_millis();
+    all.extend(BUSY_THRESHOLD_NAMES.map(|name| (name, text(&busy_millis.to_string()))));
     if let Some(disk) = &settings.disk {
         all.push(("appendfsync", text(disk.sync.redis_name())));
         all.push(("dir", disk.path.as_os_str().as_encoded_bytes().to_vec()));
@@ -230,9 +229,6 @@ fn settings(
                 match all(context, listener_kind).iter().find(|(known, _)| known.as_bytes() == name)
                 {
                     Some((_, same)) if same == value => {}
-                    Some((known, _)) if SCRIPT_TIME_SETTINGS.contains(known) => {
-                        return Err(failed(SCRIPT_TIME_IMMUTABLE_ERROR));
-                    }
                     Some(_) => return Err(failed("can't set immutable config")),
                     None => {
                         let what = "Unknown option or number of arguments for CONFIG SET";
@@ -265,6 +261,8 @@ fn parse_setting(name: &[u8], value: &[u8]) -> Option<Result<Setting, String>> {
             .parse()
             .map(Setting::Atomicity)
             .map_err(|_| "argument(s) must be one of the following: all, multi, watch".to_owned()),
+        b"busy-reply-threshold" | b"lua-time-limit" => between(0, i64::MAX)
+            .map(|millis| Setting::BusyReplyThreshold(Duration::from_millis(millis as u64))),
         b"maxmemory" => parse_memory_size(value)
             .map(Setting::MemoryMax)
             .ok_or_else(|| "argument must be a memory value".to_owned()),

@@ -141,6 +141,7 @@ impl Eviction {
             | Setting::SlowlogEntriesMax(_)
             | Setting::EventClasses(_)
             | Setting::Atomicity(_)
+            | Setting::BusyReplyThreshold(_)
             | Setting::TrackingKeysMax(_) => {}
         }
     }

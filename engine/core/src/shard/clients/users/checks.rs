@@ -1,4 +1,5 @@
-//! The checks before a client's command runs: the node's lease on its users, and the permissions.
+//! The checks before a client's command runs: the node's lease on its users, the permissions, and
+//! busy scripts.
 
 use piccolo_command::acl::audit::{Actor, Refusal};
 use piccolo_command::acl::{Denial, User};
@@ -67,6 +68,15 @@ pub(crate) fn check_command(
         deny(context, session, denial)
     } else if is_exec && let Some(text) = check_queued_commands(context, session) {
         text
+    } else if !context.skips_checks
+        && let Some(text) = busy_error(context, command)
+    {
+        // The script may be this client's own, which must not fail the rest of its pipeline.
+        if !session.replies.is_empty() {
+            session.pause = Pause::UntilAnswered;
+            return Err(Obstacle::MustWait);
+        }
+        text
     } else {
         return Ok(());
     };
@@ -74,6 +84,14 @@ pub(crate) fn check_command(
         (session.transaction, session.watched) = (None, WatchList::default());
     }
     Err(Obstacle::Refused(if is_exec { execabort_error(&text) } else { text }))
+}
+
+/// The error while a script is busy. With several scripts, each can still be killed.
+#[cold]
+fn busy_error(context: &Context, command: &Command) -> Option<String> {
+    let kinds: Vec<_> = context.busy_scripts().collect();
+    let is_allowed = kinds.iter().any(|kind| kind.allows_while_busy(command));
+    kinds.first().filter(|_| !is_allowed).map(|kind| kind.busy_error())
 }
 
 /// The error if the user has lost a permission since a command was queued.
