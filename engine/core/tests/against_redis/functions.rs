@@ -9,7 +9,8 @@ use rand::seq::IndexedRandom;
 use crate::ours::Node;
 use crate::redis::{Redis, words};
 
-/// Words are separated by `|`. Each `<name>` stands for one of its [`CHOICES`].
+/// Words are separated by `|`, and commands by `;`. Each `<name>` stands for one of its
+/// [`CHOICES`].
 const COMMANDS: &[&str] = &[
     "FUNCTION|LOAD|<library>",
     "FUNCTION|LOAD|replace|<library>",
@@ -23,9 +24,23 @@ const COMMANDS: &[&str] = &[
     "FCALL|<function>|<keys>",
     "FCALL_RO|<function>|<keys>",
     "SCRIPT|<script>",
+    "MULTI;<queued>;<queued>;<queued>;<queued>;EXEC",
 ];
 
 const CHOICES: &[(&str, &[&str])] = &[
+    (
+        "<queued>",
+        &[
+            "FUNCTION|LOAD|<library>",
+            "FUNCTION|LOAD|replace|<library>",
+            "FUNCTION|LOAD|<bad library>",
+            "FUNCTION|DELETE|<name>",
+            "FUNCTION|FLUSH|<option>",
+            "FUNCTION|LIST|libraryname|<name>",
+            "FUNCTION|STATS",
+            "PING",
+        ],
+    ),
     (
         "<library>",
         &[
@@ -116,11 +131,12 @@ fn random_function_commands_get_the_replies_of_valkey() {
             while let Some((name, choices)) = CHOICES.iter().find(|it| line.contains(it.0)) {
                 line = line.replacen(name, choices.choose(&mut random).unwrap(), 1);
             }
-            let command = words(line.split('|'));
-            let [got, expected] = [ours.send(&command), theirs.send(&command)]
-                .map(|reply| reply.escape_ascii().to_string());
-            if got != expected && wrong.len() < 20 {
-                wrong.push(format!("{line}\n  Piccolo: {got}\n  Valkey:  {expected}"));
+            for command in line.split(';').map(|command| words(command.split('|'))) {
+                let [got, expected] = [ours.send(&command), theirs.send(&command)]
+                    .map(|reply| reply.escape_ascii().to_string());
+                if got != expected && wrong.len() < 20 {
+                    wrong.push(format!("{line}\n  Piccolo: {got}\n  Valkey:  {expected}"));
+                }
             }
         }
         assert!(wrong.is_empty(), "{}", wrong.join("\n"));

@@ -3,8 +3,11 @@
 use std::time::Duration;
 
 use piccolo_command::function::stored;
+use piccolo_schema::time::Now;
 
 use super::cluster::{A, B, C, Cluster, Connection, KEY, replies, requests};
+use crate::shard::ScriptTime;
+use crate::shard::testing::{connect, exchange, pair, send_line, wait};
 
 const LOADED: &[u8] = b"$1\r\nl\r\n";
 const CALL: &[&str] = &["FCALL", "f", "1", KEY];
@@ -140,4 +143,30 @@ fn only_one_of_two_concurrent_libraries_gets_a_name() {
     });
     let replies = clients.map(|client| String::from_utf8(cluster.finish(client)).unwrap());
     assert_eq!(replies, ["$3\r\none\r\n", "-ERR Function g already exists\r\n"]);
+}
+
+#[test]
+fn a_busy_script_does_not_fail_the_next_command_of_its_client() {
+    let mut shards = pair(Now::default());
+    for shard in &mut shards {
+        shard.set_script_time(ScriptTime { max: Duration::from_hours(24), clock: None });
+    }
+    let [first, second] = &mut shards;
+    first.env.context.settings.busy_reply_threshold = Some(Duration::from_millis(10));
+    let [client, other] = [(); 2].map(|()| connect(first));
+    send_line(first, client, "EVAL \"while true do end\" 1 a");
+    let batch = first.take_outbound(1).unwrap();
+    std::thread::scope(|scope| {
+        let script = scope.spawn(|| second.receive_batch(0, batch));
+        while first.env.context.busy_scripts().next().is_none() && !script.is_finished() {
+            std::thread::yield_now();
+        }
+        wait(first, Duration::from_millis(50));
+        send_line(first, client, "PING");
+        let replies = send_line(first, other, "PING\r\nSCRIPT KILL");
+        assert!(replies.starts_with("-BUSY"), "{replies}");
+    });
+    exchange(&mut shards);
+    let replies = send_line(&mut shards[0], client, "");
+    assert!(replies.contains("killed") && replies.ends_with("+PONG\r\n"), "{replies}");
 }
