@@ -95,6 +95,7 @@ DIFFERENCES = {
     # An empty node is not full. The second test finds what the first has written.
     "`--max-memory` counts entries alone": "Script - disallow write on OOM|.*metatable that call",
     "`string.dump` fails": "Binary code loading failed",
+    "clients of that shard wait and get no `-BUSY`": ".* and script timeout|Timedout .*(KILL|dead)",
     "which takes some 400 KiB": "EVAL does not leak in the Lua stack",
     "uses no key runs even if memory is full": "allow-oom shebang flag|reject script do not cause",
     "its first 8 words, cut to 128 bytes": "SLOWLOG - .* arguments are trimmed",
