@@ -10,9 +10,9 @@ mod redis;
 mod structs;
 
 pub use base::TEXT_BYTES_MAX;
-pub(crate) use base::{compile, compile_to_bytecode};
+pub(crate) use base::{CompiledLibrary, compile, compile_library};
 
-use crate::luau::{Bytecode, Embedder, RegistryRef, Stack, State, Value};
+use crate::luau::{Bytecode, DebugInfo, Embedder, RegistryRef, Stack, State, Value};
 use crate::run::{NativeError, ScriptRun};
 use adapters::ADAPTERS;
 use arguments::ResultCount;
@@ -56,6 +56,8 @@ const NATIVE_FUNCTIONS: &[(&str, NativeFunction)] = &[
         cjson::configure_on_off_setting(stack, &mut run.cjson_settings.decode_invalid_numbers)
     }),
     ("prelude.swap_json_settings", cjson::swap_settings),
+    ("prelude.check_caught", base::check_caught),
+    ("prelude.abort_for_unbound_alias", base::abort_for_unbound_alias),
     ("cmsgpack.pack", cmsgpack::pack),
     ("cmsgpack.unpack", cmsgpack::unpack),
     ("cmsgpack.unpack_one", cmsgpack::unpack_one),
@@ -88,7 +90,8 @@ pub(crate) fn install_library_loader(state: &mut State) -> RegistryRef {
 /// Leaves the error handler and the result of `code` on the stack.
 fn run_own_code(state: &mut State, code: &[u8]) {
     state.push_native_function(0);
-    let compiled = state.stack().push_function(c"=", &Bytecode::compile(code, false, true));
+    let compiled =
+        state.stack().push_function(c"=", &Bytecode::compile(code, DebugInfo::None, true));
     assert!(compiled.is_ok() && state.call(None), "built-in Lua code fails: {compiled:?}");
 }
 

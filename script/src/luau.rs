@@ -10,6 +10,6 @@ mod state;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use stack::{Bytecode, RegistryRef, Stack, Value};
+pub(crate) use stack::{Bytecode, DebugInfo, RegistryRef, Stack, Value};
 pub use state::MEMORY_BYTES_MAX;
 pub(crate) use state::{Embedder, HEAP_BYTES_MAX, STEPS_PER_ABORT_CHECK, State};

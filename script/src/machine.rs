@@ -13,9 +13,9 @@ use crate::libraries;
 use crate::luau::{MEMORY_BYTES_MAX, RegistryRef, Stack, State, Value};
 use crate::number::format_like_printf_g;
 use crate::reply::{ReplyWriter, write_line};
-use crate::run::{Host, OUT_OF_MEMORY, ScriptRun};
+use crate::run::{Host, OUT_OF_MEMORY, READ_ONLY_ERROR, ScriptRun};
 use functions::LoadedLibrary;
-use library_state::{Builtins, LibraryState};
+use library_state::LibraryState;
 
 pub use crate::libraries::TEXT_BYTES_MAX;
 pub use functions::{FunctionCode, Registration, SharedBytecode};
@@ -38,8 +38,6 @@ const LEFTOVER_HEAP_BYTES_MAX: usize = MEMORY_BYTES_MAX / 4;
 /// The stack index of a run's result, above the error handler.
 const RESULT_STACK_INDEX: usize = 2;
 const FUNCTION_CHUNK_NAME: &str = "user_function";
-/// How Luau's error for a write to a frozen table ends.
-const READ_ONLY_ERROR: &[u8] = b"attempt to modify a readonly table";
 
 /// What a client runs.
 #[derive(Clone, Copy, Debug)]
@@ -62,7 +60,6 @@ pub struct Machine {
     library_loader: RegistryRef,
     /// The loaded function libraries, by id.
     function_libraries: BTreeMap<u64, LoadedLibrary>,
-    builtins: Builtins,
     has_compiled_library: bool,
     /// Whether the globals `KEYS` and `ARGV` are set.
     has_script_input: bool,
@@ -108,7 +105,6 @@ impl Machine {
             library_loader,
             function_libraries: BTreeMap::new(),
             has_compiled_library: false,
-            builtins: Builtins::default(),
             has_script_input: false,
             cached_script_bytes: 0,
             random_state: seed,
@@ -216,10 +212,11 @@ impl Script<'_> {
             write_line(b'-', OUT_OF_MEMORY.as_bytes(), out);
             return true;
         }
-        let Machine { state, random_state, builtins, .. } = self.machine;
+        let Machine { state, random_state, .. } = self.machine;
         let mut run = ScriptRun::new(host, random_state, chunk_name(self.text));
+        run.has_library_tables = self.library_state.has_tables;
         let error = (!state.call(Some(&mut run))).then_some(RESULT_STACK_INDEX);
-        let refusal = self.library_state.end_call(state.stack(), builtins, error);
+        let refusal = self.library_state.end_call(state.stack(), error);
         let is_aborted = write_outcome(state, run, error, refusal, (self.text, resp3), out);
         self.machine.clean_up_after_run();
         is_aborted
@@ -290,7 +287,7 @@ fn write_outcome(
         run.abort_reason = Some(OUT_OF_MEMORY.to_owned());
     }
     if let Some(refusal) = refusal {
-        run.abort_reason.get_or_insert_with(|| refusal.to_owned());
+        run.abort(refusal);
     }
     let (stack, start) = (state.stack(), out.len());
     let has_failed = error.is_some()

@@ -1,5 +1,6 @@
 //! The passes over a script's source before Luau compiles it.
 
+pub(crate) mod aliases;
 pub(crate) mod calls;
 pub(crate) mod dialect;
 pub(crate) mod functions;

@@ -1,9 +1,19 @@
 //! The state of one script run: its host, its settings, and its abort reason.
 
-use crate::luau::{HEAP_BYTES_MAX, MEMORY_BYTES_MAX, STEPS_PER_ABORT_CHECK, Stack};
+use crate::luau::{HEAP_BYTES_MAX, MEMORY_BYTES_MAX, STEPS_PER_ABORT_CHECK, Stack, Value};
 
 /// The error reply of a script that is aborted for exceeding the VM's memory limit.
 pub(crate) const OUT_OF_MEMORY: &str = "LIMIT Script aborted: it needs more than 64 MiB of memory.";
+
+/// The error reply of a function that is aborted for a write to a frozen table.
+pub(crate) const TABLE_CHANGED: &str = "ERR Attempt to modify a readonly table: a function cannot \
+    change globals or the tables of its library. Keep state in keys.";
+/// How Luau's error for a write to a frozen table ends.
+pub(crate) const READ_ONLY_ERROR: &[u8] = b"attempt to modify a readonly table";
+
+pub(crate) fn is_read_only_error(raised: Value<'_>) -> bool {
+    matches!(raised, Value::Text(text) if text.ends_with(READ_ONLY_ERROR))
+}
 
 /// The environment of a script: executes its commands and enforces its time limit.
 pub trait Host {
@@ -107,6 +117,8 @@ pub(crate) struct ScriptRun<'a> {
     pub(crate) abort_reason: Option<String>,
     /// Set in a resumable run: whether it waits for the reply to a command.
     pub(crate) awaits_reply: Option<bool>,
+    /// Whether the code can reach frozen tables that are writable in Redis.
+    pub(crate) has_library_tables: bool,
     /// Counts the iterations of loops in native functions, for the periodic abort check.
     native_step_count: u32,
 }
@@ -128,6 +140,7 @@ impl<'a> ScriptRun<'a> {
             error_line: None,
             abort_reason: None,
             awaits_reply: None,
+            has_library_tables: false,
             native_step_count: 0,
         }
     }
@@ -141,6 +154,12 @@ impl<'a> ScriptRun<'a> {
             self.poll_abort();
         }
         self.abort_reason.is_some()
+    }
+
+    /// Aborts the run, and returns the error to raise. An earlier reason is kept.
+    pub(crate) fn abort(&mut self, reason: &str) -> NativeError {
+        self.abort_reason.get_or_insert_with(|| reason.to_owned());
+        NativeError::Abort
     }
 
     /// Asks the host whether to abort, and records its reason. Does nothing if already aborted.

@@ -3,21 +3,48 @@
 use std::ffi::CStr;
 
 use super::arguments::{ResultCount, check_argument, integer_argument, return_one_value, text};
-use crate::luau::{Bytecode, Stack, Value};
+use crate::luau::{Bytecode, DebugInfo, Stack, Value};
+use crate::preprocess::aliases::{self, Aliases};
 use crate::preprocess::{dialect, nesting};
-use crate::run::{NativeError, ScriptRun};
+use crate::run::{NativeError, ScriptRun, TABLE_CHANGED, is_read_only_error};
 
 /// Maximum size of a script: nothing else limits the compiler's time and memory.
 pub const TEXT_BYTES_MAX: usize = 1 << 20;
 
+const ALIAS_UNBOUND: &str = "ERR A function cannot change the local variables of its library, so \
+    each call must bind a built-in to a variable before it reads the variable. Keep state in keys.";
+
+/// A function library that any VM can load.
+#[derive(Debug)]
+pub(crate) struct CompiledLibrary {
+    pub(crate) bytecode: Result<Bytecode, String>,
+    pub(crate) aliases: Aliases,
+}
+
+pub(crate) fn compile_library(code: &[u8], may_optimize: bool) -> CompiledLibrary {
+    if code.len() <= TEXT_BYTES_MAX
+        && let Some((aliases, checked)) = aliases::check_reads(code)
+        && let Ok(bytecode) = compile_to_bytecode(&checked, DebugInfo::LinesAndNames, may_optimize)
+        && !bytecode.is_syntax_error()
+    {
+        return CompiledLibrary { bytecode: Ok(bytecode), aliases };
+    }
+    let bytecode = compile_to_bytecode(code, DebugInfo::Lines, may_optimize);
+    CompiledLibrary { bytecode, aliases: Aliases::new() }
+}
+
 /// Compiles Lua 5.1 code and pushes it as a function, or returns why it does not compile.
 pub(crate) fn compile(stack: &mut Stack, name: &CStr, code: &[u8]) -> Result<(), String> {
-    stack.push_function(name, &compile_to_bytecode(code, true)?)
+    stack.push_function(name, &compile_to_bytecode(code, DebugInfo::Lines, true)?)
 }
 
 /// Translates Lua 5.1 code to Luau, and compiles it. Returns the error if it is too long, in
 /// UTF-16, or nested too deeply.
-pub(crate) fn compile_to_bytecode(code: &[u8], may_optimize: bool) -> Result<Bytecode, String> {
+fn compile_to_bytecode(
+    code: &[u8],
+    debug_info: DebugInfo,
+    may_optimize: bool,
+) -> Result<Bytecode, String> {
     if code.len() > TEXT_BYTES_MAX {
         return Err(format!(
             "a script of {} bytes exceeds the limit of {TEXT_BYTES_MAX}",
@@ -33,7 +60,7 @@ pub(crate) fn compile_to_bytecode(code: &[u8], may_optimize: bool) -> Result<Byt
         return Err("the script has too many uses of `#` or `arg`: split it".to_owned());
     }
     nesting::check_syntax_tree_depth(&source.code)?;
-    Ok(Bytecode::compile(&source.code, true, may_optimize && source.may_optimize))
+    Ok(Bytecode::compile(&source.code, debug_info, may_optimize && source.may_optimize))
 }
 
 /// The error handler: records the line of an uncaught error before the stack unwinds.
@@ -41,6 +68,19 @@ pub(crate) fn compile_to_bytecode(code: &[u8], may_optimize: bool) -> Result<Byt
 pub(super) fn record_error_line(stack: &mut Stack, run: &mut ScriptRun<'_>) -> ResultCount {
     run.error_line = (1..8).find_map(|level| stack.caller_line(level));
     Ok(1)
+}
+
+/// Aborts a function that has caught the error of a write to its library's tables. In Redis the
+/// write succeeds, so the function's error handling would give another result.
+pub(super) fn check_caught(stack: &mut Stack, run: &mut ScriptRun<'_>) -> ResultCount {
+    if run.has_library_tables && is_read_only_error(stack.at(1)) {
+        return Err(run.abort(TABLE_CHANGED));
+    }
+    Ok(0)
+}
+
+pub(super) fn abort_for_unbound_alias(_: &mut Stack, run: &mut ScriptRun<'_>) -> ResultCount {
+    Err(run.abort(ALIAS_UNBOUND))
 }
 
 /// Lua's `loadstring`: returns the function, or nil and the compile error. Checks the run's limits

@@ -19,6 +19,8 @@ for path, native in pairs(natives) do
 end
 
 local swap_json_settings = globals.prelude.swap_json_settings
+local check_caught = globals.prelude.check_caught
+local abort_for_unbound_alias = globals.prelude.abort_for_unbound_alias
 
 keep_only(globals, [[_G assert bit cjson cmsgpack collectgarbage coroutine error gcinfo getmetatable
     ipairs loadstring math next os pairs pcall rawequal rawget rawset redis select setmetatable
@@ -39,6 +41,11 @@ function globals.__field(library, name)
     return function() error("attempt to call field '" .. name .. "' (a nil value)", 2) end
 end
 
+-- What preprocess/aliases.rs writes around the reads of an alias.
+function globals.__bound(alias)
+    return alias or abort_for_unbound_alias()
+end
+
 for name, value in pairs({
     LOG_DEBUG = 0, LOG_VERBOSE = 1, LOG_NOTICE = 2, LOG_WARNING = 3,
     REPL_NONE = 0, REPL_AOF = 1, REPL_SLAVE = 2, REPL_REPLICA = 2, REPL_ALL = 3,
@@ -52,8 +59,10 @@ end
 
 -- A command that fails raises a table, and who catches it gets its text.
 local function caught(ok, ...)
+    if ok then return ok, ... end
     local raised = ...
-    if not ok and type(raised) == "table" and type(raised.err) == "string" then
+    check_caught(raised)
+    if type(raised) == "table" and type(raised.err) == "string" then
         return false, raised.err
     end
     return ok, ...
@@ -63,9 +72,25 @@ function globals.pcall(...)
     return caught(protected(...))
 end
 
--- It passes no arguments on.
+local function checked(ok, ...)
+    if not ok then check_caught((...)) end
+    return ok, ...
+end
+
+-- It passes no arguments on. The errors of the body and of the handler are both checked here,
+-- since neither reaches the caller.
 function globals.xpcall(body, handler)
-    return handled(body, handler)
+    return handled(body, type(handler) == "function" and function(raised)
+        check_caught(raised)
+        local ok, result = checked(protected(handler, raised))
+        if not ok then error(result, 0) end
+        return result
+    end or handler)
+end
+
+local resume = coroutine.resume
+function globals.coroutine.resume(...)
+    return checked(resume(...))
 end
 
 function globals.load(reader)

@@ -86,6 +86,7 @@ return function(top_level)
     local fallback = {
         __index = strict({
             redis = api, server = api, __pack = __pack, __length = __length, __field = __field,
+            __bound = function(alias) return alias end,
         }),
     }
     registered.environment = freeze(setmetatable({}, fallback))

@@ -64,8 +64,20 @@ pub(crate) struct RegistryRef(c_int);
 /// The compiler's output, which any state can load. It may stand for a syntax error.
 pub(crate) struct Bytecode(Vec<u8>);
 
+/// What bytecode keeps of its source: Luau's debug levels.
+#[derive(Clone, Copy)]
+pub(crate) enum DebugInfo {
+    None,
+    Lines,
+    LinesAndNames,
+}
+
 impl Bytecode {
-    pub(crate) fn compile(code: &[u8], has_line_numbers: bool, optimizes: bool) -> Self {
+    pub(crate) fn is_syntax_error(&self) -> bool {
+        self.0.starts_with(&[0])
+    }
+
+    pub(crate) fn compile(code: &[u8], debug_info: DebugInfo, optimizes: bool) -> Self {
         let [mutable_globals, disabled_builtins] =
             [&MUTABLE_GLOBALS[..], &DISABLED_BUILTINS].map(|names| {
                 names.iter().map(|name| name.as_ptr()).chain([ptr::null()]).collect::<Vec<_>>()
@@ -73,8 +85,7 @@ impl Bytecode {
         let mut options = ffi::lua_CompileOptions::default();
         options.mutableGlobals = mutable_globals.as_ptr();
         options.disabledBuiltins = disabled_builtins.as_ptr();
-        (options.optimizationLevel, options.debugLevel) =
-            (optimizes.into(), has_line_numbers.into());
+        (options.optimizationLevel, options.debugLevel) = (optimizes.into(), debug_info as c_int);
         let code = &[SOURCE_PREAMBLE, code].concat();
         // SAFETY: the lists are null-terminated and outlive the call, which catches its errors.
         Self(unsafe { ffi::luau_compile(code, options) })
@@ -331,6 +342,17 @@ impl Stack {
         !unsafe { ffi::lua_getupvalue(self.0, index, number as c_int) }.is_null()
     }
 
+    /// The name of a function's upvalue. It is empty without [`DebugInfo::LinesAndNames`].
+    pub(crate) fn upvalue_name(&mut self, function: usize, number: usize) -> Option<&[u8]> {
+        let top_index = self.top_index();
+        // SAFETY: the index is valid, and the call checks the value's type and the number.
+        let name =
+            unsafe { ffi::lua_getupvalue(self.0, self.assert_index(function), number as c_int) };
+        self.truncate(top_index);
+        // SAFETY: the function owns the name, and is not popped while the stack is borrowed.
+        (!name.is_null()).then(|| unsafe { CStr::from_ptr(name) }.to_bytes())
+    }
+
     /// Pops the top value into a function's upvalue, if that exists. Luau's write barrier misses a
     /// shared upvalue, so the value must also be reachable in another way.
     pub(crate) fn pop_into_upvalue(&mut self, function: usize, number: usize) {
@@ -349,11 +371,6 @@ impl Stack {
             }
             is_lua_function
         }
-    }
-
-    pub(crate) fn push_globals(&mut self) {
-        // SAFETY: the type's invariants.
-        unsafe { ffi::lua_pushvalue(self.0, ffi::LUA_GLOBALSINDEX) }
     }
 
     /// The address of a table or function, which identifies it while it is alive.

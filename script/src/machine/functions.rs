@@ -5,7 +5,7 @@ use std::sync::{Arc, OnceLock, Weak};
 
 use super::{FUNCTION_CHUNK_NAME, LibraryState, Machine, RESULT_STACK_INDEX, error_text};
 use crate::header::{FunctionFlags, Header};
-use crate::libraries;
+use crate::libraries::{CompiledLibrary, compile_library};
 use crate::luau::{Bytecode, RegistryRef, Stack, Value};
 use crate::run::{Host, OUT_OF_MEMORY, ScriptRun};
 
@@ -30,7 +30,7 @@ pub struct FunctionCode<'a> {
 /// A library's bytecode, which the first VM that needs it compiles for all. Once it is dropped, VMs
 /// may unload the library.
 #[derive(Debug, Default)]
-pub struct SharedBytecode(OnceLock<Result<Bytecode, String>>);
+pub struct SharedBytecode(OnceLock<CompiledLibrary>);
 
 /// A library's instance in one VM.
 #[derive(Debug)]
@@ -91,7 +91,7 @@ impl Machine {
     ) -> Result<Vec<Registration>, String> {
         let mut inspect = |may_optimize| {
             self.prepare_to_compile();
-            let bytecode = libraries::compile_to_bytecode(code, may_optimize);
+            let bytecode = compile_library(code, may_optimize).bytecode;
             let registered = self.run_library(&bytecode, has_timed_out, |_, it| it);
             self.clean_up_after_run();
             registered
@@ -143,8 +143,8 @@ impl Machine {
         let FunctionCode { library_id, library_code, library_bytecode, .. } = code;
         self.unload_deleted_libraries();
         self.prepare_to_compile();
-        let bytecode =
-            library_bytecode.0.get_or_init(|| libraries::compile_to_bytecode(library_code, true));
+        let CompiledLibrary { bytecode, aliases } =
+            library_bytecode.0.get_or_init(|| compile_library(library_code, true));
         self.state.stack().allocate_for_library(true);
         let functions = self.run_library(bytecode, has_timed_out, |stack, it| {
             (it.name, (stack.pop_into_registry(), it.flags.header()))
@@ -155,6 +155,7 @@ impl Machine {
             state: LibraryState::freeze(
                 stack,
                 functions.iter().map(|(_, (function, _))| *function),
+                aliases,
             ),
             functions: functions.into_iter().collect(),
             bytecode: Arc::downgrade(library_bytecode),

@@ -7,11 +7,10 @@
 use std::collections::BTreeSet;
 use std::convert::Infallible;
 
-use super::READ_ONLY_ERROR;
 use crate::luau::{RegistryRef, Stack, Value};
+use crate::preprocess::aliases::Aliases;
+use crate::run::{TABLE_CHANGED, is_read_only_error};
 
-const TABLE_CHANGED: &str = "ERR Attempt to modify a readonly table: a function cannot change \
-    globals or the tables of its library. Keep state in keys.";
 const VARIABLE_CHANGED: &str =
     "ERR A function cannot change the local variables of its library. Keep state in keys.";
 /// Stands in for a variable's value during [`LibraryState::freeze`]. A top level cannot obtain it.
@@ -22,15 +21,19 @@ const ITERATOR_POSITION_UPVALUE: usize = 3;
 /// What the functions of a library can reach from its top level. The default is that of a script.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct LibraryState {
-    has_tables: bool,
-    /// A table with three elements for each assignable variable: a function, the number of its
-    /// upvalue, and the initial value.
+    pub(super) has_tables: bool,
+    /// A table with four elements for each assignable variable: a function, the number of its
+    /// upvalue, the initial value, and whether it is an unbound alias, which a call may bind.
     variables: Option<RegistryRef>,
 }
 
 impl LibraryState {
     /// Freezes the tables that `functions` can reach, and records the variables.
-    pub(super) fn freeze(stack: &mut Stack, functions: impl Iterator<Item = RegistryRef>) -> Self {
+    pub(super) fn freeze(
+        stack: &mut Stack,
+        functions: impl Iterator<Item = RegistryRef>,
+        aliases: &Aliases,
+    ) -> Self {
         let top = stack.top_index();
         let (variables, pending) = (List::new(stack), List::new(stack));
         let mut walk = Walk { variables, pending, seen_functions: BTreeSet::new() };
@@ -48,7 +51,7 @@ impl LibraryState {
                     walk.discover(stack, key + 1);
                 });
             } else {
-                walk.visit_upvalues(stack, value);
+                walk.visit_upvalues(stack, value, aliases);
             }
             stack.truncate(value - 1);
         }
@@ -56,54 +59,41 @@ impl LibraryState {
         let variables = (walk.variables.length > 0).then(|| stack.pop_into_registry());
         stack.truncate(top);
         let state = Self { has_tables, variables };
-        state.restore(stack, |_, _| {});
+        state.restore(stack);
         state
     }
 
     /// Restores the variables after a call. Returns the error with which to abort the call, if it
     /// has tried to change the state. `error` is the stack index of the value that it has raised.
     #[inline]
-    pub(super) fn end_call(
-        self,
-        stack: &mut Stack,
-        builtins: &mut Builtins,
-        error: Option<usize>,
-    ) -> Option<&'static str> {
-        let is_read_only_error =
-            |index| matches!(stack.at(index), Value::Text(text) if text.ends_with(READ_ONLY_ERROR));
-        let mut refusal =
-            (self.has_tables && error.is_some_and(is_read_only_error)).then_some(TABLE_CHANGED);
-        self.restore(stack, |stack, assigned| {
-            // The top level cannot see the built-ins, so libraries bind them on first use.
-            let was_unset = matches!(stack.top_value(), Value::Nil | Value::Boolean(false));
-            if !(was_unset && builtins.contains(stack, assigned)) {
-                refusal = Some(VARIABLE_CHANGED);
-            }
-        });
-        refusal
+    pub(super) fn end_call(self, stack: &mut Stack, error: Option<usize>) -> Option<&'static str> {
+        if self.restore(stack) {
+            return Some(VARIABLE_CHANGED);
+        }
+        (self.has_tables && is_read_only_error(stack.at(error?))).then_some(TABLE_CHANGED)
     }
 
-    /// Restores the variables. For each changed one, first calls `on_change` with the stack index
-    /// of its value, and its initial value on top of the stack.
+    /// Restores the variables. Returns whether any but an alias had changed.
     #[inline]
-    pub(super) fn restore(self, stack: &mut Stack, mut on_change: impl FnMut(&mut Stack, usize)) {
-        let Some(variables) = self.variables else { return };
+    pub(super) fn restore(self, stack: &mut Stack) -> bool {
+        let Some(variables) = self.variables else { return false };
         stack.push_from_registry(variables);
         let table = stack.top_index();
         let (function, current, initial) = (table + 2, table + 3, table + 4);
-        let mut element = 1;
+        let (mut element, mut has_changed) = (1, false);
         while let Value::Number(upvalue) = stack.push_table_element(table, element + 1) {
             stack.push_table_element(table, element);
             stack.push_upvalue(function, upvalue as usize);
             stack.push_table_element(table, element + 2);
             if !stack.are_identical(current, initial) {
-                on_change(stack, current);
                 stack.pop_into_upvalue(function, upvalue as usize);
+                has_changed |= stack.push_table_element(table, element + 3) != Value::Boolean(true);
             }
             stack.truncate(table);
-            element += 3;
+            element += 4;
         }
         stack.truncate(table - 1);
+        has_changed
     }
 
     /// Lets the garbage collector free the state.
@@ -111,29 +101,6 @@ impl LibraryState {
         if let Some(variables) = self.variables {
             stack.remove_from_registry(variables);
         }
-    }
-}
-
-/// The addresses of a VM's built-in libraries and functions, collected on first use.
-#[derive(Debug, Default)]
-pub(super) struct Builtins(BTreeSet<usize>);
-
-impl Builtins {
-    fn contains(&mut self, stack: &mut Stack, value: usize) -> bool {
-        if self.0.is_empty() {
-            stack.push_globals();
-            let globals = stack.top_index();
-            // `_G` is one of the libraries, so this covers the globals themselves.
-            for_each_key(stack, globals, |stack, name| {
-                if stack.at(name + 1) == Value::Table {
-                    for_each_key(stack, name + 1, |stack, key| {
-                        self.0.extend(stack.address(key + 1));
-                    });
-                }
-            });
-            stack.truncate(globals - 1);
-        }
-        stack.address(value).is_some_and(|address| self.0.contains(&address))
     }
 }
 
@@ -160,7 +127,7 @@ impl Walk {
 
     /// Records the assignable variables of the function on top of the stack, and leaves [`MARKER`]
     /// in them, so that a variable which functions share is recorded once.
-    fn visit_upvalues(&mut self, stack: &mut Stack, function: usize) {
+    fn visit_upvalues(&mut self, stack: &mut Stack, function: usize, aliases: &Aliases) {
         let is_native = !stack.push_function_clone(function);
         let (clone, mut upvalue) = (stack.top_index(), 1);
         let value = clone + 1;
@@ -177,8 +144,11 @@ impl Walk {
                 stack.top_value() == MARKER
             };
             if is_assignable && stack.at(value) != MARKER {
+                let is_alias = matches!(stack.at(value), Value::Nil | Value::Boolean(false))
+                    && stack.upvalue_name(function, upvalue).is_some_and(|it| aliases.contains(it));
                 stack.push(Value::Number(upvalue as f64));
-                for element in [function, stack.top_index(), value] {
+                stack.push(Value::Boolean(is_alias));
+                for element in [function, stack.top_index() - 1, value, stack.top_index()] {
                     self.variables.append(stack, element);
                 }
             }

@@ -68,9 +68,10 @@ impl ResumableRun {
     /// Runs the script until its host is not [ready](Host::is_ready), and then returns `None`.
     /// Otherwise appends its reply to `out`, and returns whether it was aborted.
     pub fn resume(&mut self, host: &mut dyn Host, out: &mut Vec<u8>) -> Option<bool> {
-        let Machine { state, random_state, builtins, .. } = &mut self.machine;
+        let Machine { state, random_state, .. } = &mut self.machine;
         let text = self.text.as_deref();
         let mut run = ScriptRun::new(host, random_state, chunk_name(text));
+        run.has_library_tables = self.library_state.has_tables;
         (run.resp3, run.cjson_settings, run.lines_logged, run.awaits_reply) =
             (self.resp3, self.cjson_settings, self.lines_logged, Some(false));
         let outcome = state.resume(&mut run);
@@ -86,14 +87,14 @@ impl ResumableRun {
         // The stack is not unwound after an error.
         let error = (outcome != Some(true)).then(|| stack.top_index());
         run.error_line = (0..8).find_map(|level| stack.caller_line(level));
-        let refusal = self.library_state.end_call(stack, builtins, error);
+        let refusal = self.library_state.end_call(stack, error);
         Some(write_outcome(state, run, error, refusal, (text, self.is_reply_resp3), out))
     }
 
     /// Ends the run, wherever it is, and returns the VM for further runs.
     pub fn into_machine(mut self) -> Machine {
         self.machine.state.reset();
-        self.library_state.restore(self.machine.state.stack(), |_, _| {});
+        self.library_state.restore(self.machine.state.stack());
         self.machine.clean_up_after_run();
         self.machine
     }

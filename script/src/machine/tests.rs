@@ -82,3 +82,81 @@ fn only_the_first_vm_compiles_a_library() {
     library.code = "does not compile".into();
     assert_eq!(library.call(&mut Machine::new(0), "0"), (":0".into(), true));
 }
+
+/// The reply of a function with this body, which must be the same in a second call.
+fn reply_of(body: &str) -> String {
+    let code = format!(
+        "local t, j, k = {{n = 0}} local function write() t.n = t.n + 1 end
+        redis.register_function('f', function() {body} end)"
+    );
+    let (mut machine, library) = (Machine::new(0), Library { code, ..Library::new(1, 0) });
+    let [first, second] = [(); 2].map(|()| library.call(&mut machine, "").0);
+    assert_eq!(first, second, "{body}");
+    first
+}
+
+#[test]
+fn a_write_to_a_library_table_cannot_be_caught() {
+    for body in [
+        "pcall(write)",
+        "pcall(pcall, write)",
+        "pcall(rawset, t, 1, 1)",
+        "pcall(table.insert, t, -1, 1)",
+        "pcall(string.gsub, 'a', '.', write)",
+        "pcall(coroutine.wrap(write))",
+        "pcall(load, write)",
+        "xpcall(write, function() return 1 end)",
+        "xpcall(write, error)",
+        "xpcall(error, write)",
+        "coroutine.resume(coroutine.create(write))",
+        "coroutine.resume(coroutine.create(pcall), write)",
+        "if not pcall(write) then error('other') end",
+    ] {
+        assert!(reply_of(body).contains("Keep state in keys"), "{body}");
+    }
+}
+
+#[test]
+fn other_errors_can_be_caught() {
+    for body in [
+        "pcall(error, 'x') return t.n + 1",
+        "return select(2, xpcall(error, function() return t.n + 1 end))",
+        "return not xpcall(error, error)",
+        "return not pcall(function() global = 1 end)",
+    ] {
+        assert_eq!(reply_of(body), ":1", "{body}");
+    }
+}
+
+#[test]
+fn a_call_that_depends_on_whether_an_alias_is_bound_fails() {
+    for body in [
+        "if not j then j = cjson redis.pcall('incr', 'a') end",
+        "if not j then j = cjson else return 1 end",
+        "local first = not j j = j or cjson return first",
+        "local old old = j j = cjson return not old",
+        "local first if not j then j = cjson first = true end return first",
+        "local ok = pcall(function() return j.null end) j = cjson return ok",
+        "do if j then return end j = cjson end return 1",
+        "if t.n > 0 then j = j or cjson else j = j or cmsgpack end",
+        "local function use(codec) j = j or codec end use(cjson)",
+        "if t.n > 0 then j = cjson end if not j then j, k = cjson, bit end return not k",
+        "j = j or cjson j = (cmsgpack)",
+    ] {
+        assert!(reply_of(body).contains("Keep state in keys"), "{body}");
+    }
+}
+
+#[test]
+fn aliases_can_be_bound_on_first_use() {
+    for body in [
+        "j = j or cjson.null return cjson.decode('null') == j",
+        "j, k = j or cjson, k or tonumber; return k(j.encode(1))",
+        "j = cjson local c c = j return ({j = c}).j.decode('1')",
+        "if j == nil then j = cjson.decode end return select(2, pcall(j, '1'))",
+        "if not k then j = cjson k = true end j.decode('1') return 1",
+        "local function init() if j then return end j = math.abs end init() return j(-1)",
+    ] {
+        assert_eq!(reply_of(body), ":1", "{body}");
+    }
+}

@@ -219,6 +219,10 @@ fn a_call_that_changes_its_library_fails_and_is_rolled_back() {
         ("local n = 0", "pcall(function() n = 1 error('x') end)"),
         ("local n = 0", "n = 1 error('x')"),
         ("local done", "if not done then done = true redis.call('set', 'i', 1) end"),
+        ("local t = {}", "pcall(function() redis.call('incr', 'b') t.x = 1 end)"),
+        ("local t = {}", "xpcall(function() redis.call('incr', 'b') t.x = 1 end, type)"),
+        ("local t = {}", "coroutine.resume(coroutine.create(rawset), t, 1, 1)"),
+        ("local json", "if not json then json = cjson redis.call('incr', 'b') end"),
         ("local cache", "cache = cache or {}"),
         ("local t, chosen = {}", "chosen = t"),
         ("local m = {} do local n = 0 function m.add() n = n + 1 end end", "m.add()"),
@@ -237,10 +241,10 @@ fn a_call_that_changes_its_library_fails_and_is_rolled_back() {
 #[test]
 fn a_change_to_a_library_does_not_outlive_its_call() {
     let mut node = Node::new(None);
-    let body = "pcall(table.insert, t, 1) n = n + #args return n + #t";
+    let body = "n = n + #args if n > 7 then pcall(table.insert, t, 1) end return n + #t";
     node.call(node.client, &load_after("local n, t = 7, {}", body));
     for call in ["FCALL f 1 a", "FCALL f 2 a b"] {
-        assert_reply(&mut node, &format!("{call} x"), "-ERR A function cannot change");
+        assert_reply(&mut node, &format!("{call} x"), "Keep state in keys");
         assert_eq!(node.call(node.client, call), ":7");
     }
 }
