@@ -4,7 +4,7 @@ use piccolo_rdb::encode;
 use piccolo_rdb::payload::{self, Elements, Limits, PayloadError, Value, ensure};
 use piccolo_resp::Args;
 use piccolo_schema::features::{EXTENDED_COMMANDS, FIELD_EXPIRY};
-use piccolo_schema::limits::{COMMAND_BYTES_MAX, VALUE_BYTES_MAX};
+use piccolo_schema::limits::VALUE_BYTES_MAX;
 use piccolo_schema::time::UnixMillis;
 use piccolo_store::collection::{Collection, Editor, Kind, OwnedCollection};
 use piccolo_store::keyspace::Keyspace;
@@ -57,8 +57,8 @@ pub(crate) fn write_payload(call: &mut Call<'_, '_, '_>) -> HandlerResult {
         reply.null();
         return Ok(());
     };
-    // No longer payload fits into a RESTORE, or into a frame between nodes.
-    if payload.len() > COMMAND_BYTES_MAX {
+    // No longer payload fits into a RESTORE.
+    if payload.len() > VALUE_BYTES_MAX {
         return Err(PayloadError::TooLarge.into());
     }
     count_if_all_fit_reply(std::iter::once(payload.len()), reply)?;
@@ -71,7 +71,7 @@ fn dump_collection(collection: Collection<'_>, now: UnixMillis) -> Result<Vec<u8
         return Err(PayloadError::TooLarge);
     }
     let (count, all) = (collection.len(), collection.iter());
-    Ok(match collection.kind() {
+    let payload = match collection.kind() {
         Kind::List => payload::build(|to| encode::list(count, all.map(|it| it.name), to)),
         Kind::Set => payload::build(|to| encode::set(count, all.map(|it| it.name), to)),
         Kind::SortedSet => {
@@ -86,7 +86,9 @@ fn dump_collection(collection: Collection<'_>, now: UnixMillis) -> Result<Vec<u8
             payload::build(|to| encode::hash(count, all.map(|it| [it.name, it.value]), to))
         }
         Kind::Stream => streams::dump::to_payload(collection, now)?,
-    })
+    };
+    payload::check_total_size(&payload, collection.kind(), count, DECODED_BYTES_MAX)?;
+    Ok(payload)
 }
 
 /// `key ttl payload [REPLACE] [ABSTTL] [IDLETIME seconds | FREQ frequency]`
@@ -177,12 +179,14 @@ enum Decoded {
 
 fn decode(payload: &[u8], keyspace: &Keyspace<'_>) -> Result<Decoded, PayloadError> {
     // Compression must not take a node further beyond its memory limit than other commands can.
-    let limits =
-        Limits { string_bytes_max: keyspace.value_bytes_max(), total_bytes_max: DECODED_BYTES_MAX };
+    let value_bytes_max = keyspace.value_bytes_max();
+    let string_bytes_max = keyspace.free_bytes().min(DECODED_BYTES_MAX).max(value_bytes_max);
+    let limits = Limits { string_bytes_max, total_bytes_max: DECODED_BYTES_MAX };
     let (collection, result) = match payload::decode(payload, limits)? {
+        Value::String(it) if it.len() > value_bytes_max => return Err(PayloadError::TooLarge),
         Value::String(string) => return Ok(Decoded::String(string)),
         Value::Collection(elements) => {
-            keyspace.build(elements.kind(), |editor| add_all(elements, keyspace.now(), editor))
+            keyspace.build(elements.kind(), |editor| add_all(elements, keyspace, editor))
         }
         Value::Stream(reader) => {
             keyspace.build(Kind::Stream, |editor| streams::dump::restore(reader, editor))
@@ -194,11 +198,12 @@ fn decode(payload: &[u8], keyspace: &Keyspace<'_>) -> Result<Decoded, PayloadErr
 /// Skips hash fields that have expired. A repeated field or member is an error.
 fn add_all(
     elements: Elements<'_>,
-    now: UnixMillis,
+    keyspace: &Keyspace<'_>,
     to: &mut Editor<'_>,
 ) -> Result<(), PayloadError> {
-    let kind = elements.kind();
+    let (kind, now, bytes_max) = (elements.kind(), keyspace.now(), keyspace.value_bytes_max());
     elements.read(|name, value, expiry| match kind {
+        _ if name.len() + value.len() > bytes_max => Err(PayloadError::TooLarge),
         Kind::List => {
             to.insert(to.read().len(), name);
             Ok(())

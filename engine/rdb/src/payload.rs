@@ -31,7 +31,10 @@ pub enum PayloadError {
     #[error("Bad data format")]
     Damaged,
     /// The value exceeds the [`Limits`].
-    #[error("the uncompressed value is too large to dump or restore: copy it in parts")]
+    #[error(
+        "the uncompressed value is too large to dump or restore, or for the free memory: copy it \
+         in parts"
+    )]
     TooLarge,
     /// The value has the named type.
     #[error("Bad data format: {0} values are not supported, so skip this key")]
@@ -108,6 +111,30 @@ pub fn decode(payload: &[u8], limits: Limits) -> Result<Value<'_>, PayloadError>
         let name = layout_of_type(code, format).map(|(name, _)| name);
         name.map_or(PayloadError::Damaged, PayloadError::UnsupportedType)
     })
+}
+
+/// Checks that a payload from [`build`] is within [`Limits::total_bytes_max`]. `element_count` is
+/// the length of its collection.
+///
+/// # Errors
+///
+/// [`PayloadError::TooLarge`] otherwise.
+pub fn check_total_size(
+    payload: &[u8],
+    kind: Kind,
+    element_count: usize,
+    total_bytes_max: usize,
+) -> Result<(), PayloadError> {
+    // Only the payload of a stream can be shorter than its strings.
+    let bound = payload.len() + 2 * element_count * STRING_OVERHEAD_BYTES;
+    if kind != Kind::Stream && bound <= total_bytes_max {
+        return Ok(());
+    }
+    match decode(payload, Limits { string_bytes_max: total_bytes_max, total_bytes_max })? {
+        Value::String(_) => Ok(()),
+        Value::Collection(elements) => elements.read(|_, _, _| Ok(())),
+        Value::Stream(reader) => reader.read(|_, _| Ok(())).map(drop),
+    }
 }
 
 /// Reads the collection in a payload.

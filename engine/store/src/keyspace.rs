@@ -62,7 +62,7 @@ pub struct Keyspace<'a> {
     /// Holds `lookups` while a command runs that is not read-only.
     paused_lookups: Option<&'a mut Lookups>,
     hot_keys: Option<&'a HotKeys>,
-    value_bytes_max: usize,
+    size_limits: SizeLimits,
     /// The eviction policy. While the undo log records, this is a use-counting policy;
     /// [`Self::policy`] has the real one.
     policy: Policy,
@@ -72,6 +72,19 @@ pub struct Keyspace<'a> {
     lender: Option<&'a Lender>,
     /// The undo log. Nearly always `None`, which costs nothing to drop.
     undo: Option<Box<UndoLog>>,
+}
+
+/// The maximum value size and the free memory. In one word, they cost a command one copy.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct SizeLimits(u64);
+
+impl SizeLimits {
+    /// Both sizes saturate at 4 GiB.
+    #[inline]
+    pub fn new(value_bytes_max: usize, free_bytes: usize) -> Self {
+        let half = |bytes: usize| bytes.min(u32::MAX as usize) as u64;
+        Self(half(free_bytes) << 32 | half(value_bytes_max))
+    }
 }
 
 impl<'a> Keyspace<'a> {
@@ -97,7 +110,7 @@ impl<'a> Keyspace<'a> {
             lookups: None,
             paused_lookups: None,
             hot_keys: None,
-            value_bytes_max: VALUE_BYTES_MAX,
+            size_limits: SizeLimits::new(VALUE_BYTES_MAX, 0),
             policy: Policy::Refuse,
             lacking_features: 0,
             lender: None,
@@ -110,7 +123,14 @@ impl<'a> Keyspace<'a> {
     #[must_use]
     #[inline]
     pub fn with_value_bytes_max(self, value_bytes_max: usize) -> Self {
-        Self { value_bytes_max, ..self }
+        self.with_size_limits(SizeLimits::new(value_bytes_max, 0))
+    }
+
+    /// As [`Self::with_value_bytes_max`], and also sets [`Self::free_bytes`].
+    #[must_use]
+    #[inline]
+    pub fn with_size_limits(self, size_limits: SizeLimits) -> Self {
+        Self { size_limits, ..self }
     }
 
     /// Sets the eviction policy. Uses of entries are counted if it is LRU or LFU.
@@ -186,7 +206,12 @@ impl<'a> Keyspace<'a> {
 
     /// The maximum size of a value.
     pub fn value_bytes_max(&self) -> usize {
-        self.value_bytes_max
+        self.size_limits.0 as u32 as usize
+    }
+
+    /// The memory that was recently free below the node's limit; 0 if unknown.
+    pub fn free_bytes(&self) -> usize {
+        (self.size_limits.0 >> 32) as usize
     }
 
     /// Wall time of this execution.

@@ -125,6 +125,18 @@ fn the_number_of_restored_elements_is_limited() {
 }
 
 #[test]
+fn a_value_with_too_many_strings_to_restore_is_not_dumped() {
+    for command in ["RPUSH k", "XADD k *"] {
+        let line = command.to_owned() + &" a".repeat(12_000);
+        let mut slot = slot_after(&format!("{line}|{line}"));
+        let payload = payload_of(&mut slot);
+        assert_eq!(replace(&mut slot, &payload), "+OK");
+        slot.run(&line);
+        assert!(slot.run("DUMP k").contains("too large"), "{command}");
+    }
+}
+
+#[test]
 fn an_uncompressed_payload_of_the_maximum_size_is_restored() {
     let entry = format!("XADD k 1 f {}", "v".repeat(500));
     for line in ["ZADD k 0.1234567890123456 a 0.2345678901234567 b", &entry] {

@@ -2,6 +2,7 @@
 
 mod blocking;
 mod databases;
+mod dump;
 mod field_expiry;
 mod functions;
 mod gathering;

@@ -106,7 +106,7 @@ impl Slots {
             #[inline(always)]
             |table| {
                 let mut keyspace = Keyspace::new(table, *hasher, now.wall, version, changes)
-                    .with_value_bytes_max(memory.value_bytes_max)
+                    .with_size_limits(memory.size_limits.get())
                     .with_policy(memory.policy)
                     .with_lender(call.shared_command_buffers)
                     .with_hot_keys(&counters.key_sampler.hot_keys)

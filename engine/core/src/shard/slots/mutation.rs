@@ -45,7 +45,7 @@ impl Slots {
         let dirty =
             table.modify_and_update_totals(&mut counters.entry_and_byte_totals, slot, |table| {
                 let mut keyspace = Keyspace::new(table, *hasher, now.wall, version, changes)
-                    .with_value_bytes_max(memory.value_bytes_max)
+                    .with_size_limits(memory.size_limits.get())
                     .with_policy(memory.policy)
                     .with_lacking_features(members.lacking_features())
                     .with_lender(&env.shared_command_buffers)

@@ -316,7 +316,7 @@ impl KeyspaceSettings<'_> {
     ) -> Keyspace<'k> {
         tables.select(self.database);
         Keyspace::new(tables, self.hasher, self.wall, self.version, changes)
-            .with_value_bytes_max(self.memory.value_bytes_max)
+            .with_size_limits(self.memory.size_limits.get())
             .with_policy(self.memory.policy)
             .with_lookups(lookups)
             .with_hot_keys(self.hot_keys)
