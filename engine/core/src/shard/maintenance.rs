@@ -97,7 +97,7 @@ impl Maintenance {
 
     /// Inspects a replication message before the local replica gets it. Returns true if the message
     /// is consumed here, and must not reach the replica. Also records an incoming leader transfer,
-    /// so that it is not reversed at once.
+    /// so that it is not reversed at once, and an incoming vote.
     #[inline]
     pub(crate) fn intercept_message(
         &mut self,
@@ -106,8 +106,12 @@ impl Maintenance {
         from: NodeId,
         message: &SlotMessage,
     ) -> bool {
-        if matches!(message.body, Body::Stand(_)) {
-            self.migrations.queue.record_transfer(message.slot, from, env.context.now.moment);
+        match message.body {
+            Body::Stand(_) => {
+                self.migrations.queue.record_transfer(message.slot, from, env.context.now.moment);
+            }
+            Body::Vote { pre } => self.elections.on_vote(message.slot, pre),
+            _ => {}
         }
         self.recovery.intercept_message(slots, env, from, message)
     }
@@ -141,6 +145,7 @@ impl Maintenance {
         env: &mut ShardEnv,
         liveness_changes: &LivenessChanges,
     ) {
+        self.elections.tick();
         self.defrag.start_if_fragmented(&env.context);
         for node in &liveness_changes.no_longer_silent {
             slots.mark_slots_shared_with(*node);
@@ -155,7 +160,7 @@ impl Maintenance {
         self.recovery.poll_next_slot_range(slots, env);
         self.route_digest_sender.send_if_due(slots, env);
         self.directory_sweep.tick(slots, env);
-        (self.elections.has_more_work, self.expiry.next_sweep_at) = (true, env.context.now.moment);
+        self.expiry.next_sweep_at = env.context.now.moment;
     }
 
     /// Continues every job that is due.

@@ -114,6 +114,25 @@ fn failover_completes_on_slow_links() {
     });
 }
 
+/// The survivors' shards run in turn, so that each vote takes longer than the usual backoff.
+#[test]
+#[ignore = "needs minutes, or the few-slots feature"]
+fn failover_completes_on_overloaded_nodes() {
+    for_seeds("failover_completes_on_overloaded_nodes", SEEDS, |seed| {
+        let mut world = cluster_with_three_replicas(seed, 3, 0);
+        world.kill(2);
+        let mut leaderless: Vec<Slot> = Slot::all().collect();
+        let has_failed_over = (0..600).any(|round| {
+            world.run(Duration::from_millis(10));
+            leaderless.retain(|slot| world.server_of(*slot).is_none());
+            world.stall_shards(round % 2, 2 * SECOND);
+            world.run(SECOND);
+            leaderless.is_empty()
+        });
+        assert!(has_failed_over, "{}", world.describe());
+    });
+}
+
 #[test]
 #[ignore = "needs minutes, or the few-slots feature"]
 fn a_join_and_a_restart_cause_no_client_error() {

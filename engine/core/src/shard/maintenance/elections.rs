@@ -2,6 +2,10 @@
 //!
 //! The first live voter in placement order campaigns as soon as the leader is silent, and the next
 //! one a little later, to avoid split votes.
+//!
+//! A retry discards the votes of the previous campaign. On overloaded nodes, retries at fixed times
+//! would all come before the votes, and add to the load. So campaigns have a clock of their own,
+//! which is stopped while votes arrive, and late votes lengthen the backoff.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -15,6 +19,7 @@ use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
 use crate::shard::slots::Slots;
 use crate::shard::slots::successor::needs_successor;
+use crate::shard::turn::TICK_INTERVAL;
 
 /// The delay between the campaigns of two voters in order: many times the length of an election.
 const CAMPAIGN_DELAY_PER_RANK: Duration = Duration::from_millis(150);
@@ -26,6 +31,9 @@ const ELECTION_TIMEOUT: Duration = Duration::from_millis(300);
 /// How often the backoff doubles at most, once after each failed campaign: to more than a second.
 const BACKOFF_DOUBLINGS_MAX: u32 = 2;
 
+/// How often the backoff doubles beyond that, once for each vote that did not win: to 10 s or more.
+const LATE_VOTE_DOUBLINGS_MAX: u32 = 3;
+
 /// Limit on the campaigns that one turn starts: about a millisecond. The next turn continues.
 const CAMPAIGNS_PER_TURN_MAX: usize = 1024;
 
@@ -33,25 +41,60 @@ const CAMPAIGNS_PER_TURN_MAX: usize = 1024;
 /// prevent elections.
 const CONGESTION_WAIT_MAX: Duration = Duration::from_secs(1);
 
+/// The next campaign in a leaderless slot.
+#[derive(Clone, Copy, Debug, Default)]
+struct Plan {
+    /// By the clock of [`Elections`].
+    at: Moment,
+    /// The campaigns so far.
+    tries: u32,
+    /// The votes that these have received, without pre-votes.
+    votes: u32,
+}
+
+impl Plan {
+    fn backoff_factor(self) -> u32 {
+        1 << self.tries.min(BACKOFF_DOUBLINGS_MAX + self.votes.min(LATE_VOTE_DOUBLINGS_MAX))
+    }
+}
+
 /// The planned campaigns of a shard.
 #[derive(Debug, Default)]
 pub(super) struct Elections {
-    /// For each leaderless slot: when the local replica campaigns, and its failed attempts so far.
-    planned_campaigns: BTreeMap<Slot, (Moment, u32)>,
+    planned_campaigns: BTreeMap<Slot, Plan>,
+    /// Counts the ticks without a vote. A tick that comes late counts no more than another.
+    clock: Moment,
+    has_vote_since_tick: bool,
     /// Some campaigns may be due.
     pub(super) has_more_work: bool,
 }
 
 impl Elections {
+    /// Advances the clock, unless further votes are likely to be queued.
+    pub(super) fn tick(&mut self) {
+        if !std::mem::take(&mut self.has_vote_since_tick) {
+            self.clock = self.clock + TICK_INTERVAL;
+        }
+        self.has_more_work = true;
+    }
+
+    /// Records a vote or pre-vote for the local replica.
+    pub(super) fn on_vote(&mut self, slot: Slot, is_pre_vote: bool) {
+        if let Some(plan) = self.planned_campaigns.get_mut(&slot) {
+            plan.votes += u32::from(!is_pre_vote);
+            self.has_vote_since_tick = true;
+        }
+    }
+
     /// Starts the campaigns that are due, as many as the turn and the links allow. Each is planned
     /// again with backoff, and dropped once its slot has a leader.
     pub(crate) fn start_due_campaigns(&mut self, slots: &mut Slots, env: &mut ShardEnv) {
-        let (now, congested) = (env.context.now.moment, env.peers.congested_nodes());
+        let (now, congested) = (self.clock, env.peers.congested_nodes());
         let is_congested = |slot: Slot| {
             let group = slots.group(slot);
             group.is_some_and(|group| congested.iter().any(|node| group.config().has_voter(*node)))
         };
-        let is_due = |(slot, (at, _)): &(&Slot, &(Moment, u32))| {
+        let is_due = |(slot, Plan { at, .. }): &(&Slot, &Plan)| {
             *at <= now
                 && (now.since(*at) > CONGESTION_WAIT_MAX
                     || congested.is_empty()
@@ -61,21 +104,21 @@ impl Elections {
         // Earliest first, or the next voter in order would campaign in the same slots at the same
         // time.
         let mut planned_campaigns: Vec<(Moment, Slot)> =
-            planned_campaigns.map(|(slot, (at, _))| (*at, *slot)).collect();
+            planned_campaigns.map(|(slot, plan)| (plan.at, *slot)).collect();
         planned_campaigns.sort_unstable();
         self.has_more_work = planned_campaigns.len() > CAMPAIGNS_PER_TURN_MAX;
         for (_, slot) in planned_campaigns.into_iter().take(CAMPAIGNS_PER_TURN_MAX) {
-            let tries = self.planned_campaigns.remove(&slot).map_or(0, |(_, tries)| tries);
+            let plan = self.planned_campaigns.remove(&slot).unwrap_or_default();
             let slot_index = slots.slot_index(slot);
             let Some(group) = &slots.local_slots[slot_index].group else { continue };
-            let has_won = tries > 0 && group.is_leader();
+            let has_won = plan.tries > 0 && group.is_leader();
             slots.publications.may_lack_events |=
                 has_won && env.context.settings.event_classes.publishes();
             if lacks_leader(env, group) {
                 // Answers may be delayed by the vote requests of all other slots.
-                let pause = (ELECTION_TIMEOUT + jitter(&env.context, slot))
-                    * (1 << tries.min(BACKOFF_DOUBLINGS_MAX));
-                self.planned_campaigns.insert(slot, (now + pause, tries + 1));
+                let pause = (ELECTION_TIMEOUT + jitter(&env.context, slot)) * plan.backoff_factor();
+                self.planned_campaigns
+                    .insert(slot, Plan { at: now + pause, tries: plan.tries + 1, ..plan });
                 slots.transfer_vote_to_successor(env, slot_index);
                 slots.with_group_then_run_effects(env, slot_index, |group, grants, out| {
                     group.campaign(grants, out);
@@ -109,8 +152,7 @@ impl Elections {
         } else if group.leader() == node {
             slots.pending_checks.slots_to_check_for_retransmit.insert(slot);
             if lacks_leader(env, group) {
-                let at =
-                    env.context.now.moment + CAMPAIGN_DELAY_PER_RANK * campaign_rank(env, group);
+                let at = self.clock + CAMPAIGN_DELAY_PER_RANK * campaign_rank(env, group);
                 self.plan_campaign(slot, at);
             }
         }
@@ -120,9 +162,8 @@ impl Elections {
     pub(super) fn on_leader_lost(&mut self, slots: &Slots, env: &ShardEnv, slot: Slot) {
         let Some(group) = slots.group(slot) else { return };
         if !self.planned_campaigns.contains_key(&slot) && lacks_leader(env, group) {
-            let at = env.context.now.moment
-                + ELECTION_TIMEOUT
-                + CAMPAIGN_DELAY_PER_RANK * campaign_rank(env, group);
+            let at =
+                self.clock + ELECTION_TIMEOUT + CAMPAIGN_DELAY_PER_RANK * campaign_rank(env, group);
             self.plan_campaign(slot, at);
         }
     }
@@ -131,16 +172,16 @@ impl Elections {
     /// Otherwise both would campaign and split the votes if the network delay exceeds the delay
     /// between their ranks.
     pub(super) fn postpone_campaign(&mut self, context: &Context, slot: Slot) {
-        let at = context.now.moment + ELECTION_TIMEOUT + jitter(context, slot);
-        if let Some((planned, _)) = self.planned_campaigns.get_mut(&slot) {
-            *planned = at.max(*planned);
+        let at = self.clock + ELECTION_TIMEOUT + jitter(context, slot);
+        if let Some(plan) = self.planned_campaigns.get_mut(&slot) {
+            plan.at = at.max(plan.at);
         }
     }
 
     /// Plans a campaign at `at`, unless an earlier one is planned.
     fn plan_campaign(&mut self, slot: Slot, at: Moment) {
-        let (planned, _) = self.planned_campaigns.entry(slot).or_insert((at, 0));
-        *planned = at.min(*planned);
+        let plan = self.planned_campaigns.entry(slot).or_insert(Plan { at, ..Plan::default() });
+        plan.at = at.min(plan.at);
     }
 }
 
