@@ -81,4 +81,8 @@ fn a_save_fails_while_the_only_replica_of_a_slot_is_down() {
         assert_ne!(reply, Reply::ok());
         reply.text().contains("no live leader").then_some(()).ok_or(reply.text())
     });
+    // This node has had no save that timed out.
+    let mut client = cluster.nodes[1].connect();
+    assert!(client.call(&["BGSAVE"]).error().is_some());
+    assert!(client.call(&["INFO", "persistence"]).text().contains("rdb_last_bgsave_status:err"));
 }

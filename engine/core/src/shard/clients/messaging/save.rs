@@ -42,14 +42,14 @@ impl Messaging {
             .is_some_and(|it| it.session.listener_kind == ListenerKind::Client)
         {
             if !members.majority && members.nodes.len() > 1 {
-                io.connections.send_error(client, NO_MAJORITY_ERROR);
+                refuse(io, client, NO_MAJORITY_ERROR);
                 return true;
             }
             shards
                 .extend(io.peer_shards(|id| members.node(id).is_some_and(|it| it.state.is_live())));
             let asked: BTreeSet<_> = shards.iter().map(|shard| shard.node).collect();
             if Slot::all().any(|slot| !asked.contains(&io.slots.routes.get(slot).leader)) {
-                io.connections.send_error(client, NO_LEADER_ERROR);
+                refuse(io, client, NO_LEADER_ERROR);
                 return true;
             }
         }
@@ -58,6 +58,11 @@ impl Messaging {
         self.queries.begin(io, client, &shards, &[b"FSYNC"], merged);
         true
     }
+}
+
+fn refuse(io: &mut MessagingIo<'_>, client: ConnectionId, error: &str) {
+    io.env.context.shared[0].saving.has_save_failed.set(1);
+    io.connections.send_error(client, error);
 }
 
 /// Records the outcome of a save for INFO, and replies.
