@@ -216,14 +216,21 @@ impl Slots {
     ) -> Option<TentativeChange> {
         let (slot, Commands { kind, format, body }) = (self.slot_at(slot_index), run.commands);
         let LocalSlot { table, group, transition_state, .. } = &mut self.local_slots[slot_index];
-        let Context { hasher, memory, counters, now, .. } = &mut env.context;
+        let Context { hasher, memory, counters, now, members, .. } = &mut env.context;
         let mut no_locks = LockHolder::new(run.id, now.wall, now.moment);
         let holder = transition_state.as_mut().and_then(|it| it.locks.holder(run.id));
         let LockHolder { writes, wall, .. } = holder.unwrap_or(&mut no_locks);
         let version = group.as_ref()?.next_version();
         let hot_keys = &counters.key_sampler.hot_keys;
-        let view =
-            KeyspaceSettings { hasher: *hasher, wall: *wall, version, database, memory, hot_keys };
+        let view = KeyspaceSettings {
+            hasher: *hasher,
+            wall: *wall,
+            version,
+            database,
+            memory,
+            hot_keys,
+            lacking_features: members.lacking_features(),
+        };
         let spans = &mut self.scratch.argument_spans;
         let mut execution = execution(slot, body, spans, &mut self.scripts);
         let mut execute =
@@ -304,6 +311,7 @@ struct KeyspaceSettings<'a> {
     database: Database,
     memory: &'a MemoryLimit,
     hot_keys: &'a HotKeys,
+    lacking_features: u64,
 }
 
 impl KeyspaceSettings<'_> {
@@ -320,6 +328,7 @@ impl KeyspaceSettings<'_> {
             .with_policy(self.memory.policy)
             .with_lookups(lookups)
             .with_hot_keys(self.hot_keys)
+            .with_lacking_features(self.lacking_features)
     }
 }
 
