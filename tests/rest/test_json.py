@@ -112,7 +112,9 @@ def test_a_collection_beyond_the_limits_is_read_in_pages(rest, node):
 def test_a_replacement_beyond_the_limits_of_a_node_keeps_the_old_elements():
     with cluster(1, "--value-bytes-max=1m") as (node,), Gateway(node) as rest:
         rest.ask("PUT", "/v1/list/k", ["old"])
-        assert rest.ask("PUT", "/v1/list/k", ["v" * (MIB + 1)]).status >= 400
+        for method in ("PUT", "POST"):
+            for length in (MIB + 1, 12 * MIB):
+                assert rest.ask(method, "/v1/list/k", ["v" * length]).status == 413
         node.connect().call("CONFIG", "SET", "maxmemory", 1)
         assert until(PATIENCE, lambda: rest.ask("PUT", "/v1/kv/other", "v").status == 507)
         assert rest.ask("PUT", "/v1/list/k", ["new"]).status == 507

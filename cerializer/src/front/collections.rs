@@ -29,9 +29,10 @@ impl Service {
             Method::GET | Method::HEAD => {
                 self.read_collection(key.borrowed(), &Read::parse(kind, &request)?).await
             }
-            Method::PUT | Method::POST => {
-                self.write_collection(kind, key.borrowed(), request).await
-            }
+            Method::PUT | Method::POST => self
+                .write_collection(kind, key.borrowed(), request)
+                .await
+                .map_err(explain_long_element),
             Method::DELETE => {
                 self.handle_delete(WriteRequest::for_key(key, &request)?, request.uri().query())
                     .await
@@ -142,6 +143,15 @@ fn explain_wrong_type(kind: collection::Kind, problem: Problem) -> Problem {
         kind.name()
     );
     Problem::new(Kind::WrongType, detail)
+}
+
+/// A node closes the connection at an oversized argument, so the command and its EXEC never run.
+fn explain_long_element(problem: Problem) -> Problem {
+    if !problem.detail.contains("ERR Protocol error: invalid bulk length") {
+        return problem;
+    }
+    let detail = "an element exceeds the node's --value-bytes-max: nothing was written";
+    Problem::new(Kind::BodyTooLarge, detail)
 }
 
 fn too_large_problem() -> Problem {

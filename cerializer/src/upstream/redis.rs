@@ -4,6 +4,7 @@
 use std::cell::RefCell;
 use std::future::poll_fn;
 use std::io;
+use std::task::Poll;
 
 use piccolo_schema::database::Database;
 use piccolo_schema::kv::Reason;
@@ -135,16 +136,27 @@ impl Connection {
         while !progress.is_whole(&replies).map_err(io::Error::other)? {
             replies.reserve(READ_BUFFER_BYTES);
             poll_fn(|cx| {
-                send_available(&mut stream, cx, &mut unsent)?;
-                poll_receive(&mut stream, cx, &mut replies)
+                // A node that closes the connection has said why, so read after a failed write too.
+                let sent = send_available(&mut stream, cx, &mut unsent);
+                match (sent, poll_receive(&mut stream, cx, &mut replies)) {
+                    (Err(error), Poll::Pending) => Poll::Ready(Err(error)),
+                    (_, received) => received,
+                }
             })
-            .await?;
+            .await
+            .map_err(|error| protocol_error(&replies).unwrap_or(error))?;
             if !fits(replies.len()) {
                 return Ok(None);
             }
         }
         Ok(Some(replies))
     }
+}
+
+/// The error with which the node has closed the connection, if `replies` end with one.
+fn protocol_error(replies: &[u8]) -> Option<io::Error> {
+    let Token::Error(why) = resp::tokens(replies).last()? else { return None };
+    why.starts_with(b"ERR Protocol error").then(|| io::Error::other(String::from_utf8_lossy(why)))
 }
 
 /// Runs a setup step, which precedes any client command, under the connect timeout.
