@@ -64,6 +64,7 @@ impl Export {
         let (info, start) = (fail_on_error_reply(info)?, format!("db{}:", self.database));
         Ok(String::from_utf8_lossy(&info)
             .lines()
-            .any(|line| line.starts_with(&start) && line.contains("keys_with_volatile_items")))
+            .filter_map(|line| line.strip_prefix(&start)?.split_once("keys_with_volatile_items="))
+            .any(|(_, count)| count != "0"))
     }
 }

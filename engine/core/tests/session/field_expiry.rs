@@ -73,6 +73,8 @@ fn a_sweep_publishes_the_expiry_invalidates_caches_and_is_counted() {
         let messages = node.call(subscriber, "").replace("*3 $7 message $16 __keyspace@0__:h ", "");
         assert_eq!(messages, "$8 hexpired $3 del");
         assert_eq!(node.call(cache, ""), ">2 $10 invalidate *1 $1 h");
+        let info = node.call(node.client, "SET k v\nINFO keyspace");
+        assert!(info.ends_with(",keys_with_volatile_items=0"), "{info}");
         let counts = "expired_keys:0 expired_fields:2 expired_subkeys:2";
         assert!(node.call(node.client, "INFO stats").contains(counts));
     }

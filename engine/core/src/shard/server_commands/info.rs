@@ -11,7 +11,7 @@ use piccolo_command::number::{CommandNumber, OTHER};
 use piccolo_command::script::gauges::ScriptKind;
 use piccolo_command::{self as command, REDIS_VERSION};
 use piccolo_resp::Args;
-use piccolo_schema::features::KEY_COUNTS;
+use piccolo_schema::features::{FIELD_EXPIRY, KEY_COUNTS};
 use piccolo_schema::ids::{NodeId, Slot};
 use piccolo_store::Policy;
 use piccolo_store::slot_set::SlotSet;
@@ -149,8 +149,18 @@ impl ServerCommandCall<'_> {
             self.info_text(args, listener_kind),
             groups.into_values().collect(),
             uncounted,
+            is_field_expiry_in_use(context),
         )
     }
+}
+
+/// Whether a client of this node has run HEXPIRE or a related command.
+fn is_field_expiry_in_use(context: &Context) -> bool {
+    publish_counters(context);
+    let calls = |number| sum_over_shards(context, |it| it.calls.get(number, CallResult::Ok));
+    command::lookup::all_with_subcommands().any(|it| {
+        it.requires() & FIELD_EXPIRY != 0 && it.group_name() == "hash" && calls(it.number) > 0
+    })
 }
 
 /// Publishes this shard's counters, then sums the resettable counters over all shards.

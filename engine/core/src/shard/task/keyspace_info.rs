@@ -5,7 +5,6 @@
 //! requested slots that it leads. No slot is counted twice, even while leaders change.
 
 use std::collections::BTreeMap;
-use std::fmt;
 use std::time::Duration;
 
 use piccolo_resp::{Reply, value};
@@ -34,6 +33,8 @@ pub(crate) struct KeyspaceInfo {
     counts: KeyCounts,
     /// The number of slots that were given up on, because no leader answered for them.
     uncounted_slot_count: usize,
+    /// Whether clients of this node use the expiry of hash fields.
+    is_field_expiry_in_use: bool,
 }
 
 impl KeyspaceInfo {
@@ -43,6 +44,7 @@ impl KeyspaceInfo {
         preceding_text: String,
         uncounted_slot_sets: Vec<SlotSet>,
         uncounted_slot_count: usize,
+        is_field_expiry_in_use: bool,
     ) -> Self {
         let slot_set_indices_to_request = (0..uncounted_slot_sets.len()).collect();
         Self {
@@ -51,6 +53,7 @@ impl KeyspaceInfo {
             slot_set_indices_to_request,
             counts: KeyCounts::default(),
             uncounted_slot_count,
+            is_field_expiry_in_use,
         }
     }
 
@@ -90,12 +93,26 @@ impl KeyspaceInfo {
 
     /// Writes the whole reply to INFO, ending with the key counts and any uncounted slots.
     pub(super) fn write(&self, reply: &mut Reply<'_>) {
-        let Self { preceding_text, counts, .. } = self;
+        let preceding_text = &self.preceding_text;
+        let lines: String =
+            self.counts.0.iter().map(|(number, it)| self.line(*number, it)).collect();
         let text = match self.uncounted_slot_count {
-            0 => format!("{preceding_text}{counts}"),
-            slots => format!("{preceding_text}{counts}piccolo_uncounted_slots:{slots}\r\n"),
+            0 => format!("{preceding_text}{lines}"),
+            slots => format!("{preceding_text}{lines}piccolo_uncounted_slots:{slots}\r\n"),
         };
         reply.verbatim(*b"txt", &text);
+    }
+
+    fn line(&self, database: u64, counts: &DatabaseCounts) -> String {
+        let DatabaseCounts { keys, keys_with_ttl, hashes_with_field_ttl, .. } = *counts;
+        let average = counts.sampled_ttl_sum_millis / counts.ttl_samples.max(1);
+        let line = format!("db{database}:keys={keys},expires={keys_with_ttl},avg_ttl={average}");
+        // Some monitoring tools reject a fourth count, so it appears only when it is needed.
+        if self.is_field_expiry_in_use || hashes_with_field_ttl > 0 {
+            format!("{line},keys_with_volatile_items={hashes_with_field_ttl}\r\n")
+        } else {
+            line + "\r\n"
+        }
     }
 }
 
@@ -162,22 +179,5 @@ impl KeyCounts {
             sum.hashes_with_field_ttl = sum.hashes_with_field_ttl.saturating_add(hashes);
         }
         SlotSet::from_bitmap(counted)
-    }
-}
-
-/// The lines of INFO's keyspace section.
-impl fmt::Display for KeyCounts {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.iter().try_for_each(|(number, counts)| {
-            let DatabaseCounts { keys, keys_with_ttl, ttl_samples, sampled_ttl_sum_millis, .. } =
-                *counts;
-            let average = sampled_ttl_sum_millis / ttl_samples.max(1);
-            write!(out, "db{number}:keys={keys},expires={keys_with_ttl},avg_ttl={average}")?;
-            // Some monitoring tools reject a fourth count, so it appears only when it is needed.
-            match counts.hashes_with_field_ttl {
-                0 => write!(out, "\r\n"),
-                hashes => write!(out, ",keys_with_volatile_items={hashes}\r\n"),
-            }
-        })
     }
 }
