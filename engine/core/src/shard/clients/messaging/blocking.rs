@@ -5,38 +5,35 @@
 //! when a leader answers one. A client has at most one take in flight, and its timeout and CLIENT
 //! UNBLOCK wait for that take. So this shard alone decides whether the command returns elements.
 
+mod requests;
+mod waiter;
+
 use std::collections::BTreeSet;
-use std::ops::Range;
 use std::time::Duration;
 
-use piccolo_command::blocking::take::{RECEIPT_LIFETIME_MILLIS, Take, TakeAnswer};
-use piccolo_command::blocking::{Awaited, Blocking, Timeout, encode_with_keys};
-use piccolo_command::cross_slot::CrossSlotPlan;
-use piccolo_command::{Command, ReplyErrorKind};
-use piccolo_resp::{Args, OwnedArgs, Reply, value};
-use piccolo_schema::database::Database;
-use piccolo_schema::ids::Slot;
+use piccolo_command::ReplyErrorKind;
+use piccolo_command::blocking::Blocking;
+use piccolo_command::blocking::take::{RECEIPT_LIFETIME_MILLIS, TakeAnswer};
+use piccolo_resp::value;
 use piccolo_schema::lender::Lender;
 use piccolo_schema::time::Moment;
 use slab::Slab;
-use smallvec::SmallVec;
 
-use super::io::{LeaderRequest, MessagingIo};
-use super::owner::Purpose;
-use super::receipts::{self, LongReceipts};
+use super::io::MessagingIo;
+use super::receipts::LongReceipts;
 use super::returns::{Popped, Returns, UnsentPops};
 use crate::shard::clients::connection::Connection;
 use crate::shard::clients::dispatch::Invocation;
-use crate::shard::clients::dispatch::transactions;
-use crate::shard::clients::forwarding::direct::Target;
 use crate::shard::clients::reply_order::ReplyTo;
 use crate::shard::clients::users::checks::deny;
-use crate::shard::mesh::direct::with_args;
 use crate::shard::mesh::error::ClusterError;
 use crate::shard::mesh::work::{DEADLINE, LEADER_WAIT_MAX, Requester};
-use crate::shard::task::{QueuedCommand, encode_command};
 use crate::shard::transport::ConnectionId;
 use crate::stats::calls::CallResult;
+use requests::{forward_take, send_waits, spawn_move, take_on_fast_path};
+use waiter::{KeyRun, OpenTake, WaitState, Waiter, key_runs};
+
+pub(super) use waiter::EndOfWait;
 
 /// How long a take (one attempt to pop) with an unknown outcome is repeated. The last repeat must
 /// arrive before the take's receipt expires.
@@ -47,171 +44,6 @@ pub(super) const REPEAT_TIME_MAX: Duration =
 const RUNS_MAX: usize = 4096;
 const TOO_MANY_SLOTS_ERROR: &str = "ERR the keys are spread over more than 4096 slots: name fewer \
     keys, or give them the same {hashtag}";
-
-const UNBLOCKED_ERROR: &[u8] = b"-UNBLOCKED client unblocked via CLIENT UNBLOCK\r\n";
-
-/// Why a client stops waiting.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum EndOfWait {
-    /// The command's timeout has passed, or CLIENT UNBLOCK has the same effect: the reply is null.
-    Timeout,
-    /// CLIENT UNBLOCK with ERROR.
-    Unblocked,
-    /// A member whose version has no blocking commands has joined.
-    OldMember,
-    /// The client's user has lost the permission.
-    Denied,
-    /// The node stops, and closes the connection.
-    Shutdown,
-}
-
-/// Consecutive keys of a command that share a slot.
-#[derive(Debug)]
-struct KeyRun {
-    slot: Slot,
-    /// The argument indices of the keys.
-    keys: Range<usize>,
-    /// The state of the request that waits at the slot's leader for these keys.
-    wait: WaitState,
-}
-
-/// The state of the WAIT request by which a slot's leader reports that a key has elements.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum WaitState {
-    NotSent,
-    /// The WAIT with this request id waits at the leader.
-    Sent(u64),
-    /// The leader has answered the WAIT with this request id, so a take is due.
-    Woken(u64),
-    /// The WAIT was dropped, and is sent again at the next tick.
-    Lost,
-}
-
-/// A take (one attempt of a blocking command to pop or read) whose outcome is not known yet.
-#[derive(Clone, Copy, Debug)]
-struct OpenTake {
-    /// The index of the [`KeyRun`] whose keys the take tries.
-    run: usize,
-    /// Identifies the take in its receipt, so that a repeated take pops nothing twice.
-    number: u64,
-    first_sent_at: Moment,
-    /// The take was sent before, with an unknown outcome.
-    is_repeat: bool,
-    /// The id of the WAIT request that woke the client; 0 for none.
-    wait: u64,
-}
-
-/// One blocking command in progress, such as a BLPOP, at its client's shard.
-#[derive(Debug)]
-struct Waiter {
-    /// Where the reply goes. `None` once the client has gone, while a take is still open.
-    client: Option<ReplyTo>,
-    command: &'static Command,
-    args: OwnedArgs,
-    /// The command's parsed keys, timeout and count.
-    blocking: Blocking,
-    database: Database,
-    resp3: bool,
-    started_at: Moment,
-    /// The command's keys, grouped into consecutive keys that share a slot.
-    runs: SmallVec<[KeyRun; 1]>,
-    /// How many of `runs` were tried once. The command blocks only after all were empty.
-    runs_tried: usize,
-    /// The attempt to pop or read that is in flight.
-    take: Option<OpenTake>,
-    /// For XREAD and XREADGROUP: the number of streams with entries so far, and their encoded part
-    /// of the reply.
-    streams: (usize, Vec<u8>),
-    /// For XREAD: the last id of each stream tried so far, which replaces `$`.
-    last_stream_ids: Vec<Vec<u8>>,
-    /// The command has found nothing, and counts as a blocked client.
-    has_waited: bool,
-    /// Why the client is to stop waiting without elements; `None` until then.
-    end: Option<EndOfWait>,
-    /// The reply for [`EndOfWait::Denied`].
-    denial_error: Option<Box<str>>,
-    /// The senders of CLIENT UNBLOCK requests, which are answered once the take in flight is.
-    unblockers: Vec<Requester>,
-    /// The unsent pops of a client that has gone, which are undone after the take in flight.
-    earlier_pops: Vec<Popped>,
-}
-
-impl Waiter {
-    /// When the command times out; `None` if it has no timeout to wait for.
-    fn deadline(&self) -> Option<Moment> {
-        let Timeout::After(timeout) = self.blocking.timeout else { return None };
-        Some(self.started_at + timeout)
-    }
-
-    /// Whether the command removes elements from the database, so that they can be lost.
-    fn pops(&self) -> bool {
-        self.blocking.return_place().is_some()
-    }
-
-    /// Whether it is a BLMOVE to another slot, whose take is a transaction.
-    fn moves_across_slots(&self) -> bool {
-        self.command.cross_slot() == Some(CrossSlotPlan::MoveElement)
-            && self.database.home(self.args.args().get(2)) != self.runs[0].slot
-    }
-
-    /// Calls `use_args` with the command's arguments, reduced to the keys of one [`KeyRun`].
-    fn with_args_of_run<R>(
-        &self,
-        run: usize,
-        use_args: impl FnOnce(&Args<'_>, &Blocking) -> R,
-    ) -> R {
-        if self.runs.len() == 1 {
-            return use_args(&self.args.args(), &self.blocking);
-        }
-        let (mut blocking, kept) =
-            (self.blocking.clone(), self.runs[run].keys.clone().collect::<Vec<_>>());
-        let body = encode_with_keys(self.command, &self.args.args(), blocking.keys.clone(), &kept);
-        blocking.keys.end = blocking.keys.start + kept.len();
-        with_args(&body, |args| use_args(args, &blocking)).expect("the command was just encoded")
-    }
-
-    /// Records the ids that a first take of XREAD has found. After the last one they replace each
-    /// `$`, so that no entry that is added later is skipped.
-    fn resolve_last_ids(&mut self, ids: &[u8]) {
-        if self.blocking.awaited != Awaited::Entries || self.has_waited {
-            return;
-        }
-        let ids = value::array_items(ids).into_iter().flatten().filter_map(value::bulk);
-        self.last_stream_ids.extend(ids.map(<[u8]>::to_vec));
-        if self.last_stream_ids.len() == self.blocking.keys.len() {
-            let (args, ids) = (self.args.args(), std::mem::take(&mut self.last_stream_ids));
-            let mut words: Vec<&[u8]> = args.iter().collect();
-            for (word, id) in words[self.blocking.keys.end..].iter_mut().zip(&ids) {
-                *word = if *word == b"$" { id } else { word };
-            }
-            let resolved = with_args(&encode_command(&words), |it| it.owned(&Lender::default()));
-            self.args = resolved.expect("the command was just encoded");
-        }
-    }
-
-    /// The reply once no further take is to be sent; `None` while the client is to wait.
-    fn final_reply(&self) -> Option<Vec<u8>> {
-        let mut bytes = Vec::new();
-        let mut reply = Reply::new(&mut bytes, self.resp3);
-        match (self.streams.0, self.end) {
-            (0, None) if self.blocking.timeout != Timeout::NoWait => return None,
-            (0, None | Some(EndOfWait::Timeout)) => reply.null_array(),
-            (0, Some(EndOfWait::Unblocked)) => reply.raw(UNBLOCKED_ERROR),
-            (0, Some(EndOfWait::OldMember)) => reply.raw(&ClusterError::MemberLacksFeature.reply()),
-            (0, Some(EndOfWait::Denied)) => reply.error(self.denial_error.as_deref()?),
-            (0, Some(EndOfWait::Shutdown)) => {}
-            (count, _) => {
-                if self.resp3 {
-                    reply.map(count);
-                } else {
-                    reply.array(count);
-                }
-                reply.raw(&self.streams.1);
-            }
-        }
-        Some(bytes)
-    }
-}
 
 /// The blocked clients of one shard.
 #[derive(Debug, Default)]
@@ -616,91 +448,5 @@ impl BlockedClients {
         };
         let is_it = |waiter: &Waiter| waiter.client.is_some_and(|to| has_id(to.connection_id));
         self.waiters.iter().find(|(_, waiter)| is_it(waiter)).map(|(index, _)| index)
-    }
-}
-
-/// Splits the keys at these argument indices wherever the slot changes.
-fn key_runs(args: &Args<'_>, keys: Range<usize>, database: Database) -> SmallVec<[KeyRun; 1]> {
-    let mut runs = SmallVec::<[KeyRun; 1]>::new();
-    for key in keys {
-        let slot = database.home(args.get(key));
-        match runs.last_mut().filter(|run| run.slot == slot) {
-            Some(run) => run.keys.end = key + 1,
-            None => runs.push(KeyRun { slot, keys: key..key + 1, wait: WaitState::NotSent }),
-        }
-    }
-    runs
-}
-
-/// Executes a take at once if its slot allows the fast path. Its answer then cannot be lost, so it
-/// needs no receipt.
-fn take_on_fast_path(
-    io: &mut MessagingIo<'_>,
-    slot: Slot,
-    database: Database,
-    (command, args, blocking, resp3): (&'static Command, Args<'_>, &Blocking, bool),
-    wait: u64,
-) -> Option<Vec<u8>> {
-    let context = &io.env.context;
-    if command.needs_memory() && context.is_full() {
-        return None;
-    }
-    let slot_index =
-        io.slots.slot_index_if_fast_path(context, slot, database, command.is_write())?;
-    let wait = (wait != 0).then_some((context.me, context.index, wait));
-    let take =
-        Take { command, args, blocking, resp3, receipt: None, oom_error: None, yields: false };
-    Some(io.slots.run_take(io.env, slot_index, database, &take, wait).0)
-}
-
-/// Starts one attempt of a BLMOVE as a transaction across slots.
-fn spawn_move(io: &mut MessagingIo<'_>, index: usize, waiter: &Waiter) {
-    let Waiter { command, database, client: Some(client), .. } = *waiter else { return };
-    let encoded_resp = encode_command(&waiter.args.args().iter().collect::<Vec<_>>());
-    let queued = QueuedCommand {
-        command,
-        slot: None,
-        encoded_resp,
-        database,
-        precomputed_reply: Vec::new(),
-    };
-    let coordinator =
-        transactions::coordinator(io.connections, io.slots, &io.env.context, client.connection_id);
-    let owner = Purpose::Move.of(index as u64);
-    io.connections.task_queue.spawn(coordinator.run_command(queued), Some(owner));
-}
-
-/// Sends the waiter's open take to the leader.
-fn forward_take(io: &mut MessagingIo<'_>, index: usize, waiter: &Waiter) {
-    let Some(OpenTake { run, number, is_repeat, wait, .. }) = waiter.take else { return };
-    let is_write = waiter.command.is_write();
-    let name: &[u8] = if is_write { b"BLOCKED.TAKE" } else { b"BLOCKED.READ" };
-    let receipt = receipts::key_of(io, index);
-    let numbers = [number, is_repeat.into(), wait].map(|number| number.to_string());
-    let body = waiter.with_args_of_run(run, |args, _| {
-        let header = [name, &receipt].into_iter().chain(numbers.iter().map(String::as_bytes));
-        encode_command(&header.chain(args.iter()).collect::<Vec<_>>())
-    });
-    let Waiter { database, resp3, .. } = *waiter;
-    let request = LeaderRequest { slot: waiter.runs[run].slot, database, is_write, resp3, body };
-    io.forward(Purpose::Take.of(index as u64), request);
-}
-
-/// Sends a WAIT for each run that has none. It says how long the client has waited, so that the
-/// client keeps its place in the queue at a new leader.
-fn send_waits(io: &mut MessagingIo<'_>, index: usize, waiter: &mut Waiter) {
-    let (args, blocking) = (waiter.args.args(), &waiter.blocking);
-    let waited = io.now().since(waiter.started_at).as_micros() as u64;
-    let [a, b, c] = &mut [itoa::Buffer::new(); 3];
-    let numbers = [a.format(waited), b.format(blocking.awaited as u8), c.format(blocking.count)];
-    let runs = waiter.runs.iter_mut().zip(0_u64..);
-    for (run, number) in runs.filter(|(run, _)| run.wait == WaitState::NotSent) {
-        let operands: SmallVec<[_; 2]> =
-            run.keys.clone().map(|key| blocking.operand(&args, key)).collect();
-        let mut words = SmallVec::<[&[u8]; 8]>::from_slice(&[b"WAIT"]);
-        words.extend(numbers.map(str::as_bytes));
-        words.extend(run.keys.clone().zip(&operands).flat_map(|(key, it)| [args.get(key), it]));
-        let (owner, to) = (number << 32 | index as u64, Target::Leader(run.slot, waiter.database));
-        run.wait = WaitState::Sent(io.send(Purpose::Wait.of(owner), to, &encode_command(&words)));
     }
 }
