@@ -159,3 +159,15 @@ fn is_valid_for(kind: Kind, element: Element<'_>) -> bool {
         Kind::SortedSet => element.value.len() <= size_of::<f64>() && !element.score().is_nan(),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_watermark_of_format_5_is_read() {
+        let operation =
+            Operation::read(Kind::Hash, &mut PackedElements(b"\x08\x02\x01\0\0\0\0\0\0"));
+        assert!(matches!(operation, Some(Operation::SetWatermark(Some(UnixMillis(258))))));
+    }
+}
