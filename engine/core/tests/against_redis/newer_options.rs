@@ -127,12 +127,10 @@ fn compare_replies(redis: &Redis, generate: fn(u64) -> Vec<Words>) {
     }
 }
 
-/// Our clock stands still, so times differ, and with them the order of claimed entries. Our `lag`
-/// is that of Valkey.
+/// Our clock stands still, so times differ, and with them the order of claimed entries.
 fn comparable(command: &Words, reply: Vec<u8>) -> Vec<u8> {
     let has = |word: &str| command.contains(&word.into());
-    let without_times =
-        streams::comparable(&reply, &[&streams::INCOMPARABLE[..], &["lag"]].concat());
+    let without_times = streams::comparable(&reply, &streams::INCOMPARABLE);
     if has("CLAIM") {
         let text = String::from_utf8_lossy(&without_times);
         let mut lines: Vec<_> = text.lines().collect();

@@ -55,16 +55,6 @@ digit: 0 | 1 | 2 | 3 | 4 | 5 | 6 | 7 | 8 | 9
 count: 1 | 2 | 3 | 5 | 200 | 200 | 0 | -1 | -2 | x
 idle: 0 | 0 | 0 | 5000000 | 5000000 | -1 | x";
 
-/// Short streams, whose groups are often before, at or after a removed entry.
-const LAG_RULES: &str = "step: <change>~XINFO GROUPS a
-change: XADD a 1-* f v | XADD a 1-* f v~XADD a 1-* f v | XDEL a <id> | XTRIM a MAXLEN <count>
-    | <read> | <read> | <position>
-read: XREADGROUP GROUP g c COUNT <count> STREAMS a >
-position: XGROUP SETID a g <id> | XGROUP SETID a g <id> ENTRIESREAD <count> | XGROUP SETID a g $
-    | XSETID a <id> ENTRIESADDED 1<count> MAXDELETEDID <id> | XCLAIM a g c 0 <id> LASTID <id>
-id: 0 | 1-<count> | 1-<count> | 1-<count> | 1-4 | 1-5 | 1-7
-count: 0 | 1 | 1 | 2 | 3";
-
 /// XINFO fields that hold times or Redis' internal layout. Redis 7.0 lacks the last two.
 pub(crate) const INCOMPARABLE: [&str; 6] =
     ["radix-tree-keys", "radix-tree-nodes", "idle", "seen-time", "inactive", "active-time"];
@@ -112,22 +102,6 @@ fn random_commands_on_streams_give_the_replies_of_redis() {
     for seed in seeds() {
         send(&words(["HELLO", ["2", "3"][seed as usize % 2]]));
         compare_all(seed, commands(seed), &mut send);
-    }
-}
-
-#[test]
-#[ignore = "needs Valkey"]
-fn lag_and_entries_read_are_those_of_valkey() {
-    let (valkey, grammar) = (Redis::valkey("lag"), Grammar::new(LAG_RULES));
-    let mut connection = valkey.connect();
-    let mut node = Node::start(connection.now());
-    let start = "DEL a\nXGROUP CREATE a g 0 MKSTREAM\nXGROUP CREATECONSUMER a g c";
-    for seed in seeds() {
-        let random = &mut Random(seed);
-        let step = |at| if at % 20 == 0 { start.into() } else { grammar.generate("step", random) };
-        let steps: Vec<_> = (0..100).map(step).collect();
-        let commands = steps.iter().flat_map(|it| it.lines()).map(|it| words(it.split(' ')));
-        compare_all(seed, commands.collect(), |it| (node.send(it), connection.send(it)));
     }
 }
 
@@ -181,16 +155,18 @@ fn ids_increase_and_limits_are_reported() {
 }
 
 #[test]
-fn the_lag_of_a_group_counts_trimmed_entries_and_is_unknown_before_a_gap() {
+fn the_lag_of_a_group_follows_trimming_and_is_unknown_before_a_gap() {
     let mut client = Client::new();
     (0..9).for_each(|_| _ = client.send("XADD s * f v"));
     for (line, read, lag) in [
         ("XGROUP CREATE s g 0", "$-1", ":9"),
         ("XREADGROUP GROUP g c COUNT 2 STREAMS s >", ":2", ":7"),
-        ("XTRIM s MAXLEN 5", ":2", ":7"),
+        ("XTRIM s MAXLEN 5", ":2", ":5"),
         ("XREADGROUP GROUP g c COUNT 1 STREAMS s >", ":5", ":4"),
         ("XDEL s 1-7", ":5", "$-1"),
         ("XREADGROUP GROUP g c STREAMS s >", ":9", ":0"),
+        // As in release 0.2.0 and Redis 8: a client that waits for a lag of 0 must get it.
+        ("XADD s MAXLEN 0 * f v", ":9", ":0"),
     ] {
         client.send(line);
         let reply = client.send("XINFO GROUPS s");
