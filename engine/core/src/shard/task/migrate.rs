@@ -29,7 +29,7 @@ const OK: &[u8] = b"+OK\r\n";
 pub(crate) const SAME_CLUSTER_ERROR: &str =
     "ERR the target of MIGRATE is this cluster. Nothing was changed; use MOVE or COPY.";
 const ADDRESS_ERROR: &str = "IOERR error or timeout connecting to the client: invalid host or port";
-const CHANGED_ERROR: &str = "ERR a key kept changing during MIGRATE. It was kept, and the target \
+const CHANGED_ERROR: &str = "ERR a key was changed during MIGRATE. It was kept, and the target \
     has an older value: stop its writers, and repeat with REPLACE.";
 const DELETED_ERROR: &str =
     "ERR a key was deleted during MIGRATE, and the target has an older value: check it there.";
@@ -164,8 +164,7 @@ impl<'a> Transfer<'a> {
     fn push_restore(&self, key: &Key<'_>, payload: &[u8], request: &mut TargetRequest) {
         let ttl = self.ttl_millis(key).map_or(0, |ttl| ttl.max(1)).to_string();
         let words = [b"RESTORE", key.name, ttl.as_bytes(), payload, b"REPLACE"];
-        let replaces = self.options.replaces || key.send_count > 0;
-        request.push(if replaces { &words } else { &words[..4] });
+        request.push(if self.options.replaces { &words } else { &words[..4] });
     }
 
     /// Sends the RESTORE of each key. Returns the keys that have to be sent again.
@@ -192,7 +191,8 @@ impl<'a> Transfer<'a> {
         for (key, answer) in restored.into_iter().zip(answers) {
             match value::integer(&answer) {
                 Some(1..) => {}
-                Some(0) if key.send_count < SENDS_MAX => changed.push(key),
+                // Another send could overwrite a write at the target, which only REPLACE allows.
+                Some(0) if self.options.replaces && key.send_count < SENDS_MAX => changed.push(key),
                 Some(0) => self.fail_key(error_reply(CHANGED_ERROR)),
                 Some(..0) => self.on_absent(&key),
                 None => self.fail_key(deletion_error(&answer)),
