@@ -152,7 +152,7 @@ fn a_write_while_the_target_is_paused_reaches_the_target() {
         call(source, create);
         call(target, "DEL k");
         call(target, "CLIENT PAUSE 600000 WRITE");
-        source.send(&command(&words(&migrate(redis.address, "k 0 600000")))).unwrap();
+        source.send(&command(&words(&migrate(redis.address, "k 0 600000 REPLACE")))).unwrap();
         until(HANG_TIMEOUT, "RESTORE waits", || {
             let info = call(target, "INFO clients").text();
             info.contains("blocked_clients:1").then_some(()).ok_or(info)
@@ -172,7 +172,7 @@ fn a_key_is_kept_unless_the_target_acknowledges_its_latest_value() {
     let (source, long) = (&mut node.connect(), format!("+{}", "x".repeat(20_000)));
     let reading = "IOERR error or timeout reading to target instance";
     for (write, reply, error, value) in [
-        ("INCR k", "+OK\r\n", "kept changing", Reply::bulk(b"16")),
+        ("INCR k", "+OK\r\n", "was changed", Reply::bulk(b"16")),
         ("DEL k", "+OK\r\n", "was deleted", Reply::Null),
         ("PING", "+QUEUED\r\n", "the reply is not OK", Reply::bulk(b"0")),
         ("PING", "HTTP/1.1 400\r\n", reading, Reply::bulk(b"0")),
@@ -184,9 +184,17 @@ fn a_key_is_kept_unless_the_target_acknowledges_its_latest_value() {
             reply.clone()
         });
         call(source, "SET k 0");
-        expect(source, &migrate(target, "k 0 600000"), error);
+        expect(source, &migrate(target, "k 0 600000 REPLACE"), error);
         assert_eq!(call(source, "GET k"), value);
     }
+    // Without REPLACE, a changed key is sent only once.
+    let mut writer = node.connect();
+    let target = scripted_target(move || {
+        call(&mut writer, "INCR k");
+        "+OK\r\n".into()
+    });
+    expect(source, &migrate(target, "k 0 600000"), "repeat with REPLACE");
+    assert_eq!(call(source, "DECR k"), Reply::Integer(0));
     expect(source, &migrate(scripted_target(String::new), "k 0 100"), "timed out");
     let line = migrate(([127, 0, 0, 1], ports::free()).into(), "k 0 60000");
     expect(source, &line, "IOERR error or timeout connecting");
