@@ -98,7 +98,10 @@ impl Connection {
     pub(super) fn on_sent(&mut self, bytes: usize, now: Moment) {
         self.outbox.on_sent(bytes);
         if bytes > 0 {
-            self.session.unsent_pops.take_if(|unsent| unsent.on_sent(bytes));
+            // Not `take_if`: dropping its result takes a call, even for `None`.
+            if self.session.unsent_pops.as_mut().is_some_and(|unsent| unsent.on_sent(bytes)) {
+                self.session.unsent_pops = None;
+            }
             self.session.not_reading_since = None;
             self.cut_off_at = self.cut_off_at.map(|_| now);
         }

@@ -79,7 +79,17 @@ impl Outbox {
     }
 
     /// Records that the first `bytes` of [`Self::next_unsent_slice`] were sent.
+    #[inline]
     pub(crate) fn on_sent(&mut self, bytes: usize) {
+        if self.shared_values.is_empty() && bytes == self.bytes.len() {
+            self.bytes.clear();
+            self.bytes.shrink_to(self.capacity_kept_when_empty);
+        } else {
+            self.on_part_sent(bytes);
+        }
+    }
+
+    fn on_part_sent(&mut self, bytes: usize) {
         if let Some(chunk) =
             self.shared_values.first_mut().filter(|chunk| chunk.at == self.unsent_offset)
         {
