@@ -9,6 +9,7 @@ pub(crate) mod users;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::time::Duration;
 
 use piccolo_command::Command;
 use piccolo_command::script::gauges::ScriptKind;
@@ -31,6 +32,9 @@ use memory::MemoryLimit;
 use settings::{Acks, Atomicity, DEFAULT_SENTINEL_NAME, ListenerSettings, Setting, Settings};
 use slowlog::Slowlog;
 use users::UserView;
+
+/// Interval of the periodic tick, which checks links, sessions and expiry.
+pub(super) const TICK_INTERVAL: Duration = Duration::from_millis(50);
 
 /// State that all parts of a shard share.
 #[derive(Debug)]

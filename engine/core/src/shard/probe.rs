@@ -131,8 +131,8 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+    use crate::shard::context::TICK_INTERVAL;
     use crate::shard::testing::{connect, leader, wait};
-    use crate::shard::turn::TICK_INTERVAL;
     use crate::shard::{Shard, task};
 
     fn finish(shard: &mut Shard) {

@@ -13,7 +13,7 @@ use crate::shard::clients::connection::Connection;
 use crate::shard::clients::dispatch::{DispatchResult, Invocation};
 use crate::shard::clients::fast_path::run_fast_path;
 use crate::shard::clients::{Clients, activity};
-use crate::shard::context::Context;
+use crate::shard::context::{Context, TICK_INTERVAL};
 use crate::shard::env::ShardEnv;
 use crate::shard::mesh::shard_request::ShardRequest;
 use crate::shard::peers::LinkEvent;
@@ -21,9 +21,6 @@ use crate::shard::server_commands::dispatch::ServerCommandCall;
 use crate::shard::slots::fast_path::{NoSiblings, Siblings};
 use crate::shard::transport::ConnectionId;
 use crate::stats::durations::Path;
-
-/// Interval of the periodic tick, which checks links, sessions and expiry.
-pub(super) const TICK_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Delay before writes that wait for the disk are tried again.
 const DISK_BACKPRESSURE_RETRY_DELAY: Duration = Duration::from_millis(5);

@@ -164,8 +164,8 @@ mod tests {
     use piccolo_schema::time::{Now, UnixMillis};
 
     use super::*;
+    use crate::shard::context::TICK_INTERVAL;
     use crate::shard::testing::{connect, leader};
-    use crate::shard::turn::TICK_INTERVAL;
     use crate::shard::{ProcessStats, Shard, task};
 
     /// Reports this resident size and advances 50 ms. Returns whether a round is in progress.

@@ -15,11 +15,10 @@ use piccolo_ring::group::Group;
 use piccolo_schema::ids::{NodeId, Slot};
 use piccolo_schema::time::Moment;
 
-use crate::shard::context::Context;
+use crate::shard::context::{Context, TICK_INTERVAL};
 use crate::shard::env::ShardEnv;
 use crate::shard::slots::Slots;
 use crate::shard::slots::successor::needs_successor;
-use crate::shard::turn::TICK_INTERVAL;
 
 /// The delay between the campaigns of two voters in order: many times the length of an election.
 const CAMPAIGN_DELAY_PER_RANK: Duration = Duration::from_millis(150);

@@ -109,8 +109,8 @@ mod tests {
 
     use super::*;
     use crate::shard::Shard;
+    use crate::shard::context::TICK_INTERVAL;
     use crate::shard::testing::{leader, wait};
-    use crate::shard::turn::TICK_INTERVAL;
 
     /// A shard that has already counted its slots.
     fn shard() -> Shard {

@@ -128,8 +128,8 @@ mod tests {
     use piccolo_schema::time::Now;
 
     use super::*;
+    use crate::shard::context::TICK_INTERVAL;
     use crate::shard::testing::{connect, leader};
-    use crate::shard::turn::TICK_INTERVAL;
     use crate::shard::{Shard, task};
 
     fn wait(shard: &mut Shard, time: Duration) {

@@ -13,8 +13,8 @@ use piccolo_store::{Entry, KeyHasher, Tables};
 
 use super::{ChangeListener, Delta, SlotChange};
 use crate::shard::Shard;
+use crate::shard::context::TICK_INTERVAL;
 use crate::shard::testing::{SecondShard, connect, exchange, pair, single_shard};
-use crate::shard::turn::TICK_INTERVAL;
 
 /// The entries and versions of every slot, rebuilt from the change feed alone.
 #[derive(Clone, Debug)]
