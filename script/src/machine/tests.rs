@@ -154,6 +154,8 @@ fn aliases_can_be_bound_on_first_use() {
         "j, k = j or cjson, k or tonumber; return k(j.encode(1))",
         "j = cjson local c c = j return ({j = c}).j.decode('1')",
         "if j == nil then j = cjson.decode end return select(2, pcall(j, '1'))",
+        "if (not j) then j = cjson end return j.decode('1')",
+        "if (j == nil) then j = cjson end return j.decode('1')",
         "if not k then j = cjson k = true end j.decode('1') return 1",
         "local function init() if j then return end j = math.abs end init() return j(-1)",
     ] {

@@ -120,7 +120,11 @@ impl<'a> Scan<'a> {
     fn binding(&mut self, at: usize, tokens: Tokens<'a>) -> Option<Tokens<'a>> {
         let (guard, mut rest, ends_function) = match tokens {
             [b"if", b"not", name, b"then", rest @ ..]
-            | [b"if", name, b"==", b"nil", b"then", rest @ ..] => (Some(name), rest, false),
+            | [b"if", b"(", b"not", name, b")", b"then", rest @ ..]
+            | [b"if", name, b"==", b"nil", b"then", rest @ ..]
+            | [b"if", b"(", name, b"==", b"nil", b")", b"then", rest @ ..] => {
+                (Some(name), rest, false)
+            }
             [b"if", name, b"then", b"return", b"end", rest @ ..] => (Some(name), rest, true),
             _ => (None, tokens, false),
         };
