@@ -30,7 +30,8 @@ pub(crate) const SAME_CLUSTER_ERROR: &str =
     "ERR the target of MIGRATE is this cluster. Nothing was changed; use MOVE or COPY.";
 const ADDRESS_ERROR: &str = "IOERR error or timeout connecting to the client: invalid host or port";
 const CHANGED_ERROR: &str = "ERR a key was changed during MIGRATE. It was kept, and the target \
-    has an older value: stop its writers, and repeat with REPLACE.";
+    has an older value: stop its writers, and repeat with REPLACE. For a hash whose fields keep \
+    expiring, add COPY and then delete the key.";
 const DELETED_ERROR: &str =
     "ERR a key was deleted during MIGRATE, and the target has an older value: check it there.";
 
