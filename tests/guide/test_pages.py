@@ -132,8 +132,8 @@ def test_collections_and_streams_answer_as_their_pages_show(reader):
     assert rest == [["0"], ["0-0"]]
     [second], configured = replies("streams.md", 1)
     assert re.fullmatch(r"\d+-\d+", second) and configured == ["OK"]
-    stored, shortened, [seconds], persisted = replies("collections.md", 1)
-    assert (stored, shortened, persisted) == (["1"], ["0"], ["1"]) and 60 < int(seconds) <= 900
+    stored, extended, [seconds], persisted = replies("collections.md", 1)
+    assert (stored, extended, persisted) == (["1"], ["1"], ["1"]) and 900 < int(seconds) <= 3600
     assert replies("hyperloglog-and-geo.md") == [["1"], ["2"], ["1"], ["OK"]]
     located, found, inside = replies("hyperloglog-and-geo.md", 1)
     assert (located, found[::2], inside) == (["2"], ["berlin", "potsdam"], ["1"])
