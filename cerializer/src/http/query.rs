@@ -8,7 +8,7 @@ use super::percent::{self, BadPercent};
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum BadQuery {
     /// A parameter that the path does not take.
-    #[error("unknown parameter {name:?}: this request takes {known}")]
+    #[error("unknown parameter {name:?} (valid parameters: {known})")]
     Unknown {
         /// As given.
         name: String,
@@ -129,8 +129,8 @@ mod tests {
     #[test]
     fn unknown_repeated_or_broken_parameters_are_refused() {
         let unknown = parse(Some("limt=5"), KNOWN).unwrap_err().to_string();
-        assert_eq!(unknown, "unknown parameter \"limt\": this request takes prefix, limit, cursor");
-        assert!(parse(Some("x=1"), []).unwrap_err().to_string().ends_with("takes none"));
+        assert_eq!(unknown, "unknown parameter \"limt\" (valid parameters: prefix, limit, cursor)");
+        assert!(parse(Some("x=1"), []).unwrap_err().to_string().ends_with("parameters: none)"));
         assert_eq!(parse(Some("limit=1&limit=2"), KNOWN), Err(BadQuery::Twice { name: "limit" }));
         assert!(matches!(parse(Some("prefix=%"), KNOWN), Err(BadQuery::Percent { .. })));
     }
