@@ -5,7 +5,7 @@
 //!
 //! A retry discards the votes of the previous campaign. On overloaded nodes, retries at fixed times
 //! would all come before the votes, and add to the load. So campaigns have a clock of their own,
-//! which is stopped while votes arrive, and late votes lengthen the backoff.
+//! which is stopped while retries get votes, and late votes lengthen the backoff.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -61,9 +61,9 @@ impl Plan {
 #[derive(Debug, Default)]
 pub(super) struct Elections {
     planned_campaigns: BTreeMap<Slot, Plan>,
-    /// Counts the ticks without a vote. A tick that comes late counts no more than another.
+    /// Counts the ticks without a vote for a retry. A late tick counts no more than another.
     clock: Moment,
-    has_vote_since_tick: bool,
+    has_vote_for_retry: bool,
     /// Some campaigns may be due.
     pub(super) has_more_work: bool,
 }
@@ -71,7 +71,7 @@ pub(super) struct Elections {
 impl Elections {
     /// Advances the clock, unless further votes are likely to be queued.
     pub(super) fn tick(&mut self) {
-        if !std::mem::take(&mut self.has_vote_since_tick) {
+        if !std::mem::take(&mut self.has_vote_for_retry) {
             self.clock = self.clock + TICK_INTERVAL;
         }
         self.has_more_work = true;
@@ -81,7 +81,8 @@ impl Elections {
     pub(super) fn on_vote(&mut self, slot: Slot, is_pre_vote: bool) {
         if let Some(plan) = self.planned_campaigns.get_mut(&slot) {
             plan.votes += u32::from(!is_pre_vote);
-            self.has_vote_since_tick = true;
+            // First campaigns are no sign of overload, and must not delay those of the next rank.
+            self.has_vote_for_retry |= plan.tries > 1;
         }
     }
 
@@ -244,4 +245,22 @@ fn campaign_rank(env: &ShardEnv, group: &Group) -> u32 {
 fn jitter(context: &Context, slot: Slot) -> Duration {
     let seed = context.now.moment.0 ^ context.me.0 as u64 ^ u64::from(slot.number());
     CAMPAIGN_DELAY_PER_RANK * (seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 56) as u32 / 256
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_vote_for_a_retry_stops_the_clock() {
+        let slot = Slot::all().next().unwrap();
+        let advances = [0, 1, 2].map(|tries| {
+            let mut elections = Elections::default();
+            elections.planned_campaigns.insert(slot, Plan { tries, ..Plan::default() });
+            elections.on_vote(slot, true);
+            elections.tick();
+            elections.clock.since(Moment::default())
+        });
+        assert_eq!(advances, [TICK_INTERVAL, TICK_INTERVAL, Duration::ZERO]);
+    }
 }
