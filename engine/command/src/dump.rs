@@ -91,8 +91,12 @@ fn dump_collection(collection: Collection<'_>, now: UnixMillis) -> Result<Vec<u8
     Ok(payload)
 }
 
-/// `key ttl payload [REPLACE] [ABSTTL] [IDLETIME seconds | FREQ frequency]`
+/// `key ttl payload [REPLACE] [ABSTTL] [IDLETIME seconds | FREQ frequency]`, or
+/// `key 0 payload MERGE`
 fn restore(call: &mut Call<'_, '_, '_>) -> HandlerResult {
+    if call.args.len() == 5 && is_keyword(call.args.get(4), "merge") {
+        return merge(call);
+    }
     let Call { args, key, ref mut keyspace, ref mut reply } = *call;
     let (options, now) = (RestoreOptions::parse(args)?, keyspace.now());
     if keyspace.inspect(key).is_some() && !options.replaces {
@@ -118,6 +122,23 @@ fn restore(call: &mut Call<'_, '_, '_>) -> HandlerResult {
     // Valkey deletes an existing key first, so the key is always new.
     events::notify(keyspace, b'n', "new", key);
     events::notify(keyspace, b'g', "restore", key);
+    Ok(())
+}
+
+/// Restores a further part of a stream. Redis' commands cannot do that: none sets the times of a
+/// consumer, or makes a deleted entry pending.
+fn merge(call: &mut Call<'_, '_, '_>) -> HandlerResult {
+    if parse_integer(call.args.get(2))? != 0 {
+        return Err(BadArgument::InvalidRestoreValue("TTL value, must be 0 with MERGE"));
+    }
+    match decode(call.args.get(3), call.keyspace)? {
+        Decoded::Collection(part) if part.read().kind() == Kind::Stream => {
+            streams::dump::merge(part.read(), call.keyspace, call.key)?;
+        }
+        _ => return Err(BadArgument::InvalidRestoreValue("payload, MERGE needs a stream")),
+    }
+    events::notify(call.keyspace, b'g', "restore", call.key);
+    call.reply.ok();
     Ok(())
 }
 

@@ -7,7 +7,7 @@
 use super::footer::PORTABLE_VERSION;
 use super::header::VALKEY_VERSION;
 
-pub use super::stream::write::stream;
+pub use super::stream::write::{stream, stream_for};
 
 /// The RDB type of an encoded value.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

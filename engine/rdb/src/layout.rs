@@ -1,4 +1,4 @@
-//! The layouts of the RDB types that are not imported: streams, arrays and module types. No value
+//! The layouts of the RDB types that can be skipped: streams, arrays and module types. No value
 //! states its length, so skipping one means parsing it.
 
 use std::io::BufRead;

@@ -17,6 +17,7 @@ pub mod stream;
 mod crc64;
 mod elements;
 mod error;
+mod format;
 mod header;
 mod input;
 mod layout;
@@ -27,6 +28,7 @@ mod reader;
 
 pub use elements::Element;
 pub use error::RdbError;
+pub use format::Format;
 pub use reader::{Content, Entry, Reader, Record};
 
 #[cfg(test)]

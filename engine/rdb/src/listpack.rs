@@ -1,16 +1,19 @@
 //! Builds a listpack. `packed` decodes them.
 
+use super::format::Format;
+
 const HEADER_BYTES: usize = 6;
 
 #[derive(Debug)]
 pub(super) struct ListpackWriter {
     bytes: Vec<u8>,
     entry_count: usize,
+    format: Format,
 }
 
 impl ListpackWriter {
-    pub(super) fn new() -> Self {
-        Self { bytes: vec![0; HEADER_BYTES], entry_count: 0 }
+    pub(super) fn new(format: Format) -> Self {
+        Self { bytes: vec![0; HEADER_BYTES], entry_count: 0, format }
     }
 
     pub(super) fn integer(&mut self, number: i64) {
@@ -33,7 +36,7 @@ impl ListpackWriter {
     }
 
     pub(super) fn finish(self) -> Vec<u8> {
-        let Self { mut bytes, entry_count } = self;
+        let Self { mut bytes, entry_count, .. } = self;
         bytes.push(0xff);
         let (total, count) = (bytes.len() as u32, u16::try_from(entry_count).unwrap_or(u16::MAX));
         bytes[..4].copy_from_slice(&total.to_le_bytes());
@@ -46,9 +49,9 @@ impl ListpackWriter {
         self.bytes.extend_from_slice(head);
         self.bytes.extend_from_slice(content);
         let length = head.len() + content.len();
-        // Redis uses one byte more than Valkey for 2^14 - 1 and 2^21 - 1. Valkey refuses Redis'
-        // form, whereas Redis does not check it by default, so Redis' form is the safe one.
-        let further_bytes = if length < 0x80 { 0 } else { (length + 1).ilog2() / 7 };
+        // Redis uses one byte more than Valkey for 2^14 - 1 and 2^21 - 1.
+        let rounded = length + usize::from(self.format != Format::Valkey9);
+        let further_bytes = if length < 0x80 { 0 } else { rounded.ilog2() / 7 };
         self.bytes.push((length >> (7 * further_bytes)) as u8);
         self.bytes.extend((0..further_bytes).rev().map(|at| (length >> (7 * at)) as u8 | 0x80));
         self.entry_count += 1;

@@ -11,6 +11,7 @@ use super::input::Input;
 use super::layout::layout_of_type;
 use super::packed::Corrupt;
 use super::reader::TYPE_STRING;
+use super::stream::read::StreamCursor;
 
 pub use super::stream::read::StreamReader;
 
@@ -39,10 +40,10 @@ pub enum PayloadError {
     /// The value has the named type.
     #[error("Bad data format: {0} values are not supported, so skip this key")]
     UnsupportedType(&'static str),
-    /// Piccolo and Redis keep different hashes of idempotent ids.
+    /// The stream has only the hashes of some idempotent ids.
     #[error(
-        "the idempotent ids of a stream cannot be dumped or restored: let them expire at the \
-         source, or clear them by changing a setting with XCFGSET"
+        "the idempotent ids that an earlier version has stored cannot be dumped: let them expire, \
+         or clear them by changing a setting with XCFGSET"
     )]
     IdempotentIds,
 }
@@ -107,7 +108,8 @@ pub fn decode(payload: &[u8], limits: Limits) -> Result<Value<'_>, PayloadError>
         reader.read_collection_header(&mut source.input)?;
         return Ok(Value::Collection(Elements { source, reader }));
     }
-    StreamReader::for_rdb_type(code, format, source).map(Value::Stream).ok_or_else(|| {
+    let cursor = StreamCursor::for_rdb_type(code, format);
+    cursor.map(|cursor| Value::Stream(StreamReader { source, cursor })).ok_or_else(|| {
         let name = layout_of_type(code, format).map(|(name, _)| name);
         name.map_or(PayloadError::Damaged, PayloadError::UnsupportedType)
     })
@@ -164,13 +166,13 @@ impl Elements<'_> {
             let Element::Whole { name, value, expiry } = element else {
                 return Err(PayloadError::TooLarge);
             };
-            self.source.admit(&name)?;
+            self.source.remaining.admit(&name)?;
             if let Some(value) = &value {
                 // A score is stored as a number, not as this text.
                 let is_score =
                     self.kind() == Kind::SortedSet && value.len() <= SCORE_TEXT_BYTES_MAX;
                 let number = value.get(..size_of::<f64>()).filter(|_| is_score);
-                self.source.admit(number.unwrap_or(value))?;
+                self.source.remaining.admit(number.unwrap_or(value))?;
             }
             visit(&name, &value.unwrap_or_default(), expiry)?;
             has_elements = true;
@@ -192,25 +194,27 @@ pub fn ensure(is_valid: bool) -> Result<(), PayloadError> {
 #[derive(Debug)]
 pub(super) struct Source<'a> {
     pub(super) input: Input<&'a [u8]>,
-    remaining: Limits,
+    pub(super) remaining: Limits,
 }
 
 impl Source<'_> {
     pub(super) fn string(&mut self) -> Result<Vec<u8>, PayloadError> {
         let string = self.input.read_string(self.remaining.string_bytes_max)?;
         let string = string.ok_or(PayloadError::TooLarge)?;
-        self.admit(&string).map(|()| string)
+        self.remaining.admit(&string).map(|()| string)
     }
+}
 
+impl Limits {
     /// Checks a decoded string against both limits.
     pub(super) fn admit(&mut self, string: &[u8]) -> Result<(), PayloadError> {
-        let left = &mut self.remaining.string_bytes_max;
+        let left = &mut self.string_bytes_max;
         *left = left.checked_sub(string.len()).ok_or(PayloadError::TooLarge)?;
         self.charge(string.len() + STRING_OVERHEAD_BYTES)
     }
 
     pub(super) fn charge(&mut self, bytes: usize) -> Result<(), PayloadError> {
-        let left = &mut self.remaining.total_bytes_max;
+        let left = &mut self.total_bytes_max;
         *left = left.checked_sub(bytes).ok_or(PayloadError::TooLarge)?;
         Ok(())
     }

@@ -11,6 +11,8 @@ use super::header::{HEADER_BYTES, RdbDialect, starts_like_aof};
 use super::input::Input;
 use super::layout::FieldLayout::{self, Bytes, Module, Numbers, Repeated, Text};
 use super::layout::{layout_of_type, skip};
+use super::stream::Part;
+use super::stream::read::StreamCursor;
 
 pub(super) const TYPE_STRING: u8 = 0;
 const OPCODE_VALKEY_SLOT_IMPORT: u8 = 243;
@@ -44,6 +46,9 @@ pub struct Reader<R> {
     string_bytes_max: usize,
     /// The elements of the most recent record, if that is a collection.
     elements: Option<CollectionReader>,
+    reads_streams: bool,
+    /// The position in the most recent record, if that is a stream.
+    stream: Option<StreamCursor>,
     /// The source of the most recent library, until it is taken.
     library: Option<Vec<u8>>,
 }
@@ -99,7 +104,23 @@ impl<R: BufRead> Reader<R> {
     pub fn new(source: R, string_bytes_max: usize) -> Result<Self, RdbError> {
         let mut input = Input::new(source);
         let format = RdbDialect::of(&input.read_up_to(HEADER_BYTES)?)?;
-        Ok(Self { input, format, database: 0, string_bytes_max, elements: None, library: None })
+        Ok(Self {
+            input,
+            format,
+            database: 0,
+            string_bytes_max,
+            elements: None,
+            reads_streams: false,
+            stream: None,
+            library: None,
+        })
+    }
+
+    /// Yields streams as [`Content::Collection`], to be read with [`Self::stream_part`], instead of
+    /// skipping them.
+    #[must_use]
+    pub fn with_streams(self) -> Self {
+        Self { reads_streams: true, ..self }
     }
 
     /// Bytes read so far.
@@ -113,7 +134,7 @@ impl<R: BufRead> Reader<R> {
     ///
     /// If the file is truncated, damaged or unreadable, or holds an unknown type.
     pub fn record(&mut self) -> Result<Record, RdbError> {
-        while self.element()?.is_some() {}
+        while self.element()?.is_some() || self.stream_part()?.is_some() {}
         let mut expiry = None;
         loop {
             match self.input.read_byte()? {
@@ -163,11 +184,25 @@ impl<R: BufRead> Reader<R> {
         self.elements.as_mut().map_or(Ok(None), |elements| elements.read(&mut self.input))
     }
 
+    /// Reads the next part of the current record, if that is a stream.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::record`].
+    pub fn stream_part(&mut self) -> Result<Option<Part>, RdbError> {
+        self.stream.as_mut().map_or(Ok(None), |stream| stream.read(&mut self.input))
+    }
+
     /// Reads a key and its value of RDB type `code`. Of a collection it reads only the header, and
     /// leaves the elements to `element`. A type that is not imported is skipped.
     fn read_key_and_value(&mut self, code: u8) -> Result<Content, RdbError> {
         let key_bytes_max = self.string_bytes_max.min(KEY_BYTES_MAX);
         self.elements = CollectionReader::for_rdb_type(code, self.format);
+        self.stream = StreamCursor::for_rdb_type(code, self.format).filter(|_| self.reads_streams);
+        if self.stream.is_some() {
+            let key = self.input.read_string(key_bytes_max)?;
+            return Ok(key.map_or(Content::TooLong, |key| Content::Collection(key, Kind::Stream)));
+        }
         if let Some(elements) = &mut self.elements {
             let key = self.input.read_string(key_bytes_max)?;
             elements.read_collection_header(&mut self.input)?;

@@ -4,6 +4,7 @@
 //! milliseconds since 1970.
 
 pub(super) mod read;
+mod split;
 pub(super) mod write;
 
 /// Stands for an unknown count or time.
@@ -23,6 +24,26 @@ const SAME_FIELDS_FLAG: i64 = 2;
 /// Starts the trailer that [`State::append_active_times`] writes.
 const ACTIVE_TIMES_TAG: [u8; 4] = *b"PICA";
 
+/// A piece of a stream that is being read.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Part {
+    /// The next entries, in ascending order.
+    Entries(Vec<Entry>),
+    /// Entries that were skipped because they exceed the limits.
+    TooLong,
+    /// The last piece.
+    State(State),
+}
+
+/// An entry of a stream.
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+pub struct Entry {
+    /// The entry's id.
+    pub id: u128,
+    /// Its field names and values.
+    pub fields: Vec<[Vec<u8>; 2]>,
+}
+
 /// Everything of a stream but its entries.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct State {
@@ -36,6 +57,26 @@ pub struct State {
     pub groups: Vec<Group>,
     /// The settings and counters of idempotent XADD.
     pub idempotence: Idempotence,
+    /// The producers that have idempotent ids.
+    pub producers: Vec<Producer>,
+}
+
+/// A client of idempotent XADD.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Producer {
+    /// The producer's name.
+    pub name: Vec<u8>,
+    /// The messages that it may repeat, oldest first.
+    pub messages: Vec<Message>,
+}
+
+/// A message that a producer has added.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Message {
+    /// Its idempotent id.
+    pub name: Vec<u8>,
+    /// The id of its entry.
+    pub id: u128,
 }
 
 /// A consumer group.
@@ -67,7 +108,7 @@ pub struct Consumer {
 }
 
 /// An entry that was delivered and not acknowledged.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct Pending {
     /// The entry's id.
     pub id: u128,
@@ -78,7 +119,7 @@ pub struct Pending {
 }
 
 /// The settings and counters of idempotent XADD. The default is that of a new stream in Redis.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct Idempotence {
     /// IDMP-DURATION.
     pub duration_seconds: i64,

@@ -44,7 +44,8 @@ fn check_payload(mut bytes: Vec<u8>, version: u16) -> Result<(), PayloadError> {
 }
 
 pub(crate) fn records(file: impl BufRead) -> Result<Vec<Record>, String> {
-    let mut reader = Reader::new(file, STRING_BYTES_MAX).map_err(|error| error.to_string())?;
+    let mut reader =
+        Reader::new(file, STRING_BYTES_MAX).map_err(|error| error.to_string())?.with_streams();
     let mut records = Vec::new();
     while !matches!(records.last(), Some(Record::End { .. })) {
         let record = reader.record().map_err(|error| error.to_string())?;

@@ -28,8 +28,12 @@ fn payload_of(slot: &mut Slot) -> Vec<u8> {
 
 /// Also checks that an error has changed nothing.
 fn replace(slot: &mut Slot, payload: &[u8]) -> String {
+    restore_with(b"REPLACE", slot, payload)
+}
+
+fn restore_with(option: &[u8], slot: &mut Slot, payload: &[u8]) -> String {
     let mut command = b"*5\r\n".to_vec();
-    for word in [b"RESTORE", &b"k"[..], b"0", payload, b"REPLACE"] {
+    for word in [b"RESTORE", &b"k"[..], b"0", payload, option] {
         Reply::new(&mut command, false).bulk(word);
     }
     slot.changes.clear();
@@ -53,11 +57,40 @@ fn a_stream_keeps_the_active_times_of_its_consumers() {
 }
 
 #[test]
-fn a_stream_cannot_be_dumped_until_its_idempotent_ids_expire() {
-    let mut slot = slot_after("XADD k IDMP p 1 * f v");
-    assert!(slot.run("DUMP k").starts_with("-ERR the idempotent ids"));
-    slot.now.0 += 101_000;
-    assert!(slot.run("DUMP k").starts_with('$'));
+fn a_stream_keeps_its_idempotent_ids_until_they_expire() {
+    let adds = ["XADD k IDMP p 1 * f v", "XADD k IDMPAUTO p * f v"];
+    let mut slot = slot_after(&adds.join("|"));
+    for (passed_ms, length) in [(0, ":2"), (1, ":2"), (101_000, ":4")] {
+        slot.now.0 += passed_ms;
+        let payload = payload_of(&mut slot);
+        assert_eq!(replace(&mut slot, &payload), "+OK");
+        _ = adds.map(|line| slot.run(line));
+        assert_eq!(slot.run("XLEN k"), length);
+    }
+}
+
+#[test]
+fn merging_a_later_state_of_a_stream_gives_that_state_and_can_be_repeated() {
+    let later = "XCLAIM k g d 0 1|XNACK k g FAIL IDS 1 2|XADD k IDMP p 1 * f v";
+    let payload = payload_of(&mut slot_after(&format!("{STREAM}|{later}")));
+    let mut target = slot_after(STREAM);
+    for _ in 0..2 {
+        assert_eq!(restore_with(b"MERGE", &mut target, &payload), "+OK");
+        assert_eq!(payload_of(&mut target), payload);
+    }
+}
+
+#[test]
+fn only_a_stream_that_continues_the_key_is_merged() {
+    for (source, target, error) in [
+        (STREAM, "SET other v", "no such key"),
+        (STREAM, "SET k v", "WRONGTYPE"),
+        (STREAM, "XADD k 9 f v", "cannot lower the last id"),
+        ("SADD k a", STREAM, "needs a stream"),
+    ] {
+        let payload = payload_of(&mut slot_after(source));
+        assert!(restore_with(b"MERGE", &mut slot_after(target), &payload).contains(error));
+    }
 }
 
 #[test]

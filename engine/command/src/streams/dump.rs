@@ -5,13 +5,17 @@ use piccolo_rdb::{encode, stream as rdb};
 use piccolo_schema::limits::VALUE_BYTES_MAX;
 use piccolo_schema::time::UnixMillis;
 use piccolo_store::collection::{Collection, Editor, Element};
+use piccolo_store::keyspace::{Key, Keyspace};
 
 use super::id::Id;
-use super::idempotence::{SETTINGS, first_live_id};
+use super::idempotence::{Message, SETTINGS, first_live_id};
 use super::layout::{
     Consumer, Group, NAME_BYTES_MAX, PendingEntry, Stream, StreamEditor, StreamMetadata,
+    edit_stream,
 };
 use super::reply_budget::fields_bytes;
+use crate::bad_argument::BadArgument;
+use crate::call::HandlerResult;
 
 pub(crate) fn to_payload(stream: Collection<'_>, now: UnixMillis) -> Result<Vec<u8>, PayloadError> {
     let stream = Stream(stream);
@@ -21,7 +25,8 @@ pub(crate) fn to_payload(stream: Collection<'_>, now: UnixMillis) -> Result<Vec<
         max_deleted_id: max_deleted_id.0,
         entries_added,
         groups: stream.groups().map(|group| dump_group(stream, group)).collect(),
-        idempotence: dump_idempotence(stream, now)?,
+        idempotence: stream.idempotence_state().unwrap_or_default(),
+        producers: dump_producers(stream, now)?,
     };
     let entries = stream.entries(Id::ALL);
     let entries = entries.map(|entry| (entry.id.0, entry.fields.map(|it| [it.name, it.value])));
@@ -46,20 +51,65 @@ pub(crate) fn restore(reader: StreamReader<'_>, to: &mut Editor<'_>) -> Result<(
         max_deleted_id: Id(state.max_deleted_id),
         entries_added: state.entries_added,
     });
-    if state.idempotence != rdb::Idempotence::default() {
+    if state.idempotence != rdb::Idempotence::default() || !state.producers.is_empty() {
         let settings = [state.idempotence.duration_seconds, state.idempotence.ids_per_producer_max];
         ensure(settings.iter().zip(SETTINGS).all(|(it, (_, max, _))| (1..=max).contains(it)))?;
         to.set_idempotence_state(state.idempotence);
     }
+    for rdb::Producer { name, messages } in &state.producers {
+        for it in messages {
+            Message::named(name, &it.name).store(to, Id(it.id), state.idempotence);
+        }
+    }
     state.groups.iter().try_for_each(|group| restore_group(group, to))
 }
 
-fn dump_idempotence(stream: Stream<'_>, now: UnixMillis) -> Result<rdb::Idempotence, PayloadError> {
-    let Some(state) = stream.idempotence_state() else { return Ok(rdb::Idempotence::default()) };
-    if stream.message_record_counts(first_live_id(state, now)).any(|count| count > 0) {
-        return Err(PayloadError::IdempotentIds);
+/// Adds all of `part` to the stream at `key`, and overwrites what both have. Repeating that changes
+/// nothing.
+pub(crate) fn merge(
+    part: Collection<'_>,
+    keyspace: &mut Keyspace<'_>,
+    key: Key<'_>,
+) -> HandlerResult {
+    let part = Stream(part);
+    edit_stream(keyspace, key, |to| {
+        if !to.as_stream().exists() {
+            return Err(BadArgument::NoSuchKey);
+        } else if part.metadata().last_id < to.as_stream().metadata().last_id {
+            return Err(BadArgument::InvalidRestoreValue(
+                "payload, MERGE cannot lower the last id",
+            ));
+        }
+        part.entries(Id::ALL).for_each(|entry| to.add_entry(entry.id, entry.fields));
+        let entries_added = part.metadata().entries_added.max(to.as_stream().len() as i64);
+        to.set_metadata(StreamMetadata { entries_added, ..part.metadata() });
+        for group @ Group { name, .. } in part.groups() {
+            to.set_group(group);
+            part.consumers(name).for_each(|it| to.set_consumer(name, it));
+            part.pending_in_range(name, None, Id::ALL).for_each(|it| to.set_pending(name, it));
+        }
+        if let Some(state) = part.idempotence_state() {
+            to.set_idempotence_state(state);
+            for (record, names) in part.message_records().filter_map(|it| Some((it.0, it.1?))) {
+                Message::named(names.name, names.value).store(to, record.id, state);
+            }
+        }
+        Ok(())
+    })?
+}
+
+fn dump_producers(stream: Stream<'_>, now: UnixMillis) -> Result<Vec<rdb::Producer>, PayloadError> {
+    let first_live = first_live_id(stream.idempotence_state().unwrap_or_default(), now);
+    let mut producers = Vec::<rdb::Producer>::new();
+    for (record, names) in stream.message_records().filter(|(it, _)| it.id >= first_live) {
+        let Element { name, value } = names.ok_or(PayloadError::IdempotentIds)?;
+        let message = rdb::Message { name: value.to_vec(), id: record.id.0 };
+        match producers.last_mut() {
+            Some(last) if last.name == name => last.messages.push(message),
+            _ => producers.push(rdb::Producer { name: name.to_vec(), messages: vec![message] }),
+        }
     }
-    Ok(state)
+    Ok(producers)
 }
 
 fn dump_group(stream: Stream<'_>, group: Group<'_>) -> rdb::Group {

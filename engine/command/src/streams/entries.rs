@@ -64,9 +64,9 @@ pub(super) fn xadd(call: &mut Call<'_, '_, '_>) -> HandlerResult {
     if id_spec == IdSpec::Exactly(Id::ZERO) {
         return Err(BadStreamArgument::ZeroId.into());
     }
-    let fingerprints = idempotent_id.map(|it| it.fingerprints(fields.clone()));
-    if let Some(fingerprints) = fingerprints
-        && let Some(id) = idempotence::count_if_duplicate(call.keyspace, call.key, fingerprints)?
+    let message = idempotent_id.map(|it| it.message(fields.clone()));
+    if let Some(message) = &message
+        && let Some(id) = idempotence::count_if_duplicate(call.keyspace, call.key, message)?
     {
         id.write(call.reply);
         return Ok(());
@@ -85,8 +85,8 @@ pub(super) fn xadd(call: &mut Call<'_, '_, '_>) -> HandlerResult {
             ..metadata
         });
         stream.add_entry(id, fields);
-        if let Some(fingerprints) = fingerprints {
-            idempotence::record_message(stream, fingerprints, id, now);
+        if let Some(message) = &message {
+            idempotence::record_message(stream, message, id, now);
         }
         id.write(call.reply);
         Ok::<_, BadArgument>(Some(trim.apply(stream)))

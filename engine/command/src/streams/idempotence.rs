@@ -7,6 +7,7 @@ use piccolo_store::collection::Element;
 use piccolo_store::keyspace::{Key, Keyspace};
 use ring::digest;
 use smallvec::SmallVec;
+use xxhash_rust::xxh3::Xxh3Default;
 
 use super::id::Id;
 use super::layout::producers::{Fingerprint, MessageRecord};
@@ -50,18 +51,52 @@ impl<'a> IdempotentId<'a> {
         }
     }
 
-    /// The fingerprints of the producer and the message. As in Redis, the order of fields is
-    /// ignored.
-    pub(super) fn fingerprints(
-        self,
-        fields: impl Iterator<Item = Element<'a>>,
-    ) -> [Fingerprint; 2] {
-        let of_fields = || {
-            let mut pairs: SmallVec<[_; 16]> = fields.map(|it| [it.name, it.value]).collect();
-            pairs.sort_unstable();
-            fingerprint(pairs.as_flattened())
-        };
-        [fingerprint(&[self.producer]), self.given.map_or_else(of_fields, |id| fingerprint(&[id]))]
+    /// Identifies the message with these fields. As in Redis, their order is ignored.
+    pub(super) fn message(self, fields: impl Iterator<Item = Element<'a>>) -> Message<'a> {
+        if let Some(id) = self.given {
+            return Message::named(self.producer, id);
+        }
+        let mut pairs: SmallVec<[_; 16]> = fields.map(|it| [it.name, it.value]).collect();
+        pairs.sort_unstable();
+        let named = Message::named(self.producer, &automatic_id(&pairs));
+        Message { of_fields: Some(fingerprint(pairs.as_flattened())), ..named }
+    }
+}
+
+/// A producer's message, and the fingerprints under which a stream may have recorded it.
+pub(super) struct Message<'a> {
+    producer: &'a [u8],
+    idempotent_id: SmallVec<[u8; 64]>,
+    of_producer: Fingerprint,
+    of_id: Fingerprint,
+    /// What IDMPAUTO records. After a RESTORE, the same message is recorded under `of_id`.
+    of_fields: Option<Fingerprint>,
+}
+
+impl<'a> Message<'a> {
+    pub(super) fn named(producer: &'a [u8], id: &[u8]) -> Self {
+        let (of_producer, of_id) = (fingerprint(&[producer]), fingerprint(&[id]));
+        Self { producer, idempotent_id: id.into(), of_producer, of_id, of_fields: None }
+    }
+
+    /// Records that the message is the entry `id`. That replaces its earlier record, or else the
+    /// oldest one of a producer at its limit.
+    pub(super) fn store(&self, stream: &mut StreamEditor<'_, '_>, id: Id, state: Idempotence) {
+        let (view, producer) = (stream.as_stream(), self.of_producer);
+        let surplus = || view.oldest_of_at_least(state.ids_per_producer_max as usize, producer);
+        if let Some(replaced) = self.record_in(view).or_else(surplus) {
+            stream.remove_message_record(replaced);
+        }
+        let record = MessageRecord { producer, message: self.of_fields.unwrap_or(self.of_id), id };
+        stream.add_message_record(
+            record,
+            Element { name: self.producer, value: &self.idempotent_id },
+        );
+    }
+
+    fn record_in(&self, stream: Stream<'_>) -> Option<MessageRecord> {
+        let find = |message| stream.message_record([self.of_producer, message]);
+        self.of_fields.and_then(find).or_else(|| find(self.of_id))
     }
 }
 
@@ -69,11 +104,11 @@ impl<'a> IdempotentId<'a> {
 pub(super) fn count_if_duplicate(
     keyspace: &mut Keyspace<'_>,
     key: Key<'_>,
-    fingerprints: [Fingerprint; 2],
+    message: &Message<'_>,
 ) -> Result<Option<Id>, BadArgument> {
     let now = keyspace.now();
     Ok(edit_groups(keyspace, key, |stream| {
-        let id = stream.as_stream().message_record(fingerprints)?.id;
+        let id = message.record_in(stream.as_stream())?.id;
         let mut state =
             stream.as_stream().idempotence_state().filter(|it| id >= first_live_id(*it, now))?;
         state.duplicate_count = state.duplicate_count.saturating_add(1);
@@ -85,7 +120,7 @@ pub(super) fn count_if_duplicate(
 /// Records a message that is no duplicate, and removes records that are no longer needed.
 pub(super) fn record_message(
     stream: &mut StreamEditor<'_, '_>,
-    [producer, message]: [Fingerprint; 2],
+    message: &Message<'_>,
     id: Id,
     now: UnixMillis,
 ) {
@@ -95,12 +130,7 @@ pub(super) fn record_message(
         let Some(expired) = oldest.filter(|it| it.id < first_live_id(state, now)) else { break };
         stream.remove_message_record(expired);
     }
-    let view = stream.as_stream();
-    let surplus = || view.oldest_of_at_least(state.ids_per_producer_max as usize, producer);
-    if let Some(replaced) = view.message_record([producer, message]).or_else(surplus) {
-        stream.remove_message_record(replaced);
-    }
-    stream.add_message_record(MessageRecord { producer, message, id });
+    message.store(stream, id, state);
     state.added_count = state.added_count.saturating_add(1);
     stream.set_idempotence_state(state);
 }
@@ -162,6 +192,24 @@ fn parse_settings(args: &Args<'_>) -> Result<[Option<i64>; 2], BadArgument> {
 /// The records of entries with a smaller id have expired.
 pub(super) fn first_live_id(state: Idempotence, now: UnixMillis) -> Id {
     Id::new(now.0.saturating_sub((state.duration_seconds as u64).saturating_mul(1000)), 0)
+}
+
+/// The idempotent id that Redis 8.8 derives for IDMPAUTO, so that a dump means the same to both.
+fn automatic_id(fields: &[[&[u8]; 2]]) -> [u8; 16] {
+    let (mut low_sum, mut high_sum, mut parity) = (0_u64, 0_u64, 0);
+    for [name, value] in fields {
+        let mut hasher = Xxh3Default::new();
+        for part in [name, &(name.len() as u64).to_le_bytes()[..], value] {
+            hasher.update(part);
+        }
+        let hash = hasher.digest128();
+        low_sum = low_sum.wrapping_add(hash as u64);
+        high_sum = high_sum.wrapping_add((hash >> u64::BITS) as u64);
+        parity ^= hash;
+    }
+    let low = low_sum ^ ((parity >> u64::BITS) as u64).rotate_left(1);
+    let high = high_sum ^ (parity as u64).rotate_left(1);
+    (u128::from(high) << u64::BITS | u128::from(low)).to_le_bytes()
 }
 
 /// A collision would drop a message, and an application's users may choose its fields. So the hash

@@ -81,7 +81,7 @@ fn field_expiry_is_restored_from_both_and_only_valkey_accepts_ours() {
 
 #[test]
 #[ignore = "needs Redis 8"]
-fn stream_state_of_redis_8_is_exchanged_or_refused() {
+fn stream_state_of_redis_8_is_exchanged() {
     let mut pair = Pair::new(Redis::redis_8("dump-stream-8"));
     pair.create(
         "XADD a 1 f v|XADD a 2 f v|XADD a 3 f v|XGROUP CREATE a g 0|\
@@ -91,8 +91,17 @@ fn stream_state_of_redis_8_is_exchanged_or_refused() {
     let before = pair.theirs.send_line("DUMP a");
     assert_eq!([pair.copy_to_piccolo(), pair.copy_to_server()], [OK; 2]);
     assert_eq!(escape(&pair.theirs.send_line("DUMP a")), escape(&before));
-    pair.create("XADD a IDMP p 1 * f v");
-    assert!(pair.copy_to_piccolo().starts_with("-ERR the idempotent ids"));
+}
+
+#[test]
+#[ignore = "needs Redis 8"]
+fn redis_8_recognizes_the_messages_that_piccolo_has_added() {
+    let mut pair = Pair::new(Redis::redis_8("dump-producers"));
+    let long = format!("XADD a IDMPAUTO p * f {}", "v".repeat(2000));
+    let adds = ["XADD a IDMP p 1 * f v", "XADD a IDMPAUTO q * b 1 a 22 a 22", &long];
+    let ids = adds.map(|line| pair.ours.send(&words(line.split(' '))));
+    assert_eq!(pair.copy_to_server(), OK);
+    assert_eq!(adds.map(|line| pair.theirs.send_line(line)), ids);
 }
 
 /// The two encode the length of such a listpack entry differently.

@@ -1,15 +1,15 @@
 //! Encodes a stream.
 
 use super::{
-    ACTIVE_TIMES_TAG, Group, Idempotence, Pending, SAME_FIELDS_FLAG, State, TYPE_WITH_COUNTERS,
-    TYPE_WITH_RELEASED, halves_of_id,
+    ACTIVE_TIMES_TAG, Group, Idempotence, Pending, Producer, SAME_FIELDS_FLAG, State,
+    TYPE_WITH_ACTIVE_TIMES, TYPE_WITH_COUNTERS, TYPE_WITH_RELEASED, halves_of_id,
 };
 use crate::encode::{ValueType, string, write_length};
+use crate::format::Format;
 use crate::listpack::ListpackWriter;
 
 /// The default of Redis' `stream-node-max-entries`.
 const NODE_ENTRIES_MAX: usize = 100;
-const REDIS_8_8_TYPE: ValueType = ValueType { code: TYPE_WITH_RELEASED, version: 14 };
 
 /// Appends a stream of `count` entries, each an id with field names and values. The type is that of
 /// Redis 7.0, unless the stream has state that only Redis 8.8 knows.
@@ -19,11 +19,22 @@ pub fn stream<'a>(
     state: &State,
     to: &mut Vec<u8>,
 ) -> ValueType {
-    let (mut entries, is_portable) = (entries.peekable(), state.is_portable());
+    stream_for(state.oldest_format(), count, entries, state, to)
+}
+
+/// As [`stream`], in the type of `format`. That must be Redis 8.8 if [`State::oldest_format`] is.
+pub fn stream_for<'a>(
+    format: Format,
+    count: usize,
+    entries: impl Iterator<Item = (u128, impl Iterator<Item = [&'a [u8]; 2]> + Clone)>,
+    state: &State,
+    to: &mut Vec<u8>,
+) -> ValueType {
+    let mut entries = entries.peekable();
     let first_id = entries.peek().map_or(0, |(id, _)| *id);
     write_length(count.div_ceil(NODE_ENTRIES_MAX) as u64, to);
     while entries.peek().is_some() {
-        write_node(&entries.by_ref().take(NODE_ENTRIES_MAX).collect::<Vec<_>>(), to);
+        write_node(format, &entries.by_ref().take(NODE_ENTRIES_MAX).collect::<Vec<_>>(), to);
     }
     write_length(count as u64, to);
     write_numbers(
@@ -32,18 +43,20 @@ pub fn stream<'a>(
     );
     write_numbers(&[state.entries_added as u64, state.groups.len() as u64], to);
     for group in &state.groups {
-        write_group(group, is_portable, to);
+        write_group(group, format, to);
     }
-    if is_portable {
-        return ValueType::portable(TYPE_WITH_COUNTERS);
+    if format == Format::Redis8 {
+        write_idempotence(state.idempotence, &state.producers, to);
     }
-    let Idempotence { duration_seconds, ids_per_producer_max, added_count, duplicate_count } =
-        state.idempotence;
-    let producer_count = 0;
-    write_numbers(&[duration_seconds, ids_per_producer_max].map(i64::cast_unsigned), to);
-    write_length(producer_count, to);
-    write_numbers(&[added_count, duplicate_count].map(i64::cast_unsigned), to);
-    REDIS_8_8_TYPE
+    ValueType { code: type_code(format), version: format.version() }
+}
+
+fn type_code(format: Format) -> u8 {
+    match format {
+        Format::Redis7 => TYPE_WITH_COUNTERS,
+        Format::Redis8 => TYPE_WITH_RELEASED,
+        Format::Valkey9 => TYPE_WITH_ACTIVE_TIMES,
+    }
 }
 
 impl State {
@@ -57,18 +70,25 @@ impl State {
         }
     }
 
+    /// Redis 8.8 if the stream has state that only that server knows, and otherwise Redis 7.0.
+    pub fn oldest_format(&self) -> Format {
+        if self.is_portable() { Format::Redis7 } else { Format::Redis8 }
+    }
+
     fn is_portable(&self) -> bool {
         self.idempotence == Idempotence::default()
+            && self.producers.is_empty()
             && self.groups.iter().all(|group| group.released.is_empty())
     }
 }
 
 /// Ids are relative to the first entry's, and its field names are written once.
 fn write_node<'a>(
+    format: Format,
     entries: &[(u128, impl Iterator<Item = [&'a [u8]; 2]> + Clone)],
     to: &mut Vec<u8>,
 ) {
-    let ((base_id, first_fields), mut node) = (&entries[0], ListpackWriter::new());
+    let ((base_id, first_fields), mut node) = (&entries[0], ListpackWriter::new(format));
     let shared_names = first_fields.clone().map(|[name, _]| name);
     let deleted_count = 0;
     for count in [entries.len(), deleted_count, shared_names.clone().count()] {
@@ -97,7 +117,7 @@ fn write_node<'a>(
     string(&node.finish(), to);
 }
 
-fn write_group(group: &Group, is_portable: bool, to: &mut Vec<u8>) {
+fn write_group(group: &Group, format: Format, to: &mut Vec<u8>) {
     let owned = group.consumers.iter().flat_map(|consumer| &consumer.pending);
     let mut all_pending: Vec<_> = owned.chain(&group.released).collect();
     all_pending.sort_unstable_by_key(|pending| pending.id);
@@ -113,14 +133,28 @@ fn write_group(group: &Group, is_portable: bool, to: &mut Vec<u8>) {
     for consumer in &group.consumers {
         string(&consumer.name, to);
         to.extend(consumer.seen_at_ms.to_le_bytes());
-        if !is_portable {
+        if format != Format::Redis7 {
             to.extend(consumer.active_at_ms.to_le_bytes());
         }
         write_ids(&consumer.pending, to);
     }
-    if !is_portable {
+    if format == Format::Redis8 {
         write_ids(&group.released, to);
     }
+}
+
+fn write_idempotence(state: Idempotence, producers: &[Producer], to: &mut Vec<u8>) {
+    write_numbers(&[state.duration_seconds as u64, state.ids_per_producer_max as u64], to);
+    write_length(producers.len() as u64, to);
+    for producer in producers {
+        string(&producer.name, to);
+        write_length(producer.messages.len() as u64, to);
+        for message in &producer.messages {
+            string(&message.name, to);
+            write_numbers(&halves_of_id(message.id), to);
+        }
+    }
+    write_numbers(&[state.added_count as u64, state.duplicate_count as u64], to);
 }
 
 fn write_ids(pending: &[Pending], to: &mut Vec<u8>) {

@@ -5,7 +5,7 @@
 //! name                        value
 //! 6                           duration, ids per producer, ids added, duplicates
 //! 7 producer message          id
-//! 8 producer id message
+//! 8 producer id message       the producer's name and the idempotent id, packed as an element
 //! 9 id producer message
 //! ```
 //!
@@ -13,7 +13,7 @@
 //! Versions without these tags never read or remove them, and no other element depends on them.
 
 use piccolo_rdb::stream::Idempotence;
-use piccolo_store::collection::Element;
+use piccolo_store::collection::{Element, PackedElements};
 
 use super::{ElementDecoder, ElementEncoder, Stream, StreamEditor};
 use crate::streams::id::Id;
@@ -23,7 +23,7 @@ const BY_MESSAGE_TAG: u8 = 7;
 const BY_PRODUCER_TAG: u8 = 8;
 const BY_AGE_TAG: u8 = 9;
 
-/// A hash that stands for a producer's name or an idempotent id, so records have a fixed size.
+/// A hash that stands for a producer's name or an idempotent id, so names have a fixed size.
 pub(in crate::streams) type Fingerprint = [u8; 16];
 
 /// Says that a producer's message was added as the entry `id`.
@@ -57,7 +57,16 @@ impl MessageRecord {
     }
 }
 
-impl Stream<'_> {
+impl<'a> Stream<'a> {
+    /// All records, by producer and then by age. Each has the producer's name and the idempotent
+    /// id, unless it is from a version that kept only their fingerprints.
+    pub(in crate::streams) fn message_records(
+        self,
+    ) -> impl Iterator<Item = (MessageRecord, Option<Element<'a>>)> {
+        let all = self.0.range(self.tag_range(BY_PRODUCER_TAG));
+        all.map(|it| (MessageRecord::decode(it), PackedElements(it.value).next()))
+    }
+
     /// `None` until the first idempotent XADD or XCFGSET.
     pub(in crate::streams) fn idempotence_state(self) -> Option<Idempotence> {
         let mut value = ElementDecoder(self.0.get(&[STATE_TAG])?);
@@ -118,10 +127,17 @@ impl StreamEditor<'_, '_> {
         self.0.set(&[STATE_TAG], numbers.map(i64::to_be_bytes).as_flattened());
     }
 
-    pub(in crate::streams) fn add_message_record(&mut self, record: MessageRecord) {
+    /// `names` has the producer's name and the idempotent id, which Redis needs in a dump.
+    pub(in crate::streams) fn add_message_record(
+        &mut self,
+        record: MessageRecord,
+        names: Element<'_>,
+    ) {
+        let mut packed = Vec::new();
+        names.write(&mut packed);
         let [by_message, by_producer, by_age] = record.names();
         self.0.set(&by_message.0, &record.id.0.to_be_bytes());
-        self.0.add(&by_producer.0);
+        self.0.set(&by_producer.0, &packed);
         self.0.add(&by_age.0);
     }
 
