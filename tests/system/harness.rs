@@ -3,6 +3,7 @@
 pub(crate) mod admin;
 pub(crate) mod cluster;
 pub(crate) mod cpu;
+pub(crate) mod dataset;
 pub(crate) mod network;
 pub(crate) mod ports;
 pub(crate) mod process;

@@ -4,6 +4,7 @@
 
 mod collections;
 mod sources;
+mod streams;
 
 use std::process::Command;
 use std::{env, fs};
@@ -28,13 +29,12 @@ fn every_string_arrives_with_its_time_to_live_and_the_rest_is_counted() {
     redis.set_other_types();
     redis.run_commands("SELECT 32; SET elsewhere 1; SELECT 0");
     for source in [redis.save(), redis.url()] {
-        let output = assert_output(&mut import(&source, &node), 1, "2 keys were skipped");
+        let output = assert_output(&mut import(&source, &node), 1, "1 key was skipped");
         show(&output);
-        for words in ["1 key of type stream", "1 key of database 32", &format!("imported {count} ")]
-        {
+        for words in ["1 key of database 32", &format!("imported {} ", count + 1)] {
             assert!(output.contains(words), "{words}: {output}");
         }
-        assert_eq!(key_count(&node), count);
+        assert_eq!(key_count(&node), count + 1);
         redis.compare(&node, &keys);
         assert_eq!(node.connect().call(&["FLUSHALL"]), Reply::ok());
     }

@@ -6,11 +6,13 @@ use std::os::fd::AsFd;
 use std::path::Path;
 
 use piccolo_rdb::{Content, Element, Entry, RdbError, Reader, Record};
+use piccolo_schema::collection::Kind;
 
 use super::collection::CollectionWriter;
 use super::error::ImportError;
 use super::libraries;
 use super::progress::{Progress, unix_millis};
+use super::stream::StreamWriter;
 use super::summary::SkipReason;
 use super::target::Target;
 
@@ -69,7 +71,7 @@ impl RdbFile {
             Reader::new(source, target.string_bytes_max).map_err(|error| self.error(error))?;
         Ok(RdbReadPass {
             file: self,
-            reader,
+            reader: reader.with_streams(),
             progress: Progress::start(verb, self.bytes.unwrap_or(0)),
         })
     }
@@ -132,6 +134,9 @@ impl RdbReadPass<'_> {
                 SkipReason::Database(entry.database)
             }
             Content::String(key, value) => return target.queue_string(&key, &value, entry.expiry),
+            Content::Collection(key, Kind::Stream) => {
+                return self.copy_stream(StreamWriter::new(target, &key, entry.expiry)?);
+            }
             Content::Collection(key, kind) => {
                 return self.copy_elements(CollectionWriter::new(target, &key, kind, entry.expiry));
             }
@@ -140,6 +145,16 @@ impl RdbReadPass<'_> {
         };
         target.count_skipped_key(reason);
         Ok(())
+    }
+
+    fn copy_stream(&mut self, mut stream: StreamWriter<'_>) -> Result<(), ImportError> {
+        loop {
+            let before = self.reader.position();
+            let part = self.reader.stream_part().map_err(|error| self.file.error(error))?;
+            self.progress.advance(0, self.reader.position() - before);
+            let Some(part) = part else { return stream.finish() };
+            stream.add(part)?;
+        }
     }
 
     /// Copies a collection's unexpired elements and finishes it; an element that is too long skips

@@ -12,6 +12,8 @@ use super::field_expiry;
 use super::info::Info;
 use super::progress::{Progress, unix_millis};
 use super::socket::{Request, encode_command, error_code, status_or_error_text};
+use super::stream::StreamWriter;
+use super::stream_source::{self, DUMP_BYTES_MAX};
 use super::summary::SkipReason;
 use super::target::{BATCH_BYTES_TARGET, Target};
 
@@ -131,15 +133,20 @@ impl<'a> SourceScan<'a> {
     fn copy_non_strings(&mut self, keys: &[&[u8]]) -> Result<(), ImportError> {
         let types = self.call_for_each_key(&[b"TYPE"], keys)?;
         let sizes = self.call_for_each_key(&[b"MEMORY", b"USAGE"], keys)?;
-        let (mut collections, mut bytes) = (Vec::new(), 0);
+        let (mut collections, mut streams, mut bytes) = (Vec::new(), Vec::new(), 0);
         for ((&key, reply), size) in keys.iter().zip(types).zip(sizes) {
-            let size = value::integer(&size).map_or(COLLECTION_BYTES_GUESS, |size| size as usize);
+            let known_size = value::integer(&size).map(|size| size as usize);
+            let size = known_size.unwrap_or(COLLECTION_BYTES_GUESS);
             match (parse_collection_kind(&reply), reply.as_slice()) {
                 (Some(kind), _) if self.fits_target_size_limits(key, 0) => {
                     collections.push((key, kind, PageCursor::new(kind, size)));
                     bytes += size.min(BATCH_BYTES_TARGET);
                 }
-                (Some(_), _) => {
+                (_, b"+stream\r\n") if self.fits_target_size_limits(key, 0) => {
+                    streams.push((key, known_size.is_some_and(|it| it <= DUMP_BYTES_MAX)));
+                    bytes += size.min(BATCH_BYTES_TARGET);
+                }
+                (Some(_), _) | (_, b"+stream\r\n") => {
                     self.target
                         .count_skipped_key(SkipReason::TooLong(self.target.string_bytes_max));
                 }
@@ -154,10 +161,37 @@ impl<'a> SourceScan<'a> {
             }
             if bytes >= BATCH_BYTES_TARGET {
                 self.copy_collections(&std::mem::take(&mut collections))?;
+                self.copy_streams(&std::mem::take(&mut streams))?;
                 bytes = 0;
             }
         }
-        self.copy_collections(&collections)
+        self.copy_collections(&collections)?;
+        self.copy_streams(&streams)
+    }
+
+    /// Copies the streams, pipelining the DUMP of those that are marked as small.
+    fn copy_streams(&mut self, all: &[(&[u8], bool)]) -> Result<(), ImportError> {
+        let reads = all.iter().map(|&(key, is_small)| {
+            (key, encode_command(&[if is_small { b"DUMP" } else { b"TYPE" }, key]))
+        });
+        for (&(key, _), timed) in all.iter().zip(self.read_with_expiry(reads)?) {
+            let Some((dumped, expiry)) = timed else {
+                self.target.count_skipped_key(SkipReason::Expired);
+                continue;
+            };
+            let (identity, mut content) = (self.identity(key, expiry), 0_u64);
+            let mut stream = StreamWriter::new(self.target, key, expiry)?;
+            let skip_reason = stream_source::read(self.source, key, &dumped, &mut |part| {
+                content = content.wrapping_add(stream_source::checksum(&part));
+                stream.add(part)
+            })?;
+            match skip_reason {
+                Some(reason) => stream.skip(reason),
+                None => self.digest.add((identity, content), expiry),
+            }
+            stream.finish()?;
+        }
+        Ok(())
     }
 
     /// Copies the collections, pipelining the reads of their first pages: most have only one page.

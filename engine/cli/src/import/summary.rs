@@ -39,6 +39,8 @@ pub(super) enum SkipReason {
     Expired,
     /// Its type, of this name, is not imported.
     Type(String),
+    /// It is a stream that cannot be copied, for this reason.
+    Stream(String),
     /// Too long for the target, which accepts strings of up to this many bytes.
     TooLong(usize),
     /// The target no longer had the earlier chunks of a collection when a later one was written.
@@ -102,6 +104,7 @@ impl fmt::Display for SkipReason {
             Self::Type(name) => {
                 write!(out, "of type {name}: the import does not support that type")
             }
+            Self::Stream(why) => write!(out, "of type stream: {why}"),
             Self::LostByTarget => write!(out, "that the target evicted or lost while half written"),
             Self::TooLong(bytes) => write!(
                 out,

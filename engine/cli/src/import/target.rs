@@ -12,6 +12,7 @@ use super::error::ImportError;
 use super::info::Info;
 use super::progress::unix_millis;
 use super::socket::{Request, encode_command, error_code};
+use super::stream::StreamSupport;
 use super::summary::{SkipReason, Summary};
 
 /// The number of commands at which a batch is sent. It is sent whole before any reply is read, so
@@ -28,6 +29,8 @@ pub(super) struct Target {
     pub(super) string_bytes_max: usize,
     /// Nothing is written while this is set.
     pub(super) is_dry_run: bool,
+    /// `None` until the first stream.
+    pub(super) stream_support: Option<StreamSupport>,
     /// The number of databases; a Redis has 16 unless configured otherwise.
     databases: usize,
     connection: RetryingConnection,
@@ -69,6 +72,7 @@ impl Target {
             summary,
             string_bytes_max,
             is_dry_run: false,
+            stream_support: None,
             databases,
             connection,
             info_at_start,

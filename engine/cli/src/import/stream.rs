@@ -1,0 +1,234 @@
+//! Writes a stream to the target: with one RESTORE if it is small, and otherwise in parts, of which
+//! all but the first have the option MERGE.
+
+use piccolo_rdb::stream::{Entry, Part, State};
+use piccolo_rdb::{Format, encode, payload};
+use piccolo_resp::value;
+use piccolo_schema::collection::CHUNK_BYTES_TARGET;
+
+use super::error::ImportError;
+use super::progress::unix_millis;
+use super::socket::{Request, encode_command};
+use super::summary::SkipReason;
+use super::target::Target;
+
+/// At least what a payload needs for a field besides its name and value, or for an entry's id.
+const FIELD_OVERHEAD_BYTES: usize = 32;
+
+/// How a target accepts streams.
+#[derive(Clone, PartialEq, Eq)]
+pub(super) enum StreamSupport {
+    /// It has `RESTORE ... MERGE`.
+    InParts,
+    /// It has only Redis' RESTORE.
+    Whole,
+    /// It refuses RESTORE, with this message.
+    Refused(String),
+}
+
+impl StreamSupport {
+    /// Asks the target once, with a RESTORE that has no payload and so changes nothing.
+    fn of(target: &mut Target, key: &[u8]) -> Result<Self, ImportError> {
+        if let Some(known) = &target.stream_support {
+            return Ok(known.clone());
+        }
+        // So that the refusal of another key is not taken for the reply.
+        target.flush()?;
+        let probe = encode_command(&[b"RESTORE", key, b"0", b"", b"MERGE"]);
+        let support = match target.write_now(probe) {
+            Ok(_) => Self::InParts,
+            Err(ImportError::Refused(_, why)) if why.contains("DUMP payload") => Self::InParts,
+            Err(ImportError::Refused(_, why)) if why.contains("syntax error") => Self::Whole,
+            Err(ImportError::Refused(_, why)) => Self::Refused(why),
+            Err(other) => return Err(other),
+        };
+        Ok(target.stream_support.insert(support).clone())
+    }
+}
+
+/// Buffers the entries of one stream, and writes them to the target.
+pub(super) struct StreamWriter<'a> {
+    target: &'a mut Target,
+    key: &'a [u8],
+    expiry: Option<i64>,
+    can_merge: bool,
+    entries: Vec<Entry>,
+    /// An upper bound for the payload of `entries`.
+    buffered_bytes: usize,
+    /// `None` until the first part is written.
+    written_entry_count: Option<usize>,
+    state: Option<State>,
+    skip_reason: Option<SkipReason>,
+}
+
+impl<'a> StreamWriter<'a> {
+    pub(super) fn new(
+        target: &'a mut Target,
+        key: &'a [u8],
+        expiry: Option<i64>,
+    ) -> Result<Self, ImportError> {
+        let support = StreamSupport::of(target, key)?;
+        Ok(Self {
+            target,
+            key,
+            expiry,
+            can_merge: support == StreamSupport::InParts,
+            entries: Vec::new(),
+            buffered_bytes: 0,
+            written_entry_count: None,
+            state: None,
+            skip_reason: match support {
+                StreamSupport::Refused(why) => Some(refused(&why)),
+                _ => None,
+            },
+        })
+    }
+
+    pub(super) fn add(&mut self, part: Part) -> Result<(), ImportError> {
+        match part {
+            Part::Entries(entries) => entries.into_iter().try_for_each(|it| self.add_entry(it))?,
+            Part::TooLong => self.skip_as_too_long(),
+            Part::State(state) => self.state = Some(state),
+        }
+        Ok(())
+    }
+
+    /// Marks the whole stream as skipped. The first reason is kept.
+    pub(super) fn skip(&mut self, reason: SkipReason) {
+        self.skip_reason.get_or_insert(reason);
+    }
+
+    /// Writes the rest, and counts the key. If the stream is skipped, deletes what was written.
+    pub(super) fn finish(mut self) -> Result<(), ImportError> {
+        let part_bytes = if self.can_merge { self.part_bytes() } else { usize::MAX };
+        let states = self.state.take().map_or(Vec::new(), |it| it.split(part_bytes));
+        match &states[..] {
+            [] => self.skip(SkipReason::Expired),
+            [state] if self.written_entry_count.is_none() && self.is_sure_to_fit(state) => {
+                if let Some((request, bytes)) = self.request(state) {
+                    return self.target.queue_key_write(request, bytes, self.expiry.is_some());
+                }
+            }
+            _ => {
+                if self.can_merge {
+                    self.write_entries()?;
+                }
+                states.iter().try_for_each(|state| self.write_part(state))?;
+                self.check_length()?;
+            }
+        }
+        let Some(reason) = self.skip_reason else {
+            self.target.summary.keys_imported += 1;
+            self.target.summary.keys_with_ttl += usize::from(self.expiry.is_some());
+            return Ok(());
+        };
+        if self.written_entry_count.is_some() {
+            self.target.write_now(encode_command(&[b"DEL", self.key]))?;
+        }
+        self.target.count_skipped_key(reason);
+        Ok(())
+    }
+
+    /// Only such a stream is batched with other keys, since a refusal in a batch ends the import.
+    fn is_sure_to_fit(&self, state: &State) -> bool {
+        let is_short = |name: &[u8]| name.len() <= u8::MAX.into();
+        self.can_merge
+            && self.buffered_bytes <= self.part_bytes()
+            && state.groups.iter().all(|group| {
+                is_short(&group.name) && group.consumers.iter().all(|it| is_short(&it.name))
+            })
+    }
+
+    fn add_entry(&mut self, entry: Entry) -> Result<(), ImportError> {
+        let strings: usize = entry.fields.iter().flatten().map(Vec::len).sum();
+        let bytes = strings + (entry.fields.len() + 1) * FIELD_OVERHEAD_BYTES;
+        if self.can_merge && self.buffered_bytes + bytes > self.part_bytes() {
+            self.write_entries()?;
+        } else if self.buffered_bytes > self.target.string_bytes_max {
+            self.skip_as_too_long();
+        }
+        if self.skip_reason.is_none() {
+            self.entries.push(entry);
+            self.buffered_bytes += bytes;
+        }
+        Ok(())
+    }
+
+    /// Writes the buffered entries, with the state of a stream that ends with them.
+    fn write_entries(&mut self) -> Result<(), ImportError> {
+        let Some(last) = self.entries.last() else { return Ok(()) };
+        let entries_added = (self.written_entry_count.unwrap_or(0) + self.entries.len()) as i64;
+        self.write_part(&State { last_id: last.id, entries_added, ..State::default() })
+    }
+
+    /// Waits for the reply, since retries could reorder the parts.
+    fn write_part(&mut self, state: &State) -> Result<(), ImportError> {
+        let Some((request, bytes)) = self.request(state) else { return Ok(()) };
+        self.target.flush()?;
+        match self.target.write_now(request) {
+            Ok(_) => {
+                *self.written_entry_count.get_or_insert(0) += self.entries.len();
+                self.target.summary.bytes += bytes as u64;
+            }
+            Err(ImportError::Refused(_, why)) if why.contains("no such key") => self.skip_as_lost(),
+            Err(ImportError::Refused(_, why)) => self.skip(refused(&why)),
+            Err(other) => return Err(other),
+        }
+        self.entries.clear();
+        self.buffered_bytes = 0;
+        Ok(())
+    }
+
+    /// The RESTORE of the buffered entries and `state`, and its size; `None` if the key is skipped.
+    fn request(&mut self, state: &State) -> Option<(Request, usize)> {
+        if self.skip_reason.is_some() {
+            return None;
+        }
+        let entries = self.entries.iter().map(|entry| {
+            (entry.id, entry.fields.iter().map(|field| field.each_ref().map(Vec::as_slice)))
+        });
+        let format = if self.can_merge { Format::Redis8 } else { state.oldest_format() };
+        let payload =
+            payload::build(|to| encode::stream_for(format, self.entries.len(), entries, state, to));
+        if payload.len() > self.target.string_bytes_max {
+            self.skip_as_too_long();
+            return None;
+        }
+        let (key, at) = (self.key, self.expiry.unwrap_or(0).to_string());
+        let request = if self.written_entry_count.is_some() {
+            encode_command(&[b"RESTORE", key, b"0", &payload, b"MERGE"])
+        } else {
+            encode_command(&[b"RESTORE", key, at.as_bytes(), &payload, b"REPLACE", b"ABSTTL"])
+        };
+        Some((request, key.len() + payload.len()))
+    }
+
+    /// A target without fsync can lose an acknowledged part and keep the earlier ones.
+    fn check_length(&mut self) -> Result<(), ImportError> {
+        if self.skip_reason.is_none() && !self.target.is_dry_run {
+            let length = self.target.write_now(encode_command(&[b"XLEN", self.key]))?;
+            if value::integer(&length).map(|it| it as usize) != self.written_entry_count {
+                self.skip_as_lost();
+            }
+        }
+        Ok(())
+    }
+
+    /// A payload has room for this many bytes of entries, and as many of groups.
+    fn part_bytes(&self) -> usize {
+        (CHUNK_BYTES_TARGET / 2).min(self.target.string_bytes_max / 4)
+    }
+
+    fn skip_as_too_long(&mut self) {
+        self.skip(SkipReason::TooLong(self.target.string_bytes_max));
+    }
+
+    fn skip_as_lost(&mut self) {
+        let has_expired = self.expiry.is_some_and(|at| at <= unix_millis());
+        self.skip(if has_expired { SkipReason::Expired } else { SkipReason::LostByTarget });
+    }
+}
+
+fn refused(why: &str) -> SkipReason {
+    SkipReason::Stream(format!("the target refused RESTORE: {why}"))
+}
