@@ -87,10 +87,14 @@ pub const FIELD_EXPIRY: u64 = 1 << 24;
 /// The node has function libraries.
 pub const FUNCTIONS: u64 = 1 << 25;
 
+/// The node takes part in the backup and the restore of a cluster.
+pub const BACKUPS: u64 = 1 << 30;
+
 /// The feature bits that every node of this build has, whatever its settings and history.
 pub const SUPPORTED: u64 = DATABASES
     | SCRIPT_TEXTS
     | KEY_COUNTS
+    | BACKUPS
     | COLLECTIONS
     | ACTIVITY_REPORTS
     | SHORT_HEARTBEATS

@@ -332,4 +332,19 @@ TRANSACTIONS = [
            TRANSACTION_SEEDS),
 ]
 
-MUTANTS = CONSENSUS + DURABILITY + ORDERING + COLLECTIONS + TRANSACTIONS
+CUT = SHARD + "slots/backup/cut.rs"
+CUT_TESTS = unit("core", "shard::tests::backup::")
+
+BACKUPS = [
+    Mutant("a backup holds no commit", SHARD + "slots/backup.rs",
+           "let holds = self.holds_commits();", "let holds = false;",
+           CUT_TESTS),
+    Mutant("a cut does not wait for decisions", CUT,
+           "!it.locks.decisions.is_empty()", "it.locks.decisions.len() > 9",
+           CUT_TESTS),
+    Mutant("a cut counts after its hold has expired", CUT,
+           "self.slots.clear();", "",
+           CUT_TESTS),
+]
+
+MUTANTS = CONSENSUS + DURABILITY + ORDERING + COLLECTIONS + TRANSACTIONS + BACKUPS

@@ -1,7 +1,7 @@
 //! The rows of MONITOR, MODULE, CLUSTERSCAN and the commands that save. The client's shard executes
 //! them.
 
-use piccolo_schema::features::EXTENDED_COMMANDS;
+use piccolo_schema::features::{BACKUPS, EXTENDED_COMMANDS};
 
 use crate::help;
 use crate::pubsub::CLIENT_SHARD;
@@ -24,6 +24,15 @@ pub(crate) const ROWS: &[Row] = commands! {
     "bgrewriteaof" 1 [ADMIN NOSCRIPT] (0 0 0) Server "1.0.0" CLIENT_SHARD,
         "Start a rewrite of this node's write-ahead log",
         server: Some(BgRewriteAof), note: "Refused without `--data-dir`.";
+    "piccolo.backup" 3 [ADMIN NOSCRIPT NO_MULTI] (0 0 0) Server "0.3.0" CLIENT_SHARD,
+        "Read a part of a backup of the cluster",
+        server: Some(ServerCommand::PiccoloBackup), requires: BACKUPS,
+        note: "Not in Redis: for [`piccolo backup`](backups.md). Needs read access to all keys.";
+    "piccolo.restore" 3 [WRITE ADMIN NOSCRIPT NO_MULTI] (0 0 0) Server "0.3.0" CLIENT_SHARD,
+        "Write a part of a backup into the cluster",
+        server: Some(ServerCommand::PiccoloRestore), requires: BACKUPS,
+        categories: "@admin @slow @dangerous",
+        note: "Not in Redis: for [`piccolo restore`](backups.md). Needs write access to all keys.";
     "module" -2 [] (0 0 0) Server "4.0.0" CONTAINER,
         "A container for module commands",
         subcommands: MODULE, help: help::MODULE;
@@ -58,4 +67,6 @@ pub enum ServerCommand {
     MemoryPurge,
     ClusterScan,
     Migrate,
+    PiccoloBackup,
+    PiccoloRestore,
 }

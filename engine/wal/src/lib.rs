@@ -11,6 +11,7 @@
 
 pub mod backup;
 mod bytes;
+pub mod cluster_backup;
 mod deprecated;
 pub(crate) mod directory;
 pub(crate) mod error;

@@ -5,6 +5,7 @@ use piccolo_resp::Args;
 
 use crate::arguments::is_keyword;
 use crate::script::declared_keys;
+use crate::server::ServerCommand;
 use crate::spec::{Command, Place};
 
 bitflags::bitflags! {
@@ -83,6 +84,15 @@ fn by_arguments(command: &Command, args: &Args<'_>) -> Option<&'static str> {
         "set" if !has(3, "get") => Some("OW update"),
         "delex" if args.len() == 2 => Some("RM delete"),
         "bitfield" if !has(2, "set") && !has(2, "incrby") => Some("RO access"),
+        _ => None,
+    }
+}
+
+/// The access that a command needs to every key, although it names none.
+pub(super) fn of_all_keys(command: &Command) -> Option<Access> {
+    match command.server()? {
+        ServerCommand::PiccoloBackup => Some(Access::READ),
+        ServerCommand::PiccoloRestore => Some(Access::WRITE),
         _ => None,
     }
 }

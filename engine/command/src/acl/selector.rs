@@ -132,6 +132,11 @@ impl Selector {
             {
                 return Err(Denial::new(DenialReason::SortOption, option.as_bytes()));
             }
+            if let Some(access) = key_access::of_all_keys(command)
+                && !self.keys.iter().any(|it| it.glob == b"*" && it.access.contains(access))
+            {
+                return Err(Denial::new(DenialReason::Key, b"*"));
+            }
         }
         let (kind, mut channels) = match command.messaging() {
             Some(MessagingCommand::Publish(kind)) => (kind, 1..2),

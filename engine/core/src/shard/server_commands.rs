@@ -3,6 +3,7 @@
 //! [`command`](piccolo_command).
 
 mod acl;
+mod backup;
 mod client;
 mod cluster;
 mod cluster_scan;
@@ -35,6 +36,7 @@ pub(crate) struct ServerCommands {
     pub(crate) sentinel_events: SentinelEvents,
     /// The values that INFO subtracts from the node's counters.
     stats_baseline: ResettableStatsSnapshot,
+    audited_runs: backup::AuditedRuns,
 }
 
 impl ServerCommands {

@@ -6,6 +6,7 @@
 
 mod acknowledgement;
 pub(crate) mod activation;
+mod backup;
 pub(crate) mod change_feed;
 mod effects;
 pub(crate) mod eviction;
@@ -94,6 +95,7 @@ pub(crate) struct Slots {
     held_requests: HeldRequests,
     /// This shard's state as a participant in transactions across slots.
     participants: Participants,
+    backups: backup::Backups,
     /// The era and term of the replicas that this shard has dropped.
     dropped_replicas: DroppedReplicas,
     /// The safeguards that apply to every replica in this shard.
@@ -139,6 +141,7 @@ impl Slots {
             pending_replies: PendingReplies::default(),
             held_requests: HeldRequests::default(),
             participants: Participants::default(),
+            backups: backup::Backups::default(),
             dropped_replicas: DroppedReplicas::default(),
             replication_safeguards: Safeguards::default(),
             refuses_snapshots_until: BTreeMap::new(),

@@ -1,5 +1,6 @@
 //! Tests that script several shards together.
 
+mod backup;
 mod cluster;
 mod functions;
 mod keyspace;

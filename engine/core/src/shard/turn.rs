@@ -101,6 +101,7 @@ impl Shard {
         }
         maintenance.tick(slots, env, &liveness_changes);
         clients.resolve_transactions(slots.tick_transactions(env));
+        slots.tick_backups(env);
         slots.drop_idle_history(env.context.now.moment);
         slots.scripts.lastsave_reply = super::server_commands::last_save_unix_seconds(&env.context);
         slots.scripts.durability = super::server_commands::durability(&env.context);

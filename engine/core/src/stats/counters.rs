@@ -227,6 +227,10 @@ pub struct SharedCounters {
     pub messaging: MessagingGauges,
     /// The counters of transactions across slots: outcomes, retries and lock waits.
     pub transactions: Arc<TransactionGauges>,
+    /// The time of the cluster's last backup, in a shard that holds slot 0; otherwise 0.
+    pub backup_unix_seconds: Gauge,
+    /// The time since that backup; 0 without one.
+    pub backup_age_seconds: Gauge,
     /// The gauges of the shard's Lua VM.
     pub scripts: Arc<ScriptGauges>,
     /// The node's users. Only the first shard's are used.

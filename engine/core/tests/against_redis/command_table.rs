@@ -124,7 +124,8 @@ fn no_command_of_valkey_on_data_is_absent() {
 fn arity_keys_and_categories_are_those_of_valkey_or_of_redis() {
     let ([ours, valkey, redis], mut differences) = (tables("details"), Vec::new());
     // The servers have SENTINEL only in Sentinel mode.
-    for (name, mut details) in ours.into_iter().filter(|(it, _)| !it.starts_with("sentinel")) {
+    let is_shared = |name: &str| !name.starts_with("sentinel") && !name.starts_with("piccolo.");
+    for (name, mut details) in ours.into_iter().filter(|(it, _)| is_shared(it)) {
         if NEVER_BLOCKING.contains(&name.as_str()) {
             assert!(details.categories.insert("@blocking".into()), "{name} is no exception");
         }

@@ -52,6 +52,7 @@ impl NodeCollector {
         add_script_metrics(&self.shard_counters, &mut out);
         add_messaging_metrics(&self.shard_counters, &mut out);
         add_transaction_metrics(&self.shard_counters, &mut out);
+        add_backup_metrics(&self.shard_counters, &mut out);
         add_user_metrics(&self.shard_counters, &mut out);
         add_cluster_metrics(&status, &mut out);
         add_gossip_metrics(&status.counts.gossip, &mut out);
@@ -520,6 +521,13 @@ fn add_transaction_metrics(shared: &[SharedCounters], out: &mut Families) {
         .set(sum(|it| &it.transactions.lock_waits));
     out.gauge("piccolo_locked_slots", "Slots in which a transaction holds locks.")
         .set(sum(|it| &it.transactions.locked_slots));
+}
+
+fn add_backup_metrics(shards: &[SharedCounters], out: &mut Families) {
+    out.gauge("piccolo_backup_timestamp_seconds", "Time of the cluster's last backup, or 0.")
+        .set(shards.iter().map(|it| it.backup_unix_seconds.get()).max().unwrap_or(0));
+    out.gauge("piccolo_backup_age_seconds", "Time since the cluster's last backup, or 0.")
+        .set(shards.iter().map(|it| it.backup_age_seconds.get()).max().unwrap_or(0));
 }
 
 fn add_user_metrics(shards: &[SharedCounters], out: &mut Families) {

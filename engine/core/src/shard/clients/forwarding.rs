@@ -92,7 +92,7 @@ impl Forwarder {
 
     /// Reserves a position in the reply order and forwards a command to its slot's leader. Returns
     /// false, and pauses the client, if the command could overtake an earlier one.
-    pub(super) fn forward_in_order(
+    pub(crate) fn forward_in_order(
         &mut self,
         connections: &mut Connections,
         slots: &mut Slots,

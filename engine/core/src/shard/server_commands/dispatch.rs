@@ -116,6 +116,8 @@ impl ServerCommandCall<'_> {
             ServerCommand::BgSave => self.background_save(args),
             ServerCommand::ClusterScan => self.cluster_scan(args),
             ServerCommand::Migrate => self.migrate(args),
+            ServerCommand::PiccoloBackup => self.backup_or_restore(args, false),
+            ServerCommand::PiccoloRestore => self.backup_or_restore(args, true),
             ServerCommand::MemoryPurge => {
                 self.broadcast(&ShardRequest::PurgeMemory, AnswerMergeFormat::Ok)
             }

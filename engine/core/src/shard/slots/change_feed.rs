@@ -1,6 +1,6 @@
 //! The change feed: every change to a slot's entries passes through here, in order and with its
 //! version. That holds on a leader, whichever shard executed the change, and on a follower. The
-//! WAL, the history for watchers, standing requests and custom listeners consume the feed.
+//! WAL, the history for watchers, standing requests, backups and listeners consume the feed.
 
 use std::fmt::Debug;
 
@@ -9,6 +9,7 @@ use piccolo_store::keyspace::EventClasses;
 use piccolo_store::{KeyHasher, Tables};
 use piccolo_wal::position::{SlotPosition, SlotState};
 
+use super::backup::capture::Capture;
 use super::history::WatcherHistory;
 use super::local_slot::LocalSlot;
 use super::standing::StandingRequests;
@@ -51,6 +52,8 @@ pub(crate) struct ChangeFeed {
     pub(super) history: Option<Box<WatcherHistory>>,
     /// The requests of blocked and tracking clients that wait for keys to change.
     pub(super) standing: Option<Box<StandingRequests>>,
+    /// The backups that are running.
+    pub(super) captures: Vec<Capture>,
     /// Set while keyspace notifications are on.
     event_classes: Option<EventClasses>,
     listeners: Vec<Box<dyn ChangeListener>>,
@@ -94,11 +97,12 @@ impl ChangeFeed {
         self.update_has_consumers();
     }
 
-    fn update_has_consumers(&mut self) {
+    pub(super) fn update_has_consumers(&mut self) {
         self.has_consumers = self.history.is_some()
             || self.disk.is_some()
             || self.standing.is_some()
             || self.event_classes.is_some()
+            || !self.captures.is_empty()
             || !self.listeners.is_empty();
     }
 
@@ -197,6 +201,9 @@ impl ChangeFeed {
             && local_slot.group.as_ref().is_some_and(|group| group.is_leader())
         {
             standing.on_change(change);
+        }
+        for capture in &mut self.captures {
+            capture.on_change(change, &local_slot.table);
         }
         for listener in &mut self.listeners {
             listener.changed(change);

@@ -6,6 +6,7 @@
 //! | [`admission`] | decides whether a request waits for a lock |
 //! | [`execution`] | locks keys, and runs commands without changing the slot |
 //! | [`local`] | runs a transaction at once if no other shard takes part |
+//! | [`restore`] | writes a slot of a backup, under a lock |
 //! | [`stored`] | intents and decisions in the system database, and what a new leader does with
 //! them |
 //! | [`votes`] | answers that wait for a commit and an fsync |
@@ -13,6 +14,7 @@
 pub(super) mod admission;
 mod execution;
 mod local;
+mod restore;
 pub(super) mod stored;
 mod votes;
 
@@ -55,6 +57,7 @@ pub(super) struct Participants {
     record_bytes: usize,
     /// Finds the key that causes most lock conflicts, and logs a warning about it.
     hot_key_warning: HotKeyWarning,
+    eviction_baseline: restore::EvictionBaseline,
     /// Kept between steps, to avoid allocations.
     spare_undo_log: Option<Box<UndoLog>>,
 }
@@ -72,6 +75,9 @@ impl Slots {
         let Some(step) = Step::decode(work.body) else {
             return env.reply(requester, b"-ERR malformed request\r\n");
         };
+        if matches!(step, Step::Commit { .. }) && self.hold_commit(work, requester) {
+            return;
+        }
         self.checkpoint_if_unlogged(slot_index);
         let fault = self.feed.disk.as_ref().and_then(|disk| disk.wal.fault());
         let voting = match step {
@@ -85,6 +91,9 @@ impl Slots {
                 let body = if head.kind == RequestKind::Sweep { b"" } else { commands.body };
                 self.scripts.allow_restart();
                 return self.execute(env, slot_index, &SlotWorkRequest { head, body }, requester);
+            }
+            (Step::Backup(request), _) => {
+                return self.execute_backup_step(env, &work.head, &request, requester);
             }
             (Step::Run(run), _) => {
                 let answer = self.run_step(env, slot_index, work.head.database, &run, requester);
@@ -188,7 +197,7 @@ impl Slots {
                 self.mutate_and_replicate(env, slot_index, |it, _| stored::remove_decision(it, id));
                 (DONE, Durability::None)
             }
-            Step::Try(_) | Step::Run(_) | Step::AwaitVote(_) => LOST_ANSWER,
+            Step::Try(_) | Step::Run(_) | Step::AwaitVote(_) | Step::Backup(_) => LOST_ANSWER,
         }
     }
 

@@ -9,16 +9,17 @@ use piccolo_resp::{Reply, value};
 use piccolo_schema::database::Database;
 use piccolo_schema::ids::{NodeId, Slot};
 use piccolo_schema::link::RequestKind;
+use piccolo_wal::cluster_backup::message::Request as BackupRequest;
 use smallvec::{SmallVec, smallvec};
 
-use super::slot_request::SlotRequest;
+use super::slot_request::{SlotRequest, encode_command};
 
 /// Identifies one attempt of a transaction in the whole cluster, for all time.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct AttemptId(pub(crate) [u8; 26]);
 
 impl AttemptId {
-    pub(super) fn new(node: NodeId, shard: u16, number: u64) -> Self {
+    pub(crate) fn new(node: NodeId, shard: u16, number: u64) -> Self {
         let mut id = [0; 26];
         id[..16].copy_from_slice(&node.0.to_le_bytes());
         id[16..18].copy_from_slice(&shard.to_le_bytes());
@@ -112,6 +113,8 @@ pub(crate) enum Step<'a> {
     Status(AttemptId),
     /// Deletes a decision whose intents are all applied.
     Forget(AttemptId),
+    /// A request of a backup or a restore. As a step, it overtakes requests that wait for locks.
+    Backup(BackupRequest<'a>),
 }
 
 /// The step has succeeded, or the attempt has committed.
@@ -167,7 +170,7 @@ impl<'a> Step<'a> {
     }
 
     /// The request `TXN.STEP name id numbers`, with 4 bytes for each number.
-    pub(super) fn to(&self, slot: Slot, database: Database) -> SlotRequest<'static> {
+    pub(crate) fn to(&self, slot: Slot, database: Database) -> SlotRequest<'static> {
         let of = |Commands { kind, format, .. }: &Commands<'_>| {
             let kind = KINDS_BY_WIRE_INDEX.iter().position(|it| it == kind).unwrap_or_default();
             [kind as u32, format.resp3.into(), format.is_for_script.into()]
@@ -197,6 +200,13 @@ impl<'a> Step<'a> {
             Self::Abort(id) => (b"abort", id, Numbers::new()),
             Self::Status(id) => (b"status", id, Numbers::new()),
             Self::Forget(id) => (b"forget", id, Numbers::new()),
+            Self::Backup(request) => {
+                let is_write = request.operation.restores();
+                let name: &[u8] = if is_write { b"TXN.WRITE" } else { b"TXN.STEP" };
+                let body = encode_command(&[name, b"backup", b"", &request.encode()]).into();
+                let kind = RequestKind::Sweep;
+                return SlotRequest { task_part_id: 0, slot, database, kind, is_write, body };
+            }
         };
         let numbers: SmallVec<[u8; 24]> = numbers.into_iter().flat_map(u32::to_le_bytes).collect();
         let adds_data = matches!(self, Self::Try(_) | Self::Prepare { .. } | Self::Commit { .. });
@@ -224,6 +234,9 @@ impl<'a> Step<'a> {
         let mut rest = REQUEST_PREFIXES.iter().find_map(|prefix| body.strip_prefix(*prefix))?;
         let mut next_word = || value::bulk(rest.split_off(..value::skip(rest).ok()??)?);
         let (name, id, numbers) = (next_word()?, next_word()?, next_word()?);
+        if name == b"backup" {
+            return BackupRequest::decode(numbers).map(Self::Backup);
+        }
         let id = AttemptId(id.try_into().ok()?);
         let numbers: Numbers =
             numbers.as_chunks().0.iter().copied().map(u32::from_le_bytes).collect();

@@ -19,7 +19,7 @@ const TICK: Duration = Duration::from_millis(50);
 const OTHER_KEYS: [&str; 2] = ["b", "a"];
 
 /// `A` leads the slot of `k`, with the follower `B`. `C` alone has the slots of the other keys.
-fn cluster() -> Cluster {
+pub(super) fn cluster() -> Cluster {
     let mut cluster = Cluster::new();
     assert!(OTHER_KEYS.map(|key| slot_of(key.as_bytes()) < slot_of(b"k")) == [true, false]);
     for key in &OTHER_KEYS {
@@ -30,7 +30,12 @@ fn cluster() -> Cluster {
 }
 
 /// Submits an increment of both keys, and runs for some rounds.
-fn begin_increments(cluster: &mut Cluster, node: NodeId, other: &str, rounds: usize) -> Connection {
+pub(super) fn begin_increments(
+    cluster: &mut Cluster,
+    node: NodeId,
+    other: &str,
+    rounds: usize,
+) -> Connection {
     let client = cluster.client(node);
     for line in ["MULTI", "INCR k", &format!("INCR {other}")] {
         call(cluster, client, line);

@@ -126,7 +126,7 @@ impl Slots {
 
     /// Whether the slot at `slot_index` must not grow, because this node or another voter is full.
     /// A follower accepts every change from its leader, so the leader has to check.
-    fn lacks_memory(&self, context: &Context, slot_index: usize) -> bool {
+    pub(crate) fn lacks_memory(&self, context: &Context, slot_index: usize) -> bool {
         let members = &context.members;
         let group =
             self.local_slots[slot_index].group.as_ref().filter(|_| !members.full.is_empty());

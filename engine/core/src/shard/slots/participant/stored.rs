@@ -76,7 +76,10 @@ fn key_of(prefix: &[u8], id: AttemptId, chunk_number: u32) -> SmallVec<[u8; 64]>
 }
 
 /// Runs `change` with the system database selected, then selects the previous one again.
-fn in_system_database(keyspace: &mut Keyspace<'_>, change: impl FnOnce(&mut Keyspace<'_>)) {
+pub(super) fn in_system_database(
+    keyspace: &mut Keyspace<'_>,
+    change: impl FnOnce(&mut Keyspace<'_>),
+) {
     let selected = keyspace.database();
     keyspace.set_reading(false);
     keyspace.select(Database::SYSTEM);

@@ -1,0 +1,47 @@
+//! PICCOLO.BACKUP and PICCOLO.RESTORE: audits a request, and forwards it to its slot's leader.
+
+use std::collections::VecDeque;
+
+use piccolo_resp::Args;
+use piccolo_schema::database::Database;
+use piccolo_schema::ids::Slot;
+use piccolo_wal::cluster_backup::message::{Operation, Request};
+
+use super::dispatch::ServerCommandCall;
+use crate::shard::clients::Clients;
+use crate::shard::task::step::Step;
+use crate::shard::transport::ConnectionId;
+
+const AUDITED_RUNS_MAX: usize = 16;
+const INVALID_REQUEST_ERROR: &str =
+    "ERR invalid request: this command is for `piccolo backup` and `piccolo restore`";
+
+/// The latest connections whose backup or restore is in the audit log, with its event and id.
+pub(super) type AuditedRuns = VecDeque<(ConnectionId, &'static str, u64)>;
+
+impl ServerCommandCall<'_> {
+    /// Returns false if it must wait for earlier commands.
+    pub(super) fn backup_or_restore(&mut self, args: &Args<'_>, restores: bool) -> bool {
+        let slot = str::from_utf8(args.get(1)).ok().and_then(|it| Slot::new(it.parse().ok()?));
+        let request = Request::decode(args.get(2)).filter(|it| match it.operation {
+            Operation::RecordTime => slot == Some(Slot::default()),
+            operation => operation.restores() == restores,
+        });
+        let Some((slot, request)) = slot.zip(request) else {
+            return self.refuse(INVALID_REQUEST_ERROR);
+        };
+        self.audit_once(if restores { "restore" } else { "backup" }, request.id);
+        let step = Step::Backup(request).to(slot, Database::FIRST);
+        let Clients { connections, forwarder, .. } = self.clients;
+        forwarder.forward_in_order(connections, self.slots, self.env, self.connection_id, step)
+    }
+
+    fn audit_once(&mut self, event: &'static str, id: u64) {
+        let (run, runs) = ((self.connection_id, event, id), &mut self.server_commands.audited_runs);
+        if !runs.contains(&run) {
+            runs.push_front(run);
+            runs.truncate(AUDITED_RUNS_MAX);
+            self.audit(event, format!("id {id:016x}").as_bytes());
+        }
+    }
+}

@@ -1,0 +1,92 @@
+//! The cut that ends a backup: no transaction across slots is partly applied at it.
+
+use piccolo_schema::ids::{Slot, Version};
+use piccolo_schema::time::Moment;
+use piccolo_store::slot_set::SlotSet;
+use piccolo_wal::cluster_backup::message::{HOLD_LEASE, Operation, Report};
+
+use super::capture::Capture;
+use crate::shard::slots::Slots;
+
+/// A cut fails if more changes than this have come since the last read.
+const UNREAD_BYTES_MAX: usize = 16 << 20;
+
+/// A backup's latest attempt at a cut, in one shard.
+#[derive(Debug, Default)]
+pub(super) struct Cut {
+    /// Counted from 1.
+    attempt: u64,
+    holds_until: Option<Moment>,
+    /// The slots that were scanned before the hold, and have been served in the same term since.
+    slots: SlotSet,
+    /// The versions at the cut that are not known to be committed.
+    uncommitted: Vec<(Slot, Version)>,
+}
+
+impl Cut {
+    pub(super) fn holds_commits(&self) -> bool {
+        self.holds_until.is_some()
+    }
+
+    pub(super) fn invalidate(&mut self, slot: Slot) {
+        self.slots.remove(slot);
+    }
+
+    /// Ends a hold whose lease is over, which fails the attempt.
+    pub(super) fn expire(&mut self, now: Moment) {
+        if self.holds_until.take_if(|until| *until <= now).is_some() {
+            self.slots.clear();
+        }
+    }
+}
+
+impl Slots {
+    /// Executes `Hold`, `Cut` or `Release`. The report comes with the slots that this shard serves,
+    /// and keeps those for which the attempt is still valid.
+    pub(super) fn advance_cut(
+        &self,
+        now: Moment,
+        Capture { cut, stream, scanned, .. }: &mut Capture,
+        (operation, attempt): (Operation, u64),
+        report: &mut Report,
+    ) {
+        if attempt < cut.attempt {
+            return report.slots.clear();
+        }
+        if attempt > cut.attempt {
+            *cut = Cut { attempt, ..Cut::default() };
+            if operation == Operation::Hold {
+                (cut.holds_until, cut.slots) = (Some(now + HOLD_LEASE), scanned.clone());
+            }
+        }
+        cut.slots.retain(|slot| report.slots.contains(slot));
+        match operation {
+            Operation::Hold => {
+                report.pending =
+                    cut.slots.iter().filter(|it| self.has_decisions(*it)).count() as u64;
+            }
+            Operation::Cut if cut.holds_commits() && stream.unread_bytes() <= UNREAD_BYTES_MAX => {
+                report.bytes = stream.read(usize::MAX);
+                let last = cut.slots.iter().filter_map(|it| Some((it, self.group(it)?.last())));
+                cut.uncommitted = last.filter(|it| !self.is_committed(*it)).collect();
+            }
+            Operation::Release => {
+                cut.holds_until = None;
+                cut.uncommitted.retain(|it| cut.slots.contains(it.0) && !self.is_committed(*it));
+                report.pending = cut.uncommitted.len() as u64;
+            }
+            _ => cut.slots.clear(),
+        }
+        report.slots.clone_from(&cut.slots);
+    }
+
+    /// Whether a transaction has committed here that other slots may not have applied.
+    fn has_decisions(&self, slot: Slot) -> bool {
+        let transition = self.local_slots[self.slot_index(slot)].transition_state.as_ref();
+        transition.is_some_and(|it| !it.locks.decisions.is_empty())
+    }
+
+    fn is_committed(&self, (slot, version): (Slot, Version)) -> bool {
+        self.group(slot).is_some_and(|group| group.is_alone() || group.committed() >= version)
+    }
+}

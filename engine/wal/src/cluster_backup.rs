@@ -1,0 +1,6 @@
+//! The encodings of a cluster's backup, which nodes and the command line share. `docs/backups.md`
+//! describes the design.
+
+pub mod file;
+pub mod message;
+pub mod piece;
