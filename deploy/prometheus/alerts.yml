@@ -111,6 +111,14 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Rebalancing is paused until `piccolo moves resume`"
+      # For daily backups. The range covers restarts, and a cluster that has lost all its data.
+      - alert: PiccoloBackupOld
+        expr: >-
+          time() - max by (job) (max_over_time(piccolo_backup_timestamp_seconds[3d]) > 0)
+          > 26 * 3600
+        labels: {severity: warning}
+        annotations:
+          summary: "The last backup is older than 26 hours: run `piccolo backup`"
       # Lower the threshold if certificates are renewed less than 14 days before they expire.
       - alert: PiccoloCertificateExpiring
         expr: >-

@@ -2,10 +2,12 @@
 //!
 //! * [`dev`]: a local development cluster.
 //! * [`backup`]: a verified copy of a data directory.
+//! * [`cluster_backup`]: the flags for the backup and the restore of a cluster.
 //!
 //! The commands that operate a running cluster are in [`piccolo_cli`].
 
 pub mod backup;
+pub mod cluster_backup;
 pub mod dev;
 
 use std::ffi::OsStr;
@@ -29,6 +31,7 @@ pub use crate::deprecated::cli::*;
 /// A distributed key:value store, compatible with Redis clients
 #[derive(Parser, Debug)]
 #[command(name = "piccolo", version)]
+#[command(subcommands = [cluster_backup::restore_command()])]
 pub struct Cli {
     /// The subcommand.
     #[command(subcommand)]
@@ -61,10 +64,14 @@ pub enum Command {
     /// A pause lasts until `piccolo moves resume`. It does not affect running migrations, the
     /// repair of under-replicated slots, `piccolo leave` or elections.
     Moves(MovesFlags),
-    /// Back up a data directory, even while its node is running
+    /// Back up a running cluster into a file, or copy one node's data directory
     ///
-    /// A transaction across slots can be restored half done only if it ran while backups of several
-    /// nodes, or of a node with several shards, were taken; the restored cluster is still usable.
+    /// With --from, the file has all keys and function libraries, every write that was acknowledged
+    /// before the command began, and only whole transactions. `piccolo restore` reads it.
+    ///
+    /// With --data-dir, the node may be running. A transaction across slots can be restored half
+    /// done if it ran while several nodes, or a node with several shards, were copied.
+    #[command(args = cluster_backup::backup_arguments())]
     Backup(backup::BackupFlags),
     /// Decommission a node: it migrates its slots to other nodes and exits
     Leave(LeaveFlags),

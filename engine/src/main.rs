@@ -22,7 +22,13 @@ static ALLOCATOR: Allocator = Allocator;
 
 fn main() -> ExitCode {
     let mut out = std::io::stdout();
-    let (cli, added, matches) = match parse_command_line() {
+    let matches = Cli::command().try_get_matches();
+    match matches.as_ref().ok().and_then(|it| cli::cluster_backup::run(it, &mut out)) {
+        Some(Ok(())) => return ExitCode::SUCCESS,
+        Some(Err(error)) => return fail(PROGRAM, &error.to_string(), error.exit_code()),
+        None => {}
+    }
+    let (cli, added, matches) = match matches.and_then(|it| parse_command_line(&it)) {
         Ok(parsed) => parsed,
         Err(help_or_version) if !help_or_version.use_stderr() => {
             return to_exit_code(write!(out, "{help_or_version}").map_err(CliError::Output));
@@ -68,10 +74,11 @@ fn main() -> ExitCode {
 }
 
 /// Also returns the matches of the subcommand.
-fn parse_command_line() -> Result<(Cli, AddedSettings, ArgMatches), clap::Error> {
-    let matches = Cli::command().try_get_matches()?;
+fn parse_command_line(
+    matches: &ArgMatches,
+) -> Result<(Cli, AddedSettings, ArgMatches), clap::Error> {
     let of_subcommand = matches.subcommand().map(|(_, of)| of.clone()).unwrap_or_default();
-    Ok((Cli::from_arg_matches(&matches)?, AddedSettings::from_parsed_args(&matches), of_subcommand))
+    Ok((Cli::from_arg_matches(matches)?, AddedSettings::from_parsed_args(matches), of_subcommand))
 }
 
 /// Prints the error, if any, and returns its exit code. A broken output pipe counts as success.

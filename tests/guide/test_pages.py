@@ -53,8 +53,21 @@ def test_the_application_user_may_write_its_keys_and_not_flush(reader):
     assert reader.types(block).split()[:5] == ["OK", "OK", "OK", "OK", "NOPERM"]
 
 
-def test_a_backup_has_the_keys(reader):
-    serve, backup = examples("keeping-data.md")
+def test_a_backup_is_restored_into_a_larger_cluster(reader):
+    backup, restore, _ = examples("backups.md")
+    node = reader.starts("piccolo serve --create")
+    reader.types("redis-cli -e -p 7379 SET k v")
+    reader.types(backup)
+    node.terminate()
+    node.wait()
+    reader.starts_three()
+    assert re.match(r"verified 1 key .*\nrestored 1 key ", reader.types(restore))
+    assert reader.types("redis-cli -p 7379 GET k") == "v"
+
+
+def test_a_copy_of_a_data_directory_has_the_keys(reader):
+    (serve,) = examples("keeping-data.md")
+    *_, backup = examples("backups.md")
     node = reader.starts(serve)
     written = reader.types("redis-cli -e -p 7379 SET k v >/dev/null; date +%s")
     reader.awaits(f"test $(redis-cli -p 7379 LASTSAVE) -gt {written}")

@@ -114,8 +114,8 @@ fn the_file_for_prometheus_is_valid() {
 #[test]
 #[ignore = "needs promtool"]
 fn the_alerts_and_recording_rules_pass_their_tests() {
-    let tests =
-        ["alerts_test.yml", "recording_test.yml"].map(|name| shipped().with_file_name(name));
+    let tests = ["alerts_test.yml", "backup_alert_test.yml", "recording_test.yml"]
+        .map(|name| shipped().with_file_name(name));
     run_ok(Command::new("promtool").args(["test", "rules"]).args(tests));
 }
 

@@ -4,19 +4,19 @@
 //! keeps the `summary`; a `collection` is written in chunks. Only `connection` waits and retries. A
 //! server that may have taken writes is read twice, to compare a `digest`.
 
-mod address;
+pub(crate) mod address;
 mod collection;
-mod connection;
+pub(crate) mod connection;
 mod digest;
 mod error;
 mod field_expiry;
 mod file;
 mod info;
 mod libraries;
-mod progress;
+pub(crate) mod progress;
 mod scan;
 mod server;
-mod socket;
+pub(crate) mod socket;
 mod stream;
 mod stream_replies;
 mod stream_source;

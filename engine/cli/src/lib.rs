@@ -6,11 +6,13 @@
 //! * [`leave`], [`remove`], [`recover`]: decommission a node; remove a dead member, or all dead
 //!   members after a quorum loss.
 //! * [`import`]: copy the keys of Redis, from a file or a server.
+//! * [`backup`]: back up a cluster into a file, and restore it.
 //! * [`http`], [`nodes`]: the client of the admin API, and the addresses that it tries.
 //! * [`output`], [`terminal`]: tables, JSON and units; colors and prompts.
 //! * [`error`]: the errors, one line each.
 #![forbid(unsafe_code)]
 
+pub mod backup;
 pub mod deadline;
 pub mod error;
 pub mod http;

@@ -19,11 +19,11 @@ const OPEN_WAL_SEGMENTS_MAX: u64 = 1 << 16;
 /// The flags of `piccolo backup`.
 #[derive(Args, Debug, Clone)]
 pub struct BackupFlags {
-    /// A new or empty directory for the backup
+    /// With --from, a new file; with --data-dir, a new or empty directory
     #[arg(value_name = "DEST")]
     pub target: PathBuf,
     /// The data directory to back up; its node may be running
-    #[arg(long, env = "PICCOLO_DATA_DIR", value_name = "DIR")]
+    #[arg(long, env = "PICCOLO_DATA_DIR", value_name = "DIR", required = false)]
     pub data_dir: PathBuf,
     /// If the WAL is damaged, copy it up to the damage; all later writes are lost
     #[arg(long)]

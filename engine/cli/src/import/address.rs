@@ -19,17 +19,17 @@ const MALFORMED_ADDRESS_MESSAGE: &str =
 /// The server that an import reads or writes: its host and port, credentials and database.
 /// Not `Debug`, so that the password is never printed.
 #[derive(Clone)]
-pub(super) struct Address {
+pub(crate) struct Address {
     /// "the source" or "the target": what messages call this server.
     source_or_target_label: &'static str,
-    pub(super) host_and_port: String,
+    pub(crate) host_and_port: String,
     /// The arguments of `AUTH`: none, a password, or a user and a password.
     pub(super) credentials: Vec<Vec<u8>>,
-    pub(super) database: Option<u64>,
+    pub(crate) database: Option<u64>,
     /// `None` without a scheme.
-    pub(super) is_tls_scheme: Option<bool>,
+    pub(crate) is_tls_scheme: Option<bool>,
     /// Set by [`ImportTlsFlags`](super::ImportTlsFlags).
-    pub(super) tls: Option<Arc<ClientConfig>>,
+    pub(crate) tls: Option<Arc<ClientConfig>>,
 }
 
 impl Address {
@@ -62,7 +62,7 @@ impl Address {
     }
 
     /// Parses a URL, whose scheme is optional; `port` is the default port.
-    fn parse(
+    pub(crate) fn parse(
         source_or_target_label: &'static str,
         text: &str,
         port: u16,

@@ -19,8 +19,8 @@ const TRANSIENT_ERRORS: [&str; 8] =
     ["BUSY", "CLUSTERDOWN", "LOADING", "MASTERDOWN", "MISCONF", "OOM", "TRYAGAIN", "UNKNOWN"];
 
 /// A RESP connection to a source or the target of an import, reopened after transient errors.
-pub(super) struct RetryingConnection {
-    pub(super) address: Address,
+pub(crate) struct RetryingConnection {
+    pub(crate) address: Address,
     /// `None` until connected, and after an I/O error, when replies may still be in flight.
     socket: Option<RespSocket>,
     /// Until the server has replied once, a failed connection is taken for a wrong address.
@@ -45,7 +45,7 @@ impl From<io::Error> for AttemptError {
 
 impl RetryingConnection {
     /// Connects lazily. Fails after `timeout` in which no command got through.
-    pub(super) fn new(address: Address, timeout: Duration) -> Self {
+    pub(crate) fn new(address: Address, timeout: Duration) -> Self {
         Self { address, socket: None, has_server_ever_replied: false, timeout }
     }
 
@@ -68,7 +68,7 @@ impl RetryingConnection {
 
     /// Pipelines the requests, with retries. Returns the replies in order, including permanent
     /// errors.
-    pub(super) fn call_all(&mut self, requests: &[Request]) -> Result<Vec<Vec<u8>>, ImportError> {
+    pub(crate) fn call_all(&mut self, requests: &[Request]) -> Result<Vec<Vec<u8>>, ImportError> {
         let mut replies = vec![Vec::new(); requests.len()];
         self.pipeline(requests, |at, reply| replies[at] = reply.to_vec())?;
         Ok(replies)
@@ -104,7 +104,7 @@ impl RetryingConnection {
     }
 
     /// The error for an unexpected reply.
-    pub(super) fn unexpected_reply_error(&self, reply: &[u8]) -> ImportError {
+    pub(crate) fn unexpected_reply_error(&self, reply: &[u8]) -> ImportError {
         let server = self.address.to_string();
         match error_code(reply) {
             Some("NOAUTH") => self

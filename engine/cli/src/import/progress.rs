@@ -24,7 +24,7 @@ static BARS: LazyLock<MultiProgress> = LazyLock::new(|| {
 });
 
 /// The progress of one pass over a source.
-pub(super) struct Progress {
+pub(crate) struct Progress {
     phase_label: &'static str,
     /// The size of the whole pass, in bytes of a file or keys of a server; zero if it is not known.
     total_bytes_or_keys: u64,
@@ -38,7 +38,7 @@ pub(super) struct Progress {
 }
 
 impl Progress {
-    pub(super) fn start(verb: &'static str, total: u64) -> Self {
+    pub(crate) fn start(verb: &'static str, total: u64) -> Self {
         Self::with_bar(verb, total, BARS.add(ProgressBar::hidden()))
     }
 
@@ -63,7 +63,7 @@ impl Progress {
 
     /// Records `keys` more keys, which add `share` to the amount done, in the unit of `total`.
     /// Redraws the bar or prints a line if that is due.
-    pub(super) fn advance(&mut self, keys: usize, share: u64) {
+    pub(crate) fn advance(&mut self, keys: usize, share: u64) {
         self.keys += keys;
         self.done_bytes_or_keys += share;
         if self.next_output_at.remaining().is_some() {
@@ -81,6 +81,14 @@ impl Progress {
                 self.text(passed_millis),
             );
             self.next_output_at = Deadline::after(BAR_REDRAW_INTERVAL);
+        }
+    }
+
+    /// Corrects the size of the whole pass.
+    pub(crate) fn set_total(&mut self, total: u64) {
+        if std::mem::replace(&mut self.total_bytes_or_keys, total) == 0 && total > 0 {
+            self.bar =
+                progress_bar::apply_bar_style(self.bar.clone(), self.phase_label, BAR_COLUMNS);
         }
     }
 
@@ -112,7 +120,7 @@ pub(super) fn print_line(line: &str) {
 
 /// The current time in Unix milliseconds, the unit of expiry times.
 #[expect(clippy::disallowed_methods, reason = "a CLI command; nodes never run this")]
-pub(super) fn unix_millis() -> i64 {
+pub(crate) fn unix_millis() -> i64 {
     SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as i64)
 }
 

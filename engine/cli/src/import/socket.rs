@@ -172,7 +172,7 @@ impl ReplyScanner {
 
 /// One command, or the commands of a transaction: the unit of retry.
 #[derive(Default)]
-pub(super) struct Request {
+pub(crate) struct Request {
     bytes: Vec<u8>,
     pub(super) command_count: usize,
 }
@@ -190,21 +190,21 @@ impl Request {
     }
 }
 
-pub(super) fn encode_command(words: &[&[u8]]) -> Request {
+pub(crate) fn encode_command(words: &[&[u8]]) -> Request {
     let mut request = Request::default();
     request.push(words);
     request
 }
 
 /// The code of an error reply. For EXECABORT, the code of the error that caused it.
-pub(super) fn error_code(reply: &[u8]) -> Option<&str> {
+pub(crate) fn error_code(reply: &[u8]) -> Option<&str> {
     let text = reply.strip_prefix(b"-")?;
     let text = text.strip_prefix(b"EXECABORT Transaction discarded because of: ").unwrap_or(text);
     str::from_utf8(text.split(u8::is_ascii_whitespace).next()?).ok()
 }
 
 /// The text of a status or error reply, without control characters.
-pub(super) fn status_or_error_text(reply: &[u8]) -> String {
+pub(crate) fn status_or_error_text(reply: &[u8]) -> String {
     let text = String::from_utf8_lossy(reply.get(1..).unwrap_or_default());
     text.trim_end().trim_end_matches('.').replace(char::is_control, " ")
 }

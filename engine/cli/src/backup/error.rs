@@ -1,0 +1,88 @@
+//! The errors of a cluster's backup and restore.
+
+use std::io;
+use std::path::PathBuf;
+
+use piccolo_program::exit::USAGE;
+use piccolo_schema::ids::Slot;
+
+use crate::import::ImportError;
+
+/// Why a backup or a restore failed, in one line for the user. A `String` names the server.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum BackupError {
+    /// The command line cannot be used.
+    #[error("{0}")]
+    Usage(String),
+    /// The server is unreachable, or has refused a command.
+    #[error(transparent)]
+    Server(#[from] ImportError),
+    /// The server lacks the commands.
+    #[error("{0} is not a node of Piccolo 0.3.0 or later")]
+    Unsupported(String),
+    /// A reply cannot be decoded.
+    #[error("{0} sent a malformed reply: use the same version of `piccolo` as the nodes")]
+    Malformed(String),
+    /// A shard's queue of changes overflowed repeatedly.
+    #[error(
+        "clients write faster than the backup reads: run it on a faster network or disk, or at a \
+         quieter time"
+    )]
+    Overflow,
+    /// A slot had to start again too often.
+    #[error(
+        "slot {0} had to start again too often: its leader keeps changing, or it gets writes above \
+         64 MiB (see `piccolo status`)"
+    )]
+    Restarts(Slot),
+    /// A slot is in another era or cluster than when the backup began.
+    #[error("slot {0} lost a majority of its replicas meanwhile, and may have lost writes")]
+    Recovered(Slot),
+    /// No attempt at a cut succeeded for this many seconds.
+    #[error(
+        "found no consistent point within {0} s (--wait): leaders keep changing, or transactions \
+         or this connection are too slow (see `piccolo status`)"
+    )]
+    NoCut(u64),
+    /// The target has data.
+    #[error("{0} is not empty: it has {1}")]
+    NotEmpty(String, &'static str),
+    /// A client wrote to a slot before it was restored.
+    #[error("{0} got other keys during the restore, so stop its clients")]
+    Written(String),
+    /// The file to write exists.
+    #[error("{0} already exists: choose a new name")]
+    Exists(PathBuf),
+    /// The file cannot be opened or created.
+    #[error("cannot open {0}: {1}")]
+    Open(PathBuf, io::Error),
+    /// The disk is full or has failed.
+    #[error("cannot write {0}: {1}")]
+    Write(PathBuf, io::Error),
+    /// The disk has failed.
+    #[error("cannot read {0}: {1}")]
+    Read(PathBuf, io::Error),
+    /// The file is not a complete backup, for this reason.
+    #[error("{0} {1}")]
+    Invalid(PathBuf, String),
+    /// Another error, and the state in which it has left things.
+    #[error("{0}; {1}")]
+    Stopped(Box<Self>, &'static str),
+}
+
+impl BackupError {
+    /// 2 if the command line has to be changed, else 1.
+    pub fn exit_code(&self) -> u8 {
+        match self {
+            Self::Usage(_) | Self::Exists(_) | Self::Open(..) => USAGE,
+            Self::Server(cause) => cause.exit_code(),
+            Self::Stopped(cause, _) => cause.exit_code(),
+            _ => 1,
+        }
+    }
+
+    pub(crate) fn and(self, outcome: &'static str) -> Self {
+        Self::Stopped(Box::new(self), outcome)
+    }
+}

@@ -1,0 +1,73 @@
+//! A file that gets its name only when it is complete and durable.
+
+use std::fs::{self, File};
+use std::io::{self, ErrorKind};
+use std::os::fd::AsRawFd;
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use rustix::fs::{AtFlags, CWD, OFlags};
+
+use super::BackupError;
+
+const DESCRIPTORS: &str = "/proc/self/fd";
+
+pub(crate) struct NewFile<'a> {
+    pub(crate) file: File,
+    path: &'a Path,
+    /// Its name meanwhile, on a file system without unnamed files.
+    partial: Option<PathBuf>,
+}
+
+impl<'a> NewFile<'a> {
+    /// Only the owner can read the file. Fails if `path` exists.
+    pub(crate) fn create(path: &'a Path) -> Result<Self, BackupError> {
+        if path.symlink_metadata().is_ok() {
+            return Err(BackupError::Exists(path.into()));
+        }
+        Self::open(path).map_err(|error| BackupError::Open(path.into(), error))
+    }
+
+    fn open(path: &'a Path) -> io::Result<Self> {
+        if path.as_os_str().as_encoded_bytes().ends_with(b"/") {
+            return Err(ErrorKind::IsADirectory.into());
+        }
+        // A write past `ulimit -f` then fails, instead of killing the process without a message.
+        signal_hook::flag::register(signal_hook::consts::SIGXFSZ, Arc::default())?;
+        let mut options = File::options();
+        options.write(true).mode(0o600);
+        let flags = OFlags::TMPFILE.bits() as i32;
+        if Path::new(DESCRIPTORS).is_dir()
+            && let Ok(file) = options.clone().custom_flags(flags).open(directory_of(path))
+        {
+            return Ok(Self { file, path, partial: None });
+        }
+        let partial = path.with_added_extension(format!("{}.partial", std::process::id()));
+        Ok(Self { file: options.create_new(true).open(&partial)?, path, partial: Some(partial) })
+    }
+
+    pub(crate) fn persist(self) -> io::Result<()> {
+        self.file.sync_all()?;
+        match &self.partial {
+            Some(_) if self.path.exists() => return Err(ErrorKind::AlreadyExists.into()),
+            Some(partial) => fs::rename(partial, self.path)?,
+            None => {
+                let unnamed = format!("{DESCRIPTORS}/{}", self.file.as_raw_fd());
+                rustix::fs::linkat(CWD, unnamed, CWD, self.path, AtFlags::SYMLINK_FOLLOW)?;
+            }
+        }
+        let synced = File::open(directory_of(self.path)).and_then(|it| it.sync_all());
+        synced.inspect_err(|_| drop(fs::remove_file(self.path)))
+    }
+}
+
+impl Drop for NewFile<'_> {
+    fn drop(&mut self) {
+        drop(self.partial.as_ref().map(fs::remove_file));
+    }
+}
+
+pub(crate) fn directory_of(path: &Path) -> &Path {
+    path.parent().filter(|it| !it.as_os_str().is_empty()).unwrap_or(Path::new("."))
+}

@@ -1,0 +1,147 @@
+//! The connection to the node that forwards all requests of a backup or a restore.
+
+use std::hash::{BuildHasher, RandomState};
+use std::sync::Arc;
+use std::time::Duration;
+
+use piccolo_resp::value;
+use piccolo_schema::ids::Slot;
+use piccolo_schema::time::UnixMillis;
+use piccolo_tls::{Credentials, host_of};
+use piccolo_wal::cluster_backup::message::{Operation, Request};
+
+use super::{BackupError, ConnectionFlags};
+use crate::import::ImportError;
+use crate::import::address::Address;
+use crate::import::connection::RetryingConnection;
+use crate::import::socket::{self, encode_command, error_code, status_or_error_text};
+use crate::tls::TlsFlags;
+
+const DEFAULT_PORT: u16 = 7379;
+
+/// Whether the cluster is backed up or restored.
+#[derive(Clone, Copy)]
+pub(crate) enum Role {
+    Source,
+    Target,
+}
+
+pub(crate) struct Node {
+    connection: RetryingConnection,
+    role: Role,
+    /// The random id of this backup or restore.
+    id: u64,
+    /// How long to go on without progress.
+    pub(super) timeout: Duration,
+}
+
+impl Node {
+    /// Connects at the first request.
+    pub(crate) fn new(
+        role: Role,
+        url: &str,
+        tls: &TlsFlags,
+        timeout: Duration,
+    ) -> Result<Self, BackupError> {
+        let connection = RetryingConnection::new(parse_address(role, url, tls)?, timeout);
+        Ok(Self { connection, role, id: RandomState::new().hash_one(()), timeout })
+    }
+
+    pub(crate) fn from_flags(
+        role: Role,
+        url: &str,
+        flags: &ConnectionFlags,
+    ) -> Result<Self, BackupError> {
+        Self::new(role, url, &flags.tls, Duration::from_secs(flags.wait.into()))
+    }
+
+    pub(super) fn name(&self) -> String {
+        self.connection.address.to_string()
+    }
+
+    /// Encodes a request to the leader of `slot`.
+    pub(super) fn request(
+        &self,
+        slot: Slot,
+        (operation, number): (Operation, u64),
+        payload: &[u8],
+    ) -> socket::Request {
+        let command: &[u8] = match self.role {
+            Role::Source => b"PICCOLO.BACKUP",
+            Role::Target => b"PICCOLO.RESTORE",
+        };
+        let request = Request { operation, id: self.id, number, payload };
+        encode_command(&[command, slot.number().to_string().as_bytes(), &request.encode()])
+    }
+
+    /// Pipelines requests, with retries. Fails if any gets a permanent error.
+    pub(super) fn call_all(
+        &mut self,
+        requests: &[socket::Request],
+    ) -> Result<Vec<Vec<u8>>, BackupError> {
+        let replies = self.connection.call_all(requests)?;
+        match replies.iter().find(|reply| error_code(reply).is_some()) {
+            Some(error) => Err(self.refusal(error)),
+            None => Ok(replies),
+        }
+    }
+
+    /// Sends the same request to each of these slots.
+    pub(super) fn call_slots(
+        &mut self,
+        slots: &[Slot],
+        operation: (Operation, u64),
+    ) -> Result<Vec<Vec<u8>>, BackupError> {
+        let requests: Vec<_> = slots.iter().map(|it| self.request(*it, operation, &[])).collect();
+        self.call_all(&requests)
+    }
+
+    pub(super) fn call(&mut self, words: &[&[u8]]) -> Result<Vec<u8>, BackupError> {
+        Ok(self.call_all(&[encode_command(words)])?.concat())
+    }
+
+    pub(super) fn dump_libraries(&mut self) -> Result<Vec<u8>, BackupError> {
+        let reply = self.call(&[b"FUNCTION", b"DUMP"])?;
+        value::bulk(&reply).map(Vec::from).ok_or_else(|| BackupError::Malformed(self.name()))
+    }
+
+    pub(super) fn record_time(&mut self, time: UnixMillis) -> Result<(), BackupError> {
+        self.call_slots(&[Slot::default()], (Operation::RecordTime, time.0)).map(drop)
+    }
+
+    fn refusal(&self, reply: &[u8]) -> BackupError {
+        let rules = match self.role {
+            Role::Source => "%R~* +piccolo.backup +function|dump",
+            Role::Target => "%W~* +piccolo.restore +function",
+        };
+        if reply.starts_with(b"-ERR unknown command") {
+            BackupError::Unsupported(self.name())
+        } else if error_code(reply) == Some("NOPERM") {
+            let why = format!("{} (the user needs {rules})", status_or_error_text(reply));
+            ImportError::Refused(self.name(), why).into()
+        } else {
+            self.connection.unexpected_reply_error(reply).into()
+        }
+    }
+}
+
+/// An address without a scheme uses TLS if there are TLS files.
+fn parse_address(role: Role, url: &str, tls: &TlsFlags) -> Result<Address, BackupError> {
+    let label = match role {
+        Role::Source => "the source",
+        Role::Target => "the target",
+    };
+    let (mut address, files) = (Address::parse(label, url, DEFAULT_PORT)?, tls.files());
+    let usage = |why: &str| BackupError::Usage(format!("{address}: {why}"));
+    if address.database.is_some() {
+        return Err(usage("this command covers all databases, so name none"));
+    }
+    if address.is_tls_scheme.unwrap_or(!files.is_empty()) {
+        let credentials = Credentials::load(&files).map_err(|it| usage(&it.to_string()))?;
+        let config = credentials.cluster_client_config([host_of(&address.host_and_port)]);
+        address.tls = Some(Arc::new(config));
+    } else if !files.is_empty() {
+        return Err(usage("TLS files are given, but redis:// is clear text: write rediss://"));
+    }
+    Ok(address)
+}

@@ -1,0 +1,181 @@
+//! Reads a backup file slot by slot, and checks all that it returns.
+
+use std::fs::File;
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+
+use piccolo_schema::ids::Slot;
+use piccolo_store::record;
+use piccolo_wal::cluster_backup::file::{Extent, FORMAT, MAGIC, Manifest, TRAILER_BYTES};
+use piccolo_wal::cluster_backup::piece::{Piece, belongs_to};
+
+use super::BackupError;
+use super::progress::PieceProgress;
+
+const HEADER_BYTES: u64 = MAGIC.len() as u64 + 2;
+const TRUNCATED: &str = "is truncated, or its end is damaged";
+
+pub(crate) struct Reader {
+    input: Input,
+    pub(crate) manifest: Manifest,
+}
+
+/// Whole pieces of one slot.
+pub(crate) struct Block(Vec<u8>);
+
+struct Input {
+    file: File,
+    path: PathBuf,
+    bytes: u64,
+}
+
+impl Reader {
+    /// Reads the manifest. `path` is for messages.
+    pub(crate) fn open(file: File, path: &Path) -> Result<Self, BackupError> {
+        let metadata = file.metadata().map_err(|error| BackupError::Read(path.into(), error))?;
+        let input = Input { file, path: path.into(), bytes: metadata.len() };
+        if metadata.is_dir() {
+            let why = "is a directory: to restore a data directory, start a node on a copy of it";
+            return Err(input.invalid(why));
+        } else if !metadata.is_file() {
+            return Err(input.invalid("is not a regular file: save the backup to one first"));
+        }
+        input.check_header()?;
+        Ok(Self { manifest: input.read_manifest()?, input })
+    }
+
+    /// The blocks of a slot, in order.
+    pub(crate) fn blocks(&self, slot: Slot) -> impl Iterator<Item = Result<Block, BackupError>> {
+        self.manifest.blocks.get(&slot).into_iter().flatten().map(move |extent| {
+            let bytes = self.input.read_checked(*extent)?;
+            check_block(slot, &bytes).ok_or_else(|| self.input.damaged(extent.offset))?;
+            Ok(Block(bytes))
+        })
+    }
+
+    /// Reads all blocks.
+    pub(super) fn verify(&self) -> Result<(), BackupError> {
+        let mut progress = PieceProgress::start("verifying", self.manifest.block_bytes());
+        for block in self.manifest.blocks.keys().flat_map(|slot| self.blocks(*slot)) {
+            block?.pieces().for_each(|piece| progress.advance(&piece));
+        }
+        Ok(())
+    }
+}
+
+impl Block {
+    pub(crate) fn pieces(&self) -> impl Iterator<Item = Piece<'_>> {
+        let mut rest = &self.0[..];
+        std::iter::from_fn(move || Piece::take_next(&mut rest).ok()?)
+    }
+}
+
+impl Input {
+    fn check_header(&self) -> Result<(), BackupError> {
+        let header = self.read(0, self.bytes.min(HEADER_BYTES))?;
+        let format = header.strip_prefix(MAGIC).map(|it| it.try_into().map(u16::from_le_bytes));
+        Err(match format {
+            Some(Ok(FORMAT)) => return Ok(()),
+            Some(Ok(format)) => self.invalid(&format!(
+                "has format {format}, so it is damaged or needs a later version of Piccolo"
+            )),
+            Some(Err(_)) => self.invalid(TRUNCATED),
+            None if MAGIC.starts_with(&header) => self.invalid(TRUNCATED),
+            None if header.starts_with(b"REDIS") || header.starts_with(b"VALKEY") => {
+                self.invalid("is an RDB file: use `piccolo import`")
+            }
+            None => self.invalid("is not a backup of Piccolo (if it is compressed, unpack it)"),
+        })
+    }
+
+    fn read_manifest(&self) -> Result<Manifest, BackupError> {
+        let end = self.bytes.saturating_sub(TRAILER_BYTES as u64);
+        let extent = Extent::from_trailer(&self.read(end, self.bytes - end)?)
+            .filter(|extent| extent.offset.checked_add(extent.bytes) == Some(end))
+            .ok_or_else(|| self.invalid(TRUNCATED))?;
+        Manifest::decode(&self.read_checked(extent)?).ok_or_else(|| self.damaged(extent.offset))
+    }
+
+    fn read_checked(&self, extent: Extent) -> Result<Vec<u8>, BackupError> {
+        let bytes = self.read(extent.offset, extent.bytes)?;
+        let is_intact = Extent::of(extent.offset, &bytes) == extent;
+        is_intact.then_some(bytes).ok_or_else(|| self.damaged(extent.offset))
+    }
+
+    fn read(&self, offset: u64, length: u64) -> Result<Vec<u8>, BackupError> {
+        if offset.saturating_add(length) > self.bytes {
+            return Err(self.invalid(TRUNCATED));
+        }
+        let mut bytes = vec![0; length as usize];
+        let result = self.file.read_exact_at(&mut bytes, offset);
+        result.map(|()| bytes).map_err(|error| BackupError::Read(self.path.clone(), error))
+    }
+
+    fn damaged(&self, offset: u64) -> BackupError {
+        self.invalid(&format!("is damaged in the block at byte {offset}"))
+    }
+
+    fn invalid(&self, why: &str) -> BackupError {
+        BackupError::Invalid(self.path.clone(), why.into())
+    }
+}
+
+/// `None` unless the block consists of whole records of `slot`.
+fn check_block(slot: Slot, mut block: &[u8]) -> Option<()> {
+    while !block.is_empty() {
+        let mut records = Piece::take_next(&mut block).ok()??.records;
+        while let Some((database, record)) = record::take_next(&mut records).ok()? {
+            belongs_to(slot, database, &record).then_some(())?;
+        }
+    }
+    Some(())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::Write;
+
+    use piccolo_schema::key_slot::slot_of;
+    use piccolo_schema::time::UnixMillis;
+    use piccolo_store::record::Record;
+    use piccolo_wal::cluster_backup::piece::PieceKind;
+    use rustix::fs::{MemfdFlags, memfd_create};
+
+    use super::*;
+    use crate::backup::writer::Writer;
+
+    /// A backup with a change of the key `k`, which it says is in `slot`.
+    fn backup(slot: Slot) -> Vec<u8> {
+        let (mut bytes, mut records) = (Vec::new(), Vec::new());
+        Record::Delete(b"k").write(&mut records);
+        let mut writer = Writer::new(&mut bytes).unwrap();
+        writer.add(1, &Piece { kind: PieceKind::Change, slot, records: &records }).unwrap();
+        let (time, libraries) = (UnixMillis(5), b"code".to_vec());
+        let mut manifest = Manifest { time, key_count: 0, libraries, blocks: [].into() };
+        writer.finish([(1, slot)].into_iter(), &mut manifest).unwrap();
+        bytes
+    }
+
+    fn verify(bytes: &[u8]) -> Result<(), String> {
+        let mut file = File::from(memfd_create("backup", MemfdFlags::CLOEXEC).unwrap());
+        file.write_all(bytes).unwrap();
+        Reader::open(file, Path::new("f")).and_then(|it| it.verify()).map_err(|it| it.to_string())
+    }
+
+    #[test]
+    fn every_truncation_and_every_flipped_bit_is_refused() {
+        let bytes = backup(slot_of(b"k"));
+        assert_eq!(verify(&bytes), Ok(()));
+        for bit in 0..8 * bytes.len() {
+            assert_eq!(verify(&bytes[..bit / 8]), Err(format!("f {TRUNCATED}")));
+            let mut damaged = bytes.clone();
+            damaged[bit / 8] ^= 1 << (bit % 8);
+            assert!(verify(&damaged).is_err(), "{bit}");
+        }
+    }
+
+    #[test]
+    fn a_key_in_the_wrong_slot_is_refused() {
+        assert!(verify(&backup(slot_of(b"other"))).unwrap_err().contains("is damaged"));
+    }
+}

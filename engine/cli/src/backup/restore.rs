@@ -1,0 +1,143 @@
+//! Sends the slots of a backup to their leaders, until each confirms that it has its slot.
+
+use piccolo_resp::value;
+use piccolo_schema::ids::Slot;
+use piccolo_store::slot_set::SlotSet;
+use piccolo_wal::cluster_backup::file::Manifest;
+use piccolo_wal::cluster_backup::message::{DONE, MISSING, OCCUPIED, Operation};
+
+use super::BackupError;
+use super::node::Node;
+use super::progress::PieceProgress;
+use super::reader::Reader;
+use crate::import::socket::Request;
+
+const PART_BYTES_MAX: usize = 128 << 10;
+const BATCH_BYTES_TARGET: usize = 1 << 20;
+const BATCH_REQUESTS_MAX: usize = 1024;
+const PASSES_MAX: usize = 20;
+
+/// Checks that the target is empty, and loads the function libraries.
+pub(super) fn prepare(node: &mut Node, manifest: &Manifest) -> Result<(), BackupError> {
+    if find_missing(node, &Vec::from_iter(Slot::all()))?.is_none() {
+        return Err(BackupError::NotEmpty(node.name(), "keys, which FLUSHALL would delete"));
+    }
+    load_libraries(node, manifest)
+}
+
+fn load_libraries(node: &mut Node, manifest: &Manifest) -> Result<(), BackupError> {
+    if node.dump_libraries()? == manifest.libraries {
+        return Ok(());
+    }
+    let libraries = node.call(&[b"FUNCTION", b"LIST"])?;
+    if value::array_items(&libraries).is_none_or(|mut it| it.next().is_some()) {
+        let what = "other function libraries, which FUNCTION FLUSH would delete";
+        return Err(BackupError::NotEmpty(node.name(), what));
+    }
+    node.call(&[b"FUNCTION", b"RESTORE", &manifest.libraries, b"REPLACE"]).map(drop)
+}
+
+/// Writes all slots, and again those that a failover has interrupted or a node has lost.
+pub(super) fn write_slots(node: &mut Node, reader: &Reader) -> Result<(), BackupError> {
+    let blocks = &reader.manifest.blocks;
+    let all: Vec<_> = blocks.keys().copied().collect();
+    let mut missing = all.clone();
+    for _ in 0..PASSES_MAX {
+        let bytes = missing.iter().flat_map(|slot| &blocks[slot]).map(|it| it.bytes).sum();
+        let mut progress = PieceProgress::start("restoring", bytes);
+        let mut sender = Sender::new(node);
+        missing.iter().try_for_each(|slot| sender.send_slot(reader, *slot, &mut progress))?;
+        sender.flush()?;
+        // A node may have lost them too.
+        load_libraries(node, &reader.manifest)?;
+        missing = find_missing(node, &all)?.ok_or_else(|| BackupError::Written(node.name()))?;
+        if missing.is_empty() {
+            return Ok(());
+        }
+    }
+    Err(BackupError::Restarts(missing[0]))
+}
+
+/// Those of `slots` that are not restored; `None` if one has other keys.
+fn find_missing(node: &mut Node, slots: &[Slot]) -> Result<Option<Vec<Slot>>, BackupError> {
+    let mut missing = Vec::new();
+    for slots in slots.chunks(BATCH_REQUESTS_MAX) {
+        for (slot, reply) in slots.iter().zip(node.call_slots(slots, (Operation::Check, 0))?) {
+            match &reply[..] {
+                DONE => {}
+                MISSING => missing.push(*slot),
+                OCCUPIED => return Ok(None),
+                _ => return Err(BackupError::Malformed(node.name())),
+            }
+        }
+    }
+    Ok(Some(missing))
+}
+
+/// Pipelines the parts of one pass.
+struct Sender<'a> {
+    node: &'a mut Node,
+    batch: Vec<(Slot, Request)>,
+    batch_bytes: usize,
+    /// The slots whose further parts would be refused in this pass.
+    interrupted: SlotSet,
+}
+
+impl<'a> Sender<'a> {
+    fn new(node: &'a mut Node) -> Self {
+        Self { node, batch: Vec::new(), batch_bytes: 0, interrupted: SlotSet::default() }
+    }
+
+    fn send_slot(
+        &mut self,
+        reader: &Reader,
+        slot: Slot,
+        progress: &mut PieceProgress,
+    ) -> Result<(), BackupError> {
+        let (mut unsent, mut number) = (Vec::new(), 0);
+        for block in reader.blocks(slot) {
+            for piece in block?.pieces() {
+                unsent.extend_from_slice(piece.records);
+                progress.advance(&piece);
+            }
+            let (parts, rest) = unsent.as_chunks::<PART_BYTES_MAX>();
+            for part in parts {
+                self.send(slot, (Operation::Part, number), part)?;
+                number += 1;
+            }
+            unsent = rest.to_vec();
+            if self.interrupted.contains(slot) {
+                return Ok(());
+            }
+        }
+        self.send(slot, (Operation::LastPart, number), &unsent)
+    }
+
+    fn send(
+        &mut self,
+        slot: Slot,
+        part: (Operation, u64),
+        bytes: &[u8],
+    ) -> Result<(), BackupError> {
+        self.batch.push((slot, self.node.request(slot, part, bytes)));
+        self.batch_bytes += bytes.len();
+        if self.batch_bytes >= BATCH_BYTES_TARGET || self.batch.len() >= BATCH_REQUESTS_MAX {
+            self.flush()?;
+        }
+        Ok(())
+    }
+
+    fn flush(&mut self) -> Result<(), BackupError> {
+        let (slots, requests): (Vec<_>, Vec<_>) = self.batch.drain(..).unzip();
+        self.batch_bytes = 0;
+        for (slot, reply) in slots.into_iter().zip(self.node.call_all(&requests)?) {
+            match &reply[..] {
+                DONE => {}
+                MISSING => self.interrupted.insert(slot),
+                OCCUPIED => return Err(BackupError::Written(self.node.name())),
+                _ => return Err(BackupError::Malformed(self.node.name())),
+            }
+        }
+        Ok(())
+    }
+}
