@@ -87,6 +87,9 @@ pub const FIELD_EXPIRY: u64 = 1 << 24;
 /// The node has function libraries.
 pub const FUNCTIONS: u64 = 1 << 25;
 
+/// The node has `PICCOLO.DUMP`.
+pub const DUMP_FORMATS: u64 = 1 << 29;
+
 /// The node takes part in the backup and the restore of a cluster.
 pub const BACKUPS: u64 = 1 << 30;
 
@@ -105,6 +108,7 @@ pub const SUPPORTED: u64 = DATABASES
     | RESERVED_VOTES
     | ENCRYPTED_GOSSIP
     | USERS
+    | DUMP_FORMATS
     | EMPTY_SLOTS
     | EXTENDED_COMMANDS
     | FIELD_EXPIRY

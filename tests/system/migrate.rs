@@ -5,6 +5,7 @@ use std::net::{SocketAddr, TcpListener};
 use std::sync::mpsc;
 use std::thread;
 
+use crate::harness::dataset::run_lines;
 use crate::harness::process::folder;
 use crate::harness::resp::command;
 use crate::harness::tls::Certificates;
@@ -309,4 +310,38 @@ fn restore_sets_the_use_count_if_the_policy_has_one() {
         assert_eq!(client.call(&restore), Reply::ok());
         assert_eq!(client.call(&["OBJECT", "FREQ", &key]), Reply::Integer(count), "{key}");
     }
+}
+
+#[test]
+#[ignore = "needs redis-server, Valkey and Redis 8"]
+fn each_server_gets_values_in_its_own_format() {
+    let node = Node::start_single("migrate", &[]);
+    let mut ours = node.connect();
+    let [valkey, redis_8] = ["PICCOLO_VALKEY", "PICCOLO_REDIS_8"].map(RedisServer::start_from);
+    let reads = ["HPEXPIRETIME h FIELDS 3 a b c", "XRANGE s - +"];
+    let create = |ours: &mut Client| {
+        run_lines(ours, "HSET h a 1 b 2 c 3; HEXPIRE h 9000 FIELDS 1 a; HEXPIRE h 7000 FIELDS 1 c");
+        run_lines(ours, &format!("XADD s 1 f {}", "x".repeat(16378)));
+        reads.map(|line| call(ours, line))
+    };
+    for (mut target, format) in [(valkey, "valkey-9.1"), (redis_8, "REDIS-8.8")] {
+        let expected = create(&mut ours);
+        for key in ["h", "s"] {
+            let Reply::Bulk(payload) = ours.call(&["PICCOLO.DUMP", key, format]) else { panic!() };
+            target.client.call(&[b"RESTORE", key.as_bytes(), b"0", &payload]);
+        }
+        assert_eq!(reads.map(|line| call(&mut target.client, line)), expected);
+        run_lines(&mut target.client, "FLUSHALL");
+        expect(&mut ours, &migrate(target.address, "'' 0 9000 KEYS h s"), "OK");
+        assert_eq!(reads.map(|line| call(&mut target.client, line)), expected);
+    }
+    let (mut redis_7, expected) = (RedisServer::start(""), create(&mut ours));
+    expect(&mut ours, &migrate(redis_7.address, "h 0 9000"), "payload version");
+    assert_eq!(reads.map(|line| call(&mut ours, line)), expected);
+    expect(&mut ours, &migrate(redis_7.address, "s 0 9000"), "OK");
+    assert_eq!(call(&mut redis_7.client, reads[1]), expected[1]);
+    run_lines(&mut ours, "XADD s IDMP p 1 * f v");
+    expect(&mut ours, "PICCOLO.DUMP h redis-7.0", "Redis 7.0 cannot hold the TTLs");
+    expect(&mut ours, "PICCOLO.DUMP s valkey-9.1", "Valkey 9.1 cannot hold the state");
+    expect(&mut ours, "PICCOLO.DUMP s other", "Invalid format");
 }

@@ -1,9 +1,10 @@
 //! DUMP and RESTORE, with the payloads of Redis and Valkey.
 
-use piccolo_rdb::encode;
+use piccolo_rdb::Format;
+use piccolo_rdb::encode::{self, ExpiringHash};
 use piccolo_rdb::payload::{self, Elements, Limits, PayloadError, Value, ensure};
 use piccolo_resp::Args;
-use piccolo_schema::features::{EXTENDED_COMMANDS, FIELD_EXPIRY};
+use piccolo_schema::features::{DUMP_FORMATS, EXTENDED_COMMANDS, FIELD_EXPIRY};
 use piccolo_schema::limits::VALUE_BYTES_MAX;
 use piccolo_schema::time::UnixMillis;
 use piccolo_store::collection::{Collection, Editor, Kind, OwnedCollection};
@@ -28,12 +29,17 @@ pub(super) const ROWS: &[Row] = commands! {
     "dump" 2 [READONLY MAY_TAKE_LONG] (1 1 1) Generic "2.6.0" slot!(dump),
         "Serialize the value of a key",
         tips: &[tip::NONDETERMINISTIC],
-        note: "See [DUMP and RESTORE](moving-from-redis.md#dump-and-restore).";
+        note: "See [DUMP and RESTORE](moving-to-redis.md#dump-and-restore).";
+    "piccolo.dump" 3 [READONLY MAY_TAKE_LONG] (1 1 1) Generic "7.0.0" slot!(dump),
+        "Serialize the value of a key for a given server",
+        requires: EXTENDED_COMMANDS | DUMP_FORMATS, tips: &[tip::NONDETERMINISTIC],
+        note: "See [DUMP and RESTORE](moving-to-redis.md#dump-and-restore).";
     "restore" -4 [WRITE DENYOOM DANGEROUS MAY_TAKE_LONG] (1 1 1) Generic "2.6.0" slot!(restore),
         "Create a key from a serialized value",
         requires: EXTENDED_COMMANDS | FIELD_EXPIRY,
         key_flags: &["OW update"], event: Event::ByHandler,
-        note: "`IDLETIME` and `FREQ` set the key's use count for eviction.";
+        note: "`IDLETIME` and `FREQ` set the key's use count for eviction. `MERGE` \
+            [adds to a stream](moving-to-redis.md#restoring-a-stream-in-parts).";
     "restore-asking" -4 [WRITE DENYOOM ASKING DANGEROUS MAY_TAKE_LONG] (1 1 1) Generic "3.0.0"
         slot!(restore),
         "RESTORE, as the MIGRATE of a Redis Cluster node sends it",
@@ -41,18 +47,27 @@ pub(super) const ROWS: &[Row] = commands! {
         key_flags: &["OW update"], event: Event::ByHandler;
 };
 
+/// DUMP `key`, or PICCOLO.DUMP `key format`
 fn dump(call: &mut Call<'_, '_, '_>) -> HandlerResult {
+    let format = parse_format(call.args, 2)?;
     call.keyspace.get(call.key);
-    write_payload(call)
+    write_payload(call, format)
+}
+
+/// The format in argument `at`, if there is such an argument.
+pub(crate) fn parse_format(args: &Args<'_>, at: usize) -> Result<Option<Format>, BadArgument> {
+    let error =
+        BadArgument::InvalidRestoreValue("format, must be redis-7.0, redis-8.8 or valkey-9.1");
+    args.iter().nth(at).map(|name| Format::named(name).ok_or(error)).transpose()
 }
 
 /// Writes the payload of a key that was just looked up, or null.
-pub(crate) fn write_payload(call: &mut Call<'_, '_, '_>) -> HandlerResult {
+pub(crate) fn write_payload(call: &mut Call<'_, '_, '_>, format: Option<Format>) -> HandlerResult {
     let Call { key, ref mut keyspace, ref mut reply, .. } = *call;
     let payload = if let Some(string) = keyspace.peek_string(key) {
         payload::build(|to| encode::string(string, to))
     } else if let Some(collection) = keyspace.peek(key)?.filter(|it| !it.is_empty()) {
-        dump_collection(collection, keyspace.now())?
+        dump_collection(collection, keyspace.now(), format)?
     } else {
         reply.null();
         return Ok(());
@@ -66,7 +81,11 @@ pub(crate) fn write_payload(call: &mut Call<'_, '_, '_>) -> HandlerResult {
     Ok(())
 }
 
-fn dump_collection(collection: Collection<'_>, now: UnixMillis) -> Result<Vec<u8>, PayloadError> {
+fn dump_collection(
+    collection: Collection<'_>,
+    now: UnixMillis,
+    format: Option<Format>,
+) -> Result<Vec<u8>, PayloadError> {
     if collection.bytes() > DECODED_BYTES_MAX {
         return Err(PayloadError::TooLarge);
     }
@@ -78,17 +97,32 @@ fn dump_collection(collection: Collection<'_>, now: UnixMillis) -> Result<Vec<u8
             payload::build(|to| encode::sorted_set(count, all.map(|it| (it.name, it.score())), to))
         }
         Kind::Hash if collection.has_expiring_fields() => {
-            let fields = collection.iter_with_expiry();
-            let fields = fields.map(|(it, at)| ([it.name, it.value], at.map(|at| at.0 as i64)));
-            payload::build(|to| encode::hash_with_expiry(count, fields, to))
+            dump_expiring_hash(collection, format.unwrap_or(Format::Valkey9))?
         }
         Kind::Hash => {
             payload::build(|to| encode::hash(count, all.map(|it| [it.name, it.value]), to))
         }
-        Kind::Stream => streams::dump::to_payload(collection, now)?,
+        Kind::Stream => streams::dump::to_payload(collection, now, format)?,
     };
     payload::check_total_size(&payload, collection.kind(), count, DECODED_BYTES_MAX)?;
     Ok(payload)
+}
+
+fn dump_expiring_hash(hash: Collection<'_>, format: Format) -> Result<Vec<u8>, PayloadError> {
+    let fields = hash.iter_with_expiry().map(|(it, at)| ([it.name, it.value], at.map(|at| at.0)));
+    let times = fields.clone().filter_map(|(_, at)| at);
+    let Some((first, last)) = times.map(|at| (at, at)).reduce(|a, b| (a.0.min(b.0), a.1.max(b.1)))
+    else {
+        // All fields with a TTL have expired, and are hidden.
+        return Ok(payload::build(|to| encode::hash(hash.len(), fields.map(|it| it.0), to)));
+    };
+    let encoder = ExpiringHash::new(format, first..=last)
+        .ok_or(PayloadError::NotInFormat(format, "the TTLs of this hash's fields"))?;
+    Ok(payload::build(|to| {
+        let value_type = encoder.start(hash.len(), to);
+        fields.for_each(|(field, at)| encoder.field(field, at, to));
+        value_type
+    }))
 }
 
 /// `key ttl payload [REPLACE] [ABSTTL] [IDLETIME seconds | FREQ frequency]`, or

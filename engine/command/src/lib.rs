@@ -66,6 +66,7 @@ pub use spec::{
     Command, Handler, Merge, Place, ResolveError, ScriptCommand, ScriptGivenBy, SessionCommand,
     Sweep,
 };
+pub use streams::dump::{StreamElement, stream_state};
 
 use piccolo_resp::Args;
 use piccolo_store::keyspace::{Key, Keyspace};

@@ -156,6 +156,7 @@ struct CommandHashTable {
 }
 
 impl CommandHashTable {
+    #[expect(clippy::large_stack_arrays, reason = "evaluated at compile time")]
     const fn new(commands: &'static [Command]) -> Self {
         assert!(2 * commands.len() <= INDEX_BUCKET_COUNT);
         let mut buckets = [None; INDEX_BUCKET_COUNT];

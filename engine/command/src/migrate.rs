@@ -3,6 +3,7 @@
 use std::ops::Range;
 use std::time::Duration;
 
+use piccolo_rdb::Format;
 use piccolo_resp::{Args, number};
 use piccolo_schema::features::EXTENDED_COMMANDS;
 
@@ -30,7 +31,7 @@ pub(super) const ROWS: &[Row] = commands! {
         server: Some(ServerCommand::Migrate), requires: EXTENDED_COMMANDS,
         key_flags: &["RW access delete", "RW access delete incomplete"],
         secrets: AUTH_OPTIONS, tips: &[tip::NONDETERMINISTIC],
-        note: "Not in scripts. See [MIGRATE](moving-from-redis.md#migrate).";
+        note: "Not in scripts. See [MIGRATE](moving-to-redis.md#migrate).";
 };
 
 /// `host port key database timeout [COPY] [REPLACE] [AUTH password | AUTH2 user password]
@@ -99,8 +100,11 @@ pub(crate) fn key_indices(args: &Args<'_>) -> Option<Range<usize>> {
     }
 }
 
-/// `MIGRATE.READ key bytes_max`: replies with the version, the expiry time or 0, and the payload.
-/// Replies with null if the key is absent, and with its size if that exceeds `bytes_max`.
+/// The formats to try in turn if a target refuses the version of DUMP, which may be Valkey's.
+pub const FALLBACK_FORMATS: [&str; 2] = [Format::Redis8.name(), Format::Redis7.name()];
+
+/// `MIGRATE.READ key bytes_max [format]`: replies with the version, the expiry time or 0, and the
+/// payload. Replies with null if the key is absent, and with its size if that exceeds `bytes_max`.
 pub(crate) fn read(call: &mut Call<'_, '_, '_>) -> HandlerResult {
     let Some(entry) = call.keyspace.get_no_touch(call.key) else {
         call.reply.null();
@@ -115,7 +119,7 @@ pub(crate) fn read(call: &mut Call<'_, '_, '_>) -> HandlerResult {
     call.reply.array(3);
     call.reply.integer(version.packed().cast_signed());
     call.reply.integer(expires.map_or(0, |at| at.0.cast_signed()));
-    dump::write_payload(call)
+    dump::write_payload(call, dump::parse_format(call.args, 3)?)
 }
 
 /// `MIGRATE.DELETE key version`: deletes the key if it has this version. Replies 1 if it did, 0 for

@@ -47,7 +47,7 @@ pub(super) const ABSENT: &[Absent] = &[
     Absent {
         names: "psync replconf sync",
         hint: "Nodes do not use Redis' replication protocol: copy the data with `piccolo \
-            backup`, or with SCAN and DUMP",
+            backup`, or as an RDB file with `piccolo export`",
     },
     Absent {
         names: "replicaof slaveof",

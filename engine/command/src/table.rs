@@ -570,7 +570,7 @@ const INTERNAL_ROWS: &[Row] = commands! {
     "library.delete" -4 [WRITE ONLY_DELETES] (0 0 0) Internal "0.3.0" Slot(compare_and_swap),
         "Delete function libraries, if they have a certain version",
         requires: FUNCTIONS;
-    "migrate.read" 3 [READONLY MAY_TAKE_LONG] (1 1 1) Internal "0.3.0" slot!(migrate::read),
+    "migrate.read" -3 [READONLY MAY_TAKE_LONG] (1 1 1) Internal "0.3.0" slot!(migrate::read),
         "Serialize a key, with its version and expiry",
         requires: EXTENDED_COMMANDS;
     "migrate.delete" 3 [WRITE ONLY_DELETES] (1 1 1) Internal "0.3.0" slot!(migrate::delete),

@@ -4,10 +4,18 @@
 //! Each function appends only the value and returns its type, because a file has the key between
 //! the two.
 
-use super::footer::PORTABLE_VERSION;
-use super::header::VALKEY_VERSION;
+use std::ops::RangeInclusive;
 
-pub use super::stream::write::{stream, stream_for};
+use piccolo_schema::collection::Kind;
+
+use super::footer::PORTABLE_VERSION;
+use super::format::Format;
+
+pub use super::listpack::is_portable_in_stream;
+pub use super::stream::write::{NODE_ENTRIES_MAX, stream, stream_for, stream_node};
+
+/// Redis keeps the expiry time of a field in 48 bits.
+const REDIS_FIELD_EXPIRY_MAX: u64 = (1 << 48) - 1;
 
 /// The RDB type of an encoded value.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -19,8 +27,8 @@ pub struct ValueType {
 }
 
 impl ValueType {
-    pub(super) fn portable(code: u8) -> Self {
-        Self { code, version: PORTABLE_VERSION }
+    fn portable(kind: Option<Kind>) -> Self {
+        Self { code: Format::Redis7.type_code(kind), version: PORTABLE_VERSION }
     }
 }
 
@@ -28,7 +36,7 @@ impl ValueType {
 pub fn string(bytes: &[u8], to: &mut Vec<u8>) -> ValueType {
     write_length(bytes.len() as u64, to);
     to.extend_from_slice(bytes);
-    ValueType::portable(0)
+    ValueType::portable(None)
 }
 
 /// Appends a list of `count` elements.
@@ -38,7 +46,7 @@ pub fn list<'a>(
     to: &mut Vec<u8>,
 ) -> ValueType {
     write_counted_strings(count, elements, to);
-    ValueType::portable(1)
+    ValueType::portable(Some(Kind::List))
 }
 
 /// Appends a set of `count` members.
@@ -48,7 +56,7 @@ pub fn set<'a>(
     to: &mut Vec<u8>,
 ) -> ValueType {
     write_counted_strings(count, members, to);
-    ValueType::portable(2)
+    ValueType::portable(Some(Kind::Set))
 }
 
 /// Appends a hash of `count` fields, each with its value.
@@ -58,23 +66,49 @@ pub fn hash<'a>(
     to: &mut Vec<u8>,
 ) -> ValueType {
     write_counted_strings(count, fields.flatten(), to);
-    ValueType::portable(4)
+    ValueType::portable(Some(Kind::Hash))
 }
 
-/// As [`hash`], with expiry times in milliseconds since 1970. Redis and Valkey have no common type
-/// for this; the result has Valkey's.
-pub fn hash_with_expiry<'a>(
-    count: usize,
-    fields: impl Iterator<Item = ([&'a [u8]; 2], Option<i64>)>,
-    to: &mut Vec<u8>,
-) -> ValueType {
-    write_length(count as u64, to);
-    for ([name, value], expiry) in fields {
+/// Encodes a hash whose fields expire, for which Redis and Valkey have no common type. Times are in
+/// milliseconds since 1970.
+#[derive(Clone, Copy, Debug)]
+pub struct ExpiringHash {
+    format: Format,
+    first_expiry: u64,
+}
+
+impl ExpiringHash {
+    /// `None` if the format cannot hold expiry times in this range.
+    pub fn new(format: Format, times: RangeInclusive<u64>) -> Option<Self> {
+        let fits = match format {
+            Format::Redis7 => false,
+            Format::Redis8 => *times.end() <= REDIS_FIELD_EXPIRY_MAX,
+            Format::Valkey9 => true,
+        };
+        fits.then_some(Self { format, first_expiry: *times.start() })
+    }
+
+    /// Appends what precedes the `count` fields.
+    pub fn start(self, count: usize, to: &mut Vec<u8>) -> ValueType {
+        let is_redis = self.format == Format::Redis8;
+        if is_redis {
+            to.extend(self.first_expiry.to_le_bytes());
+        }
+        write_length(count as u64, to);
+        ValueType { code: if is_redis { 24 } else { 22 }, version: self.format.version() }
+    }
+
+    /// Appends a field with its value.
+    pub fn field(self, [name, value]: [&[u8]; 2], expiry: Option<u64>, to: &mut Vec<u8>) {
+        if self.format == Format::Redis8 {
+            write_length(expiry.map_or(0, |at| at - self.first_expiry + 1), to);
+        }
         string(name, to);
         string(value, to);
-        to.extend_from_slice(&expiry.unwrap_or(-1).to_le_bytes());
+        if self.format == Format::Valkey9 {
+            to.extend(expiry.map_or(-1, u64::cast_signed).to_le_bytes());
+        }
     }
-    ValueType { code: 22, version: VALKEY_VERSION }
 }
 
 /// Appends a sorted set of `count` members, each with its score.
@@ -88,11 +122,11 @@ pub fn sorted_set<'a>(
         string(member, to);
         to.extend_from_slice(&score.to_le_bytes());
     }
-    ValueType::portable(5)
+    ValueType::portable(Some(Kind::SortedSet))
 }
 
 /// Appends a number in RDB's length encoding.
-pub(super) fn write_length(number: u64, to: &mut Vec<u8>) {
+pub fn write_length(number: u64, to: &mut Vec<u8>) {
     match number {
         ..0x40 => to.push(number as u8),
         0x40..0x4000 => to.extend((0x4000 | number as u16).to_be_bytes()),

@@ -2,8 +2,11 @@
 
 use std::fmt;
 
+use piccolo_schema::collection::Kind;
+
 use super::footer::PORTABLE_VERSION;
 use super::header::VALKEY_VERSION;
+use super::stream::write::type_code;
 
 /// The RDB format of a release of Redis or Valkey. Later releases of the same server read it too.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -33,6 +36,18 @@ impl Format {
     /// The format with this [name](Self::name), in any case.
     pub fn named(name: &[u8]) -> Option<Self> {
         Self::ALL.into_iter().find(|it| it.name().as_bytes().eq_ignore_ascii_case(name))
+    }
+
+    /// The type byte of a collection without field expiry, or with `None` of a string.
+    pub fn type_code(self, kind: Option<Kind>) -> u8 {
+        match kind {
+            None => 0,
+            Some(Kind::List) => 1,
+            Some(Kind::Set) => 2,
+            Some(Kind::Hash) => 4,
+            Some(Kind::SortedSet) => 5,
+            Some(Kind::Stream) => type_code(self),
+        }
     }
 
     /// The RDB version.

@@ -1,11 +1,11 @@
-//! A streaming reader for the RDB files of Redis and Valkey. It holds one string in memory at a
-//! time.
+//! Reads and writes the RDB files of Redis and Valkey, with one string in memory at a time.
 //!
 //! [`Reader`] yields the records. `header` detects the format, `input` reads lengths and strings,
 //! `elements` and `packed` decode collections, and `layout` knows enough about the other types to
 //! skip them. Nothing here opens a file.
 //!
-//! [`encode`] writes single values, and [`payload`] builds and decodes the payloads of DUMP.
+//! [`encode`] writes single values, and [`Writer`] the file around them. [`payload`] builds and
+//! decodes the payloads of DUMP.
 #![forbid(unsafe_code)]
 
 pub mod encode;
@@ -25,11 +25,13 @@ mod listpack;
 mod lzf;
 mod packed;
 mod reader;
+mod writer;
 
 pub use elements::Element;
 pub use error::RdbError;
 pub use format::Format;
 pub use reader::{Content, Entry, Reader, Record};
+pub use writer::Writer;
 
 #[cfg(test)]
 mod tests;

@@ -4,6 +4,12 @@ use super::format::Format;
 
 const HEADER_BYTES: usize = 6;
 
+/// Whether all servers encode this string of a stream's entry alike. If not, Redis 8.8 and Valkey
+/// 9.1 can crash on the encoding of Redis 7.0, although they accept its version.
+pub fn is_portable_in_stream(string: &[u8]) -> bool {
+    !matches!(string.len(), 16_378 | 2_097_146)
+}
+
 #[derive(Debug)]
 pub(super) struct ListpackWriter {
     bytes: Vec<u8>,
@@ -49,8 +55,8 @@ impl ListpackWriter {
         self.bytes.extend_from_slice(head);
         self.bytes.extend_from_slice(content);
         let length = head.len() + content.len();
-        // Redis uses one byte more than Valkey for 2^14 - 1 and 2^21 - 1.
-        let rounded = length + usize::from(self.format != Format::Valkey9);
+        // Redis 7.0 uses one byte more than later servers for 2^14 - 1 and 2^21 - 1.
+        let rounded = length + usize::from(self.format == Format::Redis7);
         let further_bytes = if length < 0x80 { 0 } else { rounded.ilog2() / 7 };
         self.bytes.push((length >> (7 * further_bytes)) as u8);
         self.bytes.extend((0..further_bytes).rev().map(|at| (length >> (7 * at)) as u8 | 0x80));

@@ -6,6 +6,7 @@ use super::elements::{CollectionReader, Element};
 use super::encode::ValueType;
 use super::error::RdbError;
 use super::footer;
+use super::format::Format;
 use super::header::RdbDialect;
 use super::input::Input;
 use super::layout::layout_of_type;
@@ -46,6 +47,9 @@ pub enum PayloadError {
          or clear them by changing a setting with XCFGSET"
     )]
     IdempotentIds,
+    /// The requested format has no place for the named part of the value.
+    #[error("{0} cannot hold {1}")]
+    NotInFormat(Format, &'static str),
 }
 
 impl From<RdbError> for PayloadError {

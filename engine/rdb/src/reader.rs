@@ -23,12 +23,12 @@ pub(super) const OPCODE_FUNCTION_LIBRARY: u8 = 245;
 const OPCODE_MODULE_DATA: u8 = 247;
 const OPCODE_LRU_IDLE_TIME: u8 = 248;
 const OPCODE_LFU_FREQUENCY: u8 = 249;
-const OPCODE_AUX_FIELD: u8 = 250;
+pub(super) const OPCODE_AUX_FIELD: u8 = 250;
 const OPCODE_RESIZE_DB: u8 = 251;
-const OPCODE_EXPIRY_MILLIS: u8 = 252;
+pub(super) const OPCODE_EXPIRY_MILLIS: u8 = 252;
 const OPCODE_EXPIRY_SECONDS: u8 = 253;
-const OPCODE_SELECT_DB: u8 = 254;
-const OPCODE_EOF: u8 = 255;
+pub(super) const OPCODE_SELECT_DB: u8 = 254;
+pub(super) const OPCODE_EOF: u8 = 255;
 
 /// The maximum length of the names and values of the auxiliary fields that the reader uses.
 const AUX_FIELD_BYTES_MAX: usize = 16;

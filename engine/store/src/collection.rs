@@ -30,7 +30,7 @@ pub(crate) use inverse::InverseOperations;
 pub use kind::{CollectionError, Kind};
 pub(super) use large::LargeCollection;
 pub use lazy_free::free_dropped_pages;
-pub use operation::STREAM_ENTRY_TAG;
+pub use operation::{Operation, STREAM_ENTRY_TAG};
 pub(super) use operation::{edits_stream_but_no_entry, sets_field_expiry};
 pub use owned::OwnedCollection;
 pub(super) use owned::SmallOrLarge;

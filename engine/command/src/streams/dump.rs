@@ -1,7 +1,7 @@
 //! Converts a stream to and from the payload of DUMP.
 
 use piccolo_rdb::payload::{self, PayloadError, StreamReader, ensure};
-use piccolo_rdb::{encode, stream as rdb};
+use piccolo_rdb::{Format, encode, stream as rdb};
 use piccolo_schema::limits::VALUE_BYTES_MAX;
 use piccolo_schema::time::UnixMillis;
 use piccolo_store::collection::{Collection, Editor, Element};
@@ -9,6 +9,7 @@ use piccolo_store::keyspace::{Key, Keyspace};
 
 use super::id::Id;
 use super::idempotence::{Message, SETTINGS, first_live_id};
+pub use super::layout::StreamElement;
 use super::layout::{
     Consumer, Group, NAME_BYTES_MAX, PendingEntry, Stream, StreamEditor, StreamMetadata,
     edit_stream,
@@ -17,22 +18,46 @@ use super::reply_budget::fields_bytes;
 use crate::bad_argument::BadArgument;
 use crate::call::HandlerResult;
 
-pub(crate) fn to_payload(stream: Collection<'_>, now: UnixMillis) -> Result<Vec<u8>, PayloadError> {
+/// All of a stored stream but its entries, without the idempotent ids that have expired by `now`.
+///
+/// # Errors
+///
+/// [`PayloadError::IdempotentIds`].
+pub fn stream_state(stream: Collection<'_>, now: UnixMillis) -> Result<rdb::State, PayloadError> {
     let stream = Stream(stream);
     let StreamMetadata { last_id, max_deleted_id, entries_added } = stream.metadata();
-    let state = rdb::State {
+    Ok(rdb::State {
         last_id: last_id.0,
         max_deleted_id: max_deleted_id.0,
         entries_added,
         groups: stream.groups().map(|group| dump_group(stream, group)).collect(),
         idempotence: stream.idempotence_state().unwrap_or_default(),
         producers: dump_producers(stream, now)?,
-    };
+    })
+}
+
+/// Without a `format`, the payload has one that every server either reads correctly or refuses.
+pub(crate) fn to_payload(
+    stream: Collection<'_>,
+    now: UnixMillis,
+    format: Option<Format>,
+) -> Result<Vec<u8>, PayloadError> {
+    let (state, stream) = (stream_state(stream, now)?, Stream(stream));
     let entries = stream.entries(Id::ALL);
     let entries = entries.map(|entry| (entry.id.0, entry.fields.map(|it| [it.name, it.value])));
+    let mut strings = entries.clone().flat_map(|(_, fields)| fields.flatten());
+    let format = format.unwrap_or_else(|| match state.oldest_format() {
+        Format::Redis7 if !strings.all(encode::is_portable_in_stream) => Format::Valkey9,
+        oldest => oldest,
+    });
+    if format != Format::Redis8 && state.oldest_format() == Format::Redis8 {
+        return Err(PayloadError::NotInFormat(format, "the state of XNACK or idempotent XADD"));
+    }
     Ok(payload::build(|to| {
-        let value_type = encode::stream(stream.len(), entries, &state, to);
-        state.append_active_times(to);
+        let value_type = encode::stream_for(format, stream.len(), entries, &state, to);
+        if format == Format::Redis7 {
+            state.append_active_times(to);
+        }
         value_type
     }))
 }
@@ -51,7 +76,7 @@ pub(crate) fn restore(reader: StreamReader<'_>, to: &mut Editor<'_>) -> Result<(
         max_deleted_id: Id(state.max_deleted_id),
         entries_added: state.entries_added,
     });
-    if state.idempotence != rdb::Idempotence::default() || !state.producers.is_empty() {
+    if state.has_idempotence() {
         let settings = [state.idempotence.duration_seconds, state.idempotence.ids_per_producer_max];
         ensure(settings.iter().zip(SETTINGS).all(|(it, (_, max, _))| (1..=max).contains(it)))?;
         to.set_idempotence_state(state.idempotence);
@@ -114,16 +139,11 @@ fn dump_producers(stream: Stream<'_>, now: UnixMillis) -> Result<Vec<rdb::Produc
 
 fn dump_group(stream: Stream<'_>, group: Group<'_>) -> rdb::Group {
     let pending_of = |consumer| stream.pending_in_range(group.name, consumer, Id::ALL);
-    let dump_pending = |it: PendingEntry<'_>| rdb::Pending {
-        id: it.id.0,
-        delivered_at_ms: if it.is_released() { 0 } else { it.delivered_at_ms },
-        delivery_count: it.delivery_count,
-    };
     let consumers = stream.consumers(group.name).map(|it| rdb::Consumer {
         name: it.name.to_vec(),
         seen_at_ms: it.seen_at_ms,
         active_at_ms: it.active_at_ms,
-        pending: pending_of(Some(it.name)).map(dump_pending).collect(),
+        pending: pending_of(Some(it.name)).map(PendingEntry::to_rdb).collect(),
     });
     let mut released: Vec<_> = pending_of(None).filter(|it| it.is_released()).collect();
     released.sort_by_key(|it| it.delivered_at_ms);
@@ -132,7 +152,7 @@ fn dump_group(stream: Stream<'_>, group: Group<'_>) -> rdb::Group {
         last_delivered: group.last_delivered.0,
         entries_read: group.entries_read,
         consumers: consumers.collect(),
-        released: released.into_iter().map(dump_pending).collect(),
+        released: released.into_iter().map(PendingEntry::to_rdb).collect(),
     }
 }
 

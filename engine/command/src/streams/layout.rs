@@ -22,6 +22,7 @@ pub(super) mod producers;
 
 use std::ops::Range;
 
+use piccolo_rdb::stream::Pending;
 use piccolo_store::collection::{
     Collection, CollectionError, Editor, Element, Kind, PackedElements, STREAM_ENTRY_TAG,
 };
@@ -110,6 +111,56 @@ impl PendingEntry<'_> {
     /// Whether XNACK has released the entry, so that it has no consumer.
     pub(super) fn is_released(self) -> bool {
         self.delivered_at_ms < 0
+    }
+
+    pub(super) fn to_rdb(self) -> Pending {
+        let Self { id: Id(id), delivered_at_ms, delivery_count, .. } = self;
+        Pending { id, delivered_at_ms: delivered_at_ms.max(0), delivery_count }
+    }
+}
+
+/// The meaning of one stored element, for a reader that cannot hold the whole stream.
+#[derive(Clone, Copy, Debug)]
+pub enum StreamElement<'a> {
+    /// The entry with this id. The element's value has its packed fields.
+    Entry(u128),
+    /// An item of a group's pending list.
+    Pending {
+        /// The group's name.
+        group: &'a [u8],
+        /// The pending entry.
+        entry: Pending,
+        /// Whether XNACK has released it.
+        is_released: bool,
+    },
+    /// An item of a consumer's pending list.
+    Owned {
+        /// The group's name.
+        group: &'a [u8],
+        /// The consumer's name.
+        consumer: &'a [u8],
+        /// The entry's id.
+        id: u128,
+    },
+    /// Metadata, a group, a consumer, or state of idempotent XADD.
+    Other,
+}
+
+impl<'a> StreamElement<'a> {
+    /// Decodes an element of a stream.
+    pub fn of(element: Element<'a>) -> Self {
+        let (mut name, id) = (ElementDecoder(element.name), id_of(element));
+        match name.take() {
+            [ENTRY_TAG] => Self::Entry(id.0),
+            [PENDING_TAG] => {
+                let (group, it) = (name.read_owner(), decode_pending_entry(id, element.value));
+                Self::Pending { group, entry: it.to_rdb(), is_released: it.is_released() }
+            }
+            [CONSUMER_PENDING_TAG] => {
+                Self::Owned { group: name.read_owner(), consumer: name.read_owner(), id: id.0 }
+            }
+            _ => Self::Other,
+        }
     }
 }
 
@@ -513,7 +564,13 @@ impl ElementEncoder {
 /// The unread remainder of an element's value.
 struct ElementDecoder<'a>(&'a [u8]);
 
-impl ElementDecoder<'_> {
+impl<'a> ElementDecoder<'a> {
+    /// Reads the name of a group or consumer, with its length prefix.
+    fn read_owner(&mut self) -> &'a [u8] {
+        let length = u16::from_be_bytes(self.take());
+        self.0.split_off(..usize::from(length)).unwrap_or_default()
+    }
+
     fn read_id(&mut self) -> Id {
         Id(u128::from_be_bytes(self.take()))
     }

@@ -107,9 +107,9 @@ fn redis_8_recognizes_the_messages_that_piccolo_has_added() {
 /// The two encode the length of such a listpack entry differently.
 #[test]
 #[ignore = "needs Valkey and redis-server"]
-fn a_stream_value_of_16378_bytes_is_restored_from_both_and_only_redis_accepts_ours() {
+fn a_stream_value_of_16378_bytes_is_restored_from_both_and_only_valkey_accepts_ours() {
     for (server, accepts) in
-        [(Redis::valkey("dump-edge"), false), (Redis::start("dump-edge-7"), true)]
+        [(Redis::valkey("dump-edge"), true), (Redis::start("dump-edge-7"), false)]
     {
         let mut pair = Pair::new(server);
         pair.create(&format!("XADD a 1 f {}", "x".repeat(16378)));

@@ -29,14 +29,14 @@ pub(super) const FIELD_EXPIRY_MAX: UnixMillis = UnixMillis(i64::MAX as u64);
 /// past the end of a list is applied as far as the list goes, which leaves the head of the leader's
 /// resulting list.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Operation<'a> {
+pub enum Operation<'a> {
     /// Inserts the element, replacing any element of the same name and its expiry time.
     Set(Element<'a>),
     /// As `Set`, for a hash field with an expiry time.
     SetExpiring(Element<'a>, UnixMillis),
     /// Sets or removes the expiry time of the hash field with this name, if any.
     SetExpiry(&'a [u8], Option<UnixMillis>),
-    /// Sets or removes the [watermark](super::expiring::ExpiringFields::watermark) of a hash.
+    /// Sets or removes the time up to which the fields of a hash have expired by any clock.
     SetWatermark(Option<UnixMillis>),
     /// Removes the element with this name, if any.
     Remove(&'a [u8]),
@@ -46,7 +46,12 @@ pub(super) enum Operation<'a> {
     Replace(usize, &'a [u8]),
     /// Removes `count` elements from `index` on. For a stream this is only used locally: its
     /// removals are replicated by name.
-    Cut { index: usize, count: usize },
+    Cut {
+        /// The first element.
+        index: usize,
+        /// The number of elements.
+        count: usize,
+    },
 }
 
 impl<'a> Operation<'a> {
@@ -62,7 +67,7 @@ impl<'a> Operation<'a> {
     }
 
     /// Appends the encoded operation to `to`.
-    pub(super) fn write(self, to: &mut Vec<u8>) {
+    pub fn write(self, to: &mut Vec<u8>) {
         let (tag, numbers, element) = match self {
             Self::Set(element) => (TAG_SET, &[][..], Some(element)),
             Self::SetExpiring(element, at) => {
@@ -94,7 +99,7 @@ impl<'a> Operation<'a> {
     }
 
     /// Decodes the next operation; `None` if it is malformed or invalid for this kind.
-    pub(super) fn read(kind: Kind, from: &mut PackedElements<'a>) -> Option<Self> {
+    pub fn read(kind: Kind, from: &mut PackedElements<'a>) -> Option<Self> {
         Some(match (*from.0.split_off_first()?, kind == Kind::List) {
             (TAG_SET, false) => {
                 Self::Set(from.next().filter(|element| is_valid_for(kind, *element))?)

@@ -3,7 +3,7 @@
 
 pub(crate) mod target;
 
-use piccolo_command::migrate::MigrateOptions;
+use piccolo_command::migrate::{FALLBACK_FORMATS, MigrateOptions};
 use piccolo_resp::{Args, OwnedArgs, value};
 use piccolo_schema::database::Database;
 use piccolo_schema::ids::NodeId;
@@ -23,6 +23,7 @@ const SENDS_MAX: usize = 16;
 
 /// The name of a connection to a target is this prefix and the node's id.
 const CLIENT_NAME_PREFIX: &str = "piccolo-migrate-";
+const VERSION_ERROR: &[u8] = b"-ERR DUMP payload version or checksum are wrong\r\n";
 const OK: &[u8] = b"+OK\r\n";
 
 /// The reply of HELLO to a member's MIGRATE, whose RESTORE could overwrite a newer value.
@@ -81,6 +82,14 @@ struct Key<'a> {
     /// The version, and the expiry time or 0, of the value that was last read.
     version: i64,
     expires_at_millis: i64,
+    /// How often the target has refused the payload's version.
+    refusal_count: usize,
+}
+
+impl Key<'_> {
+    fn format(&self) -> Option<&'static str> {
+        self.refusal_count.checked_sub(1).map(|index| FALLBACK_FORMATS[index])
+    }
 }
 
 impl<'a> Transfer<'a> {
@@ -109,7 +118,9 @@ impl<'a> Transfer<'a> {
     ) -> Result<Vec<Key<'a>>, Vec<u8>> {
         let mut large_keys = Vec::new();
         while !keys.is_empty() {
-            let reads = keys.iter().map(|key| self.slot_request("MIGRATE.READ", key, bytes_max));
+            let reads = keys
+                .iter()
+                .map(|key| self.slot_request("MIGRATE.READ", key.name, bytes_max, key.format()));
             let answers = self.io.send_all(reads.collect()).await;
             let (mut request, mut sent) = (self.target_request(), Vec::new());
             for (key, answer) in keys.into_iter().zip(answers) {
@@ -119,6 +130,8 @@ impl<'a> Transfer<'a> {
                     sent.push(key);
                 } else if value::integer(&answer).is_some() {
                     large_keys.push(key);
+                } else if is_error(&answer) && key.refusal_count > 0 {
+                    self.fail_key(target_error(VERSION_ERROR));
                 } else if is_error(&answer) {
                     self.fail_key(to_partial_write_error(&answer));
                 } else {
@@ -175,31 +188,36 @@ impl<'a> Transfer<'a> {
         keys: Vec<Key<'a>>,
     ) -> Result<Vec<Key<'a>>, Vec<u8>> {
         let answer = self.io.call_target(TargetCall::Send(request)).await;
-        let (mut restored, mut result) = (Vec::new(), Ok(()));
+        let (mut restored, mut repeated, mut result) = (Vec::new(), Vec::new(), Ok(()));
         for (key, reply) in keys.into_iter().zip(replies(&answer)) {
             match reply {
                 OK if self.options.copies => {}
                 OK => restored.push(Key { send_count: key.send_count + 1, ..key }),
                 _ if is_io_error(reply) => result = Err(reply.to_vec()),
+                VERSION_ERROR if key.refusal_count < FALLBACK_FORMATS.len() => {
+                    repeated.push(Key { refusal_count: key.refusal_count + 1, ..key });
+                }
                 _ => self.fail_key(target_error(reply)),
             }
         }
         let deletions = restored.iter().map(|key| SlotRequest {
             is_write: true,
-            ..self.slot_request("MIGRATE.DELETE", key, key.version)
+            ..self.slot_request("MIGRATE.DELETE", key.name, key.version, None)
         });
-        let (answers, mut changed) = (self.io.send_all(deletions.collect()).await, Vec::new());
+        let answers = self.io.send_all(deletions.collect()).await;
         for (key, answer) in restored.into_iter().zip(answers) {
             match value::integer(&answer) {
                 Some(1..) => {}
                 // Another send could overwrite a write at the target, which only REPLACE allows.
-                Some(0) if self.options.replaces && key.send_count < SENDS_MAX => changed.push(key),
+                Some(0) if self.options.replaces && key.send_count < SENDS_MAX => {
+                    repeated.push(key);
+                }
                 Some(0) => self.fail_key(error_reply(CHANGED_ERROR)),
                 Some(..0) => self.on_absent(&key),
                 None => self.fail_key(deletion_error(&answer)),
             }
         }
-        result.map(|()| changed)
+        result.map(|()| repeated)
     }
 
     /// The target's copy is not deleted: another MIGRATE may have moved the key there.
@@ -222,11 +240,17 @@ impl<'a> Transfer<'a> {
         TargetRequest { timeout: self.options.timeout, ..TargetRequest::default() }
     }
 
-    fn slot_request(&self, name: &str, key: &Key<'_>, operand: i64) -> SlotRequest<'static> {
-        let body =
-            encode_command(&[name.as_bytes(), key.name, operand.to_string().as_bytes()]).into();
-        let (slot, database, kind) =
-            (self.database.home(key.name), self.database, RequestKind::Sweep);
+    fn slot_request(
+        &self,
+        name: &str,
+        key: &[u8],
+        operand: i64,
+        option: Option<&str>,
+    ) -> SlotRequest<'static> {
+        let operand = operand.to_string();
+        let words = [name.as_bytes(), key, operand.as_bytes()];
+        let body = encode_command(&[&words, option.map(str::as_bytes).as_slice()].concat()).into();
+        let (slot, database, kind) = (self.database.home(key), self.database, RequestKind::Sweep);
         SlotRequest { task_part_id: 0, slot, database, kind, is_write: false, body }
     }
 }
