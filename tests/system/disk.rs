@@ -322,6 +322,21 @@ fn a_stream_in_format_3_loads_with_its_idempotent_ids_and_released_entry() {
     let released = vec![id(1), Reply::bulk(b""), Reply::Integer(-1), Reply::Integer(1)];
     let pending = call_line(&mut client, "XPENDING jobs g 9000000000000-1 + 9");
     assert_eq!(pending, Reply::Array(vec![Reply::Array(released)]));
+    assert!(call_line(&mut client, "DUMP jobs").text().contains("an earlier version"));
+}
+
+#[test]
+#[ignore = "needs tar"]
+fn a_stream_in_format_3_with_the_names_of_its_idempotent_ids_can_be_dumped() {
+    let mut node = node_on(&unpack_fixture("format-3-producer-names").join("data"), "everysec");
+    let mut client = start(&mut node);
+    let Reply::Bulk(payload) = call_line(&mut client, "DUMP jobs") else { panic!("no payload") };
+    assert_eq!(client.call(&[&b"RESTORE"[..], b"copy", b"0", &payload]), Reply::ok());
+    let ids = ["XADD copy IDMP p 1 * f v", "XADD copy IDMPAUTO q * a 1"];
+    assert_eq!(
+        ids.map(|it| call_line(&mut client, it).text()),
+        ["9000000000000-1", "9000000000000-2"]
+    );
 }
 
 /// The fixture has collections of each kind and encoding, in checkpoints and in later changes. It
