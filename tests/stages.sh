@@ -237,6 +237,11 @@ stage_large_collections() {
     collections::field_expiry
 }
 
+stage export full nodes "a million keys to Redis and Valkey and back, and the export's memory"
+stage_export() {
+  PICCOLO_EXPORT_KEYS=1000000 run_test system --include-ignored --nocapture export::
+}
+
 stage import full nodes "a million keys from redis-server and from its RDB file"
 stage_import() {
   PICCOLO_IMPORT_KEYS=1000000 run_test system --include-ignored --nocapture import::every

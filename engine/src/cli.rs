@@ -9,6 +9,7 @@
 pub mod backup;
 pub mod cluster_backup;
 pub mod dev;
+pub mod export;
 
 use std::ffi::OsStr;
 
@@ -31,7 +32,7 @@ pub use crate::deprecated::cli::*;
 /// A distributed key:value store, compatible with Redis clients
 #[derive(Parser, Debug)]
 #[command(name = "piccolo", version)]
-#[command(subcommands = [cluster_backup::restore_command()])]
+#[command(subcommands = [cluster_backup::restore_command(), export::command()])]
 pub struct Cli {
     /// The subcommand.
     #[command(subcommand)]
@@ -97,8 +98,8 @@ pub enum Command {
     Recover(RecoverFlags),
     /// Copy the keys of Redis or Valkey, from an RDB file or a running server
     ///
-    /// Strings, hashes, lists, sets and sorted sets are copied with their TTLs, and replace keys of
-    /// the same names. Streams are counted and skipped. The source is only read.
+    /// Strings, hashes, lists, sets, sorted sets and streams are copied with their TTLs, and
+    /// replace keys of the same names. The source is only read.
     ///
     /// Stop the writers of a running server first: if its keys change during the import, the
     /// command exits with 1. To go back to Redis, give Piccolo as the source and Redis as --to.

@@ -28,6 +28,11 @@ fn main() -> ExitCode {
         Some(Err(error)) => return fail(PROGRAM, &error.to_string(), error.exit_code()),
         None => {}
     }
+    match matches.as_ref().ok().and_then(|it| cli::export::run(it, &mut out)) {
+        Some(Ok(())) => return ExitCode::SUCCESS,
+        Some(Err(error)) => return fail(PROGRAM, &error.to_string(), error.exit_code()),
+        None => {}
+    }
     let (cli, added, matches) = match matches.and_then(|it| parse_command_line(&it)) {
         Ok(parsed) => parsed,
         Err(help_or_version) if !help_or_version.use_stderr() => {

@@ -89,8 +89,17 @@ def test_prometheus_finds_three_nodes_and_rest(reader):
     reader.starts(f"{scrape} --storage.tsdb.path=series", ready=targets)
 
 
+def test_redis_starts_on_an_export(reader):
+    export, serve = examples("moving-to-redis.md")[0].splitlines()
+    reader.starts("piccolo serve --create --requirepass PASSWORD")
+    reader.types("redis-cli -p 7379 -a PASSWORD -n 31 SET k v")
+    assert "exported 1 key " in reader.types(export)
+    reader.starts(serve, ready="redis-cli -e DBSIZE")
+    assert reader.types("redis-cli -n 31 GET k") == "v"
+
+
 def test_keys_go_back_to_redis(reader):
-    _, line = examples("moving-from-redis.md")
+    _, line = examples("moving-to-redis.md")
     reader.starts("redis-server", ready="redis-cli PING")
     reader.starts("piccolo serve --create --requirepass PASSWORD")
     reader.types("redis-cli -p 7379 -a PASSWORD -n 3 SET k v")
@@ -99,7 +108,7 @@ def test_keys_go_back_to_redis(reader):
 
 
 def test_keys_come_from_redis_in_each_way(reader):
-    block, _ = examples("moving-from-redis.md")
+    (block,) = examples("moving-from-redis.md")
     reader.starts("redis-server", ready="redis-cli SET k v")
     reader.types("redis-cli SAVE; gzip --keep dump.rdb")
     for line in block.splitlines():

@@ -21,6 +21,7 @@ mod crash;
 mod dev;
 mod disk;
 mod evict;
+mod export;
 mod first_hour;
 mod functions;
 mod gathering;

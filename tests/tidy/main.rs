@@ -40,7 +40,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &str)] = &[
     ("command", "schema ring text resp rdb script store"),
     ("admin-api", "schema gossip text"),
     ("core", "schema ring gossip text resp store wal command admin-api"),
-    ("cli", "schema program tls text resp rdb store wal admin-api"),
+    ("cli", "schema program tls text resp rdb store wal command admin-api"),
     (
         "engine",
         "schema program http tls ring gossip text resp rdb script store wal command core \

@@ -15,6 +15,7 @@
 pub mod backup;
 pub mod deadline;
 pub mod error;
+pub mod export;
 pub mod http;
 pub mod import;
 pub mod leave;
@@ -29,6 +30,7 @@ pub mod recover;
 pub mod remove;
 pub mod ring;
 pub mod status;
+mod temporary;
 pub mod terminal;
 mod tls;
 pub mod top;

@@ -37,7 +37,7 @@ pub(crate) fn assert_same_stream(one: &mut Client, other: &mut Client, key: &str
 }
 
 #[track_caller]
-fn assert_same_fields(one: &Reply, other: &Reply, path: &str) {
+pub(crate) fn assert_same_fields(one: &Reply, other: &Reply, path: &str) {
     for [name, value] in items(one).as_chunks().0 {
         let Some(pair) = items(other).chunks(2).find(|it| it[0] == *name) else { continue };
         let (name, other) = (name.text(), &pair[1]);
@@ -54,7 +54,7 @@ fn assert_same_fields(one: &Reply, other: &Reply, path: &str) {
 }
 
 #[track_caller]
-fn items(reply: &Reply) -> &[Reply] {
+pub(crate) fn items(reply: &Reply) -> &[Reply] {
     let Reply::Array(items) = reply else { panic!("{reply:?}") };
     items
 }

@@ -78,7 +78,7 @@ impl RedisServer {
     }
 
     #[track_caller]
-    fn start_program(program: &str, flags: &str) -> Self {
+    pub(crate) fn start_program(program: &str, flags: &str) -> Self {
         let (address, folder) =
             (SocketAddr::from(([127, 0, 0, 1], ports::free())), folder("redis"));
         let mut command = Command::new(program);

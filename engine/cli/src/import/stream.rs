@@ -140,6 +140,12 @@ impl<'a> StreamWriter<'a> {
     }
 
     fn add_entry(&mut self, entry: Entry) -> Result<(), ImportError> {
+        if !self.can_merge
+            && !entry.fields.iter().flatten().all(|it| encode::is_portable_in_stream(it))
+        {
+            let why = "servers encode one of its strings differently: use `piccolo export`";
+            self.skip(SkipReason::Stream(why.into()));
+        }
         let strings: usize = entry.fields.iter().flatten().map(Vec::len).sum();
         let bytes = strings + (entry.fields.len() + 1) * FIELD_OVERHEAD_BYTES;
         if self.can_merge && self.buffered_bytes + bytes > self.part_bytes() {

@@ -1,0 +1,179 @@
+//! Writes keys in the format of the target, and reports those that it cannot hold.
+
+use std::io::{self, Write};
+use std::path::Path;
+
+use piccolo_rdb::encode::{self, ExpiringHash};
+use piccolo_rdb::stream::{Idempotence, State};
+use piccolo_rdb::{Format, Writer};
+use piccolo_schema::time::UnixMillis;
+use piccolo_store::collection::{Element, Kind};
+
+use super::ExportFlags;
+use super::collection::Collection;
+use super::replay::{Key, Value};
+use super::report::{Droppable, Obstacle, Report};
+use super::stream::StreamEncoder;
+
+/// The file is useless once the report has a refusal, but the other keys are still checked.
+pub(super) struct Encoder<'a, W> {
+    flags: &'a ExportFlags,
+    directory: &'a Path,
+    /// The time of the snapshot. What has expired by then is left out.
+    now: UnixMillis,
+    out: Writer<W>,
+    report: Report,
+}
+
+impl<'a, W: Write> Encoder<'a, W> {
+    pub(super) fn new(
+        flags: &'a ExportFlags,
+        directory: &'a Path,
+        now: UnixMillis,
+        mut libraries: &[Vec<u8>],
+        sink: W,
+    ) -> io::Result<Self> {
+        let mut report = Report::default();
+        if flags.drop.contains(&Droppable::Functions) && !libraries.is_empty() {
+            report.dropped.insert(Droppable::Functions, std::mem::take(&mut libraries).len());
+        }
+        report.library_count = libraries.len();
+        if flags.format != Format::Valkey9 {
+            report.refused_library_count = libraries.iter().filter(|it| calls_server(it)).count();
+        }
+        let out = Writer::new(sink, flags.format, now.0 / 1000, libraries)?;
+        Ok(Self { flags, directory, now, out, report })
+    }
+
+    pub(super) fn add(&mut self, key: Key<'_>, value: Value<'_>) -> io::Result<()> {
+        match value {
+            _ if key.expires.is_some_and(|at| at <= self.now) => Ok(()),
+            Value::String { bytes, has_metadata } => self.add_string(key, &bytes, has_metadata),
+            Value::Collection(mut it) if it.kind == Kind::Stream => self.add_stream(key, &mut it),
+            Value::Collection(mut it) => self.add_collection(key, &mut it),
+        }
+    }
+
+    pub(super) fn finish(self) -> io::Result<Report> {
+        self.out.finish().map(|()| self.report)
+    }
+
+    fn add_string(&mut self, key: Key<'_>, bytes: &[u8], has_metadata: bool) -> io::Result<()> {
+        if has_metadata && !self.drops(Droppable::ContentTypes) {
+            self.report.refuse(key, Obstacle::ContentType);
+        }
+        let mut length = Vec::new();
+        encode::write_length(bytes.len() as u64, &mut length);
+        self.start_key(key, self.flags.format.type_code(None))?;
+        self.out.write_all(&length)?;
+        self.out.write_all(bytes)
+    }
+
+    /// Takes two passes, because the type and the count precede the elements.
+    fn add_collection(&mut self, key: Key<'_>, collection: &mut Collection<'_>) -> io::Result<()> {
+        let (kind, mut count, mut first, mut last) = (collection.kind, 0, u64::MAX, None);
+        collection.visit(self.now, |_, at| {
+            (count, first, last) =
+                (count + 1, at.map_or(first, |at| first.min(at.0)), last.max(at));
+            Ok(())
+        })?;
+        if count == 0 {
+            return Ok(());
+        }
+        let expiring = last.and_then(|last| self.expiring_hash(key, first, last.0));
+        let mut buffer = Vec::new();
+        let code = if let Some(hash) = expiring {
+            hash.start(count, &mut buffer).code
+        } else {
+            encode::write_length(count as u64, &mut buffer);
+            self.flags.format.type_code(Some(kind))
+        };
+        self.start_key(key, code)?;
+        collection.visit(self.now, |it, at| {
+            match expiring {
+                Some(hash) => hash.field([it.name, it.value], at.map(|at| at.0), &mut buffer),
+                None => write_element(kind, it, &mut buffer),
+            }
+            self.out.write_all(buffer.drain(..).as_slice())
+        })
+    }
+
+    /// `None` if the hash's expiry times, from `first` to `last`, are dropped or refused.
+    fn expiring_hash(&mut self, key: Key<'_>, first: u64, last: u64) -> Option<ExpiringHash> {
+        if self.drops(Droppable::FieldTtls) {
+            return None;
+        }
+        let hash = ExpiringHash::new(self.flags.format, first..=last);
+        match (hash, self.flags.format) {
+            (None, Format::Redis7) => self.report.refuse(key, Obstacle::FieldTtl),
+            (None, _) => self.report.refuse(key, Obstacle::DistantFieldTtl),
+            _ => {}
+        }
+        hash
+    }
+
+    fn add_stream(&mut self, key: Key<'_>, collection: &mut Collection<'_>) -> io::Result<()> {
+        let mut stream = StreamEncoder::new(self.flags.format, self.directory);
+        collection.visit(self.now, |element, _| stream.add(element))?;
+        // Ids that are dropped count as expired, so that they need no names.
+        let drops_ids = self.flags.drop.contains(&Droppable::IdempotentIds);
+        let Ok(mut state) = stream.state(if drops_ids { UnixMillis(u64::MAX) } else { self.now })
+        else {
+            self.report.refuse(key, Obstacle::UnnamedIdempotentIds);
+            return Ok(());
+        };
+        self.check_stream(key, &mut state);
+        self.report.needs_redis_7 |= self.flags.format == Format::Redis7 && !stream.is_portable;
+        self.start_key(key, self.flags.format.type_code(Some(Kind::Stream)))?;
+        stream.write(&state, &mut self.out)
+    }
+
+    fn check_stream(&mut self, key: Key<'_>, state: &mut State) {
+        let format = self.flags.format;
+        if state.has_idempotence() && self.drops(Droppable::IdempotentIds) {
+            (state.idempotence, state.producers) = (Idempotence::default(), Vec::new());
+        }
+        if format != Format::Redis8 && state.has_idempotence() {
+            self.report.refuse(key, Obstacle::Idempotence);
+        }
+        if format != Format::Redis8 && state.has_released_entries() {
+            self.report.refuse(key, Obstacle::Released);
+        }
+        self.report.resets_active_times |= format == Format::Redis7 && state.has_active_times();
+    }
+
+    fn start_key(&mut self, key: Key<'_>, code: u8) -> io::Result<()> {
+        if u32::from(key.database) >= self.flags.databases {
+            self.report.refuse(key, Obstacle::Database);
+        }
+        self.report.key_count += 1;
+        self.report.keys_with_ttl += usize::from(key.expires.is_some());
+        self.out.start_key(key.database, key.name, key.expires.map(|at| at.0), code)
+    }
+
+    /// Whether `--drop` names this. If so, counts one more key that loses it.
+    fn drops(&mut self, what: Droppable) -> bool {
+        let is_named = self.flags.drop.contains(&what);
+        if is_named {
+            *self.report.dropped.entry(what).or_default() += 1;
+        }
+        is_named
+    }
+}
+
+/// Whether a library uses the global `server`, which only Valkey and Piccolo have.
+fn calls_server(source: &[u8]) -> bool {
+    let source = String::from_utf8_lossy(source);
+    let mut names = source.split(|it: char| !it.is_alphanumeric() && it != '_' && it != '.');
+    names.any(|it| matches!(it, "server.register_function" | "server.call" | "server.pcall"))
+        && !source.contains("local server")
+}
+
+fn write_element(kind: Kind, element: Element<'_>, to: &mut Vec<u8>) {
+    encode::string(element.name, to);
+    match kind {
+        Kind::Hash => _ = encode::string(element.value, to),
+        Kind::SortedSet => to.extend(element.score().to_le_bytes()),
+        Kind::List | Kind::Set | Kind::Stream => {}
+    }
+}

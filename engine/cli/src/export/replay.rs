@@ -1,0 +1,141 @@
+//! Replays the records of one slot, and yields each key once. A slot can be a whole database, so
+//! the records are sorted by key instead of applied to a table.
+
+use std::io;
+use std::path::Path;
+
+use piccolo_schema::database::Database;
+use piccolo_schema::time::UnixMillis;
+use piccolo_store::record::{self, Alter, Patch, Record};
+
+use super::collection::Collection;
+use super::renames::{self, Name, Renames};
+use super::sorter::Sorter;
+
+/// Receives whole encoded records.
+pub(super) type RecordSink<'a> = &'a mut dyn FnMut(&[u8]) -> io::Result<()>;
+
+#[derive(Clone, Copy)]
+pub(super) struct Key<'a> {
+    pub(super) database: u8,
+    pub(super) name: &'a [u8],
+    pub(super) expires: Option<UnixMillis>,
+}
+
+pub(super) enum Value<'a> {
+    String {
+        bytes: Vec<u8>,
+        has_metadata: bool,
+    },
+    /// It may have no elements.
+    Collection(Box<Collection<'a>>),
+}
+
+/// Passes the slot's keys to `visit`, including expired ones. `read` supplies the records, twice.
+pub(super) fn replay<'a>(
+    directory: &'a Path,
+    mut read: impl FnMut(RecordSink<'_>) -> io::Result<()>,
+    mut visit: impl FnMut(Key<'_>, Value<'a>) -> io::Result<()>,
+) -> io::Result<()> {
+    let mut finish = |CurrentKey { name, value, expires }| match value {
+        Some(value) => visit(Key { database: name[0], name: &name[1..], expires }, value),
+        None => Ok(()),
+    };
+    let mut current = CurrentKey::default();
+    sort_by_final_name(directory, &mut read)?.visit(|name, mut encoded| {
+        if name != current.name {
+            finish(std::mem::take(&mut current))?;
+            current.name = name.to_vec();
+        }
+        current.apply(&take_record(&mut encoded)?.1, directory)
+    })?;
+    finish(current)
+}
+
+pub(super) fn malformed() -> io::Error {
+    let why = "a node sent a record that cannot be applied: use the nodes' version of piccolo";
+    io::Error::new(io::ErrorKind::InvalidData, why)
+}
+
+fn sort_by_final_name<'a>(
+    directory: &'a Path,
+    read: &mut impl FnMut(RecordSink<'_>) -> io::Result<()>,
+) -> io::Result<Sorter<'a>> {
+    let mut renames = Renames::default();
+    visit_records(read, |number, database, record, _| {
+        renames.observe(number, database, record);
+        Ok(())
+    })?;
+    let (final_names, mut sorter) = (renames.resolve(), Sorter::new(directory));
+    visit_records(read, |number, database, record, encoded| {
+        let name = match (record, record.key()) {
+            (Record::Rename(it), _) => renames::name(it.database, it.target),
+            (_, Some(key)) => renames::name(database, key),
+            (_, None) => return Ok(()),
+        };
+        final_names.of(number, &name).map_or(Ok(()), |name| sorter.push(name, encoded))
+    })?;
+    Ok(sorter)
+}
+
+/// Passes each record to `visit` with its number, its database and its encoding.
+fn visit_records(
+    read: &mut impl FnMut(RecordSink<'_>) -> io::Result<()>,
+    mut visit: impl FnMut(u64, Database, &Record<'_>, &[u8]) -> io::Result<()>,
+) -> io::Result<()> {
+    let mut number = 0;
+    read(&mut |mut rest| {
+        while let start @ [_, ..] = rest {
+            let (database, record) = take_record(&mut rest)?;
+            visit(number, database, &record, &start[..start.len() - rest.len()])?;
+            number += 1;
+        }
+        Ok(())
+    })
+}
+
+fn take_record<'a>(bytes: &mut &'a [u8]) -> io::Result<(Database, Record<'a>)> {
+    record::take_next(bytes).ok().flatten().ok_or_else(malformed)
+}
+
+/// The result of the records so far of one key.
+#[derive(Default)]
+struct CurrentKey<'a> {
+    name: Name,
+    value: Option<Value<'a>>,
+    expires: Option<UnixMillis>,
+}
+
+impl<'a> CurrentKey<'a> {
+    fn apply(&mut self, record: &Record<'_>, directory: &'a Path) -> io::Result<()> {
+        (self.value, self.expires) = match (*record, self.value.take()) {
+            (Record::Delete(_), _) => (None, None),
+            (Record::Put(entry), old) => {
+                drop(old);
+                let has_metadata = !entry.meta.is_empty();
+                (Some(Value::String { bytes: entry.value.to_vec(), has_metadata }), entry.expires)
+            }
+            (Record::Alter(Alter { kind, operations, expires, .. }), old) => {
+                let mut collection = match old {
+                    Some(Value::Collection(it)) if it.kind == kind => it,
+                    _ => Box::new(Collection::new(kind, directory)),
+                };
+                collection.apply(operations)?;
+                (Some(Value::Collection(collection)), expires)
+            }
+            (Record::Rename(rename), old @ Some(_)) => (old, rename.expires),
+            (Record::Patch(Patch { bytes: [], expires, .. }), old @ Some(_)) => (old, expires),
+            (Record::Patch(patch), Some(Value::String { mut bytes, has_metadata })) => {
+                let end = patch.offset + patch.bytes.len();
+                bytes.resize(end.max(bytes.len()), 0);
+                bytes[patch.offset..end].copy_from_slice(patch.bytes);
+                (Some(Value::String { bytes, has_metadata }), patch.expires)
+            }
+            _ => return Err(malformed()),
+        };
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,133 @@
+//! What an export has written, and what its target cannot hold.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use clap::ValueEnum;
+use piccolo_rdb::Format;
+use piccolo_text::plural::count_phrase;
+
+use super::replay::Key;
+
+const QUOTED_KEY_BYTES_MAX: usize = 60;
+
+/// What `--drop` can leave out of a file.
+#[derive(ValueEnum, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(super) enum Droppable {
+    /// The content types of strings that were written over REST
+    ContentTypes,
+    /// The TTLs of hash fields; the fields stay
+    FieldTtls,
+    /// The idempotent ids of streams, with their settings and counters
+    IdempotentIds,
+    /// All function libraries
+    Functions,
+}
+
+/// A property of a key that keeps it from being written as it is.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Obstacle {
+    Database,
+    ContentType,
+    FieldTtl,
+    DistantFieldTtl,
+    Idempotence,
+    UnnamedIdempotentIds,
+    Released,
+}
+
+impl Obstacle {
+    /// What the keys have, and what the user can do.
+    fn text(self) -> [&'static str; 2] {
+        match self {
+            Self::Database => {
+                ["in a database that it lacks", "give it `databases 32`, and add --databases 32"]
+            }
+            Self::ContentType => ["with a content type", "add --drop content-types"],
+            Self::FieldTtl => ["with field TTLs", "use a newer --format, or --drop field-ttls"],
+            Self::DistantFieldTtl => {
+                ["with a field TTL beyond the year 10000", "shorten it, or add --drop field-ttls"]
+            }
+            Self::Idempotence => [
+                "with idempotent ids or their settings",
+                "use --format redis-8.8, or --drop idempotent-ids",
+            ],
+            Self::UnnamedIdempotentIds => [
+                "with idempotent ids from an earlier Piccolo",
+                "let them expire, or add --drop idempotent-ids",
+            ],
+            Self::Released => {
+                ["with entries released by XNACK", "use --format redis-8.8, or claim them"]
+            }
+        }
+    }
+}
+
+/// Displays the lines that follow the first one of the summary.
+#[derive(Default)]
+pub(super) struct Report {
+    pub(super) key_count: usize,
+    pub(super) keys_with_ttl: usize,
+    pub(super) library_count: usize,
+    /// The number of keys or libraries that `--drop` has affected.
+    pub(super) dropped: BTreeMap<Droppable, usize>,
+    /// Libraries that Redis cannot run, since they use Valkey's name for the API.
+    pub(super) refused_library_count: usize,
+    pub(super) resets_active_times: bool,
+    pub(super) needs_redis_7: bool,
+    /// The number of keys with each obstacle, and the first of them.
+    refused: BTreeMap<Obstacle, (usize, String)>,
+}
+
+impl Report {
+    pub(super) fn refuse(&mut self, key: Key<'_>, obstacle: Obstacle) {
+        let name = key.name[..key.name.len().min(QUOTED_KEY_BYTES_MAX)].escape_ascii();
+        let first = || (0, format!("\"{name}\" in database {}", key.database));
+        self.refused.entry(obstacle).or_insert_with(first).0 += 1;
+    }
+
+    /// All obstacles in one line, so that a second run can succeed; `None` if there are none.
+    pub(super) fn refusal(&self, format: Format) -> Option<String> {
+        let phrases = self.refused.iter().map(|(obstacle, (count, first))| {
+            let (keys, [property, advice]) = (count_phrase(*count, "key", "keys"), obstacle.text());
+            format!("{keys} {property}, such as {first} ({advice})")
+        });
+        let of_libraries = (self.refused_library_count > 0).then(|| {
+            let advice = "write `redis` instead, or add --drop functions";
+            format!("{} with calls of `server` ({advice})", libraries(self.refused_library_count))
+        });
+        let all = phrases.chain(of_libraries).collect::<Vec<_>>().join(", nor ");
+        (!all.is_empty()).then(|| format!("{format} cannot hold {all}"))
+    }
+}
+
+impl fmt::Display for Report {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.library_count > 0 {
+            writeln!(out, "exported {}", libraries(self.library_count))?;
+        }
+        for (what, &count) in &self.dropped {
+            let keys = count_phrase(count, "key", "keys");
+            match what {
+                Droppable::ContentTypes => writeln!(out, "dropped the content type of {keys}"),
+                Droppable::FieldTtls => writeln!(out, "dropped the field TTLs of {keys}"),
+                Droppable::IdempotentIds => writeln!(out, "dropped the idempotent ids of {keys}"),
+                Droppable::Functions => writeln!(out, "dropped {}", libraries(count)),
+            }?;
+        }
+        if self.library_count > 0 {
+            writeln!(out, "note: the server refuses the file if a library uses Luau's extensions")?;
+        }
+        if self.needs_redis_7 {
+            writeln!(out, "note: newer servers can crash on a stream in this file: use --format")?;
+        }
+        if self.resets_active_times {
+            writeln!(out, "note: Redis 7.0 has no `inactive` time for the consumers of streams")?;
+        }
+        Ok(())
+    }
+}
+
+fn libraries(count: usize) -> String {
+    count_phrase(count, "function library", "function libraries")
+}
