@@ -118,26 +118,32 @@ fn what_is_too_long_for_the_target_is_counted() {
 #[ignore = "needs redis-server"]
 fn a_bad_file_gets_one_line_and_changes_nothing() {
     let (mut redis, node) = (RedisServer::start(""), node(&[]));
-    redis.run_commands("DEBUG POPULATE 3000");
+    redis.run_commands("DEBUG POPULATE 3000; SELECT 1; XADD s 1 field value");
     let path = redis.save();
     let whole = fs::read(&path).unwrap();
     let mut changed = whole.clone();
-    changed[whole.len() - 10] ^= 1;
+    changed[whole.len() - 1] ^= 1;
     for (bytes, cause) in [
         (&whole[..whole.len() - 20], "truncated"),
         (&changed, "checksum"),
         (b"", "empty"),
+        (b"SQLite format 3", "not an RDB file"),
+        (b"REDIS0099", "version 99"),
         (b"\x1f\x8b\x08\0", "gzip"),
         (&[&whole[..], b"*1\r\n$8\r\nFLUSHALL\r\n"].concat(), "AOF"),
     ] {
         fs::write(&path, bytes).unwrap();
-        let output = assert_output(&mut import(&path, &node), 1, cause);
-        assert_eq!(
-            output.lines().filter(|line| !line.starts_with("checking")).count(),
-            1,
-            "{output}"
-        );
+        let mut piped = Command::new("sh");
+        piped.args(["-c", "cat \"$0\" | \"$@\"", &path]).arg(piccolo());
+        piped.args(import("-", &node).get_args());
+        for mut command in [import(&path, &node), piped] {
+            let output = assert_output(&mut command, 1, cause);
+            let lines = output.lines().filter(|line| !line.starts_with("checking"));
+            assert!(lines.count() == 1 && output.ends_with("no key was imported\n"), "{output}");
+        }
     }
+    fs::write(&path, b"PICOBACK\x01\0").unwrap();
+    assert_output(&mut import(&path, &node), 2, "piccolo restore");
     assert_output(&mut import(redis.folder.to_str().unwrap(), &node), 2, "is a directory");
     assert_output(&mut import("none.rdb", &node), 2, "cannot open none.rdb");
     assert_eq!(key_count(&node), 0);

@@ -1,22 +1,28 @@
 //! Imports from an RDB file.
 
+use std::env;
 use std::fs::File;
-use std::io::{self, BufReader, IsTerminal, Seek};
+use std::io::{self, BufReader, IsTerminal, Read, Seek, Write};
 use std::os::fd::AsFd;
+use std::os::unix::fs::FileExt;
 use std::path::Path;
 
 use piccolo_rdb::{Content, Element, Entry, RdbError, Reader, Record};
 use piccolo_schema::collection::Kind;
+use piccolo_wal::cluster_backup::file::MAGIC;
 
 use super::collection::CollectionWriter;
 use super::error::ImportError;
 use super::libraries;
-use super::progress::{Progress, unix_millis};
+use super::progress::{Progress, print_line, unix_millis};
 use super::stream::StreamWriter;
 use super::summary::SkipReason;
 use super::target::Target;
+use crate::temporary;
 
 const BUFFER_BYTES: usize = 256 << 10;
+/// Unlike `/tmp`, it is rarely in memory.
+const DEFAULT_TEMPORARY_DIRECTORY: &str = "/var/tmp";
 
 /// An open Redis snapshot (RDB) that is the source of an import.
 pub(super) struct RdbFile {
@@ -44,18 +50,38 @@ impl RdbFile {
         if file.is_terminal() {
             return Err(ImportError::Unfit(name, "is a terminal: pipe an RDB file into it"));
         }
+        let mut start = [0; MAGIC.len()];
+        if file.read_exact_at(&mut start, 0).is_ok() && start == MAGIC {
+            let why = "is a backup of Piccolo: use `piccolo restore`; no key was imported";
+            return Err(ImportError::Unfit(name, why));
+        }
         Ok(Self { name, file, bytes: metadata.is_file().then_some(metadata.len()) })
     }
 
-    /// Imports the file's keys. The checksum comes last, so a regular file is checked in a first
-    /// pass: then a damaged file overwrites no keys. A pipe is imported in one pass.
+    /// Imports the file's keys. The checksum comes last, so the file is checked in a first pass:
+    /// then a damaged file overwrites no keys. That pass copies a pipe to a temporary file.
     pub(super) fn import_into(&self, target: &mut Target) -> Result<(), ImportError> {
         if self.bytes.is_some() {
-            let mut check = self.pass("checking", target)?;
-            while !matches!(check.record()?, Record::End { .. }) {}
-            (&self.file).rewind().map_err(|error| self.error(error.into()))?;
+            self.check(None, target)?;
+        } else if let Some(file) = temporary_file() {
+            let bytes = Some(self.check(Some(&file), target)?);
+            return Self { name: self.name.clone(), file, bytes }.write_keys(target);
+        } else {
+            print_line("TMPDIR is not writable: keys are written before the input is verified");
         }
-        let mut pass = self.pass("importing", target)?;
+        self.write_keys(target)
+    }
+
+    /// Reads the whole file, and rewinds it or its `copy`. Returns its size.
+    fn check(&self, copy: Option<&File>, target: &Target) -> Result<u64, ImportError> {
+        let mut pass = self.pass("checking", copy, target)?;
+        while !matches!(pass.record()?, Record::End { .. }) {}
+        copy.unwrap_or(&self.file).rewind().map_err(|error| self.error(error.into()))?;
+        Ok(pass.reader.position())
+    }
+
+    fn write_keys(&self, target: &mut Target) -> Result<(), ImportError> {
+        let mut pass = self.pass("importing", None, target)?;
         loop {
             match pass.record()? {
                 end @ Record::End { .. } => return pass.import_record(end, target),
@@ -65,8 +91,13 @@ impl RdbFile {
     }
 
     /// Starts a pass at the file's current position, with a progress display labeled `verb`.
-    fn pass(&self, verb: &'static str, target: &Target) -> Result<RdbReadPass<'_>, ImportError> {
-        let source = BufReader::with_capacity(BUFFER_BYTES, &self.file);
+    fn pass<'a>(
+        &'a self,
+        verb: &'static str,
+        copy: Option<&'a File>,
+        target: &Target,
+    ) -> Result<RdbReadPass<'a>, ImportError> {
+        let source = BufReader::with_capacity(BUFFER_BYTES, Tee { file: &self.file, copy });
         let reader =
             Reader::new(source, target.string_bytes_max).map_err(|error| self.error(error))?;
         Ok(RdbReadPass {
@@ -84,7 +115,7 @@ impl RdbFile {
 /// One sequential pass over a file.
 struct RdbReadPass<'a> {
     file: &'a RdbFile,
-    reader: Reader<BufReader<&'a File>>,
+    reader: Reader<BufReader<Tee<'a>>>,
     progress: Progress,
 }
 
@@ -172,6 +203,28 @@ impl RdbReadPass<'_> {
         }
         collection.finish()
     }
+}
+
+/// Reads a file, and appends what it reads to `copy`.
+struct Tee<'a> {
+    file: &'a File,
+    copy: Option<&'a File>,
+}
+
+impl Read for Tee<'_> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let count = self.file.read(buffer)?;
+        if let Some(Err(error)) = self.copy.map(|mut copy| copy.write_all(&buffer[..count])) {
+            let why = format!("its temporary copy failed: {error} (set TMPDIR to a larger disk)");
+            return Err(io::Error::other(why));
+        }
+        Ok(count)
+    }
+}
+
+fn temporary_file() -> Option<File> {
+    let directory = env::var_os("TMPDIR").unwrap_or_else(|| DEFAULT_TEMPORARY_DIRECTORY.into());
+    if directory.is_empty() { None } else { temporary::file(directory.as_ref()).ok() }
 }
 
 /// Hides a possible password: a name that cannot be opened may be a mistyped URL.
