@@ -106,6 +106,12 @@ stage_guide() {
   pytest tests/guide
 }
 
+stage follow wide nodes "tests/follow: import --follow and --verify from Redis and Valkey"
+stage_follow() {
+  need redis-server "$PICCOLO_REDIS_8" "$PICCOLO_VALKEY"
+  pytest tests/follow
+}
+
 stage instructions wide nodes "instructions per GET and SET, against their limits"
 stage_instructions() {
   need valgrind
@@ -240,6 +246,12 @@ stage_large_collections() {
 stage export full nodes "a million keys to Redis and Valkey and back, and the export's memory"
 stage_export() {
   PICCOLO_EXPORT_KEYS=1000000 run_test system --include-ignored --nocapture export::
+}
+
+stage more-follow full nodes "import --follow with a million keys, clusters and failovers (root)"
+stage_more_follow() {
+  need_root
+  PICCOLO_FOLLOW_KEYS=1000000 pytest -s tests/follow
 }
 
 stage import full nodes "a million keys from redis-server and from its RDB file"

@@ -15,7 +15,7 @@ use std::ffi::OsStr;
 
 use clap::{CommandFactory, Parser, Subcommand};
 use piccolo_cli::QueryFlags;
-use piccolo_cli::import::{ImportFlags, ImportTlsFlags};
+use piccolo_cli::import::{ImportFlags, ImportModeFlags, ImportTlsFlags};
 use piccolo_cli::leave::LeaveFlags;
 use piccolo_cli::locate::LocateFlags;
 use piccolo_cli::moves::MovesFlags;
@@ -103,7 +103,9 @@ pub enum Command {
     ///
     /// Stop the writers of a running server first: if its keys change during the import, the
     /// command exits with 1. To go back to Redis, give Piccolo as the source and Redis as --to.
-    #[command(args = ImportTlsFlags::arguments())]
+    ///
+    /// With --follow, the writers keep running, and stop only for the cut-over.
+    #[command(args = ImportModeFlags::arguments(), args = ImportTlsFlags::arguments())]
     Import(ImportFlags),
     /// Completions and man pages.
     #[command(flatten)]

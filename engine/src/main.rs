@@ -6,7 +6,7 @@ use std::process::ExitCode;
 
 use clap::error::ErrorKind;
 use clap::{ArgMatches, CommandFactory, FromArgMatches};
-use piccolo_cli::import::{self, ImportTlsFlags};
+use piccolo_cli::import::{ImportFlags, ImportModeFlags, ImportTlsFlags};
 use piccolo_cli::{CliError, terminal};
 use piccolo_engine::cli::{self, Cli, Command, dev};
 use piccolo_engine::config::{AddedSettings, Config, ServeFlags};
@@ -68,10 +68,7 @@ fn main() -> ExitCode {
         Command::Members(flags) => piccolo_cli::members::run(&flags, &mut out),
         Command::Ring(flags) => piccolo_cli::ring::run(&flags, &mut out),
         Command::Locate(flags) => piccolo_cli::locate::run(flags, &mut out),
-        Command::Import(flags) => match ImportTlsFlags::from_arg_matches(&matches) {
-            Ok(tls) => import::run_with_tls(&flags, &tls, &mut out).map_err(CliError::Import),
-            Err(error) => return fail(PROGRAM, &one_line(&error), USAGE),
-        },
+        Command::Import(flags) => return import(&flags, &matches, &mut out),
         Command::Leave(flags) => piccolo_cli::leave::run(&flags, &mut out),
         Command::Remove(flags) => piccolo_cli::remove::run(&flags, &mut out),
         Command::Manual(manual) => return manual.run(Cli::command()),
@@ -95,6 +92,16 @@ fn to_exit_code(outcome: Result<(), CliError>) -> ExitCode {
             ExitCode::SUCCESS
         }
         Err(error) => fail(PROGRAM, &error.to_string(), error.exit_code()),
+    }
+}
+
+fn import(flags: &ImportFlags, matches: &ArgMatches, out: &mut Stdout) -> ExitCode {
+    match (ImportModeFlags::from_arg_matches(matches), ImportTlsFlags::from_arg_matches(matches)) {
+        (Ok(mode), Ok(tls)) => match mode.run(flags, &tls, out) {
+            Ok(()) => ExitCode::SUCCESS,
+            Err(error) => fail(PROGRAM, &error.to_string(), error.exit_code()),
+        },
+        (Err(error), _) | (_, Err(error)) => fail(PROGRAM, &one_line(&error), USAGE),
     }
 }
 

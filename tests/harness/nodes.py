@@ -218,12 +218,16 @@ def redis_server(*flags: str, program: Word = REDIS_SERVER) -> Iterator[Redis]:
 
 
 @contextlib.contextmanager
-def redis_cluster(primaries: int, replicas_each: int) -> Iterator[list[Redis]]:
+def redis_cluster(
+    primaries: int, replicas_each: int, program: Word = REDIS_SERVER
+) -> Iterator[list[Redis]]:
     """A Redis Cluster whose replicas are all in sync. The primaries come first."""
     with contextlib.ExitStack() as stack:
         flags = ["--cluster-enabled", "yes", "--repl-diskless-sync-delay", "0", "--databases", "1"]
         servers = [
-            stack.enter_context(redis_server(*flags, "--cluster-port", str(bus_port)))
+            stack.enter_context(
+                redis_server(*flags, "--cluster-port", str(bus_port), program=program)
+            )
             for bus_port in stack.enter_context(reserved_ports(primaries * (1 + replicas_each)))
         ]
         create = ["redis-cli", "--cluster", "create", *(f"127.0.0.1:{it.port}" for it in servers)]

@@ -3,19 +3,27 @@
 //! `file` and `server` are the sources. Both pass their keys to the `target`, which writes them and
 //! keeps the `summary`; a `collection` is written in chunks. Only `connection` waits and retries. A
 //! server that may have taken writes is read twice, to compare a `digest`.
+//!
+//! The other modes are `follow` and `verify`. They read the `content` of many `keys` at once.
 
 pub(crate) mod address;
 mod collection;
 pub(crate) mod connection;
+mod content;
 mod digest;
 mod error;
 mod field_expiry;
 mod file;
+mod follow;
 mod info;
+mod keys;
 mod libraries;
+mod mode;
 pub(crate) mod progress;
 mod scan;
 mod server;
+mod sides;
+mod slots;
 pub(crate) mod socket;
 mod stream;
 mod stream_replies;
@@ -23,6 +31,7 @@ mod stream_source;
 mod summary;
 mod target;
 mod tls;
+mod verify;
 
 use std::ffi::OsString;
 use std::io::Write;
@@ -31,8 +40,9 @@ use std::time::Duration;
 use clap::Args;
 
 use self::address::Address;
-pub use self::error::ImportError;
+pub use self::error::{FollowError, ImportError};
 use self::file::RdbFile;
+pub use self::mode::ImportModeFlags;
 use self::server::SourceDeployment;
 pub use self::socket::RespSocket;
 use self::target::Target;
@@ -98,13 +108,8 @@ pub fn run_with_tls(
     tls: &ImportTlsFlags,
     out: &mut dyn Write,
 ) -> Result<(), ImportError> {
-    if !flags.surplus.is_empty() {
-        return Err(ImportError::Usage("give one source, and name the target with --to"));
-    }
     let timeout = Duration::from_secs(flags.wait.into());
-    let mut to = Address::parse_target(&flags.to)?;
-    let mut from = Address::parse_source(&flags.source, flags.database)?;
-    tls.apply(from.as_mut(), &mut to)?;
+    let (from, to) = parse_addresses(flags, tls)?;
     let database = from.as_ref().map_or(flags.database, |from| from.database);
     let summary = if let Some(from) = from {
         let server = SourceDeployment::open(from, timeout)?;
@@ -129,4 +134,18 @@ pub fn run_with_tls(
         }
         _ => Ok(()),
     }
+}
+
+/// The source, unless it is a file, and the target.
+fn parse_addresses(
+    flags: &ImportFlags,
+    tls: &ImportTlsFlags,
+) -> Result<(Option<Address>, Address), ImportError> {
+    if !flags.surplus.is_empty() {
+        return Err(ImportError::Usage("give one source, and name the target with --to"));
+    }
+    let mut to = Address::parse_target(&flags.to)?;
+    let mut from = Address::parse_source(&flags.source, flags.database)?;
+    tls.apply(from.as_mut(), &mut to)?;
+    Ok((from, to))
 }

@@ -61,6 +61,14 @@ impl Address {
         ImportError::Unfit(self.to_string(), why)
     }
 
+    /// Another node of the same deployment. A cluster node that has never met another one announces
+    /// no host, and is this one.
+    pub(super) fn at(&self, host_and_port: &str) -> Self {
+        let has_host = !host_and_port.starts_with(':') || host_and_port.starts_with("::");
+        let endpoint = if has_host { host_and_port } else { &self.host_and_port };
+        Self { host_and_port: endpoint.to_owned(), ..self.clone() }
+    }
+
     /// Parses a URL, whose scheme is optional; `port` is the default port.
     pub(crate) fn parse(
         source_or_target_label: &'static str,

@@ -53,6 +53,17 @@ impl RetryingConnection {
         self.address.database.unwrap_or(0)
     }
 
+    /// As [`Self::new`], but a failure to connect is not taken for a wrong address.
+    pub(super) fn to_known_server(address: Address, timeout: Duration) -> Self {
+        Self { has_server_ever_replied: true, ..Self::new(address, timeout) }
+    }
+
+    /// An open socket, for requests that must not be retried.
+    pub(super) fn into_socket(mut self) -> Result<RespSocket, ImportError> {
+        self.call(&[b"PING"])?;
+        Ok(self.socket.expect("it has just received a reply"))
+    }
+
     /// Selects the database for the following commands, by reconnecting.
     pub(super) fn select(&mut self, database: u64) {
         if database != self.database() {
@@ -187,6 +198,10 @@ impl RetryingConnection {
             (_, true) => Ok(error.to_string()),
         }
     }
+}
+
+pub(super) fn is_transient(reply: &[u8]) -> bool {
+    transient_error(reply).is_some()
 }
 
 /// `Transient`, with a text for the user, if `reply` is an error that is worth a retry.

@@ -8,6 +8,8 @@ use piccolo_text::plural::count_phrase;
 
 use crate::tls::advice_unless_tls;
 
+const QUOTED_BYTES_MAX: usize = 100;
+
 /// Why an import failed, in one line for the user. A leading `String` field names the file or the
 /// server; no field holds a password.
 #[derive(Debug, thiserror::Error)]
@@ -72,6 +74,86 @@ impl ImportError {
             _ => 1,
         }
     }
+}
+
+/// Why an import in any mode failed, in one line for the user.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum FollowError {
+    /// An error that a single copy can have too.
+    #[error(transparent)]
+    Import(#[from] ImportError),
+    /// The named source accepts no replica, with this message.
+    #[error(
+        "{0} refuses replication ({1}): allow +psync +replconf, or stop its writers and import \
+         without --follow"
+    )]
+    ReplicationRefused(String, String),
+    /// The source has this, which the target cannot hold.
+    #[error("cannot follow {0}")]
+    Unsupported(String),
+    /// After this event, only a new snapshot makes the target equal to the source.
+    #[error("{0}")]
+    Diverged(String),
+    /// The target may have executed only some of the writes.
+    #[error("the target did not confirm a write ({0})")]
+    UnknownOutcome(String),
+    /// The named source had keys, and sent a snapshot without any.
+    #[error("{0} came back without keys, so its snapshot was not loaded")]
+    SourceEmptied(String),
+    /// The target has evicted keys.
+    #[error("the target has evicted keys: raise --max-memory, or add nodes")]
+    Evicted,
+    /// The key counts differ at the cut-over.
+    #[error(
+        "the target has {found} keys instead of {expected}: it has evicted or lost keys, or other \
+         clients write to it"
+    )]
+    KeyCounts {
+        /// The source's count.
+        expected: usize,
+        /// The target's count.
+        found: usize,
+    },
+    /// A client wrote to the source after it had seemed idle.
+    #[error("the source accepted a write during the cut-over, which is therefore not safe")]
+    WrittenLate,
+    /// A temporary file cannot be created, written or read.
+    #[error(
+        "cannot buffer the source's data in {folder}: {0} (TMPDIR selects another directory)",
+        folder = std::env::temp_dir().display()
+    )]
+    TemporaryFile(io::Error),
+    /// A signal stopped the command.
+    #[error("interrupted before the cut-over was complete")]
+    Interrupted,
+    /// `--verify` has found differences.
+    #[error("the target differs from the source")]
+    Different,
+    /// Another error, and the state in which it leaves the target.
+    #[error("{0}; {1}")]
+    Stopped(Box<FollowError>, &'static str),
+}
+
+impl FollowError {
+    /// 2 if the command line has to be changed, else 1.
+    pub fn exit_code(&self) -> u8 {
+        match self {
+            Self::Import(cause) => cause.exit_code(),
+            Self::Stopped(cause, _) => cause.exit_code(),
+            _ => 1,
+        }
+    }
+
+    pub(super) fn migration() -> Self {
+        Self::Diverged("the source migrates slots".into())
+    }
+}
+
+/// The start of a key or another name, in printable characters.
+pub(super) fn quote(name: &[u8]) -> String {
+    let (start, rest) = name.split_at(name.len().min(QUOTED_BYTES_MAX));
+    format!("`{}{}`", start.escape_ascii(), if rest.is_empty() { "" } else { "..." })
 }
 
 /// "3 writes", or "writes" if their number is unknown.

@@ -37,7 +37,46 @@ impl Info {
         is_same("run_id") || is_same("piccolo_cluster")
     }
 
-    fn is_replica(&self) -> bool {
+    /// The major version of Redis that the server is, or claims to be compatible with.
+    pub(super) fn major_version(&self) -> Option<u32> {
+        self.field("redis_version")?.split('.').next()?.parse().ok()
+    }
+
+    /// The server's clock.
+    pub(super) fn unix_millis(&self) -> Option<i64> {
+        Some(self.field("server_time_usec")?.parse::<i64>().ok()? / 1000)
+    }
+
+    pub(super) fn replication_id(&self) -> Option<&str> {
+        self.field("master_replid")
+    }
+
+    /// The replication offset, if it belongs to this history.
+    pub(super) fn offset_in(&self, replication_id: &str) -> Option<u64> {
+        let offset = self.field("master_repl_offset")?.parse().ok();
+        offset.filter(|_| self.replication_id() == Some(replication_id))
+    }
+
+    /// Whether it is a master that continues this history.
+    pub(super) fn was_promoted_from(&self, replication_id: &str) -> bool {
+        !self.is_replica() && self.field("master_replid2") == Some(replication_id)
+    }
+
+    /// The host and port of a replica's master.
+    pub(super) fn master(&self) -> Option<String> {
+        Some(format!("{}:{}", self.field("master_host")?, self.field("master_port")?))
+    }
+
+    /// The host and port of each replica that has announced a port.
+    pub(super) fn replicas(&self) -> impl Iterator<Item = String> {
+        self.0.lines().filter_map(|line| {
+            let (_, rest) = line.strip_prefix("slave")?.split_once(":ip=")?;
+            let (host, rest) = rest.split_once(",port=")?;
+            rest.split(',').next().filter(|port| *port != "0").map(|port| format!("{host}:{port}"))
+        })
+    }
+
+    pub(super) fn is_replica(&self) -> bool {
         matches!(self.field("role"), Some("slave" | "replica"))
     }
 

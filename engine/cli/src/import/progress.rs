@@ -113,6 +113,37 @@ impl Progress {
     }
 }
 
+/// A state without a known end: redrawn on a terminal, otherwise a periodic line.
+pub(super) struct StatusLine {
+    label: &'static str,
+    next_output_at: Deadline,
+    bar: ProgressBar,
+}
+
+impl StatusLine {
+    pub(super) fn new(label: &'static str) -> Self {
+        let bar = progress_bar::apply_bar_style(BARS.add(ProgressBar::hidden()), label, 0);
+        Self { label, next_output_at: Deadline::after(Duration::ZERO), bar }
+    }
+
+    pub(super) fn update(&mut self, text: impl FnOnce() -> String) {
+        if self.next_output_at.remaining().is_some() {
+            return;
+        }
+        if self.bar.is_hidden() {
+            print_line(&format!("{} {}", self.label, text()));
+            self.next_output_at = Deadline::after(LINE_INTERVAL);
+        } else {
+            progress_bar::draw(&self.bar, 0, 0, text());
+            self.next_output_at = Deadline::after(BAR_REDRAW_INTERVAL);
+        }
+    }
+
+    pub(super) fn remove(&self) {
+        self.bar.finish_and_clear();
+    }
+}
+
 /// Prints a permanent line, above the bar if there is one.
 pub(super) fn print_line(line: &str) {
     BARS.suspend(|| print_stderr(&format!("{line}\n")));

@@ -315,7 +315,7 @@ fn parse_collection_kind(reply: &[u8]) -> Option<Kind> {
 }
 
 /// Parses a page of a collection. A page of a list has no cursor.
-fn parse_collection_page(kind: Kind, reply: &[u8]) -> Option<(Option<u64>, Vec<&[u8]>)> {
+pub(super) fn parse_collection_page(kind: Kind, reply: &[u8]) -> Option<(Option<u64>, Vec<&[u8]>)> {
     match kind {
         Kind::List => Some((None, parse_bulk_string_array(reply)?)),
         _ => parse_scan_reply(reply).map(|(cursor, strings)| (Some(cursor), strings)),
@@ -328,7 +328,7 @@ fn hash_strings(kind: Kind, reply: &[u8]) -> Vec<&[u8]> {
 }
 
 /// The next cursor and the strings in a reply to a scan.
-fn parse_scan_reply(reply: &[u8]) -> Option<(u64, Vec<&[u8]>)> {
+pub(super) fn parse_scan_reply(reply: &[u8]) -> Option<(u64, Vec<&[u8]>)> {
     let mut items = value::array_items(reply)?;
     Some((number::parse_u64(value::bulk(items.next()?)?)?, parse_bulk_string_array(items.next()?)?))
 }

@@ -15,6 +15,7 @@ use super::info::Info;
 use super::libraries;
 use super::progress::{Progress, print_line, unix_millis};
 use super::scan::SourceScan;
+use super::slots::Slots;
 use super::summary::SkipReason;
 use super::target::Target;
 
@@ -24,19 +25,32 @@ const CLUSTER_NODES_SLOTS_COLUMN: usize = 8;
 /// The running source of an import: one Redis server, or the masters of a Redis Cluster.
 pub(super) struct SourceDeployment {
     /// Each server that has keys, and its `INFO` at the start.
-    nodes: Vec<(RetryingConnection, Info)>,
+    pub(super) nodes: Vec<(RetryingConnection, Info)>,
     /// The cluster's masters at the start; empty outside of a cluster.
-    masters: Vec<Master>,
+    pub(super) masters: Vec<Master>,
     /// The database that the source's address names, or 0.
     database: u64,
+    /// What messages call the node that the address names.
+    name: String,
 }
 
 /// A node of the source Redis Cluster that owns slots.
 #[derive(PartialEq, Eq, PartialOrd, Ord, Debug)]
-struct Master {
+pub(super) struct Master {
     /// Its slot ranges, as the text of `CLUSTER NODES`.
-    slots: String,
-    host_and_port: String,
+    pub(super) slots: String,
+    pub(super) host_and_port: String,
+    /// Whether it is the node that was asked.
+    pub(super) is_myself: bool,
+    /// Whether the node that was asked cannot reach it.
+    pub(super) is_failing: bool,
+}
+
+impl Master {
+    /// Only the line of the node that was asked shows a migration.
+    pub(super) fn is_migrating(&self) -> bool {
+        self.slots.contains('[')
+    }
 }
 
 impl SourceDeployment {
@@ -46,26 +60,17 @@ impl SourceDeployment {
             let mut connection = RetryingConnection::new(address, timeout);
             Info::fetch(&mut connection).map(|info| (connection, info))
         };
-        let database = address.database.unwrap_or(0);
+        let (database, name) = (address.database.unwrap_or(0), address.to_string());
         let (mut first, info) = reach(address)?;
         if !info.is_cluster() {
-            return Ok(Self { nodes: vec![(first, info)], masters: Vec::new(), database });
+            return Ok(Self { nodes: vec![(first, info)], masters: Vec::new(), database, name });
         }
         let masters = masters(&mut first)?;
         if masters.is_empty() {
             return Err(first.address.unusable_error("is in a cluster that has no slots assigned"));
         }
-        let count = count_phrase(masters.len(), "master", "masters");
-        print_line(&format!("{} is a node of a cluster: reading its {count}", first.address));
-        let nodes = masters.iter().map(|master| {
-            let mut address = first.address.clone();
-            // A node that has never met another one does not know its own host.
-            if !master.host_and_port.starts_with(':') || master.host_and_port.starts_with("::") {
-                address.host_and_port.clone_from(&master.host_and_port);
-            }
-            reach(address)
-        });
-        Ok(Self { nodes: nodes.collect::<Result<_, _>>()?, masters, database })
+        let nodes = masters.iter().map(|master| reach(first.address.at(&master.host_and_port)));
+        Ok(Self { nodes: nodes.collect::<Result<_, _>>()?, masters, database, name })
     }
 
     /// Copies all keys. If the source may have accepted writes meanwhile, reads it again and fails
@@ -76,9 +81,10 @@ impl SourceDeployment {
         target: &mut Target,
         allows_stale: bool,
     ) -> Result<(), ImportError> {
-        if self.nodes.iter().any(|(_, info)| target.is_same_server_or_cluster(info)) {
-            let why = "the source and the target are the same server, or nodes of one cluster";
-            return Err(ImportError::Usage(why));
+        self.check_differs_from(target)?;
+        if !self.masters.is_empty() {
+            let count = count_phrase(self.masters.len(), "master", "masters");
+            print_line(&format!("{} is a node of a cluster: reading its {count}", self.name));
         }
         for (connection, info) in &self.nodes {
             check_source_not_stale_replica(connection, info, target, allows_stale)?;
@@ -118,9 +124,22 @@ impl SourceDeployment {
         Ok(())
     }
 
+    pub(super) fn check_differs_from(&self, target: &Target) -> Result<(), ImportError> {
+        if self.nodes.iter().any(|(_, info)| target.is_same_server_or_cluster(info)) {
+            let why = "the source and the target are the same server, or nodes of one cluster";
+            return Err(ImportError::Usage(why));
+        }
+        Ok(())
+    }
+
+    pub(super) fn masters_with_slots(&mut self) -> Vec<(&mut RetryingConnection, Slots)> {
+        let slots = |at: usize| Slots::parse(self.masters.get(at).map(|master| &*master.slots));
+        self.nodes.iter_mut().enumerate().map(|(at, (node, _))| (node, slots(at))).collect()
+    }
+
     /// The number of keys in each database that has any. The first is always listed, since not
     /// every server counts its keys.
-    fn key_counts(&mut self) -> Result<BTreeMap<u64, usize>, ImportError> {
+    pub(super) fn key_counts(&mut self) -> Result<BTreeMap<u64, usize>, ImportError> {
         let mut key_counts = BTreeMap::from([(self.database, 0)]);
         for (connection, _) in &mut self.nodes {
             let info = Info::fetch(connection)?;
@@ -223,7 +242,7 @@ fn piccolo_key_counts(
 }
 
 /// Asks the node for `CLUSTER NODES`, and returns the masters that own slots.
-fn masters(connection: &mut RetryingConnection) -> Result<Vec<Master>, ImportError> {
+pub(super) fn masters(connection: &mut RetryingConnection) -> Result<Vec<Master>, ImportError> {
     let reply = connection.call(&[b"CLUSTER", b"NODES"])?;
     let text = value::bulk(&reply).ok_or_else(|| connection.unexpected_reply_error(&reply))?;
     Ok(parse_masters(&String::from_utf8_lossy(text)))
@@ -237,7 +256,14 @@ fn parse_masters(nodes: &str) -> Vec<Master> {
             .splitn(CLUSTER_NODES_SLOTS_COLUMN + 1, ' ')
             .nth(CLUSTER_NODES_SLOTS_COLUMN)?
             .to_owned();
-        Some(Master { slots, host_and_port: line.split([' ', '@']).nth(1)?.to_owned() })
+        let flags = line.split(' ').nth(2)?;
+        let has_flag = |name| flags.split(',').any(|flag| flag.starts_with(name));
+        Some(Master {
+            slots,
+            host_and_port: line.split([' ', '@']).nth(1)?.to_owned(),
+            is_myself: has_flag("myself"),
+            is_failing: has_flag("fail"),
+        })
     };
     let mut masters: Vec<Master> = nodes.lines().filter_map(master).collect();
     masters.sort();
@@ -250,7 +276,7 @@ fn are_slots_stable(before: &[Master], now: &[Master]) -> bool {
     let is_same = |(one, other): (&Master, &Master)| one.slots == other.slots;
     before.len() == now.len()
         && before.iter().zip(now).all(is_same)
-        && !now.iter().any(|master| master.slots.contains('['))
+        && !now.iter().any(Master::is_migrating)
 }
 
 #[cfg(test)]
@@ -262,7 +288,12 @@ mod tests {
 
     #[test]
     fn only_nodes_with_slots_are_read() {
-        let master = Master { slots: "0-5 9".into(), host_and_port: "one:1".into() };
+        let master = Master {
+            slots: "0-5 9".into(),
+            host_and_port: "one:1".into(),
+            is_myself: true,
+            is_failing: false,
+        };
         assert_eq!(parse_masters(NODES), [master]);
     }
 

@@ -134,11 +134,27 @@ impl RespSocket {
         }
     }
 
+    /// Blocks until bytes have arrived, and returns at most `bytes_max` of them.
+    pub(super) fn receive_raw(&mut self, bytes_max: usize) -> io::Result<&[u8]> {
+        if self.consumed_bytes == self.received.len() {
+            self.read()?;
+        }
+        let start = self.consumed_bytes;
+        self.consumed_bytes += bytes_max.min(self.received.len() - start);
+        Ok(&self.received[start..self.consumed_bytes])
+    }
+
     /// Discards the consumed bytes and appends one read from the socket. End of stream is an error.
     fn read(&mut self) -> io::Result<()> {
         self.received.drain(..std::mem::take(&mut self.consumed_bytes));
         let mut chunk = vec![0; IO_BUFFER_BYTES];
-        let bytes = self.stream.read(&mut chunk)?;
+        let bytes = loop {
+            match self.stream.read(&mut chunk) {
+                // The kernel does not restart a read with a timeout after a signal.
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+                outcome => break outcome?,
+            }
+        };
         self.received.extend_from_slice(&chunk[..bytes]);
         if bytes == 0 { Err(io::ErrorKind::UnexpectedEof.into()) } else { Ok(()) }
     }

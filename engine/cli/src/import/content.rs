@@ -1,0 +1,257 @@
+//! The commands that read a key of any type in bounded pages, and the parsing of their replies.
+
+use piccolo_resp::{number, value};
+use piccolo_schema::collection::{CHUNK_BYTES_TARGET, CHUNK_ELEMENTS_TARGET, Kind, PageCursor};
+
+use super::socket::{Request, encode_command};
+
+/// A stream that exceeds one page may have long entries, so it is read in shorter pages.
+const LARGE_STREAM_PAGE_ENTRIES: usize = 32;
+
+/// A part of a key's value, in a form that is the same on all servers.
+#[derive(Hash, Debug)]
+pub(super) enum Item<'a> {
+    /// A range of a string or an element of a list, with its position.
+    Positioned(usize, &'a [u8]),
+    /// A member of a set, with the bits of its score if the set is sorted.
+    Member(&'a [u8], Option<u64>),
+    Field {
+        name: &'a [u8],
+        value: &'a [u8],
+        expiry: Option<i64>,
+    },
+    /// An entry of a stream, in RESP.
+    Entry(&'a [u8]),
+    /// A stream's last id, greatest deleted id and number of added entries, in RESP.
+    Counters([Option<&'a [u8]>; 3]),
+    Group {
+        name: &'a [u8],
+        last_id: &'a [u8],
+        entries_read: Option<i64>,
+    },
+    Consumer {
+        group: &'a [u8],
+        name: &'a [u8],
+    },
+    Pending {
+        group: &'a [u8],
+        id: &'a [u8],
+        consumer: &'a [u8],
+        deliveries: i64,
+        idle: Idle,
+    },
+}
+
+/// The milliseconds since a delivery. They differ in each read, so they are not hashed.
+#[derive(Debug)]
+pub(super) struct Idle(pub(super) i64);
+
+impl std::hash::Hash for Idle {
+    fn hash<H: std::hash::Hasher>(&self, _: &mut H) {}
+}
+
+/// One command of those that read a key.
+pub(super) enum Read {
+    Range {
+        offset: usize,
+    },
+    Page {
+        kind: Kind,
+        cursor: PageCursor,
+        position: usize,
+        has_field_expiry: bool,
+    },
+    /// The expiry times of these fields, which alternate with their values.
+    FieldExpiry(Vec<Vec<u8>>),
+    Entries {
+        start: Vec<u8>,
+        count: usize,
+    },
+    Counters,
+    Groups,
+    Consumers {
+        group: Vec<u8>,
+    },
+    Pending {
+        group: Vec<u8>,
+        start: Vec<u8>,
+    },
+}
+
+impl Read {
+    /// The first reads of a key of about `bytes` bytes; none for an unknown type.
+    pub(super) fn first(type_name: &[u8], bytes: usize, has_field_expiry: bool) -> Vec<Self> {
+        match (Kind::plain_named(type_name), type_name) {
+            (Some(kind), _) => {
+                let cursor = PageCursor::new(kind, bytes);
+                vec![Self::Page { kind, cursor, position: 0, has_field_expiry }]
+            }
+            (_, b"string") => vec![Self::Range { offset: 0 }],
+            (_, b"stream") => {
+                let is_large = bytes > CHUNK_BYTES_TARGET;
+                let count =
+                    if is_large { LARGE_STREAM_PAGE_ENTRIES } else { CHUNK_ELEMENTS_TARGET };
+                vec![Self::Entries { start: b"-".into(), count }, Self::Counters, Self::Groups]
+            }
+            _ => Vec::new(),
+        }
+    }
+
+    pub(super) fn request(&self, key: &[u8]) -> Request {
+        let text = |number: usize| number.to_string().into_bytes();
+        match self {
+            Self::Range { offset } => {
+                let last = text(offset + CHUNK_BYTES_TARGET - 1);
+                encode_command(&[b"GETRANGE", key, &text(*offset), &last])
+            }
+            Self::Page { cursor, .. } => cursor.next_page_command(key, encode_command),
+            Self::FieldExpiry(strings) => {
+                let count = text(strings.len() / 2);
+                let mut words = vec![&b"HPEXPIRETIME"[..], key, b"FIELDS", &count];
+                words.extend(strings.iter().step_by(2).map(Vec::as_slice));
+                encode_command(&words)
+            }
+            Self::Entries { start, count } => {
+                encode_command(&[b"XRANGE", key, start, b"+", b"COUNT", &text(*count)])
+            }
+            Self::Counters => encode_command(&[b"XINFO", b"STREAM", key]),
+            Self::Groups => encode_command(&[b"XINFO", b"GROUPS", key]),
+            Self::Consumers { group } => encode_command(&[b"XINFO", b"CONSUMERS", key, group]),
+            Self::Pending { group, start } => {
+                let count = text(CHUNK_ELEMENTS_TARGET);
+                encode_command(&[b"XPENDING", key, group, start, b"+", &count])
+            }
+        }
+    }
+
+    /// The items in `reply`, and the reads that must follow. `None` for an unexpected reply.
+    pub(super) fn parse<'a>(&'a self, reply: &'a [u8]) -> Option<(Vec<Item<'a>>, Vec<Self>)> {
+        match self {
+            Self::Range { offset } => Some(parse_range(*offset, value::bulk(reply)?)),
+            &Self::Page { kind, cursor, position, has_field_expiry } => {
+                parse_page(kind, cursor, position, has_field_expiry, reply)
+            }
+            Self::FieldExpiry(strings) => Some((parse_field_expiry(strings, reply)?, Vec::new())),
+            Self::Entries { count, .. } => {
+                let entries: Vec<_> = value::array_items(reply)?.collect();
+                let next = start_after(&entries, *count)
+                    .map(|start| Self::Entries { start, count: *count });
+                Some((entries.into_iter().map(Item::Entry).collect(), Vec::from_iter(next)))
+            }
+            Self::Counters => {
+                let names = ["last-generated-id", "max-deleted-entry-id", "entries-added"];
+                let counters = names.map(|name| property(reply, name));
+                counters[0].map(|_| (vec![Item::Counters(counters)], Vec::new()))
+            }
+            Self::Groups => parse_groups(reply),
+            Self::Consumers { group } => {
+                let consumers = value::array_items(reply)?.map(|consumer| {
+                    Some(Item::Consumer { group, name: value::bulk(property(consumer, "name")?)? })
+                });
+                Some((consumers.collect::<Option<_>>()?, Vec::new()))
+            }
+            Self::Pending { group, .. } => parse_pending(group, reply),
+        }
+    }
+}
+
+/// The value of `name` in a reply that alternates names and values.
+pub(super) fn property<'a>(reply: &'a [u8], name: &str) -> Option<&'a [u8]> {
+    let mut items = value::array_items(reply)?;
+    std::iter::from_fn(|| items.next().zip(items.next()))
+        .find_map(|(found, value)| (value::bulk(found)? == name.as_bytes()).then_some(value))
+}
+
+fn parse_range(offset: usize, bytes: &[u8]) -> (Vec<Item<'_>>, Vec<Read>) {
+    // Bytes 8 to 15 of a HyperLogLog cache its count, so a mere PFCOUNT changes them.
+    let items = if offset == 0 && bytes.starts_with(b"HYLL") && bytes.len() >= 16 {
+        vec![Item::Positioned(0, &bytes[..8]), Item::Positioned(16, &bytes[16..])]
+    } else {
+        vec![Item::Positioned(offset, bytes)]
+    };
+    let next = Read::Range { offset: offset + bytes.len() };
+    (items, Vec::from_iter((bytes.len() == CHUNK_BYTES_TARGET).then_some(next)))
+}
+
+fn parse_page(
+    kind: Kind,
+    cursor: PageCursor,
+    position: usize,
+    has_field_expiry: bool,
+    reply: &[u8],
+) -> Option<(Vec<Item<'_>>, Vec<Read>)> {
+    let (scan_cursor, strings) = super::scan::parse_collection_page(kind, reply)?;
+    let mut next = Vec::from_iter(cursor.advance(scan_cursor, &strings).map(|cursor| Read::Page {
+        kind,
+        cursor,
+        position: position + strings.len(),
+        has_field_expiry,
+    }));
+    if kind == Kind::Hash && has_field_expiry && !strings.is_empty() {
+        next.push(Read::FieldExpiry(strings.into_iter().map(Vec::from).collect()));
+        return Some((Vec::new(), next));
+    }
+    let items = strings.chunks(kind.width()).enumerate().map(|(at, element)| {
+        Some(match (kind, element) {
+            (Kind::List, &[element]) => Item::Positioned(position + at, element),
+            (Kind::Set, &[member]) => Item::Member(member, None),
+            (Kind::Hash, &[name, value]) => Item::Field { name, value, expiry: None },
+            (Kind::SortedSet, &[member, score]) => {
+                // Servers differ in the digits that they print, and in the sign of a zero.
+                let score = str::from_utf8(score).ok()?.parse::<f64>().ok()? + 0.0;
+                Item::Member(member, Some(score.to_bits()))
+            }
+            _ => return None,
+        })
+    });
+    Some((items.collect::<Option<_>>()?, next))
+}
+
+fn parse_field_expiry<'a>(strings: &'a [Vec<u8>], reply: &[u8]) -> Option<Vec<Item<'a>>> {
+    let mut items = Vec::new();
+    for ([name, value], time) in strings.as_chunks().0.iter().zip(value::array_items(reply)?) {
+        // -1 is a field without a TTL, and -2 one that is gone.
+        if let time @ -1.. = value::integer(time)? {
+            items.push(Item::Field { name, value, expiry: (time >= 0).then_some(time) });
+        }
+    }
+    Some(items)
+}
+
+fn parse_groups(reply: &[u8]) -> Option<(Vec<Item<'_>>, Vec<Read>)> {
+    let (mut items, mut next) = (Vec::new(), Vec::new());
+    for group in value::array_items(reply)? {
+        let text = |name| value::bulk(property(group, name)?);
+        let count = |name| value::integer(property(group, name)?);
+        let (name, last_id) = (text("name")?, text("last-delivered-id")?);
+        items.push(Item::Group { name, last_id, entries_read: count("entries-read") });
+        if count("consumers")? > 0 {
+            next.push(Read::Consumers { group: name.into() });
+        }
+        if count("pending")? > 0 {
+            next.push(Read::Pending { group: name.into(), start: b"-".into() });
+        }
+    }
+    Some((items, next))
+}
+
+fn parse_pending<'a>(group: &'a [u8], reply: &'a [u8]) -> Option<(Vec<Item<'a>>, Vec<Read>)> {
+    let entries: Vec<_> = value::array_items(reply)?.collect();
+    let items = entries.iter().map(|entry| {
+        let mut parts = value::array_items(entry)?;
+        let (id, consumer) = (value::bulk(parts.next()?)?, value::bulk(parts.next()?)?);
+        let (idle, deliveries) = (value::integer(parts.next()?)?, value::integer(parts.next()?)?);
+        Some(Item::Pending { group, id, consumer, deliveries, idle: Idle(idle) })
+    });
+    let next = start_after(&entries, CHUNK_ELEMENTS_TARGET)
+        .map(|start| Read::Pending { group: group.into(), start });
+    Some((items.collect::<Option<_>>()?, Vec::from_iter(next)))
+}
+
+/// The start of the range after a page of entries; `None` if no entry can follow.
+fn start_after(entries: &[&[u8]], requested: usize) -> Option<Vec<u8>> {
+    let id = value::bulk(value::array_items(entries.get(requested - 1)?)?.next()?)?;
+    let is_greatest =
+        id.split(|byte| *byte == b'-').all(|half| number::parse_u64(half) == Some(u64::MAX));
+    (!is_greatest).then(|| [b"(", id].concat())
+}

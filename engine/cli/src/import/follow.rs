@@ -1,0 +1,99 @@
+//! `piccolo import --follow`: replicates a running Redis or Valkey until the cut-over.
+//!
+//! For each master, a `receiver` thread writes what its `link` delivers to a `spool` on disk. On
+//! the main thread, the `replica` loads each `snapshot`, and passes the stream through `decoder`
+//! and `translate` to the `applier`. The `session` decides when to cut over. Whenever the target
+//! may differ from the source, the remedy is the same: a new session, with new snapshots.
+
+mod activity;
+mod applier;
+mod decoder;
+mod expiry;
+mod link;
+mod partition;
+mod receiver;
+mod replica;
+mod restore;
+mod session;
+mod signals;
+mod snapshot;
+mod spool;
+mod streams;
+mod topology;
+mod translate;
+mod writer;
+
+use std::io::Write;
+use std::time::{Duration, Instant};
+
+use self::applier::Applier;
+use self::replica::Replica;
+pub(super) use self::restore::restore_expiry;
+use self::session::Session;
+use self::signals::Signals;
+use super::error::FollowError;
+use super::progress::print_line;
+use super::sides::Sides;
+use crate::deadline::pause;
+
+/// Each restart makes the source fork, so a cause that recurs ends the command.
+const RESTARTS_MAX: usize = 5;
+/// Longer than the default `--leader-wait`, for which a node may still retry an unanswered write.
+const UNANSWERED_WRITE_TIME_MAX: Duration = Duration::from_secs(6);
+
+/// The flags that affect the cut-over.
+#[derive(Clone, Copy)]
+pub(super) struct Options {
+    pub(super) allows_stale: bool,
+    pub(super) verifies: bool,
+}
+
+/// Follows the source until the cut-over. After a failure, too, it restores the expiry times.
+pub(super) fn run(sides: &Sides, options: Options, out: &mut dyn Write) -> Result<(), FollowError> {
+    spool::temporary_file().map_err(FollowError::TemporaryFile)?;
+    let mut applier = Applier::open(sides)?;
+    let Err(cause) = run_sessions(sides.clone(), &mut applier, options, out) else { return Ok(()) };
+    let state = if !applier.has_written {
+        "no key was imported"
+    } else if restore_expiry(sides, applier.has_field_expiry).is_ok() {
+        "the target keeps a copy that may be incomplete: flush it before you follow again"
+    } else {
+        "the copied keys do not expire: flush the target, or replace --follow with --restore-ttls"
+    };
+    Err(FollowError::Stopped(Box::new(cause), state))
+}
+
+fn run_sessions(
+    mut sides: Sides,
+    applier: &mut Applier,
+    options: Options,
+    out: &mut dyn Write,
+) -> Result<(), FollowError> {
+    let (signals, mut restarts) = (Signals::register(), 0);
+    loop {
+        let replica = Replica::start(&sides, applier, &signals)?;
+        let mut session = Session::new(replica, &signals, options);
+        let cause = match session.follow() {
+            Ok(()) => return session.cut_over(out),
+            Err(cause @ (FollowError::Diverged(_) | FollowError::UnknownOutcome(_))) => cause,
+            Err(fatal) => return Err(fatal),
+        };
+        sides = session.replica.sides();
+        drop(session);
+        if restarts == RESTARTS_MAX {
+            return Err(cause);
+        }
+        restarts += 1;
+        print_line(&format!("{cause}; starting over ({restarts} of at most {RESTARTS_MAX} times)"));
+        applier.reset()?;
+        if matches!(cause, FollowError::UnknownOutcome(_)) {
+            pause(UNANSWERED_WRITE_TIME_MAX);
+        }
+        topology::await_stable_slots(&sides, || signals.is_stopped())?;
+    }
+}
+
+#[expect(clippy::disallowed_methods, reason = "a CLI command; nodes never run this")]
+fn now() -> Instant {
+    Instant::now()
+}

@@ -1,0 +1,158 @@
+//! Changes the target as the source's replication streams say.
+
+use std::collections::BTreeSet;
+use std::ops::Range;
+
+use piccolo_resp::value;
+
+use super::translate::Write;
+use super::writer::{Writer, describe};
+use crate::import::address::Address;
+use crate::import::connection::RetryingConnection;
+use crate::import::error::{FollowError, ImportError};
+use crate::import::info::Info;
+use crate::import::keys;
+use crate::import::libraries;
+use crate::import::sides::Sides;
+use crate::import::slots::Slots;
+use crate::import::socket::{encode_command, error_code};
+
+/// The connections to the target, and what has been written to it.
+pub(super) struct Applier {
+    sides: Sides,
+    /// For idempotent commands.
+    pub(super) control: RetryingConnection,
+    writer: Writer,
+    /// The target's `INFO` when it was last empty.
+    baseline: Info,
+    string_bytes_max: usize,
+    /// The replies of `FUNCTION LOAD`, which name the copied libraries.
+    libraries: BTreeSet<Vec<u8>>,
+    pub(super) has_written: bool,
+    pub(super) has_field_expiry: bool,
+    pub(super) write_count: u64,
+}
+
+impl Applier {
+    /// Refuses a target with keys, which a full resync would delete.
+    pub(super) fn open(sides: &Sides) -> Result<Self, ImportError> {
+        let string_bytes_max = sides.open_target()?.string_bytes_max;
+        let mut control = sides.connect_target();
+        let mut applier = Self {
+            sides: sides.clone(),
+            baseline: Info::fetch(&mut control)?,
+            control,
+            writer: Writer::default(),
+            string_bytes_max,
+            libraries: BTreeSet::new(),
+            has_written: false,
+            has_field_expiry: false,
+            write_count: 0,
+        };
+        if !applier.baseline.is_piccolo() {
+            return Err(sides.target.unusable_error("is not Piccolo: use REPLICAOF there"));
+        }
+        if applier.key_count()? > 0 {
+            let why = "has keys, but --follow needs empty databases: flush them, or name an empty \
+                       one in --to";
+            return Err(sides.target.unusable_error(why));
+        }
+        Ok(applier)
+    }
+
+    pub(super) fn apply(&mut self, writes: &[Write]) -> Result<(), FollowError> {
+        let is_too_long = |it: &&Write| it.words.iter().any(|it| it.len() > self.string_bytes_max);
+        if let Some(write) = writes.iter().find(is_too_long) {
+            let what = format!("{}: an argument is too long for the target", describe(write));
+            return Err(FollowError::Unsupported(what));
+        }
+        let databases = self.sides.databases().targets();
+        if let Some(Write { database, .. }) =
+            writes.iter().find(|write| !databases.contains(&write.database))
+        {
+            let what = format!("database {database}: the target has only databases 0 to 31");
+            return Err(FollowError::Unsupported(what));
+        }
+        let sets_field_ttl =
+            |it: &Write| matches!(&it.words[0][..], b"HPEXPIREAT" | b"HSETEX" | b"HGETEX");
+        self.has_field_expiry |= writes.iter().any(sets_field_ttl);
+        self.write_count += writes.len() as u64;
+        self.writer.write(&self.sides, writes)
+    }
+
+    /// Deletes the keys of one master.
+    pub(super) fn flush(
+        &mut self,
+        databases: Range<u64>,
+        slots: &Slots,
+    ) -> Result<(), ImportError> {
+        for database in databases.filter(|it| self.sides.databases().targets().contains(it)) {
+            self.control.select(database);
+            if slots.is_all() {
+                keys::write(&mut self.control, &[encode_command(&[b"FLUSHDB"])])?;
+            } else if database_size(&mut self.control)? > 0 {
+                keys::scan(&mut self.control, None, |target, keys| {
+                    let own = keys.iter().filter(|key| slots.has_key(key));
+                    let requests: Vec<_> = own.map(|key| encode_command(&[b"DEL", key])).collect();
+                    keys::write(target, &requests)
+                })?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Replaces the copied libraries with those that the masters have now. Replaying the commands
+    /// would not do: each master has its own libraries, and the target may have others.
+    pub(super) fn copy_libraries(&mut self, masters: &[Address]) -> Result<(), FollowError> {
+        let mut sources = Vec::new();
+        for master in masters {
+            let mut source =
+                RetryingConnection::to_known_server(master.clone(), self.sides.timeout);
+            sources.push((Info::fetch(&mut source)?, source));
+        }
+        for name in self.libraries.iter().filter_map(|reply| value::bulk(reply)) {
+            let reply = self.control.call(&[b"FUNCTION", b"DELETE", name])?;
+            if error_code(&reply).is_some() && !reply.starts_with(b"-ERR Library not found") {
+                return Err(self.control.unexpected_reply_error(&reply).into());
+            }
+        }
+        let mut target = self.sides.open_target()?;
+        for (info, source) in &mut sources {
+            libraries::copy_from(source, info, &mut target)?;
+        }
+        self.libraries = std::mem::take(&mut target.summary.imported_libraries);
+        let note = target.summary.notes.pop_first();
+        note.map_or(Ok(()), |note| Err(FollowError::Unsupported(format!("the source: {note}"))))
+    }
+
+    /// Fails if the node of `--to` may have lost keys.
+    pub(super) fn check(&mut self) -> Result<(), FollowError> {
+        let info = Info::fetch(&mut self.control)?;
+        if info.run_id() != self.baseline.run_id() {
+            return Err(FollowError::Diverged("the target was restarted".into()));
+        }
+        if info.evicted_key_count() != self.baseline.evicted_key_count() {
+            return Err(FollowError::Evicted);
+        }
+        Ok(())
+    }
+
+    /// Waits until the target answers, and forgets its earlier restarts.
+    pub(super) fn reset(&mut self) -> Result<(), ImportError> {
+        self.writer = Writer::default();
+        self.baseline = Info::fetch(&mut self.control)?;
+        Ok(())
+    }
+
+    pub(super) fn key_count(&mut self) -> Result<usize, ImportError> {
+        self.sides.databases().targets().try_fold(0, |count, database| {
+            self.control.select(database);
+            Ok(count + database_size(&mut self.control)?)
+        })
+    }
+}
+
+pub(super) fn database_size(server: &mut RetryingConnection) -> Result<usize, ImportError> {
+    let reply = server.call(&[b"DBSIZE"])?;
+    Ok(value::integer(&reply).ok_or_else(|| server.unexpected_reply_error(&reply))? as usize)
+}

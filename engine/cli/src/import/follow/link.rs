@@ -1,0 +1,153 @@
+//! The replica's side of Redis' replication protocol, on one connection.
+
+use std::fs::File;
+use std::io::{self, ErrorKind, Write};
+use std::time::Duration;
+
+use super::spool::temporary_file;
+use crate::import::address::Address;
+use crate::import::connection::RetryingConnection;
+use crate::import::error::{FollowError, ImportError};
+use crate::import::socket::{RespSocket, encode_command, error_code, status_or_error_text};
+
+/// A diskless transfer ends with a random mark of this length.
+const EOF_MARK_BYTES: usize = 40;
+const LINE_BYTES_MAX: usize = 4096;
+const POLL_TIMEOUT: Duration = Duration::from_millis(50);
+
+/// A position in the history of a master.
+#[derive(Clone)]
+pub(super) struct Position {
+    pub(super) replication_id: String,
+    pub(super) offset: u64,
+}
+
+/// Why a link has ended.
+pub(super) enum LinkError {
+    /// Connecting again may help.
+    Lost(String),
+    Fatal(FollowError),
+}
+
+impl From<io::Error> for LinkError {
+    fn from(error: io::Error) -> Self {
+        Self::Lost(match error.kind() {
+            ErrorKind::UnexpectedEof => "it closed the connection".into(),
+            ErrorKind::WouldBlock => "it does not answer".into(),
+            _ => error.to_string(),
+        })
+    }
+}
+
+impl From<ImportError> for LinkError {
+    fn from(error: ImportError) -> Self {
+        match error {
+            ImportError::GaveUp(_, why, _) => Self::Lost(why),
+            other => Self::Fatal(other.into()),
+        }
+    }
+}
+
+impl LinkError {
+    pub(super) fn disk(error: io::Error) -> Self {
+        Self::Fatal(FollowError::TemporaryFile(error))
+    }
+}
+
+/// A connection on which a master sends its snapshot and its writes.
+pub(super) struct Link {
+    socket: RespSocket,
+    name: String,
+}
+
+impl Link {
+    /// Announces no port, so that Sentinel cannot reach and promote this replica.
+    pub(super) fn connect(address: &Address) -> Result<Self, LinkError> {
+        let mut connection = RetryingConnection::to_known_server(address.clone(), Duration::ZERO);
+        // Without this, Valkey picks an RDB version without the TTLs of fields. Redis refuses it.
+        connection.call(&[b"REPLCONF", b"version", b"9.1.0"])?;
+        let reply = connection.call(&[b"REPLCONF", b"capa", b"eof", b"capa", b"psync2"])?;
+        let link = Self { socket: connection.into_socket()?, name: address.to_string() };
+        if error_code(&reply).is_some() { Err(link.refusal(&reply)) } else { Ok(link) }
+    }
+
+    /// Asks for the writes after `position`. Returns where the stream starts, and the snapshot up
+    /// to there if the master cannot continue.
+    pub(super) fn synchronize(
+        &mut self,
+        position: Option<&Position>,
+        is_stopped: impl Fn() -> bool,
+    ) -> Result<(Position, Option<File>), LinkError> {
+        let id = position.map_or("?", |position| &position.replication_id);
+        let next = position.map_or(-1, |position| position.offset as i64 + 1).to_string();
+        self.socket.send([&encode_command(&[b"PSYNC", id.as_bytes(), next.as_bytes()])])?;
+        let line = self.read_line()?;
+        let (id, offset, snapshot) = match (&line.split(' ').collect::<Vec<_>>()[..], position) {
+            (["+CONTINUE"], Some(position)) => (id, position.offset, None),
+            (["+CONTINUE", id], Some(position)) => (*id, position.offset, None),
+            (["+FULLRESYNC", id, offset], _) => {
+                let offset = offset.parse().map_err(|_| self.refusal(line.as_bytes()))?;
+                (*id, offset, Some(self.download(is_stopped)?))
+            }
+            _ => return Err(self.refusal(line.as_bytes())),
+        };
+        self.socket.set_timeout(POLL_TIMEOUT)?;
+        Ok((Position { replication_id: id.into(), offset }, snapshot))
+    }
+
+    /// The next bytes of the stream; none if nothing arrives for a moment.
+    pub(super) fn poll(&mut self) -> io::Result<&[u8]> {
+        match self.socket.receive_raw(usize::MAX) {
+            Err(error) if error.kind() == ErrorKind::WouldBlock => Ok(&[]),
+            outcome => outcome,
+        }
+    }
+
+    /// Keeps the link alive. The offset is always 0, so that `WAIT` and `FAILOVER` do not count on
+    /// a replica that cannot take over.
+    pub(super) fn acknowledge(&mut self) -> io::Result<()> {
+        self.socket.send([&encode_command(&[b"REPLCONF", b"ACK", b"0"])])
+    }
+
+    fn download(&mut self, is_stopped: impl Fn() -> bool) -> Result<File, LinkError> {
+        let line = self.read_line()?;
+        let mark = line.strip_prefix("$EOF:").filter(|mark| mark.len() == EOF_MARK_BYTES);
+        let length = line.strip_prefix('$').and_then(|length| length.parse().ok());
+        let mut bytes_left =
+            length.or(mark.map(|_| usize::MAX)).ok_or_else(|| self.refusal(line.as_bytes()))?;
+        let (mut file, mut tail) = (temporary_file().map_err(LinkError::disk)?, Vec::new());
+        // Nothing follows the mark until the first acknowledgment. The RDB reader accepts the mark.
+        while bytes_left > 0 && mark.is_none_or(|mark| tail != mark.as_bytes()) {
+            if is_stopped() {
+                return Err(LinkError::Fatal(FollowError::Interrupted));
+            }
+            let bytes = self.socket.receive_raw(bytes_left)?;
+            file.write_all(bytes).map_err(LinkError::disk)?;
+            bytes_left -= bytes.len();
+            tail.extend_from_slice(&bytes[bytes.len().saturating_sub(EOF_MARK_BYTES)..]);
+            tail.drain(..tail.len().saturating_sub(EOF_MARK_BYTES));
+        }
+        Ok(file)
+    }
+
+    /// Skips the empty lines that a master sends while it prepares a snapshot.
+    fn read_line(&mut self) -> io::Result<String> {
+        let mut line = Vec::new();
+        while line.len() < LINE_BYTES_MAX {
+            match self.socket.receive_raw(1)? {
+                b"\n" if line.is_empty() => {}
+                b"\n" => break,
+                byte => line.extend_from_slice(byte),
+            }
+        }
+        Ok(String::from_utf8_lossy(line.trim_ascii_end()).into_owned())
+    }
+
+    fn refusal(&self, reply: &[u8]) -> LinkError {
+        let why = status_or_error_text(reply);
+        match error_code(reply) {
+            Some("LOADING" | "NOMASTERLINK" | "BUSY" | "MASTERDOWN") => LinkError::Lost(why),
+            _ => LinkError::Fatal(FollowError::ReplicationRefused(self.name.clone(), why)),
+        }
+    }
+}

@@ -1,0 +1,211 @@
+//! Keeps the target equal to all masters of the source, and knows how far it is behind.
+
+use std::fs::File;
+use std::time::{Duration, Instant};
+
+use super::activity::Activity;
+use super::applier::Applier;
+use super::decoder::Decoder;
+use super::now;
+use super::receiver::{Received, Receiver, Sample};
+use super::signals::Signals;
+use super::snapshot::Snapshot;
+use super::topology::Shard;
+use super::translate::{Action, Translator, Write};
+use crate::deadline::{Deadline, pause};
+use crate::import::address::Address;
+use crate::import::error::FollowError;
+use crate::import::progress::{print_line, unix_millis};
+use crate::import::sides::Sides;
+use crate::import::slots::Slots;
+use crate::import::verify::CLOCK_SKEW_MILLIS_MAX;
+
+const IDLE_POLL_INTERVAL: Duration = Duration::from_millis(10);
+const TARGET_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// How writes of the source's clients are treated.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Phase {
+    /// They are applied.
+    Following,
+    /// They are applied, and the time of the last one is recorded.
+    Draining,
+    /// They are an error, since the target expires keys by itself.
+    Finished,
+}
+
+/// The replication from one set of masters.
+pub(super) struct Replica<'a> {
+    pub(super) applier: &'a mut Applier,
+    pub(super) phase: Phase,
+    pub(super) last_client_write_at: Instant,
+    sides: Sides,
+    signals: &'a Signals,
+    masters: Vec<Master>,
+    are_libraries_stale: bool,
+    target_check: Deadline,
+}
+
+struct Master {
+    receiver: Receiver,
+    slots: Slots,
+    decoder: Decoder,
+    translator: Translator,
+    activity: Activity,
+    /// The last sample whose writes the target has all acknowledged.
+    applied: Option<Sample>,
+    /// Whether the target may have keys in these slots.
+    has_keys: bool,
+}
+
+impl<'a> Replica<'a> {
+    pub(super) fn start(
+        sides: &Sides,
+        applier: &'a mut Applier,
+        signals: &'a Signals,
+    ) -> Result<Self, FollowError> {
+        let masters = Shard::discover(sides)?.into_iter().map(|shard| {
+            print_line(&format!("requesting a snapshot from {}", shard.master));
+            Master {
+                slots: shard.slots(),
+                receiver: Receiver::start(shard, sides),
+                decoder: Decoder::default(),
+                translator: Translator::new(sides.databases()),
+                activity: Activity::default(),
+                applied: None,
+                has_keys: applier.has_written,
+            }
+        });
+        Ok(Self {
+            masters: masters.collect(),
+            applier,
+            phase: Phase::Following,
+            last_client_write_at: now(),
+            sides: sides.clone(),
+            signals,
+            are_libraries_stale: false,
+            target_check: Deadline::after(TARGET_CHECK_INTERVAL),
+        })
+    }
+
+    /// Applies a part of what each master has sent, or waits a moment if there is nothing.
+    pub(super) fn step(&mut self) -> Result<(), FollowError> {
+        if self.signals.is_stopped() {
+            return Err(FollowError::Interrupted);
+        }
+        if self.target_check.remaining().is_none() {
+            self.applier.check()?;
+            self.target_check = Deadline::after(TARGET_CHECK_INTERVAL);
+        }
+        let mut is_idle = true;
+        for at in 0..self.masters.len() {
+            let received = self.masters[at].receiver.take()?;
+            is_idle &= received.is_none();
+            match received {
+                Some(Received::Snapshot(file, offset)) => self.load(at, file, offset)?,
+                Some(Received::Stream(bytes)) => self.replay(at, &bytes)?,
+                None => {}
+            }
+            let Master { receiver, decoder, applied, .. } = &mut self.masters[at];
+            *applied = receiver.take_sample(decoder.offset()).or(*applied);
+        }
+        if is_idle {
+            pause(IDLE_POLL_INTERVAL);
+        }
+        Ok(())
+    }
+
+    /// Copies the function libraries if they may have changed. All masters must be reachable.
+    pub(super) fn update_libraries(&mut self) -> Result<(), FollowError> {
+        if std::mem::take(&mut self.are_libraries_stale) {
+            self.applier.copy_libraries(&self.addresses())?;
+        }
+        Ok(())
+    }
+
+    /// The target has every write that the source executed before this instant. `None` until all
+    /// snapshots are loaded.
+    pub(super) fn applied_until(&self) -> Option<Instant> {
+        self.masters.iter().map(|master| master.applied.map(|sample| sample.taken_at)).min()?
+    }
+
+    /// The number of the source's keys, no earlier than [`Self::applied_until`].
+    pub(super) fn source_key_count(&self) -> usize {
+        self.masters.iter().filter_map(|master| master.applied).map(|it| it.key_count).sum()
+    }
+
+    /// The sides, with the address of a current master.
+    pub(super) fn sides(&self) -> Sides {
+        Sides { source: self.masters[0].receiver.master(), ..self.sides.clone() }
+    }
+
+    fn addresses(&self) -> Vec<Address> {
+        self.masters.iter().map(|master| master.receiver.master()).collect()
+    }
+
+    fn load(&mut self, at: usize, file: File, offset: u64) -> Result<(), FollowError> {
+        self.record_client_write()?;
+        let master = &mut self.masters[at];
+        let (source, mut target) = (master.receiver.master(), self.sides.open_target()?);
+        let snapshot = Snapshot::new(file, &source, self.sides.databases(), self.signals);
+        let is_empty = snapshot.check(&target, &master.slots)? == 0;
+        if is_empty && master.applied.is_some_and(|sample| sample.key_count > 0) {
+            return Err(FollowError::SourceEmptied(source.to_string()));
+        }
+        self.applier.has_written = true;
+        if std::mem::replace(&mut master.has_keys, true) {
+            self.applier.flush(self.sides.databases().targets(), &master.slots)?;
+        }
+        snapshot.load(&mut target, &mut self.applier.has_field_expiry)?;
+        (master.decoder, master.applied) = (Decoder::at(offset), None);
+        master.translator = Translator::new(self.sides.databases());
+        self.are_libraries_stale = true;
+        Ok(())
+    }
+
+    fn replay(&mut self, at: usize, bytes: &[u8]) -> Result<(), FollowError> {
+        self.masters[at].decoder.extend(bytes);
+        let (mut writes, time) = (Vec::new(), unix_millis());
+        while let Some(words) = self.masters[at].decoder.command()? {
+            // A migration that is rolled back between two samples shows only here.
+            if self.masters.len() > 1 && words[0].eq_ignore_ascii_case(b"RESTORE-ASKING") {
+                return Err(FollowError::migration());
+            }
+            match self.masters[at].translator.translate(words, time)? {
+                Action::Write(more) => writes.extend(more),
+                Action::Flush(databases) => {
+                    self.record_client_write()?;
+                    self.apply(at, &std::mem::take(&mut writes))?;
+                    self.applier.flush(databases, &self.masters[at].slots)?;
+                }
+                Action::CopyLibraries => {
+                    self.record_client_write()?;
+                    self.are_libraries_stale = true;
+                }
+                Action::None => {}
+            }
+        }
+        self.apply(at, &writes)
+    }
+
+    fn apply(&mut self, at: usize, writes: &[Write]) -> Result<(), FollowError> {
+        if writes.is_empty() {
+            return Ok(());
+        }
+        let Master { activity, applied, .. } = &mut self.masters[at];
+        let source_time = applied
+            .map_or(0, |sample| sample.unix_millis + (now() - sample.taken_at).as_millis() as i64);
+        let expired_until = source_time + CLOCK_SKEW_MILLIS_MAX;
+        if self.phase == Phase::Following
+            || activity.has_client_write(writes, &mut self.applier.control, expired_until)?
+        {
+            self.record_client_write()?;
+        }
+        self.applier.apply(writes)
+    }
+
+    fn record_client_write(&mut self) -> Result<(), FollowError> {
+        self.last_client_write_at = now();
+        if self.phase == Phase::Finished { Err(FollowError::WrittenLate) } else { Ok(()) }
+    }
+}

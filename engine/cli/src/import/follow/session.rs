@@ -1,0 +1,130 @@
+//! The steps from the first snapshot to the cut-over, and what the operator sees of them.
+
+use std::io::Write;
+use std::thread;
+use std::time::{Duration, Instant};
+
+use super::replica::{Phase, Replica};
+use super::restore::restore_expiry;
+use super::signals::Signals;
+use super::{Options, now, streams};
+use crate::import::error::FollowError;
+use crate::import::progress::{StatusLine, print_line};
+use crate::import::verify;
+
+/// Below this lag, the target counts as in sync.
+const SYNC_LAG_MAX: Duration = Duration::from_secs(1);
+/// The writers count as stopped after this long without a write.
+const QUIET_TIME: Duration = Duration::from_secs(1);
+
+/// One attempt to follow the source until the cut-over.
+pub(super) struct Session<'a> {
+    pub(super) replica: Replica<'a>,
+    signals: &'a Signals,
+    options: Options,
+    status: StatusLine,
+}
+
+impl<'a> Session<'a> {
+    pub(super) fn new(replica: Replica<'a>, signals: &'a Signals, options: Options) -> Self {
+        Self { replica, signals, options, status: StatusLine::new("following:") }
+    }
+
+    /// Follows until the operator has asked for the cut-over and the target has all writes.
+    pub(super) fn follow(&mut self) -> Result<(), FollowError> {
+        while !self.is_in_sync() {
+            self.step()?;
+        }
+        self.signals.allow_cut_over();
+        print_line("in sync: to cut over, stop the source's writers and press Ctrl-C");
+        while !self.signals.is_cut_over_requested() {
+            self.step()?;
+        }
+        if self.options.allows_stale {
+            self.catch_up_to(now())?;
+        } else {
+            print_line("cutting over once the source has had no write for 1 s; Ctrl-C cancels");
+            self.replica.phase = Phase::Draining;
+            while !self.try_drain()? {}
+        }
+        self.replica.update_libraries()?;
+        self.replica.applier.check()
+    }
+
+    /// Makes the target independent of the source.
+    pub(super) fn cut_over(mut self, out: &mut dyn Write) -> Result<(), FollowError> {
+        self.status.remove();
+        self.replica.phase = Phase::Finished;
+        let (sides, Options { allows_stale, verifies }) = (self.replica.sides(), self.options);
+        let has_field_expiry = self.replica.applier.has_field_expiry;
+        thread::scope(|scope| {
+            let streams = (!allows_stale).then(|| scope.spawn(|| streams::reconcile(&sides)));
+            restore_expiry(&sides, has_field_expiry)?;
+            streams.map_or(Ok(()), |thread| thread.join().expect("it does not panic"))
+        })?;
+        let is_stopped = || self.signals.is_stopped();
+        let comparison = if verifies { verify::run(&sides, out, &is_stopped) } else { Ok(()) };
+        if !allows_stale {
+            // A late write explains any differences, so it is reported instead.
+            self.catch_up_to(now())?;
+        }
+        comparison?;
+        self.replica.applier.check()?;
+        let verdict = if allows_stale {
+            "the target has the writes up to Ctrl-C, but no later ones"
+        } else {
+            "the cut-over is safe"
+        };
+        writeln!(out, "{verdict}: point the clients at {}", sides.target).unwrap_or_default();
+        Ok(())
+    }
+
+    /// Returns whether the writers have stopped. If so, compares the key counts, which finds keys
+    /// that any node of the target has lost.
+    fn try_drain(&mut self) -> Result<bool, FollowError> {
+        let last_write_at = self.replica.last_client_write_at;
+        self.catch_up_to(last_write_at + QUIET_TIME)?;
+        // Keys keep expiring, so the source's counts before and after are bounds.
+        let (before, target) = (self.replica.source_key_count(), self.replica.applier.key_count()?);
+        self.catch_up_to(now())?;
+        let source = self.replica.source_key_count();
+        let is_quiet = self.replica.last_client_write_at == last_write_at;
+        if is_quiet && !(source..=before).contains(&target) {
+            self.replica.applier.check()?;
+            return Err(FollowError::KeyCounts { expected: source, found: target });
+        }
+        Ok(is_quiet)
+    }
+
+    fn catch_up_to(&mut self, instant: Instant) -> Result<(), FollowError> {
+        while self.replica.applied_until().is_none_or(|applied| applied < instant) {
+            self.step()?;
+        }
+        Ok(())
+    }
+
+    fn step(&mut self) -> Result<(), FollowError> {
+        self.replica.step()?;
+        if self.is_in_sync() {
+            self.replica.update_libraries()?;
+        }
+        let state = match self.replica.phase {
+            Phase::Following => "",
+            Phase::Draining => ", waiting for the writers to stop",
+            Phase::Finished => return Ok(()),
+        };
+        if let Some(lag) = self.lag() {
+            let (lag, count) = (lag.as_secs_f32(), self.replica.applier.write_count);
+            self.status.update(|| format!("lag {lag:.1} s, {count} writes applied{state}"));
+        }
+        Ok(())
+    }
+
+    fn lag(&self) -> Option<Duration> {
+        self.replica.applied_until().map(|instant| now() - instant)
+    }
+
+    fn is_in_sync(&self) -> bool {
+        self.lag().is_some_and(|lag| lag < SYNC_LAG_MAX)
+    }
+}

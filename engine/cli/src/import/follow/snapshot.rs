@@ -1,0 +1,161 @@
+//! Loads the snapshot of a master. Unlike the import of a file, it keeps expired keys and fields
+//! and may skip nothing, since the writes that follow depend on them.
+
+use std::fs::File;
+use std::io::{BufReader, Seek};
+
+use piccolo_rdb::{Content, Element, Entry, RdbError, Reader, Record};
+use piccolo_schema::collection::Kind;
+
+use super::expiry::defer;
+use super::now;
+use super::signals::Signals;
+use crate::import::address::Address;
+use crate::import::collection::CollectionWriter;
+use crate::import::error::{FollowError, ImportError, quote};
+use crate::import::progress::{Progress, print_line};
+use crate::import::sides::Databases;
+use crate::import::slots::Slots;
+use crate::import::stream::StreamWriter;
+use crate::import::summary::SkipReason;
+use crate::import::target::Target;
+
+const BUFFER_BYTES: usize = 256 << 10;
+
+type FileReader<'a> = Reader<BufReader<&'a File>>;
+
+/// A received RDB file.
+pub(super) struct Snapshot<'a> {
+    file: File,
+    source: &'a Address,
+    databases: Databases,
+    signals: &'a Signals,
+}
+
+impl<'a> Snapshot<'a> {
+    pub(super) fn new(
+        file: File,
+        source: &'a Address,
+        databases: Databases,
+        signals: &'a Signals,
+    ) -> Self {
+        Self { file, source, databases, signals }
+    }
+
+    /// Finds damage and unsupported keys before the target is changed. Returns the number of keys.
+    pub(super) fn check(&self, target: &Target, slots: &Slots) -> Result<usize, FollowError> {
+        let mut key_count = 0;
+        self.read("checking", target.string_bytes_max, |entry, _| {
+            key_count += 1;
+            entry.expiry.map(defer).transpose()?;
+            let reason = match entry.content {
+                _ if target.target_database(entry.database).is_none() => {
+                    SkipReason::Database(entry.database)
+                }
+                Content::TooLong => SkipReason::TooLong(target.string_bytes_max),
+                Content::Other(name) => SkipReason::Type(name.into()),
+                Content::String(key, _) | Content::Collection(key, _) if !slots.has_key(&key) => {
+                    let why =
+                        format!("{} has the key {} of another master", self.source, quote(&key));
+                    return Err(FollowError::Diverged(why));
+                }
+                Content::String(..) | Content::Collection(..) => return Ok(()),
+            };
+            Err(FollowError::Unsupported(format!("a key {reason}")))
+        })?;
+        Ok(key_count)
+    }
+
+    /// Writes the keys, with deferred expiry times. Sets `has_field_expiry` if a field has one.
+    pub(super) fn load(
+        &self,
+        target: &mut Target,
+        has_field_expiry: &mut bool,
+    ) -> Result<(), FollowError> {
+        let start = now();
+        self.read("importing", target.string_bytes_max, |entry, reader| {
+            target.select_source_database(entry.database)?;
+            let expiry = entry.expiry.map(defer).transpose()?;
+            match entry.content {
+                Content::String(key, value) => Ok(target.queue_string(&key, &value, expiry)?),
+                Content::Collection(key, Kind::Stream) => {
+                    self.load_stream(reader, StreamWriter::new(target, &key, expiry)?)
+                }
+                Content::Collection(key, kind) => {
+                    let writer = CollectionWriter::new(target, &key, kind, expiry);
+                    self.load_collection(reader, writer, has_field_expiry)
+                }
+                Content::TooLong | Content::Other(_) => unreachable!("the file has been checked"),
+            }
+        })?;
+        target.flush()?;
+        target.summary.duration_seconds = (now() - start).as_secs() as u32 + 1;
+        print_line(target.summary.to_string().trim_end());
+        match target.summary.missed(true) {
+            0 => Ok(()),
+            _ => Err(FollowError::Unsupported("a source of which keys were skipped".into())),
+        }
+    }
+
+    fn load_stream(
+        &self,
+        reader: &mut FileReader<'_>,
+        mut writer: StreamWriter<'_>,
+    ) -> Result<(), FollowError> {
+        while let Some(part) = reader.stream_part().map_err(|error| self.error(error))? {
+            writer.add(part)?;
+        }
+        Ok(writer.finish()?)
+    }
+
+    fn load_collection(
+        &self,
+        reader: &mut FileReader<'_>,
+        mut writer: CollectionWriter<'_>,
+        has_field_expiry: &mut bool,
+    ) -> Result<(), FollowError> {
+        while let Some(element) = reader.element().map_err(|error| self.error(error))? {
+            match element {
+                Element::TooLong => writer.skip_as_too_long(),
+                Element::Whole { name, value: None, .. } => writer.add(&[name], None)?,
+                Element::Whole { name, value: Some(value), expiry } => {
+                    *has_field_expiry |= expiry.is_some();
+                    writer.add(&[name, value], expiry.map(defer).transpose()?)?;
+                }
+            }
+        }
+        Ok(writer.finish()?)
+    }
+
+    /// Passes each key of the selected databases to `visit`.
+    fn read(
+        &self,
+        verb: &'static str,
+        string_bytes_max: usize,
+        mut visit: impl FnMut(Entry, &mut FileReader<'_>) -> Result<(), FollowError>,
+    ) -> Result<(), FollowError> {
+        let metadata = (&self.file).rewind().and_then(|()| self.file.metadata());
+        let mut progress =
+            Progress::start(verb, metadata.map_err(FollowError::TemporaryFile)?.len());
+        let input = BufReader::with_capacity(BUFFER_BYTES, &self.file);
+        let mut reader =
+            Reader::new(input, string_bytes_max).map_err(|error| self.error(error))?.with_streams();
+        while !self.signals.is_stopped() {
+            let (before, mut key_count) = (reader.position(), 0);
+            match reader.record().map_err(|error| self.error(error))? {
+                Record::End { .. } => return Ok(()),
+                Record::Entry(entry) if self.databases.target_of(entry.database).is_some() => {
+                    visit(entry, &mut reader)?;
+                    key_count = 1;
+                }
+                _ => {}
+            }
+            progress.advance(key_count, reader.position() - before);
+        }
+        Err(FollowError::Interrupted)
+    }
+
+    fn error(&self, error: RdbError) -> ImportError {
+        ImportError::File(format!("the snapshot of {}", self.source), error)
+    }
+}

@@ -1,0 +1,73 @@
+//! The flags that make `piccolo import` do something other than one copy.
+
+use std::io::Write;
+use std::time::Duration;
+
+use clap::{Arg, Args, Command};
+
+use super::error::{FollowError, ImportError};
+use super::sides::Sides;
+use super::{ImportFlags, ImportTlsFlags, follow, parse_addresses, run_with_tls, verify};
+
+/// They are no fields of [`ImportFlags`], which users of the released library may build with a
+/// literal.
+#[derive(Args, Debug, Clone, Default)]
+pub struct ImportModeFlags {
+    /// Attach to the source as a replica, and apply its writes until Ctrl-C starts the cut-over
+    #[arg(long)]
+    follow: bool,
+    /// Compare the source with the target instead of copying; with --follow, at the cut-over
+    #[arg(long)]
+    verify: bool,
+    /// Only let the target's keys expire again, after --follow was killed
+    #[arg(long, conflicts_with_all = ["follow", "verify"])]
+    restore_ttls: bool,
+}
+
+impl ImportModeFlags {
+    /// The flags, to add to a command.
+    pub fn arguments() -> Vec<Arg> {
+        let command = Self::augment_args(Command::new("import"));
+        command.get_arguments().map(|flag| flag.clone().help_heading("Live migration")).collect()
+    }
+
+    /// Runs the import in this mode. `--follow` handles `SIGINT`, `SIGTERM` and `SIGHUP` for the
+    /// rest of the process.
+    ///
+    /// # Errors
+    ///
+    /// As [`run_with_tls`]; also if the cut-over is not safe, or the two sides differ.
+    pub fn run(
+        &self,
+        flags: &ImportFlags,
+        tls: &ImportTlsFlags,
+        out: &mut dyn Write,
+    ) -> Result<(), FollowError> {
+        let usage = |why| Err(ImportError::Usage(why).into());
+        if !(self.follow || self.verify || self.restore_ttls) {
+            return Ok(run_with_tls(flags, tls, out)?);
+        }
+        let (Some(source), target) = parse_addresses(flags, tls)? else {
+            return usage("--follow, --verify and --restore-ttls need a redis:// source");
+        };
+        if flags.partial {
+            return usage("--partial is only for a single copy, without --follow or --verify");
+        }
+        if self.verify && flags.allow_stale {
+            return usage("--verify needs a source without writers, so it excludes --allow-stale");
+        }
+        let sides = Sides { source, target, timeout: Duration::from_secs(flags.wait.into()) };
+        if self.follow {
+            let options =
+                follow::Options { allows_stale: flags.allow_stale, verifies: self.verify };
+            follow::run(&sides, options, out)
+        } else if self.verify {
+            verify::run(&sides, out, &|| false)
+        } else {
+            sides.open_target()?;
+            follow::restore_expiry(&sides, true)?;
+            writeln!(out, "all keys have their original TTLs").unwrap_or_default();
+            Ok(())
+        }
+    }
+}

@@ -1,0 +1,75 @@
+//! The two servers of `--follow` and `--verify`, and which of their databases correspond.
+
+use std::time::Duration;
+
+use piccolo_schema::database::Database;
+
+use super::address::Address;
+use super::connection::RetryingConnection;
+use super::error::ImportError;
+use super::server::SourceDeployment;
+use super::target::Target;
+
+/// The addresses of the source and the target.
+#[derive(Clone)]
+pub(super) struct Sides {
+    pub(super) source: Address,
+    pub(super) target: Address,
+    /// `--wait`
+    pub(super) timeout: Duration,
+}
+
+/// Which databases are copied.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Databases {
+    /// All, keeping their numbers.
+    All,
+    One {
+        source: u64,
+        target: u64,
+    },
+}
+
+impl Sides {
+    pub(super) fn databases(&self) -> Databases {
+        match (self.source.database, self.target.database) {
+            (None, None) => Databases::All,
+            (source, target) => {
+                Databases::One { source: source.unwrap_or(0), target: target.unwrap_or(0) }
+            }
+        }
+    }
+
+    /// Connects to all masters of the source, and checks that none of them is the target.
+    pub(super) fn open_source(&self) -> Result<SourceDeployment, ImportError> {
+        let source = SourceDeployment::open(self.source.clone(), self.timeout)?;
+        source.check_differs_from(&self.open_target()?).map(|()| source)
+    }
+
+    pub(super) fn open_target(&self) -> Result<Target, ImportError> {
+        Target::open(self.target.clone(), self.source.database, self.timeout)
+    }
+
+    /// Another connection to the target, which must have been opened before.
+    pub(super) fn connect_target(&self) -> RetryingConnection {
+        RetryingConnection::to_known_server(self.target.clone(), self.timeout)
+    }
+}
+
+impl Databases {
+    /// `None` if the source database is not selected.
+    pub(super) fn target_of(self, database: u64) -> Option<u64> {
+        match self {
+            Self::All => Some(database),
+            Self::One { source, target } => (database == source).then_some(target),
+        }
+    }
+
+    /// The databases of the target that are written to.
+    pub(super) fn targets(self) -> std::ops::Range<u64> {
+        match self {
+            Self::All => 0..Database::COUNT as u64,
+            Self::One { target, .. } => target..target + 1,
+        }
+    }
+}

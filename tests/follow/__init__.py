@@ -1,0 +1,1 @@
+"""`piccolo import --follow` and `--verify`, against real Redis and Valkey servers."""

@@ -1,0 +1,118 @@
+"""Failovers on either side, changes of a source cluster, TLS and users."""
+
+import re
+import subprocess
+
+import pytest
+
+from tests.follow.keyspace import assert_equal, info, send
+from tests.follow.program import SERVERS, catch_up, command, slow
+from tests.follow.workload import Workload
+from tests.harness.certificates import issue, make_authority
+from tests.harness.nodes import cluster, joining, redis_cluster, settle
+from tests.harness.ports import reserved_ports
+from tests.harness.project import PICCOLO, ROOT
+from tests.harness.waiting import PATIENCE, until
+
+pytestmark = slow
+
+
+@pytest.mark.parametrize("event", ["crash", "restart", "connection", "join"])
+def test_no_write_is_lost_or_repeated_when_the_target_changes(stack, source, follow, event):
+    count = 1 if event == "restart" else 3
+    nodes = stack.enter_context(cluster(PICCOLO, count, ["--shards=2"], has_disks=event == "crash"))
+    workload = Workload([source], 5000, seed=1)
+    workload.fill()
+    follower = follow(command(source, nodes[0], "--verify"))
+    with workload.running(1000):
+        assert until(PATIENCE, lambda: workload.sent_count > 2000)
+        match event:
+            case "crash":
+                nodes[1].kill()
+            case "restart":
+                nodes[0].kill()
+                nodes[0].start()
+            case "connection":
+                send(nodes[0], "CLIENT KILL TYPE normal")
+            case "join":
+                settle([*nodes, stack.enter_context(joining(nodes[0]))])
+        assert until(PATIENCE, lambda: workload.sent_count > 5000)
+    follower.cut_over()
+    assert assert_equal([source], nodes[0]) >= 5000
+
+
+@pytest.mark.parametrize("is_crash", [False, True])
+def test_a_promoted_replica_is_followed(source, start_source, target, follow, is_crash):
+    replica = start_source("redis8", f"--replicaof 127.0.0.1 {source.port}")
+    send(source, "INCR a; WAIT 1 0")
+    follower = follow(command(source, target, "--verify"))
+    send(source, "SELECT 2; INCR a; WAIT 1 0")
+    if is_crash:
+        source.kill()
+        send(replica, "REPLICAOF NO ONE")
+    else:
+        send(source, "FAILOVER")
+    follower.awaits(f"{replica.port} with a partial resync")
+    send(replica, "SELECT 2; INCR a")
+    follower.cut_over()
+    assert assert_equal([replica], target, (0, 2)) == 2
+
+
+@pytest.mark.parametrize("is_crash", [False, True])
+def test_a_flush_and_a_failover_affect_only_one_master(stack, target, follow, is_crash):
+    servers = stack.enter_context(redis_cluster(3, 1))
+    Workload(servers[:3], 3000, seed=1).fill()
+    follower = follow(command(servers[0], target, "--verify"))
+    send(servers[1], "FLUSHALL")
+    send(servers[0], "INCR b; WAIT 1 0")
+    [replica] = [it for it in servers[3:] if info(it, "master_port") == str(servers[0].port)]
+    # A master votes only for a node that it knows as a replica.
+    assert until(
+        PATIENCE, lambda: all(send(it, "CLUSTER NODES").count(b"slave") == 3 for it in servers)
+    )
+    if is_crash:
+        servers[0].kill()
+    send(replica, "CLUSTER FAILOVER " + ("TAKEOVER" if is_crash else ""))
+    follower.awaits(f"{replica.port} with a partial resync")
+    send(replica, "INCR b")
+    follower.cut_over()
+    assert 1500 < assert_equal([replica, *servers[1:3]], target) < 2500
+
+
+@pytest.mark.parametrize("name", SERVERS)
+def test_keys_of_migrated_slots_are_kept(stack, target, follow, name):
+    servers = stack.enter_context(redis_cluster(3, 0, SERVERS[name]))
+    Workload(servers, 3000, seed=1).fill()
+    follower = follow(command(servers[0], target, "--verify"))
+    old, new = (send(it, "CLUSTER MYID").decode() for it in servers[:2])
+    if name == "valkey":
+        send(servers[0], f"CLUSTER MIGRATESLOTS SLOTSRANGE 0 999 NODE {new}")
+    elif name == "redis8":
+        send(servers[1], "CLUSTER MIGRATION IMPORT 0 999")
+    else:
+        line = f"redis-cli --cluster reshard 127.0.0.1:{servers[0].port} --cluster-from {old}"
+        line += f" --cluster-to {new} --cluster-slots 1000 --cluster-yes"
+        subprocess.run(line.split(), check=True, capture_output=True)
+    assert until(PATIENCE, lambda: b" 0-999 " in send(servers[2], "CLUSTER NODES"))
+    follower.cut_over()
+    assert assert_equal(servers, target) == 3003
+
+
+def test_tls_and_the_permissions_in_the_guide_suffice(
+    stack, start_source, target, follow, tmp_path
+):
+    make_authority(tmp_path)
+    issue(tmp_path, "source", ["IP:127.0.0.1"])
+    [port] = stack.enter_context(reserved_ports(1))
+    files = f"--tls-cert-file {tmp_path}/source.crt --tls-key-file {tmp_path}/source.key"
+    source = start_source("redis7", f"--tls-port {port} --tls-auth-clients no {files}")
+    [rules] = re.findall(r"`(~\* .*)`", (ROOT / "docs/guide/following-redis.md").read_text())
+    send(source, f"ACL SETUSER anna on >secret {rules}")
+    Workload([source], 3000, seed=1).fill()
+    words = command(source, target, "--verify", f"--source-tls-ca={tmp_path}/ca.crt")
+    words[2] = f"rediss://anna:secret@127.0.0.1:{port}"
+    follower = follow(words)
+    catch_up(source, target)
+    follower.cut_over()
+    assert assert_equal([source], target) == 3002
+    assert send(source, "ACL LOG") == []

@@ -1,0 +1,129 @@
+"""Signals, refusals and late writers: no unsafe cut-over succeeds, and TTLs are restored."""
+
+import contextlib
+import signal
+
+import pytest
+
+from tests.follow.keyspace import assert_equal, now_millis, send
+from tests.follow.program import catch_up, command, run, slow
+from tests.harness.waiting import PATIENCE, until
+
+EXPIRING = "SET a 1 EX 900; HSETEX h EX 900 FIELDS 1 f 1"
+
+
+def test_what_cannot_be_followed_is_refused_before_any_write(source, target):
+    words = command(source, target, "--follow")
+    run([*words, "--partial"], 2, "--partial is only for")
+    run([*words[:2], "dump.rdb", *words[3:]], 2, "need a redis:// source")
+    run(["env", f"TMPDIR={source.folder}/none", *words], 1, "cannot buffer")
+    send(source, "SET a 1; ARSET array 0 a")
+    run(words, 1, "cannot follow a key of type array")
+    send(source, "ACL SETUSER default -psync")
+    run(words, 1, "allow +psync")
+    assert send(target, "SET own 1; DBSIZE") == b"1"
+    run(words, 2, "needs empty databases")
+
+
+@pytest.mark.parametrize("ending", ["term", "kill", "interrupt", "command", "outage", "emptied"])
+def test_ttls_are_restored_however_it_ends(source, target, follow, ending):
+    send(source, EXPIRING)
+    reads = ["PEXPIRETIME a", "HPEXPIRETIME h FIELDS 1 f"]
+    expected = [send(source, read) for read in reads]
+    follower = follow(command(source, target, f"--wait={0 if ending == 'outage' else PATIENCE}"))
+    match ending:
+        case "term":
+            follower.process.send_signal(signal.SIGHUP)
+            follower.stop()
+            follower.exits(1, "interrupted")
+        case "kill":
+            follower.kill()
+            run(command(source, target, "--restore-ttls"), 0, "original TTLs")
+        case "interrupt":
+            source.kill()
+            follower.interrupt()
+            follower.awaits("cutting over")
+            follower.interrupt()
+            follower.exits(1, "interrupted")
+        case "command":
+            send(source, "ARSET array 0 a")
+            follower.exits(1, "`ARSET array`: the target lacks that command")
+        case "outage":
+            source.kill()
+            follower.exits(1, "timed out waiting for the source")
+        case "emptied":
+            source.kill()
+            (source.folder / "dump.rdb").unlink()
+            source.start()
+            follower.exits(1, "came back without keys")
+    assert [send(target, read) for read in reads] == expected
+
+
+@slow
+def test_a_full_disk_is_reported(source, target):
+    send(source, "DEBUG POPULATE 50000")
+    mount = f'mount -t tmpfs -o size=64k none {source.folder} && TMPDIR={source.folder} exec "$@"'
+    inside = ["unshare", "--mount", "sh", "-c", mount, "sh"]
+    run([*inside, *command(source, target, "--follow")], 1, "No space left on device")
+
+
+@slow
+@pytest.mark.parametrize("name", ["redis8", "valkey"])
+def test_the_cut_over_waits_for_deletions_but_not_for_expiry(start_source, target, follow, name):
+    source = start_source(name)
+    lines = [f"SET e{it} 1 PX {it}00; HSETEX h{it} PX {it}00 FIELDS 1 f 1" for it in range(1, 900)]
+    send(source, ";".join(["DEBUG POPULATE 1000", *lines]))
+    follower, keys = follow(command(source, target, "--verify")), iter(range(1000))
+    send(source, "SET a 1")
+    follower.interrupt()
+    end = now_millis() + 3000
+    assert until(PATIENCE, lambda: send(source, f"DEL key:{next(keys)}") and now_millis() > end)
+    assert follower.process.poll() is None
+    follower.exits(0, "the cut-over is safe")
+    assert send(target, "EXISTS e1 h1 e899 h899") == b"2"
+
+
+@slow
+def test_a_write_during_the_cut_over_fails_it(source, target, follow):
+    send(source, EXPIRING)
+    follower = follow(command(source, target))
+    send(target, "CLIENT PAUSE 100000 WRITE")
+    follower.interrupt()
+    assert until(PATIENCE, lambda: b"cmdstat_scan" in send(source, "INFO commandstats"))
+    send(source, "DEL a")
+    send(target, "CLIENT UNPAUSE")
+    follower.exits(1, "accepted a write during the cut-over")
+
+
+@slow
+def test_a_key_that_the_target_has_lost_fails_the_cut_over(source, target, follow):
+    send(source, "MSET a 1 b 2 c 3")
+    follower = follow(command(source, target))
+    send(target, "DEL a")
+    follower.interrupt()
+    follower.exits(1, "has 2 keys instead of 3")
+
+
+def test_allow_stale_does_not_wait_for_the_writers(source, target, follow):
+    follower = follow(command(source, target, "--allow-stale"))
+    send(source, EXPIRING)
+    follower.interrupt()
+    assert until(PATIENCE, lambda: send(source, "SET b 1") and follower.process.poll() is not None)
+    follower.exits(0, "no later ones")
+    send(target, "SET b 1")
+    assert assert_equal([source], target) == 3
+
+
+@slow
+def test_a_slow_target_does_not_overflow_the_buffer_of_the_source(source, target, follow):
+    send(source, "SET a 1")
+    send(target, "CLIENT PAUSE 100000 WRITE")
+    follower = follow(command(source, target), awaited="requesting")
+    assert until(PATIENCE, lambda: b"state=online" in send(source, "INFO"))
+    with contextlib.closing(source.connect()) as client:
+        for number in range(300):
+            client.call("SET", "long", b"%03d" % number * 350_000)
+    send(target, "CLIENT UNPAUSE")
+    catch_up(source, target)
+    assert assert_equal([source], target) == 3
+    assert "resync" not in follower.log.read_text()
