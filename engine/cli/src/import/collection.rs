@@ -1,11 +1,13 @@
 //! Writes a hash, list, set or sorted set to the target in chunks.
 
+use piccolo_rdb::{Format, encode, payload};
 use piccolo_resp::value;
 use piccolo_schema::collection::{CHUNK_BYTES_TARGET, CHUNK_ELEMENTS_TARGET, Chunk, Kind};
 
 use super::error::ImportError;
 use super::progress::unix_millis;
 use super::socket::{Request, encode_command};
+use super::stream::StreamSupport;
 use super::summary::SkipReason;
 use super::target::Target;
 
@@ -31,6 +33,7 @@ pub(super) struct CollectionWriter<'a> {
     /// The total length of the buffered strings.
     bytes: usize,
     skip_reason: Option<SkipReason>,
+    uses_restore: bool,
 }
 
 impl<'a> CollectionWriter<'a> {
@@ -50,7 +53,16 @@ impl<'a> CollectionWriter<'a> {
             has_field_ttl: false,
             bytes: 0,
             skip_reason: None,
+            uses_restore: false,
         }
+    }
+
+    /// Writes a collection of one chunk with RESTORE if the target can. A transaction waits for the
+    /// connection's earlier replies, which costs a round trip between nodes for each key. No
+    /// element may be added twice.
+    pub(super) fn with_restore(self) -> Result<Self, ImportError> {
+        let support = StreamSupport::of(self.target, self.chunk.key)?;
+        Ok(Self { uses_restore: matches!(support, StreamSupport::InParts), ..self })
     }
 
     /// Buffers the next element, given as its strings, after writing the chunk if it is full. An
@@ -105,7 +117,7 @@ impl<'a> CollectionWriter<'a> {
             if self.chunk.offset == 0 {
                 self.target.summary.hashes_with_field_ttl += usize::from(self.has_field_ttl);
                 return self.target.queue_key_write(
-                    self.request(),
+                    self.restore_request().unwrap_or_else(|| self.request()),
                     key.len() + self.bytes,
                     expires,
                 );
@@ -152,6 +164,45 @@ impl<'a> CollectionWriter<'a> {
         let (strings, expiries) = (&self.buffered_element_strings, &self.buffered_expiries);
         self.chunk.write_with_field_expiry(strings, expiries, |words| request.push(words));
         request
+    }
+
+    /// The RESTORE of the buffered elements, if it is enabled and fits.
+    fn restore_request(&self) -> Option<Request> {
+        if !self.uses_restore {
+            return None;
+        }
+        let payload = self.payload().filter(|it| it.len() <= self.target.string_bytes_max)?;
+        let time = self.chunk.expires_at_ms.unwrap_or(0).to_string().into_bytes();
+        Some(encode_command(&[b"RESTORE", self.chunk.key, &time, &payload, b"REPLACE", b"ABSTTL"]))
+    }
+
+    fn payload(&self) -> Option<Vec<u8>> {
+        let (all, count) = (&self.buffered_element_strings, self.buffered_element_count());
+        let strings = all.iter().map(Vec::as_slice);
+        let pairs = all.as_chunks::<2>().0.iter().map(|pair| pair.each_ref().map(Vec::as_slice));
+        Some(match self.chunk.kind {
+            Kind::List => payload::build(|to| encode::list(count, strings, to)),
+            Kind::Set => payload::build(|to| encode::set(count, strings, to)),
+            Kind::Hash if self.has_field_ttl => {
+                let hash = encode::ExpiringHash::new(Format::Valkey9, 0..=u64::MAX)?;
+                payload::build(|to| {
+                    let value_type = hash.start(count, to);
+                    for (field, expiry) in pairs.zip(&self.buffered_expiries) {
+                        hash.field(field, *expiry, to);
+                    }
+                    value_type
+                })
+            }
+            Kind::Hash => payload::build(|to| encode::hash(count, pairs, to)),
+            Kind::SortedSet => {
+                let parse = |[member, score]: [_; 2]| {
+                    Some((member, str::from_utf8(score).ok()?.parse().ok()?))
+                };
+                let members: Vec<_> = pairs.map(parse).collect::<Option<_>>()?;
+                payload::build(|to| encode::sorted_set(count, members.into_iter(), to))
+            }
+            Kind::Stream => return None,
+        })
     }
 
     fn buffered_element_count(&self) -> usize {

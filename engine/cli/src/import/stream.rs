@@ -28,7 +28,7 @@ pub(super) enum StreamSupport {
 
 impl StreamSupport {
     /// Asks the target once, with a RESTORE that has no payload and so changes nothing.
-    fn of(target: &mut Target, key: &[u8]) -> Result<Self, ImportError> {
+    pub(super) fn of(target: &mut Target, key: &[u8]) -> Result<Self, ImportError> {
         if let Some(known) = &target.stream_support {
             return Ok(known.clone());
         }

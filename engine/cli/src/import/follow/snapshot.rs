@@ -82,7 +82,8 @@ impl<'a> Snapshot<'a> {
                     self.load_stream(reader, StreamWriter::new(target, &key, expiry)?)
                 }
                 Content::Collection(key, kind) => {
-                    let writer = CollectionWriter::new(target, &key, kind, expiry);
+                    let writer =
+                        CollectionWriter::new(target, &key, kind, expiry).with_restore()?;
                     self.load_collection(reader, writer, has_field_expiry)
                 }
                 Content::TooLong | Content::Other(_) => unreachable!("the file has been checked"),

@@ -107,7 +107,10 @@ fn refusal(sides: &Sides, write: &Write, reply: &[u8]) -> FollowError {
     let why = format!("{}: {}", describe(write), status_or_error_text(reply));
     match error_code(reply) {
         Some("OOM" | "NOPERM") => ImportError::Refused(sides.target.to_string(), why).into(),
-        _ if is_transient(reply) => FollowError::UnknownOutcome(why),
+        Some(code) if is_transient(reply) => {
+            // The rest is advice for clients.
+            FollowError::UnknownOutcome(format!("{}: {code}", describe(write)))
+        }
         _ if reply.starts_with(b"-ERR unknown command") => {
             FollowError::Unsupported(describe(write) + ": the target lacks that command")
         }
