@@ -1,9 +1,11 @@
-"""Servers and followers that last until the end of a test."""
+"""Servers and followers for one test, and a target that all tests share."""
 
 import contextlib
+import os
 
 import pytest
 
+from tests.follow.keyspace import send
 from tests.follow.program import SERVERS, Follower
 from tests.harness.nodes import cluster, redis_server
 from tests.harness.project import PICCOLO
@@ -15,9 +17,17 @@ def stack():
         yield stack
 
 
+@pytest.fixture(scope="session")
+def target_nodes():
+    count = int(os.environ.get("PICCOLO_FOLLOW_NODES", "1"))
+    with cluster(PICCOLO, count, ["--shards=2"]) as nodes:
+        yield nodes
+
+
 @pytest.fixture
-def target(stack):
-    return stack.enter_context(cluster(PICCOLO, 1, ["--shards=2"]))[0]
+def target(target_nodes):
+    send(target_nodes[0], "CLIENT UNPAUSE; FLUSHALL; FUNCTION FLUSH")
+    return target_nodes[0]
 
 
 @pytest.fixture

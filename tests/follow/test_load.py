@@ -9,27 +9,24 @@ import pytest
 from tests.follow.keyspace import assert_equal, info, send
 from tests.follow.program import IS_FULL, command, run, slow
 from tests.follow.workload import Workload
-from tests.harness.nodes import cluster, redis_cluster
-from tests.harness.project import PICCOLO
+from tests.harness.nodes import redis_cluster
 from tests.harness.waiting import PATIENCE, until
 
 KEY_COUNT = int(os.environ.get("PICCOLO_FOLLOW_KEYS", "2000"))
 # About a tenth of the commands change nothing.
 RATE = int(os.environ.get("PICCOLO_FOLLOW_RATE", 23_000 if IS_FULL else 1000))
 MEASURED_SECONDS = 20 if IS_FULL else 0.4
-TARGET_NODES = int(os.environ.get("PICCOLO_FOLLOW_NODES", "1"))
 SEED = int(os.environ.get("PICCOLO_FOLLOW_SEED") or random.getrandbits(32))
 
 
 @pytest.mark.parametrize(
     "name", ["redis7", "redis8", "valkey", pytest.param("cluster", marks=slow)]
 )
-def test_the_copy_is_equal_after_writes_and_a_lost_link(name, stack, start_source, follow):
+def test_the_copy_is_equal_after_writes_and_a_lost_link(name, stack, start_source, target, follow):
     print(f"\nPICCOLO_FOLLOW_SEED={SEED} repeats the commands")
     sources = (
         stack.enter_context(redis_cluster(3, 0)) if name == "cluster" else [start_source(name)]
     )
-    target = stack.enter_context(cluster(PICCOLO, TARGET_NODES, ["--shards=2"]))[0]
     send(sources[0], "CONFIG SET repl-backlog-size 64mb")
     workload, lags = Workload(sources, KEY_COUNT, SEED), []
     workload.fill()
