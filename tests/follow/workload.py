@@ -3,6 +3,7 @@
 import binascii
 import contextlib
 import random
+import re
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
@@ -33,6 +34,8 @@ XADD y@ MAXLEN 3 * a #;XREADGROUP GROUP g c STREAMS x@ 0"""
 WRITES_SINCE_REDIS_8 = """HSETEX h@ PX % FIELDS 1 f# 1;HINCRBY h@ f# 1
 HSET h@ f# 1;HEXPIRE h@ 90000 FIELDS 1 f#;HPERSIST h@ FIELDS 1 f1
 HSETEX h2@ PX % FIELDS 1 f# 1;MSETEX 2 e@ 1 e2@ 2 PX %"""
+# Lines with these are a fifth as frequent, which makes about 6 % of the commands cross slots.
+CROSS_SLOT = re.compile("BITOP|RENAME|MSET|LMOVE|STORE")
 # Below the second without writes that a cut-over waits for.
 SHORT_TTL_MILLIS_MAX = 900
 HOT_GROUPS = 200
@@ -45,6 +48,7 @@ class Workload:
         self.writes = WRITES.splitlines()
         if send(sources[0], "COMMAND INFO HSETEX") != [None]:
             self.writes += WRITES_SINCE_REDIS_8.splitlines()
+        self.writes += 4 * [line for line in self.writes if not CROSS_SLOT.search(line)]
         self.ranges = send(sources[0], "CLUSTER SLOTS") if len(sources) > 1 else []
         self.clocks = {port: f"clock{tag}" for port, tag in map(self._place, range(HOT_GROUPS))}
         self.sent_count = 0
