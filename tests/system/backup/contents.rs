@@ -32,7 +32,9 @@ fn assert_same_keys(source: &Node, target: &Node) {
             sorted(call(client, "KEYS *"), 1)
         });
         assert_eq!(keys, restored, "database {database}");
-        keys.iter().for_each(|key| assert_same_key(&mut one, &mut other, key));
+        for key in &keys {
+            assert_same_key(&mut one, &mut other, key);
+        }
     }
 }
 

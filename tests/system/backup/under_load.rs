@@ -99,7 +99,7 @@ fn a_backup_of_five_nodes_has_all_acknowledged_writes_and_no_torn_transaction() 
             assert_filled(&mut client, keys);
         }
         let [before, restored] = [before, restored].map(|it| it.iter().sum::<u64>());
-        show(&format!("{before} transactions before the backup, {restored} restored, none torn"));
+        show(&format!("{before} transactions before the backup, {restored} restored, none torn\n"));
         std::fs::remove_file(file).unwrap();
     }
 }

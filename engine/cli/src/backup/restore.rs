@@ -19,7 +19,7 @@ const PASSES_MAX: usize = 20;
 
 /// Checks that the target is empty, and loads the function libraries.
 pub(super) fn prepare(node: &mut Node, manifest: &Manifest) -> Result<(), BackupError> {
-    if find_missing(node, &Vec::from_iter(Slot::all()))?.is_none() {
+    if find_missing(node, &Slot::all().collect::<Vec<_>>())?.is_none() {
         return Err(BackupError::NotEmpty(node.name(), "keys, which FLUSHALL would delete"));
     }
     load_libraries(node, manifest)

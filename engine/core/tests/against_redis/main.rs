@@ -331,7 +331,8 @@ fn command_info_is_that_of_redis() {
             || ["command|getkeys", "command|getkeysandflags", "sinterstore", "zrank", "zrevrank"]
                 .contains(&command.name);
         // Redis has SENTINEL only in Sentinel mode.
-        if !later && !command.name.starts_with("sentinel") {
+        if !later && !command.name.starts_with("sentinel") && !command.name.starts_with("piccolo.")
+        {
             // Redis 7.0's tips let clients split MSETNX, which breaks atomicity; later tips do not.
             let fields = if command.name == "msetnx" { 7 } else { 8 };
             let mut expected = details(&theirs, fields);
