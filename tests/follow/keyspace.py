@@ -50,7 +50,7 @@ def now_millis():
     return int(time.time() * 1000)
 
 
-def call_leniently(client, commands):
+def _call_leniently(client, commands):
     """As `call_all`, with None for an error."""
     client.socket.sendall(b"".join(encode(*words) for words in commands))
     replies = [None] * len(commands)
@@ -82,7 +82,7 @@ def _values(client, keys):
     }
     hashes = {key: sorted(value[2]) for key, value in values.items() if value[0] == b"hash"}
     reads = [("HPEXPIRETIME", key, "FIELDS", len(names), *names) for key, names in hashes.items()]
-    for key, times in zip(hashes, call_leniently(client, reads), strict=True):
+    for key, times in zip(hashes, _call_leniently(client, reads), strict=True):
         values[key].append(times or [b"-1"] * len(hashes[key]))
     return values
 

@@ -13,8 +13,8 @@ from tests.harness.nodes import redis_cluster
 from tests.harness.waiting import PATIENCE, until
 
 KEY_COUNT = int(os.environ.get("PICCOLO_FOLLOW_KEYS", "2000"))
-# About a tenth of the commands change nothing.
-RATE = int(os.environ.get("PICCOLO_FOLLOW_RATE", 23_000 if IS_FULL else 1000))
+# About a sixth of the commands change nothing.
+RATE = int(os.environ.get("PICCOLO_FOLLOW_RATE", 25_000 if IS_FULL else 1000))
 MEASURED_SECONDS = 20 if IS_FULL else 0.4
 SEED = int(os.environ.get("PICCOLO_FOLLOW_SEED") or random.getrandbits(32))
 
@@ -53,11 +53,13 @@ def test_the_copy_is_equal_after_writes_and_a_lost_link(name, stack, start_sourc
     run(command(sources[0], target, "--verify"), 0, ": 0 differences")
     verified = time.monotonic()
     key_count = assert_equal(sources, target)
+    rate = workload.sent_count / (stopped - start)
     print(
-        f"{name}: {key_count} keys equal; {workload.sent_count / (stopped - start):.0f} commands/s;"
+        f"{name}: {key_count} keys equal; {rate:.0f} commands/s;"
         f" in sync after {synced - start:.1f} s; lag median {sorted(lags)[len(lags) // 2]} ms,"
         f" max {max(lags)} ms; cut-over {safe - stopped:.1f} s; --verify {verified - safe:.1f} s"
     )
     assert key_count >= KEY_COUNT
     assert [info(sources[0], it) for it in ("sync_full", "sync_partial_ok")] == ["1", "1"]
+    assert not IS_FULL or rate > 0.95 * RATE, "the machine is too busy for this rate"
     assert not IS_FULL or max(lags) < 1000

@@ -8,7 +8,8 @@ import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
 
-from tests.follow.keyspace import call_leniently, now_millis, send
+from tests.follow.keyspace import now_millis, send
+from tests.harness.resp import encode
 
 # `@` stands for the number of a group of keys, `#` for a digit, and `%` for a short TTL.
 KEYS_PER_GROUP = 10
@@ -81,9 +82,11 @@ class Workload:
             while not stop.wait(start + self.sent_count / rate - time.monotonic()):
                 counts = [min(HOT_GROUPS, self.group_count), self.group_count] * 50
                 groups = map(self.random.randrange, counts)
-                self._send(clients, [(self.random.choice(self.writes), it) for it in groups])
+                lines = [(self.random.choice(self.writes), it) for it in groups]
+                # Encoding each command anew is too slow for a high rate.
+                self._send(clients, lines, repeats=1 + rate // 7000)
 
-    def _send(self, clients, lines):
+    def _send(self, clients, lines, repeats=1):
         batches = {port: [("SET", key, now_millis())] for port, key in self.clocks.items()}
         for line, group in lines:
             port, tag = self._place(group)
@@ -91,9 +94,11 @@ class Workload:
             text = line.replace("@", tag).replace("#", str(number % 10)).replace("%", str(number))
             batches[port] += [words.split() for words in text.encode().split(b";")]
         for port, batch in batches.items():
-            # A RENAME fails if its key has just expired.
-            call_leniently(clients[port], batch)
-            self.sent_count += len(batch)
+            commands = b"".join(encode(*words) for words in batch) * repeats
+            clients[port].socket.sendall(commands + encode("PING"))
+            self.sent_count += len(batch) * repeats
+        # Errors are ignored: a RENAME fails if its key has just expired.
+        assert all(b"+PONG\r\n" in client.file for client in clients.values())
 
     def _place(self, group):
         """The port of the group's master, and the suffix of its keys."""
