@@ -202,3 +202,38 @@ struct Close {             # ends a snapshot
   committed @2 :Version;
   config @3 :Config;
 }
+
+# A message that compares two replicas (feature bit 26; docs/catching-up.md). It is the `records`
+# of a `piece` of snapshot 0, which keeps it in order with the slot's other messages.
+struct Comparison {
+  id @0 :UInt64;             # the snapshot's id, or the number of a scrub query
+  union {
+    baseQuery @1 :Void;      # requests `base` again; an `open` whose id has bit 63 set implies it
+    base :group {            # the replica to which the sender will apply the snapshot as a diff
+      era @2 :UInt64;
+      last @3 :UInt64;       # a packed version; 0 if the sender needs all entries
+    }
+    refused @4 :Void;        # the sender is not receiving this snapshot, or its base has changed
+    rangeQuery :group {
+      first @5 :UInt64;      # an inclusive range of key hashes
+      last @6 :UInt64;
+      digests @7 :List(UInt64);
+    }
+    range :group {           # may end before the queried range does
+      first @8 :UInt64;
+      last @9 :UInt64;
+      differences @10 :Data;
+    }
+    expected @11 :UInt64;    # the slot's first checksum once the diff is applied
+    checksumQuery @12 :ChecksumQuery;
+    checksum @13 :UInt64;
+    damaged @14 :Void;       # the receiver's checksum differs from that of the other replicas
+  }
+}
+
+struct ChecksumQuery {
+  last @0 :UInt64;           # a packed version; only a replica at exactly this version answers
+  hash @1 :UInt64;           # where the checksum starts: a key's hash,
+  place @2 :UInt64;          # a place in its collection,
+  database @3 :UInt8;        # and its database
+}

@@ -22,6 +22,7 @@
 
 pub mod arena;
 pub mod collection;
+pub mod comparison;
 pub mod database;
 mod deprecated;
 pub mod features;

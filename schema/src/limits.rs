@@ -42,6 +42,17 @@ pub const OFFERED_BYTES_MIN: usize = if cfg!(feature = "few-slots") { 12 } else 
 /// in simulations.
 pub const PACKED_ELEMENTS_MAX: usize = if cfg!(feature = "few-slots") { 4 } else { 128 };
 
+/// A slot of at least this size is offered as a diff. Below it, the extra messages would cost more
+/// than they save. Small in simulations.
+pub const DIFFED_SLOT_BYTES_MIN: usize = if cfg!(feature = "few-slots") { 1 } else { 1 << 10 };
+
+/// The entries that one round trip of a comparison covers: about a millisecond of work. Small in
+/// simulations.
+pub const LISTING_BYTES_TARGET: usize = if cfg!(feature = "few-slots") { 256 } else { 1 << 20 };
+
+/// The records of a diff that are applied in one turn. Small in simulations.
+pub const DIFF_PART_BYTES_TARGET: usize = if cfg!(feature = "few-slots") { 64 } else { 1 << 20 };
+
 /// The maximum size of a replicated change: what fits in a frame.
 pub const CHANGE_BYTES_MAX: usize = COMMAND_BYTES_MAX;
 
