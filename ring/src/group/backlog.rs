@@ -3,7 +3,7 @@
 
 use std::collections::VecDeque;
 
-use piccolo_schema::ids::Version;
+use piccolo_schema::ids::{Era, Version};
 use piccolo_schema::slot_message::{Change, ChangeKind, Changes, Records};
 
 use super::{Group, Role};
@@ -20,6 +20,9 @@ const LEADER_BACKLOG_DIVISOR: usize = 8;
 /// The upper limit of a leader's backlog for one slot, however large the slot is.
 const BACKLOG_BYTES_MAX: usize = 64 << 20;
 
+/// A retained backlog may always have this size. Beyond it, the leader's fraction applies.
+const RETAINED_BYTES_MIN: usize = 1 << 10;
+
 /// A follower keeps a backlog from this slot size on. A smaller snapshot takes milliseconds.
 const FOLLOWER_BACKLOG_SLOT_BYTES_MIN: usize = 1 << 20;
 /// A follower's backlog may hold the slot's size divided by this. A follower cannot see what the
@@ -27,7 +30,7 @@ const FOLLOWER_BACKLOG_SLOT_BYTES_MIN: usize = 1 << 20;
 /// size: enough for the changes in flight when a leader fails.
 const FOLLOWER_BACKLOG_DIVISOR: usize = 64;
 const FOLLOWER_BACKLOG_BYTES_MAX: usize = 8 << 20;
-/// From this length on, a follower's backlog shares a change's records instead of copying them.
+/// From this length on, a long-lived backlog shares a change's records instead of copying them.
 /// Shorter records may be a part of an arena's chunk, and would keep the whole chunk allocated.
 const UNCOPIED_RECORDS_BYTES_MIN: usize = 8 << 10;
 
@@ -44,6 +47,8 @@ pub(super) struct Backlog {
     bytes: usize,
     /// The size of the slot's data, from which the backlog's limit is derived.
     slot_bytes: usize,
+    /// Acknowledged changes are kept for a node that is restarting.
+    pub(super) is_retained: bool,
 }
 
 impl Group {
@@ -56,6 +61,41 @@ impl Group {
             _ if bytes < FOLLOWER_BACKLOG_SLOT_BYTES_MIN => self.follower_backlog = None,
             _ => self.follower_backlog.get_or_insert_default().slot_bytes = bytes,
         }
+    }
+
+    /// Makes a leader keep acknowledged changes too, for a voter that may return with its disk. That
+    /// ends when the backlog is full, or with the first config that has no placeholder.
+    pub fn retain_backlog(&mut self) {
+        if let Role::Leader(leader_state) = &mut self.role {
+            leader_state.backlog.is_retained = true;
+        }
+    }
+
+    /// Whether this leader has every change that a replica at this position lacks.
+    pub fn backlog_reaches(&self, era: Era, last: Version) -> bool {
+        era == self.era && self.write_backlog(last, 0, &mut Vec::new()).is_some()
+    }
+
+    /// Appends the records of the changes after `from`, until `output` has `bytes_target` bytes.
+    /// Returns the version that they reach; `None` unless this leader has all changes after `from`.
+    pub fn write_backlog(
+        &self,
+        from: Version,
+        bytes_target: usize,
+        output: &mut Vec<u8>,
+    ) -> Option<Version> {
+        let Role::Leader(leader_state) = &self.role else { return None };
+        if from != self.last {
+            for (prev, change) in leader_state.backlog.entries_after(from)? {
+                if output.len() >= bytes_target {
+                    return Some(*prev);
+                }
+                if let ChangeKind::Data(records) = &change.kind {
+                    output.extend_from_slice(records);
+                }
+            }
+        }
+        Some(self.last)
     }
 
     /// Keeps a change that this follower is about to apply, if the slot is large.
@@ -74,6 +114,7 @@ impl Group {
             let mut backlog = std::mem::take(&mut leader_state.backlog);
             backlog.limit_to(backlog.follower_bytes_max());
             backlog.changes.shrink_to_fit();
+            backlog.is_retained = false;
             self.follower_backlog = Some(Box::new(backlog));
         }
     }
@@ -87,7 +128,13 @@ impl Group {
 impl Backlog {
     /// Appends the change that follows `prev`, and drops the oldest beyond the leader's limit.
     pub(super) fn push_as_leader(&mut self, prev: Version, change: Change) {
-        self.append(prev, change);
+        if self.is_retained {
+            self.append(prev, unshared(&change));
+            let share = self.slot_bytes / LEADER_BACKLOG_DIVISOR;
+            self.is_retained = self.bytes <= share.clamp(RETAINED_BYTES_MIN, BACKLOG_BYTES_MAX);
+        } else {
+            self.append(prev, change);
+        }
         self.limit_to(
             (self.slot_bytes / LEADER_BACKLOG_DIVISOR).clamp(BACKLOG_BYTES_MIN, BACKLOG_BYTES_MAX),
         );
@@ -96,13 +143,7 @@ impl Backlog {
     /// Appends the change, copying short records, and drops the oldest beyond the follower's limit.
     /// A long newest change raises that limit, up to the leader's fraction of the slot.
     fn push_as_follower(&mut self, prev: Version, change: &Change) {
-        let kind = match &change.kind {
-            ChangeKind::Data(records) if records.len() < UNCOPIED_RECORDS_BYTES_MIN => {
-                ChangeKind::Data(Records::copy_from_slice(records))
-            }
-            other => other.clone(),
-        };
-        self.append(prev, Change { version: change.version, kind });
+        self.append(prev, unshared(change));
         // One long change is the likeliest to reach only one of the followers.
         let newest = change_bytes(change).min(self.slot_bytes / LEADER_BACKLOG_DIVISOR);
         self.limit_to(self.follower_bytes_max().max(newest));
@@ -130,8 +171,11 @@ impl Backlog {
         }
     }
 
-    /// Drops the changes that every follower has acknowledged.
+    /// Drops the changes that every follower has acknowledged, unless they are retained.
     pub(super) fn drop_acknowledged(&mut self, acked_by_all: Version) {
+        if self.is_retained {
+            return;
+        }
         while self.changes.front().is_some_and(|(_, change)| change.version <= acked_by_all) {
             self.drop_oldest();
         }
@@ -153,8 +197,12 @@ impl Backlog {
     /// The changes that follow `last`, if all of them are here. The match must be exact: a version
     /// between two others may be an uncommitted change of a deposed leader.
     pub(super) fn changes_after(&self, last: Version) -> Option<Changes> {
+        Some(self.entries_after(last)?.map(|(_, change)| change.clone()).collect())
+    }
+
+    fn entries_after(&self, last: Version) -> Option<impl Iterator<Item = &(Version, Change)>> {
         let start = self.changes.binary_search_by_key(&last, |(prev, _)| *prev).ok()?;
-        Some(self.changes.range(start..).map(|(_, change)| change.clone()).collect())
+        Some(self.changes.range(start..))
     }
 
     fn drop_oldest(&mut self) {
@@ -162,6 +210,17 @@ impl Backlog {
             self.bytes -= change_bytes(&change);
         }
     }
+}
+
+/// A copy of the change that keeps no arena's chunk allocated.
+fn unshared(change: &Change) -> Change {
+    let kind = match &change.kind {
+        ChangeKind::Data(records) if records.len() < UNCOPIED_RECORDS_BYTES_MIN => {
+            ChangeKind::Data(Records::copy_from_slice(records))
+        }
+        other => other.clone(),
+    };
+    Change { version: change.version, kind }
 }
 
 /// The length of the change's records plus a fixed overhead.

@@ -36,6 +36,7 @@ impl Group {
             if committed {
                 leader_state.previous_config = Some(self.config.clone());
             }
+            leader_state.backlog.is_retained &= config.voters.iter().copied().any(is_placeholder);
             for node in config.voters.iter().chain(&config.learners) {
                 if *node != self.me
                     && !is_placeholder(*node)

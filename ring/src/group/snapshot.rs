@@ -114,7 +114,7 @@ impl Group {
 
     /// Whether `snapshot` is the one being staged. A partial snapshot is discarded when the leader
     /// changes.
-    pub(super) fn is_staging(&self, snapshot: u64) -> bool {
+    pub fn is_staging(&self, snapshot: u64) -> bool {
         matches!(self.role, Role::Follower { staged_snapshot: Some(own), .. } if own == snapshot)
     }
 
