@@ -44,7 +44,7 @@ pub use piccolo_schema::limits::LONG_VALUE_BYTES_MIN;
 pub use policy::Policy;
 pub use prefetch::{prefetch, prefetch_slice};
 pub use table::{SlotTable, WALK_BITS};
-pub use tables::Tables;
+pub use tables::{Checksum, Listing, Tables};
 
 /// Unit tests use the allocator of the programs, except under valgrind.
 #[cfg(test)]

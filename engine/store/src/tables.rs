@@ -1,6 +1,9 @@
 //! The entries of one slot: a table for each database that has entries in it.
 
+mod checksum;
 mod chunks;
+mod diff;
+mod listing;
 mod renames;
 
 use piccolo_schema::database::Database;
@@ -11,6 +14,8 @@ use super::collection::{Collection, CollectionError, OwnedCollection};
 use super::keyspace::Key;
 use super::watches::Watches;
 use super::{KeyHasher, SlotTable};
+pub use checksum::Checksum;
+pub use listing::Listing;
 
 /// The tables of one slot. The table of the *selected* database is stored inline, not behind a
 /// pointer, so that a workload on one database pays nothing for the others.

@@ -112,12 +112,8 @@ impl LargeCollection {
     ) -> Option<u64> {
         let elements = &self.elements;
         if matches!(self.kind, Kind::List | Kind::Stream) {
-            let first = self.index_at_cursor(from);
-            let mut rest = (first..).zip(elements.elements_from(elements.location_of_index(first)));
-            rest.find(|&(index, element)| {
-                !visit(Operation::to_recreate_element(self.kind, index, element))
-            });
-            return rest.next().map(|(index, element)| self.cursor_at_index(index, element.name));
+            let (index, element) = self.walk_from_index(self.index_at_cursor(from), visit)?;
+            return Some(self.cursor_at_index(index, element.name));
         }
         let place_of = |element: Element<'_>| {
             elements.order.sort_key(element) >> (u64::BITS - SCAN_CURSOR_BITS)
@@ -148,6 +144,21 @@ impl LargeCollection {
             }
         });
         merged.find_map(|(it, at)| visit_or_stop(it, Operation::to_set(it, at)))
+    }
+
+    /// For a list or stream: visits elements from the index `first`, until `visit` returns false.
+    /// Returns the next element with its index.
+    pub(super) fn walk_from_index<'a>(
+        &'a self,
+        first: usize,
+        mut visit: impl FnMut(Operation<'a>) -> bool,
+    ) -> Option<(usize, Element<'a>)> {
+        let elements = &self.elements;
+        let mut rest = (first..).zip(elements.elements_from(elements.location_of_index(first)));
+        rest.find(|&(index, element)| {
+            !visit(Operation::to_recreate_element(self.kind, index, element))
+        });
+        rest.next()
     }
 
     /// For a list or stream: the number of elements before a place.

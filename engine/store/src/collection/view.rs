@@ -16,6 +16,9 @@ use super::small::{self, PackedExpiry};
 use crate::hash::KeyHasher;
 use crate::prefetch::{prefetch_slice, prefetch_slices};
 
+/// An upper bound on the bytes of an encoded operation besides its element's name and value.
+const OPERATION_OVERHEAD_BYTES_MAX: usize = 32;
+
 /// The elements under one key. Each has an index: in a list or sorted set the index that clients
 /// see, in a stream its rank by name, and otherwise an arbitrary one that is valid until the next
 /// change.
@@ -247,6 +250,43 @@ impl<'a> Collection<'a> {
             true
         });
         sum
+    }
+
+    /// A digest of about `bytes_target` bytes of elements, with their exact size and the next
+    /// place. In a list or stream the places are indexes, which are equal in all replicas.
+    pub(crate) fn checksum(
+        self,
+        hasher: &KeyHasher,
+        from: u64,
+        bytes_target: usize,
+    ) -> (u64, usize, Option<u64>) {
+        if from > 0 && self.may_be_packed_elsewhere(bytes_target) {
+            return self.checksum(hasher, 0, bytes_target);
+        }
+        let (mut sum, mut bytes, mut encoded) = (self.len as u64, 0, Vec::new());
+        let add = |operation: Operation<'_>| {
+            encoded.clear();
+            operation.write(&mut encoded);
+            sum = sum.wrapping_add(hasher.hash(&encoded));
+            bytes += encoded.len();
+            bytes < bytes_target
+        };
+        let next = match (self.large, self.kind) {
+            (Some(large), Kind::List | Kind::Stream) => large
+                .walk_from_index(self.len.min(from as usize), add)
+                .map(|(index, _)| index as u64),
+            (Some(large), _) => large.walk(from, add),
+            (None, _) => self.walk(0, add),
+        };
+        (sum, bytes, next)
+    }
+
+    /// Whether another replica may store these elements packed, where places do not apply.
+    fn may_be_packed_elsewhere(self, bytes_target: usize) -> bool {
+        let bytes = |element: Element<'_>| {
+            OPERATION_OVERHEAD_BYTES_MAX + element.name.len() + element.value.len()
+        };
+        self.len <= small::PACKED_FIELDS_MAX && self.iter().map(bytes).sum::<usize>() < bytes_target
     }
 
     /// Like [`LargeCollection::walk`]; a small collection is visited whole. Includes hidden fields.

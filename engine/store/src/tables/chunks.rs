@@ -22,13 +22,7 @@ impl Tables {
         bytes_target: usize,
         output: &mut Vec<u8>,
     ) -> Option<Cursor> {
-        let mut chunk = ChunkWriter {
-            hasher,
-            bytes_target,
-            output,
-            operations: Vec::new(),
-            resume_cursor: None,
-        };
+        let mut chunk = ChunkWriter::new(hasher, bytes_target, output);
         let end = if from.place > 0 {
             self.iter().for_each(|source| chunk.resume_collections(source, from));
             Some(from.below)
@@ -50,6 +44,27 @@ impl Tables {
             self.write_all_tables(&mut chunk, from.below)
         };
         chunk.resume_cursor.or(end.map(Cursor::from))
+    }
+
+    /// As [`Self::write_chunk`], for only the keys with this hash.
+    pub(super) fn write_entries_with_hash(
+        &self,
+        hasher: &KeyHasher,
+        hash: u64,
+        bytes_target: usize,
+        output: &mut Vec<u8>,
+    ) -> Option<Cursor> {
+        let mut chunk = ChunkWriter::new(hasher, bytes_target, output);
+        let after = hash.checked_add(1).map(Cursor::from);
+        for source in self.iter() {
+            source.1.walk(hasher, hash, |entry_hash, entry| {
+                if entry_hash == hash {
+                    chunk.write_entry(source, entry, after);
+                }
+                false
+            });
+        }
+        chunk.resume_cursor.or(after)
     }
 
     /// Writes every table's entries up to one common hash, and returns it; `None` at the end.
@@ -114,7 +129,11 @@ struct ChunkWriter<'a> {
     resume_cursor: Option<Cursor>,
 }
 
-impl ChunkWriter<'_> {
+impl<'a> ChunkWriter<'a> {
+    fn new(hasher: &'a KeyHasher, bytes_target: usize, output: &'a mut Vec<u8>) -> Self {
+        Self { hasher, bytes_target, output, operations: Vec::new(), resume_cursor: None }
+    }
+
     /// Writes an entry: whole, or from the place of `inside`, a cursor directly after its key.
     #[inline]
     fn write_entry(

@@ -38,7 +38,7 @@ impl Tables {
         while let Some((database, record)) = record::take_next(&mut records).ok()? {
             let has = |key| is_behind(key) && !lacking.contains(&(database, key));
             let Record::Rename(rename) = record else {
-                if record.key().is_none_or(has) {
+                if record.key().map_or(cursor.below > 0, has) {
                     record.write_in(database, &mut behind);
                 }
                 continue;
