@@ -12,6 +12,8 @@ const CHECKPOINT_END_TAG: u8 = 4;
 /// The tag of the item that records a slot's new era or term, with unchanged entries.
 const SLOT_POSITION_TAG: u8 = 5;
 const SLOT_DROPPED_TAG: u8 = 6;
+const DIFF_PART_TAG: u8 = 7;
+const DIFF_END_TAG: u8 = 8;
 /// The database byte of an item is always 0: records name their own database.
 const UNUSED_DATABASE_BYTE: u8 = 0;
 
@@ -32,6 +34,10 @@ pub(super) enum WalItem<'a> {
     Position(SlotPosition),
     /// The node no longer holds the slot.
     Dropped,
+    /// The next records of a diff. The first part discards those of an unfinished diff.
+    DiffPart { is_first: bool, records: &'a [u8] },
+    /// Completes a diff, which brings the slot to this position.
+    DiffEnd(SlotPosition),
 }
 
 impl<'a> WalItem<'a> {
@@ -57,12 +63,18 @@ impl<'a> WalItem<'a> {
                 write_length_prefixed(records, to);
             }
             Self::Dropped => begin(SLOT_DROPPED_TAG),
+            Self::DiffPart { is_first, records } => {
+                begin(DIFF_PART_TAG);
+                to.push(is_first.into());
+                write_length_prefixed(records, to);
+            }
             Self::CheckpointEnd(SlotPosition { era, last })
+            | Self::DiffEnd(SlotPosition { era, last })
             | Self::Position(SlotPosition { era, last }) => {
-                begin(if matches!(self, Self::Position(_)) {
-                    SLOT_POSITION_TAG
-                } else {
-                    CHECKPOINT_END_TAG
+                begin(match self {
+                    Self::Position(_) => SLOT_POSITION_TAG,
+                    Self::DiffEnd(_) => DIFF_END_TAG,
+                    _ => CHECKPOINT_END_TAG,
                 });
                 to.extend(era.0.to_le_bytes());
                 to.extend(last.packed().to_le_bytes());
@@ -88,6 +100,10 @@ impl<'a> WalItem<'a> {
             CHECKPOINT_END_TAG => Self::CheckpointEnd(read_position(from)?),
             SLOT_POSITION_TAG => Self::Position(read_position(from)?),
             SLOT_DROPPED_TAG => Self::Dropped,
+            DIFF_PART_TAG => {
+                Self::DiffPart { is_first: from.u8()? != 0, records: from.length_prefixed()? }
+            }
+            DIFF_END_TAG => Self::DiffEnd(read_position(from)?),
             _ => return None,
         };
         Some((slot, item))

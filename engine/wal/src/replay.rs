@@ -30,6 +30,8 @@ pub struct ReplayedSlot {
     /// The era and last version that the entries reflect.
     pub position: SlotPosition,
     partial_checkpoint: Option<Box<PartialCheckpoint>>,
+    /// The parts of a diff that has not completed, and may never complete.
+    diff_parts: Vec<Vec<u8>>,
     /// Whether a checkpoint has started in a rewrite that must be resumed.
     checkpoint_began_in_rewrite: bool,
     /// Whether the unfinished WAL rewrite already has a complete checkpoint of this slot.
@@ -140,6 +142,21 @@ impl ReplayedSlot {
                 if let Some(checkpoint) = &mut self.partial_checkpoint {
                     apply_records_below_hash(&mut checkpoint.table, hasher, records, None)?;
                     (checkpoint.hash_cursor, checkpoint.awaits_chunk) = (cursor, false);
+                }
+            }
+            WalItem::DiffPart { is_first, records } => {
+                if is_first {
+                    self.diff_parts.clear();
+                }
+                self.diff_parts.extend(self.table.is_some().then(|| records.to_vec()));
+            }
+            // Without a table, a checkpoint that began after the diff follows.
+            WalItem::DiffEnd(position) => {
+                (self.position, self.partial_checkpoint) = (position, None);
+                if let Some(table) = &mut self.table {
+                    for part in self.diff_parts.drain(..) {
+                        apply_records_below_hash(table, hasher, &part, None)?;
+                    }
                 }
             }
             WalItem::Position(position) => self.position = position,

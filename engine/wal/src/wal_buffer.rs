@@ -3,6 +3,7 @@
 
 mod backoff;
 mod checkpoints;
+mod diffs;
 mod incremental;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -72,6 +73,8 @@ pub struct WalBuffer {
     checkpoint_backoff: Backoff,
     /// Slots that already have a checkpoint in the current rewrite.
     pub rewritten_slots: SlotSet,
+    /// The slots to which a diff is being applied, each with the number of parts logged.
+    open_diffs: BTreeMap<Slot, usize>,
     /// Scratch buffer for the records of one chunk.
     chunk_scratch: Vec<u8>,
     /// The time at which the shard's latest turn began or ended.
@@ -103,6 +106,7 @@ impl WalBuffer {
             unlogged_since: UnixMillis(0),
             incremental_checkpoints: BTreeMap::new(),
             checkpoint_backoff: Backoff::default(),
+            open_diffs: BTreeMap::new(),
             chunk_scratch: Vec::new(),
             now: Now::default(),
         }
@@ -123,14 +127,16 @@ impl WalBuffer {
     /// Records that a slot has entered a new era or term, unless it is unlogged. Under `always`,
     /// this counts as a change that awaits an fsync.
     pub fn log_new_position(&mut self, slot: Slot, position: SlotPosition) {
-        self.log_resumed_position(slot, position);
-        self.track_logged_change(slot, position.last, 0);
+        if !self.open_diffs.contains_key(&slot) {
+            self.log_resumed_position(slot, position);
+            self.track_logged_change(slot, position.last, 0);
+        }
     }
 
-    /// Records the position of a slot that resumes from the WAL, unless it is unlogged. Nothing
-    /// waits for this item.
+    /// Records the position of a slot that resumes from the WAL or has a new config, unless it is
+    /// unlogged or amid a diff. Nothing waits for this item.
     pub fn log_resumed_position(&mut self, slot: Slot, position: SlotPosition) {
-        if !self.is_unlogged(slot) {
+        if !self.is_unlogged(slot) && !self.open_diffs.contains_key(&slot) {
             WalItem::Position(position).write(slot, &mut self.open_block.bytes);
         }
     }
@@ -211,7 +217,7 @@ impl WalBuffer {
         if self.may_checkpoint_unlogged() {
             self.checkpoint_unlogged_slots(slots);
         }
-        if self.rewrite.is_some() {
+        if self.rewrite.is_some() && !self.has_open_diffs() {
             self.continue_rewrite(slots);
         }
         if self.has_items() {
@@ -255,7 +261,7 @@ impl WalBuffer {
     #[inline]
     pub fn require_format_for(&mut self, tables: &Tables) {
         if tables.had_field_expiry() {
-            self.open_block.format_min = FIELD_EXPIRY_FORMAT;
+            self.open_block.format_min = self.open_block.format_min.max(FIELD_EXPIRY_FORMAT);
         }
     }
 
@@ -383,7 +389,8 @@ impl WalBuffer {
         } else {
             Moment::NEVER
         };
-        let rewrite = self.rewrite.map_or(Moment::NEVER, |it| it.deadline(self.now.moment));
+        let rewrite = self.rewrite.filter(|_| !self.has_open_diffs());
+        let rewrite = rewrite.map_or(Moment::NEVER, |it| it.deadline(self.now.moment));
         catch_up_due.min(rewrite).min(self.seal_deadline.unwrap_or(Moment::NEVER))
     }
 }

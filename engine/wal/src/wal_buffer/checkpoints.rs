@@ -122,6 +122,7 @@ impl WalBuffer {
     /// Records that the node no longer holds a slot, and clears its unlogged mark and checkpoint.
     pub fn log_dropped(&mut self, slot: Slot) {
         self.reset_slot(slot);
+        self.open_diffs.remove(&slot);
         WalItem::Dropped.write(slot, &mut self.open_block.bytes);
     }
 
@@ -131,6 +132,11 @@ impl WalBuffer {
         if self.incremental_checkpoints.remove(&slot).is_some() {
             self.checkpoint_backoff.on_checkpoint_ended(self.now.moment);
         }
+        self.restart_rewrite_checkpoint(slot);
+    }
+
+    /// Discards the progress of the rewrite's checkpoint, if it is of this slot.
+    pub(super) fn restart_rewrite_checkpoint(&mut self, slot: Slot) {
         if let Some(rewrite) = &mut self.rewrite {
             rewrite.current_checkpoint.take_if(|(in_progress, _)| *in_progress == slot);
         }
@@ -172,10 +178,11 @@ impl WalBuffer {
                     .values()
                     .any(IncrementalCheckpoint::must_write_chunk))
             && self.fault().is_none()
+            && !self.has_open_diffs()
     }
 
     /// Whether the unsynced bytes are below half of their limit.
-    pub(super) fn has_spare_capacity(&self) -> bool {
+    pub fn has_spare_capacity(&self) -> bool {
         self.unsynced.bytes() < self.unsynced.bytes_max() / 2
     }
 
