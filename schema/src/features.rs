@@ -87,6 +87,9 @@ pub const FIELD_EXPIRY: u64 = 1 << 24;
 /// The node has function libraries.
 pub const FUNCTIONS: u64 = 1 << 25;
 
+/// The node compares replicas: it receives diffs, and answers the queries of the scrub.
+pub const COMPARISONS: u64 = 1 << 26;
+
 /// The node has `PICCOLO.DUMP`.
 pub const DUMP_FORMATS: u64 = 1 << 29;
 
@@ -99,6 +102,7 @@ pub const SUPPORTED: u64 = DATABASES
     | KEY_COUNTS
     | BACKUPS
     | COLLECTIONS
+    | COMPARISONS
     | ACTIVITY_REPORTS
     | SHORT_HEARTBEATS
     | SHORT_CURSORS

@@ -1,5 +1,6 @@
 //! The invariants of a simulated cluster, and the check for whether it has settled.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use piccolo_core::shard::SlotProbe;
@@ -32,6 +33,8 @@ pub struct Checkers {
     pub allow_slow_replies: bool,
     /// Checks that acknowledged writes are on two hosts.
     pub replicas: ReplicaCheck,
+    /// For each shard that has run: its diffs sent from a backlog, sent by comparison, and applied.
+    diffs: BTreeMap<(NodeId, usize), [u64; 3]>,
 }
 
 impl Checkers {
@@ -44,6 +47,19 @@ impl Checkers {
     pub fn record_routes(&mut self, routes: &[Route]) {
         for route in routes {
             self.record_leader(route.slot, (route.era, route.term), route.leader);
+        }
+    }
+
+    /// The diffs so far: sent from a backlog, sent by comparison, and applied.
+    pub fn diffs(&self) -> [usize; 3] {
+        [0, 1, 2].map(|kind| self.diffs.values().map(|counts| counts[kind] as usize).sum())
+    }
+
+    fn record_diffs(&mut self, instance: &Instance) {
+        for (index, shard_thread) in instance.shards.iter().enumerate() {
+            let gauges = shard_thread.shard.probe().comparison_gauges();
+            let counts = [&gauges.backlog_diffs, &gauges.compared_diffs, &gauges.applied_diffs];
+            self.diffs.insert((instance.node.me(), index), counts.map(|count| count.get()));
         }
     }
 
@@ -67,6 +83,11 @@ impl Instance {
     pub fn probe(&self, slot: Slot) -> Option<SlotProbe<'_>> {
         let shard = slot.index() % self.shards.len();
         self.shards[shard].shard.probe().slot(slot)
+    }
+
+    /// Whether the slot's entries in this process do not match its position yet.
+    pub fn is_applying_diff(&self, slot: Slot) -> bool {
+        self.shards[slot.index() % self.shards.len()].shard.probe().is_applying_diff(slot)
     }
 
     /// Whether this process counts the slot correctly in its status.
@@ -150,6 +171,7 @@ impl World {
                 let right =
                     shards.all(|shard_thread| shard_thread.shard.probe().is_tally_correct());
                 assert!(right, "host {} holds something else than it counts", host.index);
+                host.instance.iter().for_each(|instance| self.checkers.record_diffs(instance));
             }
         }
         for slot in Slot::all().skip(part).step_by(PARTS) {
@@ -195,7 +217,8 @@ impl World {
     pub fn check_contents(&self, slot: Slot) {
         let mut seen: Vec<(SlotProbe<'_>, u64)> = Vec::new();
         for instance in self.hosts.iter().filter_map(|host| host.instance.as_ref()) {
-            let Some(probe) = instance.probe(slot) else { continue };
+            let probe = instance.probe(slot).filter(|_| !instance.is_applying_diff(slot));
+            let Some(probe) = probe else { continue };
             let contents = instance.contents_hash(slot);
             for (other, other_contents) in &seen {
                 let same = other.era == probe.era && other.last == probe.last;

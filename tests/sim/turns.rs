@@ -137,7 +137,12 @@ impl World {
                         self.network.close(&mut self.time, connection, end);
                     }
                 }
-                Action::Warn(text) => self.warn(id.host, text),
+                Action::Warn(text) => {
+                    // Shards compare checksums after each diff and in the scrub.
+                    let damaged = shard_thread.shard.probe().comparison_gauges().damaged.get();
+                    assert!(damaged == 0, "host {}: {text}\n{}", id.host, self.describe());
+                    self.warn(id.host, text);
+                }
             }
         }
     }

@@ -47,6 +47,7 @@ pub use context::control::{Action, Control, ShardConfig};
 pub use context::members::{Members, NodeView, PeerView, PollMembers, PollMode, TargetPlacement};
 pub use context::settings::{Acks, Atomicity, DEFAULT_SENTINEL_NAME, ListenerSettings};
 pub use maintenance::migration::budget::MigrationBudget;
+pub use maintenance::scrub::DEFAULT_SCRUB_BYTES_PER_SECOND;
 pub use mesh::batch::MeshBatch;
 pub use mesh::work::{DEADLINE, LEADER_WAIT_MAX};
 pub use piccolo_command::script::timer::ScriptTime;
@@ -134,6 +135,11 @@ impl Shard {
     pub fn set_listener_settings(&mut self, listener_settings: ListenerSettings) {
         self.env.context.settings.listeners = listener_settings;
         self.env.context.update_node_password();
+    }
+
+    /// Sets the rate at which the whole node compares its led slots with their followers; 0 for off.
+    pub fn set_scrub_rate(&mut self, bytes_per_second: u64) {
+        self.maintenance.scrub.bytes_per_second = bytes_per_second;
     }
 
     /// Sets which commands run as transactions across slots. The default is [`Atomicity::Multi`].
@@ -316,7 +322,7 @@ impl Shard {
     #[inline]
     pub fn take_block(&mut self, all: bool) -> Option<Block> {
         if all {
-            self.slots.seal_wal_for_shutdown();
+            self.slots.seal_wal_for_shutdown(&mut self.env);
         }
         self.slots.feed.disk.as_mut()?.wal.take_block()
     }

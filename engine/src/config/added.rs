@@ -4,7 +4,8 @@
 use std::path::PathBuf;
 
 use clap::{Arg, ArgAction, ArgMatches, value_parser};
-use piccolo_core::shard::{Atomicity, DEFAULT_SENTINEL_NAME};
+use piccolo_core::shard::{Atomicity, DEFAULT_SCRUB_BYTES_PER_SECOND, DEFAULT_SENTINEL_NAME};
+use piccolo_program::byte_count::ByteCount;
 use piccolo_program::logger::LogFormat;
 use piccolo_store::keyspace::EventClasses;
 use toml::Value;
@@ -16,6 +17,7 @@ const SENTINEL_NAME_FLAG: &str = "sentinel-name";
 const EVENTS_FLAG: &str = "notify-keyspace-events";
 const ATOMICITY_FLAG: &str = "atomicity";
 const ACL_FILE_FLAG: &str = "aclfile";
+const SCRUB_RATE_FLAG: &str = "scrub-bytes-per-second";
 const SENTINEL_NAME_BYTES_MAX: usize = 64;
 
 /// The settings that were added after the first release. `None` means not given.
@@ -32,6 +34,8 @@ pub struct AddedSettings {
     pub atomicity: Option<Atomicity>,
     /// `--aclfile`.
     pub acl_file: Option<PathBuf>,
+    /// `--scrub-bytes-per-second`.
+    pub scrub_bytes_per_second: Option<u64>,
     /// The `--tls-*` flags.
     pub tls: TlsSettings,
 }
@@ -72,6 +76,15 @@ impl AddedSettings {
             .help("Users for the whole cluster, in the format of Redis' ACL file")
     }
 
+    pub(super) fn scrub_rate_flag() -> Arg {
+        Arg::new(SCRUB_RATE_FLAG)
+            .long(SCRUB_RATE_FLAG)
+            .env(env_unless_empty("PICCOLO_SCRUB_BYTES_PER_SECOND"))
+            .value_name("BYTES")
+            .value_parser(|text: &str| text.parse().map(|ByteCount(bytes)| bytes))
+            .help("Bytes per second to compare with other replicas; 0 for off [default: 256k]")
+    }
+
     /// The settings in a parsed command, or in its subcommand.
     pub fn from_parsed_args(matches: &ArgMatches) -> Self {
         let matches = matches.subcommand().map_or(matches, |(_, subcommand)| subcommand);
@@ -82,6 +95,7 @@ impl AddedSettings {
             event_classes: matches.try_get_one(EVENTS_FLAG).ok().flatten().copied(),
             atomicity: matches.try_get_one(ATOMICITY_FLAG).ok().flatten().copied(),
             acl_file: matches.try_get_one(ACL_FILE_FLAG).ok().flatten().cloned(),
+            scrub_bytes_per_second: matches.try_get_one(SCRUB_RATE_FLAG).ok().flatten().copied(),
             tls: TlsSettings::from_parsed_args(matches),
         }
     }
@@ -94,6 +108,7 @@ impl AddedSettings {
             event_classes: self.event_classes.or(lower.event_classes),
             atomicity: self.atomicity.or(lower.atomicity),
             acl_file: self.acl_file.or(lower.acl_file),
+            scrub_bytes_per_second: self.scrub_bytes_per_second.or(lower.scrub_bytes_per_second),
             tls: self.tls.over(lower.tls),
         }
     }
@@ -106,11 +121,14 @@ impl AddedSettings {
         let events = self.event_classes.map(|classes| classes.to_string().into());
         let acl_file = self.acl_file.as_ref().map(|path| path.display().to_string().into());
         let word = |atomicity: Atomicity| Value::from(atomicity.to_string());
+        let bytes = |bytes| Value::from(ByteCount(bytes).to_string());
+        let scrub_rate = self.scrub_bytes_per_second.map(bytes);
         self.log_format.unwrap_or_default().to_toml()
             + &line(SENTINEL_NAME_FLAG, names, vec![DEFAULT_SENTINEL_NAME].into())
             + &line(EVENTS_FLAG, events, "".into())
             + &line(ATOMICITY_FLAG, self.atomicity.map(word), word(Atomicity::default()))
             + &line(ACL_FILE_FLAG, acl_file, "".into())
+            + &line(SCRUB_RATE_FLAG, scrub_rate, bytes(DEFAULT_SCRUB_BYTES_PER_SECOND))
             + &self.tls.to_toml()
     }
 }

@@ -48,6 +48,7 @@ pub struct ServeFlags {
 #[command(arg = LogFormat::flag("PICCOLO_LOG_FORMAT").help_heading(PROCESS))]
 #[command(args = AddedSettings::client_flags().map(|flag| flag.help_heading(CLIENTS)))]
 #[command(arg = AddedSettings::acl_file_flag().help_heading(ACCESS))]
+#[command(arg = AddedSettings::scrub_rate_flag().help_heading(REBALANCING))]
 #[command(args = TlsSettings::flags())]
 pub struct Settings {
     /// Whether the node bootstraps a cluster or joins one.

@@ -80,6 +80,9 @@ impl ShardFactory<'_> {
             max: config.script_time_max,
             clock: Some(clock::thread_cpu_time),
         });
+        if let Some(bytes_per_second) = added.scrub_bytes_per_second {
+            shard.set_scrub_rate(bytes_per_second);
+        }
         shard.set_atomicity(added.atomicity.unwrap_or_default());
         if let Some(names) = &added.sentinel_names {
             shard.set_sentinel_names(names);

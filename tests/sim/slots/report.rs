@@ -37,6 +37,10 @@ pub fn rows(seeds: Range<u64>, jobs: usize, on_progress: impl Fn(u64) + Sync) ->
     ];
     rows.extend(faults.iter().map(|(fault, count)| row(&format!("{fault:?}"), count.to_string())));
     rows.extend([
+        row("diffs from a backlog", sum(|outcome| outcome.diffs[0])),
+        row("diffs by comparison", sum(|outcome| outcome.diffs[1])),
+        row("diffs applied and verified", sum(|outcome| outcome.diffs[2])),
+        row("power cuts amid a diff", sum(|outcome| outcome.power_cuts_amid_diff)),
         row("links torn", sum(|outcome| outcome.link_resets)),
         row("crash, until every slot is served, at most", format!("{:.2} s", outage.as_secs_f64())),
         // The first violation aborts the program.

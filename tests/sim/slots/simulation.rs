@@ -53,6 +53,10 @@ pub struct Outcome {
     pub faults: BTreeMap<Fault, usize>,
     /// Connections between nodes that were reset.
     pub link_resets: usize,
+    /// Diffs sent from a backlog, sent by comparison, and applied.
+    pub diffs: [usize; 3],
+    /// Power cuts of a host that had applied only a part of a diff.
+    pub power_cuts_amid_diff: usize,
     /// The longest time after a crash until every slot was served again.
     pub outage: Duration,
     /// The virtual time that the run took.
@@ -347,6 +351,7 @@ impl Simulation {
             Err(details) => panic!("{details}\n{}", world.describe()),
         }
         outcome.replicated = world.checkers.replicas.checked;
+        outcome.diffs = world.checkers.diffs();
         outcome.keys = world.shared_keys.keys();
         outcome.calls = world.shared_keys.calls();
         outcome.calls_on_collections = world.shared_keys.calls_on_collections();

@@ -3,6 +3,7 @@
 //! Each job does about a millisecond of work in a turn, and reports when it needs the next turn.
 
 mod census;
+mod comparisons;
 mod defrag;
 mod directory;
 mod elections;
@@ -11,7 +12,9 @@ pub(crate) mod migration;
 mod recovery;
 mod retransmits;
 mod route_digests;
+pub(crate) mod scrub;
 
+use piccolo_schema::comparison::COMPARISON_SNAPSHOT;
 use piccolo_schema::ids::NodeId;
 use piccolo_schema::slot_message::{Body, SlotMessage};
 use piccolo_schema::time::Moment;
@@ -32,6 +35,7 @@ use migration::Migrations;
 use recovery::Recovery;
 use retransmits::Retransmits;
 use route_digests::RouteDigestSender;
+use scrub::Scrub;
 
 /// The background jobs of one shard.
 #[derive(Debug)]
@@ -51,6 +55,7 @@ pub(crate) struct Maintenance {
     /// Removes former nodes from the subscription directory.
     directory_sweep: DirectorySweep,
     defrag: Defrag,
+    pub(crate) scrub: Scrub,
 }
 
 impl Maintenance {
@@ -66,6 +71,7 @@ impl Maintenance {
             expiry: Expiry::new(),
             directory_sweep: DirectorySweep::default(),
             defrag: Defrag::new(),
+            scrub: Scrub::new(),
         }
     }
 
@@ -111,6 +117,10 @@ impl Maintenance {
                 self.migrations.queue.record_transfer(message.slot, from, env.context.now.moment);
             }
             Body::Vote { pre } => self.elections.on_vote(message.slot, pre),
+            Body::Piece { snapshot: COMPARISON_SNAPSHOT, ref records } => {
+                self.on_comparison(slots, env, from, message, records);
+                return true;
+            }
             _ => {}
         }
         self.recovery.intercept_message(slots, env, from, message)
@@ -160,6 +170,7 @@ impl Maintenance {
         self.recovery.poll_next_slot_range(slots, env);
         self.route_digest_sender.send_if_due(slots, env);
         self.directory_sweep.tick(slots, env);
+        self.scrub.tick(slots, env);
         self.expiry.next_sweep_at = env.context.now.moment;
     }
 
@@ -184,6 +195,9 @@ impl Maintenance {
         }
         if self.migrations.run(slots, env) {
             self.census.invalidate();
+        }
+        if now >= slots.diff_applications.next_step_at {
+            slots.continue_diffs(env);
         }
         if now >= self.defrag.next_step_at {
             self.defrag.step(slots, &env.context);
@@ -246,6 +260,7 @@ impl Maintenance {
         }
         let migrations = self.migrations.deadline(slots, context, self.retransmits.deadline(now));
         let next_step_at = self.defrag.next_step_at.min(self.expiry.next_sweep_at);
+        let next_step_at = next_step_at.min(slots.diff_applications.next_step_at);
         migrations.min(next_step_at).min(self.census.deadline())
     }
 }

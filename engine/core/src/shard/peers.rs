@@ -16,6 +16,7 @@ pub(crate) mod unauthenticated;
 use std::collections::{BTreeSet, VecDeque};
 
 use piccolo_ring::group::Lane;
+use piccolo_schema::features::COMPARISONS;
 use piccolo_schema::ids::NodeId;
 use piccolo_schema::link::{Batch, Fetch};
 use piccolo_schema::slot_message::{Route, SlotMessage};
@@ -94,6 +95,11 @@ impl Peers {
     /// Whether a node is a peer, whether or not a link to it is open.
     pub(crate) fn contains(&self, id: NodeId) -> bool {
         self.nodes.iter().any(|peer| peer.id == id)
+    }
+
+    /// Whether a peer receives diffs and answers the queries of the scrub.
+    pub(crate) fn compares(&self, id: NodeId) -> bool {
+        self.nodes.iter().any(|peer| peer.id == id && peer.features & COMPARISONS != 0)
     }
 
     /// The batch that is sent to a peer at the end of the turn, if the link is open.

@@ -8,6 +8,7 @@ use piccolo_schema::time::Moment;
 use crate::shard::env::ShardEnv;
 use crate::shard::maintenance::Maintenance;
 use crate::shard::slots::Slots;
+use crate::stats::comparisons::ComparisonGauges;
 
 /// The current state of one replica.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -70,6 +71,16 @@ impl<'a> Probe<'a> {
     /// the order of the writes.
     pub fn contents(&self, slot: Slot) -> u64 {
         self.slots.local_slots[self.slots.slot_index(slot)].table.digest(&self.env.context.hasher)
+    }
+
+    /// Whether a diff is being applied to a slot, whose entries then do not match its position.
+    pub fn is_applying_diff(&self, slot: Slot) -> bool {
+        self.slots.diff_applications.contains(slot)
+    }
+
+    /// The shard's counters of diffs and of the scrub.
+    pub fn comparison_gauges(&self) -> &'a ComparisonGauges {
+        &self.env.context.own_shared_counters().comparisons
     }
 
     /// Whether the cursor of a snapshot or checkpoint is inside the collection at `key`.

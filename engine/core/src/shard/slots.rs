@@ -8,6 +8,8 @@ mod acknowledgement;
 pub(crate) mod activation;
 mod backup;
 pub(crate) mod change_feed;
+mod damage;
+pub(crate) mod diffs;
 mod effects;
 pub(crate) mod eviction;
 pub(crate) mod fast_path;
@@ -47,6 +49,7 @@ use piccolo_store::slot_set::SlotSet;
 use crate::shard::context::Context;
 use acknowledgement::PendingReplies;
 use change_feed::ChangeFeed;
+use diffs::{DiffApplications, IncomingDiffs};
 use eviction::Eviction;
 use held_requests::HeldRequests;
 use lazy_free::LazyFree;
@@ -102,6 +105,12 @@ pub(crate) struct Slots {
     replication_safeguards: Safeguards,
     /// Slots that refuse snapshots until the given time, because the last one could not be decoded.
     refuses_snapshots_until: BTreeMap<Slot, Moment>,
+    /// The diffs that are being received.
+    diffs: IncomingDiffs,
+    /// The complete diffs that are being applied.
+    pub(crate) diff_applications: DiffApplications,
+    /// The slots whose replica here is [damaged](damage).
+    pub(crate) damaged: SlotSet,
     /// Dropped tables, which are freed a little in each turn.
     pub(crate) lazy_free: LazyFree,
     /// Buffers that are reused between calls, to avoid allocations.
@@ -145,6 +154,9 @@ impl Slots {
             dropped_replicas: DroppedReplicas::default(),
             replication_safeguards: Safeguards::default(),
             refuses_snapshots_until: BTreeMap::new(),
+            diffs: IncomingDiffs::default(),
+            diff_applications: DiffApplications::default(),
+            damaged: SlotSet::default(),
             lazy_free: LazyFree::default(),
             scratch: Scratch::default(),
             keys_watched_since_last_count: 0,

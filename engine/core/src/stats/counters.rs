@@ -11,6 +11,7 @@ use piccolo_store::tally::ShardTotals;
 
 use super::activity::SharedActivity;
 use super::calls::{CommandCallCounts, SharedCalls};
+use super::comparisons::ComparisonGauges;
 use super::disk::{SaveGauges, WalBufferGauges, WalWriterGauges};
 use super::durations::{Durations, Path, SharedDurations};
 use super::gauge::Gauge;
@@ -231,6 +232,8 @@ pub struct SharedCounters {
     pub backup_unix_seconds: Gauge,
     /// The time since that backup; 0 without one.
     pub backup_age_seconds: Gauge,
+    /// The counters of diffs and of the scrub.
+    pub comparisons: ComparisonGauges,
     /// The gauges of the shard's Lua VM.
     pub scripts: Arc<ScriptGauges>,
     /// The node's users. Only the first shard's are used.

@@ -12,6 +12,11 @@ impl Gauge {
         self.0.load(Relaxed)
     }
 
+    /// Adds to a counter.
+    pub(crate) fn add(&self, count: u64) {
+        self.set(self.get() + count);
+    }
+
     /// Publishes a value.
     pub fn set(&self, value: u64) {
         // No atomic read-modify-write is needed: only the thread that runs the shard writes.

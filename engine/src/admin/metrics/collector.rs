@@ -9,6 +9,7 @@ use piccolo_command::acl::DenialReason;
 use piccolo_command::number::{NATIVE_SCAN, NATIVE_TOPOLOGY, OTHER};
 use piccolo_command::refused::OTHER_NAME;
 use piccolo_core::shard::{CallResult, Gauge, Path, Proto, SharedCounters};
+use piccolo_core::stats::comparisons::ComparisonGauges;
 use piccolo_gossip::{ProbeTimes, Stats};
 use piccolo_schema::database::Database;
 use prometheus::core::{Collector, Desc};
@@ -53,6 +54,7 @@ impl NodeCollector {
         add_messaging_metrics(&self.shard_counters, &mut out);
         add_transaction_metrics(&self.shard_counters, &mut out);
         add_backup_metrics(&self.shard_counters, &mut out);
+        add_comparison_metrics(&self.shard_counters, &mut out);
         add_user_metrics(&self.shard_counters, &mut out);
         add_cluster_metrics(&status, &mut out);
         add_gossip_metrics(&status.counts.gossip, &mut out);
@@ -528,6 +530,24 @@ fn add_backup_metrics(shards: &[SharedCounters], out: &mut Families) {
         .set(shards.iter().map(|it| it.backup_unix_seconds.get()).max().unwrap_or(0));
     out.gauge("piccolo_backup_age_seconds", "Time since the cluster's last backup, or 0.")
         .set(shards.iter().map(|it| it.backup_age_seconds.get()).max().unwrap_or(0));
+}
+
+/// Adds the counters of diffs and of the scrub.
+fn add_comparison_metrics(shared: &[SharedCounters], out: &mut Families) {
+    let sum = |field: fn(&ComparisonGauges) -> &Gauge| -> u64 {
+        shared.iter().map(|shared| field(&shared.comparisons).get()).sum()
+    };
+    out.counter("piccolo_diffs_sent_total", "Snapshots begun with only what a replica lacks.")
+        .with_sample(&[("source", "backlog")], sum(|it| &it.backlog_diffs) as f64)
+        .with_sample(&[("source", "comparison")], sum(|it| &it.compared_diffs) as f64);
+    out.counter("piccolo_diffs_applied_total", "Replicas here that a diff has brought up to date.")
+        .set(sum(|it| &it.applied_diffs));
+    out.counter("piccolo_scrubbed_bytes_total", "Bytes of led slots compared with all replicas.")
+        .set(sum(|it| &it.scrubbed_bytes));
+    out.counter("piccolo_replicas_damaged_total", "Replicas here that differed from the others.")
+        .set(sum(|it| &it.damaged));
+    out.counter("piccolo_replicas_repaired_total", "Damaged replicas here that were replaced.")
+        .set(sum(|it| &it.repaired));
 }
 
 fn add_user_metrics(shards: &[SharedCounters], out: &mut Families) {

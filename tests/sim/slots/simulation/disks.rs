@@ -9,6 +9,9 @@ use super::{BUSY_THINK_MICROS, IDLE_THINK_MICROS, SECOND, Scenario, Simulation};
 use crate::cluster::StartMode;
 use crate::slots::Fault;
 
+/// How long after a restart a diff is expected.
+const DIFF_WAIT_MILLIS: usize = 4000;
+
 impl Simulation {
     pub(super) fn inject_disk_fault(&mut self, fault: Fault, victim: usize, others: &[usize]) {
         match fault {
@@ -91,9 +94,29 @@ impl Simulation {
                 .start(host, &if is_creator { StartMode::Create } else { StartMode::Join(all) });
         }
         self.world.clients.iter_mut().for_each(|client| client.is_read_only = false);
+        if self.syncs_always() && self.world.time.chance(0.3) {
+            self.cut_power_amid_diff();
+        }
         self.run(0, 6000);
         self.set_think_time(BUSY_THINK_MICROS);
         self.run(0, 500);
+    }
+
+    /// Restarts the first host that is between two parts of a diff within a few seconds, if any.
+    fn cut_power_amid_diff(&mut self) {
+        let slots = [self.world.shared_keys.slots(), self.world.transactions.slots()].concat();
+        for _ in 0..DIFF_WAIT_MILLIS {
+            self.world.run(SECOND / 1000);
+            let is_applying = |host: &usize| {
+                let mut instance = self.world.hosts[*host].instance.iter();
+                instance.any(|it| slots.iter().any(|slot| it.is_applying_diff(*slot)))
+            };
+            if let Some(host) = self.world.running().into_iter().find(is_applying) {
+                self.outcome.power_cuts_amid_diff += 1;
+                self.world.cut_power(host);
+                return self.start_again(&[host]);
+            }
+        }
     }
 
     /// Stops all nodes gracefully, all at once or staggered. Nothing may be lost.

@@ -6,6 +6,7 @@
 //! voter is *expedited*: it waits for neither the rate limits nor a stable ring.
 
 pub(crate) mod budget;
+mod diff;
 mod queue;
 mod snapshots;
 
@@ -45,7 +46,7 @@ pub(crate) struct Migrations {
     /// The slot index at which [`Self::recheck_withheld_slots`] continues.
     next_to_recheck: usize,
     pub(crate) queue: MigrationQueue,
-    snapshots: SnapshotSender,
+    pub(super) snapshots: SnapshotSender,
     /// When the migrating slots take their next steps.
     next_steps_at: Moment,
     /// The shard has had a turn since the last steps, so input may have arrived that enables more.
@@ -219,7 +220,7 @@ impl Migrations {
     /// remain, or if the next step needs an unreachable node: that may take long, and must not
     /// delay migrations to other nodes.
     fn advance_slot(&mut self, slots: &mut Slots, env: &mut ShardEnv, slot: Slot) -> bool {
-        let (slot_index, is_expedited) = (slots.slot_index(slot), self.expedited.contains(slot));
+        let is_expedited = self.expedited.contains(slot);
         loop {
             let Some(step) = slots.next_migration_step(env, slot) else { return false };
             match step {
@@ -238,20 +239,28 @@ impl Migrations {
                 {
                     return true;
                 }
-                step => {
-                    if matches!(step, Step::Learn(_)) {
-                        self.queue.charge_new_replica(env.context.now.moment);
-                    }
-                    slots.pending_checks.slots_to_check_for_retransmit.insert(slot);
-                    let adds_successor =
-                        slots.successor(env, slot_index).map(Step::Learn) == Some(step);
-                    if !(adds_successor && slots.transfer_vote_to_successor(env, slot_index)) {
-                        slots.with_group_then_run_effects(env, slot_index, |group, _, out| {
-                            group.take_step(step, out);
-                        });
-                    }
-                }
+                step => self.take_step(slots, env, slot, step),
             }
+        }
+    }
+
+    /// Takes a step that is possible now. A successor gets the reserved vote instead of becoming a
+    /// learner.
+    fn take_step(&mut self, slots: &mut Slots, env: &mut ShardEnv, slot: Slot, step: Step) {
+        let (slot_index, has_wal) = (slots.slot_index(slot), slots.feed.disk.is_some());
+        let successor = slots.successor(env, slot_index).filter(|node| step == Step::Learn(*node));
+        let has_its_data = |node| has_wal && !env.context.members.roll.wiped.contains(&node);
+        if matches!(step, Step::Learn(_)) && !successor.is_some_and(has_its_data) {
+            self.queue.charge_new_replica(env.context.now.moment);
+        }
+        slots.pending_checks.slots_to_check_for_retransmit.insert(slot);
+        if !(successor.is_some() && slots.transfer_vote_to_successor(env, slot_index)) {
+            slots.with_group_then_run_effects(env, slot_index, |group, _, out| {
+                if has_wal && matches!(step, Step::Reserve { .. }) {
+                    group.retain_backlog();
+                }
+                group.take_step(step, out);
+            });
         }
     }
 

@@ -128,6 +128,11 @@ impl Peers {
             if matches!(item, Item::Welcome(welcome) if welcome.features & RENAMES == 0) {
                 self.on_old_release.insert(node);
             }
+            if let Item::Welcome(welcome) = item
+                && let Some(peer) = self.nodes.iter_mut().find(|peer| peer.id == node)
+            {
+                peer.features = welcome.features;
+            }
             self.events.push_back(LinkEvent::Opened(node, lane));
         }
         Ok(())

@@ -20,6 +20,8 @@ pub(crate) struct Peer {
     pub(crate) address: SocketAddr,
     pub(crate) ordinary_link: OutboundLinkState,
     pub(crate) bulk_link: OutboundLinkState,
+    /// The feature bits in its welcome.
+    pub(super) features: u64,
     /// When its route digests last arrived.
     pub(super) route_digests_received_at: Moment,
 }
@@ -31,6 +33,7 @@ impl Peer {
             address,
             ordinary_link: OutboundLinkState::default(),
             bulk_link: OutboundLinkState::default(),
+            features: 0,
             route_digests_received_at: Moment(0),
         }
     }

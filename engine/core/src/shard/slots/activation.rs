@@ -102,6 +102,7 @@ impl Slots {
         slot_index: usize,
         highest: (Era, Term),
     ) {
+        self.finish_diff(env, self.slot_at(slot_index));
         self.with_group_then_run_effects(env, slot_index, |group, _, out| {
             group.start_new_era(highest, out);
         });

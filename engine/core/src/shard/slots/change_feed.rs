@@ -186,6 +186,19 @@ impl ChangeFeed {
         );
     }
 
+    /// Tells all consumers but the WAL that the slot's entries were replaced and are at `position`,
+    /// or with `None` that they are no longer valid.
+    pub(super) fn publish_without_wal(
+        &mut self,
+        slot: Slot,
+        position: Option<SlotPosition>,
+        local_slot: &LocalSlot,
+    ) {
+        let (SlotPosition { era, last }, empty) = (position.unwrap_or_default(), Tables::new());
+        let delta = Delta::Whole(era, position.map_or(&empty, |_| &local_slot.table));
+        self.notify_history_and_listeners(&SlotChange { slot, version: last, delta }, local_slot);
+    }
+
     /// Passes a change to the watchers' history, the listeners and, on a leader, standing requests.
     #[expect(clippy::inline_always, reason = "a call would cost every logged write")]
     #[inline(always)]

@@ -35,10 +35,12 @@ impl Slots {
         // Reuses the buffer. A nested call from an effect allocates its own.
         let mut effects = std::mem::take(&mut self.scratch.effects);
         let held = self.local_slots[slot_index].position();
+        let mut has_new_config = false;
         if let Some(group) = &mut self.local_slots[slot_index].group {
-            let before = state_that_triggers_recount(group);
+            let before @ (.., config_at) = state_that_triggers_recount(group);
             act(group, &env.context.members.bonds.at(env.context.now.moment), &mut effects);
             if before != state_that_triggers_recount(group) {
+                has_new_config = config_at != group.config_at();
                 self.pending_checks.needs_recount.insert(self.partition.slot_at(slot_index));
                 self.update_wait_for_second_voter(slot_index);
             }
@@ -62,6 +64,9 @@ impl Slots {
             }
         }
         self.scratch.effects = effects;
+        if has_new_config && logged.is_some() && unreadable.is_none() {
+            self.log_position_of_config(slot_index);
+        }
         self.update_replica_state(env, slot_index);
         match unreadable {
             Some(is_chunk) => {
@@ -75,6 +80,17 @@ impl Slots {
     fn write_position_to_wal(&mut self, slot_index: usize, position: SlotPosition) {
         if let Some(disk) = &mut self.feed.disk {
             disk.wal.log_new_position(self.partition.slot_at(slot_index), position);
+        }
+    }
+
+    /// Logs a slot's position after a config change, which has no records. After a restart, the
+    /// leader's backlog serves only a replica whose exact position is known.
+    #[cold]
+    fn log_position_of_config(&mut self, slot_index: usize) {
+        if let Some(disk) = &mut self.feed.disk
+            && let Some(position) = self.local_slots[slot_index].position()
+        {
+            disk.wal.log_resumed_position(self.partition.slot_at(slot_index), position);
         }
     }
 
@@ -121,17 +137,25 @@ impl Slots {
                 self.apply_leader_change(&mut env.context, slot_index, version, &records)?;
             }
             Effect::BeginAside => {
+                self.diffs.discard(slot);
                 let staged = std::mem::take(
                     &mut self.local_slots[slot_index].transition_state().staged_snapshot,
                 );
                 self.lazy_free.tables.push(staged);
             }
             Effect::AddAside(records) => {
-                let staged = &mut self.local_slots[slot_index].transition_state().staged_snapshot;
-                apply(staged, env.context.hasher, &records, &mut self.lazy_free.tables)?;
+                if !self.diffs.collect(slot, &records) {
+                    let staged =
+                        &mut self.local_slots[slot_index].transition_state().staged_snapshot;
+                    apply(staged, env.context.hasher, &records, &mut self.lazy_free.tables)?;
+                }
             }
             Effect::DropAside => self.drop_staged_snapshot(slot_index),
-            Effect::InstallAside => self.install_staged_snapshot(&mut env.context, slot_index),
+            Effect::InstallAside => {
+                if !self.begin_diff(&mut env.context, slot) {
+                    self.install_staged_snapshot(&mut env.context, slot_index);
+                }
+            }
             Effect::Leads => {
                 self.restore_locks(&env.context, slot_index);
                 if let Some(disk) = &mut self.feed.disk {
@@ -180,6 +204,7 @@ impl Slots {
             return;
         }
         match message.body {
+            Body::Ack { .. } if self.diff_applications.contains(slot) => return,
             Body::Vote { .. } => self.pending_checks.events.push((slot, ReplicaEvent::Voted)),
             Body::Stand(_) => {
                 let now = env.context.now.moment;
@@ -269,6 +294,7 @@ impl Slots {
             }
         }
         self.replace_table(context, slot_index, version, staged);
+        self.on_entries_replaced(context, slot);
         self.local_slots[slot_index].update_group_size();
         self.local_slots[slot_index].free_idle_transition();
     }
@@ -276,7 +302,9 @@ impl Slots {
     /// Discards a staged snapshot that will never be complete, and schedules the slot's held
     /// requests to resume.
     fn drop_staged_snapshot(&mut self, slot_index: usize) {
-        self.held_requests.schedule_resume(self.slot_at(slot_index));
+        let slot = self.slot_at(slot_index);
+        self.diffs.discard(slot);
+        self.held_requests.schedule_resume(slot);
         if let Some(transition) = &mut self.local_slots[slot_index].transition_state {
             let staged = std::mem::take(&mut transition.staged_snapshot);
             self.lazy_free.tables.push(staged);

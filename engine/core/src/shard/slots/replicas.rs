@@ -53,10 +53,36 @@ impl DroppedReplicas {
 }
 
 impl Slots {
+    /// Handles a replication message from another node.
+    #[inline]
+    pub(crate) fn receive_message(
+        &mut self,
+        env: &mut ShardEnv,
+        from: NodeId,
+        message: SlotMessage,
+    ) {
+        let slot = message.slot;
+        match message.body {
+            _ if self.diff_applications.contains(slot) => {
+                self.diff_applications.defer(from, message);
+            }
+            Body::Open { snapshot, .. } => {
+                self.deliver_message(env, from, message);
+                self.on_snapshot_opened(env, slot, snapshot);
+            }
+            Body::Piece { .. } | Body::Close { .. } => {
+                self.refuse_unusable_diff(env, slot);
+                self.deliver_message(env, from, message);
+                self.continue_diff(env, slot);
+            }
+            _ => self.deliver_message(env, from, message),
+        }
+    }
+
     /// Passes a replication message from another node to the slot's replica, which it may create.
     /// Ignores a distrusted sender, and refuses a snapshot that is older than the inactive replica
     /// or follows an undecodable one too soon.
-    pub(crate) fn receive_message(
+    pub(super) fn deliver_message(
         &mut self,
         env: &mut ShardEnv,
         from: NodeId,
@@ -112,6 +138,7 @@ impl Slots {
     /// Drops the replica at `slot_index`; a leader first answers its pending replies as unknown.
     /// With a WAL the entries stay as an inactive replica.
     pub(crate) fn discard_replica(&mut self, env: &mut ShardEnv, slot_index: usize) {
+        self.finish_diff(env, self.slot_at(slot_index));
         if self.local_slots[slot_index].group.as_ref().is_some_and(|group| group.is_leader()) {
             self.run_effect(env, slot_index, Effect::Deposed);
         }

@@ -4,6 +4,7 @@
 use std::collections::VecDeque;
 
 use piccolo_command::Command;
+use piccolo_command::function::stored as libraries;
 use piccolo_command::run::any_command;
 use piccolo_ring::group::Lane;
 use piccolo_schema::ids::{NodeId, Slot};
@@ -15,13 +16,14 @@ use piccolo_store::record::{self, Record};
 use piccolo_wal::SyncPolicy;
 use piccolo_wal::inactive_replicas::InactiveReplicas;
 use piccolo_wal::message::{DiskFault, DiskStatus};
-use piccolo_wal::position::{SlotSource, SlotState};
+use piccolo_wal::position::{SlotPosition, SlotSource, SlotState};
 use piccolo_wal::replay::Replay;
 use piccolo_wal::wal_buffer::WalBuffer;
 
 use super::Slots;
 use super::fsync_requests::FsyncRequest;
 use super::local_slot::LocalSlot;
+use super::participant::stored;
 use super::partition::SlotPartition;
 use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
@@ -84,6 +86,30 @@ impl WalState {
     pub(super) fn on_follower_snapshot(&mut self, slot: Slot, table: &Tables) {
         self.on_follower_change(slot, table, &[]);
         self.wal.expect_snapshot(slot, table.bytes());
+    }
+
+    /// Logs a part of a diff that was just applied to `table`. The last part has the diff's `end`.
+    /// If the disk cannot take the part, the slot becomes unlogged.
+    pub(super) fn log_diff(
+        &mut self,
+        slot: Slot,
+        table: &Tables,
+        records: &[u8],
+        end: Option<SlotPosition>,
+    ) {
+        self.on_follower_change(slot, table, &[]);
+        self.wal.require_format_for(table);
+        if record::has_rename(records) || stored::stores_intent_or_decision(records) {
+            self.wal.require_transactions_format();
+        }
+        if slot == libraries::slot() && libraries::changes_libraries(records) {
+            self.wal.require_libraries_format();
+        }
+        match end {
+            Some(position) => self.wal.end_diff(slot, records, position),
+            None => self.wal.log_diff_part(slot, records),
+        }
+        self.update_needs_disk_check();
     }
 
     /// Whether a follower's change is logged although the disk lags. A full disk takes only changes
@@ -276,8 +302,11 @@ impl Slots {
         }
     }
 
-    /// Finishes the checkpoints of received snapshots and seals the WAL buffer, for shutdown.
-    pub(crate) fn seal_wal_for_shutdown(&mut self) {
+    /// Finishes logging the received diffs and snapshots and seals the WAL buffer, for shutdown.
+    pub(crate) fn seal_wal_for_shutdown(&mut self, env: &mut ShardEnv) {
+        while let Some(slot) = self.diff_applications.first() {
+            self.finish_diff(env, slot);
+        }
         let Some(disk) = self.feed.disk.as_deref_mut() else { return };
         let replicas = ShardReplicas {
             partition: self.partition,

@@ -3,32 +3,37 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use piccolo_ring::group::{ANY_RING, Cursor};
+use piccolo_ring::group::{ANY_RING, Cursor, Lane};
+use piccolo_schema::comparison::{ChecksumCursor, Comparison, DIFF_OFFER_BIT};
 use piccolo_schema::ids::{NodeId, Slot};
-use piccolo_schema::limits::FRAME_BYTES_TARGET;
+use piccolo_schema::limits::{DIFFED_SLOT_BYTES_MIN, FRAME_BYTES_TARGET, LISTING_BYTES_TARGET};
 use piccolo_schema::slot_message::Records;
 use piccolo_schema::time::Moment;
 use piccolo_store::record;
 
 use super::budget::Throttle;
+use super::diff::{Action, OutgoingDiff};
 use super::is_urgent;
 use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
 use crate::shard::maintenance::retransmits::RETRANSMIT_INTERVAL;
 use crate::shard::slots::Slots;
+use crate::shard::slots::local_slot::LocalSlot;
 
 /// Limit on the snapshot bytes that one turn writes: about a millisecond of copying.
 const TURN_BYTES_MAX: usize = 512 << 10;
 
-/// The target size of one snapshot chunk.
-const CHUNK_BYTES_TARGET: usize = 64 << 10;
+/// A slot up to this size is verified by a checksum after a diff. The scrub verifies larger slots.
+const VERIFIED_SLOT_BYTES_MAX: usize = 16 << 10;
 
 /// How long snapshots pause for a receiver that is out of memory.
 const OUT_OF_MEMORY_RECEIVER_PAUSE: Duration = Duration::from_millis(500);
 
 /// The state of a shard's outgoing snapshots. The cursor of each snapshot is in its replica.
 #[derive(Debug, Default)]
-pub(super) struct SnapshotSender {
+pub(crate) struct SnapshotSender {
+    /// The snapshots that were opened with the offer of a diff, by slot and receiver.
+    diffs: BTreeMap<(Slot, NodeId), OutgoingDiff>,
     /// For each migrating slot, the receiver and start time of its latest snapshot.
     last_receiver_and_start_by_slot: BTreeMap<Slot, (NodeId, Moment)>,
     /// The rate limit on bytes of entries sent.
@@ -67,6 +72,23 @@ impl SnapshotSender {
     /// Forgets a slot whose migration has ended.
     pub(super) fn forget(&mut self, slot: Slot) {
         self.last_receiver_and_start_by_slot.remove(&slot);
+        self.diffs.retain(|(of, _), _| *of != slot);
+    }
+
+    /// Handles an answer from the receiver of a diff.
+    pub(crate) fn on_answer(
+        &mut self,
+        slots: &Slots,
+        env: &ShardEnv,
+        slot: Slot,
+        (from, snapshot): (NodeId, u64),
+        answer: Comparison,
+    ) {
+        if let Some(diff) = self.diffs.get_mut(&(slot, from)).filter(|it| it.snapshot == snapshot)
+            && let Some(group) = slots.group(slot)
+        {
+            diff.on_answer(&env.context, group, answer);
+        }
     }
 
     /// Opens the snapshots that are needed, and sends as much as the budget and the links allow.
@@ -99,19 +121,31 @@ impl SnapshotSender {
             if env.peers.has_bulk_capacity(node)
                 && !self.was_opened_recently(&env.context, slot, node)
             {
-                self.last_receiver_and_start_by_slot.insert(slot, (node, env.context.now.moment));
-                env.context.counters.snapshots_sent += 1;
-                let number = env.context.counters.snapshots_sent;
-                slots.with_group_then_run_effects(env, slot_index, |group, _, out| {
-                    group.open_snapshot(node, number, ring, out);
-                });
+                self.open(slots, env, slot, node, ring);
             }
         }
         let Some(group) = &slots.local_slots[slot_index].group else { return };
         let open: Vec<_> = group.snapshots().collect();
-        for (node, _, cursor) in open {
-            self.send_chunks(slots, env, slot_index, node, cursor, urgent);
+        for snapshot in open {
+            self.send_chunks(slots, env, slot_index, snapshot, urgent);
         }
+    }
+
+    /// Opens a snapshot, with the offer of a diff unless the slot is tiny.
+    fn open(&mut self, slots: &mut Slots, env: &mut ShardEnv, slot: Slot, node: NodeId, ring: u64) {
+        let (slot_index, now) = (slots.slot_index(slot), env.context.now.moment);
+        self.last_receiver_and_start_by_slot.insert(slot, (node, now));
+        env.context.counters.snapshots_sent += 1;
+        let mut snapshot = env.context.counters.snapshots_sent;
+        if env.peers.compares(node)
+            && slots.local_slots[slot_index].table.bytes() >= DIFFED_SLOT_BYTES_MIN
+        {
+            snapshot |= DIFF_OFFER_BIT;
+            self.diffs.insert((slot, node), OutgoingDiff::new(snapshot, now));
+        }
+        slots.with_group_then_run_effects(env, slot_index, |group, _, out| {
+            group.open_snapshot(node, snapshot, ring, out);
+        });
     }
 
     /// Sends chunks of one snapshot for as long as the limits allow. An `urgent` snapshot ignores
@@ -121,8 +155,7 @@ impl SnapshotSender {
         slots: &mut Slots,
         env: &mut ShardEnv,
         slot_index: usize,
-        node: NodeId,
-        cursor: Cursor,
+        (node, snapshot, cursor): (NodeId, u64, Cursor),
         urgent: bool,
     ) {
         if self.waits_for_full_receiver(&env.context, node) {
@@ -136,7 +169,7 @@ impl SnapshotSender {
                 return;
             }
             let before = env.context.counters.snapshot_bytes_sent;
-            from = self.send_chunk(slots, env, slot_index, node, cursor);
+            from = self.take_action(slots, env, slot_index, (node, snapshot, cursor));
             if urgent {
                 self.sent_urgent_last_turn = true;
                 self.throttle.yield_to_urgent(now);
@@ -168,33 +201,64 @@ impl SnapshotSender {
         })
     }
 
-    /// Sends one chunk from `cursor`, and counts its bytes against the turn. Returns the next
-    /// cursor; `None` after the last chunk.
-    fn send_chunk(
+    /// Takes the next action of a snapshot at `cursor`, and counts its bytes against the turn.
+    /// Returns the cursor at which the snapshot can continue at once, if any.
+    fn take_action(
         &mut self,
         slots: &mut Slots,
         env: &mut ShardEnv,
         slot_index: usize,
-        node: NodeId,
-        cursor: Cursor,
+        (node, snapshot, cursor): (NodeId, u64, Cursor),
     ) -> Option<Cursor> {
-        let mut records = Vec::new();
-        let next = slots.local_slots[slot_index].table.write_chunk(
-            &env.context.hasher,
-            cursor,
-            CHUNK_BYTES_TARGET,
-            &mut records,
-        );
-        self.turn_bytes_left = self.turn_bytes_left.saturating_sub(records.len() + 64);
-        env.context.counters.snapshot_bytes_sent += records.len() as u64;
-        let mut records = Records::from(records);
-        slots.with_group_then_run_effects(env, slot_index, |group, _, out| {
-            // One key may have long values in several databases, and a cursor cannot separate them.
-            while let Some(bytes) = record::split_offset(&records, FRAME_BYTES_TARGET) {
-                group.send_snapshot_chunk(node, records.split_to(bytes), Some(cursor), out);
+        let (slot, LocalSlot { table, group, .. }) =
+            (slots.slot_at(slot_index), &slots.local_slots[slot_index]);
+        let mut diff = self.diffs.get_mut(&(slot, node)).filter(|diff| diff.snapshot == snapshot);
+        let action = match &mut diff {
+            Some(diff) => diff.next_action(&env.context, (group.as_ref()?, table), cursor),
+            None if snapshot & DIFF_OFFER_BIT != 0 => Action::Restart,
+            None => Action::entries(table, &env.context.hasher, cursor),
+        };
+        let has_base = diff.is_some_and(|diff| diff.has_base());
+        match action {
+            Action::Wait => {}
+            Action::Restart => slots.with_group_then_run_effects(env, slot_index, |group, _, _| {
+                group.abort_snapshot(node);
+            }),
+            Action::Query(query) => {
+                let listed = if has_base { table.bytes().min(LISTING_BYTES_TARGET) } else { 0 };
+                self.turn_bytes_left = self.turn_bytes_left.saturating_sub(listed);
+                slots.send_comparison(env, slot, (node, Lane::Bulk), snapshot, &query);
             }
-            group.send_snapshot_chunk(node, records, next, out);
-        });
-        next
+            Action::Chunk(records, next) => {
+                if has_base && next.is_none() && table.bytes() <= VERIFIED_SLOT_BYTES_MAX {
+                    let checksum = table.checksum(&env.context.hasher, ChecksumCursor::default());
+                    let expected = Comparison::Expected(checksum.value);
+                    slots.send_comparison(env, slot, (node, Lane::Bulk), snapshot, &expected);
+                }
+                self.turn_bytes_left = self.turn_bytes_left.saturating_sub(records.len() + 64);
+                send_chunk(slots, env, slot_index, node, records.into(), (cursor, next));
+                return next;
+            }
+        }
+        None
     }
+}
+
+/// Sends the records that move the cursor of the snapshot to `node` on to `next`.
+fn send_chunk(
+    slots: &mut Slots,
+    env: &mut ShardEnv,
+    slot_index: usize,
+    node: NodeId,
+    mut records: Records,
+    (cursor, next): (Cursor, Option<Cursor>),
+) {
+    env.context.counters.snapshot_bytes_sent += records.len() as u64;
+    slots.with_group_then_run_effects(env, slot_index, |group, _, out| {
+        // One key may have long values in several databases, and a cursor cannot separate them.
+        while let Some(bytes) = record::split_offset(&records, FRAME_BYTES_TARGET) {
+            group.send_snapshot_chunk(node, records.split_to(bytes), Some(cursor), out);
+        }
+        group.send_snapshot_chunk(node, records, next, out);
+    });
 }

@@ -1,0 +1,54 @@
+//! Dispatches the messages with which replicas compare their entries.
+
+use piccolo_ring::group::Lane;
+use piccolo_schema::comparison::Comparison;
+use piccolo_schema::ids::NodeId;
+use piccolo_schema::slot_message::SlotMessage;
+use piccolo_wal::position::SlotPosition;
+
+use super::{Maintenance, scrub};
+use crate::shard::env::ShardEnv;
+use crate::shard::slots::Slots;
+
+impl Maintenance {
+    /// Handles the comparison message that is `encoded` in `message`, and sends the answer, if any.
+    #[cold]
+    pub(super) fn on_comparison(
+        &mut self,
+        slots: &mut Slots,
+        env: &mut ShardEnv,
+        from: NodeId,
+        message: &SlotMessage,
+        encoded: &[u8],
+    ) {
+        let Some((id, comparison)) = Comparison::decode(encoded) else { return };
+        let SlotMessage { slot, era, term, .. } = *message;
+        let answer = match comparison {
+            Comparison::BaseQuery | Comparison::RangeQuery(..) | Comparison::Expected(_) => {
+                slots.answer_diff_sender(env, slot, (from, id), comparison)
+            }
+            Comparison::ChecksumQuery(last, cursor) => {
+                scrub::answer_query(slots, env, slot, SlotPosition { era, last }, cursor)
+            }
+            Comparison::Base(_) | Comparison::Range(..) | Comparison::Refused => {
+                return self.migrations.snapshots.on_answer(
+                    slots,
+                    env,
+                    slot,
+                    (from, id),
+                    comparison,
+                );
+            }
+            Comparison::Checksum(checksum) => {
+                return self.scrub.on_checksum(slots, env, slot, (from, id), checksum);
+            }
+            Comparison::Damaged => return slots.mark_damaged(&mut env.context, slot),
+            _ => None,
+        };
+        if let Some(answer) = answer {
+            let is_long = matches!(answer, Comparison::Range(..));
+            let lane = if is_long { Lane::Bulk } else { Lane::Ordinary };
+            env.peers.send(from, lane, SlotMessage { slot, era, term, body: answer.encode(id) });
+        }
+    }
+}

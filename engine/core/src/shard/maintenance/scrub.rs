@@ -1,0 +1,211 @@
+//! The scrub: a slow, endless comparison of each led slot with its followers.
+//!
+//! A query travels in order with the slot's changes, so every replica computes its checksum at the
+//! same version while writes continue.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use piccolo_ring::group::Lane;
+use piccolo_schema::comparison::{ChecksumCursor, Comparison};
+use piccolo_schema::ids::{NodeId, Slot};
+use piccolo_schema::time::Moment;
+use piccolo_wal::position::SlotPosition;
+
+use crate::shard::context::TICK_INTERVAL;
+use crate::shard::env::ShardEnv;
+use crate::shard::slots::Slots;
+
+/// The default of `--scrub-bytes-per-second`: 21 GiB a day for each node.
+pub const DEFAULT_SCRUB_BYTES_PER_SECOND: u64 = 256 << 10;
+
+/// The bounds on the bytes of one step. Few, larger steps wake the followers less often.
+const STEP_BYTES_MIN: u64 = 256 << 10;
+const STEP_BYTES_MAX: u64 = 2 << 20;
+
+/// What the messages of a query cost, in bytes of entries.
+const QUERY_COST_BYTES: u64 = 4 << 10;
+
+/// What it costs to skip a slot that cannot be scrubbed here.
+const SKIP_COST_BYTES: u64 = 256;
+
+/// How long a query waits for answers. Its entries are then left to the next pass.
+const QUERY_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// How often a damaged replica requests its repair.
+const REPAIR_INTERVAL: Duration = Duration::from_millis(500);
+
+/// The scrub of one shard.
+#[derive(Debug)]
+pub(crate) struct Scrub {
+    /// The node's rate, for all shards together; 0 turns the scrub off.
+    pub(crate) bytes_per_second: u64,
+    /// How many slots the scrub has passed.
+    slots_passed: usize,
+    cursor: ChecksumCursor,
+    queries: BTreeMap<u64, Query>,
+    queries_sent: u64,
+    next_step_at: Moment,
+    next_repair_at: Moment,
+}
+
+/// A checksum query that some follower has not answered yet.
+#[derive(Debug)]
+struct Query {
+    sent_at: Moment,
+    bytes: u64,
+    awaited: Vec<NodeId>,
+    /// The leader's checksum comes first.
+    checksums: Vec<(NodeId, u64)>,
+}
+
+impl Scrub {
+    pub(super) fn new() -> Self {
+        Self {
+            bytes_per_second: DEFAULT_SCRUB_BYTES_PER_SECOND,
+            slots_passed: 0,
+            cursor: ChecksumCursor::default(),
+            queries: BTreeMap::new(),
+            queries_sent: 0,
+            next_step_at: Moment(0),
+            next_repair_at: Moment(0),
+        }
+    }
+
+    /// Sends the queries and the requests for repairs that are due.
+    pub(super) fn tick(&mut self, slots: &mut Slots, env: &mut ShardEnv) {
+        let now = env.context.now.moment;
+        if now >= self.next_repair_at && !slots.damaged.is_empty() {
+            self.next_repair_at = now + REPAIR_INTERVAL;
+            slots.request_repairs(env);
+        }
+        let rate = self.bytes_per_second.div_ceil(env.context.shards.into());
+        if now < self.next_step_at || rate == 0 || env.peers.ids().len() == 0 {
+            return;
+        }
+        self.queries.retain(|_, query| now.since(query.sent_at) < QUERY_TIMEOUT);
+        let tick_bytes = (rate as f64 * TICK_INTERVAL.as_secs_f64()) as u64;
+        let (mut cost, pass_end) = (0, self.slots_passed + slots.local_slots.len());
+        while cost < tick_bytes.clamp(STEP_BYTES_MIN, STEP_BYTES_MAX)
+            && self.slots_passed < pass_end
+        {
+            cost += self.send_query(slots, env);
+        }
+        // A step that is late by a part of a tick does not delay the next one.
+        self.next_step_at = self.next_step_at.max(now - TICK_INTERVAL)
+            + Duration::from_micros(cost * 1_000_000 / rate);
+    }
+
+    /// Records a follower's checksum. With the last one, reports the replicas that differ.
+    pub(super) fn on_checksum(
+        &mut self,
+        slots: &mut Slots,
+        env: &mut ShardEnv,
+        slot: Slot,
+        (from, id): (NodeId, u64),
+        checksum: u64,
+    ) {
+        let Some(query) = self.queries.get_mut(&id).filter(|it| it.awaited.contains(&from)) else {
+            return;
+        };
+        query.awaited.retain(|node| *node != from);
+        query.checksums.push((from, checksum));
+        if !query.awaited.is_empty() {
+            return;
+        }
+        env.context.own_shared_counters().comparisons.scrubbed_bytes.add(query.bytes);
+        for node in outvoted(&query.checksums) {
+            if node == env.context.me {
+                slots.mark_damaged(&mut env.context, slot);
+            } else {
+                slots.send_comparison(env, slot, (node, Lane::Ordinary), id, &Comparison::Damaged);
+            }
+        }
+        self.queries.remove(&id);
+    }
+
+    /// Queries the next part of the current slot, or skips the slot. Returns the cost in bytes.
+    fn send_query(&mut self, slots: &Slots, env: &mut ShardEnv) -> u64 {
+        // Each process starts at another slot, so that frequent restarts leave no slot out.
+        let start = usize::from(env.context.me.0 as u16);
+        let slot_index = (start + self.slots_passed) % slots.local_slots.len();
+        let (slot, local_slot) = (slots.slot_at(slot_index), &slots.local_slots[slot_index]);
+        let Some((followers, position)) = followers(slots, env, slot).zip(local_slot.position())
+        else {
+            self.advance(None);
+            return SKIP_COST_BYTES;
+        };
+        let checksum = local_slot.table.checksum(&env.context.hasher, self.cursor);
+        let message = Comparison::ChecksumQuery(position.last, self.cursor);
+        self.queries_sent += 1;
+        for node in &followers {
+            slots.send_comparison(env, slot, (*node, Lane::Ordinary), self.queries_sent, &message);
+        }
+        let query = Query {
+            sent_at: env.context.now.moment,
+            bytes: checksum.bytes as u64,
+            awaited: followers,
+            checksums: vec![(env.context.me, checksum.value)],
+        };
+        self.queries.insert(self.queries_sent, query);
+        self.advance(checksum.next);
+        QUERY_COST_BYTES + checksum.bytes as u64
+    }
+
+    /// Moves to `next` in the current slot, or else to the next slot.
+    fn advance(&mut self, next: Option<ChecksumCursor>) {
+        self.slots_passed += usize::from(next.is_none());
+        self.cursor = next.unwrap_or_default();
+    }
+}
+
+/// The answer to a checksum query; `None` unless the replica is at exactly this position.
+pub(super) fn answer_query(
+    slots: &Slots,
+    env: &ShardEnv,
+    slot: Slot,
+    position: SlotPosition,
+    cursor: ChecksumCursor,
+) -> Option<Comparison> {
+    let local_slot = &slots.local_slots[slots.slot_index(slot)];
+    (local_slot.position() == Some(position) && !slots.diff_applications.contains(slot))
+        .then(|| Comparison::Checksum(local_slot.table.checksum(&env.context.hasher, cursor).value))
+}
+
+/// The other voters of a slot that is led here, if all of them can answer. Without one of them, a
+/// damaged leader could outvote an intact follower.
+fn followers(slots: &Slots, env: &ShardEnv, slot: Slot) -> Option<Vec<NodeId>> {
+    let group =
+        slots.group(slot).filter(|group| group.serves() && !slots.damaged.contains(slot))?;
+    let voters = &group.config().voters;
+    let others = voters.iter().copied().filter(|voter| *voter != env.context.me);
+    let can_answer =
+        |node| group.is_synced(node) && env.peers.can_send_to(node) && env.peers.compares(node);
+    let voters_min = env.context.target.placement.owners(slot).len().max(2);
+    (voters.len() >= voters_min && others.clone().all(can_answer)).then(|| others.collect())
+}
+
+/// The nodes whose checksum is not the most frequent one. The first checksum wins a tie.
+fn outvoted(checksums: &[(NodeId, u64)]) -> impl Iterator<Item = NodeId> {
+    let values = || checksums.iter().map(|(_, checksum)| *checksum);
+    let best = values().rev().max_by_key(|value| values().filter(|it| it == value).count());
+    checksums.iter().filter(move |(_, checksum)| Some(*checksum) != best).map(|(node, _)| *node)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_majority_decides_and_the_leader_wins_a_tie() {
+        let damaged = |values: &[u64]| {
+            let checksums: Vec<_> = (0..).map(NodeId).zip(values.iter().copied()).collect();
+            outvoted(&checksums).map(|node| node.0).collect::<Vec<_>>()
+        };
+        assert_eq!(damaged(&[7, 7, 7]), [0; 0]);
+        assert_eq!(damaged(&[7, 8, 7]), [1]);
+        assert_eq!(damaged(&[8, 7, 7]), [0]);
+        assert_eq!(damaged(&[7, 8]), [1]);
+        assert_eq!(damaged(&[7, 8, 9]), [1, 2]);
+    }
+}

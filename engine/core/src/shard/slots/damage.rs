@@ -1,0 +1,45 @@
+//! Damaged replicas: those whose entries differ from the other replicas' at the same version. Such
+//! a replica is no base for a diff, and keeps its entries until a snapshot replaces them.
+
+use piccolo_ring::group::Step;
+use piccolo_schema::ids::Slot;
+
+use super::Slots;
+use crate::shard::context::Context;
+use crate::shard::env::ShardEnv;
+
+impl Slots {
+    /// Counts and logs that the slot's replica here is damaged, unless that is known.
+    pub(crate) fn mark_damaged(&mut self, context: &mut Context, slot: Slot) {
+        if !self.damaged.contains(slot) {
+            self.damaged.insert(slot);
+            context.own_shared_counters().comparisons.damaged.add(1);
+            context.warn(format!(
+                "the replica of slot {slot} differs from the other replicas, and will be \
+                 replaced: test this machine's memory"
+            ));
+        }
+    }
+
+    /// Makes each damaged follower request a snapshot, and each damaged leader become a follower.
+    pub(crate) fn request_repairs(&mut self, env: &mut ShardEnv) {
+        for slot in self.damaged.iter().collect::<Vec<_>>() {
+            self.with_group_then_run_effects(env, self.slot_index(slot), |group, _, out| {
+                let synced = group.config().voters.iter().find(|voter| group.is_synced(**voter));
+                if let Some(&voter) = synced.filter(|_| group.serves()) {
+                    group.take_step(Step::Transfer(voter), out);
+                } else if !group.is_leader() && group.is_quiet() {
+                    group.refuse_snapshot(out);
+                }
+            });
+        }
+    }
+
+    /// Counts a repair if the snapshot that was just installed has replaced a damaged replica.
+    pub(super) fn on_entries_replaced(&mut self, context: &Context, slot: Slot) {
+        if self.damaged.contains(slot) {
+            self.damaged.remove(slot);
+            context.own_shared_counters().comparisons.repaired.add(1);
+        }
+    }
+}
