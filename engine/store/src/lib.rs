@@ -27,6 +27,8 @@ mod policy;
 mod prefetch;
 mod raw;
 pub mod record;
+#[cfg(test)]
+mod replica_testing;
 mod shape;
 pub mod sizes;
 pub mod slot_set;
