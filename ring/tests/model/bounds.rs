@@ -3,6 +3,7 @@
 use piccolo_schema::ids::NodeId;
 
 use crate::budget::Budget;
+use crate::diff::Diff;
 use crate::replica::{Event, Interner};
 use crate::world::{Action, SLOTS, World};
 use crate::{IDS, node_of};
@@ -37,6 +38,8 @@ pub(crate) struct Bounds {
     pub(crate) in_flight_max: usize,
     /// Followers keep a backlog.
     pub(crate) has_large_slots: bool,
+    /// Snapshots are diffs, and the fourth node starts with the disk of the third.
+    pub(crate) has_diffs: bool,
     /// Whether no write may be acknowledged by one replica.
     pub(crate) needs_two_voters: bool,
     pub(crate) budget: Budget,
@@ -55,8 +58,21 @@ impl Bounds {
         }
         apply_at_leaders(&mut world, interner, Event::Write(INITIAL_WRITE));
         run_until_stable(&mut world, interner, None);
+        if self.has_diffs {
+            enable_diffs(&mut world, interner);
+        }
         world.set_budget(self.budget, self.needs_two_voters);
         world
+    }
+}
+
+fn enable_diffs(world: &mut World, interner: &Interner) {
+    let replicas = &mut world.slots[0].replicas;
+    let disk = replicas[2].group.as_ref().map(|it| ((it.era(), it.last()), replicas[2].entries));
+    for interned in replicas {
+        let mut replica = (**interned).clone();
+        replica.diff.insert(Diff::default()).inactive = disk.filter(|_| replica.group.is_none());
+        *interned = interner.intern(replica);
     }
 }
 

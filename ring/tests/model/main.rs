@@ -7,6 +7,7 @@
 
 mod bounds;
 mod budget;
+mod diff;
 mod grants;
 mod interned;
 mod invariants;
@@ -73,7 +74,10 @@ impl Model for SlotModel {
             Property::always(SAFETY_PROPERTY, |_, world: &World| world.violation.is_none()),
             // Otherwise the bounds are too tight to show anything.
             Property::sometimes("all of it happens", |model: &Self, world: &World| {
-                world.budget.is_spent() && world.serves_in(model.bounds.term_max)
+                let mut diffs = world.slots[0].replicas.iter().filter_map(|it| it.diff.as_ref());
+                world.budget.is_spent()
+                    && world.serves_in(model.bounds.term_max)
+                    && model.bounds.has_diffs == diffs.any(|diff| diff.has_changed_base)
             }),
         ]
     }
@@ -128,6 +132,7 @@ const SETTLED: Bounds = Bounds {
     term_max: 2,
     in_flight_max: 4,
     has_large_slots: false,
+    has_diffs: false,
     needs_two_voters: false,
     budget: Budget::NONE,
 };
@@ -434,6 +439,42 @@ fn restart_under_writes() {
         candidates: &IDS[1..2],
         in_flight_max: bound(1, 2),
         needs_two_voters: true,
+        budget,
+        ..SETTLED
+    });
+}
+
+/// A deposed leader may hold a write that was never committed, which its diff must delete.
+#[test]
+fn diff_to_diverged_replica() {
+    let budget = Budget { writes: bound(1, 2), campaigns: 1, snapshots: 1, ..Budget::NONE };
+    check_exhaustively(Bounds {
+        name: "diff to a diverged replica",
+        candidates: &IDS[1..2],
+        in_flight_max: 2,
+        has_diffs: true,
+        budget,
+        ..SETTLED
+    });
+}
+
+/// A successor's disk lacks writes from before or after its node stopped, so that the retained
+/// backlog may or may not reach back to it.
+#[test]
+fn diff_to_inactive_replica() {
+    let budget = Budget {
+        writes: bound(1, 2),
+        snapshots: 1,
+        reservations: 1,
+        successions: 1,
+        ..Budget::NONE
+    };
+    check_exhaustively(Bounds {
+        name: "diff to an inactive replica",
+        desired: &[IDS[0], IDS[1], IDS[3]],
+        term_max: 1,
+        in_flight_max: 2,
+        has_diffs: true,
         budget,
         ..SETTLED
     });

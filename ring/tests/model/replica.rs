@@ -4,10 +4,11 @@ use std::cell::Cell;
 
 use piccolo_ring::group::{Effect, Group, Lane, Presence, Safeguards, Step};
 use piccolo_schema::ids::{Era, NodeId, Slot, Term, Version};
-use piccolo_schema::slot_message::{Records, SlotMessage};
+use piccolo_schema::slot_message::{Body, Records, SlotMessage};
 use piccolo_schema::time::Moment;
 
 use crate::bounds::Bounds;
+use crate::diff::Diff;
 use crate::grants::{Epochs, ModelGrants};
 use crate::interned::{InternTable, Interned, fingerprint};
 use crate::{IDS, Node, id, node_of};
@@ -39,6 +40,8 @@ pub(crate) struct Replica {
     once_held: bool,
     pub(crate) entries: Writes,
     staged: Writes,
+    /// `None` if snapshots have all entries.
+    pub(crate) diff: Option<Diff>,
     /// Uncommitted writes made here. Reads of their keys wait.
     pending: Vec<(Version, Writes)>,
 }
@@ -191,13 +194,23 @@ impl EventRun {
                 Err(effect) => return effect.into_iter().map(|effect| *effect).collect(),
             }
         }
-        let Replica { group: Some(group), entries, pending, .. } = &mut self.replica else {
+        let Replica { group: Some(group), entries, pending, diff, .. } = &mut self.replica else {
             return out;
         };
         group.set_safeguards(safeguards);
         match event {
             Event::Receive { from, message } => {
-                group.receive(id(from), (*message).clone(), RING, grants, &mut out);
+                if !diff
+                    .as_mut()
+                    .is_some_and(|it| it.intercept(group, *entries, &message.body, &mut out))
+                {
+                    group.receive(id(from), (*message).clone(), RING, grants, &mut out);
+                }
+                if let (Some(diff), &Body::Open { snapshot, .. }) = (diff, &message.body)
+                    && out.contains(&Effect::BeginAside)
+                {
+                    out.push(diff.report_base(group, *entries, (id(from), snapshot)));
+                }
             }
             Event::Campaign => group.campaign(grants, &mut out),
             Event::Tick => group.tick(grants, &mut out),
@@ -215,13 +228,19 @@ impl EventRun {
                     group.open_snapshot(node, number.into(), RING, &mut out);
                 }
             }
-            Event::SendChunk => send_chunk(group, *entries, &mut out),
+            Event::SendChunk => match diff {
+                Some(diff) => diff.send_chunk(group, *entries, &mut out),
+                None => send_chunk(group, *entries, &mut out),
+            },
             Event::Reconnect(node) => group.link_renewed(id(node), &mut out),
             Event::DiscardEntries => group.discard_entries(group.last(), &mut out),
             Event::StartNewEra if group.try_withdraw_grant(grants, &mut Vec::new()) => {
                 group.start_new_era(Default::default(), &mut out);
             }
             Event::Reserve { informs } if may_reserve(group) => {
+                if diff.is_some() {
+                    group.retain_backlog();
+                }
                 group.take_step(Step::Reserve { node: STOPPED, informs }, &mut out);
             }
             Event::PassVote => {
@@ -242,8 +261,17 @@ impl EventRun {
         match effect {
             Effect::Apply(_, records) => replica.entries |= records[0],
             Effect::BeginAside | Effect::DropAside => replica.staged = 0,
-            Effect::AddAside(records) => replica.staged |= records[0],
-            Effect::InstallAside => replica.entries = std::mem::take(&mut replica.staged),
+            Effect::AddAside(records) => {
+                replica.staged |=
+                    replica.diff.as_mut().map_or(records[0], |diff| diff.collect(&records));
+            }
+            Effect::InstallAside => {
+                let staged = std::mem::take(&mut replica.staged);
+                replica.entries = replica
+                    .diff
+                    .as_mut()
+                    .map_or(staged, |diff| diff.apply(replica.entries, staged));
+            }
             Effect::Leads => self.led = replica.group.as_ref().map(model_term),
             Effect::Committed => {
                 let committed = replica.group.as_ref().unwrap().committed();
