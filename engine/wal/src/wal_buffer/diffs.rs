@@ -17,6 +17,12 @@ impl WalBuffer {
         self.restart_rewrite_checkpoint(slot);
     }
 
+    /// Makes the slot unlogged, so that it gets a checkpoint after its diff, as after a snapshot.
+    pub fn replace_diff_by_checkpoint(&mut self, slot: Slot, slot_bytes: usize) {
+        self.expect_snapshot(slot, slot_bytes);
+        self.mark_unlogged(slot);
+    }
+
     /// Logs a part of the slot's diff that is not the last, unless the slot is unlogged.
     pub fn log_diff_part(&mut self, slot: Slot, records: &[u8]) {
         let is_logged = !self.is_unlogged(slot);

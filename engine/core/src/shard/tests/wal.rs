@@ -1,5 +1,7 @@
 //! A follower writes a slot that is larger than its WAL buffer, to a disk of a given speed.
 
+mod diffs;
+
 use std::collections::VecDeque;
 use std::time::Duration;
 

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use piccolo_schema::comparison::ChecksumCursor;
+use piccolo_schema::features::COMPARISONS;
 use piccolo_schema::ids::{NodeId, Slot};
 use piccolo_schema::slot_message::{Body, Records, SlotMessage};
 use piccolo_schema::time::Moment;
@@ -167,6 +168,10 @@ impl Slots {
         let local_slot = &mut self.local_slots[slot_index];
         let end = local_slot.position().filter(|_| is_last);
         if let Some(disk) = &mut self.feed.disk {
+            if !is_last && env.context.members.lacking_features() & COMPARISONS != 0 {
+                // Several parts need a format that would prevent a rollback of the upgrade.
+                disk.wal.replace_diff_by_checkpoint(slot, local_slot.table.bytes());
+            }
             disk.log_diff(slot, &local_slot.table, &records, end);
         }
         if is_last {
