@@ -228,6 +228,7 @@ struct Comparison {
     checksumQuery @12 :ChecksumQuery;
     checksum @13 :UInt64;
     damaged @14 :Void;       # the receiver's checksum differs from that of the other replicas
+    scrubRequest @15 :Void;  # the sender's checksum was not as `expected`
   }
 }
 

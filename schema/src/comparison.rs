@@ -56,6 +56,8 @@ pub enum Comparison {
     Checksum(u64),
     /// The receiver's checksum differs from that of the other replicas.
     Damaged,
+    /// Follower to leader: its checksum was not as expected, so the slot should be scrubbed now.
+    ScrubRequest,
 }
 
 impl Comparison {
@@ -102,6 +104,7 @@ impl Comparison {
             }
             wire::Checksum(checksum) => Self::Checksum(checksum),
             wire::Damaged(()) => Self::Damaged,
+            wire::ScrubRequest(()) => Self::ScrubRequest,
         };
         Some((root.get_id(), comparison))
     }
@@ -138,6 +141,7 @@ impl Comparison {
             }
             Self::Checksum(checksum) => to.set_checksum(*checksum),
             Self::Damaged => to.set_damaged(()),
+            Self::ScrubRequest => to.set_scrub_request(()),
         }
     }
 }
@@ -161,6 +165,7 @@ mod tests {
             Comparison::ChecksumQuery(version, ChecksumCursor { database: 1, hash: 2, place: 3 }),
             Comparison::Checksum(9),
             Comparison::Damaged,
+            Comparison::ScrubRequest,
         ] {
             let Body::Piece { records, .. } = comparison.encode(42) else { panic!("no piece") };
             assert_eq!(Comparison::decode(&records), Some((42, comparison)));

@@ -139,8 +139,8 @@ impl World {
                 }
                 Action::Warn(text) => {
                     // Shards compare checksums after each diff and in the scrub.
-                    let damaged = shard_thread.shard.probe().comparison_gauges().damaged.get();
-                    assert!(damaged == 0, "host {}: {text}\n{}", id.host, self.describe());
+                    let is_mismatch = text.starts_with("the replica of slot");
+                    assert!(!is_mismatch, "host {}: {text}\n{}", id.host, self.describe());
                     self.warn(id.host, text);
                 }
             }

@@ -57,6 +57,7 @@ mod removal;
 mod rest;
 mod restart;
 mod scripts;
+mod scrub;
 mod security;
 mod server_commands;
 mod three_machines;

@@ -111,6 +111,8 @@ pub(crate) struct Slots {
     pub(crate) diff_applications: DiffApplications,
     /// The slots whose replica here is [damaged](damage).
     pub(crate) damaged: SlotSet,
+    /// The slots that differed from their leader after a diff, until the scrub has queried them.
+    pub(crate) awaiting_scrub: SlotSet,
     /// Dropped tables, which are freed a little in each turn.
     pub(crate) lazy_free: LazyFree,
     /// Buffers that are reused between calls, to avoid allocations.
@@ -157,6 +159,7 @@ impl Slots {
             diffs: IncomingDiffs::default(),
             diff_applications: DiffApplications::default(),
             damaged: SlotSet::default(),
+            awaiting_scrub: SlotSet::default(),
             lazy_free: LazyFree::default(),
             scratch: Scratch::default(),
             keys_watched_since_last_count: 0,

@@ -6,10 +6,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use piccolo_ring::group::Lane;
+use piccolo_ring::group::{Group, Lane};
 use piccolo_schema::comparison::{ChecksumCursor, Comparison};
 use piccolo_schema::ids::{NodeId, Slot};
 use piccolo_schema::time::Moment;
+use piccolo_store::Checksum;
 use piccolo_wal::position::SlotPosition;
 
 use crate::shard::context::TICK_INTERVAL;
@@ -75,21 +76,22 @@ impl Scrub {
     /// Sends the queries and the requests for repairs that are due.
     pub(super) fn tick(&mut self, slots: &mut Slots, env: &mut ShardEnv) {
         let now = env.context.now.moment;
-        if now >= self.next_repair_at && !slots.damaged.is_empty() {
+        if now >= self.next_repair_at {
             self.next_repair_at = now + REPAIR_INTERVAL;
+            self.queries.retain(|_, query| now.since(query.sent_at) < QUERY_TIMEOUT);
+            self.request_scrubs(slots, env);
             slots.request_repairs(env);
         }
         let rate = self.bytes_per_second.div_ceil(env.context.shards.into());
         if now < self.next_step_at || rate == 0 || env.peers.ids().len() == 0 {
             return;
         }
-        self.queries.retain(|_, query| now.since(query.sent_at) < QUERY_TIMEOUT);
         let tick_bytes = (rate as f64 * TICK_INTERVAL.as_secs_f64()) as u64;
         let (mut cost, pass_end) = (0, self.slots_passed + slots.local_slots.len());
         while cost < tick_bytes.clamp(STEP_BYTES_MIN, STEP_BYTES_MAX)
             && self.slots_passed < pass_end
         {
-            cost += self.send_query(slots, env);
+            cost += self.query_next(slots, env);
         }
         // A step that is late by a part of a tick does not delay the next one.
         self.next_step_at = self.next_step_at.max(now - TICK_INTERVAL)
@@ -124,19 +126,51 @@ impl Scrub {
         self.queries.remove(&id);
     }
 
+    /// Queries the first part of a slot, which is all of a slot that is verified after a diff.
+    pub(super) fn query_now(&mut self, slots: &mut Slots, env: &mut ShardEnv, slot: Slot) {
+        if self.send_query(slots, env, slot, ChecksumCursor::default()).is_some() {
+            slots.awaiting_scrub.remove(slot);
+        }
+    }
+
+    /// Queries each slot that awaits the scrub, or asks its leader to.
+    fn request_scrubs(&mut self, slots: &mut Slots, env: &mut ShardEnv) {
+        for slot in slots.awaiting_scrub.iter().collect::<Vec<_>>() {
+            match slots.group(slot).map(Group::leader) {
+                None => slots.awaiting_scrub.remove(slot),
+                Some(leader) if leader == env.context.me => self.query_now(slots, env, slot),
+                Some(leader) => {
+                    let request = Comparison::ScrubRequest;
+                    slots.send_comparison(env, slot, (leader, Lane::Ordinary), 0, &request);
+                }
+            }
+        }
+    }
+
     /// Queries the next part of the current slot, or skips the slot. Returns the cost in bytes.
-    fn send_query(&mut self, slots: &Slots, env: &mut ShardEnv) -> u64 {
+    fn query_next(&mut self, slots: &Slots, env: &mut ShardEnv) -> u64 {
         // Each process starts at another slot, so that frequent restarts leave no slot out.
         let start = usize::from(env.context.me.0 as u16);
-        let slot_index = (start + self.slots_passed) % slots.local_slots.len();
-        let (slot, local_slot) = (slots.slot_at(slot_index), &slots.local_slots[slot_index]);
-        let Some((followers, position)) = followers(slots, env, slot).zip(local_slot.position())
-        else {
-            self.advance(None);
-            return SKIP_COST_BYTES;
-        };
-        let checksum = local_slot.table.checksum(&env.context.hasher, self.cursor);
-        let message = Comparison::ChecksumQuery(position.last, self.cursor);
+        let slot = slots.slot_at((start + self.slots_passed) % slots.local_slots.len());
+        let checksum = self.send_query(slots, env, slot, self.cursor);
+        let next = checksum.and_then(|checksum| checksum.next);
+        self.slots_passed += usize::from(next.is_none());
+        self.cursor = next.unwrap_or_default();
+        checksum.map_or(SKIP_COST_BYTES, |checksum| QUERY_COST_BYTES + checksum.bytes as u64)
+    }
+
+    /// Queries the followers, and returns the leader's checksum; `None` if the slot is skipped.
+    fn send_query(
+        &mut self,
+        slots: &Slots,
+        env: &mut ShardEnv,
+        slot: Slot,
+        cursor: ChecksumCursor,
+    ) -> Option<Checksum> {
+        let followers = followers(slots, env, slot)?;
+        let local_slot = &slots.local_slots[slots.slot_index(slot)];
+        let checksum = local_slot.table.checksum(&env.context.hasher, cursor);
+        let message = Comparison::ChecksumQuery(local_slot.position()?.last, cursor);
         self.queries_sent += 1;
         for node in &followers {
             slots.send_comparison(env, slot, (*node, Lane::Ordinary), self.queries_sent, &message);
@@ -148,28 +182,25 @@ impl Scrub {
             checksums: vec![(env.context.me, checksum.value)],
         };
         self.queries.insert(self.queries_sent, query);
-        self.advance(checksum.next);
-        QUERY_COST_BYTES + checksum.bytes as u64
-    }
-
-    /// Moves to `next` in the current slot, or else to the next slot.
-    fn advance(&mut self, next: Option<ChecksumCursor>) {
-        self.slots_passed += usize::from(next.is_none());
-        self.cursor = next.unwrap_or_default();
+        Some(checksum)
     }
 }
 
 /// The answer to a checksum query; `None` unless the replica is at exactly this position.
 pub(super) fn answer_query(
-    slots: &Slots,
+    slots: &mut Slots,
     env: &ShardEnv,
     slot: Slot,
     position: SlotPosition,
     cursor: ChecksumCursor,
 ) -> Option<Comparison> {
     let local_slot = &slots.local_slots[slots.slot_index(slot)];
-    (local_slot.position() == Some(position) && !slots.diff_applications.contains(slot))
-        .then(|| Comparison::Checksum(local_slot.table.checksum(&env.context.hasher, cursor).value))
+    (local_slot.position() == Some(position) && !slots.diff_applications.contains(slot)).then(
+        || {
+            slots.awaiting_scrub.remove(slot);
+            Comparison::Checksum(local_slot.table.checksum(&env.context.hasher, cursor).value)
+        },
+    )
 }
 
 /// The other voters of a slot that is led here, if all of them can answer. Without one of them, a

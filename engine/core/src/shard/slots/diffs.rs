@@ -22,7 +22,8 @@ use super::Slots;
 use crate::shard::env::ShardEnv;
 pub(crate) use application::DiffApplications;
 
-/// A diff may always have this size. Beyond it, a diff may be as large as its base.
+/// A diff may always have this size. Beyond it, a diff may be 1.5 times as large as its base:
+/// records are longer than the entries that they replace.
 const DIFF_BYTES_ALWAYS_ALLOWED: usize = 1 << 20;
 
 /// The snapshots that a shard is receiving from leaders that have offered a diff.
@@ -104,7 +105,9 @@ impl Slots {
             return;
         };
         match self.base(slot).filter(|(current, _)| *current == position) {
-            Some((_, base)) if bytes <= base.bytes().max(DIFF_BYTES_ALWAYS_ALLOWED) => return,
+            Some((_, base)) if bytes <= (base.bytes() / 2 * 3).max(DIFF_BYTES_ALWAYS_ALLOWED) => {
+                return;
+            }
             Some(_) => self.diffs.outgrown.insert(slot),
             None => {}
         }

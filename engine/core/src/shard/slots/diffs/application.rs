@@ -160,10 +160,15 @@ impl Slots {
         let applied = table.modify_and_update_totals(totals, slot, |tables| {
             apply(tables, hasher, &records, &mut self.lazy_free.tables)
         });
-        let differs = |sum| table.checksum(&hasher, ChecksumCursor::default()).value != sum;
-        if applied.is_err() || is_last && application.expected_checksum.is_some_and(differs) {
+        if applied.is_err() {
             self.drop_mismatched_base(env, slot);
             return false;
+        }
+        let differs = |sum| table.checksum(&hasher, ChecksumCursor::default()).value != sum;
+        if is_last && application.expected_checksum.is_some_and(differs) {
+            // The leader may be the damaged replica, which only a third replica can tell.
+            self.awaiting_scrub.insert(slot);
+            env.context.warn(format!("the replica of slot {slot} differs from its leader's"));
         }
         let local_slot = &mut self.local_slots[slot_index];
         let end = local_slot.position().filter(|_| is_last);

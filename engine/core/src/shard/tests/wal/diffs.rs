@@ -155,11 +155,21 @@ fn a_diff_that_outgrows_its_base_is_refused_and_the_next_snapshot_replaces_all_e
 }
 
 #[test]
-fn a_replica_with_the_wrong_checksum_after_a_diff_is_dropped_and_counted() {
+fn a_replica_with_another_checksum_than_its_leader_is_kept_for_the_scrub() {
     let mut follower = Follower::with_large_slot();
     follower.open_diff(1);
     let Shard { slots, env, .. } = &mut follower.shard;
     slots.answer_diff_sender(env, slot(), (LEADER, SNAPSHOT), Comparison::Expected(0));
+    follower.close_diff();
+    assert_eq!(follower.position(), Some(follower.last));
+    assert!(follower.shard.slots.awaiting_scrub.contains(slot()));
+}
+
+#[test]
+fn a_replica_that_its_diff_does_not_fit_is_dropped_and_counted() {
+    let mut follower = Follower::with_large_slot();
+    follower.open_diff(0);
+    follower.deliver(Body::Piece { snapshot: SNAPSHOT, records: b"?".to_vec().into() });
     follower.close_diff();
     assert_eq!(follower.position(), None);
     assert!(follower.shard.slots.inactive_replica(slot()).is_none());
