@@ -293,6 +293,12 @@ stage_crowds() { python3 -m tests.load.crowds; }
 stage full-cache full nodes "18 million requests on a cache that evicts"
 stage_full_cache() { python3 -m tests.load.full_cache; }
 
+stage restarts full nodes "traffic, time and memory of nodes that return to 1 GB of data"
+stage_restarts() {
+  python3 -m tests.load.restarts
+  python3 -m tests.load.restarts --database 16
+}
+
 stage leader-kills full nodes "100 leaders of queues killed under BRPOP load"
 stage_leader_kills() { python3 -m tests.load.leader_kills; }
 

@@ -425,6 +425,21 @@ fn format_5_loads_with_the_expiry_times_of_fields() {
     }
 }
 
+/// The fixture's node missed the new values of keys 0 to 299 and the deletion of key 499, and got
+/// them as a diff of several parts. It never changes.
+#[test]
+#[ignore = "needs tar"]
+fn format_6_loads_with_all_parts_of_a_diff() {
+    let mut node = node_on(&unpack_fixture("format-6").join("data"), "everysec");
+    let mut client = start(&mut node);
+    assert_eq!(client.call(&["SELECT", "16"]), Reply::ok());
+    for key in 0..499 {
+        let value = [if key < 300 { b'n' } else { b'o' }; 10_000];
+        assert_eq!(client.call_retrying(&["GET", &key.to_string()]), Reply::bulk(&value));
+    }
+    assert_eq!(client.call(&["DBSIZE"]), Reply::Integer(499));
+}
+
 #[test]
 fn a_directory_gets_format_5_with_the_first_expiry_time_of_a_field() {
     let data = folder("format-5-first").join("data");
