@@ -111,6 +111,11 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Rebalancing is paused until `piccolo moves resume`"
+      - alert: PiccoloReplicaDamaged
+        expr: increase(piccolo_replicas_damaged_total[1h]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "A replica on {{ $labels.instance }} differed from the others: test its memory"
       # For daily backups. The range covers restarts, and a cluster that has lost all its data.
       - alert: PiccoloBackupOld
         expr: >-
