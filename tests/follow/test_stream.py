@@ -79,6 +79,23 @@ def test_databases_and_newer_commands_need_no_resync(source, target, follow):
     assert assert_equal([source], target) == 2
 
 
+def test_streams_that_the_source_replicates_inexactly_are_copied_again(source, target, follow):
+    follower = follow(command(source, target))
+    send(source, "CONFIG SET stream-node-max-entries 2")
+    entries = ";".join(f"XADD @ {number} a 1" for number in range(1, 7))
+    group = "XGROUP CREATE @ g 0; XREADGROUP GROUP g c STREAMS @ >; XACK @ g 2 3"
+    cases = {
+        "pending": "XTRIM @ MINID ~ 2 DELREF",
+        "length": "XTRIM @ MINID ~ 4 ACKED; EXPIRE @ 900",
+        "first": "XTRIM @ MINID ~ 4 ACKED; XADD @ MAXLEN 5 7 a 1",
+        "deliveries": "XREADGROUP GROUP g c STREAMS @ 0; XDEL @ 1",
+    }
+    for key, lines in cases.items():
+        send(source, f"{entries}; {group}; {lines}".replace("@", key))
+    follower.cut_over()
+    assert assert_equal([source], target) == len(cases)
+
+
 @pytest.mark.parametrize("line", ["SWAPDB 0 1", "MOVE a 20"])
 def test_a_command_that_the_target_refuses_causes_a_resync(source, target, follow, line):
     follower = follow(command(source, target))

@@ -1,6 +1,8 @@
 //! Copies the state of consumer groups that masters do not replicate: the delivery counts of
 //! entries that were read again, consumers that got nothing, and in Redis 7.0 `entries-read`. Also
-//! copies the streams that have idempotent ids, which the target cannot learn from a replayed XADD.
+//! copies the streams that have idempotent ids, which the target cannot learn from a replayed XADD,
+//! and those that still differ: Redis 8.8 replicates `MINID ~` with `DELREF` or `ACKED` with too
+//! low a threshold, and no command sets the delivery count of a deleted entry.
 
 use piccolo_resp::value;
 
@@ -16,7 +18,7 @@ use crate::import::stream::StreamWriter;
 use crate::import::stream_source;
 use crate::import::target::Target;
 
-/// Updates the groups that differ. The source's writers must have stopped.
+/// Updates the streams that differ. The source's writers must have stopped.
 pub(super) fn reconcile(sides: &Sides) -> Result<(), FollowError> {
     let (mut target, mut writer) = (sides.connect_target(), sides.open_target()?);
     for (mut source, info) in sides.open_source()?.nodes {
@@ -29,19 +31,19 @@ pub(super) fn reconcile(sides: &Sides) -> Result<(), FollowError> {
                 if info.major_version() >= Some(8) {
                     copy_idempotent_streams(source, &mut writer, keys)?;
                 }
-                let pairs = checksums(source, keys)?.into_iter().zip(checksums(&mut target, keys)?);
-                let differing = keys.iter().zip(pairs).filter(|(_, (one, other))| one != other);
-                let keys: Vec<_> = differing.map(|(key, _)| *key).collect();
+                let keys = differing(source, &mut target, keys)?;
                 keys::read(source, &keys, first_reads, |_, items| {
                     let mut chunks = items.chunks(PIPELINE_COMMANDS_MAX);
                     chunks.try_for_each(|items| copy(&mut target, &keys, items))
-                })
+                })?;
+                let keys = differing(source, &mut target, &keys)?;
+                copy_streams(source, &mut writer, &keys)
             })?;
         }
     }
     if writer.summary.missed(true) > 0 {
         print_line(writer.summary.to_string().trim_end());
-        return Err(FollowError::Unsupported("the idempotent ids of a stream".into()));
+        return Err(FollowError::Unsupported("a stream that could not be copied again".into()));
     }
     Ok(())
 }
@@ -56,8 +58,16 @@ fn copy_idempotent_streams(
     let found = keys::query(source, &[b"XINFO", b"STREAM"], keys, has_ids)?;
     let keys: Vec<_> =
         keys.iter().zip(found).filter_map(|(key, has)| has.then_some(*key)).collect();
-    let expiries = keys::query(source, &[b"PEXPIRETIME"], &keys, value::integer)?;
-    for (key, expiry) in keys.into_iter().zip(expiries) {
+    copy_streams(source, target, &keys)
+}
+
+fn copy_streams(
+    source: &mut RetryingConnection,
+    target: &mut Target,
+    keys: &[&[u8]],
+) -> Result<(), ImportError> {
+    let expiries = keys::query(source, &[b"PEXPIRETIME"], keys, value::integer)?;
+    for (key, expiry) in keys.iter().zip(expiries) {
         let mut stream = StreamWriter::new(target, key, (expiry >= 0).then_some(expiry))?;
         if let Some(reason) = stream_source::read(source, key, b"", &mut |part| stream.add(part))? {
             stream.skip(reason);
@@ -71,8 +81,21 @@ fn first_reads(_: usize, _: usize) -> Vec<Read> {
     vec![Read::Groups]
 }
 
+fn differing<'k>(
+    source: &mut RetryingConnection,
+    target: &mut RetryingConnection,
+    keys: &[&'k [u8]],
+) -> Result<Vec<&'k [u8]>, ImportError> {
+    let pairs = checksums(source, keys)?.into_iter().zip(checksums(target, keys)?);
+    Ok(keys.iter().zip(pairs).filter(|(_, (one, other))| one != other).map(|it| *it.0).collect())
+}
+
+/// Covers each stream's groups, length and first id. Reading all entries would prolong the pause.
 fn checksums(server: &mut RetryingConnection, keys: &[&[u8]]) -> Result<Vec<u64>, ImportError> {
-    let mut sums = vec![0_u64; keys.len()];
+    let mut sums = keys::query(server, &[b"XINFO", b"STREAM"], keys, |reply| {
+        let first_id = property(reply, "first-entry").and_then(|it| value::array_items(it)?.next());
+        Some(hash((property(reply, "length"), first_id)))
+    })?;
     keys::read(server, keys, first_reads, |_, items| {
         for (at, item) in items {
             sums[*at] = sums[*at].wrapping_add(hash(item));
