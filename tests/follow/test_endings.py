@@ -52,11 +52,39 @@ def test_ttls_are_restored_however_it_ends(source, target, follow, ending):
             source.kill()
             follower.exits(1, "timed out waiting for the source")
         case "emptied":
-            source.kill()
-            (source.folder / "dump.rdb").unlink()
-            source.start()
+            restart_empty(source)
             follower.exits(1, "came back without keys")
     assert [send(target, read) for read in reads] == expected
+
+
+def restart_empty(source):
+    source.kill()
+    (source.folder / "dump.rdb").unlink()
+    source.start()
+
+
+def test_the_copy_is_kept_if_the_source_is_emptied_during_its_import(source, target, follow):
+    send(source, "SET a 1; SELECT 1; DEBUG POPULATE 20000")
+    follower = follow(command(source, target), awaited="requesting")
+    with contextlib.closing(target.connect()) as client:
+        # Without a delay between the polls, to pause the import before it ends.
+        assert until(PATIENCE, lambda: any(client.call("GET", "a") for _ in range(10_000)))
+        client.call("CLIENT", "PAUSE", 100_000, "WRITE")
+    restart_empty(source)
+    follower.awaits("with a full resync")
+    send(target, "CLIENT UNPAUSE")
+    follower.awaits("came back without keys")
+    assert send(target, "SELECT 1; DBSIZE") == b"20000"
+
+
+def test_the_copy_is_kept_if_the_source_is_emptied_while_starting_over(source, target, follow):
+    send(source, "SET a 1")
+    follower = follow(command(source, target))
+    send(source, "CONFIG SET repl-diskless-sync yes repl-diskless-sync-delay 900; SWAPDB 1 2")
+    follower.awaits("requesting", 2)
+    restart_empty(source)
+    follower.awaits("came back without keys")
+    assert send(target, "GET a") == b"1"
 
 
 @slow
