@@ -142,6 +142,25 @@ def test_allow_stale_does_not_wait_for_the_writers(source, target, follow):
     assert assert_equal([source], target) == 3
 
 
+def test_allow_stale_leaves_no_transaction_half_applied(source, target, follow):
+    follower = follow(command(source, target, "--allow-stale"))
+    # Renames across slots are slow at the target, so it lags.
+    script = """redis.call('incr', 'begun') redis.call('set', 'a', ('x'):rep(20000))
+        for _ = 1, 20 do redis.call('rename', 'a', 'b') redis.call('rename', 'b', 'a') end
+        return redis.call('incr', 'ended')"""
+    with contextlib.closing(source.connect()) as client:
+
+        def has_exited_after_more_writes():
+            client.call_all([("EVAL", script, 0)] * 10)
+            return follower.process.poll() is not None
+
+        assert not has_exited_after_more_writes()
+        follower.interrupt()
+        assert until(PATIENCE, has_exited_after_more_writes)
+    follower.exits(0, "no later ones")
+    assert int(send(target, "GET begun")) == int(send(target, "GET ended"))
+
+
 @slow
 def test_a_slow_target_does_not_overflow_the_buffer_of_the_source(source, target, follow):
     send(source, "SET a 1")

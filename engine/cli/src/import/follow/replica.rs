@@ -30,6 +30,8 @@ pub(super) enum Phase {
     Following,
     /// They are applied, and the time of the last one is recorded.
     Draining,
+    /// Only those are applied that complete a transaction.
+    Stopping,
     /// They are an error, since the target expires keys by itself.
     Finished,
 }
@@ -121,6 +123,15 @@ impl<'a> Replica<'a> {
         Ok(())
     }
 
+    /// Applies the rest of each transaction that the target has in part, and no further writes.
+    pub(super) fn stop_between_transactions(&mut self) -> Result<(), FollowError> {
+        self.phase = Phase::Stopping;
+        while self.masters.iter().any(|master| master.translator.is_in_transaction) {
+            self.step()?;
+        }
+        Ok(())
+    }
+
     /// Copies the function libraries if they may have changed. All masters must be reachable.
     pub(super) fn update_libraries(&mut self) -> Result<(), FollowError> {
         if std::mem::take(&mut self.are_libraries_stale) {
@@ -173,7 +184,9 @@ impl<'a> Replica<'a> {
     fn replay(&mut self, at: usize, bytes: &[u8]) -> Result<(), FollowError> {
         self.masters[at].decoder.extend(bytes);
         let (mut writes, time) = (Vec::new(), unix_millis());
-        while let Some(words) = self.masters[at].decoder.command()? {
+        while (self.phase != Phase::Stopping || self.masters[at].translator.is_in_transaction)
+            && let Some(words) = self.masters[at].decoder.command()?
+        {
             // A migration that is rolled back between two samples shows only here.
             if self.masters.len() > 1 && words[0].eq_ignore_ascii_case(b"RESTORE-ASKING") {
                 return Err(FollowError::migration());

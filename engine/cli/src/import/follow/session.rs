@@ -42,6 +42,7 @@ impl<'a> Session<'a> {
         }
         if self.options.allows_stale {
             self.catch_up_to(now())?;
+            self.replica.stop_between_transactions()?;
         } else {
             print_line("cutting over once the source has had no write for 1 s; Ctrl-C cancels");
             self.replica.phase = Phase::Draining;
@@ -111,7 +112,7 @@ impl<'a> Session<'a> {
         let state = match self.replica.phase {
             Phase::Following => "",
             Phase::Draining => ", waiting for the writers to stop",
-            Phase::Finished => return Ok(()),
+            Phase::Stopping | Phase::Finished => return Ok(()),
         };
         if let Some(lag) = self.lag() {
             let (lag, count) = (lag.as_secs_f32(), self.replica.applier.write_count);

@@ -31,6 +31,7 @@ pub(super) enum Action {
 pub(super) struct Translator {
     databases: Databases,
     selected: u64,
+    pub(super) is_in_transaction: bool,
 }
 
 /// How a command states an expiry time.
@@ -42,7 +43,7 @@ struct TimeFormat {
 
 impl Translator {
     pub(super) fn new(databases: Databases) -> Self {
-        Self { databases, selected: 0 }
+        Self { databases, selected: 0, is_in_transaction: false }
     }
 
     /// `now`, in Unix milliseconds, is for relative TTLs, which only modules replicate.
@@ -68,11 +69,11 @@ impl Translator {
                 self.transfer_with_one_database(words)?
             }
             // No client uses the target yet, so a transaction need not pay for two-phase commit.
-            (
-                b"MULTI" | b"EXEC" | b"PING" | b"REPLCONF" | b"PUBLISH" | b"SPUBLISH" | b"SCRIPT"
-                | b"SWAPDB",
-                _,
-            )
+            (name @ (b"MULTI" | b"EXEC"), _) => {
+                self.is_in_transaction = name == b"MULTI";
+                Action::None
+            }
+            (b"PING" | b"REPLCONF" | b"PUBLISH" | b"SPUBLISH" | b"SCRIPT" | b"SWAPDB", _)
             | (_, None) => Action::None,
             (_, Some(database)) => {
                 let commands = rewrite(words, now)?.into_iter();
