@@ -107,7 +107,8 @@ impl Slots {
         true
     }
 
-    /// Takes the next step of one diff. Steps are slow while the disk is busy.
+    /// Takes the next step of one diff. Steps are slow while the disk is busy, unless the slot has
+    /// lost its leader, and so may need this replica.
     pub(crate) fn continue_diffs(&mut self, env: &mut ShardEnv) {
         let Some(slot) = self.diff_applications.first() else {
             self.diff_applications.next_step_at = Moment::NEVER;
@@ -115,8 +116,9 @@ impl Slots {
         };
         self.continue_diff(env, slot);
         let is_disk_busy = self.feed.disk.as_ref().is_some_and(|it| !it.wal.has_spare_capacity());
-        self.diff_applications.next_step_at =
-            env.context.now.moment + if is_disk_busy { TICK_INTERVAL } else { STEP_INTERVAL };
+        let has_leader = self.group(slot).is_some_and(|it| env.peers.can_send_to(it.leader()));
+        self.diff_applications.next_step_at = env.context.now.moment
+            + if is_disk_busy && has_leader { TICK_INTERVAL } else { STEP_INTERVAL };
     }
 
     /// Applies the next part of the slot's diff, if it has one. After the last part, delivers the

@@ -111,6 +111,18 @@ fn a_diff_that_outruns_the_disk_ends_in_a_checkpoint() {
     assert_eq!((follower.checkpoints(), follower.on_disk()), (2, digest_after(6)));
 }
 
+/// The follower of these tests has no link to its leader.
+#[test]
+fn a_diff_does_not_wait_for_the_disk_while_the_leader_is_unreachable() {
+    let mut follower = Follower::with_large_slot();
+    follower.bytes_per_tick = 0;
+    follower.open_diff(3);
+    follower.close_diff();
+    follower.continue_diff();
+    assert!(!follower.shard.slots.feed.disk.as_ref().unwrap().wal.has_spare_capacity());
+    assert!(follower.shard.slots.diff_applications.next_step_at < follower.now.moment + TICK);
+}
+
 #[test]
 fn a_change_that_arrives_between_the_parts_is_applied_after_them() {
     let mut follower = Follower::with_large_slot();
