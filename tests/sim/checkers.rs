@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use piccolo_core::shard::SlotProbe;
+use piccolo_core::shard::{Gauge, SlotProbe};
 use piccolo_schema::ids::{Era, NodeId, Slot, Term, Version};
 use piccolo_schema::slot_message::Route;
 use piccolo_schema::time::Moment;
@@ -59,7 +59,7 @@ impl Checkers {
         for (index, shard_thread) in instance.shards.iter().enumerate() {
             let gauges = shard_thread.shard.probe().comparison_gauges();
             let counts = [&gauges.backlog_diffs, &gauges.compared_diffs, &gauges.applied_diffs];
-            self.diffs.insert((instance.node.me(), index), counts.map(|count| count.get()));
+            self.diffs.insert((instance.node.me(), index), counts.map(Gauge::get));
         }
     }
 
