@@ -96,9 +96,8 @@ impl Slots {
         let mut report =
             Report { stream, offset, slots, time: context.now.wall, ..Report::default() };
         if operation == Operation::Read {
-            if capture.stream.unread_bytes() < REPLY_BYTES_MAX {
-                capture.scan(SCAN_BYTES_TARGET, |slot| self.tables_of(slot));
-            }
+            let has_room = capture.stream.unread_bytes() < REPLY_BYTES_MAX;
+            capture.scan(if has_room { SCAN_BYTES_TARGET } else { 0 }, |slot| self.tables_of(slot));
             report.bytes = capture.stream.read(REPLY_BYTES_MAX);
             report.pending = (capture.unscanned_count() + capture.stream.unread_bytes()) as u64;
         } else {

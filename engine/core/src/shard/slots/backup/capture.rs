@@ -15,6 +15,9 @@ use super::cut::Cut;
 use super::stream::Stream;
 use crate::shard::slots::change_feed::{Delta, SlotChange};
 
+/// A scan inside a list or stream must be faster than the appends, or it would never end.
+const SCAN_BYTES_PER_CHANGE_BYTE: usize = 2;
+
 /// One backup's state in a shard.
 #[derive(Debug)]
 pub(crate) struct Capture {
@@ -28,6 +31,8 @@ pub(crate) struct Capture {
     waiting: SlotSet,
     scanning: Option<(Slot, Cursor)>,
     pub(super) scanned: SlotSet,
+    /// What the scan of a large collection owes for the changes since the last request.
+    owed_bytes: usize,
 }
 
 impl Capture {
@@ -42,6 +47,7 @@ impl Capture {
             waiting: SlotSet::default(),
             scanning: None,
             scanned: SlotSet::default(),
+            owed_bytes: 0,
         }
     }
 
@@ -65,8 +71,9 @@ impl Capture {
         }
     }
 
-    /// Scans about `bytes_target` bytes.
+    /// Scans about `bytes_target` bytes, or what is owed if that is more.
     pub(super) fn scan<'a>(&mut self, bytes_target: usize, tables_of: impl Fn(Slot) -> &'a Tables) {
+        let bytes_target = bytes_target.max(std::mem::take(&mut self.owed_bytes));
         let (mut bytes, mut chunk) = (0, Vec::new());
         while bytes < bytes_target
             && let Some((slot, from)) = self.scanning.or_else(|| self.start_next_slot())
@@ -100,7 +107,12 @@ impl Capture {
             }
         };
         match passed {
-            Some(records) => self.push(PieceKind::Change, slot, &records),
+            Some(records) => {
+                if cursor.is_some_and(|cursor| cursor.place > 0) {
+                    self.owed_bytes += SCAN_BYTES_PER_CHANGE_BYTE * records.len();
+                }
+                self.push(PieceKind::Change, slot, &records);
+            }
             // The next request starts the slot again.
             None => self.set_leadership(slot, None),
         }
@@ -122,5 +134,36 @@ impl Capture {
             kept.end = end;
         }
         push_unless_empty(&records[kept.start..]);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use piccolo_schema::ids::{ClusterId, Version};
+    use piccolo_schema::time::UnixMillis;
+    use piccolo_store::collection::Kind;
+    use piccolo_store::keyspace::{Changes, Keyspace};
+
+    use super::*;
+
+    #[test]
+    fn the_scan_of_a_list_ends_although_it_grows_by_more_than_a_request_scans() {
+        let (hasher, slot, version) =
+            (KeyHasher::new(ClusterId(7)), Slot::default(), Version::ZERO);
+        let (mut capture, mut tables) = (Capture::new(1, 1, hasher), Tables::new());
+        capture.set_leadership(slot, Some((Era::FIRST, Term(1))));
+        for _ in 0..5 {
+            let mut changes = Changes::default();
+            let mut keyspace =
+                Keyspace::new(&mut tables, hasher, UnixMillis(0), version, Some(&mut changes));
+            let appended = keyspace.alter(keyspace.key(b"k"), Kind::List, |list| {
+                (0..100).for_each(|_| list.insert(list.read().len(), &[0; 10_000]));
+            });
+            assert!(appended.is_ok());
+            let delta = Delta::Records(&changes.records);
+            capture.on_change(&SlotChange { slot, version, delta }, &tables);
+            capture.scan(1, |_| &tables);
+        }
+        assert_eq!(capture.unscanned_count(), 0);
     }
 }
