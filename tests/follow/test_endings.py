@@ -7,6 +7,7 @@ import pytest
 
 from tests.follow.keyspace import assert_equal, now_millis, send
 from tests.follow.program import catch_up, command, run, slow
+from tests.harness.nodes import redis_cluster
 from tests.harness.waiting import PATIENCE, until
 
 EXPIRING = "SET a 1 EX 900; HSETEX h EX 900 FIELDS 1 f 1"
@@ -59,7 +60,7 @@ def test_ttls_are_restored_however_it_ends(source, target, follow, ending):
 
 def restart_empty(source):
     source.kill()
-    (source.folder / "dump.rdb").unlink()
+    (source.folder / "dump.rdb").unlink(missing_ok=True)
     source.start()
 
 
@@ -85,6 +86,22 @@ def test_the_copy_is_kept_if_the_source_is_emptied_while_starting_over(source, t
     restart_empty(source)
     follower.awaits("came back without keys")
     assert send(target, "GET a") == b"1"
+
+
+@slow
+def test_the_copy_is_kept_if_one_of_several_masters_is_emptied(target, follow):
+    with redis_cluster(3, 0) as masters:
+        source = masters[0]
+        send(source, "SET b 1")
+        follower = follow(command(source, target))
+        send(source, "CONFIG SET repl-diskless-sync yes repl-diskless-sync-delay 900")
+        with contextlib.closing(source.connect()) as client:
+            # The sign of a slot migration, after which the command starts over.
+            client.call("RESTORE-ASKING", "{b}2", 0, client.call("DUMP", "b"))
+        follower.awaits("requesting", 6)
+        restart_empty(source)
+        follower.awaits("came back without keys")
+    assert send(target, "GET b") == b"1"
 
 
 @slow
@@ -137,7 +154,7 @@ def test_allow_stale_does_not_wait_for_the_writers(source, target, follow):
     send(source, EXPIRING)
     follower.interrupt()
     assert until(PATIENCE, lambda: send(source, "SET b 1") and follower.process.poll() is not None)
-    follower.exits(0, "no later ones")
+    follower.exits(0, "may lack later ones")
     send(target, "SET b 1")
     assert assert_equal([source], target) == 3
 
@@ -157,7 +174,7 @@ def test_allow_stale_leaves_no_transaction_half_applied(source, target, follow):
         assert not has_exited_after_more_writes()
         follower.interrupt()
         assert until(PATIENCE, has_exited_after_more_writes)
-    follower.exits(0, "no later ones")
+    follower.exits(0, "may lack later ones")
     assert int(send(target, "GET begun")) == int(send(target, "GET ended"))
 
 

@@ -101,6 +101,22 @@ impl Applier {
         Ok(())
     }
 
+    /// Whether the target has keys of one master.
+    pub(super) fn has_keys_in(&mut self, slots: &Slots) -> Result<bool, ImportError> {
+        if slots.is_all() {
+            return Ok(self.key_count()? > 0);
+        }
+        let mut has_keys = false;
+        for database in self.sides.databases().targets() {
+            self.control.select(database);
+            keys::scan(&mut self.control, None, |_, keys| {
+                has_keys |= keys.iter().any(|key| slots.has_key(key));
+                Ok::<_, ImportError>(())
+            })?;
+        }
+        Ok(has_keys)
+    }
+
     /// Replaces the copied libraries with those that the masters have now. Replaying the commands
     /// would not do: each master has its own libraries, and the target may have others.
     pub(super) fn copy_libraries(&mut self, masters: &[Address]) -> Result<(), FollowError> {

@@ -58,8 +58,6 @@ struct Master {
     applied: Option<Sample>,
     /// Whether the target may have keys in these slots.
     has_keys: bool,
-    /// Whether the master had keys at the last snapshot or sample that the target has applied.
-    had_keys: bool,
 }
 
 impl<'a> Replica<'a> {
@@ -68,12 +66,9 @@ impl<'a> Replica<'a> {
         applier: &'a mut Applier,
         signals: &'a Signals,
     ) -> Result<Self, FollowError> {
-        let has_copy = applier.has_written && applier.key_count()? > 0;
         let masters = Shard::discover(sides)?.into_iter().map(|shard| {
             print_line(&format!("requesting a snapshot from {}", shard.master));
             Master {
-                // After a resharding, one of several masters may rightly be empty.
-                had_keys: has_copy && shard.slots().is_all(),
                 slots: shard.slots(),
                 receiver: Receiver::start(shard, sides),
                 decoder: Decoder::default(),
@@ -113,9 +108,8 @@ impl<'a> Replica<'a> {
                 Some(Received::Stream(bytes)) => self.replay(at, &bytes)?,
                 None => {}
             }
-            let Master { receiver, decoder, applied, had_keys, .. } = &mut self.masters[at];
+            let Master { receiver, decoder, applied, .. } = &mut self.masters[at];
             *applied = receiver.take_sample(decoder.offset()).or(*applied);
-            *had_keys = applied.map_or(*had_keys, |sample| sample.key_count > 0);
         }
         if is_idle {
             pause(IDLE_POLL_INTERVAL);
@@ -166,10 +160,9 @@ impl<'a> Replica<'a> {
         let (source, mut target) = (master.receiver.master(), self.sides.open_target()?);
         let snapshot = Snapshot::new(file, &source, self.sides.databases(), self.signals);
         let is_empty = snapshot.check(&target, &master.slots)? == 0;
-        if is_empty && master.had_keys {
+        if is_empty && master.has_keys && self.applier.has_keys_in(&master.slots)? {
             return Err(FollowError::SourceEmptied(source.to_string()));
         }
-        master.had_keys = !is_empty;
         self.applier.has_written = true;
         if std::mem::replace(&mut master.has_keys, true) {
             self.applier.flush(self.sides.databases().targets(), &master.slots)?;

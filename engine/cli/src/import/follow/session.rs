@@ -72,7 +72,7 @@ impl<'a> Session<'a> {
         comparison?;
         self.replica.applier.check()?;
         let verdict = if allows_stale {
-            "the target has the writes up to Ctrl-C, but no later ones"
+            "the target has the writes up to Ctrl-C, but may lack later ones"
         } else {
             "the cut-over is safe"
         };

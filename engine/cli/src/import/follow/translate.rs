@@ -65,6 +65,10 @@ impl Translator {
             (b"SWAPDB", _) if is_copied(1)? || is_copied(2)? => {
                 return Err(FollowError::Diverged("the source ran SWAPDB".into()));
             }
+            // The order of equal weights depends on the source's hash tables and C library.
+            (b"SORT", Some(_)) if sorts_by_text_weights(&words) => {
+                return Err(FollowError::Diverged("the source ran SORT with BY and ALPHA".into()));
+            }
             (b"MOVE" | b"COPY", _) if self.databases != Databases::All => {
                 self.transfer_with_one_database(words)?
             }
@@ -128,6 +132,12 @@ impl TimeFormat {
         words[at] = defer(time)?.to_string().into_bytes();
         Ok(())
     }
+}
+
+fn sorts_by_text_weights(words: &Words) -> bool {
+    let options = words.get(2..).unwrap_or_default();
+    options.iter().any(|option| is(option, "ALPHA"))
+        && options.windows(2).any(|pair| is(&pair[0], "BY") && pair[1].contains(&b'*'))
 }
 
 /// Defers expiry times, and removes what only a replica accepts.
@@ -263,6 +273,15 @@ mod tests {
             ("RESTORE k 5000 x ABSTTL", "RESTORE k +5000 x REPLACE ABSTTL"),
         ] {
             assert_eq!(rewritten(line), expected);
+        }
+    }
+
+    #[test]
+    fn only_a_sort_with_an_undefined_order_of_ties_needs_a_new_snapshot() {
+        for (options, diverges) in [("by w* alpha", true), ("BY w*", false), ("ALPHA", false)] {
+            let words = format!("SORT s {options} STORE l").split(' ').map(Vec::from).collect();
+            let action = Translator::new(Databases::All).translate(words, 0);
+            assert_eq!(matches!(action, Err(FollowError::Diverged(_))), diverges, "{options}");
         }
     }
 
