@@ -21,7 +21,7 @@ from tests.harness import goals
 from tests.harness.checks import Checks
 from tests.harness.nodes import READY_SECONDS_MAX, Node, cluster, settle
 from tests.harness.project import LOADGEN, PICCOLO
-from tests.harness.resp import Client
+from tests.harness.resp import Client, Refused
 from tests.harness.usage import resident_peak
 from tests.harness.waiting import until
 
@@ -175,7 +175,7 @@ class Scenarios:
 
 
 def accepts_clients(node: Node) -> bool:
-    with contextlib.suppress(OSError):
+    with contextlib.suppress(OSError, Refused):
         return node.connect().call("PING") == b"PONG"
     return False
 
