@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use super::link::{Link, LinkError, Position};
 use super::now;
 use super::spool::Spool;
-use super::topology::Shard;
+use super::topology::SourceShard;
 use crate::deadline::{Deadline, pause};
 use crate::import::address::Address;
 use crate::import::connection::RetryingConnection;
@@ -56,7 +56,7 @@ struct Shared {
 
 struct Worker {
     shared: Arc<Mutex<Shared>>,
-    shard: Shard,
+    shard: SourceShard,
     databases: Databases,
     timeout: Duration,
     /// The end of what has been spooled.
@@ -66,7 +66,7 @@ struct Worker {
 }
 
 impl Receiver {
-    pub(super) fn start(shard: Shard, sides: &Sides) -> Self {
+    pub(super) fn start(shard: SourceShard, sides: &Sides) -> Self {
         let (snapshot, stream, samples, failure) = Default::default();
         let master = shard.master.clone();
         let shared = Arc::new(Mutex::new(Shared { master, snapshot, stream, samples, failure }));

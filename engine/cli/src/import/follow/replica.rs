@@ -10,7 +10,7 @@ use super::now;
 use super::receiver::{Received, Receiver, Sample};
 use super::signals::Signals;
 use super::snapshot::Snapshot;
-use super::topology::Shard;
+use super::topology::SourceShard;
 use super::translate::{Action, Translator, Write};
 use crate::deadline::{Deadline, pause};
 use crate::import::address::Address;
@@ -66,7 +66,7 @@ impl<'a> Replica<'a> {
         applier: &'a mut Applier,
         signals: &'a Signals,
     ) -> Result<Self, FollowError> {
-        let masters = Shard::discover(sides)?.into_iter().map(|shard| {
+        let masters = SourceShard::discover(sides)?.into_iter().map(|shard| {
             print_line(&format!("requesting a snapshot from {}", shard.master));
             Master {
                 slots: shard.slots(),

@@ -16,7 +16,7 @@ use crate::import::slots::Slots;
 const SETTLE_TIME: Duration = Duration::from_secs(2);
 
 /// A part of the source's keys, with the server that is its master now.
-pub(super) struct Shard {
+pub(super) struct SourceShard {
     pub(super) master: Address,
     /// The slot ranges as `CLUSTER NODES` lists them; `None` without a cluster.
     ranges: Option<String>,
@@ -26,7 +26,7 @@ pub(super) struct Shard {
     replication_id: Option<String>,
 }
 
-impl Shard {
+impl SourceShard {
     /// All shards of the source.
     pub(super) fn discover(sides: &Sides) -> Result<Vec<Self>, ImportError> {
         let source = sides.open_source()?;
