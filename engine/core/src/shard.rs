@@ -137,7 +137,7 @@ impl Shard {
         self.env.context.update_node_password();
     }
 
-    /// Sets the rate at which the whole node compares its led slots with their followers; 0 for off.
+    /// Sets the rate at which the whole node scrubs the slots that it leads; 0 for off.
     pub fn set_scrub_rate(&mut self, bytes_per_second: u64) {
         self.maintenance.scrub.bytes_per_second = bytes_per_second;
     }

@@ -63,7 +63,7 @@ impl Group {
         }
     }
 
-    /// Makes a leader keep acknowledged changes too, for a voter that may return with its disk. That
+    /// Makes a leader keep acknowledged changes, for a voter that may return with its disk. That
     /// ends when the backlog is full, or with the first config that has no placeholder.
     pub fn retain_backlog(&mut self) {
         if let Role::Leader(leader_state) = &mut self.role {
