@@ -40,7 +40,7 @@ fn corrupt(node: &Node) {
 #[ignore = "needs the right to write to the memory of a child process"]
 fn a_changed_byte_in_a_follower_or_a_leader_is_found_and_repaired() {
     let _cpu = cpu::reserve();
-    let mut cluster = Cluster::start("scrub", 3, &["--scrub-bytes-per-second=20m"]);
+    let mut cluster = Cluster::start("scrub", 3, &["--scrub-bytes-per-second=80m"]);
     let name = &cluster.settle()[slot_of(b"key").index()];
     let leader = cluster.nodes.iter().position(|node| node.name == *name).unwrap();
     let follower = (leader + 1) % 3;

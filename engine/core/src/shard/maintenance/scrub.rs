@@ -17,15 +17,15 @@ use crate::shard::context::TICK_INTERVAL;
 use crate::shard::env::ShardEnv;
 use crate::shard::slots::Slots;
 
-/// The default of `--scrub-bytes-per-second`: 21 GiB a day for each node.
+/// The default of `--scrub-bytes-per-second`.
 pub const DEFAULT_SCRUB_BYTES_PER_SECOND: u64 = 256 << 10;
 
 /// The bounds on the bytes of one step. Few, larger steps wake the followers less often.
 const STEP_BYTES_MIN: u64 = 256 << 10;
 const STEP_BYTES_MAX: u64 = 2 << 20;
 
-/// What the messages of a query cost, in bytes of entries.
-const QUERY_COST_BYTES: u64 = 4 << 10;
+/// What the messages of a query cost, in bytes of entries. This bounds the traffic of an idle node.
+const QUERY_COST_BYTES: u64 = 32 << 10;
 
 /// What it costs to skip a slot that cannot be scrubbed here.
 const SKIP_COST_BYTES: u64 = 256;
