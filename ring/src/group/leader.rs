@@ -212,6 +212,9 @@ impl Group {
                 if last_version <= progress.sent && last_version > progress.acked {
                     (progress.acked, progress.has_advanced_since_tick) = (last_version, true);
                 }
+                if progress.lane == Lane::Bulk && progress.acked >= progress.unacked_snapshot {
+                    progress.unacked_snapshot = Version::ZERO;
+                }
                 if progress.acked == progress.sent {
                     progress.lane = Lane::Ordinary;
                 }

@@ -186,10 +186,12 @@ impl Group {
         self.other_members().find(|node| self.is_behind(*node)).map(Step::Resync)
     }
 
-    /// Whether a follower is replicating and has acknowledged a change of this term, so that it is
-    /// up to date or nearly.
+    /// Whether a follower is replicating and has acknowledged a change of this term and its
+    /// snapshot, so that it is up to date or nearly.
     pub fn is_synced(&self, node: NodeId) -> bool {
-        let synced = |p: &Progress| p.stage == Stage::Follows && p.acked.term == self.term;
+        let synced = |p: &Progress| {
+            p.stage == Stage::Follows && p.acked.term == self.term && p.acked >= p.unacked_snapshot
+        };
         self.progress(node).is_some_and(synced)
     }
 

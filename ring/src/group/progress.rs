@@ -66,6 +66,9 @@ pub(super) struct Progress {
     pub(super) acked: Version,
     /// The last change sent to it.
     pub(super) sent: Version,
+    /// The version of the snapshot that it was sent, until it acknowledges that version; otherwise
+    /// zero. Meanwhile it may still report its older position.
+    pub(super) unacked_snapshot: Version,
     /// The version of the config that added this follower. Acknowledgements with an older config
     /// come from a replica that may have been dropped since.
     pub(super) added_in_config: u32,
@@ -87,6 +90,7 @@ impl Progress {
             stage: Stage::Asked,
             acked: Version::ZERO,
             sent: Version::ZERO,
+            unacked_snapshot: Version::ZERO,
             added_in_config: 0,
             lane: Lane::Ordinary,
             acked_lease_epoch: None,

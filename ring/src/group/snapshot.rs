@@ -74,6 +74,7 @@ impl Group {
         } else {
             progress.stage = Stage::Follows;
             (progress.acked, progress.sent) = (Version::ZERO, last);
+            progress.unacked_snapshot = last;
             // Give the follower one more tick to install the snapshot before it is probed.
             progress.has_advanced_since_tick = true;
         }
