@@ -74,6 +74,7 @@ impl Scrub {
     }
 
     /// Sends the queries and the requests for repairs that are due.
+    #[inline(never)]
     pub(super) fn tick(&mut self, slots: &mut Slots, env: &mut ShardEnv) {
         let now = env.context.now.moment;
         if now >= self.next_repair_at {

@@ -150,6 +150,7 @@ impl Slots {
     }
 
     /// Ends the holds and captures of interrupted backups, and updates the last backup's gauges.
+    #[inline(never)]
     pub(crate) fn tick_backups(&mut self, env: &mut ShardEnv) {
         if !self.feed.captures.is_empty() {
             let now = env.context.now.moment;

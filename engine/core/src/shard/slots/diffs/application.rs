@@ -109,6 +109,8 @@ impl Slots {
 
     /// Takes the next step of one diff. Steps are slow while the disk is busy, unless the slot has
     /// lost its leader, and so may need this replica.
+    #[cold]
+    #[inline(never)]
     pub(crate) fn continue_diffs(&mut self, env: &mut ShardEnv) {
         let Some(slot) = self.diff_applications.first() else {
             self.diff_applications.next_step_at = Moment::NEVER;
