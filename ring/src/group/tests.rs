@@ -270,3 +270,20 @@ fn a_new_era_fences_the_previous_one() {
     assert_eq!(out, [Effect::Deposed, Effect::Void]);
     assert!(!old.serves() && !old.is_leader());
 }
+
+#[test]
+fn a_follower_that_reports_its_old_position_after_a_snapshot_is_not_synced() {
+    let (follower, out) = (NodeId(2), &mut Vec::new());
+    let mut leader =
+        Group::create(NodeId(1), Slot::default(), Version { term: Term(1), seq: 0 }, None);
+    let old = leader.last();
+    leader.take_step(Step::Learn(follower), out);
+    leader.open_snapshot(follower, 1, ANY_RING, out);
+    leader.send_snapshot_chunk(follower, Vec::new().into(), None, out);
+    for (last_version, is_synced) in [(old, false), (leader.last(), true)] {
+        let config_version = leader.config().version;
+        let position = progress::FollowerPosition { last_version, lease_epoch: 0, config_version };
+        leader.receive_ack(follower, Some(position), out);
+        assert_eq!(leader.is_synced(follower), is_synced);
+    }
+}
