@@ -6,12 +6,12 @@ mod world;
 
 use std::collections::VecDeque;
 
-use piccolo_schema::ids::{Era, Slot, Term, Version};
+use piccolo_schema::ids::{Era, NodeId, Slot, Term, Version};
 use piccolo_schema::slot_message::{Body, Changes, SlotMessage};
 use rand::RngExt;
 use world::{NODES, ORIGIN, RING, World, always_reachable, id};
 
-use super::{Effect, Group, NeverExpiringGrants, Step};
+use super::{Effect, Group, NeverExpiringGrants, Step, progress};
 
 /// Under any message loss or delay, no acknowledged write is lost and there is at most one leader.
 /// Once the target and the links are stable, the slot is on its target node and nowhere else.
@@ -278,7 +278,7 @@ fn a_follower_that_reports_its_old_position_after_a_snapshot_is_not_synced() {
         Group::create(NodeId(1), Slot::default(), Version { term: Term(1), seq: 0 }, None);
     let old = leader.last();
     leader.take_step(Step::Learn(follower), out);
-    leader.open_snapshot(follower, 1, ANY_RING, out);
+    leader.open_snapshot(follower, 1, RING, out);
     leader.send_snapshot_chunk(follower, Vec::new().into(), None, out);
     for (last_version, is_synced) in [(old, false), (leader.last(), true)] {
         let config_version = leader.config().version;
