@@ -22,8 +22,8 @@ const ARGS_MAX: usize = 1_000_000;
 const EXAMPLE_COMMAND: &str = r#"["SET","k","v"]"#;
 
 /// Rejected operator commands: the token grants access to keys, not to nodes or their password.
-const REJECTED_ADMIN_COMMANDS: &str =
-    "ACL BGREWRITEAOF BGSAVE CLUSTER CONFIG DEBUG MIGRATE SAVE SENTINEL SHUTDOWN SLOWLOG";
+const REJECTED_ADMIN_COMMANDS: &str = "ACL BGREWRITEAOF BGSAVE CLUSTER CONFIG DEBUG MIGRATE \
+    PICCOLO.BACKUP PICCOLO.RESTORE SAVE SENTINEL SHUTDOWN SLOWLOG";
 
 /// What a request body holds.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
