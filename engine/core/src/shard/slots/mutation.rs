@@ -3,7 +3,6 @@
 
 use std::ops::Range;
 
-use piccolo_command::function::stored as libraries;
 use piccolo_command::script::ScriptingState;
 use piccolo_ring::group::{ANY_RING, Group};
 use piccolo_schema::database::Database;
@@ -20,7 +19,6 @@ use super::Slots;
 use super::acknowledgement::version_required_for_reply;
 use super::change_feed::{Delta, SlotChange};
 use super::local_slot::LocalSlot;
-use super::participant::stored;
 use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
 
@@ -162,12 +160,7 @@ impl Slots {
             disk.on_follower_change(slot, &local_slot.table, records);
             // A change with an intent, a decision or a library ends in the system database.
             if local_slot.table.database() == Database::SYSTEM {
-                if stored::stores_intent_or_decision(records) {
-                    disk.wal.require_transactions_format();
-                }
-                if slot == libraries::slot() && libraries::changes_libraries(records) {
-                    disk.wal.require_libraries_format();
-                }
+                disk.require_format_for_system_records(slot, records);
             }
         }
         if local_slot.table.database() == Database::SYSTEM && local_slot.table.selected.is_empty() {

@@ -99,17 +99,25 @@ impl WalState {
     ) {
         self.on_follower_change(slot, table, &[]);
         self.wal.require_format_for(table);
-        if record::has_rename(records) || stored::stores_intent_or_decision(records) {
+        if record::has_rename(records) {
             self.wal.require_transactions_format();
         }
-        if slot == libraries::slot() && libraries::changes_libraries(records) {
-            self.wal.require_libraries_format();
-        }
+        self.require_format_for_system_records(slot, records);
         match end {
             Some(position) => self.wal.end_diff(slot, records, position),
             None => self.wal.log_diff_part(slot, records),
         }
         self.update_needs_disk_check();
+    }
+
+    /// Upgrades the directory's format if the records have an intent, a decision or a library.
+    pub(super) fn require_format_for_system_records(&mut self, slot: Slot, records: &[u8]) {
+        if stored::stores_intent_or_decision(records) {
+            self.wal.require_transactions_format();
+        }
+        if slot == libraries::slot() && libraries::changes_libraries(records) {
+            self.wal.require_libraries_format();
+        }
     }
 
     /// Whether a follower's change is logged although the disk lags. A full disk takes only changes
