@@ -21,8 +21,3 @@ pub struct TransactionGauges {
     /// Slots of this shard in which a transaction holds locks now.
     pub locked_slots: Gauge,
 }
-
-/// Adds one to a counter that only one thread changes.
-pub(crate) fn increment(counter: &Gauge) {
-    counter.set(counter.get() + 1);
-}

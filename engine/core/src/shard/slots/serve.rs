@@ -28,7 +28,6 @@ use crate::shard::mesh::too_long;
 use crate::shard::mesh::work::{Requester, RequestingShard, SlotRequestHeader, SlotWorkRequest};
 use crate::shard::task::step::Step;
 use crate::shard::task::{KeyCounts, SweepAccess};
-use crate::stats::transactions::increment;
 
 impl Slots {
     /// Executes, holds or redirects a request. The outcome goes to `requester`. Refuses it if its
@@ -58,7 +57,7 @@ impl Slots {
             Admission::InOrder => !local_slot.has_held_requests(),
             Admission::Overtakes => true,
             Admission::Blocked => {
-                increment(&env.context.own_shared_counters().transactions.lock_waits);
+                env.context.own_shared_counters().transactions.lock_waits.add(1);
                 false
             }
         };

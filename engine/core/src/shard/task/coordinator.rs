@@ -41,7 +41,7 @@ use super::slot_request::SlotRequest;
 use super::step::{AttemptId, NEEDS_OTHER_SLOTS, ReplyFormat, RunMode, Step};
 use super::sweep::SweepSettings;
 use super::{PerSlot, QueuedCommand, Task, WatchedKey};
-use crate::stats::transactions::{TransactionGauges, increment};
+use crate::stats::transactions::TransactionGauges;
 use attempt::{Attempt, Failure};
 use commands::Call;
 use executed::Executed;
@@ -189,7 +189,7 @@ impl Coordinator {
             let mut attempt = Attempt::new(io, self.ids.next());
             let failure = match self.make_attempt(&mut attempt, &contended_slots, program).await {
                 Ok(executed) => {
-                    increment(&self.gauges.committed);
+                    self.gauges.committed.add(1);
                     return executed.publish(io).await;
                 }
                 Err(failure) => failure,
@@ -197,11 +197,11 @@ impl Coordinator {
             let elapsed = io.now().moment.since(started_at);
             let reply = match failure {
                 Failure::Unknown(reply) => {
-                    increment(&self.gauges.unknown);
+                    self.gauges.unknown.add(1);
                     return Err(reply);
                 }
                 Failure::Conflict(slots) if elapsed < RETRY_TIME_MAX => {
-                    increment(&self.gauges.conflict_retries);
+                    self.gauges.conflict_retries.add(1);
                     contended_slots.extend(slots);
                     attempt.abort().await;
                     continue;
@@ -210,7 +210,7 @@ impl Coordinator {
                     error_reply(NOT_LOCKED_ERROR)
                 }
                 Failure::Lost | Failure::Unreachable if elapsed < RETRY_TIME_MAX => {
-                    increment(&self.gauges.lost_lock_retries);
+                    self.gauges.lost_lock_retries.add(1);
                     attempt.abort().await;
                     io.yield_turn().await;
                     continue;
@@ -218,7 +218,7 @@ impl Coordinator {
                 Failure::Refused(reply) => reply,
                 _ => error_reply(NOT_LOCKED_ERROR),
             };
-            increment(&self.gauges.aborted);
+            self.gauges.aborted.add(1);
             attempt.abort_in_background();
             return Err(reply);
         }

@@ -19,7 +19,6 @@ use crate::shard::task::{
     only_slot, shared_slot, with_args,
 };
 use crate::shard::transport::ConnectionId;
-use crate::stats::transactions::increment;
 
 /// Whether a client of this port can have transactions across slots. The cluster port keeps the
 /// rules of Redis Cluster.
@@ -98,7 +97,7 @@ pub(crate) fn exec_on_fast_path(
     }
     let mut bytes = Vec::new();
     if !watched.is_empty() && slots.has_watched_key_changed(env, watched) {
-        increment(&env.context.own_shared_counters().transactions.aborted);
+        env.context.own_shared_counters().transactions.aborted.add(1);
         Reply::new(&mut bytes, resp3).null_array();
         return Some(bytes);
     }
@@ -111,7 +110,7 @@ pub(crate) fn exec_on_fast_path(
         let known = known_reply(position).map(Vec::as_slice);
         reply.raw(known.or_else(|| executed.next()).unwrap_or_default());
     }
-    increment(&env.context.own_shared_counters().transactions.committed);
+    env.context.own_shared_counters().transactions.committed.add(1);
     Some(bytes)
 }
 
