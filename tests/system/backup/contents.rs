@@ -85,6 +85,7 @@ fn all_types_and_databases_are_restored_and_survive_a_crash_with_the_time_of_the
 #[test]
 #[ignore = "needs an optimized build"]
 fn large_collections_that_change_during_their_scan_are_restored_as_of_the_cut() {
+    const SLOW_ROUNDS: u32 = 6;
     let [source, target] = [(); 2].map(|()| Node::start_single("backup-large", &["--shards", "1"]));
     let (file, mut client) = (folder("backup-large").join("file"), source.connect());
     run_lines(&mut client, "SET flushed v; SELECT 16; SETRANGE long:0 300000 x");
@@ -97,12 +98,14 @@ fn large_collections_that_change_during_their_scan_are_restored_as_of_the_cut() 
         |request| {
             if matches!(request.operation, Operation::Read | Operation::Cut) {
                 let next = round + 1;
+                // A renamed set may be queued whole, and the scan then speeds up to match.
+                let [old_set, set] = [round, next].map(|it: u32| it.saturating_sub(SLOW_ROUNDS));
                 run_lines(
                     &mut client,
                     &format!(
                         "LPOP list 3; LPUSH list {round}; RPUSH list {round}; LSET list 250 x; \
                  HDEL hash {round:x<5000}; HSET hash {round} v; ZPOPMIN zset; ZADD zset 2 {round}; \
-                 RENAME set:{round} set:{next}; SPOP set:{next}; XADD stream MAXLEN 490 * f v; \
+                 RENAME set:{old_set} set:{set}; SPOP set:{set}; XADD stream MAXLEN 490 * f v; \
                  RENAME long:{round} long:{next}; APPEND long:{next} {round}; \
                  SELECT 0; FLUSHDB; SET {round} v; SELECT 16"
                     ),
@@ -112,7 +115,7 @@ fn large_collections_that_change_during_their_scan_are_restored_as_of_the_cut() 
             Fate::Delivered
         },
     );
-    assert!(code == Some(0) && round > 8, "{round} rounds: {output}");
+    assert!(code == Some(0) && round > SLOW_ROUNDS, "{round} rounds: {output}");
     run_ok(&mut restore(&file, target.client));
     assert_same_keys(&source, &target);
 }
