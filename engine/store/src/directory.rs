@@ -1,6 +1,6 @@
 //! The directory of a table with several parts, indexed by the top hash bits (extendible hashing).
 
-use super::part::{DEPTH_MAX, ENTRIES_MAX, LAZY_FREE_STEP_BYTES_TARGET, Part};
+use super::part::{LAZY_FREE_STEP_BYTES_TARGET, Part};
 
 /// The parts of a table, with one cell for each value of the top `depth` bits of the hash.
 ///
@@ -97,18 +97,6 @@ impl Directory {
         (hash_of(cell_index), (next_cell < self.cells.len()).then(|| hash_of(next_cell)))
     }
 
-    /// Makes room in the full part of a hash. It does at most one split and one resize, so that
-    /// colliding hashes cannot make it slow.
-    pub(super) fn grow_or_split_part(&mut self, hash: u64) {
-        let part = self.part(hash);
-        if part.len() >= usize::from(ENTRIES_MAX) && part.local_depth() < DEPTH_MAX {
-            self.split_part(hash);
-        }
-        if self.part(hash).is_full() {
-            self.modify_part_and_totals(hash, Part::grow);
-        }
-    }
-
     /// One step of lazy freeing: drops at most `entries_max` entries, or about
     /// `LAZY_FREE_STEP_BYTES_TARGET` bytes, and returns their number and size. The directory no
     /// longer supports lookups afterwards.
@@ -132,7 +120,7 @@ impl Directory {
 
     /// Splits the part of a hash in two, after doubling the directory if the part has only one
     /// cell.
-    fn split_part(&mut self, hash: u64) {
+    pub(super) fn split_part(&mut self, hash: u64) {
         if self.part(hash).local_depth() == self.global_depth {
             self.double_cells();
         }

@@ -24,6 +24,9 @@ pub(super) const ENTRIES_MAX: u16 = 3072;
 /// do parts grow beyond [`ENTRIES_MAX`]. An entry stores the 14 hash bits after its first tag, so
 /// the depth cannot exceed 14.
 pub(super) const DEPTH_MAX: u8 = 14;
+/// The entries from which a part that is filled in hash order estimates its final size, to about
+/// a tenth. They fill 128 buckets.
+const SAMPLE_ENTRIES: u16 = 96;
 /// A step of lazy freeing stops after this many bytes, even with few entries: a collection consists
 /// of many allocations.
 pub(super) const LAZY_FREE_STEP_BYTES_TARGET: usize = 8 << 20;
@@ -221,6 +224,24 @@ impl Part {
         (dropped, bytes)
     }
 
+    /// The final number of entries, if the part is being filled in hash order and `hash` is next.
+    ///
+    /// Snapshots and checkpoints are in that order. If the part grew step by step, all its entries
+    /// would have their homes in the first few buckets, and probing would take quadratic time.
+    pub(super) fn estimate_ordered_fill(&self, hash: u64) -> Option<usize> {
+        if self.entry_count != SAMPLE_ENTRIES {
+            return None;
+        }
+        let highest = self.handles().map(EntryHandle::tag).fold(self.tag_of_hash(hash), u16::max);
+        // Hashes in random order are never all in the lower half.
+        (highest >> 15 == 0).then(|| (self.len() << TAG_BITS) / (usize::from(highest) + 1))
+    }
+
+    /// Makes room for this many entries, or for [`ENTRIES_MAX`].
+    pub(super) fn reserve(&mut self, entries: usize) {
+        self.resize(bucket_count_for(entries.min(usize::from(ENTRIES_MAX) - 1)));
+    }
+
     /// Makes room for more entries: 4, 6, 8, 12, 16, 24 .. buckets. Panics at `BUCKETS_MAX`.
     pub(super) fn grow(&mut self) {
         let count = self.buckets.len() as u32;
@@ -402,6 +423,13 @@ impl Part {
         match self.probe(tag, |_| false) {
             Ok(at) | Err(VacantBucket(at)) => at,
         }
+    }
+
+    /// How many buckets a lookup of `key` skips.
+    #[cfg(test)]
+    pub(super) fn probe_distance(&self, hash: u64, key: &[u8]) -> usize {
+        let (Ok(at) | Err(VacantBucket(at))) = self.probe_key(hash, key);
+        (at + self.buckets.len() - self.home_bucket_of_hash(hash)) % self.buckets.len()
     }
 
     /// The owning pointers of all entries, in bucket order.

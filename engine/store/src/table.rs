@@ -16,7 +16,7 @@ use super::Entry;
 use super::content::{Content, Meta, Value};
 use super::directory::Directory;
 use super::out_of_line::OutOfLine;
-use super::part::{ENTRIES_MAX, Part, VacantBucket};
+use super::part::{DEPTH_MAX, ENTRIES_MAX, Part, VacantBucket};
 use super::raw::EntryHandle;
 use super::record::Patch;
 use super::use_count::USES_MAX;
@@ -304,6 +304,8 @@ impl SlotTable {
     ) {
         let vacant = vacant.unwrap_or_else(|| {
             self.parts.grow_or_split_part(hash);
+            // The entry may go to an empty half, which has not inherited the bound.
+            self.lower_first_expiry(hash, content.expires);
             self.parts.part(hash).find_vacant_bucket(hash)
         });
         self.entries_with_ttl += u32::from(content.expires.is_some());
@@ -374,20 +376,35 @@ impl Parts {
     }
 
     /// Makes room for an entry with this hash: enlarges its part, or splits it if at its largest.
+    /// Only a small part is split repeatedly, so that colliding hashes cannot make this slow.
     #[cold]
     fn grow_or_split_part(&mut self, hash: u64) {
+        while let Some(entries) = self.part(hash).estimate_ordered_fill(hash) {
+            if entries <= usize::from(ENTRIES_MAX) || !self.split_part(hash) {
+                return self.modify_part_and_totals(hash, |part| part.reserve(entries));
+            }
+        }
+        if self.part(hash).len() >= usize::from(ENTRIES_MAX) {
+            self.split_part(hash);
+        }
+        if self.part(hash).is_full() {
+            self.modify_part_and_totals(hash, Part::grow);
+        }
+    }
+
+    /// Splits the part of `hash`, unless it has the maximum depth. Returns whether it did.
+    fn split_part(&mut self, hash: u64) -> bool {
         match self {
-            Self::One(part) if part.len() < usize::from(ENTRIES_MAX) => part.grow(),
             Self::One(part) => {
                 let part = std::mem::replace(part, Part::new(0));
-                let mut directory = Box::new(Directory::new(part));
-                if directory.part(hash).is_full() {
-                    directory.modify_part_and_totals(hash, Part::grow);
-                }
-                *self = Self::Many(directory);
+                *self = Self::Many(Box::new(Directory::new(part)));
             }
-            Self::Many(directory) => directory.grow_or_split_part(hash),
+            Self::Many(directory) if directory.part(hash).local_depth() == DEPTH_MAX => {
+                return false;
+            }
+            Self::Many(directory) => directory.split_part(hash),
         }
+        true
     }
 }
 

@@ -377,6 +377,38 @@ fn more_equal_hashes_than_a_part_holds_are_still_found() {
 }
 
 #[test]
+fn a_table_that_is_filled_in_hash_order_has_short_probes_and_its_usual_size() {
+    for count in [500, 3000, 100_000] {
+        let fill = |keys: &[[u8; 8]]| {
+            let (mut table, mut probes) = (SlotTable::new(), 0);
+            for (hash, key) in keys.iter().map(|key| (HASHER.hash(key), key)) {
+                table.put(hash, &Entry::new(key, b"", Version::ZERO));
+                probes += table.parts.part(hash).probe_distance(hash, key);
+            }
+            assert!(keys.iter().all(|key| table.get(HASHER.hash(key), key).is_some()));
+            (probes / keys.len(), table.bytes())
+        };
+        let mut keys: Vec<_> = (0..count).map(u64::to_le_bytes).collect();
+        let (_, usual_bytes) = fill(&keys);
+        keys.sort_by_cached_key(|key| HASHER.hash(key));
+        let (probes, bytes) = fill(&keys);
+        assert!(probes < 16, "{probes} probes for each of {count} keys");
+        assert!(bytes < usual_bytes / 5 * 6, "{bytes} bytes instead of {usual_bytes}");
+    }
+}
+
+#[test]
+fn the_first_entry_in_the_empty_half_of_a_split_lowers_its_expiry_bound() {
+    let mut table = SlotTable::new();
+    for number in (0..u64::from(ENTRIES_MAX)).rev() {
+        table.put_value(number << 51, &number.to_le_bytes(), b"", None, Version::ZERO);
+    }
+    table.put_value(u64::MAX, b"last", b"", Some(UnixMillis(7)), Version::ZERO);
+    let part = table.parts.part(u64::MAX);
+    assert_eq!((part.len(), part.first_expiry()), (1, 7));
+}
+
+#[test]
 fn longest_key_and_large_values_are_kept() {
     let mut pair = TableAndModel::new(0);
     for bytes in [0, 127, 128, 1 << 18, 5 << 20, 3] {
