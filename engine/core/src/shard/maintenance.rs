@@ -175,7 +175,8 @@ impl Maintenance {
     }
 
     /// Continues every job that is due.
-    #[inline]
+    #[expect(clippy::inline_always, reason = "a call costs every turn 20 instructions")]
+    #[inline(always)]
     pub(crate) fn continue_due_jobs(&mut self, slots: &mut Slots, env: &mut ShardEnv) {
         let now = env.context.now.moment;
         if self.elections.has_more_work {
@@ -217,6 +218,7 @@ impl Maintenance {
     /// Handles replica events and continues the retransmission round, which also checks each slot's
     /// quorum, placement and lag. Between rounds, retries blocked migrations and recovers lost
     /// slots.
+    #[inline(never)]
     fn retransmit(&mut self, slots: &mut Slots, env: &mut ShardEnv) {
         let now = env.context.now.moment;
         self.handle_replica_events(slots, env);

@@ -116,6 +116,7 @@ impl Migrations {
 
     /// At most once per step interval: starts migrations within the limits, takes their next steps,
     /// and sends snapshot chunks. Returns whether a migration has ended.
+    #[inline(never)]
     fn advance_and_start_migrations(&mut self, slots: &mut Slots, env: &mut ShardEnv) -> bool {
         let now = env.context.now.moment;
         self.had_turn_since_last_steps = now < self.next_steps_at;
@@ -152,6 +153,7 @@ impl Migrations {
 
     /// Checks up to `CHECKS_PER_TURN_MAX` marked slots, and queues those that should migrate as
     /// urgent, non-urgent or blocked.
+    #[inline(never)]
     fn queue_marked_slots(&mut self, slots: &mut Slots, env: &ShardEnv) {
         for _ in 0..CHECKS_PER_TURN_MAX {
             let Some(slot) = slots.pending_checks.slots_to_check_for_migration.pop() else {
