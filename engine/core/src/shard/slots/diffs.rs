@@ -172,9 +172,7 @@ impl Slots {
 
     /// The position and entries of the slot's active replica, or else of its inactive one.
     fn base(&self, slot: Slot) -> Option<(SlotPosition, &Tables)> {
-        let local_slot = &self.local_slots[self.slot_index(slot)];
-        let inactive = || self.inactive_replica(slot).map(|it| (it.position, &it.table));
-        local_slot.position().map(|position| (position, &*local_slot.table)).or_else(inactive)
+        self.local_slots[self.slot_index(slot)].active_or(self.inactive_replica(slot))
     }
 }
 

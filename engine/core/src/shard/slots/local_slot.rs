@@ -10,6 +10,7 @@ use piccolo_schema::ids::Version;
 use piccolo_schema::time::{Moment, Now, UnixMillis};
 use piccolo_store::tally::CountedTable;
 use piccolo_store::{Tables, prefetch};
+use piccolo_wal::inactive_replicas::InactiveReplica;
 use piccolo_wal::position::SlotPosition;
 
 use super::acknowledgement::SlotPendingReplyList;
@@ -67,6 +68,15 @@ impl LocalSlot {
     pub(crate) fn position(&self) -> Option<SlotPosition> {
         let group = self.group.as_ref().filter(|group| group.last() > Version::ZERO)?;
         Some(SlotPosition { era: group.era(), last: group.last() })
+    }
+
+    /// The position and entries of its replica, or else of the slot's `inactive` one.
+    pub(super) fn active_or<'a>(
+        &'a self,
+        inactive: Option<&'a InactiveReplica>,
+    ) -> Option<(SlotPosition, &'a Tables)> {
+        let active = self.position().map(|position| (position, &*self.table));
+        active.or(inactive.map(|replica| (replica.position, &replica.table)))
     }
 
     /// Tells the replica the slot's size in bytes, which decides how many changes it keeps in a

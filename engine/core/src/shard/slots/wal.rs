@@ -265,12 +265,7 @@ impl SlotSource for ShardReplicas<'_> {
 
     fn state(&self, slot: Slot) -> Option<SlotState<'_>> {
         let local_slot = &self.local_slots[self.partition.slot_index(slot)];
-        let inactive_state =
-            || self.inactive.get(slot).map(|replica| (replica.position, &replica.table));
-        let (position, table) = local_slot
-            .position()
-            .map(|position| (position, &*local_slot.table))
-            .or_else(inactive_state)?;
+        let (position, table) = local_slot.active_or(self.inactive.get(slot))?;
         Some(SlotState { slot, position, table })
     }
 }
