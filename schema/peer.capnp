@@ -53,6 +53,7 @@ struct Batch {
   offers @5 :List(Offer);
   fetches @6 :List(Fetch);
   parts @7 :List(Part);    # consecutive chunks of fetched replies
+  packed @8 :Data;         # replaces the other fields: a frame in packed encoding (feature bit 27)
 }
 
 # A `sweep` request whose id has bit 31 set is a direct request (feature bit 15; docs/messaging.md).

@@ -90,6 +90,9 @@ pub const FUNCTIONS: u64 = 1 << 25;
 /// The node compares replicas: it receives diffs, and answers the queries of the scrub.
 pub const COMPARISONS: u64 = 1 << 26;
 
+/// The node reads packed batches on links.
+pub const PACKED_BATCHES: u64 = 1 << 27;
+
 /// The node has `PICCOLO.DUMP`.
 pub const DUMP_FORMATS: u64 = 1 << 29;
 
@@ -118,4 +121,5 @@ pub const SUPPORTED: u64 = DATABASES
     | FIELD_EXPIRY
     | FUNCTIONS
     | MESSAGING
+    | PACKED_BATCHES
     | TRANSACTIONS;

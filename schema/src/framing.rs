@@ -12,6 +12,9 @@ use crate::limits::{FRAME_BYTES_MAX, FRAME_SEGMENTS_MAX};
 /// Bytes of a Cap'n Proto word.
 const WORD_BYTES: usize = 8;
 
+/// How often a word may be read: lists are traversed more than once.
+pub(crate) const READS_PER_WORD_MAX: usize = 4;
+
 /// An invalid frame header. It is always the sender's fault, and the link is closed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum FramingError {
@@ -67,9 +70,8 @@ fn read_u32(buffer: &[u8], at: usize) -> Option<u32> {
 ///
 /// The bytes are not one message.
 pub fn open(frame: &[u8]) -> capnp::Result<capnp::message::Reader<BufferSegments<&[u8]>>> {
-    // Every word may be read four times, because lists are traversed more than once. Zero-sized
-    // elements count as one word each, so a short frame cannot announce millions of them.
-    open_with_traversal_limit(frame, 4 * frame.len() / WORD_BYTES + 64)
+    // Zero-sized elements count as one word, so a short frame cannot announce millions of them.
+    open_with_traversal_limit(frame, READS_PER_WORD_MAX * frame.len() / WORD_BYTES + 64)
 }
 
 /// Opens one whole frame with a traversal limit of `words`. A word that is read twice counts twice.
@@ -77,10 +79,13 @@ pub(crate) fn open_with_traversal_limit(
     frame: &[u8],
     words: usize,
 ) -> capnp::Result<capnp::message::Reader<BufferSegments<&[u8]>>> {
-    let mut options = ReaderOptions::new();
-    options.traversal_limit_in_words(Some(words)).nesting_limit(16);
+    let options = reader_options(words);
     let segments = BufferSegments::new(frame, options)?;
     Ok(capnp::message::Reader::new(segments, options))
+}
+
+pub(crate) fn reader_options(traversal_limit_words: usize) -> ReaderOptions {
+    *ReaderOptions::new().traversal_limit_in_words(Some(traversal_limit_words)).nesting_limit(16)
 }
 
 /// Appends `message` to `buffer` as a frame.

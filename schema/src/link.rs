@@ -5,6 +5,7 @@
 //! shard, and [`read()`] decodes a frame without copying bodies.
 
 mod merge;
+mod packed;
 mod read;
 mod write;
 

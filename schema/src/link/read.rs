@@ -2,6 +2,7 @@
 
 use super::{
     Challenge, Fetch, Hello, Item, Offer, Outcome, ROUTE_RANGES, Request, RequestKind, Welcome,
+    packed,
 };
 use crate::arena::Arena;
 use crate::database::Database;
@@ -69,7 +70,17 @@ pub fn read(
         wire::frame::Proof(mac) => take(Item::Proof(read_id(mac?))),
         wire::frame::Welcome(welcome) => take(Item::Welcome(read_welcome(welcome?)?)),
         wire::frame::Refuse(why) => take(Item::Refuse(why?.to_str()?)),
-        wire::frame::Batch(batch) => read_batch(batch?, arena, &mut take)?,
+        wire::frame::Batch(batch) => {
+            let unpacked;
+            let mut batch = batch?;
+            if batch.has_packed() {
+                unpacked = packed::open(batch.get_packed()?)?;
+                let inner = unpacked.get_root::<wire::frame::Reader<'_>>()?.which();
+                let Ok(wire::frame::Batch(inner)) = inner else { return Ok(()) };
+                batch = inner?;
+            }
+            read_batch(batch, arena, &mut take)?;
+        }
     }
     Ok(())
 }

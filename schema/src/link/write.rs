@@ -5,6 +5,7 @@ use std::ops::Range;
 use capnp::message::{Builder, ScratchSpaceHeapAllocator};
 
 use super::merge::merge_append;
+use super::packed;
 use super::{Challenge, Fetch, Hello, Offer, Outcome, ROUTE_RANGES, Request, RequestKind, Welcome};
 use crate::database::Database;
 use crate::framing;
@@ -37,10 +38,16 @@ pub struct Batch {
     reply_chunks: Vec<(u64, Range<usize>)>,
     /// The memory in which frames are built. Reusing it saves allocating and zeroing it each time.
     scratch: Vec<u8>,
+    allows_packing: bool,
 }
 
 /// The most scratch memory that a link retains: enough for a busy turn.
 const RETAINED_SCRATCH_BYTES: usize = 256 << 10;
+
+/// A batch is packed only if it has at least this many slot messages and routes, and at most this
+/// many bytes for each. Keys and values have few zero bytes.
+const PACKED_ITEMS_MIN: usize = 4;
+const PACKED_ITEM_BYTES_MAX: usize = 256;
 
 /// A request to a peer that waits for the next frame. `body` is a range of a shared buffer.
 #[derive(Debug)]
@@ -109,6 +116,11 @@ impl Batch {
             + self.slot_message_bytes
             + 64 * (self.requests.len() + self.replies.len())
             + 40 * self.routes.len()
+    }
+
+    /// Sets whether the receiver has [`PACKED_BATCHES`](crate::features::PACKED_BATCHES).
+    pub fn allow_packing(&mut self, allows_packing: bool) {
+        self.allows_packing = allows_packing;
     }
 
     /// Adds a request; its body is copied.
@@ -279,7 +291,20 @@ impl Batch {
             }
         }
         self.write_long_reply_messages(from, to, &mut batch);
-        framing::append(&message, buffer);
+        if self.should_pack() {
+            packed::append(&message, buffer);
+        } else {
+            framing::append(&message, buffer);
+        }
+    }
+
+    fn should_pack(&self) -> bool {
+        let items = self.slot_messages.len() + self.routes.len();
+        self.allows_packing
+            && items >= PACKED_ITEMS_MIN
+            && self.bytes() <= items * PACKED_ITEM_BYTES_MAX
+            && (!self.routes.is_empty()
+                || self.slot_messages.iter().any(packed::is_control_message))
     }
 
     /// Writes the offers, fetches and chunks of long replies between two frame boundaries.

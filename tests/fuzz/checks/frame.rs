@@ -7,6 +7,8 @@ use piccolo_schema::{kv, link};
 /// A frame may have one item per byte, plus this many for zero-size elements in a tiny frame. Any
 /// more would let a short frame cause a lot of work.
 const ITEMS_EXTRA: usize = 64;
+/// A frame of a peer link may be packed, and so have more.
+const LINK_ITEMS_PER_BYTE: usize = 4;
 
 pub(crate) fn check(bytes: &[u8]) {
     let mut rest = bytes;
@@ -20,7 +22,10 @@ pub(crate) fn check(bytes: &[u8]) {
             _ => others += 1,
         }));
         let items = hints.max(others);
-        assert!(items <= length + ITEMS_EXTRA, "{items} items in {length} bytes");
+        assert!(
+            items <= LINK_ITEMS_PER_BYTE * length + ITEMS_EXTRA,
+            "{items} items in {length} bytes"
+        );
         let mut items = 0_usize;
         drop(kv::read(frame, |_| items += 1));
         assert!(items <= length + ITEMS_EXTRA, "{items} items in {length} bytes");

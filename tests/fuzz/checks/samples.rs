@@ -2,10 +2,12 @@
 
 use piccolo_resp::{Limits, Parsed, Parser};
 use piccolo_schema::arena::Arena;
+use piccolo_schema::ids::{Era, NodeId, Slot, Term};
 use piccolo_schema::kv::{
     self, Answer, Condition, Expiry, GetKind, Op, Reason, Refusal, Reply, Request, Set, Value,
 };
 use piccolo_schema::link::{self, Batch, Fetch, Offer, Outcome};
+use piccolo_schema::slot_message::Route;
 
 /// Replies from a node to a native client.
 pub(crate) fn replies() -> Vec<Vec<u8>> {
@@ -35,7 +37,12 @@ pub(crate) fn batches() -> Vec<Vec<u8>> {
     batch.push_offer(Offer { id: 2, bytes: 1 << 20 });
     batch.push_fetch(Fetch { id: 3, wanted: true });
     batch.push_part(4, b"part");
-    vec![written(|to| batch.write(to)), written(|to| link::write_refusal("why", to))]
+    let plain = written(|to| batch.write(to));
+    batch.allow_packing(true);
+    for slot in (0..8).map(Slot::of_hash) {
+        batch.push_route(Route { slot, era: Era::FIRST, term: Term(1), leader: NodeId(2) });
+    }
+    vec![plain, written(|to| batch.write(to)), written(|to| link::write_refusal("why", to))]
 }
 
 /// Commands of a RESP client.

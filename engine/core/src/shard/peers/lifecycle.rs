@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use piccolo_ring::group::Lane;
-use piccolo_schema::features::RENAMES;
+use piccolo_schema::features::{PACKED_BATCHES, RENAMES};
 use piccolo_schema::ids::NodeId;
 use piccolo_schema::link;
 use piccolo_schema::link::Item;
@@ -132,6 +132,7 @@ impl Peers {
                 && let Some(peer) = self.nodes.iter_mut().find(|peer| peer.id == node)
             {
                 peer.features = welcome.features;
+                peer.link_state(lane).batch.allow_packing(welcome.features & PACKED_BATCHES != 0);
             }
             self.events.push_back(LinkEvent::Opened(node, lane));
         }
