@@ -23,6 +23,7 @@ pub use machine::{
     SharedBytecode, TEXT_BYTES_MAX,
 };
 pub use preprocess::calls::{DeclaredKeyCall, declared_key_calls};
+pub use preprocess::extensions::{luau_extension_line, server_global_line};
 pub use preprocess::functions::FunctionLiterals;
 pub use run::Host;
 

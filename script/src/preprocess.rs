@@ -3,6 +3,7 @@
 pub(crate) mod aliases;
 pub(crate) mod calls;
 pub(crate) mod dialect;
+pub(crate) mod extensions;
 pub(crate) mod functions;
 mod lexer;
 pub(crate) mod nesting;

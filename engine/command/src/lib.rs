@@ -62,6 +62,7 @@ pub use lookup::{
     all, check_key_length, find, find_full, find_internal, is_resolved_by_name, resolve,
 };
 pub use missing::{absent, missing};
+pub use piccolo_script::{luau_extension_line, server_global_line};
 pub use spec::{
     Command, Handler, Merge, Place, ResolveError, ScriptCommand, ScriptGivenBy, SessionCommand,
     Sweep,
