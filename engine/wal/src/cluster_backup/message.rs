@@ -41,12 +41,14 @@ pub enum Operation {
     Part = 8,
     /// As `Part`, and completes the slot.
     LastPart = 9,
+    /// Unlocks a slot that the restore will not complete.
+    Abort = 10,
 }
 
 impl Operation {
     /// Whether only a restore uses it.
     pub fn restores(self) -> bool {
-        matches!(self, Self::Check | Self::Part | Self::LastPart)
+        matches!(self, Self::Check | Self::Part | Self::LastPart | Self::Abort)
     }
 }
 
@@ -72,9 +74,11 @@ impl<'a> Request<'a> {
 
     /// `None` if the request is malformed or unknown.
     pub fn decode(bytes: &'a [u8]) -> Option<Self> {
-        use Operation::{Check, Close, Cut, Hold, LastPart, Part, Read, RecordTime, Release};
+        use Operation::{
+            Abort, Check, Close, Cut, Hold, LastPart, Part, Read, RecordTime, Release,
+        };
         let (tag, rest) = bytes.split_first()?;
-        let all = [Read, Hold, Cut, Release, Close, RecordTime, Check, Part, LastPart];
+        let all = [Read, Hold, Cut, Release, Close, RecordTime, Check, Part, LastPart, Abort];
         let operation = all.into_iter().find(|it| *it as u8 == *tag)?;
         let mut fields = FieldReader(rest);
         Some(Self { operation, id: fields.u64()?, number: fields.u64()?, payload: fields.0 })

@@ -68,6 +68,9 @@ impl Slots {
             (DONE, if fault.is_none() { Durability::Synced } else { Durability::None })
         } else if !request.operation.restores() {
             return self.execute_capture_request(env, request, requester);
+        } else if request.operation == Operation::Abort {
+            self.unlock(slot_index, lock_id(&env.context, request.id));
+            (DONE, Durability::None)
         } else if let Some(fault) = fault {
             return env.reply(requester, format!("-{}\r\n", fault.text()).as_bytes());
         } else {
@@ -150,8 +153,7 @@ impl Slots {
         slot_index: usize,
         &Request { id, number, .. }: &Request<'_>,
     ) -> Result<LockHolder, &'static [u8]> {
-        // No coordinator has this shard index.
-        let id = AttemptId::new(context.me, u16::MAX, id);
+        let id = lock_id(context, id);
         let earlier = self.unlock(slot_index, id);
         if number > 0 {
             let follows = |last: &u32| u64::from(*last) + 1 == number;
@@ -164,6 +166,11 @@ impl Slots {
         holder.lock(&Footprint::WholeSlot);
         Ok(holder)
     }
+}
+
+fn lock_id(context: &Context, restore_id: u64) -> AttemptId {
+    // No coordinator has this shard index.
+    AttemptId::new(context.me, u16::MAX, restore_id)
 }
 
 /// The length of the whole records at the start of `bytes`; `None` if one is not for `slot`.
