@@ -28,11 +28,13 @@ fn each_server_loads_every_key_and_gives_it_back() {
         fill(&mut ours, count);
     }
     ours.call(&["FUNCTION", "LOAD", LIBRARY]);
+    // By default, an idempotent id would expire during a slow run.
+    let newest = "XCFGSET stream:big IDMP-DURATION 86400; XNACK stream:big g FAIL IDS 1 3-1";
     let add = ["XADD", "stream:big", "IDMPAUTO", "p", "*", "f", "v"];
     for (format, additions) in [
         ("redis-7.0", &format!("XADD stream:edge 1 f {}", "x".repeat(16378))[..]),
         ("valkey-9.1", "HEXPIRE hash:big 90000 FIELDS 1 1; HEXPIRE hash:big 80000 FIELDS 1 2"),
-        ("redis-8.8", &format!("XNACK stream:big g FAIL IDS 1 3-1; {}", add.join(" "))),
+        ("redis-8.8", &format!("{newest}; {}", add.join(" "))),
     ] {
         run_lines(&mut ours, additions);
         let flags = format!("--format {format} --databases 32");
