@@ -26,7 +26,8 @@ def target_nodes():
 
 @pytest.fixture
 def target(target_nodes):
-    send(target_nodes[0], "CLIENT UNPAUSE; FLUSHALL; FUNCTION FLUSH")
+    # The previous test's command may have left writes in its connections.
+    send(target_nodes[0], "CLIENT KILL TYPE normal; CLIENT UNPAUSE; FLUSHALL; FUNCTION FLUSH")
     return target_nodes[0]
 
 

@@ -36,9 +36,11 @@ def run(words, code, text):
 
 def catch_up(source, target, key="marker"):
     """Waits until the target has the source's earlier writes."""
-    value = uuid.uuid4().hex
-    send(source, f"SET {key} {value}")
-    assert until(PATIENCE, lambda: send(target, f"GET {key}") == value.encode())
+    # A marker can overtake writes of its own batch, but the second is in a later batch.
+    for _ in range(2):
+        value = uuid.uuid4().hex
+        send(source, f"SET {key} {value}")
+        assert until(PATIENCE, lambda value=value: send(target, f"GET {key}") == value.encode())
 
 
 class Follower(Server):

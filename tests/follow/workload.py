@@ -2,6 +2,7 @@
 
 import binascii
 import contextlib
+import functools
 import random
 import re
 import threading
@@ -40,6 +41,15 @@ CROSS_SLOT = re.compile("BITOP|RENAME|MSET|LMOVE|STORE")
 # Below the second without writes that a cut-over waits for.
 SHORT_TTL_MILLIS_MAX = 900
 HOT_GROUPS = 200
+BATCH_LINES_MIN = 100
+BATCH_LINES_MAX = 2000
+
+
+@functools.cache
+def _template(line, tag_length, ttl_length):
+    """The line in RESP, with placeholders as long as their values. Encoding is slow."""
+    text = line.replace("@", "@" * tag_length).replace("%", "%" * ttl_length)
+    return b"".join(encode(*words.split()) for words in text.split(";")).decode()
 
 
 class Workload:
@@ -80,25 +90,26 @@ class Workload:
         start, self.sent_count = time.monotonic(), 0
         with self._clients() as clients:
             while not stop.wait(start + self.sent_count / rate - time.monotonic()):
-                counts = [min(HOT_GROUPS, self.group_count), self.group_count] * 50
+                # Larger batches make up for slow round trips on a busy machine.
+                overdue = int((time.monotonic() - start) * rate) - self.sent_count
+                size = min(max(overdue // 4, BATCH_LINES_MIN), BATCH_LINES_MAX)
+                counts = [min(HOT_GROUPS, self.group_count), self.group_count] * (size // 2)
                 groups = map(self.random.randrange, counts)
-                lines = [(self.random.choice(self.writes), it) for it in groups]
-                # Encoding each command anew is too slow for a high rate.
-                self._send(clients, lines, repeats=1 + rate // 7000)
+                self._send(clients, ((self.random.choice(self.writes), it) for it in groups))
 
-    def _send(self, clients, lines, repeats=1):
-        batches = {port: [("SET", key, now_millis())] for port, key in self.clocks.items()}
+    def _send(self, clients, lines):
+        batches = {port: [f"SET {key} {now_millis()}\r\n"] for port, key in self.clocks.items()}
         for line, group in lines:
             port, tag = self._place(group)
-            number = self.random.randrange(1, SHORT_TTL_MILLIS_MAX)
-            text = line.replace("@", tag).replace("#", str(number % 10)).replace("%", str(number))
-            batches[port] += [words.split() for words in text.encode().split(b";")]
-        for port, batch in batches.items():
-            commands = b"".join(encode(*words) for words in batch) * repeats
-            clients[port].socket.sendall(commands + encode("PING"))
-            self.sent_count += len(batch) * repeats
+            ttl = str(self.random.randrange(1, SHORT_TTL_MILLIS_MAX))
+            text = _template(line, len(tag), len(ttl)).replace("@" * len(tag), tag)
+            batches[port].append(text.replace("#", ttl[-1]).replace("%" * len(ttl), ttl))
+            self.sent_count += line.count(";") + 1
         # Errors are ignored: a RENAME fails if its key has just expired.
-        assert all(b"+PONG\r\n" in client.file for client in clients.values())
+        for port, batch in batches.items():
+            commands = f"CLIENT REPLY OFF\r\n{''.join(batch)}CLIENT REPLY ON\r\n"
+            clients[port].socket.sendall(commands.encode())
+        assert all(client.file.readline() == b"+OK\r\n" for client in clients.values())
 
     def _place(self, group):
         """The port of the group's master, and the suffix of its keys."""
