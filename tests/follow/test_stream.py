@@ -92,8 +92,18 @@ def test_streams_that_the_source_replicates_inexactly_are_copied_again(source, t
     }
     for key, lines in cases.items():
         send(source, f"{entries}; {group}; {lines}".replace("@", key))
+    for key, count in [("small", 3), ("large", 3000)]:
+        entries = ";".join([f"XADD {key} * a 1"] * count)
+        send(source, f"{entries}; {group}; XREADGROUP GROUP g c STREAMS @ 0".replace("@", key))
     follower.cut_over()
-    assert assert_equal([source], target) == len(cases)
+    assert assert_equal([source], target) == len(cases) + 2
+    for key in ("small", "large"):
+        assert pending_with_times(target, key) == pending_with_times(source, key)
+
+
+def pending_with_times(server, key):
+    [group] = send(server, f"XINFO STREAM {key} FULL COUNT 0")[-1]
+    return group[group.index(b"pending") + 1]
 
 
 @pytest.mark.parametrize("line", ["SWAPDB 0 1", "MOVE a 20"])
@@ -109,8 +119,7 @@ def test_one_database_is_followed_and_others_are_left_alone(source, target, foll
     follow(command(source, target, "--database=3", to_database=17))
     send(source, "SELECT 3; SET a 1; FLUSHALL; MSET b 1 c 1; MOVE b 4; COPY c d DB 4")
     send(source, "SET other 1; SELECT 3; COPY c e DB 3")
-    assert until(PATIENCE, lambda: send(target, "SELECT 17; GET e"))
-    assert sorted(send(target, "SELECT 17; KEYS *")) == [b"c", b"e"]
+    assert until(PATIENCE, lambda: sorted(send(target, "SELECT 17; KEYS *")) == [b"c", b"e"])
     assert send(target, "KEYS *") == [b"own"]
 
 

@@ -38,16 +38,7 @@ pub(super) enum Item<'a> {
         id: &'a [u8],
         consumer: &'a [u8],
         deliveries: i64,
-        idle: Idle,
     },
-}
-
-/// The milliseconds since a delivery. They differ in each read, so they are not hashed.
-#[derive(Debug)]
-pub(super) struct Idle(pub(super) i64);
-
-impl std::hash::Hash for Idle {
-    fn hash<H: std::hash::Hasher>(&self, _: &mut H) {}
 }
 
 /// One command of those that read a key.
@@ -240,8 +231,8 @@ fn parse_pending<'a>(group: &'a [u8], reply: &'a [u8]) -> Option<(Vec<Item<'a>>,
     let items = entries.iter().map(|entry| {
         let mut parts = value::array_items(entry)?;
         let (id, consumer) = (value::bulk(parts.next()?)?, value::bulk(parts.next()?)?);
-        let (idle, deliveries) = (value::integer(parts.next()?)?, value::integer(parts.next()?)?);
-        Some(Item::Pending { group, id, consumer, deliveries, idle: Idle(idle) })
+        // The idle time, which is skipped, differs in each read.
+        Some(Item::Pending { group, id, consumer, deliveries: value::integer(parts.nth(1)?)? })
     });
     let next = start_after(&entries, CHUNK_ELEMENTS_TARGET)
         .map(|start| Read::Pending { group: group.into(), start });

@@ -37,6 +37,18 @@ pub(super) fn read(
     }
 }
 
+/// Completes the pending lists of a group from `XINFO STREAM FULL`, unless the stream is gone.
+pub(super) fn read_pending(
+    source: &mut RetryingConnection,
+    key: &[u8],
+    group: &mut Group,
+) -> Result<(), ImportError> {
+    match (StreamSource { source, key, visit: &mut |_| Ok(()) }).read_pending(group, false) {
+        Err(Stop::Fail(error)) => Err(error),
+        Ok(()) | Err(Stop::Skip(_)) => Ok(()),
+    }
+}
+
 /// A checksum whose sum over all parts does not depend on how the stream was read. It omits what
 /// changes without a write: the times of consumers, and idempotent ids.
 pub(super) fn checksum(part: &Part) -> u64 {

@@ -4,10 +4,11 @@
 //! and those that still differ: Redis 8.8 replicates `MINID ~` with `DELREF` or `ACKED` with too
 //! low a threshold, and no command sets the delivery count of a deleted entry.
 
+use piccolo_rdb::stream::{Group, Pending};
 use piccolo_resp::value;
 
 use crate::import::connection::RetryingConnection;
-use crate::import::content::{Item, Read, property};
+use crate::import::content::{Read, property};
 use crate::import::digest::hash;
 use crate::import::error::{FollowError, ImportError};
 use crate::import::keys::{self, PIPELINE_COMMANDS_MAX};
@@ -15,8 +16,12 @@ use crate::import::progress::print_line;
 use crate::import::sides::Sides;
 use crate::import::socket::{Request, encode_command};
 use crate::import::stream::StreamWriter;
+use crate::import::stream_replies::{format_id, overview};
 use crate::import::stream_source;
 use crate::import::target::Target;
+
+/// The memory usage up to which one `XINFO` reads all pending entries of a stream.
+const SMALL_STREAM_BYTES_MAX: i64 = 32 << 10;
 
 /// Updates the streams that differ. The source's writers must have stopped.
 pub(super) fn reconcile(sides: &Sides) -> Result<(), FollowError> {
@@ -32,10 +37,7 @@ pub(super) fn reconcile(sides: &Sides) -> Result<(), FollowError> {
                     copy_idempotent_streams(source, &mut writer, keys)?;
                 }
                 let keys = differing(source, &mut target, keys)?;
-                keys::read(source, &keys, first_reads, |_, items| {
-                    let mut chunks = items.chunks(PIPELINE_COMMANDS_MAX);
-                    chunks.try_for_each(|items| copy(&mut target, &keys, items))
-                })?;
+                copy_groups(source, &mut target, &keys)?;
                 let keys = differing(source, &mut target, &keys)?;
                 copy_streams(source, &mut writer, &keys)
             })?;
@@ -105,43 +107,74 @@ fn checksums(server: &mut RetryingConnection, keys: &[&[u8]]) -> Result<Vec<u64>
     Ok(sums)
 }
 
-fn copy(
+fn copy_groups(
+    source: &mut RetryingConnection,
     target: &mut RetryingConnection,
     keys: &[&[u8]],
-    items: &[(usize, Item<'_>)],
 ) -> Result<(), ImportError> {
-    let (mut writes, mut claims, mut lookups) = (Vec::new(), Vec::new(), Vec::new());
-    for (at, item) in items {
-        if let Item::Pending { id, .. } = item {
-            lookups.push(encode_command(&[b"XRANGE", keys[*at], id, id]));
-            claims.push(command_for(keys[*at], item));
-        } else {
-            writes.extend(command_for(keys[*at], item));
+    let (groups, mut writes) = (read_groups(source, keys)?, Vec::new());
+    for (key, Group { name, last_delivered, entries_read, consumers, .. }) in &groups {
+        let (id, count) = (format_id(*last_delivered), entries_read.to_string().into_bytes());
+        writes.push(encode_command(&[b"XGROUP", b"SETID", key, name, &id, b"ENTRIESREAD", &count]));
+        for consumer in consumers {
+            writes.push(encode_command(&[b"XGROUP", b"CREATECONSUMER", key, name, &consumer.name]));
         }
     }
-    // Claiming a deleted entry would remove it from the pending list.
-    target.pipeline(&lookups, |at, reply| {
-        writes.extend(claims[at].take().filter(|_| reply != b"*0\r\n"));
-    })?;
-    keys::write(target, &writes)
+    keys::write(target, &writes)?;
+    let claims = groups.iter().flat_map(|(key, group)| {
+        group.consumers.iter().flat_map(move |consumer| {
+            consumer.pending.iter().map(move |it| claim([key, &group.name, &consumer.name], it))
+        })
+    });
+    write_claims(target, claims)
 }
 
-fn command_for(key: &[u8], item: &Item<'_>) -> Option<Request> {
-    let text = |number: i64| number.to_string().into_bytes();
-    Some(match item {
-        Item::Group { name, last_id, entries_read } => {
-            let count = text(entries_read.unwrap_or(-1));
-            encode_command(&[b"XGROUP", b"SETID", key, name, last_id, b"ENTRIESREAD", &count])
+/// Uses `XINFO STREAM FULL`, since it has absolute delivery times.
+fn read_groups<'k>(
+    source: &mut RetryingConnection,
+    keys: &[&'k [u8]],
+) -> Result<Vec<(&'k [u8], Group)>, ImportError> {
+    let are_small = keys::query(source, &[b"MEMORY", b"USAGE"], keys, |reply| {
+        Some(value::integer(reply).is_some_and(|it| it <= SMALL_STREAM_BYTES_MAX))
+    })?;
+    let requests = keys.iter().zip(&are_small).map(|(key, is_small)| {
+        let count = if *is_small { b"0" } else { b"1" };
+        encode_command(&[b"XINFO", b"STREAM", key, b"FULL", b"COUNT", count])
+    });
+    let (replies, mut groups) = (source.call_all(&requests.collect::<Vec<_>>())?, Vec::new());
+    for ((&key, is_small), reply) in keys.iter().zip(are_small).zip(replies) {
+        for mut group in overview(&reply).into_iter().flat_map(|it| it.state.groups) {
+            if !is_small {
+                stream_source::read_pending(source, key, &mut group)?;
+            }
+            groups.push((key, group));
         }
-        Item::Consumer { group, name } => {
-            encode_command(&[b"XGROUP", b"CREATECONSUMER", key, group, name])
+    }
+    Ok(groups)
+}
+
+/// The command that looks for a pending entry in the stream, and the one that claims it.
+fn claim([key, group, consumer]: [&[u8]; 3], entry: &Pending) -> (Request, Request) {
+    let id = format_id(entry.id);
+    let [time, count] = [entry.delivered_at_ms, entry.delivery_count].map(|it| it.to_string());
+    let options = [b"TIME", time.as_bytes(), b"RETRYCOUNT", count.as_bytes(), b"JUSTID"];
+    let words = [&[b"XCLAIM", key, group, consumer, b"0", &id][..], &options].concat();
+    (encode_command(&[b"XRANGE", key, &id, &id]), encode_command(&words))
+}
+
+/// Skips deleted entries, which a claim would remove from the pending list.
+fn write_claims(
+    target: &mut RetryingConnection,
+    mut all: impl Iterator<Item = (Request, Request)>,
+) -> Result<(), ImportError> {
+    loop {
+        let (lookups, claims): (Vec<_>, Vec<_>) = all.by_ref().take(PIPELINE_COMMANDS_MAX).unzip();
+        if lookups.is_empty() {
+            return Ok(());
         }
-        // An entry that XNACK has released has no consumer, and an idle time of -1.
-        Item::Pending { group, id, consumer, deliveries, idle } if idle.0 >= 0 => {
-            let (idle, count) = (text(idle.0), text(*deliveries));
-            let options = [&b"IDLE"[..], &idle, b"RETRYCOUNT", &count, b"JUSTID"];
-            encode_command(&[&[b"XCLAIM", key, group, consumer, b"0", id][..], &options].concat())
-        }
-        _ => return None,
-    })
+        let mut exists = vec![false; lookups.len()];
+        target.pipeline(&lookups, |at, reply| exists[at] = reply != b"*0\r\n")?;
+        let claims = claims.into_iter().zip(exists).filter_map(|(it, exists)| exists.then_some(it));
+        keys::write(target, &claims.collect::<Vec<_>>())?;
+    }
 }
