@@ -8,8 +8,10 @@
 mod activity;
 mod applier;
 mod decoder;
-mod expiry;
+pub(crate) mod expiry;
+mod lag;
 mod link;
+mod lock;
 mod partition;
 mod receiver;
 mod replica;
@@ -27,6 +29,7 @@ use std::io::Write;
 use std::time::{Duration, Instant};
 
 use self::applier::Applier;
+pub(super) use self::lock::TargetLock;
 use self::replica::Replica;
 pub(super) use self::restore::restore_expiry;
 use self::session::Session;

@@ -65,6 +65,7 @@ impl ImportModeFlags {
             verify::run(&sides, out, &|| false)
         } else {
             sides.open_target()?;
+            let _lock = follow::TargetLock::acquire(&sides)?;
             follow::restore_expiry(&sides, true)?;
             writeln!(out, "all keys have their original TTLs").unwrap_or_default();
             Ok(())

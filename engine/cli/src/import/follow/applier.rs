@@ -5,6 +5,7 @@ use std::ops::Range;
 
 use piccolo_resp::value;
 
+use super::lock::TargetLock;
 use super::translate::Write;
 use super::writer::{Writer, describe};
 use crate::import::address::Address;
@@ -23,6 +24,7 @@ pub(super) struct Applier {
     /// For idempotent commands.
     pub(super) control: RetryingConnection,
     writer: Writer,
+    lock: TargetLock,
     /// The target's `INFO` when it was last empty.
     baseline: Info,
     string_bytes_max: usize,
@@ -43,6 +45,7 @@ impl Applier {
             baseline: Info::fetch(&mut control)?,
             control,
             writer: Writer::default(),
+            lock: TargetLock::acquire(sides)?,
             string_bytes_max,
             libraries: BTreeSet::new(),
             has_written: false,
@@ -141,7 +144,7 @@ impl Applier {
         note.map_or(Ok(()), |note| Err(FollowError::Unsupported(format!("the source: {note}"))))
     }
 
-    /// Fails if the node of `--to` may have lost keys.
+    /// Fails if the node of `--to` may have lost keys. Otherwise renews the lock.
     pub(super) fn check(&mut self) -> Result<(), FollowError> {
         let info = Info::fetch(&mut self.control)?;
         if info.run_id() != self.baseline.run_id() {
@@ -150,7 +153,7 @@ impl Applier {
         if info.evicted_key_count() != self.baseline.evicted_key_count() {
             return Err(FollowError::Evicted);
         }
-        Ok(())
+        Ok(self.lock.renew()?)
     }
 
     /// Waits until the target answers, and forgets its earlier restarts.

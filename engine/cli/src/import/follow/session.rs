@@ -4,6 +4,7 @@ use std::io::Write;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use super::lag::LagTrend;
 use super::replica::{Phase, Replica};
 use super::restore::restore_expiry;
 use super::signals::Signals;
@@ -23,11 +24,13 @@ pub(super) struct Session<'a> {
     signals: &'a Signals,
     options: Options,
     status: StatusLine,
+    trend: LagTrend,
 }
 
 impl<'a> Session<'a> {
     pub(super) fn new(replica: Replica<'a>, signals: &'a Signals, options: Options) -> Self {
-        Self { replica, signals, options, status: StatusLine::new("following:") }
+        let status = StatusLine::new("following:");
+        Self { replica, signals, options, status, trend: LagTrend::default() }
     }
 
     /// Follows until the operator has asked for the cut-over and the target has all writes.
@@ -115,6 +118,9 @@ impl<'a> Session<'a> {
             Phase::Stopping | Phase::Finished => return Ok(()),
         };
         if let Some(lag) = self.lag() {
+            if let Some(warning) = self.trend.observe(now(), lag) {
+                print_line(&warning);
+            }
             let (lag, count) = (lag.as_secs_f32(), self.replica.applier.write_count);
             self.status.update(|| format!("lag {lag:.1} s, {count} writes applied{state}"));
         }
