@@ -2,12 +2,14 @@
 
 import contextlib
 import signal
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
 from tests.follow.keyspace import assert_equal, now_millis, send
 from tests.follow.program import catch_up, command, run, slow
 from tests.harness.nodes import redis_cluster
+from tests.harness.project import PICCOLO
 from tests.harness.waiting import PATIENCE, until
 
 EXPIRING = "SET a 1 EX 900; HSETEX h EX 900 FIELDS 1 f 1"
@@ -56,6 +58,35 @@ def test_ttls_are_restored_however_it_ends(source, target, follow, ending):
             restart_empty(source)
             follower.exits(1, "came back without keys")
     assert [send(target, read) for read in reads] == expected
+
+
+@pytest.mark.parametrize("line", [*EXPIRING.split(";"), "SELECT 20; SADD s a; EXPIRE s 900"])
+def test_deferred_ttls_are_copied_only_on_request(source, target, follow, tmp_path, line):
+    send(source, line)
+    follower = follow(command(source, target))
+    address = f"--from=127.0.0.1:{target.port}"
+    export = [PICCOLO, "export", tmp_path / "rdb", address, "--format=redis-8.8", "--databases=32"]
+    for words in ([PICCOLO, "backup", tmp_path / "backup", address], export):
+        run(words, 1, "--restore-ttls")
+        assert not words[2].exists()
+        run([*words, "--allow-deferred-ttls"], 0, "1 key")
+    follower.kill()
+    run(command(target, source), 2, "--restore-ttls")
+    # Redis accepts no such time for a field.
+    if "FIELDS" not in line:
+        run(command(target, source, "--allow-stale"), 0, "1 key")
+    run(command(source, target, "--restore-ttls"), 0, "original TTLs")
+    run(export, 0, "1 key")
+
+
+def test_a_database_that_is_followed_into_is_locked(source, target, follow):
+    send(source, "SET a 1")
+    follow(command(source, target, to_database=3))
+    others = [command(source, target, flag) for flag in ("--follow", "--restore-ttls")]
+    with ThreadPoolExecutor() as pool:
+        outputs = pool.map(lambda words: run(words, 2, "in use by another"), others)
+    assert "flush" not in "".join(outputs)
+    run(command(source, target, "--restore-ttls", to_database=4), 0, "original TTLs")
 
 
 def restart_empty(source):

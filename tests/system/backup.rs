@@ -14,7 +14,7 @@ use crate::harness::{Client, Reply};
 
 const LIBRARY: &str = "#!lua name=shop\nredis.register_function('f', function() return 7 end)";
 
-fn backup(file: &Path, from: impl Display) -> Command {
+pub(crate) fn backup(file: &Path, from: impl Display) -> Command {
     let mut command = Command::new(piccolo());
     command.arg("backup").arg(file).arg(format!("--from={from}"));
     command

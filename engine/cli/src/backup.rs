@@ -4,6 +4,7 @@
 //! `take` reads the shards' `streams` through one `node`, and the `writer` groups their pieces by
 //! slot in a `new_file`. `restore` sends what the `reader` has verified.
 
+mod deferred;
 mod error;
 pub(crate) mod new_file;
 pub(crate) mod node;
@@ -24,12 +25,13 @@ use piccolo_text::plural::count_phrase;
 use piccolo_wal::cluster_backup::file::Manifest;
 
 pub use self::error::BackupError;
-use self::new_file::NewFile;
+pub(crate) use self::error::check_interrupt;
+use self::new_file::{NewFile, check_name};
 use self::node::{Node, Role};
 use self::reader::Reader;
 use crate::import::progress::unix_millis;
-use crate::output;
 use crate::tls::TlsFlags;
+use crate::{interrupt, output};
 
 /// The flags of `piccolo backup` for a cluster. Clap does not validate the address, since its error
 /// would repeat the password.
@@ -39,6 +41,9 @@ pub struct ClusterBackupFlags {
     /// redis://USER:PASSWORD@HOST:PORT; rediss:// for TLS
     #[arg(long, env = "PICCOLO_BACKUP_FROM", hide_env_values = true, value_name = "ADDR")]
     from: Option<String>,
+    /// Copy TTLs that `piccolo import --follow` has deferred, instead of failing
+    #[arg(long)]
+    allow_deferred_ttls: bool,
     #[command(flatten)]
     connection: ConnectionFlags,
 }
@@ -74,6 +79,7 @@ pub(crate) struct ConnectionFlags {
 }
 
 /// Backs up a cluster into a new file, with progress on standard error and a summary on `out`.
+/// Handles `SIGINT` and `SIGTERM` for the rest of the process.
 ///
 /// # Errors
 ///
@@ -83,9 +89,11 @@ pub fn back_up(
     flags: &ClusterBackupFlags,
     out: &mut dyn Write,
 ) -> Result<(), BackupError> {
+    interrupt::catch();
     let address = flags.from.as_deref().unwrap_or_default();
     let mut node = Node::from_flags(Role::Source, address, &flags.connection)?;
-    let manifest = write_file(&mut node, path).map_err(|it| it.and("no backup was written"))?;
+    let manifest =
+        write_file(&mut node, path, flags).map_err(|it| it.and("no backup was written"))?;
     // Ignore output errors: the exit code is about the backup.
     let name = escaped(&path.to_string_lossy());
     writeln!(out, "backed up {} to {name}", describe(&manifest)).unwrap_or_default();
@@ -93,12 +101,13 @@ pub fn back_up(
         .map_err(|it| it.and("the backup is complete, but the metrics do not show it"))
 }
 
-/// Verifies a backup, and writes it into an empty cluster.
+/// Verifies a backup, and writes it into an empty cluster. Handles signals as [`back_up`] does.
 ///
 /// # Errors
 ///
 /// The file is not a complete backup, or the cluster is not empty or does not take all keys.
 pub fn restore(flags: &RestoreFlags, out: &mut dyn Write) -> Result<(), BackupError> {
+    interrupt::catch();
     let untouched = |error: BackupError| error.and("nothing was restored");
     let mut node = Node::from_flags(Role::Target, &flags.to, &flags.connection)?;
     let reader = open_and_verify(&flags.file).map_err(untouched)?;
@@ -121,9 +130,14 @@ pub fn restore(flags: &RestoreFlags, out: &mut dyn Write) -> Result<(), BackupEr
     Ok(())
 }
 
-fn write_file(node: &mut Node, path: &Path) -> Result<Manifest, BackupError> {
+fn write_file(
+    node: &mut Node,
+    path: &Path,
+    flags: &ClusterBackupFlags,
+) -> Result<Manifest, BackupError> {
+    check_name(path)?;
     let new = NewFile::create(path)?;
-    let manifest = take::take(node, &new.file, path)?;
+    let manifest = take::take(node, &new.file, path, flags.allow_deferred_ttls)?;
     new.persist().map_err(|error| BackupError::Write(path.into(), error))?;
     Ok(manifest)
 }

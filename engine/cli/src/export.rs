@@ -33,9 +33,9 @@ use crate::backup::new_file::directory_of;
 use crate::backup::node::{Node, Role};
 use crate::backup::reader::Reader;
 use crate::backup::take::take;
-use crate::backup::{BackupError, ConnectionFlags};
+use crate::backup::{BackupError, ConnectionFlags, check_interrupt};
 use crate::import::progress::Progress;
-use crate::{output, temporary};
+use crate::{interrupt, output, temporary};
 
 const BUFFER_BYTES: usize = 256 << 10;
 
@@ -48,7 +48,7 @@ const BUFFER_BYTES: usize = 256 << 10;
 /// If that server cannot hold some data, the command says which, writes nothing and exits with 1.
 #[derive(Args, Debug, Clone)]
 pub struct ExportFlags {
-    /// The file to write; an existing file is replaced only on success
+    /// The file to write; an existing RDB file is replaced only on success
     file: PathBuf,
     /// Client address of any node: HOST:PORT, or redis://USER:PASSWORD@HOST:PORT; rediss:// for TLS
     #[arg(
@@ -59,17 +59,26 @@ pub struct ExportFlags {
         default_value = "127.0.0.1:7379"
     )]
     from: String,
-    /// The server that will load the file
-    #[arg(long, default_value = Format::Redis7.name(), value_parser = format_parser())]
-    format: Format,
+    /// The server that will load the file [default: redis-7.0]
+    #[arg(long, value_parser = format_parser())]
+    format: Option<Format>,
     /// The setting `databases` of that server
     #[arg(long, value_name = "COUNT", default_value_t = 16)]
     databases: u32,
     /// Leave this out of the file, instead of failing
     #[arg(long, value_name = "WHAT", value_delimiter = ',')]
     drop: Vec<Droppable>,
+    /// Copy TTLs that `piccolo import --follow` has deferred, instead of failing
+    #[arg(long)]
+    allow_deferred_ttls: bool,
     #[command(flatten)]
     connection: ConnectionFlags,
+}
+
+impl ExportFlags {
+    fn format(&self) -> Format {
+        self.format.unwrap_or(Format::Redis7)
+    }
 }
 
 /// Why an export failed, in one line for the user.
@@ -94,21 +103,25 @@ impl ExportError {
     }
 }
 
-/// Writes the file, with progress on standard error and a summary on `out`.
+/// Writes the file, with progress on standard error and a summary on `out`. Handles `SIGINT` and
+/// `SIGTERM` for the rest of the process.
 ///
 /// # Errors
 ///
 /// See [`ExportError`].
 pub fn run(flags: &ExportFlags, out: &mut dyn Write) -> Result<(), ExportError> {
+    interrupt::catch();
     let mut node = Node::from_flags(Role::Source, &flags.from, &flags.connection)?;
     let path = flags.file.as_path();
     let write_error = |error| BackupError::Write(path.into(), error);
     let summary = file::replace(path, |file| {
         let backup = temporary::file(directory_of(path)).map_err(write_error)?;
-        take(&mut node, &backup, path)?;
+        take(&mut node, &backup, path, flags.allow_deferred_ttls)?;
         let backup = Reader::open(backup, path)?;
-        let report = convert(&backup, flags, file).map_err(write_error)?;
-        if let Some(refusal) = report.refusal(flags.format) {
+        let report = convert(&backup, flags, file);
+        check_interrupt()?;
+        let report = report.map_err(write_error)?;
+        if let Some(refusal) = report.refusal(flags.format()) {
             return Err(ExportError::Unfit(refusal));
         }
         let bytes = file.metadata().map_err(write_error)?.len();
@@ -133,6 +146,7 @@ fn convert(backup: &Reader, flags: &ExportFlags, file: &File) -> io::Result<Repo
         };
         progress.advance(0, 0);
         replay(directory, read, |key, value| {
+            check_interrupt().map_err(io::Error::other)?;
             encoder.add(key, value).map(|()| progress.advance(1, 1))
         })?;
     }
@@ -146,7 +160,8 @@ fn summary(flags: &ExportFlags, report: &Report, bytes: u64, time: UnixMillis) -
     format!(
         "exported {keys} ({size}) to {name} for {}, {} with a TTL\n{report}\
          the file is a snapshot of {clock} UTC, with only whole transactions and no later writes\n",
-        flags.format, report.keys_with_ttl
+        flags.format(),
+        report.keys_with_ttl
     )
 }
 

@@ -11,10 +11,10 @@ mod collection;
 pub(crate) mod connection;
 mod content;
 mod digest;
-mod error;
+pub(crate) mod error;
 mod field_expiry;
 mod file;
-mod follow;
+pub(crate) mod follow;
 mod info;
 mod keys;
 mod libraries;
@@ -29,7 +29,7 @@ mod stream;
 mod stream_replies;
 mod stream_source;
 mod summary;
-mod target;
+pub(crate) mod target;
 mod tls;
 mod verify;
 
@@ -76,8 +76,8 @@ pub struct ImportFlags {
     /// Exit with 0 even if keys are skipped
     #[arg(long)]
     pub partial: bool,
-    /// Exit with 0 even if the source is written to during the import, or is a replica that has
-    /// lost its master
+    /// Exit with 0 even if the source is written to during the import, is a replica that has
+    /// lost its master, or has TTLs that --follow has deferred
     #[arg(long)]
     pub allow_stale: bool,
     /// How long to retry a server that is loading, full or failing over

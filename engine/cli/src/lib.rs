@@ -18,6 +18,7 @@ pub mod error;
 pub mod export;
 pub mod http;
 pub mod import;
+mod interrupt;
 pub mod leave;
 pub mod locate;
 pub mod members;

@@ -8,7 +8,8 @@ use super::footer::PORTABLE_VERSION;
 use super::header::VALKEY_VERSION;
 use super::stream::write::type_code;
 
-/// The RDB format of a release of Redis or Valkey. Later releases of the same server read it too.
+/// The RDB format of a release of Redis or Valkey. Later releases of the same server read it too,
+/// except for [some strings in streams](crate::encode::is_portable_in_stream).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum Format {

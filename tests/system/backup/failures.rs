@@ -63,6 +63,40 @@ fn a_backup_that_is_killed_or_loses_its_disk_or_node_leaves_no_file_and_nothing_
 
 #[test]
 #[ignore = "needs an optimized build"]
+fn ctrl_c_says_what_was_done_and_leaves_no_slot_locked() {
+    let (node, file) = source("backup-interrupted", 0);
+    let mut client = node.connect();
+    call(&mut client, "SETRANGE k 3000000 v");
+    let interrupt_at = |operation, command: &dyn Fn(_) -> Command, text| {
+        let mut fate = Some(Fate::Interrupted);
+        let (code, output) = relay::run(command, node.client, |request| {
+            fate.take_if(|_| request.operation == operation).unwrap_or(Fate::Delivered)
+        });
+        assert!(code == Some(1) && output.contains(&format!("interrupted; {text}")), "{output}");
+    };
+    interrupt_at(Operation::Read, &|it| backup(&file, it), "no backup was written");
+    run_ok(&mut backup(&file, node.client));
+    call(&mut client, "FLUSHALL");
+    interrupt_at(Operation::Check, &|it| restore(&file, it), "nothing was restored");
+    interrupt_at(Operation::Part, &|it| restore(&file, it), "the target has only a part");
+    assert_eq!(client.call(&["FLUSHALL"]), Reply::ok());
+}
+
+#[test]
+#[ignore = "needs an optimized build"]
+fn a_slot_may_be_larger_than_the_longest_value_of_the_target() {
+    let node = Node::start_single("backup-limit", &["--value-bytes-max", "64k"]);
+    let (mut client, file) = (node.connect(), folder("backup-limit").join("file"));
+    call(&mut client, "SELECT 16");
+    fill(&mut client, 200);
+    run_ok(&mut backup(&file, node.client));
+    call(&mut client, "FLUSHALL");
+    run_ok(&mut restore(&file, node.client));
+    assert_filled(&mut client, 200);
+}
+
+#[test]
+#[ignore = "needs an optimized build"]
 fn a_node_that_restarts_empty_fails_a_backup_and_is_restored_again() {
     let (mut node, file) = source("backup-restart", 100);
     assert_eq!(node.connect().call_retrying(&["FUNCTION", "LOAD", LIBRARY]).text(), "shop");
@@ -93,6 +127,7 @@ fn a_bad_file_or_an_occupied_target_is_refused_before_anything_is_written() {
     let (node, file) = source("backup-refused", 100);
     run_ok(&mut backup(&file, node.client));
     assert_fails(&mut backup(&file, node.client), 2, ["already exists", "no backup"]);
+    assert_fails(&mut backup("-".as_ref(), node.client), 2, ["standard output", "no backup"]);
     assert_fails(backup(&file, node.client).arg("--data-dir=x"), 2, ["either", "--help"]);
     assert!(run_ok(restore(&file, node.client).arg("--check")).contains("verified 100 keys"));
     let (mut client, untouched) = (node.connect(), "nothing was restored");

@@ -19,6 +19,8 @@ pub(super) enum Fate {
     Unanswered,
     /// The command gets SIGKILL instead.
     Killed,
+    /// The command gets SIGINT before the reply.
+    Interrupted,
 }
 
 /// Runs a command against `node`, and calls `before` for each request. Returns the exit code and
@@ -62,6 +64,10 @@ fn relay(
             Fate::Unanswered => {
                 client.shutdown(Shutdown::Both)?;
                 return server.write_all(&command(&words));
+            }
+            Fate::Interrupted => {
+                tool.signal("INT");
+                server.write_all(&command(&words))?;
             }
             Fate::Killed => {
                 tool.signal("KILL");

@@ -13,7 +13,7 @@ fn what_the_server_cannot_hold_is_an_error_until_it_is_dropped_by_name() {
     let native = piccolo_client::Client::connect(&[node.client.to_string()], Options::default());
     _ = native.unwrap().set_with(b"typed", b"v", how).unwrap();
     let mut ours = node.connect();
-    ours.call(&["FUNCTION", "LOAD", &LIBRARY.replace("redis", "server")]);
+    ours.call(&["FUNCTION", "LOAD", &(LIBRARY.replace("redis", "server") + "\nlocal a = 7 // 2")]);
     run_lines(&mut ours, "HSETEX h EX 9000 FIELDS 1 f v; XADD s 1 f v; XADD s IDMP p 1 * f v");
     run_lines(&mut ours, "XGROUP CREATE s g 0; XNACK s g FAIL IDS 1 1 FORCE");
     run_lines(&mut node.connect(), "SELECT 16; SET high v");
@@ -26,12 +26,15 @@ fn what_the_server_cannot_hold_is_an_error_until_it_is_dropped_by_name() {
     ] {
         let output = fails(export(&node, &path, "--format").arg(format), &path, 1, "cannot hold");
         assert_eq!(causes.map(|it| output.contains(it)), named, "{output}");
+        assert!(output.contains("Luau's syntax, such as `#!lua name=l` in line 3"), "{output}");
     }
     run_lines(&mut ours, "XCLAIM s g c 0 1");
     let flags = "--databases 17 --drop content-types,field-ttls,idempotent-ids,functions";
     let output = expect(&mut export(&node, &path, flags), 0, "exported 4 keys");
     assert_eq!(output.matches("\ndropped ").count(), 4, "{output}");
     assert_eq!(load("redis-7.0", &path).client.call(&["HGET", "h", "f"]).text(), "v");
+    run_lines(&mut ours, &format!("XADD s * f {}", "x".repeat(16378)));
+    fails(&mut export(&node, &path, flags), &path, 1, "name the server with --format");
 }
 
 #[test]
@@ -45,10 +48,15 @@ fn a_failed_write_a_wrong_name_or_a_dead_node_changes_nothing() {
     for (name, cause) in [
         (path.parent().unwrap(), "not a regular file"),
         (&path.with_file_name("none/dump.rdb"), "No such file"),
+        (Path::new("-"), "standard output"),
         (Path::new("redis://:secret@127.0.0.1"), "with --from"),
     ] {
         assert!(!fails(&mut export(&node, name, ""), &path, 2, cause).contains("secret"));
     }
+    let backup = new_path();
+    run_ok(&mut crate::backup::backup(&backup, node.client));
+    fails(&mut export(&node, &backup, ""), &path, 2, "is not an RDB file");
+    assert!(fs::read(backup).unwrap().starts_with(b"PICOBACK"));
     node.kill();
     fails(&mut export(&node, &path, ""), &path, 1, "cannot reach");
 }
@@ -74,10 +82,10 @@ fn a_user_with_the_documented_rules_exports_over_tls() {
 
 #[track_caller]
 fn fails(command: &mut Command, path: &Path, code: i32, cause: &str) -> String {
-    fs::write(path, "old").unwrap();
+    fs::write(path, "REDIS0010").unwrap();
     let output = expect(command, code, cause);
     assert!(output.ends_with("; no file was written or changed\n"), "{output}");
-    assert_eq!(fs::read(path).unwrap(), b"old");
+    assert_eq!(fs::read(path).unwrap(), b"REDIS0010");
     assert_eq!(fs::read_dir(path.parent().unwrap()).unwrap().count(), 1);
     output
 }

@@ -69,6 +69,23 @@ fn a_stream_goes_back_to_redis_unless_restore_is_refused() {
     command.args(["import", &format!("redis://{}", node.client), "--to", &redis.url()]);
     assert_output(&mut command, 0, "imported 1 key");
     assert_same_stream(&mut redis.client, &mut node.connect(), "s");
-    redis.run_commands("ACL SETUSER default -restore");
+    node.connect().call(&["XCFGSET", "s", "IDMP-MAXSIZE", "7"]);
+    assert_output(&mut command, 1, "which need Redis 8.8");
+    redis.run_commands("CONFIG SET proto-max-bulk-len 1mb");
+    let add = [vec!["XADD", "s", "*"], vec!["f"; 40_000]].concat();
+    (0..3).for_each(|_| assert_eq!(node.connect().call(&add).error(), None));
+    assert_output(&mut command, 1, "too large for one RESTORE");
+    redis.run_commands("ACL SETUSER default resetkeys");
+    assert_output(&mut command, 1, "refused: NOPERM");
+    redis.run_commands("ACL SETUSER default allkeys -restore");
     assert_output(&mut command, 1, "1 key of type stream: the target refused RESTORE");
+}
+
+#[test]
+#[ignore = "needs redis-server"]
+fn a_failed_import_names_the_key_that_it_leaves_incomplete() {
+    let (mut redis, node) = (RedisServer::start(""), node(&[]));
+    fill_stream(&mut redis.client, "s", 3600);
+    node.connect().call(&["ACL", "SETUSER", "default", "-xlen"]);
+    assert_output(&mut import(&redis.url(), &node), 1, "only a part of the key `s`");
 }

@@ -7,6 +7,7 @@ use piccolo_program::exit::USAGE;
 use piccolo_schema::ids::Slot;
 
 use crate::import::ImportError;
+use crate::interrupt;
 
 /// Why a backup or a restore failed, in one line for the user. A `String` names the server.
 #[derive(Debug, thiserror::Error)]
@@ -45,6 +46,16 @@ pub enum BackupError {
          or this connection are too slow (see `piccolo status`)"
     )]
     NoCut(u64),
+    /// This key of this database has an expiry time that looks deferred.
+    #[error(
+        "the key {0} of database {1} has a TTL that `piccolo import --follow` seems to have \
+         deferred by 3500 years: let that import cut over, or if it was killed, run it with \
+         --restore-ttls in place of --follow (--allow-deferred-ttls copies such TTLs unchanged)"
+    )]
+    DeferredTtl(String, u8),
+    /// A signal has stopped the command.
+    #[error("interrupted")]
+    Interrupted,
     /// The target has data.
     #[error("{0} is not empty: it has {1}")]
     NotEmpty(String, &'static str),
@@ -85,4 +96,8 @@ impl BackupError {
     pub(crate) fn and(self, outcome: &'static str) -> Self {
         Self::Stopped(Box::new(self), outcome)
     }
+}
+
+pub(crate) fn check_interrupt() -> Result<(), BackupError> {
+    if interrupt::is_requested() { Err(BackupError::Interrupted) } else { Ok(()) }
 }

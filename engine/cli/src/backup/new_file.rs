@@ -68,6 +68,17 @@ impl Drop for NewFile<'_> {
     }
 }
 
+/// Refuses an argument that was not meant as the name of a file.
+pub(crate) fn check_name(path: &Path) -> Result<(), BackupError> {
+    let why = match &*path.to_string_lossy() {
+        "-" => "cannot write to standard output: give the name of a file",
+        // The name may have a password.
+        name if name.contains("://") => "give the file to write, and name the cluster with --from",
+        _ => return Ok(()),
+    };
+    Err(BackupError::Usage(why.into()))
+}
+
 pub(crate) fn directory_of(path: &Path) -> &Path {
     path.parent().filter(|it| !it.as_os_str().is_empty()).unwrap_or(Path::new("."))
 }

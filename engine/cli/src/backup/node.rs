@@ -10,11 +10,12 @@ use piccolo_schema::time::UnixMillis;
 use piccolo_tls::{Credentials, host_of};
 use piccolo_wal::cluster_backup::message::{Operation, Request};
 
-use super::{BackupError, ConnectionFlags};
+use super::{BackupError, ConnectionFlags, check_interrupt};
 use crate::import::ImportError;
 use crate::import::address::Address;
 use crate::import::connection::RetryingConnection;
 use crate::import::socket::{self, encode_command, error_code, status_or_error_text};
+use crate::import::target::string_bytes_max;
 use crate::tls::TlsFlags;
 
 const DEFAULT_PORT: u16 = 7379;
@@ -79,11 +80,26 @@ impl Node {
         &mut self,
         requests: &[socket::Request],
     ) -> Result<Vec<Vec<u8>>, BackupError> {
-        let replies = self.connection.call_all(requests)?;
+        let replies = self.connection.call_all(requests);
+        check_interrupt()?;
+        let replies = replies?;
         match replies.iter().find(|reply| error_code(reply).is_some()) {
             Some(error) => Err(self.refusal(error)),
             None => Ok(replies),
         }
+    }
+
+    /// Sends requests that free what would otherwise time out, so their outcome is ignored.
+    pub(super) fn clean_up(&mut self, requests: &[socket::Request]) {
+        if !requests.is_empty() {
+            self.connection.try_once(requests);
+        }
+    }
+
+    /// The longest payload that the node's `--value-bytes-max` allows in a request.
+    pub(super) fn payload_bytes_max(&mut self) -> Result<usize, BackupError> {
+        let empty = Request { operation: Operation::Part, id: 0, number: 0, payload: &[] };
+        Ok(string_bytes_max(&mut self.connection)?.saturating_sub(empty.encode().len()))
     }
 
     /// Sends the same request to each of these slots.
@@ -112,7 +128,7 @@ impl Node {
     fn refusal(&self, reply: &[u8]) -> BackupError {
         let rules = match self.role {
             Role::Source => "%R~* +piccolo.backup +function|dump",
-            Role::Target => "%W~* +piccolo.restore +function",
+            Role::Target => "%W~* +piccolo.restore +function +config|get",
         };
         if reply.starts_with(b"-ERR unknown command") {
             BackupError::Unsupported(self.name())

@@ -9,8 +9,8 @@ use piccolo_store::record;
 use piccolo_wal::cluster_backup::file::{Extent, FORMAT, MAGIC, Manifest, TRAILER_BYTES};
 use piccolo_wal::cluster_backup::piece::{Piece, belongs_to};
 
-use super::BackupError;
 use super::progress::PieceProgress;
+use super::{BackupError, check_interrupt};
 
 const HEADER_BYTES: u64 = MAGIC.len() as u64 + 2;
 const TRUNCATED: &str = "is truncated, or its end is damaged";
@@ -47,6 +47,7 @@ impl Reader {
     /// The blocks of a slot, in order.
     pub(crate) fn blocks(&self, slot: Slot) -> impl Iterator<Item = Result<Block, BackupError>> {
         self.manifest.blocks.get(&slot).into_iter().flatten().map(move |extent| {
+            check_interrupt()?;
             let bytes = self.input.read_checked(*extent)?;
             check_block(slot, &bytes).ok_or_else(|| self.input.damaged(extent.offset))?;
             Ok(Block(bytes))

@@ -45,9 +45,9 @@ pub(super) fn write_slots(node: &mut Node, reader: &Reader) -> Result<(), Backup
     for _ in 0..PASSES_MAX {
         let bytes = missing.iter().flat_map(|slot| &blocks[slot]).map(|it| it.bytes).sum();
         let mut progress = PieceProgress::start("restoring", bytes);
-        let mut sender = Sender::new(node);
-        missing.iter().try_for_each(|slot| sender.send_slot(reader, *slot, &mut progress))?;
-        sender.flush()?;
+        let mut sender = Sender::new(node)?;
+        let sent = missing.iter().try_for_each(|it| sender.send_slot(reader, *it, &mut progress));
+        sent.and_then(|()| sender.flush()).inspect_err(|_| sender.abort())?;
         // A node may have lost them too.
         load_libraries(node, &reader.manifest)?;
         missing = find_missing(node, &all)?.ok_or_else(|| BackupError::Written(node.name()))?;
@@ -77,15 +77,20 @@ fn find_missing(node: &mut Node, slots: &[Slot]) -> Result<Option<Vec<Slot>>, Ba
 /// Pipelines the parts of one pass.
 struct Sender<'a> {
     node: &'a mut Node,
-    batch: Vec<(Slot, Request)>,
+    part_bytes: usize,
+    batch: Vec<((Slot, Operation), Request)>,
     batch_bytes: usize,
     /// The slots whose further parts would be refused in this pass.
     interrupted: SlotSet,
+    /// The slots that have got a part, but not confirmed their last.
+    locked: SlotSet,
 }
 
 impl<'a> Sender<'a> {
-    fn new(node: &'a mut Node) -> Self {
-        Self { node, batch: Vec::new(), batch_bytes: 0, interrupted: SlotSet::default() }
+    fn new(node: &'a mut Node) -> Result<Self, BackupError> {
+        let part_bytes = node.payload_bytes_max()?.clamp(1, PART_BYTES_MAX);
+        let (batch, batch_bytes, interrupted, locked) = Default::default();
+        Ok(Self { node, part_bytes, batch, batch_bytes, interrupted, locked })
     }
 
     fn send_slot(
@@ -100,8 +105,10 @@ impl<'a> Sender<'a> {
                 unsent.extend_from_slice(piece.records);
                 progress.advance(&piece);
             }
-            let (parts, rest) = unsent.as_chunks::<PART_BYTES_MAX>();
+            let parts = unsent.chunks_exact(self.part_bytes);
+            let rest = parts.remainder();
             for part in parts {
+                self.locked.insert(slot);
                 self.send(slot, (Operation::Part, number), part)?;
                 number += 1;
             }
@@ -119,7 +126,7 @@ impl<'a> Sender<'a> {
         part: (Operation, u64),
         bytes: &[u8],
     ) -> Result<(), BackupError> {
-        self.batch.push((slot, self.node.request(slot, part, bytes)));
+        self.batch.push(((slot, part.0), self.node.request(slot, part, bytes)));
         self.batch_bytes += bytes.len();
         if self.batch_bytes >= BATCH_BYTES_TARGET || self.batch.len() >= BATCH_REQUESTS_MAX {
             self.flush()?;
@@ -127,11 +134,19 @@ impl<'a> Sender<'a> {
         Ok(())
     }
 
+    /// Unlocks the incomplete slots, so that the target can be flushed at once.
+    fn abort(&mut self) {
+        let requests =
+            self.locked.iter().map(|it| self.node.request(it, (Operation::Abort, 0), &[]));
+        self.node.clean_up(&requests.collect::<Vec<_>>());
+    }
+
     fn flush(&mut self) -> Result<(), BackupError> {
-        let (slots, requests): (Vec<_>, Vec<_>) = self.batch.drain(..).unzip();
+        let (parts, requests): (Vec<_>, Vec<_>) = self.batch.drain(..).unzip();
         self.batch_bytes = 0;
-        for (slot, reply) in slots.into_iter().zip(self.node.call_all(&requests)?) {
+        for ((slot, operation), reply) in parts.into_iter().zip(self.node.call_all(&requests)?) {
             match &reply[..] {
+                DONE if operation == Operation::LastPart => self.locked.remove(slot),
                 DONE => {}
                 MISSING => self.interrupted.insert(slot),
                 OCCUPIED => return Err(BackupError::Written(self.node.name())),

@@ -12,11 +12,11 @@ use piccolo_wal::cluster_backup::file::Manifest;
 use piccolo_wal::cluster_backup::message::{HOLD_LEASE, OVERFLOWED, Operation, Report};
 use piccolo_wal::cluster_backup::piece::{Piece, PieceKind};
 
-use super::BackupError;
 use super::node::Node;
 use super::progress::PieceProgress;
 use super::streams::Streams;
 use super::writer::Writer;
+use super::{BackupError, deferred};
 use crate::deadline::{Deadline, pause};
 
 /// Bounds the memory for replies, here and in the node that forwards them.
@@ -39,6 +39,7 @@ struct Shard {
 struct Backup<'a> {
     node: &'a mut Node,
     path: &'a Path,
+    allows_deferred_ttls: bool,
     writer: Writer<&'a File>,
     streams: Streams,
     /// By the ids of their streams.
@@ -51,7 +52,12 @@ struct Backup<'a> {
 }
 
 /// Writes a backup of the node's cluster to the empty `file`. `path` is for messages.
-pub(crate) fn take(node: &mut Node, file: &File, path: &Path) -> Result<Manifest, BackupError> {
+pub(crate) fn take(
+    node: &mut Node,
+    file: &File,
+    path: &Path,
+    allows_deferred_ttls: bool,
+) -> Result<Manifest, BackupError> {
     let write_error = |error| BackupError::Write(path.into(), error);
     // Finds a missing permission before the scan.
     node.dump_libraries()?;
@@ -59,6 +65,7 @@ pub(crate) fn take(node: &mut Node, file: &File, path: &Path) -> Result<Manifest
         deadline: Deadline::after(node.timeout),
         node,
         path,
+        allows_deferred_ttls,
         writer: Writer::new(file).map_err(write_error)?,
         streams: Streams::default(),
         shards: BTreeMap::new(),
@@ -193,6 +200,9 @@ impl Backup<'_> {
     fn write_pieces(&mut self) -> Result<(), BackupError> {
         self.streams.take_pieces(|stream, piece| {
             let piece = piece.map_err(|_| BackupError::Malformed(self.node.name()))?;
+            if piece.kind != PieceKind::Start && !self.allows_deferred_ttls {
+                deferred::check(piece.records)?;
+            }
             match piece.kind {
                 PieceKind::Start => self.starts.add(&piece)?,
                 PieceKind::Chunk => self.progress.advance(&piece),
@@ -211,7 +221,7 @@ impl Backup<'_> {
         let close =
             |(id, it): (&u64, &Shard)| self.node.request(it.slot, (Operation::Close, *id), &[]);
         let requests: Vec<_> = self.shards.iter().map(close).collect();
-        drop(self.node.call_all(&requests));
+        self.node.clean_up(&requests);
     }
 
     fn shard_slots(&self) -> Vec<Slot> {

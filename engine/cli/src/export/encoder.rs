@@ -3,6 +3,7 @@
 use std::io::{self, Write};
 use std::path::Path;
 
+use piccolo_command::{luau_extension_line, server_global_line};
 use piccolo_rdb::encode::{self, ExpiringHash};
 use piccolo_rdb::stream::{Idempotence, State};
 use piccolo_rdb::{Format, Writer};
@@ -38,10 +39,17 @@ impl<'a, W: Write> Encoder<'a, W> {
             report.dropped.insert(Droppable::Functions, std::mem::take(&mut libraries).len());
         }
         report.library_count = libraries.len();
-        if flags.format != Format::Valkey9 {
-            report.refused_library_count = libraries.iter().filter(|it| calls_server(it)).count();
+        for code in libraries {
+            if let Some(line) = luau_extension_line(code) {
+                report.refuse_library(code, line, Obstacle::LuauSyntax);
+            }
+            if let Some(line) = server_global_line(code)
+                && flags.format() != Format::Valkey9
+            {
+                report.refuse_library(code, line, Obstacle::ServerGlobal);
+            }
         }
-        let out = Writer::new(sink, flags.format, now.0 / 1000, libraries)?;
+        let out = Writer::new(sink, flags.format(), now.0 / 1000, libraries)?;
         Ok(Self { flags, directory, now, out, report })
     }
 
@@ -64,7 +72,7 @@ impl<'a, W: Write> Encoder<'a, W> {
         }
         let mut length = Vec::new();
         encode::write_length(bytes.len() as u64, &mut length);
-        self.start_key(key, self.flags.format.type_code(None))?;
+        self.start_key(key, self.flags.format().type_code(None))?;
         self.out.write_all(&length)?;
         self.out.write_all(bytes)
     }
@@ -86,7 +94,7 @@ impl<'a, W: Write> Encoder<'a, W> {
             hash.start(count, &mut buffer).code
         } else {
             encode::write_length(count as u64, &mut buffer);
-            self.flags.format.type_code(Some(kind))
+            self.flags.format().type_code(Some(kind))
         };
         self.start_key(key, code)?;
         collection.visit(self.now, |it, at| {
@@ -103,8 +111,8 @@ impl<'a, W: Write> Encoder<'a, W> {
         if self.drops(Droppable::FieldTtls) {
             return None;
         }
-        let hash = ExpiringHash::new(self.flags.format, first..=last);
-        match (hash, self.flags.format) {
+        let hash = ExpiringHash::new(self.flags.format(), first..=last);
+        match (hash, self.flags.format()) {
             (None, Format::Redis7) => self.report.refuse(key, Obstacle::FieldTtl),
             (None, _) => self.report.refuse(key, Obstacle::DistantFieldTtl),
             _ => {}
@@ -113,7 +121,7 @@ impl<'a, W: Write> Encoder<'a, W> {
     }
 
     fn add_stream(&mut self, key: Key<'_>, collection: &mut Collection<'_>) -> io::Result<()> {
-        let mut stream = StreamEncoder::new(self.flags.format, self.directory);
+        let mut stream = StreamEncoder::new(self.flags.format(), self.directory);
         collection.visit(self.now, |element, _| stream.add(element))?;
         // Ids that are dropped count as expired, so that they need no names.
         let drops_ids = self.flags.drop.contains(&Droppable::IdempotentIds);
@@ -123,13 +131,16 @@ impl<'a, W: Write> Encoder<'a, W> {
             return Ok(());
         };
         self.check_stream(key, &mut state);
-        self.report.needs_redis_7 |= self.flags.format == Format::Redis7 && !stream.is_portable;
-        self.start_key(key, self.flags.format.type_code(Some(Kind::Stream)))?;
+        if self.flags.format.is_none() && !stream.is_portable {
+            self.report.refuse(key, Obstacle::UnportableString);
+        }
+        self.report.needs_redis_7 |= self.flags.format() == Format::Redis7 && !stream.is_portable;
+        self.start_key(key, self.flags.format().type_code(Some(Kind::Stream)))?;
         stream.write(&state, &mut self.out)
     }
 
     fn check_stream(&mut self, key: Key<'_>, state: &mut State) {
-        let format = self.flags.format;
+        let format = self.flags.format();
         if state.has_idempotence() && self.drops(Droppable::IdempotentIds) {
             (state.idempotence, state.producers) = (Idempotence::default(), Vec::new());
         }
@@ -159,14 +170,6 @@ impl<'a, W: Write> Encoder<'a, W> {
         }
         is_named
     }
-}
-
-/// Whether a library uses the global `server`, which only Valkey and Piccolo have.
-fn calls_server(source: &[u8]) -> bool {
-    let source = String::from_utf8_lossy(source);
-    let mut names = source.split(|it: char| !it.is_alphanumeric() && it != '_' && it != '.');
-    names.any(|it| matches!(it, "server.register_function" | "server.call" | "server.pcall"))
-        && !source.contains("local server")
 }
 
 fn write_element(kind: Kind, element: Element<'_>, to: &mut Vec<u8>) {

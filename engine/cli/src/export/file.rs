@@ -1,16 +1,17 @@
 //! The exported file. It has no name while it is written, so a killed export leaves nothing.
 
 use std::fs::{self, File};
+use std::io::{self, ErrorKind, Read};
 use std::path::Path;
 
 use piccolo_program::text::escaped;
 
 use super::ExportError;
 use crate::backup::BackupError;
-use crate::backup::new_file::{NewFile, directory_of};
+use crate::backup::new_file::{NewFile, check_name, directory_of};
 use crate::temporary;
 
-/// Lets `write` fill a new file, which then atomically takes the place of any file at `path`.
+/// Lets `write` fill a new file, which then atomically takes the place of an RDB file at `path`.
 pub(super) fn replace<T>(
     path: &Path,
     write: impl FnOnce(&File) -> Result<T, ExportError>,
@@ -22,6 +23,8 @@ pub(super) fn replace<T>(
         other => other,
     })?;
     let result = write(&new.file)?;
+    // A backup may have taken the name meanwhile.
+    check_replaceable(path)?;
     if let Err(error) = new.persist().and_then(|()| fs::rename(&staged, path)) {
         drop(fs::remove_file(&staged));
         return Err(BackupError::Write(path.into(), error).into());
@@ -32,17 +35,23 @@ pub(super) fn replace<T>(
 
 /// A rename would destroy a device or a link instead of writing to it.
 fn check_replaceable(path: &Path) -> Result<(), BackupError> {
+    check_name(path)?;
     let name = escaped(&path.to_string_lossy());
-    let why = if name.contains("://") {
-        // The name may have a password.
-        "give the file to write, and name the cluster with --from".to_owned()
-    } else if name == "-"
-        || name.ends_with('/')
-        || path.symlink_metadata().is_ok_and(|it| !it.is_file())
-    {
-        format!("{name} is not a regular file: give a name such as dump.rdb")
+    let why = if name.ends_with('/') || path.symlink_metadata().is_ok_and(|it| !it.is_file()) {
+        "is not a regular file: give a name such as dump.rdb"
+    } else if has_other_data(path).map_err(|error| BackupError::Open(path.into(), error))? {
+        "already exists, and is not an RDB file: choose a new name"
     } else {
         return Ok(());
     };
-    Err(BackupError::Usage(why))
+    Err(BackupError::Usage(format!("{name} {why}")))
+}
+
+fn has_other_data(path: &Path) -> io::Result<bool> {
+    let mut start = Vec::new();
+    match File::open(path) {
+        Err(error) if error.kind() == ErrorKind::NotFound => {}
+        file => _ = file?.take(6).read_to_end(&mut start)?,
+    }
+    Ok(!matches!(&start[..], b"" | b"REDIS0" | b"VALKEY"))
 }

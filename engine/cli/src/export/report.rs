@@ -8,6 +8,7 @@ use piccolo_rdb::Format;
 use piccolo_text::plural::count_phrase;
 
 use super::replay::Key;
+use crate::import::error::quote;
 
 const QUOTED_KEY_BYTES_MAX: usize = 60;
 
@@ -24,7 +25,7 @@ pub(super) enum Droppable {
     Functions,
 }
 
-/// A property of a key that keeps it from being written as it is.
+/// A property of a key or library that keeps it from being written as it is.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Obstacle {
     Database,
@@ -34,6 +35,9 @@ pub(super) enum Obstacle {
     Idempotence,
     UnnamedIdempotentIds,
     Released,
+    UnportableString,
+    LuauSyntax,
+    ServerGlobal,
 }
 
 impl Obstacle {
@@ -59,6 +63,13 @@ impl Obstacle {
             Self::Released => {
                 ["with entries released by XNACK", "use --format redis-8.8, or claim them"]
             }
+            Self::UnportableString => {
+                ["in a form that is also safe for newer servers", "name the server with --format"]
+            }
+            Self::LuauSyntax => ["with Luau's syntax", "write Lua 5.1, or add --drop functions"],
+            Self::ServerGlobal => {
+                ["with the global `server`", "write `redis`, or add --drop functions"]
+            }
         }
     }
 }
@@ -71,11 +82,9 @@ pub(super) struct Report {
     pub(super) library_count: usize,
     /// The number of keys or libraries that `--drop` has affected.
     pub(super) dropped: BTreeMap<Droppable, usize>,
-    /// Libraries that Redis cannot run, since they use Valkey's name for the API.
-    pub(super) refused_library_count: usize,
     pub(super) resets_active_times: bool,
     pub(super) needs_redis_7: bool,
-    /// The number of keys with each obstacle, and the first of them.
+    /// The number of keys or libraries with each obstacle, and the first of them.
     refused: BTreeMap<Obstacle, (usize, String)>,
 }
 
@@ -86,17 +95,23 @@ impl Report {
         self.refused.entry(obstacle).or_insert_with(first).0 += 1;
     }
 
+    pub(super) fn refuse_library(&mut self, code: &[u8], line: usize, obstacle: Obstacle) {
+        let header = code.split(|it| *it == b'\n').next().unwrap_or_default();
+        let first = || (0, format!("{} in line {line}", quote(header)));
+        self.refused.entry(obstacle).or_insert_with(first).0 += 1;
+    }
+
     /// All obstacles in one line, so that a second run can succeed; `None` if there are none.
     pub(super) fn refusal(&self, format: Format) -> Option<String> {
         let phrases = self.refused.iter().map(|(obstacle, (count, first))| {
-            let (keys, [property, advice]) = (count_phrase(*count, "key", "keys"), obstacle.text());
-            format!("{keys} {property}, such as {first} ({advice})")
+            let what = match obstacle {
+                Obstacle::LuauSyntax | Obstacle::ServerGlobal => libraries(*count),
+                _ => count_phrase(*count, "key", "keys"),
+            };
+            let [property, advice] = obstacle.text();
+            format!("{what} {property}, such as {first} ({advice})")
         });
-        let of_libraries = (self.refused_library_count > 0).then(|| {
-            let advice = "write `redis` instead, or add --drop functions";
-            format!("{} with calls of `server` ({advice})", libraries(self.refused_library_count))
-        });
-        let all = phrases.chain(of_libraries).collect::<Vec<_>>().join(", nor ");
+        let all = phrases.collect::<Vec<_>>().join(", nor ");
         (!all.is_empty()).then(|| format!("{format} cannot hold {all}"))
     }
 }
@@ -116,7 +131,7 @@ impl fmt::Display for Report {
             }?;
         }
         if self.library_count > 0 {
-            writeln!(out, "note: the server refuses the file if a library uses Luau's extensions")?;
+            writeln!(out, "note: the server runs Lua 5.1 instead of Luau, so test the functions")?;
         }
         if self.needs_redis_7 {
             writeln!(out, "note: newer servers can crash on a stream in this file: use --format")?;

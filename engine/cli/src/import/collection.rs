@@ -124,6 +124,7 @@ impl<'a> CollectionWriter<'a> {
             }
             self.write_chunk()?;
         }
+        self.target.incomplete_key = None;
         let Some(reason) = self.skip_reason else {
             self.target.summary.keys_imported += 1;
             self.target.summary.hashes_with_field_ttl += usize::from(self.has_field_ttl);
@@ -141,6 +142,7 @@ impl<'a> CollectionWriter<'a> {
     /// collection as skipped if it has expired, or if the target has lost the earlier chunks.
     fn write_chunk(&mut self) -> Result<(), ImportError> {
         let results = self.target.write_now(self.request())?;
+        self.target.incomplete_key = Some(self.chunk.key.into());
         let found = value::array_items(&results).and_then(|mut all| value::integer(all.next()?));
         if self.chunk.has_expired(unix_millis() as u64) {
             self.skip(SkipReason::Expired);

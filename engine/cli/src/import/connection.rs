@@ -10,6 +10,7 @@ use super::error::ImportError;
 use super::progress::print_line;
 use super::socket::{Request, RespSocket, encode_command, error_code, status_or_error_text};
 use crate::deadline::{Deadline, pause};
+use crate::interrupt;
 use crate::tls::is_tls_error;
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
@@ -104,7 +105,7 @@ impl RetryingConnection {
             if pending.len() < before {
                 deadline = Deadline::after(self.timeout);
             }
-            if deadline.remaining().is_none() {
+            if deadline.remaining().is_none() || interrupt::is_requested() {
                 return Err(ImportError::GaveUp(self.address.to_string(), reason, seconds));
             }
             if !std::mem::replace(&mut has_printed, true) {
@@ -112,6 +113,12 @@ impl RetryingConnection {
             }
             pause(RETRY_INTERVAL);
         }
+    }
+
+    /// Pipelines the requests without retries, and ignores the outcome.
+    pub(crate) fn try_once(&mut self, requests: &[Request]) {
+        let mut pending = (0..requests.len()).collect();
+        drop(self.try_pending_requests(requests, &mut pending, &mut |_, _| {}));
     }
 
     /// The error for an unexpected reply.
@@ -208,7 +215,9 @@ pub(super) fn is_transient(reply: &[u8]) -> bool {
 fn transient_error(reply: &[u8]) -> Option<AttemptError> {
     let code = error_code(reply).filter(|code| TRANSIENT_ERRORS.contains(code))?;
     Some(AttemptError::Transient(match code {
-        "OOM" => status_or_error_text(reply) + " (it is full: raise --max-memory, or add nodes)",
+        "OOM" if !status_or_error_text(reply).contains("--max-memory") => {
+            status_or_error_text(reply) + " (it is full: raise --max-memory, or add nodes)"
+        }
         // The server's message advises against retrying the write, which is harmless here.
         "UNKNOWN" => "one of its nodes did not answer a write".to_owned(),
         _ => status_or_error_text(reply),

@@ -151,7 +151,7 @@ impl FollowError {
 }
 
 /// The start of a key or another name, in printable characters.
-pub(super) fn quote(name: &[u8]) -> String {
+pub(crate) fn quote(name: &[u8]) -> String {
     let (start, rest) = name.split_at(name.len().min(QUOTED_BYTES_MAX));
     format!("`{}{}`", start.escape_ascii(), if rest.is_empty() { "" } else { "..." })
 }

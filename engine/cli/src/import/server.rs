@@ -99,7 +99,8 @@ impl SourceDeployment {
             libraries::copy_from(connection, info, target)?;
         }
         let start = unix_millis();
-        let copied = self.scan_all_databases("importing", &key_counts, target, start)?;
+        let copied =
+            self.scan_all_databases("importing", &key_counts, target, start, allows_stale)?;
         target.flush()?;
         let count = self.check_stable_and_count_writes(target, allows_stale)?;
         if count == Some(0) {
@@ -113,8 +114,9 @@ impl SourceDeployment {
             return Ok(());
         }
         let key_counts = self.key_counts()?;
-        let present = target
-            .dry_run(|target| self.scan_all_databases("verifying", &key_counts, target, start))?;
+        let present = target.dry_run(|target| {
+            self.scan_all_databases("verifying", &key_counts, target, start, allows_stale)
+        })?;
         if !copied.matches(&present, unix_millis()) {
             return Err(ImportError::Written(count));
         }
@@ -161,6 +163,7 @@ impl SourceDeployment {
         key_counts: &BTreeMap<u64, usize>,
         target: &mut Target,
         start: i64,
+        allows_stale: bool,
     ) -> Result<KeyspaceChecksum, ImportError> {
         let taken: Vec<_> = key_counts
             .iter()
@@ -172,7 +175,8 @@ impl SourceDeployment {
             target.select_source_database(database)?;
             for (connection, info) in &mut self.nodes {
                 connection.select(database);
-                SourceScan::new(connection, info, target, &mut digest)?.run(&mut progress)?;
+                SourceScan::new(connection, info, target, &mut digest, allows_stale)?
+                    .run(&mut progress)?;
             }
         }
         Ok(digest)

@@ -39,7 +39,8 @@ impl StreamSupport {
             Ok(_) => Self::InParts,
             Err(ImportError::Refused(_, why)) if why.contains("DUMP payload") => Self::InParts,
             Err(ImportError::Refused(_, why)) if why.contains("syntax error") => Self::Whole,
-            Err(ImportError::Refused(_, why)) => Self::Refused(why),
+            // A key that the user may not access says nothing about the command.
+            Err(ImportError::Refused(_, why)) if !why.contains("to access") => Self::Refused(why),
             Err(other) => return Err(other),
         };
         Ok(target.stream_support.insert(support).clone())
@@ -117,6 +118,7 @@ impl<'a> StreamWriter<'a> {
                 self.check_length()?;
             }
         }
+        self.target.incomplete_key = None;
         let Some(reason) = self.skip_reason else {
             self.target.summary.keys_imported += 1;
             self.target.summary.keys_with_ttl += usize::from(self.expiry.is_some());
@@ -151,7 +153,8 @@ impl<'a> StreamWriter<'a> {
         if self.can_merge && self.buffered_bytes + bytes > self.part_bytes() {
             self.write_entries()?;
         } else if self.buffered_bytes > self.target.string_bytes_max {
-            self.skip_as_too_long();
+            let why = "it is too large for one RESTORE: use `piccolo export`";
+            self.skip(SkipReason::Stream(why.into()));
         }
         if self.skip_reason.is_none() {
             self.entries.push(entry);
@@ -174,9 +177,16 @@ impl<'a> StreamWriter<'a> {
         match self.target.write_now(request) {
             Ok(_) => {
                 *self.written_entry_count.get_or_insert(0) += self.entries.len();
+                self.target.incomplete_key = Some(self.key.into());
                 self.target.summary.bytes += bytes as u64;
             }
             Err(ImportError::Refused(_, why)) if why.contains("no such key") => self.skip_as_lost(),
+            Err(ImportError::Refused(_, why))
+                if why.contains("payload version") && state.oldest_format() == Format::Redis8 =>
+            {
+                let why = "it has used XNACK, XCFGSET or idempotent ids, which need Redis 8.8";
+                self.skip(SkipReason::Stream(why.into()));
+            }
             Err(ImportError::Refused(_, why)) => self.skip(refused(&why)),
             Err(other) => return Err(other),
         }

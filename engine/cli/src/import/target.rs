@@ -8,9 +8,9 @@ use piccolo_schema::limits::VALUE_BYTES_MAX;
 
 use super::address::Address;
 use super::connection::RetryingConnection;
-use super::error::ImportError;
+use super::error::{ImportError, quote};
 use super::info::Info;
-use super::progress::unix_millis;
+use super::progress::{print_line, unix_millis};
 use super::socket::{Request, encode_command, error_code};
 use super::stream::StreamSupport;
 use super::summary::{SkipReason, Summary};
@@ -31,6 +31,8 @@ pub(super) struct Target {
     pub(super) is_dry_run: bool,
     /// `None` until the first stream.
     pub(super) stream_support: Option<StreamSupport>,
+    /// The key of which only the first parts are written.
+    pub(super) incomplete_key: Option<Vec<u8>>,
     /// The number of databases; a Redis has 16 unless configured otherwise.
     databases: usize,
     connection: RetryingConnection,
@@ -59,9 +61,7 @@ impl Target {
             let why = "is a cluster port: give --to the client port, which accepts all keys";
             return Err(connection.address.unusable_error(why));
         }
-        let limit =
-            parse_config_number(&connection.call(&[b"CONFIG", b"GET", b"proto-max-bulk-len"])?);
-        let string_bytes_max = limit.unwrap_or(usize::MAX).min(VALUE_BYTES_MAX);
+        let string_bytes_max = string_bytes_max(&mut connection)?;
         let mut databases = Database::COUNT;
         if !info_at_start.is_piccolo() {
             let reply = connection.call(&[b"CONFIG", b"GET", b"databases"])?;
@@ -73,6 +73,7 @@ impl Target {
             string_bytes_max,
             is_dry_run: false,
             stream_support: None,
+            incomplete_key: None,
             databases,
             connection,
             info_at_start,
@@ -92,6 +93,9 @@ impl Target {
         let outcome = copy(&mut self)
             .and_then(|()| self.flush())
             .and_then(|()| self.check_restart_and_eviction());
+        if let Some(key) = &self.incomplete_key {
+            print_line(&format!("the target has only a part of the key {}", quote(key)));
+        }
         outcome
             .map_err(|cause| ImportError::Stopped(Box::new(cause), self.summary.keys_imported))?;
         self.summary.duration_seconds =
@@ -109,7 +113,7 @@ impl Target {
         let summary = std::mem::take(&mut self.summary);
         self.is_dry_run = true;
         let outcome = read(self);
-        (self.summary, self.is_dry_run) = (summary, false);
+        (self.summary, self.is_dry_run, self.incomplete_key) = (summary, false, None);
         outcome
     }
 
@@ -234,6 +238,12 @@ impl Target {
         }
         Ok(())
     }
+}
+
+/// The longest argument that the server accepts, or the default if it does not tell.
+pub(crate) fn string_bytes_max(server: &mut RetryingConnection) -> Result<usize, ImportError> {
+    let limit = parse_config_number(&server.call(&[b"CONFIG", b"GET", b"proto-max-bulk-len"])?);
+    Ok(limit.unwrap_or(usize::MAX).min(VALUE_BYTES_MAX))
 }
 
 /// The number in a reply to `CONFIG GET`.

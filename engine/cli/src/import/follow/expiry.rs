@@ -26,6 +26,10 @@ pub(super) fn original(time: i64) -> Option<i64> {
     (DEFERRAL_MILLIS..2 * DEFERRAL_MILLIS).contains(&time).then(|| time - DEFERRAL_MILLIS)
 }
 
+pub(crate) fn is_deferred(time: i64) -> bool {
+    original(time).is_some()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -1,0 +1,24 @@
+//! Lets a command clean up after `SIGINT` or `SIGTERM`, and say in what state it leaves things.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, LazyLock, Once};
+
+use signal_hook::consts::{SIGINT, SIGTERM};
+use signal_hook::flag;
+
+static IS_REQUESTED: LazyLock<Arc<AtomicBool>> = LazyLock::new(Arc::default);
+
+/// Catches both signals for the rest of the process. A second Ctrl-C still kills it.
+pub(crate) fn catch() {
+    static REGISTERED: Once = Once::new();
+    REGISTERED.call_once(|| {
+        flag::register_conditional_default(SIGINT, Arc::clone(&IS_REQUESTED))
+            .and_then(|_| flag::register(SIGINT, Arc::clone(&IS_REQUESTED)))
+            .and_then(|_| flag::register(SIGTERM, Arc::clone(&IS_REQUESTED)))
+            .expect("these signals can be caught");
+    });
+}
+
+pub(crate) fn is_requested() -> bool {
+    IS_REQUESTED.load(Ordering::SeqCst)
+}
