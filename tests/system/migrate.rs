@@ -336,7 +336,7 @@ fn each_server_gets_values_in_its_own_format() {
         assert_eq!(reads.map(|line| call(&mut target.client, line)), expected);
     }
     let (mut redis_7, expected) = (RedisServer::start(""), create(&mut ours));
-    expect(&mut ours, &migrate(redis_7.address, "h 0 9000"), "payload version");
+    expect(&mut ours, &migrate(redis_7.address, "h 0 9000"), "wrong; Redis 7.0 cannot hold");
     assert_eq!(reads.map(|line| call(&mut ours, line)), expected);
     expect(&mut ours, &migrate(redis_7.address, "s 0 9000"), "OK");
     assert_eq!(call(&mut redis_7.client, reads[1]), expected[1]);

@@ -131,7 +131,7 @@ impl<'a> Transfer<'a> {
                 } else if value::integer(&answer).is_some() {
                     large_keys.push(key);
                 } else if is_error(&answer) && key.refusal_count > 0 {
-                    self.fail_key(target_error(VERSION_ERROR));
+                    self.fail_key(fallback_error(&answer));
                 } else if is_error(&answer) {
                     self.fail_key(to_partial_write_error(&answer));
                 } else {
@@ -280,6 +280,12 @@ fn target_error(reply: &[u8]) -> Vec<u8> {
     // The error for an unknown command repeats the password or the value.
     let text = text.split(", with args").next().unwrap_or_default().trim_end();
     error_reply(&format!("ERR Target instance replied with error: {text}"))
+}
+
+/// The target's refusal of a payload's version, with the error of the read in another format.
+fn fallback_error(answer: &[u8]) -> Vec<u8> {
+    let cause = to_partial_write_error(answer.strip_prefix(b"-ERR ").unwrap_or(&answer[1..]));
+    target_error(&[VERSION_ERROR.trim_ascii_end(), b"; ", &cause].concat())
 }
 
 /// A slot's error, without its advice: the target was changed, so a plain retry would fail.
