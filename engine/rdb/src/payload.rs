@@ -38,6 +38,9 @@ pub enum PayloadError {
          in parts"
     )]
     TooLarge,
+    /// The name of a stream's group or consumer has more than this many bytes.
+    #[error("the name of a group or consumer is longer than {0} bytes")]
+    NameTooLong(usize),
     /// The value has the named type.
     #[error("Bad data format: {0} values are not supported, so skip this key")]
     UnsupportedType(&'static str),

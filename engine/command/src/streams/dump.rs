@@ -67,7 +67,9 @@ pub(crate) fn restore(reader: StreamReader<'_>, to: &mut Editor<'_>) -> Result<(
     let to = &mut StreamEditor(to);
     let state = reader.read(|id, fields| {
         let fields = fields.iter().map(|[name, value]| Element { name, value });
-        check_size(fields_bytes(fields.clone()), VALUE_BYTES_MAX)?;
+        if fields_bytes(fields.clone()) > VALUE_BYTES_MAX {
+            return Err(PayloadError::TooLarge);
+        }
         to.add_entry(Id(id), fields);
         Ok(())
     })?;
@@ -158,11 +160,11 @@ fn dump_group(stream: Stream<'_>, group: Group<'_>) -> rdb::Group {
 
 fn restore_group(dumped: &rdb::Group, to: &mut StreamEditor<'_, '_>) -> Result<(), PayloadError> {
     let rdb::Group { name: ref group, last_delivered, entries_read, .. } = *dumped;
-    check_size(group.len(), NAME_BYTES_MAX)?;
+    check_name(group)?;
     ensure(to.as_stream().group(group).is_none())?;
     to.set_group(Group { name: group, last_delivered: Id(last_delivered), entries_read });
     for &rdb::Consumer { ref name, seen_at_ms, active_at_ms, ref pending } in &dumped.consumers {
-        check_size(name.len(), NAME_BYTES_MAX)?;
+        check_name(name)?;
         ensure(to.as_stream().consumer(group, name).is_none())?;
         to.set_consumer(group, Consumer { name, seen_at_ms, active_at_ms });
         for &rdb::Pending { id, delivered_at_ms, delivery_count } in pending {
@@ -178,6 +180,6 @@ fn restore_group(dumped: &rdb::Group, to: &mut StreamEditor<'_, '_>) -> Result<(
     Ok(())
 }
 
-fn check_size(bytes: usize, bytes_max: usize) -> Result<(), PayloadError> {
-    if bytes <= bytes_max { Ok(()) } else { Err(PayloadError::TooLarge) }
+fn check_name(name: &[u8]) -> Result<(), PayloadError> {
+    (name.len() <= NAME_BYTES_MAX).then_some(()).ok_or(PayloadError::NameTooLong(NAME_BYTES_MAX))
 }
