@@ -98,9 +98,12 @@ pub enum FollowError {
     /// The target may have executed only some of the writes.
     #[error("the target did not confirm a write ({0})")]
     UnknownOutcome(String),
-    /// The named source had keys, and sent a snapshot without any.
-    #[error("{0} came back without keys, so its snapshot was not loaded")]
-    SourceEmptied(String),
+    /// The named source has restarted, and cannot continue its replication stream.
+    #[error(
+        "{0} has restarted and may have lost keys, so its snapshot was not loaded (--verify \
+         without --follow compares both sides)"
+    )]
+    SourceRestarted(String),
     /// The target has evicted keys.
     #[error("the target has evicted keys: raise --max-memory, or add nodes")]
     Evicted,

@@ -15,6 +15,7 @@ mod lock;
 mod partition;
 mod receiver;
 mod replica;
+mod restarts;
 mod restore;
 mod session;
 mod signals;
@@ -31,6 +32,7 @@ use std::time::{Duration, Instant};
 use self::applier::Applier;
 pub(super) use self::lock::TargetLock;
 use self::replica::Replica;
+use self::restarts::RunIds;
 pub(super) use self::restore::restore_expiry;
 use self::session::Session;
 use self::signals::Signals;
@@ -59,9 +61,10 @@ pub(super) fn run(sides: &Sides, options: Options, out: &mut dyn Write) -> Resul
     let state = if !applier.has_written {
         "no key was imported"
     } else if restore_expiry(sides, applier.has_field_expiry).is_ok() {
-        "the target keeps a copy that may be incomplete: flush it before you follow again"
+        "the target keeps a copy that may be incomplete: if the source has all your data, flush \
+         the target and follow again"
     } else {
-        "the copied keys do not expire: flush the target, or replace --follow with --restore-ttls"
+        "the copied keys do not expire: to keep them, replace --follow with --restore-ttls"
     };
     Err(FollowError::Stopped(Box::new(cause), state))
 }
@@ -72,9 +75,9 @@ fn run_sessions(
     options: Options,
     out: &mut dyn Write,
 ) -> Result<(), FollowError> {
-    let (signals, mut restarts) = (Signals::register(), 0);
+    let (signals, run_ids, mut restarts) = (Signals::register(), RunIds::default(), 0);
     loop {
-        let replica = Replica::start(&sides, applier, &signals)?;
+        let replica = Replica::start(&sides, applier, &signals, &run_ids)?;
         let mut session = Session::new(replica, &signals, options);
         let cause = match session.follow() {
             Ok(()) => return session.cut_over(out),

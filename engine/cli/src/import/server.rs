@@ -40,6 +40,7 @@ pub(super) struct Master {
     /// Its slot ranges, as the text of `CLUSTER NODES`.
     pub(super) slots: String,
     pub(super) host_and_port: String,
+    pub(super) node_id: String,
     /// Whether it is the node that was asked.
     pub(super) is_myself: bool,
     /// Whether the node that was asked cannot reach it.
@@ -265,6 +266,7 @@ fn parse_masters(nodes: &str) -> Vec<Master> {
         Some(Master {
             slots,
             host_and_port: line.split([' ', '@']).nth(1)?.to_owned(),
+            node_id: line.split(' ').next()?.to_owned(),
             is_myself: has_flag("myself"),
             is_failing: has_flag("fail"),
         })
@@ -295,6 +297,7 @@ mod tests {
         let master = Master {
             slots: "0-5 9".into(),
             host_and_port: "one:1".into(),
+            node_id: "a".into(),
             is_myself: true,
             is_failing: false,
         };

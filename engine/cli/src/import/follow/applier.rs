@@ -53,7 +53,7 @@ impl Applier {
             write_count: 0,
         };
         if !applier.baseline.is_piccolo() {
-            return Err(sides.target.unusable_error("is not Piccolo: use REPLICAOF there"));
+            return Err(sides.target.unusable_error("is not Piccolo: import without --follow"));
         }
         if applier.key_count()? > 0 {
             let why = "has keys, but --follow needs empty databases: flush them, or name an empty \
@@ -102,22 +102,6 @@ impl Applier {
             }
         }
         Ok(())
-    }
-
-    /// Whether the target has keys of one master.
-    pub(super) fn has_keys_in(&mut self, slots: &Slots) -> Result<bool, ImportError> {
-        if slots.is_all() {
-            return Ok(self.key_count()? > 0);
-        }
-        let mut has_keys = false;
-        for database in self.sides.databases().targets() {
-            self.control.select(database);
-            keys::scan(&mut self.control, None, |_, keys| {
-                has_keys |= keys.iter().any(|key| slots.has_key(key));
-                Ok::<_, ImportError>(())
-            })?;
-        }
-        Ok(has_keys)
     }
 
     /// Replaces the copied libraries with those that the masters have now. Replaying the commands

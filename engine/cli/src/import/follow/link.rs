@@ -8,6 +8,7 @@ use super::spool::temporary_file;
 use crate::import::address::Address;
 use crate::import::connection::RetryingConnection;
 use crate::import::error::{FollowError, ImportError};
+use crate::import::info::Info;
 use crate::import::socket::{RespSocket, encode_command, error_code, status_or_error_text};
 
 /// A diskless transfer ends with a random mark of this length.
@@ -58,16 +59,19 @@ impl LinkError {
 pub(super) struct Link {
     socket: RespSocket,
     name: String,
+    /// The process at the other end.
+    pub(super) run_id: String,
 }
 
 impl Link {
     /// Announces no port, so that Sentinel cannot reach and promote this replica.
     pub(super) fn connect(address: &Address) -> Result<Self, LinkError> {
         let mut connection = RetryingConnection::to_known_server(address.clone(), Duration::ZERO);
+        let run_id = Info::fetch(&mut connection)?.run_id().unwrap_or_default().into();
         // Without this, Valkey picks an RDB version without the TTLs of fields. Redis refuses it.
         connection.call(&[b"REPLCONF", b"version", b"9.1.0"])?;
         let reply = connection.call(&[b"REPLCONF", b"capa", b"eof", b"capa", b"psync2"])?;
-        let link = Self { socket: connection.into_socket()?, name: address.to_string() };
+        let link = Self { socket: connection.into_socket()?, name: address.to_string(), run_id };
         if error_code(&reply).is_some() { Err(link.refusal(&reply)) } else { Ok(link) }
     }
 

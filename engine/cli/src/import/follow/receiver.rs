@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use super::link::{Link, LinkError, Position};
 use super::now;
+use super::restarts::RunIds;
 use super::spool::Spool;
 use super::topology::SourceShard;
 use crate::deadline::{Deadline, pause};
@@ -57,6 +58,7 @@ struct Shared {
 struct Worker {
     shared: Arc<Mutex<Shared>>,
     shard: SourceShard,
+    run_ids: RunIds,
     databases: Databases,
     timeout: Duration,
     /// The end of what has been spooled.
@@ -66,13 +68,14 @@ struct Worker {
 }
 
 impl Receiver {
-    pub(super) fn start(shard: SourceShard, sides: &Sides) -> Self {
+    pub(super) fn start(shard: SourceShard, sides: &Sides, run_ids: RunIds) -> Self {
         let (snapshot, stream, samples, failure) = Default::default();
         let master = shard.master.clone();
         let shared = Arc::new(Mutex::new(Shared { master, snapshot, stream, samples, failure }));
         let mut worker = Worker {
             shared: Arc::clone(&shared),
             shard,
+            run_ids,
             databases: sides.databases(),
             timeout: sides.timeout,
             position: None,
@@ -143,6 +146,10 @@ impl Worker {
         let mut link = Link::connect(&self.shard.master)?;
         let (position, snapshot) =
             link.synchronize(self.position.as_ref(), || self.is_stopped())?;
+        if !self.run_ids.accept(self.shard.master_id(), &link.run_id, snapshot.is_some()) {
+            let master = self.shard.master.to_string();
+            return Err(LinkError::Fatal(FollowError::SourceRestarted(master)));
+        }
         self.begin_stream(position, snapshot);
         let mut control = self.shard.connect();
         let mut stall = Deadline::after(STALL_TIME_MAX);

@@ -8,6 +8,7 @@ use super::applier::Applier;
 use super::decoder::Decoder;
 use super::now;
 use super::receiver::{Received, Receiver, Sample};
+use super::restarts::RunIds;
 use super::signals::Signals;
 use super::snapshot::Snapshot;
 use super::topology::SourceShard;
@@ -65,12 +66,13 @@ impl<'a> Replica<'a> {
         sides: &Sides,
         applier: &'a mut Applier,
         signals: &'a Signals,
+        run_ids: &RunIds,
     ) -> Result<Self, FollowError> {
         let masters = SourceShard::discover(sides)?.into_iter().map(|shard| {
             print_line(&format!("requesting a snapshot from {}", shard.master));
             Master {
                 slots: shard.slots(),
-                receiver: Receiver::start(shard, sides),
+                receiver: Receiver::start(shard, sides, run_ids.clone()),
                 decoder: Decoder::default(),
                 translator: Translator::new(sides.databases()),
                 activity: Activity::default(),
@@ -159,10 +161,7 @@ impl<'a> Replica<'a> {
         let master = &mut self.masters[at];
         let (source, mut target) = (master.receiver.master(), self.sides.open_target()?);
         let snapshot = Snapshot::new(file, &source, self.sides.databases(), self.signals);
-        let is_empty = snapshot.check(&target, &master.slots)? == 0;
-        if is_empty && master.has_keys && self.applier.has_keys_in(&master.slots)? {
-            return Err(FollowError::SourceEmptied(source.to_string()));
-        }
+        snapshot.check(&target, &master.slots)?;
         self.applier.has_written = true;
         if std::mem::replace(&mut master.has_keys, true) {
             self.applier.flush(self.sides.databases().targets(), &master.slots)?;

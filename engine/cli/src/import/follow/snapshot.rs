@@ -42,11 +42,9 @@ impl<'a> Snapshot<'a> {
         Self { file, source, databases, signals }
     }
 
-    /// Finds damage and unsupported keys before the target is changed. Returns the number of keys.
-    pub(super) fn check(&self, target: &Target, slots: &Slots) -> Result<usize, FollowError> {
-        let mut key_count = 0;
+    /// Finds damage and unsupported keys before the target is changed.
+    pub(super) fn check(&self, target: &Target, slots: &Slots) -> Result<(), FollowError> {
         self.read("checking", target.string_bytes_max, |entry, _| {
-            key_count += 1;
             entry.expiry.map(defer).transpose()?;
             let reason = match entry.content {
                 _ if target.target_database(entry.database).is_none() => {
@@ -62,8 +60,7 @@ impl<'a> Snapshot<'a> {
                 Content::String(..) | Content::Collection(..) => return Ok(()),
             };
             Err(FollowError::Unsupported(format!("a key {reason}")))
-        })?;
-        Ok(key_count)
+        })
     }
 
     /// Writes the keys, with deferred expiry times. Sets `has_field_expiry` if a field has one.

@@ -24,6 +24,8 @@ pub(super) struct SourceShard {
     peers: Vec<Address>,
     /// The history that is followed. A promoted replica keeps it as its second replication id.
     replication_id: Option<String>,
+    /// The master's id in its cluster, as of the last check.
+    node_id: Option<String>,
 }
 
 impl SourceShard {
@@ -41,13 +43,18 @@ impl SourceShard {
                 return Err(master.unusable_error("is a replica, which may lag: follow its master"));
             }
             let ranges = source.masters.get(at).map(|master| master.slots.clone());
-            Ok(Self { master, ranges, peers: Vec::new(), replication_id: None })
+            Ok(Self { master, ranges, peers: Vec::new(), replication_id: None, node_id: None })
         });
         shards.collect()
     }
 
     pub(super) fn slots(&self) -> Slots {
         Slots::parse(self.ranges.as_deref())
+    }
+
+    /// What identifies the master across its restarts. A cluster's node may change its address.
+    pub(super) fn master_id(&self) -> &str {
+        self.node_id.as_ref().unwrap_or(&self.master.host_and_port)
     }
 
     pub(super) fn connect(&self) -> RetryingConnection {
@@ -71,6 +78,7 @@ impl SourceShard {
         let others = all.iter().filter(|it| !it.is_myself).map(|it| it.host_and_port.clone());
         self.peers = others.chain(info.replicas()).map(|it| self.master.at(&it)).collect();
         self.replication_id = info.replication_id().map(String::from);
+        self.node_id = owner.map(|master| master.node_id.clone());
         if 2 * all.iter().filter(|master| master.is_failing).count() > all.len() {
             return Err(LinkError::Lost("it is partitioned from its cluster".into()));
         }
