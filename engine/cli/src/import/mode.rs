@@ -6,7 +6,7 @@ use std::time::Duration;
 use clap::{Arg, Args, Command};
 
 use super::error::{FollowError, ImportError};
-use super::sides::Sides;
+use super::sides::{Databases, Sides};
 use super::{ImportFlags, ImportTlsFlags, follow, parse_addresses, run_with_tls, verify};
 
 /// They are no fields of [`ImportFlags`], which users of the released library may build with a
@@ -67,7 +67,11 @@ impl ImportModeFlags {
             sides.open_target()?;
             let _lock = follow::TargetLock::acquire(&sides)?;
             follow::restore_expiry(&sides, true)?;
-            writeln!(out, "all keys have their original TTLs").unwrap_or_default();
+            let scope = match sides.databases() {
+                Databases::All => String::new(),
+                Databases::One { target, .. } => format!(" of the target's database {target}"),
+            };
+            writeln!(out, "all keys{scope} have their original TTLs").unwrap_or_default();
             Ok(())
         }
     }

@@ -9,6 +9,7 @@ use piccolo_schema::limits::VALUE_BYTES_MAX;
 use super::address::Address;
 use super::connection::RetryingConnection;
 use super::error::{ImportError, quote};
+use super::follow::TargetLock;
 use super::info::Info;
 use super::progress::{print_line, unix_millis};
 use super::socket::{Request, encode_command, error_code};
@@ -90,7 +91,9 @@ impl Target {
         copy: impl FnOnce(&mut Self) -> Result<(), ImportError>,
     ) -> Result<Summary, ImportError> {
         let start = unix_millis();
-        let outcome = copy(&mut self)
+        let outcome = self
+            .check_not_locked()
+            .and_then(|()| copy(&mut self))
             .and_then(|()| self.flush())
             .and_then(|()| self.check_restart_and_eviction());
         if let Some(key) = &self.incomplete_key {
@@ -101,6 +104,16 @@ impl Target {
         self.summary.duration_seconds =
             ((unix_millis() - start).max(1) as u64).div_ceil(1000) as u32;
         Ok(self.summary)
+    }
+
+    /// A running `--follow` would apply its writes to values that already have them.
+    fn check_not_locked(&mut self) -> Result<(), ImportError> {
+        if !self.info_at_start.is_piccolo() {
+            return Ok(());
+        }
+        let only = self.only_source_database.and_then(|it| self.target_database(it));
+        let databases = only.map_or(0..self.databases as u64, |it| it..it + 1);
+        TargetLock::check_free(&mut self.connection, databases)
     }
 
     /// Flushes the batch, then runs `read` with the same limits as the copy, but writes and counts
