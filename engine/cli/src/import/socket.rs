@@ -15,6 +15,7 @@ use piccolo_tls::host_of;
 use piccolo_tls::rustls::ClientConfig;
 
 use super::address::Address;
+use crate::interrupt::{self, CLEAN_UP_TIMEOUT};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The socket's read and write timeout: twice the longest time that a command waits in a node for a
@@ -45,7 +46,8 @@ impl RespSocket {
     /// Connects with the timeouts and the limit of an import.
     pub(super) fn connect(Address { host_and_port, tls, .. }: &Address) -> io::Result<Self> {
         let socket = Self::open(host_and_port, tls.clone(), CONNECT_TIMEOUT, REPLY_BYTES_MAX)?;
-        socket.set_timeout(IO_TIMEOUT).map(|()| socket)
+        let timeout = if interrupt::is_requested() { CLEAN_UP_TIMEOUT } else { IO_TIMEOUT };
+        socket.set_timeout(timeout).map(|()| socket)
     }
 
     /// Connects to the first resolved address that accepts within `timeout`.
@@ -151,7 +153,11 @@ impl RespSocket {
         let bytes = loop {
             match self.stream.read(&mut chunk) {
                 // The kernel does not restart a read with a timeout after a signal.
-                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => {
+                    if interrupt::is_requested() {
+                        self.set_timeout(CLEAN_UP_TIMEOUT)?;
+                    }
+                }
                 outcome => break outcome?,
             }
         };
