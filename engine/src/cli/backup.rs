@@ -8,8 +8,8 @@ use piccolo_cli::CliError;
 use piccolo_cli::output::bytes;
 use piccolo_program::open_files;
 use piccolo_program::text::escaped;
-use piccolo_wal::DiskError;
 use piccolo_wal::backup::Backup;
+use piccolo_wal::{Directory, DiskError};
 
 use crate::io::{FsDirectory, user_files};
 
@@ -53,8 +53,10 @@ pub fn run(flags: &BackupFlags, out: &mut dyn Write) -> Result<(), CliError> {
     }
     let users = user_files::read_table(data_dir).map_err(|error| failed(data_dir, error.into()))?;
     let copied = FsDirectory::lock(target).and_then(|mut copy| {
-        users.map_or(Ok(()), |users| user_files::write_table(target, &users))?;
-        backup.copy(&mut source, &mut copy)
+        fill_or_clear(&mut copy, |copy| {
+            users.map_or(Ok(()), |users| user_files::write_table(target, &users))?;
+            backup.copy(&mut source, copy)
+        })
     });
     let blamed =
         |error: DiskError| failed(if error.is_damage() { data_dir } else { target }, error);
@@ -70,4 +72,19 @@ pub fn run(flags: &BackupFlags, out: &mut dyn Write) -> Result<(), CliError> {
     writeln!(out, "verified and copied {copied} of the WAL of {name}{damage_note}")
         .and_then(|()| writeln!(out, "to restore it, start a node on a copy of {target}{others}"))
         .map_err(CliError::Output)
+}
+
+/// Lets `write` fill a locked, empty directory. A partial copy is removed, since it would keep the
+/// disk full and make the next attempt fail.
+fn fill_or_clear(
+    directory: &mut FsDirectory,
+    write: impl FnOnce(&mut FsDirectory) -> Result<u64, DiskError>,
+) -> Result<u64, DiskError> {
+    // Another backup may have held the lock first.
+    if directory.names()?.iter().any(|name| name != "lock") {
+        return Err(DiskError::Occupied);
+    }
+    write(directory).inspect_err(|_| {
+        directory.names().iter().flatten().for_each(|name| drop(directory.remove(name)));
+    })
 }
