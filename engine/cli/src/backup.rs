@@ -29,7 +29,7 @@ pub(crate) use self::error::check_interrupt;
 use self::new_file::{NewFile, check_name};
 use self::node::{Node, Role};
 use self::reader::Reader;
-use crate::import::progress::unix_millis;
+use crate::import::progress::{print_line, unix_millis};
 use crate::tls::TlsFlags;
 use crate::{interrupt, output};
 
@@ -145,7 +145,15 @@ fn write_file(
 fn open_and_verify(path: &Path) -> Result<Reader, BackupError> {
     let file = File::open(path).map_err(|error| BackupError::Open(path.into(), error))?;
     let reader = Reader::open(file, path)?;
-    reader.verify().map(|()| reader)
+    let mut has_deferred_ttls = false;
+    reader.verify(|piece| has_deferred_ttls |= deferred::check(piece.records).is_err())?;
+    if has_deferred_ttls {
+        print_line(
+            "warning: the backup has TTLs that `piccolo import --follow` seems to have deferred by \
+             3500 years: run `piccolo import --restore-ttls` after the restore",
+        );
+    }
+    Ok(reader)
 }
 
 fn describe(manifest: &Manifest) -> String {

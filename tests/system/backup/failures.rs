@@ -9,7 +9,7 @@ use piccolo_wal::cluster_backup::message::Operation;
 use super::relay::{self, Fate};
 use super::{LIBRARY, assert_filled, backup, call, fill, restore};
 use crate::harness::dataset::run_lines;
-use crate::harness::process::{folder, piccolo, run, run_ok};
+use crate::harness::process::{folder, piccolo, run, run_ok, unpack_fixture};
 use crate::harness::tls::Certificates;
 use crate::harness::{Cluster, Node, Reply};
 
@@ -62,6 +62,16 @@ fn a_backup_that_is_killed_or_loses_its_disk_or_node_leaves_no_file_and_nothing_
 }
 
 #[test]
+fn a_failed_copy_of_a_data_directory_leaves_no_file() {
+    let (data, copy) = (unpack_fixture("format-6"), folder("backup-partial").join("copy"));
+    let mut limited = Command::new("sh");
+    limited.args(["-c", "ulimit -f 1 && exec \"$@\"", "sh"]).arg(piccolo());
+    limited.arg("backup").arg(&copy).arg("--data-dir").arg(data.join("data"));
+    assert_fails(&mut limited, 1, ["copy", "too large"]);
+    assert_eq!(fs::read_dir(&copy).unwrap().count(), 0);
+}
+
+#[test]
 #[ignore = "needs an optimized build"]
 fn ctrl_c_says_what_was_done_and_leaves_no_slot_locked() {
     let (node, file) = source("backup-interrupted", 0);
@@ -93,6 +103,20 @@ fn a_slot_may_be_larger_than_the_longest_value_of_the_target() {
     call(&mut client, "FLUSHALL");
     run_ok(&mut restore(&file, node.client));
     assert_filled(&mut client, 200);
+
+    for name in ["a", "b", "c"] {
+        let padding: String = (0..6000).map(|it: u32| it.to_string()).collect();
+        let function = format!("redis.register_function('{name}', function() end)");
+        client.call_retrying(&[
+            "FUNCTION",
+            "LOAD",
+            &format!("#!lua name={name}\n{function}--{padding}"),
+        ]);
+    }
+    fs::remove_file(&file).unwrap();
+    run_ok(&mut backup(&file, node.client));
+    run_lines(&mut client, "FLUSHALL; FUNCTION FLUSH");
+    assert_fails(&mut restore(&file, node.client), 1, ["--value-bytes-max", "nothing was"]);
 }
 
 #[test]

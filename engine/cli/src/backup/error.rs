@@ -59,8 +59,11 @@ pub enum BackupError {
     /// The target has data.
     #[error("{0} is not empty: it has {1}")]
     NotEmpty(String, &'static str),
+    /// The function libraries need a request of this many KiB.
+    #[error("{0} cannot take the function libraries: start it with --value-bytes-max {1}k or more")]
+    LongLibraries(String, usize),
     /// A client wrote to a slot before it was restored.
-    #[error("{0} got other keys during the restore, so stop its clients")]
+    #[error("{0} got keys from a client or from another restore, so stop those")]
     Written(String),
     /// The file to write exists.
     #[error("{0} already exists: choose a new name")]

@@ -54,11 +54,11 @@ impl Reader {
         })
     }
 
-    /// Reads all blocks.
-    pub(super) fn verify(&self) -> Result<(), BackupError> {
+    /// Reads all blocks, and passes their pieces to `inspect`.
+    pub(super) fn verify(&self, mut inspect: impl FnMut(&Piece<'_>)) -> Result<(), BackupError> {
         let mut progress = PieceProgress::start("verifying", self.manifest.block_bytes());
         for block in self.manifest.blocks.keys().flat_map(|slot| self.blocks(*slot)) {
-            block?.pieces().for_each(|piece| progress.advance(&piece));
+            block?.pieces().inspect(&mut inspect).for_each(|piece| progress.advance(&piece));
         }
         Ok(())
     }
@@ -160,7 +160,9 @@ mod tests {
     fn verify(bytes: &[u8]) -> Result<(), String> {
         let mut file = File::from(memfd_create("backup", MemfdFlags::CLOEXEC).unwrap());
         file.write_all(bytes).unwrap();
-        Reader::open(file, Path::new("f")).and_then(|it| it.verify()).map_err(|it| it.to_string())
+        Reader::open(file, Path::new("f"))
+            .and_then(|it| it.verify(|_| {}))
+            .map_err(|it| it.to_string())
     }
 
     #[test]

@@ -34,6 +34,9 @@ fn load_libraries(node: &mut Node, manifest: &Manifest) -> Result<(), BackupErro
         let what = "other function libraries, which FUNCTION FLUSH would delete";
         return Err(BackupError::NotEmpty(node.name(), what));
     }
+    if manifest.libraries.len() > node.payload_bytes_max()? {
+        return Err(BackupError::LongLibraries(node.name(), manifest.libraries.len() / 1024 + 2));
+    }
     node.call(&[b"FUNCTION", b"RESTORE", &manifest.libraries, b"REPLACE"]).map(drop)
 }
 

@@ -131,7 +131,10 @@ impl fmt::Display for Report {
             }?;
         }
         if self.library_count > 0 {
-            writeln!(out, "note: the server runs Lua 5.1 instead of Luau, so test the functions")?;
+            writeln!(
+                out,
+                "note: the server refuses the file unless its Lua 5.1 loads each library"
+            )?;
         }
         if self.needs_redis_7 {
             writeln!(out, "note: newer servers can crash on a stream in this file: use --format")?;

@@ -145,7 +145,7 @@ impl StatusLine {
 }
 
 /// Prints a permanent line, above the bar if there is one.
-pub(super) fn print_line(line: &str) {
+pub(crate) fn print_line(line: &str) {
     BARS.suspend(|| print_stderr(&format!("{line}\n")));
 }
 
