@@ -6,7 +6,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from tests.follow.keyspace import assert_equal, now_millis, send
+from tests.follow.keyspace import assert_equal, info, now_millis, send
 from tests.follow.program import catch_up, command, run, slow
 from tests.harness.nodes import redis_cluster
 from tests.harness.project import PICCOLO
@@ -55,8 +55,8 @@ def test_ttls_are_restored_however_it_ends(source, target, follow, ending):
             source.kill()
             follower.exits(1, "timed out waiting for the source")
         case "emptied":
-            restart_empty(source)
-            follower.exits(1, "came back without keys")
+            restart(source, keeps_file=False)
+            follower.exits(1, "may have lost keys")
     assert [send(target, read) for read in reads] == expected
 
 
@@ -70,6 +70,7 @@ def test_deferred_ttls_are_copied_only_on_request(source, target, follow, tmp_pa
         run(words, 1, "--restore-ttls")
         assert not words[2].exists()
         run([*words, "--allow-deferred-ttls"], 0, "1 key")
+    run([PICCOLO, "restore", tmp_path / "backup", "--check"], 0, "--restore-ttls")
     follower.kill()
     run(command(target, source), 2, "--restore-ttls")
     # Redis accepts no such time for a field.
@@ -82,17 +83,51 @@ def test_deferred_ttls_are_copied_only_on_request(source, target, follow, tmp_pa
 def test_a_database_that_is_followed_into_is_locked(source, target, follow):
     send(source, "SET a 1")
     follow(command(source, target, to_database=3))
-    others = [command(source, target, flag) for flag in ("--follow", "--restore-ttls")]
+    others = [command(source, target, *flags) for flags in (["--follow"], ["--restore-ttls"], [])]
     with ThreadPoolExecutor() as pool:
         outputs = pool.map(lambda words: run(words, 2, "in use by another"), others)
     assert "flush" not in "".join(outputs)
-    run(command(source, target, "--restore-ttls", to_database=4), 0, "original TTLs")
+    run(command(source, target, "--restore-ttls", to_database=4), 0, "database 4 have their")
 
 
-def restart_empty(source):
+def test_a_target_that_cannot_be_locked_causes_a_warning(source, target):
+    send(target, "ACL SETUSER default -subscribe")
+    try:
+        run(command(source, target, "--restore-ttls"), 0, "the target is not locked")
+    finally:
+        send(target, "ACL SETUSER default +subscribe")
+
+
+def restart(source, keeps_file):
     source.kill()
-    (source.folder / "dump.rdb").unlink(missing_ok=True)
+    if not keeps_file:
+        (source.folder / "dump.rdb").unlink(missing_ok=True)
     source.start()
+    source.await_ready()
+
+
+@pytest.mark.parametrize("has_old_file", [False, True])
+def test_the_copy_is_kept_if_a_restarted_source_has_some_keys(source, target, follow, has_old_file):
+    send(source, "SET old 1")
+    follower = follow(command(source, target))
+    send(source, "SET acknowledged 1")
+    catch_up(source, target)
+    with follower.paused():
+        restart(source, keeps_file=has_old_file)
+        assert send(source, "SET session 1; EXISTS old") == b"%d" % has_old_file
+    follower.exits(1, "may have lost keys")
+    assert send(target, "EXISTS old acknowledged") == b"2"
+
+
+def test_a_source_that_restarts_with_all_writes_is_followed(source, target, follow):
+    send(source, "CONFIG SET repl-ping-replica-period 900")
+    follower = follow(command(source, target))
+    catch_up(source, target)
+    send(source, "SAVE")
+    restart(source, keeps_file=True)
+    follower.awaits("with a partial resync")
+    send(source, "SET a 1; SWAPDB 0 1")
+    assert until(PATIENCE, lambda: send(target, "SELECT 1; GET a") == b"1")
 
 
 def test_the_copy_is_kept_if_the_source_is_emptied_during_its_import(source, target, follow):
@@ -102,10 +137,10 @@ def test_the_copy_is_kept_if_the_source_is_emptied_during_its_import(source, tar
         # Without a delay between the polls, to pause the import before it ends.
         assert until(PATIENCE, lambda: any(client.call("GET", "a") for _ in range(10_000)))
         client.call("CLIENT", "PAUSE", 100_000, "WRITE")
-    restart_empty(source)
-    follower.awaits("with a full resync")
+    restart(source, keeps_file=False)
+    assert until(PATIENCE, lambda: info(source, "sync_full") == "1")
     send(target, "CLIENT UNPAUSE")
-    follower.awaits("came back without keys")
+    follower.awaits("may have lost keys")
     assert send(target, "SELECT 1; DBSIZE") == b"20000"
 
 
@@ -114,8 +149,8 @@ def test_the_copy_is_kept_if_the_source_is_emptied_while_starting_over(source, t
     follower = follow(command(source, target))
     send(source, "CONFIG SET repl-diskless-sync yes repl-diskless-sync-delay 900; SWAPDB 1 2")
     follower.awaits("requesting", 2)
-    restart_empty(source)
-    follower.awaits("came back without keys")
+    restart(source, keeps_file=False)
+    follower.awaits("may have lost keys")
     assert send(target, "GET a") == b"1"
 
 
@@ -130,8 +165,8 @@ def test_the_copy_is_kept_if_one_of_several_masters_is_emptied(target, follow):
             # The sign of a slot migration, after which the command starts over.
             client.call("RESTORE-ASKING", "{b}2", 0, client.call("DUMP", "b"))
         follower.awaits("requesting", 6)
-        restart_empty(source)
-        follower.awaits("came back without keys")
+        restart(source, keeps_file=False)
+        follower.awaits("may have lost keys")
     assert send(target, "GET b") == b"1"
 
 
