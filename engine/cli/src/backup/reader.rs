@@ -58,7 +58,10 @@ impl Reader {
     pub(super) fn verify(&self, mut inspect: impl FnMut(&Piece<'_>)) -> Result<(), BackupError> {
         let mut progress = PieceProgress::start("verifying", self.manifest.block_bytes());
         for block in self.manifest.blocks.keys().flat_map(|slot| self.blocks(*slot)) {
-            block?.pieces().inspect(&mut inspect).for_each(|piece| progress.advance(&piece));
+            for piece in block?.pieces() {
+                inspect(&piece);
+                progress.advance(&piece);
+            }
         }
         Ok(())
     }
