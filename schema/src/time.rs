@@ -38,6 +38,18 @@ impl Sub<Duration> for Moment {
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Debug)]
 pub struct UnixMillis(pub u64);
 
+impl UnixMillis {
+    /// What `import --follow` adds to expiry times until its cut-over. Such *deferred* times lie in
+    /// the years 5455 to 8941. That range avoids the usual ways to write "never", such as a power
+    /// of ten or the year 9999.
+    pub const DEFERRAL: u64 = 110_000_000_000_000;
+
+    /// Whether this expiry time includes [`Self::DEFERRAL`].
+    pub fn is_deferred(self) -> bool {
+        (Self::DEFERRAL..2 * Self::DEFERRAL).contains(&self.0)
+    }
+}
+
 /// Both kinds of time, read together.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct Now {

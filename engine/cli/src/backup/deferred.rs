@@ -7,7 +7,6 @@ use piccolo_store::record::{self, Record};
 
 use super::BackupError;
 use crate::import::error::quote;
-use crate::import::follow::expiry;
 
 /// Fails if a record gives a key or a field such a time.
 pub(super) fn check(mut records: &[u8]) -> Result<(), BackupError> {
@@ -34,12 +33,12 @@ fn has_deferred_time(record: &Record<'_>) -> bool {
 fn has_deferred_field(operations: &[u8]) -> bool {
     let mut rest = PackedElements(operations);
     std::iter::from_fn(|| Operation::read(Kind::Hash, &mut rest)).any(|it| match it {
-        Operation::SetExpiring(_, at) => is_deferred(Some(at)),
+        Operation::SetExpiring(_, at) => at.is_deferred(),
         Operation::SetExpiry(_, at) => is_deferred(at),
         _ => false,
     })
 }
 
 fn is_deferred(time: Option<UnixMillis>) -> bool {
-    time.is_some_and(|it| expiry::is_deferred(it.0 as i64))
+    time.is_some_and(UnixMillis::is_deferred)
 }

@@ -60,6 +60,19 @@ impl SlotTable {
         if first == u64::MAX { None } else { Some(UnixMillis(first)) }
     }
 
+    /// Whether a key or field has a [deferred](UnixMillis::is_deferred) expiry time, and none has
+    /// had an earlier one. Visits no entry if the table has ordinary expiry times, or none.
+    pub fn is_expiry_deferred(&self, hasher: &KeyHasher) -> bool {
+        let is_deferred = |at: Option<UnixMillis>| at.is_some_and(UnixMillis::is_deferred);
+        is_deferred(self.first_expiry())
+            && (self.entries_with_ttl > 0 || self.hashes_with_field_ttl > 0)
+            && self.any_entry(hasher, |entry| {
+                let collection = self.collection(hasher.hash(entry.key), entry.key).ok().flatten();
+                is_deferred(entry.expires)
+                    || is_deferred(collection.and_then(|it| it.first_field_expiry()))
+            })
+    }
+
     /// Passes the hash and key of each entry that has expired by `now` to `take`. Examines about
     /// `entries_max` entries from where the last call stopped, and stops at the end of the table.
     /// The caller deletes them; otherwise the next round finds them again. Returns the number of

@@ -4,11 +4,11 @@
 //! in time may still be on its way. The master sends a `DEL` instead. A deferred time moves with
 //! its key through `RENAME`, `COPY` and `KEEPTTL`, and keeps its order for `GT` and `LT`.
 
+use piccolo_schema::time::UnixMillis;
+
 use crate::import::error::FollowError;
 
-/// Deferred times lie in the years 5455 to 8941. That range avoids the usual ways to write "never",
-/// such as a power of ten or the year 9999.
-const DEFERRAL_MILLIS: i64 = 110_000_000_000_000;
+const DEFERRAL_MILLIS: i64 = UnixMillis::DEFERRAL as i64;
 
 /// The time to store at the target. Fails for one that could not be told from a deferred time.
 pub(super) fn defer(time: i64) -> Result<i64, FollowError> {
@@ -23,11 +23,11 @@ pub(super) fn defer(time: i64) -> Result<i64, FollowError> {
 
 /// The time at the source, if `time` is deferred.
 pub(super) fn original(time: i64) -> Option<i64> {
-    (DEFERRAL_MILLIS..2 * DEFERRAL_MILLIS).contains(&time).then(|| time - DEFERRAL_MILLIS)
+    is_deferred(time).then(|| time - DEFERRAL_MILLIS)
 }
 
 pub(crate) fn is_deferred(time: i64) -> bool {
-    original(time).is_some()
+    u64::try_from(time).is_ok_and(|time| UnixMillis(time).is_deferred())
 }
 
 #[cfg(test)]

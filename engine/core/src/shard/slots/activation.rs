@@ -15,6 +15,10 @@ use super::Slots;
 use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
 
+const DEFERRED_TTLS_WARNING: &str = "the data directory has TTLs that end in the years 5455 to \
+    8941: if an `import --follow` wrote them and no longer runs, run `piccolo import \
+    --restore-ttls --to HOST:PORT`";
+
 impl Slots {
     /// Turns the slots replayed from the WAL into inactive replicas, once the node has entered its
     /// cluster. Logs and counts as data loss each slot that lacks a complete checkpoint.
@@ -22,12 +26,14 @@ impl Slots {
         let Some(disk) = &mut self.feed.disk else { return };
         let Some(mut replay) = disk.replay.take() else { return };
         disk.wal.hasher = context.hasher;
-        let mut broken = 0;
+        let (mut broken, mut has_deferred_ttls) = (0, false);
         for slot in self.partition.slots() {
             let read = replay.take(slot);
             disk.wal.rewritten_slots.set(slot, read.is_rewritten);
             match read.table {
                 Some(table) => {
+                    has_deferred_ttls = has_deferred_ttls
+                        || table.iter().any(|(_, it)| it.is_expiry_deferred(&context.hasher));
                     disk.inactive_replicas
                         .put(slot, InactiveReplica { position: read.position, table });
                 }
@@ -38,6 +44,9 @@ impl Slots {
             context.counters.slots_with_data_loss += broken as u64;
             let slots = count_phrase(broken, "slot", "slots");
             context.warn(format!("DATA LOST: the WAL has no complete checkpoint of {slots}"));
+        }
+        if has_deferred_ttls {
+            context.warn(DEFERRED_TTLS_WARNING.into());
         }
     }
 
