@@ -106,6 +106,7 @@ pub enum Command {
     ///
     /// With --follow, the writers keep running, and stop only for the cut-over.
     #[command(args = ImportModeFlags::arguments(), args = ImportTlsFlags::arguments())]
+    #[command(mut_args = ImportModeFlags::make_source_optional)]
     Import(ImportFlags),
     /// Completions and man pages.
     #[command(flatten)]

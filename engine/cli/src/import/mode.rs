@@ -19,7 +19,7 @@ pub struct ImportModeFlags {
     /// Compare the source with the target instead of copying; with --follow, at the cut-over
     #[arg(long)]
     verify: bool,
-    /// Only let the target's keys expire again, after --follow was killed
+    /// Only let the target's keys expire again, after --follow was killed; needs no source
     #[arg(long, conflicts_with_all = ["follow", "verify"])]
     restore_ttls: bool,
 }
@@ -29,6 +29,15 @@ impl ImportModeFlags {
     pub fn arguments() -> Vec<Arg> {
         let command = Self::augment_args(Command::new("import"));
         command.get_arguments().map(|flag| flag.clone().help_heading("Live migration")).collect()
+    }
+
+    /// For [`Command::mut_args`]: lets `--restore-ttls` omit the source, which is then empty.
+    pub fn make_source_optional(argument: Arg) -> Arg {
+        if argument.get_id() != "source" {
+            return argument;
+        }
+        let flag = "restore_ttls";
+        argument.required(false).required_unless_present(flag).default_value_if(flag, "true", "")
     }
 
     /// Runs the import in this mode. `--follow` handles `SIGINT`, `SIGTERM` and `SIGHUP` for the
@@ -44,11 +53,14 @@ impl ImportModeFlags {
         out: &mut dyn Write,
     ) -> Result<(), FollowError> {
         let usage = |why| Err(ImportError::Usage(why).into());
-        if !(self.follow || self.verify || self.restore_ttls) {
+        if self.restore_ttls {
+            return restore_ttls(flags, tls, out);
+        }
+        if !(self.follow || self.verify) {
             return Ok(run_with_tls(flags, tls, out)?);
         }
         let (Some(source), target) = parse_addresses(flags, tls)? else {
-            return usage("--follow, --verify and --restore-ttls need a redis:// source");
+            return usage("--follow and --verify need a redis:// source");
         };
         if flags.partial {
             return usage("--partial is only for a single copy, without --follow or --verify");
@@ -61,18 +73,33 @@ impl ImportModeFlags {
             let options =
                 follow::Options { allows_stale: flags.allow_stale, verifies: self.verify };
             follow::run(&sides, options, out)
-        } else if self.verify {
-            verify::run(&sides, out, &|| false)
         } else {
-            sides.open_target()?;
-            let _lock = follow::TargetLock::acquire(&sides)?;
-            follow::restore_expiry(&sides, true)?;
-            let scope = match sides.databases() {
-                Databases::All => String::new(),
-                Databases::One { target, .. } => format!(" of the target's database {target}"),
-            };
-            writeln!(out, "all keys{scope} have their original TTLs").unwrap_or_default();
-            Ok(())
+            verify::run(&sides, out, &|| false)
         }
     }
+}
+
+/// Contacts only the target. A source, if there is one, may select the database.
+fn restore_ttls(
+    flags: &ImportFlags,
+    tls: &ImportTlsFlags,
+    out: &mut dyn Write,
+) -> Result<(), FollowError> {
+    let (source, target) = parse_addresses(flags, tls)?;
+    let source = match source {
+        Some(source) => source,
+        None if flags.source.is_empty() && flags.database.is_none() => target.clone(),
+        None => return Err(ImportError::Usage("name the target with --to HOST:PORT[/DB]").into()),
+    };
+    let sides = Sides { source, target, timeout: Duration::from_secs(flags.wait.into()) };
+    sides.open_target()?;
+    let _lock = follow::TargetLock::acquire(&sides)?;
+    follow::restore_expiry(&sides, true)?;
+    let scope = match sides.databases() {
+        Databases::All => String::new(),
+        Databases::One { target, .. } => format!(" in database {target}"),
+    };
+    writeln!(out, "all keys of {}{scope} have their original TTLs", sides.target)
+        .unwrap_or_default();
+    Ok(())
 }
