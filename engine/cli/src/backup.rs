@@ -17,12 +17,14 @@ mod writer;
 
 use std::fs::File;
 use std::io::Write;
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
 use piccolo_program::text::escaped;
 use piccolo_text::plural::count_phrase;
 use piccolo_wal::cluster_backup::file::Manifest;
+use rustix::fs::OFlags;
 
 pub use self::error::BackupError;
 pub(crate) use self::error::check_interrupt;
@@ -143,14 +145,16 @@ fn write_file(
 }
 
 fn open_and_verify(path: &Path) -> Result<Reader, BackupError> {
-    let file = File::open(path).map_err(|error| BackupError::Open(path.into(), error))?;
+    // A blocking open of a FIFO would wait for a writer, and ignore Ctrl-C.
+    let file = File::options().read(true).custom_flags(OFlags::NONBLOCK.bits() as i32).open(path);
+    let file = file.map_err(|error| BackupError::Open(path.into(), error))?;
     let reader = Reader::open(file, path)?;
     let mut has_deferred_ttls = false;
     reader.verify(|piece| has_deferred_ttls |= deferred::check(piece.records).is_err())?;
     if has_deferred_ttls {
         print_line(
-            "warning: the backup has TTLs that `piccolo import --follow` seems to have deferred by \
-             3500 years: run `piccolo import --restore-ttls` after the restore",
+            "warning: the backup has TTLs that end in the years 5455 to 8941: if an unfinished \
+             `import --follow` wrote them, run `piccolo import --restore-ttls` after the restore",
         );
     }
     Ok(reader)

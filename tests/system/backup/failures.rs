@@ -84,8 +84,11 @@ fn ctrl_c_says_what_was_done_and_leaves_no_slot_locked() {
         });
         assert!(code == Some(1) && output.contains(&format!("interrupted; {text}")), "{output}");
     };
-    interrupt_at(Operation::Read, &|it| backup(&file, it), "no backup was written");
-    run_ok(&mut backup(&file, node.client));
+    // A node allows four backups at a time.
+    for _ in 0..4 {
+        interrupt_at(Operation::Read, &|it| backup(&file, it), "no backup was written");
+    }
+    run_ok(backup(&file, node.client).arg("--wait=0"));
     call(&mut client, "FLUSHALL");
     interrupt_at(Operation::Check, &|it| restore(&file, it), "nothing was restored");
     interrupt_at(Operation::Part, &|it| restore(&file, it), "the target has only a part");
@@ -155,6 +158,9 @@ fn a_bad_file_or_an_occupied_target_is_refused_before_anything_is_written() {
     assert_fails(backup(&file, node.client).arg("--data-dir=x"), 2, ["either", "--help"]);
     assert!(run_ok(restore(&file, node.client).arg("--check")).contains("verified 100 keys"));
     let (mut client, untouched) = (node.connect(), "nothing was restored");
+    let pipe = file.with_file_name("pipe");
+    run_ok(Command::new("mkfifo").arg(&pipe));
+    assert_fails(&mut restore(&pipe, node.client), 1, ["not a regular file", untouched]);
     run_lines(&mut client, "FLUSHALL; SELECT 31; SET k v; SELECT 0");
     assert_fails(&mut restore(&file, node.client), 1, ["it has keys", untouched]);
     assert_eq!(client.call_retrying(&["FUNCTION", "LOAD", LIBRARY]).text(), "shop");

@@ -48,9 +48,10 @@ pub enum BackupError {
     NoCut(u64),
     /// This key of this database has an expiry time that looks deferred.
     #[error(
-        "the key {0} of database {1} has a TTL that `piccolo import --follow` seems to have \
-         deferred by 3500 years: let that import cut over, or if it was killed, run it with \
-         --restore-ttls in place of --follow (--allow-deferred-ttls copies such TTLs unchanged)"
+        "the key {0} of database {1} expires in the years 5455 to 8941, like the keys of an \
+         unfinished `import --follow`: let that import cut over, or run `piccolo import \
+         --restore-ttls` if it was killed; if your application set the TTL, add \
+         --allow-deferred-ttls instead"
     )]
     DeferredTtl(String, u8),
     /// A signal has stopped the command.

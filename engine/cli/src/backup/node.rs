@@ -80,9 +80,10 @@ impl Node {
         &mut self,
         requests: &[socket::Request],
     ) -> Result<Vec<Vec<u8>>, BackupError> {
-        let replies = self.connection.call_all(requests);
+        // Replies are returned even after an interrupt, since they say what to clean up.
         check_interrupt()?;
-        let replies = replies?;
+        let replies = self.connection.call_all(requests);
+        let replies = replies.or_else(|error| check_interrupt().and(Err(error.into())))?;
         match replies.iter().find(|reply| error_code(reply).is_some()) {
             Some(error) => Err(self.refusal(error)),
             None => Ok(replies),

@@ -44,6 +44,8 @@ struct Backup<'a> {
     streams: Streams,
     /// By the ids of their streams.
     shards: BTreeMap<u64, Shard>,
+    /// Every stream that a shard has reported, with a slot by which requests reach it.
+    opened_streams: BTreeMap<u64, Slot>,
     progress: PieceProgress,
     /// Postponed whenever a scan advances.
     deadline: Deadline,
@@ -69,6 +71,7 @@ pub(crate) fn take(
         writer: Writer::new(file).map_err(write_error)?,
         streams: Streams::default(),
         shards: BTreeMap::new(),
+        opened_streams: BTreeMap::new(),
         progress: PieceProgress::start("reading", 0),
         starts: SlotStarts::default(),
         overflow_counts: BTreeMap::new(),
@@ -188,6 +191,7 @@ impl Backup<'_> {
             }
             let report = value::bulk(&reply).and_then(Report::decode);
             let mut report = report.ok_or_else(|| BackupError::Malformed(self.node.name()))?;
+            self.opened_streams.insert(report.stream, slot);
             if self.streams.receive(&mut report) {
                 shards.push(Shard { slot, report });
             } else {
@@ -219,8 +223,8 @@ impl Backup<'_> {
     /// Frees the streams at once. If that fails, they time out.
     fn close_streams(&mut self) {
         let close =
-            |(id, it): (&u64, &Shard)| self.node.request(it.slot, (Operation::Close, *id), &[]);
-        let requests: Vec<_> = self.shards.iter().map(close).collect();
+            |(id, slot): (&u64, &Slot)| self.node.request(*slot, (Operation::Close, *id), &[]);
+        let requests: Vec<_> = self.opened_streams.iter().map(close).collect();
         self.node.clean_up(&requests);
     }
 
