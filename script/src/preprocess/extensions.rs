@@ -21,6 +21,8 @@ pub fn server_global_line(code: &[u8]) -> Option<usize> {
                 depth -= 1;
                 hidden_from.take_if(|it| *it > depth);
             }
+            b"else" | b"elseif" => drop(hidden_from.take_if(|it| *it >= depth)),
+            b"server" if matches!(before, [.., (_, b"_G"), (_, b".")]) => return true,
             b"server" if hidden_from.is_none() => {
                 hidden_from = declared_depth(before).map(|it| depth + it);
                 return match rest {
@@ -76,6 +78,7 @@ fn starts_extension(before: &Tokens<'_>, rest: &Tokens<'_>) -> bool {
         [(_, b"+" | b"-" | b"*" | b"/" | b"%" | b"^" | b".."), (_, b"="), ..]
         | [(_, b"/"), (_, b"/"), ..]
         | [(_, b"<"), (_, b"<"), ..]
+        | [(_, b"in"), (_, b"{"), ..]
         | [(_, b"::" | [b'`', ..] | [b'0', b'b' | b'B', ..]), ..] => true,
         [(_, number @ [b'0'..=b'9', ..]), ..] => number.contains(&b'_'),
         // Anything but a method is a type annotation.
@@ -109,7 +112,8 @@ mod tests {
     #[test]
     fn the_global_server_is_told_from_other_uses_of_the_name() {
         let global = "local r = server|a = 'a'..server.call()|local server = server|f(a, server)|\
-            local server_name server.log()|function f(server) end server.log()";
+            local server_name server.log()|function f(server) end server.log()|_G.server.log()|\
+            if a then local server else server.log() end";
         let other = "-- server.call|a = {server = b.server, 'server'}|local a, server f(server)|\
             function t.f(a, server) if a then end return server end|\
             for _, server in f do g(server) end|local function server() end server()";
@@ -124,7 +128,8 @@ mod tests {
     fn each_extension_is_found() {
         let all = "a += 1|a ..= b|a = b // 2|a = `{b}`|a = 0b1|a = 1_000|a = b :: any|\
             local a: number = 1|function f(a: {string}) end|function t.f<T>() end|type A = B|\
-            export type A = B|const a = 1|f(if a then 1 else 2)|while a do continue end";
+            export type A = B|const a = 1|f(if a then 1 else 2)|while a do continue end|\
+            for a in {} do end";
         for line in all.split('|') {
             let code = format!("#!lua name=a\n{line}\nf()");
             assert_eq!(luau_extension_line(code.as_bytes()), Some(2), "{line}");
