@@ -1,6 +1,7 @@
 """Servers and followers for one test, and a target that all tests share."""
 
 import contextlib
+import itertools
 import os
 
 import pytest
@@ -48,8 +49,10 @@ def source(start_source):
 
 @pytest.fixture
 def follow(stack, tmp_path):
+    numbers = itertools.count()
+
     def start(words, awaited="in sync"):
-        follower = Follower("import", [*words, "--follow"], 0, tmp_path)
+        follower = Follower(f"import{next(numbers)}", [*words, "--follow"], 0, tmp_path)
         follower.start()
         stack.callback(follower.show_log)
         stack.callback(follower.kill)

@@ -58,6 +58,18 @@ def test_a_promoted_replica_is_followed(source, start_source, target, follow, is
     assert assert_equal([replica], target, (0, 2)) == 2
 
 
+def test_a_promoted_replica_is_followed_beyond_its_backlog(source, start_source, target, follow):
+    replica = start_source("redis8", f"--replicaof 127.0.0.1 {source.port} --repl-backlog-size 16k")
+    send(source, "CONFIG SET repl-ping-replica-period 900; SET a 1; WAIT 1 0")
+    follower = follow(command(source, target))
+    with follower.paused():
+        source.kill()
+        send(replica, ";".join(["REPLICAOF NO ONE; DEL a", *[f"SET b {'x' * 10_000}"] * 20]))
+    follower.awaits(f"{replica.port} with a full resync")
+    follower.cut_over()
+    assert assert_equal([replica], target) == 1
+
+
 @pytest.mark.parametrize("is_crash", [False, True])
 def test_a_flush_and_a_failover_affect_only_one_master(stack, target, follow, is_crash):
     servers = stack.enter_context(redis_cluster(3, 1))

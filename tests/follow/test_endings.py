@@ -8,7 +8,7 @@ import pytest
 
 from tests.follow.keyspace import assert_equal, info, now_millis, send
 from tests.follow.program import catch_up, command, run, slow
-from tests.harness.nodes import redis_cluster
+from tests.harness.nodes import cluster, redis_cluster
 from tests.harness.project import PICCOLO
 from tests.harness.waiting import PATIENCE, until
 
@@ -72,12 +72,32 @@ def test_deferred_ttls_are_copied_only_on_request(source, target, follow, tmp_pa
         run([*words, "--allow-deferred-ttls"], 0, "1 key")
     run([PICCOLO, "restore", tmp_path / "backup", "--check"], 0, "--restore-ttls")
     follower.kill()
-    run(command(target, source), 2, "--restore-ttls")
     # Redis accepts no such time for a field.
     if "FIELDS" not in line:
-        run(command(target, source, "--allow-stale"), 0, "1 key")
+        run(command(target, source), 0, "--restore-ttls")
     run(command(source, target, "--restore-ttls"), 0, "original TTLs")
     run(export, 0, "1 key")
+
+
+@pytest.mark.parametrize("line", EXPIRING.split(";"))
+def test_a_node_warns_of_deferred_ttls_in_its_data_directory(source, stack, follow, line):
+    [node] = stack.enter_context(cluster(PICCOLO, 1, ["--shards=1"], has_disks=True))
+
+    def warns_after_restart():
+        node.stop()
+        node.log.unlink()
+        node.start()
+        node.await_ready()
+        return "--restore-ttls" in node.log.read_text()
+
+    send(source, f"{line}; SET never 1 EX 900")
+    follower = follow(command(source, node))
+    send(source, "EXPIREAT never 253402300799")
+    catch_up(source, node)
+    follower.kill()
+    assert warns_after_restart()
+    run([PICCOLO, "import", "--restore-ttls", f"--to=127.0.0.1:{node.port}"], 0, "original TTLs")
+    assert not warns_after_restart()
 
 
 def test_a_database_that_is_followed_into_is_locked(source, target, follow):
@@ -90,12 +110,25 @@ def test_a_database_that_is_followed_into_is_locked(source, target, follow):
     run(command(source, target, "--restore-ttls", to_database=4), 0, "database 4 have their")
 
 
+def test_both_runs_fail_if_one_took_the_lock_that_the_other_had_lost(source, target, follow):
+    first = follow(command(source, target))
+    with first.paused():
+        send(target, "CLIENT KILL TYPE pubsub")
+        second = follow(command(source, target))
+    with second.paused():
+        first.interrupt()
+        first.exits(1, "in use by another")
+    second.interrupt()
+    second.exits(1, "in use by another")
+
+
 def test_a_target_that_cannot_be_locked_causes_a_warning(source, target):
-    send(target, "ACL SETUSER default -subscribe")
+    send(target, "ACL SETUSER default -subscribe -pubsub")
     try:
         run(command(source, target, "--restore-ttls"), 0, "the target is not locked")
+        run(command(source, target), 0, "cannot tell whether")
     finally:
-        send(target, "ACL SETUSER default +subscribe")
+        send(target, "ACL SETUSER default +subscribe +pubsub")
 
 
 def restart(source, keeps_file):
@@ -119,6 +152,25 @@ def test_the_copy_is_kept_if_a_restarted_source_has_some_keys(source, target, fo
     assert send(target, "EXISTS old acknowledged") == b"2"
 
 
+@pytest.mark.parametrize("is_starting_over", [False, True])
+def test_the_copy_is_kept_if_the_source_takes_the_keys_of_another_server(
+    source, start_source, target, follow, is_starting_over
+):
+    other = start_source("redis8", "--repl-diskless-sync no")
+    send(source, "SET a 1")
+    send(other, "SET b 1")
+    follower = follow(command(source, target))
+    with follower.paused():
+        if is_starting_over:
+            send(source, "SWAPDB 1 2")
+        send(source, f"REPLICAOF 127.0.0.1 {other.port}")
+        assert until(PATIENCE, lambda: info(source, "master_link_status") == "up")
+        send(source, "REPLICAOF NO ONE")
+    follower.interrupt()
+    follower.exits(1, "may have lost keys")
+    assert send(target, "MGET a b") == [b"1", None]
+
+
 def test_a_source_that_restarts_with_all_writes_is_followed(source, target, follow):
     send(source, "CONFIG SET repl-ping-replica-period 900")
     follower = follow(command(source, target))
@@ -138,7 +190,6 @@ def test_the_copy_is_kept_if_the_source_is_emptied_during_its_import(source, tar
         assert until(PATIENCE, lambda: any(client.call("GET", "a") for _ in range(10_000)))
         client.call("CLIENT", "PAUSE", 100_000, "WRITE")
     restart(source, keeps_file=False)
-    assert until(PATIENCE, lambda: info(source, "sync_full") == "1")
     send(target, "CLIENT UNPAUSE")
     follower.awaits("may have lost keys")
     assert send(target, "SELECT 1; DBSIZE") == b"20000"

@@ -76,8 +76,8 @@ pub struct ImportFlags {
     /// Exit with 0 even if keys are skipped
     #[arg(long)]
     pub partial: bool,
-    /// Exit with 0 even if the source is written to during the import, is a replica that has
-    /// lost its master, or has TTLs that --follow has deferred
+    /// Exit with 0 even if the source is written to during the import, or is a replica that has
+    /// lost its master
     #[arg(long)]
     pub allow_stale: bool,
     /// How long to retry a server that is loading, full or failing over

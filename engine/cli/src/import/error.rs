@@ -98,12 +98,15 @@ pub enum FollowError {
     /// The target may have executed only some of the writes.
     #[error("the target did not confirm a write ({0})")]
     UnknownOutcome(String),
-    /// The named source has restarted, and cannot continue its replication stream.
+    /// The named source cannot show that it has all writes that were copied from it.
     #[error(
-        "{0} has restarted and may have lost keys, so its snapshot was not loaded (--verify \
-         without --follow compares both sides)"
+        "{0} may have lost keys, since a master was restarted, replaced or removed, so the copy \
+         was not overwritten (--verify without --follow compares both sides)"
     )]
-    SourceRestarted(String),
+    HistoryLost(String),
+    /// Two runs have held the target's lock.
+    #[error("the target was also in use by another --follow, so it may have applied writes twice")]
+    SharedTarget,
     /// The target has evicted keys.
     #[error("the target has evicted keys: raise --max-memory, or add nodes")]
     Evicted,

@@ -15,7 +15,6 @@ mod lock;
 mod partition;
 mod receiver;
 mod replica;
-mod restarts;
 mod restore;
 mod session;
 mod signals;
@@ -32,7 +31,6 @@ use std::time::{Duration, Instant};
 use self::applier::Applier;
 pub(super) use self::lock::TargetLock;
 use self::replica::Replica;
-use self::restarts::RunIds;
 pub(super) use self::restore::restore_expiry;
 use self::session::Session;
 use self::signals::Signals;
@@ -75,16 +73,16 @@ fn run_sessions(
     options: Options,
     out: &mut dyn Write,
 ) -> Result<(), FollowError> {
-    let (signals, run_ids, mut restarts) = (Signals::register(), RunIds::default(), 0);
+    let (signals, mut positions, mut restarts) = (Signals::register(), Vec::new(), 0);
     loop {
-        let replica = Replica::start(&sides, applier, &signals, &run_ids)?;
+        let replica = Replica::start(&sides, applier, &signals, &positions)?;
         let mut session = Session::new(replica, &signals, options);
         let cause = match session.follow() {
             Ok(()) => return session.cut_over(out),
             Err(cause @ (FollowError::Diverged(_) | FollowError::UnknownOutcome(_))) => cause,
             Err(fatal) => return Err(fatal),
         };
-        sides = session.replica.sides();
+        (sides, positions) = (session.replica.sides(), session.replica.positions());
         drop(session);
         if restarts == RESTARTS_MAX {
             return Err(cause);

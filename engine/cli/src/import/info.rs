@@ -62,6 +62,14 @@ impl Info {
         !self.is_replica() && self.field("master_replid2") == Some(replication_id)
     }
 
+    /// Whether the server has every write of this history up to `offset`. After a promotion or a
+    /// restart from an RDB file, that history has the second replication id.
+    pub(super) fn has_history(&self, replication_id: &str, offset: u64) -> bool {
+        let fork = self.field("second_repl_offset").and_then(|it| it.parse::<u64>().ok());
+        self.offset_in(replication_id) >= Some(offset)
+            || self.field("master_replid2") == Some(replication_id) && fork > Some(offset)
+    }
+
     /// The host and port of a replica's master.
     pub(super) fn master(&self) -> Option<String> {
         Some(format!("{}:{}", self.field("master_host")?, self.field("master_port")?))
@@ -140,6 +148,14 @@ mod tests {
         let later = [info(5, 0), info(8, 0), info(5, 1), info(2, 0), Info(String::new())];
         let writes = later.map(|now| now.writes_since(&info(5, 0)));
         assert_eq!(writes, [Some(0), Some(3), None, None, None]);
+    }
+
+    #[test]
+    fn a_promoted_server_has_its_former_history_only_before_the_fork() {
+        let text = "master_replid:b\nmaster_replid2:a\nmaster_repl_offset:9\nsecond_repl_offset:6";
+        let positions = [("a", 5), ("b", 9), ("a", 6), ("b", 10), ("c", 0)];
+        let found = positions.map(|(id, offset)| Info(text.into()).has_history(id, offset));
+        assert_eq!(found, [true, true, false, false, false]);
     }
 
     #[test]

@@ -26,9 +26,9 @@ const TTL_NONE: i64 = -1;
 const TTL_KEY_MISSING: i64 = -2;
 /// The assumed size of a collection if the server does not support `MEMORY USAGE`.
 const COLLECTION_BYTES_GUESS: usize = 64 << 10;
-const DEFERRED_TTL_ERROR: &str = "has a TTL that `piccolo import --follow` seems to have deferred \
-    by 3500 years: let that import cut over, or if it was killed, run it with --restore-ttls in \
-    place of --follow (--allow-stale copies such TTLs unchanged)";
+const DEFERRED_TTL_NOTE: &str = "some TTLs end in the years 5455 to 8941: if an unfinished \
+    `import --follow` wrote them to the source, run `piccolo import --restore-ttls` there, and \
+    import again";
 
 /// The reply to a read of a key, and the key's expiry time; `None` if the key is gone.
 type ReplyWithExpiry = Option<(Vec<u8>, Option<i64>)>;
@@ -42,7 +42,8 @@ pub(super) struct SourceScan<'a> {
     /// Whether the source has `PEXPIRETIME`, which came with Redis 7.0.
     has_pexpiretime: bool,
     reads_field_expiry: bool,
-    refuses_deferred_ttls: bool,
+    is_piccolo: bool,
+    has_deferred_ttls: bool,
 }
 
 impl<'a> SourceScan<'a> {
@@ -52,19 +53,18 @@ impl<'a> SourceScan<'a> {
         info: &Info,
         target: &'a mut Target,
         digest: &'a mut KeyspaceChecksum,
-        allows_stale: bool,
     ) -> Result<Self, ImportError> {
         let reply = source.call(&[b"PEXPIRETIME", b"any"])?;
         let has_pexpiretime = !matches!(error_code(&reply), Some("ERR" | "NOPERM"));
         let reads_field_expiry = field_expiry::is_needed(source, info)?;
-        let refuses_deferred_ttls = info.is_piccolo() && !allows_stale;
         Ok(Self {
             source,
             target,
             digest,
             has_pexpiretime,
             reads_field_expiry,
-            refuses_deferred_ttls,
+            is_piccolo: info.is_piccolo(),
+            has_deferred_ttls: false,
         })
     }
 
@@ -81,6 +81,9 @@ impl<'a> SourceScan<'a> {
             let (next, keys) = parse_scan_reply(&reply)
                 .ok_or_else(|| self.source.unexpected_reply_error(&reply))?;
             self.copy_page(&keys)?;
+            if self.is_piccolo && self.has_deferred_ttls {
+                self.target.summary.notes.insert(DEFERRED_TTL_NOTE.into());
+            }
             progress.advance(keys.len(), keys.len() as u64);
             if next == 0 {
                 return Ok(());
@@ -259,10 +262,8 @@ impl<'a> SourceScan<'a> {
                         content = content.wrapping_add(hash((position, element)));
                     }
                     Some(TTL_KEY_MISSING) => {}
-                    Some(at) if self.refuses_deferred_ttls && is_deferred(at) => {
-                        return Err(self.source.address.unusable_error(DEFERRED_TTL_ERROR));
-                    }
                     Some(at) => {
+                        self.has_deferred_ttls |= is_deferred(at);
                         collection.add(element, Some(at))?;
                         // Summed like a key of its own, since it may expire between two passes.
                         self.digest
@@ -300,9 +301,7 @@ impl<'a> SourceScan<'a> {
             let millis =
                 value::integer(time).ok_or_else(|| self.source.unexpected_reply_error(time))?;
             let expiry = (millis != TTL_NONE).then(|| millis.saturating_add(since));
-            if self.refuses_deferred_ttls && expiry.is_some_and(is_deferred) {
-                return Err(self.source.address.unusable_error(DEFERRED_TTL_ERROR));
-            }
+            self.has_deferred_ttls |= expiry.is_some_and(is_deferred);
             Ok((millis != TTL_KEY_MISSING).then(|| (std::mem::take(got), expiry)))
         });
         timed.collect()

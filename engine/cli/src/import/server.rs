@@ -40,7 +40,6 @@ pub(super) struct Master {
     /// Its slot ranges, as the text of `CLUSTER NODES`.
     pub(super) slots: String,
     pub(super) host_and_port: String,
-    pub(super) node_id: String,
     /// Whether it is the node that was asked.
     pub(super) is_myself: bool,
     /// Whether the node that was asked cannot reach it.
@@ -100,8 +99,7 @@ impl SourceDeployment {
             libraries::copy_from(connection, info, target)?;
         }
         let start = unix_millis();
-        let copied =
-            self.scan_all_databases("importing", &key_counts, target, start, allows_stale)?;
+        let copied = self.scan_all_databases("importing", &key_counts, target, start)?;
         target.flush()?;
         let count = self.check_stable_and_count_writes(target, allows_stale)?;
         if count == Some(0) {
@@ -115,9 +113,8 @@ impl SourceDeployment {
             return Ok(());
         }
         let key_counts = self.key_counts()?;
-        let present = target.dry_run(|target| {
-            self.scan_all_databases("verifying", &key_counts, target, start, allows_stale)
-        })?;
+        let present = target
+            .dry_run(|target| self.scan_all_databases("verifying", &key_counts, target, start))?;
         if !copied.matches(&present, unix_millis()) {
             return Err(ImportError::Written(count));
         }
@@ -164,7 +161,6 @@ impl SourceDeployment {
         key_counts: &BTreeMap<u64, usize>,
         target: &mut Target,
         start: i64,
-        allows_stale: bool,
     ) -> Result<KeyspaceChecksum, ImportError> {
         let taken: Vec<_> = key_counts
             .iter()
@@ -176,8 +172,7 @@ impl SourceDeployment {
             target.select_source_database(database)?;
             for (connection, info) in &mut self.nodes {
                 connection.select(database);
-                SourceScan::new(connection, info, target, &mut digest, allows_stale)?
-                    .run(&mut progress)?;
+                SourceScan::new(connection, info, target, &mut digest)?.run(&mut progress)?;
             }
         }
         Ok(digest)
@@ -266,7 +261,6 @@ fn parse_masters(nodes: &str) -> Vec<Master> {
         Some(Master {
             slots,
             host_and_port: line.split([' ', '@']).nth(1)?.to_owned(),
-            node_id: line.split(' ').next()?.to_owned(),
             is_myself: has_flag("myself"),
             is_failing: has_flag("fail"),
         })
@@ -297,7 +291,6 @@ mod tests {
         let master = Master {
             slots: "0-5 9".into(),
             host_and_port: "one:1".into(),
-            node_id: "a".into(),
             is_myself: true,
             is_failing: false,
         };

@@ -137,7 +137,7 @@ impl Applier {
         if info.evicted_key_count() != self.baseline.evicted_key_count() {
             return Err(FollowError::Evicted);
         }
-        Ok(self.lock.renew()?)
+        self.lock.renew(&mut self.control)
     }
 
     /// Waits until the target answers, and forgets its earlier restarts.

@@ -23,6 +23,13 @@ pub(super) struct Position {
     pub(super) offset: u64,
 }
 
+impl Position {
+    /// Whether the server has all writes up to here.
+    pub(super) fn is_reached_by(&self, server: &Info) -> bool {
+        server.has_history(&self.replication_id, self.offset)
+    }
+}
+
 /// Why a link has ended.
 pub(super) enum LinkError {
     /// Connecting again may help.
@@ -59,19 +66,23 @@ impl LinkError {
 pub(super) struct Link {
     socket: RespSocket,
     name: String,
-    /// The process at the other end.
-    pub(super) run_id: String,
 }
 
 impl Link {
     /// Announces no port, so that Sentinel cannot reach and promote this replica.
-    pub(super) fn connect(address: &Address) -> Result<Self, LinkError> {
+    ///
+    /// Refuses a master that has not reached `copied`. Its snapshot would replace the target's
+    /// copy, which may be the only one.
+    pub(super) fn connect(address: &Address, copied: Option<&Position>) -> Result<Self, LinkError> {
         let mut connection = RetryingConnection::to_known_server(address.clone(), Duration::ZERO);
-        let run_id = Info::fetch(&mut connection)?.run_id().unwrap_or_default().into();
+        let info = Info::fetch(&mut connection)?;
+        if copied.is_some_and(|it| !it.is_reached_by(&info)) {
+            return Err(LinkError::Fatal(FollowError::HistoryLost(address.to_string())));
+        }
         // Without this, Valkey picks an RDB version without the TTLs of fields. Redis refuses it.
         connection.call(&[b"REPLCONF", b"version", b"9.1.0"])?;
         let reply = connection.call(&[b"REPLCONF", b"capa", b"eof", b"capa", b"psync2"])?;
-        let link = Self { socket: connection.into_socket()?, name: address.to_string(), run_id };
+        let link = Self { socket: connection.into_socket()?, name: address.to_string() };
         if error_code(&reply).is_some() { Err(link.refusal(&reply)) } else { Ok(link) }
     }
 

@@ -8,7 +8,7 @@ use piccolo_resp::value;
 
 use crate::deadline::{Deadline, pause};
 use crate::import::connection::RetryingConnection;
-use crate::import::error::ImportError;
+use crate::import::error::{FollowError, ImportError};
 use crate::import::progress::print_line;
 use crate::import::sides::Sides;
 use crate::import::socket::{encode_command, error_code, status_or_error_text};
@@ -16,6 +16,8 @@ use crate::import::socket::{encode_command, error_code, status_or_error_text};
 /// How long a node may take to notice that the previous holder has exited.
 const RELEASE_TIME_MAX: Duration = Duration::from_secs(1);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
+const IN_USE: &str = "is in use by another `piccolo import --follow`: let that one cut over, or \
+    stop it first";
 
 pub(in crate::import) struct TargetLock {
     subscriber: RetryingConnection,
@@ -27,8 +29,9 @@ impl TargetLock {
     pub(in crate::import) fn acquire(sides: &Sides) -> Result<Self, ImportError> {
         let (subscriber, databases) = (sides.connect_target(), sides.databases().targets());
         let mut lock = Self { subscriber, databases, has_warned: false };
-        lock.renew()?;
-        check_holders(&mut sides.connect_target(), lock.databases.clone(), 1).map(|()| lock)
+        lock.subscribe()?;
+        let is_shared = has_more_holders(&mut sides.connect_target(), lock.databases.clone(), 1)?;
+        if is_shared { Err(sides.target.unusable_error(IN_USE)) } else { Ok(lock) }
     }
 
     /// Fails if one of these databases is locked.
@@ -36,15 +39,33 @@ impl TargetLock {
         target: &mut RetryingConnection,
         databases: Range<u64>,
     ) -> Result<(), ImportError> {
-        check_holders(target, databases, 0)
+        let is_locked = has_more_holders(target, databases, 0)?;
+        if is_locked { Err(target.address.unusable_error(IN_USE)) } else { Ok(()) }
     }
 
-    /// Subscribes again, in case the connection was lost. A refusal only causes a warning.
-    pub(super) fn renew(&mut self) -> Result<(), ImportError> {
+    /// Subscribes again if the connection was lost. If another process has taken the lock
+    /// meanwhile, both may have written, so a message on the channels makes that one fail too.
+    pub(super) fn renew(&mut self, target: &mut RetryingConnection) -> Result<(), FollowError> {
+        // Only a subscriber gets an array: its pong, or an earlier message.
+        let reply = self.subscriber.call(&[b"PING"])?;
+        match value::array_items(&reply).and_then(|mut items| value::bulk(items.next()?)) {
+            Some(b"message") => {}
+            None if self.subscribe()? && has_more_holders(target, self.databases.clone(), 1)? => {
+                let publish = |it| encode_command(&[b"PUBLISH", &channel(it), b"shared"]);
+                target.call_all(&self.databases.clone().map(publish).collect::<Vec<_>>())?;
+            }
+            _ => return Ok(()),
+        }
+        Err(FollowError::SharedTarget)
+    }
+
+    /// Returns whether it has subscribed. A refusal only causes a warning.
+    fn subscribe(&mut self) -> Result<bool, ImportError> {
         let requests =
             self.databases.clone().map(|it| encode_command(&[b"SUBSCRIBE", &channel(it)]));
         let replies = self.subscriber.call_all(&requests.collect::<Vec<_>>())?;
-        if let Some(refusal) = replies.iter().find(|reply| error_code(reply).is_some())
+        let refusal = replies.iter().find(|reply| error_code(reply).is_some());
+        if let Some(refusal) = refusal
             && !std::mem::replace(&mut self.has_warned, true)
         {
             let why = status_or_error_text(refusal);
@@ -52,29 +73,32 @@ impl TargetLock {
                 "warning: the target is not locked, so run no other import: {why}"
             ));
         }
-        Ok(())
+        Ok(refusal.is_none())
     }
 }
 
-fn check_holders(
+fn has_more_holders(
     target: &mut RetryingConnection,
     databases: Range<u64>,
     holders_max: i64,
-) -> Result<(), ImportError> {
+) -> Result<bool, ImportError> {
     let channels: Vec<_> = databases.map(channel).collect();
     let mut words = vec![&b"PUBSUB"[..], b"NUMSUB"];
     words.extend(channels.iter().map(Vec::as_slice));
     let is_too_many = |count: &[u8]| value::integer(count) > Some(holders_max);
     let deadline = Deadline::after(RELEASE_TIME_MAX);
-    while value::array_items(&target.call(&words)?).into_iter().flatten().any(is_too_many) {
-        if deadline.remaining().is_none() {
-            let why = "is in use by another `piccolo import --follow`: let that one cut over, or \
-                       stop it first";
-            return Err(target.address.unusable_error(why));
+    loop {
+        let reply = target.call(&words)?;
+        if error_code(&reply) == Some("NOPERM") {
+            let why = status_or_error_text(&reply);
+            print_line(&format!("warning: cannot tell whether --follow uses the target: {why}"));
+        }
+        let has_more = value::array_items(&reply).into_iter().flatten().any(is_too_many);
+        if !has_more || deadline.remaining().is_none() {
+            return Ok(has_more);
         }
         pause(POLL_INTERVAL);
     }
-    Ok(())
 }
 
 fn channel(database: u64) -> Vec<u8> {

@@ -9,7 +9,6 @@ use std::time::{Duration, Instant};
 
 use super::link::{Link, LinkError, Position};
 use super::now;
-use super::restarts::RunIds;
 use super::spool::Spool;
 use super::topology::SourceShard;
 use crate::deadline::{Deadline, pause};
@@ -52,33 +51,34 @@ struct Shared {
     snapshot: Option<(File, u64)>,
     stream: Spool,
     samples: VecDeque<Sample>,
+    /// The end of what this session, or else the previous one, has received.
+    position: Option<Position>,
     failure: Option<FollowError>,
 }
 
 struct Worker {
     shared: Arc<Mutex<Shared>>,
     shard: SourceShard,
-    run_ids: RunIds,
     databases: Databases,
     timeout: Duration,
-    /// The end of what has been spooled.
-    position: Option<Position>,
+    has_snapshot: bool,
     /// When to give up; `None` unless the link is down.
     deadline: Option<Deadline>,
 }
 
 impl Receiver {
-    pub(super) fn start(shard: SourceShard, sides: &Sides, run_ids: RunIds) -> Self {
+    /// Starts with a snapshot, which must include the previous session's `position`.
+    pub(super) fn start(shard: SourceShard, sides: &Sides, position: Option<Position>) -> Self {
         let (snapshot, stream, samples, failure) = Default::default();
         let master = shard.master.clone();
-        let shared = Arc::new(Mutex::new(Shared { master, snapshot, stream, samples, failure }));
+        let shared =
+            Arc::new(Mutex::new(Shared { master, position, snapshot, stream, samples, failure }));
         let mut worker = Worker {
             shared: Arc::clone(&shared),
             shard,
-            run_ids,
             databases: sides.databases(),
             timeout: sides.timeout,
-            position: None,
+            has_snapshot: false,
             deadline: None,
         };
         thread::spawn(move || {
@@ -108,6 +108,10 @@ impl Receiver {
         }
         let count = shared.samples.partition_point(|sample| sample.offset <= offset);
         shared.samples.drain(..count).next_back()
+    }
+
+    pub(super) fn position(&self) -> Option<Position> {
+        lock(&self.0).position.clone()
     }
 
     pub(super) fn master(&self) -> Address {
@@ -143,13 +147,10 @@ impl Worker {
     /// Runs one link until it fails or the handle is dropped.
     fn replicate(&mut self) -> Result<(), LinkError> {
         self.shard.check(&mut self.shard.connect())?;
-        let mut link = Link::connect(&self.shard.master)?;
+        let copied = lock(&self.shared).position.clone();
+        let mut link = Link::connect(&self.shard.master, copied.as_ref())?;
         let (position, snapshot) =
-            link.synchronize(self.position.as_ref(), || self.is_stopped())?;
-        if !self.run_ids.accept(self.shard.master_id(), &link.run_id, snapshot.is_some()) {
-            let master = self.shard.master.to_string();
-            return Err(LinkError::Fatal(FollowError::SourceRestarted(master)));
-        }
+            link.synchronize(copied.as_ref().filter(|_| self.has_snapshot), || self.is_stopped())?;
         self.begin_stream(position, snapshot);
         let mut control = self.shard.connect();
         let mut stall = Deadline::after(STALL_TIME_MAX);
@@ -166,7 +167,7 @@ impl Worker {
     }
 
     fn begin_stream(&mut self, position: Position, snapshot: Option<File>) {
-        if self.position.is_some() {
+        if self.has_snapshot {
             let kind = if snapshot.is_some() { "full" } else { "partial" };
             print_line(&format!("reconnected to {} with a {kind} resync", self.shard.master));
         }
@@ -177,19 +178,20 @@ impl Worker {
             (shared.snapshot, shared.stream) = (Some((file, position.offset)), Spool::default());
             self.deadline = None;
         }
-        self.position = Some(position);
+        (shared.position, self.has_snapshot) = (Some(position), true);
     }
 
     /// Spools the stream until the next sample is due. Returns whether anything has arrived.
     fn receive(&mut self, link: &mut Link) -> Result<bool, LinkError> {
-        let position = self.position.as_mut().expect("the stream has begun");
-        let (start, end) = (position.offset, Deadline::after(SAMPLE_INTERVAL));
+        let (mut has_received, end) = (false, Deadline::after(SAMPLE_INTERVAL));
         while end.remaining().is_some() {
             let bytes = link.poll()?;
-            lock(&self.shared).stream.push(bytes).map_err(LinkError::disk)?;
-            position.offset += bytes.len() as u64;
+            let mut shared = lock(&self.shared);
+            shared.stream.push(bytes).map_err(LinkError::disk)?;
+            shared.position.as_mut().expect("the stream has begun").offset += bytes.len() as u64;
+            has_received |= !bytes.is_empty();
         }
-        Ok(position.offset > start)
+        Ok(has_received)
     }
 
     /// Returns whether the master has sent more than has arrived.
@@ -200,7 +202,7 @@ impl Worker {
             Err(LinkError::Lost(why)) if why.starts_with("BUSY") => return Ok(false),
             outcome => outcome?,
         };
-        let position = self.position.as_ref().expect("the stream has begun");
+        let position = lock(&self.shared).position.clone().expect("the stream has begun");
         let offset = info
             .offset_in(&position.replication_id)
             .ok_or_else(|| LinkError::Lost("its replication id has changed".into()))?;

@@ -6,9 +6,9 @@ use std::time::{Duration, Instant};
 use super::activity::Activity;
 use super::applier::Applier;
 use super::decoder::Decoder;
+use super::link::Position;
 use super::now;
 use super::receiver::{Received, Receiver, Sample};
-use super::restarts::RunIds;
 use super::signals::Signals;
 use super::snapshot::Snapshot;
 use super::topology::SourceShard;
@@ -62,17 +62,18 @@ struct Master {
 }
 
 impl<'a> Replica<'a> {
+    /// `copied` has the [positions](Self::positions) of the previous session.
     pub(super) fn start(
         sides: &Sides,
         applier: &'a mut Applier,
         signals: &'a Signals,
-        run_ids: &RunIds,
+        copied: &[Position],
     ) -> Result<Self, FollowError> {
-        let masters = SourceShard::discover(sides)?.into_iter().map(|shard| {
+        let masters = SourceShard::discover(sides, copied)?.into_iter().map(|(shard, copied)| {
             print_line(&format!("requesting a snapshot from {}", shard.master));
             Master {
                 slots: shard.slots(),
-                receiver: Receiver::start(shard, sides, run_ids.clone()),
+                receiver: Receiver::start(shard, sides, copied),
                 decoder: Decoder::default(),
                 translator: Translator::new(sides.databases()),
                 activity: Activity::default(),
@@ -150,6 +151,11 @@ impl<'a> Replica<'a> {
     /// The sides, with the address of a current master.
     pub(super) fn sides(&self) -> Sides {
         Sides { source: self.masters[0].receiver.master(), ..self.sides.clone() }
+    }
+
+    /// How far the history of each master has been received.
+    pub(super) fn positions(&self) -> Vec<Position> {
+        self.masters.iter().filter_map(|master| master.receiver.position()).collect()
     }
 
     fn addresses(&self) -> Vec<Address> {

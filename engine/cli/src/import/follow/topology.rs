@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::link::LinkError;
+use super::link::{LinkError, Position};
 use crate::deadline::{Deadline, pause};
 use crate::import::address::Address;
 use crate::import::connection::RetryingConnection;
@@ -24,14 +24,19 @@ pub(super) struct SourceShard {
     peers: Vec<Address>,
     /// The history that is followed. A promoted replica keeps it as its second replication id.
     replication_id: Option<String>,
-    /// The master's id in its cluster, as of the last check.
-    node_id: Option<String>,
 }
 
 impl SourceShard {
-    /// All shards of the source.
-    pub(super) fn discover(sides: &Sides) -> Result<Vec<Self>, ImportError> {
+    /// All shards of the source, each with the position in `copied` that its master has reached.
+    /// Fails if no master has one of them: the target may have the only copy of those keys.
+    pub(super) fn discover(
+        sides: &Sides,
+        copied: &[Position],
+    ) -> Result<Vec<(Self, Option<Position>)>, FollowError> {
         let source = sides.open_source()?;
+        if !copied.iter().all(|it| source.nodes.iter().any(|(_, info)| it.is_reached_by(info))) {
+            return Err(FollowError::HistoryLost(sides.source.to_string()));
+        }
         let shards = source.nodes.iter().enumerate().map(|(at, (connection, info))| {
             let master = connection.address.clone();
             // Before 7.0, TTLs are replicated as relative times, and scripts may be as source code.
@@ -43,18 +48,14 @@ impl SourceShard {
                 return Err(master.unusable_error("is a replica, which may lag: follow its master"));
             }
             let ranges = source.masters.get(at).map(|master| master.slots.clone());
-            Ok(Self { master, ranges, peers: Vec::new(), replication_id: None, node_id: None })
+            let position = copied.iter().find(|it| it.is_reached_by(info)).cloned();
+            Ok((Self { master, ranges, peers: Vec::new(), replication_id: None }, position))
         });
-        shards.collect()
+        Ok(shards.collect::<Result<_, ImportError>>()?)
     }
 
     pub(super) fn slots(&self) -> Slots {
         Slots::parse(self.ranges.as_deref())
-    }
-
-    /// What identifies the master across its restarts. A cluster's node may change its address.
-    pub(super) fn master_id(&self) -> &str {
-        self.node_id.as_ref().unwrap_or(&self.master.host_and_port)
     }
 
     pub(super) fn connect(&self) -> RetryingConnection {
@@ -78,7 +79,6 @@ impl SourceShard {
         let others = all.iter().filter(|it| !it.is_myself).map(|it| it.host_and_port.clone());
         self.peers = others.chain(info.replicas()).map(|it| self.master.at(&it)).collect();
         self.replication_id = info.replication_id().map(String::from);
-        self.node_id = owner.map(|master| master.node_id.clone());
         if 2 * all.iter().filter(|master| master.is_failing).count() > all.len() {
             return Err(LinkError::Lost("it is partitioned from its cluster".into()));
         }
