@@ -2,6 +2,7 @@
 
 import contextlib
 import signal
+import socket
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
@@ -264,6 +265,37 @@ def test_a_key_that_the_target_has_lost_fails_the_cut_over(source, target, follo
     send(target, "DEL a")
     follower.interrupt()
     follower.exits(1, "has 2 keys instead of 3")
+
+
+@pytest.mark.parametrize(
+    ("flags", "code", "text"), [([], 1, "differ"), (["--no-verify"], 0, "unless another client")]
+)
+def test_a_client_that_used_the_target_too_early(source, target, follow, flags, code, text):
+    send(source, "RPUSH jobs a b")
+    follower = follow(command(source, target, *flags))
+    send(target, "LPOP jobs")
+    follower.interrupt()
+    follower.exits(code, text)
+
+
+def test_a_database_in_the_target_address_hides_no_other_database(source, target, follow):
+    words = command(source, target, to_database=16)
+    follower = follow(words)
+    send(source, "SELECT 1; SET job 1")
+    follower.interrupt()
+    follower.exits(2, "outside database 0")
+    for mode in ("--follow", "--verify"):
+        run([*words, mode], 2, "outside database 0")
+    run([*words, "--verify", "--database=0"], 0, "0 differences")
+
+
+def test_the_cut_over_warns_of_a_worker_that_waits_at_the_source(source, target, follow):
+    with socket.create_connection(("127.0.0.1", source.port)) as worker:
+        worker.sendall(b"BLPOP jobs 0\r\n")
+        follower = follow(command(source, target, to_database=16))
+        follower.interrupt()
+        follower.exits(0, f"{target.port}/16")
+    assert "1 blocked client" in follower.log.read_text()
 
 
 def test_allow_stale_does_not_wait_for_the_writers(source, target, follow):

@@ -42,7 +42,7 @@ def test_the_copy_is_equal_after_writes_and_a_lost_link(name, stack, start_sourc
 
     start = time.monotonic()
     with workload.running(RATE):
-        follower = follow(command(sources[0], target))
+        follower = follow(command(sources[0], target, "--no-verify"))
         synced = time.monotonic()
         measure_lag()
         assert send(sources[0], "CLIENT KILL TYPE replica") == b"1"

@@ -159,6 +159,7 @@ fn summary(flags: &ExportFlags, report: &Report, bytes: u64, time: UnixMillis) -
     let clock = format!("{:02}:{:02}:{:02}", seconds / 3600 % 24, seconds / 60 % 60, seconds % 60);
     format!(
         "exported {keys} ({size}) to {name} for {}, {} with a TTL\n{report}\
+         note: a server with `appendonly yes` ignores the file\n\
          the file is a snapshot of {clock} UTC, with only whole transactions and no later writes\n",
         flags.format(),
         report.keys_with_ttl

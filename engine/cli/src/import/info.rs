@@ -108,6 +108,10 @@ impl Info {
         self.field("number_of_libraries")?.parse().ok()
     }
 
+    pub(super) fn blocked_client_count(&self) -> Option<usize> {
+        self.field("blocked_clients")?.parse().ok()
+    }
+
     pub(super) fn evicted_key_count(&self) -> Option<&str> {
         self.field("evicted_keys")
     }

@@ -16,9 +16,12 @@ pub struct ImportModeFlags {
     /// Attach to the source as a replica, and apply its writes until Ctrl-C starts the cut-over
     #[arg(long)]
     follow: bool,
-    /// Compare the source with the target instead of copying; with --follow, at the cut-over
+    /// Compare the source with the target instead of copying, as the cut-over of --follow does
     #[arg(long)]
     verify: bool,
+    /// Shorten the cut-over: compare only the numbers of keys
+    #[arg(long, requires = "follow", conflicts_with = "verify")]
+    no_verify: bool,
     /// Only let the target's keys expire again, after --follow was killed; needs no source
     #[arg(long, conflicts_with_all = ["follow", "verify"])]
     restore_ttls: bool,
@@ -70,8 +73,8 @@ impl ImportModeFlags {
         }
         let sides = Sides { source, target, timeout: Duration::from_secs(flags.wait.into()) };
         if self.follow {
-            let options =
-                follow::Options { allows_stale: flags.allow_stale, verifies: self.verify };
+            let verifies = !self.no_verify && !flags.allow_stale;
+            let options = follow::Options { allows_stale: flags.allow_stale, verifies };
             follow::run(&sides, options, out)
         } else {
             verify::run(&sides, out, &|| false)

@@ -7,6 +7,7 @@ use piccolo_schema::database::Database;
 use super::address::Address;
 use super::connection::RetryingConnection;
 use super::error::ImportError;
+use super::info::Info;
 use super::server::SourceDeployment;
 use super::target::Target;
 
@@ -43,7 +44,19 @@ impl Sides {
     /// Connects to all masters of the source, and checks that none of them is the target.
     pub(super) fn open_source(&self) -> Result<SourceDeployment, ImportError> {
         let source = SourceDeployment::open(self.source.clone(), self.timeout)?;
+        source.nodes.iter().try_for_each(|(_, info)| self.check_no_database_is_skipped(info))?;
         source.check_differs_from(&self.open_target()?).map(|()| source)
+    }
+
+    /// A database in `--to` implies the source's database 0. Fails if that would skip other keys.
+    pub(super) fn check_no_database_is_skipped(&self, source: &Info) -> Result<(), ImportError> {
+        let is_implied = self.source.database.is_none() && self.target.database.is_some();
+        if is_implied && source.key_counts_by_database().any(|(it, keys)| it != 0 && keys > 0) {
+            let why = "has keys outside database 0: remove the database from --to to take all, \
+                       or choose one with --database";
+            return Err(self.source.unusable_error(why));
+        }
+        Ok(())
     }
 
     pub(super) fn open_target(&self) -> Result<Target, ImportError> {

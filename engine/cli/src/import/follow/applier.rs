@@ -53,7 +53,8 @@ impl Applier {
             write_count: 0,
         };
         if !applier.baseline.is_piccolo() {
-            return Err(sides.target.unusable_error("is not Piccolo: import without --follow"));
+            let why = "is not Piccolo: check that the source and --to are not swapped";
+            return Err(sides.target.unusable_error(why));
         }
         if applier.key_count()? > 0 {
             let why = "has keys, but --follow needs empty databases: flush them, or name an empty \

@@ -17,7 +17,7 @@ use crate::import::connection::RetryingConnection;
 use crate::import::error::{FollowError, ImportError};
 use crate::import::info::Info;
 use crate::import::progress::print_line;
-use crate::import::sides::{Databases, Sides};
+use crate::import::sides::Sides;
 
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(100);
 /// Two hours of lag. Beyond that, the lag is overestimated.
@@ -59,8 +59,7 @@ struct Shared {
 struct Worker {
     shared: Arc<Mutex<Shared>>,
     shard: SourceShard,
-    databases: Databases,
-    timeout: Duration,
+    sides: Sides,
     has_snapshot: bool,
     /// When to give up; `None` unless the link is down.
     deadline: Option<Deadline>,
@@ -76,8 +75,7 @@ impl Receiver {
         let mut worker = Worker {
             shared: Arc::clone(&shared),
             shard,
-            databases: sides.databases(),
-            timeout: sides.timeout,
+            sides: sides.clone(),
             has_snapshot: false,
             deadline: None,
         };
@@ -127,10 +125,10 @@ impl Worker {
                 Err(LinkError::Lost(why)) if !self.is_stopped() => why,
                 _ => return FollowError::Interrupted,
             };
-            let (master, seconds) = (self.shard.master.to_string(), self.timeout.as_secs());
+            let (master, seconds) = (self.shard.master.to_string(), self.sides.timeout.as_secs());
             let deadline = self.deadline.get_or_insert_with(|| {
                 print_line(&format!("waiting up to {seconds} s for {master}: {why}"));
-                Deadline::after(self.timeout)
+                Deadline::after(self.sides.timeout)
             });
             if deadline.remaining().is_none() {
                 return ImportError::GaveUp(master, why, seconds).into();
@@ -202,6 +200,7 @@ impl Worker {
             Err(LinkError::Lost(why)) if why.starts_with("BUSY") => return Ok(false),
             outcome => outcome?,
         };
+        self.sides.check_no_database_is_skipped(&info)?;
         let position = lock(&self.shared).position.clone().expect("the stream has begun");
         let offset = info
             .offset_in(&position.replication_id)
@@ -214,8 +213,8 @@ impl Worker {
     }
 
     fn key_count(&self, info: &Info) -> usize {
-        let counts = info.key_counts_by_database();
-        counts.filter_map(|(number, keys)| self.databases.target_of(number).map(|_| keys)).sum()
+        let (counts, databases) = (info.key_counts_by_database(), self.sides.databases());
+        counts.filter_map(|(number, keys)| databases.target_of(number).map(|_| keys)).sum()
     }
 }
 

@@ -13,6 +13,7 @@ use super::signals::Signals;
 use super::snapshot::Snapshot;
 use super::topology::SourceShard;
 use super::translate::{Action, Translator, Write};
+use super::writer::describe;
 use crate::deadline::{Deadline, pause};
 use crate::import::address::Address;
 use crate::import::error::FollowError;
@@ -42,6 +43,8 @@ pub(super) struct Replica<'a> {
     pub(super) applier: &'a mut Applier,
     pub(super) phase: Phase,
     pub(super) last_client_write_at: Instant,
+    /// The command and key of a recent write that has delayed the cut-over.
+    pub(super) delaying_write: Option<String>,
     sides: Sides,
     signals: &'a Signals,
     masters: Vec<Master>,
@@ -86,6 +89,7 @@ impl<'a> Replica<'a> {
             applier,
             phase: Phase::Following,
             last_client_write_at: now(),
+            delaying_write: None,
             sides: sides.clone(),
             signals,
             are_libraries_stale: false,
@@ -218,6 +222,8 @@ impl<'a> Replica<'a> {
             || activity.has_client_write(writes, &mut self.applier.control, expired_until)?
         {
             self.record_client_write()?;
+            self.delaying_write =
+                writes.last().filter(|_| self.phase == Phase::Draining).map(describe);
         }
         self.applier.apply(writes)
     }

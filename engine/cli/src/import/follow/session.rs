@@ -4,6 +4,8 @@ use std::io::Write;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use piccolo_text::plural::count_phrase;
+
 use super::lag::LagTrend;
 use super::replica::{Phase, Replica};
 use super::restore::restore_expiry;
@@ -11,6 +13,7 @@ use super::signals::Signals;
 use super::{Options, now, streams};
 use crate::import::error::FollowError;
 use crate::import::progress::{StatusLine, print_line};
+use crate::import::sides::Sides;
 use crate::import::verify;
 
 /// Below this lag, the target counts as in sync.
@@ -71,15 +74,21 @@ impl<'a> Session<'a> {
         if !allows_stale {
             // A late write explains any differences, so it is reported instead.
             self.catch_up_to(now())?;
+            warn_of_blocked_clients(&sides)?;
         }
         comparison?;
         self.replica.applier.check()?;
         let verdict = if allows_stale {
             "the target has the writes up to Ctrl-C, but may lack later ones"
-        } else {
+        } else if verifies {
             "the cut-over is safe"
+        } else {
+            "the cut-over is safe unless another client has written to the target"
         };
-        writeln!(out, "{verdict}: point the clients at {}", sides.target).unwrap_or_default();
+        let database = sides.target.database.map(|it| format!("/{it}")).unwrap_or_default();
+        let line = format!("{verdict}: point the clients at {}{database}", sides.target);
+        // Ctrl-C also ends the reader of a pipe.
+        writeln!(out, "{line}").unwrap_or_else(|_| print_line(&line));
         Ok(())
     }
 
@@ -122,7 +131,13 @@ impl<'a> Session<'a> {
                 print_line(&warning);
             }
             let (lag, count) = (lag.as_secs_f32(), self.replica.applier.write_count);
-            self.status.update(|| format!("lag {lag:.1} s, {count} writes applied{state}"));
+            self.status.update(|| {
+                let write = self.replica.delaying_write.as_ref().map(|it| format!(" (last: {it})"));
+                format!(
+                    "lag {lag:.1} s, {count} writes applied{state}{}",
+                    write.unwrap_or_default()
+                )
+            });
         }
         Ok(())
     }
@@ -134,4 +149,17 @@ impl<'a> Session<'a> {
     fn is_in_sync(&self) -> bool {
         self.lag().is_some_and(|lag| lag < SYNC_LAG_MAX)
     }
+}
+
+/// An idle worker writes nothing, but it would run a delayed job that the target has too.
+fn warn_of_blocked_clients(sides: &Sides) -> Result<(), FollowError> {
+    let masters = sides.open_source()?.nodes;
+    let count = masters.iter().filter_map(|(_, info)| info.blocked_client_count()).sum();
+    if count > 0 {
+        let clients = count_phrase(count, "blocked client", "blocked clients");
+        print_line(&format!(
+            "warning: the source has {clients}: stop its workers, or jobs may run on both sides"
+        ));
+    }
+    Ok(())
 }
