@@ -347,4 +347,29 @@ BACKUPS = [
            CUT_TESTS),
 ]
 
-MUTANTS = CONSENSUS + DURABILITY + ORDERING + COLLECTIONS + TRANSACTIONS + BACKUPS
+REPLAY = "engine/wal/src/replay.rs"
+DIFF_TESTS = unit("core", "shard::tests::wal::diffs::")
+
+DIFFS = [
+    Mutant("a diff keeps a key that the leader lacks", STORE + "tables/diff.rs",
+           "for entry in old {", "for entry in old.iter().take(new.len()) {",
+           unit("store", "tables::diff::")),
+    Mutant("a diff from the backlog ignores the base's era", GROUP + "backlog.rs",
+           "era == self.era && self.write_backlog", "era <= self.era && self.write_backlog",
+           GROUP_TESTS),
+    Mutant("a diff is applied to a base that has moved", SHARD + "slots/diffs.rs",
+           "*current == position", "*current >= position",
+           DIFF_TESTS),
+    Mutant("a change overtakes the parts of a diff", SHARD + "slots/replicas.rs",
+           "self.diff_applications.defer(from, message);",
+           "self.deliver_message(env, from, message);",
+           DIFF_TESTS),
+    Mutant("a diff is acknowledged before it is applied", SHARD + "slots/effects.rs",
+           "Body::Ack { .. } if self.diff_applications.contains(slot) => return,", "",
+           DIFF_TESTS),
+    Mutant("replay keeps the parts of an abandoned diff", REPLAY,
+           "self.diff_parts.clear();", "",
+           unit("wal", "abandoned")),
+]
+
+MUTANTS = CONSENSUS + DURABILITY + ORDERING + COLLECTIONS + TRANSACTIONS + BACKUPS + DIFFS

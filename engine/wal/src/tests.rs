@@ -6,14 +6,15 @@ use std::time::Duration;
 use piccolo_gossip::{RosterEntry, RosterStatus};
 use piccolo_schema::database::Database;
 use piccolo_schema::ids::{ClusterId, NodeId, Slot, Version};
-use piccolo_store::KeyHasher;
 use piccolo_store::record::{Patch, Record, Rename};
+use piccolo_store::{Entry, KeyHasher};
 use proptest::prelude::*;
 
 use super::backup::Backup;
 use super::item::WalItem;
 use super::message::{DiskFault, ReplayBatch};
 use super::node_file::{NodeFile, frame_with_checksum};
+use super::position::SlotPosition;
 use super::replay::Replay;
 use super::segment::{BLOCK_HEADER_BYTES, segment_name};
 use super::simulated::{Disk, Rng};
@@ -137,6 +138,25 @@ fn an_abandoned_checkpoint_is_dropped_before_it_misses_a_renamed_key() {
     }
     let mut replay = Replay::new(KeyHasher::new(CLUSTER), |own| own == slot);
     assert_eq!(replay.apply_batch(&ReplayBatch { items: items.into(), of_rewrite: false }), Ok(()));
+}
+
+#[test]
+fn the_parts_of_an_abandoned_diff_do_not_join_the_next_diff() {
+    let (slot, position, mut items) = (Slot::default(), SlotPosition::default(), Vec::new());
+    WalItem::CheckpointBegin { replaces_state: true }.write(slot, &mut items);
+    WalItem::CheckpointEnd(position).write(slot, &mut items);
+    for (key, is_first) in [(b"a", true), (b"b", true), (b"c", false)] {
+        let mut records = Vec::new();
+        Record::Put(Entry::new(key, b"", Version::ZERO)).write(&mut records);
+        WalItem::DiffPart { is_first, records: &records }.write(slot, &mut items);
+    }
+    WalItem::DiffEnd(position).write(slot, &mut items);
+    let hasher = KeyHasher::new(CLUSTER);
+    let mut replay = Replay::new(hasher, |own| own == slot);
+    replay.apply_batch(&ReplayBatch { items: items.into(), of_rewrite: false }).unwrap();
+    let tables = replay.take(slot).table.unwrap();
+    let exists = |key: &[u8; 1]| tables.selected.get(hasher.hash(key), key).is_some();
+    assert_eq!([b"a", b"b", b"c"].map(exists), [false, true, true]);
 }
 
 /// A fully durable WAL from two instances, with short values.

@@ -164,3 +164,11 @@ fn a_short_record_does_not_keep_its_buffer_allocated() {
     append(&mut group, &buffer.slice(..100));
     assert!(buffer.is_unique());
 }
+
+/// Versions of different eras may be equal, and yet name different changes.
+#[test]
+fn the_backlog_does_not_reach_a_position_of_another_era() {
+    let leader = Group::create(ME, Slot::default(), at(0), Some((Era::FIRST, TERM)));
+    assert!(leader.backlog_reaches(leader.era(), leader.last()));
+    assert!(!leader.backlog_reaches(Era::FIRST, leader.last()));
+}

@@ -1,9 +1,11 @@
 //! A follower receives, applies and logs a diff.
 
+use piccolo_ring::group::Cursor;
 use piccolo_schema::comparison::{Comparison, DIFF_OFFER_BIT};
 
 use super::*;
 use crate::shard::context::members::PeerView;
+use crate::shard::tests::cluster::{A, B, Cluster, KEY};
 
 const SNAPSHOT: u64 = DIFF_OFFER_BIT | 1;
 
@@ -132,6 +134,28 @@ fn a_change_that_arrives_between_the_parts_is_applied_after_them() {
     while follower.continue_diff() {}
     follower.settle();
     assert_eq!([follower.in_memory(), follower.on_disk()], [digest_after(4); 2]);
+}
+
+#[test]
+fn a_diff_is_acknowledged_only_after_its_last_part() {
+    let mut cluster = Cluster::new();
+    let client = cluster.client(A);
+    cluster.send(client, &["SET", KEY, "v"]);
+    // Three parts, each of which deletes a key that does not exist, must not outgrow the base.
+    cluster.send(client, &["SETRANGE", KEY, "2000000", "v"]);
+    let mut part = Vec::new();
+    (0..CHUNK_KEYS).for_each(|_| Record::Delete(&[0; VALUE_BYTES]).write(&mut part));
+    cluster.act(A, |group, _, out| {
+        group.open_snapshot(B, SNAPSHOT, ANY_RING, out);
+        for next in [Some(Cursor::START), Some(Cursor::START), None] {
+            group.send_snapshot_chunk(B, part.clone().into(), next, out);
+        }
+    });
+    let states = [(); 3].map(|()| {
+        cluster.wait(Duration::from_millis(1));
+        (cluster.shard(B).probe().is_applying_diff(slot()), cluster.group(A).is_synced(B))
+    });
+    assert_eq!([states[0], states[2]], [(true, false), (false, true)]);
 }
 
 #[test]
