@@ -45,3 +45,11 @@ def test_each_kind_of_difference_is_reported(source, target):
     for key, (_, _, report) in CASES.items():
         assert f"`{key}` of database 0 {report}" in output
     assert "`other` of database 20" in output and "library `tools`" in output
+
+
+def test_hyperloglogs_are_compared_by_their_registers(source, target):
+    send(source, "CONFIG SET hll-sparse-max-bytes 0; PFADD visitors a b")
+    send(target, "PFADD visitors a")
+    run(command(source, target, "--verify"), 1, "differs in value")
+    send(target, "PFADD visitors b")
+    run(command(source, target, "--verify"), 0, "0 differences")

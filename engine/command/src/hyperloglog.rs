@@ -17,6 +17,7 @@ use crate::events::{self, Event};
 use crate::key_at;
 use crate::row::{AddedGroup, Row, commands};
 use register::Register;
+pub use sketch::hyperloglog_registers;
 use sketch::{CACHED_COUNT_OFFSET, HEADER_BYTES, STALE_FLAG, STALE_FLAG_OFFSET, Sketch, Union};
 
 /// The approximate size of a patch record, without its key.

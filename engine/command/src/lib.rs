@@ -58,6 +58,7 @@ mod time;
 mod transaction;
 
 pub use error_kind::{MEMBER_TOO_OLD_ERROR, REQUEST_TOO_LONG_PREFIX, ReplyErrorKind};
+pub use hyperloglog::hyperloglog_registers;
 pub use lookup::{
     all, check_key_length, find, find_full, find_internal, is_resolved_by_name, resolve,
 };

@@ -1,8 +1,10 @@
 //! The commands that read a key of any type in bounded pages, and the parsing of their replies.
 
+use piccolo_command::hyperloglog_registers;
 use piccolo_resp::{number, value};
 use piccolo_schema::collection::{CHUNK_BYTES_TARGET, CHUNK_ELEMENTS_TARGET, Kind, PageCursor};
 
+use super::digest::hash;
 use super::socket::{Request, encode_command};
 
 /// A stream that exceeds one page may have long entries, so it is read in shorter pages.
@@ -13,6 +15,8 @@ const LARGE_STREAM_PAGE_ENTRIES: usize = 32;
 pub(super) enum Item<'a> {
     /// A range of a string or an element of a list, with its position.
     Positioned(usize, &'a [u8]),
+    /// The hash of a HyperLogLog's registers.
+    HyperLogLog(u64),
     /// A member of a set, with the bits of its score if the set is sorted.
     Member(&'a [u8], Option<u64>),
     Field {
@@ -154,9 +158,11 @@ pub(super) fn property<'a>(reply: &'a [u8], name: &str) -> Option<&'a [u8]> {
 }
 
 fn parse_range(offset: usize, bytes: &[u8]) -> (Vec<Item<'_>>, Vec<Read>) {
-    // Bytes 8 to 15 of a HyperLogLog cache its count, so a mere PFCOUNT changes them.
-    let items = if offset == 0 && bytes.starts_with(b"HYLL") && bytes.len() >= 16 {
-        vec![Item::Positioned(0, &bytes[..8]), Item::Positioned(16, &bytes[16..])]
+    // The bytes of a HyperLogLog also depend on the server's settings, and on a cached count.
+    let items = if offset == 0
+        && let Some(registers) = hyperloglog_registers(bytes)
+    {
+        vec![Item::HyperLogLog(hash(registers))]
     } else {
         vec![Item::Positioned(offset, bytes)]
     };

@@ -166,3 +166,10 @@ impl Union {
         estimate::cardinality(&estimate::histogram(self.values.as_chunks().0.iter().copied()))
     }
 }
+
+/// The value of each register, whatever the encoding; `None` if the string is no HyperLogLog.
+pub fn hyperloglog_registers(string: &[u8]) -> Option<Vec<u8>> {
+    let sketch = Sketch::parse(string).ok()?;
+    let mut union = Union::new();
+    union.add(&sketch).ok().map(|()| union.values)
+}
