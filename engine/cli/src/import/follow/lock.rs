@@ -1,6 +1,7 @@
 //! An advisory lock on the target's databases: a subscription to one channel for each. Unlike a
 //! key, it ends with the process that holds it.
 
+use std::hash::{BuildHasher, RandomState};
 use std::ops::Range;
 use std::time::Duration;
 
@@ -22,15 +23,18 @@ const IN_USE: &str = "is in use by another `piccolo import --follow`: let that o
 pub(in crate::import) struct TargetLock {
     subscriber: RetryingConnection,
     databases: Range<u64>,
+    /// Counts this run's subscribers, since a node may not have noticed a lost connection.
+    own_channel: Vec<u8>,
     has_warned: bool,
 }
 
 impl TargetLock {
     pub(in crate::import) fn acquire(sides: &Sides) -> Result<Self, ImportError> {
         let (subscriber, databases) = (sides.connect_target(), sides.databases().targets());
-        let mut lock = Self { subscriber, databases, has_warned: false };
+        let mut lock =
+            Self { subscriber, databases, own_channel: unique_channel(), has_warned: false };
         lock.subscribe()?;
-        let is_shared = has_more_holders(&mut sides.connect_target(), lock.databases.clone(), 1)?;
+        let is_shared = lock.is_shared(&mut sides.connect_target())?;
         if is_shared { Err(sides.target.unusable_error(IN_USE)) } else { Ok(lock) }
     }
 
@@ -39,7 +43,7 @@ impl TargetLock {
         target: &mut RetryingConnection,
         databases: Range<u64>,
     ) -> Result<(), ImportError> {
-        let is_locked = has_more_holders(target, databases, 0)?;
+        let is_locked = has_other_holder(target, databases, &unique_channel())?;
         if is_locked { Err(target.address.unusable_error(IN_USE)) } else { Ok(()) }
     }
 
@@ -50,7 +54,7 @@ impl TargetLock {
         let reply = self.subscriber.call(&[b"PING"])?;
         match value::array_items(&reply).and_then(|mut items| value::bulk(items.next()?)) {
             Some(b"message") => {}
-            None if self.subscribe()? && has_more_holders(target, self.databases.clone(), 1)? => {
+            None if self.subscribe()? && self.is_shared(target)? => {
                 let publish = |it| encode_command(&[b"PUBLISH", &channel(it), b"shared"]);
                 target.call_all(&self.databases.clone().map(publish).collect::<Vec<_>>())?;
             }
@@ -59,10 +63,14 @@ impl TargetLock {
         Err(FollowError::SharedTarget)
     }
 
+    fn is_shared(&self, target: &mut RetryingConnection) -> Result<bool, ImportError> {
+        has_other_holder(target, self.databases.clone(), &self.own_channel)
+    }
+
     /// Returns whether it has subscribed. A refusal only causes a warning.
     fn subscribe(&mut self) -> Result<bool, ImportError> {
-        let requests =
-            self.databases.clone().map(|it| encode_command(&[b"SUBSCRIBE", &channel(it)]));
+        let channels = self.databases.clone().map(channel).chain([self.own_channel.clone()]);
+        let requests = channels.map(|it| encode_command(&[b"SUBSCRIBE", &it]));
         let replies = self.subscriber.call_all(&requests.collect::<Vec<_>>())?;
         let refusal = replies.iter().find(|reply| error_code(reply).is_some());
         if let Some(refusal) = refusal
@@ -77,15 +85,14 @@ impl TargetLock {
     }
 }
 
-fn has_more_holders(
+fn has_other_holder(
     target: &mut RetryingConnection,
     databases: Range<u64>,
-    holders_max: i64,
+    own_channel: &[u8],
 ) -> Result<bool, ImportError> {
     let channels: Vec<_> = databases.map(channel).collect();
-    let mut words = vec![&b"PUBSUB"[..], b"NUMSUB"];
+    let mut words = vec![&b"PUBSUB"[..], b"NUMSUB", own_channel];
     words.extend(channels.iter().map(Vec::as_slice));
-    let is_too_many = |count: &[u8]| value::integer(count) > Some(holders_max);
     let deadline = Deadline::after(RELEASE_TIME_MAX);
     loop {
         let reply = target.call(&words)?;
@@ -93,12 +100,18 @@ fn has_more_holders(
             let why = status_or_error_text(&reply);
             print_line(&format!("warning: cannot tell whether --follow uses the target: {why}"));
         }
-        let has_more = value::array_items(&reply).into_iter().flatten().any(is_too_many);
+        let mut counts =
+            value::array_items(&reply).into_iter().flatten().filter_map(value::integer);
+        let has_more = counts.next().is_some_and(|own| counts.any(|it| it > own));
         if !has_more || deadline.remaining().is_none() {
             return Ok(has_more);
         }
         pause(POLL_INTERVAL);
     }
+}
+
+fn unique_channel() -> Vec<u8> {
+    format!("piccolo:import:run-{:x}", RandomState::new().hash_one(())).into_bytes()
 }
 
 fn channel(database: u64) -> Vec<u8> {
