@@ -7,6 +7,7 @@ import pytest
 
 from tests.follow.keyspace import assert_equal, info, send
 from tests.follow.program import SERVERS, catch_up, command, slow
+from tests.follow.test_endings import restart
 from tests.follow.workload import Workload
 from tests.harness.certificates import issue, make_authority
 from tests.harness.nodes import cluster, joining, redis_cluster, settle
@@ -56,6 +57,54 @@ def test_a_promoted_replica_is_followed(source, start_source, target, follow, is
     send(replica, "SELECT 2; INCR a")
     follower.cut_over()
     assert assert_equal([replica], target, (0, 2)) == 2
+
+
+@pytest.mark.parametrize("loses_write", [False, True])
+def test_the_cut_over_waits_for_a_planned_failover(
+    source, start_source, target, follow, loses_write
+):
+    """In Sentinel's order: the old master is demoted last, and gets messages until then."""
+    replica = start_source("redis8", f"--replicaof 127.0.0.1 {source.port}")
+    send(source, "MSET a 1 b 1; WAIT 1 0")
+    follower = follow(command(source, target))
+    send(replica, "REPLICAOF NO ONE; DEL b; SET new 1")
+    send(source, "SET lost 1" if loses_write else "PUBLISH hello 1; DEL b")
+    follower.interrupt()
+    follower.awaits("was promoted")
+    send(source, f"REPLICAOF 127.0.0.1 {replica.port}")
+    if loses_write:
+        follower.exits(1, "may have lost keys")
+        assert send(target, "GET lost") == b"1"
+    else:
+        follower.exits(0, "the cut-over is safe")
+        assert assert_equal([replica], target) == 2
+
+
+@pytest.mark.parametrize("is_emptied", [False, True])
+def test_a_new_master_is_followed_unless_it_has_restarted(
+    stack, start_source, target, follow, is_emptied
+):
+    bus_ports = stack.enter_context(reserved_ports(2))
+    flags = "--cluster-enabled yes --cluster-announce-ip 127.0.0.1 --cluster-port"
+    old, new = (start_source("redis8", f"{flags} {port}") for port in bus_ports)
+    send(old, f"CLUSTER ADDSLOTSRANGE 0 16383; CLUSTER MEET 127.0.0.1 {new.port} {bus_ports[1]}")
+    assert until(PATIENCE, lambda: int(info(new, "uptime_in_seconds")) > 3)
+    assert until(PATIENCE, lambda: b"state:ok" in send(new, "CLUSTER INFO"))
+    send(old, "SET b 1")
+    follower = follow(command(old, target))
+    old_id, new_id = (send(it, "CLUSTER MYID").decode() for it in (old, new))
+    send(new, f"CLUSTER SETSLOT 3300 IMPORTING {old_id}")
+    send(old, f"CLUSTER SETSLOT 3300 MIGRATING {new_id}")
+    follower.awaits("starting over")
+    with follower.paused():
+        send(old, f"MIGRATE 127.0.0.1 {new.port} b 0 60000")
+        for server in (new, old):
+            send(server, f"CLUSTER SETSLOT 3300 NODE {new_id}; CLUSTER SAVECONFIG")
+        if is_emptied:
+            restart(new, keeps_file=False)
+    follower.interrupt()
+    follower.exits(*((1, "may have lost keys") if is_emptied else (0, "the cut-over is safe")))
+    assert send(target, "GET b") == b"1"
 
 
 def test_a_promoted_replica_is_followed_beyond_its_backlog(source, start_source, target, follow):

@@ -268,7 +268,7 @@ def test_a_key_that_the_target_has_lost_fails_the_cut_over(source, target, follo
 
 
 @pytest.mark.parametrize(
-    ("flags", "code", "text"), [([], 1, "differ"), (["--no-verify"], 0, "unless another client")]
+    ("flags", "code", "text"), [([], 1, "differ"), (["--no-verify"], 0, "values were not compared")]
 )
 def test_a_client_that_used_the_target_too_early(source, target, follow, flags, code, text):
     send(source, "RPUSH jobs a b")

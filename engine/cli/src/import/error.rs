@@ -100,10 +100,14 @@ pub enum FollowError {
     UnknownOutcome(String),
     /// The named source cannot show that it has all writes that were copied from it.
     #[error(
-        "{0} may have lost keys, since a master was restarted, replaced or removed, so the copy \
-         was not overwritten (--verify without --follow compares both sides)"
+        "{0} may have lost keys, since a master was restarted, replaced or removed, or its \
+         backlog expired, so the copy was not overwritten (--verify without --follow compares \
+         both sides)"
     )]
     HistoryLost(String),
+    /// This replica of the source has become a second master.
+    #[error("the source's replica {0} was promoted, so clients may write to it")]
+    Promoted(String),
     /// Two runs have held the target's lock.
     #[error("the target was also in use by another --follow, so it may have applied writes twice")]
     SharedTarget,

@@ -9,6 +9,7 @@ mod activity;
 mod applier;
 mod decoder;
 pub(crate) mod expiry;
+mod history;
 mod lag;
 mod link;
 mod lock;
@@ -29,6 +30,7 @@ use std::io::Write;
 use std::time::{Duration, Instant};
 
 use self::applier::Applier;
+use self::history::History;
 pub(super) use self::lock::TargetLock;
 use self::replica::Replica;
 pub(super) use self::restore::restore_expiry;
@@ -73,16 +75,16 @@ fn run_sessions(
     options: Options,
     out: &mut dyn Write,
 ) -> Result<(), FollowError> {
-    let (signals, mut positions, mut restarts) = (Signals::register(), Vec::new(), 0);
+    let (signals, mut history, mut restarts) = (Signals::register(), History::new(), 0);
     loop {
-        let replica = Replica::start(&sides, applier, &signals, &positions)?;
+        let replica = Replica::start(&sides, applier, &signals, history)?;
         let mut session = Session::new(replica, &signals, options);
         let cause = match session.follow() {
             Ok(()) => return session.cut_over(out),
             Err(cause @ (FollowError::Diverged(_) | FollowError::UnknownOutcome(_))) => cause,
             Err(fatal) => return Err(fatal),
         };
-        (sides, positions) = (session.replica.sides(), session.replica.positions());
+        (sides, history) = (session.replica.sides(), session.replica.history());
         drop(session);
         if restarts == RESTARTS_MAX {
             return Err(cause);

@@ -108,6 +108,10 @@ impl Info {
         self.field("number_of_libraries")?.parse().ok()
     }
 
+    pub(super) fn uptime_seconds(&self) -> Option<u64> {
+        self.field("uptime_in_seconds")?.parse().ok()
+    }
+
     pub(super) fn blocked_client_count(&self) -> Option<usize> {
         self.field("blocked_clients")?.parse().ok()
     }

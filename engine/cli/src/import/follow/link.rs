@@ -17,7 +17,7 @@ const LINE_BYTES_MAX: usize = 4096;
 const POLL_TIMEOUT: Duration = Duration::from_millis(50);
 
 /// A position in the history of a master.
-#[derive(Clone)]
+#[derive(Clone, PartialEq, Eq)]
 pub(super) struct Position {
     pub(super) replication_id: String,
     pub(super) offset: u64,
@@ -71,13 +71,14 @@ pub(super) struct Link {
 impl Link {
     /// Announces no port, so that Sentinel cannot reach and promote this replica.
     ///
-    /// Refuses a master that has not reached `copied`. Its snapshot would replace the target's
-    /// copy, which may be the only one.
+    /// Ends the session if the master has not reached `copied`. The next session's
+    /// [history](super::history) then tells whether it lacks data, or only pings and the like.
     pub(super) fn connect(address: &Address, copied: Option<&Position>) -> Result<Self, LinkError> {
         let mut connection = RetryingConnection::to_known_server(address.clone(), Duration::ZERO);
         let info = Info::fetch(&mut connection)?;
         if copied.is_some_and(|it| !it.is_reached_by(&info)) {
-            return Err(LinkError::Fatal(FollowError::HistoryLost(address.to_string())));
+            let why = format!("{address} lacks a part of the replication stream");
+            return Err(LinkError::Fatal(FollowError::Diverged(why)));
         }
         // Without this, Valkey picks an RDB version without the TTLs of fields. Redis refuses it.
         connection.call(&[b"REPLCONF", b"version", b"9.1.0"])?;

@@ -1,7 +1,7 @@
 //! One thread for each master of the source. It keeps a replication link open, also across
 //! failovers, spools what arrives, and samples the master's offset to measure the lag.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::fs::File;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread;
@@ -53,6 +53,8 @@ struct Shared {
     samples: VecDeque<Sample>,
     /// The end of what this session, or else the previous one, has received.
     position: Option<Position>,
+    /// Each replica that a master without a cluster has had.
+    replicas: BTreeSet<String>,
     failure: Option<FollowError>,
 }
 
@@ -68,10 +70,10 @@ struct Worker {
 impl Receiver {
     /// Starts with a snapshot, which must include the previous session's `position`.
     pub(super) fn start(shard: SourceShard, sides: &Sides, position: Option<Position>) -> Self {
-        let (snapshot, stream, samples, failure) = Default::default();
+        let (snapshot, stream, samples, replicas, failure) = Default::default();
         let master = shard.master.clone();
-        let shared =
-            Arc::new(Mutex::new(Shared { master, position, snapshot, stream, samples, failure }));
+        let shared = Shared { master, position, snapshot, stream, samples, replicas, failure };
+        let shared = Arc::new(Mutex::new(shared));
         let mut worker = Worker {
             shared: Arc::clone(&shared),
             shard,
@@ -112,6 +114,10 @@ impl Receiver {
         lock(&self.0).position.clone()
     }
 
+    pub(super) fn replicas(&self) -> BTreeSet<String> {
+        lock(&self.0).replicas.clone()
+    }
+
     pub(super) fn master(&self) -> Address {
         lock(&self.0).master.clone()
     }
@@ -144,7 +150,8 @@ impl Worker {
 
     /// Runs one link until it fails or the handle is dropped.
     fn replicate(&mut self) -> Result<(), LinkError> {
-        self.shard.check(&mut self.shard.connect())?;
+        self.check(&mut self.shard.connect())?;
+        lock(&self.shared).master = self.shard.master.clone();
         let copied = lock(&self.shared).position.clone();
         let mut link = Link::connect(&self.shard.master, copied.as_ref())?;
         let (position, snapshot) =
@@ -170,7 +177,6 @@ impl Worker {
             print_line(&format!("reconnected to {} with a {kind} resync", self.shard.master));
         }
         let mut shared = lock(&self.shared);
-        shared.master = self.shard.master.clone();
         shared.samples.clear();
         if let Some(file) = snapshot {
             (shared.snapshot, shared.stream) = (Some((file, position.offset)), Spool::default());
@@ -195,12 +201,11 @@ impl Worker {
     /// Returns whether the master has sent more than has arrived.
     fn sample(&mut self, control: &mut RetryingConnection) -> Result<bool, LinkError> {
         let taken_at = now();
-        let info = match self.shard.check(control) {
+        let info = match self.check(control) {
             // Dropping the link during a slow script would risk a full resync.
             Err(LinkError::Lost(why)) if why.starts_with("BUSY") => return Ok(false),
             outcome => outcome?,
         };
-        self.sides.check_no_database_is_skipped(&info)?;
         let position = lock(&self.shared).position.clone().expect("the stream has begun");
         let offset = info
             .offset_in(&position.replication_id)
@@ -210,6 +215,16 @@ impl Worker {
         samples.truncate(SAMPLES_MAX - 1);
         samples.push_back(Sample { taken_at, offset, key_count, unix_millis });
         Ok(offset > position.offset)
+    }
+
+    /// Returns the master's `INFO` if it can still be followed, and records its replicas.
+    fn check(&mut self, master: &mut RetryingConnection) -> Result<Info, LinkError> {
+        let info = self.shard.check(master)?;
+        self.sides.check_no_database_is_skipped(&info)?;
+        if !info.is_cluster() {
+            lock(&self.shared).replicas.extend(info.replicas());
+        }
+        Ok(info)
     }
 
     fn key_count(&self, info: &Info) -> usize {

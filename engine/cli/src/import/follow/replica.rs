@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use super::activity::Activity;
 use super::applier::Applier;
 use super::decoder::Decoder;
+use super::history::History;
 use super::link::Position;
 use super::now;
 use super::receiver::{Received, Receiver, Sample};
@@ -48,6 +49,7 @@ pub(super) struct Replica<'a> {
     sides: Sides,
     signals: &'a Signals,
     masters: Vec<Master>,
+    earlier: History,
     are_libraries_stale: bool,
     target_check: Deadline,
 }
@@ -62,20 +64,23 @@ struct Master {
     applied: Option<Sample>,
     /// Whether the target may have keys in these slots.
     has_keys: bool,
+    /// The end of the last snapshot or write that has added data to the target.
+    data_offset: Option<u64>,
 }
 
 impl<'a> Replica<'a> {
-    /// `copied` has the [positions](Self::positions) of the previous session.
     pub(super) fn start(
         sides: &Sides,
         applier: &'a mut Applier,
         signals: &'a Signals,
-        copied: &[Position],
+        earlier: History,
     ) -> Result<Self, FollowError> {
-        let masters = SourceShard::discover(sides, copied)?.into_iter().map(|(shard, copied)| {
+        let masters = SourceShard::discover(sides, &earlier)?.into_iter().map(|(shard, copied)| {
             print_line(&format!("requesting a snapshot from {}", shard.master));
+            let known = copied.as_ref().filter(|it| earlier.positions.contains(it));
             Master {
                 slots: shard.slots(),
+                data_offset: known.map(|it| it.offset),
                 receiver: Receiver::start(shard, sides, copied),
                 decoder: Decoder::default(),
                 translator: Translator::new(sides.databases()),
@@ -86,6 +91,7 @@ impl<'a> Replica<'a> {
         });
         Ok(Self {
             masters: masters.collect(),
+            earlier,
             applier,
             phase: Phase::Following,
             last_client_write_at: now(),
@@ -157,9 +163,15 @@ impl<'a> Replica<'a> {
         Sides { source: self.masters[0].receiver.master(), ..self.sides.clone() }
     }
 
-    /// How far the history of each master has been received.
-    pub(super) fn positions(&self) -> Vec<Position> {
-        self.masters.iter().filter_map(|master| master.receiver.position()).collect()
+    /// What this session and the earlier ones have followed.
+    pub(super) fn history(&self) -> History {
+        let position =
+            |it: &Master| Some(Position { offset: it.data_offset?, ..it.receiver.position()? });
+        History {
+            positions: self.masters.iter().filter_map(position).collect(),
+            complete_at: self.applied_until().unwrap_or(self.earlier.complete_at),
+            replicas: &self.earlier.replicas | &self.masters[0].receiver.replicas(),
+        }
     }
 
     fn addresses(&self) -> Vec<Address> {
@@ -173,6 +185,7 @@ impl<'a> Replica<'a> {
         let snapshot = Snapshot::new(file, &source, self.sides.databases(), self.signals);
         snapshot.check(&target, &master.slots)?;
         self.applier.has_written = true;
+        master.data_offset = Some(offset);
         if std::mem::replace(&mut master.has_keys, true) {
             self.applier.flush(self.sides.databases().targets(), &master.slots)?;
         }
@@ -194,7 +207,12 @@ impl<'a> Replica<'a> {
                 return Err(FollowError::migration());
             }
             match self.masters[at].translator.translate(words, time)? {
-                Action::Write(more) => writes.extend(more),
+                Action::Write(more) => {
+                    if !more.iter().all(is_deletion) {
+                        self.masters[at].data_offset = Some(self.masters[at].decoder.offset());
+                    }
+                    writes.extend(more);
+                }
                 Action::Flush(databases) => {
                     self.record_client_write()?;
                     self.apply(at, &std::mem::take(&mut writes))?;
@@ -232,4 +250,9 @@ impl<'a> Replica<'a> {
         self.last_client_write_at = now();
         if self.phase == Phase::Finished { Err(FollowError::WrittenLate) } else { Ok(()) }
     }
+}
+
+/// A master sends these when keys or fields expire, even if it has no clients.
+fn is_deletion(write: &Write) -> bool {
+    matches!(&write.words[0][..], b"DEL" | b"UNLINK" | b"HDEL")
 }

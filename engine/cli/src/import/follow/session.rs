@@ -10,7 +10,7 @@ use super::lag::LagTrend;
 use super::replica::{Phase, Replica};
 use super::restore::restore_expiry;
 use super::signals::Signals;
-use super::{Options, now, streams};
+use super::{Options, now, streams, topology};
 use crate::import::error::FollowError;
 use crate::import::progress::{StatusLine, print_line};
 use crate::import::sides::Sides;
@@ -51,8 +51,7 @@ impl<'a> Session<'a> {
             self.replica.stop_between_transactions()?;
         } else {
             print_line("cutting over once the source has had no write for 1 s; Ctrl-C cancels");
-            self.replica.phase = Phase::Draining;
-            while !self.try_drain()? {}
+            self.drain()?;
         }
         self.replica.update_libraries()?;
         self.replica.applier.check()
@@ -72,6 +71,7 @@ impl<'a> Session<'a> {
         let is_stopped = || self.signals.is_stopped();
         let comparison = if verifies { verify::run(&sides, out, &is_stopped) } else { Ok(()) };
         if !allows_stale {
+            self.check_only_master()?;
             // A late write explains any differences, so it is reported instead.
             self.catch_up_to(now())?;
             warn_of_blocked_clients(&sides)?;
@@ -83,13 +83,36 @@ impl<'a> Session<'a> {
         } else if verifies {
             "the cut-over is safe"
         } else {
-            "the cut-over is safe unless another client has written to the target"
+            "the cut-over is safe by the key counts, but values were not compared"
         };
         let database = sides.target.database.map(|it| format!("/{it}")).unwrap_or_default();
         let line = format!("{verdict}: point the clients at {}{database}", sides.target);
         // Ctrl-C also ends the reader of a pipe.
         writeln!(out, "{line}").unwrap_or_else(|_| print_line(&line));
         Ok(())
+    }
+
+    /// Applies writes until the writers have stopped, and no failover is under way.
+    fn drain(&mut self) -> Result<(), FollowError> {
+        self.replica.phase = Phase::Draining;
+        let mut has_printed = false;
+        loop {
+            while !self.try_drain()? {}
+            match self.check_only_master() {
+                Err(FollowError::Promoted(_)) if has_printed => {}
+                Err(cause @ FollowError::Promoted(_)) => {
+                    print_line(&format!("{cause}: waiting until one master is demoted or stopped"));
+                    has_printed = true;
+                }
+                // A demotion just before the check shows only in a later sample.
+                Ok(()) if !self.try_drain()? => {}
+                outcome => return outcome,
+            }
+        }
+    }
+
+    fn check_only_master(&self) -> Result<(), FollowError> {
+        topology::check_none_promoted(&self.replica.sides(), self.replica.history().replicas)
     }
 
     /// Returns whether the writers have stopped. If so, compares the key counts, which finds keys

@@ -1,7 +1,9 @@
 //! Finds the masters of the source, and notices failovers and slot migrations.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
+use super::history::History;
 use super::link::{LinkError, Position};
 use crate::deadline::{Deadline, pause};
 use crate::import::address::Address;
@@ -27,14 +29,13 @@ pub(super) struct SourceShard {
 }
 
 impl SourceShard {
-    /// All shards of the source, each with the position in `copied` that its master has reached.
-    /// Fails if no master has one of them: the target may have the only copy of those keys.
+    /// All shards, each with its position in `history`. Fails unless they continue it.
     pub(super) fn discover(
         sides: &Sides,
-        copied: &[Position],
+        history: &History,
     ) -> Result<Vec<(Self, Option<Position>)>, FollowError> {
         let source = sides.open_source()?;
-        if !copied.iter().all(|it| source.nodes.iter().any(|(_, info)| it.is_reached_by(info))) {
+        if !history.is_continued_by(&source.nodes.iter().map(|(_, it)| it).collect::<Vec<_>>()) {
             return Err(FollowError::HistoryLost(sides.source.to_string()));
         }
         let shards = source.nodes.iter().enumerate().map(|(at, (connection, info))| {
@@ -48,7 +49,7 @@ impl SourceShard {
                 return Err(master.unusable_error("is a replica, which may lag: follow its master"));
             }
             let ranges = source.masters.get(at).map(|master| master.slots.clone());
-            let position = copied.iter().find(|it| it.is_reached_by(info)).cloned();
+            let position = history.required_position(info);
             Ok((Self { master, ranges, peers: Vec::new(), replication_id: None }, position))
         });
         Ok(shards.collect::<Result<_, ImportError>>()?)
@@ -101,6 +102,22 @@ impl SourceShard {
             self.master = successor;
         }
     }
+}
+
+/// Fails if one of these replicas has left the source, and is now a master too. In a failover,
+/// Sentinel sends clients there some seconds before it demotes the old master.
+pub(super) fn check_none_promoted(
+    sides: &Sides,
+    mut replicas: BTreeSet<String>,
+) -> Result<(), FollowError> {
+    let mut source = RetryingConnection::to_known_server(sides.source.clone(), sides.timeout);
+    let master = Info::fetch(&mut source)?;
+    replicas.retain(|replica| master.replicas().all(|it| it != *replica));
+    let promoted = replicas.into_iter().find(|replica| {
+        let info = Info::fetch(&mut connect(&sides.source.at(replica))).ok();
+        info.zip(master.replication_id()).is_some_and(|(info, id)| info.was_promoted_from(id))
+    });
+    promoted.map_or(Ok(()), |replica| Err(FollowError::Promoted(replica)))
 }
 
 /// Waits for the end of a resharding, as long as that makes progress.
