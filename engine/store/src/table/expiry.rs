@@ -69,7 +69,7 @@ impl SlotTable {
             && self.any_entry(hasher, |entry| {
                 let collection = self.collection(hasher.hash(entry.key), entry.key).ok().flatten();
                 is_deferred(entry.expires)
-                    || is_deferred(collection.and_then(|it| it.first_field_expiry()))
+                    || is_deferred(collection.and_then(Collection::first_field_expiry))
             })
     }
 

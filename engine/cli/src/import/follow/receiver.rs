@@ -72,7 +72,7 @@ impl Receiver {
     pub(super) fn start(shard: SourceShard, sides: &Sides, position: Option<Position>) -> Self {
         let (snapshot, stream, samples, replicas, failure) = Default::default();
         let master = shard.master.clone();
-        let shared = Shared { master, position, snapshot, stream, samples, replicas, failure };
+        let shared = Shared { master, snapshot, stream, samples, position, replicas, failure };
         let shared = Arc::new(Mutex::new(shared));
         let mut worker = Worker {
             shared: Arc::clone(&shared),
