@@ -19,6 +19,7 @@ EXPIRING = "SET a 1 EX 900; HSETEX h EX 900 FIELDS 1 f 1"
 def test_what_cannot_be_followed_is_refused_before_any_write(source, target):
     words = command(source, target, "--follow")
     run([*words, "--partial"], 2, "--partial is only for")
+    run(command(source, target, "--restore-ttls", "--partial"), 2, "--partial is only for")
     run([*words[:2], "dump.rdb", *words[3:]], 2, "need a redis:// source")
     run(["env", f"TMPDIR={source.folder}/none", *words], 1, "cannot buffer")
     send(source, "SET a 1; ARSET array 0 a")
@@ -75,7 +76,7 @@ def test_deferred_ttls_are_copied_only_on_request(source, target, follow, tmp_pa
     follower.kill()
     # Redis accepts no such time for a field.
     if "FIELDS" not in line:
-        run(command(target, source), 0, "--restore-ttls")
+        assert "--restore-ttls" in run(command(target, source), 0, "1 key")
     run(command(source, target, "--restore-ttls"), 0, "original TTLs")
     run(export, 0, "1 key")
 

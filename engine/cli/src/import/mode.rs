@@ -56,18 +56,18 @@ impl ImportModeFlags {
         out: &mut dyn Write,
     ) -> Result<(), FollowError> {
         let usage = |why| Err(ImportError::Usage(why).into());
+        if !(self.follow || self.verify || self.restore_ttls) {
+            return Ok(run_with_tls(flags, tls, out)?);
+        }
+        if flags.partial {
+            return usage("--partial is only for a single copy, without --follow or --verify");
+        }
         if self.restore_ttls {
             return restore_ttls(flags, tls, out);
-        }
-        if !(self.follow || self.verify) {
-            return Ok(run_with_tls(flags, tls, out)?);
         }
         let (Some(source), target) = parse_addresses(flags, tls)? else {
             return usage("--follow and --verify need a redis:// source");
         };
-        if flags.partial {
-            return usage("--partial is only for a single copy, without --follow or --verify");
-        }
         if self.verify && flags.allow_stale {
             return usage("--verify needs a source without writers, so it excludes --allow-stale");
         }
