@@ -14,7 +14,7 @@ mod digest;
 pub(crate) mod error;
 mod field_expiry;
 mod file;
-pub(crate) mod follow;
+mod follow;
 mod info;
 mod keys;
 mod libraries;

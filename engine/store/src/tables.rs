@@ -15,6 +15,7 @@ use super::keyspace::Key;
 use super::watches::Watches;
 use super::{KeyHasher, SlotTable};
 pub use checksum::Checksum;
+pub(crate) use chunks::collection_of;
 pub use listing::Listing;
 
 /// The tables of one slot. The table of the *selected* database is stored inline, not behind a

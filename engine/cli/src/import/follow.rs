@@ -8,7 +8,7 @@
 mod activity;
 mod applier;
 mod decoder;
-pub(crate) mod expiry;
+pub(super) mod expiry;
 mod history;
 mod lag;
 mod link;

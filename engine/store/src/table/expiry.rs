@@ -5,6 +5,7 @@ use piccolo_schema::time::UnixMillis;
 
 use super::{Parts, SlotTable};
 use crate::collection::Collection;
+use crate::tables::collection_of;
 use crate::{Entry, KeyHasher};
 
 /// The most expired fields that a sweep deletes from one hash, unless it deletes the whole hash.
@@ -67,7 +68,7 @@ impl SlotTable {
         is_deferred(self.first_expiry())
             && (self.entries_with_ttl > 0 || self.hashes_with_field_ttl > 0)
             && self.any_entry(hasher, |entry| {
-                let collection = self.collection(hasher.hash(entry.key), entry.key).ok().flatten();
+                let collection = collection_of(self, hasher, entry);
                 is_deferred(entry.expires)
                     || is_deferred(collection.and_then(Collection::first_field_expiry))
             })

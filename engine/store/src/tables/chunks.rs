@@ -180,7 +180,7 @@ pub(super) fn collection_edit_record<'a>(
 
 /// The collection that `entry` holds, looked up in `table`; `None` for a string.
 #[inline]
-pub(super) fn collection_of<'a>(
+pub(crate) fn collection_of<'a>(
     table: &'a SlotTable,
     hasher: &KeyHasher,
     entry: Entry<'_>,

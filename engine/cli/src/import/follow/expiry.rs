@@ -26,7 +26,7 @@ pub(super) fn original(time: i64) -> Option<i64> {
     is_deferred(time).then(|| time - DEFERRAL_MILLIS)
 }
 
-pub(crate) fn is_deferred(time: i64) -> bool {
+pub(in crate::import) fn is_deferred(time: i64) -> bool {
     u64::try_from(time).is_ok_and(|time| UnixMillis(time).is_deferred())
 }
 

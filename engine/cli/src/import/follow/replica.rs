@@ -163,7 +163,7 @@ impl<'a> Replica<'a> {
         Sides { source: self.masters[0].receiver.master(), ..self.sides.clone() }
     }
 
-    /// What this session and the earlier ones have followed.
+    /// What has been followed since the command started.
     pub(super) fn history(&self) -> History {
         let position =
             |it: &Master| Some(Position { offset: it.data_offset?, ..it.receiver.position()? });
