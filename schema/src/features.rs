@@ -99,6 +99,14 @@ pub const DUMP_FORMATS: u64 = 1 << 29;
 /// The node takes part in the backup and the restore of a cluster.
 pub const BACKUPS: u64 = 1 << 30;
 
+/// The node knows durable voters: it counts durable positions toward a commit, and gives a voter's
+/// place to the next instance in the same data directory.
+pub const DURABLE_VOTERS: u64 = 1 << 31;
+
+/// The node is a durable voter: its data directory stores the terms and configs of all its
+/// replicas, and its next instance there inherits its directory id.
+pub const STORES_VOTES: u64 = 1 << 32;
+
 /// The feature bits that every node of this build has, whatever its settings and history.
 pub const SUPPORTED: u64 = DATABASES
     | SCRIPT_TEXTS

@@ -4,10 +4,15 @@ use std::fmt;
 
 use crate::time::UnixMillis;
 
-/// The id of one instance of a node: 128 random bits, drawn again whenever the node cannot prove
-/// that it kept its state. Zero means no node.
+/// The id of one instance of a node: 128 random bits, some of which the next instance in the same
+/// data directory [inherits](Self::resuming). Zero means no node.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct NodeId(pub u128);
+
+/// The part of a [`NodeId`] that all instances of one durable voter share. An empty or copied data
+/// directory gets a new one, and so does each instance of a node that stores no votes.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+pub struct DirectoryId(u64);
 
 /// A cluster: 128 random bits, drawn by the node that creates it. Zero means "none yet".
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
@@ -20,6 +25,15 @@ impl NodeId {
     /// The 32 bits of an id that are copied from the id of the process that used the data directory
     /// before. The rest stay random.
     const PREDECESSOR_NODE_ID_MASK: u128 = (u32::MAX as u128) << 64;
+
+    /// The 32 bits that every instance draws again.
+    const RANDOM_MASK: u128 = (u32::MAX as u128) << 32;
+
+    /// The 48 bits of the [`DirectoryId`]: the highest 16 and the lowest 32.
+    const DIRECTORY_MASK: u128 = (u16::MAX as u128) << 112 | u32::MAX as u128;
+
+    /// The position of the 16-bit start counter, which is among the digits that are displayed.
+    const START_COUNTER_SHIFT: u32 = 96;
 
     /// Whether this names a node at all.
     pub const fn is_some(self) -> bool {
@@ -39,6 +53,25 @@ impl NodeId {
     /// For any other id the answer is wrong once in 2^32.
     pub const fn follows(self, predecessor: Self) -> bool {
         self.following(predecessor).0 == self.0
+    }
+
+    /// This random id, changed so that it follows `predecessor`, has its directory id, and has the
+    /// next start counter.
+    #[must_use]
+    pub const fn resuming(self, predecessor: Self) -> Self {
+        let counter = predecessor.start_counter().wrapping_add(1) as u128;
+        let inherited = predecessor.0 & Self::DIRECTORY_MASK | counter << Self::START_COUNTER_SHIFT;
+        Self(self.0 & Self::RANDOM_MASK | inherited).following(predecessor)
+    }
+
+    /// The data directory whose votes this instance holds.
+    pub const fn directory(self) -> DirectoryId {
+        DirectoryId(((self.0 >> 112) as u64) << 32 | self.0 as u32 as u64)
+    }
+
+    /// Counts the instances of one directory id. It starts at a random value and wraps around.
+    pub const fn start_counter(self) -> u16 {
+        (self.0 >> Self::START_COUNTER_SHIFT) as u16
     }
 }
 
@@ -222,6 +255,15 @@ mod tests {
         let third = third.following(second);
         assert!(second.follows(first) && third.follows(second));
         assert!(!third.follows(first) && !first.follows(second));
+    }
+
+    #[test]
+    fn only_a_resuming_instance_keeps_the_directory_id() {
+        let (first, random) = (NodeId(u128::MAX - 9), NodeId(u128::wrapping_pow(5, 90)));
+        let second = random.resuming(first);
+        assert!(second.follows(first) && second.directory() == first.directory());
+        assert_eq!((first.start_counter(), second.start_counter()), (u16::MAX, 0));
+        assert_ne!(random.following(first).directory(), first.directory());
     }
 
     #[test]
