@@ -69,6 +69,11 @@ impl NodeId {
         DirectoryId(((self.0 >> 112) as u64) << 32 | self.0 as u32 as u64)
     }
 
+    /// 32 random bits that differ between instances, even of one directory id.
+    pub const fn instance_bits(self) -> u32 {
+        (self.0 >> 32) as u32 ^ self.0 as u32
+    }
+
     /// Counts the instances of one directory id. It starts at a random value and wraps around.
     pub const fn start_counter(self) -> u16 {
         (self.0 >> Self::START_COUNTER_SHIFT) as u16
@@ -186,7 +191,7 @@ impl Era {
     /// The era that `claimant` may start after this one: higher, and different for each claimant.
     #[must_use]
     pub const fn next(self, claimant: NodeId) -> Self {
-        Self((((self.0 >> 32) + 1) << 32) | (claimant.0 as u32) as u64)
+        Self((((self.0 >> 32) + 1) << 32) | claimant.instance_bits() as u64)
     }
 }
 
@@ -290,6 +295,12 @@ mod tests {
             let Version { term, seq } = Version::origin(UnixMillis(wall));
             assert!(term > Term(0) && term.0 <= Term::MAX.0 / 4 + 1 && seq < 1 << 36, "{wall}");
         }
+    }
+
+    #[test]
+    fn eras_of_two_instances_of_one_directory_differ() {
+        let [first, random] = [3, 5].map(|base| NodeId(u128::wrapping_pow(base, 90)));
+        assert_ne!(Era::FIRST.next(first), Era::FIRST.next(random.resuming(first)));
     }
 
     #[test]

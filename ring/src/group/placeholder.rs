@@ -125,7 +125,7 @@ impl Group {
         if self.is_leader() {
             out.push(Effect::Deposed);
         }
-        let skipped = SKIPPED_TERMS.start + successor.0 as u32 % SKIPPED_TERMS.len() as u32;
+        let skipped = SKIPPED_TERMS.start + successor.instance_bits() % SKIPPED_TERMS.len() as u32;
         self.become_follower(Term(self.term.0 + skipped), NodeId::NONE, out);
     }
 

@@ -151,7 +151,7 @@ impl Scrub {
     /// Queries the next part of the current slot, or skips the slot. Returns the cost in bytes.
     fn query_next(&mut self, slots: &Slots, env: &mut ShardEnv) -> u64 {
         // Each process starts at another slot, so that frequent restarts leave no slot out.
-        let start = usize::from(env.context.me.0 as u16);
+        let start = usize::from(env.context.me.instance_bits() as u16);
         let slot = slots.slot_at((start + self.slots_passed) % slots.local_slots.len());
         let checksum = self.send_query(slots, env, slot, self.cursor);
         let next = checksum.and_then(|checksum| checksum.next);
