@@ -30,6 +30,10 @@ struct Datagram {
                            # node without a cluster, it advertises the cluster. The value is how
                            # many members the sender reaches, or 0 without a quorum
     beat @20 :Beat;        # short `heartbeat` and `support` (feature bit 4); no other field is set
+    # Versions without the next three read them as `gossip`, and so keep waiting for this cluster.
+    nameReserved @21 :Void; # the receiver's name belongs to the data directory of the first update
+    rolledBack @22 :Void;  # the receiver's start counter conflicts with that of the first update
+    confirmRollback @23 :Void; # the reply to `rolledBack`, repeated while the sender runs
   }
 }
 

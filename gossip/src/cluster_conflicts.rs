@@ -10,7 +10,6 @@
 //!
 //! This file weighs the evidence. The protocol steps are in `gossip/cluster_conflict.rs`.
 
-use std::cmp::Ordering;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -153,7 +152,7 @@ impl ClusterConflicts {
     /// say; or if it is a newer instance elsewhere, unless the two run or ran side by side.
     pub(crate) fn is_same_node(&self, listed: &Member, update: &Member) -> bool {
         let moved = || {
-            let later = update.cmp_instance(listed) == Ordering::Greater;
+            let later = (update.start_time(), update.id) > (listed.start_time(), listed.id);
             later && !listed.state.is_live() && !self.is_namesake(listed, update)
         };
         listed.is_name_reserved()
@@ -198,7 +197,8 @@ impl ClusterConflicts {
                 moved.cluster == cluster && moved.dead_instance_id == member.id && fresh
             })
         };
-        let dead = members().filter(|member| !member.state.is_live());
+        // A durable voter's directory stays in its cluster, whatever runs under its name.
+        let dead = members().filter(|member| !member.state.is_live() && !member.stores_votes());
         (dead.filter(runs_there).count(), members().count())
     }
 

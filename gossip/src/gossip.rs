@@ -16,6 +16,7 @@ mod join;
 mod leave;
 mod merge;
 mod rejoin;
+mod takeover;
 #[cfg(test)]
 mod tests;
 
@@ -48,6 +49,7 @@ use crate::protocol::report::Report;
 use crate::retransmit_queue::RetransmitQueue;
 use crate::stats::Stats;
 use crate::table::Table;
+use crate::takeovers::Takeovers;
 use crate::timers::{Timer, Timers};
 
 /// Maximum number of seeds used.
@@ -61,7 +63,8 @@ pub struct Me {
     /// Chosen at random by the caller for each instance (each run of the process).
     pub id: NodeId,
     /// Higher for each new instance, such as the wall clock in milliseconds at startup. If the
-    /// clock went back, gossip raises it above the generation that the cluster remembers.
+    /// clock went back, gossip raises it above the generation that the cluster remembers. Keep it
+    /// below 2^44 among durable voters: the bits above count the takeovers of a name.
     pub generation: u64,
     /// Address for other nodes.
     pub peer: SocketAddr,
@@ -151,6 +154,7 @@ pub struct Gossip {
     resumed_as_only_member: bool,
     /// The checks in progress of whether a name that a newcomer wants is still in use.
     name_checks: NameChecks,
+    takeovers: Takeovers,
     /// What this node knows about other clusters that share nodes or names with its own.
     conflicts: ClusterConflicts,
 
@@ -219,6 +223,7 @@ impl Gossip {
             bootstrap: Bootstrap::new(expect),
             resumed_as_only_member: false,
             name_checks: NameChecks::default(),
+            takeovers: Takeovers::default(),
             conflicts: ClusterConflicts::default(),
             rng,
             timers,
@@ -240,7 +245,7 @@ impl Gossip {
             seeds.iter().copied().filter(|seed| *seed != own && is_unicast_destination(*seed));
         self.seeds = usable.take(SEEDS_MAX).collect();
         self.has_seed_names |= !self.seeds.is_empty();
-        if matches!(self.phase, LifecyclePhase::Seeking { .. }) {
+        if matches!(self.phase, LifecyclePhase::Seeking { .. }) && !self.is_replaying_voter() {
             for seed in self.seeds.clone() {
                 if !known.contains(&seed) {
                     self.send_join(seed, NodeId::NONE, ClusterId::NONE);
@@ -377,9 +382,13 @@ impl Gossip {
 
     /// Adds feature bits to those that this member advertises.
     pub fn add_features(&mut self, now: Moment, features: u64) {
+        if self.me().features & features == features {
+            return;
+        }
         let me = Member { features: self.me().features | features, ..self.me().clone() };
         if self.phase == LifecyclePhase::Member {
             self.announce_update(now, me, self.me().said);
+            self.timers.set_at_latest(Timer::Gossip, now);
         } else {
             self.table.put(me);
         }
@@ -480,6 +489,11 @@ impl Gossip {
         body: Body,
         updates: Vec<Member>,
     ) -> usize {
+        // A member with a stale table would admit this node, and its short heartbeats would pass
+        // for those of the instance with the same start counter.
+        if self.takeovers.is_rolled_back() && body != Body::ConfirmRollback {
+            return 0;
+        }
         let (from, from_name) = (self.id, self.name.clone());
         let message = Message { cluster, from, from_name, to: to_id, updates, body };
         let protection = self.protection_for(to, to_id);

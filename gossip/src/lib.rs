@@ -28,7 +28,9 @@ mod protocol;
 mod retransmit_queue;
 mod roster;
 mod stats;
+mod succession;
 mod table;
+mod takeovers;
 mod timers;
 
 pub use crate::deprecated::root::*;
@@ -42,3 +44,4 @@ pub use protocol::reject::{Malformed, Reject};
 pub use protocol::report::{Load, Report, ShortIds};
 pub use roster::{Roster, RosterEntry, RosterStatus};
 pub use stats::{ProbeTimes, Stats};
+pub use takeovers::{NameFault, NameRefusal};

@@ -10,6 +10,7 @@ mod progress;
 mod readiness;
 mod roster;
 mod status;
+mod takeover;
 mod users;
 mod view;
 mod wal_replay;
@@ -339,6 +340,7 @@ impl Node {
         }
         if now.since(self.last_tick) >= TICK_INTERVAL {
             self.last_tick = now;
+            self.warn_of_name_refusals(now);
             self.needs_view_refresh = true;
         }
         self.drain_gossip_actions(now);
@@ -424,7 +426,10 @@ impl Node {
                     advice::foreign_seed_warning(cluster, by, keeps)
                 });
             }
-            Event::Fatal(fatal) => self.actions.push_back(NodeAction::Stop(Stop::Fatal(fatal))),
+            Event::Fatal(fatal) => {
+                self.warn_of_name_refusals(now);
+                self.actions.push_back(NodeAction::Stop(Stop::Fatal(fatal)));
+            }
         }
     }
 

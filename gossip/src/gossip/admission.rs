@@ -13,6 +13,7 @@ use crate::member::{Member, State, common_versions};
 use crate::name_checks::CheckStep;
 use crate::protocol::message::{Body, Refusal};
 use crate::protocol::reject::Reject;
+use crate::succession::Succession;
 use crate::timers::Timer;
 
 impl Gossip {
@@ -25,6 +26,9 @@ impl Gossip {
         update: Member,
     ) -> Result<(), Reject> {
         let id = update.id;
+        if self.refuse_rollback((from, id), &update.name) {
+            return Ok(());
+        }
         if self.is_own_name(&update.name) {
             self.refuse(from, id, Refusal::NameTaken(self.own_peer_address));
             return Ok(());
@@ -52,7 +56,10 @@ impl Gossip {
                 self.start_name_check(now, holder, update, from);
                 return Ok(());
             }
-            Some(known) if update.cmp_instance(known) != Ordering::Greater => {
+            Some(known)
+                if Succession::of(&update, known) == Succession::ByPrecedence
+                    && update.cmp_instance(known) != Ordering::Greater =>
+            {
                 let generation = known.generation;
                 self.refuse(from, id, Refusal::StaleGeneration(generation));
                 return Ok(());
@@ -60,6 +67,7 @@ impl Gossip {
             Some(_) | None => {}
         }
         self.name_checks.end(id);
+        let Some(update) = self.grant_or_refuse_name(now, from, update) else { return Ok(()) };
         self.resumed_as_only_member = false;
         self.merge(now, id, vec![update], UpdateSource::Gossip);
         self.send_table((from, id), &Body::Welcome);

@@ -90,7 +90,10 @@ impl Gossip {
     /// Sends the whole table to a newcomer, our own entry first.
     pub(super) fn send_table(&mut self, to: (SocketAddr, NodeId), body: &Body) {
         let members = self.table.iter().filter(|m| !self.is_own_name(&m.name)).cloned().collect();
-        self.send(to.0, to.1, body.clone(), vec![self.me().clone()]);
+        // The newcomer must enter with its new generation, or the name's last holder outranks it.
+        let raised = self.table.with_id(to.1).filter(|it| it.takeovers() > 0 || it.stores_votes());
+        let first = std::iter::once(self.me()).chain(raised).cloned().collect();
+        self.send(to.0, to.1, body.clone(), first);
         self.send_members(to, body, members);
     }
 

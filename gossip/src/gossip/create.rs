@@ -53,12 +53,16 @@ impl Gossip {
         if !self.bootstrap.can_record_node(&member) {
             return Err(Reject::NoCluster);
         }
+        if join.expected_nodes > 0 {
+            // If a member at this address refused our name, it has lost its data too.
+            self.takeovers.received.forget_address(from);
+        }
         let to = member.id;
         let backoff =
             self.random_duration_up_to(self.config.founder_silence) + self.config.join_retry;
         let takes_part = self.bootstrap.expected_nodes > 0
             && join.expected_nodes > 0
-            && !self.has_chosen_cluster(now);
+            && !self.knows_cluster(now);
         let changed = takes_part && self.bootstrap.promise_and_accept(now, to, &join, backoff);
         self.bootstrap.record_node_and_join(now, member, join);
         self.contact_new_nodes(others);
@@ -79,6 +83,12 @@ impl Gossip {
         Ok(())
     }
 
+    /// Whether there is a cluster to join. One that has refused this node its name has data on
+    /// disk, so it counts even while it is silent.
+    fn knows_cluster(&self, now: Moment) -> bool {
+        self.has_chosen_cluster(now) || !self.takeovers.received.is_empty()
+    }
+
     /// Sends joins to the nodes that another node has found and this node has not.
     fn contact_new_nodes(&mut self, others: &[Member]) {
         for other in others {
@@ -97,8 +107,7 @@ impl Gossip {
         let LifecyclePhase::Seeking { since } = self.phase else { return false };
         // Give an existing cluster time to reply before creating a new one.
         let has_waited = now.since(since) >= self.config.create_wait;
-        let may_have_cluster =
-            self.has_chosen_cluster(now) || self.bootstrap.knows_rejoining_node();
+        let may_have_cluster = self.knows_cluster(now) || self.bootstrap.knows_rejoining_node();
         if self.bootstrap.expected_nodes == 0 || !has_waited || may_have_cluster {
             return false;
         }
@@ -113,8 +122,12 @@ impl Gossip {
 
     /// Enters the decided cluster, and admits the other bootstrap nodes at once.
     pub(super) fn enter_bootstrapped_cluster(&mut self, now: Moment, cluster: ClusterId) {
-        let nodes = self.bootstrap.nodes_willing_to_join(cluster);
+        let mut nodes = self.bootstrap.nodes_willing_to_join(cluster);
         self.enter_cluster(now, cluster);
+        nodes.retain(|node| {
+            !self.refuse_rollback((node.peer, node.id), &node.name)
+                && self.grant_or_refuse_name(now, node.peer, node.clone()).is_some()
+        });
         self.merge(now, self.id, nodes.clone(), UpdateSource::Gossip);
         for node in nodes {
             self.send_table((node.peer, node.id), &Body::Welcome);

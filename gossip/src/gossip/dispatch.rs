@@ -101,6 +101,16 @@ impl Gossip {
         if self.phase == LifecyclePhase::Stopped {
             return Err(Reject::Stopped);
         }
+        match message.body {
+            Body::RefuseName(_) | Body::ConfirmRollback if message.to != self.id => {
+                return Err(Reject::NotForUs { to: message.to });
+            }
+            Body::RefuseName(fault) if message.cluster.is_some() => {
+                return self.handle_name_refusal(now, from, &message, fault);
+            }
+            _ if self.takeovers.is_rolled_back() => return Err(Reject::NoCluster),
+            _ => {}
+        }
         match (self.cluster.is_some(), message.cluster.is_some()) {
             (false, false) => self.handle_bootstrap_message(now, from, &message),
             (false, true) => self.handle_message_while_seeking(now, from, message),
@@ -207,7 +217,12 @@ impl Gossip {
         from: SocketAddr,
         message: Message,
     ) -> Result<(), Reject> {
-        if self.prevent_stale_merge(from, &message) {
+        if message.body == Body::ConfirmRollback {
+            self.record_rollback(now, from, &message);
+            return Ok(());
+        }
+        if self.intercept_namesake(now, from, &message) || self.prevent_stale_merge(from, &message)
+        {
             return Ok(());
         }
         if let Err(reject) = self.check_addressee(message.to) {
@@ -279,6 +294,8 @@ impl Gossip {
             | Body::Table
             | Body::Join(_)
             | Body::Refuse(_)
+            | Body::RefuseName(_)
+            | Body::ConfirmRollback
             | Body::MembershipClaim(_) => {}
         }
     }

@@ -25,6 +25,8 @@ impl Gossip {
         let health = self.detector.health;
         self.timers.set(Timer::Probe, now + health.scale(self.config.probe_interval));
         self.check_cluster_conflicts(now);
+        self.repeat_name_request(now);
+        self.contact_former_members();
         let probe = self.detector.probes.start(now, &self.table, &self.name, &mut self.rng);
         let Some(&Probe { sequence, target_id, target_address, .. }) = probe else { return };
         self.stats.probes += 1;

@@ -14,6 +14,7 @@ use crate::action::{Event, Fatal};
 use crate::member::{Member, State};
 use crate::pending_join::{ClusterChoice, ClusterRank, JoinDecision, choice_wait};
 use crate::protocol::message::{Body, Refusal};
+use crate::succession::Succession;
 use crate::timers::Timer;
 
 /// Maximum number of seeds and bootstrap nodes contacted in one join attempt.
@@ -31,6 +32,10 @@ impl Gossip {
     /// node is still in no cluster, sends joins and schedules the next attempt, forever.
     pub(super) fn try_join(&mut self, now: Moment) {
         let LifecyclePhase::Seeking { since } = self.phase else { return };
+        if self.takeovers.is_rolled_back() {
+            self.timers.set(Timer::Join, now + self.config.join_retry);
+            return self.confirm_rollback();
+        }
         self.request_seed_resolution();
         self.bootstrap.drop_silent_nodes(now, self.config.founder_silence);
         self.advance_bootstrap(now);
@@ -190,7 +195,12 @@ impl Gossip {
             return self.schedule_join(now);
         };
         self.enter_cluster(now, cluster);
-        self.merge(now, by, members, UpdateSource::Table);
+        // Our roster may show that the sender has no right to its own name.
+        let sender = members.iter().find(|member| member.id == by);
+        let succession = sender.and_then(|it| Some(Succession::of(it, self.table.get(&it.name)?)));
+        if !matches!(succession, Some(Succession::Reserved | Succession::Conflicting)) {
+            self.merge(now, by, members, UpdateSource::Table);
+        }
         self.requeue_own_update(now);
     }
 

@@ -3,6 +3,7 @@
 
 use std::cmp::Ordering;
 
+use piccolo_schema::features::STORES_VOTES;
 use piccolo_schema::ids::NodeId;
 use piccolo_schema::time::Moment;
 
@@ -10,6 +11,7 @@ use super::Gossip;
 use crate::action::{Event, Fatal};
 use crate::member::{Member, State};
 use crate::protocol::message::Body;
+use crate::succession::{StartOrder, Succession};
 
 /// How an update arrived.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -64,9 +66,15 @@ impl Gossip {
         mut update: Member,
         source: UpdateSource,
     ) {
+        self.share_stores_votes(&mut update);
         let Some(known) = self.table.get(&update.name) else {
             return self.add_member(now, sender, update);
         };
+        match Succession::of(&update, known) {
+            Succession::ByPrecedence => {}
+            Succession::Replaces { generation } => return self.replace(now, update, generation),
+            Succession::Reserved | Succession::Conflicting => return,
+        }
         match update.cmp_precedence(known) {
             Ordering::Less => return,
             Ordering::Equal => {
@@ -83,6 +91,27 @@ impl Gossip {
         let name = update.name.clone();
         self.apply_update(now, update);
         self.retransmits.mark_known_to(&name, sender);
+    }
+
+    /// Gives both an update and the entry of the same instance the bit `STORES_VOTES` if either has
+    /// it. An instance never loses it, but a removal or a roster may be based on an earlier update.
+    fn share_stores_votes(&mut self, update: &mut Member) {
+        if let Some(known) = self.table.with_id(update.id)
+            && known.stores_votes() != update.stores_votes()
+        {
+            update.features |= STORES_VOTES;
+            self.table.put(Member { features: known.features | STORES_VOTES, ..known.clone() });
+        }
+    }
+
+    /// Applies an update about a name's next instance, and tells it if its generation was raised.
+    fn replace(&mut self, now: Moment, update: Member, generation: u64) {
+        let is_raised = generation != update.generation;
+        let update = Member { generation, ..update };
+        self.apply_update(now, update.clone());
+        if is_raised {
+            self.send(update.peer, update.id, Body::Gossip, vec![update]);
+        }
     }
 
     /// Handles another member's table that lists a live member as dead. Such an entry often dates
@@ -121,6 +150,10 @@ impl Gossip {
                 Ordering::Greater if update.state == State::Left => {
                     self.stop_with_fatal(Fatal::Removed);
                 }
+                // The member that admitted this node has raised its generation.
+                Ordering::Greater if update.generation > me.generation => {
+                    self.refute(now, update.generation, update.incarnation);
+                }
                 Ordering::Greater => {
                     self.stats.refutations += 1;
                     self.detector.health.degrade(1);
@@ -131,17 +164,41 @@ impl Gossip {
                 Ordering::Equal => {}
             }
         } else if update.cmp_instance(me) == Ordering::Greater {
-            // No other node can have our address, and none can have joined and died since we
-            // joined. So this is an earlier instance with a faster clock, unknown to the member
-            // that admitted us.
-            let is_new = self.last_round_table_digest.is_some() && !update.state.is_live();
-            if update.peer == me.peer || is_new {
-                self.refute(now, update.generation.saturating_add(1), 0);
-            } else {
-                self.stop_with_fatal(Fatal::Superseded { by: update.peer });
-            }
+            self.handle_outranking_instance(now, update);
         } else {
             self.requeue_own_update(now);
+        }
+    }
+
+    /// Handles another instance of this node's name that has a higher generation: raises ours above
+    /// it, stops this node, or leaves the decision to the members.
+    fn handle_outranking_instance(&mut self, now: Moment, other: &Member) {
+        let me = self.me();
+        let (is_joining, is_live) = (me.said == State::Joining, other.state.is_live());
+        let has_taken_over = other.takeovers() > me.takeovers();
+        let keeps_name = match StartOrder::of(me.id, other.id).filter(|_| me.stores_votes()) {
+            Some(StartOrder::Conflicting) => return,
+            Some(StartOrder::Later | StartOrder::Unknown) => true,
+            None if other.is_durable_voter() => {
+                if !has_taken_over || is_joining && (!is_live || other.peer == me.peer) {
+                    return;
+                }
+                false
+            }
+            None if me.stores_votes() && !has_taken_over => true,
+            // No other node can have our address, and none can have joined and died since we
+            // joined. So this is an earlier instance with a faster clock or with takeovers, unknown
+            // to the member that admitted us.
+            None => {
+                let is_new = self.last_round_table_digest.is_some()
+                    || is_joining && me.start_time() > other.start_time();
+                other.peer == me.peer || is_new && !is_live
+            }
+        };
+        if keeps_name {
+            self.refute(now, other.generation.saturating_add(1), 0);
+        } else {
+            self.stop_with_fatal(Fatal::Superseded { by: other.peer });
         }
     }
 

@@ -7,6 +7,7 @@ use std::net::SocketAddr;
 use piccolo_schema::features::{KEPT_DIRECTORY, RESTARTED_WITH_WAL};
 use piccolo_schema::ids::{ClusterId, NodeId};
 use piccolo_schema::time::Moment;
+use rand::seq::SliceRandom;
 
 use super::{Gossip, LifecyclePhase};
 use crate::action::{Event, Fatal};
@@ -58,6 +59,13 @@ impl Gossip {
         for address in self.roster_addresses().collect::<Vec<_>>() {
             self.announce_replay_to(now, address, NodeId::NONE);
         }
+    }
+
+    /// Whether this voter has not been advanced yet. Its start counter may not be on disk, so a
+    /// member that listed it would take its next instance for a rollback.
+    pub(super) fn is_replaying_voter(&self) -> bool {
+        let rejoin = self.pending_join.rejoin.as_ref();
+        self.me().stores_votes() && rejoin.is_some_and(|rejoin| rejoin.first_attempt_at.is_none())
     }
 
     /// Replaces [`Self::receive`] during the WAL replay. With a cluster key, a member accepts
@@ -166,11 +174,23 @@ impl Gossip {
     /// roster. They may all have new addresses, which only the seeds' names lead to. The caller
     /// should resolve those and [set them](Self::set_seeds) about every second.
     pub fn seeks_former_members(&self) -> bool {
-        let is_missing =
-            |member: &Member| member.state == State::Dead && member.is_known_only_from_roster();
         self.phase == LifecyclePhase::Member
             && self.me().said == State::Joining
             && self.table.iter().any(is_missing)
+    }
+
+    /// Runs with each probe: introduces this node to a few of the members that it seeks. They may
+    /// have entered the cluster by themselves too, and then send no more joins.
+    pub(super) fn contact_former_members(&mut self) {
+        if !self.seeks_former_members() {
+            return;
+        }
+        let missing = self.table.iter().filter(|member| is_missing(member));
+        let mut addresses: Vec<_> = missing.map(|member| member.peer).collect();
+        let (drawn, _) = addresses.partial_shuffle(&mut self.rng, self.config.gossip_fanout);
+        for address in drawn.iter().copied() {
+            self.send_introduction(address, NodeId::NONE);
+        }
     }
 
     /// Whether `cluster` differs from the roster's cluster. Emits an event if a seed is in it.
@@ -188,8 +208,12 @@ impl Gossip {
 
     /// Whether the update is about a node that returns with stored entries, which the cluster
     /// neither waited for nor abandoned. This node then serves from an older roster, and would
-    /// overwrite them.
+    /// overwrite them. Elections protect a durable voter's entries, unless this node's directory is
+    /// from before the cluster had voters.
     pub(super) fn has_resumed_without_member(&self, update: &Member) -> bool {
+        if update.stores_votes() && (self.me().stores_votes() || !self.resumed_as_only_member) {
+            return false;
+        }
         let comes_back =
             update.state == State::Joining && update.features & RESTARTED_WITH_WAL != 0;
         comes_back && self.me().said != State::Joining && self.table.get(&update.name).is_none()
@@ -220,4 +244,9 @@ impl Gossip {
         }
         true
     }
+}
+
+/// Whether a member of the roster has not been heard of since this node started.
+fn is_missing(member: &Member) -> bool {
+    member.state == State::Dead && member.is_known_only_from_roster()
 }

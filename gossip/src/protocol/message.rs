@@ -8,6 +8,7 @@ use piccolo_schema::time::Moment;
 use super::report::Report;
 use crate::member::{Member, State};
 use crate::table::DIGEST_RANGES;
+use crate::takeovers::NameFault;
 
 /// One datagram.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -53,6 +54,10 @@ pub(crate) enum Body {
     Welcome,
     /// The join is refused.
     Refuse(Refusal),
+    /// The receiver does not get the name of the durable voter in the first update.
+    RefuseName(NameFault),
+    /// The sender was refused as [rolled back](NameFault::RolledBack), and still runs.
+    ConfirmRollback,
     /// Updates only.
     Gossip,
     /// A ping was addressed to another id. The first update describes the node now at this address.

@@ -20,6 +20,7 @@ use crate::member::{
     ACCUSERS_MAX, Member, State, TextFault, check_name, check_zone, is_unicast_destination,
 };
 use crate::table::DIGEST_RANGES;
+use crate::takeovers::NameFault;
 
 /// Maximum number of updates in a datagram: more of the shortest than 1400 bytes can hold.
 const UPDATES_MAX: u32 = 64;
@@ -129,6 +130,9 @@ fn write_body(mut to: wire::datagram::Builder<'_>, body: &Body) {
         }
         Body::Refuse(Refusal::Full(members)) => to.init_refuse().set_full(members),
         Body::Refuse(Refusal::NotInRoster) => to.init_refuse().set_unlisted(()),
+        Body::RefuseName(NameFault::Reserved) => to.set_name_reserved(()),
+        Body::RefuseName(NameFault::RolledBack) => to.set_rolled_back(()),
+        Body::ConfirmRollback => to.set_confirm_rollback(()),
         Body::Gossip => to.set_gossip(()),
         Body::WrongId => to.set_mismatch(()),
         Body::Digest(digest) => to.set_digest(digest),
@@ -317,6 +321,9 @@ fn read_body(message: wire::datagram::Reader<'_>) -> Result<Body, Malformed> {
             wire::refuse::Full(members) => Refusal::Full(members),
             wire::refuse::Unlisted(()) => Refusal::NotInRoster,
         }),
+        Which::NameReserved(()) => Body::RefuseName(NameFault::Reserved),
+        Which::RolledBack(()) => Body::RefuseName(NameFault::RolledBack),
+        Which::ConfirmRollback(()) => Body::ConfirmRollback,
         Which::Gossip(()) => Body::Gossip,
         Which::Mismatch(()) => Body::WrongId,
         Which::Digest(digest) => Body::Digest(digest),

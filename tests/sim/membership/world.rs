@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-use piccolo_gossip::{Action, Config, Event, Gossip, Keys, Me, Member, Start, State};
+use piccolo_gossip::{Action, Config, Event, Gossip, Keys, Me, Member, Roster, Start, State};
 use piccolo_schema::features;
 use piccolo_schema::ids::{ClusterId, NodeId};
 use piccolo_schema::limits::PROTOCOL;
@@ -166,10 +166,27 @@ impl World {
 
     /// Starts a new instance of a node with the given generation.
     pub fn start_in_generation(&mut self, index: usize, start: Start, generation: u64) {
+        let id = NodeId(self.rng.random());
+        self.start_instance(index, start, (id, generation), None);
+    }
+
+    /// Starts an instance with the given id and generation, which resumes from `roster`. It becomes
+    /// ready only when the test says so, as a real node needs a majority for that.
+    pub fn resume(&mut self, index: usize, instance: (NodeId, u64), roster: Roster) {
+        self.start_instance(index, JOIN_ONLY, instance, Some(roster));
+    }
+
+    fn start_instance(
+        &mut self,
+        index: usize,
+        start: Start,
+        (id, generation): (NodeId, u64),
+        roster: Option<Roster>,
+    ) {
         let node = &mut self.nodes[index];
         let me = Me {
             name: node.name.clone(),
-            id: NodeId(self.rng.random()),
+            id,
             generation,
             peer: node.advertised,
             client: node.address,
@@ -186,6 +203,9 @@ impl World {
         let gossip = Gossip::new(me, start, self.config.clone(), self.now, seed);
         let gossip = node.gossip.insert(gossip.expect("the case's configuration is valid"));
         gossip.set_keys(node.keys.clone());
+        if let Some(roster) = roster {
+            gossip.resume(roster, true, self.now);
+        }
         gossip.set_seeds(&node.seeds);
         node.events.clear();
         self.update_reachability(index);
@@ -447,7 +467,7 @@ impl World {
         self.in_flight.push(Reverse(packet));
     }
 
-    /// Handles all pending actions of a node. A node that enters a cluster is ready at once.
+    /// Handles all pending actions of a node. A new node that enters a cluster is ready at once.
     fn handle_actions(&mut self, index: usize) {
         loop {
             let node = &mut self.nodes[index];
@@ -457,7 +477,8 @@ impl World {
                 Action::Send { to, datagram } => self.send(index, to, &datagram),
                 Action::Resolve => gossip.set_seeds(&node.seeds),
                 Action::Event(event) => {
-                    if matches!(event, Event::Entered { .. }) {
+                    let has_resumed = gossip.me().features & features::KEPT_DIRECTORY != 0;
+                    if matches!(event, Event::Entered { .. }) && !has_resumed {
                         gossip.ready(self.now);
                     }
                     node.events.push(event);

@@ -28,7 +28,9 @@ impl Node {
     /// Why the node is not ready for its share of requests, if it is not.
     pub fn not_ready_because(&self) -> Option<String> {
         let Observed { unrouted, missing, stranded, .. } = self.shard_totals;
-        if !self.gossip.cluster().is_some() {
+        if let Some(reason) = self.own_refusal_reason() {
+            Some(reason)
+        } else if !self.gossip.cluster().is_some() {
             Some("no cluster found yet".into())
         } else if self.leave.is_requested {
             Some("leaving".into())
@@ -200,6 +202,7 @@ impl Node {
             .awaited_members_reason()
             .or_else(|| has_no_replies.then(|| advice::no_replies_warning(me.peer)))
             && !is_waiting
+            && self.gossip.own_refusal(now).is_none()
             && self.warning_state.should_warn_of_no_replies(now)
         {
             self.actions.push_back(NodeAction::Warn(warning));

@@ -59,6 +59,7 @@ impl Node {
         self.exclude_dead_from_majority(&members, now);
         self.update_user_voters(now);
         self.gossip.set_reachable_until(self.peer_reachability_deadlines());
+        self.allow_takeovers(now);
         if members != *self.members {
             self.members = Arc::new(members);
             self.actions.push_back(NodeAction::Control(Control::Members(self.members.clone())));

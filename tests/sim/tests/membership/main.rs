@@ -5,6 +5,7 @@ mod algorithm;
 mod between_clusters;
 mod bootstrap;
 mod cluster_conflicts;
+mod durable_voters;
 mod encryption;
 mod failure;
 mod figures;

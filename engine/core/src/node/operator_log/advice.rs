@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use piccolo_gossip::Gossip;
+use piccolo_gossip::{Gossip, NameFault, NameRefusal};
 use piccolo_schema::ids::ClusterId;
 use piccolo_text::plural::{count_phrase, names_phrase};
 
@@ -89,6 +89,24 @@ pub(crate) fn awaited_members_warning(names: &[String]) -> String {
          node, or remove it with `piccolo recover`",
         names_phrase(names, "is", "are")
     )
+}
+
+/// The warning that `node` is refused the name of a durable voter.
+pub(crate) fn name_refusal_warning(node: &str, refusal: &NameRefusal) -> String {
+    let name = &refusal.holder.name;
+    if refusal.fault == NameFault::RolledBack {
+        format!(
+            "{node} is refused, because its data directory is an old copy or a clone of that of \
+             {name}: start it on the current directory, on an empty one, or on a copy made by \
+             `piccolo backup --data-dir`"
+        )
+    } else {
+        format!(
+            "{node} waits for the name {name}, which belongs to another data directory, until \
+             every slot is served without that directory: start the missing members on their \
+             directories; only if those are lost, run `piccolo recover` on a remaining member"
+        )
+    }
 }
 
 /// The warning that this node was to leave permanently, but still holds `held` slots.

@@ -31,6 +31,9 @@ pub(crate) struct Warnings {
     /// Limits two warnings: that no member replies, and that slots wait for absent members.
     no_replies_limiter: LogLimiter,
     blocked_leave_limiter: LogLimiter,
+    name_refusal_limiter: LogLimiter,
+    /// How many refusals of names were last logged.
+    name_refusals_logged: usize,
 }
 
 impl Warnings {
@@ -44,6 +47,8 @@ impl Warnings {
             cluster_conflict_limiter: LogLimiter::default(),
             no_replies_limiter: LogLimiter::default(),
             blocked_leave_limiter: LogLimiter::default(),
+            name_refusal_limiter: LogLimiter::default(),
+            name_refusals_logged: 0,
         }
     }
 
@@ -74,7 +79,10 @@ impl Warnings {
         now: Moment,
         gossip: &Gossip,
     ) -> Option<String> {
-        if now < self.no_cluster_warning_at || gossip.cluster().is_some() {
+        if now < self.no_cluster_warning_at
+            || gossip.cluster().is_some()
+            || gossip.own_refusal(now).is_some()
+        {
             return None;
         }
         self.no_cluster_warning_at = now + NO_CLUSTER_WARNING_EVERY;
@@ -93,6 +101,16 @@ impl Warnings {
     /// Whether to warn that a member or a seed is in another cluster.
     pub(crate) fn should_warn_of_cluster_conflict(&mut self, now: Moment) -> bool {
         self.cluster_conflict_limiter.allow(now)
+    }
+
+    /// Whether to warn that `count` nodes are refused their names: at once if they became more.
+    pub(crate) fn should_warn_of_name_refusals(&mut self, now: Moment, count: usize) -> bool {
+        let is_due = count > 0
+            && (self.name_refusal_limiter.allow(now) || count > self.name_refusals_logged);
+        if is_due {
+            self.name_refusals_logged = count;
+        }
+        is_due
     }
 
     /// Whether to warn that a leave makes no progress.

@@ -1,0 +1,80 @@
+//! Name takeover: tells gossip which durable voters the cluster can do without, and the operator
+//! which nodes are refused their names.
+
+use std::time::Duration;
+
+use piccolo_gossip::{NameFault, NameRefusal};
+use piccolo_schema::ids::{NodeId, Slot};
+use piccolo_schema::time::Moment;
+
+use super::{Node, NodeAction, Observed, TICK_INTERVAL, advice};
+
+/// Time after which no report counts on a member that has gone silent: its leases have expired
+/// (0.9 s), the shards have counted their slots (0.35 s), and heartbeats have followed (0.5 s).
+const REPORT_DELAY_MAX: Duration = Duration::from_secs(2);
+
+/// A takeover that takes longer than this is logged.
+const TAKEOVER_WARNING_AFTER: Duration = Duration::from_secs(5);
+
+impl Node {
+    /// What to do about each node that is refused its name, which may be this one.
+    pub fn name_refusals(&self) -> Vec<String> {
+        self.describe_refusals(|_| true)
+    }
+
+    /// How many running nodes this node refuses, because of their data directories.
+    pub fn refused_node_count(&self, fault: NameFault) -> usize {
+        self.gossip.refused_nodes(self.last_tick).filter(|it| it.fault == fault).count()
+    }
+
+    /// Why the members refuse this node its name, unless it has been ready in spite of that.
+    pub(super) fn own_refusal_reason(&self) -> Option<String> {
+        let refusal = self.gossip.own_refusal(self.last_tick).filter(|_| !self.was_ready);
+        refusal.map(|refusal| advice::name_refusal_warning("this node", refusal))
+    }
+
+    /// Allows the takeovers that nodes wait for, if the cluster serves without the names' holders.
+    /// The permission expires, in case this process is paused.
+    pub(super) fn allow_takeovers(&mut self, now: Moment) {
+        let is_holder_silent = |refusal: &&NameRefusal| {
+            let answered_at = self.heartbeats.last_answered_send_time(refusal.holder.id);
+            now.since(refusal.since.max(answered_at.unwrap_or_default())) >= REPORT_DELAY_MAX
+        };
+        let waiting = self.gossip.refused_nodes(now).filter(is_holder_silent);
+        let holders = waiting.map(|refusal| refusal.holder.id);
+        let holders = holders.filter(|holder| self.are_all_slots_served_without(*holder)).collect();
+        self.gossip.allow_takeovers(holders, self.last_tick + 3 * TICK_INTERVAL);
+    }
+
+    /// Logs rolled-back directories at once, and takeovers that do not happen by themselves.
+    pub(super) fn warn_of_name_refusals(&mut self, now: Moment) {
+        let warnings = self.describe_refusals(|refusal| {
+            refusal.fault == NameFault::RolledBack
+                || now.since(refusal.since) >= TAKEOVER_WARNING_AFTER
+        });
+        if self.warning_state.should_warn_of_name_refusals(now, warnings.len()) {
+            self.actions.extend(warnings.into_iter().map(NodeAction::Warn));
+        }
+    }
+
+    fn describe_refusals(&self, is_wanted: impl Fn(&&NameRefusal) -> bool) -> Vec<String> {
+        let own = self.gossip.own_refusal(self.last_tick).filter(&is_wanted);
+        let own = own.map(|refusal| advice::name_refusal_warning("this node", refusal));
+        let others = self.gossip.refused_nodes(self.last_tick).filter(&is_wanted).map(|refusal| {
+            advice::name_refusal_warning(&format!("the node at {}", refusal.address), refusal)
+        });
+        own.into_iter().chain(others).collect()
+    }
+
+    /// Whether this node sees a quorum, and the other nodes that answer it lead every slot with a
+    /// majority of its voters. A slot in transfer can count twice, so none may be known to wait.
+    fn are_all_slots_served_without(&self, holder: NodeId) -> bool {
+        let is_current = |id| id != holder && (id == self.me() || self.has_recent_reply(id));
+        let reports = || self.reports().filter(|(id, _)| is_current(*id)).map(|(_, report)| report);
+        let Observed { unrouted, leaderless, .. } = self.shard_totals;
+        self.majority_tracker.sees_majority_now()
+            && unrouted + leaderless == 0
+            && reports().all(|report| report.stranded == 0 && !report.stalled)
+            && reports().map(|report| u32::from(report.led)).sum::<u32>() >= Slot::COUNT.into()
+    }
+}
