@@ -107,6 +107,9 @@ pub const DURABLE_VOTERS: u64 = 1 << 31;
 /// replicas, and its next instance there inherits its directory id.
 pub const STORES_VOTES: u64 = 1 << 32;
 
+/// The node reads user tables that list their voters, and stores its promises about users.
+pub const USER_VOTERS: u64 = 1 << 34;
+
 /// The feature bits that every node of this build has, whatever its settings and history.
 pub const SUPPORTED: u64 = DATABASES
     | SCRIPT_TEXTS
@@ -123,6 +126,7 @@ pub const SUPPORTED: u64 = DATABASES
     | RESERVED_VOTES
     | ENCRYPTED_GOSSIP
     | USERS
+    | USER_VOTERS
     | DUMP_FORMATS
     | EMPTY_SLOTS
     | EXTENDED_COMMANDS

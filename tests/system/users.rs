@@ -172,9 +172,18 @@ fn users_survive_a_crash_and_are_part_of_a_backup() {
 
 #[test]
 fn the_users_file_of_format_1_opens() {
-    let directory = folder("users-format-1");
-    fs::write(directory.join("users"), include_bytes!("../data/users-1")).unwrap();
-    let node = Node::start_single("users-format", &["--members-dir", directory.to_str().unwrap()]);
+    assert_opens("users-format-1", include_bytes!("../data/users-1"));
+}
+
+#[test]
+fn the_users_file_of_format_2_opens_in_another_cluster() {
+    assert_opens("users-format-2", include_bytes!("../data/users-2"));
+}
+
+fn assert_opens(name: &str, table: &[u8]) {
+    let directory = folder(&format!("{name}-files"));
+    fs::write(directory.join("users"), table).unwrap();
+    let node = Node::start_single(name, &["--members-dir", directory.to_str().unwrap()]);
     let mut user = connect_as(&node, "shop");
     call_ok(&mut user, "SET shop:1 v");
     assert_eq!(call_line(&mut user, "STRLEN other"), Reply::Integer(0));

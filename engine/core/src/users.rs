@@ -10,6 +10,8 @@ mod file_history;
 mod files;
 pub(crate) mod replica;
 mod table;
+mod vote;
+mod voter_config;
 mod voters;
 
 use std::sync::atomic::Ordering::{Acquire, Release};
@@ -24,7 +26,8 @@ pub(crate) use change::{Change, Origin};
 pub use files::{AclFileRequest, UserFiles};
 use replica::Replica;
 pub use table::{DecodeError, TABLE_BYTES_MAX, UserTable};
-pub(crate) use voters::Voters;
+pub use vote::Vote;
+pub(crate) use voters::{MemberView, Presence, Voters};
 
 /// The users of one node, shared by its threads.
 #[derive(Debug)]
@@ -101,12 +104,13 @@ impl SharedUsers {
     pub(crate) fn with_replica<R>(&self, call: impl FnOnce(&mut Replica) -> R) -> R {
         let mut replica = lock(&self.replica);
         let (table, had_members) = (replica.table.clone(), replica.has_members());
+        let vote = replica.vote();
         let result = call(&mut replica);
         let has_new_table = !Arc::ptr_eq(&table, &replica.table);
         if has_new_table || had_members != replica.has_members() {
             self.generation.fetch_add(1, Release);
         }
-        if has_new_table || !replica.acl_file_requests.is_empty() {
+        if has_new_table || vote != replica.vote() || !replica.acl_file_requests.is_empty() {
             self.files.get().inspect(|files| (files.wake)());
         }
         self.confirmed_until.store(replica.confirmed_until.0, Release);

@@ -12,7 +12,7 @@ use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use piccolo_command::acl::audit::AuditEvent;
-use piccolo_core::users::{SharedUsers, TABLE_BYTES_MAX, UserFiles, UserTable};
+use piccolo_core::users::{SharedUsers, TABLE_BYTES_MAX, UserFiles, UserTable, Vote};
 use piccolo_program::audit;
 
 use super::error::ServeError;
@@ -21,6 +21,8 @@ use super::wal_fsync::sync_directory;
 
 /// The two copies of the user table in a node's directory.
 const TABLE_FILE_NAMES: [&str; 2] = ["users", "users.copy"];
+/// The node's vote. It has no copy: a node that loses it becomes a new voter.
+const VOTE_FILE_NAME: &str = "users.vote";
 /// The longest file that is read. A table has more than its rules.
 const FILE_BYTES_MAX: u64 = 2 * TABLE_BYTES_MAX as u64;
 /// How often the thread retries a failed write, and looks for deleted files.
@@ -43,6 +45,9 @@ pub(super) fn start(
     if let Some(directory) = directory {
         let failed = |error| ServeError::TokenFile(format!("{}: {error}", directory.display()));
         users.restore(read_table(directory).map_err(failed)?.unwrap_or_default());
+        users.restore_vote(
+            read(&directory.join(VOTE_FILE_NAME)).ok().and_then(|it| Vote::decode(&it)),
+        );
     }
     if let Some(path) = acl_file {
         let load = |text: Vec<u8>| users.load_at_startup(&text).map_err(io::Error::other);
@@ -117,7 +122,8 @@ impl FileWriter {
         let (mut is_first, mut is_failing) = (true, false);
         loop {
             let is_last = self.must_stop.load(Acquire);
-            let error = self.store_table(std::mem::take(&mut is_first)).err();
+            let stored = self.store_table(std::mem::take(&mut is_first));
+            let error = stored.and_then(|()| self.store_vote()).err();
             if let Some(error) = error.as_ref().filter(|_| !is_failing) {
                 tracing::warn!("cannot store the users in {}: {error}", self.directory.display());
             }
@@ -140,6 +146,14 @@ impl FileWriter {
         let table = self.users.table_to_store().filter(|(_, is_stored)| !is_stored || is_lost());
         let Some((table, _)) = table else { return Ok(()) };
         write_table(&self.directory, &table).map(|()| self.users.on_stored(&table))
+    }
+
+    /// Writes the vote if it has changed, or if its file was deleted.
+    fn store_vote(&self) -> io::Result<()> {
+        let path = self.directory.join(VOTE_FILE_NAME);
+        let vote = self.users.vote_to_store().filter(|(_, is_stored)| !is_stored || !path.exists());
+        let Some((vote, _)) = vote else { return Ok(()) };
+        replace(&path, &vote.encode()).map(|()| self.users.on_vote_stored(vote))
     }
 
     /// Writes the ACL file, or reads and returns it.

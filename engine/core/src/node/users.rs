@@ -1,15 +1,16 @@
 //! Connects the [users](crate::users) to the membership.
 
 use std::sync::Arc;
+use std::time::Duration;
 
-use piccolo_gossip::Member;
-use piccolo_schema::features::{HAS_USER_TABLE, USERS};
+use piccolo_gossip::{Member, State};
+use piccolo_schema::features::{HAS_USER_TABLE, USER_VOTERS, USERS};
 use piccolo_schema::ids::Slot;
 use piccolo_schema::time::Moment;
 
 use super::Node;
 use crate::users::replica::Replica;
-use crate::users::{SharedUsers, Voters};
+use crate::users::{MemberView, Presence, SharedUsers, Voters};
 
 /// The node's users, and what it has last told them.
 #[derive(Debug)]
@@ -43,8 +44,8 @@ impl Node {
         }
     }
 
-    /// A member that has stopped does not vote, so after an outage any one member may have the only
-    /// current table. Slots get leaders only once every member is back, so the users wait for that.
+    /// The other members may change the users without those that have stopped without keys on disk.
+    /// After an outage, such members learn of a leader only from the others, so the users wait too.
     pub(super) fn connect_users_once_routed(&mut self, now: Moment, unrouted_slot_count: u64) {
         if let Some(NodeUsers { voters: voters @ None, .. }) = &mut self.users
             && unrouted_slot_count < u64::from(Slot::COUNT)
@@ -63,18 +64,37 @@ impl Node {
         let is_restarting =
             |it: &Member| it.has_stopped() && now.since(it.since) < self.config.down_grace;
         let mut expected = self.gossip.members().filter(|it| counts(it) || is_restarting(it));
+        let with_users = || self.gossip.members().filter(|it| it.features & USERS != 0);
+        let view = |it: &Member| (it.name.clone(), member_view(it, now, self.config.down_grace));
+        let mut holders =
+            with_users().filter(|it| counts(it) || it.has_disk() && it.may_hold_data());
         let voters = Voters {
             me,
             own_name: self.gossip.me().name.clone(),
-            lacks_second_voter: self.members.has_three && voting().count() < 2,
+            has_three: self.members.has_three,
+            members: with_users().map(view).collect(),
             nodes: voting().map(|member| member.id).collect(),
-            dead: voting().filter(|it| !it.state.is_live()).map(|member| member.id).collect(),
+            dead: with_users().filter(|it| !it.state.is_live()).map(|member| member.id).collect(),
             has_old_member: expected.any(|member| member.features & USERS == 0),
-            has_table: voting().any(|it| it.id != me && it.features & HAS_USER_TABLE != 0),
+            has_table: holders.any(|it| it.id != me && it.features & HAS_USER_TABLE != 0),
         };
         if users.voters.as_ref() != Some(&voters) {
             users.shared.with_replica(|replica| replica.set_voters(voters.clone(), now));
             users.voters = Some(voters);
         }
     }
+}
+
+fn member_view(member: &Member, now: Moment, grace: Duration) -> MemberView {
+    let is_overdue = !member.state.is_live() && now.since(member.since) >= grace;
+    let has_disk = member.has_disk();
+    let presence = match member.state {
+        State::Left if member.has_stopped() && (has_disk || !is_overdue) => Presence::Stopped,
+        State::Left => Presence::Departed,
+        State::Dead if member.is_known_only_from_roster() => Presence::Unheard,
+        State::Dead => Presence::Dead,
+        _ => Presence::Live,
+    };
+    let lists_voters = member.features & USER_VOTERS != 0;
+    MemberView { id: member.id, presence, is_overdue, has_disk, lists_voters }
 }

@@ -40,6 +40,8 @@ pub(crate) enum Change {
     /// Remembers the file that ACL SAVE is about to write. Otherwise the node would load that file
     /// at its next start, and undo all later changes.
     Save(Vec<u8>),
+    /// Changes no user, so that the new table only updates the voters.
+    Voters,
 }
 
 /// Shows no password.
@@ -76,6 +78,7 @@ impl Change {
                 table.files.record(file.digest, Source::Node(node.to_owned()));
             }
             Self::Save(text) => table.files.record(file::digest(text), Source::Saved),
+            Self::Voters => {}
         }
         table.check_size().map(|()| None).map_err(|why| format!("ERR {why}"))
     }
@@ -87,6 +90,9 @@ impl Change {
 
     /// Writes the change to the audit log. It has no origin if the node makes it at startup.
     pub(super) fn record(&self, audit: &Audit, origin: Option<&Origin>) {
+        if matches!(self, Self::Voters) {
+            return;
+        }
         let (name, detail) = self.audit_event();
         let user = origin.map_or(&[][..], |it| &it.user);
         audit.record(name, Actor { user, address: origin.map(|it| it.address) }, &detail);
@@ -103,6 +109,7 @@ impl Change {
                 ("acl-load", file.users.iter().map(User::name).collect())
             }
             Self::Save(_) => ("acl-save", Vec::new()),
+            Self::Voters => ("voters", Vec::new()),
         };
         (name, words.join(&b' '))
     }

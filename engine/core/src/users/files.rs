@@ -1,5 +1,5 @@
-//! What the file thread does for the users: it stores the table in the node's directory, and reads
-//! and writes the ACL file.
+//! What the file thread does for the users: it stores the table and the vote in the node's
+//! directory, and reads and writes the ACL file.
 
 use std::fmt;
 use std::sync::Arc;
@@ -7,7 +7,7 @@ use std::sync::Arc;
 use piccolo_command::acl::RuleDefaults;
 use piccolo_command::acl::file;
 
-use super::{Change, Origin, SharedUsers, UserTable, lock};
+use super::{Change, Origin, SharedUsers, UserTable, Vote, lock};
 
 const NO_ACL_FILE_ERROR: &str = "ERR This Redis instance is not configured to use an ACL file. \
     Start the node with --aclfile. A node with a directory stores its users there anyway.";
@@ -62,6 +62,12 @@ impl SharedUsers {
         self.with_replica(|replica| replica.restore(table));
     }
 
+    /// Sets the vote that the node's directory has, after [`Self::restore`]. From now on, the node's
+    /// promises count only after [`Self::on_vote_stored`].
+    pub fn restore_vote(&self, vote: Option<Vote>) {
+        self.with_replica(|replica| replica.restore_vote(vote));
+    }
+
     /// Sets the `text` of `--aclfile`, after [`Self::restore`]. The node loads it into the cluster
     /// if it is new or edited. An empty file awaits ACL SAVE or was truncated, and changes nothing.
     ///
@@ -89,6 +95,17 @@ impl SharedUsers {
     /// Reports that `table` is durable.
     pub fn on_stored(&self, table: &UserTable) {
         lock(&self.replica).stored_version = Some(table.version());
+    }
+
+    /// The vote that belongs in the node's directory, if any, and whether it is stored already.
+    pub fn vote_to_store(&self) -> Option<(Vote, bool)> {
+        let replica = lock(&self.replica);
+        replica.vote().map(|vote| (vote, replica.stored_vote == Some(vote)))
+    }
+
+    /// Reports that `vote` is durable.
+    pub fn on_vote_stored(&self, vote: Vote) {
+        lock(&self.replica).stored_vote = Some(vote);
     }
 
     /// The oldest request for the ACL file.

@@ -1,10 +1,12 @@
 //! One node's replica of the user table.
 //!
-//! The replica polls its peers, adopts any newer table, and holds a lease while a majority has
+//! The replica polls its peers, adopts any newer table, and holds a lease while a [quorum] has
 //! recently had nothing newer. The same messages carry the ballots of its [proposer].
 
 mod message;
 mod proposer;
+mod quorum;
+mod reconfiguration;
 #[cfg(test)]
 mod tests;
 
@@ -19,11 +21,14 @@ use piccolo_schema::time::Moment;
 
 use super::files::AclFileRequest;
 use super::table::{UserTable, Version};
-use super::voters::Voters;
+use super::vote::Vote;
+use super::voter_config::VoterId;
+use super::voters::{Presence, Voters};
 use crate::lease_grants::LEASE;
-pub(crate) use message::USERS_MESSAGE_PREFIX;
+pub(crate) use message::is_users_message;
 use message::{Message, Progress};
 use proposer::Proposer;
+use reconfiguration::Reconfiguration;
 
 /// The time between two polls of a peer. Four fit into a lease.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -33,7 +38,7 @@ const DURABILITY_POLL_INTERVAL: Duration = Duration::from_millis(2);
 const OLD_MEMBER_WARNING: &str = "a member runs a release without users, and serves all keys to \
     any client with its --requirepass: upgrade or stop that member";
 
-/// What a replica knows of another voter.
+/// What a replica knows of another member.
 #[derive(Debug, Default)]
 struct Peer {
     progress: Progress,
@@ -42,6 +47,9 @@ struct Peer {
     next_poll_at: Moment,
     /// The next request carries the table, which this node has just changed.
     needs_table: bool,
+    /// From an answer that reported no newer table.
+    voter_id: Option<VoterId>,
+    lists_voters: bool,
 }
 
 /// The state machine that replicates the users.
@@ -52,6 +60,10 @@ pub(crate) struct Replica {
     pub(super) confirmed_until: Moment,
     /// The version in the node's directory; `None` without a directory.
     pub(super) stored_version: Option<Version>,
+    /// The vote in the node's directory.
+    pub(super) stored_vote: Option<Vote>,
+    /// The node has a directory for its vote.
+    stores_vote: bool,
     /// Lines for the server log.
     pub(crate) warnings: Vec<String>,
     /// The work for the file thread.
@@ -65,6 +77,7 @@ pub(crate) struct Replica {
     awaits_all_voters_until: Moment,
     peers: BTreeMap<NodeId, Peer>,
     proposer: Proposer,
+    reconfiguration: Reconfiguration,
 }
 
 impl Replica {
@@ -73,6 +86,8 @@ impl Replica {
             table: Arc::default(),
             confirmed_until: Moment::NEVER,
             stored_version: None,
+            stored_vote: None,
+            stores_vote: false,
             warnings: Vec::new(),
             acl_file_requests: VecDeque::new(),
             awaits_all_voters_until: Moment(0),
@@ -81,12 +96,30 @@ impl Replica {
             awaits_members: false,
             peers: BTreeMap::new(),
             proposer: Proposer::new(audit),
+            reconfiguration: Reconfiguration::default(),
         }
     }
 
     pub(super) fn restore(&mut self, table: UserTable) {
         (self.promised, self.stored_version) = (table.version(), Some(table.version()));
         self.table = table.into();
+    }
+
+    /// Call this after [`Self::restore`]. Without a valid vote, the node becomes a new voter.
+    pub(super) fn restore_vote(&mut self, vote: Option<Vote>) {
+        self.stores_vote = true;
+        self.stored_vote = vote.filter(|vote| vote.accepted <= self.table.version());
+        self.promised = self.promised.max(self.own_progress().durable_promise);
+    }
+
+    /// The vote that belongs in the node's directory, if any.
+    pub(super) fn vote(&self) -> Option<Vote> {
+        let is_needed = self.stores_vote
+            && self.promised > Version::default()
+            && self.voters.me.is_some()
+            && (self.table.config.is_some() || self.voters.can_be_listed());
+        let voter = self.stored_vote.map_or(VoterId(self.voters.me), |vote| vote.voter);
+        is_needed.then(|| Vote { voter, promised: self.promised, accepted: self.durable_version() })
     }
 
     /// Withholds the lease until [`Self::set_voters`].
@@ -108,8 +141,14 @@ impl Replica {
         if voters.has_old_member && !self.voters.has_old_member && self.table.is_replicated() {
             self.warnings.push(OLD_MEMBER_WARNING.to_owned());
         }
-        let others = voters.nodes.iter().filter(|node| **node != voters.me);
-        self.peers = others.map(|it| (*it, self.peers.remove(it).unwrap_or_default())).collect();
+        let others = voters.members.values().filter(|it| {
+            it.id != voters.me && !matches!(it.presence, Presence::Stopped | Presence::Departed)
+        });
+        let peers = others.map(|it| {
+            let known = self.peers.remove(&it.id).unwrap_or_default();
+            (it.id, Peer { lists_voters: it.lists_voters, ..known })
+        });
+        self.peers = peers.collect();
         (self.voters, self.awaits_members) = (voters, false);
         self.renew_lease(now);
     }
@@ -139,12 +178,14 @@ impl Replica {
             return Vec::new();
         }
         let (from, progress) = (self.voters.me, self.own_progress());
+        let voter_id = self.voter_id_of(from, now);
         let mut requests = Vec::new();
         for (node, peer) in &mut self.peers {
             if peer.next_poll_at <= now && can_reach(*node) {
                 peer.next_poll_at = now + POLL_INTERVAL;
                 let table = std::mem::take(&mut peer.needs_table).then(|| self.table.encoded());
-                let message = Message { from, progress, table: table.unwrap_or_default() };
+                let (table, is_long) = (table.unwrap_or_default(), peer.lists_voters);
+                let message = Message { from, progress, table, voter_id, is_long };
                 requests.push((*node, message.encode()));
             }
         }
@@ -161,18 +202,23 @@ impl Replica {
         }
         self.renew_lease(now);
         let table = if theirs < ours { self.table.encoded() } else { &[] };
-        Some(Message { from: self.voters.me, progress: self.own_progress(), table }.encode())
+        // This node may decide without an instance that it does not know, so it gives that no vote.
+        let is_known = self.voters.members.values().any(|it| it.id == request.from);
+        let from = if is_known { self.voters.me } else { NodeId::NONE };
+        let (progress, voter_id) = (self.own_progress(), self.voter_id_of(self.voters.me, now));
+        Some(Message { from, progress, table, voter_id, is_long: request.is_long }.encode())
     }
 
     /// Handles the answer to a request that was sent at `sent_at`.
     pub(crate) fn on_answer(&mut self, answer: &Args<'_>, sent_at: Moment, now: Moment) {
         let Some(answer) = Message::decode(answer) else { return };
         self.merge(&answer);
-        let Some(peer) = self.peers.get_mut(&answer.from) else { return };
+        let Some(peer) = self.peers.get_mut(&answer.from) else { return self.renew_lease(now) };
         if answer.progress.version <= self.table.version() {
             peer.confirmed_until = peer.confirmed_until.max(sent_at + LEASE);
+            peer.voter_id = peer.voter_id.or(answer.voter_id);
         }
-        if self.proposer.awaits_durability_beyond(peer.progress.durable) {
+        if self.proposer.awaits_disk_of(peer.progress) {
             peer.next_poll_at = peer.next_poll_at.min(now + DURABILITY_POLL_INTERVAL);
         }
         self.renew_lease(now);
@@ -193,13 +239,18 @@ impl Replica {
     }
 
     fn renew_lease(&mut self, now: Moment) {
+        self.track_unknown_voters(now);
         self.confirmed_until = if self.awaits_members || self.awaits_first_answers(now) {
             Moment(0)
         } else if self.table.is_replicated() {
-            let of = |node| self.peers.get(&node).map_or(Moment::NEVER, |it| it.confirmed_until);
+            let of = |node| self.confirmation_by(node);
             // A new voter has not answered yet, which is no reason to end the current lease.
             let current = self.confirmed_until.min(now + LEASE);
-            self.voters.majority_value(of).unwrap_or(Moment::NEVER).max(current)
+            current.max(match &self.table.config {
+                Some(config) => self.quorum_value(config, now, of),
+                None if self.awaits_unheard_member() => Moment(0),
+                None => self.voters.majority_value(of).unwrap_or(Moment::NEVER),
+            })
         } else if self.has_cluster_users() {
             Moment(0)
         } else {
@@ -207,22 +258,41 @@ impl Replica {
         };
     }
 
-    /// After an outage, the member that has stopped last may have the only current table.
+    /// Until when `node` has confirmed that it has no newer table.
+    fn confirmation_by(&self, node: NodeId) -> Moment {
+        let of_others = || self.peers.get(&node).map_or(Moment(0), |peer| peer.confirmed_until);
+        if node == self.voters.me { Moment::NEVER } else { of_others() }
+    }
+
+    /// If the table lists no voters, the member that has stopped last may have the only current one.
+    fn awaits_unheard_member(&self) -> bool {
+        self.confirmed_until == Moment(0)
+            && self
+                .voters
+                .members
+                .values()
+                .any(|it| it.has_disk && it.presence == Presence::Unheard)
+    }
+
+    /// A node that starts first hears all live members, of which one may have the only current table.
     fn awaits_first_answers(&self, now: Moment) -> bool {
         let mut live = self.peers.iter().filter(|(node, _)| !self.voters.dead.contains(node));
         now < self.awaits_all_voters_until
             && self.confirmed_until == Moment(0)
-            && self.table.is_replicated()
+            && self.has_cluster_users()
             && live.any(|(_, peer)| peer.confirmed_until == Moment(0))
     }
 
     fn own_progress(&self) -> Progress {
         let (version, durable) = (self.table.version(), self.durable_version());
-        Progress { promised: self.promised, version, durable }
+        let stored_promise = self.stored_vote.map(|vote| vote.promised).unwrap_or_default();
+        let durable_promise = if self.stores_vote { stored_promise } else { self.promised };
+        Progress { promised: self.promised, version, durable, durable_promise }
     }
 
     fn progress_of(&self, voter: NodeId) -> Progress {
-        self.peers.get(&voter).map_or_else(|| self.own_progress(), |peer| peer.progress)
+        let of_others = || self.peers.get(&voter).map(|peer| peer.progress).unwrap_or_default();
+        if voter == self.voters.me { self.own_progress() } else { of_others() }
     }
 
     /// Makes a request to every peer due.

@@ -8,6 +8,7 @@ use piccolo_command::acl::{DEFAULT_USER, Sha256, User};
 use piccolo_schema::ids::NodeId;
 
 use super::file_history::{FileHistory, Source};
+use super::voter_config::{VoterConfig, VoterId};
 
 /// The most bytes of rules in a table. Every change sends all of them to every node.
 pub const TABLE_BYTES_MAX: usize = 4 << 20;
@@ -17,6 +18,7 @@ const HISTORY_ENTRIES_MAX: usize = 256;
 
 const FORMAT_NAME: &[u8] = b"piccolo-users ";
 const FORMAT_LINE: &[u8] = b"piccolo-users 1\n";
+const FORMAT_LINE_WITH_VOTERS: &[u8] = b"piccolo-users 2\n";
 /// The length of the last line: a SHA-256 of all others.
 const CHECKSUM_LINE_BYTES: usize = 65;
 
@@ -69,6 +71,8 @@ pub struct UserTable {
     /// whether an earlier attempt has taken effect.
     pub(super) history: Vec<Version>,
     pub(super) files: FileHistory,
+    /// `None` while some member's version lists no voters, or the cluster never had two members.
+    pub(super) config: Option<VoterConfig>,
     /// Computed when first needed, after the last edit.
     encoded: OnceLock<Vec<u8>>,
     entries: BTreeMap<Arc<[u8]>, Arc<Entry>>,
@@ -77,7 +81,7 @@ pub struct UserTable {
 impl Default for UserTable {
     fn default() -> Self {
         let (history, files, encoded, entries) = Default::default();
-        let mut table = Self { history, files, encoded, entries };
+        let mut table = Self { history, files, config: None, encoded, entries };
         table.put(User::initial_default());
         table
     }
@@ -119,7 +123,7 @@ impl UserTable {
         history.retain(|earlier| earlier.proposer != version.proposer);
         push_bounded(&mut history, version, |_| true);
         let (files, entries) = (self.files.clone(), self.entries.clone());
-        Self { history, files, entries, encoded: OnceLock::new() }
+        Self { history, files, config: self.config.clone(), entries, encoded: OnceLock::new() }
     }
 
     /// Adds or replaces a user.
@@ -147,7 +151,11 @@ impl UserTable {
     }
 
     fn encode(&self) -> Vec<u8> {
-        let mut text = FORMAT_LINE.to_vec();
+        let mut text =
+            if self.config.is_some() { FORMAT_LINE_WITH_VOTERS } else { FORMAT_LINE }.to_vec();
+        if let Some(config) = &self.config {
+            config.encode(&mut text);
+        }
         for version in &self.history {
             text.extend(format!("version {version}\n").bytes());
         }
@@ -164,8 +172,7 @@ impl UserTable {
             text.extend_from_slice(&entry.encoded_user);
             text.push(b'\n');
         }
-        text.extend(format!("{}\n", Sha256::of(&text)).bytes());
-        text
+        append_checksum(text)
     }
 
     /// The inverse of [`Self::encoded`]. Users that are the same in `known` are not parsed again.
@@ -174,13 +181,12 @@ impl UserTable {
     ///
     /// The bytes are damaged, or from a later version.
     pub fn decode(bytes: &[u8], known: &Self) -> Result<Self, DecodeError> {
-        let (text, checksum) = bytes.split_at(bytes.len().saturating_sub(CHECKSUM_LINE_BYTES));
-        let is_intact = Sha256::parse(checksum.trim_ascii_end()) == Some(Sha256::of(text));
-        if !is_intact || !text.starts_with(FORMAT_NAME) {
-            return Err(DecodeError::Damaged);
-        }
-        let lines = text.strip_prefix(FORMAT_LINE).ok_or(DecodeError::Newer)?;
-        let mut table = Self::default();
+        let text = strip_checksum(bytes).filter(|text| text.starts_with(FORMAT_NAME));
+        let text = text.ok_or(DecodeError::Damaged)?;
+        let with_voters = text.strip_prefix(FORMAT_LINE_WITH_VOTERS);
+        let lines = with_voters.or(text.strip_prefix(FORMAT_LINE)).ok_or(DecodeError::Newer)?;
+        let mut table =
+            Self { config: with_voters.map(|_| VoterConfig::default()), ..Self::default() };
         for line in lines.trim_ascii_end().split(|byte| *byte == b'\n') {
             table.decode_line(line, known).ok_or(DecodeError::Newer)?;
         }
@@ -192,6 +198,13 @@ impl UserTable {
         let (first, rest) = split_word(fields)?;
         match keyword {
             b"version" => self.history.push(Version::parse(fields)?),
+            b"voter" | b"former-voter" => {
+                let VoterConfig { current, former, .. } = self.config.as_mut()?;
+                let list = if keyword == b"voter" { current } else { former };
+                let name = str::from_utf8(rest).ok()?.to_owned();
+                list.insert(name, VoterId(NodeId(parse_number(first)?)));
+            }
+            b"needs" if fields == b"all members" => self.config.as_mut()?.is_first = true,
             b"file" | b"node" => {
                 let source = match (keyword, rest) {
                     (b"node", name) => Source::Node(str::from_utf8(name).ok()?.to_owned()),
@@ -214,6 +227,17 @@ impl UserTable {
         }
         Some(())
     }
+}
+
+pub(super) fn append_checksum(mut text: Vec<u8>) -> Vec<u8> {
+    text.extend(format!("{}\n", Sha256::of(&text)).bytes());
+    text
+}
+
+/// The lines before the checksum, if they match it.
+pub(super) fn strip_checksum(bytes: &[u8]) -> Option<&[u8]> {
+    let (text, checksum) = bytes.split_at(bytes.len().saturating_sub(CHECKSUM_LINE_BYTES));
+    (Sha256::parse(checksum.trim_ascii_end()) == Some(Sha256::of(text))).then_some(text)
 }
 
 pub(super) fn parse_number<T: std::str::FromStr>(text: &[u8]) -> Option<T> {

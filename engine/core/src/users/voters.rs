@@ -1,19 +1,59 @@
-//! The members that vote on changes of users, and what counts as their majority.
+//! The members that can vote on changes of users, as gossip reports them.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use piccolo_schema::ids::NodeId;
+
+/// Whether a member runs, or may run again.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Presence {
+    Live,
+    Dead,
+    /// It is known only from the roster: no running member has heard from it since an outage.
+    Unheard,
+    /// It has stopped for a restart.
+    Stopped,
+    /// It has left, was removed, or has stayed stopped without keys on disk.
+    Departed,
+}
+
+/// A member whose version has users.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct MemberView {
+    pub(crate) id: NodeId,
+    pub(crate) presence: Presence,
+    /// It has been absent for the whole grace period.
+    pub(crate) is_overdue: bool,
+    /// It has a data directory, so it can lead slots after a restart without all other members.
+    pub(crate) has_disk: bool,
+    /// Its version reads tables that list their voters.
+    pub(crate) lists_voters: bool,
+}
+
+impl MemberView {
+    /// Whether it may serve clients behind a partition, now or after a restart.
+    pub(super) fn may_serve(&self) -> bool {
+        match self.presence {
+            Presence::Live | Presence::Dead | Presence::Unheard => true,
+            Presence::Stopped => self.has_disk,
+            Presence::Departed => false,
+        }
+    }
+}
 
 /// What the replication of users needs to know of the membership.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(crate) struct Voters {
     pub(crate) me: NodeId,
     pub(crate) own_name: String,
-    /// All other members of three or more have stopped. Like a write, a change needs a second node.
-    pub(crate) lacks_second_voter: bool,
-    /// The members that support users and count toward the majority, sorted by name.
+    /// The cluster has three members or more. Like a write, a change then needs a second node.
+    pub(crate) has_three: bool,
+    /// The members by name, including this node.
+    pub(crate) members: BTreeMap<String, MemberView>,
+    /// The members that count toward the membership's majority, sorted by name. They are the voters
+    /// of a table that lists none.
     pub(crate) nodes: Vec<NodeId>,
-    /// The voters that gossip has declared dead.
+    /// The members that are not live.
     pub(crate) dead: BTreeSet<NodeId>,
     /// Some member's version has no users.
     pub(crate) has_old_member: bool,
@@ -22,20 +62,38 @@ pub(crate) struct Voters {
 }
 
 impl Voters {
-    /// The greatest value that a majority has reached; `None` without voters. As elsewhere in the
-    /// membership, exactly half is a majority if it includes the lowest name.
+    /// Whether a table may begin to list its voters. A single node keeps the older format.
+    pub(super) fn can_be_listed(&self) -> bool {
+        let expected = self
+            .members
+            .values()
+            .filter(|it| it.presence != Presence::Departed && (it.has_disk || !it.is_overdue));
+        expected.clone().all(|it| it.lists_voters) && expected.count() > 1
+    }
+
+    /// The members that must store the first list of voters.
+    pub(super) fn first_voters(&self) -> impl Iterator<Item = NodeId> {
+        let with_disk = self.members.values().filter(|it| it.has_disk && it.may_serve());
+        self.nodes.iter().copied().chain(with_disk.map(|it| it.id))
+    }
+
+    /// The greatest value that a majority of `nodes` has reached.
     pub(super) fn majority_value<T: Ord + Copy>(&self, of: impl Fn(NodeId) -> T) -> Option<T> {
-        let mut values: Vec<T> = self.nodes.iter().map(|node| of(*node)).collect();
-        let of_lowest_name = *values.first()?;
-        values.sort_unstable();
-        let (of_more_than_half, of_half) =
-            (values[(values.len() - 1) / 2], values[values.len() / 2]);
-        Some(of_more_than_half.max(of_half.min(of_lowest_name)))
+        majority_value(self.nodes.iter().map(|node| of(*node)).collect())
     }
 
     pub(super) fn is_majority(&self, includes: impl Fn(NodeId) -> bool) -> bool {
         self.majority_value(includes).unwrap_or(true)
     }
+}
+
+/// The greatest of `values`, which are in the order of the voters' names, that a majority has
+/// reached. As in the membership, exactly half is a majority if it includes the lowest name.
+pub(super) fn majority_value<T: Ord + Copy>(mut values: Vec<T>) -> Option<T> {
+    let of_lowest_name = *values.first()?;
+    values.sort_unstable();
+    let (of_more_than_half, of_half) = (values[(values.len() - 1) / 2], values[values.len() / 2]);
+    Some(of_more_than_half.max(of_half.min(of_lowest_name)))
 }
 
 #[cfg(test)]

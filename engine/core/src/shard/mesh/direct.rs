@@ -21,7 +21,7 @@
 //! | `LOCATE client` | 1 plus the shard's index if it has the client, else 0 |
 //! | `INVALIDATE client keys` | 1 if the shard has the client, else 0 |
 //! | `EVENTS time node classes` | [`READY`]; sets `notify-keyspace-events` |
-//! | `USERS node promised version durable table` | the receiver's own `USERS` message |
+//! | `USERS node promised version durable table ...` | the receiver's own `USERS` message |
 //! | `LIBRARIES kind ...` | none; a [message](piccolo_command::function::Message) about a lease |
 //! | `ACTIVITY [report]` | none; without a report, asks the node to send its own |
 //!

@@ -32,7 +32,7 @@ use crate::shard::mesh::work::{
 use crate::shard::task::{FLUSH_ALL_REQUEST, FLUSH_DATABASE_REQUEST};
 use crate::shard::transport::ConnectionId;
 use crate::stats::activity::report;
-use crate::users::replica::USERS_MESSAGE_PREFIX;
+use crate::users::replica::is_users_message;
 use waiters::AwaitedKey;
 pub(super) use waiters::Waiters;
 
@@ -281,7 +281,7 @@ impl Slots {
         if report::is_message(work.body) {
             return env.context.on_activity_message(source.node, work.body);
         }
-        if work.body.starts_with(USERS_MESSAGE_PREFIX) {
+        if is_users_message(work.body) {
             env.context.users.is_active = true;
             let body = work.body.to_vec();
             return self.user_requests.push(ClientsRequest { source, requester, body });

@@ -1,13 +1,20 @@
 //! The one message by which nodes replicate users. A request and its answer have the same form:
-//! `USERS node promised version durable table`.
+//! `USERS node promised version durable table`. Between nodes that list voters, `durable-promise
+//! voter-id` follows.
 
 use piccolo_resp::{Args, Reply};
 use piccolo_schema::ids::NodeId;
 
 use crate::users::table::{Version, parse_number};
+use crate::users::voter_config::VoterId;
 
-/// The start of every encoded message.
-pub(crate) const USERS_MESSAGE_PREFIX: &[u8] = b"*6\r\n$5\r\nUSERS\r\n";
+const SHORT_PREFIX: &[u8] = b"*6\r\n$5\r\nUSERS\r\n";
+const LONG_PREFIX: &[u8] = b"*8\r\n$5\r\nUSERS\r\n";
+
+/// Whether a direct request is about users.
+pub(crate) fn is_users_message(body: &[u8]) -> bool {
+    body.starts_with(LONG_PREFIX) || body.starts_with(SHORT_PREFIX)
+}
 
 /// How far a node has got. No field ever decreases.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -18,6 +25,8 @@ pub(super) struct Progress {
     pub(super) version: Version,
     /// The version in its directory; without a directory, the version of its table.
     pub(super) durable: Version,
+    /// The ballot in its directory; without a directory, `promised`.
+    pub(super) durable_promise: Version,
 }
 
 impl Progress {
@@ -26,6 +35,7 @@ impl Progress {
         self.promised = self.promised.max(other.promised);
         self.version = self.version.max(other.version);
         self.durable = self.durable.max(other.durable);
+        self.durable_promise = self.durable_promise.max(other.durable_promise);
     }
 }
 
@@ -36,18 +46,27 @@ pub(super) struct Message<'a> {
     pub(super) progress: Progress,
     /// The node's encoded table; empty unless the receiver lacks it.
     pub(super) table: &'a [u8],
+    /// `None` while the node does not vote yet.
+    pub(super) voter_id: Option<VoterId>,
+    /// The message has the fields that release 0.3.0 lacks.
+    pub(super) is_long: bool,
 }
 
 impl<'a> Message<'a> {
     pub(super) fn encode(&self) -> Vec<u8> {
-        let (mut bytes, Progress { promised, version, durable }) = (Vec::new(), self.progress);
+        let Progress { promised, version, durable, durable_promise } = self.progress;
+        let mut bytes = Vec::new();
         let mut words = Reply::new(&mut bytes, false);
-        words.raw(USERS_MESSAGE_PREFIX);
+        words.raw(if self.is_long { LONG_PREFIX } else { SHORT_PREFIX });
         words.bulk(self.from.0.to_string().as_bytes());
         for version in [promised, version, durable] {
             words.bulk(version.to_string().as_bytes());
         }
         words.bulk(self.table);
+        if self.is_long {
+            words.bulk(durable_promise.to_string().as_bytes());
+            words.bulk(self.voter_id.map(|id| id.0.0.to_string()).unwrap_or_default().as_bytes());
+        }
         bytes
     }
 
@@ -55,7 +74,11 @@ impl<'a> Message<'a> {
         let mut words = args.iter().skip(1);
         let from = NodeId(parse_number(words.next()?)?);
         let mut next = || Version::parse(words.next()?);
-        let progress = Progress { promised: next()?, version: next()?, durable: next()? };
-        Some(Self { from, progress, table: words.next()? })
+        let (promised, version, durable) = (next()?, next()?, next()?);
+        let (table, promise) = (words.next()?, words.next());
+        let durable_promise = promise.map_or(Some(promised), Version::parse)?;
+        let voter_id = words.next().and_then(parse_number).map(|id| VoterId(NodeId(id)));
+        let progress = Progress { promised, version, durable, durable_promise };
+        Some(Self { from, progress, table, voter_id, is_long: promise.is_some() })
     }
 }

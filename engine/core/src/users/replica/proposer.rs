@@ -1,10 +1,12 @@
 //! Makes the changes of this node's clients, one at a time, by CASPaxos (Rystsov, 2018).
 //!
-//! 1. *Prepare.* A majority promises the ballot, and the proposer adopts their newest table.
+//! 1. *Prepare.* A quorum stores its promise, and the proposer adopts the quorum's newest table.
 //! 2. *Accept.* The proposer applies the change, with the ballot as the new version. The change is
-//!    chosen once a majority has that table and has seen no higher ballot.
+//!    chosen once a quorum has stored that table and has seen no higher ballot.
 //! 3. The client's reply waits until the table is durable on every live voter. After one lease, a
-//!    majority suffices: a node without the table has then stopped serving.
+//!    quorum suffices: a node without the table has then stopped serving.
+//!
+//! If the table lists no voters, the first two phases count answers from memory.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -13,6 +15,7 @@ use std::time::Duration;
 use piccolo_command::MEMBER_TOO_OLD_ERROR;
 use piccolo_command::acl::audit::Audit;
 use piccolo_command::acl::file::AclFile;
+use piccolo_schema::ids::NodeId;
 use piccolo_schema::time::{Moment, Now};
 
 use super::Replica;
@@ -21,6 +24,7 @@ use crate::lease_grants::LEASE_GRANT;
 use crate::users::change::{Change, Origin, Outcome, replace_users};
 use crate::users::files::{AclFileRequest, FileOperation};
 use crate::users::table::{UserTable, Version};
+use crate::users::voter_config::VoterConfig;
 
 /// The most changes that wait on one node.
 const QUEUED_CHANGES_MAX: usize = 1024;
@@ -34,7 +38,8 @@ const BACKOFF_DOUBLINGS_MAX: u32 = 7;
 
 const BUSY_ERROR: &str = "BUSY too many changes of users are waiting. Nothing was changed.";
 const NO_MAJORITY_ERROR: &str = "CLUSTERDOWN a change of users needs a majority of the members, \
-    and the first change needs all of them. Nothing was changed; see `piccolo status`.";
+    and the first change needs all of them, each with a working disk if it has a directory. \
+    Nothing was changed; see `piccolo status`.";
 const UNKNOWN_ERROR: &str =
     "UNKNOWN too few members have confirmed the change of users, which may still take effect";
 const NOT_DURABLE_ERROR: &str = "UNKNOWN the change of users is in force, but too few members have \
@@ -46,7 +51,7 @@ const OLD_FILE_WARNING: &str = "--aclfile is not loaded, because the cluster has
 #[derive(Debug)]
 struct Proposal {
     change: Change,
-    /// `None` for the ACL file at startup.
+    /// `None` for the ACL file at startup, and for the voters.
     origin: Option<Origin>,
     /// The versions that earlier attempts have created, each with its outcome.
     attempts: Vec<(Version, Outcome)>,
@@ -61,6 +66,8 @@ struct Chosen {
     version: Version,
     outcome: Outcome,
     at: Moment,
+    /// A quorum of listed voters has stored it.
+    is_durable: bool,
 }
 
 /// The state of the attempt for the first proposal.
@@ -102,10 +109,15 @@ impl Proposer {
         self.round = Round::Idle(Moment(0));
     }
 
-    /// Whether a client will wait for a node on which only `version` is durable.
-    pub(super) fn awaits_durability_beyond(&self, version: Version) -> bool {
-        matches!(self.round, Round::Accept(ballot, _) if ballot > version)
-            || self.chosen.last().is_some_and(|it| it.version > version)
+    /// Whether a change waits for the disk of a node that has this `progress`.
+    pub(super) fn awaits_disk_of(&self, progress: Progress) -> bool {
+        matches!(self.round, Round::Prepare(ballot) if ballot > progress.durable_promise)
+            || matches!(self.round, Round::Accept(ballot, _) if ballot > progress.durable)
+            || self.chosen.last().is_some_and(|it| it.version > progress.durable)
+    }
+
+    fn only_changes_voters(&self) -> bool {
+        self.queue.front().is_some_and(|it| matches!(it.change, Change::Voters))
     }
 
     fn is_full_for(&self, change: &Change) -> bool {
@@ -117,6 +129,10 @@ impl Proposer {
     }
 
     fn enqueue(&mut self, change: Change, origin: Option<Origin>) {
+        // That proposal has no deadline, and may wait for more nodes than this one.
+        if self.only_changes_voters() {
+            self.pop();
+        }
         self.queue.push_back(Proposal { change, origin, attempts: Vec::new(), conflict_count: 0 });
     }
 
@@ -128,6 +144,9 @@ impl Proposer {
 
     /// Ends a round whose `ballot` has lost against a higher one.
     fn back_off(&mut self, ballot: Version, now: Moment) {
+        if self.only_changes_voters() {
+            return drop(self.pop());
+        }
         let count = &mut self.queue[0].conflict_count;
         let micros_max = 2000 << (*count).min(BACKOFF_DOUBLINGS_MAX);
         *count += 1;
@@ -195,7 +214,10 @@ impl Replica {
         self.proposer.expire(now.moment);
         let may_propose = self.confirmed_until > now.moment
             && !self.voters.has_old_member
-            && !self.voters.lacks_second_voter;
+            && self.has_second_voter(|_| true);
+        if may_propose && self.proposer.is_idle() && self.poll_reconfiguration(now.moment) {
+            self.proposer.enqueue(Change::Voters, None);
+        }
         // A change copies the table, so with many users a call makes only one.
         let changes_max = 1 + COPIED_USERS_MAX / self.table.users().len();
         let queue_len_min = self.proposer.queue.len().saturating_sub(changes_max);
@@ -207,7 +229,6 @@ impl Replica {
 
     /// Takes one step for the first proposal. Returns false if that must wait.
     fn advance_round(&mut self, now: Now) -> bool {
-        let (version, is_first) = (self.table.version(), !self.table.is_replicated());
         match self.proposer.round {
             Round::Idle(start) if start <= now.moment => {
                 // With the wall clock, a later change also wins if every earlier voter is away.
@@ -219,39 +240,96 @@ impl Replica {
             Round::Prepare(ballot) | Round::Accept(ballot, _) if self.promised > ballot => {
                 self.proposer.back_off(ballot, now.moment);
             }
-            Round::Prepare(ballot)
-                if self
-                    .has_quorum(is_first, |it| it.promised == ballot && it.version <= version) =>
+            Round::Prepare(_)
+                if self.proposer.only_changes_voters()
+                    && !self.needs_reconfiguration(now.moment) =>
             {
-                self.apply_first_proposal(ballot);
-                self.renew_lease(now.moment);
+                self.proposer.pop();
             }
-            Round::Accept(ballot, is_first)
-                if self.has_quorum(is_first, |it| it.version == ballot) =>
-            {
-                let Proposal { change, origin, mut attempts, .. } = self.proposer.pop();
-                if let Some((origin, (version, outcome))) = origin.zip(attempts.pop()) {
-                    let at = now.moment;
-                    self.proposer.chosen.push(Chosen { change, origin, version, outcome, at });
-                }
+            Round::Prepare(ballot) => return self.finish_prepare(ballot, now.moment),
+            Round::Accept(ballot, is_first) => {
+                return self.finish_accept(ballot, is_first, now.moment);
             }
-            _ => return false,
+            Round::Idle(_) => return false,
         }
         true
     }
 
-    /// A node without a table needs no lease, so the first table must reach every voter.
-    fn has_quorum(&self, is_first_table: bool, has_voted: impl Fn(Progress) -> bool) -> bool {
-        let has_voted = |node| has_voted(self.progress_of(node));
+    /// Writes the next table if a quorum has promised `ballot`, and returns whether one has.
+    fn finish_prepare(&mut self, ballot: Version, now: Moment) -> bool {
+        let (version, is_first) = (self.table.version(), !self.table.is_replicated());
+        let has_promised = |node| {
+            let progress = self.progress_of(node);
+            progress.promised == ballot && progress.version <= version
+        };
+        let has_stored =
+            |node| has_promised(node) && self.progress_of(node).durable_promise == ballot;
+        let is_quorum = |config: &VoterConfig| self.is_write_quorum(config, now, has_stored);
+        let (is_prepared, next) = if let Some(config) = &self.table.config {
+            let next = self.next_config(config, now);
+            (
+                self.quorum_value(config, now, has_stored) && next.as_ref().is_none_or(is_quorum),
+                next,
+            )
+        } else if self.voters.can_be_listed() && (is_first || self.proposer.only_changes_voters()) {
+            let first = self.first_config(now);
+            (first.as_ref().is_some_and(is_quorum), first)
+        } else {
+            (self.is_unlisted_quorum(is_first, has_promised), None)
+        };
+        if is_prepared {
+            self.apply_first_proposal(ballot, next);
+            self.renew_lease(now);
+        }
+        is_prepared
+    }
+
+    /// Ends the round if its table is chosen, and returns whether it is.
+    fn finish_accept(&mut self, ballot: Version, is_first: bool, now: Moment) -> bool {
+        let config = self.table.config.as_ref();
+        let is_chosen = match config {
+            Some(it) => {
+                self.is_write_quorum(it, now, |node| self.progress_of(node).durable == ballot)
+            }
+            None => {
+                self.is_unlisted_quorum(is_first, |node| self.progress_of(node).version == ballot)
+            }
+        };
+        if !is_chosen {
+            return false;
+        }
+        self.reconfiguration.on_chosen(ballot);
+        if config.is_some_and(VoterConfig::is_joint) {
+            self.proposer.restart_round();
+            return true;
+        }
+        let Proposal { change, origin, mut attempts, .. } = self.proposer.pop();
+        if let Some((origin, (version, outcome))) = origin.zip(attempts.pop()) {
+            let is_durable = config.is_some();
+            self.proposer.chosen.push(Chosen {
+                change,
+                origin,
+                version,
+                outcome,
+                at: now,
+                is_durable,
+            });
+        }
+        true
+    }
+
+    /// The quorum of a table that lists no voters. A node without a table needs no lease, so the
+    /// first table must reach every voter.
+    fn is_unlisted_quorum(&self, is_first_table: bool, has_voted: impl Fn(NodeId) -> bool) -> bool {
         if is_first_table {
             self.voters.nodes.iter().copied().all(has_voted)
         } else {
-            self.voters.is_majority(has_voted)
+            self.has_second_voter(&has_voted) && self.voters.is_majority(has_voted)
         }
     }
 
     /// Starts the accept phase, or ends a proposal that changes nothing.
-    fn apply_first_proposal(&mut self, ballot: Version) {
+    fn apply_first_proposal(&mut self, ballot: Version, config: Option<VoterConfig>) {
         if self.skip_known_startup_file() {
             return;
         }
@@ -272,6 +350,7 @@ impl Replica {
             // A new version keeps the earlier attempts from taking effect after the error.
             table = self.table.with_version(ballot);
         }
+        table.config = config;
         attempts.push((ballot, outcome));
         (self.table, self.proposer.round) = (table.into(), Round::Accept(ballot, is_first));
         self.broadcast(true);
@@ -297,7 +376,7 @@ impl Replica {
         let mut live = self.voters.nodes.iter().filter(|node| !self.voters.dead.contains(node));
         let has_lease_passed = now.since(chosen.at) >= LEASE_GRANT;
         let is_in_force = has_lease_passed || live.all(|node| has_stored(*node));
-        if is_in_force && self.voters.is_majority(has_stored) {
+        if is_in_force && (chosen.is_durable || self.voters.is_majority(has_stored)) {
             match chosen.change {
                 Change::Save(text) => {
                     self.request_acl_file(chosen.origin, FileOperation::Write(text));

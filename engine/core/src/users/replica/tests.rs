@@ -1,155 +1,27 @@
 //! Replicas on a simulated network with delays, losses, partitions, slow disks and restarts.
 
-use std::collections::BTreeSet;
+mod cluster;
+mod random_faults;
+mod voters;
 
-use piccolo_command::acl::{RuleDefaults, file};
-use piccolo_resp::parse::{Limits, Parser};
-use piccolo_schema::time::{Now, UnixMillis};
-use rand::rngs::SmallRng;
-use rand::{RngExt, SeedableRng};
+use piccolo_command::acl::RuleDefaults;
+use rand::RngExt;
 
 use super::*;
-use crate::users::change::Outcome;
-use crate::users::{Change, DecodeError, Origin};
+use crate::users::{Change, DecodeError};
+use cluster::Cluster;
 
-const STEP: Duration = Duration::from_millis(10);
 const SECOND: Duration = Duration::from_secs(1);
-
-struct Packet {
-    from: usize,
-    to: usize,
-    bytes: Vec<u8>,
-    is_answer: bool,
-    request_sent_at: Moment,
-}
-
-struct Cluster {
-    replicas: Vec<Replica>,
-    disks: Vec<Arc<UserTable>>,
-    packets: Vec<Packet>,
-    /// The nodes that cannot reach the others.
-    cut: BTreeSet<usize>,
-    /// The chance per step that a packet arrives, or a disk finishes its write.
-    speed: f64,
-    are_disks_full: bool,
-    now: Moment,
-    last_client_id: u64,
-    rng: SmallRng,
-}
-
-fn id(index: usize) -> NodeId {
-    NodeId(index as u128 + 1)
-}
 
 fn set_user(name: &str, rule: &str) -> Change {
     let defaults = RuleDefaults::default();
     Change::SetUser { name: name.into(), rules: vec![rule.into()], defaults }
 }
 
-impl Cluster {
-    fn new(count: usize, seed: u64) -> Self {
-        let mut cluster = Self {
-            replicas: (0..count).map(|_| Replica::new(Arc::default())).collect(),
-            disks: vec![Arc::default(); count],
-            packets: Vec::new(),
-            cut: BTreeSet::new(),
-            speed: 1.0,
-            are_disks_full: false,
-            now: Moment(1),
-            last_client_id: 0,
-            rng: SmallRng::seed_from_u64(seed),
-        };
-        (0..count).for_each(|at| cluster.restart(at));
-        cluster
-    }
-
-    fn restart(&mut self, at: usize) {
-        let has_table = self.replicas.iter().any(|replica| replica.table.is_replicated());
-        let nodes = (0..self.replicas.len()).map(id).collect();
-        let mut replica = Replica::new(Arc::default());
-        replica
-            .restore(UserTable::decode(self.disks[at].encoded(), &UserTable::default()).unwrap());
-        replica.await_members();
-        replica.set_voters(
-            Voters { me: id(at), own_name: at.to_string(), nodes, has_table, ..Voters::default() },
-            self.now,
-        );
-        self.replicas[at] = replica;
-        self.packets.retain(|packet| packet.from != at && packet.to != at);
-    }
-
-    fn step(&mut self) {
-        self.now = self.now + STEP;
-        let now = self.now;
-        self.packets.retain(|it| self.cut.contains(&it.from) == self.cut.contains(&it.to));
-        let due = self.packets.extract_if(.., |_| self.rng.random_bool(self.speed));
-        for packet in due.collect::<Vec<_>>() {
-            let (replica, mut spans) = (&mut self.replicas[packet.to], Vec::new());
-            Parser::new(Limits::default()).next(&packet.bytes, 0, &mut spans).unwrap();
-            let args = Args::new(&packet.bytes, &spans);
-            if packet.is_answer {
-                replica.on_answer(&args, packet.request_sent_at, now);
-            } else {
-                let bytes = replica.on_request(&args, now).unwrap();
-                let (from, to) = (packet.to, packet.from);
-                self.packets.push(Packet { from, to, bytes, is_answer: true, ..packet });
-            }
-        }
-        for (from, replica) in self.replicas.iter_mut().enumerate() {
-            if !self.are_disks_full && self.rng.random_bool(self.speed) {
-                self.disks[from] = replica.table.clone();
-                replica.stored_version = Some(replica.table.version());
-            }
-            // The wall clocks are minutes apart.
-            replica.advance(Now {
-                moment: now,
-                wall: UnixMillis(now.0 / 1000 + 60_000 * from as u64),
-            });
-            for (to, bytes) in replica.take_requests(now, |_| true) {
-                let to = to.0 as usize - 1;
-                self.packets.push(Packet {
-                    from,
-                    to,
-                    bytes,
-                    is_answer: false,
-                    request_sent_at: now,
-                });
-            }
-        }
-    }
-
-    fn run(&mut self, time: Duration) {
-        (0..time.as_millis() / STEP.as_millis()).for_each(|_| self.step());
-    }
-
-    fn propose(&mut self, at: usize, change: Change) -> u64 {
-        self.last_client_id += 1;
-        let (client_id, deadline) = (self.last_client_id, self.now + 5 * SECOND);
-        let origin = Origin { client_id, user: Vec::new(), address: ([0; 4], 0).into(), deadline };
-        self.replicas[at].propose(change, origin);
-        client_id
-    }
-
-    fn change(&mut self, at: usize, change: Change) -> Outcome {
-        let client_id = self.propose(at, change);
-        let outcome = (0..1000).find_map(|_| {
-            self.step();
-            self.replicas[at].take_outcome(client_id)
-        });
-        outcome.expect("every change gets a reply")
-    }
-
-    fn serves(&self, at: usize, name: &str) -> bool {
-        let replica = &self.replicas[at];
-        replica.confirmed_until > self.now && replica.table.user(name.as_bytes()).is_some()
-    }
-
-    fn restart_with_file(&mut self, at: usize, text: &str) {
-        self.restart(at);
-        let users = file::parse(text.as_bytes(), &RuleDefaults::default()).unwrap();
-        self.replicas[at].load_at_startup(users).unwrap();
-        self.run(SECOND);
-    }
+fn seeds(default_count: u64) -> std::ops::Range<u64> {
+    let number = |name| std::env::var(name).ok().map(|text| text.parse().unwrap());
+    number("PICCOLO_SEED")
+        .map_or(0..number("PICCOLO_SEEDS").unwrap_or(default_count), |it| it..it + 1)
 }
 
 /// How often change `number` has been applied. Each adds a selector, so none is idempotent.
@@ -206,9 +78,7 @@ fn run_with_faults(seed: u64) -> usize {
 
 #[test]
 fn concurrent_changes_take_effect_once_and_on_every_serving_node() {
-    let number = |name| std::env::var(name).ok().map(|text| text.parse().unwrap());
-    let seeds =
-        number("PICCOLO_SEED").map_or(0..number("PICCOLO_SEEDS").unwrap_or(12), |it| it..it + 1);
+    let seeds = seeds(12);
     assert!(seeds.clone().map(run_with_faults).sum::<usize>() >= 5 * (seeds.count() - 1));
 }
 
@@ -242,7 +112,12 @@ fn a_cluster_without_users_sends_nothing_and_needs_no_majority() {
 #[test]
 fn a_change_that_is_not_durable_is_not_acknowledged() {
     let mut cluster = Cluster::new(3, 0);
-    cluster.are_disks_full = true;
+    cluster.are_table_writes_failing = true;
+    assert!(cluster.change(0, set_user("u", "on")).unwrap_err().starts_with("UNKNOWN"));
+    assert!(cluster.serves(1, "u"));
+
+    let mut cluster = Cluster::with(3, 0, |member| member.lists_voters = false);
+    cluster.are_table_writes_failing = true;
     assert!(cluster.change(0, set_user("u", "on")).unwrap_err().contains("written it to disk"));
     assert!(cluster.serves(1, "u"));
 }

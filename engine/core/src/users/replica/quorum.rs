@@ -1,0 +1,85 @@
+//! Which nodes suffice for a lease, a promise or an accepted table.
+
+use piccolo_schema::ids::NodeId;
+use piccolo_schema::time::Moment;
+
+use super::Replica;
+use crate::users::voter_config::{VoterConfig, VoterId, VoterList};
+use crate::users::voters::{Presence, majority_value};
+
+impl Replica {
+    /// The greatest value that a quorum has reached: a majority of each list, or else all members.
+    /// The latter outlasts the loss of most voters, and leaves no node to form another quorum.
+    pub(super) fn quorum_value<T: Ord + Copy + Default>(
+        &self,
+        config: &VoterConfig,
+        now: Moment,
+        of: impl Fn(NodeId) -> T,
+    ) -> T {
+        let of_majorities = config.lists().map(|list| self.list_value(list, now, &of)).min();
+        let members = self.voters.members.values().filter(|it| it.may_serve());
+        let of_all = members.map(|it| of(it.id)).min().filter(|_| self.knows_all_members(now));
+        of_majorities.flatten().max(of_all).unwrap_or_default()
+    }
+
+    /// Whether the nodes that have voted suffice to write a table with `config`.
+    pub(super) fn is_write_quorum(
+        &self,
+        config: &VoterConfig,
+        now: Moment,
+        has_voted: impl Fn(NodeId) -> bool,
+    ) -> bool {
+        self.has_second_voter(&has_voted)
+            && self.quorum_value(config, now, &has_voted)
+            && (!config.is_first || self.voters.first_voters().all(has_voted))
+    }
+
+    /// One node of three or more never suffices, even before the third is listed.
+    pub(super) fn has_second_voter(&self, has_voted: impl Fn(NodeId) -> bool) -> bool {
+        !self.voters.has_three || self.voters.nodes.iter().filter(|it| has_voted(**it)).count() > 1
+    }
+
+    /// The id under which a member votes, once it does.
+    pub(super) fn voter_id_of(&self, node: NodeId, now: Moment) -> Option<VoterId> {
+        if node != self.voters.me {
+            self.peers.get(&node)?.voter_id
+        } else if self.stores_vote {
+            self.stored_vote.map(|vote| vote.voter)
+        } else {
+            // The live members tell it what its previous instance has promised and accepted.
+            (!self.awaits_first_answers(now)).then_some(VoterId::IN_MEMORY)
+        }
+    }
+
+    fn list_value<T: Ord + Copy + Default>(
+        &self,
+        list: &VoterList,
+        now: Moment,
+        of: impl Fn(NodeId) -> T,
+    ) -> Option<T> {
+        let of_voter = |(name, id): (&String, &VoterId)| {
+            let node = self.voters.members.get(name).map(|member| member.id);
+            node.filter(|node| self.voter_id_of(*node, now) == Some(*id))
+                .map(&of)
+                .unwrap_or_default()
+        };
+        if list.len() != 2 {
+            majority_value(list.iter().map(of_voter).collect())
+        } else if self.decides_for_pair(list, now) {
+            list.get_key_value(&self.voters.own_name).map(of_voter)
+        } else {
+            list.iter().map(of_voter).min()
+        }
+    }
+
+    /// Of two voters, the lowest name that has not stopped decides alone. It must hold a lease to
+    /// take that role: after a restart or a partition, the other voter may have decided alone.
+    fn decides_for_pair(&self, pair: &VoterList, now: Moment) -> bool {
+        let has_stopped = |name: &String| {
+            let presence = self.voters.members.get(name).map(|member| member.presence);
+            matches!(presence, Some(Presence::Stopped | Presence::Departed))
+        };
+        self.confirmed_until > now
+            && pair.keys().find(|name| !has_stopped(name)) == Some(&self.voters.own_name)
+    }
+}

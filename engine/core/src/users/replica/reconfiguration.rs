@@ -1,0 +1,148 @@
+//! Keeps the table's voters in step with the members.
+//!
+//! Every change of users also takes the next step for the voters. Without such changes, the live
+//! member with the lowest name proposes the step, and the others follow one by one if it does not.
+
+use std::time::Duration;
+
+use piccolo_schema::ids::NodeId;
+use piccolo_schema::time::Moment;
+
+use super::Replica;
+use crate::users::table::Version;
+use crate::users::voter_config::{VoterConfig, VoterList};
+use crate::users::voters::Presence;
+
+/// Absent members stay voters rather than leave fewer than this, of which one would suffice.
+const VOTERS_MIN: usize = 3;
+/// How often a node compares the voters with the members.
+const CHECK_INTERVAL: Duration = Duration::from_millis(100);
+/// How long a node leaves a step to each node before it.
+const TURN: Duration = Duration::from_secs(1);
+/// How often the turn doubles after attempts that have failed, perhaps because disks are slow.
+const TURN_DOUBLINGS_MAX: u32 = 4;
+/// The time in which gossip reports a new member. A voter that stays unknown for longer was
+/// forgotten, or its table was copied from another cluster.
+const UNKNOWN_VOTER_WAIT: Duration = Duration::from_secs(10);
+
+/// When this node changes the voters.
+#[derive(Debug, Default)]
+pub(super) struct Reconfiguration {
+    /// The latest version that this node has seen chosen.
+    chosen: Version,
+    next_check_at: Moment,
+    /// Since when a step has been due without a new ballot, and the ballot at that time.
+    due_since: Option<(Moment, Version)>,
+    /// The ballots that this node has seen since the step became due.
+    attempt_count: u32,
+    /// Since when the table has listed a voter that is no member.
+    has_unknown_voter_since: Option<Moment>,
+}
+
+impl Reconfiguration {
+    pub(super) fn on_chosen(&mut self, version: Version) {
+        self.chosen = version;
+    }
+}
+
+impl Replica {
+    /// The voters of the next table, if the current one has `config`.
+    pub(super) fn next_config(&self, config: &VoterConfig, now: Moment) -> Option<VoterConfig> {
+        if self.voters.members.values().any(|it| it.presence == Presence::Live && !it.lists_voters)
+        {
+            return None;
+        }
+        if config.is_joint() {
+            let is_chosen = self.reconfiguration.chosen == self.table.version();
+            let completed =
+                VoterConfig { current: config.current.clone(), ..VoterConfig::default() };
+            return Some(if is_chosen { completed } else { config.clone() });
+        }
+        let current = self.wanted_voters(config.current.clone(), now);
+        let joint = VoterConfig { current, former: config.current.clone(), is_first: false };
+        let is_step = !joint.current.is_empty() && joint.current != joint.former;
+        Some(if is_step && self.can_write(&joint, now) { joint } else { config.clone() })
+    }
+
+    /// The first voters of a cluster; `None` until all members have reported their ids.
+    pub(super) fn first_config(&self, now: Moment) -> Option<VoterConfig> {
+        let current = self.wanted_voters(VoterList::new(), now);
+        let config = VoterConfig { current, former: VoterList::new(), is_first: true };
+        (self.voters.can_be_listed() && self.can_write(&config, now)).then_some(config)
+    }
+
+    /// Whether the voters need a step, and enough nodes answer to take it.
+    pub(super) fn needs_reconfiguration(&self, now: Moment) -> bool {
+        let Some(config) = &self.table.config else {
+            return self.table.is_replicated() && self.first_config(now).is_some();
+        };
+        self.next_config(config, now).as_ref() != Some(config)
+            || config.is_joint() && self.can_write(config, now)
+    }
+
+    /// Whether it is this node's turn to propose a step.
+    pub(super) fn poll_reconfiguration(&mut self, now: Moment) -> bool {
+        if now < self.reconfiguration.next_check_at {
+            return false;
+        }
+        let is_needed = self.needs_reconfiguration(now);
+        let earlier = self.voters.members.values().take_while(|it| it.id != self.voters.me);
+        let rank = earlier.filter(|it| self.is_responsive(it.id, now)).count() as u32;
+        let Reconfiguration { next_check_at, due_since, attempt_count, .. } =
+            &mut self.reconfiguration;
+        *next_check_at = now + CHECK_INTERVAL;
+        if !is_needed {
+            (*due_since, *attempt_count) = (None, 0);
+            return false;
+        }
+        if due_since.take_if(|(_, ballot)| *ballot != self.promised).is_some() {
+            *attempt_count = (*attempt_count + 1).min(TURN_DOUBLINGS_MAX);
+        }
+        // The node that has written a joint table is about to complete it.
+        let is_joint = self.table.config.as_ref().is_some_and(VoterConfig::is_joint);
+        let turns = (rank + u32::from(is_joint || *attempt_count > 0)) << *attempt_count;
+        now.since(due_since.get_or_insert((now, self.promised)).0) >= TURN * turns
+    }
+
+    /// Call this after each change of the table or the members.
+    pub(super) fn track_unknown_voters(&mut self, now: Moment) {
+        let mut voters = self.table.config.iter().flat_map(VoterConfig::lists).flatten();
+        let has_unknown =
+            self.has_members() && voters.any(|(name, _)| !self.voters.members.contains_key(name));
+        let since = &mut self.reconfiguration.has_unknown_voter_since;
+        *since = has_unknown.then(|| since.unwrap_or(now));
+    }
+
+    /// False while a listed voter may be a member that gossip has yet to report.
+    pub(super) fn knows_all_members(&self, now: Moment) -> bool {
+        let since = self.reconfiguration.has_unknown_voter_since;
+        self.voters.members.len() == 1 || since.is_none_or(|at| now.since(at) >= UNKNOWN_VOTER_WAIT)
+    }
+
+    /// Adds the members that answer to `list`, and drops those that have departed or stay absent.
+    fn wanted_voters(&self, mut list: VoterList, now: Moment) -> VoterList {
+        let members = &self.voters.members;
+        for (name, member) in members.iter().filter(|(_, it)| self.is_responsive(it.id, now)) {
+            list.extend(self.voter_id_of(member.id, now).map(|id| (name.clone(), id)));
+        }
+        list.retain(|name, _| {
+            members
+                .get(name)
+                .map_or(!self.knows_all_members(now), |it| it.presence != Presence::Departed)
+        });
+        for (name, _) in members.iter().filter(|(_, it)| it.is_overdue) {
+            if list.len() > VOTERS_MIN {
+                list.remove(name);
+            }
+        }
+        list
+    }
+
+    fn can_write(&self, config: &VoterConfig, now: Moment) -> bool {
+        self.is_write_quorum(config, now, |node| self.is_responsive(node, now))
+    }
+
+    fn is_responsive(&self, node: NodeId, now: Moment) -> bool {
+        self.confirmation_by(node) > now && self.voter_id_of(node, now).is_some()
+    }
+}
