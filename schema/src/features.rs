@@ -110,6 +110,9 @@ pub const STORES_VOTES: u64 = 1 << 32;
 /// The node reads user tables that list their voters, and stores its promises about users.
 pub const USER_VOTERS: u64 = 1 << 34;
 
+/// The node keeps the receipts of pops and returns until they are acknowledged.
+pub const KEPT_RECEIPTS: u64 = 1 << 36;
+
 /// The feature bits that every node of this build has, whatever its settings and history.
 pub const SUPPORTED: u64 = DATABASES
     | SCRIPT_TEXTS
@@ -132,6 +135,7 @@ pub const SUPPORTED: u64 = DATABASES
     | EXTENDED_COMMANDS
     | FIELD_EXPIRY
     | FUNCTIONS
+    | KEPT_RECEIPTS
     | MESSAGING
     | PACKED_BATCHES
     | TRANSACTIONS;

@@ -3,10 +3,11 @@
 //! A take that changes keys also stores a *receipt* in the system database, in the same change: its
 //! number and its answer. So a shard that gets no answer can repeat the take at any later leader,
 //! and no element is popped twice or lost. If the client has gone, the shard *returns* the
-//! elements.
+//! elements. Where elements depend on a receipt, it is *kept* until the shard acknowledges it.
 
 use piccolo_resp::{Args, Reply, number, value};
 use piccolo_schema::database::Database;
+use piccolo_schema::ids::NodeId;
 use piccolo_schema::time::UnixMillis;
 use piccolo_store::collection::{Editor, Kind};
 use piccolo_store::keyspace::Keyspace;
@@ -16,11 +17,17 @@ use crate::arguments::End;
 use crate::bad_argument::BadArgument;
 use crate::call::{HandlerResult, run_or_write_error};
 use crate::collections::score;
+use crate::pubsub::directory::ShardAddress;
 use crate::spec::Command;
 use crate::{events, in_slot, streams};
 
-/// How long a receipt is kept, in milliseconds. A take must not be repeated later than that.
+/// The time after which a receipt expires, in milliseconds. For a kept receipt, it begins with the
+/// acknowledgment.
 pub const RECEIPT_LIFETIME_MILLIS: u64 = 60_000;
+
+/// The start of the key of a receipt that is kept until `BLOCKED.FORGET` acknowledges it. The
+/// address of its shard follows.
+pub const KEPT_RECEIPT_PREFIX: &[u8] = b"kept:";
 
 /// The longest answer that a receipt holds. The change also holds the element of a BLMOVE.
 const STORED_ANSWER_BYTES_MAX: usize = 16 << 20;
@@ -81,14 +88,42 @@ impl Receipt<'_> {
         })
     }
 
-    /// Writes the take's number and answer to the system database, with an expiry.
+    /// Writes the take's number and answer to the system database.
     fn store(&self, keyspace: &mut Keyspace<'_>, answer: &[u8]) {
         let answer =
             if answer.len() > STORED_ANSWER_BYTES_MAX { ANSWER_NOT_STORED } else { answer };
         let value = [&self.number.to_le_bytes(), answer].concat();
-        let expires = UnixMillis(keyspace.now().0 + RECEIPT_LIFETIME_MILLIS);
-        in_system_database(keyspace, |it| it.put(it.key(self.key), &value, Some(expires)));
+        let expires =
+            (!self.key.starts_with(KEPT_RECEIPT_PREFIX)).then(|| receipt_expiry(keyspace));
+        in_system_database(keyspace, |it| it.put(it.key(self.key), &value, expires));
     }
+}
+
+fn receipt_expiry(keyspace: &Keyspace<'_>) -> UnixMillis {
+    UnixMillis(keyspace.now().0 + RECEIPT_LIFETIME_MILLIS)
+}
+
+/// Lets the kept receipts of the nodes that `is_gone` names expire, among about `entries_max`
+/// entries of the selected system database, starting at hash `from`. Returns the hash to resume from.
+pub fn expire_receipts_of_gone_nodes(
+    keyspace: &mut Keyspace<'_>,
+    from: u64,
+    entries_max: usize,
+    mut is_gone: impl FnMut(NodeId) -> bool,
+) -> Option<u64> {
+    let mut stale = Vec::new();
+    let next = keyspace.walk(from, entries_max, |entry| {
+        let owner = entry.key.strip_prefix(KEPT_RECEIPT_PREFIX).and_then(ShardAddress::decode);
+        if entry.expires.is_none() && owner.is_some_and(|(shard, _)| is_gone(shard.node)) {
+            stale.push(entry.key.to_vec());
+        }
+        true
+    });
+    keyspace.set_reading(false);
+    for key in stale {
+        keyspace.set_expires(keyspace.key(&key), Some(receipt_expiry(keyspace)));
+    }
+    next
 }
 
 /// Calls `run` with the system database selected, without counting its lookups.
@@ -121,7 +156,7 @@ pub struct Take<'a> {
     /// Set if memory is full: the error for commands that need memory.
     pub oom_error: Option<&'static str>,
     /// The take must find nothing: all elements of its keys are reserved for clients that have
-    /// waited longer.
+    /// waited longer, or its own client has gone.
     pub yields: bool,
 }
 
@@ -195,12 +230,13 @@ impl Blocking {
 }
 
 /// `BLOCKED.FORGET receipt number`: frees a stored answer that its shard has received. The number
-/// stays, since it may still have to stop a delayed take.
+/// stays until the receipt expires, since it may still have to stop a delayed take.
 pub(crate) fn forget_answer(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
     let number = number::parse_u64(args.get(2)).unwrap_or(0);
-    let stored = keyspace.get(keyspace.key(args.get(1)));
-    if stored.is_some_and(|entry| entry.value.starts_with(&number.to_le_bytes())) {
-        Receipt { key: args.get(1), number, is_repeat: false }.store(keyspace, b"");
+    let key = keyspace.key(args.get(1));
+    let stored = keyspace.get(key).and_then(|entry| entry.value.first_chunk().copied());
+    if stored.is_some_and(|stored| u64::from_le_bytes(stored) <= number) {
+        keyspace.put(key, &number.to_le_bytes(), Some(receipt_expiry(keyspace)));
     }
     reply.ok();
 }

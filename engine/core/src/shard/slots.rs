@@ -33,7 +33,7 @@ mod second_voter;
 mod serve;
 pub(crate) mod standing;
 pub(crate) mod successor;
-mod takes;
+pub(crate) mod takes;
 pub(crate) mod wal;
 pub(crate) mod watched_keys;
 

@@ -5,6 +5,7 @@ mod cluster;
 mod functions;
 mod keyspace;
 mod leader_change;
+mod long_partitions;
 mod memory;
 mod messaging;
 mod monitor;

@@ -205,7 +205,8 @@ impl Messaging {
         match owner.purpose {
             Purpose::Take => self.blocked.on_take_answer(io, index, bytes),
             Purpose::Move => self.blocked.on_move_reply(io, index, bytes),
-            Purpose::Return => self.blocked.returns.on_answer(io, id, bytes),
+            Purpose::Return => self.blocked.on_return_answer(io, id, bytes),
+            Purpose::Forget => self.blocked.acknowledgments.on_answer(io, index, bytes),
             Purpose::Wait => self.blocked.on_wait_answer(io, id, request, !is_lost),
             Purpose::Register => self.subscriptions.on_register_answer(io, index, bytes),
             Purpose::Unregister => self.subscriptions.on_removal_answer(index, bytes),
@@ -226,7 +227,7 @@ impl Messaging {
                 invalidations.on_redirect_answer(io.connections, request, bytes == b":0\r\n");
             }
             Purpose::EventClasses => self.event_setting.on_answer(request, is_lost),
-            Purpose::Forget | Purpose::Ping | Purpose::Users => {}
+            Purpose::Ping | Purpose::Users => {}
         }
     }
 

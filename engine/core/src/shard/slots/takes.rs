@@ -19,6 +19,16 @@ use crate::shard::task::encode_command;
 /// The arguments before the command in `BLOCKED.TAKE receipt number repeat wait command...`.
 const HEADER_ARGUMENTS: usize = 5;
 
+/// The `repeat` argument of a take. Release 0.3.0 treats a fence as a repeat.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum TakeMode {
+    First = 0,
+    /// The take was sent before, with an unknown outcome.
+    Repeat = 1,
+    /// A repeat without a client. It gets the stored answer, or else keeps the take from popping.
+    Fence = 2,
+}
+
 /// Whether an internal command is one attempt of a blocking command: `BLOCKED.TAKE` or
 /// `BLOCKED.READ`.
 pub(super) fn is_take(body: &[u8]) -> bool {
@@ -43,7 +53,9 @@ impl Slots {
             let command = piccolo_command::resolve(&args).ok()?;
             let blocking = &Blocking::parse(command, &args)?;
             let (key, number) = (header.get(1), number_at(header, 2));
-            let is_repeat = number_at(header, 3) > 0;
+            let mode = number_at(header, 3);
+            let (is_repeat, yields) =
+                (mode != TakeMode::First as u64, mode == TakeMode::Fence as u64);
             let receipt = command.is_write().then_some(Receipt { key, number, is_repeat });
             if let Some(receipt) = receipt
                 && env.context.members.over.contains(&source.node)
@@ -52,7 +64,7 @@ impl Slots {
             }
             let wait = Some(number_at(header, 4)).filter(|id| *id != 0);
             let resp3 = reply.resp3();
-            let take = Take { command, args, blocking, resp3, receipt, oom_error, yields: false };
+            let take = Take { command, args, blocking, resp3, receipt, oom_error, yields };
             let wait = wait.map(|id| (source.node, source.shard, id));
             Some(self.run_take(env, slot_index, database, &take, wait))
         });

@@ -360,7 +360,15 @@ impl Requests {
             return Vec::new();
         }
         self.overdue_scanned_at = now;
-        self.ids(|request| request.head.deadline <= now)
+        self.ids(|request| {
+            // A slot that still holds a write refuses it by its next tick, which says more than
+            // UNKNOWN.
+            let is_local =
+                matches!(request.destination, Some(Destination::Here | Destination::Sibling(_)));
+            let grace =
+                if is_local && request.write { OVERDUE_SCAN_INTERVAL } else { Duration::ZERO };
+            request.head.deadline <= now && now.since(request.head.deadline) >= grace
+        })
     }
 
     /// Whether no request is in flight or parked.

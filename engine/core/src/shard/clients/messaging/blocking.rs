@@ -9,25 +9,24 @@ mod requests;
 mod waiter;
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 use piccolo_command::ReplyErrorKind;
 use piccolo_command::blocking::Blocking;
-use piccolo_command::blocking::take::{RECEIPT_LIFETIME_MILLIS, TakeAnswer};
+use piccolo_command::blocking::take::TakeAnswer;
 use piccolo_resp::value;
 use piccolo_schema::lender::Lender;
 use piccolo_schema::time::Moment;
 use slab::Slab;
 
 use super::io::MessagingIo;
-use super::receipts::LongReceipts;
+use super::receipts::{Acknowledgments, AnsweredReceipt};
 use super::returns::{Popped, Returns, UnsentPops};
 use crate::shard::clients::connection::Connection;
 use crate::shard::clients::dispatch::Invocation;
 use crate::shard::clients::reply_order::ReplyTo;
 use crate::shard::clients::users::checks::deny;
 use crate::shard::mesh::error::ClusterError;
-use crate::shard::mesh::work::{DEADLINE, LEADER_WAIT_MAX, Requester};
+use crate::shard::mesh::work::{DEADLINE, Requester};
 use crate::shard::transport::ConnectionId;
 use crate::stats::calls::CallResult;
 use requests::{forward_take, send_waits, spawn_move, take_on_fast_path};
@@ -35,10 +34,10 @@ use waiter::{KeyRun, OpenTake, WaitState, Waiter, key_runs};
 
 pub(super) use waiter::EndOfWait;
 
-/// How long a take (one attempt to pop) with an unknown outcome is repeated. The last repeat must
-/// arrive before the take's receipt expires.
-pub(super) const REPEAT_TIME_MAX: Duration =
-    Duration::from_millis(RECEIPT_LIFETIME_MILLIS).saturating_sub(LEADER_WAIT_MAX);
+/// With this many pops in doubt, the shard begins no further ones.
+const POPS_IN_DOUBT_MAX: usize = 1 << 16;
+const POPS_IN_DOUBT_ERROR: &str = "BUSY too many blocking pops have not been answered by their \
+    slots. Nothing was changed; see `piccolo status`.";
 
 /// The most [`KeyRun`]s in one blocking command. Each costs a round trip.
 const RUNS_MAX: usize = 4096;
@@ -59,12 +58,13 @@ pub(super) struct BlockedClients {
     abandoned: Vec<usize>,
     /// Counts the attempts to pop or read, which gives each its [`OpenTake::number`].
     last_take_number: u64,
-    /// The long replies that leaders still store for a repeated take, and that can be freed.
-    long_receipts: LongReceipts,
+    /// The waiters without a client that repeat a pop until they learn its outcome.
+    pops_in_doubt: BTreeSet<usize>,
+    pub(super) acknowledgments: Acknowledgments,
     /// The number of clients whose command has found nothing and waits.
     pub(super) waiting_count: usize,
     /// Puts back the elements that were popped for clients that have disconnected.
-    pub(super) returns: Returns,
+    returns: Returns,
 }
 
 impl BlockedClients {
@@ -85,6 +85,9 @@ impl BlockedClients {
         let Invocation { connection_id, command, args, .. } = *call;
         if io.env.context.pops_paused_at.is_some() && it.return_place().is_some() {
             return io.connections.close_after_replies(connection_id);
+        }
+        if self.pops_in_doubt.len() >= POPS_IN_DOUBT_MAX && it.return_place().is_some() {
+            return io.connections.send_error(connection_id, POPS_IN_DOUBT_ERROR);
         }
         let Some(session) = io.connections.session(connection_id) else { return };
         let (database, resp3) = (session.database, session.resp3);
@@ -192,32 +195,45 @@ impl BlockedClients {
         let error = ReplyErrorKind::of(answer);
         let is_refused_repeat = take.is_repeat && error.is_some_and(ReplyErrorKind::is_refusal);
         if error != Some(ReplyErrorKind::OutcomeUnknown) && !is_refused_repeat {
-            let stored_bytes = if waiter.command.is_write() { answer.len() } else { 0 };
-            let receipt = (waiter.runs[take.run].slot, index);
-            self.long_receipts.on_answer(receipt, take.number, stored_bytes, io.now());
+            let OpenTake { run, number, is_repeat: was_repeated, .. } = *take;
+            let is_found = matches!(TakeAnswer::parse(answer), TakeAnswer::Found { .. });
+            if waiter.command.is_write() && (is_found || was_repeated) {
+                let (slot, id, answer_bytes) =
+                    (waiter.runs[run].slot, waiter.receipt(index), answer.len());
+                let receipt = AnsweredReceipt { slot, id, number, answer_bytes, was_repeated };
+                self.acknowledgments.schedule(receipt, io.now());
+            }
             self.resolve_take(io, index, answer);
             return self.advance(io, index);
         }
         take.is_repeat = true;
-        let slot = waiter.runs[take.run].slot;
         let open_for = io.now().since(take.first_sent_at);
         if is_refused_repeat && open_for >= DEADLINE || open_for >= 2 * DEADLINE {
             self.reply(io, index, &ClusterError::OutcomeUnknown.reply(), false);
         }
         let waiter = &mut self.waiters[index];
-        let may_return = waiter.pops() && open_for < REPEAT_TIME_MAX;
-        if waiter.client.is_none() && !may_return {
-            if waiter.pops() {
-                io.env.context.warn(format!(
-                    "slot {slot} has not answered a blocking pop: any elements that it has popped \
-                     are lost"
-                ));
+        if waiter.client.is_none() {
+            if !waiter.pops() {
+                return self.remove(io, index);
             }
-            self.remove(io, index);
-        } else if is_refused_repeat {
+            self.pops_in_doubt.insert(index);
+        }
+        if is_refused_repeat {
             self.waiters_with_refused_take.push(index);
         } else {
             forward_take(io, index, waiter);
+        }
+    }
+
+    /// Handles the answer to a request that puts elements back.
+    pub(super) fn on_return_answer(
+        &mut self,
+        io: &mut MessagingIo<'_>,
+        number: u64,
+        answer: &[u8],
+    ) {
+        if let Some(receipt) = self.returns.on_answer(io, number, answer) {
+            self.acknowledgments.schedule(receipt, io.now());
         }
     }
 
@@ -297,6 +313,7 @@ impl BlockedClients {
     fn remove(&mut self, io: &mut MessagingIo<'_>, index: usize) {
         let waiter = self.waiters.remove(index);
         self.waiters_with_lost_wait.remove(&index);
+        self.pops_in_doubt.remove(&index);
         waiter.deadline().map(|deadline| self.deadlines.remove(&(deadline, index)));
         self.returns.queue(waiter.earlier_pops);
         for unblocker in waiter.unblockers {
@@ -434,8 +451,8 @@ impl BlockedClients {
         for index in std::mem::take(&mut self.waiters_with_refused_take) {
             forward_take(io, index, &self.waiters[index]);
         }
-        self.returns.send_refused(io);
-        self.long_receipts.tick(io);
+        self.returns.tick(io);
+        self.acknowledgments.tick(io);
         if self.waiters.capacity() > 4 * self.waiters.len().max(1024) {
             self.waiters.shrink_to_fit();
         }

@@ -5,22 +5,29 @@ use std::time::Duration;
 
 use piccolo_command::ReplyErrorKind;
 use piccolo_command::blocking::Blocking;
-use piccolo_command::blocking::take::key_and_elements;
+use piccolo_command::blocking::take::{RECEIPT_LIFETIME_MILLIS, key_and_elements};
 use piccolo_schema::database::Database;
+use piccolo_schema::features::KEPT_RECEIPTS;
 use piccolo_schema::ids::Slot;
 use piccolo_schema::time::{Moment, UnixMillis};
 use smallvec::SmallVec;
 
-use super::blocking::REPEAT_TIME_MAX;
 use super::io::{LeaderRequest, MessagingIo};
 use super::owner::Purpose;
+use super::receipts::{AnsweredReceipt, ReceiptId};
 use crate::shard::clients::connection::Connections;
 use crate::shard::context::Context;
+use crate::shard::mesh::work::LEADER_WAIT_MAX;
 use crate::shard::task::encode_command;
 use crate::shard::transport::ConnectionId;
 
 /// How long a client of a stopping node may take to read its popped elements.
 const SHUTDOWN_GRACE: Duration = Duration::from_millis(500);
+
+/// How long a return is repeated if its receipt may expire. A later repeat could put the elements
+/// back twice.
+const OLD_LEADER_REPEAT_TIME_MAX: Duration =
+    Duration::from_millis(RECEIPT_LIFETIME_MILLIS).saturating_sub(LEADER_WAIT_MAX);
 
 /// The most bytes of replies that are merged into one undo request.
 const MERGED_BYTES_MAX: usize = 4 << 20;
@@ -120,6 +127,16 @@ impl UnsentPops {
     }
 }
 
+/// A pop whose undo has not succeeded yet.
+#[derive(Debug)]
+struct OpenReturn {
+    popped: Popped,
+    /// When the first attempt that may have been executed was sent.
+    sent_at: Moment,
+    /// An attempt had an unknown outcome.
+    is_repeat: bool,
+}
+
 /// The pops that one shard undoes because their clients have disconnected.
 #[derive(Debug, Default)]
 pub(super) struct Returns {
@@ -128,8 +145,10 @@ pub(super) struct Returns {
     /// For each destination with an open request, the pops that wait for its answer. A second
     /// request could overtake the first, on another link or during a retry.
     waiting: BTreeMap<Destination, VecDeque<Popped>>,
-    /// The pops whose undo has not succeeded yet, by number, with the time of the first attempt.
-    open: BTreeMap<u64, (Popped, Moment)>,
+    /// The undo requests by number.
+    open: BTreeMap<u64, OpenReturn>,
+    /// Some member's version lets all receipts expire.
+    has_old_member: bool,
     /// The numbers in `open` whose request has failed, and is sent again at the next tick.
     refused: Vec<u64>,
     /// The last key that was assigned in `open`.
@@ -182,7 +201,10 @@ impl Returns {
         let (queue, now) = (self.waiting.get_mut(destination), io.env.context.now.wall);
         if let Some(popped) = queue.and_then(|queue| Popped::merge_first(queue, now)) {
             self.last_number += 1;
-            self.open.insert(self.last_number, (popped, io.now()));
+            self.open.insert(
+                self.last_number,
+                OpenReturn { popped, sent_at: io.now(), is_repeat: false },
+            );
             self.send(io, self.last_number);
         } else {
             self.waiting.remove(destination);
@@ -190,7 +212,11 @@ impl Returns {
     }
 
     /// Sends the undo requests again that were refused or had an unknown outcome.
-    pub(super) fn send_refused(&mut self, io: &mut MessagingIo<'_>) {
+    pub(super) fn tick(&mut self, io: &mut MessagingIo<'_>) {
+        // The features are those of the live members, and an old one may only be cut off.
+        let members = &io.env.context.members;
+        self.has_old_member = members.features & KEPT_RECEIPTS == 0 && !members.peers.is_empty()
+            || self.has_old_member && members.nodes.iter().any(|it| !it.state.is_live());
         for number in std::mem::take(&mut self.refused) {
             self.send(io, number);
         }
@@ -198,8 +224,8 @@ impl Returns {
 
     /// Asks the slot's leader to put back the elements of the pop with this number.
     fn send(&self, io: &mut MessagingIo<'_>, number: u64) {
-        let Popped { slot, database, place, expiry, ref reply } = self.open[&number].0;
-        let receipt = [b"r:", &io.own_address().encode()[..], &number.to_le_bytes()].concat();
+        let Popped { slot, database, place, expiry, ref reply } = self.open[&number].popped;
+        let receipt = ReceiptId::Return(number).key(io);
         let expiry = expiry.to_string();
         let body = encode_command(&[b"BLOCKED.RETURN", &receipt, place, expiry.as_bytes(), reply]);
         let request = LeaderRequest { slot, database, is_write: true, resp3: false, body };
@@ -207,14 +233,27 @@ impl Returns {
     }
 
     /// Handles the answer to an undo request: repeats the request if it may not have been executed,
-    /// and otherwise logs any failure and sends the next request.
-    pub(super) fn on_answer(&mut self, io: &mut MessagingIo<'_>, number: u64, answer: &[u8]) {
-        let error = ReplyErrorKind::of(answer);
-        let may_pass = |it: ReplyErrorKind| it.is_refusal() || it == ReplyErrorKind::OutcomeUnknown;
-        if error.is_some_and(may_pass) && io.now().since(self.open[&number].1) < REPEAT_TIME_MAX {
-            return self.refused.push(number);
+    /// and otherwise logs any failure, sends the next request, and returns the receipt.
+    pub(super) fn on_answer(
+        &mut self,
+        io: &mut MessagingIo<'_>,
+        number: u64,
+        answer: &[u8],
+    ) -> Option<AnsweredReceipt> {
+        let (open, error) = (self.open.get_mut(&number)?, ReplyErrorKind::of(answer));
+        let is_unknown = error == Some(ReplyErrorKind::OutcomeUnknown);
+        open.is_repeat |= is_unknown;
+        if !open.is_repeat {
+            open.sent_at = io.now();
         }
-        let Some((popped, _)) = self.open.remove(&number) else { return };
+        let may_pass = |it: ReplyErrorKind| it.is_refusal() && it != ReplyErrorKind::RequestTooLong;
+        let is_safe =
+            !self.has_old_member || io.now().since(open.sent_at) < OLD_LEADER_REPEAT_TIME_MAX;
+        if is_safe && (is_unknown || error.is_some_and(may_pass)) {
+            self.refused.push(number);
+            return None;
+        }
+        let OpenReturn { popped, is_repeat: was_repeated, .. } = self.open.remove(&number)?;
         self.send_next(io, &popped.destination());
         if error.is_some() {
             io.env.context.warn(format!(
@@ -224,5 +263,7 @@ impl Returns {
                 answer[1..].trim_ascii_end().escape_ascii()
             ));
         }
+        let (slot, id) = (popped.slot, ReceiptId::Return(number));
+        Some(AnsweredReceipt { slot, id, number: 0, answer_bytes: 0, was_repeated })
     }
 }

@@ -13,7 +13,7 @@ use crate::shard::clients::dispatch::transactions;
 use crate::shard::clients::forwarding::direct::Target;
 use crate::shard::clients::messaging::io::{LeaderRequest, MessagingIo};
 use crate::shard::clients::messaging::owner::Purpose;
-use crate::shard::clients::messaging::receipts::{self};
+use crate::shard::slots::takes::TakeMode;
 use crate::shard::task::{QueuedCommand, encode_command};
 
 /// Executes a take at once if its slot allows the fast path. Its answer then cannot be lost, so it
@@ -59,8 +59,13 @@ pub(super) fn forward_take(io: &mut MessagingIo<'_>, index: usize, waiter: &Wait
     let Some(OpenTake { run, number, is_repeat, wait, .. }) = waiter.take else { return };
     let is_write = waiter.command.is_write();
     let name: &[u8] = if is_write { b"BLOCKED.TAKE" } else { b"BLOCKED.READ" };
-    let receipt = receipts::key_of(io, index);
-    let numbers = [number, is_repeat.into(), wait].map(|number| number.to_string());
+    let receipt = waiter.receipt(index).key(io);
+    let mode = match waiter.client {
+        None => TakeMode::Fence,
+        Some(_) if is_repeat => TakeMode::Repeat,
+        Some(_) => TakeMode::First,
+    };
+    let numbers = [number, mode as u64, wait].map(|number| number.to_string());
     let body = waiter.with_args_of_run(run, |args, _| {
         let header = [name, &receipt].into_iter().chain(numbers.iter().map(String::as_bytes));
         encode_command(&header.chain(args.iter()).collect::<Vec<_>>())

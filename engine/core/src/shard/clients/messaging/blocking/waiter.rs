@@ -12,6 +12,7 @@ use piccolo_schema::lender::Lender;
 use piccolo_schema::time::Moment;
 use smallvec::SmallVec;
 
+use crate::shard::clients::messaging::receipts::ReceiptId;
 use crate::shard::clients::messaging::returns::Popped;
 use crate::shard::clients::reply_order::ReplyTo;
 use crate::shard::mesh::direct::with_args;
@@ -117,6 +118,11 @@ impl Waiter {
     /// Whether the command removes elements from the database, so that they can be lost.
     pub(super) fn pops(&self) -> bool {
         self.blocking.return_place().is_some()
+    }
+
+    /// The receipt of the takes of this waiter, which has `index`.
+    pub(super) fn receipt(&self, index: usize) -> ReceiptId {
+        if self.pops() { ReceiptId::Pop(index as u32) } else { ReceiptId::Take(index as u32) }
     }
 
     /// Whether it is a BLMOVE to another slot, whose take is a transaction.
