@@ -11,7 +11,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "Prometheus cannot scrape any node: all are down or unreachable"
-      # Keeps firing after re-replication: after a full outage the cluster would wait for the dead
+      # Keeps firing after re-replication: a restore of the directories would wait for the dead
       # node.
       - alert: PiccoloNodeDead
         expr: max by (job) (piccolo_cluster_members{state="dead"}) > 0
@@ -19,6 +19,12 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Dead nodes: {{ $value }}. Start them again, or see `piccolo remove`"
+      - alert: PiccoloNodeRefused
+        expr: max by (job) (piccolo_gossip_refused_nodes) > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "A node is refused because of its data directory: see `piccolo status`"
       # Prometheus keeps the last target list of a discovery URL that is down, so a dead node may
       # stay a target. This fires only if fewer nodes are scraped than the cluster counts as
       # running.

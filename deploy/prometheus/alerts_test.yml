@@ -288,3 +288,14 @@ tests:
           - exp_labels: {severity: warning, instance: a}
             exp_annotations:
               summary: "a cannot load its new TLS files: see its log"
+  - interval: 1m
+    input_series:
+      - {series: 'piccolo_gossip_refused_nodes{job="piccolo", instance="a"}', values: 0 1 0 1x6}
+    alert_rule_test:
+      - {eval_time: 2m, alertname: PiccoloNodeRefused}
+      - eval_time: 5m
+        alertname: PiccoloNodeRefused
+        exp_alerts:
+          - exp_labels: {severity: warning, job: piccolo}
+            exp_annotations:
+              summary: "A node is refused because of its data directory: see `piccolo status`"

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use piccolo_schema::ids::Slot;
 use serde::{Deserialize, Serialize};
 
+use crate::refusal::RefusedNode;
 use crate::status::{
     BootstrapStatus, DiskStatus, LinkDown, MemberState, MovesHealth, NodeHealth, Status,
 };
@@ -78,6 +79,9 @@ pub struct ExtendedClusterReply {
     /// The fields that every release has.
     #[serde(flatten)]
     pub cluster: ClusterReply,
+    /// The nodes that are refused their names because of their data directories.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub refused_nodes: Vec<RefusedNode>,
     /// What is unprotected, and what to do. It does not affect the cluster's grade.
     #[serde(default)]
     pub security_warnings: Vec<String>,
@@ -86,7 +90,7 @@ pub struct ExtendedClusterReply {
 impl ExtendedClusterReply {
     /// The reply of the node with this status.
     pub fn of(status: &Status, security_warnings: Vec<String>) -> Self {
-        Self { cluster: ClusterReply::of(status), security_warnings }
+        Self { cluster: ClusterReply::of(status), refused_nodes: Vec::new(), security_warnings }
     }
 }
 

@@ -5,6 +5,7 @@
 //! * [`activity`]: hits, evictions, errors and hot keys.
 //! * [`verdict`]: OK, DEGRADED or DOWN, with advice.
 //! * [`recovery`]: what is lost if the dead members are removed after a quorum loss.
+//! * [`refusal`]: nodes that are refused their names.
 //! * [`ring`]: the target placement, and the location of a key.
 //! * [`Token`]: the bearer token. Reading its file is the only I/O in this crate.
 #![forbid(unsafe_code)]
@@ -13,6 +14,7 @@ pub mod activity;
 mod deprecated;
 pub mod health;
 pub mod recovery;
+pub mod refusal;
 pub mod ring;
 pub mod status;
 mod token;

@@ -118,10 +118,12 @@ fn outage_finding(cluster: &ClusterReply, members: &[MemberStatus]) -> Option<Fi
     } else if lost > 0 && cluster.disk.is_some() {
         describe_slots_awaiting_members(cluster, members)
     } else if lost > 0 {
-        let (slots, outage_advice) = (format_n_slots_have(unserved_slots), outage_advice(members));
+        let (slots, outage_advice) =
+            (format_n_slots_have(unserved_slots), outage_advice(cluster, members));
         format!("{slots} no quorum, and commands for their keys fail: {outage_advice}")
     } else if unserved_slots > 0 {
-        let (slots, outage_advice) = (format_n_slots_have(unserved_slots), outage_advice(members));
+        let (slots, outage_advice) =
+            (format_n_slots_have(unserved_slots), outage_advice(cluster, members));
         format!("{slots} no leader, and commands for their keys wait: {outage_advice}")
     } else {
         return None;
@@ -148,7 +150,7 @@ fn describe_why_no_cluster_yet(cluster: &ClusterReply, members: &[MemberStatus])
     }
 }
 
-/// Describes a recovery poll: with disks, slots resume once every member has reported its replicas.
+/// Describes slots that wait for a majority of their disks, or for every member in a recovery poll.
 fn describe_slots_awaiting_members(cluster: &ClusterReply, members: &[MemberStatus]) -> String {
     let (lost, absent_members) =
         (unserved_slot_count(cluster) as usize, unresponsive_member_names(members));
@@ -162,7 +164,7 @@ fn describe_slots_awaiting_members(cluster: &ClusterReply, members: &[MemberStat
         count_phrase(lost, "slot waits", "slots wait"),
         join_names(&absent_members),
         count_phrase(keys as usize, "key", "keys"),
-        outage_advice(members)
+        outage_advice(cluster, members)
     )
 }
 
@@ -177,7 +179,7 @@ fn count_members_not_left(members: &[MemberStatus]) -> usize {
 }
 
 /// Advice on how to make unavailable slots available again.
-fn outage_advice(members: &[MemberStatus]) -> String {
+fn outage_advice(cluster: &ClusterReply, members: &[MemberStatus]) -> String {
     let absent_members = unresponsive_member_names(members);
     if absent_members.is_empty() {
         return "service resumes within about 15 s if all nodes run under their old names"
@@ -190,7 +192,14 @@ fn outage_advice(members: &[MemberStatus]) -> String {
     } else {
         ""
     };
-    format!("start {subject}{doubt}; only if that is impossible, see `piccolo recover`")
+    let directories = match absent_members.len() {
+        _ if !cluster.nodes.iter().any(|node| node.has_data_dir) => "",
+        1 => " and on its data directory",
+        _ => " and on their data directories, until every slot is served",
+    };
+    format!(
+        "start {subject}{directories}{doubt}; only if that is impossible, see `piccolo recover`"
+    )
 }
 
 /// Returns `member` with the state on which advice is based. A member behind a link that is down is

@@ -28,11 +28,11 @@ pub(super) struct ClusterOverview {
 impl ClusterOverview {
     /// Fetches the state and grades it locally, so that it works with a node of any version.
     pub(super) fn fetch(flags: &QueryFlags) -> Result<Self, CliError> {
-        let ExtendedClusterReply { cluster, security_warnings, .. } =
+        let ExtendedClusterReply { cluster, refused_nodes, security_warnings, .. } =
             http::get(&flags.admin, "/v1/cluster", http::REQUEST_TIMEOUT)?;
         let members: Vec<_> =
             http::get(&flags.admin, "/v1/cluster/members", http::REQUEST_TIMEOUT)?;
-        let verdict = Verdict::of(&cluster, &members);
+        let verdict = Verdict::of(&cluster, &members).with_refused_nodes(&refused_nodes);
         Ok(Self { verdict, cluster, security_warnings, members, flags: flags.admin.flags() })
     }
 

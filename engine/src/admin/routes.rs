@@ -117,13 +117,20 @@ fn handle_read<B>(request: &Request<B>, view: &View, metrics: &Metrics) -> Optio
         "/readyz" => handle_readyz(status),
         "/version" => json(ok, &json!({ "name": "piccolo", "version": status.version })),
         "/metrics" => metrics.reply(),
-        "/v1/cluster" => json(ok, &ExtendedClusterReply::of(status, view.security_warnings())),
+        "/v1/cluster" => {
+            let mut reply = ExtendedClusterReply::of(status, view.security_warnings());
+            reply.refused_nodes = view.refused_nodes();
+            json(ok, &reply)
+        }
         "/v1/cluster/activity" => {
             let has_token = request.extensions().get::<access::TokenRequired>().is_some();
             json(ok, &metrics.activity(status, has_token))
         }
         "/v1/cluster/events" => json(ok, &view.events()),
-        "/v1/cluster/health" => json(ok, &Verdict::of(&ClusterReply::of(status), &status.members)),
+        "/v1/cluster/health" => {
+            let verdict = Verdict::of(&ClusterReply::of(status), &status.members);
+            json(ok, &verdict.with_refused_nodes(&view.refused_nodes()))
+        }
         "/v1/cluster/members" => json(ok, &status.members),
         "/v1/cluster/moves" => json(ok, &MovesReply::of(status)),
         "/v1/cluster/recovery" => json(ok, &RecoveryReply::of(status)),

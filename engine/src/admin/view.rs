@@ -3,6 +3,7 @@
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
 
+use piccolo_admin_api::refusal::RefusedNode;
 use piccolo_admin_api::status::Status;
 
 use super::events::{ClusterEventHistory, Event};
@@ -24,6 +25,7 @@ pub struct View {
 struct StatusAndEvents {
     status: Arc<Status>,
     events: ClusterEventHistory,
+    refused_nodes: Vec<RefusedNode>,
     security_warnings: Vec<String>,
 }
 
@@ -33,6 +35,7 @@ impl View {
         let published = RwLock::new(StatusAndEvents {
             status: Arc::new(status),
             events: ClusterEventHistory::default(),
+            refused_nodes: Vec::new(),
             security_warnings: Vec::new(),
         });
         Self { published, is_departure_watched: AtomicBool::new(false) }
@@ -56,6 +59,14 @@ impl View {
     /// The latest published status.
     pub fn status(&self) -> Arc<Status> {
         Arc::clone(&self.published().status)
+    }
+
+    pub(crate) fn publish_refused_nodes(&self, nodes: Vec<RefusedNode>) {
+        self.published.write().unwrap_or_else(PoisonError::into_inner).refused_nodes = nodes;
+    }
+
+    pub(crate) fn refused_nodes(&self) -> Vec<RefusedNode> {
+        self.published().refused_nodes.clone()
     }
 
     /// Whether a client waits for the outcome of a leave, which it can only read before the exit.

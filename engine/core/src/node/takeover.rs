@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use piccolo_admin_api::refusal::RefusedNode;
 use piccolo_gossip::{NameFault, NameRefusal};
 use piccolo_schema::ids::{NodeId, Slot};
 use piccolo_schema::time::Moment;
@@ -17,20 +18,15 @@ const REPORT_DELAY_MAX: Duration = Duration::from_secs(2);
 const TAKEOVER_WARNING_AFTER: Duration = Duration::from_secs(5);
 
 impl Node {
-    /// What to do about each node that is refused its name, which may be this one.
-    pub fn name_refusals(&self) -> Vec<String> {
+    /// The nodes that are refused their names, which may include this one.
+    pub fn refused_nodes(&self) -> Vec<RefusedNode> {
         self.describe_refusals(|_| true)
-    }
-
-    /// How many running nodes this node refuses, because of their data directories.
-    pub fn refused_node_count(&self, fault: NameFault) -> usize {
-        self.gossip.refused_nodes(self.last_tick).filter(|it| it.fault == fault).count()
     }
 
     /// Why the members refuse this node its name, unless it has been ready in spite of that.
     pub(super) fn own_refusal_reason(&self) -> Option<String> {
         let refusal = self.gossip.own_refusal(self.last_tick).filter(|_| !self.was_ready);
-        refusal.map(|refusal| advice::name_refusal_warning("this node", refusal))
+        refusal.map(|refusal| advice::name_refusal_warning(self.gossip.me().peer, refusal))
     }
 
     /// Allows the takeovers that nodes wait for, if the cluster serves without the names' holders.
@@ -53,17 +49,19 @@ impl Node {
                 || now.since(refusal.since) >= TAKEOVER_WARNING_AFTER
         });
         if self.warning_state.should_warn_of_name_refusals(now, warnings.len()) {
-            self.actions.extend(warnings.into_iter().map(NodeAction::Warn));
+            self.actions.extend(warnings.into_iter().map(|node| NodeAction::Warn(node.text)));
         }
     }
 
-    fn describe_refusals(&self, is_wanted: impl Fn(&&NameRefusal) -> bool) -> Vec<String> {
-        let own = self.gossip.own_refusal(self.last_tick).filter(&is_wanted);
-        let own = own.map(|refusal| advice::name_refusal_warning("this node", refusal));
-        let others = self.gossip.refused_nodes(self.last_tick).filter(&is_wanted).map(|refusal| {
-            advice::name_refusal_warning(&format!("the node at {}", refusal.address), refusal)
+    fn describe_refusals(&self, is_wanted: impl Fn(&NameRefusal) -> bool) -> Vec<RefusedNode> {
+        let own = self.gossip.own_refusal(self.last_tick).map(|refusal| (None, refusal));
+        let others = self.gossip.refused_nodes(self.last_tick).map(|it| (Some(it.address), it));
+        let wanted = own.into_iter().chain(others).filter(|(_, refusal)| is_wanted(refusal));
+        let described = wanted.map(|(peer, refusal)| {
+            let text = advice::name_refusal_warning(peer.unwrap_or(self.gossip.me().peer), refusal);
+            RefusedNode::new(refusal.holder.name.clone(), peer.map(|it| it.to_string()), text)
         });
-        own.into_iter().chain(others).collect()
+        described.collect()
     }
 
     /// Whether this node sees a quorum, and the other nodes that answer it lead every slot with a

@@ -58,6 +58,8 @@ impl NodeCollector {
         add_user_metrics(&self.shard_counters, &mut out);
         add_cluster_metrics(&status, &mut out);
         add_gossip_metrics(&status.counts.gossip, &mut out);
+        let help = "Running nodes that are refused their names because of their data directories.";
+        out.gauge("piccolo_gossip_refused_nodes", help).set(self.view.refused_nodes().len() as u64);
         out
     }
 

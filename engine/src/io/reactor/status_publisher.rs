@@ -84,6 +84,7 @@ impl StatusPublisher {
         if let Some(wal) = wal.filter(|wal| wal.persistence == Persistence::Keys) {
             self.add_disk_status(&mut status, wal);
         }
+        self.view.publish_refused_nodes(node.refused_nodes());
         self.publish_security_warnings(node, &status.name);
         self.view.publish(status);
     }

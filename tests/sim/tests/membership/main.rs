@@ -14,3 +14,4 @@ mod keys_and_versions;
 mod malformed;
 mod naming;
 mod replay;
+mod takeover_evidence;

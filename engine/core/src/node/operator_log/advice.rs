@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use piccolo_gossip::{Gossip, NameFault, NameRefusal};
+use piccolo_gossip::{Gossip, Member, NameFault, NameRefusal};
 use piccolo_schema::ids::ClusterId;
 use piccolo_text::plural::{count_phrase, names_phrase};
 
@@ -70,11 +70,11 @@ pub(crate) fn last_member_warning(sole: usize, held: usize) -> Option<String> {
 pub(crate) fn minority_warning(absent: usize) -> String {
     let gone = count_phrase(absent, "member is gone", "members are gone");
     let what_to_do = if absent == 1 {
-        "restart it under the same name; only if it is permanently gone, not just partitioned, \
-         remove it"
+        "restart it under the same name, with its data directory if it has one; only if it is \
+         permanently gone, not just partitioned, remove it"
     } else {
-        "restart them under the same names; only if they are permanently gone, not just \
-         partitioned, remove them"
+        "restart them under the same names, with their data directories if they have any; only if \
+         they are permanently gone, not just partitioned, remove them"
     };
     format!(
         "{gone}, and the rest are not a majority, so slots without a majority of their replicas \
@@ -85,26 +85,32 @@ pub(crate) fn minority_warning(absent: usize) -> String {
 /// The warning that leaderless slots cannot recover without these members.
 pub(crate) fn awaited_members_warning(names: &[String]) -> String {
     format!(
-        "{} missing, and may hold later writes or still be serving elsewhere: start each missing \
-         node, or remove it with `piccolo recover`",
+        "{} missing, and may hold later writes or still be serving elsewhere: start missing \
+         nodes on their directories until every slot is served, or remove them with \
+         `piccolo recover`",
         names_phrase(names, "is", "are")
     )
 }
 
-/// The warning that `node` is refused the name of a durable voter.
-pub(crate) fn name_refusal_warning(node: &str, refusal: &NameRefusal) -> String {
-    let name = &refusal.holder.name;
+/// The warning that the node at `address` is refused the name of a durable voter.
+pub(crate) fn name_refusal_warning(address: SocketAddr, refusal: &NameRefusal) -> String {
+    let Member { name, state, peer, .. } = &refusal.holder;
     if refusal.fault == NameFault::RolledBack {
         format!(
-            "{node} is refused, because its data directory is an old copy or a clone of that of \
-             {name}: start it on the current directory, on an empty one, or on a copy made by \
-             `piccolo backup --data-dir`"
+            "the node at {address} is refused, because it runs on an old copy or a clone of the \
+             data directory of {name}: start it on the current directory, on an empty one, or on \
+             a backup made of the copy"
+        )
+    } else if state.is_live() && *peer != address {
+        format!(
+            "the node at {address} waits for the name {name}, which the member at {peer} has with \
+             another data directory: stop one of the two"
         )
     } else {
         format!(
-            "{node} waits for the name {name}, which belongs to another data directory, until \
-             every slot is served without that directory: start the missing members on their \
-             directories; only if those are lost, run `piccolo recover` on a remaining member"
+            "the node at {address} waits for the name {name} until every slot is served without \
+             that member's data directory: start the missing members on their directories; only \
+             if those are lost, use `piccolo recover` on a remaining member"
         )
     }
 }
