@@ -216,6 +216,8 @@ def test_only_a_subscription_takes_the_read_token_in_its_url(node: Node) -> None
 
 @pytest.mark.skipif("PICCOLO_RELEASED" not in os.environ, reason="needs the released program")
 def test_a_released_node_without_channels_is_a_bad_gateway() -> None:
+    if os.environ["PICCOLO_RELEASED_VERSION"] not in ("0.1.0", "0.2.0"):
+        pytest.skip("this release has channels")
     program, flags = os.environ["PICCOLO_RELEASED"], ["--shards=1", "--pin=off"]
     with nodes.cluster(program, 1, flags) as (node,), Gateway(node) as rest:
         assert rest.ask("POST", "/v1/channels/a", "").status == 502

@@ -67,6 +67,8 @@ def test_an_export_that_may_not_read_the_times_aborts_only_if_there_are_any(rest
 
 @pytest.mark.skipif("PICCOLO_RELEASED" not in os.environ, reason="needs the released program")
 def test_a_released_node_transfers_hashes_and_refuses_times():
+    if os.environ["PICCOLO_RELEASED_VERSION"] not in ("0.1.0", "0.2.0"):
+        pytest.skip("this release has expiring fields")
     program, flags = os.environ["PICCOLO_RELEASED"], ["--shards=1", "--pin=off"]
     with nodes.cluster(program, 1, flags) as (node,), Gateway(node) as rest:
         if b"hset" not in node.connect().call("COMMAND", "LIST"):

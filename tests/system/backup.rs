@@ -20,7 +20,7 @@ pub(crate) fn backup(file: &Path, from: impl Display) -> Command {
     command
 }
 
-fn restore(file: &Path, to: impl Display) -> Command {
+pub(crate) fn restore(file: &Path, to: impl Display) -> Command {
     let mut command = Command::new(piccolo());
     command.arg("restore").arg(file).arg(format!("--to={to}"));
     command

@@ -53,6 +53,7 @@ mod prometheus;
 mod protocols;
 mod real_input;
 mod recovery;
+mod released_data;
 mod removal;
 mod rest;
 mod restart;

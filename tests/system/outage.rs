@@ -50,7 +50,7 @@ pub(crate) fn start_preloaded(names: &[&str], sync: &str) -> Cluster {
 }
 
 /// Returns a client once all preloaded keys can be read through the node.
-fn wait_until_served(node: &Node) -> Client {
+pub(crate) fn wait_until_served(node: &Node) -> Client {
     let keys = || (0..PRELOADED_KEYS).map(|at| at.to_string());
     let words: Vec<String> = std::iter::once("MGET".to_owned()).chain(keys()).collect();
     let (client, values) = until(HANG_TIMEOUT, "every key is served", || {

@@ -15,14 +15,27 @@ use crate::collections::models::{
 use crate::harness::process::{folder, piccolo, run_ok, show};
 use crate::harness::{Client, Cluster, HANG_TIMEOUT, Node, Reply, cpu, until};
 use crate::keys::{OLD_KEY, key_file};
-use crate::loadgen::{finish_without_error, verify, wait_for_keys};
+use crate::loadgen::{
+    finish_without_error, finish_without_loss, verify, wait_for_keys, wait_for_writes,
+};
 
 /// Keys that share a slot, in addition to the keys that `loadgen verify` keeps writing.
 const TAGGED: usize = 300;
 /// Collection sizes. There are enough that each node leads some of the collections.
 const SIZES: [usize; 8] = [1, 2, 3, 4, 5, 6, 200, 10_000];
 
+const WRITES_PER_STEP: u64 = 2000;
+
 const SET_USER: &str = "ACL SETUSER u on >secret";
+
+#[derive(Clone, Copy, Debug, PartialEq, PartialOrd)]
+enum Release {
+    /// Has no disks, collections, scripts or databases.
+    V0_1,
+    /// Has no messaging, users, functions or expiring hash fields.
+    V0_2,
+    V0_3,
+}
 
 /// Upgrades the nodes one by one, and downgrades and upgrades one of them again. One node crashes
 /// and others stop cleanly while the versions are mixed.
@@ -41,7 +54,7 @@ fn nodes_are_replaced_one_by_one_and_nothing_is_lost() {
         try_features_of_0_2(&cluster.nodes[0]),
         [Reply::ok(), Reply::Integer(1), Reply::Integer(0)],
     );
-    if is_0_1() {
+    if release() == Release::V0_1 {
         let is_refusal = |reply: &Reply| reply.text().contains("upgrade every node first");
         assert!(replies.iter().all(is_refusal), "{replies:?}");
     } else {
@@ -49,18 +62,18 @@ fn nodes_are_replaced_one_by_one_and_nothing_is_lost() {
     }
     for reply in try_messaging(&cluster.nodes[0]) {
         // A released node that leads the script's slot runs the script, and has its own error.
-        let refusals = ["upgrade every node first", "There are no channels here"];
-        assert!(refusals.iter().any(|words| reply.text().contains(words)), "{reply:?}");
+        if release() >= Release::V0_3 || !reply.text().contains("There are no channels here") {
+            assert_served_since(Release::V0_3, &reply);
+        }
     }
     for reply in try_extended_commands(&cluster.nodes[0]) {
-        assert!(reply.text().contains("upgrade every node first"), "{reply:?}");
+        assert_served_since(Release::V0_3, &reply);
     }
     // Node b crashes, and restarts with the new version.
     cluster.nodes[1].kill();
     restart_as(&mut cluster, 1, &piccolo());
     assert_every_node_serves_all(&cluster);
-    let reply = call_line(&mut cluster.nodes[1].connect(), SET_USER);
-    assert!(reply.text().contains("upgrade every node first"), "{reply:?}");
+    assert_served_since(Release::V0_3, &call_line(&mut cluster.nodes[1].connect(), SET_USER));
     restart_as(&mut cluster, 0, &released);
     assert_every_node_serves_all(&cluster);
     for at in [2, 0] {
@@ -94,7 +107,7 @@ fn collections_are_accepted_once_every_node_supports_them() {
     (0..2).for_each(|at| restart_as(&mut cluster, at, &piccolo()));
     let mut client = cluster.nodes[0].connect();
     let mut models = None;
-    if is_0_1() {
+    if release() == Release::V0_1 {
         for command in plan_collections(&SIZES).1 {
             let reply = call_line(&mut client, &command);
             assert!(reply.text().contains("upgrade every node first"), "{command:.40}: {reply:?}");
@@ -122,12 +135,12 @@ fn data_directories_survive_a_rolling_upgrade_and_an_outage() {
     };
     let mut cluster = Cluster::start_with("upgrade-disks", 3, &[], |node| {
         node.set_program(&released());
-        if !is_0_1() {
+        if release() >= Release::V0_2 {
             give_directory(node);
         }
     });
     write_tagged(&mut cluster.nodes[0].connect());
-    if is_0_1() {
+    if release() == Release::V0_1 {
         (0..3).for_each(|at| restart_as(&mut cluster, at, &piccolo()));
         cluster.nodes.iter_mut().for_each(give_directory);
     }
@@ -157,6 +170,42 @@ fn data_directories_survive_a_rolling_upgrade_and_an_outage() {
 
 #[test]
 #[ignore = "needs a released node in PICCOLO_RELEASED"]
+fn nodes_with_data_directories_are_upgraded_under_load_without_an_error() {
+    let _cpu = cpu::reserve();
+    let Some(mut cluster) = start_released_on_disks("upgrade-load", "everysec") else { return };
+    write_tagged(&mut cluster.nodes[0].connect());
+    let mut verify = verify(&cluster, "upgrade-load", &[]);
+    wait_for_keys(&cluster, 2000 + TAGGED as i64);
+    // The last restart is from a directory that a fully upgraded cluster has written.
+    for at in [0, 1, 2, 0] {
+        restart_as(&mut cluster, at, &piccolo());
+        wait_for_writes(&cluster, WRITES_PER_STEP);
+        assert_every_node_serves_all(&cluster);
+        assert_no_loss_is_reported(&cluster);
+    }
+    finish_without_error(&mut verify);
+}
+
+#[test]
+#[ignore = "needs a released node in PICCOLO_RELEASED"]
+fn an_outage_with_one_node_upgraded_loses_nothing() {
+    assert_outage_loses_nothing(1);
+}
+
+#[test]
+#[ignore = "needs a released node in PICCOLO_RELEASED"]
+fn an_outage_with_two_nodes_upgraded_loses_nothing() {
+    assert_outage_loses_nothing(2);
+}
+
+#[test]
+#[ignore = "needs a released node in PICCOLO_RELEASED"]
+fn an_outage_with_all_nodes_upgraded_loses_nothing() {
+    assert_outage_loses_nothing(3);
+}
+
+#[test]
+#[ignore = "needs a released node in PICCOLO_RELEASED"]
 fn a_released_node_that_joins_gets_the_slots_that_it_can_hold() {
     let mut cluster = Cluster::start("upgrade-late", 3, &[]);
     let (mut client, admin) = (cluster.nodes[0].connect(), cluster.nodes[0].admin);
@@ -172,7 +221,7 @@ fn a_released_node_that_joins_gets_the_slots_that_it_can_hold() {
         let leads_collections = slots.iter().any(|slot| leaders[*slot] == "d");
         let misplaced: Vec<usize> =
             (0..leaders.len()).filter(|at| leaders[*at] != targets[*at]).collect();
-        let is_done = if is_0_1() {
+        let is_done = if release() == Release::V0_1 {
             assert!(!leads_collections);
             !misplaced.is_empty() && misplaced.iter().all(|slot| slots.contains(slot))
         } else {
@@ -221,6 +270,9 @@ fn collections_survive_when_their_holder_stops_beside_a_released_node() {
 #[test]
 #[ignore = "needs a released node in PICCOLO_RELEASED"]
 fn a_released_node_gets_a_slot_once_its_expiring_fields_are_gone() {
+    if release() >= Release::V0_3 {
+        return;
+    }
     let mut cluster = Cluster::start("upgrade-expired", 1, &[]);
     let (mut client, admin) = (cluster.nodes[0].connect(), cluster.nodes[0].admin);
     let keys: Vec<_> = (0..40).map(|at| format!("expiring{at}")).collect();
@@ -243,10 +295,13 @@ fn a_released_node_gets_a_slot_once_its_expiring_fields_are_gone() {
     cluster.settle();
 }
 
-/// The SCRIPT FLUSH of a released leader would delete the libraries.
+/// The SCRIPT FLUSH of a leader before 0.3.0 would delete the libraries.
 #[test]
 #[ignore = "needs a released node in PICCOLO_RELEASED"]
 fn a_released_node_does_not_lead_the_slot_of_the_libraries() {
+    if release() >= Release::V0_3 {
+        return;
+    }
     let mut cluster = Cluster::start("upgrade-libraries", 3, &[]);
     let library = "#!lua name=l\nredis.register_function('f', function() return 7 end)";
     let loaded = cluster.nodes[0].connect().call_retrying(&["FUNCTION", "LOAD", library]);
@@ -262,7 +317,7 @@ fn a_released_node_does_not_lead_the_slot_of_the_libraries() {
     assert_ne!(cluster.nodes[0].admin.leaders().unwrap()[0], leaders[0]);
 }
 
-/// Released nodes cannot decrypt gossip, and would warn of a wrong key if they were sent any.
+/// Nodes before 0.3.0 cannot decrypt gossip, and would warn of a wrong key if they were sent any.
 #[test]
 #[ignore = "needs a released node in PICCOLO_RELEASED"]
 fn a_cluster_with_a_key_is_upgraded_and_takes_a_released_node_back() {
@@ -283,6 +338,9 @@ fn a_cluster_with_a_key_is_upgraded_and_takes_a_released_node_back() {
 #[test]
 #[ignore = "needs a released node in PICCOLO_RELEASED"]
 fn status_warns_of_a_released_node_in_a_cluster_with_users() {
+    if release() >= Release::V0_3 {
+        return;
+    }
     let mut cluster = Cluster::start("upgrade-warning", 1, &[]);
     assert_eq!(call_line(&mut cluster.nodes[0].connect(), SET_USER), Reply::ok());
     join_released(&mut cluster, "old");
@@ -298,12 +356,67 @@ fn released() -> PathBuf {
     env::var_os("PICCOLO_RELEASED").expect("PICCOLO_RELEASED names the released node").into()
 }
 
-/// Whether the release is 0.1.0, which has no disks, collections, scripts or databases.
-fn is_0_1() -> bool {
+fn release() -> Release {
     match env::var("PICCOLO_RELEASED_VERSION").as_deref() {
-        Ok("0.1.0") => true,
-        Ok("0.2.0") => false,
-        other => panic!("PICCOLO_RELEASED_VERSION must be 0.1.0 or 0.2.0: {other:?}"),
+        Ok("0.1.0") => Release::V0_1,
+        Ok("0.2.0") => Release::V0_2,
+        Ok("0.3.0") => Release::V0_3,
+        other => panic!("PICCOLO_RELEASED_VERSION must be 0.1.0, 0.2.0 or 0.3.0: {other:?}"),
+    }
+}
+
+/// Asserts the reply to a command that `first` introduced, while a member runs the release.
+#[track_caller]
+fn assert_served_since(first: Release, reply: &Reply) {
+    if release() >= first {
+        assert_eq!(reply.error(), None);
+    } else {
+        assert!(reply.text().contains("upgrade every node first"), "{reply:?}");
+    }
+}
+
+/// Three released nodes with data directories, or `None` if the release has none.
+#[track_caller]
+fn start_released_on_disks(test: &str, sync: &str) -> Option<Cluster> {
+    let root = folder(&format!("{test}-data"));
+    let prepare = |node: &mut Node| {
+        let data = root.join(&node.name);
+        node.set_program(&released());
+        node.add_flags(["--data-dir", data.to_str().unwrap()]);
+    };
+    (release() >= Release::V0_2).then(|| Cluster::start_with(test, 3, &["--sync", sync], prepare))
+}
+
+/// Upgrades `upgraded` of three nodes under load, kills all, and then finishes the upgrade.
+fn assert_outage_loses_nothing(upgraded: usize) {
+    let _cpu = cpu::reserve();
+    let Some(mut cluster) = start_released_on_disks("upgrade-outage", "always") else { return };
+    write_tagged(&mut cluster.nodes[0].connect());
+    // A later SET hides a lost one, but a lost INCR stays visible.
+    let mut verify = verify(&cluster, "upgrade-outage", &["--model", "register,counter"]);
+    wait_for_writes(&cluster, WRITES_PER_STEP);
+    (0..upgraded).for_each(|at| restart_as(&mut cluster, at, &piccolo()));
+    wait_for_writes(&cluster, WRITES_PER_STEP);
+    cluster.kill_all();
+    cluster.nodes.iter_mut().for_each(Node::start);
+    cluster.settle();
+    assert_every_node_serves_all(&cluster);
+    assert_no_loss_is_reported(&cluster);
+    (upgraded..3).for_each(|at| restart_as(&mut cluster, at, &piccolo()));
+    wait_for_writes(&cluster, WRITES_PER_STEP);
+    assert_every_node_serves_all(&cluster);
+    finish_without_loss(&mut verify);
+}
+
+#[track_caller]
+fn assert_no_loss_is_reported(cluster: &Cluster) {
+    for node in &cluster.nodes {
+        let log = node.complete_log();
+        assert!(
+            !log.contains("DATA LOST") && !log.contains("cannot be read"),
+            "{}: {log}",
+            node.name
+        );
     }
 }
 
@@ -340,7 +453,7 @@ fn try_messaging(node: &Node) -> [Reply; 7] {
     commands.map(|command| node.connect().call(command))
 }
 
-/// The replies to commands that no release has, on enough keys to reach every leader.
+/// The replies to commands that 0.3.0 introduced, on enough keys to reach every leader.
 fn try_extended_commands(node: &Node) -> Vec<Reply> {
     let templates = [
         "PFADD visitors:# a",
