@@ -134,7 +134,7 @@ AnyServer = TypeVar("AnyServer", bound=Server)
 
 
 @contextlib.contextmanager
-def _supervised(server: AnyServer) -> Iterator[AnyServer]:
+def supervised(server: AnyServer) -> Iterator[AnyServer]:
     """Kills a started server when the block ends, and shows its log if the block has failed."""
     try:
         yield server
@@ -154,7 +154,7 @@ def _node(
         if has_disk:
             node.command.append(f"--data-dir={folder}/data")
         node.start(seed)
-        with _supervised(node):
+        with supervised(node):
             yield node
 
 
@@ -202,7 +202,7 @@ def settle(nodes: Sequence[Node]) -> None:
 def running(server: AnyServer) -> Iterator[AnyServer]:
     """Starts any server, and waits until it is ready."""
     server.start()
-    with _supervised(server):
+    with supervised(server):
         server.await_ready()
         yield server
 

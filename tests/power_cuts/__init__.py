@@ -1,0 +1,1 @@
+"""Power cuts, full disks and lost disks, on real nodes and file systems."""
