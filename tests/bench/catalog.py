@@ -132,6 +132,11 @@ BENCHMARKS = {
     "failover": Benchmark(
         "failover time of a busy database of 1 GB", python("bench.failover"), (NODE,)
     ),
+    "durable": Benchmark(
+        "SET and failover with data directories, also beside a dead or slow node",
+        python("bench.durable"),
+        (NODE, LOADGEN, "cc"),
+    ),
     "quiet": Benchmark(
         "traffic and CPU of an idle cluster, and failover time", python("bench.quiet"), (NODE,)
     ),
