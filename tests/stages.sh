@@ -6,7 +6,7 @@
 # features of the dependencies, and so rebuilds them.
 
 # Each release that a cluster can be upgraded from, and its commit.
-readonly RELEASES=(0.1.0:fde5f6b 0.2.0:c97d17c)
+readonly RELEASES=(0.1.0:fde5f6b 0.2.0:c97d17c 0.3.0:5a6d4eb1)
 
 profile=cases
 [ "$full" = no ] || profile=release
@@ -112,6 +112,15 @@ stage_follow() {
   pytest tests/follow
 }
 
+stage power-cuts wide nodes "tests/power_cuts: power cuts, full and lost disks on ext4 (root)"
+stage_power_cuts() {
+  need mkfs.ext4 unshare "$PICCOLO_PYTHON"
+  need_root
+  if [ "$full" = yes ]; then export PICCOLO_FULL=1; fi
+  # The mounts end with their namespace, also if the tests are killed.
+  unshare --mount "$PICCOLO_PYTHON" -m pytest -rPf tests/power_cuts
+}
+
 stage instructions wide nodes "instructions per GET and SET, against their limits"
 stage_instructions() {
   need valgrind
@@ -161,6 +170,12 @@ stage_shell() {
 stage documentation wide cpu "rustdoc without warnings"
 stage_documentation() {
   RUSTDOCFLAGS="-D warnings" cargo doc --locked --workspace --no-deps --document-private-items
+}
+
+stage public-api wide cpu "the crates' public items are compatible with the latest release"
+stage_public_api() {
+  pytest tests/public_api
+  python3 -m tests.public_api
 }
 
 stage schema wide cpu "the generated Cap'n Proto code is current"
@@ -222,7 +237,7 @@ stage_upgrade() {
     export PICCOLO_RELEASED PICCOLO_RELEASED_VERSION=${release%:*}
     run_test system --ignored --nocapture --test-threads=1 upgrade::
     pytest tests/rest -k released
-    [ "$PICCOLO_RELEASED_VERSION" != 0.2.0 ] ||
+    [ "$PICCOLO_RELEASED_VERSION" = 0.1.0 ] ||
       python3 -m tests.load.transactions --released "$PICCOLO_RELEASED" \
         --kills 0 --outages 0 --joins 0
   done
