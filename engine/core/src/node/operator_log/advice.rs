@@ -107,10 +107,11 @@ pub(crate) fn name_refusal_warning(address: SocketAddr, refusal: &NameRefusal) -
              another data directory: stop one of the two"
         )
     } else {
+        // `piccolo status` would complete a whole command with the address of the waiting node.
         format!(
             "the node at {address} waits for the name {name} until every slot is served without \
              that member's data directory: start the missing members on their directories; only \
-             if those are lost, use `piccolo recover` on a remaining member"
+             if those are lost, run the command `recover` on a remaining member"
         )
     }
 }
