@@ -82,7 +82,7 @@ struct Report {
   p50Micros @18 :UInt32;
   p99Micros @19 :UInt32;
   connections @20 :UInt32;
-  ails @21 :Bool;          # its disk is so unhealthy that other nodes should lead its slots
+  ails @21 :Bool;          # others should lead its slots: its disk is unhealthy or its clock wrong
   databases @22 :List(UInt64); # three numbers for each non-empty single-slot database that it
                                # leads: database number minus 16, keys, bytes
   lasting @23 :UInt64;     # bytes of `memory` that are never evicted
@@ -97,6 +97,16 @@ struct Report {
 struct Support {
   sent @0 :UInt64;
   epoch @1 :UInt64;        # the epoch of the lease grant; 0 if none was requested
+  clock @2 :Clock;
+}
+
+# The sender's clocks when it replied to a heartbeat (feature bit 33). Not in every reply.
+struct Clock {
+  clusterTime @0 :UInt64;  # the time that its shards use, in milliseconds since 1970
+  systemAhead @1 :Int64;   # milliseconds by which its system clock is ahead of that
+  jumped @2 :Bool;         # its system clock has jumped in the last seconds
+  unchecked @3 :Bool;      # it has not compared its time with another node's since it started
+  behindWal @4 :Bool;      # its time is unchecked, and earlier than the last block of its WAL
 }
 
 # The short form of a heartbeat request, a reply, or both. Every pair of nodes exchanges several per
@@ -109,6 +119,7 @@ struct Beat {
   epoch @3 :UInt32;        # as in Support
   asks @4 :Bool;           # as in Heartbeat
   report @5 :Report;       # absent if the receiver already has the current report
+  clock @6 :Clock;         # as in Support
 }
 
 struct PingRequest {

@@ -111,6 +111,12 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} has a slow, full or failing disk: see `piccolo status`"
+      - alert: PiccoloClockWrong
+        expr: max by (job) (piccolo_cluster_wrong_clocks) > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "Wrong clocks: {{ $value }}. `piccolo status` names the nodes"
       - alert: PiccoloMovesPaused
         expr: piccolo_migration_paused == 1
         for: 1h

@@ -101,6 +101,18 @@ tests:
           - exp_labels: {severity: critical, instance: b}
             exp_annotations:
               summary: "b has a slow, full or failing disk: see `piccolo status`"
+  - interval: 1m
+    input_series:
+      - {series: 'piccolo_cluster_wrong_clocks{job="piccolo", instance="a"}', values: 0x2 1x6}
+      - {series: 'piccolo_cluster_wrong_clocks{job="piccolo", instance="b"}', values: 0x2 1x6}
+    alert_rule_test:
+      - {eval_time: 2m, alertname: PiccoloClockWrong}
+      - eval_time: 5m
+        alertname: PiccoloClockWrong
+        exp_alerts:
+          - exp_labels: {severity: warning, job: piccolo}
+            exp_annotations:
+              summary: "Wrong clocks: 1. `piccolo status` names the nodes"
 
   # b is dead from the third minute on, and stays a target since it is a discovery URL. From minute
   # 20 on Prometheus cannot reach c either, which the cluster counts as alive.

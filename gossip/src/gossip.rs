@@ -43,6 +43,7 @@ use crate::outbox::Outbox;
 use crate::pending_join::PendingJoin;
 use crate::protocol::auth::{Authenticator, Keys};
 use crate::protocol::cipher::Salt;
+use crate::protocol::clock::ClockReading;
 use crate::protocol::message::{Body, Message};
 use crate::protocol::reject::Reject;
 use crate::protocol::report::Report;
@@ -168,6 +169,8 @@ pub struct Gossip {
     stats: Stats,
     /// This node's status, sent with heartbeats.
     own_status_report: Report,
+    /// The sender and the clock reading of the latest heartbeat reply, if it had a reading.
+    last_reply_clock: Option<(NodeId, ClockReading)>,
 }
 
 impl Gossip {
@@ -232,6 +235,7 @@ impl Gossip {
             outbox: Outbox::default(),
             stats: Stats::default(),
             own_status_report: Report::default(),
+            last_reply_clock: None,
         })
     }
 

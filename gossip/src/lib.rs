@@ -39,6 +39,7 @@ pub use config::{Config, ConfigError};
 pub use gossip::{Gossip, Me, RemoveError, Start};
 pub use member::{Member, State, TextFault, check_name, check_zone};
 pub use protocol::auth::{AUTH_BYTES, AuthFault, KeyFault, Keys};
+pub use protocol::clock::ClockReading;
 pub use protocol::message::{HeartbeatMessage, HeartbeatQuery, HeartbeatReply};
 pub use protocol::reject::{Malformed, Reject};
 pub use protocol::report::{Load, Report, ShortIds};

@@ -2,6 +2,7 @@
 
 pub(crate) mod auth;
 pub(crate) mod cipher;
+pub(crate) mod clock;
 pub(crate) mod envelope;
 pub(crate) mod message;
 pub(crate) mod reject;

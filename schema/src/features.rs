@@ -107,6 +107,9 @@ pub const DURABLE_VOTERS: u64 = 1 << 31;
 /// replicas, and its next instance there inherits its directory id.
 pub const STORES_VOTES: u64 = 1 << 32;
 
+/// The node reports its clocks in replies to heartbeats, and uses the majority's time.
+pub const CLUSTER_TIME: u64 = 1 << 33;
+
 /// The node reads user tables that list their voters, and stores its promises about users.
 pub const USER_VOTERS: u64 = 1 << 34;
 
@@ -118,6 +121,7 @@ pub const SUPPORTED: u64 = DATABASES
     | SCRIPT_TEXTS
     | KEY_COUNTS
     | BACKUPS
+    | CLUSTER_TIME
     | COLLECTIONS
     | COMPARISONS
     | ACTIVITY_REPORTS

@@ -50,6 +50,10 @@ pub struct Host {
     pub stalled_until: Moment,
     /// Time that a process takes to replay its WAL.
     pub replay_duration: Duration,
+    /// How far its system clock is ahead of the true time.
+    pub(crate) clock_ahead_millis: i64,
+    /// Whether its next process has cluster time. If not, it acts as release 0.3.0 does.
+    pub has_cluster_time: bool,
 }
 
 impl Host {
@@ -66,7 +70,15 @@ impl Host {
             paused_until: Moment(0),
             stalled_until: Moment(0),
             replay_duration: Duration::ZERO,
+            clock_ahead_millis: 0,
+            has_cluster_time: true,
         }
+    }
+
+    fn missing_features(&self) -> u64 {
+        // One node acts as an older version, without short heartbeats.
+        let heartbeats = if self.index == 1 { features::SHORT_HEARTBEATS } else { 0 };
+        heartbeats | if self.has_cluster_time { 0 } else { features::CLUSTER_TIME }
     }
 
     /// The address at which other nodes reach this host.
@@ -136,6 +148,9 @@ pub struct Instance {
     pub(crate) wal: Option<WalThread>,
     /// Microseconds by which its monotonic clock is ahead of the simulation's.
     clock_offset: u64,
+    /// As in [`Host`].
+    pub(crate) clock_ahead_millis: i64,
+    has_cluster_time: bool,
     last_observed: Observed,
     /// When it last reported its status.
     last_report: Moment,
@@ -179,19 +194,17 @@ impl Instance {
         let client = SocketAddr::new(peer.ip(), 7379);
         let admin = SocketAddr::new(peer.ip(), 7381);
         let cluster_client = SocketAddr::new(peer.ip(), 7382);
-        let generation = WALL_START_MILLIS + time.now.0 / 1000;
+        let wall = wall(time.now, host.clock_ahead_millis);
         let zone = String::new();
         let shards = host.shards;
-        // One node acts as an older version, without short heartbeats.
-        let missing_features = if host.index == 1 { features::SHORT_HEARTBEATS } else { 0 };
         let persistence =
             host.drive.as_ref().map_or(Persistence::Nothing, |drive| drive.persistence);
         let disk = if persistence == Persistence::Keys { features::DATA_DIRECTORY } else { 0 };
-        let features = features::SUPPORTED & !missing_features | disk;
+        let features = features::SUPPORTED & !host.missing_features() | disk;
         let me = Me {
             name,
             id: me,
-            generation,
+            generation: wall.0,
             peer,
             client,
             cluster_client,
@@ -210,7 +223,7 @@ impl Instance {
             .expect("what the simulator configures is valid");
         let shared: Arc<[SharedCounters]> =
             (0..shards).map(|_| SharedCounters::default()).collect();
-        let now = Now { moment, wall: wall(time.now) };
+        let now = Now { moment, wall };
         let shard_thread =
             |index| ShardThread::new(index, shards, id, shared.clone(), now, time.now);
         let mut shards: Vec<ShardThread> = (0..shards).map(shard_thread).collect();
@@ -235,6 +248,8 @@ impl Instance {
             stopping_since,
             wal: None,
             clock_offset,
+            clock_ahead_millis: host.clock_ahead_millis,
+            has_cluster_time: host.has_cluster_time,
             last_observed,
             last_report: Moment(0),
             progress: Progress::default(),
@@ -244,9 +259,14 @@ impl Instance {
         }
     }
 
-    /// Converts simulation time to this process's clocks.
+    /// Converts simulation time to this process's monotonic time and cluster time.
     pub fn clock(&self, now: Moment) -> Now {
-        Now { moment: Moment(now.0 + self.clock_offset), wall: wall(now) }
+        let system = self.system_clock(now);
+        self.node.time_offset().map_or(system, |offset| offset.correct(system))
+    }
+
+    fn system_clock(&self, now: Moment) -> Now {
+        Now { moment: Moment(now.0 + self.clock_offset), wall: wall(now, self.clock_ahead_millis) }
     }
 
     /// Sets the monotonic clock back by `span`, as if it had stopped during a VM pause.
@@ -271,6 +291,9 @@ impl Instance {
             self.node_at = now;
         }
         let moment = self.clock(now).moment;
+        if self.has_cluster_time {
+            self.node.observe_clock(self.system_clock(now), &self.shared);
+        }
         self.node.observe(moment, observed);
         let is_due = now.since(self.last_report) >= REPORT_INTERVAL;
         if is_due {
@@ -304,8 +327,9 @@ impl Instance {
     }
 }
 
-fn wall(now: Moment) -> UnixMillis {
-    UnixMillis(WALL_START_MILLIS + now.0 / 1000)
+/// The time on a wall clock that is `ahead_millis` ahead of the true time.
+pub(crate) fn wall(now: Moment, ahead_millis: i64) -> UnixMillis {
+    UnixMillis((WALL_START_MILLIS + now.0 / 1000).saturating_add_signed(ahead_millis))
 }
 
 impl ShardThread {

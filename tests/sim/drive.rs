@@ -74,6 +74,7 @@ impl Instance {
                 shard_thread.shard.replay(&lot).expect("a log makes sense");
             }
         }
+        self.shared[0].clock().wal_unix_millis.set(opening.reader.last_block_time().0);
         opening.segment_bytes = SEGMENT_BYTES;
         let writer = opening.into_writer(self.node.me(), drive.sync, logged.len() as u16);
         let sent_status = vec![DiskStatus::default(); logged.len()];

@@ -6,6 +6,7 @@
 
 pub mod checkers;
 pub mod client;
+mod clocks;
 pub mod cluster;
 pub mod conditions;
 pub mod drive;

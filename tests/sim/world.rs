@@ -61,6 +61,8 @@ pub struct World {
     pub stops: Vec<(usize, Stop)>,
     pub(crate) messaging: messaging::Clients,
     pub(crate) transactions: transactions::Workload,
+    /// Whether the invariants include that leaders have the true time.
+    pub(crate) expects_true_time: bool,
     last_check: Moment,
 }
 
@@ -81,6 +83,7 @@ impl World {
             |(index, shards): (usize, &u16)| Host::new(index, *shards, keys.clone(), replicas);
         let hosts = shards.iter().enumerate().map(host);
         Self {
+            expects_true_time: false,
             last_check: time.now,
             time,
             network: Network::new(conditions),
@@ -218,6 +221,9 @@ impl World {
             self.last_check = self.time.now;
             self.check_invariants();
             self.check_status();
+            if self.expects_true_time {
+                self.check_time_of_leaders();
+            }
         }
         true
     }

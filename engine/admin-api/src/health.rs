@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use piccolo_schema::ids::Slot;
 use serde::{Deserialize, Serialize};
 
+use crate::clock::WrongClock;
 use crate::refusal::RefusedNode;
 use crate::status::{
     BootstrapStatus, DiskStatus, LinkDown, MemberState, MovesHealth, NodeHealth, Status,
@@ -85,12 +86,20 @@ pub struct ExtendedClusterReply {
     /// What is unprotected, and what to do. It does not affect the cluster's grade.
     #[serde(default)]
     pub security_warnings: Vec<String>,
+    /// The members whose system clocks differ from cluster time.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub wrong_clocks: Vec<WrongClock>,
 }
 
 impl ExtendedClusterReply {
     /// The reply of the node with this status.
     pub fn of(status: &Status, security_warnings: Vec<String>) -> Self {
-        Self { cluster: ClusterReply::of(status), refused_nodes: Vec::new(), security_warnings }
+        Self {
+            cluster: ClusterReply::of(status),
+            refused_nodes: Vec::new(),
+            security_warnings,
+            wrong_clocks: Vec::new(),
+        }
     }
 }
 

@@ -3,6 +3,7 @@
 //! * [`status`]: one node's view of itself and its cluster. Most replies derive from it.
 //! * [`health`]: the aggregated health of the cluster.
 //! * [`activity`]: hits, evictions, errors and hot keys.
+//! * [`clock`]: wrong system clocks.
 //! * [`verdict`]: OK, DEGRADED or DOWN, with advice.
 //! * [`recovery`]: what is lost if the dead members are removed after a quorum loss.
 //! * [`refusal`]: nodes that are refused their names.
@@ -11,6 +12,7 @@
 #![forbid(unsafe_code)]
 
 pub mod activity;
+pub mod clock;
 mod deprecated;
 pub mod health;
 pub mod recovery;

@@ -7,6 +7,7 @@ use piccolo_text::plural::{count_phrase, join_names, names_phrase};
 use piccolo_text::shell::quoted;
 use serde::Serialize;
 
+use crate::clock::WrongClock;
 use crate::health::ClusterReply;
 use crate::status::{
     BootstrapStatus, DiskState, LinkDown, MemberState, MemberStatus, NodeHealth, WholeDatabase,
@@ -85,6 +86,17 @@ impl Verdict {
         if cluster.moves.paused {
             findings.push(Grade::Ok.finding("rebalancing is paused until `piccolo moves resume`"));
         }
+        Self::from_findings(findings)
+    }
+
+    /// Adds a finding for each wrong clock.
+    #[must_use]
+    pub fn with_wrong_clocks(mut self, clocks: &[WrongClock]) -> Self {
+        self.findings.extend(clocks.iter().map(|clock| Grade::Degraded.finding(clock.to_string())));
+        Self::from_findings(self.findings)
+    }
+
+    fn from_findings(mut findings: Vec<Finding>) -> Self {
         findings.sort_by_key(|finding| Reverse(finding.state));
         Self { state: findings.first().map_or(Grade::Ok, |worst| worst.state), findings }
     }

@@ -28,11 +28,14 @@ pub(super) struct ClusterOverview {
 impl ClusterOverview {
     /// Fetches the state and grades it locally, so that it works with a node of any version.
     pub(super) fn fetch(flags: &QueryFlags) -> Result<Self, CliError> {
-        let ExtendedClusterReply { cluster, refused_nodes, security_warnings, .. } =
-            http::get(&flags.admin, "/v1/cluster", http::REQUEST_TIMEOUT)?;
+        let ExtendedClusterReply {
+            cluster, refused_nodes, security_warnings, wrong_clocks, ..
+        } = http::get(&flags.admin, "/v1/cluster", http::REQUEST_TIMEOUT)?;
         let members: Vec<_> =
             http::get(&flags.admin, "/v1/cluster/members", http::REQUEST_TIMEOUT)?;
-        let verdict = Verdict::of(&cluster, &members).with_refused_nodes(&refused_nodes);
+        let verdict = Verdict::of(&cluster, &members)
+            .with_refused_nodes(&refused_nodes)
+            .with_wrong_clocks(&wrong_clocks);
         Ok(Self { verdict, cluster, security_warnings, members, flags: flags.admin.flags() })
     }
 

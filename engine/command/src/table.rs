@@ -447,7 +447,7 @@ const BASIC: &[Row] = commands! {
     "time" 1 [LOADING STALE FAST] (0 0 0) Server "2.6.0" Session(Time),
         "Return the current server time",
         tips: &[tip::NONDETERMINISTIC],
-        note: "This node's clock. A connection never gets the same microsecond twice.";
+        note: "Cluster time. A connection never gets the same microsecond twice.";
     "multi" 1 [NOSCRIPT LOADING STALE FAST] (0 0 0) Transactions "1.2.0" Session(Multi),
         "Mark the start of a transaction block",
         allows_busy: true;

@@ -3,6 +3,7 @@
 //! * [`shard`]: one per core. Owns client connections, slots and their replicas, and peer links.
 //! * [`node`]: one per process. Owns membership, and tells the shards where slots belong.
 //! * [`lease_grants`]: the heartbeats between nodes, on which leader leases depend.
+//! * [`cluster_time`]: the time that shards use in place of a wrong system clock.
 //! * [`users`]: the ACL users, which all nodes replicate.
 //! * [`stats`]: the counters that shards publish.
 //! * [`admin_status`]: builds the status that the admin API shows.
@@ -11,6 +12,7 @@
 #![forbid(unsafe_code)]
 
 pub mod admin_status;
+pub mod cluster_time;
 mod deprecated;
 pub mod lease_grants;
 pub mod node;

@@ -3,6 +3,7 @@
 //!
 //! Sans-IO like the shard: the reactor drives it in production, the simulator in tests.
 
+mod clock;
 mod departure;
 mod links;
 mod operator_log;
@@ -30,12 +31,13 @@ use piccolo_schema::time::Moment;
 use crate::lease_grants::{Heartbeat, Heartbeats, PeerLeases};
 use crate::shard::{Control, Members, PollMode, TargetPlacement};
 
+use clock::NodeClock;
 use departure::DepartureState;
 use links::Links;
 use operator_log::warnings::Warnings;
 use operator_log::{Failovers, LoggedReplicationState, advice};
 use roster::RosterState;
-use status::{DiskHealth, Reports};
+use status::{Health, Reports};
 use users::NodeUsers;
 use view::instances::Instances;
 use view::majority::Majority;
@@ -138,7 +140,8 @@ pub struct Node {
     /// The latest health report of this node and of each peer.
     reports: Reports,
     roster_state: RosterState,
-    disk_health: DiskHealth,
+    disk_health: Health,
+    clock: NodeClock,
     /// The TCP and UDP connectivity to each peer.
     links: Links,
     wal_replay_announcements: WalReplayAnnouncements,
@@ -176,7 +179,8 @@ impl Node {
             shard_totals: Observed::default(),
             reports: Reports::default(),
             roster_state: RosterState::default(),
-            disk_health: DiskHealth::default(),
+            disk_health: Health::default(),
+            clock: NodeClock::default(),
             links: Links::default(),
             wal_replay_announcements: WalReplayAnnouncements::default(),
             failovers_to_log: Failovers::default(),
@@ -359,7 +363,7 @@ impl Node {
 
     /// Takes the oldest pending action.
     pub fn next_action(&mut self) -> Option<NodeAction> {
-        self.actions.pop_front()
+        self.clock.next_action(&mut self.actions)
     }
 
     /// Drains gossip's actions, and then refreshes the shards' view if it may have changed.
@@ -388,18 +392,21 @@ impl Node {
                         self.on_peer_report(from, report);
                     }
                     let answer = Some(HeartbeatReply { sent: question.sent, epoch });
+                    let clock = self.clock.reading_for(from, question.asks, now);
                     let question = self
                         .heartbeats
                         .piggyback_request(from, now)
                         .map(|it| self.heartbeat_request(it));
-                    self.gossip.send_heartbeat(
+                    self.gossip.send_heartbeat_with_clock(
                         address,
                         from,
                         HeartbeatMessage { question, answer },
+                        clock,
                     );
                 }
             }
             Event::Supported { by, sent, epoch } => {
+                self.record_peer_clock(now, by, sent);
                 if self.heartbeats.receive_reply(by, sent, epoch, now) {
                     let control = Control::Supported { by, epoch };
                     self.actions.push_back(NodeAction::Control(control));
@@ -438,6 +445,7 @@ impl Node {
     fn on_cluster_entered(&mut self, now: Moment, cluster: ClusterId, created: bool) {
         let how = if created && !self.roster_state.is_resuming { "created" } else { "entered" };
         self.entered_cluster_at = Some(now);
+        self.choose_time(now);
         self.actions.push_back(NodeAction::Say(format!("{how} {cluster:?}")));
         let is_bootstrap = created && self.gossip.expect() > 1 && self.gossip.me().copies > 1;
         self.awaits_bootstrap_nodes = is_bootstrap && self.gossip.expect() >= 3;

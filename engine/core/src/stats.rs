@@ -3,6 +3,7 @@
 pub mod activity;
 pub(crate) mod call_sampler;
 pub(crate) mod calls;
+pub mod clock;
 pub mod comparisons;
 pub(crate) mod counters;
 pub(crate) mod disk;

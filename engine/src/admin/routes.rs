@@ -119,6 +119,7 @@ fn handle_read<B>(request: &Request<B>, view: &View, metrics: &Metrics) -> Optio
         "/metrics" => metrics.reply(),
         "/v1/cluster" => {
             let mut reply = ExtendedClusterReply::of(status, view.security_warnings());
+            reply.wrong_clocks = view.wrong_clocks();
             reply.refused_nodes = view.refused_nodes();
             json(ok, &reply)
         }
@@ -129,7 +130,8 @@ fn handle_read<B>(request: &Request<B>, view: &View, metrics: &Metrics) -> Optio
         "/v1/cluster/events" => json(ok, &view.events()),
         "/v1/cluster/health" => {
             let verdict = Verdict::of(&ClusterReply::of(status), &status.members);
-            json(ok, &verdict.with_refused_nodes(&view.refused_nodes()))
+            let verdict = verdict.with_refused_nodes(&view.refused_nodes());
+            json(ok, &verdict.with_wrong_clocks(&view.wrong_clocks()))
         }
         "/v1/cluster/members" => json(ok, &status.members),
         "/v1/cluster/moves" => json(ok, &MovesReply::of(status)),

@@ -3,6 +3,7 @@
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
 
+use piccolo_admin_api::clock::WrongClock;
 use piccolo_admin_api::refusal::RefusedNode;
 use piccolo_admin_api::status::Status;
 
@@ -27,6 +28,7 @@ struct StatusAndEvents {
     events: ClusterEventHistory,
     refused_nodes: Vec<RefusedNode>,
     security_warnings: Vec<String>,
+    wrong_clocks: Vec<WrongClock>,
 }
 
 impl View {
@@ -37,6 +39,7 @@ impl View {
             events: ClusterEventHistory::default(),
             refused_nodes: Vec::new(),
             security_warnings: Vec::new(),
+            wrong_clocks: Vec::new(),
         });
         Self { published, is_departure_watched: AtomicBool::new(false) }
     }
@@ -54,6 +57,14 @@ impl View {
 
     pub(crate) fn security_warnings(&self) -> Vec<String> {
         self.published().security_warnings.clone()
+    }
+
+    pub(crate) fn publish_wrong_clocks(&self, clocks: Vec<WrongClock>) {
+        self.published.write().unwrap_or_else(PoisonError::into_inner).wrong_clocks = clocks;
+    }
+
+    pub(crate) fn wrong_clocks(&self) -> Vec<WrongClock> {
+        self.published().wrong_clocks.clone()
     }
 
     /// The latest published status.

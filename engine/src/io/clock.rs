@@ -1,8 +1,10 @@
 //! The node's clocks and entropy: the only place that reads the time or the OS random source.
 
 use std::cell::Cell;
+use std::sync::atomic::{AtomicI64, Ordering::Acquire, Ordering::Release};
 use std::time::Duration;
 
+use piccolo_core::cluster_time::Offset;
 use piccolo_schema::time::{Moment, Now, UnixMillis};
 use rand::TryRng as _;
 use rand::rngs::SysRng;
@@ -10,6 +12,18 @@ use rustix::time::{ClockId, clock_gettime};
 
 /// How long a reading of the thread's CPU time is extrapolated before that clock is read again.
 const CACHED_CPU_TIME_AGE_MAX: Duration = Duration::from_micros(250);
+
+/// Readings of two clocks count as simultaneous if they took at most this long.
+const READ_TIME_MAX: Duration = Duration::from_millis(1);
+
+/// How often the clocks are read at most to get simultaneous readings.
+const READ_ATTEMPTS_MAX: usize = 8;
+
+/// The value of [`CLUSTER_TIME_OFFSET_MILLIS`] until the node has chosen a time.
+const NO_OFFSET: i64 = i64::MIN;
+
+/// Cluster time minus `CLOCK_BOOTTIME`. It is global because TIME reads a plain function.
+static CLUSTER_TIME_OFFSET_MILLIS: AtomicI64 = AtomicI64::new(NO_OFFSET);
 
 /// Reads monotonic and wall-clock time. The monotonic time keeps running while the machine is
 /// suspended (`CLOCK_BOOTTIME`): a lease must expire even if its holder was suspended.
@@ -32,17 +46,59 @@ impl Clock {
         now.since(Moment(0) + Self::FIRST_READING)
     }
 
-    /// The current monotonic and wall-clock time.
+    /// The current monotonic time and cluster time.
     pub(super) fn now(self) -> Now {
-        let moment = read(ClockId::Boottime).saturating_sub(self.start).as_micros() as u64;
-        let wall = read(ClockId::Realtime).as_millis() as u64;
-        Now { moment: Moment(moment), wall: UnixMillis(wall) }
+        let boot = read(ClockId::Boottime);
+        Now { moment: self.moment(boot), wall: cluster_time(boot, read(ClockId::Realtime)) }
+    }
+
+    /// The current monotonic time and the uncorrected system clock.
+    pub(super) fn system_now(self) -> Now {
+        let mut attempts = 1..READ_ATTEMPTS_MAX;
+        loop {
+            let [before, system, after] =
+                [ClockId::Boottime, ClockId::Realtime, ClockId::Boottime].map(read);
+            // A pause between the readings would look like a jump.
+            if after.saturating_sub(before) <= READ_TIME_MAX || attempts.next().is_none() {
+                return Now { moment: self.moment(after), wall: unix_millis(system) };
+            }
+        }
+    }
+
+    /// Sets cluster time for all threads, as an offset from this clock's monotonic time.
+    pub(super) fn set_offset(self, offset: Offset) {
+        let millis = offset.as_millis() - self.start.as_millis() as i64;
+        // A store would take the cache line from the shards.
+        if CLUSTER_TIME_OFFSET_MILLIS.load(Acquire) != millis {
+            CLUSTER_TIME_OFFSET_MILLIS.store(millis, Release);
+        }
+    }
+
+    fn moment(self, boot: Duration) -> Moment {
+        Moment(boot.saturating_sub(self.start).as_micros() as u64)
     }
 }
 
-/// The time since the Unix epoch.
+/// Cluster time since the Unix epoch, at the full resolution.
 pub(super) fn wall_time() -> Duration {
-    read(ClockId::Realtime)
+    let (boot, system) = (read(ClockId::Boottime), read(ClockId::Realtime));
+    match cluster_time(boot, system) {
+        time if time == unix_millis(system) => system,
+        time => Duration::from_micros(time.0 * 1000 + u64::from(boot.subsec_micros() % 1000)),
+    }
+}
+
+/// Cluster time at these readings of `CLOCK_BOOTTIME` and the system clock.
+fn cluster_time(boot: Duration, system: Duration) -> UnixMillis {
+    let now = Now { moment: Moment(boot.as_micros() as u64), wall: unix_millis(system) };
+    match CLUSTER_TIME_OFFSET_MILLIS.load(Acquire) {
+        NO_OFFSET => now.wall,
+        millis => Offset::from_millis(millis).correct(now).wall,
+    }
+}
+
+fn unix_millis(since_epoch: Duration) -> UnixMillis {
+    UnixMillis(since_epoch.as_millis() as u64)
 }
 
 /// CPU time of the calling thread, for the script time limit: a stalled process uses none.

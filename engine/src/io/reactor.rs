@@ -148,10 +148,12 @@ impl Reactor {
             self.wait(&mut events);
             self.handle_events(&events);
             self.receive_datagrams();
-            let now = self.clock.now().moment;
+            let system = self.clock.system_now();
+            let now = system.moment;
             self.acceptor.accept(now, &self.shutdown, &mut self.shards);
             self.receive_from_other_threads(now);
             if now.since(self.last_tick) >= TICK_INTERVAL {
+                self.node.observe_clock(system, &self.shard_counters);
                 self.tick(now);
             }
             if !is_replaying(self.wal.as_ref()) {
@@ -285,6 +287,9 @@ impl Reactor {
 
     /// Performs all pending actions of the node. Control messages wait for `ReactorQueues::flush`.
     fn run_node_actions(&mut self, now: Moment) {
+        if let Some(offset) = self.node.time_offset() {
+            self.clock.set_offset(offset);
+        }
         while let Some(action) = self.node.next_action() {
             match action {
                 NodeAction::Send { to, datagram } => self.gossip.send(&datagram, to),

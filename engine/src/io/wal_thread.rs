@@ -232,6 +232,8 @@ impl WalWorker {
                 channel.shard_waker.wake();
             }
             batches += 1;
+            let time = wal_loader.reader.last_block_time();
+            self.shard_counters[0].clock().wal_unix_millis.set(time.0);
             gauges.replayed_bytes.set(wal_loader.reader.bytes() - wal_loader.reader.bytes_left());
             let now = self.clock.now().moment;
             if now.since(last_logged) >= PROGRESS_LOG_INTERVAL {

@@ -7,6 +7,8 @@
 
 use std::io::{self, ErrorKind};
 
+use piccolo_schema::time::UnixMillis;
+
 use super::directory::{Directory, is_unreadable};
 use super::error::DiskError;
 use super::message::ReplayBatch;
@@ -52,6 +54,7 @@ pub struct Reader {
     read_buffer_offset: u64,
     /// Read-ahead is off below this offset, because a read-ahead has hit an unreadable sector.
     no_read_ahead_until: u64,
+    last_block_time: UnixMillis,
 }
 
 impl Reader {
@@ -85,6 +88,7 @@ impl Reader {
             read_buffer: Vec::new(),
             read_buffer_offset: 0,
             no_read_ahead_until: 0,
+            last_block_time: UnixMillis(0),
         })
     }
 
@@ -96,6 +100,11 @@ impl Reader {
     /// The total size of all segments.
     pub fn bytes(&self) -> u64 {
         self.segments.iter().map(|segment| segment.file_bytes).sum()
+    }
+
+    /// When the last block that was read was written; zero if there is none.
+    pub fn last_block_time(&self) -> UnixMillis {
+        self.last_block_time
     }
 
     /// Bytes not yet read. At the end of the WAL, this is the size of the torn tail.
@@ -155,6 +164,7 @@ impl Reader {
         let block =
             self.block_at(directory, at, |header| header.number == wanted).map_err(failed)?;
         if let Some(header) = block {
+            self.last_block_time = header.wall_time;
             (self.offset_in_segment, self.next_block_number) =
                 (at + header.block_bytes() as u64, wanted + 1);
             let items =

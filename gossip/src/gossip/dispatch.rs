@@ -283,11 +283,15 @@ impl Gossip {
                     Some(HeartbeatQuery { sent, asks: requests_lease, report: Some(report) });
                 self.handle_heartbeat((from, id), HeartbeatMessage { question, answer: None });
             }
-            Body::LongHeartbeatReply { sent, epoch } => {
+            Body::LongHeartbeatReply { sent, epoch, clock } => {
+                self.last_reply_clock = clock.map(|clock| (id, clock));
                 let answer = Some(HeartbeatReply { sent, epoch });
                 self.handle_heartbeat((from, id), HeartbeatMessage { question: None, answer });
             }
-            Body::ShortHeartbeat { beat, .. } => self.handle_heartbeat((from, id), beat),
+            Body::ShortHeartbeat { beat, clock, .. } => {
+                self.last_reply_clock = clock.map(|clock| (id, clock));
+                self.handle_heartbeat((from, id), beat);
+            }
             Body::Welcome
             | Body::Gossip
             | Body::WrongId

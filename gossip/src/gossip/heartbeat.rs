@@ -13,6 +13,7 @@ use piccolo_schema::ids::{ClusterId, NodeId};
 
 use super::Gossip;
 use crate::action::Event;
+use crate::protocol::clock::ClockReading;
 use crate::protocol::message::{Body, HeartbeatMessage, HeartbeatQuery, HeartbeatReply, Message};
 use crate::protocol::reject::Reject;
 use crate::protocol::report::Report;
@@ -21,15 +22,26 @@ impl Gossip {
     /// Sends a heartbeat to a member. The reply to a request arrives as
     /// [`Event::Supported`].
     pub fn send_heartbeat(&mut self, to: SocketAddr, id: NodeId, beat: HeartbeatMessage) {
+        self.send_heartbeat_with_clock(to, id, beat, None);
+    }
+
+    /// As [`Self::send_heartbeat`], with a clock reading for the reply. Older nodes ignore it.
+    pub fn send_heartbeat_with_clock(
+        &mut self,
+        to: SocketAddr,
+        id: NodeId,
+        beat: HeartbeatMessage,
+        clock: Option<ClockReading>,
+    ) {
         let known = self.table.with_id(id);
         let reads_short = known.is_some_and(|member| member.features & SHORT_HEARTBEATS != 0);
         if reads_short && beat.question.is_none_or(|question| question.asks) {
             let pair_tag = sender_receiver_cluster_tag(self.id, id, self.cluster);
-            self.send(to, id, Body::ShortHeartbeat { pair_tag, beat }, Vec::new());
+            self.send(to, id, Body::ShortHeartbeat { pair_tag, beat, clock }, Vec::new());
             return;
         }
         if let Some(HeartbeatReply { sent, epoch }) = beat.answer {
-            self.send(to, id, Body::LongHeartbeatReply { sent, epoch }, Vec::new());
+            self.send(to, id, Body::LongHeartbeatReply { sent, epoch, clock }, Vec::new());
         }
         if let Some(HeartbeatQuery { sent, asks: requests_lease, .. }) = beat.question {
             self.send(
@@ -39,6 +51,12 @@ impl Gossip {
                 Vec::new(),
             );
         }
+    }
+
+    /// Takes the clock reading that came with an [`Event::Supported`] by this member. Call it
+    /// before the next [`Self::receive`].
+    pub fn take_reply_clock(&mut self, by: NodeId) -> Option<ClockReading> {
+        self.last_reply_clock.take_if(|(sender, _)| *sender == by).map(|(_, clock)| clock)
     }
 
     /// Sets this node's status, which every long-form heartbeat request carries.
@@ -88,7 +106,7 @@ const fn id_prefix(id: u128) -> u64 {
 
 #[cfg(test)]
 mod tests {
-    use piccolo_schema::time::Moment;
+    use piccolo_schema::time::{Moment, UnixMillis};
 
     use super::*;
     use crate::action::Action;
@@ -163,6 +181,27 @@ mod tests {
                 Event::Heartbeat { from: US, address, question },
             ];
             assert_eq!(deliver(&mut other, &sent), events);
+        }
+    }
+
+    #[test]
+    fn both_forms_of_a_reply_carry_a_clock_reading() {
+        let reading = ClockReading {
+            cluster_time: UnixMillis(1_700_000_000_000),
+            system_ahead_millis: -86_400_000,
+            has_jumped: true,
+            is_unchecked: true,
+            is_behind_wal: true,
+        };
+        let answer = Some(HeartbeatReply { sent: Moment(7000), epoch: 3 });
+        let beat = HeartbeatMessage { question: None, answer };
+        for features in [SHORT_HEARTBEATS, 0] {
+            let [mut us, mut other] = two_members(features);
+            for clock in [Some(reading), None] {
+                us.send_heartbeat_with_clock(member("us", 1).peer, OTHER, beat, clock);
+                deliver(&mut other, &datagrams(&mut us));
+                assert_eq!(other.take_reply_clock(US), clock);
+            }
         }
     }
 

@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use piccolo_schema::ids::{ClusterId, NodeId};
 use piccolo_schema::time::Moment;
 
+use super::clock::ClockReading;
 use super::report::Report;
 use crate::member::{Member, State};
 use crate::table::DIGEST_RANGES;
@@ -73,10 +74,10 @@ pub(crate) enum Body {
     LongHeartbeat { sent: Moment, requests_lease: bool, report: Report },
     /// The long-form reply to the heartbeat sent at `sent`. Grants a lease under `epoch`, unless
     /// that is zero.
-    LongHeartbeatReply { sent: Moment, epoch: u64 },
+    LongHeartbeatReply { sent: Moment, epoch: u64, clock: Option<ClockReading> },
     /// A heartbeat request, a reply or both in the short form, for members that support it.
     /// `pair_tag` replaces the ids of sender, receiver and cluster.
-    ShortHeartbeat { pair_tag: u64, beat: HeartbeatMessage },
+    ShortHeartbeat { pair_tag: u64, beat: HeartbeatMessage, clock: Option<ClockReading> },
     /// To a member of another cluster: the sender's cluster lists the receiver too, as in the first
     /// update. To a node without a cluster: advertises the sender's cluster, and the first update
     /// describes the sender. The number is how many members the sender reaches, including itself;

@@ -45,7 +45,7 @@ pub struct Report {
     pub loading: bool,
     /// The disk's state: 0 healthy, 1 slow, 2 full, 3 failing.
     pub disk_trouble: u8,
-    /// Whether its disk is so unhealthy that other nodes should lead its slots.
+    /// Whether other nodes should lead its slots: its disk is unhealthy, or its clock is wrong.
     pub ails: bool,
     /// Client load; `None` from a version that does not report it.
     pub load: Option<Load>,

@@ -11,6 +11,7 @@ use piccolo_schema::ids::{ClusterId, NodeId};
 use piccolo_schema::peer_capnp::id;
 use piccolo_schema::time::Moment;
 
+use super::clock::ClockReading;
 use super::message::{
     Ballot, Body, HeartbeatMessage, HeartbeatQuery, HeartbeatReply, Join, Message, Refusal,
 };
@@ -84,8 +85,16 @@ fn write_message(mut datagram: wire::datagram::Builder<'_>, message: &Message, c
 }
 
 /// Writes the short form, which truncates times to milliseconds and holds a 32-bit epoch.
-fn write_short_heartbeat(mut to: wire::beat::Builder<'_>, pair: u64, beat: &HeartbeatMessage) {
+fn write_short_heartbeat(
+    mut to: wire::beat::Builder<'_>,
+    pair: u64,
+    beat: &HeartbeatMessage,
+    clock: Option<ClockReading>,
+) {
     to.set_pair(pair);
+    if let Some(clock) = clock {
+        clock.write(to.reborrow().init_clock());
+    }
     if let Some(HeartbeatQuery { sent, asks, report }) = beat.question {
         to.set_sent(sent.0 / 1000);
         to.set_asks(asks);
@@ -151,14 +160,17 @@ fn write_body(mut to: wire::datagram::Builder<'_>, body: &Body) {
             heartbeat.set_asks(requests_lease);
             report.write(heartbeat.init_report());
         }
-        Body::LongHeartbeatReply { sent, epoch } => {
+        Body::LongHeartbeatReply { sent, epoch, clock } => {
             let mut support = to.init_support();
             support.set_sent(sent.0);
             support.set_epoch(epoch);
+            if let Some(clock) = clock {
+                clock.write(support.init_clock());
+            }
         }
         Body::MembershipClaim(reachable) => to.set_claimed(reachable),
-        Body::ShortHeartbeat { pair_tag, ref beat } => {
-            write_short_heartbeat(to.init_beat(), pair_tag, beat);
+        Body::ShortHeartbeat { pair_tag, ref beat, clock } => {
+            write_short_heartbeat(to.init_beat(), pair_tag, beat, clock);
         }
     }
 }
@@ -286,6 +298,7 @@ fn read_short_heartbeat(beat: wire::beat::Reader<'_>) -> Result<Body, Malformed>
     Ok(Body::ShortHeartbeat {
         pair_tag: beat.get_pair(),
         beat: HeartbeatMessage { question, answer },
+        clock: beat.has_clock().then_some(ClockReading::read(beat.get_clock()?)),
     })
 }
 
@@ -343,6 +356,7 @@ fn read_body(message: wire::datagram::Reader<'_>) -> Result<Body, Malformed> {
             Body::LongHeartbeatReply {
                 sent: Moment(support.get_sent()),
                 epoch: support.get_epoch(),
+                clock: support.has_clock().then_some(ClockReading::read(support.get_clock()?)),
             }
         }
         Which::Claimed(reachable) => Body::MembershipClaim(reachable),

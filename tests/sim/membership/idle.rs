@@ -7,13 +7,17 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use piccolo_core::node::{Node, NodeAction, NodeConfig, Persistence};
-use piccolo_schema::time::Moment;
+use piccolo_schema::time::{Moment, Now};
 
 use super::scenarios::Setting;
 use super::world::{World, seconds};
+use crate::cluster::wall;
 
 /// The latency of a datagram.
 const DELAY: Duration = Duration::from_micros(300);
+
+/// How often a node reads its system clock, as in the real reactor.
+const CLOCK_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The average bytes per second that a node sends during `time`, after a minute of warm-up.
 pub fn bytes_per_second(seed: u64, setting: &Setting, time: Duration) -> u64 {
@@ -32,6 +36,7 @@ type InFlight = (Moment, usize, SocketAddr, Vec<u8>);
 
 struct Idle {
     now: Moment,
+    next_clock_reading: Moment,
     nodes: Vec<(SocketAddr, Node)>,
     /// The datagrams in flight, earliest arrival first.
     in_flight: BinaryHeap<Reverse<InFlight>>,
@@ -47,7 +52,7 @@ impl Idle {
             (node.address, Node::new(config, gossip, now))
         };
         let nodes = world.nodes.iter_mut().map(node).collect();
-        Self { now, nodes, in_flight: BinaryHeap::new() }
+        Self { now, next_clock_reading: now, nodes, in_flight: BinaryHeap::new() }
     }
 
     fn sent(&self) -> u64 {
@@ -57,6 +62,11 @@ impl Idle {
     fn run(&mut self, time: Duration) {
         let until = self.now + time;
         while self.now < until {
+            if self.now >= self.next_clock_reading {
+                self.next_clock_reading = self.now + CLOCK_INTERVAL;
+                let now = Now { moment: self.now, wall: wall(self.now, 0) };
+                self.nodes.iter_mut().for_each(|(_, node)| node.observe_clock(now, &[]));
+            }
             // Nodes are not in step: their timers fire at different fractions of a millisecond.
             self.now = self.now + Duration::from_micros(200);
             while let Some(Reverse((at, ..))) = self.in_flight.peek()

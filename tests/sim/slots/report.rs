@@ -41,6 +41,7 @@ pub fn rows(seeds: Range<u64>, jobs: usize, on_progress: impl Fn(u64) + Sync) ->
         row("diffs by comparison", sum(|outcome| outcome.diffs[1])),
         row("diffs applied and verified", sum(|outcome| outcome.diffs[2])),
         row("power cuts amid a diff", sum(|outcome| outcome.power_cuts_amid_diff)),
+        row("clock jumps", sum(|outcome| outcome.clock_jumps)),
         row("links torn", sum(|outcome| outcome.link_resets)),
         row("crash, until every slot is served, at most", format!("{:.2} s", outage.as_secs_f64())),
         // The first violation aborts the program.

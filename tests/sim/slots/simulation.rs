@@ -1,6 +1,7 @@
 //! Runs one seed: builds a cluster and its clients, injects a series of faults, and checks the
 //! result.
 
+mod clocks;
 mod disks;
 pub(crate) mod messaging;
 mod restart_and_cut;
@@ -53,6 +54,8 @@ pub struct Outcome {
     pub faults: BTreeMap<Fault, usize>,
     /// Connections between nodes that were reset.
     pub link_resets: usize,
+    /// How often a system clock was set to a wrong time.
+    pub clock_jumps: usize,
     /// Diffs sent from a backlog, sent by comparison, and applied.
     pub diffs: [usize; 3],
     /// Power cuts of a host that had applied only a part of a diff.
@@ -74,6 +77,8 @@ enum Scenario {
 struct Simulation {
     scenario: Scenario,
     world: World,
+    /// Draws the clock jumps, so that they take no numbers from the other faults.
+    clock_rng: Xoshiro256PlusPlus,
     replicas: usize,
     /// The fsync policy of all hosts, or `None` if they have no disks.
     sync: Option<SyncPolicy>,
@@ -137,6 +142,7 @@ impl Simulation {
         let mut simulation = Self {
             scenario,
             world,
+            clock_rng: rng,
             replicas,
             sync,
             has_first_disk: true,
@@ -213,6 +219,7 @@ impl Simulation {
         for client in &mut self.world.clients {
             client.is_read_only = self.world.time.chance(0.3);
         }
+        self.maybe_set_clock();
         self.run(0, 500);
         let idle = self.world.hosts.iter().position(|host| host.instance.is_none());
         let fault = self.pick_fault(idle.is_some());

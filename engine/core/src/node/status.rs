@@ -13,12 +13,12 @@ use super::{Node, NodeAction};
 use crate::lease_grants::HeartbeatContent;
 use crate::shard::{Control, Gauge, SharedCounters};
 
-/// How long a disk fault must last before leadership is transferred. Writes that wait for the disk
+/// How long a fault must last before leadership is transferred. Writes that wait for the disk
 /// time out after 5 s.
-const DISK_UNHEALTHY_AFTER: Duration = Duration::from_secs(1);
+const UNHEALTHY_AFTER: Duration = Duration::from_secs(1);
 
-/// How long the disk must be healthy again before leadership returns.
-const DISK_HEALTHY_AFTER: Duration = Duration::from_secs(10);
+/// How long the disk or clock must be healthy again before leadership returns.
+const HEALTHY_AFTER: Duration = Duration::from_secs(10);
 
 /// The shards' counts, summed over all shards.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -66,23 +66,25 @@ impl Observed {
     }
 }
 
-/// Disk health with hysteresis: decides when other nodes should take over this node's leaderships.
+/// The health of the disk or the clock, with hysteresis: decides when other nodes should lead.
 #[derive(Debug, Default)]
-pub(super) struct DiskHealth {
+pub(super) struct Health {
     pub(super) is_unhealthy: bool,
     /// Since when the observations have contradicted `is_unhealthy`.
     health_change_pending_since: Option<Moment>,
 }
 
-impl DiskHealth {
+impl Health {
     /// Flips `is_unhealthy` once `has_fault` has contradicted it without a break: for 1 s to become
-    /// unhealthy, for 10 s to recover.
-    pub(super) fn observe(&mut self, now: Moment, has_fault: bool) {
+    /// unhealthy, for 10 s to recover. Returns whether it has flipped.
+    pub(super) fn observe(&mut self, now: Moment, has_fault: bool) -> bool {
         self.health_change_pending_since = (has_fault != self.is_unhealthy)
             .then(|| self.health_change_pending_since.unwrap_or(now));
-        let needed = if self.is_unhealthy { DISK_HEALTHY_AFTER } else { DISK_UNHEALTHY_AFTER };
-        self.is_unhealthy ^=
+        let needed = if self.is_unhealthy { HEALTHY_AFTER } else { UNHEALTHY_AFTER };
+        let flips =
             self.health_change_pending_since.take_if(|since| now.since(*since) >= needed).is_some();
+        self.is_unhealthy ^= flips;
+        flips
     }
 }
 
@@ -121,11 +123,10 @@ impl Node {
     pub fn report(&mut self, report: Report) {
         let (pauses, ready) = (self.reports.own_report.pauses, self.not_ready_because().is_none());
         let Links { tcp_down_peers, udp_down_peers, has_stalled_shard: stalled, .. } = self.links;
-        let is_disk_unhealthy = self.disk_health.is_unhealthy;
         self.set_own_report(Report {
             pauses,
             ready,
-            ails: is_disk_unhealthy,
+            ails: self.should_others_lead(),
             no_tcp: tcp_down_peers,
             no_udp: udp_down_peers,
             stalled,
@@ -142,10 +143,9 @@ impl Node {
     /// Updates the disk's health, logs a change if there are peers, and sets the report's `ails`
     /// flag, so that other nodes lead while the disk is unhealthy.
     pub(super) fn observe_disk(&mut self, now: Moment) {
-        self.disk_health.observe(now, self.shard_totals.has_disk_trouble);
-        let is_disk_unhealthy = self.disk_health.is_unhealthy;
-        if is_disk_unhealthy != self.reports.own_report.ails && !self.members.peers.is_empty() {
-            self.actions.push_back(if is_disk_unhealthy {
+        let has_changed = self.disk_health.observe(now, self.shard_totals.has_disk_trouble);
+        if has_changed && !self.members.peers.is_empty() {
+            self.actions.push_back(if self.disk_health.is_unhealthy {
                 NodeAction::Warn(
                     "the disk is unhealthy: other nodes lead the slots of which they have replicas"
                         .into(),
@@ -154,7 +154,11 @@ impl Node {
                 NodeAction::Say("the disk is healthy again: this node leads its slots".into())
             });
         }
-        self.set_own_report(Report { ails: is_disk_unhealthy, ..self.reports.own_report });
+        self.set_own_report(Report { ails: self.should_others_lead(), ..self.reports.own_report });
+    }
+
+    fn should_others_lead(&self) -> bool {
+        self.disk_health.is_unhealthy || self.yields_for_clock()
     }
 
     /// Stores this node's report and, if it has changed, passes it to gossip and the heartbeats.
@@ -238,7 +242,7 @@ mod tests {
 
     #[test]
     fn a_brief_fault_or_recovery_does_not_change_the_state() {
-        let mut health = DiskHealth::default();
+        let mut health = Health::default();
         let seen = [
             (0, true),
             (1, false),

@@ -103,6 +103,8 @@ impl Shard {
         clients.resolve_transactions(slots.tick_transactions(env));
         slots.tick_backups(env);
         slots.drop_idle_history(env.context.now.moment);
+        // A clock that was ahead at the start must not keep LASTSAVE in the future.
+        env.context.started_at_wall = env.context.started_at_wall.min(env.context.now.wall);
         slots.scripts.lastsave_reply = super::server_commands::last_save_unix_seconds(&env.context);
         slots.scripts.durability = super::server_commands::durability(&env.context);
         slots.scripts.publish_memory();

@@ -11,6 +11,7 @@ use piccolo_store::tally::ShardTotals;
 
 use super::activity::SharedActivity;
 use super::calls::{CommandCallCounts, SharedCalls};
+use super::clock::ClockGauges;
 use super::comparisons::ComparisonGauges;
 use super::disk::{SaveGauges, WalBufferGauges, WalWriterGauges};
 use super::durations::{Durations, Path, SharedDurations};
@@ -238,6 +239,7 @@ pub struct SharedCounters {
     pub scripts: Arc<ScriptGauges>,
     /// The node's users. Only the first shard's are used.
     users: Arc<SharedUsers>,
+    clock: ClockGauges,
     /// Hot keys, hits, evictions and errors, also of other nodes.
     pub(crate) activity: SharedActivity,
     /// The latest slow turns.
@@ -323,6 +325,11 @@ impl SharedCounters {
     /// The node's users, if these are the counters of its first shard.
     pub fn users(&self) -> &Arc<SharedUsers> {
         &self.users
+    }
+
+    /// The node's clock gauges, if these are the counters of its first shard.
+    pub fn clock(&self) -> &ClockGauges {
+        &self.clock
     }
 
     pub(crate) fn info(&self) -> &InfoGauges {

@@ -57,6 +57,7 @@ impl NodeCollector {
         add_comparison_metrics(&self.shard_counters, &mut out);
         add_user_metrics(&self.shard_counters, &mut out);
         add_cluster_metrics(&status, &mut out);
+        self.add_clock_metrics(&status, &mut out);
         add_gossip_metrics(&status.counts.gossip, &mut out);
         let help = "Running nodes that are refused their names because of their data directories.";
         out.gauge("piccolo_gossip_refused_nodes", help).set(self.view.refused_nodes().len() as u64);
@@ -65,6 +66,16 @@ impl NodeCollector {
 
     fn sum_over_shards(&self, field: impl Fn(&SharedCounters) -> &Gauge) -> u64 {
         self.shard_counters.iter().map(|shared| field(shared).get()).sum()
+    }
+
+    fn add_clock_metrics(&self, status: &Status, out: &mut Families) {
+        let clocks = self.view.wrong_clocks();
+        let help = "Members whose system clocks differ from cluster time.";
+        out.gauge("piccolo_cluster_wrong_clocks", help).set(clocks.len() as u64);
+        let own = clocks.iter().find(|clock| clock.name == status.name);
+        let help = "How far the system clock is ahead of cluster time; 0 while it is in use.";
+        out.gauge("piccolo_clock_offset_seconds", help)
+            .set_f64(own.map_or(0.0, |clock| clock.ahead_millis as f64 / 1000.0));
     }
 
     fn add_command_metrics(&self, out: &mut Families) {

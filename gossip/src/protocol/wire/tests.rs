@@ -69,7 +69,7 @@ fn bodies() -> Vec<Body> {
         Body::Refuse(Refusal::NotInRoster),
         Body::Table,
         Body::LongHeartbeat { sent: Moment(u64::MAX), requests_lease: true, report: full_report() },
-        Body::LongHeartbeatReply { sent: Moment(1), epoch: u64::MAX },
+        Body::LongHeartbeatReply { sent: Moment(1), epoch: u64::MAX, clock: None },
         Body::MembershipClaim(u32::MAX),
     ]
 }

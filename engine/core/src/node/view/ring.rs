@@ -70,25 +70,25 @@ pub(super) struct RingMembers {
     candidates: Vec<Candidate>,
     /// Members that are stopping, or have stopped, for a restart.
     restarting: BTreeSet<NodeId>,
-    /// Members whose disks are unhealthy.
-    unhealthy_disks: BTreeSet<NodeId>,
+    /// Members whose disks are unhealthy, or whose clocks are wrong.
+    unhealthy: BTreeSet<NodeId>,
     /// The replication factor: the highest that any of the members requests.
     replication_factor: usize,
 }
 
 impl RingMembers {
-    /// Computes the placement, without restarting members and avoiding leaders on unhealthy disks.
+    /// Computes the placement, without restarting members and avoiding unhealthy leaders.
     pub(super) fn placement(&self) -> Placement {
         let placement = Placement::new(&self.candidates, self.replication_factor);
-        let placement = if self.unhealthy_disks.is_empty() {
+        let placement = if self.unhealthy.is_empty() {
             placement
         } else {
-            placement.avoiding_leaders(&self.unhealthy_disks)
+            placement.avoiding_leaders(&self.unhealthy)
         };
         if self.restarting.is_empty() { placement } else { placement.without(&self.restarting) }
     }
 
-    /// Whether the ring has the same layout. Instances, restarts and disk health may differ.
+    /// Whether the ring has the same layout. Instances, restarts and health may differ.
     fn has_same_layout(&self, other: &Self) -> bool {
         let layout = |of: &Candidate| (of.name.clone(), of.zone.clone(), of.weight);
         self.replication_factor == other.replication_factor
@@ -99,10 +99,9 @@ impl RingMembers {
 impl Node {
     /// Computes the ring's members from the current membership.
     pub(super) fn compute_ring_members(&self, now: Moment) -> RingMembers {
-        let unhealthy_disks =
+        let unhealthy =
             self.reports().filter(|(_, report)| report.ails).map(|(node, _)| node).collect();
-        let mut ring =
-            RingMembers { replication_factor: 1, unhealthy_disks, ..RingMembers::default() };
+        let mut ring = RingMembers { replication_factor: 1, unhealthy, ..RingMembers::default() };
         for member in self.gossip.members() {
             let (id, restarting) = if self.is_serving(member, now) {
                 (member.id, false)

@@ -27,6 +27,8 @@ pub(crate) struct Expiry {
     pub(crate) next_sweep_at: Moment,
     /// Until when sweeps are skipped, because the last one found nothing to do.
     sweep_skip_period: Option<SweepSkipPeriod>,
+    /// Whether the node's time was unchecked at the last sweep.
+    was_time_unchecked: bool,
 }
 
 /// While no table changes, no entry expires before `no_expiry_before`, and sweeps are skipped.
@@ -39,7 +41,12 @@ struct SweepSkipPeriod {
 
 impl Expiry {
     pub(crate) fn new() -> Self {
-        Self { slot_index: 0, next_sweep_at: Moment::NEVER, sweep_skip_period: None }
+        Self {
+            slot_index: 0,
+            next_sweep_at: Moment::NEVER,
+            sweep_skip_period: None,
+            was_time_unchecked: false,
+        }
     }
 
     /// Deletes expired entries as changes of their slots, visiting a bounded number of slots and
@@ -48,6 +55,11 @@ impl Expiry {
         let (wall, table_change_count) =
             (env.context.now.wall, env.context.counters.entry_and_byte_totals.change_count());
         self.next_sweep_at = Moment::NEVER;
+        // One more sweep is skipped: its turn may have read the time before the check.
+        let is_time_unchecked = env.context.shared[0].clock().is_unchecked.get() > 0;
+        if std::mem::replace(&mut self.was_time_unchecked, is_time_unchecked) || is_time_unchecked {
+            return;
+        }
         if self.sweep_skip_period.is_some_and(|idle| {
             idle.table_change_count == table_change_count && wall < idle.no_expiry_before
         }) {
