@@ -32,6 +32,9 @@ pub(super) struct LeaderState {
     pub(super) previous_config: Option<Config>,
     /// The voter that a placeholder replaces, as long as it is sent no changes.
     pub(super) replaced_voter: Option<NodeId>,
+    /// The voter that the uncommitted config removes or demotes. It is sent no changes: if only it
+    /// held that config when this leader failed, it would neither campaign nor vote for the others.
+    pub(super) removed_voter: Option<NodeId>,
 }
 
 impl LeaderState {
@@ -50,6 +53,7 @@ impl LeaderState {
             transfer: None,
             previous_config: None,
             replaced_voter: None,
+            removed_voter: None,
         }
     }
 
@@ -219,6 +223,7 @@ impl Group {
                     progress.lane = Lane::Ordinary;
                 }
             }
+            Stage::Asked if leader_state.removed_voter == Some(from) => {}
             Stage::Asked => self.catch_up(from, last_version, out),
             Stage::Lacks | Stage::Snapshot { .. } => {}
         }

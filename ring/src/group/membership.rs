@@ -36,6 +36,11 @@ impl Group {
             if committed {
                 leader_state.previous_config = Some(self.config.clone());
             }
+            let removed = self.config.voters.iter().copied().find(|it| !config.has_voter(*it));
+            leader_state.removed_voter = removed;
+            if let Some(progress) = removed.and_then(|node| leader_state.progress_mut(node)) {
+                progress.stage = Stage::Asked;
+            }
             leader_state.backlog.is_retained &= config.voters.iter().copied().any(is_placeholder);
             for node in config.voters.iter().chain(&config.learners) {
                 if *node != self.me
@@ -64,6 +69,7 @@ impl Group {
             return;
         }
         let Role::Leader(leader_state) = &mut self.role else { return };
+        leader_state.removed_voter = None;
         let mut removed: Vec<NodeId> = leader_state.replaced_voter.take().into_iter().collect();
         leader_state.followers.retain(|progress| {
             let stays = self.config.has(progress.node);
