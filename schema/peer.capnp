@@ -140,6 +140,7 @@ struct SlotMessage {
       lastSeq @11 :UInt64;
       epoch @12 :UInt64;   # the epoch of the sender's lease grant to the receiver's node
       config @13 :UInt32;  # the version of the sender's config
+      durable @25 :UInt64; # with `disk`: the packed version of the sender's last durable change
     }
     absent @14 :Void;      # the sender holds no replica
     open @15 :Open;
@@ -152,6 +153,18 @@ struct SlotMessage {
     inquire @22 :UInt32;   # requests `released` if the receiver no longer leads in this term
     released @23 :UInt32;  # the sender no longer leads in this term or any earlier one
   }
+  disk @24 :DiskInfo;
+}
+
+# What durable voters add to a slot message (feature bit 31; docs/durable-voters.md).
+enum DiskInfo {
+  none @0;
+  fsyncRequest @1;         # append: fsync the slot, and then acknowledge again
+  appliedCounts @2;        # ack: both `last*` and `durable` count toward a commit
+  onlyDurableCounts @3;    # ack: only `durable` counts
+  mayHaveForgotten @4;     # vote: the sender has not caught up since it crashed
+  votesSeparately @5;      # stand: this message is not the sender's vote
+  electedAt @6;            # close: `electedAt` is set
 }
 
 struct Version {
@@ -202,6 +215,7 @@ struct Close {             # ends a snapshot
   last @1 :Version;
   committed @2 :Version;
   config @3 :Config;
+  electedAt @4 :UInt64;    # the packed version of the sender's last change before its term
 }
 
 # A message that compares two replicas (feature bit 26; docs/catching-up.md). It is the `records`

@@ -9,7 +9,7 @@ mod packed;
 mod read;
 mod write;
 
-pub use read::{Malformed, read};
+pub use read::{Malformed, read, read_with_disk_info};
 pub use write::{Batch, write_challenge, write_hello, write_proof, write_refusal, write_welcome};
 
 use crate::database::Database;

@@ -108,6 +108,32 @@ impl Body {
         Self::Ack { last: Version::ZERO, member: false, epoch: 0, config: 0 };
 }
 
+/// What a [`SlotMessage`] carries besides its [`Body`] for the sake of replicas with disks. Nodes
+/// without [`DURABLE_VOTERS`](crate::features::DURABLE_VOTERS) neither send nor read it.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
+#[non_exhaustive]
+pub enum DiskInfo {
+    /// Nothing. An acknowledgement then counts as durable: its sender never votes after a restart.
+    #[default]
+    None,
+    /// With [`Body::Append`]: the follower is to fsync the slot, and then acknowledge again.
+    FsyncRequest,
+    /// With [`Body::Ack`]: the state of the follower's disk.
+    Position {
+        /// The last change that is known to be durable.
+        durable: Version,
+        /// Whether the later changes count toward a commit too, because they will soon be durable.
+        applied_counts: bool,
+    },
+    /// With [`Body::Vote`]: the voter has not caught up since it crashed, and may lack changes that
+    /// it has acknowledged.
+    MayHaveForgotten,
+    /// With [`Body::Stand`]: the message is not the leader's vote, which must be durable first.
+    VotesSeparately,
+    /// With [`Body::Close`]: the leader's last change before its term.
+    ElectedAt(Version),
+}
+
 /// One numbered change of a slot.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct Change {

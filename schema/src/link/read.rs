@@ -10,7 +10,9 @@ use crate::framing;
 use crate::ids::{ClusterId, Era, NodeId, Slot, Term, Version};
 use crate::limits::VOTERS_MAX;
 use crate::peer_capnp as wire;
-use crate::slot_message::{Body, Change, ChangeKind, Changes, Config, Route, SlotMessage};
+use crate::slot_message::{
+    Body, Change, ChangeKind, Changes, Config, DiskInfo, Route, SlotMessage,
+};
 
 /// A violation of the link protocol. It is always the sender's fault, and closes the link.
 #[derive(Debug, thiserror::Error)]
@@ -62,6 +64,20 @@ pub fn read(
     arena: &mut Arena,
     mut take: impl FnMut(Item<'_>),
 ) -> Result<(), Malformed> {
+    read_with_disk_info(frame, arena, |item, _| take(item))
+}
+
+/// As [`read`], and passes on the [`DiskInfo`] of each [`Item::Slot`] too.
+///
+/// # Errors
+///
+/// As [`read`].
+pub fn read_with_disk_info(
+    frame: &[u8],
+    arena: &mut Arena,
+    mut take_with_info: impl FnMut(Item<'_>, DiskInfo),
+) -> Result<(), Malformed> {
+    let mut take = |item: Item<'_>| take_with_info(item, DiskInfo::None);
     let message = framing::open(frame)?;
     let Ok(variant) = message.get_root::<wire::frame::Reader<'_>>()?.which() else { return Ok(()) };
     match variant {
@@ -79,7 +95,7 @@ pub fn read(
                 let Ok(wire::frame::Batch(inner)) = inner else { return Ok(()) };
                 batch = inner?;
             }
-            read_batch(batch, arena, &mut take)?;
+            read_batch(batch, arena, &mut take_with_info)?;
         }
     }
     Ok(())
@@ -116,16 +132,17 @@ fn read_welcome(welcome: wire::welcome::Reader<'_>) -> Result<Welcome, Malformed
 fn read_batch(
     batch: wire::batch::Reader<'_>,
     arena: &mut Arena,
-    take: &mut impl FnMut(Item<'_>),
+    take: &mut impl FnMut(Item<'_>, DiskInfo),
 ) -> Result<(), Malformed> {
     for route in batch.get_routes()? {
-        take(Item::Route(read_route(route)?));
+        take(Item::Route(read_route(route)?), DiskInfo::None);
     }
     for message in batch.get_slots()? {
         if message.which().is_ok() {
-            take(Item::Slot(read_slot_message(message, arena)?));
+            take(Item::Slot(read_slot_message(message, arena)?), read_disk_info(message)?);
         }
     }
+    let mut take = |item: Item<'_>| take(item, DiskInfo::None);
     let requests = batch.get_requests()?;
     for request in requests {
         take(Item::Coming(read_slot(request.get_slot())?, request.get_body()?));
@@ -241,6 +258,28 @@ fn read_slot_message(
         era: read_era(message.get_era())?,
         term,
         body,
+    })
+}
+
+/// Decodes what a message adds for durable voters. Of an unknown kind, only the durable position of
+/// an acknowledgement is read.
+#[inline]
+fn read_disk_info(message: wire::slot_message::Reader<'_>) -> Result<DiskInfo, Malformed> {
+    Ok(match message.get_disk() {
+        Ok(wire::DiskInfo::None) => DiskInfo::None,
+        Ok(wire::DiskInfo::FsyncRequest) => DiskInfo::FsyncRequest,
+        Ok(wire::DiskInfo::MayHaveForgotten) => DiskInfo::MayHaveForgotten,
+        Ok(wire::DiskInfo::VotesSeparately) => DiskInfo::VotesSeparately,
+        kind => match message.which()? {
+            wire::slot_message::Ack(ack) => DiskInfo::Position {
+                durable: Version::unpacked(ack.get_durable()),
+                applied_counts: kind == Ok(wire::DiskInfo::AppliedCounts),
+            },
+            wire::slot_message::Close(close) if kind == Ok(wire::DiskInfo::ElectedAt) => {
+                DiskInfo::ElectedAt(Version::unpacked(close?.get_elected_at()))
+            }
+            _ => DiskInfo::None,
+        },
     })
 }
 

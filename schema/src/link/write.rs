@@ -12,7 +12,7 @@ use crate::framing;
 use crate::ids::{Slot, Term, Version};
 use crate::limits::FRAME_BYTES_TARGET;
 use crate::peer_capnp as wire;
-use crate::slot_message::{Body, Change, ChangeKind, Config, Route, SlotMessage};
+use crate::slot_message::{Body, Change, ChangeKind, Config, DiskInfo, Route, SlotMessage};
 
 /// The messages of one turn of a shard for one link, buffered until they are written as a frame.
 #[derive(Debug, Default)]
@@ -23,7 +23,7 @@ pub struct Batch {
     /// The outcomes to send, each with the id of its request.
     replies: Vec<(u64, BufferedOutcome)>,
     /// The consensus messages for replicas on the peer.
-    slot_messages: Vec<SlotMessage>,
+    slot_messages: Vec<(SlotMessage, DiskInfo)>,
     /// The estimated encoded size of all `slot_messages` together.
     slot_message_bytes: usize,
     /// The slot leaders to announce to the peer.
@@ -169,17 +169,26 @@ impl Batch {
     #[inline]
     pub fn push_slot(&mut self, message: SlotMessage) {
         self.slot_message_bytes += slot_message_bytes(&message);
-        self.slot_messages.push(message);
+        self.slot_messages.push((message, DiskInfo::None));
     }
 
     /// As [`Self::push_slot`], but an append that continues the last message is merged into it. A
     /// pipeline of writes to one slot then needs one acknowledgement.
     #[inline]
-    pub fn push_or_merge_slot(&mut self, mut message: SlotMessage) {
+    pub fn push_or_merge_slot(&mut self, message: SlotMessage) {
+        self.push_slot_with_disk_info(message, DiskInfo::None);
+    }
+
+    /// As [`Self::push_or_merge_slot`], for a message with a [`DiskInfo`].
+    #[inline]
+    pub fn push_slot_with_disk_info(&mut self, mut message: SlotMessage, info: DiskInfo) {
         self.slot_message_bytes += slot_message_bytes(&message);
-        let last = self.slot_messages.last_mut().filter(|last| last.slot == message.slot);
-        if !last.is_some_and(|last| merge_append(last, &mut message)) {
-            self.slot_messages.push(message);
+        let is_like = |(last, last_info): &&mut (SlotMessage, DiskInfo)| {
+            last.slot == message.slot && *last_info == info
+        };
+        let last = self.slot_messages.last_mut().filter(is_like);
+        if !last.is_some_and(|(last, _)| merge_append(last, &mut message)) {
+            self.slot_messages.push((message, info));
         }
     }
 
@@ -226,7 +235,9 @@ impl Batch {
         take(&mut to.routes_written, &mut self.routes[from.routes_written..].iter().map(|_| 40));
         take(
             &mut to.slot_messages_written,
-            &mut self.slot_messages[from.slot_messages_written..].iter().map(slot_message_bytes),
+            &mut self.slot_messages[from.slot_messages_written..]
+                .iter()
+                .map(|(message, _)| slot_message_bytes(message)),
         );
         take(
             &mut to.requests_written,
@@ -272,8 +283,8 @@ impl Batch {
         self.write_replies(&self.replies[from.replies_written..to.replies_written], &mut batch);
         let messages = &self.slot_messages[from.slot_messages_written..to.slot_messages_written];
         let mut slot_messages = batch.reborrow().init_slots(messages.len() as u32);
-        for (i, slot_message) in messages.iter().enumerate() {
-            write_slot_message(slot_messages.reborrow().get(i as u32), slot_message);
+        for (i, (slot_message, info)) in messages.iter().enumerate() {
+            write_slot_message(slot_messages.reborrow().get(i as u32), slot_message, *info);
         }
         let known = &self.routes[from.routes_written..to.routes_written];
         let mut routes = batch.reborrow().init_routes(known.len() as u32);
@@ -304,7 +315,10 @@ impl Batch {
             && items >= PACKED_ITEMS_MIN
             && self.bytes() <= items * PACKED_ITEM_BYTES_MAX
             && (!self.routes.is_empty()
-                || self.slot_messages.iter().any(packed::is_control_message))
+                || self
+                    .slot_messages
+                    .iter()
+                    .any(|(message, _)| packed::is_control_message(message)))
     }
 
     /// Writes the offers, fetches and chunks of long replies between two frame boundaries.
@@ -409,7 +423,7 @@ impl Batch {
 
 /// An estimate of the encoded size: the records plus fixed overheads.
 fn slot_message_bytes(message: &SlotMessage) -> usize {
-    64 + match &message.body {
+    72 + match &message.body {
         Body::Append { changes, .. } => changes.iter().map(change_bytes).sum(),
         Body::Piece { records, .. } => records.len(),
         _ => 64,
@@ -473,7 +487,13 @@ pub fn write_refusal(why: &str, buffer: &mut Vec<u8>) {
     framing::append(&message, buffer);
 }
 
-fn write_slot_message(mut to: wire::slot_message::Builder<'_>, message: &SlotMessage) {
+fn write_slot_message(
+    mut to: wire::slot_message::Builder<'_>,
+    message: &SlotMessage,
+    info: DiskInfo,
+) {
+    let (disk, disk_version) = encode_disk_info(info);
+    to.set_disk(disk);
     to.set_slot(message.slot.number());
     to.set_term(message.term.0);
     to.set_era(message.era.0);
@@ -485,6 +505,7 @@ fn write_slot_message(mut to: wire::slot_message::Builder<'_>, message: &SlotMes
         Body::Ack { last, epoch, config, .. } => {
             let mut ack = to.init_ack();
             ack.set_config(*config);
+            ack.set_durable(disk_version.packed());
             ack.set_epoch(*epoch);
             ack.set_last_term(last.term.0);
             ack.set_last_seq(last.seq);
@@ -502,6 +523,7 @@ fn write_slot_message(mut to: wire::slot_message::Builder<'_>, message: &SlotMes
         Body::Close { snapshot, last, committed, config } => {
             let mut close = to.init_close();
             close.set_snapshot(*snapshot);
+            close.set_elected_at(disk_version.packed());
             write_version(close.reborrow().init_last(), *last);
             write_version(close.reborrow().init_committed(), *committed);
             write_config(close.init_config(), config);
@@ -517,6 +539,21 @@ fn write_slot_message(mut to: wire::slot_message::Builder<'_>, message: &SlotMes
         Body::Dismiss(version) => to.set_dismiss(*version),
         Body::Inquire(term) => to.set_inquire(term.0),
         Body::Released(term) => to.set_released(term.0),
+    }
+}
+
+/// The kind of a [`DiskInfo`], and its version or zero.
+fn encode_disk_info(info: DiskInfo) -> (wire::DiskInfo, Version) {
+    match info {
+        DiskInfo::None => (wire::DiskInfo::None, Version::ZERO),
+        DiskInfo::FsyncRequest => (wire::DiskInfo::FsyncRequest, Version::ZERO),
+        DiskInfo::Position { durable, applied_counts: true } => {
+            (wire::DiskInfo::AppliedCounts, durable)
+        }
+        DiskInfo::Position { durable, .. } => (wire::DiskInfo::OnlyDurableCounts, durable),
+        DiskInfo::MayHaveForgotten => (wire::DiskInfo::MayHaveForgotten, Version::ZERO),
+        DiskInfo::VotesSeparately => (wire::DiskInfo::VotesSeparately, Version::ZERO),
+        DiskInfo::ElectedAt(version) => (wire::DiskInfo::ElectedAt, version),
     }
 }
 
