@@ -12,8 +12,13 @@
 //! Elections begin with a pre-vote. A replica votes against a leader only after its lease grant to
 //! that leader has expired ([`LeaseGrants`]), or the leader has resigned, which makes leases safe.
 //! A [`Group`] that has permanently lost its majority recovers with [`Group::start_new_era`].
+//!
+//! A replica [with a disk](Group::enable_disk) waits for fsyncs as in Raft, and
+//! [resumes](Group::from_disk) after a restart.
 
 mod backlog;
+mod commit;
+mod disk;
 mod effect;
 mod election;
 mod follower;
@@ -25,6 +30,7 @@ mod monotonic;
 mod placeholder;
 mod progress;
 mod receive;
+mod restart;
 mod safeguards;
 mod snapshot;
 mod transfer;
@@ -33,6 +39,7 @@ mod transfer;
 mod tests;
 
 pub use crate::deprecated::group::*;
+pub use disk::{DiskMode, FsyncPoint};
 pub use effect::{Effect, Lane};
 pub use lease::LeaseGrants;
 #[cfg(test)]
@@ -43,6 +50,7 @@ pub use progress::{Cursor, Stage};
 pub use safeguards::Safeguards;
 
 use backlog::Backlog;
+use disk::Disk;
 use election::Candidacy;
 use leader::LeaderState;
 use lease::AcknowledgedLeader;
@@ -108,6 +116,8 @@ pub struct Group {
     vote_reservation: VoteReservation,
     /// Settings that keep a shrinking group from losing acknowledged writes.
     safeguards: Safeguards,
+    /// How much of this replica is durable; `None` if it is only in memory.
+    disk: Option<Disk>,
 }
 
 /// The replica's Raft role, with the state that only this role needs.
@@ -176,6 +186,7 @@ impl Group {
             is_new_to_slot: false,
             vote_reservation: VoteReservation::Replicated,
             safeguards: Safeguards::default(),
+            disk: None,
         }
     }
 
@@ -200,7 +211,7 @@ impl Group {
         if self.entries_discarded { Version::ZERO } else { self.last }
     }
 
-    /// The last change known to be held by a majority.
+    /// The last change known to be committed.
     pub fn committed(&self) -> Version {
         self.committed
     }
@@ -280,7 +291,9 @@ impl Group {
         match &self.role {
             Role::Leader(_) => !self.serves(),
             Role::Candidate(_) => true,
-            Role::Follower { leader, .. } => !leader.is_some() && self.voted_for.is_some(),
+            Role::Follower { leader, .. } => {
+                !leader.is_some() && self.voted_for.is_some() && self.voted_for != self.me
+            }
         }
     }
 
@@ -347,6 +360,7 @@ impl Group {
         {
             acknowledged_leader.epoch = acknowledged_leader.epoch.max(epoch);
         }
+        self.fsync_new_term_or_config();
         let config = self.config.version;
         let body = Body::Ack { last: self.last(), member: true, epoch, config };
         self.send(to, Lane::Ordinary, body, out);

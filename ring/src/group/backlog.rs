@@ -64,7 +64,7 @@ impl Group {
     }
 
     /// Makes a leader keep acknowledged changes, for a voter that may return with its disk. That
-    /// ends when the backlog is full, or with the first config that has no placeholder.
+    /// ends when the backlog is full, or when no voter is expected back.
     pub fn retain_backlog(&mut self) {
         if let Role::Leader(leader_state) = &mut self.role {
             leader_state.backlog.is_retained = true;

@@ -1,7 +1,7 @@
 //! Leader election: pre-vote, campaign and voting.
 
 use piccolo_schema::ids::{NodeId, Term, Version};
-use piccolo_schema::slot_message::Body;
+use piccolo_schema::slot_message::{Body, DiskInfo};
 
 use super::lease::AcknowledgedLeader;
 use super::{Effect, Group, Lane, LeaseGrants, Role, is_placeholder};
@@ -19,13 +19,24 @@ pub(super) struct Candidacy {
     pre_vote: bool,
     /// The voters that have granted their vote, including the candidate.
     votes: Vec<NodeId>,
-    /// The leader that resigned in favor of this candidate, and its term.
-    resignation: ResignedLeaderAndTerm,
+    /// Those of them that [may have forgotten](Group::may_have_forgotten) changes.
+    crashed_voters: Vec<NodeId>,
+    resignation: Resignation,
 }
 
-/// The leader that resigned in favor of a candidate, and the term that it led. [`NodeId::NONE`] and
-/// [`NO_RESIGNED_TERM`], except in a leader transfer.
-type ResignedLeaderAndTerm = (NodeId, Term);
+/// The resignation of a leader in favor of a candidate, in a leader transfer.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+struct Resignation {
+    leader: NodeId,
+    /// The term that it led.
+    term: Term,
+    /// It is also that leader's vote in the next term.
+    is_vote: bool,
+}
+
+impl Resignation {
+    const NONE: Self = Self { leader: NodeId::NONE, term: NO_RESIGNED_TERM, is_vote: false };
+}
 
 impl Group {
     /// Campaigns for leadership, because the leader has failed or none was elected. It starts with
@@ -38,11 +49,15 @@ impl Group {
         if self.is_leader() || self.entries_discarded || !self.config.has_voter(self.me) {
             return;
         }
+        // A new campaign would discard the election that only waits for this replica's fsync.
+        if grants.may_have_earlier_grants() || self.voted_for.is_some() && !self.fsync_term() {
+            return;
+        }
         let resignation = match &self.role {
             Role::Candidate(candidacy) => candidacy.resignation,
-            Role::Follower { .. } | Role::Leader(_) => (NodeId::NONE, NO_RESIGNED_TERM),
+            Role::Follower { .. } | Role::Leader(_) => Resignation::NONE,
         };
-        if self.lease_allows_vote(self.me, resignation.1, |leader, epoch| {
+        if self.lease_allows_vote(self.me, resignation.term, |leader, epoch| {
             grants.has_lapsed(leader, epoch)
         }) {
             self.request_vote(true, resignation, grants, out);
@@ -51,12 +66,42 @@ impl Group {
         }
     }
 
+    /// Whether this candidate has a majority of pre-votes, but waits for more: so many of them are
+    /// from voters that have crashed that only another voter may have some committed change.
+    pub fn awaits_more_voters(&self) -> bool {
+        let Role::Candidate(candidacy) = &self.role else { return false };
+        let (votes, majority) = (self.count_voters(&candidacy.votes), self.config.majority());
+        // The commit rule allows for one voter that forgets.
+        let reliable = votes + 1 - self.count_voters(&candidacy.crashed_voters);
+        candidacy.pre_vote
+            && (majority..self.config.voters.len()).contains(&votes)
+            && reliable < majority
+    }
+
+    /// Continues a campaign that [awaits more voters](Self::awaits_more_voters) without them. That
+    /// can lose committed changes, which the caller must report.
+    pub fn campaign_without_more_voters(
+        &mut self,
+        grants: &dyn LeaseGrants,
+        out: &mut Vec<Effect>,
+    ) {
+        if let Role::Candidate(candidacy) = &mut self.role {
+            candidacy.crashed_voters.clear();
+            self.count_votes(grants, out);
+        }
+    }
+
+    fn count_voters(&self, nodes: &[NodeId]) -> usize {
+        self.config.voters.iter().filter(|voter| nodes.contains(voter)).count()
+    }
+
     /// Withdraws the lease grant to the previous leader if it has expired. Returns whether no
     /// leader can rely on this replica any more. If one can, that leader is asked for a release.
     pub fn try_withdraw_grant(&self, grants: &dyn LeaseGrants, out: &mut Vec<Effect>) -> bool {
-        let is_withdrawn = self.lease_allows_vote(self.me, NO_RESIGNED_TERM, |leader, epoch| {
-            grants.withdraw(leader, epoch)
-        });
+        let is_withdrawn = !grants.may_have_earlier_grants()
+            && self.lease_allows_vote(self.me, NO_RESIGNED_TERM, |leader, epoch| {
+                grants.withdraw(leader, epoch)
+            });
         if !is_withdrawn {
             self.request_lease_release(out);
         }
@@ -68,18 +113,20 @@ impl Group {
     fn request_vote(
         &mut self,
         pre_vote: bool,
-        resignation: ResignedLeaderAndTerm,
+        resignation: Resignation,
         grants: &dyn LeaseGrants,
         out: &mut Vec<Effect>,
     ) {
         let mut votes = vec![self.me];
-        // A leader's resignation is its vote in the next term.
-        votes.extend((self.term == resignation.1.next()).then_some(resignation.0));
+        let has_leaders_vote = resignation.is_vote && self.term == resignation.term.next();
+        votes.extend(has_leaders_vote.then_some(resignation.leader));
+        let crashed_voters = Vec::from_iter(self.may_have_forgotten().then_some(self.me));
         self.drop_staged_snapshot(out);
-        self.role = Role::Candidate(Box::new(Candidacy { pre_vote, votes, resignation }));
+        self.role =
+            Role::Candidate(Box::new(Candidacy { pre_vote, votes, crashed_voters, resignation }));
         let other_voters = self.config.voters.iter().copied().filter(|voter| *voter != self.me);
         for voter in other_voters.filter(|voter| !is_placeholder(*voter)).collect::<Vec<_>>() {
-            let body = Body::Canvass { pre: pre_vote, last: self.last, given_up: resignation.1 };
+            let body = Body::Canvass { pre: pre_vote, last: self.last, given_up: resignation.term };
             self.send(voter, Lane::Ordinary, body, out);
         }
         self.count_votes(grants, out);
@@ -88,19 +135,20 @@ impl Group {
     /// With a majority of the latest config's voters, moves from pre-vote to vote, or from vote to
     /// leader. The first step raises the term, and is taken only if no lease grant forbids it; an
     /// expired grant is withdrawn.
-    fn count_votes(&mut self, grants: &dyn LeaseGrants, out: &mut Vec<Effect>) {
+    pub(super) fn count_votes(&mut self, grants: &dyn LeaseGrants, out: &mut Vec<Effect>) {
         let Role::Candidate(candidacy) = &self.role else { return };
-        let Candidacy { pre_vote, votes, resignation } = &**candidacy;
-        let (pre_vote, resignation) = (*pre_vote, *resignation);
-        let count = self.config.voters.iter().filter(|voter| votes.contains(voter)).count();
-        if count < self.config.majority() {
+        let Candidacy { pre_vote, resignation, .. } = **candidacy;
+        let count = self.count_voters(&candidacy.votes);
+        // The candidate's fsync overlaps those of the voters: its own vote counts only afterward.
+        let must_wait = if pre_vote { self.awaits_more_voters() } else { !self.fsync_term() };
+        if must_wait || count < self.config.majority() {
             return;
         }
         if !pre_vote {
-            return self.become_leader(resignation.0, out);
+            return self.become_leader(resignation.leader, out);
         }
         // Voting for itself is also a vote against the previous leader.
-        if self.lease_allows_vote(self.me, resignation.1, |leader, epoch| {
+        if self.lease_allows_vote(self.me, resignation.term, |leader, epoch| {
             grants.withdraw(leader, epoch)
         }) {
             self.become_follower(self.term.next(), NodeId::NONE, out);
@@ -146,7 +194,11 @@ impl Group {
         let has_vote_left = pre_vote || !self.voted_for.is_some() || self.voted_for == from;
         // An empty replica may replace a dropped one on this node that held more.
         let may_have_forgotten = self.last == Version::ZERO && !self.is_new_to_slot;
-        if !has_vote_left || may_have_forgotten || last < self.last {
+        // The term after a resignation can have no other leader that relies on an earlier grant.
+        let is_transfer =
+            !pre_vote && resigned_term != NO_RESIGNED_TERM && self.term == resigned_term.next();
+        let may_break_lease = grants.may_have_earlier_grants() && !is_transfer;
+        if !has_vote_left || may_have_forgotten || last < self.last || may_break_lease {
             return self.send_ack(from, grants, out);
         }
         if !self.lease_allows_vote(from, resigned_term, has_expired) {
@@ -156,8 +208,9 @@ impl Group {
         if !pre_vote {
             self.become_follower(self.term, NodeId::NONE, out);
             self.voted_for = from;
+            return self.send_vote_when_durable(out);
         }
-        self.send(from, Lane::Ordinary, Body::Vote { pre: pre_vote }, out);
+        self.send(from, Lane::Ordinary, Body::Vote { pre: true }, out);
     }
 
     /// Records a new vote or pre-vote for the current round, and moves on if that makes a majority.
@@ -166,40 +219,39 @@ impl Group {
         &mut self,
         from: NodeId,
         pre_vote: bool,
+        info: DiskInfo,
         grants: &dyn LeaseGrants,
         out: &mut Vec<Effect>,
     ) {
         let Role::Candidate(candidacy) = &mut self.role else { return };
         if candidacy.pre_vote == pre_vote && !candidacy.votes.contains(&from) {
             candidacy.votes.push(from);
+            candidacy.crashed_voters.extend((info == DiskInfo::MayHaveForgotten).then_some(from));
             self.count_votes(grants, out);
         }
     }
 
-    /// Handles Raft's `TimeoutNow`: the leader of `resigned_term` transfers leadership to this
-    /// replica. The message is also that leader's vote in the next term. This replica then commits
-    /// `last` and campaigns without a pre-vote. It ignores the message unless it is a voter at
-    /// `last`, still in that term, and bound by no other lease.
+    /// Handles Raft's `TimeoutNow`: the leader of this term transfers leadership to this replica,
+    /// which then commits `last` and campaigns without a pre-vote. It ignores the message unless it
+    /// is a voter at `last`, and bound by no other lease.
     pub(super) fn receive_timeout_now(
         &mut self,
         from: NodeId,
-        resigned_term: Term,
         last: Version,
+        info: DiskInfo,
         grants: &dyn LeaseGrants,
         out: &mut Vec<Effect>,
     ) {
+        let resigned_term = self.term;
         let can_lead = self.has_vote() && self.last() == last && !self.is_leader();
-        // This replica may have moved on to a later term that elected no leader. The old leader
-        // then campaigns again.
-        if can_lead
-            && self.term == resigned_term
-            && self.lease_allows_vote(self.me, resigned_term, |_, _| false)
-        {
+        if can_lead && self.lease_allows_vote(self.me, resigned_term, |_, _| false) {
             // The leader resigned only after everything was committed.
             self.advance_commit(last);
             self.become_follower(resigned_term.next(), NodeId::NONE, out);
             self.voted_for = self.me;
-            self.request_vote(false, (from, resigned_term), grants, out);
+            let is_vote = info != DiskInfo::VotesSeparately;
+            let resignation = Resignation { leader: from, term: resigned_term, is_vote };
+            self.request_vote(false, resignation, grants, out);
         }
     }
 }

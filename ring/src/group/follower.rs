@@ -1,10 +1,10 @@
 //! The follower's side of replication: accepting a leader and applying its changes.
 
 use piccolo_schema::ids::{NodeId, Version};
-use piccolo_schema::slot_message::{Change, ChangeKind, Changes};
+use piccolo_schema::slot_message::{Change, ChangeKind, Changes, DiskInfo};
 
 use super::lease::AcknowledgedLeader;
-use super::{Effect, Group, Role};
+use super::{DiskMode, Effect, Group, LeaseGrants, Role};
 
 impl Group {
     /// Handles Raft's `AppendEntries`: applies the changes only if they continue from this
@@ -37,9 +37,33 @@ impl Group {
             }
             predecessor = version;
         }
+        if self.last.term == self.term && self.last >= committed {
+            self.on_caught_up();
+        }
         let committed = committed.min(self.last);
         if committed > self.committed && (self.last.term == self.term || predecessor == self.last) {
             self.advance_commit(committed);
+        }
+    }
+
+    /// Acknowledges an append, before which this replica was at `held`. A requested fsync is
+    /// acknowledged too; under `always`, new changes only then.
+    #[inline]
+    pub(super) fn acknowledge_append(
+        &mut self,
+        from: NodeId,
+        held: Version,
+        info: DiskInfo,
+        grants: &dyn LeaseGrants,
+        out: &mut Vec<Effect>,
+    ) {
+        let is_deferred =
+            self.disk.is_some_and(|it| it.mode == DiskMode::Always) && self.last > held;
+        if is_deferred || info == DiskInfo::FsyncRequest {
+            self.fsync_changes();
+        }
+        if !is_deferred {
+            self.send_ack(from, grants, out);
         }
     }
 
@@ -86,6 +110,9 @@ impl Group {
                 self.last = held.min(self.last);
             }
             self.entries_discarded = true;
+            if let Some(disk) = &mut self.disk {
+                disk.durable = Version::ZERO;
+            }
             self.follower_backlog = None;
             out.push(Effect::Void);
             self.refuse_snapshot(out);

@@ -1,12 +1,13 @@
-//! The leader's side of replication: sending changes, counting acknowledgements, committing, and
-//! catching followers up.
+//! The leader's side of replication: sending changes, recording acknowledgements, and catching
+//! followers up.
 
 use piccolo_schema::ids::{NodeId, Version};
 use piccolo_schema::slot_message::{Body, Change, ChangeKind, Changes, Config, Records};
 use smallvec::SmallVec;
 
 use super::backlog::Backlog;
-use super::progress::{FollowerPosition, Progress, Stage, nth_highest};
+use super::progress::{FollowerPosition, Progress, Stage};
+use super::restart::has_directory_of;
 use super::transfer::Transfer;
 use super::{Effect, Group, Lane, LeaseGrants, Role};
 
@@ -25,6 +26,12 @@ pub(super) struct LeaderState {
     pub(super) followers: SmallVec<[Progress; 2]>,
     /// The latest changes, from which a lagging follower catches up without a snapshot.
     pub(super) backlog: Backlog,
+    /// The last change of this term that is known to be durable on a majority.
+    pub(super) durable_commit: Version,
+    /// The last change for which fsyncs were requested.
+    pub(super) fsync_target: Version,
+    /// This replica's last change before its term.
+    pub(super) elected_at: Version,
     /// The leader transfer that waits for its target to catch up. The leader does not serve
     /// meanwhile.
     pub(super) transfer: Option<Transfer>,
@@ -50,6 +57,9 @@ impl LeaderState {
         Self {
             followers: others.iter().map(progress).collect(),
             backlog: Backlog::default(),
+            durable_commit: Version::ZERO,
+            fsync_target: Version::ZERO,
+            elected_at: last,
             transfer: None,
             previous_config: None,
             replaced_voter: None,
@@ -68,6 +78,10 @@ impl LeaderState {
     fn lane_to_follower(&self, node: NodeId) -> Lane {
         let progress = self.followers.iter().find(|progress| progress.node == node);
         progress.map_or(Lane::Ordinary, |progress| progress.lane)
+    }
+
+    fn active_followers(&self) -> impl Iterator<Item = &Progress> {
+        self.followers.iter().filter(|progress| !progress.is_suspended)
     }
 
     pub(super) fn progress_mut(&mut self, node: NodeId) -> Option<&mut Progress> {
@@ -99,6 +113,7 @@ impl Group {
         let Role::Leader(leader_state) = &mut self.role else { return };
         leader_state.backlog.clear();
         leader_state.followers.iter_mut().for_each(|progress| progress.stage = Stage::Lacks);
+        self.commit_without(&[]);
         self.commit_majority_acked(out);
     }
 
@@ -140,40 +155,10 @@ impl Group {
         if !leader_state.followers.is_empty() {
             leader_state.backlog.push_as_leader(prev, change);
         }
+        self.commit_without(&[]);
         if !needs_ack {
             self.commit_majority_acked(out);
         }
-    }
-
-    /// Advances the commit version to the highest change of this term that a majority of the voters
-    /// holds. As in Raft, a change of an earlier term is never committed by counting. Emits
-    /// `Committed`, and `Serves` if serving begins. Then applies a committed config, and completes
-    /// a leader transfer that is ready.
-    pub(super) fn commit_majority_acked(&mut self, out: &mut Vec<Effect>) {
-        let Role::Leader(leader_state) = &self.role else { return };
-        let held = |voter: &NodeId| {
-            if *voter == self.me {
-                return self.last;
-            }
-            let progress = leader_state.followers.iter().find(|progress| progress.node == *voter);
-            let replaced = || self.replaced_voter_version(*voter, &leader_state.followers);
-            progress.map_or_else(replaced, |progress| progress.acked)
-        };
-        let majority = if self.committed == self.last {
-            self.committed
-        } else {
-            nth_highest(self.config.majority(), &self.config.voters.iter().map(held))
-        };
-        if majority.term == self.term && majority > self.committed {
-            let served = self.serves();
-            self.advance_commit(majority);
-            out.push(Effect::Committed);
-            if self.serves() && !served {
-                out.push(Effect::Serves);
-            }
-        }
-        self.apply_committed_config(out);
-        self.send_timeout_now_if_ready(out);
     }
 
     /// Records a follower's position and lease epoch, catches it up if it was probed, trims the
@@ -193,7 +178,9 @@ impl Group {
             }
             return;
         };
-        let Some(FollowerPosition { last_version, lease_epoch, config_version }) = position else {
+        progress.is_suspended = false;
+        let Some(FollowerPosition { last_version, lease_epoch, config_version, disk }) = position
+        else {
             // The follower refused the snapshot or lost the slot. The caller starts a new snapshot.
             (progress.stage, progress.acked) = (Stage::Lacks, Version::ZERO);
             return;
@@ -208,6 +195,9 @@ impl Group {
         if last_version.term == term {
             // One acknowledgement may overtake another on the other link.
             progress.acked_lease_epoch = progress.acked_lease_epoch.max(Some(lease_epoch));
+        }
+        if last_version >= progress.acked || progress.stage == Stage::Asked {
+            progress.disk = disk;
         }
         match progress.stage {
             Stage::Follows => {
@@ -246,9 +236,10 @@ impl Group {
             progress.stage = Stage::Lacks;
             return;
         };
-        let Progress { acked_lease_epoch, added_in_config, .. } = *progress;
+        let Progress { acked_lease_epoch, added_in_config, disk, .. } = *progress;
         let follows = Progress::replicating_from(node, last);
-        *progress = Progress { added_in_config, acked_lease_epoch, sent: current, ..follows };
+        *progress = Progress { added_in_config, acked_lease_epoch, disk, sent: current, ..follows };
+        self.end_backlog_retention_if_unneeded();
         let mut prev = last;
         for part in changes.chunks(CATCH_UP_CHANGES_MAX) {
             let body = Body::Append { prev, committed, changes: part.into() };
@@ -260,9 +251,19 @@ impl Group {
     /// Drops the changes that every follower has acknowledged from a leader's backlog.
     fn trim_backlog(&mut self) {
         if let Role::Leader(leader_state) = &mut self.role
-            && let Some(acked) = leader_state.followers.iter().map(|progress| progress.acked).min()
+            && let Some(acked) =
+                leader_state.active_followers().map(|progress| progress.acked).min()
         {
             leader_state.backlog.drop_acknowledged(acked);
+        }
+    }
+
+    /// Stops retaining acknowledged changes unless a voter is down and expected back.
+    pub(super) fn end_backlog_retention_if_unneeded(&mut self) {
+        let has_placeholder = self.placeholder().is_some();
+        if let Role::Leader(leader_state) = &mut self.role {
+            leader_state.backlog.is_retained &=
+                has_placeholder || leader_state.followers.iter().any(|it| it.is_suspended);
         }
     }
 
@@ -271,7 +272,10 @@ impl Group {
     pub(super) fn probe_or_dismiss(&self, node: NodeId, out: &mut Vec<Effect>) {
         if self.config.has(node) {
             self.send_empty_append(node, out);
-        } else if self.config_committed() {
+        } else if self.config_committed()
+            && !has_directory_of(&self.config.voters, node)
+            && !has_directory_of(&self.config.learners, node)
+        {
             self.send(node, Lane::Ordinary, Body::Dismiss(self.config.version), out);
         }
     }
@@ -298,7 +302,7 @@ impl Group {
             Stage::Snapshot { .. } | Stage::Lacks => Stage::Lacks,
             Stage::Asked | Stage::Follows => Stage::Asked,
         };
-        progress.lane = Lane::Ordinary;
+        (progress.lane, progress.is_suspended) = (Lane::Ordinary, false);
         if progress.stage == Stage::Asked {
             self.send_empty_append(node, out);
         }
@@ -310,8 +314,10 @@ impl Group {
         self.resend_timeout_now(grants, out);
         let Role::Leader(leader_state) = &mut self.role else { return };
         let mut to_probe = Vec::new();
-        for progress in &mut leader_state.followers {
+        let mut is_commit_overdue = false;
+        for progress in leader_state.followers.iter_mut().filter(|it| !it.is_suspended) {
             let has_advanced = std::mem::take(&mut progress.has_advanced_since_tick);
+            is_commit_overdue |= !has_advanced;
             let has_unacked = progress.stage == Stage::Follows && progress.acked != progress.sent;
             if has_unacked && !has_advanced {
                 progress.stage = Stage::Asked;
@@ -319,13 +325,17 @@ impl Group {
             // Also probe a replicating follower whose lease epoch is unknown.
             let unconfirmed =
                 progress.stage == Stage::Follows && progress.acked_lease_epoch.is_none();
-            if progress.stage == Stage::Asked || unconfirmed {
+            if progress.stage == Stage::Asked
+                || unconfirmed
+                || is_undurable_learner(&self.config, progress)
+            {
                 to_probe.push(progress.node);
             }
         }
         for node in to_probe {
             self.send_empty_append(node, out);
         }
+        self.retransmit_fsync_requests(is_commit_overdue, out);
         self.abort_overdue_transfer(out);
     }
 
@@ -338,8 +348,12 @@ impl Group {
                     p.stage == Stage::Follows
                         && p.acked == self.last
                         && p.acked_lease_epoch.is_some()
+                        && !is_undurable_learner(&self.config, p)
                 };
-                leader_state.transfer.is_none() && leader_state.followers.iter().all(has_all)
+                leader_state.transfer.is_none()
+                    && leader_state.active_followers().all(has_all)
+                    && !leader_state.awaits_fsyncs()
+                    && (self.committed == self.last || !self.has_disks())
             }
             Role::Follower { leader, staged_snapshot } => {
                 leader.is_some() && staged_snapshot.is_none()
@@ -347,4 +361,12 @@ impl Group {
             Role::Candidate(_) => false,
         }
     }
+}
+
+/// Whether a learner has caught up in memory, and its promotion waits for its disk.
+#[inline]
+fn is_undurable_learner(config: &Config, progress: &Progress) -> bool {
+    config.learners.contains(&progress.node)
+        && progress.stage == Stage::Follows
+        && progress.durable().term < progress.acked.term
 }

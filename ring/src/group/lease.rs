@@ -32,6 +32,12 @@ pub trait LeaseGrants {
     /// Withdraws an expired grant by raising the epoch of `node` above `epoch`, unless it is higher
     /// already. Returns whether it is higher now.
     fn withdraw(&self, node: NodeId, epoch: u64) -> bool;
+
+    /// Whether a leader may still rely on a grant by the earlier instance whose replicas this node
+    /// has resumed.
+    fn may_have_earlier_grants(&self) -> bool {
+        false
+    }
 }
 
 /// The leader that a replica last acknowledged, whose lease may keep it from voting for another.

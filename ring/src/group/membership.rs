@@ -41,7 +41,6 @@ impl Group {
             if let Some(progress) = removed.and_then(|node| leader_state.progress_mut(node)) {
                 progress.stage = Stage::Asked;
             }
-            leader_state.backlog.is_retained &= config.voters.iter().copied().any(is_placeholder);
             for node in config.voters.iter().chain(&config.learners) {
                 if *node != self.me
                     && !is_placeholder(*node)
@@ -57,6 +56,7 @@ impl Group {
         self.is_alone = false;
         self.cached_lease_end = Moment(0);
         self.advance_config(config.clone(), self.next_version());
+        self.end_backlog_retention_if_unneeded();
         self.abandon_unreplicated_writes(out);
         self.append_change(ChangeKind::Config(config), None, out);
     }

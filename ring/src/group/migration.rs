@@ -48,13 +48,27 @@ impl Group {
     /// that are possible now come before steps that wait for an unreachable node. `Settled` if this
     /// replica does not lead, or `desired` is empty.
     pub fn next_step(&self, desired: &[NodeId], presence: &dyn Fn(NodeId) -> Presence) -> Step {
+        self.next_step_keeping(desired, presence, &|_| false)
+    }
+
+    /// As [`Self::next_step`], but neither removes a voter that `keeps_vote`, nor replaces it by a
+    /// placeholder.
+    pub fn next_step_keeping(
+        &self,
+        desired: &[NodeId],
+        presence: &dyn Fn(NodeId) -> Presence,
+        keeps_vote: &dyn Fn(NodeId) -> bool,
+    ) -> Step {
         let Some(&first) = desired.first().filter(|_| self.is_leader()) else {
-            return Step::Settled;
+            // After an outage, the placement is empty until every slot has a leader.
+            let is_behind = |it: &NodeId| self.is_behind(*it) && presence(*it) == Presence::Here;
+            let behind = self.config.voters.iter().copied().find(is_behind);
+            return behind.filter(|_| self.has_disks()).map_or(Step::Settled, Step::Resync);
         };
         if !self.serves() || !self.config_committed() {
             return Step::Wait;
         }
-        self.next_membership_step(desired, presence)
+        self.next_membership_step(desired, presence, keeps_vote)
             .or_else(|| self.next_transfer_step(desired, presence))
             .or_else(|| self.next_blocked_step(desired))
             .unwrap_or_else(|| match presence(first) {
@@ -74,10 +88,12 @@ impl Group {
         &self,
         desired: &[NodeId],
         presence: &dyn Fn(NodeId) -> Presence,
+        keeps_vote: &dyn Fn(NodeId) -> bool,
     ) -> Option<Step> {
         let (voters, learners) = (&self.config.voters, &self.config.learners);
         let has_presence = |node: NodeId, expected| presence(node) == expected;
-        let extra = |node: &&NodeId| !desired.contains(node) && **node != self.me;
+        let extra =
+            |node: &&NodeId| !desired.contains(node) && **node != self.me && !keeps_vote(**node);
         if let Some(&stray) = learners.iter().find(|node| !desired.contains(node)) {
             return Some(Step::Remove(stray));
         }
@@ -108,14 +124,18 @@ impl Group {
         if let Some(&absent) = desired.iter().find(absent) {
             return Some(Step::Learn(absent));
         }
-        if let Some(&ready) = learners.iter().find(|node| self.is_synced(**node)) {
+        let is_ready =
+            |node: &&NodeId| self.can_promote(**node) && !has_presence(**node, Presence::Away);
+        if let Some(&ready) = learners.iter().find(is_ready) {
             return Some(Step::Promote(ready));
         }
         if let Some(node) = self.other_members().find(behind) {
             return Some(Step::Resync(node));
         }
         if keeps_three {
-            return self.next_vote_reservation_step(desired, presence);
+            let step = self.next_vote_reservation_step(desired, presence);
+            return step
+                .filter(|it| !matches!(it, Step::Reserve { node, .. } if keeps_vote(*node)));
         }
         let leaver =
             *voters.iter().find(|node| extra(node) && has_presence(**node, Presence::Leaving))?;
@@ -195,6 +215,12 @@ impl Group {
         self.progress(node).is_some_and(synced)
     }
 
+    /// Whether a learner is up to date, and would still have its replica after a crash.
+    fn can_promote(&self, learner: NodeId) -> bool {
+        self.is_synced(learner)
+            && self.progress(learner).is_some_and(|it| it.durable().term == self.term)
+    }
+
     /// Whether a node has to be brought up to date: it needs a snapshot, or is still a learner.
     fn is_behind(&self, node: NodeId) -> bool {
         let needs_snapshot =
@@ -203,7 +229,7 @@ impl Group {
     }
 
     /// This leader's record of the follower `node`; `None` if there is none, or it does not lead.
-    fn progress(&self, node: NodeId) -> Option<&Progress> {
+    pub(super) fn progress(&self, node: NodeId) -> Option<&Progress> {
         let Role::Leader(leader_state) = &self.role else { return None };
         leader_state.followers.iter().find(|progress| progress.node == node)
     }

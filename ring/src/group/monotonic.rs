@@ -13,6 +13,7 @@ use piccolo_schema::ids::{Era, NodeId, Term, Version};
 use piccolo_schema::slot_message::Config;
 
 use super::Group;
+use super::disk::Disk;
 use super::placeholder::VoteReservation;
 
 #[cfg(test)]
@@ -26,12 +27,17 @@ impl Group {
     }
 
     /// Blanks the replica for a higher era, whose term may be lower. Keeps only its identity,
-    /// safeguards and `is_new_to_slot`. Panics if the era is not higher.
+    /// safeguards, disk mode and `is_new_to_slot`. Panics if the era is not higher.
     pub(super) fn advance_era(&mut self, era: Era, term: Term) {
         assert!(era > self.era, "the era does not increase");
         let Self { is_new_to_slot, safeguards, .. } = *self;
-        *self =
-            Self { is_new_to_slot, safeguards, ..Self::new_empty(self.me, self.slot, era, term) };
+        let disk = self.disk.map(|disk| Disk::new(disk.mode));
+        *self = Self {
+            is_new_to_slot,
+            safeguards,
+            disk,
+            ..Self::new_empty(self.me, self.slot, era, term)
+        };
     }
 
     /// Sets the last version. Panics unless it is higher, and of a term the replica has reached.

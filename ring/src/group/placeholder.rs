@@ -133,9 +133,13 @@ impl Group {
     /// be committed. That happens only if two instances of a node have taken one placeholder's
     /// vote.
     pub fn has_diverged_from(&self, config: &Config) -> bool {
+        let directories = |config: &Config| {
+            [&config.voters, &config.learners]
+                .map(|nodes| nodes.iter().map(|node| node.directory()).collect::<Vec<_>>())
+        };
         // A vote that only this replica has passed on changes the voters, and not the version.
-        let differs =
-            *config != self.config && self.vote_reservation != VoteReservation::PassedToSuccessor;
+        let differs = directories(config) != directories(&self.config)
+            && self.vote_reservation != VoteReservation::PassedToSuccessor;
         // One config change cannot turn a voter into a learner.
         let demotes = || config.learners.iter().any(|node| self.config.has_voter(*node));
         let is_other = differs
@@ -158,7 +162,7 @@ impl Group {
             return Version::ZERO;
         }
         let replaced = followers.iter().find(|progress| placeholder_for(progress.node) == voter);
-        replaced.map_or(Version::ZERO, |progress| progress.acked.min(self.config_at))
+        replaced.map_or(Version::ZERO, |progress| progress.durable().min(self.config_at))
     }
 
     /// As [`Self::handle_without_replica`], on a node that has never held the slot. Such a node has

@@ -2,6 +2,7 @@
 
 use piccolo_schema::ids::{NodeId, Version};
 use piccolo_schema::limits::VOTERS_MAX;
+use piccolo_schema::slot_message::DiskInfo;
 use smallvec::SmallVec;
 
 use super::Lane;
@@ -54,6 +55,7 @@ pub(super) struct FollowerPosition {
     pub(super) lease_epoch: u64,
     /// Version of the config that it knows.
     pub(super) config_version: u32,
+    pub(super) disk: DiskInfo,
 }
 
 /// The replication progress of one follower.
@@ -64,6 +66,8 @@ pub(super) struct Progress {
     pub(super) stage: Stage,
     /// The last version that it acknowledged.
     pub(super) acked: Version,
+    /// The state of its disk in its latest acknowledgement.
+    pub(super) disk: DiskInfo,
     /// The last change sent to it.
     pub(super) sent: Version,
     /// The version of the snapshot that it was sent, until it acknowledges that version; otherwise
@@ -80,6 +84,8 @@ pub(super) struct Progress {
     pub(super) acked_lease_epoch: Option<u64>,
     /// It has made progress since the last [`super::Group::tick`].
     pub(super) has_advanced_since_tick: bool,
+    /// See [`super::Group::suspend_replication_to`].
+    pub(super) is_suspended: bool,
 }
 
 impl Progress {
@@ -95,12 +101,39 @@ impl Progress {
             lane: Lane::Ordinary,
             acked_lease_epoch: None,
             has_advanced_since_tick: true,
+            disk: DiskInfo::None,
+            is_suspended: false,
         }
     }
 
     /// A follower that counts as having acknowledged `last`, and gets every later change.
     pub(super) fn replicating_from(node: NodeId, last: Version) -> Self {
         Self { stage: Stage::Follows, acked: last, sent: last, ..Self::probing(node) }
+    }
+
+    #[inline]
+    pub(super) fn has_disk(&self) -> bool {
+        matches!(self.disk, DiskInfo::Position { .. })
+    }
+
+    #[inline]
+    pub(super) fn applied_counts(&self) -> bool {
+        !matches!(self.disk, DiskInfo::Position { applied_counts: false, .. })
+    }
+
+    /// The last change that it has in every election in which it votes.
+    #[inline]
+    pub(super) fn durable(&self) -> Version {
+        match self.disk {
+            DiskInfo::Position { durable, .. } => durable.min(self.acked),
+            _ => self.acked,
+        }
+    }
+
+    /// The last change for which it counts toward an applied quorum.
+    #[inline]
+    pub(super) fn applied(&self) -> Version {
+        if self.applied_counts() { self.acked } else { self.durable() }
     }
 }
 

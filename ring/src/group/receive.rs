@@ -2,7 +2,7 @@
 //! a higher term or era is adopted.
 
 use piccolo_schema::ids::{Era, NodeId, Term};
-use piccolo_schema::slot_message::{Body, SlotMessage};
+use piccolo_schema::slot_message::{Body, DiskInfo, SlotMessage};
 
 use super::progress::FollowerPosition;
 use super::{ANY_RING, Effect, Group, Lane, LeaseGrants, lease};
@@ -15,6 +15,19 @@ impl Group {
         &mut self,
         from: NodeId,
         message: SlotMessage,
+        ring: u64,
+        grants: &dyn LeaseGrants,
+        out: &mut Vec<Effect>,
+    ) {
+        self.receive_with_disk_info(from, message, DiskInfo::None, ring, grants, out);
+    }
+
+    /// As [`Self::receive`], for a message with its sender's [`Self::disk_info`].
+    pub fn receive_with_disk_info(
+        &mut self,
+        from: NodeId,
+        message: SlotMessage,
+        info: DiskInfo,
         ring: u64,
         grants: &dyn LeaseGrants,
         out: &mut Vec<Effect>,
@@ -42,26 +55,34 @@ impl Group {
             }
             self.become_follower(term, NodeId::NONE, out);
         }
+        self.receive_current(from, body, info, ring, grants, out);
+    }
+
+    /// Handles a message of this replica's era and term.
+    #[inline]
+    fn receive_current(
+        &mut self,
+        from: NodeId,
+        body: Body,
+        info: DiskInfo,
+        ring: u64,
+        grants: &dyn LeaseGrants,
+        out: &mut Vec<Effect>,
+    ) {
         match body {
             Body::Append { prev, committed, changes } => {
+                let held = self.last;
                 self.receive_append(from, prev, committed, changes, out);
-                self.send_ack(from, grants, out);
+                self.acknowledge_append(from, held, info, grants, out);
             }
-            Body::Ack {
-                last: last_version,
-                member,
-                epoch: lease_epoch,
-                config: config_version,
-            } => {
-                self.receive_ack(
-                    from,
-                    member.then_some(FollowerPosition {
-                        last_version,
-                        lease_epoch,
-                        config_version,
-                    }),
-                    out,
-                );
+            Body::Ack { last, member, epoch, config } => {
+                let position = FollowerPosition {
+                    last_version: last,
+                    lease_epoch: epoch,
+                    config_version: config,
+                    disk: info,
+                };
+                self.receive_ack(from, member.then_some(position), out);
             }
             Body::Open { snapshot, ring: sender_ring } => {
                 let same_ring = sender_ring == ring || sender_ring == ANY_RING;
@@ -80,11 +101,11 @@ impl Group {
                     self.send_ack(from, grants, out);
                 }
             }
-            Body::Stand(last) => self.receive_timeout_now(from, term, last, grants, out),
+            Body::Stand(last) => self.receive_timeout_now(from, last, info, grants, out),
             Body::Canvass { pre, last, given_up } => {
                 self.receive_request_vote(from, pre, last, given_up, grants, out);
             }
-            Body::Vote { pre } => self.receive_vote(from, pre, grants, out),
+            Body::Vote { pre } => self.receive_vote(from, pre, info, grants, out),
             Body::Inquire(_) | Body::Released(_) => {}
             Body::Dismiss(version) => {
                 if version >= self.config.version && !self.is_leader() {

@@ -19,6 +19,16 @@ impl Group {
         followers.iter().filter(|p| p.stage == Stage::Lacks).map(|p| p.node)
     }
 
+    /// Whether this leader of replicas with disks cannot commit before a voter gets a snapshot.
+    #[inline]
+    pub fn needs_snapshot_to_commit(&self) -> bool {
+        let follows =
+            |node: &&NodeId| self.progress(**node).is_some_and(|it| it.stage == Stage::Follows);
+        self.followers_needing_snapshot().any(|node| self.config.has_voter(node))
+            && self.has_disks()
+            && 1 + self.config.voters.iter().filter(follows).count() < self.config.majority()
+    }
+
     /// The snapshots in progress, as (node, snapshot id, cursor).
     pub fn snapshots(&self) -> impl Iterator<Item = (NodeId, u64, Cursor)> + '_ {
         let followers = match &self.role {
@@ -143,6 +153,7 @@ impl Group {
             self.vote_reservation = VoteReservation::Replicated;
             (self.entries_discarded, self.is_new_to_slot) = (false, false);
             self.follower_backlog = None;
+            self.on_caught_up();
             out.push(Effect::InstallAside);
         } else {
             self.drop_staged_snapshot(out);

@@ -1,8 +1,9 @@
 //! Leader transfer: the leader resigns in favor of another voter.
 //!
 //! The leader holds new commands until every change is committed and the target has them all. Then
-//! it sends Raft's `TimeoutNow` ([`Body::Stand`]). That message is also its vote in the next term,
-//! so it never serves again in this term. The target leads as soon as its votes are a majority.
+//! it sends Raft's `TimeoutNow` ([`Body::Stand`]). It never serves again in this term, and
+//! votes for the target in the next. Without a disk, `TimeoutNow` is that vote. With one, the vote
+//! follows its fsync, so the other voters can replace a leader whose disk has stalled.
 
 use piccolo_schema::ids::{NodeId, Term};
 use piccolo_schema::slot_message::Body;
@@ -62,13 +63,15 @@ impl Group {
         let Some(Transfer { to: transfer_target, .. }) = leader_state.transfer else { return };
         let ready = leader_state
             .progress_mut(transfer_target)
-            .is_some_and(|target| target.stage == Stage::Follows && target.acked == self.last);
+            .is_some_and(|target| target.stage == Stage::Follows && target.acked == self.last)
+            && !leader_state.awaits_fsyncs();
         if !ready || self.committed != self.last || self.config_at > self.committed {
             return;
         }
         let resigned_term = self.term;
         self.become_follower(resigned_term.next(), NodeId::NONE, out);
         self.voted_for = transfer_target;
+        self.fsync_term();
         self.resigned = Some(ResignedTerm {
             transfer_target,
             term: resigned_term,
