@@ -3,11 +3,12 @@
 //! Segments are append-only, and an open segment stays readable after the node deletes it. So the
 //! backup is the WAL as of the moment its segments were opened, and needs no help from the node.
 
+use piccolo_schema::features::STORES_VOTES;
 use piccolo_schema::ids::NodeId;
 
 use super::directory::Directory;
 use super::error::DiskError;
-use super::node_file::NodeFile;
+use super::node_file::{NodeFile, StoredVotes};
 use super::reader::Reader;
 use super::segment::{SEGMENT_HEADER_BYTES, segment_name};
 
@@ -98,6 +99,9 @@ impl Backup {
         self.node.last_durable_block = self.reader.next_block_number - 1;
         // The source may be used again before the backup is.
         self.node.last_instance = Some(NodeId::NONE);
+        self.node.votes = StoredVotes::None;
+        // The other members may be restored from copies too.
+        self.node.roster.members.iter_mut().for_each(|member| member.features &= !STORES_VOTES);
         self.node.write(target)?;
         Ok(copied)
     }

@@ -1,6 +1,7 @@
 //! The items in a WAL block: changes of slots, and *checkpoints*, which hold a whole slot.
 
-use piccolo_schema::ids::{Era, Slot, Version};
+use piccolo_schema::ids::{Era, NodeId, Slot, Term, Version};
+use piccolo_schema::slot_message::Config;
 
 use super::bytes::{FieldReader, write_length_prefixed};
 use super::position::SlotPosition;
@@ -14,6 +15,8 @@ const SLOT_POSITION_TAG: u8 = 5;
 const SLOT_DROPPED_TAG: u8 = 6;
 const DIFF_PART_TAG: u8 = 7;
 const DIFF_END_TAG: u8 = 8;
+const TERM_TAG: u8 = 9;
+const CONFIG_TAG: u8 = 10;
 /// The database byte of an item is always 0: records name their own database.
 const UNUSED_DATABASE_BYTE: u8 = 0;
 
@@ -38,6 +41,10 @@ pub(super) enum WalItem<'a> {
     DiffPart { is_first: bool, records: &'a [u8] },
     /// Completes a diff, which brings the slot to this position.
     DiffEnd(SlotPosition),
+    /// The node may have voted up to this era and term. It outlasts the slot's entries.
+    Term(Era, Term),
+    /// The [encoded](encode_config) config at the slot's position; empty if the replica is inactive.
+    Config(&'a [u8]),
 }
 
 impl<'a> WalItem<'a> {
@@ -63,6 +70,15 @@ impl<'a> WalItem<'a> {
                 write_length_prefixed(records, to);
             }
             Self::Dropped => begin(SLOT_DROPPED_TAG),
+            Self::Term(era, term) => {
+                begin(TERM_TAG);
+                to.extend(era.0.to_le_bytes());
+                to.extend(term.0.to_le_bytes());
+            }
+            Self::Config(config) => {
+                begin(CONFIG_TAG);
+                write_length_prefixed(config, to);
+            }
             Self::DiffPart { is_first, records } => {
                 begin(DIFF_PART_TAG);
                 to.push(is_first.into());
@@ -104,10 +120,28 @@ impl<'a> WalItem<'a> {
                 Self::DiffPart { is_first: from.u8()? != 0, records: from.length_prefixed()? }
             }
             DIFF_END_TAG => Self::DiffEnd(read_position(from)?),
+            TERM_TAG => Self::Term(Era(from.u64()?), Term(from.u32()?)),
+            CONFIG_TAG => Self::Config(from.length_prefixed()?),
             _ => return None,
         };
         Some((slot, item))
     }
+}
+
+/// Encodes a config: its version, the number of voters, the voters and the learners.
+pub(super) fn encode_config(config: &Config) -> Box<[u8]> {
+    let members = config.voters.iter().chain(&config.learners);
+    let head = config.version.to_le_bytes().into_iter().chain([config.voters.len() as u8]);
+    head.chain(members.flat_map(|node| node.0.to_le_bytes())).collect()
+}
+
+/// The inverse of [`encode_config`]; `None` if the bytes are malformed.
+pub(super) fn decode_config(bytes: &[u8]) -> Option<Config> {
+    let mut fields = FieldReader(bytes);
+    let (version, voter_count) = (fields.u32()?, fields.u8()?);
+    let voters = (0..voter_count).map(|_| fields.u128().map(NodeId)).collect::<Option<_>>()?;
+    let learners = std::iter::from_fn(|| fields.u128().map(NodeId)).collect();
+    fields.0.is_empty().then_some(Config { version, voters, learners })
 }
 
 fn read_position(from: &mut FieldReader<'_>) -> Option<SlotPosition> {

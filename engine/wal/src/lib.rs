@@ -38,5 +38,6 @@ pub use directory::Directory;
 pub use error::DiskError;
 pub use loader::WalLoader;
 pub use message::{Block, DiskStatus, ReplayBatch};
+pub use node_file::StoredVotes;
 pub use policy::{DiskSettings, SyncPolicy};
 pub use writer::Writer;

@@ -6,7 +6,7 @@ use piccolo_schema::ids::NodeId;
 use super::directory::Directory;
 use super::error::DiskError;
 use super::message::ReplayBatch;
-use super::node_file::NodeFile;
+use super::node_file::{NodeFile, StoredVotes};
 use super::policy::SyncPolicy;
 use super::reader::Reader;
 use super::segment::SEGMENT_HEADER_BYTES;
@@ -46,9 +46,26 @@ impl<D: Directory> WalLoader<D> {
     /// The id for a process that opens this directory: `random`, with a reference to the last
     /// process that started on it.
     pub fn next_instance_id(&self, random: NodeId) -> NodeId {
+        self.last_instance().map_or(random, |last| random.following(last))
+    }
+
+    /// As [`Self::next_instance_id`], for a process that resumes the [`Self::stored_votes`], if
+    /// there are any. It inherits the directory id.
+    pub fn resuming_instance_id(&self, random: NodeId) -> NodeId {
+        match self.last_instance() {
+            Some(last) if self.stored_votes() != StoredVotes::None => random.resuming(last),
+            _ => self.next_instance_id(random),
+        }
+    }
+
+    /// Whether the directory belongs to a durable voter, and how its last instance ended.
+    pub fn stored_votes(&self) -> StoredVotes {
+        self.last_instance().map_or(StoredVotes::None, |_| self.node_file.votes)
+    }
+
+    fn last_instance(&self) -> Option<NodeId> {
         let last_writer = self.reader.segments.last().map(|last| last.header.instance);
-        let last = self.node_file.last_instance.or(last_writer).filter(|last| last.is_some());
-        last.map_or(random, |last| random.following(last))
+        self.node_file.last_instance.or(last_writer).filter(|last| last.is_some())
     }
 
     /// Whether any WAL segment holds more than its header. No key need have survived.
@@ -73,11 +90,16 @@ impl<D: Directory> WalLoader<D> {
     ///
     /// The files that were read cannot be fsynced, or this start cannot be recorded.
     pub fn into_writer(
-        self,
+        mut self,
         instance: NodeId,
         policy: SyncPolicy,
         shards: u16,
     ) -> Result<Writer<D>, DiskError> {
+        if self.last_instance().map(NodeId::directory) != Some(instance.directory()) {
+            self.node_file.votes = StoredVotes::None;
+        } else if self.node_file.votes == StoredVotes::Complete {
+            self.node_file.votes = policy.votes_after_crash();
+        }
         let chain = SegmentChain::resume(self.directory, self.node_file, &self.reader, instance)?;
         Ok(Writer::new(chain, policy, self.segment_bytes, shards))
     }

@@ -23,6 +23,10 @@ pub struct Block {
     pub(super) block_seq: u64,
     /// With this block the shard has checkpointed all of its slots for the current rewrite.
     pub(super) ends_rewrite: bool,
+    /// With this block the shard has logged the terms and configs of all its slots.
+    pub(super) completes_votes: bool,
+    /// The shard stops with replicas that have not caught up since an earlier crash.
+    pub(super) has_incomplete_replicas: bool,
     /// A caller is waiting for the block to become durable.
     pub(super) is_urgent: bool,
     /// The format that the directory must have before the block is written; 0 for any.
@@ -42,6 +46,8 @@ impl Block {
             shard,
             block_seq,
             ends_rewrite: false,
+            completes_votes: false,
+            has_incomplete_replicas: false,
             is_urgent: false,
             format_min: 0,
         }
@@ -102,6 +108,11 @@ impl DiskFault {
                 "MISCONF the disk of a node is failing: see that node's log. Nothing was changed."
             }
         }
+    }
+
+    /// The fault with this [value](Self::metric_value); of the two kinds of a full disk, `Full`.
+    pub fn from_metric_value(value: u64) -> Option<Self> {
+        [Self::Stalled, Self::Full, Self::Failed].into_iter().find(|it| it.metric_value() == value)
     }
 
     /// The fault's value in the metrics; 0 means no fault.

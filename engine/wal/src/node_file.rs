@@ -12,7 +12,7 @@ use piccolo_schema::ids::{ClusterId, NodeId};
 
 use super::bytes::{FieldReader, checksum, write_length_prefixed};
 use super::directory::{Directory, is_unreadable};
-use super::error::{DiskError, FORMAT};
+use super::error::{DiskError, FORMAT, VOTES_FORMAT};
 use super::segment;
 
 const MAGIC: &[u8] = b"PICONODE";
@@ -23,6 +23,18 @@ pub(super) const FILE_NAMES: [&str; 2] = ["node", "node.copy"];
 const WRITTEN_FORMAT_MIN: u16 = 3;
 /// At most this many bytes of a copy are read.
 const FILE_BYTES_MAX: u64 = 4 << 20;
+
+/// Whether the next instance in a directory resumes the replicas of the last one.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub enum StoredVotes {
+    /// No: the directory is new or a copy, or its WAL lacks terms and configs.
+    None,
+    /// Yes, and they have every change that they acknowledged.
+    Complete,
+    /// Yes, but they may lack the last changes that they acknowledged.
+    AfterCrash,
+}
 
 /// The contents of the `node` file.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -43,6 +55,7 @@ pub struct NodeFile {
     /// The last process that started on the directory; [`NodeId::NONE`] in a backup. It follows
     /// the frame, where release 0.2.0 neither reads nor writes it.
     pub(super) last_instance: Option<NodeId>,
+    pub(super) votes: StoredVotes,
     /// The copy that is written first: while it may be broken, the other one must stay whole.
     first_copy_to_write: usize,
 }
@@ -60,6 +73,7 @@ impl NodeFile {
             rewrite_first_segment: 0,
             last_durable_block: 0,
             last_instance,
+            votes: StoredVotes::None,
             first_copy_to_write: 0,
         }
     }
@@ -101,6 +115,9 @@ impl NodeFile {
             (ClusterId(fields.u128()?), fields.u64()?..fields.u64()?);
         let (rewrite_first_segment, last_durable_block) = (fields.u64()?, fields.u64()?);
         let name = fields.length_prefixed_str()?.to_owned();
+        let votes = if format >= VOTES_FORMAT { fields.u8()? } else { 0 };
+        let votes = *[StoredVotes::None, StoredVotes::Complete, StoredVotes::AfterCrash]
+            .get(usize::from(votes))?;
         let roster = Roster { cluster, members: read_members(fields)? };
         Some(Self {
             format,
@@ -110,6 +127,7 @@ impl NodeFile {
             rewrite_first_segment,
             last_durable_block,
             last_instance: None,
+            votes,
             first_copy_to_write,
         })
     }
@@ -142,6 +160,7 @@ impl NodeFile {
             [start, end, self.rewrite_first_segment, self.last_durable_block].map(u64::to_le_bytes);
         let mut content = [&self.roster.cluster.0.to_le_bytes(), numbers.as_flattened()].concat();
         write_length_prefixed(self.name.as_bytes(), &mut content);
+        content.extend((self.format >= VOTES_FORMAT).then_some(self.votes as u8));
         write_members(&self.roster.members, &mut content);
         let mut bytes = frame_with_checksum(self.format, &content);
         if let Some(last_instance) = self.last_instance {

@@ -4,6 +4,8 @@ use std::fmt;
 use std::path::PathBuf;
 use std::str::FromStr;
 
+use super::node_file::StoredVotes;
+
 /// How a node persists its keys.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct DiskSettings {
@@ -26,6 +28,11 @@ pub enum SyncPolicy {
 }
 
 impl SyncPolicy {
+    /// The state in which a crash leaves the replicas of a durable voter.
+    pub(crate) fn votes_after_crash(self) -> StoredVotes {
+        if self == Self::Always { StoredVotes::Complete } else { StoredVotes::AfterCrash }
+    }
+
     /// The corresponding value of `appendfsync` in Redis.
     pub fn redis_name(self) -> &'static str {
         match self {

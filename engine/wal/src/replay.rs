@@ -1,13 +1,14 @@
 //! WAL replay: rebuilds the slots of one shard, item by item.
 
-use piccolo_schema::ids::Slot;
+use piccolo_schema::ids::{Era, Slot, Term};
 use piccolo_schema::lender::Lender;
+use piccolo_schema::slot_message::Config;
 use piccolo_store::apply::apply_record;
 use piccolo_store::record::{self, NotARecord};
 use piccolo_store::{KeyHasher, Tables};
 
 use super::bytes::FieldReader;
-use super::item::WalItem;
+use super::item::{WalItem, decode_config};
 use super::message::ReplayBatch;
 use super::position::SlotPosition;
 
@@ -29,6 +30,10 @@ pub struct ReplayedSlot {
     pub table: Option<Tables>,
     /// The era and last version that the entries reflect.
     pub position: SlotPosition,
+    /// The config at that position, if it is stored and the replica was active.
+    pub config: Option<Config>,
+    /// The era and term up to which the node may have voted, as far as they are stored.
+    pub era_and_term: (Era, Term),
     partial_checkpoint: Option<Box<PartialCheckpoint>>,
     /// The parts of a diff that has not completed, and may never complete.
     diff_parts: Vec<Vec<u8>>,
@@ -113,23 +118,7 @@ impl ReplayedSlot {
         match item {
             WalItem::Change { version, records } => {
                 self.position.last = version;
-                // A change item within a replacing checkpoint, or in place of an expected chunk,
-                // means that the checkpoint was abandoned.
-                self.partial_checkpoint
-                    .take_if(|checkpoint| checkpoint.replaces_state || checkpoint.awaits_chunk);
-                if let Some(table) = &mut self.table {
-                    apply_records_below_hash(table, hasher, records, None)?;
-                } else if let Some(checkpoint) = &mut self.partial_checkpoint {
-                    checkpoint.awaits_chunk = record::has_rename(records);
-                    if !checkpoint.awaits_chunk {
-                        apply_records_below_hash(
-                            &mut checkpoint.table,
-                            hasher,
-                            records,
-                            Some(checkpoint.hash_cursor),
-                        )?;
-                    }
-                }
+                self.apply_change(hasher, records)?;
             }
             // A checkpoint that only repeats a loaded slot is skipped: no slot is in memory twice.
             WalItem::CheckpointBegin { replaces_state } => {
@@ -160,13 +149,33 @@ impl ReplayedSlot {
                 }
             }
             WalItem::Position(position) => self.position = position,
-            WalItem::Dropped => *self = Self::default(),
+            WalItem::Term(era, term) => self.era_and_term = (era, term),
+            WalItem::Config([]) => self.config = None,
+            WalItem::Config(config) => self.config = Some(decode_config(config).ok_or(NotARecord)?),
+            WalItem::Dropped => *self = Self { era_and_term: self.era_and_term, ..Self::default() },
             WalItem::CheckpointEnd(position) => {
                 self.position = position;
                 self.is_rewritten = self.checkpoint_began_in_rewrite;
                 if let Some(checkpoint) = self.partial_checkpoint.take() {
                     self.table = Some(checkpoint.table);
                 }
+            }
+        }
+        Ok(())
+    }
+
+    fn apply_change(&mut self, hasher: KeyHasher, records: &[u8]) -> Result<(), NotARecord> {
+        // A change item within a replacing checkpoint, or in place of an expected chunk, means that
+        // the checkpoint was abandoned.
+        self.partial_checkpoint
+            .take_if(|checkpoint| checkpoint.replaces_state || checkpoint.awaits_chunk);
+        if let Some(table) = &mut self.table {
+            apply_records_below_hash(table, hasher, records, None)?;
+        } else if let Some(checkpoint) = &mut self.partial_checkpoint {
+            checkpoint.awaits_chunk = record::has_rename(records);
+            if !checkpoint.awaits_chunk {
+                let below = Some(checkpoint.hash_cursor);
+                apply_records_below_hash(&mut checkpoint.table, hasher, records, below)?;
             }
         }
         Ok(())

@@ -5,6 +5,7 @@ mod backoff;
 mod checkpoints;
 mod diffs;
 mod incremental;
+mod votes;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -24,6 +25,7 @@ use super::unsynced::{UnsyncedBlocks, UnsyncedChanges};
 use backoff::Backoff;
 use checkpoints::ShardRewriteProgress;
 use incremental::IncrementalCheckpoint;
+use votes::Votes;
 
 /// How long changes are batched unless a caller waits for them. A killed process loses the batch,
 /// but each block costs a wake-up of the writer thread.
@@ -75,6 +77,9 @@ pub struct WalBuffer {
     pub rewritten_slots: SlotSet,
     /// The slots to which a diff is being applied, each with the number of parts logged.
     open_diffs: BTreeMap<Slot, usize>,
+    votes: Votes,
+    /// The bytes in the blocks that were sealed since the disk became full.
+    bytes_since_full: usize,
     /// Scratch buffer for the records of one chunk.
     chunk_scratch: Vec<u8>,
     /// The time at which the shard's latest turn began or ended.
@@ -107,6 +112,8 @@ impl WalBuffer {
             incremental_checkpoints: BTreeMap::new(),
             checkpoint_backoff: Backoff::default(),
             open_diffs: BTreeMap::new(),
+            votes: Votes::default(),
+            bytes_since_full: 0,
             chunk_scratch: Vec::new(),
             now: Now::default(),
         }
@@ -138,6 +145,7 @@ impl WalBuffer {
     pub fn log_resumed_position(&mut self, slot: Slot, position: SlotPosition) {
         if !self.is_unlogged(slot) && !self.open_diffs.contains_key(&slot) {
             WalItem::Position(position).write(slot, &mut self.open_block.bytes);
+            self.write_config(slot);
         }
     }
 
@@ -288,6 +296,7 @@ impl WalBuffer {
         self.sealed_blocks.push_back(Block { item_bytes, wall_time, ..block });
         self.unsynced.push(block_seq, bytes, self.now);
         self.seal_deadline = None;
+        self.bytes_since_full += bytes;
     }
 
     /// The next block for the writer.
@@ -304,6 +313,9 @@ impl WalBuffer {
         }
         if status.rewrites != self.status.rewrites {
             self.rewrite = Some(ShardRewriteProgress::default());
+        }
+        if self.status.fault.is_none() {
+            self.bytes_since_full = 0;
         }
         self.status = status;
         status.synced
@@ -336,6 +348,11 @@ impl WalBuffer {
     /// Whether another change is still logged for a followed slot of this size.
     pub fn can_log_follower_change(&self, slot_bytes: usize) -> bool {
         self.unsynced.excess_bytes() <= slot_bytes / FOLLOWER_SLACK_DIVISOR
+    }
+
+    /// Whether a full disk still has the space that it reserves for changes in flight.
+    pub fn has_reserve_for_changes(&self) -> bool {
+        self.bytes_since_full + self.open_block.bytes.len() < self.unsynced.bytes_max() / 2
     }
 
     /// Whether the disk keeps up and has no fault.

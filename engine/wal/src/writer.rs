@@ -53,6 +53,11 @@ pub struct Writer<D> {
     next_sync_marker_at: Moment,
     /// For each shard: the sequence number of its last durable block.
     durable_block_seq_by_shard: Vec<u64>,
+    /// The number of shards whose terms and configs are not all durable yet; `None` once the `node`
+    /// file records that they are.
+    shards_without_votes: Option<usize>,
+    /// A shard has stopped with replicas that have not caught up since an earlier crash.
+    has_incomplete_replicas: bool,
     rewrite: Option<Rewrite>,
     /// A rewrite is due until this many have started.
     requested_rewrite: u64,
@@ -116,6 +121,8 @@ impl<D: Directory> Writer<D> {
             ..WalStats::default()
         };
         Self {
+            shards_without_votes: (!chain.stores_votes()).then_some(shards.into()),
+            has_incomplete_replicas: false,
             chain,
             queued_roster: None,
             roster_written: 0,
@@ -147,12 +154,18 @@ impl<D: Directory> Writer<D> {
         self.roster_written
     }
 
+    /// Whether the next instance in the directory resumes this one's replicas.
+    pub fn stores_votes(&self) -> bool {
+        self.shards_without_votes.is_none()
+    }
+
     /// Queues a block for writing, and counts its bytes. An urgent block makes an fsync due at
     /// once.
     pub fn push(&mut self, block: Block) {
         if block.is_urgent {
             self.next_sync_at = Moment(0);
         }
+        self.has_incomplete_replicas |= block.has_incomplete_replicas;
         self.stats.checkpoint_bytes += block.checkpoint_bytes as u64;
         self.stats.change_bytes += (block.item_bytes - block.checkpoint_bytes) as u64;
         if let Some(rewrite) = &mut self.rewrite {
@@ -180,6 +193,11 @@ impl<D: Directory> Writer<D> {
     /// The directory that holds the WAL.
     pub fn directory(&self) -> &D {
         &self.chain.directory
+    }
+
+    /// Whether a background fsync is in progress.
+    pub fn is_syncing(&self) -> bool {
+        self.syncing_block_count.is_some()
     }
 
     /// Whether a WAL rewrite is in progress.
@@ -271,6 +289,10 @@ impl<D: Directory> Writer<D> {
             };
             self.next_sync_at = now.moment + pause;
         }
+        if self.shards_without_votes == Some(0) {
+            self.chain.record_stored_votes(self.policy.votes_after_crash())?;
+            self.shards_without_votes = None;
+        }
         if let Some(rewrite) = self.rewrite.filter(|rewrite| rewrite.shards_left == 0) {
             self.chain.delete_segments_before(rewrite.first_segment)?;
             (self.rewrite, self.next_space_check_at) = (None, now.moment);
@@ -320,7 +342,7 @@ impl<D: Directory> Writer<D> {
             self.sync()?;
         }
         // The WAL is valid without the seal, for which a full disk may have no space.
-        drop(self.chain.record_wal_end());
+        drop(self.chain.record_wal_end(!self.has_incomplete_replicas));
         self.chain
             .has_all_segments()?
             .then_some(())
@@ -383,6 +405,9 @@ impl<D: Directory> Writer<D> {
             self.chain.on_block_synced(&block);
             let synced = &mut self.durable_block_seq_by_shard[usize::from(block.shard)];
             *synced = block.block_seq.max(*synced);
+            if let Some(shards) = &mut self.shards_without_votes {
+                *shards -= usize::from(block.completes_votes);
+            }
             if let Some(rewrite) = &mut self.rewrite {
                 rewrite.shards_left -= usize::from(block.ends_rewrite);
             }

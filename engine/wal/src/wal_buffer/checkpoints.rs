@@ -123,6 +123,7 @@ impl WalBuffer {
     pub fn log_dropped(&mut self, slot: Slot) {
         self.reset_slot(slot);
         self.open_diffs.remove(&slot);
+        self.log_inactive(slot);
         WalItem::Dropped.write(slot, &mut self.open_block.bytes);
     }
 
@@ -160,9 +161,10 @@ impl WalBuffer {
         }
         if next.is_none() {
             WalItem::CheckpointEnd(position).write(slot, &mut self.open_block.bytes);
+            self.write_config(slot);
         }
-        records.clear();
-        records.shrink_to(2 * CHUNK_BYTES_TARGET);
+        self.chunk_scratch.clear();
+        self.chunk_scratch.shrink_to(2 * CHUNK_BYTES_TARGET);
         let bytes = self.open_block.bytes.len() - before;
         self.open_block.checkpoint_bytes += bytes;
         (next, bytes)
@@ -250,7 +252,10 @@ impl WalBuffer {
                 let (next, bytes) =
                     state.map_or((None, 0), |state| self.write_rewrite_chunk(&state, from));
                 rewrite.current_checkpoint = next.map(|cursor| (slot, cursor));
-                rewrite.slot_index += usize::from(next.is_none());
+                if next.is_none() {
+                    self.write_term(slot);
+                    rewrite.slot_index += 1;
+                }
                 bytes
             };
             rewrite.pending_checkpoint_bytes =

@@ -27,7 +27,7 @@ impl WalBuffer {
     pub fn log_diff_part(&mut self, slot: Slot, records: &[u8]) {
         let is_logged = !self.is_unlogged(slot);
         if let Some(parts) = self.open_diffs.get_mut(&slot).filter(|_| is_logged) {
-            self.open_block.format_min = DIFFS_FORMAT;
+            self.open_block.format_min = self.open_block.format_min.max(DIFFS_FORMAT);
             WalItem::DiffPart { is_first: *parts == 0, records }
                 .write(slot, &mut self.open_block.bytes);
             *parts += 1;
@@ -50,6 +50,7 @@ impl WalBuffer {
             WalItem::Change { version: position.last, records }.write(slot, block);
             WalItem::Position(position).write(slot, block);
         }
+        self.write_config(slot);
         self.track_logged_change(slot, position.last, records.len());
     }
 

@@ -9,7 +9,7 @@ use piccolo_schema::ids::NodeId;
 
 use crate::directory::{Directory, is_out_of_space};
 use crate::message::Block;
-use crate::node_file::{FILE_NAMES, NodeFile};
+use crate::node_file::{FILE_NAMES, NodeFile, StoredVotes};
 use crate::reader::Reader;
 use crate::segment::{
     BlockHeader, SEGMENT_HEADER_BYTES, SegmentHeader, parse_segment_number, segment_name,
@@ -103,6 +103,16 @@ impl<D: Directory> SegmentChain<D> {
     /// Writes the roster to the `node` file.
     pub(super) fn write_roster(&mut self, roster: &Roster) -> io::Result<()> {
         self.node_file.roster.clone_from(roster);
+        self.node_file.write(&mut self.directory)
+    }
+
+    pub(super) fn stores_votes(&self) -> bool {
+        self.node_file.votes != StoredVotes::None
+    }
+
+    /// Records in the `node` file that the next instance resumes this one's replicas.
+    pub(super) fn record_stored_votes(&mut self, votes: StoredVotes) -> io::Result<()> {
+        self.node_file.votes = votes;
         self.node_file.write(&mut self.directory)
     }
 
@@ -247,8 +257,12 @@ impl<D: Directory> SegmentChain<D> {
         }
     }
 
-    /// Records the end of the WAL in the `node` file, so that a truncated copy is detected.
-    pub(super) fn record_wal_end(&mut self) -> io::Result<()> {
+    /// Records the end of the WAL in the `node` file, so that a truncated copy is detected. Also
+    /// records whether the replicas `are_complete`.
+    pub(super) fn record_wal_end(&mut self, are_complete: bool) -> io::Result<()> {
+        if are_complete && self.stores_votes() {
+            self.node_file.votes = StoredVotes::Complete;
+        }
         self.node_file.last_durable_block = self.last_durable_block;
         self.node_file.write(&mut self.directory)
     }

@@ -1,0 +1,115 @@
+//! Logs what a durable voter must remember besides its entries: each slot's term and config.
+//!
+//! A config is written next to every item that sets the slot's position, in the same block. So a
+//! crash never separates the two, however long a checkpoint or a diff takes.
+
+use std::collections::BTreeMap;
+
+use piccolo_schema::ids::{Era, Slot, Term};
+use piccolo_schema::slot_message::Config;
+
+use super::WalBuffer;
+use crate::error::VOTES_FORMAT;
+use crate::item::{WalItem, encode_config};
+
+/// The size of a slot's term and of a config of three voters in the WAL.
+const SLOT_VOTE_BYTES: usize = 77;
+
+/// The terms and configs of a shard's slots.
+#[derive(Debug, Default)]
+pub(super) struct Votes {
+    /// They are written to the WAL. Until then, an earlier release can open the directory.
+    are_stored: bool,
+    /// See [`WalBuffer::log_incomplete_replicas`].
+    are_incomplete: bool,
+    terms: BTreeMap<Slot, (Era, Term)>,
+    /// The encoded configs of the active replicas.
+    configs: BTreeMap<Slot, Box<[u8]>>,
+}
+
+impl WalBuffer {
+    /// Whether terms and configs are written to the WAL.
+    #[inline]
+    pub fn stores_votes(&self) -> bool {
+        self.votes.are_stored
+    }
+
+    /// Whether the WAL has the current state of every slot, as [`Self::store_votes`] requires.
+    pub fn has_all_changes(&self) -> bool {
+        !self.has_unlogged_slots() && !self.has_open_diffs()
+    }
+
+    /// Writes the terms and configs of `slots`, which are all of this shard's, now and from now on.
+    /// Once they are durable for every shard, the directory belongs to a durable voter.
+    pub fn store_votes(&mut self, slots: impl Iterator<Item = Slot>) {
+        debug_assert!(self.has_all_changes() && !self.stores_votes());
+        self.votes.are_stored = true;
+        self.open_block.format_min = VOTES_FORMAT;
+        for slot in slots {
+            self.seal_if_full();
+            self.write_term(slot);
+            self.write_config(slot);
+        }
+        self.open_block.completes_votes = true;
+        self.request_sync();
+    }
+
+    /// As [`Self::store_votes`], for the terms and configs that were just replayed from this WAL.
+    pub fn resume_votes(&mut self) {
+        self.votes.are_stored = true;
+    }
+
+    /// Logs a slot's era and term, unless they are logged already. An unlogged slot is no exception.
+    pub fn log_term(&mut self, slot: Slot, era_and_term: (Era, Term)) {
+        let logged = self.votes.terms.entry(slot).or_default();
+        if era_and_term > *logged {
+            *logged = era_and_term;
+            self.write_term(slot);
+        }
+    }
+
+    /// The highest era and term that were logged for a slot.
+    pub fn logged_term(&self, slot: Slot) -> (Era, Term) {
+        self.votes.terms.get(&slot).copied().unwrap_or_default()
+    }
+
+    /// Sets the config that is logged with the slot's next position.
+    pub fn set_config(&mut self, slot: Slot, config: &Config) {
+        self.votes.configs.insert(slot, encode_config(config));
+    }
+
+    /// Logs that the slot's replica has no config, so that a restart leaves it inactive.
+    pub fn log_inactive(&mut self, slot: Slot) {
+        if self.votes.configs.remove(&slot).is_some() {
+            self.write_config(slot);
+        }
+    }
+
+    /// Tells the next instance that some replica has not caught up since an earlier crash, although
+    /// this instance stops cleanly.
+    pub fn log_incomplete_replicas(&mut self) {
+        if !std::mem::replace(&mut self.votes.are_incomplete, true) {
+            (self.open_block.has_incomplete_replicas, self.open_block.is_urgent) = (true, true);
+        }
+    }
+
+    /// About how many bytes a rewrite needs for terms and configs.
+    #[inline]
+    pub fn vote_bytes(&self) -> usize {
+        if self.stores_votes() { self.votes.configs.len() * SLOT_VOTE_BYTES } else { 0 }
+    }
+
+    pub(super) fn write_term(&mut self, slot: Slot) {
+        if self.stores_votes() {
+            let (era, term) = self.logged_term(slot);
+            WalItem::Term(era, term).write(slot, &mut self.open_block.bytes);
+        }
+    }
+
+    pub(super) fn write_config(&mut self, slot: Slot) {
+        if self.stores_votes() {
+            let config = self.votes.configs.get(&slot).map_or(&[][..], |config| config);
+            WalItem::Config(config).write(slot, &mut self.open_block.bytes);
+        }
+    }
+}
