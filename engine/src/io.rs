@@ -92,7 +92,7 @@ pub fn serve_with_added(config: &Config, added: &AddedSettings) -> Result<(), Se
     let random = NodeId(clock::random_u128());
     let me = directory
         .as_ref()
-        .map_or(random, |directory| directory.wal_loader.next_instance_id(random));
+        .map_or(random, |directory| directory.wal_loader.resuming_instance_id(random));
     let shards = config.shards.get();
     let shard_counters: Arc<[SharedCounters]> =
         (0..shards).map(|_| SharedCounters::default()).collect();
@@ -235,6 +235,9 @@ fn new_node(
     let node_config = NodeConfig { down_grace: config.down_grace, keeps };
     let mut node = Node::new(node_config, gossip, now.moment);
     if let Some(wal) = wal {
+        if wal.stores_votes() {
+            node.on_votes_stored(now.moment);
+        }
         node.resume(&wal.roster, wal.wal_was_nonempty_at_start, now.moment);
     }
     Ok(node)

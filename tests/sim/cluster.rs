@@ -187,8 +187,10 @@ impl Instance {
     /// Starts a process.
     pub fn new(time: &mut Timeline, host: &Host, start_mode: &StartMode) -> Self {
         let random = NodeId(time.rng.random::<u128>() | 1);
-        let me =
-            host.drive.as_ref().map_or(random, |drive| drive.opening().next_instance_id(random));
+        let me = host
+            .drive
+            .as_ref()
+            .map_or(random, |drive| drive.opening().resuming_instance_id(random));
         let name = format!("node-{}", host.index);
         let (peer, clock_offset) = (host.address(), time.rng.random_range(0..1 << 40));
         let client = SocketAddr::new(peer.ip(), 7379);

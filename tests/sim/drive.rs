@@ -1,13 +1,11 @@
 //! The simulated disk of each host, and the WAL writer thread of each process.
 
-use std::time::Duration;
-
 use piccolo_core::node::Persistence;
 use piccolo_core::shard::SharedCounters;
 use piccolo_schema::ids::Slot;
 use piccolo_schema::time::Moment;
 use piccolo_wal::simulated::Disk;
-use piccolo_wal::{DiskSettings, DiskStatus, SyncPolicy, WalLoader, Writer};
+use piccolo_wal::{DiskSettings, DiskStatus, StoredVotes, SyncPolicy, WalLoader, Writer};
 use rand::RngExt;
 
 use crate::cluster::Instance;
@@ -23,11 +21,6 @@ const UNSYNCED_BYTES_MAX: usize = 64 << 10;
 
 /// The most microseconds that the WAL thread and its disk take for a batch of work.
 const WORK_MICROS_MAX: u64 = 4000;
-
-/// The longest time between two polls of a background fsync under `everysec`. The simulated fsync
-/// ends at each poll with probability 1/2, so at the writer's own pace a healthy disk would
-/// sometimes take seconds. A real fsync wakes the WAL thread when it ends.
-const FSYNC_POLL_INTERVAL_MAX: Duration = Duration::from_millis(50);
 
 /// The data directory of a host.
 #[derive(Debug)]
@@ -62,12 +55,16 @@ impl Instance {
     /// Reads the directory of its host, and writes to it from now on.
     pub(crate) fn open(&mut self, drive: &Drive, now: Moment) {
         let mut opening = drive.opening();
+        if opening.stored_votes() != StoredVotes::None {
+            self.node.on_votes_stored(self.clock(now).moment);
+        }
         self.node.resume(opening.roster(), opening.has_entries(), self.clock(now).moment);
         let settings = DiskSettings { path: "simulated".into(), sync: drive.sync };
         let logged =
             if drive.persistence == Persistence::Keys { &mut self.shards[..] } else { &mut [] };
         for shard_thread in &mut *logged {
             shard_thread.shard.enable_wal(&settings, opening.roster().cluster, UNSYNCED_BYTES_MAX);
+            shard_thread.shard.resume_votes(opening.stored_votes());
         }
         while let Some(lot) = opening.next_batch().expect("a log is whole") {
             for shard_thread in &mut *logged {
@@ -139,8 +136,6 @@ impl World {
     /// Runs one iteration of the WAL thread.
     pub(crate) fn run_wal_thread(&mut self, host: usize) {
         let (now, pause) = (self.time.now, self.time.random_micros(100..=WORK_MICROS_MAX));
-        let polls_fsync =
-            self.hosts[host].drive.as_ref().is_some_and(|it| it.sync == SyncPolicy::EverySecond);
         let instance = self.instance(host);
         let (id, clock, Some(mut wal)) = (instance.id, instance.clock(now), instance.wal.take())
         else {
@@ -149,8 +144,12 @@ impl World {
         // The writer retries after an error, and the shards learn of it from the disk status.
         drop(wal.writer.work(clock, SharedCounters::checkpoint_bytes(&instance.shared)));
         wal.at = instance.world_time(wal.writer.deadline()).max(now + pause);
-        if polls_fsync {
-            wal.at = wal.at.min(now + FSYNC_POLL_INTERVAL_MAX);
+        // A simulated fsync ends at each poll with probability 1/2. A real one wakes the thread.
+        if wal.writer.is_syncing() {
+            wal.at = now + pause;
+        }
+        if wal.writer.stores_votes() {
+            instance.node.on_votes_stored(clock.moment);
         }
         instance.node.roster_written(clock.moment, wal.writer.roster_written());
         for (index, sent_status) in wal.sent_status.iter_mut().enumerate() {

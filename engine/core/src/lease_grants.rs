@@ -104,7 +104,7 @@ impl PeerLeases {
 
     /// The grants at time `now`, in the form that slot groups take.
     pub fn at(&self, now: Moment) -> PeerLeasesAt<'_> {
-        PeerLeasesAt { leases: self, now }
+        PeerLeasesAt { leases: self, now, earlier_grants_end: Moment(0) }
     }
 }
 
@@ -113,6 +113,14 @@ impl PeerLeases {
 pub struct PeerLeasesAt<'a> {
     leases: &'a PeerLeases,
     now: Moment,
+    earlier_grants_end: Moment,
+}
+
+impl PeerLeasesAt<'_> {
+    /// Adds the unknown grants of an earlier instance, which expire at `earlier_grants_end`.
+    pub(crate) fn with_earlier_grants(self, earlier_grants_end: Moment) -> Self {
+        Self { earlier_grants_end, ..self }
+    }
 }
 
 /// A peer that never had a grant from this node relies on nothing, under any epoch.
@@ -134,6 +142,10 @@ impl LeaseGrants for PeerLeasesAt<'_> {
         self.leases
             .get(node)
             .is_none_or(|lease| lease.granted_to_peer.withdraw(epoch, self.now.0 / 1000))
+    }
+
+    fn may_have_earlier_grants(&self) -> bool {
+        self.now < self.earlier_grants_end
     }
 }
 

@@ -6,6 +6,7 @@
 mod clock;
 mod departure;
 mod links;
+mod member_disks;
 mod operator_log;
 mod progress;
 mod readiness;
@@ -142,6 +143,7 @@ pub struct Node {
     roster_state: RosterState,
     disk_health: Health,
     clock: NodeClock,
+    slow_disks: member_disks::SlowDisks,
     /// The TCP and UDP connectivity to each peer.
     links: Links,
     wal_replay_announcements: WalReplayAnnouncements,
@@ -181,6 +183,7 @@ impl Node {
             roster_state: RosterState::default(),
             disk_health: Health::default(),
             clock: NodeClock::default(),
+            slow_disks: member_disks::SlowDisks::default(),
             links: Links::default(),
             wal_replay_announcements: WalReplayAnnouncements::default(),
             failovers_to_log: Failovers::default(),

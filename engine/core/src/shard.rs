@@ -66,10 +66,10 @@ use piccolo_schema::time::{Moment, Now, UnixMillis};
 use piccolo_store::KeyHasher;
 use piccolo_store::keyspace::EventClasses;
 use piccolo_store::record::NotARecord;
-use piccolo_wal::DiskSettings;
 use piccolo_wal::message::{Block, DiskStatus, ReplayBatch};
 use piccolo_wal::replay::Replay;
 use piccolo_wal::wal_buffer::WalBuffer;
+use piccolo_wal::{DiskSettings, StoredVotes};
 
 use clients::Clients;
 use clients::batch::Batch;
@@ -219,7 +219,7 @@ impl Shard {
         match control {
             Control::Enter { cluster, create } => {
                 env.context.enter_cluster(cluster);
-                slots.finish_wal_replay(&mut env.context);
+                slots.finish_wal_replay(env, create);
                 if create {
                     slots.create_all_slots(env);
                 }
@@ -234,6 +234,7 @@ impl Shard {
                 maintenance.on_members_changed(slots, &env.context, &before);
                 slots.eviction.evict_for_full_peers(&env.context, &slots.local_slots, &before);
                 env.peers.sync_with_members(&mut env.context);
+                slots.rebind_new_instances(env, &before);
                 slots.update_rename_support(&env.context);
                 slots.scripts.published.is_refused = !env.context.members.all_support_messaging();
                 slots.update_safeguards(&env.context);
@@ -297,6 +298,14 @@ impl Shard {
         let replay = Replay::new(hasher, |slot| self.slots.shard_of(slot) == context.index);
         self.slots.feed.enable_wal(WalState::new(wal, replay));
         context.settings.disk = Some(settings.clone());
+    }
+
+    /// Resumes the replicas in the WAL, if `votes` allows that. The node's id must be the
+    /// directory's [`resuming_instance_id`](piccolo_wal::WalLoader::resuming_instance_id).
+    pub fn resume_votes(&mut self, votes: StoredVotes) {
+        if let Some(disk) = &mut self.slots.feed.disk {
+            disk.replayed_votes = votes;
+        }
     }
 
     /// Replays the next items of the WAL. All items must be replayed before the shard enters its

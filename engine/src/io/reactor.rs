@@ -273,6 +273,9 @@ impl Reactor {
         let wal = self.wal.as_ref();
         if let Some(wal) = wal {
             self.node.roster_written(now, wal.written_roster_number());
+            if wal.stores_votes() {
+                self.node.on_votes_stored(now);
+            }
         }
         self.node.observe(
             now,

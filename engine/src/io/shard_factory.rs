@@ -101,6 +101,7 @@ impl ShardFactory<'_> {
                 wal_loader.roster().cluster,
                 wal_loader.segment_bytes as usize / shard_counters.len(),
             );
+            shard.resume_votes(wal_loader.stored_votes());
         }
         shard
     }

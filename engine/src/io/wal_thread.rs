@@ -13,7 +13,7 @@ use piccolo_gossip::Roster;
 use piccolo_schema::ids::NodeId;
 use piccolo_text::log_limiter::LogLimiter;
 use piccolo_wal::message::{Block, DiskFault, DiskStatus, ReplayBatch};
-use piccolo_wal::{DiskError, Writer};
+use piccolo_wal::{DiskError, StoredVotes, Writer};
 
 use super::clock::Clock;
 use super::data_directory::DataDirectory;
@@ -53,6 +53,7 @@ struct WalWorker {
     pending_roster: ArrayQueue<(u64, Roster)>,
     /// The number of the last roster that is on disk.
     written_roster_number: AtomicU64,
+    stores_votes: AtomicBool,
     is_replayed: AtomicBool,
     should_stop: AtomicBool,
 }
@@ -82,6 +83,7 @@ impl WalThread {
             clock,
             pending_roster: ArrayQueue::new(1),
             written_roster_number: 0.into(),
+            stores_votes: (directory.wal_loader.stored_votes() != StoredVotes::None).into(),
             is_replayed: false.into(),
             should_stop: false.into(),
         });
@@ -108,6 +110,11 @@ impl WalThread {
     /// The number of the last roster that is on disk.
     pub(super) fn written_roster_number(&self) -> u64 {
         self.worker.written_roster_number.load(SeqCst)
+    }
+
+    /// Whether the next instance in the directory resumes this one's replicas.
+    pub(super) fn stores_votes(&self) -> bool {
+        self.worker.stores_votes.load(SeqCst)
     }
 
     /// Whether the shards have replayed the whole WAL.
@@ -331,6 +338,7 @@ impl WalWorker {
         gauges.checkpoint_bytes_written.set(report.checkpoint_bytes);
         gauges.fsync_durations.publish(&writer.directory().fsync_durations);
         self.written_roster_number.store(writer.roster_written(), SeqCst);
+        self.stores_votes.store(writer.stores_votes(), SeqCst);
         gauges.write_and_fsync_failures.set(report.failure_count);
         self.shard_counters[0].saving.finished_rewrites.set(writer.finished_rewrites());
         gauges.is_rewriting_wal.set(writer.is_rewriting().into());

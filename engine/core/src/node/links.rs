@@ -94,6 +94,7 @@ impl Node {
     /// Also detects stalled shards, and logs link faults and failovers. Call it at least ten times
     /// a second.
     pub fn observe_links(&mut self, now: Moment, shared: &[SharedCounters]) {
+        self.publish_member_disks(now, shared);
         let checked =
             shared.iter().map(|shared| shared.links_checked_at_micros.get()).filter(|at| *at > 0);
         self.links.has_stalled_shard =

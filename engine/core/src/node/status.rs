@@ -31,7 +31,7 @@ pub struct Observed {
     pub stranded: u64,
     /// Slots with a quorum that this node follows, and whose leader is unreachable.
     pub leaderless: u64,
-    /// Replicas held.
+    /// Replicas held, except those that a stopping node keeps for its next start.
     pub replicas: u64,
     /// Slots of which this node holds the only replica.
     pub sole: u64,
@@ -56,7 +56,7 @@ impl Observed {
             missing: sum(|shared| &shared.slots_missing),
             stranded: sum(|shared| &shared.slots_stranded),
             leaderless: sum(|shared| &shared.slots_leaderless),
-            replicas: sum(|shared| &shared.replicas),
+            replicas: sum(|shared| &shared.replicas_to_hand_over),
             sole: sum(|shared| &shared.slots_sole),
             shelved: sum(|shared| &shared.wal.inactive_replica_count),
             has_disk_trouble: SharedCounters::disk_fault(shared) > 0,
@@ -112,7 +112,7 @@ impl Reports {
 fn is_urgent_report_change(before: &Report, after: &Report) -> bool {
     let actionable =
         |of: &Report| (of.pauses, of.ready, of.left > 0, of.stranded > 0, of.is_full(), of.ails);
-    let faults = |of: &Report| (of.behind, of.no_tcp, of.no_udp, of.stalled);
+    let faults = |of: &Report| (of.behind, of.no_tcp, of.no_udp, of.stalled, of.disk_trouble);
     actionable(before) != actionable(after) || faults(before) != faults(after)
 }
 

@@ -1,6 +1,7 @@
 //! State that all parts of a shard share: identity, time, membership, settings and counters.
 
 pub(crate) mod control;
+mod disks;
 pub(crate) mod members;
 pub(crate) mod memory;
 pub(crate) mod settings;
@@ -27,6 +28,7 @@ use crate::stats::activity::ActivityMeter;
 use crate::stats::counters::{Counters, Proto, SharedCounters};
 use crate::stats::info::InfoGauges;
 use control::{Action, ShardConfig};
+use disks::MemberDisks;
 use members::{Members, TargetPlacement};
 use memory::MemoryLimit;
 use settings::{Acks, Atomicity, DEFAULT_SENTINEL_NAME, ListenerSettings, Setting, Settings};
@@ -53,6 +55,9 @@ pub(crate) struct Context {
     pub(crate) started_at: Moment,
     pub(crate) started_at_wall: UnixMillis,
     pub(crate) members: Arc<Members>,
+    pub(crate) disks: MemberDisks,
+    /// Until when leaders may rely on lease grants of the instance whose replicas this one resumes.
+    pub(crate) earlier_grants_end: Moment,
     /// The target placement: which nodes should hold each slot.
     pub(crate) target: Arc<TargetPlacement>,
     pub(crate) settings: Settings,
@@ -100,6 +105,8 @@ impl Context {
             started_at: now.moment,
             started_at_wall: now.wall,
             members: Arc::default(),
+            disks: MemberDisks::default(),
+            earlier_grants_end: Moment(0),
             target: Arc::default(),
             settings: Settings {
                 limits,

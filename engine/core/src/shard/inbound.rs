@@ -5,7 +5,7 @@ use piccolo_schema::framing::frame_bytes;
 use piccolo_schema::ids::NodeId;
 use piccolo_schema::link;
 use piccolo_schema::link::Item;
-use piccolo_schema::slot_message::SlotMessage;
+use piccolo_schema::slot_message::{DiskInfo, SlotMessage};
 
 use crate::shard::clients::Clients;
 use crate::shard::clients::batch::BATCH_COMMANDS_MAX;
@@ -38,7 +38,7 @@ pub(super) struct InboundHandler<'a> {
 #[derive(Debug, Default)]
 pub(super) struct InboundBuffers {
     /// The messages of one frame, collected so that their memory is prefetched together.
-    messages: Vec<(NodeId, SlotMessage)>,
+    messages: Vec<(NodeId, SlotMessage, DiskInfo)>,
     /// The records in those messages.
     change_record_arena: Arena,
 }
@@ -90,14 +90,14 @@ impl InboundHandler<'_> {
     fn read_frame(&mut self, connection_id: ConnectionId, frame: &[u8]) -> Result<(), String> {
         let (mut records, mut result) =
             (std::mem::take(&mut self.buffers.change_record_arena), Ok(()));
-        let read = link::read(frame, &mut records, |item| {
+        let read = link::read_with_disk_info(frame, &mut records, |item, info| {
             let buffered_max =
                 if matches!(item, Item::Slot(_)) { BUFFERED_MESSAGES_MAX } else { 1 };
             if self.buffers.messages.len() >= buffered_max {
                 self.deliver_messages();
             }
             if result.is_ok() {
-                result = self.handle_link_frame_item(connection_id, item);
+                result = self.handle_link_frame_item(connection_id, item, info);
             }
         });
         self.buffers.change_record_arena = records;
@@ -111,6 +111,7 @@ impl InboundHandler<'_> {
         &mut self,
         connection_id: ConnectionId,
         item: Item<'_>,
+        info: DiskInfo,
     ) -> Result<(), String> {
         let Self { clients: Clients { forwarder, connections, .. }, slots, env, .. } = self;
         let Some(remote) = env.peers.link_remote_end(connection_id) else { return Ok(()) };
@@ -132,9 +133,9 @@ impl InboundHandler<'_> {
             }
             (LinkRemoteEnd::Requester(RequestingShard { node, .. }), Item::Slot(message)) => {
                 match slots.partition.sibling_shard_of(message.slot) {
-                    None => self.buffers.messages.push((node, message)),
+                    None => self.buffers.messages.push((node, message, info)),
                     Some(sibling) => {
-                        env.mesh.batch_for(sibling).slot_messages.push((node, message));
+                        env.mesh.batch_for(sibling).slot_messages.push((node, message, info));
                     }
                 }
             }
@@ -170,14 +171,14 @@ impl InboundHandler<'_> {
     fn deliver_messages(&mut self) {
         let Self { maintenance, slots, env, buffers, .. } = self;
         slots.prefetch_messages(&env.context, &buffers.messages);
-        for (from, message) in buffers.messages.drain(..) {
+        for (from, message, info) in buffers.messages.drain(..) {
             // With a disk, a member's messages are ignored until its name is durable in the roster.
             let is_known = slots.feed.disk.is_none() || env.peers.contains(from);
             if is_known
                 && !env.context.members.gone.contains(&from)
                 && !maintenance.intercept_message(slots, env, from, &message)
             {
-                slots.receive_message(env, from, message);
+                slots.receive_message(env, from, message, info);
             }
         }
     }

@@ -84,6 +84,9 @@ impl Maintenance {
         before: &Members,
     ) {
         self.recovery.on_members_changed(slots, context, before);
+        if context.target.leaving {
+            slots.pending_checks.needs_recount.extend(slots.partition.slots());
+        }
         let to_check = &mut slots.pending_checks.slots_to_check_for_migration;
         self.migrations.queue.recheck_non_urgent(to_check);
         // A leaving member that was a suspect is leaving again, with no new target placement.
@@ -137,6 +140,9 @@ impl Maintenance {
                 ReplicaEvent::UnverifiedSuccessor(node) => {
                     self.recovery.on_unverified_successor(slots, &mut env.context, slot, node);
                 }
+                ReplicaEvent::ElectionWithoutVoter => {
+                    self.recovery.on_election_without_voter(&mut env.context, slot);
+                }
                 // A node that recovers from a lost quorum has polled this one first, and holds at
                 // least as much.
                 ReplicaEvent::TakenOver { .. } if self.recovery.is_recovering(slot) => {}
@@ -156,11 +162,14 @@ impl Maintenance {
         liveness_changes: &LivenessChanges,
     ) {
         self.elections.tick();
+        self.elections.replan_after_restart(slots, env);
+        check_member_disks(slots, env);
         self.defrag.start_if_fragmented(&env.context);
         for node in &liveness_changes.no_longer_silent {
             slots.mark_slots_shared_with(*node);
         }
         for node in &liveness_changes.newly_silent_or_removed {
+            slots.fsync_after_peer_failure();
             for slot_index in 0..slots.local_slots.len() {
                 self.elections.on_node_silent(slots, env, slot_index, *node);
             }
@@ -265,4 +274,18 @@ impl Maintenance {
         let next_step_at = next_step_at.min(slots.diff_applications.next_step_at);
         migrations.min(next_step_at).min(self.census.deadline())
     }
+}
+
+/// Adopts a change of the members' disks, on which migrations and a slot's majority depend.
+fn check_member_disks(slots: &mut Slots, env: &mut ShardEnv) {
+    let Context { disks, shared, index, .. } = &mut env.context;
+    if disks.update(&shared[usize::from(*index)].member_disks) {
+        slots.mark_all_for_check(env);
+        if env.context.disks.has_fault {
+            for slot_index in 0..slots.local_slots.len() {
+                elections::remove_silent_voters_from_quorum(slots, env, slot_index);
+            }
+        }
+    }
+    slots.store_votes_if_allowed(&env.context);
 }

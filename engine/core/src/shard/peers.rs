@@ -16,10 +16,10 @@ pub(crate) mod unauthenticated;
 use std::collections::{BTreeSet, VecDeque};
 
 use piccolo_ring::group::Lane;
-use piccolo_schema::features::COMPARISONS;
+use piccolo_schema::features::{COMPARISONS, DURABLE_VOTERS};
 use piccolo_schema::ids::NodeId;
 use piccolo_schema::link::{Batch, Fetch};
-use piccolo_schema::slot_message::{Route, SlotMessage};
+use piccolo_schema::slot_message::{DiskInfo, Route, SlotMessage};
 use piccolo_schema::time::Moment;
 
 use crate::shard::context::Context;
@@ -102,6 +102,14 @@ impl Peers {
         self.nodes.iter().any(|peer| peer.id == id && peer.features & COMPARISONS != 0)
     }
 
+    /// Whether a peer with an open link runs a release that ignores [`DiskInfo`].
+    #[inline]
+    pub(crate) fn ignores_disk_info(&self, id: NodeId) -> bool {
+        self.nodes.iter().any(|peer| {
+            peer.features & DURABLE_VOTERS == 0 && peer.id == id && peer.ordinary_link.is_open
+        })
+    }
+
     /// The batch that is sent to a peer at the end of the turn, if the link is open.
     #[inline]
     pub(crate) fn outbound_batch(&mut self, id: NodeId, lane: Lane) -> Option<&mut Batch> {
@@ -121,10 +129,22 @@ impl Peers {
     /// pile up.
     #[inline]
     pub(crate) fn send(&mut self, to: NodeId, lane: Lane, message: SlotMessage) {
+        self.send_with_disk_info(to, lane, message, DiskInfo::None);
+    }
+
+    /// As [`Self::send`], for a message with a [`DiskInfo`].
+    #[inline]
+    pub(crate) fn send_with_disk_info(
+        &mut self,
+        to: NodeId,
+        lane: Lane,
+        message: SlotMessage,
+        info: DiskInfo,
+    ) {
         if !self.liveness.drops_messages_to(to)
             && let Some(outbound_batch) = self.outbound_batch(to, lane)
         {
-            outbound_batch.push_or_merge_slot(message);
+            outbound_batch.push_slot_with_disk_info(message, info);
         }
     }
 

@@ -10,6 +10,8 @@ mod backup;
 pub(crate) mod change_feed;
 mod damage;
 pub(crate) mod diffs;
+mod disk_quorum;
+pub(crate) mod durable_voter;
 mod effects;
 pub(crate) mod eviction;
 pub(crate) mod fast_path;
@@ -17,6 +19,7 @@ mod fsync_requests;
 mod held_requests;
 mod history;
 mod key_counts;
+mod late_voters;
 mod lazy_free;
 mod library_leases;
 pub(crate) mod local_slot;
@@ -26,6 +29,7 @@ pub(crate) mod partition;
 pub(crate) mod pending_checks;
 mod prefetch;
 pub(crate) mod publications;
+mod replica_fsyncs;
 mod replicas;
 pub(crate) mod routes;
 mod scratch;
@@ -52,6 +56,7 @@ use change_feed::ChangeFeed;
 use diffs::{DiffApplications, IncomingDiffs};
 use eviction::Eviction;
 use held_requests::HeldRequests;
+use late_voters::LateVoters;
 use lazy_free::LazyFree;
 use local_slot::LocalSlot;
 use participant::Participants;
@@ -94,6 +99,7 @@ pub(crate) struct Slots {
     pub(crate) library_leases: Box<library_leases::LibraryLeases>,
     /// The replies that are held back until their change is committed, and durable if required.
     pending_replies: PendingReplies,
+    pub(crate) late_voters: LateVoters,
     /// Which slots resume their waiting requests next. The requests are queued in the slots.
     held_requests: HeldRequests,
     /// This shard's state as a participant in transactions across slots.
@@ -150,6 +156,7 @@ impl Slots {
             library_leases: Box::default(),
             clients_requests: VecDeque::new(),
             pending_replies: PendingReplies::default(),
+            late_voters: LateVoters::default(),
             held_requests: HeldRequests::default(),
             participants: Participants::default(),
             backups: backup::Backups::default(),

@@ -53,6 +53,8 @@ impl Shard {
             self.clients.run_messaging(&mut self.slots, &mut self.env);
         }
         self.clients.tick_fetches(&mut self.env);
+        self.slots.check_late_voters(&mut self.env);
+        self.slots.start_replica_fsyncs(&mut self.env);
         self.env.peers.encode_link_batches(&mut self.env.context);
         self.dispatch_events();
         self.clients.end_turn(&self.slots, &mut self.env);
@@ -190,6 +192,7 @@ impl Shard {
             self.last_tick + TICK_INTERVAL
         };
         let own = self.slots.feed.disk.as_ref().map_or(own, |disk| own.min(disk.wal.deadline()));
+        let own = own.min(self.slots.late_voters.deadline());
         own.min(self.clients.deadline(now)).min(self.maintenance.deadline(&self.slots, context))
     }
 

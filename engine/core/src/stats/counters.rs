@@ -19,7 +19,7 @@ use super::gauge::Gauge;
 use super::info::InfoGauges;
 use super::key_sampler::KeySampler;
 use super::messaging::MessagingGauges;
-use super::peers::{LinkState, PeerList};
+use super::peers::{LinkState, MemberDisk, PeerList};
 use super::slowlog::SharedSlowlog;
 use super::transactions::TransactionGauges;
 use crate::users::SharedUsers;
@@ -258,6 +258,10 @@ pub struct SharedCounters {
     pub followers_behind: PeerList<NodeId>,
     /// For each peer, whether this shard's link is down, and when route digests last arrived.
     pub(crate) peer_link_states: PeerList<LinkState>,
+    /// The disks of the members, sorted by id. The node writes them, and the shard reads them.
+    pub(crate) member_disks: PeerList<MemberDisk>,
+    /// `replicas`, without those that a stopping node keeps for its next start.
+    pub(crate) replicas_to_hand_over: Gauge,
     /// When the shard last checked its links, in microseconds; it does so every 50 ms.
     pub(crate) links_checked_at_micros: Gauge,
     /// How long commands took, by [`Path`].

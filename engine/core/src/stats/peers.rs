@@ -4,6 +4,7 @@ use std::sync::Mutex;
 
 use piccolo_schema::ids::NodeId;
 use piccolo_schema::time::Moment;
+use piccolo_wal::message::DiskFault;
 
 /// The TCP links between one shard and a peer.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -15,7 +16,19 @@ pub(crate) struct LinkState {
     pub(crate) route_digest_received_at: Moment,
 }
 
-/// A list with at most one item for each peer, written by a shard.
+/// What a node tells its shards about the disk of a member, which may be the node itself.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct MemberDisk {
+    pub(crate) node: NodeId,
+    /// It is a durable voter that has not left, and is not leaving, permanently.
+    pub(crate) keeps_votes: bool,
+    /// It runs, or may return with, a release that knows no durable voters.
+    pub(crate) is_old: bool,
+    /// Why its disk makes no new writes durable.
+    pub(crate) fault: Option<DiskFault>,
+}
+
+/// A list with at most one item for each member, written by one thread.
 #[derive(Debug)]
 pub struct PeerList<T>(Mutex<Vec<T>>);
 
@@ -32,6 +45,14 @@ impl<T: Copy> PeerList<T> {
         list.clear();
         list.extend(items);
         true
+    }
+
+    /// A copy of the items if they differ from `known`, and are not being written.
+    pub(crate) fn try_read_changed(&self, known: &[T]) -> Option<Vec<T>>
+    where
+        T: PartialEq,
+    {
+        self.0.try_lock().ok().filter(|list| **list != known).map(|list| list.clone())
     }
 
     /// A copy of the items that were last published.

@@ -5,7 +5,7 @@
 use piccolo_core::node::Persistence;
 use piccolo_wal::SyncPolicy;
 
-use super::{BUSY_THINK_MICROS, IDLE_THINK_MICROS, SECOND, Scenario, Simulation};
+use super::{BUSY_THINK_MICROS, IDLE_THINK_MICROS, OUTAGE_MAX, SECOND, Scenario, Simulation};
 use crate::cluster::StartMode;
 use crate::slots::Fault;
 
@@ -143,7 +143,7 @@ impl Simulation {
         self.start_again(others);
         self.set_think_time(IDLE_THINK_MICROS);
         self.world.run(4 * SECOND);
-        assert!(self.world.served_by().iter().all(Option::is_none), "nobody waits for {victim}");
+        self.world.run_until("the other disks serve", OUTAGE_MAX, |world| world.is_served_without(victim));
         if self.world.time.chance(0.7) {
             self.relax_replica_check(others);
             self.world.remove(others[0], victim).expect("who is missing is dead");

@@ -14,10 +14,12 @@ use piccolo_gossip::State;
 use piccolo_ring::group::Group;
 use piccolo_schema::ids::{NodeId, Slot};
 use piccolo_schema::time::Moment;
+use piccolo_wal::message::DiskFault;
 
 use crate::shard::context::{Context, TICK_INTERVAL};
 use crate::shard::env::ShardEnv;
 use crate::shard::slots::Slots;
+use crate::shard::slots::pending_checks::ReplicaEvent;
 use crate::shard::slots::successor::needs_successor;
 
 /// The delay between the campaigns of two voters in order: many times the length of an election.
@@ -40,6 +42,12 @@ const CAMPAIGNS_PER_TURN_MAX: usize = 1024;
 /// prevent elections.
 const CONGESTION_WAIT_MAX: Duration = Duration::from_secs(1);
 
+/// How long voters that have crashed wait for an unreachable voter, which may have later writes.
+const UNREACHABLE_VOTER_WAIT: Duration = Duration::from_secs(3);
+
+/// How long they wait if all voters are reachable, so that the one with the latest writes can win.
+const REACHABLE_VOTER_WAIT: Duration = Duration::from_secs(15);
+
 /// The next campaign in a leaderless slot.
 #[derive(Clone, Copy, Debug, Default)]
 struct Plan {
@@ -49,6 +57,10 @@ struct Plan {
     tries: u32,
     /// The votes that these have received, without pre-votes.
     votes: u32,
+    /// Since when, in real time, the campaigns have [awaited more voters](Group::awaits_more_voters).
+    awaits_voters_since: Option<Moment>,
+    /// A campaign has continued without those voters.
+    is_loss_reported: bool,
 }
 
 impl Plan {
@@ -64,6 +76,8 @@ pub(super) struct Elections {
     /// Counts the ticks without a vote for a retry. A late tick counts no more than another.
     clock: Moment,
     has_vote_for_retry: bool,
+    /// The peers with which resumed replicas could hold an election at the last tick, plus one.
+    electorate: usize,
     /// Some campaigns may be due.
     pub(super) has_more_work: bool,
 }
@@ -75,6 +89,22 @@ impl Elections {
             self.clock = self.clock + TICK_INTERVAL;
         }
         self.has_more_work = true;
+    }
+
+    /// Plans all campaigns of a durable voter again, without backoff, when they have a new chance:
+    /// the grants of its earlier instance have expired, or one more peer is reachable.
+    pub(super) fn replan_after_restart(&mut self, slots: &Slots, env: &ShardEnv) {
+        if !slots.stores_votes() || env.context.now.moment < env.context.earlier_grants_end {
+            return;
+        }
+        let electorate = 1 + env.peers.ids().filter(|node| env.peers.can_send_to(*node)).count();
+        if electorate > std::mem::replace(&mut self.electorate, electorate) {
+            for (slot, plan) in &mut self.planned_campaigns {
+                let rank = slots.group(*slot).map_or(0, |group| campaign_rank(env, group));
+                let at = self.clock + CAMPAIGN_DELAY_PER_RANK * (1 + rank);
+                *plan = Plan { at, tries: plan.tries.min(1), votes: 0, ..*plan };
+            }
+        }
     }
 
     /// Records a vote or pre-vote for the local replica.
@@ -115,14 +145,11 @@ impl Elections {
             slots.publications.may_lack_events |=
                 has_won && env.context.settings.event_classes.publishes();
             if lacks_leader(env, group) {
+                let plan = campaign(slots, env, slot, plan);
                 // Answers may be delayed by the vote requests of all other slots.
                 let pause = (ELECTION_TIMEOUT + jitter(&env.context, slot)) * plan.backoff_factor();
                 self.planned_campaigns
                     .insert(slot, Plan { at: now + pause, tries: plan.tries + 1, ..plan });
-                slots.transfer_vote_to_successor(env, slot_index);
-                slots.with_group_then_run_effects(env, slot_index, |group, grants, out| {
-                    group.campaign(grants, out);
-                });
             }
         }
     }
@@ -185,8 +212,44 @@ impl Elections {
     }
 }
 
-/// Lets a leader that has lost its majority continue without the voters that grant it no lease, if
-/// that is safe, and then marks the slot for migration. May first pass a vote to a successor.
+/// Starts the next campaign in a slot, or continues one that has waited long enough for more
+/// voters. A node that could not store its own vote leaves the election to the others.
+fn campaign(slots: &mut Slots, env: &mut ShardEnv, slot: Slot, mut plan: Plan) -> Plan {
+    let (slot_index, now) = (slots.slot_index(slot), env.context.now.moment);
+    if slots.own_disk_fault().is_some_and(|fault| fault != DiskFault::Full) {
+        return plan;
+    }
+    if let Some(group) = slots.group(slot).filter(|group| group.awaits_more_voters()) {
+        let is_here = |it: &NodeId| *it == env.context.me || env.peers.can_send_to(*it);
+        let reaches_all = group.config().voters.iter().all(is_here);
+        let wait = if reaches_all { REACHABLE_VOTER_WAIT } else { UNREACHABLE_VOTER_WAIT };
+        if now >= *plan.awaits_voters_since.get_or_insert(now) + wait {
+            if !std::mem::replace(&mut plan.is_loss_reported, true) {
+                slots.pending_checks.events.push((slot, ReplicaEvent::ElectionWithoutVoter));
+            }
+            slots.with_group_then_run_effects(env, slot_index, Group::campaign_without_more_voters);
+            return plan;
+        }
+        // The campaign got its answers in time, so it is no reason to back off.
+        plan.tries = 0;
+    }
+    slots.transfer_vote_to_successor(env, slot_index);
+    slots.with_group_then_run_effects(env, slot_index, Group::campaign);
+    plan
+}
+
+/// The other voters whose disk has a fault, unless this node's has one too.
+fn voters_with_disk_fault(slots: &Slots, env: &ShardEnv, slot_index: usize) -> Vec<NodeId> {
+    let disks = &env.context.disks;
+    let group = slots.local_slots[slot_index].group.as_ref();
+    let group = group.filter(|_| disks.has_fault && slots.own_disk_fault().is_none());
+    let voters = group.iter().flat_map(|group| &group.config().voters).copied();
+    voters.filter(|voter| disks.fault_of(*voter).is_some()).collect()
+}
+
+/// Lets a leader that has lost its majority continue without the voters that grant it no lease or
+/// cannot fsync, if that is safe, and then marks the slot for migration. May first pass a vote to a
+/// successor.
 pub(super) fn remove_silent_voters_from_quorum(
     slots: &mut Slots,
     env: &mut ShardEnv,
@@ -197,10 +260,14 @@ pub(super) fn remove_silent_voters_from_quorum(
         slots.transfer_vote_to_successor(env, slot_index);
     }
     let newcomers = reachable_voters_without_lease(slots, env, slot_index);
+    let without_disk = voters_with_disk_fault(slots, env, slot_index);
     let lease_grantors = std::mem::take(&mut env.peers.liveness.lease_grantors);
     let mut has_dropped_voter = false;
     slots.with_group_then_run_effects(env, slot_index, |group, _, out| {
-        let is_silent = |node| !lease_grantors.contains(&node) && !newcomers.contains(&node);
+        let is_silent = |node| {
+            !lease_grantors.contains(&node) && !newcomers.contains(&node)
+                || without_disk.contains(&node)
+        };
         has_dropped_voter = group.continue_without(&is_silent, out);
     });
     env.peers.liveness.lease_grantors = lease_grantors;

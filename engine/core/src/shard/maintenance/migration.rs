@@ -12,7 +12,7 @@ mod snapshots;
 
 use std::time::Duration;
 
-use piccolo_ring::group::{Presence, Step};
+use piccolo_ring::group::{Group, Presence, Step};
 use piccolo_schema::ids::Slot;
 use piccolo_schema::time::Moment;
 use piccolo_store::slot_set::SlotSet;
@@ -187,7 +187,8 @@ impl Migrations {
             awaiting_voter.remove(slot);
             self.next_to_expedite = slot.index() + 1;
             let can_go = |step| step != Step::Settled && !self.is_blocked(slots, env, slot, step);
-            if slots.lacks_second_voter(slot)
+            if (slots.lacks_second_voter(slot)
+                || slots.group(slot).is_some_and(Group::needs_snapshot_to_commit))
                 && slots.next_migration_step(env, slot).is_some_and(can_go)
             {
                 self.expedited.insert(slot);
@@ -227,12 +228,11 @@ impl Migrations {
             let Some(step) = slots.next_migration_step(env, slot) else { return false };
             match step {
                 Step::Settled => return false,
-                Step::Wait => return true,
                 step if self.is_blocked(slots, env, slot, step) => {
                     self.queue.slots_awaiting_unreachable_node.push(slot);
                     return false;
                 }
-                Step::Resync(_) => return true,
+                Step::Wait | Step::Resync(_) => return true,
                 // The slot has its replicas, so let the next one start. The leader transfer can
                 // wait.
                 Step::Transfer(_) if is_expedited && !env.context.target.settled => return false,
@@ -272,7 +272,7 @@ impl Migrations {
             Step::Transfer(to) if self.queue.was_transferred_from(slot, to) => true,
             Step::Learn(node) if slots.awaits_vote_transfer(env, slot, node) => true,
             Step::Learn(node) | Step::Resync(node) | Step::Promote(node) | Step::Transfer(node) => {
-                env.node_availability(node) == Presence::Away
+                slots.presence_for_migration(env, slot, node) == Presence::Away
                     || slots.has_data_unsupported_by(env, slot, node)
                     || slots.has_transactions_unsupported_by(env, slot, node)
             }
@@ -282,7 +282,9 @@ impl Migrations {
                 let owners = slots.target_replica_nodes(env, slot);
                 owners.iter().any(|owner| owner != me && !members.is_down(*owner))
             }
-            Step::Settled | Step::Wait | Step::Remove(_) | Step::Reserve { .. } => false,
+            // Voters that keep their vote may be down for days.
+            Step::Wait => slots.stores_votes() && !slots.reaches_majority(env, slot),
+            Step::Settled | Step::Remove(_) | Step::Reserve { .. } => false,
         }
     }
 

@@ -101,6 +101,12 @@ impl Recovery {
         self.losses.record_unverified_successor(context, slot);
     }
 
+    /// Counts and records a possible data loss: voters that have crashed elect a leader by
+    /// themselves.
+    pub(super) fn on_election_without_voter(&mut self, context: &mut Context, slot: Slot) {
+        self.losses.record_election_without_voter(context, slot);
+    }
+
     /// Records, for a later warning, that other nodes have continued a slot without its `keys`
     /// here. Counts a data loss unless `keys` is zero.
     pub(super) fn on_keys_lost_to_takeover(

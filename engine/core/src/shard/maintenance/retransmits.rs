@@ -76,6 +76,7 @@ impl Retransmits {
                 slots.pending_checks.slots_to_check_for_retransmit.remove(slot);
             } else {
                 remove_silent_voters_from_quorum(slots, env, slot_index);
+                slots.suspend_absent_voters(env, slot_index);
                 slots.adopt_term_of_lost_leader(env, slot);
                 visit(slots, env, slot);
                 retransmit(slots, env, slot);

@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use piccolo_schema::ids::NodeId;
-use piccolo_schema::slot_message::{Route, SlotMessage};
+use piccolo_schema::slot_message::{DiskInfo, Route, SlotMessage};
 
 use super::answers::AnswerBuffer;
 use super::shard_request::ShardRequest;
@@ -25,7 +25,7 @@ pub struct MeshBatch {
     /// The answers to slot requests that the receiving shard sent or passed on.
     pub(crate) answers: AnswerBuffer,
     /// Replication messages for the receiving shard's slots, each with the node that sent it.
-    pub(crate) slot_messages: Vec<(NodeId, SlotMessage)>,
+    pub(crate) slot_messages: Vec<(NodeId, SlotMessage, DiskInfo)>,
     /// Slot leaders that the sender has learned, for the receiving shard's routing table.
     pub(crate) routes: Vec<Route>,
     /// Shard requests, each with an id that the sender chose and the reply repeats.

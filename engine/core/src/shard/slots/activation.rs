@@ -4,14 +4,16 @@
 
 use piccolo_ring::group::{Effect, Group};
 use piccolo_schema::ids::{Era, Slot, Term, Version};
-use piccolo_schema::slot_message::SlotMessage;
+use piccolo_schema::slot_message::{Config, SlotMessage};
 use piccolo_schema::time::UnixMillis;
 use piccolo_store::Tables;
 use piccolo_text::plural::count_phrase;
+use piccolo_wal::StoredVotes;
 use piccolo_wal::inactive_replicas::InactiveReplica;
 use piccolo_wal::position::SlotPosition;
 
 use super::Slots;
+use crate::lease_grants::LEASE_GRANT;
 use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
 
@@ -21,15 +23,26 @@ const DEFERRED_TTLS_WARNING: &str = "the data directory has TTLs that end in the
 
 impl Slots {
     /// Turns the slots replayed from the WAL into inactive replicas, once the node has entered its
-    /// cluster. Logs and counts as data loss each slot that lacks a complete checkpoint.
-    pub(crate) fn finish_wal_replay(&mut self, context: &mut Context) {
+    /// cluster. Logs and counts as data loss each slot that lacks a complete checkpoint. A durable
+    /// voter then resumes its replicas, unless it `is_only_member`.
+    pub(crate) fn finish_wal_replay(&mut self, env: &mut ShardEnv, is_only_member: bool) {
+        let context = &mut env.context;
         let Some(disk) = &mut self.feed.disk else { return };
         let Some(mut replay) = disk.replay.take() else { return };
         disk.wal.hasher = context.hasher;
         let (mut broken, mut has_deferred_ttls) = (0, false);
+        let (is_durable_voter, mut configs) =
+            (disk.replayed_votes != StoredVotes::None, Vec::new());
         for slot in self.partition.slots() {
             let read = replay.take(slot);
             disk.wal.rewritten_slots.set(slot, read.is_rewritten);
+            if is_durable_voter {
+                let era_and_term = read.era_and_term.max(read.position.era_and_term());
+                disk.wal.log_term(slot, era_and_term);
+                self.dropped_replicas.record_replayed(slot, era_and_term);
+                let resumes = !is_only_member && era_and_term.0 == read.position.era;
+                configs.extend(read.config.filter(|_| resumes).map(|config| (slot, config)));
+            }
             match read.table {
                 Some(table) => {
                     has_deferred_ttls = has_deferred_ttls
@@ -48,6 +61,33 @@ impl Slots {
         if has_deferred_ttls {
             context.warn(DEFERRED_TTLS_WARNING.into());
         }
+        if is_durable_voter {
+            disk.wal.resume_votes();
+            context.earlier_grants_end = context.started_at + LEASE_GRANT;
+        }
+        for (slot, config) in configs {
+            self.resume_replica(env, slot, config);
+        }
+    }
+
+    /// Makes the replayed, inactive replica of a slot a follower with its stored term and config.
+    fn resume_replica(&mut self, env: &mut ShardEnv, slot: Slot, config: Config) {
+        let (slot_index, context) = (self.slot_index(slot), &mut env.context);
+        let Some(disk) = &mut self.feed.disk else { return };
+        let Some(InactiveReplica { position, table }) = disk.inactive_replicas.take(slot) else {
+            return;
+        };
+        disk.wal.set_config(slot, &config);
+        let (term, has_crashed) =
+            (disk.wal.logged_term(slot), disk.replayed_votes == StoredVotes::AfterCrash);
+        let mut group = Group::from_disk(context.me, slot, term, position.last, config, has_crashed);
+        group.set_safeguards(self.replication_safeguards);
+        let local_slot = &mut self.local_slots[slot_index];
+        local_slot.group = Some(Box::new(group));
+        local_slot.table.replace(&mut context.counters.entry_and_byte_totals, slot, table);
+        local_slot.update_group_size();
+        self.pending_checks.needs_recount.insert(slot);
+        self.update_replica_state(env, slot_index);
     }
 
     /// Creates every slot of this shard with this node as its only voter, when there is no other
@@ -74,7 +114,12 @@ impl Slots {
         let last_version =
             inactive.as_ref().map_or(Version::ZERO, |inactive| inactive.position.last);
         let origin = initial_version_after(last_version, context.now.wall);
+        let logged = self.feed.disk.as_ref().map(|disk| disk.wal.logged_term(slot));
+        let before = before.max(logged.filter(|(era, _)| *era >= Era::FIRST));
         let mut group = Group::create(context.me, slot, origin, before);
+        if let Some(disk) = &mut self.feed.disk {
+            disk.wal.set_config(slot, group.config());
+        }
         group.set_safeguards(self.replication_safeguards);
         let position = SlotPosition { era: group.era(), last: group.last() };
         self.local_slots[slot_index].group = Some(Box::new(group));
@@ -145,6 +190,7 @@ impl Slots {
             Tables::new(),
         );
         disk.inactive_replicas.put(slot, InactiveReplica { position, table });
+        disk.wal.log_inactive(slot);
     }
 
     /// Drops a slot's inactive replica, and removes the slot from the WAL.

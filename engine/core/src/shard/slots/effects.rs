@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use piccolo_command::function::stored as libraries;
 use piccolo_ring::group::{Effect, Group, Lane, LeaseGrants};
-use piccolo_schema::ids::{NodeId, Slot, Version};
+use piccolo_schema::ids::{Era, NodeId, Slot, Version};
 use piccolo_schema::link::Outcome;
 use piccolo_schema::slot_message::{Body, SlotMessage};
 use piccolo_store::apply::apply;
@@ -37,13 +37,26 @@ impl Slots {
         let held = self.local_slots[slot_index].position();
         let mut has_new_config = false;
         if let Some(group) = &mut self.local_slots[slot_index].group {
-            let before @ (.., config_at) = state_that_triggers_recount(group);
-            act(group, &env.context.members.bonds.at(env.context.now.moment), &mut effects);
+            let before @ (.., config_id) = state_that_triggers_recount(group);
+            let Context { members, now, earlier_grants_end, .. } = &env.context;
+            if let Some(disk) = &self.feed.disk {
+                group.enable_disk(disk.mode_for(group.slot()));
+            }
+            let grants = members.bonds.at(now.moment).with_earlier_grants(*earlier_grants_end);
+            act(group, &grants, &mut effects);
+            if group.take_fsync_request()
+                && let Some(disk) = &mut self.feed.disk
+            {
+                disk.replica_fsyncs.request(group.slot());
+            }
             if before != state_that_triggers_recount(group) {
-                has_new_config = config_at != group.config_at();
+                has_new_config = config_id != (group.era(), group.config_at());
                 self.pending_checks.needs_recount.insert(self.partition.slot_at(slot_index));
                 self.update_wait_for_second_voter(slot_index);
             }
+        }
+        if has_new_config {
+            self.begin_config_change(&env.context, slot_index, &mut effects);
         }
         let logged = held.filter(|_| self.feed.disk.is_some());
         let mut position_to_log = logged
@@ -64,8 +77,8 @@ impl Slots {
             }
         }
         self.scratch.effects = effects;
-        if has_new_config && logged.is_some() && unreadable.is_none() {
-            self.log_position_of_config(slot_index);
+        if has_new_config {
+            self.end_config_change(slot_index, logged.is_some() && unreadable.is_none());
         }
         self.update_replica_state(env, slot_index);
         match unreadable {
@@ -83,15 +96,31 @@ impl Slots {
         }
     }
 
-    /// Logs a slot's position after a config change, which has no records. After a restart, the
-    /// leader's backlog serves only a replica whose exact position is known.
+    /// Puts the current instances into a replica's new config, and has the WAL log it atomically
+    /// with the changes among the `effects`.
     #[cold]
-    fn log_position_of_config(&mut self, slot_index: usize) {
-        if let Some(disk) = &mut self.feed.disk
-            && let Some(position) = self.local_slots[slot_index].position()
-        {
+    fn begin_config_change(
+        &mut self,
+        context: &Context,
+        slot_index: usize,
+        effects: &mut Vec<Effect>,
+    ) {
+        let Some(group) = &mut self.local_slots[slot_index].group else { return };
+        context.members.nodes.iter().for_each(|node| group.rebind(node.id, effects));
+        if let Some(disk) = self.feed.disk.as_mut().filter(|_| group.last() > Version::ZERO) {
+            disk.wal.set_config(group.slot(), group.config());
+            disk.wal.keep_in_one_block(effects.iter().any(|it| matches!(it, Effect::Apply(..))));
+        }
+    }
+
+    /// Logs a slot's position after a config change, which has no records, and with it the config.
+    #[cold]
+    fn end_config_change(&mut self, slot_index: usize, is_applied: bool) {
+        let Some(disk) = &mut self.feed.disk else { return };
+        if let Some(position) = self.local_slots[slot_index].position().filter(|_| is_applied) {
             disk.wal.log_resumed_position(self.partition.slot_at(slot_index), position);
         }
+        disk.wal.keep_in_one_block(false);
     }
 
     /// Runs an effect that carries no records, and so cannot fail.
@@ -134,7 +163,7 @@ impl Slots {
         match effect {
             Effect::Send { to, lane, message } => self.send_message(env, slot, to, lane, message),
             Effect::Apply(version, records) => {
-                self.apply_leader_change(&mut env.context, slot_index, version, &records)?;
+                self.apply_leader_change(env, slot_index, version, &records)?;
             }
             Effect::BeginAside => {
                 self.diffs.discard(slot);
@@ -218,7 +247,8 @@ impl Slots {
         self.send_when_durable(env, to, lane, message);
     }
 
-    /// Sends a replica's message, after an fsync if the message needs one.
+    /// Sends a replica's message with its `DiskInfo`. For a node that would ignore that, the
+    /// message may have to wait for an fsync instead.
     #[inline]
     pub(super) fn send_when_durable(
         &mut self,
@@ -227,12 +257,20 @@ impl Slots {
         lane: Lane,
         message: SlotMessage,
     ) {
-        match &mut self.feed.disk {
-            Some(disk) if disk.must_wait_for_fsync(&message) => {
-                disk.send_when_durable(&mut env.peers, to, message);
+        let group = self.local_slots[self.partition.slot_index(message.slot)].group.as_deref_mut();
+        let Some(group) = group else { return env.peers.send(to, lane, message) };
+        if let Some(disk) = &mut self.feed.disk
+            && matches!(message.body, Body::Ack { member: true, .. } | Body::Stand(_))
+        {
+            // The slot may have become unlogged with the change that is acknowledged.
+            group.enable_disk(disk.mode_for(message.slot));
+            if env.peers.ignores_disk_info(to) && disk.must_fsync_for_old_node(&message) {
+                disk.wal.log_term(message.slot, (group.era(), group.term()));
+                return disk.send_when_durable(&mut env.peers, to, message);
             }
-            _ => env.peers.send(to, lane, message),
         }
+        let info = group.disk_info(to, &message.body);
+        env.peers.send_with_disk_info(to, lane, message, info);
     }
 
     /// Removes the replica, remembers its era and term, and schedules its held requests to resume.
@@ -246,6 +284,9 @@ impl Slots {
         self.replace_table(context, slot_index, Version::ZERO, Tables::new());
         if let Some(group) = self.local_slots[slot_index].group.take() {
             self.dropped_replicas.record(slot, &group);
+            if let Some(disk) = &mut self.feed.disk {
+                disk.wal.log_term(slot, (group.era(), group.term()));
+            }
         }
         self.update_wait_for_second_voter(slot_index);
         self.held_requests.schedule_resume(slot);
@@ -314,16 +355,16 @@ impl Slots {
 
 /// The properties that the slot counts and the census depend on. Any change triggers a recount.
 #[inline]
-fn state_that_triggers_recount(group: &Group) -> (bool, bool, bool, bool, Version) {
+fn state_that_triggers_recount(group: &Group) -> (bool, bool, bool, bool, (Era, Version)) {
     let holds = group.last() > Version::ZERO;
-    (group.is_leader(), group.serves(), group.is_alone(), holds, group.config_at())
+    (group.is_leader(), group.serves(), group.is_alone(), holds, (group.era(), group.config_at()))
 }
 
 #[cfg(test)]
 mod tests {
     use piccolo_ring::group::ANY_RING;
-    use piccolo_schema::ids::{Era, Term};
-    use piccolo_schema::slot_message::{Change, ChangeKind, Changes as Sent, Config};
+    use piccolo_schema::ids::Term;
+    use piccolo_schema::slot_message::{Change, ChangeKind, Changes as Sent, Config, DiskInfo};
     use piccolo_schema::time::Now;
     use piccolo_store::Entry;
     use piccolo_store::record::Record;
@@ -337,7 +378,12 @@ mod tests {
 
     fn deliver(shard: &mut Shard, body: Body) -> (Version, u64) {
         let (slot, era, term) = (Slot::default(), Era::FIRST, HELD.term);
-        shard.slots.receive_message(&mut shard.env, LEADER, SlotMessage { slot, era, term, body });
+        shard.slots.receive_message(
+            &mut shard.env,
+            LEADER,
+            SlotMessage { slot, era, term, body },
+            DiskInfo::None,
+        );
         let slot_index = shard.slots.slot_index(slot);
         let local_slot = &shard.slots.local_slots[slot_index];
         (local_slot.group.as_ref().unwrap().last(), local_slot.table.len() as u64)
@@ -384,6 +430,7 @@ mod tests {
             &mut shard.env,
             NodeId(3),
             SlotMessage { slot, era: Era::FIRST, term: next, body },
+            DiskInfo::None,
         );
         let group = shard.slots.local_slots[shard.slots.slot_index(slot)].group.as_ref().unwrap();
         assert_eq!((group.leader(), group.term()), (NodeId(3), next));

@@ -18,6 +18,7 @@ use piccolo_wal::position::SlotPosition;
 use super::Slots;
 use super::acknowledgement::version_required_for_reply;
 use super::change_feed::{Delta, SlotChange};
+use super::disk_quorum::needs_own_disk;
 use super::local_slot::LocalSlot;
 use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
@@ -125,13 +126,18 @@ impl Slots {
                 }
                 all => (long.clone(), all),
             };
+            let late = std::mem::take(&mut self.late_voters.nodes);
             self.with_group_then_run_effects(env, slot_index, |group, _, out| {
                 group.append(
                     records,
                     &mut |cursor| records_behind_snapshot_cursor(all, &changes.spans, cursor),
                     out,
                 );
+                if !late.is_empty() {
+                    group.commit_without(&late);
+                }
             });
+            self.late_voters.nodes = late;
         }
         changes.clear();
         self.scratch.changes = changes;
@@ -141,7 +147,7 @@ impl Slots {
     /// Fails on an undecodable record, possibly with part of the change applied.
     pub(super) fn apply_leader_change(
         &mut self,
-        context: &mut Context,
+        env: &mut ShardEnv,
         slot_index: usize,
         version: Version,
         records: &Records,
@@ -150,6 +156,7 @@ impl Slots {
         if let Some(history) = &mut self.feed.history {
             history.fill_values(slot, &local_slot.table);
         }
+        let context = &mut env.context;
         let has_rename = local_slot.table.modify_and_update_totals(
             &mut context.counters.entry_and_byte_totals,
             slot,
@@ -157,7 +164,8 @@ impl Slots {
         )?;
         local_slot.update_group_size();
         if let Some(disk) = &mut self.feed.disk {
-            disk.on_follower_change(slot, &local_slot.table, records);
+            let is_needed = || local_slot.group.as_ref().is_some_and(|it| needs_own_disk(env, it));
+            disk.on_follower_change(slot, &local_slot.table, records, is_needed);
             // A change with an intent, a decision or a library ends in the system database.
             if local_slot.table.database() == Database::SYSTEM {
                 disk.require_format_for_system_records(slot, records);

@@ -79,7 +79,7 @@ impl Slots {
             return;
         }
         self.checkpoint_if_unlogged(slot_index);
-        let fault = self.feed.disk.as_ref().and_then(|disk| disk.wal.fault());
+        let fault = self.disk_fault(env, self.slot_at(slot_index));
         let voting = match step {
             Step::Prepare { id, .. } | Step::Validate { id, .. } => Some(id),
             _ => None,

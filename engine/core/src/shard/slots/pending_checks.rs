@@ -10,7 +10,8 @@ pub(crate) struct PendingChecks {
     pub(crate) slots_to_check_for_retransmit: SlotSet,
     /// Slots that may have to migrate.
     pub(crate) slots_to_check_for_migration: SlotSet,
-    /// Slots in which a write waits for a second voter. Marked again in each turn while it waits.
+    /// Slots in which a write waits for a second voter, or for that voter's snapshot. Marked again
+    /// while it waits.
     pub(crate) awaiting_second_voter: SlotSet,
     /// Slots whose replica or leader has changed, and which must be counted again.
     pub(crate) needs_recount: SlotSet,
@@ -32,6 +33,9 @@ pub(crate) enum ReplicaEvent {
     /// It passed a reserved vote to a successor, though an unreachable replica may hold later
     /// writes.
     UnverifiedSuccessor(NodeId),
+    /// It continues an election among voters that have crashed, though an unreachable voter may
+    /// hold later writes.
+    ElectionWithoutVoter,
     /// A snapshot that lacks committed changes replaced it and its `keys`.
     OverwrittenBySnapshot { keys: usize },
 }

@@ -4,7 +4,7 @@
 use piccolo_command::{self as command, Command};
 use piccolo_ring::group::Group;
 use piccolo_schema::ids::{NodeId, Slot};
-use piccolo_schema::slot_message::{Body, ChangeKind, SlotMessage};
+use piccolo_schema::slot_message::{Body, ChangeKind, DiskInfo, SlotMessage};
 use piccolo_store::{prefetch_slice, record};
 
 use super::Slots;
@@ -91,9 +91,9 @@ impl Slots {
     pub(crate) fn prefetch_messages(
         &mut self,
         context: &Context,
-        messages: &[(NodeId, SlotMessage)],
+        messages: &[(NodeId, SlotMessage, DiskInfo)],
     ) {
-        for (_, message) in messages {
+        for (_, message, _) in messages {
             let slot_index = self.slot_index(message.slot);
             self.local_slots[slot_index].prefetch_self();
             self.scratch.replicas_to_prefetch.push(slot_index);

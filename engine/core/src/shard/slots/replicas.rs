@@ -5,13 +5,14 @@ use std::collections::BTreeMap;
 
 use piccolo_command::function::stored;
 use piccolo_gossip::State;
-use piccolo_ring::group::{Effect, Group, Lane, Step};
+use piccolo_ring::group::{Effect, Group, Lane, Presence, Step};
 use piccolo_schema::ids::{Era, NodeId, Slot, Term};
-use piccolo_schema::slot_message::{Body, SlotMessage};
+use piccolo_schema::slot_message::{Body, DiskInfo, SlotMessage};
 use piccolo_schema::time::Moment;
 use piccolo_store::slot_set::SlotSet;
 
 use super::Slots;
+use super::durable_voter::{keeps_vote, substitutes_needed};
 use super::pending_checks::ReplicaEvent;
 use super::successor::needs_successor;
 use crate::shard::context::Context;
@@ -34,6 +35,12 @@ impl DroppedReplicas {
         if !group.has_never_held() {
             self.slots_that_had_entries.insert(slot);
         }
+    }
+
+    /// Records that an earlier instance may have held `slot`, and voted up to `era_and_term`.
+    pub(super) fn record_replayed(&mut self, slot: Slot, era_and_term: (Era, Term)) {
+        self.last_era_and_term_by_slot.insert(slot, era_and_term);
+        self.slots_that_had_entries.insert(slot);
     }
 
     /// Creates the replica that will handle `message`, or returns the answer of a node without one.
@@ -60,6 +67,7 @@ impl Slots {
         env: &mut ShardEnv,
         from: NodeId,
         message: SlotMessage,
+        info: DiskInfo,
     ) {
         let slot = message.slot;
         match message.body {
@@ -67,15 +75,19 @@ impl Slots {
                 self.diff_applications.defer(from, message);
             }
             Body::Open { snapshot, .. } => {
-                self.deliver_message(env, from, message);
+                self.deliver_message(env, from, message, info);
                 self.on_snapshot_opened(env, slot, snapshot);
             }
             Body::Piece { .. } | Body::Close { .. } => {
                 self.refuse_unusable_diff(env, slot);
-                self.deliver_message(env, from, message);
+                self.deliver_message(env, from, message, info);
                 self.continue_diff(env, slot);
             }
-            _ => self.deliver_message(env, from, message),
+            Body::Ack { last, .. } if self.group(slot).is_some_and(|it| it.committed() < last) => {
+                self.deliver_message(env, from, message, info);
+                self.on_timely_ack(env.context.now.moment, from, slot, last);
+            }
+            _ => self.deliver_message(env, from, message, info),
         }
     }
 
@@ -87,6 +99,7 @@ impl Slots {
         env: &mut ShardEnv,
         from: NodeId,
         message: SlotMessage,
+        info: DiskInfo,
     ) {
         let slot_index = self.slot_index(message.slot);
         let slot = message.slot;
@@ -113,11 +126,11 @@ impl Slots {
             && (self.refuses_snapshot(slot, env.context.now.moment)
                 || self.is_inactive_replica_newer(&message));
         let overwritten = self
-            .keys_overwritten_by(slot_index, &message)
+            .keys_overwritten_by(slot_index, &message, info)
             .map(|keys| (keys, self.local_slots[slot_index].position()));
         self.with_group_then_run_effects(env, slot_index, |group, grants, out| {
             // Even a refused snapshot identifies its sender, which may be a new leader.
-            group.receive(from, message, ring, grants, out);
+            group.receive_with_disk_info(from, message, info, ring, grants, out);
             if refuses_snapshot {
                 group.refuse_snapshot(out);
             }
@@ -179,6 +192,9 @@ impl Slots {
             return self.pending_checks.slots_to_check_for_retransmit.remove(slot);
         }
         self.pending_checks.slots_to_check_for_retransmit.insert(slot);
+        if self.group(slot).is_some_and(Group::needs_snapshot_to_commit) {
+            self.pending_checks.awaiting_second_voter.insert(slot);
+        }
         let leader = self.local_slots[slot_index].group.as_ref().map(|group| group.leader());
         if leader.is_some_and(|leader| !leader.is_some()) {
             self.pending_checks.events.push((slot, ReplicaEvent::Leaderless));
@@ -214,11 +230,25 @@ impl Slots {
     pub(crate) fn next_migration_step(&self, env: &ShardEnv, slot: Slot) -> Option<Step> {
         let local_slot = &self.local_slots[self.slot_index(slot)];
         let group = local_slot.group.as_ref().filter(|group| group.is_leader())?;
-        Some(
-            group.next_step(&self.target_replica_nodes(env, slot), &|node| {
-                env.node_availability(node)
-            }),
-        )
+        Some(group.next_step_keeping(
+            &self.target_replica_nodes(env, slot),
+            &|node| self.presence_for_migration(env, slot, node),
+            &|node| keeps_vote(&env.context, group, node),
+        ))
+    }
+
+    /// A node whose disk has a fault cannot become a voter, as if it were unreachable.
+    pub(crate) fn presence_for_migration(
+        &self,
+        env: &ShardEnv,
+        slot: Slot,
+        node: NodeId,
+    ) -> Presence {
+        let votes = || self.group(slot).is_some_and(|group| group.config().has_voter(node));
+        if env.context.disks.fault_of(node).is_some() && !votes() {
+            return Presence::Away;
+        }
+        env.node_availability(node)
     }
 
     /// Marks slots after the target placement has changed: all for a recount, those led here for a
@@ -287,7 +317,8 @@ impl Slots {
 /// The target owners of a slot: the ring's choice, except members too old for the slot's data.
 impl Slots {
     /// The nodes that should hold a slot, its preferred leader first. A member that would lose
-    /// entries is replaced by another, and every node picks the same replacement.
+    /// entries is replaced by another, and every node picks the same replacement. So is a stopped
+    /// owner without which the slot has no majority.
     pub(crate) fn target_replica_nodes<'a>(
         &self,
         env: &'a ShardEnv,
@@ -295,20 +326,24 @@ impl Slots {
     ) -> Cow<'a, [NodeId]> {
         let context = &env.context;
         let (members, target_owners) = (&context.members, context.target.placement.owners(slot));
-        if !target_owners.iter().any(|node| self.has_data_unsupported_by(env, slot, *node)) {
+        let substitutes = substitutes_needed(context, slot);
+        if substitutes == 0
+            && !target_owners.iter().any(|node| self.has_data_unsupported_by(env, slot, *node))
+        {
             return target_owners.into();
         }
         let rotated = members.nodes.iter().cycle().skip(slot.index() % members.nodes.len());
         let others = rotated.take(members.nodes.len()).filter(|node| {
             node.state.is_live()
                 && node.state != State::Leaving
+                && (substitutes == 0 || node.state == State::Alive)
                 && node.weight > 0
                 && !target_owners.contains(&node.id)
         });
         let all = target_owners.iter().copied().chain(others.map(|node| node.id));
         let is_old =
             |node| members.old.contains(&node) || self.has_data_newer_than(env, slot, node);
-        all.filter(|node| !is_old(*node)).take(target_owners.len()).collect()
+        all.filter(|node| !is_old(*node)).take(target_owners.len() + substitutes).collect()
     }
 
     /// Whether a slot holds data that an older node may not support, and would lose.

@@ -229,9 +229,7 @@ impl Slots {
             return None;
         }
         self.checkpoint_if_unlogged(slot_index);
-        if let Some(disk) = &self.feed.disk
-            && let Some(fault) = disk.fault_refusing_request(self.slot_at(slot_index), kind, body)
-        {
+        if let Some(fault) = self.disk_fault_refusing(env, self.slot_at(slot_index), kind, body) {
             reply.error(fault.text());
             return None;
         }

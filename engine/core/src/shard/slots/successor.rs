@@ -3,7 +3,7 @@
 
 use piccolo_ring::group::{Group, is_placeholder, placeholder_for};
 use piccolo_schema::ids::{NodeId, Slot};
-use piccolo_schema::slot_message::{Body, SlotMessage};
+use piccolo_schema::slot_message::{Body, DiskInfo, SlotMessage};
 use piccolo_wal::position::SlotPosition;
 
 use super::Slots;
@@ -96,10 +96,12 @@ impl Slots {
         &self,
         slot_index: usize,
         message: &SlotMessage,
+        info: DiskInfo,
     ) -> Option<usize> {
         let Body::Close { config, .. } = &message.body else { return None };
         let group = self.local_slots[slot_index].group.as_ref()?;
-        let has_diverged = message.era == group.era() && group.has_diverged_from(config);
+        let has_diverged = message.era == group.era() && group.has_diverged_from(config)
+            || group.has_commits_unknown_to(message, info);
         has_diverged.then(|| self.local_slots[slot_index].table.len())
     }
 

@@ -6,25 +6,26 @@ use std::collections::VecDeque;
 use piccolo_command::Command;
 use piccolo_command::function::stored as libraries;
 use piccolo_command::run::any_command;
-use piccolo_ring::group::Lane;
+use piccolo_ring::group::{DiskMode, Lane};
 use piccolo_schema::ids::{NodeId, Slot};
 use piccolo_schema::link::RequestKind;
 use piccolo_schema::slot_message::{Body, SlotMessage};
 use piccolo_schema::time::Now;
 use piccolo_store::Tables;
 use piccolo_store::record::{self, Record};
-use piccolo_wal::SyncPolicy;
 use piccolo_wal::inactive_replicas::InactiveReplicas;
 use piccolo_wal::message::{DiskFault, DiskStatus};
 use piccolo_wal::position::{SlotPosition, SlotSource, SlotState};
 use piccolo_wal::replay::Replay;
 use piccolo_wal::wal_buffer::WalBuffer;
+use piccolo_wal::{StoredVotes, SyncPolicy};
 
 use super::Slots;
 use super::fsync_requests::FsyncRequest;
 use super::local_slot::LocalSlot;
 use super::participant::stored;
 use super::partition::SlotPartition;
+use super::replica_fsyncs::ReplicaFsyncs;
 use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
 use crate::shard::mesh::work::SlotWorkRequest;
@@ -50,6 +51,9 @@ pub(crate) struct WalState {
     messages_awaiting_fsync: VecDeque<(u64, NodeId, SlotMessage)>,
     /// The saves that wait for the disk, oldest first.
     pub(super) fsync_requests: VecDeque<FsyncRequest>,
+    pub(super) replica_fsyncs: ReplicaFsyncs,
+    /// Whether the replayed replicas resume.
+    pub(crate) replayed_votes: StoredVotes,
 }
 
 impl WalState {
@@ -61,6 +65,21 @@ impl WalState {
             commands_must_check_disk: true,
             messages_awaiting_fsync: VecDeque::new(),
             fsync_requests: VecDeque::new(),
+            replica_fsyncs: ReplicaFsyncs::default(),
+            replayed_votes: StoredVotes::None,
+        }
+    }
+
+    /// Whether the changes of a slot count toward a commit before they are durable.
+    #[inline]
+    pub(super) fn mode_for(&self, slot: Slot) -> DiskMode {
+        let wal = &self.wal;
+        if !wal.is_disk_keeping_up() || wal.is_disk_blocking_writes() || wal.is_unlogged(slot) {
+            DiskMode::Behind
+        } else if wal.policy == SyncPolicy::Always {
+            DiskMode::Always
+        } else {
+            DiskMode::Periodic
         }
     }
 
@@ -73,10 +92,19 @@ impl WalState {
     }
 
     /// Called for records from the slot's leader. The leader does not wait for this disk, so if the
-    /// disk cannot take them, the slot becomes unlogged until its next checkpoint.
+    /// disk cannot take them, the slot becomes unlogged until its next checkpoint. `is_needed` says
+    /// whether the other disks are no majority.
     #[inline]
-    pub(super) fn on_follower_change(&mut self, slot: Slot, table: &Tables, records: &[u8]) {
-        if !self.wal.is_disk_keeping_up() && !self.accepts_while_disk_lags(table, records) {
+    pub(super) fn on_follower_change(
+        &mut self,
+        slot: Slot,
+        table: &Tables,
+        records: &[u8],
+        is_needed: impl FnOnce() -> bool,
+    ) {
+        if !self.wal.is_disk_keeping_up()
+            && !self.accepts_while_disk_lags(table, records, is_needed())
+        {
             self.wal.suspend_logging(slot, table.bytes());
         }
     }
@@ -84,7 +112,7 @@ impl WalState {
     /// Tells the WAL to expect a snapshot from the slot's leader. If the disk cannot take it, the
     /// slot becomes unlogged.
     pub(super) fn on_follower_snapshot(&mut self, slot: Slot, table: &Tables) {
-        self.on_follower_change(slot, table, &[]);
+        self.on_follower_change(slot, table, &[], || false);
         self.wal.expect_snapshot(slot, table.bytes());
     }
 
@@ -97,7 +125,7 @@ impl WalState {
         records: &[u8],
         end: Option<SlotPosition>,
     ) {
-        self.on_follower_change(slot, table, &[]);
+        self.on_follower_change(slot, table, &[], || false);
         self.wal.require_format_for(table);
         if record::has_rename(records) {
             self.wal.require_transactions_format();
@@ -120,30 +148,30 @@ impl WalState {
         }
     }
 
-    /// Whether a follower's change is logged although the disk lags. A full disk takes only changes
-    /// that start with a delete, rename or clear; any other fault takes none.
+    /// Whether a follower's change is logged although the disk lags. A full disk takes changes that
+    /// start with a delete, rename or clear. It takes others until the leader refuses them, since
+    /// no deletion could commit in a slot that is unlogged on most disks.
     #[cold]
-    fn accepts_while_disk_lags(&self, table: &Tables, mut records: &[u8]) -> bool {
+    fn accepts_while_disk_lags(&self, table: &Tables, mut records: &[u8], is_needed: bool) -> bool {
         match self.wal.fault() {
             None => self.wal.can_log_follower_change(table.bytes()),
             Some(DiskFault::Full) => {
-                let first = record::take_next(&mut records);
-                matches!(
-                    first,
+                let is_in_flight = !records.is_empty() && self.wal.has_reserve_for_changes();
+                let deletes = matches!(
+                    record::take_next(&mut records),
                     Ok(Some((_, Record::Delete(_) | Record::Rename(_) | Record::Clear)))
-                ) && !self.wal.is_over_unsynced_limit()
+                );
+                (deletes || is_needed || is_in_flight) && !self.wal.is_over_unsynced_limit()
             }
             Some(_) => false,
         }
     }
 
-    /// Whether a message acknowledges a change that must be durable first. During a disk fault it
-    /// is sent anyway; otherwise a slot that needs this vote could not even change its voters.
-    #[inline]
-    pub(super) fn must_wait_for_fsync(&self, message: &SlotMessage) -> bool {
-        self.is_unsynced(message.slot)
-            && matches!(message.body, Body::Ack { member: true, .. })
-            && self.wal.fault().is_none()
+    /// Whether an acknowledgement or a `TimeoutNow` must wait for an fsync, because its receiver
+    /// takes it for a durable position or a vote.
+    pub(super) fn must_fsync_for_old_node(&self, message: &SlotMessage) -> bool {
+        self.wal.stores_votes()
+            || matches!(message.body, Body::Ack { .. }) && self.is_unsynced(message.slot)
     }
 
     /// Sends a message once the slot's current state is durable. If the disk is behind or the slot
@@ -200,11 +228,9 @@ impl WalState {
         })
     }
 
-    /// The disk fault for which a command is refused, if any. A full disk still allows deletes,
-    /// which take less space than they save in the next WAL rewrite.
+    /// The disk fault for which a command is refused, if any.
     pub(super) fn fault_refusing_command(&self, command: &Command) -> Option<DiskFault> {
-        let deletes = |fault| fault == DiskFault::Full && command.only_deletes();
-        self.wal.fault().filter(|fault| command.is_write() && !deletes(*fault))
+        self.wal.fault().filter(|fault| refuses_command(*fault, command))
     }
 
     /// Whether a request that was already admitted must wait for the disk (backpressure). It may
@@ -251,6 +277,11 @@ impl WalState {
     }
 }
 
+/// A full disk still allows deletes, which take less space than they save in the next WAL rewrite.
+pub(super) fn refuses_command(fault: DiskFault, command: &Command) -> bool {
+    command.is_write() && !(fault == DiskFault::Full && command.only_deletes())
+}
+
 /// The active and inactive replicas of a shard.
 struct ShardReplicas<'a> {
     partition: SlotPartition,
@@ -278,6 +309,7 @@ impl Slots {
         let block_seq = disk.wal.on_disk_status(status);
         disk.send_durable_messages(&mut env.peers);
         self.answer_fsync_requests(env);
+        self.finish_replica_fsyncs(env, block_seq);
         while let Some(slot) = self
             .feed
             .disk
@@ -317,6 +349,13 @@ impl Slots {
             inactive: &disk.inactive_replicas,
         };
         disk.wal.finish_snapshot_checkpoints(&replicas);
+        let is_incomplete =
+            |it: &LocalSlot| it.group.as_ref().is_some_and(|it| it.may_have_forgotten());
+        if disk.replayed_votes == StoredVotes::AfterCrash
+            && (disk.replay.is_some() || self.local_slots.iter().any(is_incomplete))
+        {
+            disk.wal.log_incomplete_replicas();
+        }
         disk.wal.seal_if_not_empty();
     }
 
@@ -335,7 +374,9 @@ impl Slots {
         };
         disk.wal.end_turn(context.now, &replicas);
         context.own_shared_counters().wal.publish_replica_bytes(
-            context.counters.entry_and_byte_totals.bytes() + disk.inactive_replicas.bytes(),
+            context.counters.entry_and_byte_totals.bytes()
+                + disk.inactive_replicas.bytes()
+                + disk.wal.vote_bytes(),
             disk.inactive_replicas.len(),
         );
     }

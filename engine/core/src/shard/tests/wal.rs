@@ -11,7 +11,9 @@ use piccolo_ring::group::ANY_RING;
 use piccolo_schema::database::Database;
 use piccolo_schema::ids::{ClusterId, Era, NodeId, Slot, Term, Version};
 use piccolo_schema::key_slot::slot_of;
-use piccolo_schema::slot_message::{Body, Change, ChangeKind, Changes, Config, SlotMessage};
+use piccolo_schema::slot_message::{
+    Body, Change, ChangeKind, Changes, Config, DiskInfo, SlotMessage,
+};
 use piccolo_schema::time::Now;
 use piccolo_store::record::{Patch, Record, Rename};
 use piccolo_store::{Entry, KeyHasher};
@@ -89,7 +91,7 @@ impl Follower {
 
     fn deliver(&mut self, body: Body) {
         let message = SlotMessage { slot: self.slot, era: Era::FIRST, term: TERM, body };
-        self.shard.slots.receive_message(&mut self.shard.env, LEADER, message);
+        self.shard.slots.receive_message(&mut self.shard.env, LEADER, message, DiskInfo::None);
     }
 
     /// Returns records that set `keys` keys, spread over the slot, at the next version.

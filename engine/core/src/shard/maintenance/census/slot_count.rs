@@ -7,6 +7,7 @@ use piccolo_store::slot_set::SlotSet;
 
 use crate::shard::context::Context;
 use crate::shard::slots::Slots;
+use crate::shard::slots::durable_voter::is_kept_at_stop;
 
 /// Limit on the slots that one turn checks: a few tenths of a millisecond.
 const CHECKS_PER_TURN_MAX: usize = Slot::COUNT as usize / 8;
@@ -16,6 +17,8 @@ const CHECKS_PER_TURN_MAX: usize = Slot::COUNT as usize / 8;
 pub(crate) struct SlotCounter {
     /// Slots of which this node holds an active replica.
     with_replica: SlotSet,
+    /// Those of them that this node keeps for its next start, while it is stopping.
+    kept_at_stop: SlotSet,
     /// Slots whose replica here is the only member of its group.
     with_sole_replica: SlotSet,
     /// Slots that this node should hold or lead, but does not.
@@ -27,6 +30,7 @@ pub(crate) struct SlotCounter {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 struct SlotStatus {
     has_replica: bool,
+    is_kept_at_stop: bool,
     has_sole_replica: bool,
     /// This node should hold or lead the slot, but does not.
     is_replica_missing: bool,
@@ -45,6 +49,9 @@ impl SlotCounter {
         if slots.pending_checks.needs_recount.is_empty() {
             let shared = context.own_shared_counters();
             shared.replicas.set(self.with_replica.len() as u64);
+            shared
+                .replicas_to_hand_over
+                .set((self.with_replica.len() - self.kept_at_stop.len()) as u64);
             shared.slots_sole.set(self.with_sole_replica.len() as u64);
             shared.slots_missing.set(self.slots_missing_here.len() as u64);
             shared.slots_unrouted.set(self.slots_without_known_leader.len() as u64);
@@ -66,6 +73,7 @@ impl SlotCounter {
     fn get(&self, slot: Slot) -> SlotStatus {
         SlotStatus {
             has_replica: self.with_replica.contains(slot),
+            is_kept_at_stop: self.kept_at_stop.contains(slot),
             has_sole_replica: self.with_sole_replica.contains(slot),
             is_replica_missing: self.slots_missing_here.contains(slot),
             has_no_known_leader: self.slots_without_known_leader.contains(slot),
@@ -74,6 +82,7 @@ impl SlotCounter {
 
     fn set(&mut self, slot: Slot, status: SlotStatus) {
         self.with_replica.set(slot, status.has_replica);
+        self.kept_at_stop.set(slot, status.is_kept_at_stop);
         self.with_sole_replica.set(slot, status.has_sole_replica);
         self.slots_missing_here.set(slot, status.is_replica_missing);
         self.slots_without_known_leader.set(slot, status.has_no_known_leader);
@@ -85,6 +94,7 @@ fn compute_slot_status(slots: &Slots, context: &Context, slot: Slot) -> SlotStat
     let group = slots.local_slots[slot_index].group.as_ref();
     SlotStatus {
         has_replica: group.is_some(),
+        is_kept_at_stop: group.is_some_and(|group| is_kept_at_stop(context, group)),
         has_sole_replica: group.is_some_and(|group| group.is_alone()),
         is_replica_missing: slots.is_replica_missing(context, slot_index),
         has_no_known_leader: !slots.routes.get(slot).leader.is_some(),

@@ -54,6 +54,8 @@ pub(super) struct PendingLossWarnings {
     recovered_possibly_stale: AffectedSlots,
     /// Slots in which a node that restarted without its data took over its former vote.
     with_unverified_successor: AffectedSlots,
+    /// Slots whose crashed voters elect a leader without an unreachable voter.
+    elected_without_voter: AffectedSlots,
     taken_over_by_other_nodes: AffectedSlots,
     with_undecodable_records: AffectedSlots,
     /// When the first and the last of them were recorded.
@@ -95,6 +97,13 @@ impl PendingLossWarnings {
         self.record_loss_time(context.now.moment);
     }
 
+    /// Counts and records a slot whose crashed voters elect a leader without an unreachable voter.
+    pub(super) fn record_election_without_voter(&mut self, context: &mut Context, slot: Slot) {
+        context.counters.slots_with_data_loss += 1;
+        self.elected_without_voter.add(slot, 0);
+        self.record_loss_time(context.now.moment);
+    }
+
     /// Records a slot that other nodes took over without this node's writes, and its keys here.
     pub(super) fn record_taken_over(&mut self, slot: Slot, keys: usize, now: Moment) {
         self.taken_over_by_other_nodes.add(slot, keys);
@@ -124,6 +133,7 @@ impl PendingLossWarnings {
             recovered_after_quorum_loss,
             recovered_possibly_stale,
             with_unverified_successor,
+            elected_without_voter,
             taken_over_by_other_nodes,
             with_undecodable_records,
             ..
@@ -133,6 +143,7 @@ impl PendingLossWarnings {
             recovered_warning(shard, &recovered_after_quorum_loss),
             possibly_stale_recovery_warning(shard, &recovered_possibly_stale),
             unverified_successor_warning(shard, &with_unverified_successor),
+            election_without_voter_warning(shard, &elected_without_voter),
             taken_over_warning(shard, &taken_over_by_other_nodes),
             undecodable_warning(shard, &with_undecodable_records),
         ];
@@ -175,6 +186,16 @@ fn unverified_successor_warning(shard: u16, unverified: &AffectedSlots) -> Optio
         "DATA LOST (possibly): shard {shard}: {slots} {continues} here while one member is down \
          and another has restarted without its data. Nothing is lost unless the restarted member \
          has started more than once while this node was cut off: check its log"
+    ))
+}
+
+/// The warning for slots whose crashed voters elect a leader without an unreachable voter.
+fn election_without_voter_warning(shard: u16, elected: &AffectedSlots) -> Option<String> {
+    let (slots, continues) = elected.describe("continues", "continue")?;
+    Some(format!(
+        "DATA LOST (possibly): shard {shard}: {slots} {continues} on nodes that have crashed, \
+         without a replica that is down. If those nodes crashed together, the writes since their \
+         last fsync are missing; --sync always prevents that"
     ))
 }
 

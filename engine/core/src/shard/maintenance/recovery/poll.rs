@@ -27,7 +27,8 @@ use messages::{
 };
 use unneeded_replicas::UnneededInactiveReplicas;
 use verdict::{
-    ReplicaStatus, Role, Verdict, decide_recovery_verdict, may_lack_writes, tie_breaker,
+    ReplicaStatus, Role, Verdict, decide_recovery_verdict, lacks_a_majority, may_lack_writes,
+    tie_breaker,
 };
 use window::QueryWindow;
 
@@ -273,7 +274,8 @@ impl RecoveryPolls {
         let verdict = decide_recovery_verdict(slot, me, config, &all);
         let (wiped, target) = (&env.context.members.roll.wiped, &env.context.target);
         let is_doubtful = may_lack_writes(config, &all, target.placement.replicas(), wiped)
-            || config.is_some_and(|config| may_have_missed_successor(&env.context, config));
+            || config.is_some_and(|config| may_have_missed_successor(&env.context, config))
+            || config.is_some_and(|config| slots.stores_votes() && lacks_a_majority(config, &all));
         self.mark_stranded(slots, slot, verdict == Verdict::Recover && !is_complete);
         match verdict {
             Verdict::Recover if is_complete => {

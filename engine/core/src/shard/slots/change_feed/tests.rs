@@ -4,7 +4,7 @@ use std::sync::{Arc, Mutex};
 use piccolo_ring::group::{ANY_RING, Group};
 use piccolo_schema::ids::{Era, NodeId, Slot, Term, Version};
 use piccolo_schema::slot_message::{
-    Body, Change, ChangeKind, Changes as Appended, Config, SlotMessage,
+    Body, Change, ChangeKind, Changes as Appended, Config, DiskInfo, SlotMessage,
 };
 use piccolo_schema::time::{Now, UnixMillis};
 use piccolo_store::apply::apply;
@@ -122,7 +122,7 @@ fn a_listener_on_a_follower_gets_the_snapshot_each_change_and_the_discard() {
     let (slot, term) = (Slot::default(), Term(1));
     let mut deliver = |body| {
         let message = SlotMessage { slot, era: Era::FIRST, term, body };
-        shard.slots.receive_message(&mut shard.env, NodeId(2), message);
+        shard.slots.receive_message(&mut shard.env, NodeId(2), message, DiskInfo::None);
         mirror.assert_matches_shard(&shard);
     };
     let at = |seq| Version { term, seq };

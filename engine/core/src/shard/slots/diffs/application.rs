@@ -10,7 +10,7 @@ use std::time::Duration;
 use piccolo_schema::comparison::ChecksumCursor;
 use piccolo_schema::features::COMPARISONS;
 use piccolo_schema::ids::{NodeId, Slot};
-use piccolo_schema::slot_message::{Body, Records, SlotMessage};
+use piccolo_schema::slot_message::{Body, DiskInfo, Records, SlotMessage};
 use piccolo_schema::time::Moment;
 use piccolo_store::apply::apply;
 
@@ -135,7 +135,7 @@ impl Slots {
                 self.diff_applications.by_slot.remove(&slot);
                 return self.acknowledge_diff(env, slot);
             };
-            self.deliver_message(env, from, append);
+            self.deliver_message(env, from, append, DiskInfo::None);
         }
     }
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 use piccolo_ring::group::ANY_RING;
 use piccolo_schema::database::Database;
 use piccolo_schema::ids::{ClusterId, Era, NodeId, Term};
-use piccolo_schema::slot_message::{Body, Change, ChangeKind, Config, SlotMessage};
+use piccolo_schema::slot_message::{Body, Change, ChangeKind, Config, DiskInfo, SlotMessage};
 use piccolo_schema::time::Now;
 use piccolo_schema::watch::EditKind;
 use piccolo_store::Entry;
@@ -57,7 +57,7 @@ impl Watched {
 
     fn deliver(&mut self, term: Term, body: Body) {
         let message = SlotMessage { slot: Slot::default(), era: Era::FIRST, term, body };
-        self.shard.slots.receive_message(&mut self.shard.env, NodeId(2), message);
+        self.shard.slots.receive_message(&mut self.shard.env, NodeId(2), message, DiskInfo::None);
     }
 
     fn install(&mut self, last: Version) {

@@ -62,7 +62,7 @@ impl Slots {
         requester: Requester,
     ) {
         let slot_index = self.slot_index(head.slot);
-        let fault = self.feed.disk.as_ref().and_then(|disk| disk.wal.fault());
+        let fault = self.disk_fault(env, self.slot_at(slot_index));
         let answer = if request.operation == Operation::RecordTime {
             self.record_backup_time(env, slot_index, request.number);
             (DONE, if fault.is_none() { Durability::Synced } else { Durability::None })

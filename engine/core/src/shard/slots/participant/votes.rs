@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use piccolo_ring::group::Group;
 use piccolo_schema::ids::{Era, Slot, Term, Version};
 use piccolo_schema::link::Outcome;
 use piccolo_schema::time::Moment;
@@ -27,7 +28,7 @@ pub(super) enum Durability {
     None,
     /// A majority has it. With `--sync always`, this node's disk has it too.
     Committed,
-    /// A majority has it, and so has this node's disk.
+    /// It is durable on a majority, and on this node.
     Synced,
 }
 
@@ -39,6 +40,8 @@ pub(super) struct PendingVote {
     leadership: (Era, Term),
     /// The change that must be committed before the answer is sent; zero once it is.
     version: Version,
+    /// The commit must be by a durable majority.
+    needs_durable_commit: bool,
     sync: FsyncState,
     /// The request's deadline. If the answer still waits then, the outcome is sent as unknown.
     deadline: Moment,
@@ -75,7 +78,8 @@ impl Slots {
         };
         // A power cut leaves a prefix of one shard's WAL, so one shard alone needs no fsync.
         let has_one_wal = env.context.shards == 1 && env.context.members.nodes.len() <= 1;
-        let sync = match self.feed.disk.as_ref().map(|disk| disk.wal.policy) {
+        let policy = self.feed.disk.as_ref().map(|disk| disk.wal.policy);
+        let sync = match policy {
             Some(SyncPolicy::Always) => FsyncState::ToRequest,
             Some(SyncPolicy::EverySecond) if durability == Durability::Synced && !has_one_wal => {
                 FsyncState::ToRequest
@@ -83,10 +87,27 @@ impl Slots {
             _ => FsyncState::NotNeeded,
         };
         let (leadership, version) = ((group.era(), group.term()), group.last());
+        let needs_durable_commit = durability == Durability::Synced
+            && policy != Some(SyncPolicy::Never)
+            && !group.is_alone();
+        if needs_durable_commit {
+            self.with_group_then_run_effects(env, self.slot_index(slot), |group, _, out| {
+                group.request_fsyncs(out);
+            });
+        }
         let progress = voting.map(|id| (id, env.context.now.moment + PROGRESS_INTERVAL));
         let requester = Some(requester);
-        let mut vote =
-            PendingVote { slot, leadership, version, sync, deadline, requester, answer, progress };
+        let mut vote = PendingVote {
+            slot,
+            leadership,
+            version,
+            needs_durable_commit,
+            sync,
+            deadline,
+            requester,
+            answer,
+            progress,
+        };
         if !self.try_to_send(env, &mut vote) {
             self.participants.pending_votes.push(vote);
         }
@@ -137,8 +158,10 @@ impl Slots {
         let now = env.context.now.moment;
         let Some(requester) = requester else { return deadline <= now };
         let group = self.group(slot).filter(|it| (it.era(), it.term()) == leadership);
-        let is_committed = group.is_some_and(|it| it.is_alone() || it.committed() >= version);
-        let is_leader = group.is_some_and(piccolo_ring::group::Group::is_leader);
+        let commit =
+            if vote.needs_durable_commit { Group::durable_commit } else { Group::committed };
+        let is_committed = group.is_some_and(|it| it.is_alone() || commit(it) >= version);
+        let is_leader = group.is_some_and(Group::is_leader);
         if let Some(wal) = self.feed.disk.as_mut().map(|disk| &mut disk.wal) {
             match vote.sync {
                 FsyncState::ToRequest if wal.is_unlogged(slot) => wal.prioritize_checkpoint(slot),

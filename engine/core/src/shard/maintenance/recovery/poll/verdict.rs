@@ -96,6 +96,14 @@ pub(super) fn may_lack_writes(
     !wiped.is_empty() && survivors <= replicas.min(survivors + wiped.len()) / 2
 }
 
+/// Whether a majority of the voters has reported no replica. Among durable voters, those have lost
+/// their directories, and a restored copy that answers under one of their names proves nothing.
+pub(super) fn lacks_a_majority(config: &Config, all: &[(NodeId, ReplicaStatus)]) -> bool {
+    let holders =
+        all.iter().filter(|(node, held)| config.has_voter(*node) && held.role != Role::Absent);
+    config.voters.len() - holders.count() >= config.majority()
+}
+
 #[cfg(test)]
 mod tests {
     use piccolo_schema::ids::{Era, Term, Version};

@@ -1,0 +1,51 @@
+//! A shard's view of the members' disks.
+
+use piccolo_ring::group::is_placeholder;
+use piccolo_schema::ids::NodeId;
+use piccolo_wal::message::DiskFault;
+
+use crate::stats::peers::{MemberDisk, PeerList};
+
+/// The disks of the members, as of the shard's last tick.
+#[derive(Debug, Default)]
+pub(crate) struct MemberDisks {
+    /// Sorted by id.
+    disks: Vec<MemberDisk>,
+    has_durable_voter: bool,
+    /// The disk of some other member has a fault.
+    pub(crate) has_fault: bool,
+}
+
+impl MemberDisks {
+    /// Adopts what the node has published. Returns whether that may affect the slots.
+    pub(crate) fn update(&mut self, published: &PeerList<MemberDisk>) -> bool {
+        let Some(disks) = published.try_read_changed(&self.disks) else { return false };
+        let had_effect = self.has_durable_voter || self.has_fault;
+        self.has_durable_voter = disks.iter().any(|disk| disk.keeps_votes);
+        self.has_fault = disks.iter().any(|disk| disk.fault.is_some());
+        self.disks = disks;
+        had_effect || self.has_durable_voter || self.has_fault
+    }
+
+    /// Whether there are several members, and none needs a directory that its release can open.
+    pub(crate) fn allow_storing_votes(&self) -> bool {
+        self.disks.len() > 1 && !self.disks.iter().any(|disk| disk.is_old)
+    }
+
+    /// Whether a voter may return with its vote, or else has been superseded in a cluster with
+    /// durable voters. No placeholder may pass either vote to an empty directory.
+    pub(crate) fn keeps_votes(&self, voter: NodeId) -> bool {
+        self.has_durable_voter
+            && !is_placeholder(voter)
+            && self.of(voter).is_none_or(|it| it.keeps_votes)
+    }
+
+    /// The fault of another member's disk.
+    pub(crate) fn fault_of(&self, node: NodeId) -> Option<DiskFault> {
+        self.of(node)?.fault
+    }
+
+    fn of(&self, node: NodeId) -> Option<&MemberDisk> {
+        self.disks.binary_search_by_key(&node, |disk| disk.node).ok().map(|at| &self.disks[at])
+    }
+}

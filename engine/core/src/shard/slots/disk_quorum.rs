@@ -1,0 +1,63 @@
+//! Whether a majority of a slot's voters has working disks. Without one no change can commit, so
+//! the leader refuses writes instead of leaving their outcome unknown.
+
+use piccolo_command::run::any_command;
+use piccolo_ring::group::Group;
+use piccolo_schema::ids::{NodeId, Slot};
+use piccolo_schema::link::RequestKind;
+use piccolo_wal::message::DiskFault;
+
+use super::Slots;
+use super::wal::refuses_command;
+use crate::shard::env::ShardEnv;
+
+impl Slots {
+    /// The fault of this node's disk, or of too many followers' disks, that refuses writes.
+    pub(super) fn disk_fault(&self, env: &ShardEnv, slot: Slot) -> Option<DiskFault> {
+        self.own_disk_fault().or_else(|| fault_of_followers(env, self.group(slot)?))
+    }
+
+    pub(crate) fn own_disk_fault(&self) -> Option<DiskFault> {
+        self.feed.disk.as_ref()?.wal.fault()
+    }
+
+    /// The disk fault for which a leader refuses a request, if any. A read is refused too if it
+    /// would wait for a change that cannot commit.
+    #[inline]
+    pub(super) fn disk_fault_refusing(
+        &self,
+        env: &ShardEnv,
+        slot: Slot,
+        kind: RequestKind,
+        body: &[u8],
+    ) -> Option<DiskFault> {
+        let own =
+            self.feed.disk.as_ref().and_then(|it| it.fault_refusing_request(slot, kind, body));
+        if own.is_some() || !env.context.disks.has_fault {
+            return own;
+        }
+        let group = self.group(slot)?;
+        fault_of_followers(env, group).filter(|fault| {
+            *fault != DiskFault::Full && group.committed() < group.last()
+                || any_command(kind, body, |command| refuses_command(*fault, command))
+        })
+    }
+}
+
+/// Whether the other voters cannot make a change durable on a majority without this node.
+pub(super) fn needs_own_disk(env: &ShardEnv, group: &Group) -> bool {
+    working_disks_of_others(env, group) < group.config().majority()
+}
+
+/// The fault of a follower's disk, if the working disks are no majority even with the leader's.
+fn fault_of_followers(env: &ShardEnv, group: &Group) -> Option<DiskFault> {
+    let faults = group.config().voters.iter().filter_map(|it| env.context.disks.fault_of(*it));
+    let mildest = faults.min_by_key(|fault| *fault != DiskFault::Full)?;
+    (1 + working_disks_of_others(env, group) < group.config().majority()).then_some(mildest)
+}
+
+fn working_disks_of_others(env: &ShardEnv, group: &Group) -> usize {
+    let works =
+        |it: &&NodeId| env.peers.can_send_to(**it) && env.context.disks.fault_of(**it).is_none();
+    group.config().voters.iter().filter(works).count()
+}

@@ -1,0 +1,127 @@
+//! Durable voters in a shard: when this node becomes one, and what happens to the replicas when one
+//! stops or restarts.
+
+use piccolo_gossip::State;
+use piccolo_ring::group::Group;
+use piccolo_schema::features::STORES_VOTES;
+use piccolo_schema::ids::{NodeId, Slot};
+
+use super::Slots;
+use crate::shard::context::Context;
+use crate::shard::context::members::Members;
+use crate::shard::env::ShardEnv;
+
+/// Fewer voters than this have no majority without one of them.
+const VOTERS_TO_SPARE_ONE_MIN: usize = 3;
+
+impl Slots {
+    /// Whether this shard stores terms and configs.
+    pub(crate) fn stores_votes(&self) -> bool {
+        self.feed.disk.as_ref().is_some_and(|disk| disk.wal.stores_votes())
+    }
+
+    /// Starts storing terms and configs once every member knows durable voters.
+    pub(crate) fn store_votes_if_allowed(&mut self, context: &Context) {
+        if let Some(disk) = &mut self.feed.disk
+            && !disk.wal.stores_votes()
+            && disk.replay.is_none()
+            && context.disks.allow_storing_votes()
+            // A node that is still joining may know only some of the members.
+            && context.members.node(context.me).is_some_and(|me| me.state == State::Alive)
+            && disk.wal.has_all_changes()
+        {
+            disk.wal.store_votes(self.partition.slots());
+        }
+    }
+
+    /// Gives each member that is new since `before` the place of its directory in every config.
+    pub(crate) fn rebind_new_instances(&mut self, env: &mut ShardEnv, before: &Members) {
+        self.late_voters.nodes.retain(|node| env.peers.contains(*node));
+        let members = env.context.members.nodes.iter().map(|node| node.id);
+        let instances: Vec<NodeId> = members.filter(|node| before.node(*node).is_none()).collect();
+        if instances.is_empty() {
+            return;
+        }
+        let is_earlier = |listed: &NodeId| {
+            instances.iter().any(|new| new != listed && new.directory() == listed.directory())
+        };
+        for (slot_index, slot) in self.partition.slots().enumerate() {
+            let config = self.group(slot).map(Group::config);
+            if config.is_some_and(|it| it.voters.iter().chain(&it.learners).any(is_earlier)) {
+                self.pending_checks.needs_recount.insert(slot);
+                self.with_group_then_run_effects(env, slot_index, |group, _, out| {
+                    instances.iter().for_each(|instance| group.rebind(*instance, out));
+                });
+            }
+        }
+    }
+
+    /// Fsyncs the WAL because another node has failed, and may have forgotten changes that are
+    /// committed but not durable.
+    pub(crate) fn fsync_after_peer_failure(&mut self) {
+        if let Some(disk) = self.feed.disk.as_mut().filter(|disk| disk.replay.is_none()) {
+            disk.wal.request_sync();
+        }
+    }
+
+    /// Whether this node and the reachable voters are a majority in a slot that it leads.
+    pub(crate) fn reaches_majority(&self, env: &ShardEnv, slot: Slot) -> bool {
+        self.group(slot).map(Group::config).is_some_and(|config| {
+            1 + config.voters.iter().filter(|it| env.peers.is_reachable(**it)).count()
+                >= config.majority()
+        })
+    }
+
+    /// Makes a leader stop probing the voters that keep their vote, but have stopped or been dead
+    /// for long.
+    pub(crate) fn suspend_absent_voters(&mut self, env: &ShardEnv, slot_index: usize) {
+        let group = self.local_slots[slot_index].group.as_mut();
+        let Some(group) = group.filter(|group| group.serves()) else { return };
+        for index in 0..group.config().voters.len() {
+            let voter = group.config().voters[index];
+            if !env.peers.contains(voter) && keeps_vote(&env.context, group, voter) {
+                group.suspend_replication_to(voter);
+            }
+        }
+    }
+}
+
+/// Whether a voter stays in the group although it is stopping or down, until another node replaces
+/// it. It can then form a majority with any other replica as soon as it returns.
+pub(super) fn keeps_vote(context: &Context, group: &Group, voter: NodeId) -> bool {
+    let voters = VOTERS_TO_SPARE_ONE_MIN..=context.target.placement.replicas();
+    context.members.has_three
+        && voters.contains(&group.config().voters.len())
+        && context.disks.keeps_votes(voter)
+}
+
+/// How many nodes besides its owners must hold a slot for a majority, because so many durable
+/// voters have stopped.
+pub(super) fn substitutes_needed(context: &Context, slot: Slot) -> usize {
+    let placement = &context.target.placement;
+    let (owners, replicas) = (placement.owners(slot).len(), placement.replicas());
+    if context.members.features & STORES_VOTES == 0
+        || replicas < VOTERS_TO_SPARE_ONE_MIN
+        || owners == 0
+    {
+        return 0;
+    }
+    (replicas / 2 + 1).saturating_sub(owners)
+}
+
+/// Whether this node is stopping, and need not hand over this replica first.
+pub(crate) fn is_kept_at_stop(context: &Context, group: &Group) -> bool {
+    let awaits_substitute = || {
+        let staying =
+            || context.members.nodes.iter().filter(|it| it.state == State::Alive && it.weight > 0);
+        let config = group.config();
+        substitutes_needed(context, group.slot()) > 0
+            && staying().count() >= config.majority()
+            && staying().filter(|it| config.has_voter(it.id)).count() < config.majority()
+    };
+    context.target.leaving
+        && !group.is_leader()
+        && group.has_vote()
+        && keeps_vote(context, group, context.me)
+        && !awaits_substitute()
+}
