@@ -132,6 +132,8 @@ pub enum DiskInfo {
     VotesSeparately,
     /// With [`Body::Close`]: the leader's last change before its term.
     ElectedAt(Version),
+    /// With the answer to a recovery poll: the first checksum of an inactive replica.
+    Checksum(u64),
 }
 
 /// One numbered change of a slot.

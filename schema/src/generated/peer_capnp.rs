@@ -7094,6 +7094,7 @@ pub enum DiskInfo {
     MayHaveForgotten = 4,
     VotesSeparately = 5,
     ElectedAt = 6,
+    Checksum = 7,
 }
 
 impl ::capnp::introspect::Introspect for DiskInfo {
@@ -7131,6 +7132,7 @@ impl ::core::convert::TryFrom<u16> for DiskInfo {
             4 => ::core::result::Result::Ok(Self::MayHaveForgotten),
             5 => ::core::result::Result::Ok(Self::VotesSeparately),
             6 => ::core::result::Result::Ok(Self::ElectedAt),
+            7 => ::core::result::Result::Ok(Self::Checksum),
             n => ::core::result::Result::Err(::capnp::NotInSchema(n)),
         }
     }
@@ -7145,7 +7147,7 @@ impl ::capnp::traits::HasTypeId for DiskInfo {
     const TYPE_ID: u64 = 0xff1f_f859_ef94_5b05u64;
 }
 mod disk_info {
-    pub(crate) static ENCODED_NODE: [::capnp::Word; 53] = [
+    pub(crate) static ENCODED_NODE: [::capnp::Word; 58] = [
         ::capnp::word(0, 0, 0, 0, 5, 0, 6, 0),
         ::capnp::word(5, 91, 148, 239, 89, 248, 31, 255),
         ::capnp::word(11, 0, 0, 0, 2, 0, 0, 0),
@@ -7155,34 +7157,37 @@ mod disk_info {
         ::capnp::word(21, 0, 0, 0, 162, 0, 0, 0),
         ::capnp::word(29, 0, 0, 0, 7, 0, 0, 0),
         ::capnp::word(0, 0, 0, 0, 0, 0, 0, 0),
-        ::capnp::word(25, 0, 0, 0, 175, 0, 0, 0),
+        ::capnp::word(25, 0, 0, 0, 199, 0, 0, 0),
         ::capnp::word(0, 0, 0, 0, 0, 0, 0, 0),
         ::capnp::word(0, 0, 0, 0, 0, 0, 0, 0),
         ::capnp::word(112, 101, 101, 114, 46, 99, 97, 112),
         ::capnp::word(110, 112, 58, 68, 105, 115, 107, 73),
         ::capnp::word(110, 102, 111, 0, 0, 0, 0, 0),
         ::capnp::word(0, 0, 0, 0, 1, 0, 1, 0),
-        ::capnp::word(28, 0, 0, 0, 1, 0, 2, 0),
+        ::capnp::word(32, 0, 0, 0, 1, 0, 2, 0),
         ::capnp::word(0, 0, 0, 0, 0, 0, 0, 0),
-        ::capnp::word(77, 0, 0, 0, 42, 0, 0, 0),
+        ::capnp::word(89, 0, 0, 0, 42, 0, 0, 0),
         ::capnp::word(0, 0, 0, 0, 0, 0, 0, 0),
         ::capnp::word(1, 0, 0, 0, 0, 0, 0, 0),
-        ::capnp::word(69, 0, 0, 0, 106, 0, 0, 0),
+        ::capnp::word(81, 0, 0, 0, 106, 0, 0, 0),
         ::capnp::word(0, 0, 0, 0, 0, 0, 0, 0),
         ::capnp::word(2, 0, 0, 0, 0, 0, 0, 0),
-        ::capnp::word(65, 0, 0, 0, 114, 0, 0, 0),
+        ::capnp::word(77, 0, 0, 0, 114, 0, 0, 0),
         ::capnp::word(0, 0, 0, 0, 0, 0, 0, 0),
         ::capnp::word(3, 0, 0, 0, 0, 0, 0, 0),
-        ::capnp::word(61, 0, 0, 0, 146, 0, 0, 0),
+        ::capnp::word(73, 0, 0, 0, 146, 0, 0, 0),
         ::capnp::word(0, 0, 0, 0, 0, 0, 0, 0),
         ::capnp::word(4, 0, 0, 0, 0, 0, 0, 0),
-        ::capnp::word(61, 0, 0, 0, 138, 0, 0, 0),
+        ::capnp::word(73, 0, 0, 0, 138, 0, 0, 0),
         ::capnp::word(0, 0, 0, 0, 0, 0, 0, 0),
         ::capnp::word(5, 0, 0, 0, 0, 0, 0, 0),
-        ::capnp::word(61, 0, 0, 0, 130, 0, 0, 0),
+        ::capnp::word(73, 0, 0, 0, 130, 0, 0, 0),
         ::capnp::word(0, 0, 0, 0, 0, 0, 0, 0),
         ::capnp::word(6, 0, 0, 0, 0, 0, 0, 0),
-        ::capnp::word(57, 0, 0, 0, 82, 0, 0, 0),
+        ::capnp::word(69, 0, 0, 0, 82, 0, 0, 0),
+        ::capnp::word(0, 0, 0, 0, 0, 0, 0, 0),
+        ::capnp::word(7, 0, 0, 0, 0, 0, 0, 0),
+        ::capnp::word(65, 0, 0, 0, 74, 0, 0, 0),
         ::capnp::word(0, 0, 0, 0, 0, 0, 0, 0),
         ::capnp::word(110, 111, 110, 101, 0, 0, 0, 0),
         ::capnp::word(102, 115, 121, 110, 99, 82, 101, 113),
@@ -7199,6 +7204,8 @@ mod disk_info {
         ::capnp::word(97, 114, 97, 116, 101, 108, 121, 0),
         ::capnp::word(101, 108, 101, 99, 116, 101, 100, 65),
         ::capnp::word(116, 0, 0, 0, 0, 0, 0, 0),
+        ::capnp::word(99, 104, 101, 99, 107, 115, 117, 109),
+        ::capnp::word(0, 0, 0, 0, 0, 0, 0, 0),
     ];
     pub(crate) fn get_annotation_types(
         child_index: Option<u16>,

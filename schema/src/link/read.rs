@@ -271,6 +271,9 @@ fn read_disk_info(message: wire::slot_message::Reader<'_>) -> Result<DiskInfo, M
         Ok(wire::DiskInfo::MayHaveForgotten) => DiskInfo::MayHaveForgotten,
         Ok(wire::DiskInfo::VotesSeparately) => DiskInfo::VotesSeparately,
         kind => match message.which()? {
+            wire::slot_message::Ack(ack) if kind == Ok(wire::DiskInfo::Checksum) => {
+                DiskInfo::Checksum(ack.get_durable())
+            }
             wire::slot_message::Ack(ack) => DiskInfo::Position {
                 durable: Version::unpacked(ack.get_durable()),
                 applied_counts: kind == Ok(wire::DiskInfo::AppliedCounts),

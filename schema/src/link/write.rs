@@ -492,7 +492,7 @@ fn write_slot_message(
     message: &SlotMessage,
     info: DiskInfo,
 ) {
-    let (disk, disk_version) = encode_disk_info(info);
+    let (disk, disk_number) = encode_disk_info(info);
     to.set_disk(disk);
     to.set_slot(message.slot.number());
     to.set_term(message.term.0);
@@ -505,7 +505,7 @@ fn write_slot_message(
         Body::Ack { last, epoch, config, .. } => {
             let mut ack = to.init_ack();
             ack.set_config(*config);
-            ack.set_durable(disk_version.packed());
+            ack.set_durable(disk_number);
             ack.set_epoch(*epoch);
             ack.set_last_term(last.term.0);
             ack.set_last_seq(last.seq);
@@ -523,7 +523,7 @@ fn write_slot_message(
         Body::Close { snapshot, last, committed, config } => {
             let mut close = to.init_close();
             close.set_snapshot(*snapshot);
-            close.set_elected_at(disk_version.packed());
+            close.set_elected_at(disk_number);
             write_version(close.reborrow().init_last(), *last);
             write_version(close.reborrow().init_committed(), *committed);
             write_config(close.init_config(), config);
@@ -542,18 +542,19 @@ fn write_slot_message(
     }
 }
 
-/// The kind of a [`DiskInfo`], and its version or zero.
-fn encode_disk_info(info: DiskInfo) -> (wire::DiskInfo, Version) {
+/// The kind of a [`DiskInfo`], and its number or zero.
+fn encode_disk_info(info: DiskInfo) -> (wire::DiskInfo, u64) {
     match info {
-        DiskInfo::None => (wire::DiskInfo::None, Version::ZERO),
-        DiskInfo::FsyncRequest => (wire::DiskInfo::FsyncRequest, Version::ZERO),
+        DiskInfo::None => (wire::DiskInfo::None, 0),
+        DiskInfo::FsyncRequest => (wire::DiskInfo::FsyncRequest, 0),
         DiskInfo::Position { durable, applied_counts: true } => {
-            (wire::DiskInfo::AppliedCounts, durable)
+            (wire::DiskInfo::AppliedCounts, durable.packed())
         }
-        DiskInfo::Position { durable, .. } => (wire::DiskInfo::OnlyDurableCounts, durable),
-        DiskInfo::MayHaveForgotten => (wire::DiskInfo::MayHaveForgotten, Version::ZERO),
-        DiskInfo::VotesSeparately => (wire::DiskInfo::VotesSeparately, Version::ZERO),
-        DiskInfo::ElectedAt(version) => (wire::DiskInfo::ElectedAt, version),
+        DiskInfo::Position { durable, .. } => (wire::DiskInfo::OnlyDurableCounts, durable.packed()),
+        DiskInfo::MayHaveForgotten => (wire::DiskInfo::MayHaveForgotten, 0),
+        DiskInfo::VotesSeparately => (wire::DiskInfo::VotesSeparately, 0),
+        DiskInfo::ElectedAt(version) => (wire::DiskInfo::ElectedAt, version.packed()),
+        DiskInfo::Checksum(checksum) => (wire::DiskInfo::Checksum, checksum),
     }
 }
 

@@ -176,7 +176,7 @@ impl InboundHandler<'_> {
             let is_known = slots.feed.disk.is_none() || env.peers.contains(from);
             if is_known
                 && !env.context.members.gone.contains(&from)
-                && !maintenance.intercept_message(slots, env, from, &message)
+                && !maintenance.intercept_message(slots, env, from, &message, info)
             {
                 slots.receive_message(env, from, message, info);
             }

@@ -16,7 +16,7 @@ pub(crate) mod scrub;
 
 use piccolo_schema::comparison::COMPARISON_SNAPSHOT;
 use piccolo_schema::ids::NodeId;
-use piccolo_schema::slot_message::{Body, SlotMessage};
+use piccolo_schema::slot_message::{Body, DiskInfo, SlotMessage};
 use piccolo_schema::time::Moment;
 
 use crate::shard::context::Context;
@@ -114,6 +114,7 @@ impl Maintenance {
         env: &mut ShardEnv,
         from: NodeId,
         message: &SlotMessage,
+        info: DiskInfo,
     ) -> bool {
         match message.body {
             Body::Stand(_) => {
@@ -126,7 +127,7 @@ impl Maintenance {
             }
             _ => {}
         }
-        self.recovery.intercept_message(slots, env, from, message)
+        self.recovery.intercept_message(slots, env, from, message, info)
     }
 
     /// Handles the queued events of replicas.

@@ -119,6 +119,8 @@ pub(crate) struct Slots {
     pub(crate) damaged: SlotSet,
     /// The slots that differed from their leader after a diff, until the scrub has queried them.
     pub(crate) awaiting_scrub: SlotSet,
+    /// The slots that the scrub is to compare soon, when they are led here.
+    pub(crate) unverified: SlotSet,
     /// Dropped tables, which are freed a little in each turn.
     pub(crate) lazy_free: LazyFree,
     /// Buffers that are reused between calls, to avoid allocations.
@@ -167,6 +169,7 @@ impl Slots {
             diff_applications: DiffApplications::default(),
             damaged: SlotSet::default(),
             awaiting_scrub: SlotSet::default(),
+            unverified: SlotSet::default(),
             lazy_free: LazyFree::default(),
             scratch: Scratch::default(),
             keys_watched_since_last_count: 0,

@@ -143,7 +143,9 @@ impl Simulation {
         self.start_again(others);
         self.set_think_time(IDLE_THINK_MICROS);
         self.world.run(4 * SECOND);
-        self.world.run_until("the other disks serve", OUTAGE_MAX, |world| world.is_served_without(victim));
+        self.world.run_until("the other disks serve", OUTAGE_MAX, |world| {
+            world.is_served_without(victim)
+        });
         if self.world.time.chance(0.7) {
             self.relax_replica_check(others);
             self.world.remove(others[0], victim).expect("who is missing is dead");

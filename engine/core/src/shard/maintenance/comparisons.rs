@@ -42,7 +42,7 @@ impl Maintenance {
             Comparison::Checksum(checksum) => {
                 return self.scrub.on_checksum(slots, env, slot, (from, id), checksum);
             }
-            Comparison::ScrubRequest => return self.scrub.query_now(slots, env, slot),
+            Comparison::ScrubRequest => return slots.unverified.insert(slot),
             Comparison::Damaged => return slots.mark_damaged(&mut env.context, slot),
             _ => None,
         };

@@ -7,7 +7,7 @@ mod poll;
 mod quorum_loss;
 
 use piccolo_schema::ids::{NodeId, Slot};
-use piccolo_schema::slot_message::SlotMessage;
+use piccolo_schema::slot_message::{DiskInfo, SlotMessage};
 use piccolo_schema::time::Moment;
 use piccolo_store::slot_set::SlotSet;
 
@@ -61,12 +61,13 @@ impl Recovery {
         env: &mut ShardEnv,
         from: NodeId,
         message: &SlotMessage,
+        info: DiskInfo,
     ) -> bool {
         if self.quorum_loss.awaits_answers() {
             self.quorum_loss.receive_message(slots, from, message);
         }
         self.polls.may_be_poll_message(message)
-            && self.polls.receive_message(slots, env, from, message, &mut self.losses)
+            && self.polls.receive_message(slots, env, from, message, info, &mut self.losses)
     }
 
     /// Whether this node knows that a slot needs recovery.

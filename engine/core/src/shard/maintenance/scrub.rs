@@ -2,6 +2,9 @@
 //!
 //! A query travels in order with the slot's changes, so every replica computes its checksum at the
 //! same version while writes continue.
+//!
+//! Slots that a node has replayed from its WAL, or that differ after a diff, are *unverified*. They
+//! get one fast pass of their own.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -30,6 +33,12 @@ const QUERY_COST_BYTES: u64 = 32 << 10;
 /// What it costs to skip a slot that cannot be scrubbed here.
 const SKIP_COST_BYTES: u64 = 256;
 
+/// What an unverified slot costs besides its entries, also if it cannot be queried yet.
+const UNVERIFIED_COST_BYTES: u64 = 2 << 10;
+
+/// The pass over the unverified slots pauses at this many, so that it does not congest slow links.
+const UNANSWERED_QUERIES_MAX: usize = Slot::COUNT as usize / 32;
+
 /// How long a query waits for answers. Its entries are then left to the next pass.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -44,6 +53,9 @@ pub(crate) struct Scrub {
     /// How many slots the scrub has passed.
     slots_passed: usize,
     cursor: ChecksumCursor,
+    /// The slot number and the cursor at which the pass over the unverified slots continues; `None`
+    /// between two passes.
+    next_unverified: Option<(usize, ChecksumCursor)>,
     queries: BTreeMap<u64, Query>,
     queries_sent: u64,
     next_step_at: Moment,
@@ -55,6 +67,7 @@ pub(crate) struct Scrub {
 struct Query {
     sent_at: Moment,
     bytes: u64,
+    is_last_part: bool,
     awaited: Vec<NodeId>,
     /// The leader's checksum comes first.
     checksums: Vec<(NodeId, u64)>,
@@ -66,6 +79,7 @@ impl Scrub {
             bytes_per_second: DEFAULT_SCRUB_BYTES_PER_SECOND,
             slots_passed: 0,
             cursor: ChecksumCursor::default(),
+            next_unverified: None,
             queries: BTreeMap::new(),
             queries_sent: 0,
             next_step_at: Moment(0),
@@ -80,9 +94,11 @@ impl Scrub {
         if now >= self.next_repair_at {
             self.next_repair_at = now + REPAIR_INTERVAL;
             self.queries.retain(|_, query| now.since(query.sent_at) < QUERY_TIMEOUT);
-            self.request_scrubs(slots, env);
+            request_scrubs(slots, env);
             slots.request_repairs(env);
+            self.next_unverified.get_or_insert_default();
         }
+        self.query_unverified(slots, env);
         let rate = self.bytes_per_second.div_ceil(env.context.shards.into());
         if now < self.next_step_at || rate == 0 || env.peers.ids().len() == 0 {
             return;
@@ -117,9 +133,13 @@ impl Scrub {
             return;
         }
         env.context.own_shared_counters().comparisons.scrubbed_bytes.add(query.bytes);
+        if query.is_last_part {
+            slots.unverified.remove(slot);
+        }
         for node in outvoted(&query.checksums) {
             if node == env.context.me {
                 slots.mark_damaged(&mut env.context, slot);
+                slots.request_repair(env, slot);
             } else {
                 slots.send_comparison(env, slot, (node, Lane::Ordinary), id, &Comparison::Damaged);
             }
@@ -127,24 +147,23 @@ impl Scrub {
         self.queries.remove(&id);
     }
 
-    /// Queries the first part of a slot, which is all of a slot that is verified after a diff.
-    pub(super) fn query_now(&mut self, slots: &mut Slots, env: &mut ShardEnv, slot: Slot) {
-        if self.send_query(slots, env, slot, ChecksumCursor::default()).is_some() {
-            slots.awaiting_scrub.remove(slot);
-        }
-    }
-
-    /// Queries each slot that awaits the scrub, or asks its leader to.
-    fn request_scrubs(&mut self, slots: &mut Slots, env: &mut ShardEnv) {
-        for slot in slots.awaiting_scrub.iter().collect::<Vec<_>>() {
-            match slots.group(slot).map(Group::leader) {
-                None => slots.awaiting_scrub.remove(slot),
-                Some(leader) if leader == env.context.me => self.query_now(slots, env, slot),
-                Some(leader) => {
-                    let request = Comparison::ScrubRequest;
-                    slots.send_comparison(env, slot, (leader, Lane::Ordinary), 0, &request);
-                }
+    /// Takes one step of the pass over the unverified slots that are led here.
+    fn query_unverified(&mut self, slots: &mut Slots, env: &mut ShardEnv) {
+        let mut cost = 0;
+        while cost < STEP_BYTES_MAX
+            && self.queries.len() < UNANSWERED_QUERIES_MAX
+            && let Some((from, cursor)) = self.next_unverified.take()
+            && let Some(slot) = slots.unverified.first_from(from)
+        {
+            let cursor = if slot.index() == from { cursor } else { ChecksumCursor::default() };
+            if slots.local_slots[slots.slot_index(slot)].table.is_empty() {
+                slots.unverified.remove(slot);
             }
+            let checksum = self.send_query(slots, env, slot, cursor);
+            let next = checksum.and_then(|checksum| checksum.next);
+            self.next_unverified =
+                Some((slot.index() + usize::from(next.is_none()), next.unwrap_or_default()));
+            cost += UNVERIFIED_COST_BYTES + checksum.map_or(0, |checksum| checksum.bytes as u64);
         }
     }
 
@@ -179,11 +198,33 @@ impl Scrub {
         let query = Query {
             sent_at: env.context.now.moment,
             bytes: checksum.bytes as u64,
+            is_last_part: checksum.next.is_none(),
             awaited: followers,
             checksums: vec![(env.context.me, checksum.value)],
         };
         self.queries.insert(self.queries_sent, query);
         Some(checksum)
+    }
+}
+
+/// Asks the leader of each slot that awaits the scrub to verify it.
+fn request_scrubs(slots: &mut Slots, env: &mut ShardEnv) {
+    for slot in slots.awaiting_scrub.iter().collect::<Vec<_>>() {
+        match slots.group(slot).map(Group::leader).filter(|leader| *leader != env.context.me) {
+            Some(leader) => {
+                slots.send_comparison(
+                    env,
+                    slot,
+                    (leader, Lane::Ordinary),
+                    0,
+                    &Comparison::ScrubRequest,
+                );
+            }
+            None => {
+                slots.awaiting_scrub.remove(slot);
+                slots.unverified.insert(slot);
+            }
+        }
     }
 }
 
@@ -199,7 +240,11 @@ pub(super) fn answer_query(
     (local_slot.position() == Some(position) && !slots.diff_applications.contains(slot)).then(
         || {
             slots.awaiting_scrub.remove(slot);
-            Comparison::Checksum(local_slot.table.checksum(&env.context.hasher, cursor).value)
+            let checksum = local_slot.table.checksum(&env.context.hasher, cursor);
+            if checksum.next.is_none() {
+                slots.unverified.remove(slot);
+            }
+            Comparison::Checksum(checksum.value)
         },
     )
 }
@@ -218,7 +263,7 @@ fn followers(slots: &Slots, env: &ShardEnv, slot: Slot) -> Option<Vec<NodeId>> {
 }
 
 /// The nodes whose checksum is not the most frequent one. The first checksum wins a tie.
-fn outvoted(checksums: &[(NodeId, u64)]) -> impl Iterator<Item = NodeId> {
+pub(super) fn outvoted(checksums: &[(NodeId, u64)]) -> impl Iterator<Item = NodeId> {
     let values = || checksums.iter().map(|(_, checksum)| *checksum);
     let best = values().rev().max_by_key(|value| values().filter(|it| it == value).count());
     checksums.iter().filter(move |(_, checksum)| Some(*checksum) != best).map(|(node, _)| *node)

@@ -80,12 +80,14 @@ impl Slots {
         disk.wal.set_config(slot, &config);
         let (term, has_crashed) =
             (disk.wal.logged_term(slot), disk.replayed_votes == StoredVotes::AfterCrash);
-        let mut group = Group::from_disk(context.me, slot, term, position.last, config, has_crashed);
+        let mut group =
+            Group::from_disk(context.me, slot, term, position.last, config, has_crashed);
         group.set_safeguards(self.replication_safeguards);
         let local_slot = &mut self.local_slots[slot_index];
         local_slot.group = Some(Box::new(group));
         local_slot.table.replace(&mut context.counters.entry_and_byte_totals, slot, table);
         local_slot.update_group_size();
+        self.mark_unverified(slot);
         self.pending_checks.needs_recount.insert(slot);
         self.update_replica_state(env, slot_index);
     }

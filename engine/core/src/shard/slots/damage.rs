@@ -24,14 +24,25 @@ impl Slots {
     /// Makes each damaged follower request a snapshot, and each damaged leader become a follower.
     pub(crate) fn request_repairs(&mut self, env: &mut ShardEnv) {
         for slot in self.damaged.iter().collect::<Vec<_>>() {
-            self.with_group_then_run_effects(env, self.slot_index(slot), |group, _, out| {
-                let synced = group.config().voters.iter().find(|voter| group.is_synced(**voter));
-                if let Some(&voter) = synced.filter(|_| group.serves()) {
-                    group.take_step(Step::Transfer(voter), out);
-                } else if !group.is_leader() && group.is_quiet() {
-                    group.refuse_snapshot(out);
-                }
-            });
+            self.request_repair(env, slot);
+        }
+    }
+
+    pub(crate) fn request_repair(&mut self, env: &mut ShardEnv, slot: Slot) {
+        self.with_group_then_run_effects(env, self.slot_index(slot), |group, _, out| {
+            let synced = group.config().voters.iter().find(|voter| group.is_synced(**voter));
+            if let Some(&voter) = synced.filter(|_| group.serves()) {
+                group.take_step(Step::Transfer(voter), out);
+            } else if !group.is_leader() && group.is_quiet() {
+                group.refuse_snapshot(out);
+            }
+        });
+    }
+
+    /// Has the scrub compare a slot soon, because one of its replicas was replayed from a WAL.
+    pub(super) fn mark_unverified(&mut self, slot: Slot) {
+        if !self.local_slots[self.slot_index(slot)].table.is_empty() {
+            self.unverified.insert(slot);
         }
     }
 

@@ -48,6 +48,7 @@ impl Slots {
         for (slot_index, slot) in self.partition.slots().enumerate() {
             let config = self.group(slot).map(Group::config);
             if config.is_some_and(|it| it.voters.iter().chain(&it.learners).any(is_earlier)) {
+                self.mark_unverified(slot);
                 self.pending_checks.needs_recount.insert(slot);
                 self.with_group_then_run_effects(env, slot_index, |group, _, out| {
                     instances.iter().for_each(|instance| group.rebind(*instance, out));

@@ -2,6 +2,7 @@
 //! it holds, and the most recent replica recovers the slot. `docs/replication.md` explains why that
 //! is safe.
 
+mod checksums;
 mod messages;
 mod unneeded_replicas;
 mod verdict;
@@ -12,7 +13,7 @@ use std::time::Duration;
 
 use piccolo_ring::group::{Group, Lane, is_placeholder, placeholder_for};
 use piccolo_schema::ids::{NodeId, Slot, Term, Version};
-use piccolo_schema::slot_message::{Config, SlotMessage};
+use piccolo_schema::slot_message::{Config, DiskInfo, SlotMessage};
 use piccolo_schema::time::Moment;
 use piccolo_store::slot_set::SlotSet;
 
@@ -22,6 +23,7 @@ use crate::shard::context::members::PollMode;
 use crate::shard::env::ShardEnv;
 use crate::shard::slots::Slots;
 use crate::shard::slots::activation::raise_era_to_wall_clock;
+use checksums::InactiveChecksums;
 use messages::{
     ANSWER_VALIDITY, PollMessage, confirm_unneeded_when_durable, query_number_at, replica_status,
 };
@@ -56,6 +58,7 @@ pub(super) struct RecoveryPolls {
     /// removed.
     pub(super) slots_awaiting_member_removal: SlotSet,
     unneeded_replicas: UnneededInactiveReplicas,
+    checksums: InactiveChecksums,
     in_flight_query_window: QueryWindow,
 }
 
@@ -70,6 +73,8 @@ struct RecoveryPoll {
     replica_state: ReplicaStateAtPoll,
     /// What each member that has answered holds of the slot.
     answers: Vec<(NodeId, ReplicaStatus)>,
+    /// The checksums of the inactive replicas among the answers.
+    checksums: Vec<(NodeId, u64)>,
 }
 
 /// The local replica's role, and the version of its config. For an inactive replica, its last
@@ -166,6 +171,7 @@ impl RecoveryPolls {
             has_begun: false,
             replica_state,
             answers: Vec::new(),
+            checksums: Vec::new(),
         };
         let poll = self.polls.entry(slot).or_insert_with(planned);
         if !poll.is_valid(now, replica_state) {
@@ -202,6 +208,7 @@ impl RecoveryPolls {
         env: &mut ShardEnv,
         from: NodeId,
         message: &SlotMessage,
+        info: DiskInfo,
         losses: &mut PendingLossWarnings,
     ) -> bool {
         let (slot, poll_members) = (message.slot, &env.context.members.roll);
@@ -219,7 +226,9 @@ impl RecoveryPolls {
                     self.slots_with_doubtful_leader.insert(slot);
                 }
                 let answer = PollMessage::Status(replica_status(slots, slot)).message(slot, number);
-                env.peers.send(from, Lane::Ordinary, answer);
+                let checksum = self.checksums.of(slots, &env.context, slot);
+                let info = checksum.map_or(DiskInfo::None, DiskInfo::Checksum);
+                env.peers.send_with_disk_info(from, Lane::Ordinary, answer, info);
             }
             PollMessage::Status(held) => {
                 self.in_flight_query_window.record_answer(from, slot, env.context.now.moment);
@@ -230,6 +239,9 @@ impl RecoveryPolls {
                     && !poll.has_answer_of(from)
                 {
                     poll.answers.push((from, held));
+                    if let DiskInfo::Checksum(checksum) = info {
+                        poll.checksums.push((from, checksum));
+                    }
                     self.act_on_answers(slots, env, slot, losses);
                 }
             }
@@ -266,6 +278,8 @@ impl RecoveryPolls {
             held.is_active() || !env.context.members.roll.unaware.contains(node)
         });
         all.push((me, own));
+        let checksums = std::mem::take(&mut poll.checksums);
+        self.checksums.exclude_damaged(slots, env, slot, &mut all, checksums);
         let is_led = all.iter().any(|(_, held)| held.role == Role::Leader);
         (poll.start_at, poll.has_begun) =
             (now + if is_led { POLL_DELAY_WITH_REACHABLE_LEADER } else { POLL_DELAY }, false);
