@@ -29,6 +29,8 @@ pub struct Checkers {
     /// Allows two nodes to serve a slot at once, in different eras. That happens if the only
     /// replica was partitioned away and the slot was recreated empty.
     pub allow_split_brain: bool,
+    /// Replicas at the same position may differ, because a test has damaged one.
+    pub allow_damage: bool,
     /// Allows commands to take longer than usual, because of a partition or a pause.
     pub allow_slow_replies: bool,
     /// Checks that acknowledged writes are on two hosts.
@@ -223,7 +225,7 @@ impl World {
             for (other, other_contents) in &seen {
                 let same = other.era == probe.era && other.last == probe.last;
                 assert!(
-                    !same || *other_contents == contents,
+                    !same || self.checkers.allow_damage || *other_contents == contents,
                     "{slot}: equal last, other contents: {probe:?}"
                 );
             }

@@ -33,6 +33,8 @@ pub struct Drive {
     pub sync: SyncPolicy,
     /// The disk is stalled: no I/O completes before this time.
     pub stalled_until: Moment,
+    /// The next replay changes the first byte of each occurrence of this text, as bad memory could.
+    pub damaged_text: Option<&'static [u8]>,
 }
 
 impl Drive {
@@ -66,7 +68,14 @@ impl Instance {
             shard_thread.shard.enable_wal(&settings, opening.roster().cluster, UNSYNCED_BYTES_MAX);
             shard_thread.shard.resume_votes(opening.stored_votes());
         }
-        while let Some(lot) = opening.next_batch().expect("a log is whole") {
+        while let Some(mut lot) = opening.next_batch().expect("a log is whole") {
+            if let Some(text) = drive.damaged_text {
+                let is_damaged = |at: usize| lot.items[at..].starts_with(text);
+                lot.items = (0..)
+                    .zip(&lot.items)
+                    .map(|(at, byte)| byte ^ u8::from(is_damaged(at)))
+                    .collect();
+            }
             for shard_thread in &mut *logged {
                 shard_thread.shard.replay(&lot).expect("a log makes sense");
             }
@@ -105,7 +114,8 @@ impl World {
     /// Gives a host an empty data directory, replacing any previous one.
     pub fn give_drive(&mut self, host: usize, persistence: Persistence, sync: SyncPolicy) {
         let disk = Disk::new(self.time.rng.random());
-        self.hosts[host].drive = Some(Drive { disk, persistence, sync, stalled_until: Moment(0) });
+        self.hosts[host].drive =
+            Some(Drive { disk, persistence, sync, stalled_until: Moment(0), damaged_text: None });
     }
 
     /// The data directory of a host, which must have one.

@@ -259,7 +259,7 @@ impl World {
     }
 
     /// Runs until a client has finished its script.
-    fn finish_script(&mut self, client: usize) {
+    pub fn finish_script(&mut self, client: usize) {
         self.schedule_client(client, 0);
         self.run_until("a client has done its part", Duration::from_secs(15), |world| {
             let client = &world.clients[client];

@@ -41,6 +41,12 @@ pub enum Fault {
     StuckDisk,
     /// A disk is full.
     FullDisk,
+    /// A node is dead or cut off, and then others lose their power and restart.
+    PowerCutInPartition,
+    /// A node loses its power and restarts at once, while another is cut off at the same instant.
+    PowerCutAndPartition,
+    /// A node is cut off, and then another restarts on an empty disk.
+    WipeInPartition,
 }
 
 impl Fault {
@@ -54,6 +60,10 @@ impl Fault {
         Self::StuckDisk,
         Self::FullDisk,
     ];
+
+    /// The faults that need disks and three replicas.
+    pub const MAJORITY_FAULTS: [Self; 3] =
+        [Self::PowerCutInPartition, Self::PowerCutAndPartition, Self::WipeInPartition];
 
     /// The faults that apply to any node.
     pub const COMMON: [Self; 11] = [

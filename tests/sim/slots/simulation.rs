@@ -2,6 +2,7 @@
 //! result.
 
 mod clocks;
+mod disk_majority;
 mod disks;
 pub(crate) mod messaging;
 mod restart_and_cut;
@@ -235,6 +236,9 @@ impl Simulation {
                 self.world.start(idle.unwrap_or(victim), &StartMode::Join(others));
                 self.run(0, 6000);
             }
+            _ if Fault::MAJORITY_FAULTS.contains(&fault) => {
+                self.inject_majority_fault(fault, victim, &others);
+            }
             _ if Fault::DISK_FAULTS.contains(&fault) => {
                 self.inject_disk_fault(fault, victim, &others);
             }
@@ -257,6 +261,10 @@ impl Simulation {
     fn pick_fault(&mut self, may_join: bool) -> Fault {
         if self.replicas == 3 && self.world.time.chance(0.15) {
             return Fault::RestartAndCut;
+        }
+        if self.sync.is_some() && self.replicas == 3 && self.world.time.chance(0.25) {
+            return Fault::MAJORITY_FAULTS
+                [self.world.time.random_below(Fault::MAJORITY_FAULTS.len())];
         }
         if self.sync.is_some() && self.world.time.chance(0.6) {
             let picked =

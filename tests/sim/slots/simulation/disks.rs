@@ -5,7 +5,7 @@
 use piccolo_core::node::Persistence;
 use piccolo_wal::SyncPolicy;
 
-use super::{BUSY_THINK_MICROS, IDLE_THINK_MICROS, OUTAGE_MAX, SECOND, Scenario, Simulation};
+use super::{BUSY_THINK_MICROS, IDLE_THINK_MICROS, SECOND, Scenario, Simulation};
 use crate::cluster::StartMode;
 use crate::slots::Fault;
 
@@ -73,7 +73,7 @@ impl Simulation {
     }
 
     /// Stops all writes for as long as `everysec` may lose them.
-    pub(super) fn pause_writers(&mut self) {
+    fn pause_writers(&mut self) {
         self.world.clients.iter_mut().for_each(|client| client.is_read_only = true);
         self.settle();
         self.world.run(2 * SECOND);
@@ -138,14 +138,11 @@ impl Simulation {
         self.settle();
         self.set_think_time(BUSY_THINK_MICROS);
         self.run(0, 500);
-        self.prepare_for_lost_disk();
         self.cut_power(&self.world.running());
         self.start_again(others);
         self.set_think_time(IDLE_THINK_MICROS);
         self.world.run(4 * SECOND);
-        self.world.run_until("the other disks serve", OUTAGE_MAX, |world| {
-            world.is_served_without(victim)
-        });
+        self.await_majority_without(victim);
         if self.world.time.chance(0.7) {
             self.relax_replica_check(others);
             self.world.remove(others[0], victim).expect("who is missing is dead");

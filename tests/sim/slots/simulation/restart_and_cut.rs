@@ -1,6 +1,6 @@
 //! A planned restart and one failure at the same time.
 
-use super::{BUSY_THINK_MICROS, IDLE_THINK_MICROS, OUTAGE_MAX, Simulation};
+use super::{BUSY_THINK_MICROS, IDLE_THINK_MICROS, Simulation};
 use crate::cluster::StartMode;
 use crate::slots::Fault;
 
@@ -39,9 +39,7 @@ impl Simulation {
         let mut seeds = others.to_vec();
         seeds.retain(|host| *host != restarted);
         self.world.start(restarted, &StartMode::Join(seeds));
-        self.world.run_until("the majority serves", 2 * OUTAGE_MAX, |world| {
-            world.is_served_without(victim)
-        });
+        self.await_majority_without(victim);
         self.set_think_time(BUSY_THINK_MICROS);
         self.run(0, 1500);
         self.world.network.cuts.clear();

@@ -43,14 +43,4 @@ impl Simulation {
             self.world.transactions.allow_losses(healthy_until - UNSYNCED_TIME_MAX);
         }
     }
-
-    /// Pauses the clients until their transactions are durable on all disks. With `everysec`, a
-    /// step of a transaction may be on one disk only, so the loss of that disk could tear it.
-    pub(super) fn prepare_for_lost_disk(&mut self) {
-        if self.scenario == Scenario::Transactions && !self.syncs_always() {
-            self.world.messaging.is_paused = true;
-            self.pause_writers();
-            self.world.messaging.is_paused = false;
-        }
-    }
 }

@@ -6,6 +6,7 @@ mod caches;
 mod collections;
 mod databases;
 mod disks;
+mod durable_voters;
 mod followers;
 mod quorum;
 mod timing;

@@ -1,0 +1,258 @@
+//! A majority of disks serves without an operator, and nothing else replaces its data.
+
+use std::time::Duration;
+
+use piccolo_core::node::Persistence;
+use piccolo_core::shard::{Gauge, SharedCounters};
+use piccolo_schema::ids::Slot;
+use piccolo_sim::client::Expected;
+use piccolo_sim::cluster::StartMode;
+use piccolo_sim::for_seeds;
+use piccolo_sim::world::{World, start_all};
+use piccolo_wal::SyncPolicy::{self, Always, EverySecond, Never};
+use piccolo_wal::backup::Backup;
+use piccolo_wal::simulated::Disk;
+
+use crate::{SECOND, SEEDS, assert_no_errors};
+
+const RECOVERY_MAX: Duration = Duration::from_secs(10);
+const KEYS: usize = 50;
+
+/// A settled cluster whose clients are writing.
+fn cluster(seed: u64, nodes: usize, sync: SyncPolicy) -> World {
+    let mut world = World::with_replicas(seed, &[1, 2, 1, 2, 1][..nodes], 3);
+    (0..nodes).for_each(|host| world.give_drive(host, Persistence::Keys, sync));
+    start_all(&mut world, nodes);
+    world.settle(60 * SECOND);
+    world.checkers.allow_slow_replies = true;
+    world.add_busy_clients(3, &[0, 1, 2][..nodes.min(3)], 10);
+    world.run(SECOND / 2);
+    world
+}
+
+fn restart(world: &mut World, hosts: &[usize]) {
+    let all: Vec<usize> = (0..world.hosts.len()).collect();
+    hosts.iter().for_each(|host| world.start(*host, &StartMode::Join(all.clone())));
+}
+
+fn cut_power(world: &mut World, hosts: &[usize]) {
+    hosts.iter().for_each(|host| world.cut_power(*host));
+}
+
+fn stop(world: &mut World, host: usize) {
+    world.terminate(host);
+    world.run_until("it exits", 10 * SECOND, |world| !world.running().contains(&host));
+}
+
+/// Asserts that every acknowledged write can be read, and every key written, without `absent`.
+fn assert_served_without(world: &mut World, absent: usize) {
+    world.run_until("all is served", RECOVERY_MAX, |world| world.is_served_without(absent));
+    world.drain_clients();
+    world.history.errors.clear();
+    world.audit();
+    world.overwrite_all(world.running()[0]);
+    assert_no_errors(world);
+}
+
+fn total(world: &World, gauge: fn(&SharedCounters) -> &Gauge) -> u64 {
+    let instances = world.hosts.iter().filter_map(|host| host.instance.as_ref());
+    instances.flat_map(|instance| instance.shared.iter()).map(|shared| gauge(shared).get()).sum()
+}
+
+/// Runs a command on each of [`KEYS`] keys through host 0, and returns the errors.
+fn on_each_key(world: &mut World, command: &str, argument: &str) -> Vec<String> {
+    let client = world.add_scripted_client(0);
+    let line = |key| (format!("{command} key{key} {argument}\r\n").into_bytes(), Expected::Any);
+    world.clients[client].script.extend((0..KEYS).map(line));
+    world.finish_script(client);
+    world.history.errors.drain(..).map(|(.., error)| error).collect()
+}
+
+fn restore_from_copy(world: &mut World, host: usize) {
+    let (disk, mut copy) = (&mut world.drive(host).disk, Disk::default());
+    Backup::verify(disk).unwrap().copy(disk, &mut copy).unwrap();
+    *disk = copy;
+}
+
+#[test]
+#[ignore = "needs minutes, or the few-slots feature"]
+fn any_two_of_three_serve_after_a_power_cut() {
+    for_seeds("any_two_of_three_serve_after_a_power_cut", SEEDS, |seed| {
+        for (absent, sync) in [(0, Always), (1, EverySecond), (2, Always)] {
+            let mut world = cluster(seed, 3, sync);
+            if sync == EverySecond {
+                world.drain_clients();
+                world.run(2 * SECOND);
+            }
+            cut_power(&mut world, &[0, 1, 2]);
+            restart(&mut world, &[(absent + 1) % 3, (absent + 2) % 3]);
+            assert_served_without(&mut world, absent);
+            assert_eq!(total(&world, |it| &it.slots_lost) > 0, sync == EverySecond);
+        }
+    });
+}
+
+#[test]
+#[ignore = "needs minutes, or the few-slots feature"]
+fn crashes_beside_a_long_dead_node_lose_nothing() {
+    for_seeds("crashes_beside_a_long_dead_node_lose_nothing", SEEDS, |seed| {
+        let mut world = cluster(seed, 3, Never);
+        world.cut_power(2);
+        world.drain_clients();
+        world.run(45 * SECOND);
+        for crashed in [&[1][..], &[0, 1]] {
+            world.resume_clients();
+            world.run(SECOND);
+            cut_power(&mut world, crashed);
+            restart(&mut world, crashed);
+            assert_served_without(&mut world, 2);
+        }
+    });
+}
+
+#[test]
+#[ignore = "needs minutes, or the few-slots feature"]
+fn two_crashed_voters_yield_to_the_one_that_kept_running() {
+    for_seeds("two_crashed_voters_yield_to_the_one_that_kept_running", SEEDS, |seed| {
+        let mut world = cluster(seed, 3, Never);
+        cut_power(&mut world, &[0, 1]);
+        restart(&mut world, &[0, 1]);
+        world.drain_clients();
+        world.settle(30 * SECOND);
+        world.audit();
+        assert_eq!(total(&world, |it| &it.slots_lost), 0);
+    });
+}
+
+#[test]
+#[ignore = "needs minutes, or the few-slots feature"]
+fn the_first_two_nodes_to_stop_serve_without_the_last() {
+    for_seeds("the_first_two_nodes_to_stop_serve_without_the_last", SEEDS, |seed| {
+        let mut world = cluster(seed, 3, Never);
+        (0..3).for_each(|host| stop(&mut world, host));
+        restart(&mut world, &[0, 1]);
+        assert_served_without(&mut world, 2);
+        assert_eq!(total(&world, |it| &it.slots_lost), 0);
+    });
+}
+
+#[test]
+#[ignore = "needs minutes, or the few-slots feature"]
+fn two_of_five_nodes_stop_without_a_client_error() {
+    for_seeds("two_of_five_nodes_stop_without_a_client_error", SEEDS, |seed| {
+        let mut world = cluster(seed, 5, EverySecond);
+        (3..5).for_each(|host| stop(&mut world, host));
+        world.drain_clients();
+        assert_no_errors(&world);
+        assert_served_without(&mut world, 4);
+    });
+}
+
+#[test]
+#[ignore = "needs minutes, or the few-slots feature"]
+fn an_empty_or_restored_directory_does_not_outvote_an_intact_one() {
+    for_seeds("an_empty_or_restored_directory_does_not_outvote_an_intact_one", SEEDS, |seed| {
+        for is_restored in [false, true] {
+            let mut world = cluster(seed, 3, Always);
+            stop(&mut world, 1);
+            let earlier = world.drive(1).disk.fork();
+            world.network.cuts.extend([(0, 2), (2, 0), (1, 2), (2, 1)]);
+            restart(&mut world, &[1]);
+            world.drain_clients();
+            world.run_until("two serve", RECOVERY_MAX, |world| world.is_served_without(2));
+            world.overwrite_all(0);
+            cut_power(&mut world, &[0, 1]);
+            world.network.cuts.clear();
+            world.drive(1).disk = if is_restored { earlier } else { Disk::default() };
+            if is_restored {
+                restore_from_copy(&mut world, 1);
+            }
+            restart(&mut world, &[1]);
+            world.run(60 * SECOND);
+            assert!(!world.is_served_without(0));
+            restart(&mut world, &[0]);
+            world.settle(60 * SECOND);
+            world.audit();
+            assert_eq!(total(&world, |it| &it.slots_lost), 0);
+        }
+    });
+}
+
+#[test]
+#[ignore = "needs minutes, or the few-slots feature"]
+fn writes_get_misconf_while_two_disks_are_full_and_deletions_commit() {
+    for_seeds("writes_get_misconf_while_two_disks_are_full_and_deletions_commit", SEEDS, |seed| {
+        let mut world = cluster(seed, 3, Always);
+        world.drain_clients();
+        for host in [1, 2] {
+            assert_eq!(on_each_key(&mut world, "SET", &"x".repeat(2000)), [""; 0]);
+            // Less than a rewrite needs, and more than the leader transfers do.
+            world.drive(host).disk.leave_free(Some(100_000 + 200 * usize::from(Slot::COUNT)));
+            world.run(5 * SECOND);
+        }
+        let errors = on_each_key(&mut world, "SET", "refused");
+        assert!(
+            errors.len() == KEYS && errors.iter().all(|it| it.starts_with("MISCONF")),
+            "{errors:?}"
+        );
+        assert_eq!(on_each_key(&mut world, "GET", ""), [""; 0]);
+        assert_eq!(on_each_key(&mut world, "DEL", ""), [""; 0]);
+        world.drive(1).disk.leave_free(None);
+        world.run(2 * SECOND);
+        assert_eq!(on_each_key(&mut world, "SET", "accepted"), [""; 0]);
+    });
+}
+
+#[test]
+#[ignore = "needs minutes, or the few-slots feature"]
+fn the_others_lead_and_commit_while_a_disk_is_stalled() {
+    for_seeds("the_others_lead_and_commit_while_a_disk_is_stalled", SEEDS, |seed| {
+        let mut world = cluster(seed, 3, EverySecond);
+        world.drive(0).stalled_until = world.time.now + 1000 * SECOND;
+        assert_served_without(&mut world, 0);
+    });
+}
+
+#[test]
+#[ignore = "needs minutes, or the few-slots feature"]
+fn one_of_two_nodes_accepts_writes_while_the_disk_of_the_other_is_full() {
+    for_seeds(
+        "one_of_two_nodes_accepts_writes_while_the_disk_of_the_other_is_full",
+        SEEDS,
+        |seed| {
+            let mut world = cluster(seed, 2, EverySecond);
+            world.drain_clients();
+            world.drive(1).disk.leave_free(Some(200 * usize::from(Slot::COUNT)));
+            world.run(10 * SECOND);
+            assert_eq!(on_each_key(&mut world, "SET", "accepted"), [""; 0]);
+        },
+    );
+}
+
+#[test]
+#[ignore = "needs minutes, or the few-slots feature"]
+fn two_intact_replicas_repair_a_damaged_one_after_an_outage() {
+    for_seeds("two_intact_replicas_repair_a_damaged_one_after_an_outage", SEEDS, |seed| {
+        // Copies of the directories recover by a poll instead of an election.
+        for are_copies in [false, true] {
+            let mut world = cluster(seed, 3, Always);
+            world.drain_clients();
+            on_each_key(&mut world, "SET", "intact");
+            world.run(SECOND);
+            let contents = |world: &mut World, host| -> Vec<u64> {
+                Slot::all().map(|slot| world.instance(host).contents_hash(slot)).collect()
+            };
+            let intact = contents(&mut world, 0);
+            cut_power(&mut world, &[0, 1, 2]);
+            (0..3).filter(|_| are_copies).for_each(|host| restore_from_copy(&mut world, host));
+            (world.drive(0).damaged_text, world.checkers.allow_damage) = (Some(&b"intact"[..]), true);
+            restart(&mut world, &[0, 1, 2]);
+            world.run(RECOVERY_MAX);
+            assert!(
+                (0..3).all(|host| contents(&mut world, host) == intact),
+                "copies: {are_copies}"
+            );
+            assert!(total(&world, |it| &it.comparisons.damaged) >= KEYS as u64 / 2);
+        }
+    });
+}
