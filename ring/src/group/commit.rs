@@ -97,6 +97,7 @@ impl Group {
             if self.serves() && !served {
                 self.on_caught_up();
                 out.push(Effect::Serves);
+                self.probe_waiting(&self.config.learners, out);
             }
         }
         self.apply_committed_config(out);

@@ -87,16 +87,21 @@ impl Group {
         grants: &dyn LeaseGrants,
         out: &mut Vec<Effect>,
     ) {
-        let last = self.last();
+        let (last, withheld_placeholder) = (self.last(), self.has_undurable_placeholder());
         let Some(disk) = self.disk.as_mut().filter(|_| point.era == self.era) else { return };
-        // The entries may have been discarded since.
-        let has_advanced = point.last > disk.durable && point.last <= last;
+        // Since the fsync began, the entries may have been dropped, and a snapshot installed.
+        let is_of_dropped_entries =
+            point.last > last || disk.durable == Version::ZERO && point.last < self.config_at;
+        let has_advanced = point.last > disk.durable && !is_of_dropped_entries;
         if has_advanced {
             disk.durable = point.last;
         }
         disk.durable_term = disk.durable_term.max(point.term);
         if disk.unsent_vote.take_if(|term| *term <= point.term) == Some(self.term) {
             self.send_vote_when_durable(out);
+        }
+        if withheld_placeholder {
+            self.probe_waiting(&self.config.voters, out);
         }
         match self.role {
             Role::Leader(_) => self.commit_majority_acked(out),
@@ -117,7 +122,9 @@ impl Group {
             }
             (Body::Close { .. }, _, Role::Leader(leader)) => DiskInfo::ElectedAt(leader.elected_at),
             (Body::Ack { member: true, .. }, Some(disk), _) => {
-                DiskInfo::Position { durable: disk.durable, applied_counts: self.applied_counts() }
+                // A replica that forgot the term could seem to catch up, with a deposed leader.
+                let applied_counts = self.applied_counts() && disk.durable_term >= self.term;
+                DiskInfo::Position { durable: disk.durable, applied_counts }
             }
             (Body::Vote { .. }, ..) if self.may_have_forgotten() => DiskInfo::MayHaveForgotten,
             (Body::Stand(_), Some(_), _) => DiskInfo::VotesSeparately,

@@ -39,8 +39,7 @@ pub(super) struct LeaderState {
     pub(super) previous_config: Option<Config>,
     /// The voter that a placeholder replaces, as long as it is sent no changes.
     pub(super) replaced_voter: Option<NodeId>,
-    /// The voter that the uncommitted config removes or demotes. It is sent no changes: if only it
-    /// held that config when this leader failed, it would neither campaign nor vote for the others.
+    /// The voter that the uncommitted config removes or demotes.
     pub(super) removed_voter: Option<NodeId>,
 }
 
@@ -213,7 +212,6 @@ impl Group {
                     progress.lane = Lane::Ordinary;
                 }
             }
-            Stage::Asked if leader_state.removed_voter == Some(from) => {}
             Stage::Asked => self.catch_up(from, last_version, out),
             Stage::Lacks | Stage::Snapshot { .. } => {}
         }
@@ -221,9 +219,32 @@ impl Group {
         self.commit_majority_acked(out);
     }
 
+    /// Whether this leader must not catch `node` up yet.
+    ///
+    /// A replica without a vote never campaigns, and votes for no candidate that is behind it. So it
+    /// must not get ahead while a voter may have a config in which it has a vote: the one before its
+    /// removal, or an uncommitted one of an earlier term.
+    pub(super) fn withholds_changes_from(&self, node: NodeId) -> bool {
+        matches!(&self.role, Role::Leader(it) if it.removed_voter == Some(node))
+            || self.committed.term < self.term && self.config.learners.contains(&node)
+            || self.has_undurable_placeholder()
+    }
+
+    /// Probes those of `nodes` that wait to catch up, and now may.
+    pub(super) fn probe_waiting(&self, nodes: &[NodeId], out: &mut Vec<Effect>) {
+        for progress in nodes.iter().filter_map(|node| self.progress(*node)) {
+            if progress.stage == Stage::Asked && !self.withholds_changes_from(progress.node) {
+                self.send_empty_append(progress.node, out);
+            }
+        }
+    }
+
     /// Sends a follower at version `last` the missing changes from the backlog and resumes
     /// replicating to it. If the backlog lacks them, marks it as needing a snapshot.
     fn catch_up(&mut self, node: NodeId, last: Version, out: &mut Vec<Effect>) {
+        if self.withholds_changes_from(node) {
+            return;
+        }
         let (current, committed) = (self.last, self.committed);
         let Role::Leader(leader_state) = &mut self.role else { return };
         let from_backlog = if last == current {

@@ -14,7 +14,7 @@ use std::ops::Range;
 use piccolo_schema::ids::{Era, NodeId, Term, Version};
 use piccolo_schema::slot_message::{Body, Config, SlotMessage};
 
-use super::progress::Progress;
+use super::progress::{Progress, Stage};
 use super::{Effect, Group, Lane, Role};
 
 /// The upper half of every placeholder. Node ids are random, so no node has it.
@@ -68,9 +68,18 @@ impl Group {
             leader_state.followers.retain(|progress| progress.node != node);
             leader_state.replaced_voter = Some(node);
         }
+        if let (Some(_), Role::Leader(leader_state)) = (self.disk, &mut self.role) {
+            leader_state.followers.iter_mut().for_each(|progress| progress.stage = Stage::Asked);
+        }
         replace_voter(&mut self.config, node, placeholder_for(node));
         self.replicate_config(out);
         self.vote_reservation = VoteReservation::Proposed;
+    }
+
+    /// Whether a crash could make this replica forget the placeholder that it has proposed. No
+    /// follower may get that config yet, since it would take the two of them for a majority.
+    pub(super) fn has_undurable_placeholder(&self) -> bool {
+        self.vote_reservation == VoteReservation::Proposed && self.durable() < self.config_at
     }
 
     /// If the remaining follower is silent, a leader makes the replaced voter a follower again and
@@ -96,7 +105,9 @@ impl Group {
         let Some(placeholder) = self.placeholder() else { return false };
         let is_committed = self.config_committed();
         // A follower that holds the placeholder forms a majority of three with the sender.
-        let is_on_majority = is_committed || self.vote_reservation != VoteReservation::Proposed;
+        let is_on_majority = is_committed
+            || self.vote_reservation != VoteReservation::Proposed
+                && self.durable() >= self.config_at;
         if !is_on_majority || !self.has_vote() || self.config.has_voter(successor) {
             return false;
         }

@@ -16,7 +16,8 @@ impl Group {
             Role::Leader(leader_state) => &leader_state.followers[..],
             Role::Follower { .. } | Role::Candidate(_) => &[],
         };
-        followers.iter().filter(|p| p.stage == Stage::Lacks).map(|p| p.node)
+        let lacking = followers.iter().filter(|p| p.stage == Stage::Lacks).map(|p| p.node);
+        lacking.filter(|node| !self.withholds_changes_from(*node))
     }
 
     /// Whether this leader of replicas with disks cannot commit before a voter gets a snapshot.

@@ -7,6 +7,7 @@ mod world;
 use std::collections::VecDeque;
 
 use piccolo_schema::ids::{Era, NodeId, Slot, Term, Version};
+use piccolo_schema::slot_message::DiskInfo;
 use piccolo_schema::slot_message::{Body, Changes, SlotMessage};
 use rand::RngExt;
 use world::{NODES, ORIGIN, RING, World, always_reachable, id};
@@ -282,7 +283,12 @@ fn a_follower_that_reports_its_old_position_after_a_snapshot_is_not_synced() {
     leader.send_snapshot_chunk(follower, Vec::new().into(), None, out);
     for (last_version, is_synced) in [(old, false), (leader.last(), true)] {
         let config_version = leader.config().version;
-        let position = progress::FollowerPosition { last_version, lease_epoch: 0, config_version };
+        let position = progress::FollowerPosition {
+            last_version,
+            lease_epoch: 0,
+            config_version,
+            disk: DiskInfo::None,
+        };
         leader.receive_ack(follower, Some(position), out);
         assert_eq!(leader.is_synced(follower), is_synced);
     }
