@@ -159,6 +159,27 @@ fn a_transaction_commits_if_its_intent_takes_longer_than_locks_and_requests_last
 }
 
 #[test]
+fn a_transaction_waits_for_the_fsync_of_a_follower_and_a_plain_write_does_not() {
+    let mut cluster = cluster();
+    let disk = DiskSettings { path: "d".into(), sync: SyncPolicy::EverySecond };
+    cluster.shard(B).enable_wal(&disk, ClusterId(7), 64 << 20);
+    cluster.shard(B).slots.feed.disk.as_mut().unwrap().replay = None;
+    let fsync = |cluster: &mut Cluster| {
+        while let Some(block) = cluster.shard(B).take_block(false) {
+            cluster.shard(B).on_disk_status(DiskStatus::synced_through(&block));
+            cluster.run();
+        }
+    };
+    call_at(&mut cluster, A, "INCR k");
+    fsync(&mut cluster);
+    assert_eq!(call_at(&mut cluster, A, "INCR k"), ":2");
+    let client = begin_increments(&mut cluster, C, "b", ROUNDS);
+    assert_eq!(read(&mut cluster, client), "");
+    fsync(&mut cluster);
+    assert_eq!(read(&mut cluster, client), "*2 :3 :1");
+}
+
+#[test]
 fn a_late_copy_of_a_step_does_not_let_an_aborted_attempt_commit() {
     let mut cluster = cluster();
     cluster.pause(requests(B, C));

@@ -1,6 +1,7 @@
 //! A follower writes a slot that is larger than its WAL buffer, to a disk of a given speed.
 
 mod diffs;
+mod votes;
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -18,7 +19,7 @@ use piccolo_schema::time::Now;
 use piccolo_store::record::{Patch, Record, Rename};
 use piccolo_store::{Entry, KeyHasher};
 use piccolo_wal::message::DiskFault;
-use piccolo_wal::replay::Replay;
+use piccolo_wal::replay::{Replay, ReplayedSlot};
 use piccolo_wal::simulated::Disk;
 use piccolo_wal::{Block, Directory, DiskSettings, SyncPolicy, WalLoader, Writer};
 
@@ -223,12 +224,16 @@ impl Follower {
 
     /// The digest of the slot that a restart would replay now.
     fn on_disk(&self) -> u64 {
+        self.replayed().table.expect("a complete checkpoint").digest(&HASHER)
+    }
+
+    fn replayed(&self) -> ReplayedSlot {
         let mut opening = WalLoader::new(self.disk.fork(), "a").unwrap();
         let mut replay = Replay::new(HASHER, |own| own == slot());
         while let Some(items) = opening.next_batch().unwrap() {
             replay.apply_batch(&items).unwrap();
         }
-        replay.take(slot()).table.expect("a complete checkpoint").digest(&HASHER)
+        replay.take(slot())
     }
 
     fn lead(&mut self) {

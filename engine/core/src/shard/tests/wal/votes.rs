@@ -1,0 +1,66 @@
+//! What a durable voter finds in its WAL after a crash.
+
+use piccolo_wal::StoredVotes;
+use piccolo_wal::backup::Backup;
+
+use super::*;
+
+impl Follower {
+    fn store_votes(&mut self) {
+        self.shard.slots.feed.disk.as_mut().unwrap().wal.store_votes(Slot::all());
+        self.settle();
+    }
+}
+
+/// Whether the next instance on this disk has the votes of `ME`.
+fn resumes(disk: &Disk) -> bool {
+    let opening = WalLoader::new(disk.fork(), "a").unwrap();
+    let inherits = opening.resuming_instance_id(NodeId(77)).directory() == ME.directory();
+    assert_eq!(inherits, opening.stored_votes() != StoredVotes::None);
+    inherits
+}
+
+#[test]
+fn only_a_directory_with_stored_votes_passes_them_on_and_no_copy_does() {
+    let mut follower = Follower::new(SyncPolicy::EverySecond);
+    assert!(!resumes(&follower.disk) && follower.formats() == [3; 2]);
+    follower.store_votes();
+    assert!(resumes(&follower.disk) && follower.formats() == [7; 2]);
+    let (mut disk, mut copy) = (follower.disk.fork(), Disk::default());
+    Backup::verify(&mut disk).unwrap().copy(&mut disk, &mut copy).unwrap();
+    assert!(!resumes(&copy));
+}
+
+#[test]
+fn a_config_is_replayed_only_with_the_entries_before_it() {
+    let mut follower = Follower::new(SyncPolicy::EverySecond);
+    follower.store_votes();
+    follower.install(KEYS);
+    let (prev, version) = (follower.last, follower.last.next());
+    let config = Config { version: 2, voters: vec![LEADER, ME], learners: vec![NodeId(3)] };
+    let changes =
+        Changes::from_iter([Change { version, kind: ChangeKind::Config(config.clone()) }]);
+    follower.deliver(Body::Append { prev, committed: prev, changes });
+    (0..3).for_each(|_| follower.tick());
+    let amid_checkpoint = follower.replayed();
+    assert!(amid_checkpoint.position.last < prev && amid_checkpoint.config.unwrap().version == 1);
+    follower.settle();
+    let replayed = follower.replayed();
+    assert_eq!((replayed.position.last, replayed.config), (version, Some(config)));
+}
+
+#[test]
+fn the_term_of_a_dropped_slot_survives_a_rewrite() {
+    let mut follower = Follower::new(SyncPolicy::EverySecond);
+    follower.store_votes();
+    follower.deliver(Body::Dismiss(2));
+    follower.settle();
+    assert_eq!(follower.replayed().config, None);
+    follower.shard.slots.drop_inactive_replica(slot());
+    follower.data_bytes = Some(0);
+    follower.writer.request_rewrite(1);
+    (0..40).for_each(|_| follower.tick());
+    let replayed = follower.replayed();
+    assert!(follower.writer.finished_rewrites() > 0 && replayed.table.is_none());
+    assert_eq!(replayed.era_and_term, (Era::FIRST, TERM));
+}
