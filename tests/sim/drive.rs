@@ -158,6 +158,7 @@ impl World {
         if wal.writer.is_syncing() {
             wal.at = now + pause;
         }
+        instance.shared[0].wal_writer.free_bytes.set(wal.writer.stats.free_bytes);
         if wal.writer.stores_votes() {
             instance.node.on_votes_stored(clock.moment);
         }

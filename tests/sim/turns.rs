@@ -139,7 +139,8 @@ impl World {
                 }
                 Action::Warn(text) => {
                     // Shards compare checksums after each diff and in the scrub.
-                    let is_mismatch = text.starts_with("the replica of slot");
+                    let is_mismatch =
+                        text.starts_with("the replica of slot") && !self.checkers.allow_damage;
                     assert!(!is_mismatch, "host {}: {text}\n{}", id.host, self.describe());
                     self.warn(id.host, text);
                 }

@@ -162,8 +162,11 @@ impl Maintenance {
         env: &mut ShardEnv,
         liveness_changes: &LivenessChanges,
     ) {
-        self.elections.tick();
-        self.elections.replan_after_restart(slots, env);
+        if slots.stores_votes() {
+            self.elections.tick_as_durable_voter(slots, env);
+        } else {
+            self.elections.tick();
+        }
         check_member_disks(slots, env);
         self.defrag.start_if_fragmented(&env.context);
         for node in &liveness_changes.no_longer_silent {
@@ -282,11 +285,6 @@ fn check_member_disks(slots: &mut Slots, env: &mut ShardEnv) {
     let Context { disks, shared, index, .. } = &mut env.context;
     if disks.update(&shared[usize::from(*index)].member_disks) {
         slots.mark_all_for_check(env);
-        if env.context.disks.has_fault {
-            for slot_index in 0..slots.local_slots.len() {
-                elections::remove_silent_voters_from_quorum(slots, env, slot_index);
-            }
-        }
     }
     slots.store_votes_if_allowed(&env.context);
 }

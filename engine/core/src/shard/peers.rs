@@ -17,7 +17,7 @@ use std::collections::{BTreeSet, VecDeque};
 
 use piccolo_ring::group::Lane;
 use piccolo_schema::features::{COMPARISONS, DURABLE_VOTERS};
-use piccolo_schema::ids::NodeId;
+use piccolo_schema::ids::{NodeId, Slot};
 use piccolo_schema::link::{Batch, Fetch};
 use piccolo_schema::slot_message::{DiskInfo, Route, SlotMessage};
 use piccolo_schema::time::Moment;
@@ -201,6 +201,13 @@ impl Peers {
                     .is_some_and(|bytes| bytes > CONGESTED_BYTES)
         };
         self.ids().filter(congested).collect()
+    }
+
+    /// Whether the ordinary link to a node that is not silent has a backlog of two bytes per slot.
+    pub(crate) fn has_queued_messages(&self) -> bool {
+        let queued = |node| self.queued_bytes(node, Lane::Ordinary);
+        let mut live = self.ids().filter(|node| !self.liveness.is_silent(*node));
+        live.any(|node| queued(node) > Some(2 * usize::from(Slot::COUNT)))
     }
 
     /// Whether the bulk link to a node is open and accepts more. Nothing is sent to a silent node.

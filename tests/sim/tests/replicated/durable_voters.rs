@@ -222,7 +222,7 @@ fn one_of_two_nodes_accepts_writes_while_the_disk_of_the_other_is_full() {
         |seed| {
             let mut world = cluster(seed, 2, EverySecond);
             world.drain_clients();
-            world.drive(1).disk.leave_free(Some(200 * usize::from(Slot::COUNT)));
+            world.drive(1).disk.leave_free(Some(400 * usize::from(Slot::COUNT)));
             world.run(10 * SECOND);
             assert_eq!(on_each_key(&mut world, "SET", "accepted"), [""; 0]);
         },
@@ -245,7 +245,8 @@ fn two_intact_replicas_repair_a_damaged_one_after_an_outage() {
             let intact = contents(&mut world, 0);
             cut_power(&mut world, &[0, 1, 2]);
             (0..3).filter(|_| are_copies).for_each(|host| restore_from_copy(&mut world, host));
-            (world.drive(0).damaged_text, world.checkers.allow_damage) = (Some(&b"intact"[..]), true);
+            (world.drive(0).damaged_text, world.checkers.allow_damage) =
+                (Some(&b"intact"[..]), true);
             restart(&mut world, &[0, 1, 2]);
             world.run(RECOVERY_MAX);
             assert!(

@@ -45,6 +45,9 @@ const CONGESTION_WAIT_MAX: Duration = Duration::from_secs(1);
 /// How long voters that have crashed wait for an unreachable voter, which may have later writes.
 const UNREACHABLE_VOTER_WAIT: Duration = Duration::from_secs(3);
 
+/// After an outage, the clock advances by at least one in this many ticks.
+const OUTAGE_CLOCK_DIVISOR: u32 = 16;
+
 /// How long they wait if all voters are reachable, so that the one with the latest writes can win.
 const REACHABLE_VOTER_WAIT: Duration = Duration::from_secs(15);
 
@@ -57,7 +60,7 @@ struct Plan {
     tries: u32,
     /// The votes that these have received, without pre-votes.
     votes: u32,
-    /// Since when, in real time, the campaigns have [awaited more voters](Group::awaits_more_voters).
+    /// Since when the campaigns have [awaited more voters](Group::awaits_more_voters).
     awaits_voters_since: Option<Moment>,
     /// A campaign has continued without those voters.
     is_loss_reported: bool,
@@ -76,8 +79,12 @@ pub(super) struct Elections {
     /// Counts the ticks without a vote for a retry. A late tick counts no more than another.
     clock: Moment,
     has_vote_for_retry: bool,
-    /// The peers with which resumed replicas could hold an election at the last tick, plus one.
-    electorate: usize,
+    /// A vote or pre-vote was sent or received since the last tick.
+    has_vote: bool,
+    /// The number of reachable peers at the last tick, and when it last grew.
+    reachable_peers: (usize, Moment),
+    /// The campaigns are to be planned again once this node may vote.
+    has_new_peer: bool,
     /// Some campaigns may be due.
     pub(super) has_more_work: bool,
 }
@@ -91,24 +98,33 @@ impl Elections {
         self.has_more_work = true;
     }
 
-    /// Plans all campaigns of a durable voter again, without backoff, when they have a new chance:
-    /// the grants of its earlier instance have expired, or one more peer is reachable.
-    pub(super) fn replan_after_restart(&mut self, slots: &Slots, env: &ShardEnv) {
-        if !slots.stores_votes() || env.context.now.moment < env.context.earlier_grants_end {
-            return;
+    /// The tick of a durable voter. After an outage all slots elect at once, so any election in
+    /// progress slows the clock. A peer that returns gives all campaigns a new start.
+    pub(super) fn tick_as_durable_voter(&mut self, slots: &Slots, env: &ShardEnv) {
+        let now = env.context.now.moment;
+        let is_busy = std::mem::take(&mut self.has_vote) || env.peers.has_queued_messages();
+        if is_busy && env.context.own_shared_counters().slots_unrouted.get() > 0 {
+            (self.clock, self.has_more_work) =
+                (self.clock + TICK_INTERVAL / OUTAGE_CLOCK_DIVISOR, true);
+        } else {
+            self.tick();
         }
-        let electorate = 1 + env.peers.ids().filter(|node| env.peers.can_send_to(*node)).count();
-        if electorate > std::mem::replace(&mut self.electorate, electorate) {
+        let reachable = env.peers.ids().filter(|node| env.peers.can_send_to(*node)).count();
+        if reachable > std::mem::replace(&mut self.reachable_peers.0, reachable) {
+            (self.reachable_peers.1, self.has_new_peer) = (now, true);
+        }
+        if now >= env.context.earlier_grants_end && std::mem::take(&mut self.has_new_peer) {
             for (slot, plan) in &mut self.planned_campaigns {
-                let rank = slots.group(*slot).map_or(0, |group| campaign_rank(env, group));
-                let at = self.clock + CAMPAIGN_DELAY_PER_RANK * (1 + rank);
-                *plan = Plan { at, tries: plan.tries.min(1), votes: 0, ..*plan };
+                let Some(group) = slots.group(*slot).filter(|it| !it.is_leader()) else { continue };
+                let at = self.clock + CAMPAIGN_DELAY_PER_RANK * campaign_rank(env, group);
+                *plan = Plan { at, tries: 0, votes: 0, ..*plan };
             }
         }
     }
 
     /// Records a vote or pre-vote for the local replica.
     pub(super) fn on_vote(&mut self, slot: Slot, is_pre_vote: bool) {
+        self.has_vote = true;
         if let Some(plan) = self.planned_campaigns.get_mut(&slot) {
             plan.votes += u32::from(!is_pre_vote);
             // First campaigns are no sign of overload, and must not delay those of the next rank.
@@ -145,13 +161,43 @@ impl Elections {
             slots.publications.may_lack_events |=
                 has_won && env.context.settings.event_classes.publishes();
             if lacks_leader(env, group) {
-                let plan = campaign(slots, env, slot, plan);
-                // Answers may be delayed by the vote requests of all other slots.
-                let pause = (ELECTION_TIMEOUT + jitter(&env.context, slot)) * plan.backoff_factor();
-                self.planned_campaigns
-                    .insert(slot, Plan { at: now + pause, tries: plan.tries + 1, ..plan });
+                let next = self.campaign(slots, env, slot, plan);
+                self.planned_campaigns.insert(slot, next);
             }
         }
+    }
+
+    /// Starts a campaign, or continues one that has waited long enough for more voters. Returns the
+    /// plan for the next.
+    fn campaign(&self, slots: &mut Slots, env: &mut ShardEnv, slot: Slot, mut plan: Plan) -> Plan {
+        let (slot_index, mut has_waited) = (slots.slot_index(slot), false);
+        if let Some(group) = slots.group(slot).filter(|group| group.awaits_more_voters()) {
+            let since = *plan.awaits_voters_since.get_or_insert(self.clock);
+            has_waited = self.clock.since(since) >= REACHABLE_VOTER_WAIT;
+            if !has_waited && !group.config().voters.iter().all(|voter| is_reachable(env, *voter)) {
+                // Both ends of a link see it open together, so their ranks keep them apart.
+                let wait = UNREACHABLE_VOTER_WAIT + ELECTION_TIMEOUT * campaign_rank(env, group);
+                let left = (self.reachable_peers.1 + wait).since(env.context.now.moment);
+                if !left.is_zero() {
+                    return Plan { at: self.clock + left.min(CAMPAIGN_DELAY_PER_RANK), ..plan };
+                }
+                has_waited = true;
+            }
+            // The campaign got its answers in time, so it is no reason to back off.
+            plan.tries = 0;
+        }
+        if has_waited {
+            if !std::mem::replace(&mut plan.is_loss_reported, true) {
+                slots.pending_checks.events.push((slot, ReplicaEvent::ElectionWithoutVoter));
+            }
+            slots.with_group_then_run_effects(env, slot_index, Group::campaign_without_more_voters);
+        } else if slots.own_disk_fault().is_none_or(|fault| fault == DiskFault::Full) {
+            slots.transfer_vote_to_successor(env, slot_index);
+            slots.with_group_then_run_effects(env, slot_index, Group::campaign);
+        }
+        // Answers may be delayed by the vote requests of all other slots.
+        let pause = (ELECTION_TIMEOUT + jitter(&env.context, slot)) * plan.backoff_factor();
+        Plan { at: self.clock + pause, tries: plan.tries + 1, ..plan }
     }
 
     /// Handles a silent node in one slot. A leader aborts its snapshot to that node and tries to
@@ -199,6 +245,7 @@ impl Elections {
     /// Otherwise both would campaign and split the votes if the network delay exceeds the delay
     /// between their ranks.
     pub(super) fn postpone_campaign(&mut self, context: &Context, slot: Slot) {
+        self.has_vote = true;
         let at = self.clock + ELECTION_TIMEOUT + jitter(context, slot);
         if let Some(plan) = self.planned_campaigns.get_mut(&slot) {
             plan.at = at.max(plan.at);
@@ -212,30 +259,8 @@ impl Elections {
     }
 }
 
-/// Starts the next campaign in a slot, or continues one that has waited long enough for more
-/// voters. A node that could not store its own vote leaves the election to the others.
-fn campaign(slots: &mut Slots, env: &mut ShardEnv, slot: Slot, mut plan: Plan) -> Plan {
-    let (slot_index, now) = (slots.slot_index(slot), env.context.now.moment);
-    if slots.own_disk_fault().is_some_and(|fault| fault != DiskFault::Full) {
-        return plan;
-    }
-    if let Some(group) = slots.group(slot).filter(|group| group.awaits_more_voters()) {
-        let is_here = |it: &NodeId| *it == env.context.me || env.peers.can_send_to(*it);
-        let reaches_all = group.config().voters.iter().all(is_here);
-        let wait = if reaches_all { REACHABLE_VOTER_WAIT } else { UNREACHABLE_VOTER_WAIT };
-        if now >= *plan.awaits_voters_since.get_or_insert(now) + wait {
-            if !std::mem::replace(&mut plan.is_loss_reported, true) {
-                slots.pending_checks.events.push((slot, ReplicaEvent::ElectionWithoutVoter));
-            }
-            slots.with_group_then_run_effects(env, slot_index, Group::campaign_without_more_voters);
-            return plan;
-        }
-        // The campaign got its answers in time, so it is no reason to back off.
-        plan.tries = 0;
-    }
-    slots.transfer_vote_to_successor(env, slot_index);
-    slots.with_group_then_run_effects(env, slot_index, Group::campaign);
-    plan
+fn is_reachable(env: &ShardEnv, voter: NodeId) -> bool {
+    voter == env.context.me || env.peers.can_send_to(voter)
 }
 
 /// The other voters whose disk has a fault, unless this node's has one too.
@@ -302,6 +327,12 @@ fn lacks_leader(env: &ShardEnv, group: &Group) -> bool {
 fn campaign_rank(env: &ShardEnv, group: &Group) -> u32 {
     let owners = env.context.target.placement.owners(group.slot());
     let voters = &group.config().voters;
+    if owners.is_empty() {
+        // After an outage, each node is first in its share of the slots.
+        let reachable = || voters.iter().filter(|voter| is_reachable(env, **voter));
+        let position = reachable().position(|voter| *voter == env.context.me).unwrap_or(0);
+        return ((position + group.slot().index()) % reachable().count().max(1)) as u32;
+    }
     let others = voters.iter().filter(|voter| !owners.contains(voter));
     let order = owners.iter().filter(|owner| voters.contains(owner)).chain(others);
     let mut live = order.filter(|node| !env.peers.liveness.is_silent(**node));

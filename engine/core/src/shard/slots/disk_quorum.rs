@@ -11,7 +11,17 @@ use super::Slots;
 use super::wal::refuses_command;
 use crate::shard::env::ShardEnv;
 
+/// The free space with which a full disk can log a vote and a new term in every slot.
+const ELECTIONS_BYTES: u64 = 256 * Slot::COUNT as u64;
+
 impl Slots {
+    /// Whether enough disks can store their votes to elect another leader of a slot.
+    pub(crate) fn can_elect_leader(&self, env: &ShardEnv, slot: Slot) -> bool {
+        let has_space = env.context.shared[0].wal_writer.free_bytes.get() >= ELECTIONS_BYTES;
+        self.own_disk_fault().is_none_or(|fault| fault == DiskFault::Full && has_space)
+            || self.group(slot).is_some_and(|group| !needs_own_disk(env, group))
+    }
+
     /// The fault of this node's disk, or of too many followers' disks, that refuses writes.
     pub(super) fn disk_fault(&self, env: &ShardEnv, slot: Slot) -> Option<DiskFault> {
         self.own_disk_fault().or_else(|| fault_of_followers(env, self.group(slot)?))
@@ -47,6 +57,13 @@ impl Slots {
 /// Whether the other voters cannot make a change durable on a majority without this node.
 pub(super) fn needs_own_disk(env: &ShardEnv, group: &Group) -> bool {
     working_disks_of_others(env, group) < group.config().majority()
+}
+
+/// Whether a leader of two voters has yet to demote the other, whose disk has a fault.
+pub(super) fn must_demote_follower(env: &ShardEnv, group: &Group) -> bool {
+    env.context.disks.has_fault
+        && group.config().voters.len() == 2
+        && fault_of_followers(env, group).is_some()
 }
 
 /// The fault of a follower's disk, if the working disks are no majority even with the leader's.

@@ -12,6 +12,7 @@ use piccolo_schema::time::Moment;
 use piccolo_store::slot_set::SlotSet;
 
 use super::Slots;
+use super::disk_quorum::must_demote_follower;
 use super::durable_voter::{keeps_vote, substitutes_needed};
 use super::pending_checks::ReplicaEvent;
 use super::successor::needs_successor;
@@ -211,7 +212,9 @@ impl Slots {
                 && !self.is_behind_route(group)
                 && env.context.target.placement.owners(slot).contains(&env.context.me)
         };
-        let leads = || group.is_leader() && !needs_successor(env, group);
+        let leads = || {
+            group.is_leader() && !needs_successor(env, group) && !must_demote_follower(env, group)
+        };
         group.is_alone() || group.is_quiet() && (leads() || follows())
     }
 

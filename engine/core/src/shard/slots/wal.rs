@@ -352,7 +352,9 @@ impl Slots {
         let is_incomplete =
             |it: &LocalSlot| it.group.as_ref().is_some_and(|it| it.may_have_forgotten());
         if disk.replayed_votes == StoredVotes::AfterCrash
-            && (disk.replay.is_some() || self.local_slots.iter().any(is_incomplete))
+            && (disk.replay.is_some()
+                || disk.wal.has_unlogged_slots()
+                || self.local_slots.iter().any(is_incomplete))
         {
             disk.wal.log_incomplete_replicas();
         }

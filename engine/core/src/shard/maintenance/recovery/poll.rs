@@ -40,7 +40,8 @@ const PARTS_PER_SCAN: usize = 16;
 /// The delay before polling for a slot that has had a leader, so that an election can come first.
 const POLL_DELAY: Duration = Duration::from_secs(1);
 
-/// That delay while the last known leader is reachable, and so most likely still leads.
+/// That delay while the last known leader is reachable, and so most likely still leads. Also that
+/// of a durable voter after its start, whose slots most likely elect a leader.
 const POLL_DELAY_WITH_REACHABLE_LEADER: Duration = Duration::from_secs(4);
 
 /// The recovery polls of a shard.
@@ -163,6 +164,7 @@ impl RecoveryPolls {
         let (now, replica_state) = (env.context.now.moment, replica_state(slots, slot));
         let delay = match slots.routes.get(slot).leader {
             leader if self.reachable.contains(&leader) => POLL_DELAY_WITH_REACHABLE_LEADER,
+            NodeId::NONE if slots.stores_votes() => POLL_DELAY_WITH_REACHABLE_LEADER,
             NodeId::NONE => Duration::ZERO,
             _ => POLL_DELAY,
         };
