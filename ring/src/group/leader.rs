@@ -221,9 +221,9 @@ impl Group {
 
     /// Whether this leader must not catch `node` up yet.
     ///
-    /// A replica without a vote never campaigns, and votes for no candidate that is behind it. So it
-    /// must not get ahead while a voter may have a config in which it has a vote: the one before its
-    /// removal, or an uncommitted one of an earlier term.
+    /// A replica without a vote never campaigns, and votes for no candidate that is behind it. So
+    /// it must not get ahead while a voter may have a config in which it has a vote: the one before
+    /// its removal, or an uncommitted one of an earlier term.
     pub(super) fn withholds_changes_from(&self, node: NodeId) -> bool {
         matches!(&self.role, Role::Leader(it) if it.removed_voter == Some(node))
             || self.committed.term < self.term && self.config.learners.contains(&node)

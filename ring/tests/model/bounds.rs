@@ -1,15 +1,24 @@
 //! The initial state of a model and the bounds of its state space.
 
+use piccolo_ring::group::DiskMode;
 use piccolo_schema::ids::NodeId;
 
 use crate::budget::Budget;
 use crate::diff::Diff;
-use crate::replica::{Event, Interner};
+use crate::disk::{CallerRule, Disk};
+use crate::replica::{Event, Interner, Replica};
+use crate::script::Script;
 use crate::world::{Action, SLOTS, World};
-use crate::{IDS, node_of};
+use crate::{IDS, NODES, node_of};
 
 /// The first three nodes.
 pub(crate) const THREE: &[NodeId] = IDS.first_chunk::<3>().unwrap();
+
+/// The first four nodes.
+pub(crate) const FOUR: &[NodeId] = IDS.first_chunk::<4>().unwrap();
+
+/// The budget of a script. It also numbers the snapshots, whose ids must not repeat.
+const SCRIPT_BUDGET: Budget = Budget::each(200);
 
 /// Rounds after which a slot has every replica that it should have.
 const ROUNDS: u8 = 40;
@@ -42,14 +51,30 @@ pub(crate) struct Bounds {
     pub(crate) has_diffs: bool,
     /// Whether no write may be acknowledged by one replica.
     pub(crate) needs_two_voters: bool,
+    /// The fsync policy of each node that has a disk. Models with disks have one slot.
+    pub(crate) disks: [Option<DiskMode>; NODES],
+    /// The nodes that may restart from their disk, or whose disk may stall.
+    pub(crate) may_restart: &'static [NodeId],
+    pub(crate) broken_rule: Option<CallerRule>,
+    /// What happens before the search begins, outside the budget.
+    pub(crate) script: fn(&mut Script<'_>),
     pub(crate) budget: Budget,
 }
 
 impl Bounds {
-    /// The world in which the first node leads every slot, and all others are up to date.
+    pub(crate) fn has_disks(&self) -> bool {
+        self.disks.iter().any(Option::is_some)
+    }
+
+    /// The world after the script. Before it, the first node leads every slot, and all others are
+    /// up to date.
     pub(crate) fn initial_state(&self, interner: &Interner) -> World {
         let nodes = self.members.iter().chain(self.desired).map(|id| node_of(*id) + 1).max();
         let mut world = World::new(interner, self.slots, nodes.unwrap());
+        for (replica, policy) in world.slots[0].replicas.iter_mut().zip(self.disks) {
+            let disk = policy.map(|policy| Disk::new(policy, self.broken_rule));
+            *replica = interner.intern(Replica { disk, ..(**replica).clone() });
+        }
         run_until_stable(&mut world, interner, Some(self.voters));
         if self.members != self.voters {
             // One step adds the learner. The next step would promote it.
@@ -57,12 +82,16 @@ impl Bounds {
             run_until_stable(&mut world, interner, None);
         }
         apply_at_leaders(&mut world, interner, Event::Write(INITIAL_WRITE));
+        apply_at_leaders(&mut world, interner, Event::RequestFsyncs);
         run_until_stable(&mut world, interner, None);
         if self.has_diffs {
             enable_diffs(&mut world, interner);
         }
-        world.set_budget(self.budget, self.needs_two_voters);
-        world
+        world.set_budget(SCRIPT_BUDGET, self.needs_two_voters);
+        let mut script = Script { world, interner };
+        (self.script)(&mut script);
+        script.world.budget = self.budget;
+        script.world
     }
 }
 
@@ -97,9 +126,9 @@ fn run_until_stable(world: &mut World, interner: &Interner, desired: Option<&'st
         {
             apply_at_leaders(world, interner, event);
         }
-        while !world.net.is_empty() {
-            *world = world.after(interner, Action::Deliver { at: 0, expired: false }).unwrap();
-        }
+        let mut script = Script { world: world.clone(), interner };
+        script.deliver_and_fsync(&IDS);
+        *world = script.world;
     }
     assert_eq!(world.violation, None);
 }

@@ -14,8 +14,14 @@ pub(crate) struct Budget {
     /// Probes that a leader repeats because a lease epoch changed.
     pub(crate) probes: u8,
     /// Nodes whose links all reconnect, and that keep their state.
+    pub(crate) reconnects: u8,
+    /// Nodes that stop or crash, and resume from their disk.
     pub(crate) restarts: u8,
-    /// Nodes that crash and lose their state.
+    /// Disks that stall.
+    pub(crate) stalls: u8,
+    /// Leaders that request fsyncs of their last change.
+    pub(crate) fsync_requests: u8,
+    /// Nodes that crash and lose their state, including any disk.
     pub(crate) crashes: u8,
     /// Config changes and leader transfers.
     pub(crate) steps: u8,
@@ -34,31 +40,38 @@ pub(crate) struct Budget {
 }
 
 impl Budget {
-    pub(crate) const NONE: Self = Self {
-        writes: 0,
-        campaigns: 0,
-        ticks: 0,
-        probes: 0,
-        restarts: 0,
-        crashes: 0,
-        steps: 0,
-        silent_voters: 0,
-        snapshots: 0,
-        discards: 0,
-        new_eras: 0,
-        reservations: 0,
-        successions: 0,
-    };
+    pub(crate) const NONE: Self = Self::each(0);
 
     /// The budget for setting up the initial state.
-    pub(crate) const UNLIMITED: Self =
-        Self { writes: u8::MAX, ticks: u8::MAX, steps: u8::MAX, snapshots: u8::MAX, ..Self::NONE };
+    pub(crate) const UNLIMITED: Self = Self::each(u8::MAX);
+
+    /// Every kind of event may happen `count` times.
+    pub(crate) const fn each(count: u8) -> Self {
+        Self {
+            writes: count,
+            campaigns: count,
+            ticks: count,
+            probes: count,
+            reconnects: count,
+            restarts: count,
+            stalls: count,
+            fsync_requests: count,
+            crashes: count,
+            steps: count,
+            silent_voters: count,
+            snapshots: count,
+            discards: count,
+            new_eras: count,
+            reservations: count,
+            successions: count,
+        }
+    }
 
     /// Whether every budgeted event that changes data or membership has happened.
     pub(crate) fn is_spent(self) -> bool {
         [self.writes, self.crashes, self.steps, self.silent_voters, self.discards, self.new_eras]
             == [0; 6]
-            && [self.reservations, self.successions] == [0; 2]
+            && [self.reservations, self.successions, self.restarts, self.stalls] == [0; 4]
     }
 
     /// The counter that limits `event`, if any.
@@ -74,7 +87,14 @@ impl Budget {
             Event::Reserve { .. } => Some(&mut self.reservations),
             Event::PassVote => Some(&mut self.successions),
             Event::DiscardEntries => Some(&mut self.discards),
-            Event::Receive { .. }
+            Event::Restart(_) => Some(&mut self.restarts),
+            Event::Stall => Some(&mut self.stalls),
+            Event::RequestFsyncs => Some(&mut self.fsync_requests),
+            Event::Receive(_)
+            | Event::Fsync
+            | Event::RepairDisk
+            | Event::Rebind { .. }
+            | Event::CampaignWithoutMoreVoters
             | Event::Epoch { .. }
             | Event::SendChunk
             | Event::Reconnect(_) => None,

@@ -22,6 +22,8 @@ pub(crate) const FIRST_EPOCH: u8 = 1;
 /// The grants of one node, as its shards read and withdraw them during one step.
 pub(crate) struct ModelGrants {
     pub(crate) epochs: Cell<Epochs>,
+    /// The grants of the node's previous instance, until they have expired.
+    pub(crate) earlier: Cell<Option<Epochs>>,
     /// Every grant that is checked in this step has expired.
     pub(crate) expired: bool,
 }
@@ -42,5 +44,10 @@ impl LeaseGrants for ModelGrants {
             self.epochs.set(epochs);
         }
         self.epoch(node) > epoch
+    }
+
+    fn may_have_earlier_grants(&self) -> bool {
+        self.earlier.update(|earlier| earlier.filter(|_| !self.expired));
+        self.earlier.get().is_some()
     }
 }

@@ -8,35 +8,43 @@
 mod bounds;
 mod budget;
 mod diff;
+mod disk;
+mod durable_voters;
 mod grants;
 mod interned;
 mod invariants;
+mod liveness;
 mod replica;
+mod safety_rules;
+mod script;
+mod walks;
 mod world;
 
-use bounds::{Bounds, THREE};
+use bounds::{Bounds, FOUR, THREE};
 use budget::Budget;
 use piccolo_schema::ids::NodeId;
 use replica::{Interner, model_term};
-use stateright::{Checker, HasDiscoveries, Model, Property};
+use stateright::{Checker, CheckerBuilder, HasDiscoveries, Model, Property};
 use world::{Action, World};
 
 /// The maximum number of nodes in a model. They are numbered from 0.
-const NODES: usize = 4;
+const NODES: usize = 5;
 type Node = u8;
 
-/// The highest term that a replica may reach. Models start in term 1.
-const TERMS_MAX: usize = 3;
+/// The first instance of each node.
+const IDS: [NodeId; NODES] = [id(0), id(1), id(2), id(3), id(4)];
 
-/// The ids differ in their top bits, which are the ones that get printed.
-const IDS: [NodeId; NODES] = [NodeId(1 << 96), NodeId(2 << 96), NodeId(3 << 96), NodeId(4 << 96)];
+const fn id(node: Node) -> NodeId {
+    instance_id(node, 0)
+}
 
-fn id(node: Node) -> NodeId {
-    IDS[usize::from(node)]
+/// Each node has its own directory id. The ids differ in the bits that get printed.
+const fn instance_id(node: Node, start_counter: u8) -> NodeId {
+    NodeId((node as u128 + 1) << 112 | (start_counter as u128) << 96)
 }
 
 fn node_of(id: NodeId) -> Node {
-    (id.0 >> 96) as Node - 1
+    (id.0 >> 112) as Node - 1
 }
 
 /// A model to check.
@@ -50,10 +58,17 @@ impl Model for SlotModel {
     type Action = Action;
 
     fn init_states(&self) -> Vec<World> {
-        vec![self.bounds.initial_state(&self.interner)]
+        let mut world = self.bounds.initial_state(&self.interner);
+        if self.bounds.has_disks() {
+            world.check_liveness(&self.interner);
+        }
+        vec![world]
     }
 
     fn actions(&self, world: &World, actions: &mut Vec<Action>) {
+        if world.violation.is_some() {
+            return;
+        }
         if world.net.len() > self.bounds.in_flight_max {
             actions.extend(world.losses());
         } else {
@@ -62,11 +77,16 @@ impl Model for SlotModel {
     }
 
     fn next_state(&self, world: &World, action: Action) -> Option<World> {
-        world.after(&self.interner, action)
+        let mut next = world.after(&self.interner, action)?;
+        if self.bounds.has_disks() && next.is_liveness_sample() {
+            next.check_liveness(&self.interner);
+        }
+        Some(next)
     }
 
     fn within_boundary(&self, world: &World) -> bool {
-        world.replicas().all(|(_, _, group)| model_term(group).0 <= self.bounds.term_max)
+        world.violation.is_some()
+            || world.replicas().all(|(_, _, group)| model_term(group).0 <= self.bounds.term_max)
     }
 
     fn properties(&self) -> Vec<Property<Self>> {
@@ -85,12 +105,19 @@ impl Model for SlotModel {
 
 const SAFETY_PROPERTY: &str = "nothing wrong ever happens";
 
-/// Checks every state of a model.
+fn checker_for(bounds: Bounds) -> CheckerBuilder<SlotModel> {
+    let model = SlotModel { bounds, interner: Interner::new(&bounds) };
+    model.checker().finish_when(HasDiscoveries::AnyFailures)
+}
+
+/// Checks every state of a model, and that it reaches its bounds.
 fn check_exhaustively(bounds: Bounds) {
-    let begin = || {
-        let model = SlotModel { bounds, interner: Interner::new(&bounds) };
-        model.checker().finish_when(HasDiscoveries::AnyFailures)
-    };
+    check_invariants(bounds).assert_properties();
+}
+
+/// Checks every state of a model.
+fn check_invariants(bounds: Bounds) -> impl Checker<SlotModel> {
+    let begin = || checker_for(bounds);
     // The budget makes every path finite, and depth-first search needs the least memory.
     let checker = begin().spawn_dfs().join();
     let (name, states) = (bounds.name, checker.unique_state_count());
@@ -107,7 +134,7 @@ fn check_exhaustively(bounds: Bounds) {
         checker.state_count(),
         checker.max_depth()
     );
-    checker.assert_properties();
+    checker
 }
 
 fn print_counterexample(path: Vec<(World, Option<Action>)>) {
@@ -134,6 +161,10 @@ const SETTLED: Bounds = Bounds {
     has_large_slots: false,
     has_diffs: false,
     needs_two_voters: false,
+    disks: [None; NODES],
+    may_restart: &IDS,
+    broken_rule: None,
+    script: |_| {},
     budget: Budget::NONE,
 };
 
@@ -224,9 +255,9 @@ fn departure() {
     let budget = Budget { campaigns: bound(1, 2), steps: 1, ..Budget::NONE };
     check_exhaustively(Bounds {
         name: "departure",
-        voters: &IDS,
-        members: &IDS,
-        desired: &IDS[1..],
+        voters: FOUR,
+        members: FOUR,
+        desired: &IDS[1..4],
         candidates: &IDS[1..3],
         term_max: 3,
         in_flight_max: 2,
@@ -241,9 +272,9 @@ fn removal() {
     let budget = Budget { writes: 1, steps: 1, campaigns: bound(0, 1), ..Budget::NONE };
     check_exhaustively(Bounds {
         name: "removal",
-        voters: &IDS,
-        members: &IDS,
-        candidates: &IDS[3..],
+        voters: FOUR,
+        members: FOUR,
+        candidates: &IDS[3..4],
         term_max: bound(1, 2),
         in_flight_max: 2,
         budget,
@@ -255,7 +286,7 @@ fn removal() {
 #[test]
 fn config_change() {
     let budget = Budget { writes: 1, campaigns: 1, steps: bound(1, 2), ..Budget::NONE };
-    let (members, desired) = (&IDS, &[IDS[0], IDS[1], IDS[3]]);
+    let (members, desired) = (FOUR, &[IDS[0], IDS[1], IDS[3]]);
     check_exhaustively(Bounds {
         name: "config change",
         members,
@@ -271,7 +302,7 @@ fn config_change() {
 #[test]
 fn crashes() {
     let budget =
-        Budget { writes: 1, campaigns: 1, probes: 1, crashes: 1, restarts: 1, ..Budget::NONE };
+        Budget { writes: 1, campaigns: 1, probes: 1, crashes: 1, reconnects: 1, ..Budget::NONE };
     check_exhaustively(Bounds { name: "crashes", in_flight_max: bound(2, 3), budget, ..SETTLED });
 }
 
@@ -358,8 +389,8 @@ fn new_era() {
     let (desired, in_flight_max) = (&[IDS[1], IDS[0]], bound(2, 3));
     check_exhaustively(Bounds {
         name: "new era",
-        voters: &IDS,
-        members: &IDS,
+        voters: FOUR,
+        members: FOUR,
         desired,
         in_flight_max,
         budget,

@@ -4,14 +4,16 @@ use std::cell::Cell;
 
 use piccolo_ring::group::{Effect, Group, Lane, Presence, Safeguards, Step};
 use piccolo_schema::ids::{Era, NodeId, Slot, Term, Version};
-use piccolo_schema::slot_message::{Body, Records, SlotMessage};
+use piccolo_schema::slot_message::{Body, DiskInfo, Records, SlotMessage};
 use piccolo_schema::time::Moment;
 
 use crate::bounds::Bounds;
 use crate::diff::Diff;
-use crate::grants::{Epochs, ModelGrants};
+use crate::disk::{CallerRule, Disk, Stop};
+use crate::grants::{Epochs, FIRST_EPOCH, ModelGrants};
 use crate::interned::{InternTable, Interned, fingerprint};
-use crate::{IDS, Node, id, node_of};
+use crate::invariants::Violation;
+use crate::{IDS, NODES, Node, id, instance_id, node_of};
 
 /// Both ends of every snapshot see the same ring.
 const RING: u64 = 1;
@@ -35,25 +37,31 @@ pub(crate) type Writes = u8;
 pub(crate) struct Replica {
     pub(crate) group: Option<Group>,
     /// The era and term of the previous replica when it was dropped.
-    dropped: Option<(Era, Term)>,
+    pub(crate) dropped: Option<(Era, Term)>,
     /// A replica that was dropped here held the slot.
-    once_held: bool,
+    pub(crate) once_held: bool,
     pub(crate) entries: Writes,
-    staged: Writes,
+    pub(crate) staged: Writes,
     /// `None` if snapshots have all entries.
     pub(crate) diff: Option<Diff>,
     /// Uncommitted writes made here. Reads of their keys wait.
-    pending: Vec<(Version, Writes)>,
+    pub(crate) pending: Vec<(Version, Writes)>,
+    /// In a model with disks: this leader's writes that are not durable on a majority.
+    pub(crate) undurable: Vec<(Version, Writes)>,
+    pub(crate) disk: Option<Disk>,
+    /// The start counter of the latest instance of each node that this node knows.
+    pub(crate) instances: [u8; NODES],
+    /// See [`ModelGrants::earlier`].
+    pub(crate) earlier_grants: Option<Epochs>,
 }
 
 /// What can happen to a replica.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(crate) enum Event {
-    Receive {
-        from: Node,
-        message: Interned<SlotMessage>,
-    },
+    Receive(Interned<Envelope>),
     Campaign,
+    /// A candidate has waited long enough for a voter that has not crashed.
+    CampaignWithoutMoreVoters,
     Tick,
     /// The reactor has received a new lease epoch.
     Epoch {
@@ -82,6 +90,30 @@ pub(crate) enum Event {
     },
     /// The replica gives the placeholder's vote to the successor.
     PassVote,
+    /// The leader makes its last change durable, for a late voter or a client.
+    RequestFsyncs,
+    /// The oldest running fsync ends.
+    Fsync,
+    /// Fsyncs no longer end, and the next change makes the slot unlogged.
+    Stall,
+    /// A stall ends, or else an unlogged slot gets its checkpoint.
+    RepairDisk,
+    /// The node's next instance resumes from the disk.
+    Restart(Stop),
+    /// The node learns of another node's new instance.
+    Rebind {
+        of: Node,
+        start_counter: u8,
+    },
+}
+
+/// A message from one instance to another.
+#[derive(Hash, Debug)]
+pub(crate) struct Envelope {
+    pub(crate) from: NodeId,
+    pub(crate) to: NodeId,
+    pub(crate) message: SlotMessage,
+    info: DiskInfo,
 }
 
 /// A message that a replica has sent.
@@ -89,11 +121,11 @@ pub(crate) enum Event {
 pub(crate) struct Sent {
     pub(crate) to: Node,
     pub(crate) lane: Lane,
-    pub(crate) message: Interned<SlotMessage>,
+    pub(crate) envelope: Interned<Envelope>,
 }
 
 /// The result of an event.
-#[derive(Hash, Debug)]
+#[derive(PartialEq, Hash, Debug)]
 pub(crate) struct Outcome {
     pub(crate) replica: Interned<Replica>,
     pub(crate) epochs: Epochs,
@@ -102,13 +134,18 @@ pub(crate) struct Outcome {
     pub(crate) led: Option<Term>,
     /// The writes that are acknowledged to clients now.
     pub(crate) acknowledged: Writes,
+    /// In a model with disks: the writes that this leader knows to be durable on a majority.
+    pub(crate) durable: Writes,
 }
 
 /// The interned replicas, messages and outcomes of a model.
 pub(crate) struct Interner {
     replicas: InternTable<Replica>,
-    messages: InternTable<SlotMessage>,
+    messages: InternTable<Envelope>,
     outcomes: InternTable<Outcome>,
+    /// The results of the liveness check.
+    pub(crate) liveness: InternTable<Option<Violation>>,
+    pub(crate) has_disks: bool,
     has_large_slots: bool,
     safeguards: Safeguards,
 }
@@ -119,7 +156,8 @@ impl Interner {
         let safeguards = Safeguards { needs_two_voters, ..Safeguards::default() };
         let (replicas, messages, outcomes) =
             (InternTable::new(), InternTable::new(), InternTable::new());
-        Self { replicas, messages, outcomes, has_large_slots, safeguards }
+        let (liveness, has_disks) = (InternTable::new(), bounds.has_disks());
+        Self { replicas, messages, outcomes, liveness, has_disks, has_large_slots, safeguards }
     }
 
     pub(crate) fn intern(&self, replica: Replica) -> Interned<Replica> {
@@ -138,14 +176,15 @@ impl Interner {
     ) -> Interned<Outcome> {
         let key = fingerprint(&(node, epochs, expired, replica, event));
         self.outcomes.get_or_insert_with(key, || {
-            let grants = ModelGrants { epochs: Cell::new(epochs), expired };
+            let earlier = Cell::new(replica.earlier_grants);
+            let grants = ModelGrants { epochs: Cell::new(epochs), earlier, expired };
             let mut event_run =
                 EventRun { node, replica: (*replica).clone(), led: None, acknowledged: 0 };
             let mut sent = Vec::new();
             for effect in event_run.handle(event, &grants, self.safeguards) {
                 if let Effect::Send { to, lane, message } = effect {
-                    let message = self.messages.intern(message);
-                    sent.push(Sent { to: node_of(to), lane, message });
+                    let envelope = self.messages.intern(event_run.envelope(to, message));
+                    sent.push(Sent { to: node_of(to), lane, envelope });
                 } else {
                     event_run.apply_effect(effect);
                 }
@@ -154,7 +193,15 @@ impl Interner {
             if let Some(group) = replica.group.as_mut().filter(|_| self.has_large_slots) {
                 group.set_slot_bytes(LARGE_SLOT_BYTES);
             }
+            replica.earlier_grants = grants.earlier.get();
+            if let Some(disk) = &mut replica.disk {
+                disk.log(replica.group.as_mut(), replica.entries, replica.dropped);
+            }
+            if !self.has_disks || !replica.group.as_ref().is_some_and(Group::is_leader) {
+                replica.undurable.clear();
+            }
             Outcome {
+                durable: if self.has_disks { replica.update_durable_writes() } else { 0 },
                 replica: self.intern(replica),
                 epochs: grants.epochs.get(),
                 sent,
@@ -181,7 +228,8 @@ impl EventRun {
         safeguards: Safeguards,
     ) -> Vec<Effect> {
         let mut out = Vec::new();
-        if let Event::Receive { from, message } = event
+        self.handle_at_node(event, grants);
+        if let Event::Receive(envelope) = event
             && self.replica.group.is_none()
         {
             let handle_message = if self.replica.once_held {
@@ -189,34 +237,68 @@ impl EventRun {
             } else {
                 Group::handle_never_held
             };
-            match handle_message(id(self.node), id(from), &message, self.replica.dropped) {
+            match handle_message(
+                envelope.to,
+                envelope.from,
+                &envelope.message,
+                self.replica.dropped,
+            ) {
                 Ok(group) => self.replica.group = Some(group),
                 Err(effect) => return effect.into_iter().map(|effect| *effect).collect(),
             }
         }
-        let Replica { group: Some(group), entries, pending, diff, .. } = &mut self.replica else {
-            return out;
-        };
+        let disk = self.replica.disk.as_mut();
+        let synced = disk.filter(|_| event == Event::Fsync).and_then(Disk::finish_fsync);
+        self.replica.update_disk_mode();
+        let Some(group) = &mut self.replica.group else { return out };
         group.set_safeguards(safeguards);
-        match event {
-            Event::Receive { from, message } => {
-                if !diff
-                    .as_mut()
-                    .is_some_and(|it| it.intercept(group, *entries, &message.body, &mut out))
-                {
-                    group.receive(id(from), (*message).clone(), RING, grants, &mut out);
-                }
-                if let (Some(diff), &Body::Open { snapshot, .. }) = (diff, &message.body)
-                    && out.contains(&Effect::BeginAside)
-                {
-                    out.push(diff.report_base(group, *entries, (id(from), snapshot)));
-                }
+        let config_at = group.config_at();
+        match synced {
+            Some(point) => group.on_durable(point, grants, &mut out),
+            None => out = self.handle_at_group(event, grants),
+        }
+        let group = self.replica.group.as_mut().unwrap();
+        if group.config_at() != config_at || matches!(event, Event::Restart(_)) {
+            for (node, start_counter) in (0..).zip(self.replica.instances) {
+                group.rebind(instance_id(node, start_counter), &mut out);
             }
+        }
+        out
+    }
+
+    /// The part of an event that needs no replica.
+    fn handle_at_node(&mut self, event: Event, grants: &ModelGrants) {
+        match (event, &mut self.replica.disk) {
+            (Event::Stall, Some(disk)) => disk.is_stalled = true,
+            (Event::RepairDisk, Some(disk)) => disk.repair(),
+            (Event::Restart(stop), Some(_)) => {
+                grants.earlier.set(Some(grants.epochs.replace([FIRST_EPOCH; NODES])));
+                self.replica.restart(self.node, stop);
+            }
+            (Event::Rebind { of, start_counter }, _) => {
+                self.replica.instances[usize::from(of)] = start_counter;
+            }
+            _ => {}
+        }
+    }
+
+    fn handle_at_group(&mut self, event: Event, grants: &ModelGrants) -> Vec<Effect> {
+        let Replica { group, entries, pending, undurable, diff, instances, .. } = &mut self.replica;
+        let (group, mut out) = (group.as_mut().unwrap(), Vec::new());
+        let id = |node: Node| instance_id(node, instances[usize::from(node)]);
+        match event {
+            Event::Receive(envelope) => self.replica.receive(&envelope, grants, &mut out),
             Event::Campaign => group.campaign(grants, &mut out),
+            Event::CampaignWithoutMoreVoters if group.awaits_more_voters() => {
+                group.campaign_without_more_voters(grants, &mut out);
+            }
+            Event::RequestFsyncs => group.request_fsyncs(&mut out),
+            Event::Rebind { of, .. } => group.rebind(id(of), &mut out),
             Event::Tick => group.tick(grants, &mut out),
             Event::Epoch { of, epoch } => group.epoch_changed(id(of), epoch.into(), &mut out),
             Event::Rebalance(desired) => {
-                let step = group.next_step(desired, &|_| Presence::Here);
+                let desired: Vec<_> = desired.iter().map(|node| id(node_of(*node))).collect();
+                let step = group.next_step(&desired, &|_| Presence::Here);
                 group.take_step(step, &mut out);
             }
             Event::ContinueWithout(without) => {
@@ -249,11 +331,18 @@ impl EventRun {
             Event::Write(key) if group.serves() && group.takes_writes() => {
                 *entries |= 1 << key;
                 pending.push((group.next_version(), 1 << key));
+                undurable.extend(pending.last());
                 write(group, key, &mut out);
             }
-            Event::Write(_) | Event::StartNewEra | Event::Reserve { .. } => {}
+            _ => {}
         }
         out
+    }
+
+    fn envelope(&self, to: NodeId, message: SlotMessage) -> Envelope {
+        let group = self.replica.group.as_ref();
+        let info = group.map_or(DiskInfo::None, |group| group.disk_info(to, &message.body));
+        Envelope { from: self.replica.id_of(self.node), to, message, info }
     }
 
     fn apply_effect(&mut self, effect: Effect) {
@@ -285,7 +374,7 @@ impl EventRun {
             Effect::Drop => {
                 let once_held = !replica.group.as_ref().is_some_and(Group::has_never_held);
                 let dropped = replica.group.take().map(|group| (group.era(), group.term()));
-                *replica = Replica { dropped, once_held, ..Replica::default() };
+                *replica = Replica { dropped, once_held, ..replica.emptied() };
             }
             Effect::Serves | Effect::Follows | Effect::Send { .. } => {}
         }
@@ -334,6 +423,58 @@ impl Replica {
         Self { group, ..Self::default() }
     }
 
+    /// The latest instance of `node` that this node knows.
+    pub(crate) fn id_of(&self, node: Node) -> NodeId {
+        instance_id(node, self.instances[usize::from(node)])
+    }
+
+    /// This node without anything that it holds of the slot in memory.
+    fn emptied(&self) -> Self {
+        let Self { instances, earlier_grants, .. } = *self;
+        let diff = self.diff.as_ref().map(|_| Diff::default());
+        Self { diff, disk: self.disk.clone(), instances, earlier_grants, ..Self::default() }
+    }
+
+    fn restart(&mut self, node: Node, stop: Stop) {
+        let is_incomplete = self.group.as_ref().is_some_and(Group::may_have_forgotten);
+        *self = self.emptied();
+        self.instances[usize::from(node)] += 1;
+        let (me, disk) = (self.id_of(node), self.disk.as_mut().unwrap());
+        disk.stop(stop, is_incomplete);
+        self.dropped = Some(disk.logged_term());
+        self.once_held = stop != Stop::Wipe && disk.obeys(CallerRule::NoVoteWithoutReplica);
+        if let Some((group, entries)) = disk.resume(me) {
+            (self.group, self.entries) = (Some(group), entries);
+        }
+    }
+
+    fn update_disk_mode(&mut self) {
+        if let (Some(group), Some(disk)) = (&mut self.group, &self.disk) {
+            group.enable_disk(disk.mode());
+        }
+    }
+
+    fn receive(&mut self, envelope: &Envelope, grants: &ModelGrants, out: &mut Vec<Effect>) {
+        let Envelope { from, ref message, info, .. } = *envelope;
+        let (group, entries) = (self.group.as_mut().unwrap(), self.entries);
+        if !self.diff.as_mut().is_some_and(|it| it.intercept(group, entries, &message.body, out)) {
+            group.receive_with_disk_info(from, message.clone(), info, RING, grants, out);
+        }
+        if let (Some(diff), &Body::Open { snapshot, .. }) = (&mut self.diff, &message.body)
+            && out.contains(&Effect::BeginAside)
+        {
+            out.push(diff.report_base(group, entries, (from, snapshot)));
+        }
+    }
+
+    /// Returns the writes that this leader knows to be durable on a majority.
+    fn update_durable_writes(&mut self) -> Writes {
+        let commit = self.group.as_ref().map(Group::durable_commit);
+        let Some(commit) = commit.filter(|commit| *commit > Version::ZERO) else { return 0 };
+        self.undurable.retain(|(version, _)| *version > commit);
+        self.undurable.iter().fold(self.entries, |durable, (_, write)| durable & !write)
+    }
+
     pub(crate) fn term(&self) -> Option<Term> {
         self.group.as_ref().map(model_term)
     }
@@ -348,9 +489,9 @@ impl Replica {
 
     /// The writes that a client can read here now. `None` unless this replica serves and holds a
     /// lease under the other nodes' current epochs.
-    pub(crate) fn readable(&self, epoch_of: impl Fn(Node) -> u8) -> Option<Writes> {
+    pub(crate) fn readable(&self, epoch_of: impl Fn(NodeId) -> Option<u8>) -> Option<Writes> {
         let group = self.group.as_ref().filter(|group| group.serves())?;
-        let until = |voter, epoch| Moment((u64::from(epoch_of(node_of(voter))) == epoch).into());
+        let until = |voter, epoch| Moment((epoch_of(voter).map(u64::from) == Some(epoch)).into());
         let waits = self.pending.iter().fold(0, |waits, (_, write)| waits | write);
         (group.leased_until(until) > Moment(0)).then_some(self.entries & !waits)
     }

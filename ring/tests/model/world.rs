@@ -1,14 +1,14 @@
 //! The model's state, a few slots on a few nodes, and its transitions.
 
-use piccolo_ring::group::{Group, Lane, is_placeholder};
+use piccolo_ring::group::{DiskMode, Group, Lane, is_placeholder};
 
 use crate::bounds::Bounds;
 use crate::budget::Budget;
 use crate::grants::{self, Epochs};
 use crate::interned::Interned;
-use crate::invariants::Violation;
+use crate::invariants::{Durability, Violation};
 use crate::replica::{Event, Interner, Replica, Sent, Writes};
-use crate::{NODES, Node, TERMS_MAX, id, node_of};
+use crate::{NODES, Node, id, node_of};
 
 /// The maximum number of slots in a model.
 pub(crate) const SLOTS: usize = 2;
@@ -24,20 +24,19 @@ pub(crate) struct World {
     pub(crate) budget: Budget,
     /// One bit for each node that has crashed or never existed.
     dead: u8,
-    written: u8,
+    pub(crate) written: u8,
     /// Whether no write may be acknowledged by one replica.
     pub(crate) needs_two_voters: bool,
+    pub(crate) durability: Durability,
     pub(crate) violation: Option<Violation>,
 }
-
-/// The leader of each term. A state may exceed the highest term by one before it is pruned.
-pub(crate) type Leaders = [Option<Node>; TERMS_MAX + 2];
 
 /// One slot: its replicas, and the history that the invariant checks need.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct SlotState {
     pub(crate) replicas: [Interned<Replica>; NODES],
-    pub(crate) led: Leaders,
+    /// One bit for each term that has had a leader.
+    pub(crate) led: u64,
     /// The writes that clients have observed.
     pub(crate) observed: Writes,
     /// The writes that two replicas have held at once. Tracked only where that is required.
@@ -46,8 +45,8 @@ pub(crate) struct SlotState {
     pub(crate) config: (u32, u8),
 }
 
-/// A link of one slot between two nodes.
-type Link = (u8, Node, Node, Lane);
+/// A link of one slot between two nodes, with the sender's start counter.
+type Link = (u8, Node, Node, Lane, u16);
 
 /// A message in flight.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
@@ -59,7 +58,13 @@ pub(crate) struct InFlight {
 
 impl InFlight {
     pub(crate) fn link(&self) -> Link {
-        (self.slot, self.from, self.sent.to, self.sent.lane)
+        (
+            self.slot,
+            self.from,
+            self.sent.to,
+            self.sent.lane,
+            self.sent.envelope.from.start_counter(),
+        )
     }
 }
 
@@ -73,8 +78,8 @@ pub(crate) enum Action {
     /// Something happens at a replica.
     Event { slot: u8, node: Node, event: Event, expired: bool },
     /// A node keeps its state, and every link to and from it reconnects.
-    Restart(Node),
-    /// A node crashes and loses its state. Its id never returns.
+    Reconnect(Node),
+    /// A node crashes and loses its state, including any disk. Its directory id never returns.
     Crash(Node),
 }
 
@@ -85,9 +90,9 @@ impl World {
         let first = interner.intern(Replica::first(0));
         let slots = std::array::from_fn(|slot| {
             let mut replicas = [nothing; NODES];
-            let mut led = [None; TERMS_MAX + 2];
+            let mut led = 0;
             if slot < slots {
-                (replicas[0], led[1]) = (first, Some(0));
+                (replicas[0], led) = (first, 1 << 1);
             }
             SlotState { replicas, led, observed: 0, replicated: 0, config: (0, 0) }
         });
@@ -101,6 +106,7 @@ impl World {
             dead,
             written: 0,
             needs_two_voters: false,
+            durability: Durability::default(),
             violation: None,
         }
     }
@@ -110,8 +116,18 @@ impl World {
         (self.budget, self.written, self.needs_two_voters) = (budget, 0, needs_two_voters);
     }
 
-    fn is_alive(&self, node: Node) -> bool {
+    pub(crate) fn is_alive(&self, node: Node) -> bool {
         self.dead >> node & 1 == 0
+    }
+
+    /// The first slot on `node`.
+    pub(crate) fn replica(&self, node: Node) -> &Replica {
+        &self.slots[0].replicas[usize::from(node)]
+    }
+
+    /// The event by which another node learns of the current instance of a node.
+    pub(crate) fn rebind_event(&self, of: Node) -> Event {
+        Event::Rebind { of, start_counter: self.replica(of).instances[usize::from(of)] }
     }
 
     /// Every replica on a live node, with its slot and node.
@@ -129,8 +145,8 @@ impl World {
         let mut next = self.clone();
         match action {
             Action::Deliver { at, expired } => {
-                let InFlight { slot, from, sent } = next.take_message(at);
-                let event = Event::Receive { from, message: sent.message };
+                let InFlight { slot, sent, .. } = next.take_message(at);
+                let event = Event::Receive(sent.envelope);
                 let changed = next.apply_event(interner, slot, sent.to, event, expired);
                 // Delivery without expiry is a separate action.
                 if expired && !changed {
@@ -150,8 +166,11 @@ impl World {
                 }
                 next.spend(event);
             }
-            Action::Restart(node) => next.restart(interner, node),
+            Action::Reconnect(node) => next.reconnect(interner, node),
             Action::Crash(node) => next.crash(interner, node),
+        }
+        if interner.has_disks {
+            next.record_permitted_losses();
         }
         next.check_invariants();
         Some(next)
@@ -180,7 +199,7 @@ impl World {
         let epochs = &mut self.epochs[usize::from(node)];
         let before = slot_state.replicas[usize::from(node)];
         let outcome = interner.outcome_of(node, *epochs, expired, before, event);
-        if expired && interner.outcome_of(node, *epochs, false, before, event) == outcome {
+        if expired && *interner.outcome_of(node, *epochs, false, before, event) == *outcome {
             return false;
         }
         let changed =
@@ -188,6 +207,12 @@ impl World {
         *epochs = outcome.epochs;
         slot_state.replicas[usize::from(node)] = outcome.replica;
         slot_state.observed |= outcome.acknowledged;
+        if interner.has_disks {
+            self.record_durability(event, &outcome);
+        }
+        if matches!(event, Event::Restart(_)) {
+            self.net.retain(|flight| flight.sent.to != node);
+        }
         self.check_outcome(slot, node, event, before, &outcome);
         for sent in &outcome.sent {
             self.send(InFlight { slot, from: node, sent: *sent });
@@ -196,7 +221,8 @@ impl World {
     }
 
     fn send(&mut self, flight: InFlight) {
-        if self.is_alive(flight.sent.to) {
+        let Sent { to, envelope, .. } = flight.sent;
+        if self.is_alive(to) && envelope.to == self.replica(to).id_of(to) {
             let at = self.net.partition_point(|other| other.link() <= flight.link());
             self.net.insert(at, flight);
         }
@@ -219,8 +245,8 @@ impl World {
         self.net.retain(|flight| flight.from != node && flight.sent.to != node);
     }
 
-    fn restart(&mut self, interner: &Interner, node: Node) {
-        self.budget.restarts = self.budget.restarts.saturating_sub(1);
+    fn reconnect(&mut self, interner: &Interner, node: Node) {
+        self.budget.reconnects = self.budget.reconnects.saturating_sub(1);
         self.cut_off(node);
         let all: Vec<_> = self.replicas().map(|(slot, at, _)| (slot, at)).collect();
         for (slot, at) in all {
@@ -235,7 +261,10 @@ impl World {
         self.cut_off(node);
         self.dead |= 1 << node;
         for slot_state in &mut self.slots {
-            slot_state.replicas[usize::from(node)] = interner.intern(Replica::default());
+            let replica = &mut slot_state.replicas[usize::from(node)];
+            // Its lease grants outlive it.
+            let Replica { instances, earlier_grants, .. } = **replica;
+            *replica = interner.intern(Replica { instances, earlier_grants, ..Replica::default() });
         }
     }
 
@@ -286,9 +315,13 @@ impl World {
                     add(Event::Campaign, false);
                     add(Event::Campaign, true);
                 }
+                if group.awaits_more_voters() {
+                    add(Event::CampaignWithoutMoreVoters, true);
+                }
                 continue;
             }
             add(Event::Write(self.written), false);
+            add(Event::RequestFsyncs, false);
             // Save the migration steps for the new era, if one is to come.
             if self.budget.new_eras == 0 {
                 add(Event::Rebalance(bounds.desired), false);
@@ -304,9 +337,35 @@ impl World {
             }
         }
         for node in (0..NODES as Node).filter(|node| self.is_alive(*node)) {
-            actions.extend((self.budget.restarts > 0).then_some(Action::Restart(node)));
+            actions.extend((self.budget.reconnects > 0).then_some(Action::Reconnect(node)));
             let may_crash = self.budget.crashes > 0 && bounds.may_crash.contains(&id(node));
             actions.extend(may_crash.then_some(Action::Crash(node)));
+            if bounds.has_disks() {
+                self.disk_actions(bounds, node, actions);
+            }
+        }
+    }
+
+    /// Adds the enabled actions of a live node that only models with disks have.
+    fn disk_actions(&self, bounds: &Bounds, node: Node, actions: &mut Vec<Action>) {
+        let mut add = |event| actions.push(Action::Event { slot: 0, node, event, expired: false });
+        let replica = self.replica(node);
+        for of in (0..NODES as Node).filter(|of| replica.id_of(*of) != self.replica(*of).id_of(*of))
+        {
+            add(self.rebind_event(of));
+        }
+        let Some(disk) = &replica.disk else { return };
+        if disk.can_finish_fsync() {
+            add(Event::Fsync);
+        }
+        let may_restart = bounds.may_restart.contains(&id(node));
+        if disk.mode() == DiskMode::Behind {
+            add(Event::RepairDisk);
+        } else if may_restart && self.budget.stalls > 0 {
+            add(Event::Stall);
+        }
+        if may_restart && self.budget.restarts > 0 {
+            disk.stops().map(Event::Restart).for_each(add);
         }
     }
 }
