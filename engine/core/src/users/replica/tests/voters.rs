@@ -179,3 +179,17 @@ fn after_an_outage_a_table_without_voters_waits_for_every_member() {
     cluster.run(SECOND);
     assert!(cluster.serves(0, "v"));
 }
+
+#[test]
+fn a_majority_of_the_new_voters_does_not_suffice_until_the_old_ones_have_accepted_them() {
+    let mut cluster = with_user(3, |_| {});
+    cluster.join(|_| {});
+    assert!((0..500).any(|_| {
+        cluster.step();
+        cluster.replicas[0].table.config.as_ref().is_some_and(|it| it.current.len() == 4)
+    }));
+    cluster.cut = [0, 3].into();
+    add(&mut cluster, 1, "v");
+    assert_refuses(&mut cluster, 0);
+    assert!(!cluster.serves(0, "u") && !cluster.serves(3, "u"));
+}
