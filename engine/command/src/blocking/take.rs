@@ -104,7 +104,7 @@ fn receipt_expiry(keyspace: &Keyspace<'_>) -> UnixMillis {
 }
 
 /// Lets the kept receipts of the nodes that `is_gone` names expire, among about `entries_max`
-/// entries of the selected system database, starting at hash `from`. Returns the hash to resume from.
+/// entries of the selected system database, starting at hash `from`. Returns where to resume.
 pub fn expire_receipts_of_gone_nodes(
     keyspace: &mut Keyspace<'_>,
     from: u64,

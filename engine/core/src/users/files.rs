@@ -62,7 +62,7 @@ impl SharedUsers {
         self.with_replica(|replica| replica.restore(table));
     }
 
-    /// Sets the vote that the node's directory has, after [`Self::restore`]. From now on, the node's
+    /// Sets the vote from the node's directory, after [`Self::restore`]. From now on, the node's
     /// promises count only after [`Self::on_vote_stored`].
     pub fn restore_vote(&self, vote: Option<Vote>) {
         self.with_replica(|replica| replica.restore_vote(vote));

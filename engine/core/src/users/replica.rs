@@ -264,7 +264,7 @@ impl Replica {
         if node == self.voters.me { Moment::NEVER } else { of_others() }
     }
 
-    /// If the table lists no voters, the member that has stopped last may have the only current one.
+    /// If the table lists no voters, the member that stopped last may have the only current one.
     fn awaits_unheard_member(&self) -> bool {
         self.confirmed_until == Moment(0)
             && self
@@ -274,7 +274,7 @@ impl Replica {
                 .any(|it| it.has_disk && it.presence == Presence::Unheard)
     }
 
-    /// A node that starts first hears all live members, of which one may have the only current table.
+    /// A node that starts first hears all live members: one may have the only current table.
     fn awaits_first_answers(&self, now: Moment) -> bool {
         let mut live = self.peers.iter().filter(|(node, _)| !self.voters.dead.contains(node));
         now < self.awaits_all_voters_until
