@@ -165,7 +165,7 @@ enum DiskInfo {
   mayHaveForgotten @4;     # vote: the sender has not caught up since it crashed
   votesSeparately @5;      # stand: this message is not the sender's vote
   electedAt @6;            # close: `electedAt` is set
-  checksum @7;             # the answer to a recovery poll: `durable` is the replica's first checksum
+  checksum @7;             # ack in a recovery poll: `durable` is the replica's first checksum
 }
 
 struct Version {

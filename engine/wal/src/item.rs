@@ -43,7 +43,8 @@ pub(super) enum WalItem<'a> {
     DiffEnd(SlotPosition),
     /// The node may have voted up to this era and term. It outlasts the slot's entries.
     Term(Era, Term),
-    /// The [encoded](encode_config) config at the slot's position; empty if the replica is inactive.
+    /// The [encoded](encode_config) config at the slot's position; empty if the replica is
+    /// inactive.
     Config(&'a [u8]),
 }
 

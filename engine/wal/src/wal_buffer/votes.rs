@@ -59,7 +59,8 @@ impl WalBuffer {
         self.votes.are_stored = true;
     }
 
-    /// Logs a slot's era and term, unless they are logged already. An unlogged slot is no exception.
+    /// Logs a slot's era and term, unless they are logged already. An unlogged slot is no
+    /// exception.
     pub fn log_term(&mut self, slot: Slot, era_and_term: (Era, Term)) {
         let logged = self.votes.terms.entry(slot).or_default();
         if era_and_term > *logged {

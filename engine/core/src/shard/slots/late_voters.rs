@@ -1,7 +1,7 @@
 //! Commits without a voter that is slow or down, by the fsyncs of the others.
 //!
-//! A voter is *late* once a commit has waited for it for [`ACKNOWLEDGEMENT_WAIT`]. Changes in all of
-//! its slots then request their fsyncs at once, until it acknowledges one before its commit.
+//! A voter is *late* once a commit has waited for it for [`ACKNOWLEDGEMENT_WAIT`]. Changes in all
+//! of its slots then request their fsyncs at once, until it acknowledges one before its commit.
 
 use std::collections::VecDeque;
 use std::time::Duration;
