@@ -23,6 +23,8 @@ pub(super) struct Votes {
     /// See [`WalBuffer::log_incomplete_replicas`].
     are_incomplete: bool,
     terms: BTreeMap<Slot, (Era, Term)>,
+    /// The sequence number of the last block with a term.
+    last_term_block_seq: u64,
     /// The encoded configs of the active replicas.
     configs: BTreeMap<Slot, Box<[u8]>>,
 }
@@ -74,6 +76,11 @@ impl WalBuffer {
         self.votes.terms.get(&slot).copied().unwrap_or_default()
     }
 
+    /// Whether no logged term waits for an fsync.
+    pub fn are_terms_durable(&self) -> bool {
+        self.has_synced(self.votes.last_term_block_seq)
+    }
+
     /// Sets the config that is logged with the slot's next position.
     pub fn set_config(&mut self, slot: Slot, config: &Config) {
         self.votes.configs.insert(slot, encode_config(config));
@@ -102,6 +109,7 @@ impl WalBuffer {
 
     pub(super) fn write_term(&mut self, slot: Slot) {
         if self.stores_votes() {
+            self.votes.last_term_block_seq = self.open_block.block_seq;
             let (era, term) = self.logged_term(slot);
             WalItem::Term(era, term).write(slot, &mut self.open_block.bytes);
         }

@@ -50,7 +50,9 @@ impl DirectorySweep {
         {
             let system =
                 slots.local_slots[index].table.first_database_from(Database::SYSTEM.number());
-            let is_swept = system.is_some() && slots.may_serve(&env.context, index);
+            let is_swept = system.is_some()
+                && slots.may_serve(&env.context, index)
+                && slots.has_disks_for_change(env, slots.slot_at(index));
             let next = is_swept.then(|| self.sweep(slots, env, index)).flatten();
             self.finished_slot_count += usize::from(next.is_none());
             self.next_hash = next.unwrap_or(0);

@@ -105,6 +105,7 @@ fn expire_in_slot(
     if local_slot.table.first_expiry().is_none_or(|at| at > wall)
         || local_slot.group.as_ref().is_none_or(|group| !group.serves())
         || local_slot.locks().is_some()
+        || !slots.has_disks_for_change(env, slots.slot_at(slot_index))
     {
         return (0, 0);
     }

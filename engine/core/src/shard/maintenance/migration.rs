@@ -270,7 +270,11 @@ impl Migrations {
     fn is_blocked(&self, slots: &Slots, env: &ShardEnv, slot: Slot, step: Step) -> bool {
         match step {
             Step::Transfer(to) if self.queue.was_transferred_from(slot, to) => true,
-            Step::Transfer(_) if !slots.can_elect_leader(env, slot) => true,
+            Step::Learn(_) | Step::Promote(_) | Step::Remove(_) | Step::Transfer(_)
+                if !slots.has_disks_for_change(env, slot) =>
+            {
+                true
+            }
             Step::Learn(node) if slots.awaits_vote_transfer(env, slot, node) => true,
             Step::Learn(node) | Step::Resync(node) | Step::Promote(node) | Step::Transfer(node) => {
                 slots.presence_for_migration(env, slot, node) == Presence::Away

@@ -2,24 +2,30 @@
 //! the leader refuses writes instead of leaving their outcome unknown.
 
 use piccolo_command::run::any_command;
+use piccolo_gossip::State;
 use piccolo_ring::group::Group;
-use piccolo_schema::ids::{NodeId, Slot};
+use piccolo_schema::ids::Slot;
 use piccolo_schema::link::RequestKind;
 use piccolo_wal::message::DiskFault;
 
 use super::Slots;
 use super::wal::refuses_command;
+use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
 
 /// The free space with which a full disk can log a vote and a new term in every slot.
 const ELECTIONS_BYTES: u64 = 256 * Slot::COUNT as u64;
 
 impl Slots {
-    /// Whether enough disks can store their votes to elect another leader of a slot.
-    pub(crate) fn can_elect_leader(&self, env: &ShardEnv, slot: Slot) -> bool {
-        let has_space = env.context.shared[0].wal_writer.free_bytes.get() >= ELECTIONS_BYTES;
-        self.own_disk_fault().is_none_or(|fault| fault == DiskFault::Full && has_space)
-            || self.group(slot).is_some_and(|group| !needs_own_disk(env, group))
+    /// Whether a leader may change a slot of its own accord, or resign. Reads would otherwise wait
+    /// for a commit or an election that too few disks can store.
+    pub(crate) fn has_disks_for_change(&self, env: &ShardEnv, slot: Slot) -> bool {
+        let Some(group) = self.group(slot) else { return true };
+        let has_space = || env.context.shared[0].wal_writer.free_bytes.get() >= ELECTIONS_BYTES;
+        match self.own_disk_fault().filter(|_| self.stores_votes()) {
+            Some(fault) if fault != DiskFault::Full || !has_space() => !needs_own_disk(env, group),
+            _ => fault_of_followers(env, group).is_none_or(|fault| fault == DiskFault::Full),
+        }
     }
 
     /// The fault of this node's disk, or of too many followers' disks, that refuses writes.
@@ -43,20 +49,21 @@ impl Slots {
     ) -> Option<DiskFault> {
         let own =
             self.feed.disk.as_ref().and_then(|it| it.fault_refusing_request(slot, kind, body));
-        if own.is_some() || !env.context.disks.has_fault {
+        if own.is_some() || !env.context.disks.has_fault && self.own_disk_fault().is_none() {
             return own;
         }
         let group = self.group(slot)?;
-        fault_of_followers(env, group).filter(|fault| {
-            *fault != DiskFault::Full && group.committed() < group.last()
-                || any_command(kind, body, |command| refuses_command(*fault, command))
-        })
+        if group.committed() < group.last() && !self.has_disks_for_change(env, slot) {
+            return self.disk_fault(env, slot);
+        }
+        fault_of_followers(env, group)
+            .filter(|fault| any_command(kind, body, |command| refuses_command(*fault, command)))
     }
 }
 
 /// Whether the other voters cannot make a change durable on a majority without this node.
 pub(super) fn needs_own_disk(env: &ShardEnv, group: &Group) -> bool {
-    working_disks_of_others(env, group) < group.config().majority()
+    group.has_vote() && working_disks_of_others(env, group) < group.config().majority()
 }
 
 /// Whether a leader of two voters has yet to demote the other, whose disk has a fault.
@@ -74,7 +81,12 @@ fn fault_of_followers(env: &ShardEnv, group: &Group) -> Option<DiskFault> {
 }
 
 fn working_disks_of_others(env: &ShardEnv, group: &Group) -> usize {
-    let works =
-        |it: &&NodeId| env.peers.can_send_to(**it) && env.context.disks.fault_of(**it).is_none();
-    group.config().voters.iter().filter(works).count()
+    let Context { members, disks, me, .. } = &env.context;
+    // The leader may reach a voter that this follower does not.
+    let runs =
+        |node| !group.is_leader() && members.node(node).is_some_and(|it| it.state < State::Suspect);
+    let others = group.config().voters.iter().copied().filter(|node| node != me);
+    others
+        .filter(|it| (env.peers.can_send_to(*it) || runs(*it)) && disks.fault_of(*it).is_none())
+        .count()
 }

@@ -5,6 +5,7 @@ use piccolo_gossip::State;
 use piccolo_ring::group::Group;
 use piccolo_schema::features::STORES_VOTES;
 use piccolo_schema::ids::{NodeId, Slot};
+use piccolo_wal::message::DiskFault;
 
 use super::Slots;
 use crate::shard::context::Context;
@@ -28,6 +29,7 @@ impl Slots {
             && context.disks.allow_storing_votes()
             // A node that is still joining may know only some of the members.
             && context.members.node(context.me).is_some_and(|me| me.state == State::Alive)
+            && disk.wal.fault().is_none_or(|fault| fault == DiskFault::Full)
             && disk.wal.has_all_changes()
         {
             disk.wal.store_votes(self.partition.slots());

@@ -109,7 +109,8 @@ impl Slots {
         context.members.nodes.iter().for_each(|node| group.rebind(node.id, effects));
         if let Some(disk) = self.feed.disk.as_mut().filter(|_| group.last() > Version::ZERO) {
             disk.wal.set_config(group.slot(), group.config());
-            disk.wal.keep_in_one_block(effects.iter().any(|it| matches!(it, Effect::Apply(..))));
+            disk.is_logging_config = effects.iter().any(|it| matches!(it, Effect::Apply(..)));
+            disk.wal.keep_in_one_block(disk.is_logging_config);
         }
     }
 
@@ -120,6 +121,7 @@ impl Slots {
         if let Some(position) = self.local_slots[slot_index].position().filter(|_| is_applied) {
             disk.wal.log_resumed_position(self.partition.slot_at(slot_index), position);
         }
+        disk.is_logging_config = false;
         disk.wal.keep_in_one_block(false);
     }
 

@@ -69,12 +69,25 @@ impl Slots {
                 disk.wal.write_checkpoint(&SlotState { slot, position, table: &local_slot.table });
             }
         }
-        let point = group.fsync_point(!disk.wal.is_unlogged(slot) && !is_amid_diff);
-        let block_seq = disk.wal.request_sync();
-        disk.replica_fsyncs.running.push_back((block_seq, slot, point));
-        if disk.wal.has_synced(block_seq) {
-            self.finish_replica_fsyncs(env, block_seq);
+        let is_failing = disk.wal.fault().is_some_and(|fault| fault != DiskFault::Full);
+        // A node that never votes after a restart needs no disk to hand its slots over. It accepts
+        // no writes meanwhile.
+        let hands_over = is_failing && !disk.wal.stores_votes() && group.is_leader();
+        let is_logged = !disk.wal.is_unlogged(slot) && !is_amid_diff && !is_failing;
+        let point = group.fsync_point(is_logged || hands_over);
+        // Each fsync takes a block, for which a full disk has little space.
+        let block_seq =
+            (is_logged || !disk.wal.are_terms_durable()).then(|| disk.wal.request_sync());
+        match block_seq.filter(|block_seq| !disk.wal.has_synced(*block_seq)) {
+            Some(block_seq) => disk.replica_fsyncs.running.push_back((block_seq, slot, point)),
+            None => self.on_durable(env, slot, point),
         }
+    }
+
+    fn on_durable(&mut self, env: &mut ShardEnv, slot: Slot, point: FsyncPoint) {
+        self.with_group_then_run_effects(env, self.slot_index(slot), |group, grants, out| {
+            group.on_durable(point, grants, out);
+        });
     }
 
     /// Tells the replicas what is durable with the blocks up to `synced_block_seq`.
@@ -85,9 +98,7 @@ impl Slots {
                 .running
                 .pop_front_if(|(block_seq, ..)| *block_seq <= synced_block_seq)
         {
-            self.with_group_then_run_effects(env, self.slot_index(slot), |group, grants, out| {
-                group.on_durable(point, grants, out);
-            });
+            self.on_durable(env, slot, point);
         }
     }
 }

@@ -51,6 +51,9 @@ pub(crate) struct WalState {
     messages_awaiting_fsync: VecDeque<(u64, NodeId, SlotMessage)>,
     /// The saves that wait for the disk, oldest first.
     pub(super) fsync_requests: VecDeque<FsyncRequest>,
+    /// The changes being applied come with a config. Their slot must not become unlogged halfway,
+    /// or the WAL would have a change without the config before it.
+    pub(super) is_logging_config: bool,
     pub(super) replica_fsyncs: ReplicaFsyncs,
     /// Whether the replayed replicas resume.
     pub(crate) replayed_votes: StoredVotes,
@@ -65,6 +68,7 @@ impl WalState {
             commands_must_check_disk: true,
             messages_awaiting_fsync: VecDeque::new(),
             fsync_requests: VecDeque::new(),
+            is_logging_config: false,
             replica_fsyncs: ReplicaFsyncs::default(),
             replayed_votes: StoredVotes::None,
         }
@@ -103,6 +107,7 @@ impl WalState {
         is_needed: impl FnOnce() -> bool,
     ) {
         if !self.wal.is_disk_keeping_up()
+            && !self.is_logging_config
             && !self.accepts_while_disk_lags(table, records, is_needed())
         {
             self.wal.suspend_logging(slot, table.bytes());

@@ -1,7 +1,7 @@
 //! What a durable voter finds in its WAL after a crash.
 
-use piccolo_wal::StoredVotes;
 use piccolo_wal::backup::Backup;
+use piccolo_wal::{DiskStatus, StoredVotes};
 
 use super::*;
 
@@ -63,4 +63,28 @@ fn the_term_of_a_dropped_slot_survives_a_rewrite() {
     let replayed = follower.replayed();
     assert!(follower.writer.finished_rewrites() > 0 && replayed.table.is_none());
     assert_eq!(replayed.era_and_term, (Era::FIRST, TERM));
+}
+
+#[test]
+fn a_full_disk_logs_no_change_without_the_config_before_it() {
+    let mut follower = Follower::new(SyncPolicy::EverySecond);
+    follower.store_votes();
+    let status = follower.writer.status(0);
+    follower.shard.on_disk_status(DiskStatus { fault: Some(DiskFault::Full), ..status });
+    let prev = follower.last;
+    follower.last = prev.next();
+    // The leader alone is a majority, so this disk takes only what fits its reserve.
+    let config = Config { version: 2, voters: vec![LEADER], learners: vec![ME] };
+    let kind = ChangeKind::Config(config.clone());
+    let mut changes = Changes::from_iter([Change { version: follower.last, kind }]);
+    for _ in 0..2 {
+        let kind = ChangeKind::Data(follower.records(60, VALUE_BYTES).into());
+        changes.push(Change { version: follower.last, kind });
+    }
+    follower.deliver(Body::Append { prev, committed: prev, changes });
+    while let Some(block) = follower.shard.take_block(true) {
+        follower.writer.push(block);
+    }
+    follower.writer.work(follower.now, None).unwrap();
+    assert_eq!(follower.replayed().config, Some(config));
 }
