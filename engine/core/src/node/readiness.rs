@@ -28,6 +28,9 @@ impl Node {
     /// Why the node is not ready for its share of requests, if it is not.
     pub fn not_ready_because(&self) -> Option<String> {
         let Observed { unrouted, missing, stranded, .. } = self.shard_totals;
+        // The hold-down of a regained majority protects only slots that are recreated from memory.
+        let has_majority = self.members.majority
+            || self.gossip.me().is_durable_voter() && self.majority_tracker.sees_majority_now();
         if let Some(reason) = self.own_refusal_reason() {
             Some(reason)
         } else if !self.gossip.cluster().is_some() {
@@ -45,9 +48,9 @@ impl Node {
             ))
         } else if self.gossip.me().said != State::Alive {
             Some("joining".into())
-        } else if !self.members.majority && self.majority_tracker.sees_majority_now() {
+        } else if !has_majority && self.majority_tracker.sees_majority_now() {
             Some("a majority of the members is back, but must last 10 s".into())
-        } else if !self.members.majority {
+        } else if !has_majority {
             Some("this node sees no majority of the members: see `piccolo members`".into())
         } else if self.are_users_unconfirmed() {
             Some("this node cannot confirm its users with a majority of the members".into())

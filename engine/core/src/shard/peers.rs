@@ -203,11 +203,12 @@ impl Peers {
         self.ids().filter(congested).collect()
     }
 
-    /// Whether the ordinary link to a node that is not silent has a backlog of two bytes per slot.
+    /// Whether the socket of an ordinary link to a node that is not silent is so far behind that
+    /// the messages of many slots wait for it.
     pub(crate) fn has_queued_messages(&self) -> bool {
-        let queued = |node| self.queued_bytes(node, Lane::Ordinary);
-        let mut live = self.ids().filter(|node| !self.liveness.is_silent(*node));
-        live.any(|node| queued(node) > Some(2 * usize::from(Slot::COUNT)))
+        let live = self.nodes.iter().filter(|peer| !self.liveness.is_silent(peer.id));
+        let mut links = live.filter_map(|peer| self.links.get(peer.ordinary_link.connection_id?));
+        links.any(|link| link.outbox.unsent_bytes() > 2 * usize::from(Slot::COUNT))
     }
 
     /// Whether the bulk link to a node is open and accepts more. Nothing is sent to a silent node.

@@ -275,6 +275,15 @@ impl Migrations {
             {
                 true
             }
+            // After an outage most slots change their leader, and none serves while its votes
+            // queue.
+            Step::Transfer(_)
+                if slots.stores_votes()
+                    && !env.context.target.leaving
+                    && env.peers.has_queued_messages() =>
+            {
+                true
+            }
             Step::Learn(node) if slots.awaits_vote_transfer(env, slot, node) => true,
             Step::Learn(node) | Step::Resync(node) | Step::Promote(node) | Step::Transfer(node) => {
                 slots.presence_for_migration(env, slot, node) == Presence::Away
