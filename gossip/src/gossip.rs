@@ -153,6 +153,8 @@ pub struct Gossip {
     bootstrap: Bootstrap,
     /// Whether this node has resumed a cluster of which it was the only member.
     resumed_as_only_member: bool,
+    /// Whether this node has started with the votes of an earlier instance.
+    resumed_as_voter: bool,
     /// The checks in progress of whether a name that a newcomer wants is still in use.
     name_checks: NameChecks,
     takeovers: Takeovers,
@@ -225,6 +227,7 @@ impl Gossip {
             pending_join: PendingJoin::default(),
             bootstrap: Bootstrap::new(expect),
             resumed_as_only_member: false,
+            resumed_as_voter: false,
             name_checks: NameChecks::default(),
             takeovers: Takeovers::default(),
             conflicts: ClusterConflicts::default(),

@@ -42,6 +42,7 @@ impl Gossip {
     /// all others dead until they make contact. It then counts as the creator only if it was the
     /// sole member. Call this before anything else.
     pub fn resume(&mut self, roster: Roster, brings_entries: bool, now: Moment) {
+        self.resumed_as_voter = self.me().stores_votes();
         let entries = if brings_entries { RESTARTED_WITH_WAL } else { 0 };
         let features = self.me().features | KEPT_DIRECTORY | entries;
         self.table.put(Member { features, ..self.me().clone() });
@@ -208,10 +209,10 @@ impl Gossip {
 
     /// Whether the update is about a node that returns with stored entries, which the cluster
     /// neither waited for nor abandoned. This node then serves from an older roster, and would
-    /// overwrite them. Elections protect a durable voter's entries, unless this node's directory is
-    /// from before the cluster had voters.
+    /// overwrite them. Elections protect a durable voter's entries, but only from a node that has
+    /// resumed its own votes: any other may serve in a new era.
     pub(super) fn has_resumed_without_member(&self, update: &Member) -> bool {
-        if update.stores_votes() && (self.me().stores_votes() || !self.resumed_as_only_member) {
+        if update.stores_votes() && self.resumed_as_voter && !self.resumed_as_only_member {
             return false;
         }
         let comes_back =

@@ -69,9 +69,9 @@ impl Gossip {
             return Some(update);
         };
         let is_holder_absent = !holder.state.is_live() || holder.peer == update.peer;
-        // An instance that lost the name while it served must exit.
-        let was_replaced = update.said != State::Joining && update.takeovers() < holder.takeovers();
-        if is_holder_absent && !was_replaced && self.takeovers.is_replaceable(now, holder.id) {
+        // An instance that already serves may have started eras, which would replace the cluster's.
+        let has_served = update.said != State::Joining;
+        if is_holder_absent && !has_served && self.takeovers.is_replaceable(now, holder.id) {
             return Some(Member { generation: update.generation_taking_over(&holder), ..update });
         }
         let fault = NameFault::Reserved;

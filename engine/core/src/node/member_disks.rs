@@ -41,12 +41,13 @@ impl Node {
                 self.slow_disks.0.insert(member.id, since);
                 fault = fault.filter(|_| now.since(since) >= SLOW_DISK_TIMEOUT);
             }
-            let may_return = member.may_hold_data()
+            let is_expected = member.may_hold_data()
                 || member.has_stopped() && !self.has_grace_expired_without_data(member);
-            let is_old = may_return && member.features & DURABLE_VOTERS == 0;
+            let is_old = member.features & DURABLE_VOTERS == 0;
             disks.push(MemberDisk {
                 node: member.id,
                 keeps_votes: keeps_votes(member),
+                is_expected,
                 is_old,
                 fault,
             });

@@ -22,7 +22,9 @@ pub(crate) struct MemberDisk {
     pub(crate) node: NodeId,
     /// It is a durable voter that has not left, and is not leaving, permanently.
     pub(crate) keeps_votes: bool,
-    /// It runs, or may return with, a release that knows no durable voters.
+    /// It runs, or may return.
+    pub(crate) is_expected: bool,
+    /// Its release knows no durable voters.
     pub(crate) is_old: bool,
     /// Why its disk makes no new writes durable.
     pub(crate) fault: Option<DiskFault>,

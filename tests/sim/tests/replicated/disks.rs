@@ -196,3 +196,26 @@ fn a_cluster_recovers_over_links_too_slow_to_poll_all_slots_at_once() {
         world.run_until("all is served", 120 * SECOND, |world| !world.served_by().contains(&None));
     });
 }
+
+#[test]
+#[ignore = "needs minutes, or the few-slots feature"]
+fn an_outdated_backup_that_has_got_a_new_member_overwrites_no_other_disk() {
+    for_seeds(
+        "an_outdated_backup_that_has_got_a_new_member_overwrites_no_other_disk",
+        SEEDS,
+        |seed| {
+            let (mut world, backup) = grown_since_a_backup(seed);
+            outage(&mut world, &[]);
+            (world.drive(0).disk, world.checkers.allow_split_brain) = (backup, true);
+            world.start(0, &StartMode::Create);
+            world.start(3, &StartMode::Join(vec![0]));
+            world.settle(60 * SECOND);
+            (1..3).for_each(|host| world.start(host, &StartMode::Join(vec![0])));
+            world.run(20 * SECOND);
+            outage(&mut world, &[1, 2]);
+            world.run_until("the two serve", 10 * SECOND, |world| world.is_served_without(0));
+            world.audit();
+            assert_no_errors(&world);
+        },
+    );
+}

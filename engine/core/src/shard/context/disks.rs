@@ -29,7 +29,8 @@ impl MemberDisks {
 
     /// Whether there are several members, and none needs a directory that its release can open.
     pub(crate) fn allow_storing_votes(&self) -> bool {
-        self.disks.len() > 1 && !self.disks.iter().any(|disk| disk.is_old)
+        let expected = || self.disks.iter().filter(|disk| disk.is_expected);
+        expected().count() > 1 && !expected().any(|disk| disk.is_old)
     }
 
     /// Whether a voter may return with its vote, or else has been superseded in a cluster with
