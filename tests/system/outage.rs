@@ -25,6 +25,12 @@ fn started(names: &[&str], sync: &str, folder: PathBuf) -> Cluster {
 
 /// Starts a settled cluster whose command lines differ only in name, ports and data directory.
 pub(crate) fn started_with(names: &[&str], flags: &[&str], folder: PathBuf) -> Cluster {
+    let cluster = launched(names, flags, folder);
+    cluster.settle();
+    cluster
+}
+
+fn launched(names: &[&str], flags: &[&str], folder: PathBuf) -> Cluster {
     let nodes: Vec<Node> = names.iter().map(|name| Node::new(name, &folder)).collect();
     let seeds: Vec<String> = nodes.iter().map(|node| node.peer.to_string()).collect();
     let (seeds, expect) = (seeds.join(","), names.len().to_string());
@@ -36,7 +42,6 @@ pub(crate) fn started_with(names: &[&str], flags: &[&str], folder: PathBuf) -> C
     });
     let mut cluster = Cluster { nodes: nodes.collect(), folder };
     cluster.nodes.iter_mut().for_each(Node::start);
-    cluster.settle();
     cluster
 }
 
@@ -212,26 +217,26 @@ fn three_nodes_with_sync_everysec_keep_what_reached_the_wal() {
 
 #[test]
 #[ignore = "needs an optimized build"]
-fn a_missing_node_is_awaited_until_an_operator_recovers() {
+fn a_missing_majority_is_awaited_until_an_operator_recovers() {
     let mut cluster = start_preloaded(&["a", "b", "c"], "always");
     cluster.kill_all();
-    cluster.nodes[..2].iter_mut().for_each(Node::start);
+    cluster.nodes[0].start();
     let admin = cluster.nodes[0].admin;
     let recover = |more: &[&str]| {
         run(Command::new(piccolo()).args(["recover", "--admin", &admin.0.to_string()]).args(more)).1
     };
     until(HANG_TIMEOUT, "it is known what would go on", || {
         let printed = recover(&[]);
-        let is_known =
-            printed.starts_with("c is dead") && printed.contains("16384 slots have lost quorum");
+        let is_known = printed.starts_with("b and c are dead")
+            && printed.contains("16384 slots have lost quorum");
         is_known.then_some(()).ok_or(printed)
     });
-    assert!(admin.get("/readyz").unwrap().1.contains("c is missing, and"));
+    assert!(admin.get("/readyz").unwrap().1.contains("b and c are missing, and"));
     let (status, printed) =
         run(Command::new(piccolo()).args(["remove", "c", "--admin", &admin.0.to_string()]));
     assert!(!status.success(), "it is given up without a warning: {printed}");
     assert!(recover(&["--yes"]).ends_with("all slots are served\n"));
-    assert_eq!(wait_until_served(&cluster.nodes[1]).call(&["SET", "later", "1"]), Reply::ok());
+    assert_eq!(wait_until_served(&cluster.nodes[0]).call(&["SET", "later", "1"]), Reply::ok());
     cluster.nodes[2].start();
     cluster.nodes[2].wait_ready();
     assert_eq!(wait_until_served(&cluster.nodes[2]).call(&["GET", "later"]), Reply::bulk(b"1"));
@@ -249,4 +254,12 @@ fn format_2_loads_completely() {
         assert_eq!(client.call(&["GET", "database"]), Reply::bulk(database.as_bytes()));
         assert_eq!(client.call(&["DBSIZE"]), Reply::Integer(1));
     }
+}
+
+/// The fixture has two of three nodes that were killed, and never changes. They can serve only with
+/// their stored votes.
+#[test]
+#[ignore = "needs tar, and an optimized build"]
+fn format_7_serves_with_two_of_three_directories() {
+    wait_until_served(&launched(&["n0", "n1"], &[], unpack_fixture("format-7")).nodes[0]);
 }

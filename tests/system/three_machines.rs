@@ -42,9 +42,10 @@ fn the_same_lines_start_restart_and_grow_a_cluster_that_is_watched_from_elsewher
 
     nodes.clear();
     nodes.extend([2, 3, 1].map(|at| site.start(at)));
+    site.run_until_prints(&line("GET greeting"), "good day");
     site.run_until_prints(
         &line("piccolo status").replace("--check", ""),
-        "start db1 again under its name",
+        "db1 is dead: start it again",
     );
     let members =
         site.run_until_prints(&line("piccolo status").replace("status --check", "members"), "dead");

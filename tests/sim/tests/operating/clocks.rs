@@ -194,6 +194,7 @@ fn two_of_three_nodes_return_and_choose_the_right_clock() {
         (0..2).for_each(|host| world.start(host, &seeds));
         world.run(10 * SECOND);
         assert!(is_ahead_by(&mut world, 0), "{}", world.describe());
+        application.run(&mut world, SECOND);
         world.start(2, &seeds);
         world.settle(60 * SECOND);
         application.run(&mut world, SECOND);

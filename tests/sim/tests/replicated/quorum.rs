@@ -250,11 +250,12 @@ fn miss_a_life_and_the_third_replica(world: &mut World, is_wiped: bool) {
 
 #[test]
 #[ignore = "needs minutes, or the few-slots feature"]
-fn a_successor_with_its_disk_waits_for_the_replica_that_has_the_writes() {
-    let name = "a_successor_with_its_disk_waits_for_the_replica_that_has_the_writes";
+fn a_restarted_disk_serves_with_a_replica_that_missed_its_last_instance() {
+    let name = "a_restarted_disk_serves_with_a_replica_that_missed_its_last_instance";
     for_seeds(name, SEEDS, |seed| {
         let mut world = cluster(seed, 3, true);
         miss_a_life_and_the_third_replica(&mut world, false);
+        assert!(world.is_served_without(1), "{}", world.describe());
         world.network.cuts.clear();
         world.settle(90 * SECOND);
         world.audit();
@@ -262,7 +263,7 @@ fn a_successor_with_its_disk_waits_for_the_replica_that_has_the_writes() {
     });
 }
 
-/// Hosts 1 and 2 acknowledge writes that host 0 misses, and that never reach the disk of host 2.
+/// Host 1 gets writes that host 0 misses, and that never reach the disk of host 2.
 /// After a power cut the next process of host 2 reaches only host 0.
 fn miss_a_successor_that_never_syncs(world: &mut World, sync: SyncPolicy) {
     stop(world, 2);
@@ -298,35 +299,42 @@ fn a_reserved_vote_is_not_used_again_after_a_crash_before_the_first_fsync() {
 
 #[test]
 #[ignore = "needs minutes, or the few-slots feature"]
-fn slots_that_lose_the_third_replica_beside_a_missed_successor_report_a_loss() {
-    let name = "slots_that_lose_the_third_replica_beside_a_missed_successor_report_a_loss";
+fn a_disk_that_never_syncs_confirms_no_write_that_one_lost_disk_could_take() {
+    let name = "a_disk_that_never_syncs_confirms_no_write_that_one_lost_disk_could_take";
     for_seeds(name, 0..2, |seed| {
         let mut world = cluster(seed, 3, true);
         miss_a_successor_that_never_syncs(&mut world, SyncPolicy::EverySecond);
-        assert!(!world.is_served_without(1), "{}", world.describe());
+        assert!(world.is_served_without(1), "{}", world.describe());
         if seed % 2 == 0 {
             world.kill(1);
             world.run_until("it is removed", 60 * SECOND, |world| world.remove(0, 1).is_ok());
         } else {
             replace(&mut world, 1);
         }
-        world.run_until("every slot is counted", 30 * SECOND, |world| {
-            slots_lost(world) == u64::from(Slot::COUNT)
-        });
+        world.network.cuts.clear();
         world.settle(90 * SECOND);
+        world.audit();
+        assert_eq!(slots_lost(&world), 0, "{}", world.describe());
     });
 }
 
 #[test]
 #[ignore = "needs minutes, or the few-slots feature"]
-fn a_successor_without_its_data_goes_on_and_each_loss_is_reported() {
-    let name = "a_successor_without_its_data_goes_on_and_each_loss_is_reported";
+fn a_successor_without_its_data_waits_for_disks_or_reports_each_loss() {
+    let name = "a_successor_without_its_data_waits_for_disks_or_reports_each_loss";
     for_seeds(name, 0..4, |seed| {
         let has_disks = seed % 2 == 0;
         let mut world = cluster(seed, 3, has_disks);
         // Host 1 holds its lease for a second after the crash.
         world.checkers.allow_split_brain = true;
         miss_a_life_and_the_third_replica(&mut world, has_disks);
+        if has_disks {
+            assert!(!world.is_served_without(1), "{}", world.describe());
+            world.network.cuts.clear();
+            world.settle(90 * SECOND);
+            world.audit();
+            return assert_eq!(slots_lost(&world), 0, "{}", world.describe());
+        }
         assert!(world.is_served_without(1), "{}", world.describe());
         let counted = world.instance(0).shared.iter().map(|shared| shared.slots_lost.get());
         assert_eq!(counted.sum::<u64>(), u64::from(Slot::COUNT));
@@ -451,6 +459,10 @@ fn a_slot_that_goes_on_with_one_copy_of_three_is_counted_and_logged() {
         world.kill(2);
         replace(&mut world, 1);
         replace(&mut world, 2);
+        // Only an operator gives up two disks.
+        for host in (1..3).filter(|_| seed % 2 == 0) {
+            world.run_until("it is removed", 60 * SECOND, |world| world.remove(0, host).is_ok());
+        }
         world.run(2 * SECOND);
         world.settle(90 * SECOND);
         assert_eq!(slots_lost(&world), u64::from(Slot::COUNT));
