@@ -15,11 +15,16 @@ use crate::shard::env::ShardEnv;
 /// How long a change waits for an applied quorum after its first acknowledgement.
 const ACKNOWLEDGEMENT_WAIT: Duration = Duration::from_millis(2);
 
+/// Added for each waiting change: a healthy voter applies a whole batch before it acknowledges.
+const WAIT_PER_CHANGE: Duration = Duration::from_micros(10);
+
+const WAIT_MAX: Duration = Duration::from_millis(8);
+
 /// The voters that are late in the slots led by a shard.
 #[derive(Debug, Default)]
 pub(crate) struct LateVoters {
     pub(super) nodes: Vec<NodeId>,
-    /// Until when each of these changes waits for an applied quorum, oldest first.
+    /// Since when each of these changes has waited for an applied quorum, oldest first.
     waiting_changes: VecDeque<(Moment, Slot, Version)>,
 }
 
@@ -27,7 +32,10 @@ impl LateVoters {
     /// When [`Slots::check_late_voters`] may find one.
     #[inline]
     pub(crate) fn deadline(&self) -> Moment {
-        self.waiting_changes.front().map_or(Moment::NEVER, |(until, ..)| *until)
+        self.waiting_changes.front().map_or(Moment::NEVER, |(since, ..)| {
+            let batch = WAIT_PER_CHANGE * self.waiting_changes.len() as u32;
+            *since + (ACKNOWLEDGEMENT_WAIT + batch).min(WAIT_MAX)
+        })
     }
 }
 
@@ -43,7 +51,7 @@ impl Slots {
     ) {
         self.late_voters.nodes.retain(|node| *node != from);
         if self.group(slot).is_some_and(|group| group.awaits_applied_quorum(version)) {
-            self.late_voters.waiting_changes.push_back((now + ACKNOWLEDGEMENT_WAIT, slot, version));
+            self.late_voters.waiting_changes.push_back((now, slot, version));
         }
     }
 
@@ -57,11 +65,11 @@ impl Slots {
 
     #[inline(never)]
     fn check_waiting_changes(&mut self, env: &mut ShardEnv) {
-        while let Some(&(until, slot, version)) = self.late_voters.waiting_changes.front() {
+        while let Some(&(_, slot, version)) = self.late_voters.waiting_changes.front() {
             let slot_index = self.slot_index(slot);
             let group = self.local_slots[slot_index].group.as_ref();
             if let Some(group) = group.filter(|it| it.awaits_applied_quorum(version)) {
-                if env.context.now.moment < until {
+                if env.context.now.moment < self.late_voters.deadline() {
                     return;
                 }
                 for node in group.voters_lacking(version) {
