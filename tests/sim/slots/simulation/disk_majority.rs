@@ -32,7 +32,9 @@ impl Simulation {
             }
         }
         self.log(first, &format!("{restarted:?} lose their power"));
-        restarted.iter().for_each(|host| self.world.cut_power(*host));
+        for host in &restarted {
+            self.world.cut_power(*host);
+        }
         if fault == Fault::WipeInPartition {
             self.world.give_drive(first, Persistence::Keys, self.sync.unwrap_or_default());
             self.has_first_disk &= first != 0;

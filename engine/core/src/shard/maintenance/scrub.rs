@@ -210,20 +210,18 @@ impl Scrub {
 /// Asks the leader of each slot that awaits the scrub to verify it.
 fn request_scrubs(slots: &mut Slots, env: &mut ShardEnv) {
     for slot in slots.awaiting_scrub.iter().collect::<Vec<_>>() {
-        match slots.group(slot).map(Group::leader).filter(|leader| *leader != env.context.me) {
-            Some(leader) => {
-                slots.send_comparison(
-                    env,
-                    slot,
-                    (leader, Lane::Ordinary),
-                    0,
-                    &Comparison::ScrubRequest,
-                );
-            }
-            None => {
-                slots.awaiting_scrub.remove(slot);
-                slots.unverified.insert(slot);
-            }
+        let leader = slots.group(slot).map(Group::leader);
+        if let Some(leader) = leader.filter(|leader| *leader != env.context.me) {
+            slots.send_comparison(
+                env,
+                slot,
+                (leader, Lane::Ordinary),
+                0,
+                &Comparison::ScrubRequest,
+            );
+        } else {
+            slots.awaiting_scrub.remove(slot);
+            slots.unverified.insert(slot);
         }
     }
 }

@@ -53,7 +53,9 @@ impl Slots {
                 self.mark_unverified(slot);
                 self.pending_checks.needs_recount.insert(slot);
                 self.with_group_then_run_effects(env, slot_index, |group, _, out| {
-                    instances.iter().for_each(|instance| group.rebind(*instance, out));
+                    for instance in &instances {
+                        group.rebind(*instance, out);
+                    }
                 });
             }
         }
