@@ -65,6 +65,8 @@ pub struct Call {
     /// The time and value of the response. A call without a response may be executed at any time
     /// after its invocation, or never.
     pub answered: Option<(u64, Answer)>,
+    /// How far the time of the executing node may be off. It affects TTLs, not the order of calls.
+    pub clock_error_millis: u64,
 }
 
 /// A stored value. If it has a TTL, its expiry time is a range of milliseconds, because the exact
@@ -92,7 +94,8 @@ impl Call {
 
     /// The range of milliseconds in which the call is executed.
     fn span(&self) -> (u64, u64) {
-        (self.invoked / 1000, self.answered.map_or(u64::MAX, |(at, _)| at / 1000))
+        let until = self.answered.map_or(u64::MAX, |(at, _)| at / 1000 + self.clock_error_millis);
+        ((self.invoked / 1000).saturating_sub(self.clock_error_millis), until)
     }
 
     /// The possible states after executing the call now, given its response: none, one, or two if
@@ -372,11 +375,17 @@ mod tests {
     /// A call whose times are given in milliseconds.
     fn call(action: Action, invoked: u64, answered: u64, answer: Answer) -> Call {
         let answered = Some((answered * 1000, answer));
-        Call { connection: None, action, invoked: invoked * 1000, answered }
+        Call { connection: None, action, invoked: invoked * 1000, answered, clock_error_millis: 0 }
     }
 
     fn unanswered(action: Action, invoked: u64) -> Call {
-        Call { connection: None, action, invoked: invoked * 1000, answered: None }
+        Call {
+            connection: None,
+            action,
+            invoked: invoked * 1000,
+            answered: None,
+            clock_error_millis: 0,
+        }
     }
 
     fn read(value: i64, invoked: u64, answered: u64) -> Call {

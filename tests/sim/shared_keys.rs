@@ -80,6 +80,8 @@ impl KeyHistory {
 /// The histories of all shared keys.
 #[derive(Debug, Default)]
 pub struct SharedKeys {
+    /// The [`Call::clock_error_millis`] of new calls.
+    pub(crate) clock_error_millis: u64,
     /// Indexed by key number. The newest ones are in use.
     keys: Vec<KeyHistory>,
     /// The numbers of the keys in use.
@@ -170,6 +172,7 @@ impl SharedKeys {
             action,
             invoked: now,
             answered: None,
+            clock_error_millis: self.clock_error_millis,
         }));
         (kind.encode(key, action), Expected::Shared(key, calls.len() - 1))
     }

@@ -141,7 +141,11 @@ mod tests {
             };
             let invoked = number as u64;
             let answered = (!word.ends_with('?')).then_some((invoked, Answer::Done));
-            QueueCall { number, call: Call { connection: None, action, invoked, answered }, values }
+            QueueCall {
+                number,
+                call: Call { connection: None, action, invoked, answered, clock_error_millis: 0 },
+                values,
+            }
         };
         let queue_calls: Vec<QueueCall> = script.split(' ').enumerate().map(queue_call).collect();
         check(&queue_calls).err().unwrap_or_default().split(':').take(1).collect()

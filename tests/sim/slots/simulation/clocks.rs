@@ -11,6 +11,9 @@ const DAY_MILLIS: i64 = 86_400_000;
 const ERRORS_MILLIS: [i64; 6] =
     [5000, 90_000, DAY_MILLIS, 3650 * DAY_MILLIS, -DAY_MILLIS, -3650 * DAY_MILLIS];
 
+/// A node whose clock is wrong knows cluster time only to within a round trip.
+const CLUSTER_TIME_ERROR_MILLIS: u64 = 20;
+
 impl Simulation {
     /// In some rounds, corrects the wrong clock, or else makes one clock wrong.
     pub(super) fn maybe_set_clock(&mut self) {
@@ -29,5 +32,6 @@ impl Simulation {
         self.log(host, &format!("the clock is set {ahead_millis} ms ahead"));
         self.world.set_system_clock(host, ahead_millis);
         self.world.expects_true_time = true;
+        self.world.shared_keys.clock_error_millis = CLUSTER_TIME_ERROR_MILLIS;
     }
 }

@@ -72,7 +72,13 @@ impl TransactionClient {
             }
             _ => INCREMENT.to_owned(),
         };
-        let call = Call { connection: None, action, invoked: world.time.now.0, answered: None };
+        let call = Call {
+            connection: None,
+            action,
+            invoked: world.time.now.0,
+            answered: None,
+            clock_error_millis: 0,
+        };
         Self { client, call, replies: send(world, client, &lines) }
     }
 
