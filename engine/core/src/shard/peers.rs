@@ -33,7 +33,7 @@ use unauthenticated::UnauthenticatedLinks;
 /// Queued bytes above which a link is congested and gets no retransmissions: about a thousand
 /// messages. After a crash, the messages of thousands of slots take seconds on a slow link, and
 /// longer if they are all repeated five times a second.
-const CONGESTED_BYTES: usize = 32 << 10;
+const CONGESTED_BYTES: usize = 2 * Slot::COUNT as usize;
 
 /// One shard's links to the other nodes.
 #[derive(Debug)]
@@ -208,7 +208,7 @@ impl Peers {
     pub(crate) fn has_queued_messages(&self) -> bool {
         let live = self.nodes.iter().filter(|peer| !self.liveness.is_silent(peer.id));
         let mut links = live.filter_map(|peer| self.links.get(peer.ordinary_link.connection_id?));
-        links.any(|link| link.outbox.unsent_bytes() > 2 * usize::from(Slot::COUNT))
+        links.any(|link| link.outbox.unsent_bytes() > CONGESTED_BYTES)
     }
 
     /// Whether the bulk link to a node is open and accepts more. Nothing is sent to a silent node.

@@ -168,7 +168,8 @@ fn an_outdated_backup_overwrites_no_other_disk_after_an_outage() {
     for_seeds("an_outdated_backup_overwrites_no_other_disk_after_an_outage", 0..2, |seed| {
         let (mut world, backup) = grown_since_a_backup(seed);
         outage(&mut world, &[]);
-        world.drive(0).disk = backup;
+        // If the others start first, they are a running cluster, of which the backup knows nothing.
+        (world.drive(0).disk, world.checkers.allow_split_brain) = (backup, seed % 2 == 1);
         for host in if seed % 2 == 0 { [0, 1, 2] } else { [1, 2, 0] } {
             world
                 .start(host, &if host == 0 { StartMode::Create } else { StartMode::Join(vec![0]) });

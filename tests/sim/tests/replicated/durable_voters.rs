@@ -156,9 +156,9 @@ fn an_empty_or_restored_directory_does_not_outvote_an_intact_one() {
             let mut world = cluster(seed, 3, Always);
             stop(&mut world, 1);
             let earlier = world.drive(1).disk.fork();
+            world.drain_clients();
             world.network.cuts.extend([(0, 2), (2, 0), (1, 2), (2, 1)]);
             restart(&mut world, &[1]);
-            world.drain_clients();
             world.run_until("two serve", RECOVERY_MAX, |world| world.is_served_without(2));
             world.overwrite_all(0);
             cut_power(&mut world, &[0, 1]);
