@@ -164,6 +164,15 @@ impl ClusterReply {
         }
     }
 
+    /// Whether leaderless slots should have a majority of their disks without `absent` members.
+    pub(crate) fn has_disk_majority_without(&self, absent: usize) -> bool {
+        self.disk.is_some()
+            && self.slots_without_majority == 0
+            && 2 * absent < self.copies as usize
+            && absent < self.nodes.len()
+            && self.nodes.iter().all(|node| node.has_data_dir)
+    }
+
     /// Slots that have a leader with a quorum, according to each node's last report.
     pub fn slots_led(&self) -> u32 {
         sum_slot_counts(&self.nodes, |node| node.slots_led)

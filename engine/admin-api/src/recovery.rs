@@ -6,6 +6,9 @@ use serde::{Deserialize, Serialize};
 use crate::health::ClusterReply;
 use crate::status::{MemberState, NodeHealth, Status};
 
+/// How long after a node's start its leaderless slots may still be in their first election.
+const FIRST_ELECTION_SECONDS_MAX: u64 = 45;
+
 /// The reply of `GET /v1/cluster/recovery`: the effect of removing all dead members.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RecoveryReply {
@@ -47,14 +50,18 @@ impl RecoveryReply {
         } else {
             cluster.nodes.iter().filter(|node| node.loading).map(|node| node.name.clone()).collect()
         };
+        let dead = MemberState::Dead.names_of_members_in_state(&status.members);
+        let is_electing = !dead.is_empty()
+            && cluster.has_disk_majority_without(dead.len())
+            && status.uptime_seconds < FIRST_ELECTION_SECONDS_MAX;
         Self {
             starting,
             seen_by: cluster.seen_by,
-            dead: MemberState::Dead.names_of_members_in_state(&status.members),
+            dead,
             suspect: MemberState::Suspect.names_of_members_in_state(&status.members),
             slots_served: served,
             slots_without_majority: without_quorum,
-            slots_without_copy: rest.min(leaderless),
+            slots_without_copy: if is_electing { 0 } else { rest.min(leaderless) },
             nodes: cluster.nodes.into_iter().filter(|n| n.slots_without_majority > 0).collect(),
         }
     }

@@ -209,8 +209,14 @@ fn outage_advice(cluster: &ClusterReply, members: &[MemberStatus]) -> String {
         1 => " and on its data directory",
         _ => " and on their data directories, until every slot is served",
     };
+    let wait = if cluster.has_disk_majority_without(absent_members.len()) {
+        "the live nodes have a majority of the disks, so wait up to about 15 s; otherwise "
+    } else {
+        ""
+    };
     format!(
-        "start {subject}{directories}{doubt}; only if that is impossible, see `piccolo recover`"
+        "{wait}start {subject}{directories}{doubt}; only if that is impossible, see \
+         `piccolo recover`"
     )
 }
 

@@ -1,6 +1,6 @@
 use std::io::{BufRead, Cursor};
 
-use piccolo_admin_api::status::{MemberState, NodeHealth};
+use piccolo_admin_api::status::{DiskState, DiskStatus, MemberState, NodeHealth};
 use piccolo_cli::recover::{RecoverFlags, recover};
 use piccolo_cli::{CliError, Output};
 
@@ -134,4 +134,26 @@ fn nothing_is_removed_and_the_command_fails_while_a_node_replays_its_wal() {
         assert!(error.to_string().starts_with(&expected), "{error}");
         assert_eq!((error.exit_code(), requests.pop()), (1, None));
     }
+}
+
+#[test]
+fn no_loss_is_announced_while_a_majority_of_disks_elects_its_leaders() {
+    let with_disk =
+        |name: &str| NodeHealth { name: name.into(), has_data_dir: true, ..NodeHealth::default() };
+    let electing = Status {
+        nodes: vec![with_disk("anna"), with_disk("cleo")],
+        disk: Some(DiskStatus {
+            directory: "data".into(),
+            state: DiskState::Well,
+            log_bytes: 1,
+            free_bytes: 1,
+        }),
+        copies: 3,
+        uptime_seconds: 3,
+        ..lost()
+    };
+    let (text, result) = answered(electing.clone(), None);
+    assert!(result.is_ok() && text.contains("electing leaders"), "{text}");
+    let (text, _) = answered(Status { uptime_seconds: 60, ..electing }, Some("no\n"));
+    assert!(text.contains("would be recreated empty"), "{text}");
 }

@@ -110,8 +110,9 @@ pub(crate) fn name_refusal_warning(address: SocketAddr, refusal: &NameRefusal) -
         // `piccolo status` would complete a whole command with the address of the waiting node.
         format!(
             "the node at {address} waits for the name {name} until every slot is served without \
-             that member's data directory: start the missing members on their directories; only \
-             if those are lost, run the command `recover` on a remaining member"
+             that member's data directory: wait if all other members run, or else start them on \
+             their directories; only if those are lost too, run the command `recover` on a \
+             remaining member"
         )
     }
 }
