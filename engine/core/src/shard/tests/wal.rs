@@ -356,22 +356,25 @@ fn a_disk_slower_than_the_changes_pauses_between_checkpoints_and_catches_up_late
 }
 
 #[test]
-fn a_new_leader_takes_writes_during_the_checkpoint_for_two_seconds_and_then_they_wait() {
+fn the_writes_of_an_only_voter_wait_for_the_checkpoint_of_its_snapshot() {
     let mut follower = Follower::new(SyncPolicy::EverySecond);
     follower.bytes_per_tick = FAST / 5;
     follower.install(KEYS);
     follower.run(2);
     follower.lead();
     let client = connect(&mut follower.shard);
-    assert_eq!(send_line(&mut follower.shard, client, "SET {k}early 1"), "+OK\r\n");
+    assert_eq!(send_line(&mut follower.shard, client, "SET {k}early 1"), "");
     (0..40).for_each(|_| follower.tick());
     assert!(follower.is_reported_slow());
     let mut output = send_line(&mut follower.shard, client, "SET {k}late 1");
     assert_eq!(output, "");
     follower.bytes_per_tick = FAST;
     follower.settle();
-    output += &send_line(&mut follower.shard, client, "");
-    assert_eq!(output, "+OK\r\n");
+    for _ in 0..20 {
+        output += &send_line(&mut follower.shard, client, "");
+        follower.tick();
+    }
+    assert_eq!(output, "+OK\r\n+OK\r\n");
     follower.settle();
     assert_eq!((follower.checkpoints(), follower.on_disk()), (1, follower.in_memory()));
 }
