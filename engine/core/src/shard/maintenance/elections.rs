@@ -45,11 +45,15 @@ const CONGESTION_WAIT_MAX: Duration = Duration::from_secs(1);
 /// How long voters that have crashed wait for an unreachable voter, which may have later writes.
 const UNREACHABLE_VOTER_WAIT: Duration = Duration::from_secs(3);
 
+/// How long they wait if all voters are reachable, so that the one with the latest writes can win.
+const REACHABLE_VOTER_WAIT: Duration = Duration::from_secs(15);
+
 /// After an outage, the clock advances by at least one in this many ticks.
 const OUTAGE_CLOCK_DIVISOR: u32 = 16;
 
-/// How long they wait if all voters are reachable, so that the one with the latest writes can win.
-const REACHABLE_VOTER_WAIT: Duration = Duration::from_secs(15);
+/// A tick with a vote per this many slots slows the clock. If fewer votes did, the few campaigns
+/// that a slow clock starts would keep it slow.
+const SLOTS_PER_VOTE_OF_BUSY_TICK: usize = 16;
 
 /// The next campaign in a leaderless slot.
 #[derive(Clone, Copy, Debug, Default)]
@@ -62,6 +66,8 @@ struct Plan {
     votes: u32,
     /// Since when the campaigns have [awaited more voters](Group::awaits_more_voters).
     awaits_voters_since: Option<Moment>,
+    /// The wait for unreachable voters is over, and the delay for this node's rank has begun.
+    is_ranked_after_wait: bool,
     /// A campaign has continued without those voters.
     is_loss_reported: bool,
 }
@@ -79,8 +85,8 @@ pub(super) struct Elections {
     /// Counts the ticks without a vote for a retry. A late tick counts no more than another.
     clock: Moment,
     has_vote_for_retry: bool,
-    /// A vote or pre-vote was sent or received since the last tick.
-    has_vote: bool,
+    /// The votes and pre-votes that were sent or received since the last tick.
+    recent_votes: usize,
     /// The number of reachable peers at the last tick, and when it last grew.
     reachable_peers: (usize, Moment),
     /// The campaigns are to be planned again once this node may vote.
@@ -98,11 +104,13 @@ impl Elections {
         self.has_more_work = true;
     }
 
-    /// The tick of a durable voter. After an outage all slots elect at once, so any election in
-    /// progress slows the clock. A peer that returns gives all campaigns a new start.
+    /// The tick of a durable voter. After an outage all slots elect at once, so many elections in
+    /// progress slow the clock. A peer that returns gives all campaigns a new start.
     pub(super) fn tick_as_durable_voter(&mut self, slots: &Slots, env: &ShardEnv) {
         let now = env.context.now.moment;
-        let is_busy = std::mem::take(&mut self.has_vote) || env.peers.has_queued_messages();
+        let votes = std::mem::take(&mut self.recent_votes);
+        let is_busy = votes > slots.local_slots.len() / SLOTS_PER_VOTE_OF_BUSY_TICK
+            || env.peers.has_queued_messages();
         if is_busy && env.context.own_shared_counters().slots_unrouted.get() > 0 {
             (self.clock, self.has_more_work) =
                 (self.clock + TICK_INTERVAL / OUTAGE_CLOCK_DIVISOR, true);
@@ -124,7 +132,7 @@ impl Elections {
 
     /// Records a vote or pre-vote for the local replica.
     pub(super) fn on_vote(&mut self, slot: Slot, is_pre_vote: bool) {
-        self.has_vote = true;
+        self.recent_votes += 1;
         if let Some(plan) = self.planned_campaigns.get_mut(&slot) {
             plan.votes += u32::from(!is_pre_vote);
             // First campaigns are no sign of overload, and must not delay those of the next rank.
@@ -175,11 +183,15 @@ impl Elections {
             let since = *plan.awaits_voters_since.get_or_insert(self.clock);
             has_waited = self.clock.since(since) >= REACHABLE_VOTER_WAIT;
             if !has_waited && !group.config().voters.iter().all(|voter| is_reachable(env, *voter)) {
-                // Both ends of a link see it open together, so their ranks keep them apart.
-                let wait = UNREACHABLE_VOTER_WAIT + ELECTION_TIMEOUT * campaign_rank(env, group);
-                let left = (self.reachable_peers.1 + wait).since(env.context.now.moment);
+                let until = self.reachable_peers.1 + UNREACHABLE_VOTER_WAIT;
+                let left = until.since(env.context.now.moment);
                 if !left.is_zero() {
                     return Plan { at: self.clock + left.min(CAMPAIGN_DELAY_PER_RANK), ..plan };
+                }
+                // Both ends of a link see it open together, so their ranks keep them apart.
+                if !std::mem::replace(&mut plan.is_ranked_after_wait, true) {
+                    let at = self.clock + ELECTION_TIMEOUT * campaign_rank(env, group);
+                    return Plan { at, ..plan };
                 }
                 has_waited = true;
             }
@@ -245,7 +257,7 @@ impl Elections {
     /// Otherwise both would campaign and split the votes if the network delay exceeds the delay
     /// between their ranks.
     pub(super) fn postpone_campaign(&mut self, context: &Context, slot: Slot) {
-        self.has_vote = true;
+        self.recent_votes += 1;
         let at = self.clock + ELECTION_TIMEOUT + jitter(context, slot);
         if let Some(plan) = self.planned_campaigns.get_mut(&slot) {
             plan.at = at.max(plan.at);
