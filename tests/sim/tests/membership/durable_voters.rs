@@ -100,7 +100,8 @@ fn assert_all_meet(world: &mut World, limit: u64) {
 #[track_caller]
 fn assert_refused(world: &World, index: usize, by: usize, fault: NameFault) {
     let id = world.gossip(index).me().id;
-    let is_listed = |event| matches!(event, &Event::Changed { ref member, .. } if member.id == id);
+    let is_listed =
+        |event: &Event| matches!(event, Event::Changed { member, .. } if member.id == id);
     assert!(!world.nodes[by].events.iter().any(is_listed));
     assert_eq!(world.gossip(index).own_refusal(world.now).map(|it| it.fault), Some(fault));
     let members = world.running().into_iter().map(|index| world.gossip(index));

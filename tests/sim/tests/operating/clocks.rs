@@ -48,8 +48,8 @@ impl Application {
         let earliest = true_millis(world) - ERROR_MILLIS_MAX;
         let replies = request(world, host, &writes);
         let span = earliest..=true_millis(world) + ERROR_MILLIS_MAX;
-        for id in replies.iter().step_by(4).map(|id| id.text().unwrap()) {
-            let time = id.split('-').next().unwrap().parse().unwrap();
+        for id in replies.iter().step_by(4).map(|id| id.text().expect("an id")) {
+            let time = id.split('-').next().and_then(|it| it.parse().ok()).expect("a time");
             assert!(span.contains(&time), "stream id {id} is not in {span:?}");
         }
         for (time, read) in request(world, host, &reads).iter().map(first_number).zip(reads) {
@@ -89,7 +89,7 @@ fn request(world: &mut World, host: usize, lines: &[String]) -> Vec<Value> {
 fn first_number(reply: &Value) -> i64 {
     match reply {
         Value::Array(Some(items)) => first_number(&items[0]),
-        _ => reply.number().unwrap(),
+        _ => reply.number().expect("a number"),
     }
 }
 
@@ -271,7 +271,7 @@ fn a_suspended_machine_has_the_time_of_its_clock() {
             let (mut world, mut application) = with_keys(seed, nodes, nodes);
             world.status_check = None;
             (0..nodes).for_each(|host| world.pause(host, 600 * SECOND));
-            world.run(600 * SECOND - Duration::from_micros(1));
+            world.run((600 * SECOND).saturating_sub(Duration::from_micros(1)));
             if does_monotonic_clock_stop {
                 (0..nodes).for_each(|host| world.instance(host).set_clock_back(599 * SECOND));
                 world.run(4 * SECOND);

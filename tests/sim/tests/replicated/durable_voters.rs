@@ -32,11 +32,15 @@ fn cluster(seed: u64, nodes: usize, sync: SyncPolicy) -> World {
 
 fn restart(world: &mut World, hosts: &[usize]) {
     let all: Vec<usize> = (0..world.hosts.len()).collect();
-    hosts.iter().for_each(|host| world.start(*host, &StartMode::Join(all.clone())));
+    for host in hosts {
+        world.start(*host, &StartMode::Join(all.clone()));
+    }
 }
 
 fn cut_power(world: &mut World, hosts: &[usize]) {
-    hosts.iter().for_each(|host| world.cut_power(*host));
+    for host in hosts {
+        world.cut_power(*host);
+    }
 }
 
 fn stop(world: &mut World, host: usize) {
@@ -70,7 +74,7 @@ fn on_each_key(world: &mut World, command: &str, argument: &str) -> Vec<String> 
 
 fn restore_from_copy(world: &mut World, host: usize) {
     let (disk, mut copy) = (&mut world.drive(host).disk, Disk::default());
-    Backup::verify(disk).unwrap().copy(disk, &mut copy).unwrap();
+    Backup::verify(disk).expect("an intact directory").copy(disk, &mut copy).expect("a copy");
     *disk = copy;
 }
 
