@@ -77,6 +77,13 @@ impl Slots {
             }
         }
         self.scratch.effects = effects;
+        // A replica that waits for an fsync has neither sent nor committed anything.
+        if position_to_log.is_some()
+            && unreadable.is_none()
+            && let Some(position) = self.local_slots[slot_index].position()
+        {
+            self.write_position_to_wal(slot_index, position);
+        }
         if has_new_config {
             self.end_config_change(slot_index, logged.is_some() && unreadable.is_none());
         }

@@ -88,3 +88,20 @@ fn a_full_disk_logs_no_change_without_the_config_before_it() {
     follower.writer.work(follower.now, None).unwrap();
     assert_eq!(follower.replayed().config, Some(config));
 }
+
+#[test]
+fn the_first_change_of_a_term_is_logged_although_it_has_no_records() {
+    for sync in [SyncPolicy::EverySecond, SyncPolicy::Always] {
+        let mut follower = Follower::new(sync);
+        follower.store_votes();
+        let (prev, term) = (follower.last, TERM.next());
+        let version = Version { term, ..prev.next() };
+        let changes = Changes::from_iter([Change { version, kind: ChangeKind::Empty }]);
+        let body = Body::Append { prev, committed: prev, changes };
+        let message = SlotMessage { slot: slot(), era: Era::FIRST, term, body };
+        let Shard { slots, env, .. } = &mut follower.shard;
+        slots.receive_message(env, LEADER, message, DiskInfo::None);
+        follower.settle();
+        assert_eq!(follower.replayed().position.last, version, "{sync}");
+    }
+}
