@@ -14,8 +14,9 @@ use rustix::io::Errno;
 
 use super::clock::Clock;
 
-/// The last partial chunk of this size stays in the page cache, since more is appended there.
-const CACHED_FILE_TAIL_BYTES_MAX: u64 = 1 << 20;
+/// The last one or two chunks of this size stay in the page cache. More is written there, and a
+/// write to a part of an uncached page has to read it first.
+const CACHED_CHUNK_BYTES: u64 = 1 << 20;
 
 /// The background thread that calls fsync while the WAL thread keeps writing.
 #[derive(Debug)]
@@ -46,7 +47,8 @@ pub(super) fn sync(file: &File) -> io::Result<u64> {
     let began = clock.now().moment;
     file.sync_data()?;
     let took = clock.now().moment.0 - began.0;
-    if let Some(done) = NonZeroU64::new(bytes - bytes % CACHED_FILE_TAIL_BYTES_MAX) {
+    let chunks = (bytes / CACHED_CHUNK_BYTES).saturating_sub(1);
+    if let Some(done) = NonZeroU64::new(chunks * CACHED_CHUNK_BYTES) {
         fadvise(file, 0, Some(done), Advice::DontNeed).unwrap_or_default();
     }
     Ok(took)

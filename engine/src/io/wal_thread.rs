@@ -265,7 +265,7 @@ impl WalWorker {
             tracing::info!(
                 "{path}: replayed {bytes} bytes of WAL in {seconds:.1} s; --sync {sync}"
             );
-            if let torn @ 1.. = wal_loader.reader.bytes_left() {
+            if let torn @ 1.. = wal_loader.reader.torn_bytes() {
                 tracing::warn!(
                     "ignored the last {torn} bytes of the WAL: the node stopped while writing them"
                 );

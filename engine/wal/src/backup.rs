@@ -1,7 +1,8 @@
 //! Backup of a data directory, whether or not its node is running.
 //!
-//! Segments are append-only, and an open segment stays readable after the node deletes it. So the
-//! backup is the WAL as of the moment its segments were opened, and needs no help from the node.
+//! A block never changes, and an open segment stays readable after the node deletes it. So the
+//! backup needs no help from the node. It has the WAL as of the moment its segments were opened,
+//! and possibly the blocks that have since overwritten the preallocated zeros.
 
 use piccolo_schema::features::STORES_VOTES;
 use piccolo_schema::ids::NodeId;
@@ -35,7 +36,7 @@ impl Backup {
     ///
     /// The directory has no WAL, or cannot be read. Damage in a block is no error: see `damage`.
     pub fn verify(source: &mut impl Directory) -> Result<Self, DiskError> {
-        let (node, mut reader) = loop {
+        let (mut node, mut reader) = loop {
             let node = NodeFile::read(source)?.ok_or(DiskError::Unused)?;
             let reader = Reader::open(source, &node)?;
             // Retry if a rewrite has just finished and deleted segments, or the format has changed.
@@ -63,6 +64,8 @@ impl Backup {
                 Err(error) => return Err(error),
             }
         };
+        // The blocks that were written meanwhile may need a later format.
+        node.format = NodeFile::read(source)?.map_or(node.format, |it| it.format.max(node.format));
         Ok(Self { node, reader, verified_segment_end_offsets, damage })
     }
 

@@ -3,7 +3,7 @@
 //! Only the last segment can have a torn tail, because a segment is started only when all earlier
 //! blocks are durable. A bad block anywhere else is damage, and so is a bad block that a later
 //! block or the `node` file records as durable. An unreadable block is always damage: it may have
-//! been complete.
+//! been complete. Preallocated zeros after the last block end the WAL as a torn tail does.
 
 use std::io::{self, ErrorKind};
 
@@ -55,6 +55,7 @@ pub struct Reader {
     /// Read-ahead is off below this offset, because a read-ahead has hit an unreadable sector.
     no_read_ahead_until: u64,
     last_block_time: UnixMillis,
+    torn_bytes: u64,
 }
 
 impl Reader {
@@ -89,6 +90,7 @@ impl Reader {
             read_buffer_offset: 0,
             no_read_ahead_until: 0,
             last_block_time: UnixMillis(0),
+            torn_bytes: 0,
         })
     }
 
@@ -107,7 +109,12 @@ impl Reader {
         self.last_block_time
     }
 
-    /// Bytes not yet read. At the end of the WAL, this is the size of the torn tail.
+    /// At the end of the WAL: the size of the torn tail, without the zeros at its end.
+    pub fn torn_bytes(&self) -> u64 {
+        self.torn_bytes
+    }
+
+    /// Bytes not yet read. At the end of the WAL, these are the torn tail and preallocated zeros.
     pub fn bytes_left(&self) -> u64 {
         let left: u64 =
             self.segments[self.segment_index..].iter().map(|segment| segment.file_bytes).sum();
@@ -161,8 +168,17 @@ impl Reader {
         let number =
             self.segments.get(self.segment_index).map_or(0, |segment| segment.header.number);
         let failed = |error| DiskError::from_read_error(error, segment_name(number), at);
-        let block =
-            self.block_at(directory, at, |header| header.number == wanted).map_err(failed)?;
+        let is_next = |header: &BlockHeader| header.number == wanted;
+        let is_last = self.segment_index + 1 >= self.segments.len();
+        let mut block = self.block_at(directory, at, is_next).map_err(failed)?;
+        let is_known_durable = block.is_none()
+            && is_last
+            && self.is_next_block_known_durable(directory).map_err(failed)?;
+        if is_known_durable {
+            // A running node may have written both blocks over its zeros since the first read.
+            self.read_buffer.clear();
+            block = self.block_at(directory, at, is_next).map_err(failed)?;
+        }
         if let Some(header) = block {
             self.last_block_time = header.wall_time;
             (self.offset_in_segment, self.next_block_number) =
@@ -174,14 +190,25 @@ impl Reader {
         let is_truncated = wanted <= self.last_durable_block
             && self.segment_error.is_none()
             && !self.segments.is_empty();
-        let is_last = self.segment_index + 1 >= self.segments.len();
-        if is_truncated
-            || !is_last
-            || self.is_next_block_known_durable(directory).map_err(failed)?
-        {
+        if is_truncated || !is_last || is_known_durable {
             return Err(DiskError::Damaged { file: segment_name(number), at });
         }
+        self.torn_bytes = self.bytes_left_before_zeros(directory).map_err(failed)?;
         self.segment_error.take().map_or(Ok(None), Err)
+    }
+
+    /// [`Self::bytes_left`] in the last segment, without the zeros at its end.
+    fn bytes_left_before_zeros(&mut self, directory: &mut impl Directory) -> io::Result<u64> {
+        let (start, mut left) = (self.offset_in_segment, self.bytes_left());
+        while left > 0 {
+            let skipped = left.saturating_sub(READ_AHEAD_BYTES);
+            let bytes = self.read_bytes(directory, start + skipped, (left - skipped) as usize)?;
+            match bytes.unwrap_or_default().iter().rposition(|byte| *byte != 0) {
+                Some(last) => return Ok(skipped + last as u64 + 1),
+                None => left = skipped,
+            }
+        }
+        Ok(0)
     }
 
     /// Whether a later block records that the next block was durable.

@@ -1,4 +1,5 @@
 mod instance;
+mod preallocation;
 mod unreadable;
 
 use std::time::Duration;

@@ -23,6 +23,10 @@ const SYNC_INTERVAL_NEVER: Duration = Duration::from_secs(30);
 /// An fsync starts early once the unsynced bytes reach a shard's limit divided by this, since
 /// blocks stay in memory until they are durable.
 const EARLY_SYNC_BYTES_DIVISOR: u64 = 16;
+/// The most that is preallocated at once. The next fsync has to write all of it.
+const PREALLOCATED_BYTES_MAX: u64 = 256 << 10;
+/// Preallocation writes each byte twice, which pays only if this many fsyncs fit into it.
+const FSYNCS_PER_PREALLOCATION_MIN: u64 = 4;
 /// Time between retries after a disk failure.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// Time between checks of the free space, unless much is written.
@@ -270,6 +274,7 @@ impl<D: Directory> Writer<D> {
             self.push_sync_marker(now);
         }
         self.write_queued_blocks()?;
+        self.preallocate_for_awaited_fsync()?;
         let is_sync_early = self.chain.unsynced_bytes()
             >= self.segment_bytes
                 / self.durable_block_seq_by_shard.len() as u64
@@ -368,6 +373,19 @@ impl<D: Directory> Writer<D> {
             }
             self.chain.append(&mut self.unsynced_blocks[self.written_block_count])?;
             self.written_block_count += 1;
+        }
+        Ok(())
+    }
+
+    /// Preallocates the open segment if a caller waits for a small fsync. Only a durable voter
+    /// does: `piccolo backup` of an earlier release expects that segments are only appended to.
+    fn preallocate_for_awaited_fsync(&mut self) -> io::Result<()> {
+        let bytes = PREALLOCATED_BYTES_MAX.min(self.segment_bytes / EARLY_SYNC_BYTES_DIVISOR);
+        let is_awaited = self.policy == SyncPolicy::Always || self.next_sync_at == Moment(0);
+        let is_small =
+            (1..=bytes / FSYNCS_PER_PREALLOCATION_MIN).contains(&self.chain.unsynced_bytes());
+        if is_awaited && is_small && self.stores_votes() && self.fault().is_none() {
+            self.chain.preallocate(bytes)?;
         }
         Ok(())
     }

@@ -46,6 +46,8 @@ struct OpenSegment {
     /// The bytes written to the file so far, including its header and blocks not yet fsynced.
     bytes: u64,
     synced_bytes: u64,
+    /// The offset up to which the file was last [preallocated](SegmentChain::preallocate).
+    preallocated_until: u64,
 }
 
 impl<D: Directory> SegmentChain<D> {
@@ -163,6 +165,7 @@ impl<D: Directory> SegmentChain<D> {
             next_block_number: first_block,
             bytes,
             synced_bytes: bytes,
+            preallocated_until: 0,
         });
         Ok(number)
     }
@@ -223,6 +226,18 @@ impl<D: Directory> SegmentChain<D> {
         self.directory.write(&open.name, open.bytes, &block.bytes)?;
         open.bytes += block.bytes.len() as u64;
         open.next_block_number += 1;
+        Ok(())
+    }
+
+    /// Writes this many zeros after the last block, unless earlier zeros are left. An fsync of
+    /// blocks that overwrite them stores no new size or extent, and so takes about half the time.
+    /// `fallocate` would leave the extents to be converted by each fsync.
+    pub(super) fn preallocate(&mut self, bytes: u64) -> io::Result<()> {
+        let open = self.open_segment.as_mut().ok_or(io::ErrorKind::NotFound)?;
+        if open.preallocated_until <= open.bytes {
+            self.directory.write(&open.name, open.bytes, &vec![0; bytes as usize])?;
+            open.preallocated_until = open.bytes + bytes;
+        }
         Ok(())
     }
 
