@@ -29,7 +29,8 @@ pub const RECEIPT_LIFETIME_MILLIS: u64 = 60_000;
 /// address of its shard follows.
 pub const KEPT_RECEIPT_PREFIX: &[u8] = b"kept:";
 
-/// The longest answer that a receipt holds. The change also holds the element of a BLMOVE.
+/// The longest answer that a receipt holds unless it is kept. The elements of such a take stay in
+/// the database, and the change of a BLMOVE holds its element too.
 const STORED_ANSWER_BYTES_MAX: usize = 16 << 20;
 
 /// The error that a receipt holds in place of an answer that is too long. It is not `UNKNOWN`,
@@ -90,11 +91,11 @@ impl Receipt<'_> {
 
     /// Writes the take's number and answer to the system database.
     fn store(&self, keyspace: &mut Keyspace<'_>, answer: &[u8]) {
-        let answer =
-            if answer.len() > STORED_ANSWER_BYTES_MAX { ANSWER_NOT_STORED } else { answer };
+        let is_kept = self.key.starts_with(KEPT_RECEIPT_PREFIX);
+        let fits = is_kept || answer.len() <= STORED_ANSWER_BYTES_MAX;
+        let answer = if fits { answer } else { ANSWER_NOT_STORED };
         let value = [&self.number.to_le_bytes(), answer].concat();
-        let expires =
-            (!self.key.starts_with(KEPT_RECEIPT_PREFIX)).then(|| receipt_expiry(keyspace));
+        let expires = (!is_kept).then(|| receipt_expiry(keyspace));
         in_system_database(keyspace, |it| it.put(it.key(self.key), &value, expires));
     }
 }

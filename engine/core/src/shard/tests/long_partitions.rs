@@ -80,6 +80,18 @@ fn a_pop_without_an_answer_is_undone_when_the_partition_heals() {
 }
 
 #[test]
+fn a_pop_of_a_large_element_is_undone_when_its_answer_is_lost() {
+    let (mut cluster, element) = (cluster_after("PING"), "x".repeat(17 << 20));
+    let client = cluster.client(A);
+    cluster.send(client, &["RPUSH", "k", &element]);
+    let client = cluster.client(C);
+    submit(&mut cluster, client, "BLPOP k 0");
+    partition(&mut cluster, &[replies(A, C)], true);
+    assert!(read(&mut cluster, client).starts_with("-UNKNOWN"));
+    assert_eq!(call_at(&mut cluster, A, "LLEN k"), ":1");
+}
+
+#[test]
 fn a_move_without_an_answer_moves_at_most_one_element() {
     for line in ["BLMOVE k {k}busy RIGHT LEFT 0", "BRPOPLPUSH k {k}busy 0"] {
         for pipes in cuts() {
