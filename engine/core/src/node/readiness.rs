@@ -28,9 +28,7 @@ impl Node {
     /// Why the node is not ready for its share of requests, if it is not.
     pub fn not_ready_because(&self) -> Option<String> {
         let Observed { unrouted, missing, stranded, .. } = self.shard_totals;
-        // The hold-down of a regained majority protects only slots that are recreated from memory.
-        let has_majority = self.members.majority
-            || self.gossip.me().is_durable_voter() && self.majority_tracker.sees_majority_now();
+        let has_majority = self.members.majority || self.has_disk_majority();
         if let Some(reason) = self.own_refusal_reason() {
             Some(reason)
         } else if !self.gossip.cluster().is_some() {
@@ -77,6 +75,17 @@ impl Node {
         }
     }
 
+    /// Whether this is a durable voter that sees a majority of the members. It need not wait for
+    /// the hold-down of a regained majority, which protects only slots recreated from memory.
+    pub(super) fn has_disk_majority(&self) -> bool {
+        self.gossip.me().is_durable_voter() && self.majority_tracker.sees_majority_now()
+    }
+
+    /// Whether a majority of disks has just returned, so that its slots are about to elect leaders.
+    fn is_electing(&self) -> bool {
+        self.has_disk_majority() && !self.members.majority
+    }
+
     /// Why replicas here are stale: leaders report them as behind (a follower cannot tell by
     /// itself), or some slot has had no reachable leader for `LEADERLESS_TIME_MAX`.
     fn stale_replicas_reason(&self) -> Option<String> {
@@ -121,6 +130,9 @@ impl Node {
             such.map(|member| member.name.clone()).collect()
         };
         match (names(false), names(true)) {
+            (missing, _) if !missing.is_empty() && self.is_electing() => {
+                Some("a majority of the disks is back, and elects leaders: wait".into())
+            }
             (missing, _) if !missing.is_empty() => Some(advice::awaited_members_warning(&missing)),
             (_, replaying) => (!replaying.is_empty()).then(|| {
                 names_phrase(&replaying, "replays its WAL: wait", "replay their WALs: wait")

@@ -98,10 +98,8 @@ impl Node {
             members.majority && (self.config.is_dead_past_grace(member, now) || died_before_join)
         });
         let absent = self.gossip.members().filter(|member| member.state == State::Dead).count();
-        let has_disk_majority =
-            self.gossip.me().is_durable_voter() && self.majority_tracker.sees_majority_now();
-        let is_minority =
-            !members.majority && !has_disk_majority && absent > 0 && !self.roster_state.is_resuming;
+        let has_majority = members.majority || self.has_disk_majority();
+        let is_minority = !has_majority && absent > 0 && !self.roster_state.is_resuming;
         if self.warning_state.should_warn_of_minority(is_minority) {
             self.actions.push_back(NodeAction::Warn(advice::minority_warning(absent)));
         }

@@ -98,6 +98,23 @@ fn any_two_of_three_serve_after_a_power_cut() {
 
 #[test]
 #[ignore = "needs minutes, or the few-slots feature"]
+fn readiness_advises_recover_only_without_a_majority_of_disks() {
+    for_seeds("readiness_advises_recover_only_without_a_majority_of_disks", SEEDS, |seed| {
+        let mut world = cluster(seed, 3, EverySecond);
+        let reason_after = |world: &mut World, host| {
+            restart(world, &[host]);
+            world.run(2 * SECOND);
+            world.instance(0).node.not_ready_because().expect("no slot has a leader")
+        };
+        cut_power(&mut world, &[0, 1, 2]);
+        let reasons = [0, 1].map(|host| reason_after(&mut world, host));
+        assert!(reasons[0].contains("piccolo recover"), "{reasons:?}");
+        assert!(reasons[1].contains("elects leaders"), "{reasons:?}");
+    });
+}
+
+#[test]
+#[ignore = "needs minutes, or the few-slots feature"]
 fn crashes_beside_a_long_dead_node_lose_nothing() {
     for_seeds("crashes_beside_a_long_dead_node_lose_nothing", SEEDS, |seed| {
         let mut world = cluster(seed, 3, Never);
