@@ -117,7 +117,11 @@ impl Node {
     pub(super) fn choose_time(&mut self, now: Moment) {
         let (peers, may_decide_alone) = self.clock_voters();
         let is_member = self.gossip.cluster().is_some();
+        let has_old_member = self.members().any(|it| {
+            it.features & CLUSTER_TIME == 0 && self.majority_tracker.counts_toward_majority(it)
+        });
         let Some(time) = self.clock.time.as_mut().filter(|_| is_member) else { return };
+        time.has_old_member = has_old_member;
         let (before, was_checked) = (time.offset(), time.is_checked());
         time.choose(now, &peers, may_decide_alone);
         self.clock.awaits_first_check = !time.is_checked()

@@ -300,3 +300,25 @@ fn nodes_without_cluster_time_block_no_correction_of_clocks() {
         }
     });
 }
+
+#[test]
+#[ignore = "needs minutes, or the few-slots feature"]
+fn an_upgrade_does_not_spread_a_wrong_clock() {
+    for_both_directions("an_upgrade_does_not_spread_a_wrong_clock", |seed, error| {
+        let mut world = World::with_replicas(seed, &[1, 2, 1], 3);
+        (1..3).for_each(|host| world.hosts[host].has_cluster_time = false);
+        world.set_system_clock(0, error);
+        start_all(&mut world, 3);
+        for host in 1..3 {
+            world.settle(60 * SECOND);
+            world.terminate(host);
+            world.drain(&[host]);
+            world.hosts[host].has_cluster_time = true;
+            world.start(host, &StartMode::Join(vec![0]));
+            world.run(5 * SECOND);
+            let now = world.time.now;
+            assert_eq!(world.instance(host).clock(now).wall, world.true_time(), "host {host}");
+        }
+        assert!(is_ahead_by(&mut world, 0), "{}", world.describe());
+    });
+}
