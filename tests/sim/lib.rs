@@ -10,6 +10,7 @@ mod clocks;
 pub mod cluster;
 pub mod conditions;
 pub mod drive;
+mod durability;
 pub mod history;
 pub mod linearizable;
 pub mod membership;

@@ -131,6 +131,7 @@ impl World {
     pub fn kill(&mut self, host: usize) {
         self.record_positions(host);
         self.record_exit(host);
+        self.hosts[host].check_durable_states();
         let Some(instance) = self.hosts[host].instance.take() else { return };
         for shard_thread in &instance.shards {
             for (id, end) in shard_thread.sockets.values() {

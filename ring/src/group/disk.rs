@@ -132,6 +132,11 @@ impl Group {
         }
     }
 
+    /// The term and the last change that this replica takes for durable; `None` without a disk.
+    pub fn durable_state(&self) -> Option<(Term, Version)> {
+        self.disk.map(|disk| (disk.durable_term, disk.durable))
+    }
+
     /// The last change that this replica has in every election in which it votes.
     #[inline]
     pub(super) fn durable(&self) -> Version {

@@ -67,6 +67,11 @@ impl<'a> Probe<'a> {
         })
     }
 
+    /// The term and the last change that the replica of a slot of this shard takes for durable.
+    pub fn durable_state(&self, slot: Slot) -> Option<(Term, Version)> {
+        self.slots.group(slot)?.durable_state()
+    }
+
     /// A digest of all entries in a slot of this shard. Equal contents have equal digests, whatever
     /// the order of the writes.
     pub fn contents(&self, slot: Slot) -> u64 {
