@@ -212,6 +212,17 @@ DURABLE_VOTERS = [
     Mutant("pass a vote on before its placeholder is durable", GROUP + "placeholder.rs",
            "&& self.durable() >= self.config_at", "",
            safety_rule("a_vote_is_passed_on_only_when_its_placeholder_is_durable")),
+    Mutant("an empty directory takes a name at once", "gossip/src/gossip/takeover.rs",
+           "self.takeovers.is_replaceable(now, holder.id)",
+           "(self.takeovers.is_replaceable(now, holder.id) || true)",
+           replicated("an_empty_or_restored_directory_does_not_outvote")),
+    Mutant("two-phase commit waits only for the leader's disk",
+           SHARD + "slots/participant/votes.rs",
+           "&& !group.is_alone();", "&& false;",
+           replicated("a_transaction_across_slots_waits_for_a_majority_of_disks")),
+    Mutant("a term's first change is durable without being logged", SHARD + "slots/effects.rs",
+           "if position_to_log.is_some()", "if false",
+           SIMULATOR),
 ]
 
 DURABILITY = [

@@ -54,6 +54,8 @@ pub struct Host {
     pub(crate) clock_ahead_millis: i64,
     /// Whether its next process has cluster time. If not, it acts as release 0.3.0 does.
     pub has_cluster_time: bool,
+    /// Whether its next process lets the members become durable voters, which 0.3.0 does not.
+    pub knows_durable_voters: bool,
 }
 
 impl Host {
@@ -72,13 +74,15 @@ impl Host {
             replay_duration: Duration::ZERO,
             clock_ahead_millis: 0,
             has_cluster_time: true,
+            knows_durable_voters: true,
         }
     }
 
     fn missing_features(&self) -> u64 {
         // One node acts as an older version, without short heartbeats.
         let heartbeats = if self.index == 1 { features::SHORT_HEARTBEATS } else { 0 };
-        heartbeats | if self.has_cluster_time { 0 } else { features::CLUSTER_TIME }
+        let voters = if self.knows_durable_voters { 0 } else { features::DURABLE_VOTERS };
+        heartbeats | voters | if self.has_cluster_time { 0 } else { features::CLUSTER_TIME }
     }
 
     /// The address at which other nodes reach this host.

@@ -5,6 +5,7 @@ use std::time::Duration;
 use piccolo_core::node::Persistence;
 use piccolo_core::shard::{Gauge, SharedCounters};
 use piccolo_schema::ids::Slot;
+use piccolo_schema::key_slot::slot_of;
 use piccolo_sim::client::Expected;
 use piccolo_sim::cluster::StartMode;
 use piccolo_sim::for_seeds;
@@ -196,6 +197,28 @@ fn an_empty_or_restored_directory_does_not_outvote_an_intact_one() {
             world.audit();
             assert_eq!(total(&world, |it| &it.slots_lost), 0);
         }
+    });
+}
+
+#[test]
+#[ignore = "needs minutes, or the few-slots feature"]
+fn a_transaction_across_slots_waits_for_a_majority_of_disks() {
+    for_seeds("a_transaction_across_slots_waits_for_a_majority_of_disks", SEEDS, |seed| {
+        let mut world = cluster(seed, 3, EverySecond);
+        world.drain_clients();
+        let is_led_by_first = |key: &String| world.server_of(slot_of(key.as_bytes())) == Some(0);
+        let keys: Vec<_> = (0..KEYS).map(|it| format!("key{it}")).filter(is_led_by_first).collect();
+        let stalled_until = world.time.now + SECOND;
+        (1..3).for_each(|host| world.drive(host).stalled_until = stalled_until);
+        let client = world.add_scripted_client(0);
+        let is_answered_in_stall = [("SET", "v"), ("RENAME", &keys[1])].map(|(name, argument)| {
+            let line = format!("{name} {} {argument}\r\n", keys[0]);
+            world.clients[client].script.push_back((line.into_bytes(), Expected::Any));
+            world.finish_script(client);
+            world.time.now < stalled_until
+        });
+        assert_eq!(is_answered_in_stall, [true, false]);
+        assert_no_errors(&world);
     });
 }
 

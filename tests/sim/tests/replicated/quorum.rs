@@ -16,7 +16,10 @@ use crate::{SECOND, SEEDS, assert_no_errors};
 
 /// A settled cluster of `nodes` on three hosts, with keys that quiet clients have written.
 fn cluster(seed: u64, nodes: usize, has_disks: bool) -> World {
-    let mut world = World::with_replicas(seed, &[1, 2, 1], 3);
+    start_cluster(World::with_replicas(seed, &[1, 2, 1], 3), nodes, has_disks)
+}
+
+fn start_cluster(mut world: World, nodes: usize, has_disks: bool) -> World {
     if has_disks {
         (0..3).for_each(|host| world.give_drive(host, Persistence::Keys, SyncPolicy::Always));
     }
@@ -285,8 +288,11 @@ fn miss_a_successor_that_never_syncs(world: &mut World, sync: SyncPolicy) {
 #[ignore = "needs minutes, or the few-slots feature"]
 fn a_reserved_vote_is_not_used_again_after_a_crash_before_the_first_fsync() {
     let name = "a_reserved_vote_is_not_used_again_after_a_crash_before_the_first_fsync";
-    for_seeds(name, 0..3, |seed| {
-        let mut world = cluster(seed, 3, true);
+    for_seeds(name, 0..6, |seed| {
+        let mut world = World::with_replicas(seed, &[1, 2, 1], 3);
+        // Only a cluster with an older member passes the votes of disks to successors.
+        world.hosts[0].knows_durable_voters = seed % 2 == 1;
+        let mut world = start_cluster(world, 3, true);
         let policies = [SyncPolicy::EverySecond, SyncPolicy::Never, SyncPolicy::Always];
         miss_a_successor_that_never_syncs(&mut world, policies[seed as usize % policies.len()]);
         world.network.cuts.clear();
