@@ -4,10 +4,11 @@ healthy   50 connections to the first node write 100-byte values to keys of all 
 slow      a follower is paused by SIGSTOP for 20 ms of every 25 ms. The keys are in slots that the
           other two nodes lead, and so are those of its baseline, `not slow`
 failover  seconds from `kill -9` of a node until 300 keys of many slots are written again
-dead      as healthy, after the third node was killed
+dead      as healthy, in a second cluster whose third node was killed
 
-With `--piccolo` given twice, the rounds of the builds are interleaved, and the second build is the
-baseline. A preloaded library prolongs fsyncs to `--fsync-ms`. Failover uses only its first value.
+The rounds of a state and of its baseline are interleaved. With `--piccolo` given twice, so are
+those of the builds, and the second build is the baseline. A preloaded library prolongs fsyncs to
+`--fsync-ms`. Failover uses only its first value.
 
   python3 -m tests.bench.durable [PART ...] [--piccolo NEW --piccolo OLD] [--fsync-ms 0 5]
 """
@@ -98,6 +99,7 @@ class Rates:
 
     def __init__(self, args: argparse.Namespace, clusters: Clusters, title: str) -> None:
         self._args, self._clusters, self._title = args, clusters, title
+        self.clusters_with_dead_node: Clusters = {}
         self._rates, self._p99s = samples.Rounds("per_second"), samples.Rounds("p99_ms")
 
     def measure(self, *states: str) -> None:
@@ -111,7 +113,7 @@ class Rates:
         return f"{self._title}, {state}, pipeline {depth}"
 
     def _run(self, state: str, depth: int, build: str) -> None:
-        nodes = self._clusters[build]
+        nodes = (self.clusters_with_dead_node if state == "dead" else self._clusters)[build]
         if state != "dead":
             settle(nodes)
         command = [str(LOADGEN), "run", f"127.0.0.1:{nodes[0].port}", *workload(nodes, state)]
@@ -158,22 +160,39 @@ def measure_failovers(clusters: Clusters, kills: int, title: str) -> None:
         goals.at_most(what, max(gaps), FAILOVER_SECONDS_MAX)
 
 
-def measure(args: argparse.Namespace, clusters: Clusters, fsync_ms: int) -> None:
+def kill_third_nodes(clusters: Clusters) -> Clusters:
+    for nodes in clusters.values():
+        settle(nodes)
+        nodes[2].kill()
+    if not until(PATIENCE, lambda: all(serves_all_slots(it[0]) for it in clusters.values())):
+        raise SystemExit("two nodes do not serve")
+    return clusters
+
+
+def start_clusters(
+    args: argparse.Namespace, fsync_ms: int, stack: contextlib.ExitStack
+) -> Clusters:
+    inside = stack.enter_context(slow_fsyncs(fsync_ms))
+    return {
+        build: stack.enter_context(cluster(program, 3, FLAGS, inside, has_disks=True))
+        for build, program in zip(BUILDS, args.piccolo or [PICCOLO], strict=False)
+    }
+
+
+def measure(args: argparse.Namespace, fsync_ms: int, stack: contextlib.ExitStack) -> None:
     title = f"fsyncs of {fsync_ms} ms" if fsync_ms else "plain fsyncs"
+    clusters = start_clusters(args, fsync_ms, stack)
     parts, rates = args.parts or PARTS, Rates(args, clusters, title)
     # First, while the WALs are short and so replay quickly.
     if "failover" in parts and fsync_ms == args.fsync_ms[0]:
         measure_failovers(clusters, args.kills, title)
-    if "healthy" in parts or "dead" in parts:
-        rates.measure("healthy")
     if "slow" in parts:
         rates.measure("not slow", "slow")
     if "dead" in parts:
-        for nodes in clusters.values():
-            nodes[2].kill()
-        if not until(PATIENCE, lambda: all(serves_all_slots(it[0]) for it in clusters.values())):
-            raise SystemExit("two nodes do not serve")
-        rates.measure("dead")
+        rates.clusters_with_dead_node = kill_third_nodes(start_clusters(args, fsync_ms, stack))
+        rates.measure("healthy", "dead")
+    elif "healthy" in parts:
+        rates.measure("healthy")
     for build, nodes in clusters.items():
         check_fsyncs(f"{title}, {build}", nodes[0], fsync_ms)
 
@@ -192,12 +211,8 @@ def main() -> None:
     if not set(args.parts) <= set(PARTS) or len(args.piccolo) > len(BUILDS):
         parser.error(f"give at most two programs, and parts among: {', '.join(PARTS)}")
     for fsync_ms in args.fsync_ms:
-        with slow_fsyncs(fsync_ms) as inside, contextlib.ExitStack() as stack:
-            clusters = {
-                build: stack.enter_context(cluster(program, 3, FLAGS, inside, has_disks=True))
-                for build, program in zip(BUILDS, args.piccolo or [PICCOLO], strict=False)
-            }
-            measure(args, clusters, fsync_ms)
+        with contextlib.ExitStack() as stack:
+            measure(args, fsync_ms, stack)
 
 
 if __name__ == "__main__":
