@@ -2,6 +2,7 @@
 //!
 //! A voter is *late* once a commit has waited for it for [`ACKNOWLEDGEMENT_WAIT`]. Changes in all
 //! of its slots then request their fsyncs at once, until it acknowledges one before its commit.
+//! Each time that a voter becomes late, all writes stall. So a hold-down limits how often that is.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -20,12 +21,19 @@ const WAIT_PER_CHANGE: Duration = Duration::from_micros(10);
 
 const WAIT_MAX: Duration = Duration::from_millis(8);
 
+/// If a voter becomes late this soon after one was last on time again, it stays late this long.
+const HOLD_DOWN: Duration = Duration::from_millis(200);
+
 /// The voters that are late in the slots led by a shard.
 #[derive(Debug, Default)]
 pub(crate) struct LateVoters {
     pub(super) nodes: Vec<NodeId>,
     /// Since when each of these changes has waited for an applied quorum, oldest first.
     waiting_changes: VecDeque<(Moment, Slot, Version)>,
+    /// When a late voter was last on time again.
+    recovered_at: Option<Moment>,
+    /// The late voters stay late until then.
+    hold_down_until: Moment,
 }
 
 impl LateVoters {
@@ -36,6 +44,23 @@ impl LateVoters {
             let batch = WAIT_PER_CHANGE * self.waiting_changes.len() as u32;
             *since + (ACKNOWLEDGEMENT_WAIT + batch).min(WAIT_MAX)
         })
+    }
+
+    fn on_late(&mut self, now: Moment, node: NodeId) {
+        if !self.nodes.contains(&node) {
+            self.nodes.push(node);
+            if self.recovered_at.is_some_and(|at| now.since(at) < HOLD_DOWN) {
+                self.hold_down_until = now + HOLD_DOWN;
+            }
+        }
+    }
+
+    #[inline]
+    fn on_timely(&mut self, now: Moment, node: NodeId) {
+        if self.nodes.contains(&node) && now >= self.hold_down_until {
+            self.nodes.retain(|late| *late != node);
+            self.recovered_at = Some(now);
+        }
     }
 }
 
@@ -49,7 +74,7 @@ impl Slots {
         slot: Slot,
         version: Version,
     ) {
-        self.late_voters.nodes.retain(|node| *node != from);
+        self.late_voters.on_timely(now, from);
         if self.group(slot).is_some_and(|group| group.awaits_applied_quorum(version)) {
             self.late_voters.waiting_changes.push_back((now, slot, version));
         }
@@ -73,9 +98,7 @@ impl Slots {
                     return;
                 }
                 for node in group.voters_lacking(version) {
-                    if !self.late_voters.nodes.contains(&node) {
-                        self.late_voters.nodes.push(node);
-                    }
+                    self.late_voters.on_late(env.context.now.moment, node);
                 }
                 self.with_group_then_run_effects(env, slot_index, |group, _, out| {
                     group.request_fsyncs(out);
@@ -83,5 +106,22 @@ impl Slots {
             }
             self.late_voters.waiting_changes.pop_front();
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_voter_that_is_late_again_soon_stays_late_after_a_timely_acknowledgement() {
+        let (mut voters, node) = (LateVoters::default(), NodeId(1));
+        let stays_late = [0, 25, 200, 225, 1000].map(|millis| {
+            let now = Moment(0) + Duration::from_millis(millis);
+            voters.on_late(now, node);
+            voters.on_timely(now, node);
+            voters.nodes.contains(&node)
+        });
+        assert_eq!(stays_late, [false, true, true, false, false]);
     }
 }
