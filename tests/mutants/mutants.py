@@ -215,7 +215,7 @@ DURABLE_VOTERS = [
     Mutant("an empty directory takes a name at once", "gossip/src/gossip/takeover.rs",
            "self.takeovers.is_replaceable(now, holder.id)",
            "(self.takeovers.is_replaceable(now, holder.id) || true)",
-           replicated("an_empty_or_restored_directory_does_not_outvote")),
+           replicated("two_empty_directories_do_not_make_a_stale_one_serve")),
     Mutant("two-phase commit waits only for the leader's disk",
            SHARD + "slots/participant/votes.rs",
            "&& !group.is_alone();", "&& false;",

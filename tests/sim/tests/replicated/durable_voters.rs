@@ -21,7 +21,11 @@ const KEYS: usize = 50;
 
 /// A settled cluster whose clients are writing.
 fn cluster(seed: u64, nodes: usize, sync: SyncPolicy) -> World {
-    let mut world = World::with_replicas(seed, &[1, 2, 1, 2, 1][..nodes], 3);
+    cluster_with_replicas(seed, nodes, sync, 3)
+}
+
+fn cluster_with_replicas(seed: u64, nodes: usize, sync: SyncPolicy, replicas: usize) -> World {
+    let mut world = World::with_replicas(seed, &[1, 2, 1, 2, 1][..nodes], replicas);
     (0..nodes).for_each(|host| world.give_drive(host, Persistence::Keys, sync));
     start_all(&mut world, nodes);
     world.settle(60 * SECOND);
@@ -197,6 +201,45 @@ fn an_empty_or_restored_directory_does_not_outvote_an_intact_one() {
             world.audit();
             assert_eq!(total(&world, |it| &it.slots_lost), 0);
         }
+    });
+}
+
+#[test]
+#[ignore = "needs minutes, or the few-slots feature"]
+fn two_empty_directories_do_not_make_a_stale_one_serve() {
+    for_seeds("two_empty_directories_do_not_make_a_stale_one_serve", SEEDS, |seed| {
+        let mut world = cluster(seed, 3, Always);
+        world.drain_clients();
+        world.network.cuts.extend([(0, 2), (2, 0), (1, 2), (2, 1)]);
+        world.run_until("two serve", RECOVERY_MAX, |world| world.is_served_without(2));
+        world.overwrite_all(0);
+        cut_power(&mut world, &[0, 1]);
+        let disks = [0, 1].map(|host| std::mem::take(&mut world.drive(host).disk));
+        world.network.cuts.clear();
+        restart(&mut world, &[0, 1]);
+        world.run(60 * SECOND);
+        let (now, stale) = (world.time.now, &*world.instance(2));
+        let mut replicas = Slot::all().filter_map(|slot| stale.probe(slot));
+        assert!(!replicas.any(|it| it.serves && it.leased_until > stale.clock(now).moment));
+        cut_power(&mut world, &[0, 1]);
+        (0..).zip(disks).for_each(|(host, disk)| world.drive(host).disk = disk);
+        restart(&mut world, &[0, 1]);
+        world.settle(60 * SECOND);
+        world.audit();
+    });
+}
+
+#[test]
+#[ignore = "needs minutes, or the few-slots feature"]
+fn a_replaced_disk_loses_its_vote_with_fewer_nodes_than_replicas() {
+    for_seeds("a_replaced_disk_loses_its_vote_with_fewer_nodes_than_replicas", SEEDS, |seed| {
+        let mut world = cluster_with_replicas(seed, 3, Always, 5);
+        world.cut_power(2);
+        world.give_drive(2, Persistence::Keys, Always);
+        restart(&mut world, &[2]);
+        world.settle(90 * SECOND);
+        world.cut_power(1);
+        assert_served_without(&mut world, 1);
     });
 }
 

@@ -41,6 +41,11 @@ impl MemberDisks {
             && self.of(voter).is_none_or(|it| it.keeps_votes)
     }
 
+    /// Whether a node is listed as a member, in any state.
+    pub(crate) fn is_member(&self, node: NodeId) -> bool {
+        self.of(node).is_some()
+    }
+
     /// The fault of another member's disk.
     pub(crate) fn fault_of(&self, node: NodeId) -> Option<DiskFault> {
         self.of(node)?.fault

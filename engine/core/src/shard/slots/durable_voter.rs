@@ -94,7 +94,15 @@ impl Slots {
 /// Whether a voter stays in the group although it is stopping or down, until another node replaces
 /// it. It can then form a majority with any other replica as soon as it returns.
 pub(super) fn keeps_vote(context: &Context, group: &Group, voter: NodeId) -> bool {
-    let voters = VOTERS_TO_SPARE_ONE_MIN..=context.target.placement.replicas();
+    let placement = &context.target.placement;
+    // A directory that was replaced never returns. With fewer nodes than replicas, its successor
+    // adds a voter without exceeding the replication factor.
+    let voters_max = if context.disks.is_member(voter) {
+        placement.replicas()
+    } else {
+        placement.replicas().min(placement.owners(group.slot()).len().max(VOTERS_TO_SPARE_ONE_MIN))
+    };
+    let voters = VOTERS_TO_SPARE_ONE_MIN..=voters_max;
     context.members.has_three
         && voters.contains(&group.config().voters.len())
         && context.disks.keeps_votes(voter)
