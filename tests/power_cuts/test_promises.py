@@ -4,6 +4,7 @@ PICCOLO_FULL=1 runs every combination of the parameters.
 """
 
 import itertools
+import json
 import math
 import os
 import shutil
@@ -11,6 +12,7 @@ import signal
 import time
 from collections.abc import Callable, Iterable, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from http import HTTPStatus
 from pathlib import Path
 
 import pytest
@@ -83,6 +85,25 @@ def test_a_majority_serves_after_an_outage(failure: Failure, sync: str, absent: 
         settle(nodes)
         for node in nodes:
             writes.assert_kept(node)
+
+
+def test_no_recovery_is_proposed_while_a_majority_elects_its_leaders() -> None:
+    with machines(3, "--sync=everysec") as nodes:
+        kill(nodes)
+        boot(nodes[:2])
+        assert until(PATIENCE, nodes[0].has_replayed)
+
+        def is_served() -> bool:
+            status, body = nodes[0].admin("/v1/cluster/recovery")
+            plan = json.loads(body) if status == HTTPStatus.OK else {}
+            # Until it has heard from the second node, the first has no majority indeed.
+            if plan.get("dead") == [nodes[2].name] and not plan["suspect"] + plan.get(
+                "starting", []
+            ):
+                assert plan["slots_without_majority"] + plan["slots_without_copy"] == 0, plan
+            return plan.get("slots_served") == 16384
+
+        assert until(PATIENCE, is_served)
 
 
 @pytest.mark.parametrize(

@@ -147,7 +147,11 @@ fn print_recovery_preview(preview: &RecoveryReply, out: &mut dyn Write) -> std::
     }
     writeln!(out, "{}", names_phrase(dead, "is dead", "are dead"))?;
     if !preview.is_needed() && preview.slots_served < u32::from(Slot::COUNT) {
-        return writeln!(out, "the live nodes are electing leaders: there is nothing to recover");
+        return writeln!(
+            out,
+            "the live nodes are electing leaders: there is nothing to recover, unless slots are \
+             still not served in 15 s"
+        );
     }
     if !preview.is_needed() {
         return writeln!(

@@ -135,7 +135,7 @@ fn handle_read<B>(request: &Request<B>, view: &View, metrics: &Metrics) -> Optio
         }
         "/v1/cluster/members" => json(ok, &status.members),
         "/v1/cluster/moves" => json(ok, &MovesReply::of(status)),
-        "/v1/cluster/recovery" => json(ok, &RecoveryReply::of(status)),
+        "/v1/cluster/recovery" => json(ok, &view.recovery_preview()),
         "/v1/cluster/prometheus-sd" => {
             let uses_tls = request.extensions().get::<OverTls>().is_some();
             json(ok, &discovery::target_groups(&status.members, uses_tls))

@@ -4,6 +4,7 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
 
 use piccolo_admin_api::clock::WrongClock;
+use piccolo_admin_api::recovery::RecoveryReply;
 use piccolo_admin_api::refusal::RefusedNode;
 use piccolo_admin_api::status::Status;
 
@@ -29,6 +30,8 @@ struct StatusAndEvents {
     refused_nodes: Vec<RefusedNode>,
     security_warnings: Vec<String>,
     wrong_clocks: Vec<WrongClock>,
+    /// A majority of disks has just returned, and elects leaders.
+    is_electing: bool,
 }
 
 impl View {
@@ -40,6 +43,7 @@ impl View {
             refused_nodes: Vec::new(),
             security_warnings: Vec::new(),
             wrong_clocks: Vec::new(),
+            is_electing: false,
         });
         Self { published, is_departure_watched: AtomicBool::new(false) }
     }
@@ -65,6 +69,21 @@ impl View {
 
     pub(crate) fn wrong_clocks(&self) -> Vec<WrongClock> {
         self.published().wrong_clocks.clone()
+    }
+
+    pub(crate) fn publish_is_electing(&self, is_electing: bool) {
+        self.published.write().unwrap_or_else(PoisonError::into_inner).is_electing = is_electing;
+    }
+
+    /// The effect of removing the dead members. No slot needs that while leaders are elected.
+    pub(super) fn recovery_preview(&self) -> RecoveryReply {
+        let published = self.published();
+        let mut preview = RecoveryReply::of(&published.status);
+        if published.is_electing {
+            (preview.slots_without_majority, preview.slots_without_copy) = (0, 0);
+            preview.nodes.clear();
+        }
+        preview
     }
 
     /// The latest published status.

@@ -24,6 +24,9 @@ const NO_REPLIES_WARNING_AFTER: Duration = Duration::from_secs(10);
 /// take all nodes out of a load balancer at once.
 const LEADERLESS_TIME_MAX: Duration = Duration::from_secs(5);
 
+/// How long a majority of disks that has returned may take to elect the leaders of all slots.
+const FIRST_ELECTIONS_TIME_MAX: Duration = Duration::from_secs(15);
+
 impl Node {
     /// Why the node is not ready for its share of requests, if it is not.
     pub fn not_ready_because(&self) -> Option<String> {
@@ -82,8 +85,19 @@ impl Node {
     }
 
     /// Whether a majority of disks has just returned, so that its slots are about to elect leaders.
-    fn is_electing(&self) -> bool {
-        self.has_disk_majority() && !self.members.majority
+    /// Until then the counts of slots without a quorum are out of date.
+    pub fn is_electing(&self) -> bool {
+        // A voter that resumes its replicas is joining until every slot has a leader.
+        let has_just_returned = |member: &Member| {
+            member.state == State::Joining
+                && member.is_durable_voter()
+                && self.last_tick.since(member.since) < FIRST_ELECTIONS_TIME_MAX
+        };
+        let holders = self.members().filter(|it| it.may_hold_data());
+        let absent = holders.filter(|it| !it.state.is_live() || !it.is_durable_voter()).count();
+        self.has_disk_majority()
+            && 2 * absent < usize::from(self.gossip.me().copies)
+            && self.members().any(has_just_returned)
     }
 
     /// Why replicas here are stale: leaders report them as behind (a follower cannot tell by

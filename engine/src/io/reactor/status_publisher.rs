@@ -87,6 +87,7 @@ impl StatusPublisher {
         self.view.publish_refused_nodes(node.refused_nodes());
         self.publish_security_warnings(node, &status.name);
         self.view.publish_wrong_clocks(node.wrong_clocks());
+        self.view.publish_is_electing(node.is_electing());
         self.view.publish(status);
     }
 

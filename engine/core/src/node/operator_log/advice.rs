@@ -86,7 +86,7 @@ pub(crate) fn minority_warning(absent: usize) -> String {
 pub(crate) fn awaited_members_warning(names: &[String]) -> String {
     format!(
         "{} missing, and may hold later writes or still be serving elsewhere: start missing \
-         nodes on their directories until every slot is served, or remove them with \
+         nodes on their directories until every slot is served; only if that is impossible, see \
          `piccolo recover`",
         names_phrase(names, "is", "are")
     )
