@@ -160,7 +160,7 @@ impl Context {
         self.is_loading() && self.settings.disk.is_some()
     }
 
-    /// How many followers hold each acknowledged write.
+    /// How many followers hold each acknowledged write, unless its leader has continued alone.
     pub(crate) fn acknowledging_followers(&self) -> usize {
         let owners = self.target.placement.owners(Slot::default()).len();
         if self.settings.acks == Acks::Majority { owners / 2 } else { 0 }

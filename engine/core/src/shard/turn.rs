@@ -108,7 +108,7 @@ impl Shard {
         // A clock that was ahead at the start must not keep LASTSAVE in the future.
         env.context.started_at_wall = env.context.started_at_wall.min(env.context.now.wall);
         slots.scripts.lastsave_reply = super::server_commands::last_save_unix_seconds(&env.context);
-        slots.scripts.durability = super::server_commands::durability(&env.context);
+        slots.scripts.durability = super::server_commands::durability(slots, env);
         slots.scripts.publish_memory();
         env.context.update_skips_checks();
         if let Some(warning) = slots.scripts.take_warning(env.context.now.moment) {

@@ -10,6 +10,8 @@ use piccolo_wal::message::DiskFault;
 use super::dispatch::ServerCommandCall;
 use super::info::sum_over_shards;
 use crate::shard::context::Context;
+use crate::shard::env::ShardEnv;
+use crate::shard::slots::Slots;
 use crate::stats::counters::SharedCounters;
 
 const NO_DISK_ERROR: &str = "ERR nothing can be saved: this node has no --data-dir";
@@ -113,10 +115,22 @@ pub(crate) fn last_save_unix_seconds(context: &Context) -> u64 {
 }
 
 /// What WAIT and WAITAOF report. With `--sync always`, every acknowledged write is durable.
-pub(crate) fn durability(context: &Context) -> Durability {
-    let followers = context.acknowledging_followers() as u8;
+pub(crate) fn durability(slots: &Slots, env: &ShardEnv) -> Durability {
+    let context = &env.context;
+    let may_be_alone = !slots.needs_two_voters() && may_lack_followers(slots, env);
+    let followers = if may_be_alone { 0 } else { context.acknowledging_followers() as u8 };
     let sync = context.settings.disk.as_ref().map(|disk| disk.sync);
     let with_disk = if context.members.features & DATA_DIRECTORY == 0 { 0 } else { followers };
     let synced_followers = (sync == Some(SyncPolicy::Always)).then_some(with_disk);
     Durability { followers, has_disk: sync.is_some(), synced_followers }
+}
+
+/// Whether some leader may have continued without its follower, or not promoted it again yet.
+fn may_lack_followers(slots: &Slots, env: &ShardEnv) -> bool {
+    let context = &env.context;
+    let is_repairing = |it: &SharedCounters| it.slots_sole.get() + it.slots_missing.get() > 0;
+    context.disks.has_fault
+        || slots.own_disk_fault().is_some()
+        || env.peers.ids().any(|peer| env.peers.liveness.is_silent(peer))
+        || context.shared.iter().any(is_repairing)
 }

@@ -52,9 +52,9 @@ impl ServerCommandCall<'_> {
             SessionCommand::Info => reply.verbatim(*b"txt", &self.info_text(args, listener_kind)),
             SessionCommand::Help => command::help::write(args, reply),
             SessionCommand::Latency => latency(args, reply),
-            SessionCommand::Wait => persistence::durability(&self.env.context).wait(args, reply),
+            SessionCommand::Wait => persistence::durability(self.slots, self.env).wait(args, reply),
             SessionCommand::WaitAof => {
-                persistence::durability(&self.env.context).wait_aof(args, reply);
+                persistence::durability(self.slots, self.env).wait_aof(args, reply);
             }
             SessionCommand::LastSave => {
                 reply.integer(persistence::last_save_unix_seconds(&self.env.context) as i64);
