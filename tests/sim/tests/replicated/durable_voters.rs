@@ -9,6 +9,7 @@ use piccolo_schema::key_slot::slot_of;
 use piccolo_sim::client::Expected;
 use piccolo_sim::cluster::StartMode;
 use piccolo_sim::for_seeds;
+use piccolo_sim::reply::{Value, line};
 use piccolo_sim::world::{World, start_all};
 use piccolo_wal::SyncPolicy::{self, Always, EverySecond, Never};
 use piccolo_wal::backup::Backup;
@@ -115,6 +116,7 @@ fn readiness_advises_recover_only_without_a_majority_of_disks() {
         let reasons = [0, 1].map(|host| reason_after(&mut world, host));
         assert!(reasons[0].contains("piccolo recover"), "{reasons:?}");
         assert!(reasons[1].contains("elects leaders"), "{reasons:?}");
+        assert!((0..2).all(|host| world.instance(host).node.is_electing()));
     });
 }
 
@@ -297,6 +299,42 @@ fn the_others_lead_and_commit_while_a_disk_is_stalled() {
         let mut world = cluster(seed, 3, EverySecond);
         world.drive(0).stalled_until = world.time.now + 1000 * SECOND;
         assert_served_without(&mut world, 0);
+    });
+}
+
+#[test]
+#[ignore = "needs minutes, or the few-slots feature"]
+fn waitaof_counts_no_follower_that_a_leader_has_continued_without() {
+    for_seeds("waitaof_counts_no_follower_that_a_leader_has_continued_without", SEEDS, |seed| {
+        let mut world = cluster_with_replicas(seed, 2, Always, 2);
+        let followers = |world: &mut World| {
+            let client = world.add_scripted_client(0);
+            world.clients[client].script.push_back((line("WAITAOF 1 1 0"), Expected::Recorded));
+            world.finish_script(client);
+            let Value::Array(Some(counts)) = &world.clients[client].replies[0] else { panic!() };
+            counts[1].number()
+        };
+        assert_eq!(followers(&mut world), Some(1));
+        world.cut_power(1);
+        world.run(3 * SECOND);
+        assert_eq!(followers(&mut world), Some(0));
+        restart(&mut world, &[1]);
+        world.settle(60 * SECOND);
+        assert_eq!(followers(&mut world), Some(1));
+    });
+}
+
+#[test]
+#[ignore = "needs minutes, or the few-slots feature"]
+fn one_of_two_nodes_stays_ready_while_the_other_has_no_space_to_hand_over() {
+    let name = "one_of_two_nodes_stays_ready_while_the_other_has_no_space_to_hand_over";
+    for_seeds(name, SEEDS, |seed| {
+        let mut world = cluster_with_replicas(seed, 2, EverySecond, 2);
+        world.drain_clients();
+        world.drive(1).disk.leave_free(Some(100 * usize::from(Slot::COUNT)));
+        world.run(20 * SECOND);
+        assert!(world.served_by().contains(&Some(1)));
+        assert_eq!(world.instance(0).node.not_ready_because(), None);
     });
 }
 

@@ -223,7 +223,13 @@ impl Slots {
         let owners = context.target.placement.owners(self.slot_at(slot_index));
         let group = self.local_slots[slot_index].group.as_ref();
         if owners.first() == Some(&context.me) {
-            !group.is_some_and(|group| group.serves())
+            // A leader of two voters needs its own disk to hand the slot over.
+            let awaits_disk = |group: &Group| {
+                let voters = &group.config().voters;
+                let has_fault = |voter: &NodeId| context.disks.fault_of(*voter).is_some();
+                voters.len() == 2 && group.has_vote() && voters.iter().any(has_fault)
+            };
+            !group.is_some_and(|group| group.serves() || awaits_disk(group))
         } else {
             owners.contains(&context.me) && !group.is_some_and(|group| group.has_vote())
         }
