@@ -8,6 +8,7 @@
 use piccolo_resp::{Args, Reply, number, value};
 use piccolo_schema::database::Database;
 use piccolo_schema::ids::NodeId;
+use piccolo_schema::limits::VALUE_BYTES_MAX;
 use piccolo_schema::time::UnixMillis;
 use piccolo_store::collection::{Editor, Kind};
 use piccolo_store::keyspace::Keyspace;
@@ -32,6 +33,9 @@ pub const KEPT_RECEIPT_PREFIX: &[u8] = b"kept:";
 /// The longest answer that a receipt holds unless it is kept. The elements of such a take stay in
 /// the database, and the change of a BLMOVE holds its element too.
 const STORED_ANSWER_BYTES_MAX: usize = 16 << 20;
+
+/// The longest answer that a kept receipt holds. No release decodes a record with a longer value.
+const KEPT_ANSWER_BYTES_MAX: usize = VALUE_BYTES_MAX - size_of::<u64>();
 
 /// The error that a receipt holds in place of an answer that is too long. It is not `UNKNOWN`,
 /// after which a take is repeated.
@@ -92,8 +96,8 @@ impl Receipt<'_> {
     /// Writes the take's number and answer to the system database.
     fn store(&self, keyspace: &mut Keyspace<'_>, answer: &[u8]) {
         let is_kept = self.key.starts_with(KEPT_RECEIPT_PREFIX);
-        let fits = is_kept || answer.len() <= STORED_ANSWER_BYTES_MAX;
-        let answer = if fits { answer } else { ANSWER_NOT_STORED };
+        let bytes_max = if is_kept { KEPT_ANSWER_BYTES_MAX } else { STORED_ANSWER_BYTES_MAX };
+        let answer = if answer.len() <= bytes_max { answer } else { ANSWER_NOT_STORED };
         let value = [&self.number.to_le_bytes(), answer].concat();
         let expires = (!is_kept).then(|| receipt_expiry(keyspace));
         in_system_database(keyspace, |it| it.put(it.key(self.key), &value, expires));

@@ -1,4 +1,5 @@
-//! Tells the shards which members are durable voters, and whose disks have a fault.
+//! Tells the shards which members are durable voters, whose disks have a fault, and whether slots
+//! lack replicas.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -53,7 +54,9 @@ impl Node {
             });
         }
         disks.sort_unstable_by_key(|disk| disk.node);
+        let short = self.reports().map(|(_, report)| u64::from(report.short)).sum();
         for shard in shared {
+            shard.cluster_slots_short.set(short);
             // If the shard is reading, the next call publishes.
             shard.member_disks.try_publish(disks.iter().copied());
         }

@@ -89,9 +89,11 @@ impl Node {
     pub fn is_electing(&self) -> bool {
         // A voter that resumes its replicas is joining until every slot has a leader.
         let has_just_returned = |member: &Member| {
+            // This node has been joining since before its replay, which may take minutes.
+            let since = member.since.max(self.entered_cluster_at.unwrap_or_default());
             member.state == State::Joining
                 && member.is_durable_voter()
-                && self.last_tick.since(member.since) < FIRST_ELECTIONS_TIME_MAX
+                && self.last_tick.since(since) < FIRST_ELECTIONS_TIME_MAX
         };
         let holders = self.members().filter(|it| it.may_hold_data());
         let absent = holders.filter(|it| !it.state.is_live() || !it.is_durable_voter()).count();

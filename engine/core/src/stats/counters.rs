@@ -260,6 +260,8 @@ pub struct SharedCounters {
     pub(crate) peer_link_states: PeerList<LinkState>,
     /// The disks of the members, sorted by id. The node writes them, and the shard reads them.
     pub(crate) member_disks: PeerList<MemberDisk>,
+    /// The slots that lack a replica, by the members' reports. The node writes it too.
+    pub(crate) cluster_slots_short: Gauge,
     /// `replicas`, without those that a stopping node keeps for its next start.
     pub(crate) replicas_to_hand_over: Gauge,
     /// When the shard last checked its links, in microseconds; it does so every 50 ms.

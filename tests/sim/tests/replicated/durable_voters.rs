@@ -117,6 +117,11 @@ fn readiness_advises_recover_only_without_a_majority_of_disks() {
         assert!(reasons[0].contains("piccolo recover"), "{reasons:?}");
         assert!(reasons[1].contains("elects leaders"), "{reasons:?}");
         assert!((0..2).all(|host| world.instance(host).node.is_electing()));
+        world.run(30 * SECOND);
+        world.cut_power(1);
+        world.hosts[1].replay_duration = 20 * SECOND;
+        restart(&mut world, &[1]);
+        world.run_until("it elects", 25 * SECOND, |world| world.instance(1).node.is_electing());
     });
 }
 
@@ -306,7 +311,7 @@ fn the_others_lead_and_commit_while_a_disk_is_stalled() {
 #[ignore = "needs minutes, or the few-slots feature"]
 fn waitaof_counts_no_follower_that_a_leader_has_continued_without() {
     for_seeds("waitaof_counts_no_follower_that_a_leader_has_continued_without", SEEDS, |seed| {
-        let mut world = cluster_with_replicas(seed, 2, Always, 2);
+        let mut world = cluster_with_replicas(seed, 2 + seed as usize % 2, Always, 2);
         let followers = |world: &mut World| {
             let client = world.add_scripted_client(0);
             world.clients[client].script.push_back((line("WAITAOF 1 1 0"), Expected::Recorded));
@@ -320,6 +325,7 @@ fn waitaof_counts_no_follower_that_a_leader_has_continued_without() {
         assert_eq!(followers(&mut world), Some(0));
         restart(&mut world, &[1]);
         world.settle(60 * SECOND);
+        world.run(2 * SECOND);
         assert_eq!(followers(&mut world), Some(1));
     });
 }

@@ -5,6 +5,7 @@ use std::time::Duration;
 use piccolo_gossip::State::Alive;
 use piccolo_ring::group::Step;
 use piccolo_schema::database::Database;
+use piccolo_schema::limits::VALUE_BYTES_MAX;
 
 use super::cluster::{A, B, C, Cluster, Pipe, replies, requests, slot};
 use super::messaging::{call, call_at, read, submit};
@@ -89,6 +90,21 @@ fn a_pop_of_a_large_element_is_undone_when_its_answer_is_lost() {
     partition(&mut cluster, &[replies(A, C)], true);
     assert!(read(&mut cluster, client).starts_with("-UNKNOWN"));
     assert_eq!(call_at(&mut cluster, A, "LLEN k"), ":1");
+}
+
+#[test]
+fn the_follower_decodes_the_receipt_of_the_largest_element() {
+    // A receipt has 8 bytes, and its answer 28 besides the element.
+    for bytes in [VALUE_BYTES_MAX - 36, VALUE_BYTES_MAX] {
+        let mut cluster = cluster_after("PING");
+        let client = cluster.client(A);
+        cluster.send(client, &["RPUSH", "k", &"x".repeat(bytes)]);
+        let client = cluster.client(A);
+        cluster.send(client, &["BLPOP", "k", "0"]);
+        assert!(cluster.finish(client).len() > bytes);
+        let last = cluster.group(A).last();
+        assert_eq!(cluster.group(B).last(), last);
+    }
 }
 
 #[test]
