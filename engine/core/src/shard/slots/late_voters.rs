@@ -21,8 +21,14 @@ const WAIT_PER_CHANGE: Duration = Duration::from_micros(10);
 
 const WAIT_MAX: Duration = Duration::from_millis(8);
 
-/// If a voter becomes late this soon after one was last on time again, it stays late this long.
+/// If a voter becomes late this soon after a pause, it stays late this long.
 const HOLD_DOWN: Duration = Duration::from_millis(200);
+
+/// A voter that was late for this long has paused. A busy voter is often late for a moment.
+const PAUSE_MIN: Duration = Duration::from_millis(10);
+
+/// With more waiting changes, needless fsyncs cost more than the stalls that a hold-down saves.
+const HOLD_DOWN_CHANGES_MAX: usize = 100;
 
 /// The voters that are late in the slots led by a shard.
 #[derive(Debug, Default)]
@@ -30,8 +36,10 @@ pub(crate) struct LateVoters {
     pub(super) nodes: Vec<NodeId>,
     /// Since when each of these changes has waited for an applied quorum, oldest first.
     waiting_changes: VecDeque<(Moment, Slot, Version)>,
-    /// When a late voter was last on time again.
-    recovered_at: Option<Moment>,
+    /// When a voter last became late.
+    late_since: Moment,
+    /// When a voter was last on time again after a pause.
+    resumed_at: Option<Moment>,
     /// The late voters stay late until then.
     hold_down_until: Moment,
 }
@@ -49,7 +57,10 @@ impl LateVoters {
     fn on_late(&mut self, now: Moment, node: NodeId) {
         if !self.nodes.contains(&node) {
             self.nodes.push(node);
-            if self.recovered_at.is_some_and(|at| now.since(at) < HOLD_DOWN) {
+            self.late_since = now;
+            if self.resumed_at.is_some_and(|at| now.since(at) < HOLD_DOWN)
+                && self.waiting_changes.len() <= HOLD_DOWN_CHANGES_MAX
+            {
                 self.hold_down_until = now + HOLD_DOWN;
             }
         }
@@ -59,7 +70,7 @@ impl LateVoters {
     fn on_timely(&mut self, now: Moment, node: NodeId) {
         if self.nodes.contains(&node) && now >= self.hold_down_until {
             self.nodes.retain(|late| *late != node);
-            self.recovered_at = Some(now);
+            self.resumed_at = (now.since(self.late_since) >= PAUSE_MIN).then_some(now);
         }
     }
 }
@@ -113,15 +124,20 @@ impl Slots {
 mod tests {
     use super::*;
 
-    #[test]
-    fn only_a_voter_that_is_late_again_soon_stays_late_after_a_timely_acknowledgement() {
+    /// A voter is late twice for `late_millis`, `gap_millis` apart. Returns whether it stays late.
+    fn stays_late(late_millis: u64, gap_millis: u64, waiting: usize) -> bool {
         let (mut voters, node) = (LateVoters::default(), NodeId(1));
-        let stays_late = [0, 25, 200, 225, 1000].map(|millis| {
-            let now = Moment(0) + Duration::from_millis(millis);
-            voters.on_late(now, node);
-            voters.on_timely(now, node);
-            voters.nodes.contains(&node)
-        });
-        assert_eq!(stays_late, [false, true, true, false, false]);
+        voters.waiting_changes.resize(waiting, (Moment(0), Slot::default(), Version::ZERO));
+        for millis in [0, late_millis + gap_millis] {
+            voters.on_late(Moment(1000 * millis), node);
+            voters.on_timely(Moment(1000 * (millis + late_millis)), node);
+        }
+        voters.nodes.contains(&node)
+    }
+
+    #[test]
+    fn only_a_voter_that_pauses_again_soon_under_a_light_load_stays_late() {
+        assert!(stays_late(20, 5, 50));
+        assert!(!stays_late(3, 5, 50) && !stays_late(20, 500, 50) && !stays_late(20, 5, 800));
     }
 }
