@@ -17,6 +17,12 @@ use crate::shard::SharedCounters;
 /// How long the shards' entry into the cluster waits for a peer's time: ten heartbeats.
 const FIRST_CHECK_WAIT_MAX: Duration = Duration::from_secs(1);
 
+/// How long a node waits for a peer's time before it leads the slots in which it alone votes.
+const ONLY_VOTER_WAIT_MAX: Duration = Duration::from_secs(15);
+
+const UNCHECKED_CLOCK_WARNING: &str = "no other member has answered, so this node serves the \
+    slots of which it has the only replica by its own clock: if that is wrong, keys expire early";
+
 /// A change of cluster time by more than this is logged.
 const UNLOGGED_STEP_MILLIS_MAX: u64 = 1000;
 
@@ -30,6 +36,7 @@ pub(super) struct NodeClock {
     awaits_first_check: bool,
     /// The control messages that wait for that check.
     held_controls: VecDeque<NodeAction>,
+    has_warned_of_unchecked_time: bool,
 }
 
 impl NodeClock {
@@ -67,9 +74,19 @@ impl Node {
         let known = self.clock.time.take().filter(|_| is_member);
         let mut time = known.unwrap_or_else(|| ClusterTime::new(now));
         time.observe(now);
+        let has_waited =
+            self.entered_cluster_at.is_some_and(|at| now.moment.since(at) >= ONLY_VOTER_WAIT_MAX);
         if let Some(gauges) = shared.first().map(SharedCounters::clock) {
             time.wal_time = UnixMillis(gauges.wal_unix_millis.get());
             gauges.is_unchecked.set((!time.is_checked()).into());
+            gauges.awaits_peer_time.set((!time.is_checked() && !has_waited).into());
+        }
+        if has_waited
+            && !time.is_checked()
+            && self.shard_totals.sole > 0
+            && !std::mem::replace(&mut self.clock.has_warned_of_unchecked_time, true)
+        {
+            self.actions.push_back(NodeAction::Warn(UNCHECKED_CLOCK_WARNING.into()));
         }
         self.clock.time = Some(time);
         self.choose_time(now.moment);

@@ -9,4 +9,6 @@ pub struct ClockGauges {
     pub wal_unix_millis: Gauge,
     /// 1 while the node's time has yet to be compared with a peer's.
     pub(crate) is_unchecked: Gauge,
+    /// 1 while the node still hopes for a peer's time. An only voter does not campaign meanwhile.
+    pub(crate) awaits_peer_time: Gauge,
 }

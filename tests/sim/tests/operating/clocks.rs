@@ -224,6 +224,22 @@ fn a_sole_replica_with_a_wrong_clock_serves_and_expires_on_time() {
 
 #[test]
 #[ignore = "needs minutes, or the few-slots feature"]
+fn an_only_voter_that_starts_first_waits_for_the_time_of_a_peer() {
+    for_seeds("an_only_voter_that_starts_first_waits_for_the_time_of_a_peer", SEEDS, |seed| {
+        let (mut world, _) = with_keys(seed, 3, 1);
+        world.status_check = None;
+        (0..3).for_each(|host| world.cut_power(host));
+        world.start(0, &StartMode::Join(vec![0, 1, 2]));
+        world.run(14 * SECOND);
+        assert_eq!(leased_by(&mut world, &[0]), 0);
+        world.run(10 * SECOND);
+        assert!(leased_by(&mut world, &[0]) > 0, "{}", world.describe());
+        assert!(has_warned(&world, 0, "by its own clock"));
+    });
+}
+
+#[test]
+#[ignore = "needs minutes, or the few-slots feature"]
 fn one_of_two_clocks_jumps_and_then_the_other_node_stops() {
     for_both_directions("one_of_two_clocks_jumps_and_then_the_other_node_stops", |seed, error| {
         let (mut world, mut application) = with_keys(seed, 2, 2);

@@ -178,6 +178,12 @@ impl Elections {
     /// Starts a campaign, or continues one that has waited long enough for more voters. Returns the
     /// plan for the next.
     fn campaign(&self, slots: &mut Slots, env: &mut ShardEnv, slot: Slot, mut plan: Plan) -> Plan {
+        // An only voter would lead without a peer's reply, which is what checks its clock.
+        if env.context.shared[0].clock().awaits_peer_time.get() != 0
+            && slots.group(slot).is_some_and(|group| group.config().voters.len() == 1)
+        {
+            return Plan { at: self.clock + TICK_INTERVAL, ..plan };
+        }
         let (slot_index, mut has_waited) = (slots.slot_index(slot), false);
         if let Some(group) = slots.group(slot).filter(|group| group.awaits_more_voters()) {
             let since = *plan.awaits_voters_since.get_or_insert(self.clock);
