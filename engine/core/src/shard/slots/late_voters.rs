@@ -2,7 +2,6 @@
 //!
 //! A voter is *late* once a commit has waited for it for [`ACKNOWLEDGEMENT_WAIT`]. Changes in all
 //! of its slots then request their fsyncs at once, until it acknowledges one before its commit.
-//! Each time that a voter becomes late, all writes stall. So a hold-down limits how often that is.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -21,27 +20,12 @@ const WAIT_PER_CHANGE: Duration = Duration::from_micros(10);
 
 const WAIT_MAX: Duration = Duration::from_millis(8);
 
-/// If a voter becomes late this soon after a pause, it stays late this long.
-const HOLD_DOWN: Duration = Duration::from_millis(200);
-
-/// A voter that was late for this long has paused. A busy voter is often late for a moment.
-const PAUSE_MIN: Duration = Duration::from_millis(10);
-
-/// With more waiting changes, needless fsyncs cost more than the stalls that a hold-down saves.
-const HOLD_DOWN_CHANGES_MAX: usize = 100;
-
 /// The voters that are late in the slots led by a shard.
 #[derive(Debug, Default)]
 pub(crate) struct LateVoters {
     pub(super) nodes: Vec<NodeId>,
     /// Since when each of these changes has waited for an applied quorum, oldest first.
     waiting_changes: VecDeque<(Moment, Slot, Version)>,
-    /// When a voter last became late.
-    late_since: Moment,
-    /// When a voter was last on time again after a pause.
-    resumed_at: Option<Moment>,
-    /// The late voters stay late until then.
-    hold_down_until: Moment,
 }
 
 impl LateVoters {
@@ -52,26 +36,6 @@ impl LateVoters {
             let batch = WAIT_PER_CHANGE * self.waiting_changes.len() as u32;
             *since + (ACKNOWLEDGEMENT_WAIT + batch).min(WAIT_MAX)
         })
-    }
-
-    fn on_late(&mut self, now: Moment, node: NodeId) {
-        if !self.nodes.contains(&node) {
-            self.nodes.push(node);
-            self.late_since = now;
-            if self.resumed_at.is_some_and(|at| now.since(at) < HOLD_DOWN)
-                && self.waiting_changes.len() <= HOLD_DOWN_CHANGES_MAX
-            {
-                self.hold_down_until = now + HOLD_DOWN;
-            }
-        }
-    }
-
-    #[inline]
-    fn on_timely(&mut self, now: Moment, node: NodeId) {
-        if self.nodes.contains(&node) && now >= self.hold_down_until {
-            self.nodes.retain(|late| *late != node);
-            self.resumed_at = (now.since(self.late_since) >= PAUSE_MIN).then_some(now);
-        }
     }
 }
 
@@ -85,7 +49,7 @@ impl Slots {
         slot: Slot,
         version: Version,
     ) {
-        self.late_voters.on_timely(now, from);
+        self.late_voters.nodes.retain(|node| *node != from);
         if self.group(slot).is_some_and(|group| group.awaits_applied_quorum(version)) {
             self.late_voters.waiting_changes.push_back((now, slot, version));
         }
@@ -109,7 +73,9 @@ impl Slots {
                     return;
                 }
                 for node in group.voters_lacking(version) {
-                    self.late_voters.on_late(env.context.now.moment, node);
+                    if !self.late_voters.nodes.contains(&node) {
+                        self.late_voters.nodes.push(node);
+                    }
                 }
                 self.with_group_then_run_effects(env, slot_index, |group, _, out| {
                     group.request_fsyncs(out);
@@ -117,27 +83,5 @@ impl Slots {
             }
             self.late_voters.waiting_changes.pop_front();
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// A voter is late twice for `late_millis`, `gap_millis` apart. Returns whether it stays late.
-    fn stays_late(late_millis: u64, gap_millis: u64, waiting: usize) -> bool {
-        let (mut voters, node) = (LateVoters::default(), NodeId(1));
-        voters.waiting_changes.resize(waiting, (Moment(0), Slot::default(), Version::ZERO));
-        for millis in [0, late_millis + gap_millis] {
-            voters.on_late(Moment(1000 * millis), node);
-            voters.on_timely(Moment(1000 * (millis + late_millis)), node);
-        }
-        voters.nodes.contains(&node)
-    }
-
-    #[test]
-    fn only_a_voter_that_pauses_again_soon_under_a_light_load_stays_late() {
-        assert!(stays_late(20, 5, 50));
-        assert!(!stays_late(3, 5, 50) && !stays_late(20, 500, 50) && !stays_late(20, 5, 800));
     }
 }
