@@ -90,6 +90,8 @@ fn count(
 /// Writes a marker to the slot of each counter, and waits until a majority of the nodes have it in
 /// their WAL files. Whatever a slot acknowledged before its marker is then in those files too.
 fn wait_for_wal(cluster: &Cluster) {
+    /// More than the preallocated zeros at the end of a WAL file, which new blocks overwrite.
+    const PREALLOCATED_BYTES: usize = 1 << 20;
     static NEXT: AtomicI64 = AtomicI64::new(0);
     let files = |node: &Node| fs::read_dir(cluster.folder.join(&node.name)).unwrap().flatten();
     // A WAL has many megabytes after some kills, and only its end can hold the markers.
@@ -108,7 +110,8 @@ fn wait_for_wal(cluster: &Cluster) {
     let wal = |node: &Node| -> String {
         let appended = files(node).filter_map(|file| {
             let bytes = fs::read(file.path()).ok()?;
-            let before = lengths.get(&file.path()).copied().unwrap_or(0);
+            let length = lengths.get(&file.path()).copied().unwrap_or(0);
+            let before = length.saturating_sub(PREALLOCATED_BYTES);
             Some(String::from_utf8_lossy(bytes.get(before..)?).into_owned())
         });
         appended.collect()
