@@ -89,8 +89,6 @@ pub(crate) struct ClusterTime {
     jumped_at: Option<Moment>,
     /// The time of the last block in the WAL at the start.
     pub(crate) wal_time: UnixMillis,
-    /// Some member's release has no cluster time, so its clock has no vote.
-    pub(crate) has_old_member: bool,
     samples: BTreeMap<NodeId, Sample>,
     /// When each peer last got a reading, unless the next one is due.
     readings_sent: BTreeMap<NodeId, Moment>,
@@ -116,7 +114,6 @@ impl ClusterTime {
             is_checked: false,
             jumped_at: None,
             wal_time: UnixMillis(0),
-            has_old_member: false,
             samples: BTreeMap::new(),
             readings_sent: BTreeMap::new(),
         }
@@ -194,12 +191,20 @@ impl ClusterTime {
     }
 
     /// Chooses the time. `peers` are the other nodes whose clocks vote. Without any, the system
-    /// clock is a majority only if this node `may_decide_alone`.
-    pub(crate) fn choose(&mut self, now: Moment, peers: &BTreeSet<NodeId>, may_decide_alone: bool) {
+    /// clock is a majority only if this node `may_decide_alone`. The release of an old member has
+    /// no cluster time, so its clock has no vote.
+    pub(crate) fn choose(
+        &mut self,
+        now: Moment,
+        peers: &BTreeSet<NodeId>,
+        may_decide_alone: bool,
+        has_old_member: bool,
+    ) {
         self.samples.retain(|id, it| peers.contains(id) && now.since(it.sent) < READING_AGE_MAX);
         let voters = (peers.len() + 1).max(if may_decide_alone { 1 } else { 2 });
         let majority = self.majority_clock(voters);
-        let reference = majority.or_else(|| self.initial_time(now, peers.len()));
+        let reference =
+            majority.or_else(|| self.initial_time(now, has_old_member && peers.len() == 1));
         self.has_majority = majority.is_some();
         self.is_checked |= reference.is_some();
         // A time that was never checked is no better than a clock that has been set since.
@@ -234,11 +239,11 @@ impl ClusterTime {
 
     /// The time for a node that has just started and finds no majority: a checked time, or else the
     /// earliest that is not known to be behind. An early time expires no stored key.
-    fn initial_time(&self, now: Moment, peers: usize) -> Option<Offset> {
+    fn initial_time(&self, now: Moment, is_second_upgraded: bool) -> Option<Offset> {
         if self.is_checked || self.samples.is_empty() {
             return None;
         }
-        if self.has_old_member && peers == 1 {
+        if is_second_upgraded {
             // The first node to be upgraded had no clock to compare its own with.
             return Some(self.chosen);
         }

@@ -138,9 +138,8 @@ impl Node {
             it.features & CLUSTER_TIME == 0 && self.majority_tracker.counts_toward_majority(it)
         });
         let Some(time) = self.clock.time.as_mut().filter(|_| is_member) else { return };
-        time.has_old_member = has_old_member;
         let (before, was_checked) = (time.offset(), time.is_checked());
-        time.choose(now, &peers, may_decide_alone);
+        time.choose(now, &peers, may_decide_alone, has_old_member);
         self.clock.awaits_first_check = !time.is_checked()
             && self.entered_cluster_at.is_some_and(|at| now.since(at) < FIRST_CHECK_WAIT_MAX);
         let step = time.offset().as_millis() - before.as_millis();
