@@ -1,9 +1,10 @@
 //! The keys that a request may read or write, which a transaction has to lock.
 
-use piccolo_resp::{Args, Limits, Parsed, Parser};
+use piccolo_resp::{Args, Parsed};
 use piccolo_schema::link::RequestKind;
 
 use crate::cross_slot::CrossSlotPlan;
+use crate::run::request_parser;
 use crate::spec::Group;
 use crate::{Command, Place};
 
@@ -19,7 +20,7 @@ pub enum Footprint<'a> {
 impl<'a> Footprint<'a> {
     /// The footprint of the commands in `body`.
     pub fn of(kind: RequestKind, body: &'a [u8]) -> Self {
-        let (mut parser, mut at) = (Parser::new(Limits::default()), 0);
+        let (mut parser, mut at) = (request_parser(kind == RequestKind::Sweep), 0);
         let (mut spans, mut keys) = (Vec::new(), Vec::new());
         while let Ok(Parsed::Command { end, .. }) = parser.next(body, at, &mut spans) {
             let args = Args::new(body, &spans);

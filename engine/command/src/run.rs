@@ -5,6 +5,7 @@ use piccolo_resp::reply::{REPLY_BYTES_MAX, Reply};
 use piccolo_resp::{Args, Span};
 use piccolo_schema::database::Database;
 use piccolo_schema::ids::Slot;
+use piccolo_schema::limits::BODY_BYTES_MAX;
 use piccolo_schema::link::RequestKind;
 use piccolo_store::keyspace::Keyspace;
 
@@ -55,13 +56,23 @@ pub struct Execution<'a> {
     pub scripts: &'a mut ScriptingState,
 }
 
+/// The parser for the commands of a request. An argument of an internal command may be longer than
+/// a value: `BLOCKED.RETURN` has the whole reply of a pop.
+pub(crate) fn request_parser(is_internal: bool) -> Parser {
+    let limits = Limits::default();
+    let internal =
+        Limits { command_bytes_max: BODY_BYTES_MAX, bulk_bytes_max: BODY_BYTES_MAX, ..limits };
+    Parser::new(if is_internal { internal } else { limits })
+}
+
 /// Applies `map` to each known command of a request.
 fn map_known_commands<T>(
     kind: RequestKind,
     body: &[u8],
     map: impl Fn(&Command, &Args<'_>) -> T,
 ) -> impl Iterator<Item = T> {
-    let (mut parser, mut at, mut spans) = (Parser::new(Limits::default()), 0, Vec::new());
+    let (mut parser, mut at, mut spans) =
+        (request_parser(kind == RequestKind::Sweep), 0, Vec::new());
     let next = move || {
         spans.clear();
         let Ok(Parsed::Command { end, .. }) = parser.next(body, at, &mut spans) else {
@@ -194,7 +205,7 @@ impl Execution<'_> {
             ref mut scripts,
         } = *self;
         let Ok(Parsed::Command { end, .. }) =
-            Parser::new(Limits::default()).next(body, at, argument_spans)
+            request_parser(internal).next(body, at, argument_spans)
         else {
             reply.error("ERR malformed request");
             return at;

@@ -34,11 +34,12 @@ pub const KEPT_RECEIPT_PREFIX: &[u8] = b"kept:";
 /// the database, and the change of a BLMOVE holds its element too.
 const STORED_ANSWER_BYTES_MAX: usize = 16 << 20;
 
-/// The longest answer that a kept receipt holds. No release decodes a record with a longer value.
-const KEPT_ANSWER_BYTES_MAX: usize = VALUE_BYTES_MAX - size_of::<u64>();
+/// The longest answer that one entry of a kept receipt holds, since no release decodes a record
+/// with a longer value. A longer answer is stored in parts.
+const PART_BYTES_MAX: usize = VALUE_BYTES_MAX - size_of::<u64>();
 
 /// The error that a receipt holds in place of an answer that is too long. It is not `UNKNOWN`,
-/// after which a take is repeated.
+/// after which a take is repeated. A leader of release 0.3.0 also answers it instead of the parts.
 const ANSWER_NOT_STORED: &[u8] = b"-ERR the command was executed, but its reply of more than 16 \
     MiB was lost when the slot's leader changed\r\n";
 
@@ -86,22 +87,47 @@ impl Receipt<'_> {
     /// The stored answer if this take or a later one was executed.
     pub fn stored_answer(&self, keyspace: &mut Keyspace<'_>) -> Option<Vec<u8>> {
         in_system_database(keyspace, |keyspace| {
-            let (number, answer) =
-                keyspace.get(keyspace.key(self.key))?.value.split_first_chunk()?;
-            // Nothing waits for the answer to an earlier take.
-            (u64::from_le_bytes(*number) >= self.number).then(|| answer.to_vec())
+            // A later take's answer will do: nothing waits for the answer to an earlier one.
+            let answer = self.read(keyspace, self.key)?;
+            let parts = part_keys(self.key).map_while(|key| self.read(keyspace, &key));
+            Some(parts.reduce(|start, part| [start, part].concat()).unwrap_or(answer))
         })
+    }
+
+    /// The answer, or the part of it, under `key`, unless an earlier take has stored it.
+    fn read(&self, keyspace: &mut Keyspace<'_>, key: &[u8]) -> Option<Vec<u8>> {
+        let (number, answer) = keyspace.get(keyspace.key(key))?.value.split_first_chunk()?;
+        (u64::from_le_bytes(*number) >= self.number).then(|| answer.to_vec())
     }
 
     /// Writes the take's number and answer to the system database.
     fn store(&self, keyspace: &mut Keyspace<'_>, answer: &[u8]) {
         let is_kept = self.key.starts_with(KEPT_RECEIPT_PREFIX);
-        let bytes_max = if is_kept { KEPT_ANSWER_BYTES_MAX } else { STORED_ANSWER_BYTES_MAX };
-        let answer = if answer.len() <= bytes_max { answer } else { ANSWER_NOT_STORED };
-        let value = [&self.number.to_le_bytes(), answer].concat();
+        let fits = answer.len() <= if is_kept { PART_BYTES_MAX } else { STORED_ANSWER_BYTES_MAX };
         let expires = (!is_kept).then(|| receipt_expiry(keyspace));
-        in_system_database(keyspace, |it| it.put(it.key(self.key), &value, expires));
+        in_system_database(keyspace, |keyspace| {
+            remove_parts(keyspace, self.key);
+            let mut write = |key: &[u8], bytes: &[u8]| {
+                let value = [&self.number.to_le_bytes(), bytes].concat();
+                keyspace.put(keyspace.key(key), &value, expires);
+            };
+            write(self.key, if fits { answer } else { ANSWER_NOT_STORED });
+            if is_kept && !fits {
+                for (key, part) in part_keys(self.key).zip(answer.chunks(PART_BYTES_MAX)) {
+                    write(&key, part);
+                }
+            }
+        });
     }
+}
+
+/// The keys of the parts of a receipt's answer, in order.
+fn part_keys(receipt_key: &[u8]) -> impl Iterator<Item = Vec<u8>> {
+    (0..=u8::MAX).map(move |index| [receipt_key, &[index]].concat())
+}
+
+fn remove_parts(keyspace: &mut Keyspace<'_>, receipt_key: &[u8]) {
+    part_keys(receipt_key).all(|key| keyspace.remove(keyspace.key(&key)));
 }
 
 fn receipt_expiry(keyspace: &Keyspace<'_>) -> UnixMillis {
@@ -242,6 +268,7 @@ pub(crate) fn forget_answer(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply:
     let stored = keyspace.get(key).and_then(|entry| entry.value.first_chunk().copied());
     if stored.is_some_and(|stored| u64::from_le_bytes(stored) <= number) {
         keyspace.put(key, &number.to_le_bytes(), Some(receipt_expiry(keyspace)));
+        remove_parts(keyspace, args.get(1));
     }
     reply.ok();
 }

@@ -81,29 +81,30 @@ fn a_pop_without_an_answer_is_undone_when_the_partition_heals() {
 }
 
 #[test]
-fn a_pop_of_a_large_element_is_undone_when_its_answer_is_lost() {
-    let (mut cluster, element) = (cluster_after("PING"), "x".repeat(17 << 20));
-    let client = cluster.client(A);
-    cluster.send(client, &["RPUSH", "k", &element]);
-    let client = cluster.client(C);
-    submit(&mut cluster, client, "BLPOP k 0");
-    partition(&mut cluster, &[replies(A, C)], true);
-    assert!(read(&mut cluster, client).starts_with("-UNKNOWN"));
-    assert_eq!(call_at(&mut cluster, A, "LLEN k"), ":1");
-}
-
-#[test]
-fn the_follower_decodes_the_receipt_of_the_largest_element() {
-    // A receipt has 8 bytes, and its answer 28 besides the element.
-    for bytes in [VALUE_BYTES_MAX - 36, VALUE_BYTES_MAX] {
+fn a_pop_of_the_largest_elements_is_undone_when_its_answer_is_lost() {
+    // A receipt has 8 bytes, and the answer of BLPOP 28 besides the element.
+    for (line, lengths) in [
+        ("BLPOP k 0", &[VALUE_BYTES_MAX - 36][..]),
+        ("BLMPOP 0 1 k LEFT COUNT 2", &[VALUE_BYTES_MAX, 127 << 10]),
+    ] {
         let mut cluster = cluster_after("PING");
-        let client = cluster.client(A);
-        cluster.send(client, &["RPUSH", "k", &"x".repeat(bytes)]);
-        let client = cluster.client(A);
-        cluster.send(client, &["BLPOP", "k", "0"]);
-        assert!(cluster.finish(client).len() > bytes);
-        let last = cluster.group(A).last();
-        assert_eq!(cluster.group(B).last(), last);
+        for length in lengths {
+            let client = cluster.client(A);
+            cluster.send(client, &["RPUSH", "k", &"x".repeat(*length)]);
+            cluster.finish(client);
+        }
+        let client = cluster.client(C);
+        submit(&mut cluster, client, line);
+        partition(&mut cluster, &[replies(A, C)], true);
+        assert!(read(&mut cluster, client).starts_with("-UNKNOWN"));
+        for (index, length) in lengths.iter().enumerate() {
+            let element = call_at(&mut cluster, A, &format!("LINDEX k {index}"));
+            assert!(element == format!("${length} {}", "x".repeat(*length)), "{line}");
+        }
+        assert_eq!(call_at(&mut cluster, A, "LLEN k"), format!(":{}", lengths.len()));
+        pass(&mut cluster, LONG_SECONDS);
+        assert!(!has_receipts(&mut cluster));
+        assert_eq!(cluster.group(B).last(), cluster.group(A).last());
     }
 }
 
