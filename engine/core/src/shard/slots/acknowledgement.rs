@@ -89,6 +89,11 @@ impl SlotPendingReplyList {
 }
 
 impl PendingReplies {
+    #[inline]
+    pub(super) fn len(&self) -> usize {
+        self.0.len()
+    }
+
     /// Queues a reply until everything up to `version` is committed.
     pub(crate) fn push(
         &mut self,

@@ -1,7 +1,7 @@
 //! Commits without a voter that is slow or down, by the fsyncs of the others.
 //!
-//! A voter is *late* once a commit has waited for it for [`ACKNOWLEDGEMENT_WAIT`]. Changes in all
-//! of its slots then request their fsyncs at once, until it acknowledges one before its commit.
+//! A voter is *late* once a commit has waited too long for it. Changes in all of its slots then
+//! request their fsyncs at once, until it acknowledges one before its commit.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -12,13 +12,16 @@ use piccolo_schema::time::Moment;
 use super::Slots;
 use crate::shard::env::ShardEnv;
 
-/// How long a change waits for an applied quorum after its first acknowledgement.
-const ACKNOWLEDGEMENT_WAIT: Duration = Duration::from_millis(2);
-
-/// Added for each waiting change: a healthy voter applies a whole batch before it acknowledges.
-const WAIT_PER_CHANGE: Duration = Duration::from_micros(10);
-
+const WAIT_MIN: Duration = Duration::from_millis(2);
 const WAIT_MAX: Duration = Duration::from_millis(8);
+
+/// The wait for each uncommitted write: a healthy voter executes a whole batch, with the writes of
+/// its own clients, before it acknowledges.
+const WAIT_PER_WRITE: Duration = Duration::from_micros(40);
+
+/// How long the wait stays at its peak. Writes arrive in bursts, and a voter is busiest with a
+/// burst before this shard gets its part of it.
+const PEAK_LIFETIME: Duration = Duration::from_millis(100);
 
 /// The voters that are late in the slots led by a shard.
 #[derive(Debug, Default)]
@@ -26,16 +29,25 @@ pub(crate) struct LateVoters {
     pub(super) nodes: Vec<NodeId>,
     /// Since when each of these changes has waited for an applied quorum, oldest first.
     waiting_changes: VecDeque<(Moment, Slot, Version)>,
+    /// How long a change waits for an applied quorum after its first acknowledgement.
+    wait: Duration,
+    wait_set_at: Moment,
 }
 
 impl LateVoters {
     /// When [`Slots::check_late_voters`] may find one.
     #[inline]
     pub(crate) fn deadline(&self) -> Moment {
-        self.waiting_changes.front().map_or(Moment::NEVER, |(since, ..)| {
-            let batch = WAIT_PER_CHANGE * self.waiting_changes.len() as u32;
-            *since + (ACKNOWLEDGEMENT_WAIT + batch).min(WAIT_MAX)
-        })
+        self.waiting_changes.front().map_or(Moment::NEVER, |(since, ..)| *since + self.wait)
+    }
+
+    /// Sets the wait by the most `uncommitted_writes` that this shard has had recently.
+    #[inline]
+    fn adapt_wait(&mut self, now: Moment, uncommitted_writes: usize) {
+        let wait = (WAIT_PER_WRITE * uncommitted_writes as u32).clamp(WAIT_MIN, WAIT_MAX);
+        if wait >= self.wait || now.since(self.wait_set_at) > PEAK_LIFETIME {
+            (self.wait, self.wait_set_at) = (wait, now);
+        }
     }
 }
 
@@ -51,6 +63,7 @@ impl Slots {
     ) {
         self.late_voters.nodes.retain(|node| *node != from);
         if self.group(slot).is_some_and(|group| group.awaits_applied_quorum(version)) {
+            self.late_voters.adapt_wait(now, self.pending_replies.len());
             self.late_voters.waiting_changes.push_back((now, slot, version));
         }
     }
@@ -83,5 +96,22 @@ impl Slots {
             }
             self.late_voters.waiting_changes.pop_front();
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_wait_stays_long_between_bursts_of_writes() {
+        let (mut voters, start) = (LateVoters::default(), Moment(1_000_000));
+        let mut wait_after = |millis, writes| {
+            voters.adapt_wait(start + Duration::from_millis(millis), writes);
+            voters.wait.as_millis()
+        };
+        assert_eq!(wait_after(0, 50), 2);
+        assert_eq!([wait_after(1, 800), wait_after(10, 1), wait_after(100, 100)], [8; 3]);
+        assert_eq!([wait_after(102, 100), wait_after(203, 1)], [4, 2]);
     }
 }
