@@ -42,10 +42,10 @@ pub(crate) fn run_handler(
     run_or_write_error(reply, |reply| handler(&mut Call { args, key, keyspace, reply }));
 }
 
-/// Builds the `Place::Slot` of a table row from a handler and its arguments after the [`Call`].
+/// Builds the `Executor::Slot` of a table row from a handler and its arguments after the [`Call`].
 macro_rules! slot {
     ($handler:path $(, $given:expr)*) => {
-        $crate::spec::Place::Slot(|args, keyspace, reply| {
+        $crate::executor::Executor::Slot(|args, keyspace, reply| {
             $crate::call::run_handler(args, keyspace, reply, |call| $handler(call $(, $given)*));
         })
     };

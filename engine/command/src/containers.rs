@@ -2,13 +2,13 @@
 //! subcommand is named `container|subcommand`.
 
 use super::databases::SCRIPT_FEATURES;
+use super::executor::Executor::{Messaging, ScriptCache, ScriptShow, Server, Session, Slot};
 use super::object;
 use super::pubsub::MessagingCommand::{
     ClientCaching, ClientGetRedir, ClientTracking, ClientTrackingInfo, ClientUnblock,
 };
 use super::row::{Row, commands, tip};
 use super::server::ServerCommand::{MemoryDoctor, MemoryPurge, MemoryStats};
-use super::spec::Place::{Session, Slot, Texts};
 use super::spec::ScriptCommand::{Exists, Flush, Kill, Load};
 use super::spec::SessionCommand::{
     Client, Cluster, Command as CommandDetails, Config, Configure, Help, Latency, Slowlog,
@@ -19,18 +19,18 @@ pub(super) const CLIENT: &[Row] = commands! {
     "client|getname" 2 [NOSCRIPT LOADING STALE NOQUEUE] (0 0 0) Connection "2.6.9" Session(Client),
         "Get the name of the connection",
         allows_busy: true;
-    "client|caching" 3 [NOSCRIPT LOADING STALE NOQUEUE] (0 0 0) Connection "6.0.0" Session(Client),
+    "client|caching" 3 [NOSCRIPT LOADING STALE NOQUEUE] (0 0 0) Connection "6.0.0"
+        Messaging(ClientCaching),
         "Choose whether the keys of the next command are tracked",
-        allows_busy: true,
-        messaging: Some(ClientCaching);
+        allows_busy: true;
     "client|capa" -3 [NOSCRIPT LOADING STALE NOQUEUE] (0 0 0) Connection "8.0.0" Session(Client),
         "Declare the capabilities of the client",
         allows_busy: true,
         note: "A Valkey command. No node sends `-REDIRECT`.";
-    "client|getredir" 2 [NOSCRIPT LOADING STALE NOQUEUE] (0 0 0) Connection "6.0.0" Session(Client),
+    "client|getredir" 2 [NOSCRIPT LOADING STALE NOQUEUE] (0 0 0) Connection "6.0.0"
+        Messaging(ClientGetRedir),
         "Get the id of the client that receives invalidation messages",
-        allows_busy: true,
-        messaging: Some(ClientGetRedir);
+        allows_busy: true;
     "client|help" 2 [LOADING STALE UNLISTED] (0 0 0) Connection "5.0.0" Session(Help),
         "Show helpful text about the subcommands";
     "client|id" 2 [NOSCRIPT LOADING STALE NOQUEUE] (0 0 0) Connection "5.0.0" Session(Client),
@@ -72,18 +72,15 @@ pub(super) const CLIENT: &[Row] = commands! {
         "Name the connection",
         allows_busy: true;
     "client|tracking" -3 [NOSCRIPT LOADING STALE NOQUEUE] (0 0 0) Connection "6.0.0"
-        Session(Client),
+        Messaging(ClientTracking),
         "Turn client-side caching on or off",
-        messaging: Some(ClientTracking),
         note: "`REDIRECT` must name a client of the same node. See [messaging](messaging.md).";
     "client|trackinginfo" 2 [NOSCRIPT LOADING STALE NOQUEUE] (0 0 0) Connection "6.2.0"
-        Session(Client),
-        "Return the tracking settings of the connection",
-        messaging: Some(ClientTrackingInfo);
+        Messaging(ClientTrackingInfo),
+        "Return the tracking settings of the connection";
     "client|unblock" -3 [ADMIN NOSCRIPT LOADING STALE NOQUEUE] (0 0 0) Connection "5.0.0"
-        Session(Client),
+        Messaging(ClientUnblock),
         "Unblock a client that waits in a blocking command",
-        messaging: Some(ClientUnblock),
         note: "Finds the client on any node.";
     "client|unpause" 2 [ADMIN NOSCRIPT LOADING STALE NOQUEUE] (0 0 0) Connection "6.2.0"
         Session(Client),
@@ -238,18 +235,16 @@ pub(super) const LATENCY: &[Row] = commands! {
 
 /// The table rows of the subcommands of MEMORY.
 pub(super) const MEMORY: &[Row] = commands! {
-    "memory|doctor" 2 [] (0 0 0) Server "4.0.0" Session(Client),
+    "memory|doctor" 2 [] (0 0 0) Server "4.0.0" Server(MemoryDoctor),
         "Report memory problems of this node",
-        server: Some(MemoryDoctor),
         tips: &[tip::NONDETERMINISTIC, tip::ALL_SHARDS, tip::SPECIAL_RESPONSE];
     "memory|help" 2 [LOADING STALE UNLISTED] (0 0 0) Server "4.0.0" Session(Help),
         "Show helpful text about the subcommands";
-    "memory|purge" 2 [NOQUEUE] (0 0 0) Server "4.0.0" Session(Client),
+    "memory|purge" 2 [NOQUEUE] (0 0 0) Server "4.0.0" Server(MemoryPurge),
         "Return this node's freed memory to the kernel",
-        server: Some(MemoryPurge), tips: &[tip::ALL_SHARDS, tip::ALL_SUCCEEDED];
-    "memory|stats" 2 [] (0 0 0) Server "4.0.0" Session(Client),
+        tips: &[tip::ALL_SHARDS, tip::ALL_SUCCEEDED];
+    "memory|stats" 2 [] (0 0 0) Server "4.0.0" Server(MemoryStats),
         "Return the memory usage of this node",
-        server: Some(MemoryStats),
         tips: &[tip::NONDETERMINISTIC, tip::ALL_SHARDS, tip::SPECIAL_RESPONSE],
         note: "`total.allocated` is `used_memory`. `keys.*` and `dataset.*` cover the slots that \
             the node leads, and `clients.normal` the clients that use 16 KiB or more. Figures \
@@ -309,23 +304,23 @@ pub(super) const SLOWLOG: &[Row] = commands! {
 
 /// The table rows of the subcommands of SCRIPT.
 pub(super) const SCRIPT: &[Row] = commands! {
-    "script|exists" -3 [NOSCRIPT] (0 0 0) Scripting "2.6.0" Texts(Exists),
+    "script|exists" -3 [NOSCRIPT] (0 0 0) Scripting "2.6.0" ScriptCache(Exists),
         "Determine which scripts are in the script cache",
         requires: SCRIPT_FEATURES, tips: &[tip::ALL_SHARDS, tip::AGG_LOGICAL_AND];
-    "script|flush" -2 [NOSCRIPT NOQUEUE] (0 0 0) Scripting "2.6.0" Texts(Flush),
+    "script|flush" -2 [NOSCRIPT NOQUEUE] (0 0 0) Scripting "2.6.0" ScriptCache(Flush),
         "Clear the script cache on every node",
         requires: SCRIPT_FEATURES, tips: &[tip::ALL_NODES, tip::ALL_SUCCEEDED];
     "script|help" 2 [LOADING STALE UNLISTED] (0 0 0) Scripting "5.0.0" Session(Help),
         "Show helpful text about the subcommands";
-    "script|kill" 2 [NOSCRIPT NOQUEUE] (0 0 0) Scripting "2.6.0" Texts(Kill),
+    "script|kill" 2 [NOSCRIPT NOQUEUE] (0 0 0) Scripting "2.6.0" ScriptCache(Kill),
         "Abort the scripts running on this node and roll back their writes",
         requires: SCRIPT_FEATURES, tips: &[tip::ALL_SHARDS, tip::ONE_SUCCEEDED],
         note: "Works only if it arrives on a shard that is not running a script.";
-    "script|load" 3 [NOSCRIPT STALE] (0 0 0) Scripting "2.6.0" Texts(Load),
+    "script|load" 3 [NOSCRIPT STALE] (0 0 0) Scripting "2.6.0" ScriptCache(Load),
         "Load a script into the script cache on every node",
         requires: SCRIPT_FEATURES, tips: &[tip::ALL_NODES, tip::ALL_SUCCEEDED],
         note: "Inside MULTI, or if memory or disk is full, loads it only on this node.";
-    "script|show" 3 [NOSCRIPT STALE] (0 0 0) Scripting "8.0.0" Texts(Exists),
+    "script|show" 3 [NOSCRIPT STALE] (0 0 0) Scripting "8.0.0" ScriptShow,
         "Return the source of a script in the script cache",
-        requires: SCRIPT_FEATURES, shows_script: true;
+        requires: SCRIPT_FEATURES;
 };

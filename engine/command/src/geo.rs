@@ -22,7 +22,7 @@ use crate::combine::{combiner, run_in_slot};
 use crate::events::Event;
 use crate::row::AddedGroup::Geo;
 use crate::row::{Row, commands};
-use crate::spec::Place::Slot;
+use crate::executor::Executor::Slot;
 use point::Point;
 use query::Syntax::{Radius, RadiusByMember, Search};
 

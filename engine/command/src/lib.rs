@@ -35,6 +35,7 @@ mod deprecated;
 mod dump;
 mod error_kind;
 mod events;
+mod executor;
 mod expiry;
 mod geo;
 mod hyperloglog;
@@ -58,6 +59,7 @@ mod time;
 mod transaction;
 
 pub use error_kind::{MEMBER_TOO_OLD_ERROR, REQUEST_TOO_LONG_PREFIX, ReplyErrorKind};
+pub use executor::Executor;
 pub use hyperloglog::hyperloglog_registers;
 pub use lookup::{
     all, check_key_length, find, find_full, find_internal, is_resolved_by_name, resolve,

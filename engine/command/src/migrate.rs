@@ -10,9 +10,9 @@ use piccolo_schema::features::EXTENDED_COMMANDS;
 use crate::arguments::is_keyword;
 use crate::bad_argument::parse_integer;
 use crate::call::{Call, HandlerResult};
-use crate::pubsub::CLIENT_SHARD;
+use crate::executor::Executor::Server;
 use crate::row::{Row, commands, tip};
-use crate::server::ServerCommand;
+use crate::server::ServerCommand::Migrate;
 use crate::{dump, events};
 
 const KEY_INDEX: usize = 3;
@@ -26,9 +26,9 @@ const TIMEOUT_MAX: Duration = Duration::from_hours(1);
 const HOST_BYTES_MAX: usize = 255;
 
 pub(super) const ROWS: &[Row] = commands! {
-    "migrate" -6 [WRITE DANGEROUS MOVABLEKEYS NOQUEUE] (MIGRATE) Generic "2.6.0" CLIENT_SHARD,
+    "migrate" -6 [WRITE DANGEROUS MOVABLEKEYS NOQUEUE] (MIGRATE) Generic "2.6.0" Server(Migrate),
         "Move or copy keys to another server",
-        server: Some(ServerCommand::Migrate), requires: EXTENDED_COMMANDS,
+        requires: EXTENDED_COMMANDS,
         key_flags: &["RW access delete", "RW access delete incomplete"],
         secrets: AUTH_OPTIONS, tips: &[tip::NONDETERMINISTIC],
         note: "Not in scripts. See [MIGRATE](moving-to-redis.md#migrate).";

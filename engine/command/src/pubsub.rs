@@ -6,9 +6,10 @@ pub mod directory;
 use piccolo_resp::{Args, Reply};
 use piccolo_schema::features::MESSAGING;
 
+use crate::executor::Executor::{Container, Messaging, Session};
 use crate::help;
-use crate::row::{CONTAINER, Row, commands};
-use crate::spec::{Place, SessionCommand};
+use crate::row::{Row, commands};
+use crate::spec::SessionCommand::Help;
 use MessagingCommand::{Channels, NumPat, NumSub, Publish, Subscribe, Unsubscribe};
 use TopicKind::{Channel, Pattern, ShardChannel};
 
@@ -25,64 +26,58 @@ pub const NAME_TOO_LONG_ERROR: &str =
 const MESSAGE_TOO_LONG_ERROR: &str = "ERR a message is limited to 32 MiB, as are all messages of \
     one script or transaction. This message was not published.";
 
-/// The [`Place`] of a command that its client's shard executes itself. The row's column `messaging`
-/// or `sentinel` says how.
-pub(crate) const CLIENT_SHARD: Place = Place::Session(SessionCommand::Client);
-
 pub(crate) const ROWS: &[Row] = commands! {
     requires MESSAGING;
-    "publish" 3 [PUBSUB STALE FAST MAY_WRITE] (0 0 0) Server "2.0.0" CLIENT_SHARD,
+    "publish" 3 [PUBSUB STALE FAST MAY_WRITE] (0 0 0) Server "2.0.0" Messaging(Publish(Channel)),
         "Send a message to the subscribers of a channel",
-        messaging: Some(Publish(Channel)),
         note: "Counts receivers on all nodes; 0 inside a script. See [messaging](messaging.md).";
-    "subscribe" -2 [PUBSUB NOSCRIPT STALE NOQUEUE] (0 0 0) Server "2.0.0" CLIENT_SHARD,
-        "Listen for messages to channels",
-        messaging: Some(Subscribe(Channel));
-    "unsubscribe" -1 [PUBSUB NOSCRIPT STALE NOQUEUE] (0 0 0) Server "2.0.0" CLIENT_SHARD,
-        "Stop listening to channels",
-        messaging: Some(Unsubscribe(Channel));
-    "psubscribe" -2 [PUBSUB NOSCRIPT STALE NOQUEUE] (0 0 0) Server "2.0.0" CLIENT_SHARD,
-        "Listen for messages to channels that match patterns",
-        messaging: Some(Subscribe(Pattern));
-    "punsubscribe" -1 [PUBSUB NOSCRIPT STALE NOQUEUE] (0 0 0) Server "2.0.0" CLIENT_SHARD,
-        "Stop listening to patterns",
-        messaging: Some(Unsubscribe(Pattern));
-    "spublish" 3 [PUBSUB STALE FAST MAY_WRITE] (1 1 1) Server "7.0.0" CLIENT_SHARD,
+    "subscribe" -2 [PUBSUB NOSCRIPT STALE NOQUEUE] (0 0 0) Server "2.0.0"
+        Messaging(Subscribe(Channel)),
+        "Listen for messages to channels";
+    "unsubscribe" -1 [PUBSUB NOSCRIPT STALE NOQUEUE] (0 0 0) Server "2.0.0"
+        Messaging(Unsubscribe(Channel)),
+        "Stop listening to channels";
+    "psubscribe" -2 [PUBSUB NOSCRIPT STALE NOQUEUE] (0 0 0) Server "2.0.0"
+        Messaging(Subscribe(Pattern)),
+        "Listen for messages to channels that match patterns";
+    "punsubscribe" -1 [PUBSUB NOSCRIPT STALE NOQUEUE] (0 0 0) Server "2.0.0"
+        Messaging(Unsubscribe(Pattern)),
+        "Stop listening to patterns";
+    "spublish" 3 [PUBSUB STALE FAST MAY_WRITE] (1 1 1) Server "7.0.0"
+        Messaging(Publish(ShardChannel)),
         "Send a message to the subscribers of a shard channel",
-        messaging: Some(Publish(ShardChannel)), key_flags: &["not_key"];
-    "ssubscribe" -2 [PUBSUB NOSCRIPT STALE NOQUEUE] (1 -1 1) Server "7.0.0" CLIENT_SHARD,
+        key_flags: &["not_key"];
+    "ssubscribe" -2 [PUBSUB NOSCRIPT STALE NOQUEUE] (1 -1 1) Server "7.0.0"
+        Messaging(Subscribe(ShardChannel)),
         "Listen for messages to shard channels",
-        messaging: Some(Subscribe(ShardChannel)), key_flags: &["not_key"],
+        key_flags: &["not_key"],
         note: "Any node accepts it, and a slot migration unsubscribes no client.";
-    "sunsubscribe" -1 [PUBSUB NOSCRIPT STALE NOQUEUE] (1 -1 1) Server "7.0.0" CLIENT_SHARD,
+    "sunsubscribe" -1 [PUBSUB NOSCRIPT STALE NOQUEUE] (1 -1 1) Server "7.0.0"
+        Messaging(Unsubscribe(ShardChannel)),
         "Stop listening to shard channels",
-        messaging: Some(Unsubscribe(ShardChannel)), key_flags: &["not_key"];
-    "pubsub" -2 [PUBSUB] (0 0 0) Server "2.8.0" CONTAINER,
+        key_flags: &["not_key"];
+    "pubsub" -2 [PUBSUB] (0 0 0) Server "2.8.0" Container,
         "A container for Pub/Sub introspection commands",
         subcommands: PUBSUB, help: help::PUBSUB;
 };
 
 const PUBSUB: &[Row] = commands! {
     requires MESSAGING;
-    "pubsub|channels" -2 [PUBSUB STALE NOQUEUE] (0 0 0) Server "2.8.0" CLIENT_SHARD,
+    "pubsub|channels" -2 [PUBSUB STALE NOQUEUE] (0 0 0) Server "2.8.0" Messaging(Channels(Channel)),
         "List the channels that have subscribers",
-        messaging: Some(Channels(Channel)),
         note: "Every `PUBSUB` subcommand covers all nodes, but only this node at the cluster port.";
-    "pubsub|help" 2 [LOADING STALE UNLISTED] (0 0 0) Server "6.2.0"
-        Place::Session(SessionCommand::Help),
+    "pubsub|help" 2 [LOADING STALE UNLISTED] (0 0 0) Server "6.2.0" Session(Help),
         "Show helpful text about the subcommands";
-    "pubsub|numpat" 2 [PUBSUB STALE NOQUEUE] (0 0 0) Server "2.8.0" CLIENT_SHARD,
-        "Count the patterns that have subscribers",
-        messaging: Some(NumPat);
-    "pubsub|numsub" -2 [PUBSUB STALE NOQUEUE] (0 0 0) Server "2.8.0" CLIENT_SHARD,
-        "Count the subscribers of channels",
-        messaging: Some(NumSub(Channel));
-    "pubsub|shardchannels" -2 [PUBSUB STALE NOQUEUE] (0 0 0) Server "7.0.0" CLIENT_SHARD,
-        "List the shard channels that have subscribers",
-        messaging: Some(Channels(ShardChannel));
-    "pubsub|shardnumsub" -2 [PUBSUB STALE NOQUEUE] (0 0 0) Server "7.0.0" CLIENT_SHARD,
-        "Count the subscribers of shard channels",
-        messaging: Some(NumSub(ShardChannel));
+    "pubsub|numpat" 2 [PUBSUB STALE NOQUEUE] (0 0 0) Server "2.8.0" Messaging(NumPat),
+        "Count the patterns that have subscribers";
+    "pubsub|numsub" -2 [PUBSUB STALE NOQUEUE] (0 0 0) Server "2.8.0" Messaging(NumSub(Channel)),
+        "Count the subscribers of channels";
+    "pubsub|shardchannels" -2 [PUBSUB STALE NOQUEUE] (0 0 0) Server "7.0.0"
+        Messaging(Channels(ShardChannel)),
+        "List the shard channels that have subscribers";
+    "pubsub|shardnumsub" -2 [PUBSUB STALE NOQUEUE] (0 0 0) Server "7.0.0"
+        Messaging(NumSub(ShardChannel)),
+        "Count the subscribers of shard channels";
 };
 
 /// What a client can subscribe to.

@@ -3,19 +3,12 @@
 
 use piccolo_resp::Args;
 
-use super::acl::AclCommand;
 use super::blocking::Syntax;
 use super::combine::Combiner;
 use super::cross_slot::CrossSlotPlan;
 use super::events::Event;
-use super::function::FunctionCommand;
-use super::pubsub::MessagingCommand;
-use super::sentinel::SentinelCommand;
-use super::server::ServerCommand;
+use super::executor::Executor;
 use super::spec::{Command, Flags, Place};
-
-/// The place of a container in its row. [`numbered_commands`] fills in the row's `subcommands`.
-pub(super) const CONTAINER: Place = Place::Container(&[]);
 
 /// Everything about a command: its row in the command table. The named columns are not fields of
 /// [`Command`], because programs can build that with a literal.
@@ -23,6 +16,8 @@ pub(super) const CONTAINER: Place = Place::Container(&[]);
 pub(super) struct Row {
     /// The positional columns, without the number and the subcommands.
     pub(super) command: Command,
+    /// What executes the command. The `place` of `command` is computed from it.
+    pub(super) executor: Executor,
     /// The [feature bits](piccolo_schema::features) that a slot's leader needs for the command.
     pub(super) requires: u64,
     /// Whether the arguments use an option that also requires `EXTENDED_COMMANDS`.
@@ -44,18 +39,6 @@ pub(super) struct Row {
     /// Whether an absent key causes a `keymiss` event; by default, for a read-only command. A
     /// combiner reports all its events itself, whatever these two columns say.
     pub(super) keymiss: bool,
-    /// What the client's shard does for a command of Pub/Sub or client tracking.
-    pub(super) messaging: Option<MessagingCommand>,
-    /// What the client's shard answers for ROLE or a subcommand of SENTINEL.
-    pub(super) sentinel: Option<SentinelCommand>,
-    /// What the client's shard does for a command of [`server`](super::server).
-    pub(super) server: Option<ServerCommand>,
-    /// Which subcommand of ACL the client's shard executes.
-    pub(super) acl: Option<AclCommand>,
-    /// Which subcommand of FUNCTION the client's shard executes.
-    pub(super) function: Option<FunctionCommand>,
-    /// Whether this is SCRIPT SHOW, which the exhaustive `ScriptCommand` cannot name.
-    pub(super) shows_script: bool,
     /// Whether the command runs while others get BUSY because of a script.
     pub(super) allows_busy: bool,
     /// The flags of each of Redis' key specifications, separated by spaces. The default is
@@ -77,9 +60,10 @@ pub(super) struct Row {
 
 impl Row {
     /// A row whose other named columns have their defaults.
-    pub(super) const fn new(command: Command, requires: u64) -> Self {
+    pub(super) const fn new(command: Command, executor: Executor, requires: u64) -> Self {
         Self {
             command,
+            executor,
             requires,
             has_extended_option: |_| false,
             subcommands: &[],
@@ -90,12 +74,6 @@ impl Row {
             blocks: None,
             event: Event::default_for(&command),
             keymiss: command.flags.contains(Flags::READONLY),
-            messaging: None,
-            sentinel: None,
-            server: None,
-            acl: None,
-            function: None,
-            shows_script: false,
             allows_busy: false,
             key_flags: &[],
             tips: &[],
@@ -145,7 +123,7 @@ pub(super) mod tip {
 
 /// Builds a command table. The positional columns of a row: name, arity, flags, (first key, last
 /// key, step) or (a constant of `KeySpec`), group, the Redis version that introduced the command,
-/// where it executes, and summary. Any other field of [`Row`] can follow as `name: value`.
+/// its [`Executor`], and summary. Any other field of [`Row`] can follow as `name: value`.
 ///
 /// `requires FEATURES;` before the first row sets the default of that column for the table.
 macro_rules! commands {
@@ -154,24 +132,25 @@ macro_rules! commands {
     };
     (@keys ($name:ident)) => { $crate::key_spec::KeySpec::$name };
     (requires $requires:expr; $($name:literal $arity:literal [$($flag:ident)*] $keys:tt
-        $group:ident $since:literal $place:expr, $summary:literal
+        $group:ident $since:literal $executor:expr, $summary:literal
         $(, $column:ident: $value:expr)*;)*) => {
-        &[$($crate::row::Row {
-            $($column: $value,)*
-            ..$crate::row::Row::new(
-                $crate::spec::Command {
-                    name: $name,
-                    number: 0,
-                    arity: $arity,
-                    flags: $crate::spec::Flags::empty()$(.union($crate::spec::Flags::$flag))*,
-                    keys: commands!(@keys $keys),
-                    group: $crate::spec::Group::$group,
-                    since: $since,
-                    summary: $summary,
-                    place: $place,
-                },
-                $requires,
-            )
+        &[$({
+            let executor = $executor;
+            let command = $crate::spec::Command {
+                name: $name,
+                number: 0,
+                arity: $arity,
+                flags: $crate::spec::Flags::empty()$(.union($crate::spec::Flags::$flag))*,
+                keys: commands!(@keys $keys),
+                group: $crate::spec::Group::$group,
+                since: $since,
+                summary: $summary,
+                place: executor.place(),
+            };
+            $crate::row::Row {
+                $($column: $value,)*
+                ..$crate::row::Row::new(command, executor, $requires)
+            }
         }),*]
     };
     ($name:literal $($rows:tt)*) => { commands!(requires 0; $name $($rows)*) };

@@ -3,53 +3,55 @@
 
 use piccolo_schema::features::{BACKUPS, EXTENDED_COMMANDS};
 
+use crate::executor::Executor::{Container, Server, Session};
 use crate::help;
-use crate::pubsub::CLIENT_SHARD;
-use crate::row::{CONTAINER, Row, commands, tip};
-use crate::spec::{Place, SessionCommand};
-use ServerCommand::{BgRewriteAof, BgSave, ClusterScan, ModuleList, Monitor, Save};
+use crate::row::{Row, commands, tip};
+use crate::spec::SessionCommand::Help;
+use ServerCommand::{
+    BgRewriteAof, BgSave, ClusterScan, ModuleList, Monitor, PiccoloBackup, PiccoloRestore, Save,
+};
 
 pub(crate) const ROWS: &[Row] = commands! {
-    "monitor" 1 [ADMIN NOSCRIPT LOADING STALE NOQUEUE] (0 0 0) Server "1.0.0" CLIENT_SHARD,
+    "monitor" 1 [ADMIN NOSCRIPT LOADING STALE NOQUEUE] (0 0 0) Server "1.0.0" Server(Monitor),
         "Stream the commands of this node's clients",
-        server: Some(Monitor), note: "See [monitoring](monitoring.md#monitor).";
-    "save" 1 [ADMIN NOSCRIPT NO_MULTI] (0 0 0) Server "1.0.0" CLIENT_SHARD,
+        note: "See [monitoring](monitoring.md#monitor).";
+    "save" 1 [ADMIN NOSCRIPT NO_MULTI] (0 0 0) Server "1.0.0" Server(Save),
         "Fsync the write-ahead log of every live node",
-        server: Some(Save), requires: EXTENDED_COMMANDS,
+        requires: EXTENDED_COMMANDS,
         note: "Writes no RDB file. See [persistence](keeping-data.md#save-and-bgsave).";
-    "bgsave" -1 [ADMIN NOSCRIPT NOQUEUE] (0 0 0) Server "1.0.0" CLIENT_SHARD,
+    "bgsave" -1 [ADMIN NOSCRIPT NOQUEUE] (0 0 0) Server "1.0.0" Server(BgSave),
         "Fsync the write-ahead log of every live node",
-        server: Some(BgSave), requires: EXTENDED_COMMANDS,
+        requires: EXTENDED_COMMANDS,
         note: "Like `SAVE`, it replies after the fsync.";
-    "bgrewriteaof" 1 [ADMIN NOSCRIPT] (0 0 0) Server "1.0.0" CLIENT_SHARD,
+    "bgrewriteaof" 1 [ADMIN NOSCRIPT] (0 0 0) Server "1.0.0" Server(BgRewriteAof),
         "Start a rewrite of this node's write-ahead log",
-        server: Some(BgRewriteAof), note: "Refused without `--data-dir`.";
-    "piccolo.backup" 3 [ADMIN NOSCRIPT NO_MULTI] (0 0 0) Server "0.3.0" CLIENT_SHARD,
+        note: "Refused without `--data-dir`.";
+    "piccolo.backup" 3 [ADMIN NOSCRIPT NO_MULTI] (0 0 0) Server "0.3.0" Server(PiccoloBackup),
         "Read a part of a backup of the cluster",
-        server: Some(ServerCommand::PiccoloBackup), requires: BACKUPS,
+        requires: BACKUPS,
         note: "Not in Redis: for [`piccolo backup`](backups.md). Needs read access to all keys.";
-    "piccolo.restore" 3 [WRITE ADMIN NOSCRIPT NO_MULTI] (0 0 0) Server "0.3.0" CLIENT_SHARD,
+    "piccolo.restore" 3 [WRITE ADMIN NOSCRIPT NO_MULTI] (0 0 0) Server "0.3.0"
+        Server(PiccoloRestore),
         "Write a part of a backup into the cluster",
-        server: Some(ServerCommand::PiccoloRestore), requires: BACKUPS,
+        requires: BACKUPS,
         categories: "@admin @slow @dangerous",
         note: "Not in Redis: for [`piccolo restore`](backups.md). Needs write access to all keys.";
-    "module" -2 [] (0 0 0) Server "4.0.0" CONTAINER,
+    "module" -2 [] (0 0 0) Server "4.0.0" Container,
         "A container for module commands",
         subcommands: MODULE, help: help::MODULE;
-    "clusterscan" -2 [READONLY NOQUEUE] (1 1 1) Cluster "9.1.0" CLIENT_SHARD,
+    "clusterscan" -2 [READONLY NOQUEUE] (1 1 1) Cluster "9.1.0" Server(ClusterScan),
         "Incrementally iterate the keys of the cluster or of one slot",
-        server: Some(ClusterScan), key_flags: &["not_key"], categories: "@keyspace @read @slow",
+        key_flags: &["not_key"], categories: "@keyspace @read @slow",
         tips: &[tip::NONDETERMINISTIC, tip::SPECIAL_REQUEST, tip::SPECIAL_RESPONSE],
         note: "Cluster port. A Valkey command. Every node accepts every cursor. Not in scripts.";
 };
 
 const MODULE: &[Row] = commands! {
-    "module|help" 2 [LOADING STALE UNLISTED] (0 0 0) Server "5.0.0"
-        Place::Session(SessionCommand::Help),
+    "module|help" 2 [LOADING STALE UNLISTED] (0 0 0) Server "5.0.0" Session(Help),
         "Show helpful text about the subcommands";
-    "module|list" 2 [ADMIN NOSCRIPT] (0 0 0) Server "4.0.0" CLIENT_SHARD,
+    "module|list" 2 [ADMIN NOSCRIPT] (0 0 0) Server "4.0.0" Server(ModuleList),
         "List the loaded modules",
-        server: Some(ModuleList), tips: &[tip::UNORDERED], note: "Always empty.";
+        tips: &[tip::UNORDERED], note: "Always empty.";
 };
 
 /// A command of this module, MIGRATE, or a subcommand of MEMORY that has no key.

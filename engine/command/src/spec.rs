@@ -29,11 +29,11 @@ pub struct Command {
     pub since: &'static str,
     /// A one-line description.
     pub summary: &'static str,
-    /// Where the command is executed, and by which handler.
+    /// Where the command is executed: a coarse view of [`Self::executor`].
     pub place: Place,
 }
 
-/// Where a command is executed.
+/// Where a command is executed. Only [`Executor`](crate::Executor) tells all commands apart.
 #[derive(Clone, Copy, Debug)]
 pub enum Place {
     /// At the leader of its keys' slot. Keys in several slots get CROSSSLOT, unless
@@ -47,7 +47,7 @@ pub enum Place {
     Across(Handler),
     /// A script: in the slot of its declared keys, or else of the first key that it uses.
     Script(ScriptGivenBy),
-    /// A subcommand of SCRIPT, which manages the script cache or kills scripts.
+    /// A subcommand of SCRIPT or FUNCTION.
     Texts(ScriptCommand),
     /// By the shard that holds the connection.
     Session(SessionCommand),
@@ -100,7 +100,7 @@ pub enum SessionCommand {
     SwapDb,
     Quit,
     Reset,
-    /// The subcommands of CLIENT; also the place of Pub/Sub commands, ROLE and SENTINEL.
+    /// The subcommands of CLIENT; also the [`Place`] of the commands that this enum lacks.
     Client,
     Command,
     /// CONFIG GET.

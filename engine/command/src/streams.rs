@@ -31,9 +31,9 @@ use super::arguments::End;
 use super::blocking::Syntax;
 use super::call::slot;
 use super::events::Event;
+use super::executor::Executor::{Container, Session};
 use super::help;
-use super::row::{CONTAINER, Row, commands, tip};
-use super::spec::Place::Session;
+use super::row::{Row, commands, tip};
 use super::spec::SessionCommand::Help;
 use crate::cross_slot::CrossSlotPlan;
 
@@ -103,10 +103,10 @@ pub(super) const ROWS: &[Row] = commands! {
     "xautoclaim" -6 [WRITE FAST] (1 1 1) Stream "6.2.0" slot!(claim::xautoclaim),
         "Find idle pending entries and transfer them to another consumer",
         key_flags: &["RW delete"], tips: &[tip::NONDETERMINISTIC], event: Event::ByHandler;
-    "xgroup" -2 [] (0 0 0) Stream "5.0.0" CONTAINER,
+    "xgroup" -2 [] (0 0 0) Stream "5.0.0" Container,
         "A container for commands on consumer groups",
         subcommands: XGROUP, help: help::XGROUP;
-    "xinfo" -2 [] (0 0 0) Stream "5.0.0" CONTAINER,
+    "xinfo" -2 [] (0 0 0) Stream "5.0.0" Container,
         "A container for stream introspection commands",
         subcommands: XINFO, help: help::XINFO;
 };

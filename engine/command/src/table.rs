@@ -18,11 +18,11 @@ use super::databases::SCRIPT_FEATURES;
 use super::events::Event;
 use super::function::{self, stored::compare_and_swap};
 use super::pubsub::{self, MessagingCommand, directory};
-use super::row::{self, CONTAINER, Row, commands, tip};
+use super::row::{self, Row, commands, tip};
 use super::sentinel::{self, SentinelCommand};
 use super::server::{self, ServerCommand};
 use super::spec::Merge::{Ok, Sum, Values};
-use super::spec::Place::{self, Across, Script, Session, Slot, Split};
+use super::executor::Executor::{self, Across, Container, Script, Session, Slot, Split, Sweep};
 use super::spec::ScriptGivenBy::{Name, Text};
 use super::spec::SessionCommand::{
     Asking, Auth, Discard, Echo, Exec, Hello, Info, LastSave, Multi, Ping, Quit, Readonly,
@@ -80,8 +80,15 @@ static SUBCOMMANDS: [Command; SUBCOMMAND_COUNT] =
 
 impl Command {
     /// The command's row, with the columns that `Command` has no field for.
+    #[inline]
     pub(crate) fn row(&self) -> &'static Row {
         &ROWS[usize::from(self.number)]
+    }
+
+    /// What executes the command.
+    #[inline]
+    pub fn executor(&self) -> Executor {
+        self.row().executor
     }
 
     /// The [feature bits](piccolo_schema::features) that a slot's leader needs for the command.
@@ -104,9 +111,9 @@ impl Command {
     }
 
     /// What the client's shard does for a command of Pub/Sub or client tracking, or for
-    /// CLIENT UNBLOCK. It takes precedence over the command's [`Place`].
+    /// CLIENT UNBLOCK.
     pub fn messaging(&self) -> Option<MessagingCommand> {
-        self.row().messaging
+        if let Executor::Messaging(which) = self.executor() { Some(which) } else { None }
     }
 
     /// How the command runs in a transaction if its keys are in several slots. A command with a
@@ -115,21 +122,19 @@ impl Command {
         self.row().cross_slot
     }
 
-    /// What the client's shard answers for ROLE or a subcommand of SENTINEL. It takes precedence
-    /// over the command's [`Place`].
+    /// What the client's shard answers for ROLE or a subcommand of SENTINEL.
     pub fn sentinel(&self) -> Option<SentinelCommand> {
-        self.row().sentinel
+        if let Executor::Sentinel(which) = self.executor() { Some(which) } else { None }
     }
 
-    /// What the client's shard does for a command of [`server`]. It takes precedence over the
-    /// command's [`Place`].
+    /// What the client's shard does for a command of [`server`].
     pub fn server(&self) -> Option<ServerCommand> {
-        self.row().server
+        if let Executor::Server(which) = self.executor() { Some(which) } else { None }
     }
 
-    /// Which subcommand of ACL this is. It takes precedence over the command's [`Place`].
+    /// Which subcommand of ACL this is.
     pub fn acl(&self) -> Option<AclCommand> {
-        self.row().acl
+        if let Executor::Acl(which) = self.executor() { Some(which) } else { None }
     }
 
     /// The flags of each of the command's key specifications; never empty.
@@ -321,7 +326,7 @@ const BASIC: &[Row] = commands! {
         "Move a key to another database",
         event: Event::ByHandler,
         note: "Only among databases 0 to 15.";
-    "object" -2 [] (0 0 0) Generic "2.2.3" CONTAINER,
+    "object" -2 [] (0 0 0) Generic "2.2.3" Container,
         "A container for object introspection commands",
         subcommands: containers::OBJECT, help: help::OBJECT;
     "wait" 3 [] (0 0 0) Generic "3.0.0" Session(Wait),
@@ -336,27 +341,27 @@ const BASIC: &[Row] = commands! {
     "type" 2 [READONLY FAST] (1 1 1) Generic "1.0.0" Slot(object::kind),
         "Determine the type stored at key",
         key_flags: &["RO"];
-    "dbsize" 1 [READONLY FAST] (0 0 0) Server "1.0.0" Place::Sweep(DbSize),
+    "dbsize" 1 [READONLY FAST] (0 0 0) Server "1.0.0" Sweep(DbSize),
         "Return the number of keys",
         tips: &[tip::ALL_SHARDS, tip::AGG_SUM], categories: "@keyspace @read @fast",
         note: "Counts the whole cluster.";
-    "scan" -2 [READONLY] (0 0 0) Generic "2.8.0" Place::Sweep(Scan),
+    "scan" -2 [READONLY] (0 0 0) Generic "2.8.0" Sweep(Scan),
         "Incrementally iterate the keys space",
         tips: &[tip::NONDETERMINISTIC, tip::SPECIAL_REQUEST, tip::SPECIAL_RESPONSE],
         note: "A page holds at most about 256 KiB of keys, regardless of `COUNT`.";
-    "keys" 2 [READONLY DANGEROUS] (0 0 0) Generic "1.0.0" Place::Sweep(Keys),
+    "keys" 2 [READONLY DANGEROUS] (0 0 0) Generic "1.0.0" Sweep(Keys),
         "Find all keys matching the given pattern",
         tips: &[tip::ALL_SHARDS, tip::UNORDERED],
         note: "Returns one reply of any length: use `SCAN` for many keys.";
-    "randomkey" 1 [READONLY] (0 0 0) Generic "1.0.0" Place::Sweep(RandomKey),
+    "randomkey" 1 [READONLY] (0 0 0) Generic "1.0.0" Sweep(RandomKey),
         "Return a random key from the keyspace",
         tips: &[tip::ALL_SHARDS, tip::SPECIAL_RESPONSE, tip::NONDETERMINISTIC];
-    "flushall" -1 [WRITE DANGEROUS ONLY_DELETES] (0 0 0) Server "1.0.0" Place::Sweep(FlushAll),
+    "flushall" -1 [WRITE DANGEROUS ONLY_DELETES] (0 0 0) Server "1.0.0" Sweep(FlushAll),
         "Remove all keys of all databases",
         tips: &[tip::ALL_SHARDS, tip::ALL_SUCCEEDED],
         categories: "@keyspace @write @slow @dangerous",
         note: "Flushes the whole cluster. `ASYNC` and `SYNC` behave the same.";
-    "flushdb" -1 [WRITE DANGEROUS ONLY_DELETES] (0 0 0) Server "1.0.0" Place::Sweep(FlushDb),
+    "flushdb" -1 [WRITE DANGEROUS ONLY_DELETES] (0 0 0) Server "1.0.0" Sweep(FlushDb),
         "Remove all keys of the selected database",
         tips: &[tip::ALL_SHARDS, tip::ALL_SUCCEEDED],
         categories: "@keyspace @write @slow @dangerous",
@@ -377,7 +382,7 @@ const BASIC: &[Row] = commands! {
     "evalsha_ro" -3 [SCRIPT READONLY] (0 0 0) Scripting "7.0.0" Script(Name),
         "Run a read-only Lua script by its SHA-1",
         requires: SCRIPT_FEATURES;
-    "script" -2 [] (0 0 0) Scripting "2.6.0" CONTAINER,
+    "script" -2 [] (0 0 0) Scripting "2.6.0" Container,
         "A container for commands about Lua scripts",
         subcommands: containers::SCRIPT, help: help::SCRIPT;
     "ping" -1 [FAST] (0 0 0) Connection "1.0.0" Session(Ping),
@@ -407,23 +412,23 @@ const BASIC: &[Row] = commands! {
     "reset" 1 [NOSCRIPT LOADING STALE FAST NO_AUTH] (0 0 0) Connection "6.2.0" Session(Reset),
         "Reset the connection",
         allows_busy: true;
-    "client" -2 [] (0 0 0) Connection "2.4.0" CONTAINER,
+    "client" -2 [] (0 0 0) Connection "2.4.0" Container,
         "A container for client connection commands",
         subcommands: containers::CLIENT, help: help::CLIENT;
-    "command" -1 [LOADING STALE] (0 0 0) Server "2.8.13" CONTAINER,
+    "command" -1 [LOADING STALE] (0 0 0) Server "2.8.13" Container,
         "Get array of command details",
         subcommands: containers::COMMAND, help: help::COMMAND, tips: &[tip::UNORDERED],
         categories: "@connection @slow";
-    "config" -2 [] (0 0 0) Server "2.0.0" CONTAINER,
+    "config" -2 [] (0 0 0) Server "2.0.0" Container,
         "A container for server configuration commands",
         subcommands: containers::CONFIG, help: help::CONFIG;
-    "latency" -2 [] (0 0 0) Server "2.8.13" CONTAINER,
+    "latency" -2 [] (0 0 0) Server "2.8.13" Container,
         "A container for latency diagnostics commands",
         subcommands: containers::LATENCY, help: help::LATENCY;
-    "memory" -2 [] (0 0 0) Server "4.0.0" CONTAINER,
+    "memory" -2 [] (0 0 0) Server "4.0.0" Container,
         "A container for memory diagnostics commands",
         subcommands: containers::MEMORY, help: help::MEMORY;
-    "slowlog" -2 [] (0 0 0) Server "2.2.12" CONTAINER,
+    "slowlog" -2 [] (0 0 0) Server "2.2.12" Container,
         "A container for slow log commands",
         subcommands: containers::SLOWLOG, help: help::SLOWLOG;
     "shutdown" -1 [ADMIN NOSCRIPT LOADING STALE NO_MULTI] (0 0 0) Server "1.0.0" Session(Shutdown),
@@ -466,7 +471,7 @@ const BASIC: &[Row] = commands! {
     "unwatch" 1 [NOSCRIPT LOADING STALE FAST] (0 0 0) Transactions "2.2.0" Session(Unwatch),
         "Forget about all watched keys",
         allows_busy: true;
-    "cluster" -2 [] (0 0 0) Cluster "3.0.0" CONTAINER,
+    "cluster" -2 [] (0 0 0) Cluster "3.0.0" Container,
         "A container for cluster commands, on the cluster port",
         subcommands: containers::CLUSTER, help: help::CLUSTER;
     "readonly" 1 [LOADING STALE FAST] (0 0 0) Cluster "3.0.0" Session(Readonly),

@@ -9,7 +9,7 @@ use piccolo_resp::Args;
 
 use super::caller::split_key_count;
 use crate::function::FunctionCommand;
-use crate::{Command, Place, ScriptCommand};
+use crate::{Command, Executor, ScriptCommand};
 
 const IDLE: u8 = 0;
 /// Set in addition to [`ScriptKind::state`].
@@ -57,9 +57,11 @@ impl ScriptKind {
 
     /// Whether a command is exempt from [`Self::busy_error`].
     pub fn allows_while_busy(self, command: &Command) -> bool {
-        match (command.function(), command.place) {
-            (Some(FunctionCommand::Kill | FunctionCommand::Stats), _) => self == Self::Function,
-            (_, Place::Texts(ScriptCommand::Kill)) => self == Self::Eval,
+        match command.executor() {
+            Executor::Function(FunctionCommand::Kill | FunctionCommand::Stats) => {
+                self == Self::Function
+            }
+            Executor::ScriptCache(ScriptCommand::Kill) => self == Self::Eval,
             _ => command.row().allows_busy,
         }
     }

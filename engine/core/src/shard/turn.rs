@@ -1,6 +1,8 @@
 //! One turn of the shard's event loop: the order of its phases, and the execution of client
 //! commands.
 
+mod dispatch;
+
 use std::ops::ControlFlow;
 use std::time::Duration;
 
@@ -17,7 +19,6 @@ use crate::shard::context::{Context, TICK_INTERVAL};
 use crate::shard::env::ShardEnv;
 use crate::shard::mesh::shard_request::ShardRequest;
 use crate::shard::peers::LinkEvent;
-use crate::shard::server_commands::dispatch::ServerCommandCall;
 use crate::shard::slots::fast_path::{NoSiblings, Siblings};
 use crate::shard::transport::ConnectionId;
 use crate::stats::durations::Path;
@@ -324,24 +325,11 @@ impl Shard {
         let slot = item.key_location.map(|keyed| keyed.slot);
         let has_next_command = (item.input_end_offset as usize) < inbox.unread().len();
         let call = Invocation { connection_id, command, args, slot, resp_bytes, has_next_command };
-        let taken = match clients.dispatch(slots, env, &call) {
+        let taken = match dispatch::dispatch(server_commands, clients, slots, env, &call) {
             DispatchResult::Accepted => true,
             DispatchResult::MustWait => false,
             DispatchResult::Split(merge) => {
                 clients.run_split_command((slots, env, siblings), &call, merge)
-            }
-            DispatchResult::ServerCommand(which) => {
-                let mut server_call =
-                    ServerCommandCall { connection_id, server_commands, clients, slots, env };
-                match (command.sentinel(), command.acl(), command.server()) {
-                    (Some(which), ..) => {
-                        server_call.sentinel(which, &call.args);
-                        true
-                    }
-                    (_, Some(which), _) => server_call.acl(which, &call.args),
-                    (.., Some(which)) => server_call.server(which, &call.args),
-                    _ => server_call.answer(which, &call.args, resp_bytes.len()),
-                }
             }
         };
         clients.end_command(&mut env.context, connection_id, inbox, taken);

@@ -1,5 +1,5 @@
-//! Dispatches the commands that cannot take the fast path: to the MULTI queue, one slot, several
-//! slots, or the server commands.
+//! Admits the commands that cannot take the fast path, and sends them to the MULTI queue, one slot
+//! or several slots. `shard/turn/dispatch.rs` chooses among these by the command's executor.
 
 mod functions;
 pub(crate) mod moved;
@@ -17,7 +17,7 @@ use piccolo_command::combine::gathering::CrossSlotStrategy;
 use piccolo_command::databases::{self, CROSS_SLOT_ERROR};
 use piccolo_command::number::OTHER;
 use piccolo_command::spec::Flags;
-use piccolo_command::{Command, Merge, Place, SessionCommand, Sweep};
+use piccolo_command::{Command, Merge, Place, Sweep};
 use piccolo_resp::Args;
 use piccolo_schema::database::Database;
 use piccolo_schema::ids::Slot;
@@ -57,6 +57,16 @@ pub(crate) struct Invocation<'a> {
     pub(crate) has_next_command: bool,
 }
 
+/// The circumstances of a command that has passed [`Clients::admit`].
+pub(crate) struct Admitted {
+    /// The single slot that answers it in `database`, if there is one.
+    pub(crate) slot: Option<Slot>,
+    pub(crate) listener_kind: ListenerKind,
+    pub(crate) database: Database,
+    /// It belongs to an open transaction.
+    pub(crate) is_queued: bool,
+}
+
 /// The result of dispatching a command.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum DispatchResult {
@@ -64,15 +74,13 @@ pub(crate) enum DispatchResult {
     Accepted,
     /// It must wait for earlier commands, and is parsed again later.
     MustWait,
-    /// It is about the connection, the node or the cluster.
-    ServerCommand(SessionCommand),
     /// It has keys in several slots, each of which executes its own part.
     Split(Merge),
 }
 
 impl DispatchResult {
     /// `Accepted` if the command was taken, or else `MustWait`.
-    fn accepted_if(is_taken: bool) -> Self {
+    pub(crate) fn accepted_if(is_taken: bool) -> Self {
         if is_taken { Self::Accepted } else { Self::MustWait }
     }
 }
@@ -179,14 +187,16 @@ impl Clients {
         }
     }
 
-    /// Checks permissions, WAL replay, backpressure and the members' features, then queues the
-    /// command for EXEC or routes it. A refusal is answered here, and counts as `Accepted`.
-    pub(crate) fn dispatch(
+    /// Checks permissions, WAL replay, backpressure and the members' features. Breaks if the
+    /// command does not run now. A refusal is answered here, and counts as `Accepted`.
+    #[inline]
+    pub(crate) fn admit(
         &mut self,
         slots: &mut Slots,
         env: &mut ShardEnv,
         call: &Invocation<'_>,
-    ) -> DispatchResult {
+    ) -> ControlFlow<DispatchResult, Admitted> {
+        use ControlFlow::{Break, Continue};
         let Invocation { connection_id, command, .. } = *call;
         let Connection { outbox, session, .. } = match self.connections.get_mut(connection_id) {
             Some(connection)
@@ -199,15 +209,15 @@ impl Clients {
                 self.connections.get_mut(connection_id),
             ) {
                 (None, Some(connection)) => connection,
-                (result, _) => return result.unwrap_or(DispatchResult::Accepted),
+                (result, _) => return Break(result.unwrap_or(DispatchResult::Accepted)),
             },
         };
         if env.context.is_loading_from_disk() && !command.flags.contains(Flags::LOADING) {
             let error = "LOADING this node is replaying its WAL or looking for its cluster";
-            return refuse_and_fail_transaction(&mut self.connections, connection_id, error);
+            return Break(refuse_and_fail_transaction(&mut self.connections, connection_id, error));
         }
         if !session.admit_or_pause(outbox.unsent_bytes(), self.forwarder.is_full()) {
-            return DispatchResult::MustWait;
+            return Break(DispatchResult::MustWait);
         }
         let (listener_kind, database) =
             (session.listener_kind, session.database_for_next_command());
@@ -216,35 +226,55 @@ impl Clients {
             && databases::needs_databases_feature(command, &call.args)
         {
             let error = ClusterError::OldMember.to_string();
-            return refuse_and_fail_transaction(&mut self.connections, connection_id, &error);
+            return Break(refuse_and_fail_transaction(
+                &mut self.connections,
+                connection_id,
+                &error,
+            ));
         }
         if command.needs_upgrade(&call.args, env.context.members.lacking_features()) {
             let error = ClusterError::MemberLacksFeature.to_string();
-            return refuse_and_fail_transaction(&mut self.connections, connection_id, &error);
+            return Break(refuse_and_fail_transaction(
+                &mut self.connections,
+                connection_id,
+                &error,
+            ));
         }
         let slot =
             call.slot.filter(|_| database == session.database).or_else(|| call.slot_in(database));
-        let call = &Invocation { slot, ..*call };
         if session.pushes.is_some() {
             let (messaging, mut io) = self.messaging_with_io(slots, env);
-            if let Some(result) = messaging.before_command(&mut io, call) {
-                return result;
+            if let Some(result) = messaging.before_command(&mut io, &Invocation { slot, ..*call }) {
+                return Break(result);
             }
         }
-        match command.place {
+        Continue(Admitted { slot, listener_kind, database, is_queued })
+    }
+
+    /// Queues a command for EXEC.
+    pub(crate) fn queue(
+        &mut self,
+        slots: &Slots,
+        env: &ShardEnv,
+        call: &Invocation<'_>,
+    ) -> DispatchResult {
+        multi::queue(&mut self.connections, slots, &env.context, call, Vec::new())
+    }
+
+    /// Runs or queues a script, a function, or a subcommand of SCRIPT or FUNCTION.
+    pub(crate) fn dispatch_scripting(
+        &mut self,
+        slots: &mut Slots,
+        env: &mut ShardEnv,
+        call: &Invocation<'_>,
+        is_queued: bool,
+    ) -> DispatchResult {
+        match call.command.place {
             Place::Script(given) => self.dispatch_script(slots, env, call, given),
-            Place::Texts(which) if !(is_queued && command.is_refused_in_multi()) => {
+            Place::Texts(which) if !(is_queued && call.command.is_refused_in_multi()) => {
                 self.dispatch_script_command(slots, env, call, which)
             }
-            _ if is_queued => {
-                multi::queue(&mut self.connections, slots, &env.context, call, Vec::new())
-            }
-            Place::Sweep(Sweep::FlushAll | Sweep::FlushDb) => {
-                self.route_flush(slots, env, call, listener_kind, database)
-            }
-            _ => self
-                .dispatch_messaging(slots, env, call, listener_kind)
-                .unwrap_or_else(|| self.route(slots, env, call, listener_kind, database)),
+            _ => self.queue(slots, env, call),
         }
     }
 
@@ -282,7 +312,7 @@ impl Clients {
 
     /// Routes FLUSHALL or FLUSHDB, and records it in the audit log once it has started.
     #[cold]
-    fn route_flush(
+    pub(crate) fn route_flush(
         &mut self,
         slots: &mut Slots,
         env: &mut ShardEnv,
@@ -300,30 +330,29 @@ impl Clients {
         result
     }
 
-    /// Runs a command that blocks, or belongs to Pub/Sub or tracking; `None` for any other.
-    #[inline]
-    fn dispatch_messaging(
+    /// Starts the wait of a blocking command, or routes it like any other if it does not wait.
+    pub(crate) fn route_blocking(
         &mut self,
         slots: &mut Slots,
         env: &mut ShardEnv,
         call: &Invocation<'_>,
         listener_kind: ListenerKind,
-    ) -> Option<DispatchResult> {
+        database: Database,
+    ) -> DispatchResult {
         let Invocation { command, slot, ref args, .. } = *call;
-        let is_blocking = command.flags.contains(Flags::BLOCKING)
-            && command_routing_error(slots, &env.context, listener_kind, slot, command, args)
-                .is_none();
-        let (messaging, mut io) = self.messaging_with_io(slots, env);
-        match command.place {
-            Place::Session(_) => Some(messaging.run_command(&mut io, call, command.messaging()?)),
-            _ if is_blocking => messaging.run_blocking(&mut io, call),
-            _ => None,
+        if command_routing_error(slots, &env.context, listener_kind, slot, command, args).is_none()
+        {
+            let (messaging, mut io) = self.messaging_with_io(slots, env);
+            if let Some(result) = messaging.run_blocking(&mut io, call) {
+                return result;
+            }
         }
+        self.route(slots, env, call, listener_kind, database)
     }
 
-    /// Forwards a command to its slot, starts a task for it, or returns it as a server command. On
-    /// the cluster port it may reply with MOVED or CROSSSLOT instead.
-    fn route(
+    /// Forwards a command to its slot, or starts a task for it. On the cluster port it may reply
+    /// with MOVED or CROSSSLOT instead.
+    pub(crate) fn route(
         &mut self,
         slots: &mut Slots,
         env: &mut ShardEnv,
@@ -334,10 +363,8 @@ impl Clients {
         let (Invocation { connection_id, command, ref args, slot, resp_bytes, .. }, context) =
             (*call, &env.context);
         let Self { connections, forwarder, .. } = self;
-        let is_sent = !matches!(command.place, Place::Session(_));
-        if is_sent
-            && let Some(text) =
-                command_routing_error(slots, context, listener_kind, slot, command, args)
+        if let Some(text) =
+            command_routing_error(slots, context, listener_kind, slot, command, args)
         {
             return refuse_and_fail_transaction(connections, connection_id, &text);
         }
@@ -347,9 +374,6 @@ impl Clients {
             return transactions::begin(connections, slots, &mut env.context, call);
         }
         match (command.place, slot) {
-            (Place::Session(which), _) => DispatchResult::ServerCommand(which),
-            // COMMAND is the only container that gets here without a subcommand.
-            (Place::Container(_), _) => DispatchResult::ServerCommand(SessionCommand::Command),
             // Fetch the keys in pages: the slot may be large.
             (Place::Sweep(Sweep::Keys), Some(slot)) => {
                 let all_keys = SlotQueryKind::Keys(usize::MAX);

@@ -4,7 +4,7 @@
 use piccolo_command::blocking::{Blocking, Timeout};
 use piccolo_command::pubsub::{self, Message, MessagingCommand, TopicKind, directory};
 use piccolo_command::spec::Flags;
-use piccolo_command::{MEMBER_TOO_OLD_ERROR, Place, SessionCommand};
+use piccolo_command::{Executor, MEMBER_TOO_OLD_ERROR, SessionCommand};
 use piccolo_resp::{Args, number};
 use piccolo_schema::database::Database;
 use piccolo_store::keyspace::{EventClasses, Key};
@@ -32,15 +32,15 @@ impl Messaging {
         use MessagingCommand::{Subscribe, Unsubscribe};
         let Invocation { connection_id, command, args, .. } = *call;
         let session = io.connections.session(connection_id)?;
-        match (command.messaging(), command.place) {
-            (Some(Subscribe(_) | Unsubscribe(_)), _)
-            | (_, Place::Session(SessionCommand::Quit)) => {}
-            (_, Place::Session(SessionCommand::Reset)) => {
+        match command.executor() {
+            Executor::Messaging(Subscribe(_) | Unsubscribe(_))
+            | Executor::Session(SessionCommand::Quit) => {}
+            Executor::Session(SessionCommand::Reset) => {
                 let pushes = session.pushes.take()?;
                 self.release(io, connection_id, *pushes);
             }
             _ if session.resp3 || !session.is_subscribed() => self.tracking.track_reads(io, call),
-            (_, Place::Session(SessionCommand::Ping)) if args.len() <= 2 => {
+            Executor::Session(SessionCommand::Ping) if args.len() <= 2 => {
                 io.connections.send_reply(connection_id, |reply| {
                     reply.array(2);
                     reply.bulk(b"pong");

@@ -1,0 +1,60 @@
+//! Dispatches each command that cannot take the fast path to its executor.
+
+use std::ops::ControlFlow;
+
+use piccolo_command::spec::Flags;
+use piccolo_command::{Executor, SessionCommand, Sweep};
+
+use crate::shard::clients::Clients;
+use crate::shard::clients::dispatch::{Admitted, DispatchResult, Invocation};
+use crate::shard::env::ShardEnv;
+use crate::shard::server_commands::ServerCommands;
+use crate::shard::server_commands::dispatch::ServerCommandCall;
+use crate::shard::slots::Slots;
+
+/// Admits a command, and then queues it for EXEC or hands it to its executor.
+pub(super) fn dispatch(
+    server_commands: &mut ServerCommands,
+    clients: &mut Clients,
+    slots: &mut Slots,
+    env: &mut ShardEnv,
+    call: &Invocation<'_>,
+) -> DispatchResult {
+    use Executor as E;
+    let Admitted { slot, listener_kind, database, is_queued } =
+        match clients.admit(slots, env, call) {
+            ControlFlow::Continue(admitted) => admitted,
+            ControlFlow::Break(result) => return result,
+        };
+    let call = &Invocation { slot, ..*call };
+    let Invocation { connection_id, command, ref args, resp_bytes, .. } = *call;
+    let mut server = ServerCommandCall { connection_id, server_commands, clients, slots, env };
+    let accepted_if = DispatchResult::accepted_if;
+    match command.executor() {
+        // These queue themselves, since some are answered when they are queued.
+        E::Script(_) | E::FunctionCall | E::ScriptCache(_) | E::ScriptShow | E::Function(_) => {
+            clients.dispatch_scripting(slots, env, call, is_queued)
+        }
+        _ if is_queued => clients.queue(slots, env, call),
+        E::Messaging(which) => {
+            let (messaging, mut io) = clients.messaging_with_io(slots, env);
+            messaging.run_command(&mut io, call, which)
+        }
+        E::Session(which) => accepted_if(server.answer(which, args, resp_bytes.len())),
+        E::Container => accepted_if(server.answer(SessionCommand::Command, args, resp_bytes.len())),
+        E::Server(which) => accepted_if(server.server(which, args)),
+        E::Acl(which) => accepted_if(server.acl(which, args)),
+        E::Sentinel(which) => {
+            server.sentinel(which, args);
+            DispatchResult::Accepted
+        }
+        E::Sweep(Sweep::FlushAll | Sweep::FlushDb) => {
+            clients.route_flush(slots, env, call, listener_kind, database)
+        }
+        // The remaining commands run at the leaders of their slots.
+        _ if command.flags.contains(Flags::BLOCKING) => {
+            clients.route_blocking(slots, env, call, listener_kind, database)
+        }
+        _ => clients.route(slots, env, call, listener_kind, database),
+    }
+}
