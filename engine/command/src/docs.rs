@@ -5,7 +5,7 @@ use piccolo_resp::{Args, Reply};
 use super::acl::key_access;
 use super::key_spec::{KeySpec, Movable};
 use super::lookup::{all, all_with_subcommands, find, find_full};
-use super::row::{AddedGroup, tip};
+use super::row::tip;
 use super::spec::{Command, Flags, Group, Merge, Place};
 use super::{bad_argument::BadArgument, glob};
 
@@ -176,25 +176,10 @@ fn categories(command: &Command) -> Vec<&'static str> {
         return command.row().categories.split(' ').collect();
     }
     let flagged = |flags, name| command.flags.intersects(flags).then_some(name);
-    let group = match command.group {
-        // A container has no category; its subcommands do.
-        _ if matches!(command.place, Place::Container(_)) => None,
-        _ if command.flags.contains(Flags::PUBSUB) => Some("@pubsub"),
-        Group::Generic => Some("@keyspace"),
-        Group::String => Some("@string"),
-        Group::Bitmap => Some("@bitmap"),
-        Group::Hash => Some("@hash"),
-        Group::List => Some("@list"),
-        Group::Set => Some("@set"),
-        Group::SortedSet => Some("@sortedset"),
-        Group::Stream => Some("@stream"),
-        Group::Connection => Some("@connection"),
-        Group::Transactions => Some("@transaction"),
-        Group::Scripting => Some("@scripting"),
-        Group::Server | Group::Cluster | Group::Internal => None,
-    };
+    // A container has no category; its subcommands do.
+    let is_container = matches!(command.place, Place::Container(_));
     let categories = [
-        command.row().added_group.map(AddedGroup::category).or(group),
+        command.row().group.category().filter(|_| !is_container),
         flagged(Flags::READONLY, "@read").filter(|_| command.group != Group::Scripting),
         flagged(Flags::WRITE, "@write"),
         flagged(Flags::FAST, "@fast").or(Some("@slow")),

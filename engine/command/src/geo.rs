@@ -20,49 +20,43 @@ use crate::collections::reply_format::count_if_all_fit_reply;
 use crate::collections::zadd::ZaddOptions;
 use crate::combine::{combiner, run_in_slot};
 use crate::events::Event;
-use crate::row::AddedGroup::Geo;
-use crate::row::{Row, commands};
 use crate::executor::Executor::Slot;
+use crate::row::{Row, commands};
 use point::Point;
 use query::Syntax::{Radius, RadiusByMember, Search};
 
 pub(super) const ROWS: &[Row] = commands! {
     requires EXTENDED_COMMANDS;
-    "geoadd" -5 [WRITE DENYOOM] (1 1 1) SortedSet "3.2.0" slot!(geoadd),
+    "geoadd" -5 [WRITE DENYOOM] (1 1 1) Geo "3.2.0" slot!(geoadd),
         "Add members with their positions to a geo index",
-        added_group: Some(Geo), key_flags: &["RW update"], event: Event::Edit("zadd");
-    "geopos" -2 [READONLY] (1 1 1) SortedSet "3.2.0" slot!(geopos),
-        "Get the longitudes and latitudes of members",
-        added_group: Some(Geo);
-    "geohash" -2 [READONLY] (1 1 1) SortedSet "3.2.0" slot!(geohash),
-        "Get the positions of members as geohash strings",
-        added_group: Some(Geo);
-    "geodist" -4 [READONLY] (1 1 1) SortedSet "3.2.0" slot!(geodist),
-        "Get the distance between two members",
-        added_group: Some(Geo);
-    "geosearch" -7 [READONLY] (1 1 1) SortedSet "6.2.0" slot!(search::read, Search),
+        key_flags: &["RW update"], event: Event::Edit("zadd");
+    "geopos" -2 [READONLY] (1 1 1) Geo "3.2.0" slot!(geopos),
+        "Get the longitudes and latitudes of members";
+    "geohash" -2 [READONLY] (1 1 1) Geo "3.2.0" slot!(geohash),
+        "Get the positions of members as geohash strings";
+    "geodist" -4 [READONLY] (1 1 1) Geo "3.2.0" slot!(geodist),
+        "Get the distance between two members";
+    "geosearch" -7 [READONLY] (1 1 1) Geo "6.2.0" slot!(search::read, Search),
         "Get the members in a circle, box or polygon",
-        added_group: Some(Geo), note: "With Valkey's `BYPOLYGON`.";
-    "geosearchstore" -8 [WRITE DENYOOM] (1 2 1) SortedSet "6.2.0" Slot(run_in_slot),
+        note: "With Valkey's `BYPOLYGON`.";
+    "geosearchstore" -8 [WRITE DENYOOM] (1 2 1) Geo "6.2.0" Slot(run_in_slot),
         "Store the members in a circle, box or polygon",
-        added_group: Some(Geo), combiner: combiner!(search::read_or_store, Search),
+        combiner: combiner!(search::read_or_store, Search),
         key_flags: &["OW update", "RO access"];
-    "georadius" -6 [WRITE DENYOOM MOVABLEKEYS] (ONE_AND_STORE) SortedSet "3.2.0" Slot(run_in_slot),
+    "georadius" -6 [WRITE DENYOOM MOVABLEKEYS] (ONE_AND_STORE) Geo "3.2.0" Slot(run_in_slot),
         "Get or store the members near a position",
-        added_group: Some(Geo), combiner: combiner!(search::read_or_store, Radius),
+        combiner: combiner!(search::read_or_store, Radius),
         key_flags: &["RO access", "OW update", "OW update"], event: Event::Edit("georadiusstore");
-    "georadius_ro" -6 [READONLY] (1 1 1) SortedSet "3.2.10" slot!(search::read, Radius),
-        "Get the members near a position",
-        added_group: Some(Geo);
-    "georadiusbymember" -5 [WRITE DENYOOM MOVABLEKEYS] (ONE_AND_STORE) SortedSet "3.2.0"
+    "georadius_ro" -6 [READONLY] (1 1 1) Geo "3.2.10" slot!(search::read, Radius),
+        "Get the members near a position";
+    "georadiusbymember" -5 [WRITE DENYOOM MOVABLEKEYS] (ONE_AND_STORE) Geo "3.2.0"
         Slot(run_in_slot),
         "Get or store the members near a member",
-        added_group: Some(Geo), combiner: combiner!(search::read_or_store, RadiusByMember),
+        combiner: combiner!(search::read_or_store, RadiusByMember),
         key_flags: &["RO access", "OW update", "OW update"], event: Event::Edit("georadiusstore");
-    "georadiusbymember_ro" -5 [READONLY] (1 1 1) SortedSet "3.2.10"
+    "georadiusbymember_ro" -5 [READONLY] (1 1 1) Geo "3.2.10"
         slot!(search::read, RadiusByMember),
-        "Get the members near a member",
-        added_group: Some(Geo);
+        "Get the members near a member";
 };
 
 /// `key [NX | XX] [CH] longitude latitude member [longitude latitude member ...]`

@@ -15,7 +15,7 @@ use crate::call::{Call, HandlerResult, slot};
 use crate::cross_slot::CrossSlotPlan;
 use crate::events::{self, Event};
 use crate::key_at;
-use crate::row::{AddedGroup, Row, commands};
+use crate::row::{Row, commands};
 use register::Register;
 pub use sketch::hyperloglog_registers;
 use sketch::{CACHED_COUNT_OFFSET, HEADER_BYTES, STALE_FLAG, STALE_FLAG_OFFSET, Sketch, Union};
@@ -25,17 +25,17 @@ const PATCH_RECORD_BYTES: usize = 32;
 
 pub(super) const ROWS: &[Row] = commands! {
     requires EXTENDED_COMMANDS;
-    "pfadd" -2 [WRITE DENYOOM FAST] (1 1 1) String "2.8.9" slot!(pfadd),
+    "pfadd" -2 [WRITE DENYOOM FAST] (1 1 1) HyperLogLog "2.8.9" slot!(pfadd),
         "Add elements to a HyperLogLog",
-        added_group: Some(AddedGroup::HyperLogLog), key_flags: &["RW insert"];
-    "pfcount" -2 [READONLY MAY_WRITE MAY_TAKE_LONG] (1 -1 1) String "2.8.9" slot!(pfcount),
+        key_flags: &["RW insert"];
+    "pfcount" -2 [READONLY MAY_WRITE MAY_TAKE_LONG] (1 -1 1) HyperLogLog "2.8.9" slot!(pfcount),
         "Estimate the number of distinct elements in HyperLogLogs",
-        added_group: Some(AddedGroup::HyperLogLog), key_flags: &["RW access"],
+        key_flags: &["RW access"],
         cross_slot: Some(CrossSlotPlan::ReadCopies),
         note: "[Counts as a write](hyperloglog-and-geo.md#hyperloglog).";
-    "pfmerge" -2 [WRITE DENYOOM MAY_TAKE_LONG] (1 -1 1) String "2.8.9" slot!(pfmerge),
+    "pfmerge" -2 [WRITE DENYOOM MAY_TAKE_LONG] (1 -1 1) HyperLogLog "2.8.9" slot!(pfmerge),
         "Merge HyperLogLogs into the first",
-        added_group: Some(AddedGroup::HyperLogLog), key_flags: &["RW access insert", "RO access"],
+        key_flags: &["RW access insert", "RO access"],
         event: Event::ByHandler, keymiss: true, cross_slot: Some(CrossSlotPlan::MergeHyperLogLogs);
 };
 

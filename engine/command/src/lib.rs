@@ -38,6 +38,7 @@ mod events;
 mod executor;
 mod expiry;
 mod geo;
+mod group;
 mod hyperloglog;
 mod in_slot;
 mod long_double;

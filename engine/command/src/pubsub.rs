@@ -28,54 +28,54 @@ const MESSAGE_TOO_LONG_ERROR: &str = "ERR a message is limited to 32 MiB, as are
 
 pub(crate) const ROWS: &[Row] = commands! {
     requires MESSAGING;
-    "publish" 3 [PUBSUB STALE FAST MAY_WRITE] (0 0 0) Server "2.0.0" Messaging(Publish(Channel)),
+    "publish" 3 [PUBSUB STALE FAST MAY_WRITE] (0 0 0) PubSub "2.0.0" Messaging(Publish(Channel)),
         "Send a message to the subscribers of a channel",
         note: "Counts receivers on all nodes; 0 inside a script. See [messaging](messaging.md).";
-    "subscribe" -2 [PUBSUB NOSCRIPT STALE NOQUEUE] (0 0 0) Server "2.0.0"
+    "subscribe" -2 [PUBSUB NOSCRIPT STALE NOQUEUE] (0 0 0) PubSub "2.0.0"
         Messaging(Subscribe(Channel)),
         "Listen for messages to channels";
-    "unsubscribe" -1 [PUBSUB NOSCRIPT STALE NOQUEUE] (0 0 0) Server "2.0.0"
+    "unsubscribe" -1 [PUBSUB NOSCRIPT STALE NOQUEUE] (0 0 0) PubSub "2.0.0"
         Messaging(Unsubscribe(Channel)),
         "Stop listening to channels";
-    "psubscribe" -2 [PUBSUB NOSCRIPT STALE NOQUEUE] (0 0 0) Server "2.0.0"
+    "psubscribe" -2 [PUBSUB NOSCRIPT STALE NOQUEUE] (0 0 0) PubSub "2.0.0"
         Messaging(Subscribe(Pattern)),
         "Listen for messages to channels that match patterns";
-    "punsubscribe" -1 [PUBSUB NOSCRIPT STALE NOQUEUE] (0 0 0) Server "2.0.0"
+    "punsubscribe" -1 [PUBSUB NOSCRIPT STALE NOQUEUE] (0 0 0) PubSub "2.0.0"
         Messaging(Unsubscribe(Pattern)),
         "Stop listening to patterns";
-    "spublish" 3 [PUBSUB STALE FAST MAY_WRITE] (1 1 1) Server "7.0.0"
+    "spublish" 3 [PUBSUB STALE FAST MAY_WRITE] (1 1 1) PubSub "7.0.0"
         Messaging(Publish(ShardChannel)),
         "Send a message to the subscribers of a shard channel",
         key_flags: &["not_key"];
-    "ssubscribe" -2 [PUBSUB NOSCRIPT STALE NOQUEUE] (1 -1 1) Server "7.0.0"
+    "ssubscribe" -2 [PUBSUB NOSCRIPT STALE NOQUEUE] (1 -1 1) PubSub "7.0.0"
         Messaging(Subscribe(ShardChannel)),
         "Listen for messages to shard channels",
         key_flags: &["not_key"],
         note: "Any node accepts it, and a slot migration unsubscribes no client.";
-    "sunsubscribe" -1 [PUBSUB NOSCRIPT STALE NOQUEUE] (1 -1 1) Server "7.0.0"
+    "sunsubscribe" -1 [PUBSUB NOSCRIPT STALE NOQUEUE] (1 -1 1) PubSub "7.0.0"
         Messaging(Unsubscribe(ShardChannel)),
         "Stop listening to shard channels",
         key_flags: &["not_key"];
-    "pubsub" -2 [PUBSUB] (0 0 0) Server "2.8.0" Container,
+    "pubsub" -2 [PUBSUB] (0 0 0) PubSub "2.8.0" Container,
         "A container for Pub/Sub introspection commands",
         subcommands: PUBSUB, help: help::PUBSUB;
 };
 
 const PUBSUB: &[Row] = commands! {
     requires MESSAGING;
-    "pubsub|channels" -2 [PUBSUB STALE NOQUEUE] (0 0 0) Server "2.8.0" Messaging(Channels(Channel)),
+    "pubsub|channels" -2 [PUBSUB STALE NOQUEUE] (0 0 0) PubSub "2.8.0" Messaging(Channels(Channel)),
         "List the channels that have subscribers",
         note: "Every `PUBSUB` subcommand covers all nodes, but only this node at the cluster port.";
     "pubsub|help" 2 [LOADING STALE UNLISTED] (0 0 0) Server "6.2.0" Session(Help),
         "Show helpful text about the subcommands";
-    "pubsub|numpat" 2 [PUBSUB STALE NOQUEUE] (0 0 0) Server "2.8.0" Messaging(NumPat),
+    "pubsub|numpat" 2 [PUBSUB STALE NOQUEUE] (0 0 0) PubSub "2.8.0" Messaging(NumPat),
         "Count the patterns that have subscribers";
-    "pubsub|numsub" -2 [PUBSUB STALE NOQUEUE] (0 0 0) Server "2.8.0" Messaging(NumSub(Channel)),
+    "pubsub|numsub" -2 [PUBSUB STALE NOQUEUE] (0 0 0) PubSub "2.8.0" Messaging(NumSub(Channel)),
         "Count the subscribers of channels";
-    "pubsub|shardchannels" -2 [PUBSUB STALE NOQUEUE] (0 0 0) Server "7.0.0"
+    "pubsub|shardchannels" -2 [PUBSUB STALE NOQUEUE] (0 0 0) PubSub "7.0.0"
         Messaging(Channels(ShardChannel)),
         "List the shard channels that have subscribers";
-    "pubsub|shardnumsub" -2 [PUBSUB STALE NOQUEUE] (0 0 0) Server "7.0.0"
+    "pubsub|shardnumsub" -2 [PUBSUB STALE NOQUEUE] (0 0 0) PubSub "7.0.0"
         Messaging(NumSub(ShardChannel)),
         "Count the subscribers of shard channels";
 };

@@ -8,6 +8,7 @@ use super::combine::Combiner;
 use super::cross_slot::CrossSlotPlan;
 use super::events::Event;
 use super::executor::Executor;
+use super::group::CommandGroup;
 use super::spec::{Command, Flags, Place};
 
 /// Everything about a command: its row in the command table. The named columns are not fields of
@@ -18,14 +19,14 @@ pub(super) struct Row {
     pub(super) command: Command,
     /// What executes the command. The `place` of `command` is computed from it.
     pub(super) executor: Executor,
+    /// The group that clients see. The `group` of `command` is computed from it.
+    pub(super) group: CommandGroup,
     /// The [feature bits](piccolo_schema::features) that a slot's leader needs for the command.
     pub(super) requires: u64,
     /// Whether the arguments use an option that also requires `EXTENDED_COMMANDS`.
     pub(super) has_extended_option: fn(&Args<'_>) -> bool,
     /// The subcommands of a container.
     pub(super) subcommands: &'static [Row],
-    /// The group that clients see. The positional group then names the type of the stored value.
-    pub(super) added_group: Option<AddedGroup>,
     /// The lines of a container's HELP.
     pub(super) help: &'static [&'static str],
     /// Executes the command on sources that may have been gathered from several slots.
@@ -60,14 +61,19 @@ pub(super) struct Row {
 
 impl Row {
     /// A row whose other named columns have their defaults.
-    pub(super) const fn new(command: Command, executor: Executor, requires: u64) -> Self {
+    pub(super) const fn new(
+        command: Command,
+        executor: Executor,
+        group: CommandGroup,
+        requires: u64,
+    ) -> Self {
         Self {
             command,
             executor,
+            group,
             requires,
             has_extended_option: |_| false,
             subcommands: &[],
-            added_group: None,
             help: &[],
             combiner: None,
             cross_slot: None,
@@ -82,24 +88,6 @@ impl Row {
             part_of: "",
             native_op: "",
             note: "",
-        }
-    }
-}
-
-/// The command groups that [`Group`](super::spec::Group) lacks. Programs can match that enum
-/// exhaustively, so it cannot grow.
-#[derive(Clone, Copy)]
-pub(super) enum AddedGroup {
-    HyperLogLog,
-    Geo,
-}
-
-impl AddedGroup {
-    /// The ACL category: `@` and the group's name.
-    pub(super) fn category(self) -> &'static str {
-        match self {
-            Self::HyperLogLog => "@hyperloglog",
-            Self::Geo => "@geo",
         }
     }
 }
@@ -135,21 +123,21 @@ macro_rules! commands {
         $group:ident $since:literal $executor:expr, $summary:literal
         $(, $column:ident: $value:expr)*;)*) => {
         &[$({
-            let executor = $executor;
+            let (executor, group) = ($executor, $crate::group::CommandGroup::$group);
             let command = $crate::spec::Command {
                 name: $name,
                 number: 0,
                 arity: $arity,
                 flags: $crate::spec::Flags::empty()$(.union($crate::spec::Flags::$flag))*,
                 keys: commands!(@keys $keys),
-                group: $crate::spec::Group::$group,
+                group: group.released(),
                 since: $since,
                 summary: $summary,
                 place: executor.place(),
             };
             $crate::row::Row {
                 $($column: $value,)*
-                ..$crate::row::Row::new(command, executor, $requires)
+                ..$crate::row::Row::new(command, executor, group, $requires)
             }
         }),*]
     };

@@ -23,7 +23,7 @@ pub struct Command {
     pub flags: Flags,
     /// Which arguments are keys.
     pub keys: KeySpec,
-    /// Redis' command group.
+    /// A coarse view of the group that [`Self::group_name`] names.
     pub group: Group,
     /// The version of Redis (or Valkey) that introduced the command.
     pub since: &'static str,
@@ -202,7 +202,7 @@ bitflags::bitflags! {
         const NOQUEUE = 1 << 20;
         /// May wait for a key to get elements.
         const BLOCKING = 1 << 21;
-        /// A Pub/Sub command. Its group is `pubsub`, whatever [`Group`] it has.
+        /// A Pub/Sub command.
         const PUBSUB = 1 << 22;
         /// Implies ASKING in Redis Cluster. It has no effect here.
         const ASKING = 1 << 23;

@@ -16,20 +16,20 @@ use super::combine::{self, gathering};
 use super::cross_slot::{self, CrossSlotPlan};
 use super::databases::SCRIPT_FEATURES;
 use super::events::Event;
+use super::executor::Executor::{self, Across, Container, Script, Session, Slot, Split, Sweep};
 use super::function::{self, stored::compare_and_swap};
 use super::pubsub::{self, MessagingCommand, directory};
 use super::row::{self, Row, commands, tip};
 use super::sentinel::{self, SentinelCommand};
 use super::server::{self, ServerCommand};
+use super::spec::Command;
 use super::spec::Merge::{Ok, Sum, Values};
-use super::executor::Executor::{self, Across, Container, Script, Session, Slot, Split, Sweep};
 use super::spec::ScriptGivenBy::{Name, Text};
 use super::spec::SessionCommand::{
     Asking, Auth, Discard, Echo, Exec, Hello, Info, LastSave, Multi, Ping, Quit, Readonly,
     Readwrite, Reset, Select, Shutdown, SwapDb, Time, Unwatch, Wait, WaitAof, Watch,
 };
 use super::spec::Sweep::{DbSize, FlushAll, FlushDb, Keys, RandomKey, Scan};
-use super::spec::{Command, Flags};
 use super::strings::{increx, lcs, msetex};
 use super::{
     bits, containers, dump, expiry, geo, help, hyperloglog, migrate, multi_key, native, object,
@@ -148,11 +148,7 @@ impl Command {
 
     /// The name of the command's group, as `COMMAND DOCS` reports it.
     pub fn group_name(&self) -> &'static str {
-        match self.row().added_group {
-            Some(group) => &group.category()[1..],
-            None if self.flags.contains(Flags::PUBSUB) => "pubsub",
-            None => self.group.name(),
-        }
+        self.row().group.name()
     }
 
     /// The arguments that are passwords: each keyword, and how many of them follow it.
