@@ -16,6 +16,7 @@ pub mod cluster_time;
 mod deprecated;
 pub mod lease_grants;
 pub mod node;
+mod quorum;
 pub mod shard;
 pub mod stats;
 pub mod users;

@@ -4,6 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use piccolo_schema::ids::NodeId;
 
+use crate::quorum::{Tie, is_quorum};
+
 /// Whether a member runs, or may run again.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Presence {
@@ -79,21 +81,23 @@ impl Voters {
 
     /// The greatest value that a majority of `nodes` has reached.
     pub(super) fn majority_value<T: Ord + Copy>(&self, of: impl Fn(NodeId) -> T) -> Option<T> {
-        majority_value(self.nodes.iter().map(|node| of(*node)).collect())
+        majority_value(&self.nodes.iter().map(|node| of(*node)).collect::<Vec<_>>())
     }
 
     pub(super) fn is_majority(&self, includes: impl Fn(NodeId) -> bool) -> bool {
-        self.majority_value(includes).unwrap_or(true)
+        self.nodes.is_empty()
+            || is_quorum(self.nodes.iter().copied().map(includes), Tie::WonByLowestName)
     }
 }
 
-/// The greatest of `values`, which are in the order of the voters' names, that a majority has
-/// reached. As in the membership, exactly half is a majority if it includes the lowest name.
-pub(super) fn majority_value<T: Ord + Copy>(mut values: Vec<T>) -> Option<T> {
-    let of_lowest_name = *values.first()?;
-    values.sort_unstable();
-    let (of_more_than_half, of_half) = (values[(values.len() - 1) / 2], values[values.len() / 2]);
-    Some(of_more_than_half.max(of_half.min(of_lowest_name)))
+/// The greatest of `values`, which are in the order of the voters' names, that a quorum has
+/// reached.
+pub(super) fn majority_value<T: Ord + Copy>(values: &[T]) -> Option<T> {
+    let is_reached =
+        |least: &T| is_quorum(values.iter().map(|it| it >= least), Tie::WonByLowestName);
+    let mut sorted = values.to_vec();
+    sorted.sort_unstable();
+    sorted[..sorted.partition_point(is_reached)].last().copied()
 }
 
 #[cfg(test)]
@@ -110,5 +114,13 @@ mod tests {
                 assert!(is_majority(side) || u128::from(2 * side.count_ones()) <= count);
             }
         }
+    }
+
+    #[test]
+    fn the_majority_value_is_the_greatest_that_a_quorum_has_reached() {
+        assert_eq!(majority_value(&[1, 3, 2]), Some(2));
+        assert_eq!(majority_value(&[4, 1, 2, 3]), Some(3), "half, with the lowest name");
+        assert_eq!(majority_value(&[1, 4, 2, 3]), Some(2));
+        assert_eq!(majority_value::<u8>(&[]), None);
     }
 }

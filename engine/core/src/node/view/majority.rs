@@ -8,6 +8,8 @@ use piccolo_gossip::{Gossip, Member, State};
 use piccolo_schema::ids::NodeId;
 use piccolo_schema::time::Moment;
 
+use crate::quorum::{Tie, is_quorum};
+
 /// How long a regained majority must last before it counts. A partitioned node considers all others
 /// dead, and finds them again one by one. The first few must not be a reason to recreate slots
 /// empty that the others still serve. Two halves of 500 nodes converge within 9.8 s (`sim
@@ -36,13 +38,8 @@ impl Majority {
 
     /// Whether most members that count are live. With exactly half, the lowest name decides.
     pub(super) fn are_most_members_live(&self, gossip: &Gossip) -> bool {
-        let (mut live, mut all, mut lowest_is_live) = (0, 0, None);
-        for member in gossip.members().filter(|member| self.counts_toward_majority(member)) {
-            all += 1;
-            live += usize::from(member.state.is_live());
-            lowest_is_live.get_or_insert(member.state.is_live());
-        }
-        2 * live > all || (2 * live == all && lowest_is_live == Some(true))
+        let counted = gossip.members().filter(|member| self.counts_toward_majority(member));
+        is_quorum(counted.map(|member| member.state.is_live()), Tie::WonByLowestName)
     }
 
     /// Excludes the dead members for which `may_exclude` holds, and counts live members again.

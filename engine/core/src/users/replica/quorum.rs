@@ -64,7 +64,7 @@ impl Replica {
                 .unwrap_or_default()
         };
         if list.len() != 2 {
-            majority_value(list.iter().map(of_voter).collect())
+            majority_value(&list.iter().map(of_voter).collect::<Vec<_>>())
         } else if self.decides_for_pair(list, now) {
             list.get_key_value(&self.voters.own_name).map(of_voter)
         } else {

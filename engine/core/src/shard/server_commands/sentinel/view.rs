@@ -3,6 +3,7 @@
 use piccolo_gossip::State;
 use piccolo_schema::ids::NodeId;
 
+use crate::quorum::{Tie, is_quorum};
 use crate::shard::context::members::{Members, NodeView};
 use crate::shard::env::ShardEnv;
 
@@ -47,10 +48,8 @@ fn replacement<'a>(leaving: Option<&NodeView>, available: &[&'a NodeView]) -> Op
 /// Whether this node reaches a quorum now. [`Members::majority`] alone is too slow for clients: it
 /// waits for gossip when a quorum is lost, and for another 10 s when it returns.
 fn has_quorum(members: &Members, is_reachable: impl Fn(&NodeView) -> bool) -> bool {
-    let reachable_count = members.nodes.iter().filter(|node| is_reachable(node)).count();
     // Only a majority may stop counting the nodes that are gone, or win a tie.
     let is_counted = |node: &&NodeView| !members.majority || !members.gone.contains(&node.id);
-    let mut counted = members.nodes.iter().filter(is_counted).peekable();
-    let wins_tie = members.majority && counted.peek().is_some_and(|lowest| is_reachable(lowest));
-    2 * reachable_count + usize::from(wins_tie) > counted.count()
+    let tie = if members.majority { Tie::WonByLowestName } else { Tie::Lost };
+    is_quorum(members.nodes.iter().filter(is_counted).map(is_reachable), tie)
 }
