@@ -29,7 +29,7 @@ pub(crate) use coordinator::resolution::Unresolved;
 pub(crate) use coordinator::{
     AttemptIds, Coordinator, is_single_slot_command, only_slot, shared_slot,
 };
-pub(crate) use coroutine::{Coroutine, ReadKeys};
+pub(crate) use coroutine::{Event, OnDisconnect, Progress, ReadKeys, ShardCall};
 pub(crate) use cross_slot::CrossSlot;
 pub(crate) use empty_slots::{EmptySlotSearch, SweepAccess};
 pub(crate) use exec::{Exec, QueueIndexAndReply, multi_key_task, with_args};
@@ -49,6 +49,9 @@ pub(crate) use transaction::{
 };
 
 use piccolo_resp::Reply;
+use piccolo_schema::time::Now;
+
+use coroutine::{Coroutine, Io};
 
 /// A command whose reply is being built from several answers.
 #[derive(Debug)]
@@ -71,11 +74,51 @@ pub(crate) enum Task {
     SlotQuery(SlotQuery),
     /// Stores or looks up script texts in the cluster, for SCRIPT LOAD, SCRIPT EXISTS or EVALSHA.
     ScriptTexts(ScriptSourceTask),
-    /// A transaction across slots, or the rest of one.
+    /// An `async` function.
     Coroutine(Coroutine),
 }
 
 impl Task {
+    fn new<F>(on_disconnect: OnDisconnect, start: impl FnOnce(Io) -> F) -> Self
+    where
+        F: Future<Output = Vec<u8>> + Send + 'static,
+    {
+        Self::Coroutine(Coroutine::new(on_disconnect, start))
+    }
+
+    pub(crate) fn on_disconnect(&self) -> OnDisconnect {
+        match self {
+            Self::Coroutine(coroutine) => coroutine.on_disconnect(),
+            _ => OnDisconnect::continue_if(self.writes()),
+        }
+    }
+
+    /// Passes `events` to the task, and runs it until it waits or ends.
+    pub(crate) fn resume(
+        &mut self,
+        events: impl IntoIterator<Item = Event>,
+        now: Now,
+        resp3: bool,
+    ) -> Progress {
+        if let Self::Coroutine(coroutine) = self {
+            return coroutine.resume(events, now, resp3);
+        }
+        for event in events {
+            match event {
+                Event::Answer(part, answer) => self.on_answer(part, &answer),
+                Event::Turn => self.begin_turn(),
+                Event::Disconnect => self.on_client_closed(),
+            }
+        }
+        Progress {
+            requests: self.poll(),
+            shard_calls: Vec::new(),
+            needs_next_turn: self.needs_next_turn(),
+            drops_answers: !self.keeps_answers(),
+            reply: self.is_done().then(|| self.take_reply(resp3)),
+        }
+    }
+
     /// The requests to send now. Empty while the task waits for answers.
     pub(crate) fn poll(&mut self) -> Vec<SlotRequest<'static>> {
         match self {
@@ -88,7 +131,7 @@ impl Task {
             Self::Broadcast(_) => Vec::new(),
             Self::SlotQuery(query) => query.poll(),
             Self::ScriptTexts(texts) => texts.poll(),
-            Self::Coroutine(coroutine) => coroutine.poll(),
+            Self::Coroutine(_) => unreachable!("a coroutine is resumed"),
         }
     }
 
@@ -107,7 +150,6 @@ impl Task {
         match self {
             Self::Split(split) => split.needs_next_turn(),
             Self::Exec(exec) => exec.needs_next_turn(),
-            Self::Coroutine(coroutine) => coroutine.needs_next_turn(),
             _ => false,
         }
     }
@@ -119,13 +161,7 @@ impl Task {
             Self::CrossSlot(cross_slot) => cross_slot.writes(),
             Self::Sweep(sweep) => sweep.writes(),
             Self::Exec(exec) => exec.writes(),
-            // Even a transaction that only reads has to release its locks.
-            Self::Coroutine(_) => true,
-            Self::KeyspaceInfo(_)
-            | Self::Watch(_)
-            | Self::Broadcast(_)
-            | Self::SlotQuery(_)
-            | Self::ScriptTexts(_) => false,
+            _ => false,
         }
     }
 
@@ -137,11 +173,10 @@ impl Task {
     }
 
     /// Whether the task keeps the answers that it has received: false for a split command whose
-    /// reply is over its limit, and for a script.
+    /// reply is over its limit.
     pub(crate) fn keeps_answers(&self) -> bool {
         match self {
             Self::Split(split) => !split.is_reply_too_long(),
-            Self::Coroutine(coroutine) => coroutine.keeps_answers(),
             _ => true,
         }
     }
@@ -158,7 +193,7 @@ impl Task {
             Self::Broadcast(broadcast) => broadcast.on_answer(answer),
             Self::SlotQuery(query) => query.on_answer(answer),
             Self::ScriptTexts(texts) => texts.on_answer(part, answer),
-            Self::Coroutine(coroutine) => coroutine.on_answer(part, answer.to_vec()),
+            Self::Coroutine(_) => unreachable!("a coroutine is resumed"),
         }
     }
 
@@ -174,7 +209,7 @@ impl Task {
             Self::Broadcast(broadcast) => broadcast.is_done(),
             Self::SlotQuery(query) => query.is_done(),
             Self::ScriptTexts(texts) => texts.is_done(),
-            Self::Coroutine(coroutine) => coroutine.is_done(),
+            Self::Coroutine(_) => unreachable!("a coroutine is resumed"),
         }
     }
 
@@ -193,7 +228,7 @@ impl Task {
             Self::Broadcast(broadcast) => broadcast.write(reply),
             Self::SlotQuery(query) => query.write(reply),
             Self::ScriptTexts(texts) => texts.write(reply),
-            Self::Coroutine(coroutine) => return coroutine.take_reply(),
+            Self::Coroutine(_) => unreachable!("a coroutine is resumed"),
         }
         bytes
     }

@@ -4,7 +4,6 @@
 pub(super) mod queue;
 mod targets;
 
-use piccolo_resp::value;
 use slab::Slab;
 
 use super::connection::Connections;
@@ -15,7 +14,8 @@ use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
 use crate::shard::slots::Slots;
 use crate::shard::task::{
-    AnswerMergeFormat, Broadcast, ScriptSourceOperation, ScriptSourceTask, Task,
+    AnswerMergeFormat, Broadcast, Event, Progress, ScriptSourceOperation, ScriptSourceTask,
+    ShardCall, Task,
 };
 use crate::shard::transport::ConnectionId;
 use queue::{TaskEvent, TaskQueue};
@@ -105,21 +105,18 @@ impl TaskRunner {
         slots: &mut Slots,
         env: &mut ShardEnv,
     ) {
-        let Some((connection_id, reply_seq, input)) = connections.task_queue.events.pop_front()
+        let Some((connection_id, reply_seq, event)) = connections.task_queue.events.pop_front()
         else {
             return;
         };
-        if let Some((_, answer)) = &input {
+        if let Some(Event::Answer(_, answer)) = &event {
             connections.add_partial_result_bytes(connection_id, answer.len());
         }
         let Some((task, resp3)) = running_task(connections, connection_id, reply_seq) else {
             return;
         };
-        match (input, &mut *task) {
-            (Some((part, answer)), Task::Coroutine(coroutine)) => coroutine.on_answer(part, answer),
-            (Some((part, answer)), task) => task.on_answer(part, &answer),
-            (None, task) => task.begin_turn(),
-        }
+        let Progress { requests, shard_calls, needs_next_turn, drops_answers, reply } =
+            task.resume(event, env.context.now, resp3);
         if let Task::ScriptTexts(ScriptSourceTask {
             operation: ScriptSourceOperation::Fetch(name, Some(text)),
             ..
@@ -127,44 +124,19 @@ impl TaskRunner {
         {
             slots.scripts.cache_script(*name, text);
         }
-        if let Task::Coroutine(coroutine) = task {
-            coroutine.set_now(env.context.now);
-        }
-        let requests = task.poll();
-        let (spawned, keys_to_track, awaits_libraries, target_call) = match task {
-            Task::Coroutine(it) => (
-                it.take_spawned(),
-                it.take_keys_to_track(),
-                it.take_awaits_libraries(),
-                it.take_target_call(),
-            ),
-            _ => Default::default(),
-        };
-        let (needs_next_turn, done) = (task.needs_next_turn(), task.is_done());
-        if !task.keeps_answers()
+        if (drops_answers || reply.is_some())
             && let Some(connection) = connections.get_mut(connection_id)
         {
             connection.partial_result_bytes = 0;
         }
-        for coroutine in spawned {
-            connections.task_queue.spawn(coroutine, None);
-        }
-        let task = ReplyTo { connection_id, reply_seq, task_part_index: 0 };
-        if awaits_libraries {
-            connections.task_queue.library_waiters.push(task);
-        }
-        if let Some(call) = target_call {
-            connections.task_queue.call_target(task, *call);
-        }
-        if !keys_to_track.is_empty() {
-            connections.task_queue.keys_to_track.push((task, keys_to_track));
+        for call in shard_calls {
+            serve_call(connections, ReplyTo { connection_id, reply_seq, task_part_index: 0 }, call);
         }
         if needs_next_turn {
-            self.tasks_for_next_turn.push((connection_id, reply_seq, None));
+            self.tasks_for_next_turn.push((connection_id, reply_seq, Some(Event::Turn)));
         }
-        if done {
-            finish_task(connections, &mut env.context, connection_id, reply_seq);
-            return;
+        if let Some(reply) = reply {
+            return finish_task(connections, &mut env.context, connection_id, reply_seq, reply);
         }
         for request in requests {
             let reply_to =
@@ -192,27 +164,38 @@ pub(crate) fn begin_task(
     true
 }
 
-/// Delivers a finished task's reply and counts the call. Applies a SELECT inside EXEC and the keys
-/// of a WATCH to the session. A task without a client is just dropped.
+/// Does what `task` has asked of its shard.
+fn serve_call(connections: &mut Connections, task: ReplyTo, call: ShardCall) {
+    let queue = &mut connections.task_queue;
+    match call {
+        ShardCall::Track(keys) => queue.keys_to_track.push((task, keys)),
+        ShardCall::AwaitLibraries => queue.library_waiters.push(task),
+        ShardCall::Target(call) => queue.call_target(task, call),
+        ShardCall::Spawn(spawned) => queue.spawn(*spawned, None),
+        ShardCall::Select(database) => {
+            if let Some(session) = connections.session(task.connection_id) {
+                session.database = database;
+            }
+        }
+    }
+}
+
+/// Delivers a finished task's reply and counts the call. A task without a client is just dropped.
 fn finish_task(
     connections: &mut Connections,
     context: &mut Context,
     connection_id: ConnectionId,
     reply_seq: u64,
+    bytes: Vec<u8>,
 ) {
-    connections.task_queue.finish_orphan(connection_id, reply_seq);
-    let Some(connection) = connections.table.get_mut(connection_id) else { return };
-    connection.partial_result_bytes = 0;
+    let Some(connection) = connections.table.get_mut(connection_id) else {
+        return connections.task_queue.finish_orphan(connection_id, reply_seq, bytes);
+    };
     let session = &mut connection.session;
-    let resp3 = session.resp3;
     let Some(pending) = session.replies.pending(reply_seq) else { return };
     let ReplyState::Task(task) = &mut pending.state else { return };
-    let bytes = task.take_reply(resp3);
     let selected = match &**task {
         Task::Exec(exec) => exec.selected_database(),
-        Task::Coroutine(it) => {
-            it.database_to_select.filter(|_| value::array_items(&bytes).is_some())
-        }
         _ => None,
     };
     session.database = selected.unwrap_or(session.database);

@@ -7,8 +7,8 @@ use piccolo_schema::database::Database;
 
 use super::dispatch::ServerCommandCall;
 use crate::shard::clients::session::ListenerKind;
+use crate::shard::task::QueuedCommand;
 use crate::shard::task::libraries::LibraryTransaction;
-use crate::shard::task::{QueuedCommand, Task};
 
 /// A change takes effect when leases end, which cannot be atomic with a commit of keys.
 const MIXED_ERROR: &str = "a change of function libraries cannot be combined with FCALL, WATCH, \
@@ -49,9 +49,7 @@ impl ServerCommandCall<'_> {
             resp3,
             reply_bytes_max: self.clients.connections.budget.bytes_max(),
         };
-        let mut coroutine = transaction.run();
-        coroutine.database_to_select = database_to_select;
-        let is_begun = self.begin_task(|| Task::Coroutine(coroutine));
+        let is_begun = self.begin_task(|| transaction.into_task(database_to_select));
         self.clients.connections.add_partial_result_bytes(self.connection_id, bytes);
         is_begun
     }

@@ -166,15 +166,13 @@ impl ServerCommandCall<'_> {
             for (position, _) in &local {
                 _ = info.remove(position);
             }
-            let mut coroutine = transactions::coordinator(
+            return transactions::coordinator(
                 &self.clients.connections,
                 self.slots,
                 context,
                 self.connection_id,
             )
-            .run_exec(queue, watched, local, info);
-            coroutine.database_to_select = database_to_select;
-            return Task::Coroutine(coroutine);
+            .run_exec(queue, watched, local, info, database_to_select);
         }
         let only = swept_slots(self.slots, context, listener_kind);
         let mut exec =

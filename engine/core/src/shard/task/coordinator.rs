@@ -29,17 +29,20 @@ use piccolo_command::script::CrossSlotScripts;
 use piccolo_command::spec::Flags;
 use piccolo_command::{Place, ReplyErrorKind, cross_slot};
 use piccolo_resp::{Reply, value};
+use piccolo_schema::database::Database;
 use piccolo_schema::ids::{NodeId, Slot};
 use piccolo_schema::lender::Lender;
 use piccolo_schema::link::RequestKind;
 use piccolo_store::KeyHasher;
 use piccolo_store::keyspace::EventClasses;
 
-use super::coroutine::{Coroutine, Io};
+use super::coroutine::{Event, Io, OnDisconnect, ShardCall};
 use super::exec::{QueueIndexAndReply, unit_request, with_args};
+use super::libraries::with_libraries;
 use super::slot_request::SlotRequest;
 use super::step::{AttemptId, NEEDS_OTHER_SLOTS, ReplyFormat, RunMode, Step};
 use super::sweep::SweepSettings;
+use super::transaction::exec_task;
 use super::{PerSlot, QueuedCommand, Task, WatchedKey};
 use crate::stats::transactions::TransactionGauges;
 use attempt::{Attempt, Failure};
@@ -113,11 +116,11 @@ impl Program<'_> {
 
 impl Coordinator {
     /// Runs one command or script. If it has a slot, it is first tried there.
-    pub(crate) fn run_command(self, queued: QueuedCommand) -> Coroutine {
-        Coroutine::new(|io| async move {
+    pub(crate) fn run_command(self, queued: QueuedCommand) -> Task {
+        Task::new(OnDisconnect::Continue, |io| async move {
             if let Some(slot) = only_slot(&queued) {
                 let answer =
-                    io.send(Step::try_in_slot(&command_request(&queued, slot), self.resp3)).await;
+                    io.call(Step::try_in_slot(&command_request(&queued, slot), self.resp3)).await;
                 if answer != NEEDS_OTHER_SLOTS {
                     return answer;
                 }
@@ -138,9 +141,10 @@ impl Coordinator {
         watched: Vec<WatchedKey>,
         known: Vec<QueueIndexAndReply>,
         info: BTreeMap<usize, Task>,
-    ) -> Coroutine {
+        database_to_select: Option<Database>,
+    ) -> Task {
         self.awaits_apply |= !info.is_empty();
-        Coroutine::new(|io| async move {
+        exec_task(OnDisconnect::Continue, database_to_select, |io| async move {
             let mut replies = BTreeMap::from_iter(known);
             let is_open = |at: &usize| !replies.contains_key(at) && !info.contains_key(at);
             let positions: Vec<usize> = (0..queue.len()).filter(is_open).collect();
@@ -168,7 +172,7 @@ impl Coordinator {
         if let Some(slot) = shared_slot(with_keys, program.watched) {
             let request =
                 unit_request(slot, program.watched.iter(), program.commands.iter().copied());
-            let answer = io.send(Step::try_in_slot(&request, self.resp3)).await;
+            let answer = io.call(Step::try_in_slot(&request, self.resp3)).await;
             if answer != NEEDS_OTHER_SLOTS {
                 return split_array(&answer).ok_or(answer);
             }
@@ -239,7 +243,9 @@ impl Coordinator {
             return Err(Failure::Lost);
         }
         // The keys are still locked, so none can change before its TRACK arrives.
-        attempt.io.track(std::mem::take(&mut executed.read_keys)).await;
+        if !executed.read_keys.is_empty() {
+            attempt.io.call_shard(ShardCall::Track(std::mem::take(&mut executed.read_keys))).await;
+        }
         attempt.commit(self.awaits_apply).await?;
         Ok(executed)
     }
@@ -301,7 +307,7 @@ impl Coordinator {
         if !program.commands.iter().any(|queued| queued.command.calls_function()) {
             return Ok(None);
         }
-        let version = io.with_libraries(&self.scripts.libraries, Catalog::version).await;
+        let version = with_libraries(io, &self.scripts.libraries, Catalog::version).await;
         version.map(Some).map_err(|text| Failure::Refused(error_reply(text)))
     }
 
@@ -340,15 +346,25 @@ async fn run_task(
     resp3: bool,
     mut steps: Option<(&mut Attempt<'_>, RunMode, ReplyFormat)>,
 ) -> Result<Vec<u8>, Failure> {
-    while let Some(requests) = io.next_requests_of(&mut task).await {
-        let parts: Vec<u32> = requests.iter().map(|request| request.task_part_id).collect();
-        let answers = match &mut steps {
-            Some((attempt, mode, format)) => attempt.run(requests, *mode, *format).await?,
-            None => io.send_all(requests).await,
+    let mut events = Vec::new();
+    loop {
+        let progress = task.resume(events, io.now(), resp3);
+        if let Some(reply) = progress.reply {
+            return Ok(reply);
+        }
+        let requests = progress.requests;
+        events = if requests.is_empty() {
+            io.yield_turn().await;
+            vec![Event::Turn]
+        } else {
+            let parts: Vec<u32> = requests.iter().map(|request| request.task_part_id).collect();
+            let answers = match &mut steps {
+                Some((attempt, mode, format)) => attempt.run(requests, *mode, *format).await?,
+                None => io.call_all(requests).await,
+            };
+            parts.into_iter().zip(answers).map(|(part, it)| Event::Answer(part, it)).collect()
         };
-        parts.into_iter().zip(answers).for_each(|(part, it)| task.on_answer(part, &it));
     }
-    Ok(task.take_reply(resp3))
 }
 
 /// Whether a queued command has the Pub/Sub flag, as PUBLISH and SPUBLISH do.

@@ -5,7 +5,7 @@ mod transaction;
 use std::time::Duration;
 
 use piccolo_command::ReplyErrorKind;
-use piccolo_command::function::{Change, SharedCatalog, stored};
+use piccolo_command::function::{Catalog, Change, NO_LEASE_ERROR, NoLease, SharedCatalog, stored};
 use piccolo_command::script::CrossSlotScripts;
 use piccolo_resp::value;
 use piccolo_schema::database::Database;
@@ -13,7 +13,7 @@ use piccolo_schema::link::RequestKind;
 
 use super::Task;
 use super::coordinator::{error_reply, write_reply};
-use super::coroutine::{Coroutine, Io};
+use super::coroutine::{Io, OnDisconnect, ShardCall};
 use super::slot_request::{SlotRequest, encode_command};
 
 pub(crate) use transaction::LibraryTransaction;
@@ -28,19 +28,35 @@ const UNCONFIRMED_ERROR: &str = "UNKNOWN the change of the function libraries wa
 
 /// Ends without a reply once the shard has a lease, or has waited too long.
 pub(crate) fn await_lease(libraries: SharedCatalog) -> Task {
-    Task::Coroutine(Coroutine::new(|io| async move {
-        io.with_libraries(&libraries, |_| Vec::new()).await.unwrap_or_default()
-    }))
+    Task::new(OnDisconnect::Continue, |io| async move {
+        with_libraries(&io, &libraries, |_| Vec::new()).await.unwrap_or_default()
+    })
 }
 
 /// Makes a change, and replies once no shard can run the old code.
 pub(crate) fn change(mut change: Change, scripts: CrossSlotScripts) -> Task {
-    Task::Coroutine(Coroutine::new(|io| async move {
+    Task::new(OnDisconnect::Continue, |io| async move {
         match check_and_store(&io, &mut change, &scripts).await {
             Ok(()) => write_reply(false, |reply| change.write_reply(reply)),
             Err(reply) => reply,
         }
-    }))
+    })
+}
+
+/// Waits until the shard has a lease on its function libraries, and reads them.
+pub(super) async fn with_libraries<R>(
+    io: &Io,
+    libraries: &SharedCatalog,
+    read: impl FnOnce(&Catalog) -> R,
+) -> Result<R, &'static str> {
+    loop {
+        match libraries.lock().current(io.now().moment) {
+            Ok(catalog) => return Ok(read(catalog)),
+            Err(NoLease::TimedOut) => return Err(NO_LEASE_ERROR),
+            Err(NoLease::Pending) => {}
+        }
+        io.call_shard(ShardCall::AwaitLibraries).await;
+    }
 }
 
 /// An error is the reply for the client.
@@ -54,7 +70,7 @@ async fn check_and_store(
     while io.now().moment.since(started_at) < RETRY_TIME_MAX {
         // A stored change whose client got UNKNOWN must not take effect after this one.
         libraries.lock().release();
-        let checked = io.with_libraries(libraries, |catalog| change.to_request(catalog)).await;
+        let checked = with_libraries(io, libraries, |catalog| change.to_request(catalog)).await;
         let body = match checked.map_err(error_reply)? {
             Ok(Some(body)) => body,
             Ok(None) => return Ok(()),
@@ -82,19 +98,19 @@ async fn check_libraries(
 
 /// Sends a change, and waits until it is in effect. Returns false if another change came first.
 async fn store(io: &Io, libraries: &SharedCatalog, body: Vec<u8>) -> Result<bool, Vec<u8>> {
-    let answer = io.send(request(RequestKind::Sweep, true, body)).await;
+    let answer = io.call(request(RequestKind::Sweep, true, body)).await;
     if value::integer(&answer).ok_or(answer)? != 1 {
         return Ok(false);
     }
     libraries.lock().release();
-    io.with_libraries(libraries, |_| true).await.map_err(|_| error_reply(UNCONFIRMED_ERROR))
+    with_libraries(io, libraries, |_| true).await.map_err(|_| error_reply(UNCONFIRMED_ERROR))
 }
 
 /// Whether a cluster client deletes a library that is gone, presumably by its call to another node.
 async fn was_just_deleted(io: &Io, change: &Change) -> Result<bool, Vec<u8>> {
     let Some(key) = change.tombstone_key() else { return Ok(false) };
     let answer =
-        io.send(request(RequestKind::Command, false, encode_command(&[b"EXISTS", &key]))).await;
+        io.call(request(RequestKind::Command, false, encode_command(&[b"EXISTS", &key]))).await;
     if ReplyErrorKind::of(&answer).is_some_and(ReplyErrorKind::is_refusal) {
         return Err(answer);
     }

@@ -11,7 +11,7 @@ use piccolo_schema::link::RequestKind;
 
 use super::Task;
 use super::coordinator::error_reply;
-use super::coroutine::{Coroutine, Io};
+use super::coroutine::{Io, OnDisconnect, ShardCall};
 use super::slot_request::{SlotRequest, encode_command, is_error, to_partial_write_error};
 use target::{TargetCall, TargetRequest};
 
@@ -43,17 +43,17 @@ pub(crate) fn task(
     database: Database,
     me: NodeId,
 ) -> Task {
-    Task::Coroutine(Coroutine::new(|io| async move {
-        io.call_target(TargetCall::Acquire).await;
+    Task::new(OnDisconnect::Continue, |io| async move {
+        io.call_shard(ShardCall::Target(TargetCall::Acquire)).await;
         io.drop_answers();
         let (io, args) = (&io, args.args());
         let mut transfer =
             Transfer { io, args, options, database, me, is_connected: false, first_error: None };
         let fatal_error = transfer.run().await.err();
-        io.call_target(TargetCall::Release).await;
+        io.call_shard(ShardCall::Target(TargetCall::Release)).await;
         let success = if transfer.is_connected { OK } else { b"+NOKEY\r\n" };
         fatal_error.or(transfer.first_error).unwrap_or_else(|| success.to_vec())
-    }))
+    })
 }
 
 /// The node whose MIGRATE gives its connection this name.
@@ -121,7 +121,7 @@ impl<'a> Transfer<'a> {
             let reads = keys
                 .iter()
                 .map(|key| self.slot_request("MIGRATE.READ", key.name, bytes_max, key.format()));
-            let answers = self.io.send_all(reads.collect()).await;
+            let answers = self.io.call_all(reads.collect()).await;
             let (mut request, mut sent) = (self.target_request(), Vec::new());
             for (key, answer) in keys.into_iter().zip(answers) {
                 if let Some((key, payload)) = parse_value(key, &answer) {
@@ -164,7 +164,7 @@ impl<'a> Transfer<'a> {
         let (hello_index, name) =
             (request.command_count, format!("{CLIENT_NAME_PREFIX}{:x}", self.me.0));
         request.push(&[b"HELLO", b"2", b"SETNAME", name.as_bytes()]);
-        let answer = self.io.call_target(TargetCall::Send(request)).await;
+        let answer = self.io.call_shard(ShardCall::Target(TargetCall::Send(request))).await;
         for (index, reply) in replies(&answer).enumerate() {
             if is_io_error(reply) || reply == error_reply(SAME_CLUSTER_ERROR) {
                 return Err(reply.to_vec());
@@ -187,7 +187,7 @@ impl<'a> Transfer<'a> {
         request: TargetRequest,
         keys: Vec<Key<'a>>,
     ) -> Result<Vec<Key<'a>>, Vec<u8>> {
-        let answer = self.io.call_target(TargetCall::Send(request)).await;
+        let answer = self.io.call_shard(ShardCall::Target(TargetCall::Send(request))).await;
         let (mut restored, mut repeated, mut result) = (Vec::new(), Vec::new(), Ok(()));
         for (key, reply) in keys.into_iter().zip(replies(&answer)) {
             match reply {
@@ -204,7 +204,7 @@ impl<'a> Transfer<'a> {
             is_write: true,
             ..self.slot_request("MIGRATE.DELETE", key.name, key.version, None)
         });
-        let answers = self.io.send_all(deletions.collect()).await;
+        let answers = self.io.call_all(deletions.collect()).await;
         for (key, answer) in restored.into_iter().zip(answers) {
             match value::integer(&answer) {
                 Some(1..) => {}

@@ -9,6 +9,8 @@ use piccolo_schema::database::Database;
 use piccolo_schema::ids::{Slot, Version};
 use piccolo_schema::link::RequestKind;
 
+use super::Task;
+use super::coroutine::{Io, OnDisconnect, ShardCall};
 use super::slot_request::{SlotRequest, encode_command, is_error};
 
 /// Memory overhead per watched key, assuming that tree nodes are half empty.
@@ -107,6 +109,24 @@ impl WatchList {
         let watched = |((database, key), version)| WatchedKey { key, database, version };
         self.keys.into_iter().map(watched).collect()
     }
+}
+
+/// The task of an EXEC that `execute` runs. A queued SELECT takes effect only if the reply is an
+/// array, which means that the commands were executed.
+pub(super) fn exec_task<F: Future<Output = Vec<u8>> + Send>(
+    on_disconnect: OnDisconnect,
+    database_to_select: Option<Database>,
+    execute: impl FnOnce(Io) -> F + Send + 'static,
+) -> Task {
+    Task::new(on_disconnect, |io| async move {
+        let reply = execute(io.clone()).await;
+        if let Some(database) = database_to_select
+            && value::array_items(&reply).is_some()
+        {
+            io.tell_shard(ShardCall::Select(database));
+        }
+        reply
+    })
 }
 
 /// The requests for the current versions of `keys`.

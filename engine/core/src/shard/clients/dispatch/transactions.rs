@@ -15,8 +15,8 @@ use crate::shard::context::settings::Atomicity;
 use crate::shard::env::ShardEnv;
 use crate::shard::slots::Slots;
 use crate::shard::task::{
-    Coordinator, QueueIndexAndReply, QueuedCommand, Task, WatchedKey, is_single_slot_command,
-    only_slot, shared_slot, with_args,
+    Coordinator, QueueIndexAndReply, QueuedCommand, WatchedKey, is_single_slot_command, only_slot,
+    shared_slot, with_args,
 };
 use crate::shard::transport::ConnectionId;
 
@@ -158,8 +158,6 @@ pub(super) fn begin(
     let (database, encoded_resp) = (session.database, resp_bytes.to_vec());
     let queued =
         QueuedCommand { command, slot, encoded_resp, database, precomputed_reply: Vec::new() };
-    let task = Task::Coroutine(
-        coordinator(connections, slots, context, connection_id).run_command(queued),
-    );
+    let task = coordinator(connections, slots, context, connection_id).run_command(queued);
     DispatchResult::accepted_if(begin_task(connections, context, connection_id, || task))
 }

@@ -7,17 +7,16 @@ use super::targets::TargetConnections;
 use crate::shard::clients::messaging::owner::{Answered, Answers, Owner};
 use crate::shard::clients::reply_order::{ReplyOrder, ReplyState, ReplyTo};
 use crate::shard::task::migrate::target::TargetCall;
-use crate::shard::task::{Coroutine, ReadKeys, Task};
+use crate::shard::task::{Event, OnDisconnect, ReadKeys, Task};
 use crate::shard::transport::ConnectionId;
 
-/// An event for the task with this connection and reply sequence number: a part number with its
-/// answer, or `None` for a new turn.
-pub(super) type TaskEvent = (ConnectionId, u64, Option<(u32, Vec<u8>)>);
+/// An event for the task with this connection and reply sequence number. `None` starts the task.
+pub(super) type TaskEvent = (ConnectionId, u64, Option<Event>);
 
 /// The input of the [`TaskRunner`](super::TaskRunner), which delivery fills.
 #[derive(Debug, Default)]
 pub(crate) struct TaskQueue {
-    /// The answers and new turns that tasks have yet to be given, oldest first.
+    /// The events that tasks have yet to be given, oldest first.
     pub(super) events: VecDeque<TaskEvent>,
     /// Tasks without a client, by the original connection and reply sequence number, which their
     /// answers carry.
@@ -45,32 +44,37 @@ impl TaskQueue {
     /// Empties the `replies` of a client that has disconnected, and keeps only its writing tasks.
     pub(crate) fn adopt_orphans(&mut self, connection_id: ConnectionId, replies: &mut ReplyOrder) {
         for (reply_seq, state) in replies.take_pending() {
-            if let ReplyState::Task(mut task) = state
-                && task.writes()
+            if let ReplyState::Task(task) = state
+                && task.on_disconnect() == OnDisconnect::Continue
                 && !self.targets.cancel_wait(connection_id)
             {
-                task.on_client_closed();
+                self.events.push_back((connection_id, reply_seq, Some(Event::Disconnect)));
                 self.tasks_of_closed_clients.insert((connection_id, reply_seq), task);
             }
         }
     }
 
     /// Starts a task that has no client. Its reply goes to `owner`, if there is one.
-    pub(crate) fn spawn(&mut self, coroutine: Coroutine, owner: Option<Owner>) {
+    pub(crate) fn spawn(&mut self, task: Task, owner: Option<Owner>) {
         self.spawned_count += 1;
         let (id, number) = (spawned_tasks_connection_id(), self.spawned_count);
-        self.tasks_of_closed_clients.insert((id, number), Box::new(Task::Coroutine(coroutine)));
+        self.tasks_of_closed_clients.insert((id, number), Box::new(task));
         self.owner_by_spawned_task.extend(owner.map(|owner| (number, owner)));
         self.events.push_back((id, number, None));
     }
 
-    /// Removes a finished task if it has no client, and passes its reply to its owner.
-    pub(super) fn finish_orphan(&mut self, connection_id: ConnectionId, reply_seq: u64) {
-        if let Some(mut task) = self.tasks_of_closed_clients.remove(&(connection_id, reply_seq))
+    /// Removes a finished task that has no client, and passes its reply to its owner.
+    pub(super) fn finish_orphan(
+        &mut self,
+        connection_id: ConnectionId,
+        reply_seq: u64,
+        reply: Vec<u8>,
+    ) {
+        if self.tasks_of_closed_clients.remove(&(connection_id, reply_seq)).is_some()
             && connection_id == spawned_tasks_connection_id()
             && let Some(owner) = self.owner_by_spawned_task.remove(&reply_seq)
         {
-            let answer = Some(task.take_reply(false).into());
+            let answer = Some(reply.into());
             self.messaging_answers.push_back(Answered { owner, request: 0, answer });
         }
     }
@@ -106,7 +110,7 @@ impl TaskQueue {
         self.events.push_back((
             to.connection_id,
             to.reply_seq,
-            Some((to.task_part_index, answer.to_vec())),
+            Some(Event::Answer(to.task_part_index, answer.to_vec())),
         ));
     }
 }

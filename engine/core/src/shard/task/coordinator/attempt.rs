@@ -9,7 +9,8 @@ use piccolo_schema::ids::Slot;
 use piccolo_schema::time::Moment;
 
 use super::resolution;
-use crate::shard::task::coroutine::{Coroutine, Io};
+use crate::shard::task::Task;
+use crate::shard::task::coroutine::{Io, OnDisconnect, ShardCall};
 use crate::shard::task::slot_request::{SlotRequest, is_error};
 use crate::shard::task::step::{
     AttemptId, CONFLICT, Commands, DONE, LOST, READ_PREFIX, RUNNING, ReplyFormat, Run, RunMode,
@@ -115,7 +116,7 @@ impl<'a> Attempt<'a> {
             steps.push(Step::Run(run).to(slot, database));
         }
         let (mut replies, mut conflicts, mut failure) = (Vec::new(), Vec::new(), None);
-        for (slot, mut answer) in slots.into_iter().zip(self.io.send_all(steps).await) {
+        for (slot, mut answer) in slots.into_iter().zip(self.io.call_all(steps).await) {
             if answer.starts_with(WROTE_PREFIX) {
                 self.participants.entry(slot).or_default().has_writes = true;
                 answer.drain(..WROTE_PREFIX.len());
@@ -187,12 +188,13 @@ impl<'a> Attempt<'a> {
         let Some(slot) = decision_slot else { return Ok(()) };
         let step_count = self.participants[&slot].step_count;
         let commit = Step::Commit { id, step_count, prepared: prepared.clone() };
-        let answer = self.io.send(commit.to(slot, Database::FIRST)).await;
+        let answer = self.io.call(commit.to(slot, Database::FIRST)).await;
         if answer == DONE {
             if !prepared.is_empty() && awaits_apply {
                 resolution::apply_intents_and_forget(self.io, id, slot, &prepared).await;
             } else if !prepared.is_empty() {
-                self.io.spawn(resolution::complete(id, slot, prepared));
+                let completion = resolution::complete(id, slot, prepared);
+                self.io.tell_shard(ShardCall::Spawn(Box::new(completion)));
             }
             Ok(())
         } else if answer == LOST
@@ -234,7 +236,7 @@ impl<'a> Attempt<'a> {
     /// Sends each step to its slot, and returns the answers.
     async fn send_steps(&self, steps: &[(Slot, Step<'static>)]) -> Vec<Vec<u8>> {
         let requests = steps.iter().map(|(slot, step)| step.to(*slot, Database::FIRST)).collect();
-        self.io.send_all(requests).await
+        self.io.call_all(requests).await
     }
 
     /// Sends each step to its slot, and fails unless all answer `DONE`.
@@ -245,16 +247,17 @@ impl<'a> Attempt<'a> {
 
     /// Releases all locks. The attempt must be known not to have committed.
     pub(super) async fn abort(self) {
-        self.io.send_all(self.abort_requests()).await;
+        self.io.call_all(self.abort_requests()).await;
     }
 
     /// As [`Self::abort`], without waiting for slots that may be unreachable.
     pub(super) fn abort_in_background(self) {
         let requests = self.abort_requests();
-        self.io.spawn(Coroutine::new(|io| async move {
-            io.send_all(requests).await;
+        let abort = Task::new(OnDisconnect::Continue, |io| async move {
+            io.call_all(requests).await;
             Vec::new()
-        }));
+        });
+        self.io.tell_shard(ShardCall::Spawn(Box::new(abort)));
     }
 
     fn abort_requests(&self) -> Vec<SlotRequest<'static>> {

@@ -62,7 +62,7 @@ impl Executed {
         let body = self.messages.iter().flat_map(encode).collect::<Vec<u8>>().into();
         let (slot, database, kind) = (slot_of(&first.channel), Database::FIRST, RequestKind::Unit);
         let request = SlotRequest { task_part_id: 0, slot, database, kind, is_write: true, body };
-        let answer = io.send(request).await;
+        let answer = io.call(request).await;
         let counts = value::array_items(&answer).ok_or_else(|| error_reply(UNPUBLISHED_ERROR))?;
         for (message, count) in self.messages.iter().zip(counts) {
             if let Some(index) = message.reply_index {

@@ -4,7 +4,8 @@
 use piccolo_schema::database::Database;
 use piccolo_schema::ids::Slot;
 
-use crate::shard::task::coroutine::{Coroutine, Io};
+use crate::shard::task::Task;
+use crate::shard::task::coroutine::{Io, OnDisconnect};
 use crate::shard::task::step::{AttemptId, DONE, LOST, Step};
 
 /// What a slot has stored for an attempt, and cannot finish by itself.
@@ -18,8 +19,8 @@ pub(crate) enum Unresolved {
 
 impl Unresolved {
     /// Asks for the attempt's outcome, and acts on it. The slot repeats this if it fails.
-    pub(crate) fn resolve(self) -> Coroutine {
-        Coroutine::new(|io| async move {
+    pub(crate) fn resolve(self) -> Task {
+        Task::new(OnDisconnect::Continue, |io| async move {
             match self {
                 Self::Intent { id, slot, decision_slot } => {
                     match &send(&io, Step::Status(id), decision_slot).await[..] {
@@ -41,8 +42,8 @@ impl Unresolved {
 }
 
 /// Applies the intents of an attempt that has committed, and then deletes its decision.
-pub(super) fn complete(id: AttemptId, decision_slot: Slot, prepared: Vec<Slot>) -> Coroutine {
-    Coroutine::new(|io| async move {
+pub(super) fn complete(id: AttemptId, decision_slot: Slot, prepared: Vec<Slot>) -> Task {
+    Task::new(OnDisconnect::Continue, |io| async move {
         apply_intents_and_forget(&io, id, decision_slot, &prepared).await;
         Vec::new()
     })
@@ -56,11 +57,11 @@ pub(super) async fn apply_intents_and_forget(
     prepared: &[Slot],
 ) {
     let requests = prepared.iter().map(|slot| Step::Apply(id).to(*slot, Database::FIRST)).collect();
-    if io.send_all(requests).await.iter().all(|answer| answer == DONE) {
+    if io.call_all(requests).await.iter().all(|answer| answer == DONE) {
         send(io, Step::Forget(id), decision_slot).await;
     }
 }
 
 async fn send(io: &Io, step: Step<'_>, slot: Slot) -> Vec<u8> {
-    io.send(step.to(slot, Database::FIRST)).await
+    io.call(step.to(slot, Database::FIRST)).await
 }

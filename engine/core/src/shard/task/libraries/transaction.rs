@@ -3,11 +3,15 @@
 use piccolo_command::function::{self, Change, Draft, FunctionCommand};
 use piccolo_command::script::CrossSlotScripts;
 use piccolo_resp::Reply;
+use piccolo_schema::database::Database;
 
-use super::{CONTENDED_ERROR, RETRY_TIME_MAX, check_libraries, store, was_just_deleted};
+use super::{
+    CONTENDED_ERROR, RETRY_TIME_MAX, check_libraries, store, was_just_deleted, with_libraries,
+};
 use crate::shard::task::coordinator::{REPLIES_TOO_LONG_ERROR, error_reply, write_reply};
-use crate::shard::task::coroutine::{Coroutine, Io};
-use crate::shard::task::{QueuedCommand, with_args};
+use crate::shard::task::coroutine::{Io, OnDisconnect};
+use crate::shard::task::transaction::exec_task;
+use crate::shard::task::{QueuedCommand, Task, with_args};
 
 /// A transaction in which every command is FUNCTION, or has a precomputed reply.
 #[derive(Debug)]
@@ -21,8 +25,10 @@ pub(crate) struct LibraryTransaction {
 
 impl LibraryTransaction {
     /// Stores all changes at once, and replies when no shard can run the old code.
-    pub(crate) fn run(self) -> Coroutine {
-        Coroutine::new(|io| async move { self.commit(&io).await.unwrap_or_else(|error| error) })
+    pub(crate) fn into_task(self, database_to_select: Option<Database>) -> Task {
+        exec_task(OnDisconnect::Continue, database_to_select, |io| async move {
+            self.commit(&io).await.unwrap_or_else(|error| error)
+        })
     }
 
     async fn commit(&self, io: &Io) -> Result<Vec<u8>, Vec<u8>> {
@@ -30,7 +36,7 @@ impl LibraryTransaction {
         while io.now().moment.since(started_at) < RETRY_TIME_MAX {
             // The draft must include a stored change whose client got UNKNOWN.
             libraries.lock().release();
-            let mut draft = io.with_libraries(libraries, Draft::new).await.map_err(error_reply)?;
+            let mut draft = with_libraries(io, libraries, Draft::new).await.map_err(error_reply)?;
             let replies = self.execute(io, &mut draft).await?;
             let Some(body) = draft.to_request() else { return Ok(replies) };
             if store(io, libraries, body).await? {
