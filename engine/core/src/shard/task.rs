@@ -70,12 +70,17 @@ pub(crate) enum Task {
     Watch(WatchTask),
     /// A command for all shards of this node, such as CLIENT LIST.
     Broadcast(Broadcast),
-    /// A count or a list of the keys of one slot.
-    SlotQuery(SlotQuery),
     /// Stores or looks up script texts in the cluster, for SCRIPT LOAD, SCRIPT EXISTS or EVALSHA.
     ScriptTexts(ScriptSourceTask),
     /// An `async` function.
     Coroutine(Coroutine),
+}
+
+#[expect(non_snake_case, reason = "callers spell these as the variants that they were")]
+impl Task {
+    pub(crate) fn SlotQuery(query: SlotQuery) -> Self {
+        query.into_task()
+    }
 }
 
 impl Task {
@@ -129,7 +134,6 @@ impl Task {
             Self::Exec(exec) => exec.poll(),
             Self::Watch(watch) => watch.poll(),
             Self::Broadcast(_) => Vec::new(),
-            Self::SlotQuery(query) => query.poll(),
             Self::ScriptTexts(texts) => texts.poll(),
             Self::Coroutine(_) => unreachable!("a coroutine is resumed"),
         }
@@ -191,7 +195,6 @@ impl Task {
             Self::Exec(exec) => exec.on_answer(part, answer),
             Self::Watch(watch) => watch.on_answer(part, answer),
             Self::Broadcast(broadcast) => broadcast.on_answer(answer),
-            Self::SlotQuery(query) => query.on_answer(answer),
             Self::ScriptTexts(texts) => texts.on_answer(part, answer),
             Self::Coroutine(_) => unreachable!("a coroutine is resumed"),
         }
@@ -207,7 +210,6 @@ impl Task {
             Self::Exec(exec) => exec.is_done(),
             Self::Watch(watch) => watch.is_done(),
             Self::Broadcast(broadcast) => broadcast.is_done(),
-            Self::SlotQuery(query) => query.is_done(),
             Self::ScriptTexts(texts) => texts.is_done(),
             Self::Coroutine(_) => unreachable!("a coroutine is resumed"),
         }
@@ -226,7 +228,6 @@ impl Task {
             Self::Exec(exec) => exec.write(reply),
             Self::Watch(watch) => watch.write_reply(reply),
             Self::Broadcast(broadcast) => broadcast.write(reply),
-            Self::SlotQuery(query) => query.write(reply),
             Self::ScriptTexts(texts) => texts.write(reply),
             Self::Coroutine(_) => unreachable!("a coroutine is resumed"),
         }

@@ -9,6 +9,7 @@ use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
 
+use piccolo_resp::Reply;
 use piccolo_schema::database::Database;
 use piccolo_schema::time::Now;
 
@@ -116,6 +117,13 @@ impl Io {
 
     pub(super) fn now(&self) -> Now {
         self.mailbox().now
+    }
+
+    /// Encodes a reply in the client's protocol.
+    pub(super) fn reply(&self, write: impl FnOnce(&mut Reply<'_>)) -> Vec<u8> {
+        let (mut bytes, resp3) = (Vec::new(), self.mailbox().resp3);
+        write(&mut Reply::new(&mut bytes, resp3));
+        bytes
     }
 
     /// Sends a request to the leader of its slot, and returns the answer.

@@ -6,6 +6,8 @@ use piccolo_schema::database::Database;
 use piccolo_schema::ids::Slot;
 use piccolo_schema::link::RequestKind;
 
+use super::Task;
+use super::coroutine::{Io, OnDisconnect};
 use super::slot_request::{SlotRequest, encode_command, is_error};
 
 /// What to query.
@@ -17,26 +19,19 @@ pub(crate) enum SlotQueryKind {
     Keys(usize),
 }
 
-/// A running query to one slot.
+/// A query to one slot.
 #[derive(Debug)]
 pub(crate) struct SlotQuery {
-    query: SlotQueryKind,
     slot: Slot,
     database: Database,
+    query: SlotQueryKind,
     /// The glob pattern that the keys must match.
     pattern: Vec<u8>,
-    next_request: Option<SlotRequest<'static>>,
-    is_done: bool,
-    /// The answer if it is a count or an error.
-    count_or_error_reply: Vec<u8>,
-    /// The key names collected so far, as concatenated RESP bulk strings.
-    encoded_keys: Vec<u8>,
-    /// The number of names in `encoded_keys`.
-    keys_count: usize,
+    /// This node leads the slot. Otherwise the result is empty.
+    is_led_here: bool,
 }
 
 impl SlotQuery {
-    /// `is_led_here`: this node leads the slot. Otherwise the result is empty.
     pub(crate) fn new(
         slot: Slot,
         database: Database,
@@ -44,100 +39,64 @@ impl SlotQuery {
         pattern: &[u8],
         is_led_here: bool,
     ) -> Self {
-        let (pattern, count_or_error_reply, encoded_keys) =
-            (pattern.to_vec(), Vec::new(), Vec::new());
-        let is_done = !is_led_here || query == SlotQueryKind::Keys(0);
-        let mut task = Self {
-            query,
-            slot,
-            database,
-            pattern,
-            next_request: None,
-            is_done,
-            count_or_error_reply,
-            encoded_keys,
-            keys_count: 0,
-        };
-        if !is_done {
-            task.request_page_from(b"0");
-        }
-        task
+        Self { slot, database, query, pattern: pattern.to_vec(), is_led_here }
     }
 
-    /// Requests the count, or the next page of keys from `hash` on, so that each step is bounded.
-    fn request_page_from(&mut self, hash: &[u8]) {
-        let body = match self.query {
-            SlotQueryKind::Count => encode_command(&[b"SLOT.COUNT"]),
-            SlotQueryKind::Keys(count) => {
-                let missing = count - self.keys_count;
-                encode_command(&[
-                    b"SLOT.SCAN",
-                    hash,
-                    missing.to_string().as_bytes(),
-                    b"MATCH",
-                    &self.pattern,
-                ])
+    pub(crate) fn into_task(self) -> Task {
+        Task::new(OnDisconnect::Cancel, |io| async move {
+            match self.query {
+                SlotQueryKind::Count if !self.is_led_here => io.reply(|reply| reply.integer(0)),
+                SlotQueryKind::Keys(_) if !self.is_led_here => io.reply(|reply| reply.array(0)),
+                SlotQueryKind::Count => io.call(self.request(&[b"SLOT.COUNT"])).await,
+                SlotQueryKind::Keys(count_max) => self.list_keys(&io, count_max).await,
             }
-        };
-        let (slot, kind) = (self.slot, RequestKind::Sweep);
-        self.next_request = Some(SlotRequest {
-            task_part_id: 0,
-            slot,
-            database: self.database,
-            kind,
-            is_write: false,
-            body: body.into(),
-        });
+        })
     }
 
-    pub(super) fn poll(&mut self) -> Vec<SlotRequest<'static>> {
-        self.next_request.take().into_iter().collect()
-    }
-
-    /// Keeps a count or an error as the result, or adds a page of keys and prepares the request for
-    /// the next page if more are wanted.
-    pub(super) fn on_answer(&mut self, answer: &[u8]) {
-        self.is_done = true;
-        let SlotQueryKind::Keys(count) = self.query else {
-            self.count_or_error_reply = answer.to_vec();
-            return;
-        };
-        if is_error(answer) {
-            self.count_or_error_reply = answer.to_vec();
-            return;
+    /// Fetches the keys in pages, so that each step is bounded.
+    async fn list_keys(&self, io: &Io, count_max: usize) -> Vec<u8> {
+        let (mut keys, mut next_hash) = (KeyNames::default(), Some(b"0".to_vec()));
+        while let Some(hash) = next_hash.filter(|_| keys.count < count_max) {
+            let missing = count_max - keys.count;
+            let count = missing.to_string();
+            let words = [&b"SLOT.SCAN"[..], &hash, count.as_bytes(), b"MATCH", &self.pattern];
+            let answer = io.call(self.request(&words)).await;
+            if is_error(&answer) {
+                return answer;
+            }
+            let mut parts = value::array_items(&answer).into_iter().flatten();
+            next_hash = parts.next().and_then(value::bulk).map(<[u8]>::to_vec);
+            keys.add(parts.next().unwrap_or_default(), missing);
         }
-        let mut parts = value::array_items(answer).into_iter().flatten();
-        let next = parts.next().and_then(value::bulk);
-        let keys = parts.next().and_then(value::array_items).into_iter().flatten();
-        for key in keys.take(count - self.keys_count) {
-            self.encoded_keys.extend_from_slice(key);
-            self.keys_count += 1;
-        }
-        if let Some(hash) = next
-            && self.keys_count < count
-        {
-            self.is_done = false;
-            self.request_page_from(hash);
+        io.reply(|reply| keys.write(reply))
+    }
+
+    fn request(&self, words: &[&[u8]]) -> SlotRequest<'static> {
+        let Self { slot, database, .. } = *self;
+        let (kind, body) = (RequestKind::Sweep, encode_command(words).into());
+        SlotRequest { task_part_id: 0, slot, database, kind, is_write: false, body }
+    }
+}
+
+/// The names of keys, collected from several answers.
+#[derive(Debug, Default)]
+pub(super) struct KeyNames {
+    /// Concatenated RESP bulk strings.
+    pub(super) encoded: Vec<u8>,
+    pub(super) count: usize,
+}
+
+impl KeyNames {
+    /// Adds up to `count_max` items of a RESP array.
+    pub(super) fn add(&mut self, array: &[u8], count_max: usize) {
+        for name in value::array_items(array).into_iter().flatten().take(count_max) {
+            self.encoded.extend_from_slice(name);
+            self.count += 1;
         }
     }
 
-    pub(super) fn is_done(&self) -> bool {
-        self.is_done
-    }
-
-    /// Writes the client's reply: the error, the number of keys, or their names.
     pub(super) fn write(&self, reply: &mut Reply<'_>) {
-        if is_error(&self.count_or_error_reply) {
-            return reply.raw(&self.count_or_error_reply);
-        }
-        match self.query {
-            SlotQueryKind::Count => {
-                reply.integer(value::integer(&self.count_or_error_reply).unwrap_or(0));
-            }
-            SlotQueryKind::Keys(_) => {
-                reply.array(self.keys_count);
-                reply.raw(&self.encoded_keys);
-            }
-        }
+        reply.array(self.count);
+        reply.raw(&self.encoded);
     }
 }
