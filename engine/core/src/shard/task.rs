@@ -45,7 +45,7 @@ pub(crate) use sweep::{
 };
 pub(crate) use transaction::{
     QueuedCommand, TRANSACTION_BYTES_MAX, Transaction, WATCHED_KEY_OVERHEAD_BYTES, WatchList,
-    WatchTask, WatchedKey,
+    WatchedKey, watch_task,
 };
 
 use piccolo_resp::Reply;
@@ -66,8 +66,6 @@ pub(crate) enum Task {
     KeyspaceInfo(KeyspaceInfo),
     /// EXEC without a coordinator: in one slot, or slot by slot.
     Exec(Exec),
-    /// WATCH, while it fetches the version of each key from its leader.
-    Watch(WatchTask),
     /// A command for all shards of this node, such as CLIENT LIST.
     Broadcast(Broadcast),
     /// Stores or looks up script texts in the cluster, for SCRIPT LOAD, SCRIPT EXISTS or EVALSHA.
@@ -132,7 +130,6 @@ impl Task {
             Self::Sweep(sweep) => sweep.poll(),
             Self::KeyspaceInfo(info) => info.poll(),
             Self::Exec(exec) => exec.poll(),
-            Self::Watch(watch) => watch.poll(),
             Self::Broadcast(_) => Vec::new(),
             Self::ScriptTexts(texts) => texts.poll(),
             Self::Coroutine(_) => unreachable!("a coroutine is resumed"),
@@ -193,7 +190,6 @@ impl Task {
             Self::Sweep(sweep) => sweep.on_answer(part, answer),
             Self::KeyspaceInfo(info) => info.on_answer(part, answer),
             Self::Exec(exec) => exec.on_answer(part, answer),
-            Self::Watch(watch) => watch.on_answer(part, answer),
             Self::Broadcast(broadcast) => broadcast.on_answer(answer),
             Self::ScriptTexts(texts) => texts.on_answer(part, answer),
             Self::Coroutine(_) => unreachable!("a coroutine is resumed"),
@@ -208,7 +204,6 @@ impl Task {
             Self::Sweep(sweep) => sweep.is_done(),
             Self::KeyspaceInfo(info) => info.is_done(),
             Self::Exec(exec) => exec.is_done(),
-            Self::Watch(watch) => watch.is_done(),
             Self::Broadcast(broadcast) => broadcast.is_done(),
             Self::ScriptTexts(texts) => texts.is_done(),
             Self::Coroutine(_) => unreachable!("a coroutine is resumed"),
@@ -226,7 +221,6 @@ impl Task {
             Self::Sweep(sweep) => sweep.write_reply(reply),
             Self::KeyspaceInfo(info) => info.write(reply),
             Self::Exec(exec) => exec.write(reply),
-            Self::Watch(watch) => watch.write_reply(reply),
             Self::Broadcast(broadcast) => broadcast.write(reply),
             Self::ScriptTexts(texts) => texts.write(reply),
             Self::Coroutine(_) => unreachable!("a coroutine is resumed"),

@@ -177,6 +177,12 @@ fn serve_call(connections: &mut Connections, task: ReplyTo, call: ShardCall) {
                 session.database = database;
             }
         }
+        ShardCall::Watch(keys) => {
+            if let Some(session) = connections.session(task.connection_id) {
+                session.watched.add(keys);
+                connections.update_charge(task.connection_id);
+            }
+        }
     }
 }
 
@@ -199,16 +205,8 @@ fn finish_task(
         _ => None,
     };
     session.database = selected.unwrap_or(session.database);
-    let watched = match &mut **task {
-        Task::Watch(watch) if watch.error_reply.is_none() => std::mem::take(&mut watch.keys),
-        _ => Vec::new(),
-    };
     pending.record_call(context, connections.error_counts.record_reply(&bytes));
     session.replies.make_ready(reply_seq, bytes);
-    if !watched.is_empty() {
-        session.watched.add(watched);
-        connections.update_charge(connection_id);
-    }
     connections.flush_ready_replies(connection_id);
 }
 

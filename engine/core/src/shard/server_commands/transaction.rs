@@ -23,7 +23,7 @@ use crate::shard::mesh::error::ClusterError;
 use crate::shard::task;
 use crate::shard::task::{
     Exec, QueueIndexAndReply, QueuedCommand, Task, Transaction, WATCHED_KEY_OVERHEAD_BYTES,
-    WatchList, WatchTask, WatchedKey,
+    WatchList, WatchedKey,
 };
 
 /// The reply to EXEC after a command could not be queued.
@@ -285,7 +285,7 @@ impl ServerCommandCall<'_> {
         }
         let watched =
             |key: &[u8]| WatchedKey { key: key.to_vec(), database, version: Version::ZERO };
-        let watch = || Task::Watch(WatchTask::new(args.iter().skip(1).map(watched).collect()));
+        let watch = || task::watch_task(args.iter().skip(1).map(watched).collect());
         let begun = self.begin_task(watch);
         if begun {
             self.clients.connections.add_partial_result_bytes(self.connection_id, bytes);

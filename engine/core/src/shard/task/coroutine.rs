@@ -13,9 +13,9 @@ use piccolo_resp::Reply;
 use piccolo_schema::database::Database;
 use piccolo_schema::time::Now;
 
-use super::Task;
 use super::migrate::target::TargetCall;
 use super::slot_request::SlotRequest;
+use super::{Task, WatchedKey};
 
 /// The most requests that [`Io::call_all`] has in flight, so that the slots' other clients are
 /// served in between.
@@ -63,6 +63,8 @@ pub(crate) enum ShardCall {
     Spawn(Box<Task>),
     /// Switches the client to this database.
     Select(Database),
+    /// Adds these keys to those that the client watches.
+    Watch(Vec<WatchedKey>),
 }
 
 /// What a task has done since it was resumed.

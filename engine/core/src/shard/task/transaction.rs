@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 
 use piccolo_command::Command;
-use piccolo_resp::{Reply, value};
+use piccolo_resp::value;
 use piccolo_schema::database::Database;
 use piccolo_schema::ids::{Slot, Version};
 use piccolo_schema::link::RequestKind;
@@ -142,47 +142,24 @@ pub(super) fn version_requests(keys: &[WatchedKey]) -> Vec<SlotRequest<'static>>
     keys.iter().enumerate().map(request).collect()
 }
 
-/// A running WATCH: fetches from each key's leader a token for the key's current state.
-#[derive(Debug)]
-pub(crate) struct WatchTask {
-    pub(crate) keys: Vec<WatchedKey>,
-    are_requests_sent: bool,
-    unanswered_key_count: usize,
-    pub(crate) error_reply: Option<Vec<u8>>,
-}
-
-impl WatchTask {
-    pub(crate) fn new(keys: Vec<WatchedKey>) -> Self {
-        Self { unanswered_key_count: keys.len(), keys, are_requests_sent: false, error_reply: None }
-    }
-
-    pub(super) fn poll(&mut self) -> Vec<SlotRequest<'static>> {
-        if std::mem::replace(&mut self.are_requests_sent, true) {
-            return Vec::new();
+/// WATCH: fetches from each key's leader a token for the key's current state.
+pub(crate) fn watch_task(mut keys: Vec<WatchedKey>) -> Task {
+    Task::new(OnDisconnect::Cancel, |io| async move {
+        io.send_all(version_requests(&keys));
+        let mut error = None;
+        while let Some((part, answer)) = io.next_answer().await {
+            if is_error(&answer) {
+                error = Some(answer);
+            } else if let Some(version) = value::integer(&answer) {
+                keys[part as usize].version = Version::unpacked(version as u64);
+            }
         }
-        version_requests(&self.keys)
-    }
-
-    /// Stores the version of the key at index `part`, or keeps an error as the reply.
-    pub(super) fn on_answer(&mut self, part: u32, answer: &[u8]) {
-        self.unanswered_key_count -= 1;
-        if is_error(answer) {
-            self.error_reply = Some(answer.to_vec());
-        } else if let Some(version) = value::integer(answer) {
-            self.keys[part as usize].version = Version::unpacked(version as u64);
+        if let Some(error) = error {
+            return error;
         }
-    }
-
-    pub(super) fn is_done(&self) -> bool {
-        self.unanswered_key_count == 0
-    }
-
-    pub(super) fn write_reply(&self, reply: &mut Reply<'_>) {
-        match &self.error_reply {
-            Some(error) => reply.raw(error),
-            None => reply.ok(),
-        }
-    }
+        io.tell_shard(ShardCall::Watch(keys));
+        b"+OK\r\n".into()
+    })
 }
 
 #[cfg(test)]
