@@ -35,7 +35,7 @@ pub(crate) use empty_slots::{EmptySlotSearch, SweepAccess};
 pub(crate) use exec::{Exec, QueueIndexAndReply, multi_key_task, with_args};
 pub(crate) use keyspace_info::{KEY_COUNT_LEADER_TIMEOUT, KeyCounts, KeyspaceInfo};
 pub(crate) use per_slot::PerSlot;
-pub(crate) use script_texts::{ScriptSourceOperation, ScriptSourceTask};
+pub(crate) use script_texts::{ScriptSourceOperation, fetch_script_task};
 pub(crate) use slot_query::{SlotQuery, SlotQueryKind};
 pub(crate) use slot_request::SlotRequest;
 pub(crate) use slot_request::encode_command;
@@ -68,8 +68,6 @@ pub(crate) enum Task {
     Exec(Exec),
     /// A command for all shards of this node, such as CLIENT LIST.
     Broadcast(Broadcast),
-    /// Stores or looks up script texts in the cluster, for SCRIPT LOAD, SCRIPT EXISTS or EVALSHA.
-    ScriptTexts(ScriptSourceTask),
     /// An `async` function.
     Coroutine(Coroutine),
 }
@@ -131,7 +129,6 @@ impl Task {
             Self::KeyspaceInfo(info) => info.poll(),
             Self::Exec(exec) => exec.poll(),
             Self::Broadcast(_) => Vec::new(),
-            Self::ScriptTexts(texts) => texts.poll(),
             Self::Coroutine(_) => unreachable!("a coroutine is resumed"),
         }
     }
@@ -191,7 +188,6 @@ impl Task {
             Self::KeyspaceInfo(info) => info.on_answer(part, answer),
             Self::Exec(exec) => exec.on_answer(part, answer),
             Self::Broadcast(broadcast) => broadcast.on_answer(answer),
-            Self::ScriptTexts(texts) => texts.on_answer(part, answer),
             Self::Coroutine(_) => unreachable!("a coroutine is resumed"),
         }
     }
@@ -205,7 +201,6 @@ impl Task {
             Self::KeyspaceInfo(info) => info.is_done(),
             Self::Exec(exec) => exec.is_done(),
             Self::Broadcast(broadcast) => broadcast.is_done(),
-            Self::ScriptTexts(texts) => texts.is_done(),
             Self::Coroutine(_) => unreachable!("a coroutine is resumed"),
         }
     }
@@ -222,7 +217,6 @@ impl Task {
             Self::KeyspaceInfo(info) => info.write(reply),
             Self::Exec(exec) => exec.write(reply),
             Self::Broadcast(broadcast) => broadcast.write(reply),
-            Self::ScriptTexts(texts) => texts.write(reply),
             Self::Coroutine(_) => unreachable!("a coroutine is resumed"),
         }
         bytes

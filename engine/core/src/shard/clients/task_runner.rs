@@ -13,10 +13,7 @@ use super::reply_order::{ReplyState, ReplyTo};
 use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
 use crate::shard::slots::Slots;
-use crate::shard::task::{
-    AnswerMergeFormat, Broadcast, Event, Progress, ScriptSourceOperation, ScriptSourceTask,
-    ShardCall, Task,
-};
+use crate::shard::task::{AnswerMergeFormat, Broadcast, Event, Progress, ShardCall, Task};
 use crate::shard::transport::ConnectionId;
 use queue::{TaskEvent, TaskQueue};
 
@@ -96,7 +93,7 @@ impl TaskRunner {
     }
 
     /// Passes the oldest event to its task, then finishes the task or forwards its next requests.
-    /// Also charges the answer to the client's budget, and caches a fetched script.
+    /// Also charges the answer to the client's budget.
     #[inline(never)]
     fn run_next(
         &mut self,
@@ -117,20 +114,14 @@ impl TaskRunner {
         };
         let Progress { requests, shard_calls, needs_next_turn, drops_answers, reply } =
             task.resume(event, env.context.now, resp3);
-        if let Task::ScriptTexts(ScriptSourceTask {
-            operation: ScriptSourceOperation::Fetch(name, Some(text)),
-            ..
-        }) = task
-        {
-            slots.scripts.cache_script(*name, text);
-        }
         if (drops_answers || reply.is_some())
             && let Some(connection) = connections.get_mut(connection_id)
         {
             connection.partial_result_bytes = 0;
         }
         for call in shard_calls {
-            serve_call(connections, ReplyTo { connection_id, reply_seq, task_part_index: 0 }, call);
+            let task = ReplyTo { connection_id, reply_seq, task_part_index: 0 };
+            serve_call(connections, slots, task, call);
         }
         if needs_next_turn {
             self.tasks_for_next_turn.push((connection_id, reply_seq, Some(Event::Turn)));
@@ -165,13 +156,14 @@ pub(crate) fn begin_task(
 }
 
 /// Does what `task` has asked of its shard.
-fn serve_call(connections: &mut Connections, task: ReplyTo, call: ShardCall) {
+fn serve_call(connections: &mut Connections, slots: &mut Slots, task: ReplyTo, call: ShardCall) {
     let queue = &mut connections.task_queue;
     match call {
         ShardCall::Track(keys) => queue.keys_to_track.push((task, keys)),
         ShardCall::AwaitLibraries => queue.library_waiters.push(task),
         ShardCall::Target(call) => queue.call_target(task, call),
         ShardCall::Spawn(spawned) => queue.spawn(*spawned, None),
+        ShardCall::CacheScript(name, text) => slots.scripts.cache_script(name, &text),
         ShardCall::Select(database) => {
             if let Some(session) = connections.session(task.connection_id) {
                 session.database = database;

@@ -9,6 +9,7 @@ use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
 
+use piccolo_command::script::cache::ScriptSha;
 use piccolo_resp::Reply;
 use piccolo_schema::database::Database;
 use piccolo_schema::time::Now;
@@ -65,6 +66,7 @@ pub(crate) enum ShardCall {
     Select(Database),
     /// Adds these keys to those that the client watches.
     Watch(Vec<WatchedKey>),
+    CacheScript(ScriptSha, Arc<[u8]>),
 }
 
 /// What a task has done since it was resumed.

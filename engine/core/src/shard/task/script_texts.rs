@@ -9,6 +9,8 @@ use piccolo_resp::{Reply, value};
 use piccolo_schema::database::Database;
 use piccolo_schema::link::RequestKind;
 
+use super::Task;
+use super::coroutine::{Io, OnDisconnect, ShardCall};
 use super::slot_request::{SlotRequest, encode_command};
 
 /// An operation on script texts.
@@ -18,12 +20,10 @@ pub(crate) enum ScriptSourceOperation {
     Load(ScriptSha, Arc<[u8]>),
     /// SCRIPT EXISTS: whether each script is known, and the name to look up if that is undecided.
     Exists(Vec<(bool, Option<ScriptSha>)>),
-    /// Fetches a text for a waiting EVALSHA. There is no reply.
-    Fetch(ScriptSha, Option<Arc<[u8]>>),
 }
 
 impl ScriptSourceOperation {
-    /// Writes the client's reply: the SHA-1 for `Load`, 1 or 0 per script for `Exists`, else none.
+    /// Writes the client's reply: the SHA-1 for `Load`, 1 or 0 per script for `Exists`.
     pub(crate) fn write(&self, reply: &mut Reply<'_>) {
         match self {
             Self::Load(name, _) => reply.bulk(&name.0),
@@ -33,85 +33,62 @@ impl ScriptSourceOperation {
                     reply.integer((*is_known).into());
                 }
             }
-            Self::Fetch(..) => {}
         }
     }
 
-    /// The SETNX, GET or EXISTS requests to the slots that store the script texts.
-    fn requests(&self) -> Vec<SlotRequest<'static>> {
-        let request = |task_part_id, words: &[&[u8]]| {
-            let (database, is_write) = (Database::SCRIPTS, matches!(self, Self::Load(..)));
-            let (slot, body) = (database.home(words[1]), encode_command(words).into());
-            SlotRequest { task_part_id, slot, database, kind: RequestKind::Command, is_write, body }
-        };
-        match self {
-            Self::Load(name, text) => vec![request(0, &[b"SETNX", &name.0, text])],
-            Self::Fetch(name, _) => vec![request(0, &[b"GET", &name.0])],
-            Self::Exists(all) => (0..)
-                .zip(all)
-                .filter_map(|(part, (_, name))| Some(request(part, &[b"EXISTS", &(*name)?.0])))
-                .collect(),
-        }
+    pub(crate) fn into_task(mut self) -> Task {
+        Task::new(OnDisconnect::Cancel, |io| async move {
+            match &mut self {
+                Self::Load(name, text) => {
+                    if let Err(error) = store(&io, name, text).await {
+                        return error;
+                    }
+                }
+                Self::Exists(all) => look_up(&io, all).await,
+            }
+            io.reply(|reply| self.write(reply))
+        })
     }
 }
 
-/// A running operation on script texts.
-#[derive(Debug)]
-pub(crate) struct ScriptSourceTask {
-    pub(crate) operation: ScriptSourceOperation,
-    /// Number of outstanding answers; `None` before the requests are sent.
-    outstanding_answer_count: Option<usize>,
-    /// The requests were already repeated once after an unknown outcome.
-    is_retried: bool,
-    /// The error reply with which a slot has failed a SCRIPT LOAD.
-    error: Option<Vec<u8>>,
+/// Fetches a text into the shard's cache, for a command that waits for it. There is no reply.
+pub(crate) fn fetch_script_task(name: ScriptSha) -> Task {
+    Task::new(OnDisconnect::Cancel, |io| async move {
+        let answer = io.call(request(0, &[b"GET", &name.0])).await;
+        if let Some(text) = value::bulk(&answer) {
+            io.tell_shard(ShardCall::CacheScript(name, text.into()));
+        }
+        Vec::new()
+    })
 }
 
-impl ScriptSourceTask {
-    pub(crate) fn new(operation: ScriptSourceOperation) -> Self {
-        Self { operation, outstanding_answer_count: None, is_retried: false, error: None }
+/// Stores a text, and tries once more after an unknown outcome.
+async fn store(io: &Io, name: &ScriptSha, text: &[u8]) -> Result<(), Vec<u8>> {
+    let set = || SlotRequest { is_write: true, ..request(0, &[b"SETNX", &name.0, text]) };
+    let mut answer = io.call(set()).await;
+    if ReplyErrorKind::of(&answer) == Some(ReplyErrorKind::OutcomeUnknown) {
+        answer = io.call(set()).await;
     }
+    match ReplyErrorKind::of(&answer) {
+        // This node has cached the script, and a full store must not prevent a lock's release.
+        None | Some(ReplyErrorKind::OutOfMemory | ReplyErrorKind::Disk) => Ok(()),
+        _ => Err(answer),
+    }
+}
 
-    pub(super) fn poll(&mut self) -> Vec<SlotRequest<'static>> {
-        let requests = if self.outstanding_answer_count.is_none() {
-            self.operation.requests()
-        } else {
-            Vec::new()
-        };
-        self.outstanding_answer_count.get_or_insert(requests.len());
-        requests
+/// A text whose lookup fails counts as unknown: clients then send it again.
+async fn look_up(io: &Io, scripts: &mut [(bool, Option<ScriptSha>)]) {
+    for (part, (_, name)) in (0..).zip(&*scripts) {
+        io.send_all(name.map(|name| request(part, &[b"EXISTS", &name.0])));
     }
+    while let Some((part, answer)) = io.next_answer().await {
+        scripts[part as usize].0 = value::integer(&answer) == Some(1);
+    }
+}
 
-    /// Records an answer. A text whose lookup fails counts as unknown: clients then send it again.
-    /// A load ignores OOM and disk errors, and is retried once after an unknown outcome.
-    pub(super) fn on_answer(&mut self, part: u32, answer: &[u8]) {
-        self.outstanding_answer_count =
-            self.outstanding_answer_count.map(|outstanding| outstanding - 1);
-        match (&mut self.operation, ReplyErrorKind::of(answer)) {
-            (ScriptSourceOperation::Exists(all), _) => {
-                all[part as usize].0 = value::integer(answer) == Some(1);
-            }
-            (ScriptSourceOperation::Fetch(_, text), _) => {
-                *text = value::bulk(answer).map(Arc::from);
-            }
-            // This node has cached the script, and a full store must not prevent a lock's release.
-            (_, None | Some(ReplyErrorKind::OutOfMemory | ReplyErrorKind::Disk)) => {}
-            (_, Some(ReplyErrorKind::OutcomeUnknown)) if !self.is_retried => {
-                (self.outstanding_answer_count, self.is_retried) = (None, true);
-            }
-            _ => self.error = Some(answer.to_vec()),
-        }
-    }
-
-    pub(super) fn is_done(&self) -> bool {
-        self.outstanding_answer_count == Some(0)
-    }
-
-    /// Writes the client's reply: the error if there was one, else the operation's result.
-    pub(super) fn write(&self, reply: &mut Reply<'_>) {
-        match &self.error {
-            Some(error) => reply.raw(error),
-            None => self.operation.write(reply),
-        }
-    }
+/// The request for a command whose first argument is the name of a script.
+fn request(task_part_id: u32, words: &[&[u8]]) -> SlotRequest<'static> {
+    let (database, kind) = (Database::SCRIPTS, RequestKind::Command);
+    let (slot, body) = (database.home(words[1]), encode_command(words).into());
+    SlotRequest { task_part_id, slot, database, kind, is_write: false, body }
 }

@@ -34,7 +34,7 @@ use crate::shard::slots::Slots;
 use crate::shard::slots::publications::ReplyTarget;
 use crate::shard::task::SlotRequest;
 use crate::shard::task::step::Step;
-use crate::shard::task::{ScriptSourceOperation, ScriptSourceTask, Sweep, SweepKind, Task};
+use crate::shard::task::{ScriptSourceOperation, Sweep, SweepKind, Task, fetch_script_task};
 
 const NO_SCRIPT_ERROR: &str = "NOSCRIPT No matching script. Please use EVAL.";
 
@@ -154,8 +154,7 @@ impl Clients {
         // The command is counted when it is parsed again.
         (session.running_command, session.has_looked_up_script) =
             (None, session.replies.is_empty());
-        let fetch =
-            || Task::ScriptTexts(ScriptSourceTask::new(ScriptSourceOperation::Fetch(name, None)));
+        let fetch = || fetch_script_task(name);
         begin_task(&mut self.connections, &mut env.context, call.connection_id, fetch);
         Poll::Pending
     }
@@ -334,7 +333,7 @@ impl Clients {
                 &mut self.connections,
                 &mut env.context,
                 connection_id,
-                || Task::ScriptTexts(ScriptSourceTask::new(operation)),
+                || operation.into_task(),
             )),
         }
     }
