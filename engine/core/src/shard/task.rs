@@ -24,7 +24,7 @@ pub(crate) mod step;
 mod sweep;
 mod transaction;
 
-pub(crate) use broadcast::{AnswerMergeFormat, Broadcast};
+pub(crate) use broadcast::{AnswerMergeFormat, broadcast_task};
 pub(crate) use coordinator::resolution::Unresolved;
 pub(crate) use coordinator::{
     AttemptIds, Coordinator, is_single_slot_command, only_slot, shared_slot,
@@ -66,8 +66,6 @@ pub(crate) enum Task {
     KeyspaceInfo(KeyspaceInfo),
     /// EXEC without a coordinator: in one slot, or slot by slot.
     Exec(Exec),
-    /// A command for all shards of this node, such as CLIENT LIST.
-    Broadcast(Broadcast),
     /// An `async` function.
     Coroutine(Coroutine),
 }
@@ -128,7 +126,6 @@ impl Task {
             Self::Sweep(sweep) => sweep.poll(),
             Self::KeyspaceInfo(info) => info.poll(),
             Self::Exec(exec) => exec.poll(),
-            Self::Broadcast(_) => Vec::new(),
             Self::Coroutine(_) => unreachable!("a coroutine is resumed"),
         }
     }
@@ -187,7 +184,6 @@ impl Task {
             Self::Sweep(sweep) => sweep.on_answer(part, answer),
             Self::KeyspaceInfo(info) => info.on_answer(part, answer),
             Self::Exec(exec) => exec.on_answer(part, answer),
-            Self::Broadcast(broadcast) => broadcast.on_answer(answer),
             Self::Coroutine(_) => unreachable!("a coroutine is resumed"),
         }
     }
@@ -200,7 +196,6 @@ impl Task {
             Self::Sweep(sweep) => sweep.is_done(),
             Self::KeyspaceInfo(info) => info.is_done(),
             Self::Exec(exec) => exec.is_done(),
-            Self::Broadcast(broadcast) => broadcast.is_done(),
             Self::Coroutine(_) => unreachable!("a coroutine is resumed"),
         }
     }
@@ -216,7 +211,6 @@ impl Task {
             Self::Sweep(sweep) => sweep.write_reply(reply),
             Self::KeyspaceInfo(info) => info.write(reply),
             Self::Exec(exec) => exec.write(reply),
-            Self::Broadcast(broadcast) => broadcast.write(reply),
             Self::Coroutine(_) => unreachable!("a coroutine is resumed"),
         }
         bytes

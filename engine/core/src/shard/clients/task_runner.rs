@@ -13,7 +13,7 @@ use super::reply_order::{ReplyState, ReplyTo};
 use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
 use crate::shard::slots::Slots;
-use crate::shard::task::{AnswerMergeFormat, Broadcast, Event, Progress, ShardCall, Task};
+use crate::shard::task::{AnswerMergeFormat, Event, Progress, ShardCall, Task, broadcast_task};
 use crate::shard::transport::ConnectionId;
 use queue::{TaskEvent, TaskQueue};
 
@@ -58,7 +58,7 @@ impl TaskRunner {
         format: AnswerMergeFormat,
     ) -> Option<Vec<usize>> {
         connections.session(connection_id)?.pause_until_answered().then(|| {
-            let task = Task::Broadcast(Broadcast::new(context.shards.into(), format));
+            let task = broadcast_task(context.shards.into(), format);
             let state = ReplyState::Task(Box::new(task));
             let reply_seq = connections.reserve_reply(context, connection_id, state, None);
             let to = ReplyTo { connection_id, reply_seq, task_part_index: 0 };

@@ -1,19 +1,11 @@
 //! Merges the answers of all shards of this node: CLIENT LIST, CONFIG SET, SLOWLOG and others.
 
+use std::cmp::Reverse;
+
 use piccolo_resp::{Reply, value};
 
-/// A request to every shard of this node, collecting the answers.
-#[derive(Debug)]
-pub(crate) struct Broadcast {
-    outstanding_answer_count: usize,
-    /// How the answers are merged.
-    pub(crate) format: AnswerMergeFormat,
-    /// The sum of the shards' integer answers so far.
-    answer_sum: i64,
-    concatenated_text: Vec<u8>,
-    /// Slow log entries as (time, id, encoded entry).
-    slowlog_entries: Vec<(i64, i64, Vec<u8>)>,
-}
+use super::Task;
+use super::coroutine::OnDisconnect;
 
 /// How the shards' answers become one reply.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -32,55 +24,51 @@ pub(crate) enum AnswerMergeFormat {
     OkIfAnyClient,
 }
 
-impl Broadcast {
-    pub(crate) fn new(shards: usize, format: AnswerMergeFormat) -> Self {
-        Self {
-            outstanding_answer_count: shards,
-            format,
-            answer_sum: 0,
-            concatenated_text: Vec::new(),
-            slowlog_entries: Vec::new(),
+/// The task that merges the answers of `shard_count` shards. The caller sends the requests.
+pub(crate) fn broadcast_task(shard_count: usize, format: AnswerMergeFormat) -> Task {
+    Task::new(OnDisconnect::Cancel, |io| async move {
+        io.expect_answers(shard_count);
+        let mut answers = Vec::new();
+        while let Some((_, answer)) = io.next_answer().await {
+            answers.push(answer);
         }
-    }
+        io.reply(|reply| format.merge(&answers, reply))
+    })
+}
 
-    /// Merges one shard's answer: sums integers, concatenates text or frames, and keeps slow log
-    /// entries sorted newest first.
-    pub(super) fn on_answer(&mut self, answer: &[u8]) {
-        self.outstanding_answer_count -= 1;
-        if self.format == AnswerMergeFormat::Frames {
-            return self.concatenated_text.extend_from_slice(answer);
-        }
-        self.answer_sum += value::integer(answer).unwrap_or(0);
-        self.concatenated_text.extend_from_slice(value::bulk(answer).unwrap_or_default());
-        for entry in value::array_items(answer).into_iter().flatten() {
-            let mut numbers = value::array_items(entry).into_iter().flatten();
-            let mut number = || numbers.next().and_then(value::integer).unwrap_or(0);
-            let (id, at) = (number(), number());
-            self.slowlog_entries.push((at, id, entry.to_vec()));
-        }
-        self.slowlog_entries.sort_unstable_by(|a, b| b.cmp(a));
-    }
-
-    pub(super) fn is_done(&self) -> bool {
-        self.outstanding_answer_count == 0
-    }
-
-    /// Writes the client's reply, merged from the shards' answers as `format` says.
-    pub(super) fn write(&self, reply: &mut Reply<'_>) {
-        match self.format {
-            AnswerMergeFormat::Text => match std::str::from_utf8(&self.concatenated_text) {
-                Ok(text) => reply.verbatim(*b"txt", text),
-                Err(_) => reply.bulk(&self.concatenated_text),
-            },
-            AnswerMergeFormat::Frames => reply.raw(&self.concatenated_text),
-            AnswerMergeFormat::Count => reply.integer(self.answer_sum),
-            AnswerMergeFormat::Ok => reply.ok(),
-            AnswerMergeFormat::LatestSlowlogEntries(count) => {
-                reply.array(self.slowlog_entries.len().min(count));
-                self.slowlog_entries.iter().take(count).for_each(|(.., entry)| reply.raw(entry));
+impl AnswerMergeFormat {
+    fn merge(self, answers: &[Vec<u8>], reply: &mut Reply<'_>) {
+        let answers = answers.iter().map(Vec::as_slice);
+        let sum = || answers.clone().filter_map(value::integer).sum::<i64>();
+        match self {
+            Self::Text => {
+                let text = answers.filter_map(value::bulk).collect::<Vec<_>>().concat();
+                match std::str::from_utf8(&text) {
+                    Ok(text) => reply.verbatim(*b"txt", text),
+                    Err(_) => reply.bulk(&text),
+                }
             }
-            AnswerMergeFormat::OkIfAnyClient if self.answer_sum > 0 => reply.ok(),
-            AnswerMergeFormat::OkIfAnyClient => reply.error("ERR No such client"),
+            Self::Frames => answers.for_each(|answer| reply.raw(answer)),
+            Self::Count => reply.integer(sum()),
+            Self::LatestSlowlogEntries(count) => {
+                let mut entries: Vec<_> =
+                    answers.filter_map(value::array_items).flatten().collect();
+                entries.sort_by_cached_key(|entry| Reverse((time_and_id(entry), *entry)));
+                entries.truncate(count);
+                reply.array(entries.len());
+                for entry in entries {
+                    reply.raw(entry);
+                }
+            }
+            Self::Ok => reply.ok(),
+            Self::OkIfAnyClient if sum() > 0 => reply.ok(),
+            Self::OkIfAnyClient => reply.error("ERR No such client"),
         }
     }
+}
+
+fn time_and_id(slowlog_entry: &[u8]) -> (Option<i64>, Option<i64>) {
+    let mut numbers = value::array_items(slowlog_entry).into_iter().flatten().map(value::integer);
+    let id = numbers.next().flatten();
+    (numbers.next().flatten(), id)
 }
