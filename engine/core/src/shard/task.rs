@@ -64,8 +64,6 @@ pub(crate) enum Task {
     Sweep(Sweep),
     /// INFO, while it collects the key counts of the cluster's shards.
     KeyspaceInfo(KeyspaceInfo),
-    /// EXEC without a coordinator: in one slot, or slot by slot.
-    Exec(Exec),
     /// An `async` function.
     Coroutine(Coroutine),
 }
@@ -125,7 +123,6 @@ impl Task {
             Self::CrossSlot(cross_slot) => cross_slot.poll(),
             Self::Sweep(sweep) => sweep.poll(),
             Self::KeyspaceInfo(info) => info.poll(),
-            Self::Exec(exec) => exec.poll(),
             Self::Coroutine(_) => unreachable!("a coroutine is resumed"),
         }
     }
@@ -134,7 +131,6 @@ impl Task {
     pub(crate) fn begin_turn(&mut self) {
         match self {
             Self::Split(split) => split.reset_turn_key_budget(),
-            Self::Exec(exec) => exec.begin_turn(),
             _ => {}
         }
     }
@@ -144,7 +140,6 @@ impl Task {
     pub(crate) fn needs_next_turn(&mut self) -> bool {
         match self {
             Self::Split(split) => split.needs_next_turn(),
-            Self::Exec(exec) => exec.needs_next_turn(),
             _ => false,
         }
     }
@@ -155,15 +150,14 @@ impl Task {
             Self::Split(split) => split.writes(),
             Self::CrossSlot(cross_slot) => cross_slot.writes(),
             Self::Sweep(sweep) => sweep.writes(),
-            Self::Exec(exec) => exec.writes(),
             _ => false,
         }
     }
 
-    /// The client has disconnected, so the reply is not needed. Only EXEC acts on that.
+    /// The client has disconnected, so the reply is not needed.
     pub(crate) fn on_client_closed(&mut self) {
-        if let Self::Exec(exec) = self {
-            exec.on_client_closed();
+        if let Self::Split(split) = self {
+            split.discard_values();
         }
     }
 
@@ -183,7 +177,6 @@ impl Task {
             Self::CrossSlot(cross_slot) => cross_slot.on_answer(part, answer),
             Self::Sweep(sweep) => sweep.on_answer(part, answer),
             Self::KeyspaceInfo(info) => info.on_answer(part, answer),
-            Self::Exec(exec) => exec.on_answer(part, answer),
             Self::Coroutine(_) => unreachable!("a coroutine is resumed"),
         }
     }
@@ -195,7 +188,6 @@ impl Task {
             Self::CrossSlot(cross_slot) => cross_slot.is_done(),
             Self::Sweep(sweep) => sweep.is_done(),
             Self::KeyspaceInfo(info) => info.is_done(),
-            Self::Exec(exec) => exec.is_done(),
             Self::Coroutine(_) => unreachable!("a coroutine is resumed"),
         }
     }
@@ -210,7 +202,6 @@ impl Task {
             Self::CrossSlot(cross_slot) => return cross_slot.take_reply().unwrap_or_default(),
             Self::Sweep(sweep) => sweep.write_reply(reply),
             Self::KeyspaceInfo(info) => info.write(reply),
-            Self::Exec(exec) => exec.write(reply),
             Self::Coroutine(_) => unreachable!("a coroutine is resumed"),
         }
         bytes

@@ -191,12 +191,6 @@ fn finish_task(
     };
     let session = &mut connection.session;
     let Some(pending) = session.replies.pending(reply_seq) else { return };
-    let ReplyState::Task(task) = &mut pending.state else { return };
-    let selected = match &**task {
-        Task::Exec(exec) => exec.selected_database(),
-        _ => None,
-    };
-    session.database = selected.unwrap_or(session.database);
     pending.record_call(context, connections.error_counts.record_reply(&bytes));
     session.replies.make_ready(reply_seq, bytes);
     connections.flush_ready_replies(connection_id);

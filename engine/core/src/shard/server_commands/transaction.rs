@@ -117,8 +117,7 @@ impl ServerCommandCall<'_> {
                 return true;
             }
         }
-        let task =
-            self.exec_task((queue, watched, local), (resp3, listener_kind), is_atomic, selected);
+        let task = self.exec_task((queue, watched, local), listener_kind, is_atomic, selected);
         let begun = self.begin_task(|| task);
         self.clients.connections.add_partial_result_bytes(self.connection_id, bytes);
         begun
@@ -147,25 +146,20 @@ impl ServerCommandCall<'_> {
     fn exec_task(
         &mut self,
         (queue, watched, local): (Vec<QueuedCommand>, Vec<WatchedKey>, Vec<QueueIndexAndReply>),
-        (resp3, listener_kind): (bool, ListenerKind),
+        listener_kind: ListenerKind,
         is_atomic: bool,
         database_to_select: Option<Database>,
     ) -> Task {
         let context = &self.env.context;
-        let info_task = |queued: &QueuedCommand| {
-            matches!(queued.command.place, Place::Session(SessionCommand::Info))
-                .then(|| task::with_args(queued, |args| self.keyspace_info(args, listener_kind)))
-                .map(Task::KeyspaceInfo)
+        let info_task = |(at, queued): (usize, &QueuedCommand)| {
+            let is_info = matches!(queued.command.place, Place::Session(SessionCommand::Info));
+            (is_info && local.binary_search_by_key(&at, |it| it.0).is_err()).then(|| {
+                let info = task::with_args(queued, |args| self.keyspace_info(args, listener_kind));
+                (at, Task::KeyspaceInfo(info))
+            })
         };
+        let info: BTreeMap<_, _> = queue.iter().enumerate().filter_map(info_task).collect();
         if is_atomic {
-            let mut info: BTreeMap<_, _> = queue
-                .iter()
-                .enumerate()
-                .filter_map(|(at, it)| Some((at, info_task(it)?)))
-                .collect();
-            for (position, _) in &local {
-                _ = info.remove(position);
-            }
             return transactions::coordinator(
                 &self.clients.connections,
                 self.slots,
@@ -175,17 +169,14 @@ impl ServerCommandCall<'_> {
             .run_exec(queue, watched, local, info, database_to_select);
         }
         let only = swept_slots(self.slots, context, listener_kind);
-        let mut exec =
-            Exec::new(queue, watched, local, resp3, |queued| match queued.command.place {
-                Place::Sweep(sweep) => task::with_args(queued, |args| {
-                    let kind = sweep_kind(context, sweep, args).ok()?;
-                    Some(Task::Sweep(task::Sweep::new(kind, queued.database, only.clone())))
-                }),
-                Place::Session(_) => info_task(queued),
-                _ => task::multi_key_task(queued, self.clients.connections.budget.bytes_max()),
-            });
-        exec.database_to_select = database_to_select;
-        Task::Exec(exec)
+        let exec = Exec::new(queue, watched, local, info, |queued| match queued.command.place {
+            Place::Sweep(sweep) => task::with_args(queued, |args| {
+                let kind = sweep_kind(context, sweep, args).ok()?;
+                Some(Task::Sweep(task::Sweep::new(kind, queued.database, only.clone())))
+            }),
+            _ => task::multi_key_task(queued, self.clients.connections.budget.bytes_max()),
+        });
+        exec.into_task(database_to_select)
     }
 
     /// Discards the transaction and the watched keys, and replies with an error. Always returns

@@ -165,6 +165,23 @@ impl Io {
         }
     }
 
+    /// Whichever event comes first; `None` if the task awaits neither an answer nor a turn.
+    pub(super) async fn next_event(&self) -> Option<Event> {
+        poll_fn(|_| self.mailbox().take_event(|_| true)).await
+    }
+
+    /// Resumes a task that this one runs, and waits in its place. Returns its reply once it ends.
+    pub(super) fn resume_subtask(&self, task: &mut Task, event: Option<Event>) -> Option<Vec<u8>> {
+        let Mailbox { now, resp3, .. } = *self.mailbox();
+        let progress = task.resume(event, now, resp3);
+        debug_assert!(progress.shard_calls.is_empty(), "a subtask only sends requests");
+        self.send_all(progress.requests);
+        if progress.needs_next_turn {
+            self.request_turn();
+        }
+        progress.reply
+    }
+
     /// Lets the shard serve other clients, and read its clock.
     pub(super) async fn yield_turn(&self) {
         self.request_turn();

@@ -11,7 +11,7 @@ use piccolo_command::combine::gathering::CrossSlotStrategy;
 use piccolo_command::run::execabort_reason;
 use piccolo_command::spec::Flags;
 use piccolo_command::{Place, ReplyErrorKind};
-use piccolo_resp::{Args, Reply, Span, value};
+use piccolo_resp::{Args, Span, value};
 use piccolo_schema::database::Database;
 use piccolo_schema::ids::Slot;
 use piccolo_schema::key_slot::slot_of;
@@ -19,10 +19,12 @@ use piccolo_schema::lender::Lender;
 use piccolo_schema::link::RequestKind;
 
 use super::Task;
+use super::coordinator::error_reply;
+use super::coroutine::{Event, Io, OnDisconnect};
 use super::cross_slot::CrossSlot;
 use super::slot_request::{SlotRequest, encode_command, is_error};
 use super::split::Split;
-use super::transaction::{QueuedCommand, WatchedKey, version_requests};
+use super::transaction::{QueuedCommand, WatchedKey, exec_task, version_requests};
 
 const PARTLY_EXECUTED: &str = "UNKNOWN the transaction may have been executed in only some of its \
     slots. Read the keys before you retry.";
@@ -33,12 +35,10 @@ pub(crate) type QueueIndexAndReply = (usize, Vec<u8>);
 /// One step of an `EXEC`. The steps run one after the other.
 #[derive(Debug)]
 enum TransactionStep {
-    /// Check that the watched keys still have their versions.
-    CheckWatchedKeys,
     /// Run one transaction per slot, with the commands at these queue positions.
     PerSlot(BTreeMap<Slot, Vec<usize>>),
     /// Run one command that spans several slots.
-    MultiSlot(usize, Box<Task>),
+    MultiSlot(usize, Task),
 }
 
 /// A running transaction.
@@ -51,8 +51,6 @@ pub(crate) struct Exec {
     only_slot: Option<Slot>,
     /// The steps that have not started yet.
     steps: VecDeque<TransactionStep>,
-    running_step: Option<TransactionStep>,
-    outstanding_answer_count: usize,
     /// The encoded reply of each command, by queue position; empty until it is known.
     replies: Vec<Vec<u8>>,
     /// Number of per-slot transactions and multi-slot commands. Each succeeds or fails separately.
@@ -65,29 +63,27 @@ pub(crate) struct Exec {
     is_client_gone: bool,
     /// The first error that fails the whole transaction. No further step starts.
     error: Option<Vec<u8>>,
-    resp3: bool,
-    /// The database that a queued SELECT switches to if the transaction executes.
-    pub(crate) database_to_select: Option<Database>,
 }
 
 impl Exec {
     /// Plans the steps: one transaction per slot, interrupted by each command that spans slots, for
-    /// which `multi_slot_task` builds a task. `local` has the replies that are already known.
+    /// which `multi_slot_task` builds a task. `local` has the replies that are already known, and
+    /// `info` the tasks of INFO commands.
     pub(crate) fn new(
         queue: Vec<QueuedCommand>,
         watched: Vec<WatchedKey>,
         local: Vec<QueueIndexAndReply>,
-        resp3: bool,
+        info: BTreeMap<usize, Task>,
         mut multi_slot_task: impl FnMut(&QueuedCommand) -> Option<Task>,
     ) -> Self {
         let mut replies = vec![Vec::new(); queue.len()];
-        let (mut steps, mut info_steps) = (VecDeque::new(), Vec::new());
+        let mut steps = VecDeque::new();
         let (mut per_slot, mut publishes) = (BTreeMap::<Slot, Vec<usize>>::new(), Vec::new());
         for (position, reply) in local {
             replies[position] = reply;
         }
         for (position, queued) in queue.iter().enumerate() {
-            if !replies[position].is_empty() {
+            if !replies[position].is_empty() || info.contains_key(&position) {
                 continue;
             }
             if queued.command.flags.contains(Flags::PUBSUB) {
@@ -95,14 +91,10 @@ impl Exec {
             } else if let Some(slot) = queued.slot {
                 per_slot.entry(slot).or_default().push(position);
             } else if let Some(task) = multi_slot_task(queued) {
-                if matches!(task, Task::KeyspaceInfo(_)) {
-                    info_steps.push(TransactionStep::MultiSlot(position, Box::new(task)));
-                    continue;
-                }
                 if !per_slot.is_empty() {
                     steps.push_back(TransactionStep::PerSlot(std::mem::take(&mut per_slot)));
                 }
-                steps.push_back(TransactionStep::MultiSlot(position, Box::new(task)));
+                steps.push_back(TransactionStep::MultiSlot(position, task));
             }
         }
         if !per_slot.is_empty() {
@@ -121,182 +113,147 @@ impl Exec {
         });
         let part_count = part_count.sum();
         let only_slot = single_slot(&steps, &watched);
-        if only_slot.is_none() && !watched.is_empty() {
-            steps.push_front(TransactionStep::CheckWatchedKeys);
-        }
         // INFO counts keys last: at its queue position it would split an atomic transaction.
-        steps.extend(info_steps);
+        steps.extend(info.into_iter().map(|(at, task)| TransactionStep::MultiSlot(at, task)));
         Self {
             queue,
             watched,
             only_slot,
             steps,
-            running_step: None,
-            outstanding_answer_count: 0,
             replies,
             part_count,
             aborted: false,
             may_have_written: false,
             is_client_gone: false,
             error: None,
-            resp3,
-            database_to_select: None,
         }
     }
 
-    /// The client's new database, if the transaction has executed a SELECT.
-    pub(crate) fn selected_database(&self) -> Option<Database> {
-        self.database_to_select.filter(|_| !self.aborted && self.error.is_none())
+    pub(crate) fn into_task(self, database_to_select: Option<Database>) -> Task {
+        let writes = self.queue.iter().any(|queued| queued.command.is_write());
+        exec_task(OnDisconnect::continue_if(writes), database_to_select, |io| self.run(io))
     }
 
-    /// Whether any queued command is a write.
-    pub(super) fn writes(&self) -> bool {
-        self.queue.iter().any(|queued| queued.command.is_write())
+    /// Runs the steps, and returns the reply to EXEC.
+    #[expect(clippy::redundant_closure_for_method_calls, reason = "a path fixes one lifetime")]
+    async fn run(mut self, io: Io) -> Vec<u8> {
+        if self.only_slot.is_none() {
+            self.check_watched_keys(&io).await;
+        }
+        while !self.aborted
+            && self.error.is_none()
+            && let Some(step) = self.steps.pop_front()
+        {
+            match step {
+                TransactionStep::PerSlot(per_slot) => self.run_per_slot(&io, per_slot).await,
+                TransactionStep::MultiSlot(at, task) => self.run_multi_slot(&io, at, task).await,
+            }
+        }
+        if self.aborted {
+            return io.reply(|reply| reply.null_array());
+        }
+        if let Some(error) = self.error {
+            // Any other error lets the client repeat what some slots have executed.
+            let is_partial = self.may_have_written
+                && ReplyErrorKind::of(&error) != Some(ReplyErrorKind::OutcomeUnknown);
+            return if is_partial { error_reply(PARTLY_EXECUTED) } else { error };
+        }
+        io.reply(|reply| {
+            reply.array(self.replies.len());
+            self.replies.iter().for_each(|one| reply.raw(one));
+        })
     }
 
-    /// The client has disconnected: drops the replies and skips multi-slot reads.
-    pub(super) fn on_client_closed(&mut self) {
+    /// Aborts the transaction unless the watched keys still have their versions.
+    async fn check_watched_keys(&mut self, io: &Io) {
+        io.send_all(version_requests(&self.watched));
+        while let Some((part, answer)) = self.next_answer(io).await {
+            // A nil reply would make the client retry, and hide the outage.
+            if is_error(&answer) {
+                self.error.get_or_insert(answer);
+            } else {
+                let version = self.watched[part as usize].version.packed();
+                self.aborted |= value::integer(&answer).is_none_or(|now| now as u64 != version);
+            }
+        }
+    }
+
+    /// Sends each slot one atomic request with its commands. If the whole transaction is in that
+    /// slot, the request first checks the watched keys.
+    async fn run_per_slot(&mut self, io: &Io, per_slot: BTreeMap<Slot, Vec<usize>>) {
+        let watched = if self.only_slot.is_some() { &self.watched[..] } else { &[] };
+        io.send_all((0..).zip(&per_slot).map(|(task_part_id, (slot, positions))| {
+            let commands = positions.iter().map(|position| &self.queue[*position]);
+            SlotRequest { task_part_id, ..unit_request(*slot, watched.iter(), commands) }
+        }));
+        while let Some((part, answer)) = self.next_answer(io).await {
+            if let Some(positions) = per_slot.values().nth(part as usize) {
+                self.on_slot_answer(positions, answer);
+            }
+        }
+    }
+
+    /// Runs the task of the command at `position`, and passes every event on to it.
+    async fn run_multi_slot(&mut self, io: &Io, position: usize, mut task: Task) {
+        let mut event = None;
+        self.replies[position] = loop {
+            if let Some(reply) = io.resume_subtask(&mut task, event) {
+                break reply;
+            }
+            event = io.next_event().await;
+            if matches!(event, Some(Event::Disconnect)) {
+                self.on_disconnect();
+            }
+        };
+        self.may_have_written |= self.queue[position].command.is_write();
+    }
+
+    /// As [`Io::next_answer`], but handles a disconnect meanwhile.
+    async fn next_answer(&mut self, io: &Io) -> Option<(u32, Vec<u8>)> {
+        loop {
+            match io.next_event().await? {
+                Event::Answer(part, answer) => return Some((part, answer)),
+                Event::Disconnect => self.on_disconnect(),
+                Event::Turn => {}
+            }
+        }
+    }
+
+    /// Drops the replies and skips multi-slot reads.
+    fn on_disconnect(&mut self) {
         self.is_client_gone = true;
         self.replies.fill(Vec::new());
         self.steps.retain(|step| match step {
             TransactionStep::MultiSlot(at, _) => self.queue[*at].command.is_write(),
-            _ => true,
+            TransactionStep::PerSlot(_) => true,
         });
-        if let Some(split) = self.running_split() {
-            split.discard_values();
-        }
     }
 
-    /// Renews the work budget for a new turn.
-    pub(super) fn begin_turn(&mut self) {
-        if let Some(split) = self.running_split() {
-            split.reset_turn_key_budget();
-        }
-    }
-
-    /// Whether the task must be polled in the next turn even if no answer arrives.
-    pub(super) fn needs_next_turn(&mut self) -> bool {
-        self.running_split().is_some_and(Split::needs_next_turn)
-    }
-
-    /// The command that is running now, if it is split into one command per slot.
-    fn running_split(&mut self) -> Option<&mut Split> {
-        let Some(TransactionStep::MultiSlot(_, task)) = &mut self.running_step else { return None };
-        if let Task::Split(split) = &mut **task { Some(split) } else { None }
-    }
-
-    pub(super) fn is_done(&self) -> bool {
-        let over = self.aborted || self.error.is_some() || self.steps.is_empty();
-        over && self.running_step.is_none()
-    }
-
-    /// The requests to send now: those of a running multi-slot command, or of the next step once
-    /// the current one has finished.
-    pub(super) fn poll(&mut self) -> Vec<SlotRequest<'static>> {
-        loop {
-            if let Some(TransactionStep::MultiSlot(position, task)) = &mut self.running_step {
-                let requests = task.poll();
-                if !task.is_done() {
-                    return requests;
-                }
-                self.may_have_written |= self.queue[*position].command.is_write();
-                self.replies[*position] = task.take_reply(self.resp3);
-                self.running_step = None;
+    /// Handles a slot's answer for the commands at `positions`. A changed watched key aborts the
+    /// transaction and an error fails it.
+    fn on_slot_answer(&mut self, positions: &[usize], answer: Vec<u8>) {
+        let writes = positions.iter().any(|at| self.queue[*at].command.is_write());
+        let error_kind = ReplyErrorKind::of(&answer);
+        let disk_error = || (error_kind == Some(ReplyErrorKind::Disk)).then(|| answer.clone());
+        if self.part_count > 1
+            && let Some(error) = execabort_reason(&answer).or_else(disk_error)
+        {
+            // Other slots may have executed their commands, so only this slot's commands fail.
+            for position in positions {
+                self.replies[*position].clone_from(&error);
             }
-            if self.running_step.is_some() || self.is_done() {
-                return Vec::new();
+            self.refuse_publishes(&error);
+        } else if is_error(&answer) {
+            let is_refusal = error_kind.is_some_and(ReplyErrorKind::is_refusal);
+            self.may_have_written |= writes && self.part_count > 1 && !is_refusal;
+            self.error.get_or_insert(answer);
+        } else if let Some(items) = value::array_items(&answer) {
+            self.may_have_written |= writes;
+            for (position, item) in positions.iter().zip(items).filter(|_| !self.is_client_gone) {
+                self.replies[*position] = item.to_vec();
             }
-            let Some(step) = self.steps.pop_front() else { return Vec::new() };
-            let requests = match &step {
-                TransactionStep::CheckWatchedKeys => version_requests(&self.watched),
-                TransactionStep::PerSlot(per_slot) => self.transaction_requests(per_slot),
-                TransactionStep::MultiSlot(..) => Vec::new(),
-            };
-            let is_multi_slot = matches!(step, TransactionStep::MultiSlot(..));
-            self.outstanding_answer_count = requests.len();
-            self.running_step = Some(step);
-            if !is_multi_slot {
-                return requests;
-            }
-        }
-    }
-
-    /// One atomic request for each slot, with that slot's queued commands.
-    fn transaction_requests(
-        &self,
-        per_slot: &BTreeMap<Slot, Vec<usize>>,
-    ) -> Vec<SlotRequest<'static>> {
-        (0..)
-            .zip(per_slot)
-            .map(|(part, (slot, positions))| self.transaction_request(part, *slot, positions))
-            .collect()
-    }
-
-    /// One atomic request with the commands at `positions`. If the whole transaction is in this
-    /// slot, the request first checks the watched keys.
-    fn transaction_request(
-        &self,
-        task_part_id: u32,
-        slot: Slot,
-        positions: &[usize],
-    ) -> SlotRequest<'static> {
-        let watched = if self.only_slot == Some(slot) { &self.watched[..] } else { &[] };
-        let commands = positions.iter().map(|position| &self.queue[*position]);
-        SlotRequest { task_part_id, ..unit_request(slot, watched.iter(), commands) }
-    }
-
-    /// Handles an answer for the running step. A changed watched key aborts the transaction and an
-    /// error fails it, but among several parts an EXECABORT or disk error fails only its slot.
-    pub(super) fn on_answer(&mut self, part: u32, answer: &[u8]) {
-        match &mut self.running_step {
-            Some(TransactionStep::MultiSlot(_, task)) => return task.on_answer(part, answer),
-            // A nil reply would make the client retry, and hide the outage.
-            Some(TransactionStep::CheckWatchedKeys) if is_error(answer) => {
-                self.error.get_or_insert_with(|| answer.to_vec());
-            }
-            Some(TransactionStep::CheckWatchedKeys) => {
-                let version = self.watched[part as usize].version.packed();
-                let same = value::integer(answer).is_some_and(|now| now as u64 == version);
-                self.aborted |= !same;
-            }
-            Some(TransactionStep::PerSlot(per_slot)) => {
-                let Some(positions) = per_slot.values().nth(part as usize) else { return };
-                let writes = positions.iter().any(|at| self.queue[*at].command.is_write());
-                if let Some(error) = execabort_reason(answer).filter(|_| self.part_count > 1) {
-                    // Other slots may have executed their commands, so only this slot's commands
-                    // fail.
-                    for position in positions {
-                        self.replies[*position].clone_from(&error);
-                    }
-                    self.refuse_publishes(&error);
-                } else if self.part_count > 1
-                    && ReplyErrorKind::of(answer) == Some(ReplyErrorKind::Disk)
-                {
-                    for position in positions {
-                        self.replies[*position] = answer.to_vec();
-                    }
-                    self.refuse_publishes(answer);
-                } else if is_error(answer) {
-                    let is_refusal =
-                        ReplyErrorKind::of(answer).is_some_and(ReplyErrorKind::is_refusal);
-                    self.may_have_written |= writes && self.part_count > 1 && !is_refusal;
-                    self.error.get_or_insert_with(|| answer.to_vec());
-                } else if let Some(items) = value::array_items(answer) {
-                    self.may_have_written |= writes;
-                    for (position, item) in
-                        positions.iter().zip(items).filter(|_| !self.is_client_gone)
-                    {
-                        self.replies[*position] = item.to_vec();
-                    }
-                } else {
-                    self.aborted = true;
-                }
-            }
-            None => return,
-        }
-        self.outstanding_answer_count -= 1;
-        if self.outstanding_answer_count == 0 {
-            self.running_step = None;
+        } else {
+            self.aborted = true;
         }
     }
 
@@ -305,27 +262,11 @@ impl Exec {
         let is_publish = |at: &usize| self.queue[*at].command.flags.contains(Flags::PUBSUB);
         let at = self.steps.iter().position(|step| match step {
             TransactionStep::PerSlot(commands) => commands.values().flatten().all(is_publish),
-            _ => false,
+            TransactionStep::MultiSlot(..) => false,
         });
         if let Some(TransactionStep::PerSlot(step)) = at.and_then(|at| self.steps.remove(at)) {
             step.into_values().flatten().for_each(|at| self.replies[at] = error.to_vec());
         }
-    }
-
-    /// Writes the reply to EXEC: a null array if aborted, else the error or all replies. An error
-    /// becomes UNKNOWN if some slot may have written.
-    pub(super) fn write(&self, reply: &mut Reply<'_>) {
-        if self.aborted {
-            return reply.null_array();
-        }
-        if let Some(error) = &self.error {
-            // Any other error lets the client repeat what some slots have executed.
-            let is_partial = self.may_have_written
-                && ReplyErrorKind::of(error) != Some(ReplyErrorKind::OutcomeUnknown);
-            return if is_partial { reply.error(PARTLY_EXECUTED) } else { reply.raw(error) };
-        }
-        reply.array(self.replies.len());
-        self.replies.iter().for_each(|one| reply.raw(one));
     }
 }
 
@@ -407,28 +348,46 @@ mod tests {
     use piccolo_resp::parse::{Limits, Parser};
     use piccolo_schema::ids::Version;
     use piccolo_schema::key_slot::slot_of;
+    use piccolo_schema::time::Now;
 
     use super::*;
 
     const UNAVAILABLE: &str = "-CLUSTERDOWN no leader. Nothing was changed; try again.\r\n";
 
     fn incr(key: &[u8]) -> QueuedCommand {
-        let (encoded_resp, mut spans) = (encode_command(&[b"INCR", key]), Vec::new());
+        queued(&[b"INCR", key], Some(slot_of(key)))
+    }
+
+    fn queued(words: &[&[u8]], slot: Option<Slot>) -> QueuedCommand {
+        let (encoded_resp, mut spans) = (encode_command(words), Vec::new());
         Parser::new(Limits::default()).next(&encoded_resp, 0, &mut spans).unwrap();
         let command = resolve(&Args::new(&encoded_resp, &spans)).unwrap();
-        let (slot, database) = (Some(slot_of(key)), Database::FIRST);
+        let database = Database::FIRST;
         QueuedCommand { command, slot, encoded_resp, database, precomputed_reply: Vec::new() }
     }
 
     /// The reply to EXEC, if its first requests get these answers.
     fn reply(watched: Vec<WatchedKey>, answers: &[&str]) -> String {
-        let mut exec = Exec::new(vec![incr(b"a"), incr(b"b")], watched, vec![], false, |_| None);
-        assert_eq!(exec.poll().len(), answers.len());
-        (0..).zip(answers).for_each(|(part, answer)| exec.on_answer(part, answer.as_bytes()));
-        assert!(exec.is_done());
-        let mut reply = Vec::new();
-        exec.write(&mut Reply::new(&mut reply, false));
-        String::from_utf8(reply).unwrap()
+        let queue = vec![incr(b"a"), incr(b"b")];
+        let mut task = Exec::new(queue, watched, vec![], BTreeMap::new(), |_| None).into_task(None);
+        assert_eq!(task.resume(None, Now::default(), false).requests.len(), answers.len());
+        let events = (0..).zip(answers).map(|(part, it)| Event::Answer(part, it.as_bytes().into()));
+        String::from_utf8(task.resume(events, Now::default(), false).reply.unwrap()).unwrap()
+    }
+
+    #[test]
+    fn after_a_disconnect_exec_skips_multi_slot_reads_and_still_writes() {
+        let queue = vec![incr(b"a"), queued(&[b"MGET", b"x", b"y"], None), incr(b"b")];
+        let exec = Exec::new(queue, vec![], vec![], BTreeMap::new(), |it| multi_key_task(it, 99));
+        let mut task = exec.into_task(None);
+        assert_eq!(task.on_disconnect(), OnDisconnect::Continue);
+        let mut next_slots = |event| {
+            let requests = task.resume(event, Now::default(), false).requests;
+            requests.iter().map(|request| request.slot).collect::<Vec<_>>()
+        };
+        assert_eq!(next_slots(None), [slot_of(b"a")]);
+        assert_eq!(next_slots(Some(Event::Disconnect)), []);
+        assert_eq!(next_slots(Some(Event::Answer(0, b"*1\r\n:1\r\n".into()))), [slot_of(b"b")]);
     }
 
     #[test]
