@@ -14,7 +14,6 @@ mod gather;
 mod keyspace_info;
 pub(crate) mod libraries;
 pub(crate) mod migrate;
-mod multi_pop;
 mod per_slot;
 mod script_texts;
 mod slot_query;
@@ -30,7 +29,7 @@ pub(crate) use coordinator::{
     AttemptIds, Coordinator, is_single_slot_command, only_slot, shared_slot,
 };
 pub(crate) use coroutine::{Event, OnDisconnect, Progress, ReadKeys, ShardCall};
-pub(crate) use cross_slot::CrossSlot;
+pub(crate) use cross_slot::cross_slot_task;
 pub(crate) use empty_slots::{EmptySlotSearch, SweepAccess};
 pub(crate) use exec::{Exec, QueueIndexAndReply, multi_key_task, with_args};
 pub(crate) use keyspace_info::{KEY_COUNT_LEADER_TIMEOUT, KeyCounts, KeyspaceInfo};
@@ -58,8 +57,6 @@ use coroutine::{Coroutine, Io};
 pub(crate) enum Task {
     /// A multi-key command such as MGET, split into one command per slot.
     Split(Split),
-    /// A command on collections in several slots, such as SUNIONSTORE or LMPOP.
-    CrossSlot(CrossSlot),
     /// A command on every slot, such as DBSIZE, SCAN or FLUSHALL.
     Sweep(Sweep),
     /// INFO, while it collects the key counts of the cluster's shards.
@@ -72,6 +69,24 @@ pub(crate) enum Task {
 impl Task {
     pub(crate) fn SlotQuery(query: SlotQuery) -> Self {
         query.into_task()
+    }
+
+    pub(crate) fn CrossSlot(task: Self) -> Self {
+        task
+    }
+}
+
+pub(crate) struct CrossSlot;
+
+impl CrossSlot {
+    #[expect(clippy::new_ret_no_self, reason = "callers wrap the result in `Task::CrossSlot`")]
+    pub(crate) fn new(
+        command: &'static piccolo_command::Command,
+        how: piccolo_command::combine::gathering::CrossSlotStrategy,
+        database: piccolo_schema::database::Database,
+        args: &piccolo_resp::Args<'_>,
+    ) -> Task {
+        cross_slot_task(command, how, database, args)
     }
 }
 
@@ -120,7 +135,6 @@ impl Task {
     pub(crate) fn poll(&mut self) -> Vec<SlotRequest<'static>> {
         match self {
             Self::Split(split) => split.poll(),
-            Self::CrossSlot(cross_slot) => cross_slot.poll(),
             Self::Sweep(sweep) => sweep.poll(),
             Self::KeyspaceInfo(info) => info.poll(),
             Self::Coroutine(_) => unreachable!("a coroutine is resumed"),
@@ -148,7 +162,6 @@ impl Task {
     pub(crate) fn writes(&self) -> bool {
         match self {
             Self::Split(split) => split.writes(),
-            Self::CrossSlot(cross_slot) => cross_slot.writes(),
             Self::Sweep(sweep) => sweep.writes(),
             _ => false,
         }
@@ -174,7 +187,6 @@ impl Task {
     pub(crate) fn on_answer(&mut self, part: u32, answer: &[u8]) {
         match self {
             Self::Split(split) => split.on_answer(part, answer),
-            Self::CrossSlot(cross_slot) => cross_slot.on_answer(part, answer),
             Self::Sweep(sweep) => sweep.on_answer(part, answer),
             Self::KeyspaceInfo(info) => info.on_answer(part, answer),
             Self::Coroutine(_) => unreachable!("a coroutine is resumed"),
@@ -185,7 +197,6 @@ impl Task {
     pub(crate) fn is_done(&self) -> bool {
         match self {
             Self::Split(split) => split.is_done(),
-            Self::CrossSlot(cross_slot) => cross_slot.is_done(),
             Self::Sweep(sweep) => sweep.is_done(),
             Self::KeyspaceInfo(info) => info.is_done(),
             Self::Coroutine(_) => unreachable!("a coroutine is resumed"),
@@ -199,7 +210,6 @@ impl Task {
         match self {
             // Avoid a copy: this reply may take most of the available memory.
             Self::Split(split) => return split.take_reply(resp3),
-            Self::CrossSlot(cross_slot) => return cross_slot.take_reply().unwrap_or_default(),
             Self::Sweep(sweep) => sweep.write_reply(reply),
             Self::KeyspaceInfo(info) => info.write(reply),
             Self::Coroutine(_) => unreachable!("a coroutine is resumed"),

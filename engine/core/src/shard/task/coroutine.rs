@@ -165,6 +165,11 @@ impl Io {
         }
     }
 
+    /// The number of requests whose answers the task has not taken yet.
+    pub(super) fn awaited_answer_count(&self) -> usize {
+        self.mailbox().awaited_answer_count
+    }
+
     /// Whichever event comes first; `None` if the task awaits neither an answer nor a turn.
     pub(super) async fn next_event(&self) -> Option<Event> {
         poll_fn(|_| self.mailbox().take_event(|_| true)).await

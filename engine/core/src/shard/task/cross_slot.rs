@@ -1,86 +1,68 @@
 //! A command on collections in several slots, such as SUNIONSTORE or LMPOP.
 
 use piccolo_command::Command;
-use piccolo_command::combine::gathering::CrossSlotStrategy;
+use piccolo_command::blocking::encode_with_keys;
+use piccolo_command::combine::gathering::{self, CrossSlotStrategy};
 use piccolo_command::combine::packed::TransferSize;
-use piccolo_resp::Args;
+use piccolo_resp::{Args, value};
 use piccolo_schema::database::Database;
 use piccolo_schema::lender::Lender;
+use piccolo_schema::link::RequestKind;
 
-use super::gather::CrossSlotSourceGather;
-use super::multi_pop::MultiPop;
-use super::slot_request::SlotRequest;
+use super::Task;
+use super::coroutine::{Io, OnDisconnect};
+use super::gather::Gather;
+use super::slot_request::{SlotRequest, is_error};
 
-/// The state of a cross-slot collection command.
-#[derive(Debug)]
-pub(crate) enum CrossSlot {
-    /// Fetches the source collections into one slot and runs the command there, as for SUNIONSTORE.
-    Gather(Box<CrossSlotSourceGather>),
-    /// Tries to pop from one key after another, as for LMPOP.
-    MultiPop(MultiPop),
-    /// Finished, with this encoded reply, which is yet to be taken.
-    Replied(Vec<u8>),
+/// The task for such a command. It fails at once if the arguments alone exceed the transfer limit.
+pub(crate) fn cross_slot_task(
+    command: &'static Command,
+    how: CrossSlotStrategy,
+    database: Database,
+    args: &Args<'_>,
+) -> Task {
+    // The command itself counts towards the size limit of the request.
+    let own = TransferSize { elements: args.len(), bytes: args.iter().map(<[u8]>::len).sum() };
+    let Some(budget) = TransferSize::MAX.checked_sub(own) else {
+        return Task::new(OnDisconnect::Cancel, |_| async { TransferSize::too_large_reply() });
+    };
+    let kept = args.owned(&Lender::default());
+    match how {
+        CrossSlotStrategy::Gathered => {
+            let writes = gathering::destination(command, args).is_some();
+            Task::new(OnDisconnect::continue_if(writes), |io| async move {
+                let gather = Gather::new(&io, command, database, kept.args(), budget);
+                gather.run().await.unwrap_or_else(|error| error)
+            })
+        }
+        // Without a client, the popped elements would be lost.
+        CrossSlotStrategy::KeyByKey => Task::new(OnDisconnect::Cancel, |io| async move {
+            pop_from_first_key(&io, command, database, kept.args()).await
+        }),
+    }
 }
 
-impl CrossSlot {
-    /// Starts the task. If the arguments alone exceed the transfer limit, it is done at once, with
-    /// an error as its reply.
-    pub(crate) fn new(
-        command: &'static Command,
-        how: CrossSlotStrategy,
-        database: Database,
-        args: &Args<'_>,
-    ) -> Self {
-        // The command itself counts towards the size limit of the request.
-        let own = TransferSize { elements: args.len(), bytes: args.iter().map(<[u8]>::len).sum() };
-        let Some(budget) = TransferSize::MAX.checked_sub(own) else {
-            return Self::Replied(TransferSize::too_large_reply());
-        };
-        let args = args.owned(&Lender::default());
-        match how {
-            CrossSlotStrategy::Gathered => {
-                Self::Gather(Box::new(CrossSlotSourceGather::new(command, database, args, budget)))
-            }
-            CrossSlotStrategy::KeyByKey => Self::MultiPop(MultiPop::new(command, database, args)),
+/// LMPOP, ZMPOP, and blocking pops inside MULTI: tries one key after another until a pop succeeds
+/// or fails.
+async fn pop_from_first_key(
+    io: &Io,
+    command: &Command,
+    database: Database,
+    args: Args<'_>,
+) -> Vec<u8> {
+    let indices = || command.keys(&args);
+    let keys = indices().next().unwrap_or(0)..indices().last().map_or(0, |last| last + 1);
+    let mut answer = Vec::new();
+    for key in keys.clone() {
+        let (slot, kind) = (database.home(args.get(key)), RequestKind::Command);
+        let body = encode_with_keys(command, &args, keys.clone(), &[key]).into();
+        let pop = SlotRequest { task_part_id: 0, slot, database, kind, is_write: true, body };
+        answer = io.call(pop).await;
+        if is_error(&answer) || value::array_items(&answer).is_some() {
+            break;
         }
     }
-
-    /// Whether the task continues after its client disconnects. A pop does not: the popped elements
-    /// would be lost.
-    pub(super) fn writes(&self) -> bool {
-        matches!(self, Self::Gather(gather) if gather.writes())
-    }
-
-    pub(super) fn poll(&mut self) -> Vec<SlotRequest<'static>> {
-        match self {
-            Self::Gather(gather) => gather.poll(),
-            Self::MultiPop(pop) => pop.poll().into_iter().collect(),
-            Self::Replied(_) => Vec::new(),
-        }
-    }
-
-    pub(super) fn on_answer(&mut self, part: u32, answer: &[u8]) {
-        let reply = match self {
-            Self::Gather(gather) => {
-                gather.on_answer(part, answer);
-                gather.take_reply()
-            }
-            Self::MultiPop(pop) => pop.on_answer(answer).then(|| answer.to_vec()),
-            Self::Replied(_) => None,
-        };
-        if let Some(reply) = reply {
-            *self = Self::Replied(reply);
-        }
-    }
-
-    pub(super) fn is_done(&self) -> bool {
-        matches!(self, Self::Replied(_))
-    }
-
-    /// Takes the reply, if the task is done.
-    pub(super) fn take_reply(&mut self) -> Option<Vec<u8>> {
-        if let Self::Replied(reply) = self { Some(std::mem::take(reply)) } else { None }
-    }
+    answer
 }
 
 #[cfg(test)]

@@ -21,7 +21,7 @@ use piccolo_schema::link::RequestKind;
 use super::Task;
 use super::coordinator::error_reply;
 use super::coroutine::{Event, Io, OnDisconnect};
-use super::cross_slot::CrossSlot;
+use super::cross_slot::cross_slot_task;
 use super::slot_request::{SlotRequest, encode_command, is_error};
 use super::split::Split;
 use super::transaction::{QueuedCommand, WatchedKey, exec_task, version_requests};
@@ -303,7 +303,7 @@ pub(crate) fn multi_key_task(queued: &QueuedCommand, bytes_max: usize) -> Option
             Task::Split(Split::new(command, merge, database, args, &Lender::default(), bytes_max))
         } else {
             let strategy = CrossSlotStrategy::of(command)?;
-            Task::CrossSlot(CrossSlot::new(command, strategy, database, args))
+            cross_slot_task(command, strategy, database, args)
         })
     })
 }

@@ -25,7 +25,7 @@ use super::executed::Executed;
 use super::{Coordinator, error_reply, run_task, values, write_reply};
 use crate::shard::task::slot_request::{SlotRequest, encode_command, is_error};
 use crate::shard::task::step::{ReplyFormat, RunMode};
-use crate::shard::task::{CrossSlot, Split, Sweep, Task};
+use crate::shard::task::{Split, Sweep, Task, cross_slot_task};
 
 /// How long a script may hold locks. Its CPU time has a limit of its own.
 const SCRIPT_DURATION_MAX: Duration = Duration::from_mins(1);
@@ -138,7 +138,7 @@ impl Call<'_, '_> {
                 let Some(how) = CrossSlotStrategy::of(command) else {
                     return Ok(error_reply(CROSS_SLOT_ERROR));
                 };
-                self.run_task(Task::CrossSlot(CrossSlot::new(command, how, database, &args))).await
+                self.run_task(cross_slot_task(command, how, database, &args)).await
             }
         }
     }
