@@ -59,8 +59,6 @@ pub(crate) enum Task {
     Split(Split),
     /// A command on every slot, such as DBSIZE, SCAN or FLUSHALL.
     Sweep(Sweep),
-    /// INFO, while it collects the key counts of the cluster's shards.
-    KeyspaceInfo(KeyspaceInfo),
     /// An `async` function.
     Coroutine(Coroutine),
 }
@@ -69,6 +67,10 @@ pub(crate) enum Task {
 impl Task {
     pub(crate) fn SlotQuery(query: SlotQuery) -> Self {
         query.into_task()
+    }
+
+    pub(crate) fn KeyspaceInfo(info: KeyspaceInfo) -> Self {
+        info.into_task()
     }
 
     pub(crate) fn CrossSlot(task: Self) -> Self {
@@ -136,7 +138,6 @@ impl Task {
         match self {
             Self::Split(split) => split.poll(),
             Self::Sweep(sweep) => sweep.poll(),
-            Self::KeyspaceInfo(info) => info.poll(),
             Self::Coroutine(_) => unreachable!("a coroutine is resumed"),
         }
     }
@@ -188,7 +189,6 @@ impl Task {
         match self {
             Self::Split(split) => split.on_answer(part, answer),
             Self::Sweep(sweep) => sweep.on_answer(part, answer),
-            Self::KeyspaceInfo(info) => info.on_answer(part, answer),
             Self::Coroutine(_) => unreachable!("a coroutine is resumed"),
         }
     }
@@ -198,7 +198,6 @@ impl Task {
         match self {
             Self::Split(split) => split.is_done(),
             Self::Sweep(sweep) => sweep.is_done(),
-            Self::KeyspaceInfo(info) => info.is_done(),
             Self::Coroutine(_) => unreachable!("a coroutine is resumed"),
         }
     }
@@ -211,7 +210,6 @@ impl Task {
             // Avoid a copy: this reply may take most of the available memory.
             Self::Split(split) => return split.take_reply(resp3),
             Self::Sweep(sweep) => sweep.write_reply(reply),
-            Self::KeyspaceInfo(info) => info.write(reply),
             Self::Coroutine(_) => unreachable!("a coroutine is resumed"),
         }
         bytes

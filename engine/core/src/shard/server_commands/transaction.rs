@@ -155,7 +155,7 @@ impl ServerCommandCall<'_> {
             let is_info = matches!(queued.command.place, Place::Session(SessionCommand::Info));
             (is_info && local.binary_search_by_key(&at, |it| it.0).is_err()).then(|| {
                 let info = task::with_args(queued, |args| self.keyspace_info(args, listener_kind));
-                (at, Task::KeyspaceInfo(info))
+                (at, info.into_task())
             })
         };
         let info: BTreeMap<_, _> = queue.iter().enumerate().filter_map(info_task).collect();

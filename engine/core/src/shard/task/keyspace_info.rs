@@ -12,6 +12,8 @@ use piccolo_schema::database::Database;
 use piccolo_schema::link::RequestKind;
 use piccolo_store::slot_set::SlotSet;
 
+use super::Task;
+use super::coroutine::{Io, OnDisconnect};
 use super::slot_request::{SlotRequest, encode_command};
 
 /// How long a request waits for a leader. Short, because monitoring needs INFO most in an outage.
@@ -27,10 +29,6 @@ pub(crate) struct KeyspaceInfo {
     preceding_text: String,
     /// Disjoint sets of slots that are yet to be counted. Each has one request in flight at most.
     uncounted_slot_sets: Vec<SlotSet>,
-    /// Indices of the groups whose next request is due.
-    slot_set_indices_to_request: Vec<usize>,
-    /// The key counts of each database, summed over the answers so far.
-    counts: KeyCounts,
     /// The number of slots that were given up on, because no leader answered for them.
     uncounted_slot_count: usize,
     /// Whether clients of this node use the expiry of hash fields.
@@ -46,61 +44,50 @@ impl KeyspaceInfo {
         uncounted_slot_count: usize,
         is_field_expiry_in_use: bool,
     ) -> Self {
-        let slot_set_indices_to_request = (0..uncounted_slot_sets.len()).collect();
-        Self {
-            preceding_text,
-            uncounted_slot_sets,
-            slot_set_indices_to_request,
-            counts: KeyCounts::default(),
-            uncounted_slot_count,
-            is_field_expiry_in_use,
-        }
+        Self { preceding_text, uncounted_slot_sets, uncounted_slot_count, is_field_expiry_in_use }
     }
 
-    pub(super) fn poll(&mut self) -> Vec<SlotRequest<'static>> {
-        let requests = self.slot_set_indices_to_request.drain(..).filter_map(|index| {
-            let slots = &self.uncounted_slot_sets[index];
+    pub(crate) fn into_task(mut self) -> Task {
+        Task::new(OnDisconnect::Cancel, |io| async move {
+            let counts = self.count_keys(&io).await;
+            let lines: String =
+                counts.0.iter().map(|(number, it)| self.line(*number, it)).collect();
+            let text = self.preceding_text + &lines;
+            let text = match self.uncounted_slot_count {
+                0 => text,
+                slots => format!("{text}piccolo_uncounted_slots:{slots}\r\n"),
+            };
+            io.reply(|reply| reply.verbatim(*b"txt", &text))
+        })
+    }
+
+    /// Asks one shard after another for each set of slots, and adds up their counts.
+    async fn count_keys(&mut self, io: &Io) -> KeyCounts {
+        let request = |task_part_id, slots: &SlotSet| {
             Some(SlotRequest {
-                task_part_id: index as u32,
+                task_part_id,
                 slot: slots.first_from(0)?,
                 database: Database::FIRST,
                 kind: RequestKind::Sweep,
                 is_write: false,
                 body: KeyCounts::request(slots).into(),
             })
-        });
-        requests.collect()
-    }
-
-    /// Adds a shard's counts, and schedules a request for the rest of its slot set. If the answer
-    /// covers no slot, gives up on the set and reports it as uncounted.
-    pub(super) fn on_answer(&mut self, part: u32, answer: &[u8]) {
-        let slots = &mut self.uncounted_slot_sets[part as usize];
-        let before = slots.len();
-        slots.remove_all(&self.counts.add_answer(answer));
-        if slots.len() < before {
-            self.slot_set_indices_to_request.push(part as usize);
-        } else {
-            // The leader failed. Trying its other slots would add a timeout for each.
-            self.uncounted_slot_count += before;
-            slots.clear();
-        }
-    }
-
-    pub(super) fn is_done(&self) -> bool {
-        self.uncounted_slot_sets.iter().all(SlotSet::is_empty)
-    }
-
-    /// Writes the whole reply to INFO, ending with the key counts and any uncounted slots.
-    pub(super) fn write(&self, reply: &mut Reply<'_>) {
-        let preceding_text = &self.preceding_text;
-        let lines: String =
-            self.counts.0.iter().map(|(number, it)| self.line(*number, it)).collect();
-        let text = match self.uncounted_slot_count {
-            0 => format!("{preceding_text}{lines}"),
-            slots => format!("{preceding_text}{lines}piccolo_uncounted_slots:{slots}\r\n"),
         };
-        reply.verbatim(*b"txt", &text);
+        let sets = &mut self.uncounted_slot_sets;
+        io.send_all((0..).zip(&*sets).filter_map(|(part, slots)| request(part, slots)));
+        let mut counts = KeyCounts::default();
+        while let Some((part, answer)) = io.next_answer().await {
+            let slots = &mut sets[part as usize];
+            let before = slots.len();
+            slots.remove_all(&counts.add_answer(&answer));
+            if slots.len() < before {
+                io.send_all(request(part, slots));
+            } else {
+                // The leader failed. Trying its other slots would add a timeout for each.
+                self.uncounted_slot_count += before;
+            }
+        }
+        counts
     }
 
     fn line(&self, database: u64, counts: &DatabaseCounts) -> String {
