@@ -47,7 +47,6 @@ pub(crate) use transaction::{
     WatchedKey, watch_task,
 };
 
-use piccolo_resp::Reply;
 use piccolo_schema::time::Now;
 
 use coroutine::{Coroutine, Io};
@@ -57,8 +56,6 @@ use coroutine::{Coroutine, Io};
 pub(crate) enum Task {
     /// A multi-key command such as MGET, split into one command per slot.
     Split(Split),
-    /// A command on every slot, such as DBSIZE, SCAN or FLUSHALL.
-    Sweep(Sweep),
     /// An `async` function.
     Coroutine(Coroutine),
 }
@@ -71,6 +68,10 @@ impl Task {
 
     pub(crate) fn KeyspaceInfo(info: KeyspaceInfo) -> Self {
         info.into_task()
+    }
+
+    pub(crate) fn Sweep(sweep: Sweep) -> Self {
+        sweep.into_task()
     }
 
     pub(crate) fn CrossSlot(task: Self) -> Self {
@@ -137,7 +138,6 @@ impl Task {
     pub(crate) fn poll(&mut self) -> Vec<SlotRequest<'static>> {
         match self {
             Self::Split(split) => split.poll(),
-            Self::Sweep(sweep) => sweep.poll(),
             Self::Coroutine(_) => unreachable!("a coroutine is resumed"),
         }
     }
@@ -163,7 +163,6 @@ impl Task {
     pub(crate) fn writes(&self) -> bool {
         match self {
             Self::Split(split) => split.writes(),
-            Self::Sweep(sweep) => sweep.writes(),
             _ => false,
         }
     }
@@ -188,7 +187,6 @@ impl Task {
     pub(crate) fn on_answer(&mut self, part: u32, answer: &[u8]) {
         match self {
             Self::Split(split) => split.on_answer(part, answer),
-            Self::Sweep(sweep) => sweep.on_answer(part, answer),
             Self::Coroutine(_) => unreachable!("a coroutine is resumed"),
         }
     }
@@ -197,21 +195,16 @@ impl Task {
     pub(crate) fn is_done(&self) -> bool {
         match self {
             Self::Split(split) => split.is_done(),
-            Self::Sweep(sweep) => sweep.is_done(),
             Self::Coroutine(_) => unreachable!("a coroutine is resumed"),
         }
     }
 
     /// Takes the reply. The task must be done.
     pub(crate) fn take_reply(&mut self, resp3: bool) -> Vec<u8> {
-        let mut bytes = Vec::new();
-        let reply = &mut Reply::new(&mut bytes, resp3);
         match self {
             // Avoid a copy: this reply may take most of the available memory.
-            Self::Split(split) => return split.take_reply(resp3),
-            Self::Sweep(sweep) => sweep.write_reply(reply),
+            Self::Split(split) => split.take_reply(resp3),
             Self::Coroutine(_) => unreachable!("a coroutine is resumed"),
         }
-        bytes
     }
 }

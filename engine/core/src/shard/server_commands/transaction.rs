@@ -172,7 +172,7 @@ impl ServerCommandCall<'_> {
         let exec = Exec::new(queue, watched, local, info, |queued| match queued.command.place {
             Place::Sweep(sweep) => task::with_args(queued, |args| {
                 let kind = sweep_kind(context, sweep, args).ok()?;
-                Some(Task::Sweep(task::Sweep::new(kind, queued.database, only.clone())))
+                Some(task::Sweep::new(kind, queued.database, only.clone()).into_task())
             }),
             _ => task::multi_key_task(queued, self.clients.connections.budget.bytes_max()),
         });

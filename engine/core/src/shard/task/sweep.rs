@@ -4,20 +4,20 @@
 //! Each slot is answered once, by its leader. So even during slot migrations DBSIZE counts each key
 //! exactly once and SCAN misses none.
 
-use std::collections::BTreeMap;
-
 use piccolo_command::sweep::{ScanOptions, check_flush_mode};
-use piccolo_resp::Args;
 use piccolo_resp::number::parse_u64;
-use piccolo_resp::{Reply, value};
+use piccolo_resp::{Args, value};
 use piccolo_schema::database::Database;
 use piccolo_schema::ids::Slot;
 use piccolo_schema::limits::FRAME_BYTES_TARGET;
 use piccolo_schema::link::RequestKind;
 use piccolo_store::slot_set::SlotSet;
 
+use super::Task;
+use super::coroutine::{Io, OnDisconnect};
 use super::cursor::Cursor;
 use super::empty_slots::{EmptySlotSearch, SweepAccess};
+use super::slot_query::KeyNames;
 use super::slot_request::{SlotRequest, encode_command, is_error, to_partial_write_error};
 
 /// What FLUSHDB sends to each slot: the internal command that clears one database.
@@ -128,7 +128,7 @@ impl SweepSettings {
     }
 }
 
-/// A running request to every slot.
+/// A request to every slot.
 #[derive(Debug)]
 pub(crate) struct Sweep {
     kind: SweepKind,
@@ -137,27 +137,11 @@ pub(crate) struct Sweep {
     only_slots: Option<SlotSet>,
     /// Whether a search for empty slots may still begin.
     may_search: bool,
-    /// While this runs, all unanswered requests are its own.
-    search: Option<EmptySlotSearch>,
     /// The next slot to query; `Slot::COUNT` after the last.
     next_slot_number: u16,
     slots_queried: u16,
-    unanswered_slot_count: usize,
-    /// The current window's answers by slot, for SCAN, where their order matters.
-    scan_answers_by_slot: BTreeMap<u16, Vec<u8>>,
-    /// For DBSIZE: the sum of the slots' key counts so far.
-    db_size: i64,
-    /// The key names collected for KEYS, SCAN or RANDOMKEY, as concatenated RESP bulk strings.
-    keys_resp: Vec<u8>,
-    /// The number of names that KEYS or SCAN has collected in `keys_resp`.
-    keys_count: usize,
-    /// For RANDOMKEY: how many slots after the random start the chosen key is.
-    random_key_distance: u16,
-    /// Where the next SCAN call resumes; `None` if the scan is complete.
-    next_cursor: Option<Cursor>,
-    /// No further slot needs a request. Answers may still be outstanding.
-    finished: bool,
-    error_reply: Option<Vec<u8>>,
+    /// The keys that KEYS or SCAN has found.
+    keys: KeyNames,
 }
 
 impl Sweep {
@@ -172,18 +156,9 @@ impl Sweep {
             database,
             only_slots: database.slot().map(|slot| std::iter::once(slot).collect()).or(only_slots),
             may_search: false,
-            search: None,
             next_slot_number,
             slots_queried: 0,
-            unanswered_slot_count: 0,
-            scan_answers_by_slot: BTreeMap::new(),
-            db_size: 0,
-            keys_resp: Vec::new(),
-            keys_count: 0,
-            random_key_distance: Slot::COUNT,
-            next_cursor: None,
-            finished: false,
-            error_reply: None,
+            keys: KeyNames::default(),
         }
     }
 
@@ -199,65 +174,136 @@ impl Sweep {
         matches!(self.kind, SweepKind::FlushAll | SweepKind::FlushDb)
     }
 
-    pub(super) fn is_done(&self) -> bool {
-        self.unanswered_slot_count == 0 && (self.finished || self.error_reply.is_some())
+    pub(crate) fn into_task(self) -> Task {
+        Task::new(OnDisconnect::continue_if(self.writes()), |io| async move {
+            self.run(&io).await.unwrap_or_else(|error| error)
+        })
     }
 
-    /// The requests for the next window of slots, once the previous window is answered. Finishes
-    /// the sweep if no slot is left.
-    pub(super) fn poll(&mut self) -> Vec<SlotRequest<'static>> {
-        if self.unanswered_slot_count > 0 || self.is_done() {
-            return Vec::new();
+    /// Returns the reply, or the error of a slot.
+    #[expect(clippy::redundant_closure_for_method_calls, reason = "a path fixes one lifetime")]
+    async fn run(mut self, io: &Io) -> Result<Vec<u8>, Vec<u8>> {
+        match self.kind {
+            SweepKind::DbSize => {
+                let mut size = 0;
+                while let Some(answers) = self.query_next_window(io).await? {
+                    size += answers.iter().filter_map(|it| value::integer(&it.1)).sum::<i64>();
+                }
+                Ok(io.reply(|reply| reply.integer(size)))
+            }
+            SweepKind::FlushDb | SweepKind::FlushAll => {
+                while self.query_next_window(io).await?.is_some() {}
+                Ok(io.reply(|reply| reply.ok()))
+            }
+            SweepKind::Keys { .. } => {
+                while let Some(answers) = self.query_next_window(io).await? {
+                    for (_, keys) in answers {
+                        self.keys.add(&keys, usize::MAX);
+                    }
+                }
+                Ok(io.reply(|reply| self.keys.write(reply)))
+            }
+            SweepKind::RandomKey { .. } => {
+                while let Some(answers) = self.query_next_window(io).await? {
+                    // Choosing the first answer to arrive would favor the keys of one shard.
+                    let mut answers = answers.into_iter().map(|(_, answer)| answer);
+                    if let Some(key) = answers.find(|it| value::bulk(it).is_some()) {
+                        return Ok(key);
+                    }
+                }
+                Ok(io.reply(|reply| reply.null()))
+            }
+            SweepKind::Scan(ref scan) => {
+                let allows_short_cursor = scan.allows_short_cursor;
+                let next = self.scan_page(io, scan.keys_wanted, scan.is_bounded()).await?;
+                let cursor = next.map_or(0, |cursor| cursor.encode(allows_short_cursor));
+                Ok(io.reply(|reply| {
+                    reply.array(2);
+                    reply.bulk(cursor.to_string().as_bytes());
+                    self.keys.write(reply);
+                }))
+            }
         }
-        if self.next_slot_number >= Slot::COUNT && !matches!(self.kind, SweepKind::RandomKey { .. })
-        {
-            (self.next_cursor, self.finished) = (None, true);
-            return Vec::new();
-        }
-        if let Some(requests) = self.continue_search() {
-            self.unanswered_slot_count = requests.len();
-            return requests;
-        }
-        let window_slots =
-            self.slots_to_query_at_once().min(Slot::COUNT - self.slots_queried.min(Slot::COUNT));
-        if window_slots == 0 {
-            self.finished = true;
-            return Vec::new();
-        }
-        let requests: Vec<SlotRequest<'static>> =
-            (0..window_slots).filter_map(|_| self.next_request()).collect();
-        self.unanswered_slot_count = requests.len();
-        if requests.is_empty() {
-            // None of the remaining slots is in `only_slots`.
-            (self.next_cursor, self.finished) = (None, true);
-        }
-        requests
     }
 
-    /// The next requests of the search for empty slots, which begins here when it is worthwhile.
-    fn continue_search(&mut self) -> Option<Vec<SlotRequest<'static>>> {
+    /// Collects keys in slot order, up to the wanted count or the page size. Returns where the next
+    /// call resumes, which queries the rest of the window again; `None` if the scan is complete.
+    async fn scan_page(
+        &mut self,
+        io: &Io,
+        keys_wanted: usize,
+        is_bounded: bool,
+    ) -> Result<Option<Cursor>, Vec<u8>> {
+        while let Some(answers) = self.query_next_window(io).await? {
+            let mut next_slot = None;
+            for (slot, answer) in answers {
+                let mut parts = value::array_items(&answer).into_iter().flatten();
+                let next_key_hash = parts.next().and_then(value::bulk).and_then(parse_u64);
+                self.keys.add(parts.next().unwrap_or_default(), usize::MAX);
+                if let Some(next_key_hash) = next_key_hash {
+                    return Ok(Some(Cursor { slot, next_key_hash }));
+                }
+                next_slot =
+                    (slot + 1 < Slot::COUNT).then_some(Cursor { slot: slot + 1, next_key_hash: 0 });
+                if self.keys.count >= keys_wanted || self.keys.encoded.len() >= SCAN_PAGE_BYTES_MAX
+                {
+                    return Ok(next_slot);
+                }
+            }
+            if is_bounded && self.slots_queried >= FILTERED_SCAN_SLOTS_MAX {
+                return Ok(next_slot);
+            }
+        }
+        Ok(None)
+    }
+
+    /// The numbers and answers of the next slots, in their order; `None` if no slot is left. Fails
+    /// if a slot does.
+    async fn query_next_window(&mut self, io: &Io) -> Result<Option<Vec<(u16, Vec<u8>)>>, Vec<u8>> {
+        if self.next_slot_number >= Slot::COUNT {
+            return Ok(None);
+        }
+        if let Some(access) = self.access_if_search_is_due() {
+            self.exclude_empty_slots(io, access).await;
+        }
+        let requests: Vec<_> =
+            (0..self.slots_to_query_at_once()).map_while(|_| self.next_request()).collect();
+        let slots: Vec<u16> = requests.iter().map(|request| request.slot.number()).collect();
+        let answers = io.call_all(requests).await;
+        match answers.iter().find(|answer| is_error(answer)) {
+            Some(error) if self.writes() => Err(to_partial_write_error(error)),
+            Some(error) => Err(error.clone()),
+            None => Ok((!slots.is_empty()).then(|| slots.into_iter().zip(answers).collect())),
+        }
+    }
+
+    /// What the sweep would do in each slot, if a search for empty slots is worthwhile now.
+    fn access_if_search_is_due(&self) -> Option<SweepAccess> {
         let is_sparse =
-            usize::from(self.slots_queried) >= SPARSE_SLOTS_PER_KEY_MIN * (self.keys_count + 1);
-        let access = match &self.kind {
+            usize::from(self.slots_queried) >= SPARSE_SLOTS_PER_KEY_MIN * (self.keys.count + 1);
+        match &self.kind {
+            _ if !self.may_search => None,
             SweepKind::FlushAll => Some(SweepAccess::FlushAll),
             SweepKind::FlushDb => Some(SweepAccess::FlushDatabase),
-            SweepKind::Scan(scan) if scan.is_bounded() => None,
-            SweepKind::Scan(_) if !is_sparse => None,
+            SweepKind::Scan(scan) if scan.is_bounded() || !is_sparse => None,
             SweepKind::RandomKey { .. } if self.slots_queried < RANDOM_KEY_SLOTS_BEFORE_SEARCH => {
                 None
             }
             _ => Some(SweepAccess::Read),
-        };
-        if let Some(access) = access.filter(|_| std::mem::take(&mut self.may_search)) {
-            let slots = self.only_slots.clone().unwrap_or_else(SlotSet::all);
-            self.search = Some(EmptySlotSearch::new(access, self.database, slots));
         }
-        let requests = self.search.as_mut()?.next_requests();
-        if requests.is_empty() {
-            self.search = None;
-            return None;
+    }
+
+    async fn exclude_empty_slots(&mut self, io: &Io, access: SweepAccess) {
+        self.may_search = false;
+        let slots = self.only_slots.get_or_insert_with(SlotSet::all);
+        let mut search = EmptySlotSearch::new(access, self.database, slots.clone());
+        while let requests = search.next_requests()
+            && !requests.is_empty()
+        {
+            for answer in io.call_all(requests).await {
+                slots.remove_all(&search.on_answer(&answer));
+            }
         }
-        Some(requests)
     }
 
     fn slots_to_query_at_once(&self) -> u16 {
@@ -288,18 +334,10 @@ impl Sweep {
                 break slot;
             }
         };
-        let number = slot.number();
-        let body = self.encode_command_for_slot(number);
+        let body = self.encode_command_for_slot(slot.number()).into();
         self.slots_queried += 1;
-        let (database, is_write) = (self.database, self.writes());
-        Some(SlotRequest {
-            task_part_id: u32::from(number),
-            slot,
-            database,
-            kind: RequestKind::Sweep,
-            is_write,
-            body: body.into(),
-        })
+        let (database, kind, is_write) = (self.database, RequestKind::Sweep, self.writes());
+        Some(SlotRequest { task_part_id: 0, slot, database, kind, is_write, body })
     }
 
     fn encode_command_for_slot(&self, number: u16) -> Vec<u8> {
@@ -317,98 +355,6 @@ impl Sweep {
                 let mut args: Vec<&[u8]> = vec![b"SLOT.SCAN", hash.as_bytes(), count.as_bytes()];
                 args.extend(filter_args.iter().map(Vec::as_slice));
                 encode_command(&args)
-            }
-        }
-    }
-
-    /// Merges a slot's answer. The first error becomes the reply, and no further window is sent.
-    pub(super) fn on_answer(&mut self, part: u32, answer: &[u8]) {
-        self.unanswered_slot_count -= 1;
-        if let Some(search) = &mut self.search {
-            let empty = search.on_answer(answer);
-            return self.only_slots.get_or_insert_with(SlotSet::all).remove_all(&empty);
-        }
-        if is_error(answer) {
-            let error =
-                if self.writes() { to_partial_write_error(answer) } else { answer.to_vec() };
-            self.error_reply.get_or_insert(error);
-            return;
-        }
-        match self.kind {
-            SweepKind::DbSize => self.db_size += value::integer(answer).unwrap_or(0),
-            SweepKind::FlushDb | SweepKind::FlushAll => {}
-            SweepKind::Keys { .. } => {
-                for item in value::array_items(answer).into_iter().flatten() {
-                    self.keys_resp.extend_from_slice(item);
-                    self.keys_count += 1;
-                }
-            }
-            SweepKind::RandomKey { seed } => {
-                // Choosing by the order of the answers would favor the keys of one shard.
-                let distance = (part as u16).wrapping_sub(seed as u16) % Slot::COUNT;
-                if value::bulk(answer).is_some() && distance < self.random_key_distance {
-                    self.random_key_distance = distance;
-                    (self.keys_resp, self.finished) = (answer.to_vec(), true);
-                }
-            }
-            SweepKind::Scan(_) => {
-                self.scan_answers_by_slot.insert(part as u16, answer.to_vec());
-            }
-        }
-        if self.unanswered_slot_count == 0 && matches!(self.kind, SweepKind::Scan(_)) {
-            self.merge_window_answers();
-        }
-    }
-
-    /// Merges a window's answers in slot order, up to the wanted count or the page size. The next
-    /// call queries the remaining slots again. Sets the next cursor, and finishes the sweep if the
-    /// page is complete.
-    fn merge_window_answers(&mut self) {
-        let SweepKind::Scan(scan) = &self.kind else { return };
-        let (keys_wanted, is_bounded) = (scan.keys_wanted, scan.is_bounded());
-        for (number, answer) in std::mem::take(&mut self.scan_answers_by_slot) {
-            let mut parts = value::array_items(&answer).into_iter().flatten();
-            let next = parts.next().and_then(value::bulk).and_then(parse_u64);
-            for item in parts.next().and_then(value::array_items).into_iter().flatten() {
-                self.keys_resp.extend_from_slice(item);
-                self.keys_count += 1;
-            }
-            self.next_cursor = match next {
-                Some(next_key_hash) => Some(Cursor { slot: number, next_key_hash }),
-                None => (number + 1 < Slot::COUNT)
-                    .then_some(Cursor { slot: number + 1, next_key_hash: 0 }),
-            };
-            let full =
-                self.keys_count >= keys_wanted || self.keys_resp.len() >= SCAN_PAGE_BYTES_MAX;
-            if next.is_some() || full {
-                self.finished = true;
-                break;
-            }
-        }
-        self.finished |= self.next_cursor.is_none()
-            || is_bounded && self.slots_queried >= FILTERED_SCAN_SLOTS_MAX;
-    }
-
-    pub(super) fn write_reply(&self, reply: &mut Reply<'_>) {
-        if let Some(error) = &self.error_reply {
-            return reply.raw(error);
-        }
-        match self.kind {
-            SweepKind::DbSize => reply.integer(self.db_size),
-            SweepKind::FlushDb | SweepKind::FlushAll => reply.ok(),
-            SweepKind::RandomKey { .. } if self.keys_resp.is_empty() => reply.null(),
-            SweepKind::RandomKey { .. } => reply.raw(&self.keys_resp),
-            SweepKind::Keys { .. } => {
-                reply.array(self.keys_count);
-                reply.raw(&self.keys_resp);
-            }
-            SweepKind::Scan(Scan { allows_short_cursor, .. }) => {
-                let cursor =
-                    self.next_cursor.map_or(0, |cursor| cursor.encode(allows_short_cursor));
-                reply.array(2);
-                reply.bulk(cursor.to_string().as_bytes());
-                reply.array(self.keys_count);
-                reply.raw(&self.keys_resp);
             }
         }
     }

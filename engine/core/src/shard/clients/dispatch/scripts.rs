@@ -34,7 +34,7 @@ use crate::shard::slots::Slots;
 use crate::shard::slots::publications::ReplyTarget;
 use crate::shard::task::SlotRequest;
 use crate::shard::task::step::Step;
-use crate::shard::task::{ScriptSourceOperation, Sweep, SweepKind, Task, fetch_script_task};
+use crate::shard::task::{ScriptSourceOperation, Sweep, SweepKind, fetch_script_task};
 
 const NO_SCRIPT_ERROR: &str = "NOSCRIPT No matching script. Please use EVAL.";
 
@@ -385,7 +385,7 @@ impl Clients {
         }
         slots.scripts.flush_cache();
         env.mesh.broadcast(&ShardRequest::ClearScripts);
-        let sweep = || Task::Sweep(Sweep::new(SweepKind::FlushDb, Database::SCRIPTS, None));
+        let sweep = || Sweep::new(SweepKind::FlushDb, Database::SCRIPTS, None).into_task();
         let is_begun =
             begin_task(&mut self.connections, &mut env.context, call.connection_id, sweep);
         if let Some(session) = self.connections.session(call.connection_id).filter(|_| is_begun) {

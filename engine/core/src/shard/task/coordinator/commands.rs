@@ -117,7 +117,11 @@ impl Call<'_, '_> {
         }
         match (command.place, command.cross_slot()) {
             (Place::Sweep(sweep), _) => match coordinator.sweeps.kind(sweep, &args) {
-                Ok(kind) => self.run_task(Task::Sweep(Sweep::new(kind, database, None))).await,
+                Ok(kind) => {
+                    let sweep = Sweep::new(kind, database, None);
+                    let mode = if sweep.writes() { RunMode::Keep } else { RunMode::Unlocked };
+                    self.run_task(sweep.into_task(), mode).await
+                }
                 Err(text) => Ok(error_reply(text)),
             },
             (Place::Split(_, merge), _) => self.run_split(command, merge).await,
@@ -138,14 +142,12 @@ impl Call<'_, '_> {
                 let Some(how) = CrossSlotStrategy::of(command) else {
                     return Ok(error_reply(CROSS_SLOT_ERROR));
                 };
-                self.run_task(cross_slot_task(command, how, database, &args)).await
+                self.run_task(cross_slot_task(command, how, database, &args), RunMode::Keep).await
             }
         }
     }
 
-    async fn run_task(&mut self, task: Task) -> Outcome {
-        let is_scan = matches!(task, Task::Sweep(_)) && !task.writes();
-        let mode = if is_scan { RunMode::Unlocked } else { RunMode::Keep };
+    async fn run_task(&mut self, task: Task, mode: RunMode) -> Outcome {
         let Self { format, .. } = *self;
         run_task(self.attempt.io, task, format.resp3, Some((self.attempt, mode, format))).await
     }
@@ -154,7 +156,7 @@ impl Call<'_, '_> {
     async fn run_split(&mut self, command: &'static Command, merge: Merge) -> Outcome {
         let (lender, bytes_max) = (Lender::default(), self.coordinator.reply_bytes_max);
         let split = Split::new(command, merge, self.database, &self.args, &lender, bytes_max);
-        self.run_task(Task::Split(split)).await
+        self.run_task(Task::Split(split), RunMode::Keep).await
     }
 
     /// Runs RENAME across slots; without `replaces`, RENAMENX.
