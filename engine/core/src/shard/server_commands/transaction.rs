@@ -8,7 +8,6 @@ use piccolo_command::run::execabort_error;
 use piccolo_command::spec::Flags;
 use piccolo_command::{Place, SessionCommand};
 use piccolo_resp::{Args, Reply};
-use piccolo_schema::database::Database;
 use piccolo_schema::ids::Version;
 use piccolo_schema::key_slot::slot_of;
 
@@ -28,6 +27,19 @@ use crate::shard::task::{
 
 /// The reply to EXEC after a command could not be queued.
 const EXEC_ABORT_ERROR: &str = "EXECABORT Transaction discarded because of previous errors.";
+
+/// How an EXEC runs.
+#[derive(Clone, Copy, Debug)]
+enum ExecPlan {
+    /// As one change of the function libraries.
+    Libraries,
+    /// Without a task, since all its slots allow the fast path.
+    AtOnce,
+    /// Atomically across slots, with locks and a two-phase commit.
+    Coordinator,
+    /// As one atomic request to each of its slots, of which there is often just one.
+    PerSlot,
+}
 
 impl ServerCommandCall<'_> {
     pub(super) fn multi(&mut self) {
@@ -51,7 +63,7 @@ impl ServerCommandCall<'_> {
         self.send_ok();
     }
 
-    /// Starts a task for the queued commands and watched keys, or refuses the whole transaction.
+    /// Runs the queued commands as their [plan](ExecPlan) says, or refuses the whole transaction.
     /// Returns false, and pauses the connection, while earlier commands are unanswered.
     pub(super) fn exec(&mut self) -> bool {
         let Some(session) = self.clients.connections.session(self.connection_id) else {
@@ -94,33 +106,66 @@ impl ServerCommandCall<'_> {
             return true;
         }
         let (watched, selected) = (watched.into_keys(), transaction.selected_database);
-        if queue.iter().any(|queued| queued.command.changes_libraries()) {
-            return self.exec_library_changes(queue, !watched.is_empty(), selected, bytes);
-        }
-        self.attribute_to_caller(&mut queue);
-        let context = &self.env.context;
-        let is_atomic = transactions::are_available(context, listener_kind)
-            && transactions::exec_needs_coordinator(
-                context,
-                &mut self.slots.scripts,
-                &queue,
-                &watched,
-            );
-        let local = self.replies_to_slotless_commands(&queue, resp3, listener_kind, is_atomic);
         // Only a task changes the database, and tells tracking which client has written.
-        if is_atomic && selected.is_none() && !has_pushes {
-            let shard = (&self.clients.connections, &mut *self.slots, &mut *self.env);
-            if let Some(reply) =
-                transactions::exec_on_fast_path(shard, (&queue, &watched), &local, resp3)
-            {
+        let needs_task = selected.is_some() || has_pushes;
+        let (plan, known) =
+            self.plan_exec(&mut queue, &watched, (resp3, listener_kind), needs_task);
+        let task = match plan {
+            ExecPlan::Libraries => match self.library_transaction(queue, &watched, known) {
+                Ok(transaction) => transaction.into_task(selected),
+                Err(text) => return self.refuse_exec(&execabort_error(text)),
+            },
+            ExecPlan::AtOnce => {
+                let shard = (&self.clients.connections, &mut *self.slots, &mut *self.env);
+                let reply = transactions::exec_at_once(shard, (&queue, &watched), &known, resp3);
                 self.clients.connections.send_reply(self.connection_id, |out| out.raw(&reply));
                 return true;
             }
-        }
-        let task = self.exec_task((queue, watched, local), listener_kind, is_atomic, selected);
+            ExecPlan::Coordinator => {
+                let info = self.info_tasks(&queue, &known, listener_kind);
+                let (connections, context) = (&self.clients.connections, &self.env.context);
+                transactions::coordinator(connections, self.slots, context, self.connection_id)
+                    .run_exec(queue, watched, known, info, selected)
+            }
+            ExecPlan::PerSlot => {
+                let info = self.info_tasks(&queue, &known, listener_kind);
+                let multi_slot_task = |queued: &_| self.multi_slot_task(queued, listener_kind);
+                Exec::new(queue, watched, known, info, multi_slot_task).into_task(selected)
+            }
+        };
         let begun = self.begin_task(|| task);
         self.clients.connections.add_partial_result_bytes(self.connection_id, bytes);
         begun
+    }
+
+    /// Chooses how EXEC runs, and prepares the queue for that. Also returns the replies that need
+    /// no slot.
+    fn plan_exec(
+        &mut self,
+        queue: &mut [QueuedCommand],
+        watched: &[WatchedKey],
+        (resp3, listener_kind): (bool, ListenerKind),
+        needs_task: bool,
+    ) -> (ExecPlan, Vec<QueueIndexAndReply>) {
+        if queue.iter().any(|queued| queued.command.changes_libraries()) {
+            let known = self.replies_to_slotless_commands(queue, resp3, listener_kind, true);
+            return (ExecPlan::Libraries, known);
+        }
+        self.attribute_to_caller(queue);
+        let (context, scripts) = (&self.env.context, &mut self.slots.scripts);
+        let is_atomic = transactions::are_available(context, listener_kind)
+            && transactions::exec_needs_coordinator(context, scripts, queue, watched);
+        let known = self.replies_to_slotless_commands(queue, resp3, listener_kind, is_atomic);
+        let plan = if !is_atomic {
+            ExecPlan::PerSlot
+        } else if !needs_task
+            && transactions::can_exec_at_once((self.slots, self.env), (queue, watched), &known)
+        {
+            ExecPlan::AtOnce
+        } else {
+            ExecPlan::Coordinator
+        };
+        (plan, known)
     }
 
     /// Adds the caller's permissions to the queued scripts, and records the queued flushes.
@@ -142,41 +187,34 @@ impl ServerCommandCall<'_> {
         }
     }
 
-    /// The task that executes the queued commands, and then selects `database_to_select`.
-    fn exec_task(
-        &mut self,
-        (queue, watched, local): (Vec<QueuedCommand>, Vec<WatchedKey>, Vec<QueueIndexAndReply>),
+    /// The tasks of the queued INFO commands that count keys, by their position.
+    fn info_tasks(
+        &self,
+        queue: &[QueuedCommand],
+        known: &[QueueIndexAndReply],
         listener_kind: ListenerKind,
-        is_atomic: bool,
-        database_to_select: Option<Database>,
-    ) -> Task {
-        let context = &self.env.context;
-        let info_task = |(at, queued): (usize, &QueuedCommand)| {
-            let is_info = matches!(queued.command.place, Place::Session(SessionCommand::Info));
-            (is_info && local.binary_search_by_key(&at, |it| it.0).is_err()).then(|| {
+    ) -> BTreeMap<usize, Task> {
+        let mut tasks = BTreeMap::new();
+        for (position, queued) in queue.iter().enumerate() {
+            if matches!(queued.command.place, Place::Session(SessionCommand::Info))
+                && transactions::known_reply(known, position).is_none()
+            {
                 let info = task::with_args(queued, |args| self.keyspace_info(args, listener_kind));
-                (at, info.into_task())
-            })
-        };
-        let info: BTreeMap<_, _> = queue.iter().enumerate().filter_map(info_task).collect();
-        if is_atomic {
-            return transactions::coordinator(
-                &self.clients.connections,
-                self.slots,
-                context,
-                self.connection_id,
-            )
-            .run_exec(queue, watched, local, info, database_to_select);
+                tasks.insert(position, info.into_task());
+            }
         }
-        let only = swept_slots(self.slots, context, listener_kind);
-        let exec = Exec::new(queue, watched, local, info, |queued| match queued.command.place {
-            Place::Sweep(sweep) => task::with_args(queued, |args| {
-                let kind = sweep_kind(context, sweep, args).ok()?;
-                Some(task::Sweep::new(kind, queued.database, only.clone()).into_task())
-            }),
-            _ => task::multi_key_task(queued, self.clients.connections.budget.bytes_max()),
-        });
-        exec.into_task(database_to_select)
+        tasks
+    }
+
+    /// The task of a queued command that covers several slots.
+    fn multi_slot_task(&self, queued: &QueuedCommand, listener_kind: ListenerKind) -> Option<Task> {
+        let Place::Sweep(sweep) = queued.command.place else {
+            return task::multi_key_task(queued, self.clients.connections.budget.bytes_max());
+        };
+        let context = &self.env.context;
+        let kind = task::with_args(queued, |args| sweep_kind(context, sweep, args)).ok()?;
+        let only_slots = swept_slots(self.slots, context, listener_kind);
+        Some(task::Sweep::new(kind, queued.database, only_slots).into_task())
     }
 
     /// Discards the transaction and the watched keys, and replies with an error. Always returns
@@ -190,7 +228,7 @@ impl ServerCommandCall<'_> {
     }
 
     /// The replies to the queued commands that need no slot.
-    pub(super) fn replies_to_slotless_commands(
+    fn replies_to_slotless_commands(
         &self,
         queue: &[QueuedCommand],
         resp3: bool,

@@ -46,9 +46,9 @@ enum TransactionStep {
 pub(crate) struct Exec {
     queue: Vec<QueuedCommand>,
     watched: Vec<WatchedKey>,
-    /// The slot of all commands and watched keys, if they share one. The watched keys are then
-    /// checked there, atomically with the commands.
-    only_slot: Option<Slot>,
+    /// All commands and watched keys share a slot. The watched keys are then checked there,
+    /// atomically with the commands.
+    is_in_one_slot: bool,
     /// The steps that have not started yet.
     steps: VecDeque<TransactionStep>,
     /// The encoded reply of each command, by queue position; empty until it is known.
@@ -112,13 +112,13 @@ impl Exec {
             if let TransactionStep::PerSlot(per_slot) = step { per_slot.len() } else { 1 }
         });
         let part_count = part_count.sum();
-        let only_slot = single_slot(&steps, &watched);
+        let is_in_one_slot = single_slot(&steps, &watched).is_some();
         // INFO counts keys last: at its queue position it would split an atomic transaction.
         steps.extend(info.into_iter().map(|(at, task)| TransactionStep::MultiSlot(at, task)));
         Self {
             queue,
             watched,
-            only_slot,
+            is_in_one_slot,
             steps,
             replies,
             part_count,
@@ -137,7 +137,7 @@ impl Exec {
     /// Runs the steps, and returns the reply to EXEC.
     #[expect(clippy::redundant_closure_for_method_calls, reason = "a path fixes one lifetime")]
     async fn run(mut self, io: Io) -> Vec<u8> {
-        if self.only_slot.is_none() {
+        if !self.is_in_one_slot {
             self.check_watched_keys(&io).await;
         }
         while !self.aborted
@@ -181,7 +181,7 @@ impl Exec {
     /// Sends each slot one atomic request with its commands. If the whole transaction is in that
     /// slot, the request first checks the watched keys.
     async fn run_per_slot(&mut self, io: &Io, per_slot: BTreeMap<Slot, Vec<usize>>) {
-        let watched = if self.only_slot.is_some() { &self.watched[..] } else { &[] };
+        let watched = if self.is_in_one_slot { &self.watched[..] } else { &[] };
         io.send_all((0..).zip(&per_slot).map(|(task_part_id, (slot, positions))| {
             let commands = positions.iter().map(|position| &self.queue[*position]);
             SlotRequest { task_part_id, ..unit_request(*slot, watched.iter(), commands) }

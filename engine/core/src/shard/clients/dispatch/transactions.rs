@@ -74,44 +74,60 @@ pub(crate) fn exec_needs_coordinator(
     has_several_slots && (!watched.is_empty() || context.settings.atomicity != Atomicity::Watch)
 }
 
-/// Executes a transaction at once if all its slots allow the fast path, and returns the reply to
-/// EXEC. `known` has the replies that need no slot, in the order of the queue.
-pub(crate) fn exec_on_fast_path(
+/// Whether all slots of a transaction allow the fast path. `known` has the replies that need no
+/// slot, in the order of the queue.
+pub(crate) fn can_exec_at_once(
+    (slots, env): (&mut Slots, &ShardEnv),
+    (queue, watched): (&[QueuedCommand], &[WatchedKey]),
+    known: &[QueueIndexAndReply],
+) -> bool {
+    if env.context.target.placement.replicas() > 1 && !env.context.members.peers.is_empty() {
+        return false;
+    }
+    let mut commands = commands_for_slots(queue, known);
+    let used = commands.clone().map(|queued| (queued.slot.unwrap_or_default(), queued.database));
+    let used = used.chain(watched.iter().map(|key| (key.slot(), key.database)));
+    commands.all(is_single_slot_command) && slots.can_run_at_once(env, used)
+}
+
+/// Executes a transaction that [can run at once](can_exec_at_once), and returns the reply to EXEC.
+pub(crate) fn exec_at_once(
     (connections, slots, env): (&Connections, &mut Slots, &mut ShardEnv),
     (queue, watched): (&[QueuedCommand], &[WatchedKey]),
     known: &[QueueIndexAndReply],
     resp3: bool,
-) -> Option<Vec<u8>> {
-    if env.context.target.placement.replicas() > 1 && !env.context.members.peers.is_empty() {
-        return None;
-    }
-    let known_reply = |at| Some(&known[known.binary_search_by_key(&at, |it| it.0).ok()?].1);
-    let mut commands = Vec::with_capacity(queue.len());
-    commands.extend((0..queue.len()).filter(|at| known_reply(*at).is_none()).map(|at| &queue[at]));
-    let used = commands.iter().map(|queued| (queued.slot.unwrap_or_default(), queued.database));
-    let used = used.chain(watched.iter().map(|key| (key.slot(), key.database)));
-    if !commands.iter().all(|queued| is_single_slot_command(queued))
-        || !slots.can_run_at_once(env, used)
-    {
-        return None;
-    }
+) -> Vec<u8> {
     let mut bytes = Vec::new();
     if !watched.is_empty() && slots.has_watched_key_changed(env, watched) {
         env.context.own_shared_counters().transactions.aborted.add(1);
         Reply::new(&mut bytes, resp3).null_array();
-        return Some(bytes);
+        return bytes;
     }
+    let mut commands = Vec::with_capacity(queue.len());
+    commands.extend(commands_for_slots(queue, known));
     let (replies, ranges) =
         slots.run_at_once(env, &commands, resp3, connections.budget.bytes_max());
     let mut executed = ranges.into_iter().map(|range| &replies[range]);
     let mut reply = Reply::new(&mut bytes, resp3);
     reply.array(queue.len());
     for position in 0..queue.len() {
-        let known = known_reply(position).map(Vec::as_slice);
-        reply.raw(known.or_else(|| executed.next()).unwrap_or_default());
+        reply.raw(known_reply(known, position).or_else(|| executed.next()).unwrap_or_default());
     }
     env.context.own_shared_counters().transactions.committed.add(1);
-    Some(bytes)
+    bytes
+}
+
+/// The queued commands whose replies are not `known`.
+fn commands_for_slots<'a>(
+    queue: &'a [QueuedCommand],
+    known: &[QueueIndexAndReply],
+) -> impl Iterator<Item = &'a QueuedCommand> + Clone {
+    (0..queue.len()).filter(|at| known_reply(known, *at).is_none()).map(|at| &queue[at])
+}
+
+/// The reply to the command at `position` in the queue, if it is among the `known` ones.
+pub(crate) fn known_reply(known: &[QueueIndexAndReply], position: usize) -> Option<&[u8]> {
+    Some(&known[known.binary_search_by_key(&position, |it| it.0).ok()?].1)
 }
 
 /// Builds the coordinator for one transaction of `client`, without starting it.
