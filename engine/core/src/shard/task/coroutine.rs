@@ -16,7 +16,7 @@ use piccolo_schema::time::Now;
 
 use super::migrate::target::TargetCall;
 use super::slot_request::SlotRequest;
-use super::{Task, WatchedKey};
+use super::transaction::WatchedKey;
 
 /// The most requests that [`Io::call_all`] has in flight, so that the slots' other clients are
 /// served in between.
@@ -223,19 +223,19 @@ impl Io {
 }
 
 /// A running `async` function that returns a reply.
-pub(crate) struct Coroutine {
+pub(crate) struct Task {
     future: Pin<Box<dyn Future<Output = Vec<u8>> + Send>>,
     io: Io,
     on_disconnect: OnDisconnect,
 }
 
-impl fmt::Debug for Coroutine {
+impl fmt::Debug for Task {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Task").field("io", &self.io).finish_non_exhaustive()
     }
 }
 
-impl Coroutine {
+impl Task {
     pub(super) fn new<F>(on_disconnect: OnDisconnect, start: impl FnOnce(Io) -> F) -> Self
     where
         F: Future<Output = Vec<u8>> + Send + 'static,

@@ -300,7 +300,7 @@ pub(crate) fn multi_key_task(queued: &QueuedCommand, bytes_max: usize) -> Option
     let QueuedCommand { command, database, .. } = *queued;
     with_args(queued, |args| {
         Some(if let Place::Split(_, merge) = command.place {
-            Task::Split(Split::new(command, merge, database, args, &Lender::default(), bytes_max))
+            Split::new(command, merge, database, args, &Lender::default(), bytes_max).into_task()
         } else {
             let strategy = CrossSlotStrategy::of(command)?;
             cross_slot_task(command, strategy, database, args)

@@ -13,6 +13,8 @@ use piccolo_schema::key_slot::slot_of;
 use piccolo_schema::lender::Lender;
 use piccolo_schema::link::RequestKind;
 
+use super::Task;
+use super::coroutine::{Event, Io, OnDisconnect};
 use super::slot_request::{SlotRequest, is_error, to_partial_write_error};
 
 /// Keys handled in one turn: about a millisecond of work. Other clients wait two turns at most.
@@ -39,17 +41,16 @@ pub(crate) struct Split {
     known_answers: BTreeMap<Slot, Vec<u8>>,
     /// The number of parts that were sent to their slots.
     parts_sent: usize,
-    unanswered_part_count: usize,
     /// Keys in unanswered parts. Limited to one turn's worth, so that the leaders' other clients do
     /// not wait.
     keys_in_flight: usize,
     integer_reply_sum: i64,
-    values: MergedValues,
+    /// Total bytes of the answers with values.
+    value_bytes: usize,
+    value_bytes_max: usize,
     error_reply: Option<Vec<u8>>,
     /// Keys that may still be handled in this turn.
     turn_keys_left: usize,
-    /// The task has already requested the next turn.
-    needs_next_turn: bool,
 }
 
 /// The part of the command for one slot.
@@ -58,23 +59,10 @@ struct SlotPart {
     slot: Slot,
     /// The number of the command's keys that are in this slot.
     key_count: usize,
-    /// The arguments in RESP; after the answer, their values.
+    /// The arguments in RESP; later the answer with their values.
     args_or_values_resp: Vec<u8>,
-    /// Bytes of the values that are already copied into the reply.
-    bytes_copied_to_reply: usize,
-}
-
-/// The merged values, in the order of their keys.
-#[derive(Debug, Default)]
-struct MergedValues {
-    /// Total bytes of all answers.
-    total_answer_bytes: usize,
-    /// The limit for `total_answer_bytes`.
-    answer_bytes_max: usize,
-    /// The RESP array for the client, as far as it is assembled.
-    reply: Vec<u8>,
-    /// The number of keys whose values are in `reply` already.
-    merged_count: usize,
+    /// The offset in the answer of the first value that is not copied into the reply yet.
+    next_value_offset: usize,
 }
 
 impl Split {
@@ -84,7 +72,7 @@ impl Split {
         database: Database,
         args: &Args<'_>,
         lender: &Lender,
-        answer_bytes_max: usize,
+        value_bytes_max: usize,
     ) -> Self {
         Self {
             command,
@@ -97,13 +85,12 @@ impl Split {
             parts: Vec::new(),
             known_answers: BTreeMap::new(),
             parts_sent: 0,
-            unanswered_part_count: 0,
             keys_in_flight: 0,
             integer_reply_sum: 0,
-            values: MergedValues { answer_bytes_max, ..MergedValues::default() },
+            value_bytes: 0,
+            value_bytes_max,
             error_reply: None,
             turn_keys_left: KEYS_PER_TURN_MAX,
-            needs_next_turn: false,
         }
     }
 
@@ -113,61 +100,29 @@ impl Split {
         Self { known_answers, ..self }
     }
 
-    pub(super) fn writes(&self) -> bool {
-        self.command.is_write()
-    }
-
-    /// Sets the reply limit to zero, so that the next answer frees the values and fails the
-    /// command.
-    pub(super) fn discard_values(&mut self) {
-        self.values.answer_bytes_max = 0;
-    }
-
-    /// Whether the values exceeded the reply limit and were freed.
-    pub(super) fn is_reply_too_long(&self) -> bool {
-        self.values.total_answer_bytes > self.values.answer_bytes_max
-    }
-
-    /// Renews the work budget for a new turn.
-    pub(super) fn reset_turn_key_budget(&mut self) {
-        (self.turn_keys_left, self.needs_next_turn) = (KEYS_PER_TURN_MAX, false);
-    }
-
-    /// Whether the task must be polled in the next turn even if no answer arrives. Returns true
-    /// once per turn.
-    pub(super) fn needs_next_turn(&mut self) -> bool {
-        let can_send = self.has_unsent_parts() && self.keys_in_flight < KEYS_PER_TURN_MAX;
-        let waits = self.args.is_none() && self.unanswered_part_count > 0 && !can_send;
-        let needs_next_turn = self.turn_keys_left == 0 && !waits && !self.is_done();
-        needs_next_turn && !std::mem::replace(&mut self.needs_next_turn, true)
-    }
-
-    /// Does this turn's share of the work: assigns keys to parts, returns the requests that may be
-    /// sent, and merges the values once all parts are answered.
-    pub(super) fn poll(&mut self) -> Vec<SlotRequest<'static>> {
-        self.assign_keys_to_parts();
-        let mut requests = Vec::new();
-        while self.args.is_none()
-            && self.turn_keys_left > 0
-            && self.keys_in_flight < KEYS_PER_TURN_MAX
-            && self.has_unsent_parts()
-        {
-            let request = self.next_request();
-            match self.known_answers.remove(&request.slot) {
-                Some(answer) => self.on_answer(request.task_part_id, &answer),
-                None => requests.push(request),
+    pub(crate) fn into_task(mut self) -> Task {
+        Task::new(OnDisconnect::continue_if(self.command.is_write()), |io| async move {
+            self.assign_keys_to_parts();
+            while self.args.is_some() {
+                self.yield_turn(&io).await;
+                self.assign_keys_to_parts();
             }
-        }
-        if self.are_all_parts_answered()
-            && self.merge == Merge::Values
-            && self.error_reply.is_none()
-        {
-            self.merge_values();
-        }
-        requests
+            self.execute_parts(&io).await;
+            match (self.error_reply.take(), self.merge) {
+                (Some(error), _) => error,
+                (None, Merge::Ok) => b"+OK\r\n".into(),
+                (None, Merge::Sum) => io.reply(|reply| reply.integer(self.integer_reply_sum)),
+                (None, Merge::Values) => self.merge_values(&io).await,
+            }
+        })
     }
 
-    /// Assigns the next keys to their parts.
+    async fn yield_turn(&mut self, io: &Io) {
+        io.yield_turn().await;
+        self.turn_keys_left = KEYS_PER_TURN_MAX;
+    }
+
+    /// Assigns this turn's share of the keys to their parts.
     fn assign_keys_to_parts(&mut self) {
         let Some(args) = &self.args else { return };
         let (args, step) = (args.args(), usize::from(self.command.keys.step.max(1)));
@@ -185,7 +140,7 @@ impl Split {
                     slot,
                     key_count: 0,
                     args_or_values_resp: Vec::new(),
-                    bytes_copied_to_reply: 0,
+                    next_value_offset: 0,
                 });
             }
             let SlotPart { key_count, args_or_values_resp, .. } =
@@ -199,6 +154,37 @@ impl Split {
         if to == self.key_count {
             self.args = None;
         }
+    }
+
+    /// Sends the parts as the limits allow, and takes their answers.
+    async fn execute_parts(&mut self, io: &Io) {
+        loop {
+            while self.can_send() && self.turn_keys_left > 0 {
+                let request = self.next_request();
+                match self.known_answers.remove(&request.slot) {
+                    Some(answer) => self.on_answer(io, request.task_part_id, answer),
+                    None => io.send_all([request]),
+                }
+            }
+            if self.can_send() {
+                io.request_turn();
+            }
+            match io.next_event().await {
+                Some(Event::Answer(part, answer)) => self.on_answer(io, part, answer),
+                Some(Event::Turn) => self.turn_keys_left = KEYS_PER_TURN_MAX,
+                // The next answer then frees the values.
+                Some(Event::Disconnect) => self.value_bytes_max = 0,
+                None => return,
+            }
+        }
+    }
+
+    /// Whether a part remains, and there is room for it. After an error a read stops, since the
+    /// error is the reply; a write continues in every slot where it can.
+    fn can_send(&self) -> bool {
+        self.parts_sent < self.parts.len()
+            && self.keys_in_flight < KEYS_PER_TURN_MAX
+            && (self.error_reply.is_none() || self.command.is_write())
     }
 
     /// Builds the request for the next part, and counts its keys as in flight and against the
@@ -216,8 +202,7 @@ impl Split {
             (self.parts_sent as u32, *slot, self.command.is_write());
         (self.turn_keys_left, self.keys_in_flight) =
             (self.turn_keys_left.saturating_sub(*key_count), self.keys_in_flight + *key_count);
-        (self.parts_sent, self.unanswered_part_count) =
-            (self.parts_sent + 1, self.unanswered_part_count + 1);
+        self.parts_sent += 1;
         SlotRequest {
             task_part_id,
             slot,
@@ -230,96 +215,61 @@ impl Split {
 
     /// Merges a part's answer. The first error becomes the reply, unless a later one is an unknown
     /// outcome.
-    pub(super) fn on_answer(&mut self, part: u32, answer: &[u8]) {
-        self.unanswered_part_count -= 1;
+    fn on_answer(&mut self, io: &Io, part: u32, answer: Vec<u8>) {
         self.keys_in_flight -= self.parts[part as usize].key_count;
-        if is_error(answer) {
+        if is_error(&answer) {
             // An unknown outcome takes precedence over a refusal.
             if self.error_reply.is_none()
-                || ReplyErrorKind::of(answer) == Some(ReplyErrorKind::OutcomeUnknown)
+                || ReplyErrorKind::of(&answer) == Some(ReplyErrorKind::OutcomeUnknown)
             {
-                let is_partial = self.writes() && self.parts.len() > 1;
-                let error =
-                    if is_partial { to_partial_write_error(answer) } else { answer.to_vec() };
+                let is_partial = self.command.is_write() && self.parts.len() > 1;
+                let error = if is_partial { to_partial_write_error(&answer) } else { answer };
                 self.error_reply = Some(error);
             }
             return;
         }
         match self.merge {
             Merge::Ok => {}
-            Merge::Sum => self.integer_reply_sum += value::integer(answer).unwrap_or(0),
-            Merge::Values => self.store_values(part, answer),
+            Merge::Sum => self.integer_reply_sum += value::integer(&answer).unwrap_or(0),
+            Merge::Values => self.store_values(io, part, answer),
         }
     }
 
     /// Keeps a part's values for merging. Over the reply limit, frees all values and makes the
     /// reply an error.
-    fn store_values(&mut self, part: u32, answer: &[u8]) {
-        self.values.total_answer_bytes += answer.len();
-        if self.is_reply_too_long() {
-            let mut error = Vec::new();
-            Reply::new(&mut error, false).too_long(self.values.answer_bytes_max);
-            self.error_reply.get_or_insert(error);
+    fn store_values(&mut self, io: &Io, part: u32, answer: Vec<u8>) {
+        self.value_bytes += answer.len();
+        if self.value_bytes > self.value_bytes_max {
+            let too_long = || io.reply(|reply| reply.too_long(self.value_bytes_max));
+            self.error_reply.get_or_insert_with(too_long);
             self.parts.iter_mut().for_each(|part| part.args_or_values_resp = Vec::new());
+            io.drop_answers();
         } else if let Some(head) = answer.iter().position(|byte| *byte == b'\n') {
-            self.parts[part as usize].args_or_values_resp = answer[head + 1..].to_vec();
+            let part = &mut self.parts[part as usize];
+            (part.args_or_values_resp, part.next_value_offset) = (answer, head + 1);
         }
     }
 
-    /// Appends the next values to the reply. Each part has its values in the order of its keys.
-    fn merge_values(&mut self) {
-        let MergedValues { total_answer_bytes, reply, merged_count, .. } = &mut self.values;
-        if reply.is_empty() {
-            reply.reserve_exact(*total_answer_bytes + ARRAY_HEADER_BYTES_MAX);
-            Reply::new(reply, false).array(self.key_count);
+    /// The array of all values. Each part has its values in the order of its keys.
+    async fn merge_values(&mut self, io: &Io) -> Vec<u8> {
+        let mut reply = Vec::with_capacity(self.value_bytes + ARRAY_HEADER_BYTES_MAX);
+        Reply::new(&mut reply, false).array(self.key_count);
+        let mut from = 0;
+        loop {
+            let to = self.key_count.min(from + self.turn_keys_left);
+            for part in &self.part_index_by_key[from..to] {
+                let part = &mut self.parts[usize::from(*part)];
+                let values = &part.args_or_values_resp[part.next_value_offset..];
+                let bytes = value::skip(values).ok().flatten().unwrap_or_default();
+                reply.extend_from_slice(&values[..bytes]);
+                part.next_value_offset += bytes;
+            }
+            if to == self.key_count {
+                return reply;
+            }
+            from = to;
+            self.yield_turn(io).await;
         }
-        let next = self.key_count.min(*merged_count + self.turn_keys_left);
-        for part in &self.part_index_by_key[*merged_count..next] {
-            let SlotPart { args_or_values_resp, bytes_copied_to_reply, .. } =
-                &mut self.parts[usize::from(*part)];
-            let value = value::skip(&args_or_values_resp[*bytes_copied_to_reply..])
-                .ok()
-                .flatten()
-                .unwrap_or_default();
-            reply.extend_from_slice(
-                &args_or_values_resp[*bytes_copied_to_reply..*bytes_copied_to_reply + value],
-            );
-            *bytes_copied_to_reply += value;
-        }
-        self.turn_keys_left -= next - *merged_count;
-        *merged_count = next;
-        if next == self.key_count {
-            self.parts = Vec::new();
-            self.parts_sent = 0;
-        }
-    }
-
-    /// Whether parts remain to be sent. After an error a read stops, since the error is the reply;
-    /// a write continues in every slot where it can.
-    fn has_unsent_parts(&self) -> bool {
-        self.parts_sent < self.parts.len()
-            && (self.error_reply.is_none() || self.command.is_write())
-    }
-
-    fn are_all_parts_answered(&self) -> bool {
-        self.args.is_none() && !self.has_unsent_parts() && self.unanswered_part_count == 0
-    }
-
-    pub(super) fn is_done(&self) -> bool {
-        let merged = self.merge != Merge::Values || self.values.merged_count == self.key_count;
-        self.are_all_parts_answered() && (merged || self.error_reply.is_some())
-    }
-
-    pub(super) fn take_reply(&mut self, resp3: bool) -> Vec<u8> {
-        let mut bytes = Vec::new();
-        let mut reply = Reply::new(&mut bytes, resp3);
-        match (self.error_reply.take(), self.merge) {
-            (Some(error), _) => return error,
-            (None, Merge::Values) => return std::mem::take(&mut self.values.reply),
-            (None, Merge::Ok) => reply.ok(),
-            (None, Merge::Sum) => reply.integer(self.integer_reply_sum),
-        }
-        bytes
     }
 }
 
@@ -345,31 +295,27 @@ mod tests {
             (task::encode_command(&words.collect::<Vec<_>>()), Vec::<Span>::new());
         Parser::new(Limits::default()).next(&body, 0, &mut spans).unwrap();
         let args = Args::new(&body, &spans);
-        let mut split = Split::new(
-            command::resolve(&args).unwrap(),
-            Merge::Sum,
-            Database::FIRST,
-            &args,
-            &Lender::default(),
-            0,
-        );
-        let (mut requests, mut turns) = (Vec::new(), 0);
-        while !split.is_done() {
-            split.reset_turn_key_budget();
-            requests.extend(split.poll());
-            assert!(
-                split.keys_in_flight < KEYS_PER_TURN_MAX + 100,
-                "{} keys are out",
-                split.keys_in_flight
-            );
-            turns += 1;
-            if turns % 9 == 0 {
-                for SlotRequest { task_part_id, .. } in std::mem::take(&mut requests) {
-                    split.on_answer(task_part_id, b":1\r\n");
-                }
+        let (command, lender) = (command::resolve(&args).unwrap(), Lender::default());
+        let mut split =
+            Split::new(command, Merge::Sum, Database::FIRST, &args, &lender, 0).into_task();
+        let (mut requests, mut events, mut part_count) = (Vec::new(), Vec::new(), 0);
+        for turn in 1.. {
+            let progress = split.resume(events.drain(..), Now::default(), false);
+            if let Some(reply) = progress.reply {
+                return assert_eq!(value::integer(&reply), Some(part_count));
+            }
+            requests.extend(progress.requests);
+            let key_count =
+                |it: &SlotRequest<'_>| value::array_items(&it.body).unwrap().count() - 1;
+            let keys_in_flight: usize = requests.iter().map(key_count).sum();
+            assert!(keys_in_flight < KEYS_PER_TURN_MAX + 100, "{keys_in_flight} keys are out");
+            events.extend(progress.needs_next_turn.then_some(Event::Turn));
+            if turn % 9 == 0 {
+                part_count += requests.len() as i64;
+                let answer = |it: SlotRequest<'_>| Event::Answer(it.task_part_id, b":1\r\n".into());
+                events.extend(requests.drain(..).map(answer));
             }
         }
-        assert_eq!(split.integer_reply_sum as usize, split.parts.len());
     }
 
     #[test]
@@ -378,12 +324,13 @@ mod tests {
         Parser::new(Limits::default()).next(&body, 0, &mut spans).unwrap();
         let args = Args::new(&body, &spans);
         let (command, lender) = (command::resolve(&args).unwrap(), Lender::default());
-        let mut split = Split::new(command, Merge::Sum, Database::FIRST, &args, &lender, 0);
-        assert_eq!(split.poll().len(), 2);
-        split.on_answer(0, b"-CLUSTERDOWN no leader. Nothing was changed; try again.\r\n");
-        split.on_answer(1, b":1\r\n");
+        let mut split =
+            Split::new(command, Merge::Sum, Database::FIRST, &args, &lender, 0).into_task();
+        assert_eq!(split.resume(None, Now::default(), false).requests.len(), 2);
+        let error = b"-CLUSTERDOWN no leader. Nothing was changed; try again.\r\n";
+        let answers = [Event::Answer(0, error.into()), Event::Answer(1, b":1\r\n".into())];
         let reply = b"-CLUSTERDOWN no leader. Other slots may have been changed; try again.\r\n";
-        assert_eq!(split.take_reply(false), reply);
+        assert_eq!(split.resume(answers, Now::default(), false).reply.unwrap(), reply);
     }
 
     proptest! {
@@ -403,22 +350,27 @@ mod tests {
             let args = Args::new(&body, &spans);
             let command = command::resolve(&args).unwrap();
             let (first, lender) = (Database::FIRST, Lender::default());
-            let mut split = Split::new(command, Merge::Values, first, &args, &lender, usize::MAX);
-            let (mut requests, mut random, mut is_due) = (split.poll(), seed, false);
-            while !split.is_done() {
-                is_due |= split.needs_next_turn();
+            let split = Split::new(command, Merge::Values, first, &args, &lender, usize::MAX);
+            let (mut split, mut event) = (split.into_task(), None);
+            let (mut requests, mut random, mut is_due) = (Vec::new(), seed, false);
+            let actual = loop {
+                let progress = split.resume(event, Now::default(), false);
+                if let Some(reply) = progress.reply {
+                    break reply;
+                }
+                requests.extend(progress.requests);
+                is_due |= progress.needs_next_turn;
                 random = random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
-                if is_due && (random >> 60 < 8 || requests.is_empty()) {
+                event = if is_due && (random >> 60 < 8 || requests.is_empty()) {
                     is_due = false;
-                    split.reset_turn_key_budget();
+                    Some(Event::Turn)
                 } else {
                     prop_assert!(!requests.is_empty(), "the task is stuck without a request");
                     let request = requests.swap_remove((random >> 33) as usize % requests.len());
-                    split.on_answer(request.task_part_id, &echo(&request.body));
-                }
-                requests.extend(split.poll());
-            }
-            let (actual, mut wanted) = (split.take_reply(false), Vec::new());
+                    Some(Event::Answer(request.task_part_id, echo(&request.body)))
+                };
+            };
+            let mut wanted = Vec::new();
             let mut reply = Reply::new(&mut wanted, false);
             reply.array(count);
             for name in &names {

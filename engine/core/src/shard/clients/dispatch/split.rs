@@ -21,7 +21,7 @@ use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
 use crate::shard::slots::Slots;
 use crate::shard::slots::fast_path::{FastPathCommand, Siblings};
-use crate::shard::task::{Split, Task};
+use crate::shard::task::Split;
 
 /// A longer command is left to the task: grouping its keys by slot takes quadratic time here.
 const ARGUMENTS_MAX: usize = 512;
@@ -91,7 +91,7 @@ impl Clients {
         let buffers = &env.shared_command_buffers;
         let is_begun = begin_task(connections, &mut env.context, connection_id, || {
             let split = Split::new(command, merge, database, args, buffers, bytes_max);
-            Task::Split(split.with_answers(parts.executed()))
+            split.with_answers(parts.executed()).into_task()
         });
         debug_assert!(is_begun || parts.answers.is_empty(), "a part would be executed twice");
         parts.clear();

@@ -156,7 +156,7 @@ impl Call<'_, '_> {
     async fn run_split(&mut self, command: &'static Command, merge: Merge) -> Outcome {
         let (lender, bytes_max) = (Lender::default(), self.coordinator.reply_bytes_max);
         let split = Split::new(command, merge, self.database, &self.args, &lender, bytes_max);
-        self.run_task(Task::Split(split), RunMode::Keep).await
+        self.run_task(split.into_task(), RunMode::Keep).await
     }
 
     /// Runs RENAME across slots; without `replaces`, RENAMENX.
