@@ -48,35 +48,9 @@ pub(crate) use transaction::{
     WatchedKey, watch_task,
 };
 
-#[expect(non_snake_case, reason = "callers spell these as the variants that they were")]
 impl Task {
-    pub(crate) fn SlotQuery(query: SlotQuery) -> Self {
-        query.into_task()
-    }
-
-    pub(crate) fn KeyspaceInfo(info: KeyspaceInfo) -> Self {
-        info.into_task()
-    }
-
+    #[expect(non_snake_case, reason = "clients/native/requests.rs calls it by this name")]
     pub(crate) fn Sweep(sweep: Sweep) -> Self {
         sweep.into_task()
-    }
-
-    pub(crate) fn CrossSlot(task: Self) -> Self {
-        task
-    }
-}
-
-pub(crate) struct CrossSlot;
-
-impl CrossSlot {
-    #[expect(clippy::new_ret_no_self, reason = "callers wrap the result in `Task::CrossSlot`")]
-    pub(crate) fn new(
-        command: &'static piccolo_command::Command,
-        how: piccolo_command::combine::gathering::CrossSlotStrategy,
-        database: piccolo_schema::database::Database,
-        args: &piccolo_resp::Args<'_>,
-    ) -> Task {
-        cross_slot_task(command, how, database, args)
     }
 }

@@ -35,7 +35,7 @@ use crate::shard::env::ShardEnv;
 use crate::shard::mesh::error::ClusterError;
 use crate::shard::slots::Slots;
 use crate::shard::task;
-use crate::shard::task::{CrossSlot, SlotQuery, SlotQueryKind, SlotRequest, Task, Transaction};
+use crate::shard::task::{SlotQuery, SlotQueryKind, SlotRequest, Transaction};
 use crate::shard::transport::ConnectionId;
 use crate::shard::transport::inbox::Inbox;
 use crate::stats::calls::CallResult;
@@ -378,7 +378,7 @@ impl Clients {
             (Place::Sweep(Sweep::Keys), Some(slot)) => {
                 let all_keys = SlotQueryKind::Keys(usize::MAX);
                 let query = SlotQuery::new(slot, database, all_keys, args.get(1), true);
-                let task = || Task::SlotQuery(query);
+                let task = || query.into_task();
                 DispatchResult::accepted_if(begin_task(
                     connections,
                     &mut env.context,
@@ -418,7 +418,7 @@ impl Clients {
                 let swept = swept_slots(slots, context, listener_kind);
                 let sweep = task::Sweep::new(kind, database, swept)
                     .skipping_empty_slots(context.members.all_report_empty_slots());
-                begin_task(connections, context, connection_id, || Task::Sweep(sweep))
+                begin_task(connections, context, connection_id, || sweep.into_task())
             }),
             Place::Split(_, merge) => {
                 match slots.predicted_leader_refusal(context, command, None, args) {
@@ -427,7 +427,7 @@ impl Clients {
                 }
             }
             _ => CrossSlotStrategy::of(command).ok_or(CROSS_SLOT_ERROR).map(|how| {
-                let cross_slot = || Task::CrossSlot(CrossSlot::new(command, how, database, args));
+                let cross_slot = || task::cross_slot_task(command, how, database, args);
                 begin_task(connections, context, connection_id, cross_slot)
             }),
         };

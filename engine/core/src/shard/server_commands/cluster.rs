@@ -15,7 +15,7 @@ use crate::shard::clients::session::ListenerKind;
 use crate::shard::clients::topology::{LeaderSlotRange, leader_slot_ranges};
 use crate::shard::context::members::{Members, NodeView};
 use crate::shard::slots::routes::{Destination, Routes};
-use crate::shard::task::{SlotQuery, SlotQueryKind, Task};
+use crate::shard::task::{SlotQuery, SlotQueryKind};
 
 pub(super) const CLUSTER_DISABLED_ERROR: &str = "ERR This instance has cluster support disabled";
 const NOT_A_NUMBER: &str = "ERR value is not an integer or out of range";
@@ -95,7 +95,7 @@ impl ServerCommandCall<'_> {
         };
         if let Some((slot, query, is_led_here)) = query {
             return self.begin_task(|| {
-                Task::SlotQuery(SlotQuery::new(slot, database, query, b"*", is_led_here))
+                SlotQuery::new(slot, database, query, b"*", is_led_here).into_task()
             });
         }
         let mut bytes = Vec::new();

@@ -10,7 +10,7 @@ use super::dispatch::ServerCommandCall;
 use crate::shard::clients::dispatch::sweeps::scan_page;
 use crate::shard::clients::session::ListenerKind;
 use crate::shard::context::Context;
-use crate::shard::task::{Sweep, SweepKind, Task};
+use crate::shard::task::{Sweep, SweepKind};
 
 impl ServerCommandCall<'_> {
     /// Returns false if the command must wait for earlier ones.
@@ -24,7 +24,7 @@ impl ServerCommandCall<'_> {
                 let only_slots = slot.map(|slot| std::iter::once(slot).collect());
                 let sweep = Sweep::new(page, session.database, only_slots)
                     .skipping_empty_slots(self.env.context.members.all_report_empty_slots());
-                self.begin_task(|| Task::Sweep(sweep))
+                self.begin_task(|| sweep.into_task())
             }
             Err(text) => self.refuse(text),
         }

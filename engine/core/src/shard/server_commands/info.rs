@@ -22,7 +22,7 @@ use crate::shard::clients::session::ListenerKind;
 use crate::shard::context::Context;
 use crate::shard::mesh::shard_request::ResettableStatsSnapshot;
 use crate::shard::slots::routes::Destination;
-use crate::shard::task::{KeyspaceInfo, Task};
+use crate::shard::task::KeyspaceInfo;
 use crate::stats::calls::CallResult;
 use crate::stats::counters::SharedCounters;
 use crate::stats::durations::merged_counts;
@@ -119,7 +119,7 @@ impl ServerCommandCall<'_> {
         }
         let listener_kind = session.listener_kind;
         let info = self.keyspace_info(args, listener_kind);
-        self.begin_task(|| Task::KeyspaceInfo(info))
+        self.begin_task(|| info.into_task())
     }
 
     /// Builds the INFO task: the text of the other sections, and the slots to count, grouped by
