@@ -1,0 +1,117 @@
+//! Which files must not use which modules or names.
+
+use crate::sources::{has_word, non_test_lines, product_files, report};
+
+/// Product code under the paths `files`, except that under `except`, uses none of `names`.
+struct Rule {
+    /// Prefixes of paths: `a/b` covers `a/b.rs` and the folder `a/b`.
+    files: &'static [&'static str],
+    except: &'static [&'static str],
+    /// Whole words or paths. Imports count in their expanded form: in `src/a/b.rs`,
+    /// `use super::{c, d}` uses `crate::a::c` and `crate::a::d`.
+    names: &'static [&'static str],
+    /// What to do instead.
+    advice: &'static str,
+}
+
+const RULES: &[Rule] = &[Rule {
+    files: &["engine/cli/src/import/error", "engine/cli/src/import/progress"],
+    except: &[],
+    names: &["crate::import"],
+    advice: "every layer of the import uses this file",
+}];
+
+impl Rule {
+    fn covers(&self, path: &str) -> bool {
+        let is_under = |prefixes: &[&str]| prefixes.iter().any(|prefix| is_under(path, prefix));
+        is_under(self.files) && !is_under(self.except)
+    }
+
+    fn findings(&self, path: &str, text: &str) -> Vec<(usize, String)> {
+        let finding = |(at, used): (usize, String)| {
+            let name = self.names.iter().find(|name| has_word(&used, name))?;
+            Some((at, format!("uses {name}: {}", self.advice)))
+        };
+        used_paths(path, text).into_iter().filter_map(finding).collect()
+    }
+}
+
+#[test]
+fn files_use_only_what_their_layer_allows() {
+    let mut files = product_files();
+    files.retain(|file| !file.is_test());
+    for prefix in RULES.iter().flat_map(|rule| rule.files.iter().chain(rule.except)) {
+        assert!(files.iter().any(|file| is_under(&file.path, prefix)), "{prefix} has moved");
+    }
+    report(&files, |path, text| {
+        let rules = RULES.iter().filter(|rule| rule.covers(path));
+        rules.flat_map(|rule| rule.findings(path, text)).collect()
+    });
+}
+
+#[test]
+fn a_rule_finds_a_name_however_it_is_imported() {
+    let rule = Rule {
+        files: &["x/src/low"],
+        except: &["x/src/low/codec"],
+        names: &["crate::high", "Kind::Old"],
+        advice: "",
+    };
+    let lines = |text| -> Vec<usize> {
+        rule.findings("x/src/low/a.rs", text).into_iter().map(|(at, _)| at).collect()
+    };
+    assert_eq!(lines("use crate::high::B;\nf(super::super::high::c(), y::Kind::Old)"), [1, 2, 2]);
+    assert_eq!(
+        lines("use crate::{\n    low::{a, b},\n    high,\n};\nuse Kind::{New, Old};"),
+        [3, 5]
+    );
+    assert!(lines("use super::high; // crate::high\nuse crate::higher::Kind::Older;").is_empty());
+    let paths = ["low.rs", "low/a.rs", "lower.rs", "low/codec.rs", "low/codec/a.rs"];
+    let covered = paths.map(|path| rule.covers(&format!("x/src/{path}")));
+    assert_eq!(covered, [true, true, false, false, false]);
+}
+
+fn is_under(path: &str, prefix: &str) -> bool {
+    path.strip_prefix(prefix).is_some_and(|rest| rest == ".rs" || rest.starts_with('/'))
+}
+
+/// Every word and path outside of comments and tests, with its line. Braces are expanded, and
+/// `self` and `super` are resolved for the module of `file`.
+fn used_paths(file: &str, text: &str) -> Vec<(usize, String)> {
+    let (mut found, mut prefixes) = (Vec::new(), Vec::<String>::new());
+    let is_separator = |c: char| !c.is_ascii_alphanumeric() && c != '_' && c != ':';
+    for (at, line) in non_test_lines(text) {
+        for piece in line.split_inclusive(is_separator) {
+            let word = piece.trim_end_matches(is_separator);
+            let path = format!("{}{word}", prefixes.last().map_or("", String::as_str));
+            if piece.ends_with('{') {
+                prefixes.push(if word.ends_with("::") { path } else { String::new() });
+                continue;
+            }
+            if !word.is_empty() {
+                found.push((at, absolute_path(file, &path)));
+            }
+            if piece.ends_with('}') {
+                prefixes.pop();
+            }
+        }
+    }
+    found
+}
+
+fn absolute_path(file: &str, path: &str) -> String {
+    if !path.starts_with("super::") && !path.starts_with("self::") {
+        return path.to_owned();
+    }
+    let module = file.rsplit("/src/").next().unwrap().trim_end_matches(".rs");
+    let mut parts = vec!["crate"];
+    parts.extend(module.split('/').filter(|_| !matches!(module, "lib" | "main")));
+    for part in path.split("::") {
+        match part {
+            "self" => {}
+            "super" => _ = parts.pop(),
+            name => parts.push(name),
+        }
+    }
+    parts.join("::")
+}
