@@ -1,51 +1,8 @@
 //! The client side of RESP2, for the commands that the native protocol lacks. No I/O.
 
-use piccolo_resp::value;
+pub use piccolo_resp::client::Commands;
+use piccolo_resp::client::ReplyScanner;
 pub use piccolo_resp::value::{Token, tokens};
-
-/// A pipeline of encoded commands.
-#[derive(Debug, Default)]
-pub struct Commands {
-    /// The commands in RESP.
-    pub bytes: Vec<u8>,
-    /// The number of commands, and so of expected replies.
-    pub count: usize,
-}
-
-impl Commands {
-    /// One command.
-    pub fn of(args: &[impl AsRef<[u8]>]) -> Self {
-        let mut commands = Self::default();
-        commands.push(args);
-        commands
-    }
-
-    /// Adds a command.
-    pub fn push(&mut self, args: &[impl AsRef<[u8]>]) {
-        self.count += 1;
-        self.length(b'*', args.len());
-        for arg in args {
-            self.length(b'$', arg.as_ref().len());
-            self.push_line(arg.as_ref());
-        }
-    }
-
-    /// The commands after a leading `MULTI`; `None` if there is none.
-    pub(crate) fn bytes_after_multi(&self) -> Option<&[u8]> {
-        self.bytes.strip_prefix(b"*1\r\n$5\r\nMULTI\r\n")
-    }
-
-    /// Appends a RESP header line: `mark` (`*` or `$`), then `length`.
-    fn length(&mut self, mark: u8, length: usize) {
-        self.bytes.push(mark);
-        self.push_line(itoa::Buffer::new().format(length).as_bytes());
-    }
-
-    fn push_line(&mut self, bytes: &[u8]) {
-        self.bytes.extend_from_slice(bytes);
-        self.bytes.extend_from_slice(b"\r\n");
-    }
-}
 
 /// The input is not valid RESP2.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
@@ -54,16 +11,12 @@ pub struct Malformed;
 
 /// Finds the end of a pipeline's replies incrementally, as they arrive.
 #[derive(Debug)]
-pub struct Progress {
-    /// The RESP values that are still missing, nested ones included, in all replies together.
-    reply_tokens_awaited: u64,
-    bytes_parsed: usize,
-}
+pub struct Progress(ReplyScanner);
 
 impl Progress {
     /// Starts waiting for the replies to `commands`.
     pub fn of(commands: &Commands) -> Self {
-        Self { reply_tokens_awaited: commands.count as u64, bytes_parsed: 0 }
+        Self(ReplyScanner::new(commands.count))
     }
 
     /// Whether `received`, all bytes received so far, holds every reply.
@@ -72,17 +25,13 @@ impl Progress {
     ///
     /// The input is not valid RESP2.
     pub fn is_whole(&mut self, received: &[u8]) -> Result<bool, Malformed> {
-        while self.reply_tokens_awaited > 0 {
-            let first = value::first_token(&received[self.bytes_parsed..]).or(Err(Malformed))?;
-            let Some((token, length)) = first else { break };
-            self.bytes_parsed += length;
-            self.reply_tokens_awaited -= 1;
-            if let Token::Array(count) = token {
-                self.reply_tokens_awaited += u64::from(count);
-            }
-        }
-        Ok(self.reply_tokens_awaited == 0)
+        Ok(self.0.scan(received).or(Err(Malformed))?.is_some())
     }
+}
+
+/// The commands after a leading `MULTI`; `None` if there is none.
+pub(crate) fn bytes_after_multi(commands: &Commands) -> Option<&[u8]> {
+    commands.bytes.strip_prefix(b"*1\r\n$5\r\nMULTI\r\n")
 }
 
 /// The bulk strings among `replies`, at any depth.

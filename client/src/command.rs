@@ -6,11 +6,11 @@
 mod connection;
 mod pipeline;
 mod restriction;
-mod session;
+mod state;
 mod value;
 
 pub use connection::Connection;
-pub(crate) use pipeline::{Pipeline, encode};
+pub(crate) use pipeline::Pipeline;
 pub use restriction::Restriction;
-pub(crate) use session::Session;
+pub(crate) use state::ConnectionState;
 pub use value::Value;

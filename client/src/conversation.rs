@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 
+use piccolo_resp::client::{Cause, ServerError};
 use piccolo_schema::database::Database;
 use piccolo_schema::features::{DATABASES, FLAT_READS};
 use piccolo_schema::framing;
@@ -527,9 +528,9 @@ pub(crate) fn parse_resp_refusal(text: &[u8]) -> Option<Broken> {
     }
     let line = &text[1..end.unwrap_or(text.len()).max(1)];
     let detail = String::from_utf8_lossy(line.strip_prefix(b"ERR ").unwrap_or(line));
-    let reason = match &*detail {
-        "this node is leaving" => Reason::Leaving,
-        "max number of clients reached" => Reason::Busy,
+    let reason = match ServerError::of(line) {
+        ServerError::Generic(Cause::Leaving) => Reason::Leaving,
+        ServerError::Generic(Cause::TooManyClients) => Reason::Busy,
         _ => Reason::Malformed,
     };
     Some(Broken::Refused { reason, detail: detail.into_owned() })

@@ -1,5 +1,6 @@
 //! The client's errors.
 
+use piccolo_resp::client::ServerError;
 use piccolo_schema::kv::Reason;
 
 use crate::conversation::Broken;
@@ -93,15 +94,17 @@ impl Error {
     }
 }
 
-/// Maps a RESP error by its code: `UNKNOWN` to an unknown outcome, any other to a refusal.
+/// Maps a RESP error to an unknown outcome or a refusal.
 pub(crate) fn error_from_reply(why: &[u8]) -> Error {
     let detail = String::from_utf8_lossy(why).into_owned();
-    let reason = match detail.split(' ').next() {
-        Some("UNKNOWN") => return Error::Unknown { detail },
-        Some("CLUSTERDOWN" | "LOADING") => Reason::NotServed,
-        Some("NOAUTH" | "WRONGPASS" | "NOPERM") => Reason::Unauthorised,
-        Some("OOM") => Reason::OutOfMemory,
-        Some("BUSY" | "MISCONF") => Reason::Busy,
+    let reason = match ServerError::of(why) {
+        ServerError::OutcomeUnknown => return Error::Unknown { detail },
+        ServerError::ClusterDown | ServerError::Loading => Reason::NotServed,
+        ServerError::NoAuth | ServerError::WrongPassword | ServerError::NoPermission { .. } => {
+            Reason::Unauthorised
+        }
+        ServerError::OutOfMemory { .. } => Reason::OutOfMemory,
+        ServerError::Busy | ServerError::Disk => Reason::Busy,
         _ => Reason::Malformed,
     };
     Error::Refused { reason, detail }

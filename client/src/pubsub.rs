@@ -5,12 +5,11 @@
 //! * [`Incoming`]: decodes a subscriber's input, for programs with their own event loop.
 
 mod connection;
-mod incoming;
 mod publisher;
 mod subscription;
 mod topic;
 
-pub use incoming::Incoming;
+pub use piccolo_resp::client::Incoming;
 pub(crate) use publisher::Publisher;
 pub use subscription::{Message, Notice, Subscription};
 pub use topic::Topic;

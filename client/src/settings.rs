@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use crate::greeting::Greeting;
+use piccolo_resp::client::Handshake;
+
+use crate::greeting::{Greeting, is_named_user};
 use crate::transport::{Stream, Transport};
 
 /// How a client connects and for how long it tries.
@@ -54,6 +56,13 @@ pub(crate) struct Settings {
 impl Settings {
     pub(crate) fn connect(&self, address: &str) -> std::io::Result<Stream> {
         self.transport.connect(address, self.options.timeout)
+    }
+
+    /// Authenticates and names a RESP connection.
+    pub(crate) fn login(&self) -> Handshake {
+        let user = is_named_user(&self.user).then_some(&self.user[..]);
+        let name = self.greeting().visible_name();
+        Handshake::login(user, &self.options.password, Some(name.as_bytes()))
     }
 
     pub(crate) fn greeting(&self) -> Greeting {

@@ -11,8 +11,7 @@ use crate::tls::TlsSettings;
 pub(crate) use http::Http;
 pub(crate) use native::NativeProtocol;
 pub(crate) use resp::{
-    NestedResp, Resp, bulk_items, encode_command, handshake_commands, write_bulk_string,
-    write_length_line,
+    NestedResp, Resp, bulk_items, encode_command, handshake, write_bulk_string, write_length_line,
 };
 
 /// A request on one key.

@@ -1,13 +1,13 @@
 //! One RESP command on a blocking connection of its own, outside the measurement.
 
-use std::io::{Read as _, Write as _};
+use std::io::{ErrorKind, Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
-use piccolo_resp::value::skip;
+use piccolo_resp::client::{self, Commands, Session};
 use piccolo_tls::blocking::Stream;
 
-use crate::protocol::{HandshakeSettings, ProtocolError, encode_command, handshake_commands};
+use crate::protocol::{HandshakeSettings, ProtocolError, handshake};
 
 /// Maximum length of a reply.
 const REPLY_BYTES_MAX: usize = 16 << 20;
@@ -27,39 +27,31 @@ pub(crate) fn call(
             .map_err(|error| format!("{address}: {error}"))?,
         None => Stream::Clear(socket),
     };
-    let handshake = handshake_commands(setup);
-    let mut out = handshake.concat();
-    encode_command(args, &mut out);
-    stream.write_all(&out).map_err(text)?;
-    let (mut input, mut chunk) = (Vec::new(), vec![0; 64 << 10]);
-    loop {
-        let bytes = stream.read(&mut chunk).map_err(text)?;
-        if bytes == 0 || input.len() > REPLY_BYTES_MAX {
-            return Err(format!("{address}: the reply is incomplete or too long"));
-        }
-        input.extend_from_slice(&chunk[..bytes]);
-        let reply = reply_after_handshake(&input, handshake.len());
-        if let Some(reply) = reply.map_err(|error| format!("{address}: {error}"))? {
-            return Ok(reply.to_vec());
+    let (handshake, mut session) = (handshake(setup), Session::with_limit(REPLY_BYTES_MAX));
+    let commands = [&handshake.commands().bytes[..], &Commands::of(args).bytes].concat();
+    stream.write_all(&commands).map_err(text)?;
+    let mut receive = || match session.receive(|buffer| stream.read(buffer)) {
+        Ok(replies) => Ok(replies.to_vec()),
+        Err(error) => Err(match error.kind() {
+            ErrorKind::UnexpectedEof => format!("{address}: the reply is incomplete or too long"),
+            ErrorKind::InvalidData if error.get_ref().is_none() => {
+                let what =
+                    ProtocolError::malformed_with_excerpt("invalid RESP reply", session.input());
+                format!("{address}: {what}")
+            }
+            _ => text(error),
+        }),
+    };
+    // One by one, since a server may close the connection after a rejection.
+    for _ in 0..handshake.commands().count {
+        if let Some(why) = error_text(&receive()?) {
+            return Err(format!("{address}: {}", ProtocolError::HandshakeRejected(why)));
         }
     }
+    receive()
 }
 
 /// The message of an error reply.
 pub(crate) fn error_text(reply: &[u8]) -> Option<String> {
-    Some(String::from_utf8_lossy(reply.strip_prefix(b"-")?.trim_ascii()).into_owned())
-}
-
-fn reply_after_handshake(
-    input: &[u8],
-    handshake_replies: usize,
-) -> Result<Option<&[u8]>, ProtocolError> {
-    let invalid = |_| ProtocolError::malformed_with_excerpt("invalid RESP reply", input);
-    let Some(length) = skip(input).map_err(invalid)? else { return Ok(None) };
-    let (reply, rest) = input.split_at(length);
-    match (handshake_replies, error_text(reply)) {
-        (0, _) => Ok(Some(reply)),
-        (_, Some(why)) => Err(ProtocolError::HandshakeRejected(why)),
-        (left, None) => reply_after_handshake(rest, left - 1),
-    }
+    Some(String::from_utf8_lossy(client::error_text(reply)?).into_owned())
 }

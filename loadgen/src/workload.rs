@@ -4,6 +4,7 @@ pub(crate) mod flags;
 pub(crate) mod template;
 
 use crate::mix::{Op, OperationMix};
+use piccolo_resp::client::{Cause, ServerError};
 use template::Template;
 
 /// Maximum kinds of operation in a workload; each has its own histograms.
@@ -115,20 +116,19 @@ impl Workload {
 /// Describes an error reply that shows a mistake in the workload, rather than a state of the target
 /// that is worth measuring.
 pub(crate) fn describe_mistake(operation: &str, error: &[u8]) -> Option<String> {
-    const CORRECT: &str = "correct the command, or use a server that has it";
+    let advice = match ServerError::of(error) {
+        ServerError::Generic(Cause::UnknownCommand | Cause::UnknownSubcommand) => {
+            "correct the command, or use a server that has it"
+        }
+        ServerError::Generic(Cause::Syntax | Cause::ArgumentCount) => "correct the command",
+        ServerError::WrongType => "use other keys, e.g. with --key-prefix",
+        ServerError::CrossSlot => "use one hash tag, e.g. {__key__}:a {__same_key__}:b",
+        ServerError::NoAuth => "give the password with -a",
+        ServerError::NoPermission { .. } => "give another --user",
+        ServerError::Moved => "use resp+cluster:// for a cluster",
+        _ => return None,
+    };
     let error = String::from_utf8_lossy(error);
-    let advice = [
-        ("ERR unknown command", CORRECT),
-        ("ERR unknown subcommand", CORRECT),
-        ("ERR wrong number of arguments", "correct the command"),
-        ("ERR syntax error", "correct the command"),
-        ("WRONGTYPE", "use other keys, e.g. with --key-prefix"),
-        ("CROSSSLOT", "use one hash tag, e.g. {__key__}:a {__same_key__}:b"),
-        ("NOAUTH", "give the password with -a"),
-        ("NOPERM", "give another --user"),
-        ("MOVED", "use resp+cluster:// for a cluster"),
-    ];
-    let (_, advice) = advice.iter().find(|(start, _)| error.starts_with(start))?;
     // The reply to an unknown command goes on to quote values.
     let cause = error.split(", with args").next()?;
     Some(format!("the target rejects {operation}: {cause:.200}; {advice}"))

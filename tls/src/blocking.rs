@@ -1,14 +1,14 @@
 //! A client's blocking stream, in clear text or TLS.
 
 use std::io::{self, ErrorKind, Read, Write};
-use std::net::TcpStream;
+use std::net::{TcpStream, ToSocketAddrs};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use rustls::{ClientConfig, ClientConnection, StreamOwned};
 
 use crate::handshake::explain_connect;
-use crate::{explain_io, server_name};
+use crate::{explain_io, host_of, server_name};
 
 /// A connection to a server. Its errors are [explained](crate::explain).
 ///
@@ -23,6 +23,28 @@ pub enum Stream {
 }
 
 impl Stream {
+    /// Connects to the first resolved address that accepts within `timeout`, with `TCP_NODELAY`.
+    ///
+    /// # Errors
+    ///
+    /// If none does, or the TLS handshake fails.
+    pub fn open(
+        host_and_port: &str,
+        tls: Option<Arc<ClientConfig>>,
+        timeout: Duration,
+    ) -> io::Result<Self> {
+        let mut socket = Err(ErrorKind::AddrNotAvailable.into());
+        for address in host_and_port.to_socket_addrs()? {
+            socket = socket.or_else(|_| TcpStream::connect_timeout(&address, timeout));
+        }
+        let socket = socket?;
+        socket.set_nodelay(true)?;
+        match tls {
+            Some(tls) => Self::connect(socket, tls, host_of(host_and_port), timeout),
+            None => Ok(Self::Clear(socket)),
+        }
+    }
+
     /// Makes `socket` a TLS stream to `host`.
     ///
     /// # Errors
@@ -36,6 +58,16 @@ impl Stream {
     ) -> io::Result<Self> {
         let connection = handshake(&socket, config, host, timeout)?;
         Ok(Self::Tls(Box::new(StreamOwned::new(connection, socket))))
+    }
+
+    /// Sets the timeout of each read and write.
+    ///
+    /// # Errors
+    ///
+    /// If it is zero.
+    pub fn set_timeout(&self, timeout: Duration) -> io::Result<()> {
+        self.socket().set_read_timeout(Some(timeout))?;
+        self.socket().set_write_timeout(Some(timeout))
     }
 
     /// The socket, for its addresses and options.

@@ -1,6 +1,7 @@
 //! `/v1/hash/KEY`, `/v1/list/KEY`, `/v1/set/KEY` and `/v1/zset/KEY`, over RESP.
 
 use hyper::{Method, Request, StatusCode};
+use piccolo_resp::client::{Cause, ServerError};
 use piccolo_schema::collection;
 
 use super::admission::{BATCH_JSON_BYTES_MAX, MemoryReservation};
@@ -84,7 +85,12 @@ impl Service {
         let replies = self.execute_resp_reads(key, commands, reservation).await;
         replies.and_then(fail_on_error_reply).map_err(|problem| match problem.kind {
             Kind::NotAcceptable => too_large_problem(),
-            Kind::BadRequest if problem.detail.starts_with("ERR the reply") => too_large_problem(),
+            Kind::BadRequest
+                if ServerError::of(&problem.detail)
+                    == ServerError::Generic(Cause::ReplyTooLong) =>
+            {
+                too_large_problem()
+            }
             Kind::OutcomeUnknown => Problem::new(Kind::Timeout, problem.detail),
             _ => problem,
         })
@@ -135,7 +141,7 @@ impl Service {
 }
 
 fn explain_wrong_type(kind: collection::Kind, problem: Problem) -> Problem {
-    if !problem.detail.starts_with("WRONGTYPE") {
+    if ServerError::of(&problem.detail) != ServerError::WrongType {
         return problem;
     }
     let detail = format!(
@@ -147,7 +153,7 @@ fn explain_wrong_type(kind: collection::Kind, problem: Problem) -> Problem {
 
 /// A node closes the connection at an oversized argument, so the command and its EXEC never run.
 fn explain_long_element(problem: Problem) -> Problem {
-    if !problem.detail.contains("ERR Protocol error: invalid bulk length") {
+    if !ServerError::Generic(Cause::ArgumentTooLong).is_quoted_in(&problem.detail) {
         return problem;
     }
     let detail = "an element exceeds the node's --value-bytes-max: nothing was written";

@@ -1,6 +1,7 @@
 //! Passes Redis commands through to a node, over RESP.
 
 use hyper::Request;
+use piccolo_resp::client::ServerError;
 
 use super::admission::{BATCH_JSON_BYTES_MAX, MemoryReservation};
 use super::audit::PartlyForbidden;
@@ -124,12 +125,12 @@ impl Service {
         commands: &Commands,
         reservation: &mut MemoryReservation<'_>,
     ) -> Result<Vec<u8>, Problem> {
-        let Some(rest) = commands.bytes_after_multi() else {
+        let Some(rest) = resp::bytes_after_multi(commands) else {
             return self.exchange(connection, commands, reservation).await;
         };
         if connection.has_run_multi && self.cluster.connector.credentials.is_default_user() {
             let replies = self.exchange(connection, commands, reservation).await?;
-            if replies.starts_with(b"-NOPERM") {
+            if let Some(ServerError::NoPermission { .. }) = ServerError::of_reply(&replies) {
                 let detail = "MULTI is no longer permitted: the commands may have run one by one";
                 return Err(Problem::new(Kind::OutcomeUnknown, detail));
             }

@@ -1,10 +1,11 @@
 //! Maps a node's refusals, error replies and failures to problems.
 
+use piccolo_resp::client::{ServerError, abort_cause};
 use piccolo_schema::kv::Reason;
 
 use crate::http::problem::{Kind, Problem};
 use crate::resp::{self, Token};
-use crate::upstream::answer::{Answer, Failure};
+use crate::upstream::answer::{Answer, Failure, is_permission_denied};
 
 /// The problem for an answer other than the expected one.
 pub(super) fn problem_from_answer(answer: Answer) -> Problem {
@@ -12,7 +13,7 @@ pub(super) fn problem_from_answer(answer: Answer) -> Problem {
         Answer::Unmet(current) => Problem::version_mismatch(current),
         Answer::Absent => Problem::no_such_key(),
         Answer::Unknown(why) => Problem::new(Kind::OutcomeUnknown, why),
-        Answer::Refused { detail, .. } if detail.starts_with("WRONGTYPE") => {
+        Answer::Refused { detail, .. } if ServerError::of(&detail) == ServerError::WrongType => {
             let detail = "the key holds a hash, list, set, sorted set or stream: use \
                           /v1/hash, /v1/list, /v1/set or /v1/zset, or POST a command \
                           to / or /v1/db/N, such as [\"TYPE\",KEY] or [\"HGETALL\",KEY]";
@@ -26,7 +27,7 @@ pub(super) fn problem_from_answer(answer: Answer) -> Problem {
                 Reason::NotServed | Reason::Leaving => Kind::NotServed,
                 Reason::Busy => Kind::Busy,
                 Reason::WrongType => Kind::WrongType,
-                Reason::Unauthorised if detail.starts_with("NOPERM") => Kind::Forbidden,
+                Reason::Unauthorised if is_permission_denied(&detail) => Kind::Forbidden,
                 Reason::Unauthorised => Kind::BadGateway,
             };
             Problem::new(kind, detail)
@@ -82,17 +83,16 @@ pub(super) fn problem_from_pubsub_error(why: &[u8]) -> Problem {
 
 /// Maps a RESP error to a problem by its code, such as `OOM`. Any other code gets `default`.
 fn problem_from_error_reply(why: &[u8], default: Kind) -> Problem {
-    let why = String::from_utf8_lossy(why);
-    let why = why.trim_start_matches("EXECABORT Transaction discarded because of: ");
-    let kind = match why.split(' ').next() {
-        Some("UNKNOWN") => Kind::OutcomeUnknown,
-        Some("CLUSTERDOWN" | "LOADING") => Kind::NotServed,
-        Some("BUSY" | "MISCONF") => Kind::Busy,
-        Some("NOPERM") => Kind::Forbidden,
-        Some("OOM") => Kind::OutOfMemory,
+    let why = abort_cause(why);
+    let kind = match ServerError::of(why) {
+        ServerError::OutcomeUnknown => Kind::OutcomeUnknown,
+        ServerError::ClusterDown | ServerError::Loading => Kind::NotServed,
+        ServerError::Busy | ServerError::Disk => Kind::Busy,
+        ServerError::NoPermission { .. } => Kind::Forbidden,
+        ServerError::OutOfMemory { .. } => Kind::OutOfMemory,
         _ => default,
     };
-    Problem::new(kind, why)
+    Problem::new(kind, String::from_utf8_lossy(why))
 }
 
 #[cfg(test)]

@@ -1,6 +1,7 @@
 //! A node's answer to a request, and the failures that prevent one.
 
 use bytes::Bytes;
+use piccolo_resp::client::ServerError;
 use piccolo_schema::kv::{self, Reason, Topology, Value};
 
 /// The result of a request: an owned [`kv::Answer`].
@@ -144,7 +145,7 @@ impl Failure {
 
     /// Whether the user may not run a command that sets up the connection, such as `SELECT`.
     pub(crate) fn is_permission_denied(&self) -> bool {
-        matches!(self, Self::Refused { detail, .. } if detail.starts_with("NOPERM"))
+        matches!(self, Self::Refused { detail, .. } if is_permission_denied(detail))
     }
 
     /// The metric label: one of [`Failure::KINDS`].
@@ -175,4 +176,9 @@ impl Failure {
     pub fn may_have_happened(&self) -> bool {
         matches!(self, Self::Lost { sent: true, .. } | Self::Timeout)
     }
+}
+
+/// Whether the text of a refusal says that the user lacks a permission.
+pub(crate) fn is_permission_denied(detail: &str) -> bool {
+    matches!(ServerError::of(detail), ServerError::NoPermission { .. })
 }

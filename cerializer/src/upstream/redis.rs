@@ -6,6 +6,7 @@ use std::future::poll_fn;
 use std::io;
 use std::task::Poll;
 
+use piccolo_resp::client::{Cause, Handshake, ServerError, Session};
 use piccolo_schema::database::Database;
 use piccolo_schema::kv::Reason;
 use piccolo_tls::asynchronous::Stream;
@@ -17,7 +18,7 @@ use super::connector::Connector;
 use super::socket::{CONNECT_TIMEOUT, is_silent};
 use super::transport::{poll_receive, send_available};
 use crate::credentials::Credentials;
-use crate::resp::{self, Commands, Progress, Token};
+use crate::resp::{self, Commands, Token};
 
 pub use crate::deprecated::upstream_redis::*;
 
@@ -66,23 +67,13 @@ impl Connection {
 
     /// Fails with [`Reason::Unauthorised`] if the node rejects the credentials.
     pub(super) async fn log_in(&self, credentials: &Credentials) -> Result<(), Failure> {
-        let Credentials { user, password } = credentials;
-        let mut commands = Commands::default();
-        if credentials.is_default_user() {
-            if !password.is_empty() {
-                commands.push(&[b"AUTH", &password[..]]);
-            }
-            // The reply to PING decides: a node without a password rejects AUTH but still serves.
-            commands.push(&["PING"]);
-        } else {
-            commands.push(&[b"AUTH", &user[..], &password[..]]);
-        }
-        let replies = with_connect_timeout(self.send_setup_commands(&commands)).await?;
-        let Some(Token::Error(why)) = resp::tokens(&replies).last() else { return Ok(()) };
+        let user = (!credentials.is_default_user()).then_some(&credentials.user[..]);
+        let login = Handshake::login(user, &credentials.password, None);
+        let replies = with_connect_timeout(self.send_setup_commands(login.commands())).await?;
+        let Some(why) = login.rejection(&replies) else { return Ok(()) };
         let detail = String::from_utf8_lossy(why).into_owned();
-        let reason = match detail.split(' ').next() {
-            Some("NOPERM") if credentials.is_default_user() => return Ok(()),
-            Some("NOAUTH" | "WRONGPASS") => Reason::Unauthorised,
+        let reason = match ServerError::of(why) {
+            ServerError::NoAuth | ServerError::WrongPassword => Reason::Unauthorised,
             _ => Reason::Busy,
         };
         Err(Failure::Refused { reason, detail })
@@ -130,33 +121,34 @@ impl Connection {
         commands: &Commands,
         mut fits: impl FnMut(usize) -> bool,
     ) -> io::Result<Option<Vec<u8>>> {
-        let (mut unsent, mut replies) = (commands.bytes.as_slice(), Vec::new());
-        let mut progress = Progress::of(commands);
+        let (mut unsent, mut session) = (commands.bytes.as_slice(), Session::default());
         let mut stream = self.stream.lock().await;
-        while !progress.is_whole(&replies).map_err(io::Error::other)? {
+        while !session.has_replies(commands.count).map_err(io::Error::other)? {
+            let replies = session.input();
             replies.reserve(READ_BUFFER_BYTES);
             poll_fn(|cx| {
                 // A node that closes the connection has said why, so read after a failed write too.
                 let sent = send_available(&mut stream, cx, &mut unsent);
-                match (sent, poll_receive(&mut stream, cx, &mut replies)) {
+                match (sent, poll_receive(&mut stream, cx, replies)) {
                     (Err(error), Poll::Pending) => Poll::Ready(Err(error)),
                     (_, received) => received,
                 }
             })
             .await
-            .map_err(|error| protocol_error(&replies).unwrap_or(error))?;
+            .map_err(|error| protocol_error(replies).unwrap_or(error))?;
             if !fits(replies.len()) {
                 return Ok(None);
             }
         }
-        Ok(Some(replies))
+        Ok(Some(std::mem::take(session.input())))
     }
 }
 
 /// The error with which the node has closed the connection, if `replies` end with one.
 fn protocol_error(replies: &[u8]) -> Option<io::Error> {
     let Token::Error(why) = resp::tokens(replies).last()? else { return None };
-    why.starts_with(b"ERR Protocol error").then(|| io::Error::other(String::from_utf8_lossy(why)))
+    matches!(ServerError::of(why), ServerError::Generic(Cause::Protocol | Cause::ArgumentTooLong))
+        .then(|| io::Error::other(String::from_utf8_lossy(why)))
 }
 
 /// Runs a setup step, which precedes any client command, under the connect timeout.

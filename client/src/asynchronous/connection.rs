@@ -1,4 +1,4 @@
-//! An async RESP connection: a `Session` over a stream.
+//! An async RESP connection: a `ConnectionState` over a stream.
 
 use std::io;
 use std::net::Shutdown;
@@ -8,7 +8,7 @@ use piccolo_schema::database::Database;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 use super::transport::{Stream, connect, is_idle_and_open, socket, within};
-use crate::command::{Pipeline, Session, Value};
+use crate::command::{ConnectionState, Pipeline, Value};
 use crate::error::Error;
 use crate::link::IN_FLIGHT_BYTES_MAX;
 use crate::settings::Settings;
@@ -18,7 +18,7 @@ use crate::settings::Settings;
 #[derive(Debug)]
 pub struct Connection {
     stream: Stream,
-    session: Session,
+    state: ConnectionState,
     timeout: Duration,
 }
 
@@ -26,7 +26,7 @@ pub struct Connection {
 impl Connection {
     /// The node's address.
     pub fn address(&self) -> &str {
-        self.session.address()
+        self.state.address()
     }
 
     /// Sets [how long to wait](crate::command::Connection::set_timeout) for the node.
@@ -55,9 +55,9 @@ impl Connection {
 
     /// [The next reply or message](crate::command::Connection::receive). Canceling loses nothing.
     pub async fn receive(&mut self) -> Result<Option<Value>, Error> {
-        self.session.check_usable()?;
+        self.state.check_usable()?;
         let value = self.read_value().await;
-        self.session.finish_receive(value)
+        self.state.finish_receive(value)
     }
 
     /// Connects and logs in.
@@ -65,30 +65,35 @@ impl Connection {
         let stream = connect(address, settings)
             .await
             .map_err(|error| Error::unreachable(address, &error))?;
-        let mut connection =
-            Self { stream, session: Session::new(address), timeout: settings.options.timeout };
-        Session::finish_login(connection.exchange(&Pipeline::login(settings)).await)?;
+        let mut connection = Self {
+            stream,
+            state: ConnectionState::new(address),
+            timeout: settings.options.timeout,
+        };
+        let login = settings.login();
+        let replies = connection.exchange(&Pipeline::of(login.commands())).await;
+        ConnectionState::finish_login(&login, replies)?;
         Ok(connection)
     }
 
     pub(super) fn is_reusable(&self) -> bool {
-        self.session.is_reusable() && is_idle_and_open(&self.stream)
+        self.state.is_reusable() && is_idle_and_open(&self.stream)
     }
 
     pub(super) async fn select(&mut self, database: Database) -> Result<(), Error> {
-        let Some(select) = self.session.select_command(database) else { return Ok(()) };
+        let Some(select) = self.state.select_command(database) else { return Ok(()) };
         let replies = self.exchange(&select).await;
-        self.session.finish_select(database, replies)
+        self.state.finish_select(database, replies)
     }
 
     pub(super) async fn exchange(
         &mut self,
         pipeline: &Pipeline,
     ) -> Result<Vec<Result<Value, Error>>, Error> {
-        self.session.begin(pipeline)?;
+        self.state.begin(pipeline)?;
         let guard = CloseUnlessFinished(self);
         let transfer = guard.0.transfer(pipeline).await;
-        guard.0.session.finish(transfer)
+        guard.0.state.finish(transfer)
     }
 
     async fn transfer(&mut self, pipeline: &Pipeline) -> io::Result<()> {
@@ -99,7 +104,7 @@ impl Connection {
             within(self.timeout, self.stream.flush()).await?;
             for _ in 0..window.replies {
                 let value = self.read_value().await?;
-                self.session.add_reply(value);
+                self.state.add_reply(value);
             }
         }
         Ok(())
@@ -107,11 +112,11 @@ impl Connection {
 
     async fn read_value(&mut self) -> io::Result<Value> {
         loop {
-            if let Some(value) = self.session.next_value()? {
+            if let Some(value) = self.state.next_value()? {
                 return Ok(value);
             }
-            let bytes = within(self.timeout, self.stream.read(self.session.read_buffer())).await?;
-            self.session.received(bytes)?;
+            let bytes = within(self.timeout, self.stream.read(self.state.read_buffer())).await?;
+            self.state.received(bytes)?;
         }
     }
 }
@@ -121,7 +126,7 @@ struct CloseUnlessFinished<'a>(&'a mut Connection);
 
 impl Drop for CloseUnlessFinished<'_> {
     fn drop(&mut self) {
-        if self.0.session.check_usable().is_err() {
+        if self.0.state.check_usable().is_err() {
             drop(socket(&self.0.stream).shutdown(Shutdown::Both));
         }
     }

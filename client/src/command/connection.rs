@@ -1,4 +1,4 @@
-//! A blocking RESP connection: a `Session` over a stream.
+//! A blocking RESP connection: a `ConnectionState` over a stream.
 
 use std::io::{self, Write};
 use std::net::Shutdown;
@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use piccolo_schema::database::Database;
 
-use super::{Pipeline, Session, Value};
+use super::{ConnectionState, Pipeline, Value};
 use crate::error::Error;
 use crate::settings::Settings;
 use crate::transport::{Stream, is_idle_and_open, read_with_timeout, socket};
@@ -16,14 +16,14 @@ use crate::transport::{Stream, is_idle_and_open, read_with_timeout, socket};
 #[derive(Debug)]
 pub struct Connection {
     stream: Stream,
-    session: Session,
+    state: ConnectionState,
     timeout: Duration,
 }
 
 impl Connection {
     /// The node's address.
     pub fn address(&self) -> &str {
-        self.session.address()
+        self.state.address()
     }
 
     /// Sets how long to wait for a reply. It must exceed the timeout of a blocking command;
@@ -70,18 +70,23 @@ impl Connection {
     ///
     /// The reply is an error, or the connection has failed.
     pub fn receive(&mut self) -> Result<Option<Value>, Error> {
-        self.session.check_usable()?;
+        self.state.check_usable()?;
         let value = self.read_value();
-        self.session.finish_receive(value)
+        self.state.finish_receive(value)
     }
 
     /// Connects and logs in.
     pub(crate) fn open(address: &str, settings: &Settings) -> Result<Self, Error> {
         let stream =
             settings.connect(address).map_err(|error| Error::unreachable(address, &error))?;
-        let mut connection =
-            Self { stream, session: Session::new(address), timeout: settings.options.timeout };
-        Session::finish_login(connection.exchange(&Pipeline::login(settings)))?;
+        let mut connection = Self {
+            stream,
+            state: ConnectionState::new(address),
+            timeout: settings.options.timeout,
+        };
+        let login = settings.login();
+        let replies = connection.exchange(&Pipeline::of(login.commands()));
+        ConnectionState::finish_login(&login, replies)?;
         Ok(connection)
     }
 
@@ -90,26 +95,26 @@ impl Connection {
     }
 
     pub(crate) fn is_reusable(&mut self) -> bool {
-        self.session.is_reusable() && is_idle_and_open(&mut self.stream)
+        self.state.is_reusable() && is_idle_and_open(&mut self.stream)
     }
 
     pub(crate) fn select(&mut self, database: Database) -> Result<(), Error> {
-        let Some(select) = self.session.select_command(database) else { return Ok(()) };
+        let Some(select) = self.state.select_command(database) else { return Ok(()) };
         let replies = self.exchange(&select);
-        self.session.finish_select(database, replies)
+        self.state.finish_select(database, replies)
     }
 
     pub(crate) fn exchange(
         &mut self,
         pipeline: &Pipeline,
     ) -> Result<Vec<Result<Value, Error>>, Error> {
-        self.session.begin(pipeline)?;
+        self.state.begin(pipeline)?;
         let transfer = self.transfer(pipeline);
         if transfer.is_err() {
             // A command that stayed blocked would pop an element that nobody reads.
             drop(socket(&self.stream).shutdown(Shutdown::Both));
         }
-        self.session.finish(transfer)
+        self.state.finish(transfer)
     }
 
     fn transfer(&mut self, pipeline: &Pipeline) -> io::Result<()> {
@@ -118,7 +123,7 @@ impl Connection {
             self.stream.flush()?;
             for _ in 0..window.replies {
                 let value = self.read_value()?;
-                self.session.add_reply(value);
+                self.state.add_reply(value);
             }
         }
         Ok(())
@@ -126,12 +131,12 @@ impl Connection {
 
     fn read_value(&mut self) -> io::Result<Value> {
         loop {
-            if let Some(value) = self.session.next_value()? {
+            if let Some(value) = self.state.next_value()? {
                 return Ok(value);
             }
             let bytes =
-                read_with_timeout(&mut self.stream, self.session.read_buffer(), self.timeout)?;
-            self.session.received(bytes)?;
+                read_with_timeout(&mut self.stream, self.state.read_buffer(), self.timeout)?;
+            self.state.received(bytes)?;
         }
     }
 }

@@ -1,13 +1,11 @@
 //! Checks and encodes commands. No I/O.
 
-use piccolo_resp::Reply;
+use piccolo_resp::client::{Commands, encode};
 use piccolo_schema::limits::COMMAND_BYTES_MAX;
 
 use super::Restriction;
 use crate::error::Error;
-use crate::greeting::is_named_user;
 use crate::link::{IN_FLIGHT_BYTES_MAX, IN_FLIGHT_REQUESTS_MAX};
-use crate::settings::Settings;
 
 /// Encoded commands.
 #[derive(Default)]
@@ -46,34 +44,12 @@ impl Pipeline {
         Ok(pipeline)
     }
 
-    /// Authenticates and names a connection. Only the last reply counts, since a node without a
-    /// password rejects `AUTH` but still serves.
-    pub(crate) fn login(settings: &Settings) -> Self {
-        let (user, password) = (&settings.user[..], &settings.options.password[..]);
-        let name = settings.greeting().visible_name();
-        let mut pipeline = Self::default();
-        if is_named_user(user) {
-            // Unlike CLIENT and PING, HELLO needs no permission.
-            pipeline.push(&[
-                &b"HELLO"[..],
-                b"2",
-                b"AUTH",
-                user,
-                password,
-                b"SETNAME",
-                name.as_bytes(),
-            ]);
-            return pipeline;
-        }
-        if !password.is_empty() {
-            pipeline.push(&[b"AUTH", password]);
-        }
-        pipeline.push(&["CLIENT", "SETNAME", &name]);
-        pipeline.push(&["PING"]);
-        pipeline
+    /// A few commands that set up the connection.
+    pub(crate) fn of(commands: &Commands) -> Self {
+        Self { windows: vec![Window { bytes: commands.bytes.clone(), replies: commands.count }] }
     }
 
-    pub(super) fn push(&mut self, command: &[impl AsRef<[u8]>]) {
+    fn push(&mut self, command: &[impl AsRef<[u8]>]) {
         let mut bytes = Vec::new();
         encode(command, &mut bytes);
         match self.windows.last_mut() {
@@ -115,14 +91,5 @@ impl Pipeline {
             pipeline.push(command);
         }
         Ok(pipeline)
-    }
-}
-
-/// Appends a command, which has the encoding of an array reply.
-pub(crate) fn encode(command: &[impl AsRef<[u8]>], to: &mut Vec<u8>) {
-    let mut writer = Reply::new(to, false);
-    writer.array(command.len());
-    for arg in command {
-        writer.bulk(arg.as_ref());
     }
 }

@@ -1,11 +1,11 @@
-//! Replies as owned values, and their incremental decoder. No I/O.
+//! Replies as owned values. No I/O.
 
 use std::io;
 
-use piccolo_resp::value::{Token, first_token};
+use piccolo_resp::client::ServerError;
+use piccolo_resp::value::{Token, tokens};
 
 use crate::error::Error;
-use crate::link::READ_BUFFER_BYTES;
 
 /// The maximum nesting of arrays, since dropping or printing a value recurses.
 const DEPTH_MAX: usize = 128;
@@ -53,86 +53,41 @@ impl Value {
         if let Self::Array(items) = self { Some(items) } else { None }
     }
 
+    /// Decodes one complete reply.
+    pub(super) fn decode(reply: &[u8]) -> io::Result<Self> {
+        let too_deep = || io::Error::other(format!("a reply nests more than {DEPTH_MAX} arrays"));
+        next_value(&mut tokens(reply), DEPTH_MAX).ok_or_else(too_deep)
+    }
+
     pub(super) fn into_result(self) -> Result<Self, Error> {
         match self {
-            Self::Error(detail) if detail.starts_with("UNKNOWN ") => Err(Error::Unknown { detail }),
+            Self::Error(detail) if ServerError::of(&detail) == ServerError::OutcomeUnknown => {
+                Err(Error::Unknown { detail })
+            }
             Self::Error(message) => Err(Error::Reply { message }),
             value => Ok(value),
         }
     }
 }
 
-/// Builds values as their bytes arrive, without decoding a token twice.
-#[derive(Default)]
-pub(super) struct Decoder {
-    input: Vec<u8>,
-    consumed_bytes: usize,
-    /// The items and the announced length of each incomplete array, outermost first.
-    open_arrays: Vec<(Vec<Value>, usize)>,
-}
-
-impl Decoder {
-    pub(super) fn push(&mut self, bytes: &[u8]) {
-        self.input.drain(..std::mem::take(&mut self.consumed_bytes));
-        self.input.extend_from_slice(bytes);
-    }
-
-    pub(super) fn is_empty(&self) -> bool {
-        self.input.is_empty() && self.open_arrays.is_empty()
-    }
-
-    /// The next value, if it is complete.
-    pub(super) fn next_value(&mut self) -> io::Result<Option<Value>> {
-        while let Some((token, length)) = first_token(&self.input[self.consumed_bytes..])
-            .map_err(|_| io::Error::other("the node sent invalid RESP"))?
-        {
-            let value = match token {
-                Token::Null => Some(Value::Null),
-                Token::Integer(number) => Some(Value::Integer(number)),
-                Token::Status(text) => Some(Value::Status(String::from_utf8_lossy(text).into())),
-                Token::Error(text) => Some(Value::Error(String::from_utf8_lossy(text).into())),
-                Token::Bulk(bytes) => Some(Value::Bytes(bytes.to_vec())),
-                Token::Array(0) => Some(Value::Array(Vec::new())),
-                Token::Array(_) if self.open_arrays.len() == DEPTH_MAX => {
-                    return Err(io::Error::other(format!(
-                        "a reply nests more than {DEPTH_MAX} arrays"
-                    )));
-                }
-                Token::Array(count) => {
-                    self.open_arrays.push((Vec::new(), count as usize));
-                    None
-                }
-            };
-            self.consume(length);
-            if let Some(whole) = value.and_then(|value| self.add_to_open_arrays(value)) {
-                return Ok(Some(whole));
-            }
-        }
-        Ok(None)
-    }
-
-    fn consume(&mut self, bytes: usize) {
-        self.consumed_bytes += bytes;
-        if self.consumed_bytes == self.input.len() {
-            self.consumed_bytes = 0;
-            self.input.clear();
-            self.input.shrink_to(READ_BUFFER_BYTES);
-        }
-    }
-
-    /// Returns the outermost value if `value` completes it.
-    fn add_to_open_arrays(&mut self, mut value: Value) -> Option<Value> {
-        while let Some((items, _)) = self.open_arrays.last_mut() {
-            items.push(value);
-            let (items, _) = self.open_arrays.pop_if(|(items, length)| items.len() == *length)?;
-            value = Value::Array(items);
-        }
-        Some(value)
-    }
+/// `None` if the value nests more than `depth` arrays.
+fn next_value<'a>(tokens: &mut impl Iterator<Item = Token<'a>>, depth: usize) -> Option<Value> {
+    Some(match tokens.next()? {
+        Token::Null => Value::Null,
+        Token::Integer(number) => Value::Integer(number),
+        Token::Status(text) => Value::Status(String::from_utf8_lossy(text).into()),
+        Token::Error(text) => Value::Error(String::from_utf8_lossy(text).into()),
+        Token::Bulk(bytes) => Value::Bytes(bytes.to_vec()),
+        Token::Array(count) => Value::Array(
+            (0..count).map(|_| next_value(tokens, depth.checked_sub(1)?)).collect::<Option<_>>()?,
+        ),
+    })
 }
 
 #[cfg(test)]
 mod tests {
+    use piccolo_resp::client::Session;
+
     use super::*;
 
     #[test]
@@ -142,22 +97,22 @@ mod tests {
         let nested =
             Array(vec![Bytes(b"a\r\nb".into()), Array(vec![]), Array(vec![Integer(-1), Null])]);
         for size in 1..=input.len() {
-            let (mut decoder, mut values) = (Decoder::default(), Vec::new());
+            let (mut session, mut values) = (Session::default(), Vec::new());
             for chunk in input.chunks(size) {
-                decoder.push(chunk);
-                values.extend(std::iter::from_fn(|| decoder.next_value().unwrap()));
+                session.input().extend(chunk);
+                while let Some(reply) = session.next_reply().unwrap() {
+                    values.push(Value::decode(reply).unwrap());
+                }
             }
             assert_eq!(values, [nested.clone(), Value::Error("ERR no".into())]);
-            assert!(decoder.is_empty());
+            assert!(session.is_empty());
         }
     }
 
     #[test]
     fn nesting_is_bounded() {
-        let mut decoder = Decoder::default();
-        decoder.push(&b"*1\r\n".repeat(DEPTH_MAX));
-        assert_eq!(decoder.next_value().unwrap(), None);
-        decoder.push(b"*1\r\n");
-        assert!(decoder.next_value().is_err());
+        let nested = |depth| Value::decode(("*1\r\n".repeat(depth) + ":1\r\n").as_bytes());
+        assert!(nested(DEPTH_MAX).is_ok());
+        assert!(nested(DEPTH_MAX + 1).is_err());
     }
 }

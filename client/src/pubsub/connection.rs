@@ -4,14 +4,12 @@ use std::collections::BTreeSet;
 use std::io::{self, ErrorKind, Write};
 use std::time::Duration;
 
-use super::incoming::Incoming;
+use piccolo_resp::client::{Incoming, Session, encode};
+
 use crate::command;
 use crate::error::{Error, error_from_reply};
 use crate::settings::Settings;
 use crate::transport::{Stream, is_idle_and_open, read_with_timeout};
-
-/// Bytes read at once.
-const READ_BUFFER_BYTES: usize = 64 << 10;
 
 /// An authenticated, blocking RESP connection to one node, for publishing or subscribing.
 #[derive(Debug)]
@@ -19,9 +17,7 @@ pub(super) struct Connection {
     address: String,
     stream: Stream,
     reply_timeout: Duration,
-    input: Vec<u8>,
-    /// The length of the part of `input` that was already returned.
-    consumed_bytes: usize,
+    session: Session,
 }
 
 impl Connection {
@@ -31,8 +27,7 @@ impl Connection {
             address: address.to_owned(),
             stream: command::Connection::open(address, settings)?.into_stream(),
             reply_timeout: settings.options.timeout,
-            input: Vec::new(),
-            consumed_bytes: 0,
+            session: Session::default(),
         })
     }
 
@@ -58,7 +53,7 @@ impl Connection {
     ) -> Result<(), Error> {
         let mut bytes = Vec::new();
         for command in commands {
-            command::encode(command.as_ref(), &mut bytes);
+            encode(command.as_ref(), &mut bytes);
         }
         self.stream
             .write_all(&bytes)
@@ -74,7 +69,7 @@ impl Connection {
                 Some(Incoming::Message { .. }) => {}
                 Some(Incoming::Error(why)) => return Ok(Err(error_from_reply(why))),
                 Some(Incoming::Integer(number)) => return Ok(Ok(Some(number))),
-                Some(Incoming::Other) => return Ok(Ok(None)),
+                Some(_) => return Ok(Ok(None)),
                 None => {
                     if !self.receive(self.reply_timeout)? {
                         return Err(self.unreachable(&ErrorKind::TimedOut.into()));
@@ -86,26 +81,21 @@ impl Connection {
 
     /// The next value that has been received completely.
     pub(super) fn next_buffered(&mut self) -> Result<Option<Incoming<'_>>, Error> {
-        let parsed = Incoming::parse(&self.input[self.consumed_bytes..]).map_err(|error| {
-            Error::Misbehaved { address: self.address.clone(), detail: error.to_string() }
-        })?;
-        self.consumed_bytes += parsed.map_or(0, |(_, length)| length);
-        Ok(parsed.map(|(incoming, _)| incoming))
+        self.session.next_incoming().map_err(|error| Error::Misbehaved {
+            address: self.address.clone(),
+            detail: error.to_string(),
+        })
     }
 
     /// Waits up to `limit` for more input. Returns whether any arrived.
     pub(super) fn receive(&mut self, limit: Duration) -> Result<bool, Error> {
-        if self.consumed_bytes > 0 {
-            self.input.drain(..std::mem::take(&mut self.consumed_bytes));
-            self.input.shrink_to(2 * READ_BUFFER_BYTES);
-        }
-        let filled = self.input.len();
-        self.input.resize(filled + READ_BUFFER_BYTES, 0);
-        let read = read_with_timeout(&mut self.stream, &mut self.input[filled..], limit);
-        self.input.truncate(filled + read.as_ref().unwrap_or(&0));
-        match read {
+        self.session.discard_consumed();
+        match read_with_timeout(&mut self.stream, self.session.read_buffer(), limit) {
             Ok(0) => Err(self.unreachable(&io::Error::other("the node closed the connection"))),
-            Ok(_) => Ok(true),
+            Ok(bytes) => {
+                self.session.received(bytes);
+                Ok(true)
+            }
             Err(error) if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut) => {
                 Ok(false)
             }

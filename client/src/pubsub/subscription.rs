@@ -4,9 +4,8 @@ use std::io::ErrorKind;
 use std::time::{Duration, Instant};
 
 use super::connection::{Connection, try_each_address};
-use super::incoming::Incoming;
 use super::topic::Topic;
-use super::{NAME_BYTES_MAX, PATTERN_BYTES_MAX, check_length};
+use super::{Incoming, NAME_BYTES_MAX, PATTERN_BYTES_MAX, check_length};
 use crate::client::Client;
 use crate::error::Error;
 use crate::settings::Settings;

@@ -1,6 +1,8 @@
-//! The Redis protocol (RESP2 and RESP3): a zero-copy command parser and a reply writer.
+//! The Redis protocol (RESP2 and RESP3): a zero-copy command parser, a reply writer, and the
+//! [client's side](client).
 #![forbid(unsafe_code)]
 
+pub mod client;
 mod deprecated;
 pub mod double;
 pub mod inline;

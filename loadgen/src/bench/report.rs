@@ -3,6 +3,7 @@
 use std::io::{self, Write};
 
 use hdrhistogram::Histogram;
+use piccolo_resp::client::ServerError;
 use serde::Serialize;
 
 use super::plan::{Plan, RunLength};
@@ -143,7 +144,11 @@ impl ErrorCounts {
     /// One line with the error total and the first error, and a hint if a password is missing.
     pub(crate) fn summary(&self) -> String {
         let first = self.first.as_deref().unwrap_or("no reply received");
-        let hint = if first.contains("NOAUTH") { " (give the password with -a)" } else { "" };
+        let hint = if ServerError::NoAuth.is_quoted_in(first) {
+            " (give the password with -a)"
+        } else {
+            ""
+        };
         format!("{} errors, the first: {}{hint}", self.total, first.trim_end())
     }
 }

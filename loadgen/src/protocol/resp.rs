@@ -1,5 +1,6 @@
-//! RESP2, the Redis protocol.
+//! RESP2 on measured connections. Replies are decoded in one pass, in the buffers of their link.
 
+use piccolo_resp::client::{Handshake, ServerError, encode, split_code};
 use piccolo_resp::number::parse_u64;
 use piccolo_resp::value::{Token, array_items, bulk, first_token, skip, tokens};
 
@@ -14,19 +15,19 @@ pub(crate) type NestedResp = RespCodec<true>;
 /// The RESP encoder and decoder of one connection. It holds no socket.
 #[derive(Debug)]
 pub(crate) struct RespCodec<const ACCEPTS_ARRAYS: bool> {
-    handshake: Vec<Vec<u8>>,
+    handshake: Handshake,
     /// Handshake replies that have not arrived yet.
     pending_handshake_replies: usize,
 }
 
 impl<const ACCEPTS_ARRAYS: bool> Protocol for RespCodec<ACCEPTS_ARRAYS> {
     fn new(setup: &HandshakeSettings) -> Self {
-        Self { handshake: handshake_commands(setup), pending_handshake_replies: 0 }
+        Self { handshake: handshake(setup), pending_handshake_replies: 0 }
     }
 
     fn write_handshake(&mut self, out: &mut Vec<u8>) {
-        self.pending_handshake_replies = self.handshake.len();
-        out.extend(self.handshake.concat());
+        self.pending_handshake_replies = self.handshake.commands().count;
+        out.extend(&self.handshake.commands().bytes);
     }
 
     #[inline]
@@ -73,32 +74,19 @@ impl<const ACCEPTS_ARRAYS: bool> Protocol for RespCodec<ACCEPTS_ARRAYS> {
     }
 }
 
-/// The encoded `AUTH` and `SELECT`, as far as they are needed.
-pub(crate) fn handshake_commands(setup: &HandshakeSettings) -> Vec<Vec<u8>> {
-    let mut select = Vec::new();
-    encode_command(&[b"SELECT", setup.database.to_string().as_bytes()], &mut select);
-    auth_command(setup).into_iter().chain((setup.database > 0).then_some(select)).collect()
+/// `AUTH` and `SELECT`, as far as they are needed.
+pub(crate) fn handshake(setup: &HandshakeSettings) -> Handshake {
+    let password = setup.password.as_deref();
+    let auth = match &setup.user {
+        Some(user) => Handshake::auth(&[user, password.unwrap_or_default()]),
+        None => Handshake::auth(password.as_slice()),
+    };
+    auth.select(setup.database.into())
 }
 
-/// The encoded `AUTH`, if there is a user or a password.
-fn auth_command(setup: &HandshakeSettings) -> Option<Vec<u8>> {
-    let (password, mut out) = (setup.password.as_ref().map(String::as_bytes), Vec::new());
-    match &setup.user {
-        Some(user) => {
-            encode_command(&[b"AUTH", user.as_bytes(), password.unwrap_or(b"")], &mut out);
-        }
-        None => encode_command(&[b"AUTH", password?], &mut out),
-    }
-    Some(out)
-}
-
-/// Encodes any command as an array of bulk strings.
+/// As [`encode`], for arguments that are literals of different lengths.
 pub(crate) fn encode_command(args: &[&[u8]], out: &mut Vec<u8>) {
-    out.push(b'*');
-    write_length_line(args.len(), out);
-    for arg in args {
-        write_bulk_string(arg, out);
-    }
+    encode(args, out);
 }
 
 #[inline]
@@ -183,12 +171,12 @@ fn classify_array(array: &[u8], header_bytes: usize) -> Answer<'_> {
     if is_miss { Answer::Absent } else { Answer::Value(array) }
 }
 
-/// `MOVED` is a redirect, `UNKNOWN` an unknown outcome, and any other error a refusal.
 fn classify_error_reply(text: &[u8]) -> Answer<'_> {
-    if let Some(to) = text.strip_prefix(b"MOVED ") {
-        return Answer::Moved(to);
+    match ServerError::of(text) {
+        ServerError::Moved => Answer::Moved(split_code(text).1),
+        ServerError::OutcomeUnknown => Answer::Unknown(text),
+        _ => Answer::Refused(text),
     }
-    if text.starts_with(b"UNKNOWN") { Answer::Unknown(text) } else { Answer::Refused(text) }
 }
 
 #[cfg(test)]

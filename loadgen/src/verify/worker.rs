@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use mio::Events;
+use piccolo_resp::client::ServerError;
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt as _, SeedableRng as _};
 
@@ -298,8 +299,8 @@ impl<P: Protocol, W: Encode<P>> LinkEventHandler for Worker<P, W> {
         let mut completed = 0;
         let done = pool.read(link, |request, answer| {
             if self.answer_count == 0 && completed == 0 {
-                self.lacks_password =
-                    matches!(answer, Answer::Refused(text) if text.starts_with(b"NOAUTH"));
+                self.lacks_password = matches!(answer, Answer::Refused(text)
+                    if ServerError::of(text) == ServerError::NoAuth);
             }
             completed += 1;
             if *is_reading_back {

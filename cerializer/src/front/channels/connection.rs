@@ -10,7 +10,7 @@ use std::task::Poll;
 use std::time::Duration;
 
 use bytes::BufMut as _;
-use piccolo_client::pubsub::Incoming;
+use piccolo_resp::client::Session;
 use piccolo_tls::asynchronous::Stream;
 use tokio::sync::Notify;
 
@@ -146,7 +146,7 @@ impl SharedConnection {
     /// Writes commands and reads messages until no topic is left. Fails if the connection breaks,
     /// or the node owes a reply and sends nothing for `--node-timeout`.
     async fn serve(&self, mut stream: Stream) -> io::Result<()> {
-        let (mut input, mut output, mut written_bytes) = (Vec::new(), Vec::new(), 0);
+        let (mut session, mut output, mut written_bytes) = (Session::default(), Vec::new(), 0);
         let (mut ticked_at, mut responsive_at) = (stopwatch(), stopwatch());
         while !self.subscriptions.borrow().is_empty() {
             if written_bytes == output.len() {
@@ -155,10 +155,10 @@ impl SharedConnection {
             }
             let mut unwritten = &output[written_bytes..];
             let owes_reply = self.subscriptions.borrow().has_unanswered_commands();
-            let has_received = self.transfer(&mut stream, &mut unwritten, &mut input).await?;
+            let has_received = self.transfer(&mut stream, &mut unwritten, session.input()).await?;
             written_bytes = output.len() - unwritten.len();
             self.subscriptions.borrow_mut().backlog.share_limit(self.backlog_count.get());
-            self.handle_input(&mut input)?;
+            self.handle_input(&mut session)?;
             if has_received || !owes_reply {
                 responsive_at = stopwatch();
             } else if stopwatch() >= responsive_at + self.node_timeout {
@@ -194,17 +194,13 @@ impl SharedConnection {
         tokio::time::timeout(PING_INTERVAL, either).await.unwrap_or(Ok(false))
     }
 
-    /// Handles and removes the values in `input` that are complete.
-    fn handle_input(&self, input: &mut Vec<u8>) -> io::Result<()> {
-        let (mut subscriptions, mut parsed_bytes) = (self.subscriptions.borrow_mut(), 0);
-        while let Some((incoming, length)) = Incoming::parse(&input[parsed_bytes..])? {
+    /// Handles and removes the values that are complete.
+    fn handle_input(&self, session: &mut Session) -> io::Result<()> {
+        let mut subscriptions = self.subscriptions.borrow_mut();
+        while let Some(incoming) = session.next_incoming().map_err(io::Error::other)? {
             subscriptions.on_incoming(incoming).map_err(io::Error::other)?;
-            parsed_bytes += length;
         }
-        if parsed_bytes > 0 {
-            input.drain(..parsed_bytes);
-            input.shrink_to(4 * READ_BYTES);
-        }
+        session.discard_consumed();
         Ok(())
     }
 }

@@ -1,5 +1,7 @@
 //! Reads the expiry times of the hash fields that an export writes.
 
+use piccolo_resp::client::{Cause, ServerError};
+
 use super::Export;
 use super::collections::with_key;
 use crate::front::errors::fail_on_error_reply;
@@ -43,11 +45,14 @@ impl Export {
         let reply = self.read_with_retry(key, &Commands::of(&command), reservation).await?;
         // A node without the command holds no such fields. A cluster with one old member refuses
         // the command too, but may hold them.
-        let is_refused = reply.starts_with(b"-ERR") || reply.starts_with(b"-NOPERM");
-        if reply.starts_with(b"-ERR unknown command")
-            || is_refused && !self.has_expiring_fields(key).await?
-        {
-            return Ok(None);
+        match ServerError::of_reply(&reply) {
+            Some(ServerError::Generic(Cause::UnknownCommand)) => return Ok(None),
+            Some(ServerError::Generic(_) | ServerError::NoPermission { .. })
+                if !self.has_expiring_fields(key).await? =>
+            {
+                return Ok(None);
+            }
+            _ => {}
         }
         let times: Vec<_> = resp::integers(&fail_on_error_reply(reply)?).collect();
         if times.len() != fields.len() {

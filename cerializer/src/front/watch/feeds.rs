@@ -19,6 +19,7 @@ use super::backlog::Backlog;
 use crate::clock::{stopwatch, wall_ms};
 use crate::front::metrics::WatchMetrics;
 use crate::http::problem::{Kind, Problem};
+use crate::upstream::answer::is_permission_denied;
 use crate::upstream::cluster::Cluster;
 use crate::upstream::connector::SessionId;
 
@@ -224,7 +225,7 @@ impl Feeds {
 fn problem_from_watch_error(error: Error, is_user: bool) -> Problem {
     match error {
         Error::Unreachable { detail } => Problem::new(Kind::NoNode, detail),
-        Error::Refused { detail, .. } if detail.starts_with("NOPERM") => {
+        Error::Refused { detail, .. } if is_permission_denied(&detail) => {
             Problem::new(Kind::Forbidden, detail)
         }
         Error::Refused { reason: Reason::Unauthorised, detail } if is_user => {

@@ -4,6 +4,7 @@ use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 use std::time::Duration;
 
+use piccolo_resp::client::ServerError;
 use piccolo_resp::value;
 use piccolo_schema::ids::Slot;
 use piccolo_schema::time::UnixMillis;
@@ -14,7 +15,9 @@ use super::{BackupError, ConnectionFlags, check_interrupt};
 use crate::import::ImportError;
 use crate::import::address::Address;
 use crate::import::connection::RetryingConnection;
-use crate::import::socket::{self, encode_command, error_code, status_or_error_text};
+use crate::import::socket::{
+    self, encode_command, is_error, is_unknown_command, status_or_error_text,
+};
 use crate::import::target::string_bytes_max;
 use crate::tls::TlsFlags;
 
@@ -84,7 +87,7 @@ impl Node {
         check_interrupt()?;
         let replies = self.connection.call_all(requests);
         let replies = replies.or_else(|error| check_interrupt().and(Err(error.into())))?;
-        match replies.iter().find(|reply| error_code(reply).is_some()) {
+        match replies.iter().find(|reply| is_error(reply)) {
             Some(error) => Err(self.refusal(error)),
             None => Ok(replies),
         }
@@ -131,9 +134,9 @@ impl Node {
             Role::Source => "%R~* +piccolo.backup +function|dump",
             Role::Target => "%W~* +piccolo.restore +function +config|get",
         };
-        if reply.starts_with(b"-ERR unknown command") {
+        if is_unknown_command(reply) {
             BackupError::Unsupported(self.name())
-        } else if error_code(reply) == Some("NOPERM") {
+        } else if let Some(ServerError::NoPermission { .. }) = ServerError::of_reply(reply) {
             let why = format!("{} (the user needs {rules})", status_or_error_text(reply));
             ImportError::Refused(self.name(), why).into()
         } else {

@@ -5,19 +5,17 @@ use std::collections::VecDeque;
 use std::io::{self, ErrorKind};
 use std::time::Duration;
 
+use piccolo_resp::client::{Cause, Handshake, ServerError};
+
 use super::address::Address;
 use super::error::ImportError;
 use super::progress::print_line;
-use super::socket::{Request, RespSocket, encode_command, error_code, status_or_error_text};
+use super::socket::{Request, RespSocket, encode_command, status_or_error_text};
 use crate::deadline::{Deadline, pause};
 use crate::interrupt;
 use crate::tls::is_tls_error;
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
-
-/// Error codes that go away by themselves, or when the operator frees space.
-const TRANSIENT_ERRORS: [&str; 8] =
-    ["BUSY", "CLUSTERDOWN", "LOADING", "MASTERDOWN", "MISCONF", "OOM", "TRYAGAIN", "UNKNOWN"];
 
 /// A RESP connection to a source or the target of an import, reopened after transient errors.
 pub(crate) struct RetryingConnection {
@@ -124,11 +122,13 @@ impl RetryingConnection {
     /// The error for an unexpected reply.
     pub(crate) fn unexpected_reply_error(&self, reply: &[u8]) -> ImportError {
         let server = self.address.to_string();
-        match error_code(reply) {
-            Some("NOAUTH") => self
+        match ServerError::of_reply(reply) {
+            Some(ServerError::NoAuth) => self
                 .address
                 .unusable_error("requires a password: write redis://:PASSWORD@HOST:PORT"),
-            Some("MOVED" | "ASK") => ImportError::Changed(server, "migrated slots"),
+            Some(ServerError::Moved | ServerError::Ask) => {
+                ImportError::Changed(server, "migrated slots")
+            }
             Some(_) => ImportError::Refused(server, status_or_error_text(reply)),
             None => ImportError::NotRedis(server),
         }
@@ -161,23 +161,14 @@ impl RetryingConnection {
 
     /// Opens a socket, and sends AUTH if there are credentials and SELECT if the database is not 0.
     fn connect(&self) -> Result<RespSocket, AttemptError> {
-        let Address { credentials, database, .. } = &self.address;
         let mut socket = RespSocket::connect(&self.address)?;
-        if !credentials.is_empty() {
-            let mut words: Vec<&[u8]> = vec![b"AUTH"];
-            words.extend(credentials.iter().map(Vec::as_slice));
-            socket.send([&encode_command(&words)])?;
-            if let Some(why) = describe_auth_error(socket.receive()?) {
-                return Err(AttemptError::Permanent(self.address.unusable_error(why)));
-            }
+        if let Some(reply) = socket.set_up(&Handshake::auth(&self.address.credentials))? {
+            let why = describe_auth_error(&reply);
+            return Err(AttemptError::Permanent(self.address.unusable_error(why)));
         }
-        if let Some(database @ 1..) = database {
-            socket.send([&encode_command(&[b"SELECT", database.to_string().as_bytes()])])?;
-            let reply = socket.receive()?;
-            if error_code(reply).is_some() {
-                let permanent = || AttemptError::Permanent(self.unexpected_reply_error(reply));
-                return Err(transient_error(reply).unwrap_or_else(permanent));
-            }
+        if let Some(reply) = socket.set_up(&Handshake::default().select(self.database()))? {
+            let permanent = || AttemptError::Permanent(self.unexpected_reply_error(&reply));
+            return Err(transient_error(&reply).unwrap_or_else(permanent));
         }
         Ok(socket)
     }
@@ -211,25 +202,29 @@ pub(super) fn is_transient(reply: &[u8]) -> bool {
     transient_error(reply).is_some()
 }
 
-/// `Transient`, with a text for the user, if `reply` is an error that is worth a retry.
+/// `Transient`, with a text for the user, if `reply` is an error that goes away by itself, or when
+/// the operator frees space.
 fn transient_error(reply: &[u8]) -> Option<AttemptError> {
-    let code = error_code(reply).filter(|code| TRANSIENT_ERRORS.contains(code))?;
-    Some(AttemptError::Transient(match code {
-        "OOM" if !status_or_error_text(reply).contains("--max-memory") => {
+    use ServerError::{Busy, ClusterDown, Disk, Loading, MasterDown, OutOfMemory, TryAgain};
+    Some(AttemptError::Transient(match ServerError::of_reply(reply)? {
+        OutOfMemory { has_advice: false } => {
             status_or_error_text(reply) + " (it is full: raise --max-memory, or add nodes)"
         }
         // The server's message advises against retrying the write, which is harmless here.
-        "UNKNOWN" => "one of its nodes did not answer a write".to_owned(),
-        _ => status_or_error_text(reply),
+        ServerError::OutcomeUnknown => "one of its nodes did not answer a write".to_owned(),
+        Busy | ClusterDown | Disk | Loading | MasterDown | OutOfMemory { .. } | TryAgain => {
+            status_or_error_text(reply)
+        }
+        _ => return None,
     }))
 }
 
 /// Describes an `AUTH` error in our own words: the server's message may repeat the password.
-fn describe_auth_error(reply: &[u8]) -> Option<&'static str> {
-    Some(match error_code(reply)? {
-        "WRONGPASS" => "does not accept this user and password",
-        _ if reply.starts_with(b"-ERR max number of clients") => "has too many clients",
-        _ if reply.starts_with(b"-ERR this port requires TLS") => "requires TLS: write rediss://",
+fn describe_auth_error(reply: &[u8]) -> &'static str {
+    match ServerError::of_reply(reply) {
+        Some(ServerError::WrongPassword) => "does not accept this user and password",
+        Some(ServerError::Generic(Cause::TooManyClients)) => "has too many clients",
+        Some(ServerError::Generic(Cause::RequiresTls)) => "requires TLS: write rediss://",
         _ => "does not accept the password: is it wrong, or is none needed?",
-    })
+    }
 }

@@ -5,14 +5,13 @@ use piccolo_resp::value;
 use super::connection::RetryingConnection;
 use super::error::ImportError;
 use super::info::Info;
-use super::socket::{encode_command, error_code};
+use super::socket::{encode_command, is_unavailable, is_wrong_type};
 
 /// Whether the selected database of the source must be asked for them. If it has such fields but
 /// refuses the command, the import thus fails instead of making them permanent.
 pub(super) fn is_needed(source: &mut RetryingConnection, info: &Info) -> Result<bool, ImportError> {
     let reply = source.call(&[b"HPEXPIRETIME", b"any", b"FIELDS", b"1", b"any"])?;
-    Ok(!matches!(error_code(&reply), Some("ERR" | "NOPERM"))
-        || info.hashes_with_field_ttl(source.database()) > 0)
+    Ok(!is_unavailable(&reply) || info.hashes_with_field_ttl(source.database()) > 0)
 }
 
 /// For each page, given as its key and its fields with their values, the numbers that
@@ -36,7 +35,7 @@ pub(super) fn read(
         let items = value::array_items(&reply).into_iter().flatten();
         match items.filter_map(value::integer).collect::<Vec<_>>() {
             times if 2 * times.len() == strings.len() => Ok(Some(times)),
-            _ if error_code(&reply) == Some("WRONGTYPE") => Ok(None),
+            _ if is_wrong_type(&reply) => Ok(None),
             _ => Err(source.unexpected_reply_error(&reply)),
         }
     });

@@ -1,5 +1,6 @@
 //! Lists, reads and writes many keys of one server with pipelining and bounded memory.
 
+use piccolo_resp::client::{Cause, ServerError};
 use piccolo_resp::value;
 use piccolo_schema::collection::CHUNK_BYTES_TARGET;
 
@@ -7,7 +8,7 @@ use super::connection::RetryingConnection;
 use super::content::{Item, Read};
 use super::error::ImportError;
 use super::scan::parse_scan_reply;
-use super::socket::{Request, encode_command, error_code};
+use super::socket::{Request, encode_command, is_error};
 
 /// A pipeline is sent whole before any reply is read, so this is half of a node's limit.
 pub(super) const PIPELINE_COMMANDS_MAX: usize = 2048;
@@ -55,7 +56,7 @@ pub(super) fn write(
 ) -> Result<(), ImportError> {
     for requests in requests.chunks(PIPELINE_COMMANDS_MAX) {
         let replies = server.call_all(requests)?;
-        let is_refusal = |reply: &&Vec<u8>| error_code(reply).is_some() && !is_gone(reply);
+        let is_refusal = |reply: &&Vec<u8>| is_error(reply) && !is_gone(reply);
         if let Some(reply) = replies.iter().find(is_refusal) {
             return Err(server.unexpected_reply_error(reply));
         }
@@ -104,7 +105,6 @@ fn pop_pipeline(stack: &mut Vec<(usize, Read)>, sizes: &[usize]) -> Vec<(usize, 
 
 /// Whether the reply says that the key has expired or been replaced since it was listed.
 fn is_gone(reply: &[u8]) -> bool {
-    matches!(error_code(reply), Some("WRONGTYPE" | "NOGROUP"))
-        || reply.starts_with(b"-ERR no such key")
-        || reply.starts_with(b"-ERR The XGROUP subcommand requires the key to exist")
+    use ServerError::{Generic, NoGroup, WrongType};
+    matches!(ServerError::of_reply(reply), Some(WrongType | NoGroup | Generic(Cause::NoSuchKey)))
 }

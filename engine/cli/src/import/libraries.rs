@@ -6,7 +6,7 @@ use piccolo_text::plural::count_phrase;
 use super::connection::RetryingConnection;
 use super::error::ImportError;
 use super::info::Info;
-use super::socket::{encode_command, error_code, status_or_error_text};
+use super::socket::{encode_command, is_error, is_unknown_command, status_or_error_text};
 use super::target::Target;
 
 /// Maximum number of skipped libraries that get a note each.
@@ -21,7 +21,7 @@ pub(super) fn copy_from(
     target: &mut Target,
 ) -> Result<(), ImportError> {
     let reply = source.call(&[b"FUNCTION", b"LIST", b"WITHCODE"])?;
-    if error_code(&reply).is_some() {
+    if is_error(&reply) {
         let (why, summary) = (status_or_error_text(&reply), &mut target.summary);
         match info.library_count() {
             Some(count @ 1..) => {
@@ -29,7 +29,7 @@ pub(super) fn copy_from(
                 summary.notes.insert(format!("skipped {libraries}: {why}"));
                 summary.has_unreadable_libraries = true;
             }
-            None if !reply.starts_with(b"-ERR unknown command") => {
+            None if !is_unknown_command(&reply) => {
                 summary.notes.insert(format!("any function libraries are not copied: {why}"));
             }
             _ => {}

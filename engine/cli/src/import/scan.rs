@@ -12,7 +12,7 @@ use super::field_expiry;
 use super::follow::expiry::is_deferred;
 use super::info::Info;
 use super::progress::{Progress, unix_millis};
-use super::socket::{Request, encode_command, error_code, status_or_error_text};
+use super::socket::{Request, encode_command, is_unavailable, is_wrong_type, status_or_error_text};
 use super::stream::StreamWriter;
 use super::stream_source::{self, DUMP_BYTES_MAX};
 use super::summary::SkipReason;
@@ -55,7 +55,7 @@ impl<'a> SourceScan<'a> {
         digest: &'a mut KeyspaceChecksum,
     ) -> Result<Self, ImportError> {
         let reply = source.call(&[b"PEXPIRETIME", b"any"])?;
-        let has_pexpiretime = !matches!(error_code(&reply), Some("ERR" | "NOPERM"));
+        let has_pexpiretime = !is_unavailable(&reply);
         let reads_field_expiry = field_expiry::is_needed(source, info)?;
         Ok(Self {
             source,
@@ -106,7 +106,7 @@ impl<'a> SourceScan<'a> {
                     self.target
                         .count_skipped_key(SkipReason::TooLong(self.target.string_bytes_max));
                 }
-                None if error_code(&reply) == Some("WRONGTYPE") => others.push(key),
+                None if is_wrong_type(&reply) => others.push(key),
                 None => return Err(self.source.unexpected_reply_error(&reply)),
             }
             if bytes >= BATCH_BYTES_TARGET {
@@ -138,7 +138,7 @@ impl<'a> SourceScan<'a> {
                     self.target
                         .count_skipped_key(SkipReason::TooLong(self.target.string_bytes_max));
                 }
-                None if error_code(&got) == Some("WRONGTYPE") => self.copy_non_strings(&[key])?,
+                None if is_wrong_type(&got) => self.copy_non_strings(&[key])?,
                 None => return Err(self.source.unexpected_reply_error(&got)),
             }
         }
@@ -242,7 +242,7 @@ impl<'a> SourceScan<'a> {
         let (mut content, mut position) = (0_u64, 0_usize);
         let mut collection = CollectionWriter::new(self.target, key, kind, expiry);
         while collection.is_not_skipped()
-            && error_code(&reply) != Some("WRONGTYPE")
+            && !is_wrong_type(&reply)
             && let Some(times) = &field_times
         {
             let (cursor, strings) = parse_collection_page(kind, &reply)

@@ -3,6 +3,7 @@
 
 use piccolo_rdb::stream::{Entry, Part, State};
 use piccolo_rdb::{Format, encode, payload};
+use piccolo_resp::client::{Cause, ServerError};
 use piccolo_resp::value;
 use piccolo_schema::collection::CHUNK_BYTES_TARGET;
 
@@ -37,10 +38,15 @@ impl StreamSupport {
         let probe = encode_command(&[b"RESTORE", key, b"0", b"", b"MERGE"]);
         let support = match target.write_now(probe) {
             Ok(_) => Self::InParts,
-            Err(ImportError::Refused(_, why)) if why.contains("DUMP payload") => Self::InParts,
-            Err(ImportError::Refused(_, why)) if why.contains("syntax error") => Self::Whole,
-            // A key that the user may not access says nothing about the command.
-            Err(ImportError::Refused(_, why)) if !why.contains("to access") => Self::Refused(why),
+            Err(ImportError::Refused(server, why)) => match ServerError::of(&why) {
+                ServerError::Generic(Cause::BadPayload) => Self::InParts,
+                ServerError::Generic(Cause::Syntax) => Self::Whole,
+                // A key that the user may not access says nothing about the command.
+                ServerError::NoPermission { is_for_key: true } => {
+                    return Err(ImportError::Refused(server, why));
+                }
+                _ => Self::Refused(why),
+            },
             Err(other) => return Err(other),
         };
         Ok(target.stream_support.insert(support).clone())
@@ -180,14 +186,16 @@ impl<'a> StreamWriter<'a> {
                 self.target.incomplete_key = Some(self.key.into());
                 self.target.summary.bytes += bytes as u64;
             }
-            Err(ImportError::Refused(_, why)) if why.contains("no such key") => self.skip_as_lost(),
-            Err(ImportError::Refused(_, why))
-                if why.contains("payload version") && state.oldest_format() == Format::Redis8 =>
-            {
-                let why = "it has used XNACK, XCFGSET or idempotent ids, which need Redis 8.8";
-                self.skip(SkipReason::Stream(why.into()));
-            }
-            Err(ImportError::Refused(_, why)) => self.skip(refused(&why)),
+            Err(ImportError::Refused(_, why)) => match ServerError::of(&why) {
+                ServerError::Generic(Cause::NoSuchKey) => self.skip_as_lost(),
+                ServerError::Generic(Cause::BadPayload)
+                    if state.oldest_format() == Format::Redis8 =>
+                {
+                    let why = "it has used XNACK, XCFGSET or idempotent ids, which need Redis 8.8";
+                    self.skip(SkipReason::Stream(why.into()));
+                }
+                _ => self.skip(refused(&why)),
+            },
             Err(other) => return Err(other),
         }
         self.entries.clear();

@@ -3,12 +3,13 @@
 
 use piccolo_rdb::payload::{self, Limits, Value};
 use piccolo_rdb::stream::{Group, Part, Pending};
+use piccolo_resp::client::{Cause, ServerError};
 use piccolo_resp::value;
 
 use super::connection::RetryingConnection;
 use super::digest::hash;
 use super::error::ImportError;
-use super::socket::{error_code, status_or_error_text};
+use super::socket::status_or_error_text;
 use super::stream_replies::{self, Overview, PendingRow, format_id};
 use super::summary::SkipReason;
 use super::target::BATCH_BYTES_TARGET;
@@ -200,9 +201,9 @@ impl StreamSource<'_, '_> {
     /// An error reply skips the stream, except that a destroyed group has no pending entries.
     fn call(&mut self, words: &[&[u8]]) -> Result<Vec<u8>, Stop> {
         let reply = self.source.call(words)?;
-        match error_code(&reply) {
+        match ServerError::of_reply(&reply) {
             None => Ok(reply),
-            Some("NOGROUP") => Ok(b"*0\r\n".into()),
+            Some(ServerError::NoGroup) => Ok(b"*0\r\n".into()),
             Some(_) if is_gone(&reply) => Err(Stop::Skip(SkipReason::Expired)),
             Some(_) => Err(skip(format!("the source refused: {}", status_or_error_text(&reply)))),
         }
@@ -214,5 +215,6 @@ fn skip(why: String) -> Stop {
 }
 
 fn is_gone(reply: &[u8]) -> bool {
-    reply.starts_with(b"-ERR no such key") || error_code(reply) == Some("WRONGTYPE")
+    use ServerError::{Generic, WrongType};
+    matches!(ServerError::of_reply(reply), Some(WrongType | Generic(Cause::NoSuchKey)))
 }

@@ -12,7 +12,7 @@ use super::error::{ImportError, quote};
 use super::follow::TargetLock;
 use super::info::Info;
 use super::progress::{print_line, unix_millis};
-use super::socket::{Request, encode_command, error_code};
+use super::socket::{Request, encode_command, is_error};
 use super::stream::StreamSupport;
 use super::summary::{SkipReason, Summary};
 
@@ -192,7 +192,7 @@ impl Target {
         if self.is_dry_run {
             return Ok(());
         }
-        self.batch_command_count += request.command_count;
+        self.batch_command_count += request.count;
         self.batch_bytes += bytes;
         self.batch.push(request);
         self.summary.keys_with_ttl += usize::from(expires);
@@ -209,7 +209,7 @@ impl Target {
         }
         self.flush()?;
         let reply = self.connection.call_all(&[request])?.concat();
-        if error_code(&reply).is_some() {
+        if is_error(&reply) {
             Err(self.connection.unexpected_reply_error(&reply))
         } else {
             Ok(reply)

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::io::Write;
 use std::thread;
 
+use piccolo_resp::client::ServerError;
 use piccolo_resp::value;
 use piccolo_schema::limits::KEY_BYTES_MAX;
 use piccolo_text::plural::count_phrase;
@@ -17,7 +18,7 @@ use super::progress::{Progress, unix_millis};
 use super::server::SourceDeployment;
 use super::sides::{Databases, Sides};
 use super::slots::Slots;
-use super::socket::error_code;
+use super::socket::is_unknown_command;
 
 const LISTED_DIFFERENCES_MAX: usize = 20;
 /// How often keys that differ are read again: they may have expired between the reads of the two
@@ -214,7 +215,7 @@ fn fingerprints(
     let has_field_expiry = match types.iter().position(|name| name == b"hash") {
         Some(at) => {
             let reply = server.call(&[b"HPEXPIRETIME", keys[at], b"FIELDS", b"1", b"any"])?;
-            error_code(&reply) != Some("ERR")
+            !matches!(ServerError::of_reply(&reply), Some(ServerError::Generic(_)))
         }
         None => false,
     };
@@ -239,7 +240,7 @@ fn fingerprints(
 /// The quoted name and the hash of each function library.
 fn libraries(server: &mut RetryingConnection) -> Result<BTreeSet<(String, u64)>, ImportError> {
     let reply = server.call(&[b"FUNCTION", b"LIST", b"WITHCODE"])?;
-    if reply.starts_with(b"-ERR unknown command") {
+    if is_unknown_command(&reply) {
         return Ok(BTreeSet::new());
     }
     let parse = |library| {

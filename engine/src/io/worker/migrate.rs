@@ -1,16 +1,17 @@
 //! A shard's connections to the targets of MIGRATE. Each has a thread from its first use on, so the
 //! shard waits neither for DNS nor for the target.
 
-use std::io::{self, ErrorKind};
+use std::io::{self, ErrorKind, Read as _, Write as _};
 use std::sync::Arc;
 use std::sync::mpsc::{self, Receiver, SyncSender};
 use std::time::Duration;
 
 use crossbeam_queue::ArrayQueue;
-use piccolo_cli::import::RespSocket;
 use piccolo_command::acl::Sha256;
 use piccolo_core::shard::{Shard, TARGET_CONNECTIONS_MAX, TargetRequest};
 use piccolo_resp::Reply;
+use piccolo_resp::client::Session;
+use piccolo_tls::blocking::Stream;
 
 use crate::io::thread_waker::ThreadWaker;
 use crate::tls::NodeTls;
@@ -125,9 +126,10 @@ impl Shared {
         }
         let configs = self.tls.current().filter(|_| self.tls.mode.connects_with_tls());
         let tls = configs.map(|configs| configs.migrate.clone());
-        let socket = RespSocket::open(address, tls, request.timeout, REPLY_BYTES_MAX);
-        let socket = socket.map_err(|error| (CONNECTING, error))?;
-        Connection { socket, identity }.exchange(request, replies)
+        let stream =
+            Stream::open(address, tls, request.timeout).map_err(|error| (CONNECTING, error))?;
+        let session = Session::with_limit(REPLY_BYTES_MAX);
+        Connection { stream, session, identity }.exchange(request, replies)
     }
 
     fn answer(&self, index: usize, mut replies: Vec<u8>, result: Result<(), Failure>) {
@@ -143,7 +145,8 @@ impl Shared {
 }
 
 struct Connection {
-    socket: RespSocket,
+    stream: Stream,
+    session: Session,
     /// The address, and a digest of the commands that logged in.
     identity: (String, Sha256),
 }
@@ -151,12 +154,13 @@ struct Connection {
 impl Connection {
     /// A failure closes the connection, so that a late reply cannot acknowledge another key.
     fn exchange(mut self, request: &TargetRequest, replies: &mut Vec<u8>) -> Result<Self, Failure> {
-        let socket = &mut self.socket;
+        let stream = &mut self.stream;
         let sent =
-            socket.set_timeout(request.timeout).and_then(|()| socket.send_bytes(&request.commands));
-        sent.map_err(|error| (WRITING, error))?;
+            stream.set_timeout(request.timeout).and_then(|()| stream.write_all(&request.commands));
+        sent.and_then(|()| stream.flush()).map_err(|error| (WRITING, error))?;
         for _ in 0..request.command_count {
-            replies.extend_from_slice(socket.receive().map_err(|error| (READING, error))?);
+            let reply = self.session.receive(|buffer| stream.read(buffer));
+            replies.extend_from_slice(reply.map_err(|error| (READING, error))?);
         }
         Ok(self)
     }

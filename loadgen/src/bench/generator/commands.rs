@@ -3,6 +3,7 @@
 
 use std::net::SocketAddr;
 
+use piccolo_resp::client::{Cause, ServerError};
 use rand::Rng as _;
 
 use super::{Generator, InFlight, Plan, Sampler};
@@ -90,7 +91,8 @@ pub(crate) fn query_key_position(
         [&b"COMMAND"[..], b"GETKEYS"].into_iter().chain(bulk_items(&sample)).collect();
     let reply = plan.query(node, &query)?;
     // The run itself gets a more precise error for an invalid command.
-    let is_about_command = |why: &String| why.contains("no key") || why.starts_with("ERR Invalid");
+    let is_about_command =
+        |why: &String| ServerError::of(why) == ServerError::Generic(Cause::NoKeyArguments);
     if let Some(why) = error_text(&reply).filter(|why| !is_about_command(why)) {
         return Err(format!("routing {} needs COMMAND GETKEYS: {why}", template.name));
     }

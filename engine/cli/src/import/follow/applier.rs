@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::ops::Range;
 
+use piccolo_resp::client::{Cause, ServerError};
 use piccolo_resp::value;
 
 use super::lock::TargetLock;
@@ -16,7 +17,7 @@ use crate::import::keys;
 use crate::import::libraries;
 use crate::import::sides::Sides;
 use crate::import::slots::Slots;
-use crate::import::socket::{encode_command, error_code};
+use crate::import::socket::encode_command;
 
 /// The connections to the target, and what has been written to it.
 pub(super) struct Applier {
@@ -116,7 +117,9 @@ impl Applier {
         }
         for name in self.libraries.iter().filter_map(|reply| value::bulk(reply)) {
             let reply = self.control.call(&[b"FUNCTION", b"DELETE", name])?;
-            if error_code(&reply).is_some() && !reply.starts_with(b"-ERR Library not found") {
+            if ServerError::of_reply(&reply)
+                .is_some_and(|it| it != ServerError::Generic(Cause::NoSuchLibrary))
+            {
                 return Err(self.control.unexpected_reply_error(&reply).into());
             }
         }

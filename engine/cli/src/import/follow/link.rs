@@ -4,12 +4,14 @@ use std::fs::File;
 use std::io::{self, ErrorKind, Write};
 use std::time::Duration;
 
+use piccolo_resp::client::ServerError;
+
 use super::spool::temporary_file;
 use crate::import::address::Address;
 use crate::import::connection::RetryingConnection;
 use crate::import::error::{FollowError, ImportError};
 use crate::import::info::Info;
-use crate::import::socket::{RespSocket, encode_command, error_code, status_or_error_text};
+use crate::import::socket::{RespSocket, encode_command, is_error, status_or_error_text};
 
 /// A diskless transfer ends with a random mark of this length.
 const EOF_MARK_BYTES: usize = 40;
@@ -84,7 +86,7 @@ impl Link {
         connection.call(&[b"REPLCONF", b"version", b"9.1.0"])?;
         let reply = connection.call(&[b"REPLCONF", b"capa", b"eof", b"capa", b"psync2"])?;
         let link = Self { socket: connection.into_socket()?, name: address.to_string() };
-        if error_code(&reply).is_some() { Err(link.refusal(&reply)) } else { Ok(link) }
+        if is_error(&reply) { Err(link.refusal(&reply)) } else { Ok(link) }
     }
 
     /// Asks for the writes after `position`. Returns where the stream starts, and the snapshot up
@@ -160,9 +162,10 @@ impl Link {
     }
 
     fn refusal(&self, reply: &[u8]) -> LinkError {
+        use ServerError::{Busy, Loading, MasterDown, NoMasterLink};
         let why = status_or_error_text(reply);
-        match error_code(reply) {
-            Some("LOADING" | "NOMASTERLINK" | "BUSY" | "MASTERDOWN") => LinkError::Lost(why),
+        match ServerError::of_reply(reply) {
+            Some(Loading | NoMasterLink | Busy | MasterDown) => LinkError::Lost(why),
             _ => LinkError::Fatal(FollowError::ReplicationRefused(self.name.clone(), why)),
         }
     }

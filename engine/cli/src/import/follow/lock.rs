@@ -5,6 +5,7 @@ use std::hash::{BuildHasher, RandomState};
 use std::ops::Range;
 use std::time::Duration;
 
+use piccolo_resp::client::ServerError;
 use piccolo_resp::value;
 
 use crate::deadline::{Deadline, pause};
@@ -12,7 +13,7 @@ use crate::import::connection::RetryingConnection;
 use crate::import::error::{FollowError, ImportError};
 use crate::import::progress::print_line;
 use crate::import::sides::Sides;
-use crate::import::socket::{encode_command, error_code, status_or_error_text};
+use crate::import::socket::{encode_command, is_error, status_or_error_text};
 
 /// How long a node may take to notice that the previous holder has exited.
 const RELEASE_TIME_MAX: Duration = Duration::from_secs(1);
@@ -72,7 +73,7 @@ impl TargetLock {
         let channels = self.databases.clone().map(channel).chain([self.own_channel.clone()]);
         let requests = channels.map(|it| encode_command(&[b"SUBSCRIBE", &it]));
         let replies = self.subscriber.call_all(&requests.collect::<Vec<_>>())?;
-        let refusal = replies.iter().find(|reply| error_code(reply).is_some());
+        let refusal = replies.iter().find(|reply| is_error(reply));
         if let Some(refusal) = refusal
             && !std::mem::replace(&mut self.has_warned, true)
         {
@@ -96,7 +97,7 @@ fn has_other_holder(
     let deadline = Deadline::after(RELEASE_TIME_MAX);
     loop {
         let reply = target.call(&words)?;
-        if error_code(&reply) == Some("NOPERM") {
+        if let Some(ServerError::NoPermission { .. }) = ServerError::of_reply(&reply) {
             let why = status_or_error_text(&reply);
             print_line(&format!("warning: cannot tell whether --follow uses the target: {why}"));
         }

@@ -7,6 +7,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use piccolo_resp::client::ServerError;
+
 use super::link::{Link, LinkError, Position};
 use super::now;
 use super::spool::Spool;
@@ -203,7 +205,9 @@ impl Worker {
         let taken_at = now();
         let info = match self.check(control) {
             // Dropping the link during a slow script would risk a full resync.
-            Err(LinkError::Lost(why)) if why.starts_with("BUSY") => return Ok(false),
+            Err(LinkError::Lost(why)) if ServerError::of(&why) == ServerError::Busy => {
+                return Ok(false);
+            }
             outcome => outcome?,
         };
         let position = lock(&self.shared).position.clone().expect("the stream has begun");

@@ -3,6 +3,8 @@
 use std::io;
 use std::time::Duration;
 
+use piccolo_resp::client::{Cause, ServerError, error_text, split_code};
+
 use super::partition;
 use super::translate::Write;
 use crate::deadline::Deadline;
@@ -10,7 +12,7 @@ use crate::import::connection::is_transient;
 use crate::import::error::{FollowError, ImportError, quote};
 use crate::import::keys::PIPELINE_COMMANDS_MAX;
 use crate::import::sides::Sides;
-use crate::import::socket::{Request, RespSocket, error_code, status_or_error_text};
+use crate::import::socket::{Request, RespSocket, is_error, status_or_error_text};
 
 /// A connection that was idle for longer is tested before its use. If a `timeout` or a firewall had
 /// closed it, the next write would have an unknown outcome.
@@ -69,7 +71,7 @@ impl Writer {
         for (connection, writes) in self.0.iter_mut().zip(sent) {
             for write in writes {
                 let reply = connection.socket.receive()?;
-                errors.extend(reply.starts_with(b"-").then(|| (write, reply.to_vec())));
+                errors.extend(is_error(reply).then(|| (write, reply.to_vec())));
             }
         }
         Ok(errors.into_iter().min_by_key(|(_, reply)| !is_transient(reply)))
@@ -91,7 +93,7 @@ impl Connection {
                 commands.push(&[b"SELECT", write.database.to_string().as_bytes()]);
             }
             commands.push(&write.words.iter().map(Vec::as_slice).collect::<Vec<_>>());
-            sent.resize(commands.command_count, write);
+            sent.resize(commands.count, write);
         }
         self.idle = Deadline::after(IDLE_TIME_MAX);
         self.socket.send([&commands]).map(|()| sent)
@@ -105,13 +107,16 @@ pub(super) fn describe(write: &Write) -> String {
 
 fn refusal(sides: &Sides, write: &Write, reply: &[u8]) -> FollowError {
     let why = format!("{}: {}", describe(write), status_or_error_text(reply));
-    match error_code(reply) {
-        Some("OOM" | "NOPERM") => ImportError::Refused(sides.target.to_string(), why).into(),
-        Some(code) if is_transient(reply) => {
-            // The rest is advice for clients.
-            FollowError::UnknownOutcome(format!("{}: {code}", describe(write)))
+    match ServerError::of_reply(reply) {
+        Some(ServerError::OutOfMemory { .. } | ServerError::NoPermission { .. }) => {
+            ImportError::Refused(sides.target.to_string(), why).into()
         }
-        _ if reply.starts_with(b"-ERR unknown command") => {
+        _ if is_transient(reply) => {
+            // The rest is advice for clients.
+            let (code, _) = split_code(error_text(reply).unwrap_or_default());
+            FollowError::UnknownOutcome(format!("{}: {}", describe(write), code.escape_ascii()))
+        }
+        Some(ServerError::Generic(Cause::UnknownCommand)) => {
             FollowError::Unsupported(describe(write) + ": the target lacks that command")
         }
         // A snapshot has the result of any command, such as a `RENAME` above the size limit.

@@ -1,27 +1,21 @@
-//! The state of a RESP connection, for both clients. No I/O.
+//! Whether a RESP connection is usable, and what its failures mean, for both clients. No I/O.
 
 use std::io;
 
+use piccolo_resp::client::{Cause, Commands, Handshake, ServerError, Session};
 use piccolo_schema::database::Database;
 
-use super::Pipeline;
-use super::value::{Decoder, Value};
+use super::{Pipeline, Value};
 use crate::error::{Error, error_from_reply};
-use crate::link::READ_BUFFER_BYTES;
-
-/// After these errors, the node may be partitioned, or closes the connection.
-const CONNECTION_ERRORS: [&str; 5] =
-    ["UNKNOWN ", "CLUSTERDOWN ", "LOADING ", "NOAUTH ", "ERR Protocol error"];
 
 type Replies = Vec<Result<Value, Error>>;
 
 /// Makes sure that no command gets the reply to another.
-pub(crate) struct Session {
+pub(crate) struct ConnectionState {
     address: String,
     /// Only a shared connection relies on this, and there the caller cannot send `SELECT`.
     database: Database,
-    read_buffer: Box<[u8]>,
-    decoder: Decoder,
+    session: Session,
     /// The replies of the current exchange.
     replies: Replies,
     /// Stays set if an exchange fails or is canceled.
@@ -30,20 +24,19 @@ pub(crate) struct Session {
     has_connection_error: bool,
 }
 
-/// Omits the buffers, which hold values.
-impl std::fmt::Debug for Session {
+/// Omits the replies, which hold values.
+impl std::fmt::Debug for ConnectionState {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Session").field("address", &self.address).finish_non_exhaustive()
+        f.debug_struct("ConnectionState").field("address", &self.address).finish_non_exhaustive()
     }
 }
 
-impl Session {
+impl ConnectionState {
     pub(crate) fn new(address: &str) -> Self {
         Self {
             address: address.to_owned(),
             database: Database::FIRST,
-            read_buffer: vec![0; READ_BUFFER_BYTES].into(),
-            decoder: Decoder::default(),
+            session: Session::default(),
             replies: Vec::new(),
             is_exchanging: false,
             has_unpaired_replies: false,
@@ -56,7 +49,7 @@ impl Session {
     }
 
     pub(crate) fn is_reusable(&self) -> bool {
-        !self.is_exchanging && !self.has_connection_error && self.decoder.is_empty()
+        !self.is_exchanging && !self.has_connection_error && self.session.is_empty()
     }
 
     /// Fails if an exchange has not ended.
@@ -79,23 +72,26 @@ impl Session {
     }
 
     pub(crate) fn read_buffer(&mut self) -> &mut [u8] {
-        &mut self.read_buffer
+        self.session.read_buffer()
     }
 
     /// Takes the result of a read into [`Self::read_buffer`].
     pub(crate) fn received(&mut self, bytes: usize) -> io::Result<()> {
-        self.decoder.push(&self.read_buffer[..bytes]);
+        self.session.received(bytes);
         if bytes == 0 { Err(io::Error::other("the node closed the connection")) } else { Ok(()) }
     }
 
     pub(crate) fn next_value(&mut self) -> io::Result<Option<Value>> {
-        self.decoder.next_value()
+        let value = self.session.next_reply().map_err(io::Error::other)?.map(Value::decode);
+        if self.session.is_empty() {
+            self.session.discard_consumed();
+        }
+        value.transpose()
     }
 
     pub(crate) fn add_reply(&mut self, value: Value) {
         if let Value::Error(message) = &value {
-            self.has_connection_error |=
-                CONNECTION_ERRORS.iter().any(|start| message.starts_with(start));
+            self.has_connection_error |= is_connection_error(ServerError::of(message));
         }
         self.replies.push(value.into_result());
     }
@@ -123,10 +119,15 @@ impl Session {
         }
     }
 
-    /// Checks the replies to [`Pipeline::login`]. The default user may lack `PING`.
-    pub(crate) fn finish_login(replies: Result<Replies, Error>) -> Result<(), Error> {
+    /// Checks the replies to `login`.
+    pub(crate) fn finish_login(
+        login: &Handshake,
+        replies: Result<Replies, Error>,
+    ) -> Result<(), Error> {
         match check_setup(replies) {
-            Err(Error::Refused { detail, .. }) if detail.starts_with("NOPERM") => Ok(()),
+            Err(Error::Refused { detail, .. }) if login.tolerates(ServerError::of(&detail)) => {
+                Ok(())
+            }
             result => result,
         }
     }
@@ -134,11 +135,8 @@ impl Session {
     /// The `SELECT` for `database`, if one is needed. It takes an exchange of its own, since
     /// commands behind a refused `SELECT` would run in the wrong database.
     pub(crate) fn select_command(&self, database: Database) -> Option<Pipeline> {
-        (database != self.database).then(|| {
-            let mut pipeline = Pipeline::default();
-            pipeline.push(&["SELECT", &database.to_string()]);
-            pipeline
-        })
+        (database != self.database)
+            .then(|| Pipeline::of(&Commands::of(&["SELECT", &database.to_string()])))
     }
 
     pub(crate) fn finish_select(
@@ -161,6 +159,19 @@ fn check_setup(replies: Result<Replies, Error>) -> Result<(), Error> {
         Err(Error::Reply { message }) => Err(error_from_reply(message.as_bytes())),
         result => result.map(drop),
     }
+}
+
+/// After these errors, the node may be partitioned, or closes the connection.
+fn is_connection_error(error: ServerError) -> bool {
+    use ServerError::{ClusterDown, Generic, Loading, NoAuth, OutcomeUnknown};
+    matches!(
+        error,
+        OutcomeUnknown
+            | ClusterDown
+            | Loading
+            | NoAuth
+            | Generic(Cause::Protocol | Cause::ArgumentTooLong)
+    )
 }
 
 fn is_timeout(error: &io::Error) -> bool {

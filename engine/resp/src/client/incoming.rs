@@ -2,7 +2,8 @@
 
 use std::io;
 
-use piccolo_resp::value::{self, Token};
+use super::SessionError;
+use crate::value::{self, Token};
 
 /// One value that a node has sent.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -32,13 +33,15 @@ impl<'a> Incoming<'a> {
     ///
     /// `InvalidData`: the bytes are not RESP.
     pub fn parse(bytes: &'a [u8]) -> io::Result<Option<(Self, usize)>> {
+        let invalid = |_| io::Error::new(io::ErrorKind::InvalidData, SessionError::Malformed);
+        Ok(value::skip(bytes).map_err(invalid)?.map(|length| (Self::of(&bytes[..length]), length)))
+    }
+
+    /// Decodes one complete value.
+    pub(super) fn of(value: &'a [u8]) -> Self {
         use Token::{Array, Bulk};
-        let length = value::skip(bytes).map_err(|_| {
-            io::Error::new(io::ErrorKind::InvalidData, "the node sent invalid RESP")
-        })?;
-        let Some(length) = length else { return Ok(None) };
-        let mut tokens = value::tokens(&bytes[..length]);
-        let incoming = match [(); 5].map(|()| tokens.next().unwrap_or(Token::Null)) {
+        let mut tokens = value::tokens(value);
+        match [(); 5].map(|()| tokens.next().unwrap_or(Token::Null)) {
             [Array(3), Bulk(b"message"), Bulk(channel), Bulk(payload), _] => {
                 Self::Message { pattern: None, channel, payload }
             }
@@ -48,8 +51,7 @@ impl<'a> Incoming<'a> {
             [Token::Error(why), ..] => Self::Error(why),
             [Token::Integer(number), ..] => Self::Integer(number),
             _ => Self::Other,
-        };
-        Ok(Some((incoming, length)))
+        }
     }
 }
 
