@@ -6,29 +6,15 @@
 //!
 //! The other modes are `follow` and `verify`. They read the `content` of many `keys` at once.
 
-pub(crate) mod address;
-mod collection;
-pub(crate) mod connection;
-mod content;
 mod digest;
 pub(crate) mod error;
-mod field_expiry;
-mod file;
 mod follow;
-mod info;
 mod keys;
-mod libraries;
 mod mode;
 pub(crate) mod progress;
-mod scan;
-mod server;
+pub(crate) mod remote;
 mod sides;
-mod slots;
-pub(crate) mod socket;
-mod stream;
-mod stream_replies;
-mod stream_source;
-mod summary;
+mod source;
 pub(crate) mod target;
 mod tls;
 mod verify;
@@ -39,12 +25,12 @@ use std::time::Duration;
 
 use clap::Args;
 
-use self::address::Address;
 pub use self::error::{FollowError, ImportError};
-use self::file::RdbFile;
 pub use self::mode::ImportModeFlags;
-use self::server::SourceDeployment;
-pub use self::socket::RespSocket;
+use self::remote::address::Address;
+pub use self::remote::socket::RespSocket;
+use self::source::file::RdbFile;
+use self::source::server::SourceDeployment;
 use self::target::Target;
 pub use self::tls::ImportTlsFlags;
 

@@ -13,9 +13,9 @@ use piccolo_wal::cluster_backup::message::{Operation, Request};
 
 use super::{BackupError, ConnectionFlags, check_interrupt};
 use crate::import::ImportError;
-use crate::import::address::Address;
-use crate::import::connection::RetryingConnection;
-use crate::import::socket::{
+use crate::import::remote::address::Address;
+use crate::import::remote::connection::RetryingConnection;
+use crate::import::remote::socket::{
     self, encode_command, is_error, is_unknown_command, status_or_error_text,
 };
 use crate::import::target::string_bytes_max;

@@ -10,7 +10,7 @@ use super::BackupError;
 use super::node::Node;
 use super::progress::PieceProgress;
 use super::reader::Reader;
-use crate::import::socket::Request;
+use crate::import::remote::socket::Request;
 
 const PART_BYTES_MAX: usize = 128 << 10;
 const BATCH_BYTES_TARGET: usize = 1 << 20;

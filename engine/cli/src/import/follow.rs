@@ -8,11 +8,9 @@
 mod activity;
 mod applier;
 mod decoder;
-pub(super) mod expiry;
 mod history;
 mod lag;
 mod link;
-mod lock;
 mod partition;
 mod receiver;
 mod replica;
@@ -31,7 +29,6 @@ use std::time::{Duration, Instant};
 
 use self::applier::Applier;
 use self::history::History;
-pub(super) use self::lock::TargetLock;
 use self::replica::Replica;
 pub(super) use self::restore::restore_expiry;
 use self::session::Session;

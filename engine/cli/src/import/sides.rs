@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use piccolo_schema::database::Database;
 
-use super::address::Address;
-use super::connection::RetryingConnection;
 use super::error::ImportError;
-use super::info::Info;
-use super::server::SourceDeployment;
+use super::remote::address::Address;
+use super::remote::connection::RetryingConnection;
+use super::remote::info::Info;
+use super::source::server::SourceDeployment;
 use super::target::Target;
 
 /// The addresses of the source and the target.

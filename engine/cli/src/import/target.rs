@@ -1,39 +1,43 @@
 //! The target of an import: writes keys in batches to the client port of one node.
 
+pub(crate) mod collection;
+pub(crate) mod lock;
+pub(crate) mod stream;
+
 use std::time::Duration;
 
 use piccolo_resp::{number, value};
 use piccolo_schema::database::Database;
 use piccolo_schema::limits::VALUE_BYTES_MAX;
 
-use super::address::Address;
-use super::connection::RetryingConnection;
+use self::lock::TargetLock;
+use self::stream::StreamSupport;
 use super::error::{ImportError, quote};
-use super::follow::TargetLock;
-use super::info::Info;
+use super::keys::summary::{SkipReason, Summary};
 use super::progress::{print_line, unix_millis};
-use super::socket::{Request, encode_command, is_error};
-use super::stream::StreamSupport;
-use super::summary::{SkipReason, Summary};
+use super::remote::address::Address;
+use super::remote::connection::RetryingConnection;
+use super::remote::info::Info;
+use super::remote::socket::{Request, encode_command, is_error};
 
 /// The number of commands at which a batch is sent. It is sent whole before any reply is read, so
 /// this is half of a node's pipeline limit.
 const BATCH_COMMANDS_TARGET: usize = 2048;
 /// A batch ends with the key that brings it to this size.
-pub(super) const BATCH_BYTES_TARGET: usize = 1 << 20;
+pub(crate) const BATCH_BYTES_TARGET: usize = 1 << 20;
 
 /// The node that an import writes to, and the batch of commands that is not sent yet.
-pub(super) struct Target {
-    pub(super) summary: Summary,
+pub(crate) struct Target {
+    pub(crate) summary: Summary,
     /// The longest string that the target accepts. Queried in advance, since sending a longer one
     /// would just close the connection.
-    pub(super) string_bytes_max: usize,
+    pub(crate) string_bytes_max: usize,
     /// Nothing is written while this is set.
-    pub(super) is_dry_run: bool,
+    pub(crate) is_dry_run: bool,
     /// `None` until the first stream.
-    pub(super) stream_support: Option<StreamSupport>,
+    pub(crate) stream_support: Option<StreamSupport>,
     /// The key of which only the first parts are written.
-    pub(super) incomplete_key: Option<Vec<u8>>,
+    pub(crate) incomplete_key: Option<Vec<u8>>,
     /// The number of databases; a Redis has 16 unless configured otherwise.
     databases: usize,
     connection: RetryingConnection,
@@ -50,7 +54,7 @@ impl Target {
     /// Connects, and queries the target's maximum string length and number of databases. Refuses a
     /// cluster port. If `address` names a database, only one source database is imported, 0 by
     /// default.
-    pub(super) fn open(
+    pub(crate) fn open(
         address: Address,
         only_source_database: Option<u64>,
         timeout: Duration,
@@ -86,7 +90,7 @@ impl Target {
     }
 
     /// Runs `copy`, then flushes and verifies. An error includes the number of keys imported.
-    pub(super) fn run_import(
+    pub(crate) fn run_import(
         mut self,
         copy: impl FnOnce(&mut Self) -> Result<(), ImportError>,
     ) -> Result<Summary, ImportError> {
@@ -118,7 +122,7 @@ impl Target {
 
     /// Flushes the batch, then runs `read` with the same limits as the copy, but writes and counts
     /// nothing.
-    pub(super) fn dry_run<T>(
+    pub(crate) fn dry_run<T>(
         &mut self,
         read: impl FnOnce(&mut Self) -> Result<T, ImportError>,
     ) -> Result<T, ImportError> {
@@ -130,12 +134,12 @@ impl Target {
         outcome
     }
 
-    pub(super) fn is_same_server_or_cluster(&self, server: &Info) -> bool {
+    pub(crate) fn is_same_server_or_cluster(&self, server: &Info) -> bool {
         server.is_same_server_or_cluster(&self.info_at_start)
     }
 
     /// The target database for a source database; `None` if it is not imported.
-    pub(super) fn target_database(&self, database: u64) -> Option<u64> {
+    pub(crate) fn target_database(&self, database: u64) -> Option<u64> {
         match self.only_source_database {
             Some(only_source_database) => {
                 (only_source_database == database).then(|| self.connection.database())
@@ -146,7 +150,7 @@ impl Target {
 
     /// Selects the target database for this source database, flushing the batch before a switch.
     /// Returns false, and does nothing, if the source database is not imported.
-    pub(super) fn select_source_database(&mut self, database: u64) -> Result<bool, ImportError> {
+    pub(crate) fn select_source_database(&mut self, database: u64) -> Result<bool, ImportError> {
         let Some(target_database) = self.target_database(database) else { return Ok(false) };
         if target_database != self.connection.database() {
             self.flush()?;
@@ -168,7 +172,7 @@ impl Target {
     }
 
     /// Queues a string. `expiry` is absolute, in Unix milliseconds, so delays never extend a TTL.
-    pub(super) fn queue_string(
+    pub(crate) fn queue_string(
         &mut self,
         key: &[u8],
         value: &[u8],
@@ -183,7 +187,7 @@ impl Target {
 
     /// Adds a request that writes one whole key of size `bytes` to the batch. Flushes the batch
     /// once it is full. Does nothing in a dry run.
-    pub(super) fn queue_key_write(
+    pub(crate) fn queue_key_write(
         &mut self,
         request: Request,
         bytes: usize,
@@ -203,7 +207,7 @@ impl Target {
 
     /// Flushes the batch, executes `request`, and returns its reply. An error reply is an `Err`. A
     /// dry run sends nothing and returns an empty reply.
-    pub(super) fn write_now(&mut self, request: Request) -> Result<Vec<u8>, ImportError> {
+    pub(crate) fn write_now(&mut self, request: Request) -> Result<Vec<u8>, ImportError> {
         if self.is_dry_run {
             return Ok(Vec::new());
         }
@@ -216,13 +220,13 @@ impl Target {
         }
     }
 
-    pub(super) fn count_skipped_key(&mut self, reason: SkipReason) {
+    pub(crate) fn count_skipped_key(&mut self, reason: SkipReason) {
         self.summary.count_skipped_keys(reason, 1);
     }
 
     /// Sends the batch, waits for its replies, and adds the acknowledged keys to the summary. Fails
     /// if the target refused any write.
-    pub(super) fn flush(&mut self) -> Result<(), ImportError> {
+    pub(crate) fn flush(&mut self) -> Result<(), ImportError> {
         let mut refusal = None;
         self.connection.pipeline(&self.batch, |_, reply| match reply {
             b"+OK\r\n" | [b'*', b'1'..=b'9', ..] => self.summary.keys_imported += 1,

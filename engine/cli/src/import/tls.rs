@@ -6,8 +6,8 @@ use std::sync::Arc;
 use clap::{Arg, Args, Command};
 use piccolo_tls::{Credentials, Files, host_of};
 
-use super::address::Address;
 use super::error::ImportError;
+use super::remote::address::Address;
 use crate::tls::TlsFlags;
 
 /// The TLS flags of `piccolo import`. They are no fields of [`ImportFlags`](super::ImportFlags),

@@ -9,16 +9,16 @@ use piccolo_resp::value;
 use piccolo_schema::limits::KEY_BYTES_MAX;
 use piccolo_text::plural::count_phrase;
 
-use super::connection::RetryingConnection;
-use super::content::{Item, Read, property};
 use super::digest::hash;
 use super::error::{FollowError, ImportError, quote};
-use super::keys;
 use super::progress::{Progress, unix_millis};
-use super::server::SourceDeployment;
+use super::remote::bulk;
+use super::remote::connection::RetryingConnection;
+use super::remote::content::{Item, Read, property};
+use super::remote::socket::is_unknown_command;
 use super::sides::{Databases, Sides};
-use super::slots::Slots;
-use super::socket::is_unknown_command;
+use super::source::server::SourceDeployment;
+use super::source::slots::Slots;
 
 const LISTED_DIFFERENCES_MAX: usize = 20;
 /// How often keys that differ are read again: they may have expired between the reads of the two
@@ -58,9 +58,9 @@ pub(super) fn run(
         masters.retain(|_| key_counts.contains_key(&source_database));
         for (master, _) in &mut masters {
             master.select(source_database);
-            keys::scan(master, None, |master, keys| comparison.compare(master, &mut target, keys))?;
+            bulk::scan(master, None, |master, keys| comparison.compare(master, &mut target, keys))?;
         }
-        keys::scan(&mut target, None, |target, keys| {
+        bulk::scan(&mut target, None, |target, keys| {
             comparison.find_surplus(&mut masters, target, keys)
         })?;
     }
@@ -125,7 +125,7 @@ impl Comparison<'_> {
         let mut surplus = keys.to_vec();
         for (master, slots) in masters {
             let own: Vec<_> = surplus.extract_if(.., |key| slots.has_key(key)).collect();
-            let counts = keys::query(master, &[b"EXISTS"], &own, value::integer)?;
+            let counts = bulk::query(master, &[b"EXISTS"], &own, value::integer)?;
             surplus.extend(own.iter().zip(counts).filter(|it| it.1 == 0).map(|(key, _)| *key));
         }
         let found = fingerprints(target, &surplus, unix_millis() + CLOCK_SKEW_MILLIS_MAX)?;
@@ -210,8 +210,8 @@ fn fingerprints(
     expired_until: i64,
 ) -> Result<Vec<Option<Fingerprint>>, ImportError> {
     let status = |reply: &[u8]| Some(reply.strip_prefix(b"+")?.trim_ascii_end().to_vec());
-    let types = keys::query(server, &[b"TYPE"], keys, status)?;
-    let expiries = keys::query(server, &[b"PEXPIRETIME"], keys, value::integer)?;
+    let types = bulk::query(server, &[b"TYPE"], keys, status)?;
+    let expiries = bulk::query(server, &[b"PEXPIRETIME"], keys, value::integer)?;
     let has_field_expiry = match types.iter().position(|name| name == b"hash") {
         Some(at) => {
             let reply = server.call(&[b"HPEXPIRETIME", keys[at], b"FIELDS", b"1", b"any"])?;
@@ -221,7 +221,7 @@ fn fingerprints(
     };
     let mut sums = vec![None; keys.len()];
     let first = |at: usize, bytes| Read::first(&types[at], bytes, has_field_expiry);
-    keys::read(server, keys, first, |_, items| {
+    bulk::read(server, keys, first, |_, items| {
         for (at, item) in items {
             if !matches!(item, Item::Field { expiry: Some(time), .. } if *time <= expired_until) {
                 sums[*at] = Some(hash(item).wrapping_add(sums[*at].unwrap_or(0)));

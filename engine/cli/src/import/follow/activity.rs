@@ -2,12 +2,12 @@
 
 use piccolo_resp::value::{self, Token};
 
-use super::expiry;
 use super::translate::Write;
-use crate::import::connection::RetryingConnection;
 use crate::import::error::ImportError;
-use crate::import::keys::PIPELINE_COMMANDS_MAX;
-use crate::import::socket::{Request, encode_command};
+use crate::import::keys::expiry;
+use crate::import::remote::bulk::PIPELINE_COMMANDS_MAX;
+use crate::import::remote::connection::RetryingConnection;
+use crate::import::remote::socket::{Request, encode_command};
 
 /// Classifies the writes of one master.
 #[derive(Default)]

@@ -6,18 +6,18 @@ use std::ops::Range;
 use piccolo_resp::client::{Cause, ServerError};
 use piccolo_resp::value;
 
-use super::lock::TargetLock;
 use super::translate::Write;
 use super::writer::{Writer, describe};
-use crate::import::address::Address;
-use crate::import::connection::RetryingConnection;
 use crate::import::error::{FollowError, ImportError};
-use crate::import::info::Info;
-use crate::import::keys;
-use crate::import::libraries;
+use crate::import::remote::address::Address;
+use crate::import::remote::bulk;
+use crate::import::remote::connection::RetryingConnection;
+use crate::import::remote::info::Info;
+use crate::import::remote::socket::encode_command;
 use crate::import::sides::Sides;
-use crate::import::slots::Slots;
-use crate::import::socket::encode_command;
+use crate::import::source::libraries;
+use crate::import::source::slots::Slots;
+use crate::import::target::lock::TargetLock;
 
 /// The connections to the target, and what has been written to it.
 pub(super) struct Applier {
@@ -94,12 +94,12 @@ impl Applier {
         for database in databases.filter(|it| self.sides.databases().targets().contains(it)) {
             self.control.select(database);
             if slots.is_all() {
-                keys::write(&mut self.control, &[encode_command(&[b"FLUSHDB"])])?;
+                bulk::write(&mut self.control, &[encode_command(&[b"FLUSHDB"])])?;
             } else if database_size(&mut self.control)? > 0 {
-                keys::scan(&mut self.control, None, |target, keys| {
+                bulk::scan(&mut self.control, None, |target, keys| {
                     let own = keys.iter().filter(|key| slots.has_key(key));
                     let requests: Vec<_> = own.map(|key| encode_command(&[b"DEL", key])).collect();
-                    keys::write(target, &requests)
+                    bulk::write(target, &requests)
                 })?;
             }
         }

@@ -7,11 +7,11 @@ use std::time::Duration;
 use piccolo_resp::client::ServerError;
 
 use super::spool::temporary_file;
-use crate::import::address::Address;
-use crate::import::connection::RetryingConnection;
 use crate::import::error::{FollowError, ImportError};
-use crate::import::info::Info;
-use crate::import::socket::{RespSocket, encode_command, is_error, status_or_error_text};
+use crate::import::remote::address::Address;
+use crate::import::remote::connection::RetryingConnection;
+use crate::import::remote::info::Info;
+use crate::import::remote::socket::{RespSocket, encode_command, is_error, status_or_error_text};
 
 /// A diskless transfer ends with a random mark of this length.
 const EOF_MARK_BYTES: usize = 40;

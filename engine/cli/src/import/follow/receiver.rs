@@ -14,11 +14,11 @@ use super::now;
 use super::spool::Spool;
 use super::topology::SourceShard;
 use crate::deadline::{Deadline, pause};
-use crate::import::address::Address;
-use crate::import::connection::RetryingConnection;
 use crate::import::error::{FollowError, ImportError};
-use crate::import::info::Info;
 use crate::import::progress::print_line;
+use crate::import::remote::address::Address;
+use crate::import::remote::connection::RetryingConnection;
+use crate::import::remote::info::Info;
 use crate::import::sides::Sides;
 
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(100);

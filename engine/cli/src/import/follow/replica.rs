@@ -16,11 +16,11 @@ use super::topology::SourceShard;
 use super::translate::{Action, Translator, Write};
 use super::writer::describe;
 use crate::deadline::{Deadline, pause};
-use crate::import::address::Address;
 use crate::import::error::FollowError;
 use crate::import::progress::{print_line, unix_millis};
+use crate::import::remote::address::Address;
 use crate::import::sides::Sides;
-use crate::import::slots::Slots;
+use crate::import::source::slots::Slots;
 use crate::import::verify::CLOCK_SKEW_MILLIS_MAX;
 
 const IDLE_POLL_INTERVAL: Duration = Duration::from_millis(10);

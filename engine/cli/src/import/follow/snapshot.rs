@@ -7,18 +7,18 @@ use std::io::{BufReader, Seek};
 use piccolo_rdb::{Content, Element, Entry, RdbError, Reader, Record};
 use piccolo_schema::collection::Kind;
 
-use super::expiry::defer;
 use super::now;
 use super::signals::Signals;
-use crate::import::address::Address;
-use crate::import::collection::CollectionWriter;
 use crate::import::error::{FollowError, ImportError, quote};
+use crate::import::keys::expiry::defer;
+use crate::import::keys::summary::SkipReason;
 use crate::import::progress::{Progress, print_line};
+use crate::import::remote::address::Address;
 use crate::import::sides::Databases;
-use crate::import::slots::Slots;
-use crate::import::stream::StreamWriter;
-use crate::import::summary::SkipReason;
+use crate::import::source::slots::Slots;
 use crate::import::target::Target;
+use crate::import::target::collection::CollectionWriter;
+use crate::import::target::stream::StreamWriter;
 
 const BUFFER_BYTES: usize = 256 << 10;
 

@@ -7,18 +7,18 @@
 use piccolo_rdb::stream::{Group, Pending};
 use piccolo_resp::value;
 
-use crate::import::connection::RetryingConnection;
-use crate::import::content::{Read, property};
 use crate::import::digest::hash;
 use crate::import::error::{FollowError, ImportError};
-use crate::import::keys::{self, PIPELINE_COMMANDS_MAX};
 use crate::import::progress::print_line;
+use crate::import::remote::bulk::{self, PIPELINE_COMMANDS_MAX};
+use crate::import::remote::connection::RetryingConnection;
+use crate::import::remote::content::{Read, property};
+use crate::import::remote::socket::{Request, encode_command};
 use crate::import::sides::Sides;
-use crate::import::socket::{Request, encode_command};
-use crate::import::stream::StreamWriter;
-use crate::import::stream_replies::{format_id, overview};
-use crate::import::stream_source;
+use crate::import::source::stream;
+use crate::import::source::stream_replies::{format_id, overview};
 use crate::import::target::Target;
+use crate::import::target::stream::StreamWriter;
 
 /// The memory usage up to which one `XINFO` reads all pending entries of a stream.
 const SMALL_STREAM_BYTES_MAX: i64 = 32 << 10;
@@ -32,7 +32,7 @@ pub(super) fn reconcile(sides: &Sides) -> Result<(), FollowError> {
             source.select(database);
             target.select(target_database);
             writer.select_source_database(database)?;
-            keys::scan(&mut source, Some("stream"), |source, keys| {
+            bulk::scan(&mut source, Some("stream"), |source, keys| {
                 if info.major_version() >= Some(8) {
                     copy_idempotent_streams(source, &mut writer, keys)?;
                 }
@@ -57,7 +57,7 @@ fn copy_idempotent_streams(
 ) -> Result<(), ImportError> {
     let has_ids =
         |reply: &[u8]| Some(property(reply, "iids-tracked").and_then(value::integer) > Some(0));
-    let found = keys::query(source, &[b"XINFO", b"STREAM"], keys, has_ids)?;
+    let found = bulk::query(source, &[b"XINFO", b"STREAM"], keys, has_ids)?;
     let keys: Vec<_> =
         keys.iter().zip(found).filter_map(|(key, has)| has.then_some(*key)).collect();
     copy_streams(source, target, &keys)
@@ -68,10 +68,10 @@ fn copy_streams(
     target: &mut Target,
     keys: &[&[u8]],
 ) -> Result<(), ImportError> {
-    let expiries = keys::query(source, &[b"PEXPIRETIME"], keys, value::integer)?;
+    let expiries = bulk::query(source, &[b"PEXPIRETIME"], keys, value::integer)?;
     for (key, expiry) in keys.iter().zip(expiries) {
         let mut stream = StreamWriter::new(target, key, (expiry >= 0).then_some(expiry))?;
-        if let Some(reason) = stream_source::read(source, key, b"", &mut |part| stream.add(part))? {
+        if let Some(reason) = stream::read(source, key, b"", &mut |part| stream.add(part))? {
             stream.skip(reason);
         }
         stream.finish()?;
@@ -94,11 +94,11 @@ fn differing<'k>(
 
 /// Covers each stream's groups, length and first id. Reading all entries would prolong the pause.
 fn checksums(server: &mut RetryingConnection, keys: &[&[u8]]) -> Result<Vec<u64>, ImportError> {
-    let mut sums = keys::query(server, &[b"XINFO", b"STREAM"], keys, |reply| {
+    let mut sums = bulk::query(server, &[b"XINFO", b"STREAM"], keys, |reply| {
         let first_id = property(reply, "first-entry").and_then(|it| value::array_items(it)?.next());
         Some(hash((property(reply, "length"), first_id)))
     })?;
-    keys::read(server, keys, first_reads, |_, items| {
+    bulk::read(server, keys, first_reads, |_, items| {
         for (at, item) in items {
             sums[*at] = sums[*at].wrapping_add(hash(item));
         }
@@ -120,7 +120,7 @@ fn copy_groups(
             writes.push(encode_command(&[b"XGROUP", b"CREATECONSUMER", key, name, &consumer.name]));
         }
     }
-    keys::write(target, &writes)?;
+    bulk::write(target, &writes)?;
     let claims = groups.iter().flat_map(|(key, group)| {
         group.consumers.iter().flat_map(move |consumer| {
             consumer.pending.iter().map(move |it| claim([key, &group.name, &consumer.name], it))
@@ -134,7 +134,7 @@ fn read_groups<'k>(
     source: &mut RetryingConnection,
     keys: &[&'k [u8]],
 ) -> Result<Vec<(&'k [u8], Group)>, ImportError> {
-    let are_small = keys::query(source, &[b"MEMORY", b"USAGE"], keys, |reply| {
+    let are_small = bulk::query(source, &[b"MEMORY", b"USAGE"], keys, |reply| {
         Some(value::integer(reply).is_some_and(|it| it <= SMALL_STREAM_BYTES_MAX))
     })?;
     let requests = keys.iter().zip(&are_small).map(|(key, is_small)| {
@@ -145,7 +145,7 @@ fn read_groups<'k>(
     for ((&key, is_small), reply) in keys.iter().zip(are_small).zip(replies) {
         for mut group in overview(&reply).into_iter().flat_map(|it| it.state.groups) {
             if !is_small {
-                stream_source::read_pending(source, key, &mut group)?;
+                stream::read_pending(source, key, &mut group)?;
             }
             groups.push((key, group));
         }
@@ -175,6 +175,6 @@ fn write_claims(
         let mut exists = vec![false; lookups.len()];
         target.pipeline(&lookups, |at, reply| exists[at] = reply != b"*0\r\n")?;
         let claims = claims.into_iter().zip(exists).filter_map(|(it, exists)| exists.then_some(it));
-        keys::write(target, &claims.collect::<Vec<_>>())?;
+        bulk::write(target, &claims.collect::<Vec<_>>())?;
     }
 }

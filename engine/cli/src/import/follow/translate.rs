@@ -5,8 +5,8 @@ use piccolo_resp::number;
 use piccolo_schema::collection::Kind;
 
 use super::decoder::Words;
-use super::expiry::defer;
 use crate::import::error::{FollowError, quote};
+use crate::import::keys::expiry::defer;
 use crate::import::sides::Databases;
 
 /// Those of a node's `RESTORE`.

@@ -4,19 +4,21 @@ use piccolo_resp::{number, value};
 use piccolo_schema::collection::{Kind, PageCursor};
 use piccolo_schema::limits::KEY_BYTES_MAX;
 
-use super::collection::CollectionWriter;
-use super::connection::RetryingConnection;
-use super::digest::{KeyspaceChecksum, hash};
-use super::error::ImportError;
 use super::field_expiry;
-use super::follow::expiry::is_deferred;
-use super::info::Info;
-use super::progress::{Progress, unix_millis};
-use super::socket::{Request, encode_command, is_unavailable, is_wrong_type, status_or_error_text};
-use super::stream::StreamWriter;
-use super::stream_source::{self, DUMP_BYTES_MAX};
-use super::summary::SkipReason;
-use super::target::{BATCH_BYTES_TARGET, Target};
+use super::stream::{self, DUMP_BYTES_MAX};
+use crate::import::digest::{KeyspaceChecksum, hash};
+use crate::import::error::ImportError;
+use crate::import::keys::expiry::is_deferred;
+use crate::import::keys::summary::SkipReason;
+use crate::import::progress::{Progress, unix_millis};
+use crate::import::remote::connection::RetryingConnection;
+use crate::import::remote::info::Info;
+use crate::import::remote::socket::{
+    Request, encode_command, is_unavailable, is_wrong_type, status_or_error_text,
+};
+use crate::import::target::collection::CollectionWriter;
+use crate::import::target::stream::StreamWriter;
+use crate::import::target::{BATCH_BYTES_TARGET, Target};
 
 /// The `COUNT` of `SCAN`: low enough that the source's other clients hardly wait.
 const SCAN_COUNT_ARGUMENT: &[u8] = b"1000";
@@ -34,7 +36,7 @@ const DEFERRED_TTL_NOTE: &str = "some TTLs end in the years 5455 to 8941: if an 
 type ReplyWithExpiry = Option<(Vec<u8>, Option<i64>)>;
 
 /// One pass that reads the keys of a source server with `SCAN`, and hands them to the target.
-pub(super) struct SourceScan<'a> {
+pub(crate) struct SourceScan<'a> {
     source: &'a mut RetryingConnection,
     target: &'a mut Target,
     /// The checksum of the keys that this pass has read, for comparison with a second pass.
@@ -48,7 +50,7 @@ pub(super) struct SourceScan<'a> {
 
 impl<'a> SourceScan<'a> {
     /// Finds out which commands for expiry times the source supports.
-    pub(super) fn new(
+    pub(crate) fn new(
         source: &'a mut RetryingConnection,
         info: &Info,
         target: &'a mut Target,
@@ -69,7 +71,7 @@ impl<'a> SourceScan<'a> {
     }
 
     /// Scans the source's selected database to its end, copying each page of keys to the target.
-    pub(super) fn run(mut self, progress: &mut Progress) -> Result<(), ImportError> {
+    pub(crate) fn run(mut self, progress: &mut Progress) -> Result<(), ImportError> {
         let mut cursor = 0_u64;
         loop {
             let reply = self.source.call(&[
@@ -198,8 +200,8 @@ impl<'a> SourceScan<'a> {
             };
             let (identity, mut content) = (self.identity(key, expiry), 0_u64);
             let mut stream = StreamWriter::new(self.target, key, expiry)?;
-            let skip_reason = stream_source::read(self.source, key, &dumped, &mut |part| {
-                content = content.wrapping_add(stream_source::checksum(&part));
+            let skip_reason = stream::read(self.source, key, &dumped, &mut |part| {
+                content = content.wrapping_add(stream::checksum(&part));
                 stream.add(part)
             })?;
             match skip_reason {
@@ -334,7 +336,7 @@ fn parse_collection_kind(reply: &[u8]) -> Option<Kind> {
 }
 
 /// Parses a page of a collection. A page of a list has no cursor.
-pub(super) fn parse_collection_page(kind: Kind, reply: &[u8]) -> Option<(Option<u64>, Vec<&[u8]>)> {
+pub(crate) fn parse_collection_page(kind: Kind, reply: &[u8]) -> Option<(Option<u64>, Vec<&[u8]>)> {
     match kind {
         Kind::List => Some((None, parse_bulk_string_array(reply)?)),
         _ => parse_scan_reply(reply).map(|(cursor, strings)| (Some(cursor), strings)),
@@ -347,7 +349,7 @@ fn hash_strings(kind: Kind, reply: &[u8]) -> Vec<&[u8]> {
 }
 
 /// The next cursor and the strings in a reply to a scan.
-pub(super) fn parse_scan_reply(reply: &[u8]) -> Option<(u64, Vec<&[u8]>)> {
+pub(crate) fn parse_scan_reply(reply: &[u8]) -> Option<(u64, Vec<&[u8]>)> {
     let mut items = value::array_items(reply)?;
     Some((number::parse_u64(value::bulk(items.next()?)?)?, parse_bulk_string_array(items.next()?)?))
 }

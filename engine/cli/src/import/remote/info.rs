@@ -3,80 +3,80 @@
 use piccolo_resp::value;
 
 use super::connection::RetryingConnection;
-use super::error::ImportError;
+use crate::import::error::ImportError;
 
 /// The reply to `INFO`.
-pub(super) struct Info(String);
+pub(crate) struct Info(String);
 
 impl Info {
     /// Sends `INFO`, after a `PING` that waits until the server has loaded its keys: before that it
     /// counts too few.
-    pub(super) fn fetch(connection: &mut RetryingConnection) -> Result<Self, ImportError> {
+    pub(crate) fn fetch(connection: &mut RetryingConnection) -> Result<Self, ImportError> {
         connection.call(&[b"PING"])?;
         let reply = connection.call(&[b"INFO"])?;
         let text = value::bulk(&reply).ok_or_else(|| connection.unexpected_reply_error(&reply))?;
         Ok(Self(String::from_utf8_lossy(text).into_owned()))
     }
 
-    pub(super) fn is_cluster(&self) -> bool {
+    pub(crate) fn is_cluster(&self) -> bool {
         self.field("cluster_enabled") == Some("1")
     }
 
     /// The server's `run_id`, which differs between servers, and after each start.
-    pub(super) fn run_id(&self) -> Option<&str> {
+    pub(crate) fn run_id(&self) -> Option<&str> {
         self.field("run_id")
     }
 
-    pub(super) fn is_piccolo(&self) -> bool {
+    pub(crate) fn is_piccolo(&self) -> bool {
         self.field("piccolo_version").is_some()
     }
 
     /// Whether both are the same server, or nodes of the same Piccolo cluster.
-    pub(super) fn is_same_server_or_cluster(&self, other: &Self) -> bool {
+    pub(crate) fn is_same_server_or_cluster(&self, other: &Self) -> bool {
         let is_same = |name| self.field(name).is_some() && self.field(name) == other.field(name);
         is_same("run_id") || is_same("piccolo_cluster")
     }
 
     /// The major version of Redis that the server is, or claims to be compatible with.
-    pub(super) fn major_version(&self) -> Option<u32> {
+    pub(crate) fn major_version(&self) -> Option<u32> {
         self.field("redis_version")?.split('.').next()?.parse().ok()
     }
 
     /// The server's clock.
-    pub(super) fn unix_millis(&self) -> Option<i64> {
+    pub(crate) fn unix_millis(&self) -> Option<i64> {
         Some(self.field("server_time_usec")?.parse::<i64>().ok()? / 1000)
     }
 
-    pub(super) fn replication_id(&self) -> Option<&str> {
+    pub(crate) fn replication_id(&self) -> Option<&str> {
         self.field("master_replid")
     }
 
     /// The replication offset, if it belongs to this history.
-    pub(super) fn offset_in(&self, replication_id: &str) -> Option<u64> {
+    pub(crate) fn offset_in(&self, replication_id: &str) -> Option<u64> {
         let offset = self.field("master_repl_offset")?.parse().ok();
         offset.filter(|_| self.replication_id() == Some(replication_id))
     }
 
     /// Whether it is a master that continues this history.
-    pub(super) fn was_promoted_from(&self, replication_id: &str) -> bool {
+    pub(crate) fn was_promoted_from(&self, replication_id: &str) -> bool {
         !self.is_replica() && self.field("master_replid2") == Some(replication_id)
     }
 
     /// Whether the server has every write of this history up to `offset`. After a promotion or a
     /// restart from an RDB file, that history has the second replication id.
-    pub(super) fn has_history(&self, replication_id: &str, offset: u64) -> bool {
+    pub(crate) fn has_history(&self, replication_id: &str, offset: u64) -> bool {
         let fork = self.field("second_repl_offset").and_then(|it| it.parse::<u64>().ok());
         self.offset_in(replication_id) >= Some(offset)
             || self.field("master_replid2") == Some(replication_id) && fork > Some(offset)
     }
 
     /// The host and port of a replica's master.
-    pub(super) fn master(&self) -> Option<String> {
+    pub(crate) fn master(&self) -> Option<String> {
         Some(format!("{}:{}", self.field("master_host")?, self.field("master_port")?))
     }
 
     /// The host and port of each replica that has announced a port.
-    pub(super) fn replicas(&self) -> impl Iterator<Item = String> {
+    pub(crate) fn replicas(&self) -> impl Iterator<Item = String> {
         self.0.lines().filter_map(|line| {
             let (_, rest) = line.strip_prefix("slave")?.split_once(":ip=")?;
             let (host, rest) = rest.split_once(",port=")?;
@@ -84,18 +84,18 @@ impl Info {
         })
     }
 
-    pub(super) fn is_replica(&self) -> bool {
+    pub(crate) fn is_replica(&self) -> bool {
         matches!(self.field("role"), Some("slave" | "replica"))
     }
 
     /// Whether it is a replica whose link to its master is down.
-    pub(super) fn is_stale_replica(&self) -> bool {
+    pub(crate) fn is_stale_replica(&self) -> bool {
         self.is_replica() && self.field("master_link_status") != Some("up")
     }
 
     /// The number of writes since `earlier`, if the server's counter is reliable. A snapshot resets
     /// that counter, a replica's full sync bypasses it, and Piccolo has none.
-    pub(super) fn writes_since(&self, earlier: &Self) -> Option<u64> {
+    pub(crate) fn writes_since(&self, earlier: &Self) -> Option<u64> {
         let changes = |info: &Self| info.field("rdb_changes_since_last_save")?.parse::<u64>().ok();
         let saves = ["rdb_saves", "rdb_last_save_time"];
         let has_saved = saves.into_iter().any(|name| self.field(name) != earlier.field(name));
@@ -104,24 +104,24 @@ impl Info {
     }
 
     /// The number of function libraries, if the server reports it.
-    pub(super) fn library_count(&self) -> Option<usize> {
+    pub(crate) fn library_count(&self) -> Option<usize> {
         self.field("number_of_libraries")?.parse().ok()
     }
 
-    pub(super) fn uptime_seconds(&self) -> Option<u64> {
+    pub(crate) fn uptime_seconds(&self) -> Option<u64> {
         self.field("uptime_in_seconds")?.parse().ok()
     }
 
-    pub(super) fn blocked_client_count(&self) -> Option<usize> {
+    pub(crate) fn blocked_client_count(&self) -> Option<usize> {
         self.field("blocked_clients")?.parse().ok()
     }
 
-    pub(super) fn evicted_key_count(&self) -> Option<&str> {
+    pub(crate) fn evicted_key_count(&self) -> Option<&str> {
         self.field("evicted_keys")
     }
 
     /// The number of each database that has keys, and how many.
-    pub(super) fn key_counts_by_database(&self) -> impl Iterator<Item = (u64, usize)> {
+    pub(crate) fn key_counts_by_database(&self) -> impl Iterator<Item = (u64, usize)> {
         self.0.lines().filter_map(|line| {
             let (number, rest) = line.strip_prefix("db")?.split_once(":keys=")?;
             Some((number.parse().ok()?, rest.split(',').next()?.parse().ok()?))
@@ -130,7 +130,7 @@ impl Info {
 
     /// The number of hashes in a database that have fields with a TTL. Redis and Valkey name this
     /// count differently.
-    pub(super) fn hashes_with_field_ttl(&self, database: u64) -> usize {
+    pub(crate) fn hashes_with_field_ttl(&self, database: u64) -> usize {
         let counts = self.field(&format!("db{database}")).unwrap_or_default().split(',');
         let timed = counts.filter_map(|count| match count.split_once('=')? {
             ("subexpiry" | "keys_with_volatile_items", hashes) => hashes.parse::<usize>().ok(),

@@ -4,15 +4,15 @@ use piccolo_command::hyperloglog_registers;
 use piccolo_resp::{number, value};
 use piccolo_schema::collection::{CHUNK_BYTES_TARGET, CHUNK_ELEMENTS_TARGET, Kind, PageCursor};
 
-use super::digest::hash;
 use super::socket::{Request, encode_command};
+use crate::import::digest::hash;
 
 /// A stream that exceeds one page may have long entries, so it is read in shorter pages.
 const LARGE_STREAM_PAGE_ENTRIES: usize = 32;
 
 /// A part of a key's value, in a form that is the same on all servers.
 #[derive(Hash, Debug)]
-pub(super) enum Item<'a> {
+pub(crate) enum Item<'a> {
     /// A range of a string or an element of a list, with its position.
     Positioned(usize, &'a [u8]),
     /// The hash of a HyperLogLog's registers.
@@ -46,7 +46,7 @@ pub(super) enum Item<'a> {
 }
 
 /// One command of those that read a key.
-pub(super) enum Read {
+pub(crate) enum Read {
     Range {
         offset: usize,
     },
@@ -75,7 +75,7 @@ pub(super) enum Read {
 
 impl Read {
     /// The first reads of a key of about `bytes` bytes; none for an unknown type.
-    pub(super) fn first(type_name: &[u8], bytes: usize, has_field_expiry: bool) -> Vec<Self> {
+    pub(crate) fn first(type_name: &[u8], bytes: usize, has_field_expiry: bool) -> Vec<Self> {
         match (Kind::plain_named(type_name), type_name) {
             (Some(kind), _) => {
                 let cursor = PageCursor::new(kind, bytes);
@@ -92,7 +92,7 @@ impl Read {
         }
     }
 
-    pub(super) fn request(&self, key: &[u8]) -> Request {
+    pub(crate) fn request(&self, key: &[u8]) -> Request {
         let text = |number: usize| number.to_string().into_bytes();
         match self {
             Self::Range { offset } => {
@@ -120,7 +120,7 @@ impl Read {
     }
 
     /// The items in `reply`, and the reads that must follow. `None` for an unexpected reply.
-    pub(super) fn parse<'a>(&'a self, reply: &'a [u8]) -> Option<(Vec<Item<'a>>, Vec<Self>)> {
+    pub(crate) fn parse<'a>(&'a self, reply: &'a [u8]) -> Option<(Vec<Item<'a>>, Vec<Self>)> {
         match self {
             Self::Range { offset } => Some(parse_range(*offset, value::bulk(reply)?)),
             &Self::Page { kind, cursor, position, has_field_expiry } => {
@@ -151,7 +151,7 @@ impl Read {
 }
 
 /// The value of `name` in a reply that alternates names and values.
-pub(super) fn property<'a>(reply: &'a [u8], name: &str) -> Option<&'a [u8]> {
+pub(crate) fn property<'a>(reply: &'a [u8], name: &str) -> Option<&'a [u8]> {
     let mut items = value::array_items(reply)?;
     std::iter::from_fn(|| items.next().zip(items.next()))
         .find_map(|(found, value)| (value::bulk(found)? == name.as_bytes()).then_some(value))
@@ -177,7 +177,7 @@ fn parse_page(
     has_field_expiry: bool,
     reply: &[u8],
 ) -> Option<(Vec<Item<'_>>, Vec<Read>)> {
-    let (scan_cursor, strings) = super::scan::parse_collection_page(kind, reply)?;
+    let (scan_cursor, strings) = crate::import::source::scan::parse_collection_page(kind, reply)?;
     let mut next = Vec::from_iter(cursor.advance(scan_cursor, &strings).map(|cursor| Read::Page {
         kind,
         cursor,

@@ -11,13 +11,13 @@ use piccolo_rdb::{Content, Element, Entry, RdbError, Reader, Record};
 use piccolo_schema::collection::Kind;
 use piccolo_wal::cluster_backup::file::MAGIC;
 
-use super::collection::CollectionWriter;
-use super::error::ImportError;
 use super::libraries;
-use super::progress::{Progress, print_line, unix_millis};
-use super::stream::StreamWriter;
-use super::summary::SkipReason;
-use super::target::Target;
+use crate::import::error::ImportError;
+use crate::import::keys::summary::SkipReason;
+use crate::import::progress::{Progress, print_line, unix_millis};
+use crate::import::target::Target;
+use crate::import::target::collection::CollectionWriter;
+use crate::import::target::stream::StreamWriter;
 use crate::temporary;
 
 const BUFFER_BYTES: usize = 256 << 10;
@@ -25,7 +25,7 @@ const BUFFER_BYTES: usize = 256 << 10;
 const DEFAULT_TEMPORARY_DIRECTORY: &str = "/var/tmp";
 
 /// An open Redis snapshot (RDB) that is the source of an import.
-pub(super) struct RdbFile {
+pub(crate) struct RdbFile {
     /// What messages call the file: its path, or "standard input".
     name: String,
     file: File,
@@ -35,7 +35,7 @@ pub(super) struct RdbFile {
 
 impl RdbFile {
     /// Opens `path`, or standard input for `-`.
-    pub(super) fn open(path: &Path) -> Result<Self, ImportError> {
+    pub(crate) fn open(path: &Path) -> Result<Self, ImportError> {
         let (name, file) = if path == Path::new("-") {
             ("standard input".to_owned(), io::stdin().as_fd().try_clone_to_owned().map(File::from))
         } else {
@@ -60,7 +60,7 @@ impl RdbFile {
 
     /// Imports the file's keys. The checksum comes last, so the file is checked in a first pass:
     /// then a damaged file overwrites no keys. That pass copies a pipe to a temporary file.
-    pub(super) fn import_into(&self, target: &mut Target) -> Result<(), ImportError> {
+    pub(crate) fn import_into(&self, target: &mut Target) -> Result<(), ImportError> {
         if self.bytes.is_some() {
             self.check(None, target)?;
         } else if let Some(file) = temporary_file() {

@@ -11,7 +11,7 @@ use crate::import::error::FollowError;
 const DEFERRAL_MILLIS: i64 = UnixMillis::DEFERRAL as i64;
 
 /// The time to store at the target. Fails for one that could not be told from a deferred time.
-pub(super) fn defer(time: i64) -> Result<i64, FollowError> {
+pub(crate) fn defer(time: i64) -> Result<i64, FollowError> {
     match original(time) {
         Some(_) => Err(FollowError::Unsupported(format!(
             "the expiry time {time}, which is between the years 5455 and 8941"
@@ -22,11 +22,11 @@ pub(super) fn defer(time: i64) -> Result<i64, FollowError> {
 }
 
 /// The time at the source, if `time` is deferred.
-pub(super) fn original(time: i64) -> Option<i64> {
+pub(crate) fn original(time: i64) -> Option<i64> {
     is_deferred(time).then(|| time - DEFERRAL_MILLIS)
 }
 
-pub(in crate::import) fn is_deferred(time: i64) -> bool {
+pub(crate) fn is_deferred(time: i64) -> bool {
     u64::try_from(time).is_ok_and(|time| UnixMillis(time).is_deferred())
 }
 

@@ -3,27 +3,27 @@
 use piccolo_rdb::stream::{Consumer, Entry, Group, Idempotence, Pending, State, UNKNOWN};
 use piccolo_resp::value;
 
-use super::progress::unix_millis;
+use crate::import::progress::unix_millis;
 
 /// The reply to XINFO STREAM FULL.
-pub(super) struct Overview {
+pub(crate) struct Overview {
     /// Has only the listed pending entries of each consumer.
-    pub(super) state: State,
-    pub(super) has_idempotent_ids: bool,
+    pub(crate) state: State,
+    pub(crate) has_idempotent_ids: bool,
     /// Whether a group has entries that XNACK has released.
-    pub(super) has_released: bool,
+    pub(crate) has_released: bool,
 }
 
 /// An item in the reply to the extended form of XPENDING.
-pub(super) struct PendingRow {
-    pub(super) id: u128,
+pub(crate) struct PendingRow {
+    pub(crate) id: u128,
     /// Negative for a released entry.
     idle_ms: i64,
     delivery_count: i64,
 }
 
 impl PendingRow {
-    pub(super) fn as_released(&self) -> Option<Pending> {
+    pub(crate) fn as_released(&self) -> Option<Pending> {
         (self.idle_ms < 0).then(|| self.delivered_at(0))
     }
 
@@ -34,7 +34,7 @@ impl PendingRow {
 
 /// Converts idle times to delivery times. The result is exact if the rows start with the entry
 /// `known`, whose two times add up to the server's clock.
-pub(super) fn with_delivery_times(
+pub(crate) fn with_delivery_times(
     rows: &[PendingRow],
     known: Pending,
 ) -> impl Iterator<Item = Pending> {
@@ -44,7 +44,7 @@ pub(super) fn with_delivery_times(
 }
 
 /// Fields that the server's release lacks get the values of a new stream.
-pub(super) fn overview(reply: &[u8]) -> Option<Overview> {
+pub(crate) fn overview(reply: &[u8]) -> Option<Overview> {
     let (stream, new) = (Fields::parse(reply)?, Idempotence::default());
     let groups = list(stream.get("groups")?, Fields::parse)?;
     let state = State {
@@ -67,7 +67,7 @@ pub(super) fn overview(reply: &[u8]) -> Option<Overview> {
     })
 }
 
-pub(super) fn entries(reply: &[u8]) -> Option<Vec<Entry>> {
+pub(crate) fn entries(reply: &[u8]) -> Option<Vec<Entry>> {
     list(reply, |entry| {
         let [id, strings] = tuple(entry)?;
         let strings = list(strings, value::bulk)?;
@@ -76,7 +76,7 @@ pub(super) fn entries(reply: &[u8]) -> Option<Vec<Entry>> {
     })
 }
 
-pub(super) fn pending_rows(reply: &[u8]) -> Option<Vec<PendingRow>> {
+pub(crate) fn pending_rows(reply: &[u8]) -> Option<Vec<PendingRow>> {
     list(reply, |row| {
         let [id, _consumer, idle, count] = tuple(row)?;
         let (idle_ms, delivery_count) = (value::integer(idle)?, value::integer(count)?);
@@ -84,7 +84,7 @@ pub(super) fn pending_rows(reply: &[u8]) -> Option<Vec<PendingRow>> {
     })
 }
 
-pub(super) fn format_id(id: u128) -> Vec<u8> {
+pub(crate) fn format_id(id: u128) -> Vec<u8> {
     format!("{}-{}", id >> u64::BITS, id as u64).into_bytes()
 }
 

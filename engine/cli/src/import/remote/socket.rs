@@ -39,7 +39,7 @@ impl fmt::Debug for RespSocket {
 
 impl RespSocket {
     /// Connects with the timeouts and the limit of an import.
-    pub(super) fn connect(Address { host_and_port, tls, .. }: &Address) -> io::Result<Self> {
+    pub(crate) fn connect(Address { host_and_port, tls, .. }: &Address) -> io::Result<Self> {
         let socket = Self::open(host_and_port, tls.clone(), CONNECT_TIMEOUT, REPLY_BYTES_MAX)?;
         let timeout = if interrupt::is_requested() { CLEAN_UP_TIMEOUT } else { IO_TIMEOUT };
         socket.set_timeout(timeout).map(|()| socket)
@@ -79,7 +79,7 @@ impl RespSocket {
         self.stream.flush()
     }
 
-    pub(super) fn send<'a>(
+    pub(crate) fn send<'a>(
         &mut self,
         requests: impl IntoIterator<Item = &'a Request>,
     ) -> io::Result<()> {
@@ -89,7 +89,7 @@ impl RespSocket {
     }
 
     /// Sends a handshake, and returns its first error reply.
-    pub(super) fn set_up(&mut self, handshake: &Handshake) -> io::Result<Option<Vec<u8>>> {
+    pub(crate) fn set_up(&mut self, handshake: &Handshake) -> io::Result<Option<Vec<u8>>> {
         self.send([handshake.commands()])?;
         for _ in 0..handshake.commands().count {
             if let Some(error) = Some(self.receive()?).filter(|it| is_error(it)) {
@@ -100,7 +100,7 @@ impl RespSocket {
     }
 
     /// Receives the reply to `request`. For a transaction: its first error, or else its results.
-    pub(super) fn receive_result(&mut self, request: &Request) -> io::Result<Cow<'_, [u8]>> {
+    pub(crate) fn receive_result(&mut self, request: &Request) -> io::Result<Cow<'_, [u8]>> {
         let mut refusal = None;
         for _ in 1..request.count {
             refusal = refusal.or(Some(self.receive()?).filter(|it| is_error(it)).map(Vec::from));
@@ -121,7 +121,7 @@ impl RespSocket {
     }
 
     /// Blocks until bytes have arrived, and returns at most `bytes_max` of them.
-    pub(super) fn receive_raw(&mut self, bytes_max: usize) -> io::Result<&[u8]> {
+    pub(crate) fn receive_raw(&mut self, bytes_max: usize) -> io::Result<&[u8]> {
         self.session.receive_raw(bytes_max, |buffer| read(&mut self.stream, buffer))
     }
 }

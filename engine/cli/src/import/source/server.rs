@@ -7,27 +7,27 @@ use piccolo_resp::value;
 use piccolo_schema::database::Database;
 use piccolo_text::plural::count_phrase;
 
-use super::address::Address;
-use super::connection::RetryingConnection;
-use super::digest::KeyspaceChecksum;
-use super::error::{ImportError, writes};
-use super::info::Info;
 use super::libraries;
-use super::progress::{Progress, print_line, unix_millis};
 use super::scan::SourceScan;
 use super::slots::Slots;
-use super::summary::SkipReason;
-use super::target::Target;
+use crate::import::digest::KeyspaceChecksum;
+use crate::import::error::{ImportError, writes};
+use crate::import::keys::summary::SkipReason;
+use crate::import::progress::{Progress, print_line, unix_millis};
+use crate::import::remote::address::Address;
+use crate::import::remote::connection::RetryingConnection;
+use crate::import::remote::info::Info;
+use crate::import::target::Target;
 
 /// Fields of a line of `CLUSTER NODES` in front of its slots.
 const CLUSTER_NODES_SLOTS_COLUMN: usize = 8;
 
 /// The running source of an import: one Redis server, or the masters of a Redis Cluster.
-pub(super) struct SourceDeployment {
+pub(crate) struct SourceDeployment {
     /// Each server that has keys, and its `INFO` at the start.
-    pub(super) nodes: Vec<(RetryingConnection, Info)>,
+    pub(crate) nodes: Vec<(RetryingConnection, Info)>,
     /// The cluster's masters at the start; empty outside of a cluster.
-    pub(super) masters: Vec<Master>,
+    pub(crate) masters: Vec<Master>,
     /// The database that the source's address names, or 0.
     database: u64,
     /// What messages call the node that the address names.
@@ -36,26 +36,26 @@ pub(super) struct SourceDeployment {
 
 /// A node of the source Redis Cluster that owns slots.
 #[derive(PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(super) struct Master {
+pub(crate) struct Master {
     /// Its slot ranges, as the text of `CLUSTER NODES`.
-    pub(super) slots: String,
-    pub(super) host_and_port: String,
+    pub(crate) slots: String,
+    pub(crate) host_and_port: String,
     /// Whether it is the node that was asked.
-    pub(super) is_myself: bool,
+    pub(crate) is_myself: bool,
     /// Whether the node that was asked cannot reach it.
-    pub(super) is_failing: bool,
+    pub(crate) is_failing: bool,
 }
 
 impl Master {
     /// Only the line of the node that was asked shows a migration.
-    pub(super) fn is_migrating(&self) -> bool {
+    pub(crate) fn is_migrating(&self) -> bool {
         self.slots.contains('[')
     }
 }
 
 impl SourceDeployment {
     /// Connects to every node that will be needed, before any key is written.
-    pub(super) fn open(address: Address, timeout: Duration) -> Result<Self, ImportError> {
+    pub(crate) fn open(address: Address, timeout: Duration) -> Result<Self, ImportError> {
         let reach = |address| {
             let mut connection = RetryingConnection::new(address, timeout);
             Info::fetch(&mut connection).map(|info| (connection, info))
@@ -76,7 +76,7 @@ impl SourceDeployment {
     /// Copies all keys. If the source may have accepted writes meanwhile, reads it again and fails
     /// unless the checksums match. With `allows_stale`, such writes or a stale replica only get a
     /// note in the summary.
-    pub(super) fn import_into(
+    pub(crate) fn import_into(
         mut self,
         target: &mut Target,
         allows_stale: bool,
@@ -124,7 +124,7 @@ impl SourceDeployment {
         Ok(())
     }
 
-    pub(super) fn check_differs_from(&self, target: &Target) -> Result<(), ImportError> {
+    pub(crate) fn check_differs_from(&self, target: &Target) -> Result<(), ImportError> {
         if self.nodes.iter().any(|(_, info)| target.is_same_server_or_cluster(info)) {
             let why = "the source and the target are the same server, or nodes of one cluster";
             return Err(ImportError::Usage(why));
@@ -132,14 +132,14 @@ impl SourceDeployment {
         Ok(())
     }
 
-    pub(super) fn masters_with_slots(&mut self) -> Vec<(&mut RetryingConnection, Slots)> {
+    pub(crate) fn masters_with_slots(&mut self) -> Vec<(&mut RetryingConnection, Slots)> {
         let slots = |at: usize| Slots::parse(self.masters.get(at).map(|master| &*master.slots));
         self.nodes.iter_mut().enumerate().map(|(at, (node, _))| (node, slots(at))).collect()
     }
 
     /// The number of keys in each database that has any. The first is always listed, since not
     /// every server counts its keys.
-    pub(super) fn key_counts(&mut self) -> Result<BTreeMap<u64, usize>, ImportError> {
+    pub(crate) fn key_counts(&mut self) -> Result<BTreeMap<u64, usize>, ImportError> {
         let mut key_counts = BTreeMap::from([(self.database, 0)]);
         for (connection, _) in &mut self.nodes {
             let info = Info::fetch(connection)?;
@@ -242,7 +242,7 @@ fn piccolo_key_counts(
 }
 
 /// Asks the node for `CLUSTER NODES`, and returns the masters that own slots.
-pub(super) fn masters(connection: &mut RetryingConnection) -> Result<Vec<Master>, ImportError> {
+pub(crate) fn masters(connection: &mut RetryingConnection) -> Result<Vec<Master>, ImportError> {
     let reply = connection.call(&[b"CLUSTER", b"NODES"])?;
     let text = value::bulk(&reply).ok_or_else(|| connection.unexpected_reply_error(&reply))?;
     Ok(parse_masters(&String::from_utf8_lossy(text)))

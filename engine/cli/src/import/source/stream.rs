@@ -6,26 +6,26 @@ use piccolo_rdb::stream::{Group, Part, Pending};
 use piccolo_resp::client::{Cause, ServerError};
 use piccolo_resp::value;
 
-use super::connection::RetryingConnection;
-use super::digest::hash;
-use super::error::ImportError;
-use super::socket::status_or_error_text;
 use super::stream_replies::{self, Overview, PendingRow, format_id};
-use super::summary::SkipReason;
-use super::target::BATCH_BYTES_TARGET;
+use crate::import::digest::hash;
+use crate::import::error::ImportError;
+use crate::import::keys::summary::SkipReason;
+use crate::import::remote::connection::RetryingConnection;
+use crate::import::remote::socket::status_or_error_text;
+use crate::import::target::BATCH_BYTES_TARGET;
 
 /// The memory usage up to which a stream is read with DUMP.
-pub(super) const DUMP_BYTES_MAX: usize = 4 << 20;
+pub(crate) const DUMP_BYTES_MAX: usize = 4 << 20;
 /// The same for a stream that only DUMP shows completely. Its reply must fit a connection's limit.
 const NEEDED_DUMP_BYTES_MAX: usize = 100 << 20;
 const PAGE_ITEMS_MAX: usize = 1000;
 
 /// Receives the parts of a stream in order.
-pub(super) type Visit<'a> = &'a mut dyn FnMut(Part) -> Result<(), ImportError>;
+pub(crate) type Visit<'a> = &'a mut dyn FnMut(Part) -> Result<(), ImportError>;
 
 /// Passes the stream at `key` to `visit`. `dumped` is the reply to its DUMP; with anything but a
 /// payload, the stream is read from `source`. Returns a reason if the stream must be skipped.
-pub(super) fn read(
+pub(crate) fn read(
     source: &mut RetryingConnection,
     key: &[u8],
     dumped: &[u8],
@@ -39,7 +39,7 @@ pub(super) fn read(
 }
 
 /// Completes the pending lists of a group from `XINFO STREAM FULL`, unless the stream is gone.
-pub(super) fn read_pending(
+pub(crate) fn read_pending(
     source: &mut RetryingConnection,
     key: &[u8],
     group: &mut Group,
@@ -52,7 +52,7 @@ pub(super) fn read_pending(
 
 /// A checksum whose sum over all parts does not depend on how the stream was read. It omits what
 /// changes without a write: the times of consumers, and idempotent ids.
-pub(super) fn checksum(part: &Part) -> u64 {
+pub(crate) fn checksum(part: &Part) -> u64 {
     fn sum(hashes: impl Iterator<Item = u64>) -> u64 {
         hashes.fold(0, u64::wrapping_add)
     }

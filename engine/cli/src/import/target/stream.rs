@@ -7,18 +7,18 @@ use piccolo_resp::client::{Cause, ServerError};
 use piccolo_resp::value;
 use piccolo_schema::collection::CHUNK_BYTES_TARGET;
 
-use super::error::ImportError;
-use super::progress::unix_millis;
-use super::socket::{Request, encode_command};
-use super::summary::SkipReason;
-use super::target::Target;
+use super::Target;
+use crate::import::error::ImportError;
+use crate::import::keys::summary::SkipReason;
+use crate::import::progress::unix_millis;
+use crate::import::remote::socket::{Request, encode_command};
 
 /// At least what a payload needs for a field besides its name and value, or for an entry's id.
 const FIELD_OVERHEAD_BYTES: usize = 32;
 
 /// How a target accepts streams.
 #[derive(Clone, PartialEq, Eq)]
-pub(super) enum StreamSupport {
+pub(crate) enum StreamSupport {
     /// It has `RESTORE ... MERGE`.
     InParts,
     /// It has only Redis' RESTORE.
@@ -29,7 +29,7 @@ pub(super) enum StreamSupport {
 
 impl StreamSupport {
     /// Asks the target once, with a RESTORE that has no payload and so changes nothing.
-    pub(super) fn of(target: &mut Target, key: &[u8]) -> Result<Self, ImportError> {
+    pub(crate) fn of(target: &mut Target, key: &[u8]) -> Result<Self, ImportError> {
         if let Some(known) = &target.stream_support {
             return Ok(known.clone());
         }
@@ -54,7 +54,7 @@ impl StreamSupport {
 }
 
 /// Buffers the entries of one stream, and writes them to the target.
-pub(super) struct StreamWriter<'a> {
+pub(crate) struct StreamWriter<'a> {
     target: &'a mut Target,
     key: &'a [u8],
     expiry: Option<i64>,
@@ -69,7 +69,7 @@ pub(super) struct StreamWriter<'a> {
 }
 
 impl<'a> StreamWriter<'a> {
-    pub(super) fn new(
+    pub(crate) fn new(
         target: &'a mut Target,
         key: &'a [u8],
         expiry: Option<i64>,
@@ -91,7 +91,7 @@ impl<'a> StreamWriter<'a> {
         })
     }
 
-    pub(super) fn add(&mut self, part: Part) -> Result<(), ImportError> {
+    pub(crate) fn add(&mut self, part: Part) -> Result<(), ImportError> {
         match part {
             Part::Entries(entries) => entries.into_iter().try_for_each(|it| self.add_entry(it))?,
             Part::TooLong => self.skip_as_too_long(),
@@ -101,12 +101,12 @@ impl<'a> StreamWriter<'a> {
     }
 
     /// Marks the whole stream as skipped. The first reason is kept.
-    pub(super) fn skip(&mut self, reason: SkipReason) {
+    pub(crate) fn skip(&mut self, reason: SkipReason) {
         self.skip_reason.get_or_insert(reason);
     }
 
     /// Writes the rest, and counts the key. If the stream is skipped, deletes what was written.
-    pub(super) fn finish(mut self) -> Result<(), ImportError> {
+    pub(crate) fn finish(mut self) -> Result<(), ImportError> {
         let part_bytes = if self.can_merge { self.part_bytes() } else { usize::MAX };
         let states = self.state.take().map_or(Vec::new(), |it| it.split(part_bytes));
         match &states[..] {

@@ -9,7 +9,7 @@ use piccolo_program::value::is_host_and_port;
 use piccolo_schema::database::Database;
 use piccolo_tls::rustls::ClientConfig;
 
-use super::error::ImportError;
+use crate::import::error::ImportError;
 
 const DEFAULT_SOURCE_PORT: u16 = 6379;
 const DEFAULT_TARGET_PORT: u16 = 7379;
@@ -24,18 +24,18 @@ pub(crate) struct Address {
     source_or_target_label: &'static str,
     pub(crate) host_and_port: String,
     /// The arguments of `AUTH`: none, a password, or a user and a password.
-    pub(super) credentials: Vec<Vec<u8>>,
+    pub(crate) credentials: Vec<Vec<u8>>,
     pub(crate) database: Option<u64>,
     /// `None` without a scheme.
     pub(crate) is_tls_scheme: Option<bool>,
-    /// Set by [`ImportTlsFlags`](super::ImportTlsFlags).
+    /// Set by [`ImportTlsFlags`](crate::import::ImportTlsFlags).
     pub(crate) tls: Option<Arc<ClientConfig>>,
 }
 
 impl Address {
     /// Parses the source URL; `None` if `text` names a file. `database` is `--database`: it applies
     /// if the URL names none, and must not contradict it.
-    pub(super) fn parse_source(
+    pub(crate) fn parse_source(
         text: &OsStr,
         database: Option<u64>,
     ) -> Result<Option<Self>, ImportError> {
@@ -48,7 +48,7 @@ impl Address {
     }
 
     /// Parses `--to`. The default port is 7379, and a database above 31 is rejected.
-    pub(super) fn parse_target(text: &str) -> Result<Self, ImportError> {
+    pub(crate) fn parse_target(text: &str) -> Result<Self, ImportError> {
         let address = Self::parse("the target", text, DEFAULT_TARGET_PORT)?;
         match address.database.map(Database::new) {
             Some(None) => Err(address.unusable_error("has only databases 0 to 31")),
@@ -57,13 +57,13 @@ impl Address {
     }
 
     /// Builds the `Unfit` error that says `why` this server cannot be used for the import.
-    pub(super) fn unusable_error(&self, why: &'static str) -> ImportError {
+    pub(crate) fn unusable_error(&self, why: &'static str) -> ImportError {
         ImportError::Unfit(self.to_string(), why)
     }
 
     /// Another node of the same deployment. A cluster node that has never met another one announces
     /// no host, and is this one.
-    pub(super) fn at(&self, host_and_port: &str) -> Self {
+    pub(crate) fn at(&self, host_and_port: &str) -> Self {
         let has_host = !host_and_port.starts_with(':') || host_and_port.starts_with("::");
         let endpoint = if has_host { host_and_port } else { &self.host_and_port };
         Self { host_and_port: endpoint.to_owned(), ..self.clone() }

@@ -9,11 +9,11 @@ use piccolo_resp::client::ServerError;
 use piccolo_resp::value;
 
 use crate::deadline::{Deadline, pause};
-use crate::import::connection::RetryingConnection;
 use crate::import::error::{FollowError, ImportError};
 use crate::import::progress::print_line;
+use crate::import::remote::connection::RetryingConnection;
+use crate::import::remote::socket::{encode_command, is_error, status_or_error_text};
 use crate::import::sides::Sides;
-use crate::import::socket::{encode_command, is_error, status_or_error_text};
 
 /// How long a node may take to notice that the previous holder has exited.
 const RELEASE_TIME_MAX: Duration = Duration::from_secs(1);
@@ -21,7 +21,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 const IN_USE: &str = "is in use by another `piccolo import --follow`: let that one cut over, or \
     stop it first";
 
-pub(in crate::import) struct TargetLock {
+pub(crate) struct TargetLock {
     subscriber: RetryingConnection,
     databases: Range<u64>,
     /// Counts this run's subscribers, since a node may not have noticed a lost connection.
@@ -30,7 +30,7 @@ pub(in crate::import) struct TargetLock {
 }
 
 impl TargetLock {
-    pub(in crate::import) fn acquire(sides: &Sides) -> Result<Self, ImportError> {
+    pub(crate) fn acquire(sides: &Sides) -> Result<Self, ImportError> {
         let (subscriber, databases) = (sides.connect_target(), sides.databases().targets());
         let mut lock =
             Self { subscriber, databases, own_channel: unique_channel(), has_warned: false };
@@ -40,7 +40,7 @@ impl TargetLock {
     }
 
     /// Fails if one of these databases is locked.
-    pub(in crate::import) fn check_free(
+    pub(crate) fn check_free(
         target: &mut RetryingConnection,
         databases: Range<u64>,
     ) -> Result<(), ImportError> {
@@ -50,7 +50,7 @@ impl TargetLock {
 
     /// Subscribes again if the connection was lost. If another process has taken the lock
     /// meanwhile, both may have written, so a message on the channels makes that one fail too.
-    pub(super) fn renew(&mut self, target: &mut RetryingConnection) -> Result<(), FollowError> {
+    pub(crate) fn renew(&mut self, target: &mut RetryingConnection) -> Result<(), FollowError> {
         // Only a subscriber gets an array: its pong, or an earlier message.
         let reply = self.subscriber.call(&[b"PING"])?;
         match value::array_items(&reply).and_then(|mut items| value::bulk(items.next()?)) {

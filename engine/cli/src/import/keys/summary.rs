@@ -13,28 +13,28 @@ const SKIP_REASONS_MAX: usize = 256;
 
 /// The counts and notes that an import reports at its end.
 #[derive(Default)]
-pub(super) struct Summary {
+pub(crate) struct Summary {
     /// Keys that the target has acknowledged.
-    pub(super) keys_imported: usize,
-    pub(super) keys_with_ttl: usize,
+    pub(crate) keys_imported: usize,
+    pub(crate) keys_with_ttl: usize,
     /// Hashes of which a field has a time to live.
-    pub(super) hashes_with_field_ttl: usize,
+    pub(crate) hashes_with_field_ttl: usize,
     /// The size of the keys and values written.
-    pub(super) bytes: u64,
-    pub(super) duration_seconds: u32,
+    pub(crate) bytes: u64,
+    pub(crate) duration_seconds: u32,
     /// The target's replies with the names of the loaded function libraries.
-    pub(super) imported_libraries: BTreeSet<Vec<u8>>,
-    pub(super) skipped_library_count: usize,
+    pub(crate) imported_libraries: BTreeSet<Vec<u8>>,
+    pub(crate) skipped_library_count: usize,
     /// Whether the source has libraries, but refuses to list them.
-    pub(super) has_unreadable_libraries: bool,
+    pub(crate) has_unreadable_libraries: bool,
     /// Warnings for the user, each printed once as a `note:` line after the counts.
-    pub(super) notes: BTreeSet<String>,
+    pub(crate) notes: BTreeSet<String>,
     skipped_keys_by_reason: BTreeMap<SkipReason, usize>,
 }
 
 /// Why a key is skipped.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum SkipReason {
+pub(crate) enum SkipReason {
     /// It had expired, or it was deleted or replaced at the source while it was read.
     Expired,
     /// Its type, of this name, is not imported.
@@ -54,7 +54,7 @@ pub(super) enum SkipReason {
 impl Summary {
     /// Adds `keys` to the count for `reason`. Once there are `SKIP_REASONS_MAX` reasons, a new one
     /// other than `Expired` counts as `Other`.
-    pub(super) fn count_skipped_keys(&mut self, reason: SkipReason, keys: usize) {
+    pub(crate) fn count_skipped_keys(&mut self, reason: SkipReason, keys: usize) {
         let has_line = self.skipped_keys_by_reason.len() < SKIP_REASONS_MAX
             || self.skipped_keys_by_reason.contains_key(&reason)
             || reason == SkipReason::Expired;
@@ -66,7 +66,7 @@ impl Summary {
 
     /// The number of skipped keys that count as a loss. Expired keys do not, nor do keys of other
     /// databases if the user chose one.
-    pub(super) fn missed(&self, database_is_chosen: bool) -> usize {
+    pub(crate) fn missed(&self, database_is_chosen: bool) -> usize {
         let missed = self.skipped_keys_by_reason.iter().map(|(reason, keys)| match reason {
             SkipReason::Expired => 0,
             SkipReason::Database(_) if database_is_chosen => 0,

@@ -4,12 +4,12 @@ use piccolo_rdb::{Format, encode, payload};
 use piccolo_resp::value;
 use piccolo_schema::collection::{CHUNK_BYTES_TARGET, CHUNK_ELEMENTS_TARGET, Chunk, Kind};
 
-use super::error::ImportError;
-use super::progress::unix_millis;
-use super::socket::{Request, encode_command};
+use super::Target;
 use super::stream::StreamSupport;
-use super::summary::SkipReason;
-use super::target::Target;
+use crate::import::error::ImportError;
+use crate::import::keys::summary::SkipReason;
+use crate::import::progress::unix_millis;
+use crate::import::remote::socket::{Request, encode_command};
 
 /// Maximum size of an element (a field with its value): a transaction's 64 MiB, less overhead.
 const ELEMENT_BYTES_MAX: usize = 63 << 20;
@@ -20,7 +20,7 @@ const CLOCK_SKEW_MILLIS_MAX: u64 = 1000;
 /// Buffers the elements of one collection, and writes them to the target in chunks.
 /// A collection that fits one chunk is batched with other keys. For a larger one each chunk waits
 /// for the reply to the previous chunk, since retries could reorder them.
-pub(super) struct CollectionWriter<'a> {
+pub(crate) struct CollectionWriter<'a> {
     target: &'a mut Target,
     /// The key, type, expiry and element offset of the next chunk; not its elements.
     chunk: Chunk<'a>,
@@ -37,7 +37,7 @@ pub(super) struct CollectionWriter<'a> {
 }
 
 impl<'a> CollectionWriter<'a> {
-    pub(super) fn new(
+    pub(crate) fn new(
         target: &'a mut Target,
         key: &'a [u8],
         kind: Kind,
@@ -60,7 +60,7 @@ impl<'a> CollectionWriter<'a> {
     /// Writes a collection of one chunk with RESTORE if the target can. A transaction waits for the
     /// connection's earlier replies, which costs a round trip between nodes for each key. No
     /// element may be added twice.
-    pub(super) fn with_restore(self) -> Result<Self, ImportError> {
+    pub(crate) fn with_restore(self) -> Result<Self, ImportError> {
         let support = StreamSupport::of(self.target, self.chunk.key)?;
         Ok(Self { uses_restore: matches!(support, StreamSupport::InParts), ..self })
     }
@@ -68,7 +68,7 @@ impl<'a> CollectionWriter<'a> {
     /// Buffers the next element, given as its strings, after writing the chunk if it is full. An
     /// element that is too long marks the whole collection as skipped; then nothing more is
     /// buffered. `expiry` is that of a hash field, in Unix milliseconds.
-    pub(super) fn add(
+    pub(crate) fn add(
         &mut self,
         element: &[impl AsRef<[u8]>],
         expiry: Option<i64>,
@@ -93,22 +93,22 @@ impl<'a> CollectionWriter<'a> {
         Ok(())
     }
 
-    pub(super) fn is_not_skipped(&self) -> bool {
+    pub(crate) fn is_not_skipped(&self) -> bool {
         self.skip_reason.is_none()
     }
 
     /// Marks the whole collection as skipped. The first reason is kept.
-    pub(super) fn skip(&mut self, reason: SkipReason) {
+    pub(crate) fn skip(&mut self, reason: SkipReason) {
         self.skip_reason.get_or_insert(reason);
     }
 
-    pub(super) fn skip_as_too_long(&mut self) {
+    pub(crate) fn skip_as_too_long(&mut self) {
         self.skip(SkipReason::TooLong(self.target.string_bytes_max.min(ELEMENT_BYTES_MAX)));
     }
 
     /// Writes the last chunk, or queues it if it is the only one, and counts the key. If the
     /// collection is skipped, deletes what was already written. An empty one is skipped as expired.
-    pub(super) fn finish(mut self) -> Result<(), ImportError> {
+    pub(crate) fn finish(mut self) -> Result<(), ImportError> {
         let (key, expires) = (self.chunk.key, self.chunk.expires_at_ms.is_some());
         if self.buffered_element_strings.is_empty() {
             self.skip(SkipReason::Expired);

@@ -3,11 +3,13 @@
 use piccolo_resp::value;
 use piccolo_text::plural::count_phrase;
 
-use super::connection::RetryingConnection;
-use super::error::ImportError;
-use super::info::Info;
-use super::socket::{encode_command, is_error, is_unknown_command, status_or_error_text};
-use super::target::Target;
+use crate::import::error::ImportError;
+use crate::import::remote::connection::RetryingConnection;
+use crate::import::remote::info::Info;
+use crate::import::remote::socket::{
+    encode_command, is_error, is_unknown_command, status_or_error_text,
+};
+use crate::import::target::Target;
 
 /// Maximum number of skipped libraries that get a note each.
 const NOTES_MAX: usize = 16;
@@ -15,7 +17,7 @@ const NOTES_MAX: usize = 16;
 const QUOTED_BYTES_MAX: usize = 80;
 
 /// Copies the libraries of a server. A server before Redis 7 has none.
-pub(super) fn copy_from(
+pub(crate) fn copy_from(
     source: &mut RetryingConnection,
     info: &Info,
     target: &mut Target,
@@ -48,7 +50,7 @@ pub(super) fn copy_from(
 }
 
 /// Loads a library, or counts it as skipped. `None` stands for a source that was too long to read.
-pub(super) fn load(code: Option<&[u8]>, target: &mut Target) -> Result<(), ImportError> {
+pub(crate) fn load(code: Option<&[u8]>, target: &mut Target) -> Result<(), ImportError> {
     let Some(code) = code.filter(|code| code.len() <= target.string_bytes_max) else {
         skip("skipped a function library that is too long for the target".into(), target);
         return Ok(());

@@ -2,21 +2,21 @@
 
 use piccolo_resp::value;
 
-use super::connection::RetryingConnection;
-use super::error::ImportError;
-use super::info::Info;
-use super::socket::{encode_command, is_unavailable, is_wrong_type};
+use crate::import::error::ImportError;
+use crate::import::remote::connection::RetryingConnection;
+use crate::import::remote::info::Info;
+use crate::import::remote::socket::{encode_command, is_unavailable, is_wrong_type};
 
 /// Whether the selected database of the source must be asked for them. If it has such fields but
 /// refuses the command, the import thus fails instead of making them permanent.
-pub(super) fn is_needed(source: &mut RetryingConnection, info: &Info) -> Result<bool, ImportError> {
+pub(crate) fn is_needed(source: &mut RetryingConnection, info: &Info) -> Result<bool, ImportError> {
     let reply = source.call(&[b"HPEXPIRETIME", b"any", b"FIELDS", b"1", b"any"])?;
     Ok(!is_unavailable(&reply) || info.hashes_with_field_ttl(source.database()) > 0)
 }
 
 /// For each page, given as its key and its fields with their values, the numbers that
 /// `HPEXPIRETIME` returns. `None` if the key has changed its type.
-pub(super) fn read(
+pub(crate) fn read(
     source: &mut RetryingConnection,
     pages: &[(&[u8], Vec<&[u8]>)],
 ) -> Result<Vec<Option<Vec<i64>>>, ImportError> {

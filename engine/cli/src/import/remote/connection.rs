@@ -8,10 +8,10 @@ use std::time::Duration;
 use piccolo_resp::client::{Cause, Handshake, ServerError};
 
 use super::address::Address;
-use super::error::ImportError;
-use super::progress::print_line;
 use super::socket::{Request, RespSocket, encode_command, status_or_error_text};
 use crate::deadline::{Deadline, pause};
+use crate::import::error::ImportError;
+use crate::import::progress::print_line;
 use crate::interrupt;
 use crate::tls::is_tls_error;
 
@@ -48,23 +48,23 @@ impl RetryingConnection {
         Self { address, socket: None, has_server_ever_replied: false, timeout }
     }
 
-    pub(super) fn database(&self) -> u64 {
+    pub(crate) fn database(&self) -> u64 {
         self.address.database.unwrap_or(0)
     }
 
     /// As [`Self::new`], but a failure to connect is not taken for a wrong address.
-    pub(super) fn to_known_server(address: Address, timeout: Duration) -> Self {
+    pub(crate) fn to_known_server(address: Address, timeout: Duration) -> Self {
         Self { has_server_ever_replied: true, ..Self::new(address, timeout) }
     }
 
     /// An open socket, for requests that must not be retried.
-    pub(super) fn into_socket(mut self) -> Result<RespSocket, ImportError> {
+    pub(crate) fn into_socket(mut self) -> Result<RespSocket, ImportError> {
         self.call(&[b"PING"])?;
         Ok(self.socket.expect("it has just received a reply"))
     }
 
     /// Selects the database for the following commands, by reconnecting.
-    pub(super) fn select(&mut self, database: u64) {
+    pub(crate) fn select(&mut self, database: u64) {
         if database != self.database() {
             (self.address.database, self.socket) = (Some(database), None);
         }
@@ -72,7 +72,7 @@ impl RetryingConnection {
 
     /// Sends one command, with retries, and returns its raw RESP reply, which may be a permanent
     /// error.
-    pub(super) fn call(&mut self, words: &[&[u8]]) -> Result<Vec<u8>, ImportError> {
+    pub(crate) fn call(&mut self, words: &[&[u8]]) -> Result<Vec<u8>, ImportError> {
         Ok(self.call_all(&[encode_command(words)])?.concat())
     }
 
@@ -87,7 +87,7 @@ impl RetryingConnection {
     /// Pipelines the requests, and gives `each` the index and the reply of every one, once, in any
     /// order. Retries after I/O errors and transient errors, until the timeout passes without
     /// progress.
-    pub(super) fn pipeline(
+    pub(crate) fn pipeline(
         &mut self,
         requests: &[Request],
         mut each: impl FnMut(usize, &[u8]),
@@ -198,7 +198,7 @@ impl RetryingConnection {
     }
 }
 
-pub(super) fn is_transient(reply: &[u8]) -> bool {
+pub(crate) fn is_transient(reply: &[u8]) -> bool {
     transient_error(reply).is_some()
 }
 

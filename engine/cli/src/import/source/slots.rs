@@ -5,11 +5,11 @@ use piccolo_schema::key_slot::slot_of;
 
 /// A set of slots.
 #[derive(Clone)]
-pub(super) struct Slots(Vec<bool>);
+pub(crate) struct Slots(Vec<bool>);
 
 impl Slots {
     /// Parses the ranges of a line of `CLUSTER NODES`. Without a cluster, a server has all slots.
-    pub(super) fn parse(ranges: Option<&str>) -> Self {
+    pub(crate) fn parse(ranges: Option<&str>) -> Self {
         let mut is_owned = vec![ranges.is_none(); Slot::COUNT.into()];
         for range in ranges.unwrap_or_default().split(' ') {
             let (first, last) = range.split_once('-').unwrap_or((range, range));
@@ -20,11 +20,11 @@ impl Slots {
         Self(is_owned)
     }
 
-    pub(super) fn has_key(&self, key: &[u8]) -> bool {
+    pub(crate) fn has_key(&self, key: &[u8]) -> bool {
         self.0[slot_of(key).index()]
     }
 
-    pub(super) fn is_all(&self) -> bool {
+    pub(crate) fn is_all(&self) -> bool {
         !self.0.contains(&false)
     }
 }

@@ -1,0 +1,8 @@
+//! Talks to one server, whether it is a source or a target.
+
+pub(crate) mod address;
+pub(crate) mod bulk;
+pub(crate) mod connection;
+pub(crate) mod content;
+pub(crate) mod info;
+pub(crate) mod socket;

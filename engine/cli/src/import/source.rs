@@ -1,0 +1,10 @@
+//! The sources: an RDB `file`, and a running `server` with the other masters of its cluster.
+
+mod field_expiry;
+pub(crate) mod file;
+pub(crate) mod libraries;
+pub(crate) mod scan;
+pub(crate) mod server;
+pub(crate) mod slots;
+pub(crate) mod stream;
+pub(crate) mod stream_replies;
