@@ -1,10 +1,11 @@
 //! `piccolo import`: copies the keys of an RDB file, or of a running Redis, into a cluster.
 //!
-//! `file` and `server` are the sources. Both pass their keys to the `target`, which writes them and
-//! keeps the `summary`; a `collection` is written in chunks. Only `connection` waits and retries. A
-//! server that may have taken writes is read twice, to compare a `digest`.
+//! The layers, each of which uses only those below it:
 //!
-//! The other modes are `follow` and `verify`. They read the `content` of many `keys` at once.
+//! * `mode` chooses between one copy, `follow` and `verify`. The last two connect both `sides`.
+//! * A `source` reads keys, and the `target` writes them. Neither uses the other.
+//! * `keys` is the stream between them. `remote` talks to one server, and alone waits and retries.
+//! * `digest`, `error` and `progress` serve all layers.
 
 mod digest;
 pub(crate) mod error;
@@ -99,8 +100,10 @@ pub fn run_with_tls(
     let database = from.as_ref().map_or(flags.database, |from| from.database);
     let summary = if let Some(from) = from {
         let server = SourceDeployment::open(from, timeout)?;
-        Target::open(to, database, timeout)?
-            .run_import(|target| server.import_into(target, flags.allow_stale))?
+        Target::open(to, database, timeout)?.run_import(|target| {
+            server.check_differs_from(&target.info_at_start)?;
+            server.import_into(target, flags.allow_stale)
+        })?
     } else {
         let file = RdbFile::open(flags.source.as_ref())?;
         Target::open(to, database, timeout)?.run_import(|target| file.import_into(target))?

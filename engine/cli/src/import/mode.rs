@@ -7,7 +7,6 @@ use clap::{Arg, Args, Command};
 
 use super::error::{FollowError, ImportError};
 use super::sides::{Databases, Sides};
-use super::target::lock::TargetLock;
 use super::{ImportFlags, ImportTlsFlags, follow, parse_addresses, run_with_tls, verify};
 
 /// They are no fields of [`ImportFlags`], which users of the released library may build with a
@@ -97,7 +96,7 @@ fn restore_ttls(
     };
     let sides = Sides { source, target, timeout: Duration::from_secs(flags.wait.into()) };
     sides.open_target()?;
-    let _lock = TargetLock::acquire(&sides)?;
+    let _lock = sides.lock_target()?;
     follow::restore_expiry(&sides, true)?;
     let scope = match sides.databases() {
         Databases::All => String::new(),

@@ -5,4 +5,5 @@ pub(crate) mod bulk;
 pub(crate) mod connection;
 pub(crate) mod content;
 pub(crate) mod info;
+pub(crate) mod pages;
 pub(crate) mod socket;

@@ -10,6 +10,7 @@ use super::remote::connection::RetryingConnection;
 use super::remote::info::Info;
 use super::source::server::SourceDeployment;
 use super::target::Target;
+use super::target::lock::TargetLock;
 
 /// The addresses of the source and the target.
 #[derive(Clone)]
@@ -45,7 +46,7 @@ impl Sides {
     pub(super) fn open_source(&self) -> Result<SourceDeployment, ImportError> {
         let source = SourceDeployment::open(self.source.clone(), self.timeout)?;
         source.nodes.iter().try_for_each(|(_, info)| self.check_no_database_is_skipped(info))?;
-        source.check_differs_from(&self.open_target()?).map(|()| source)
+        source.check_differs_from(&self.open_target()?.info_at_start).map(|()| source)
     }
 
     /// A database in `--to` implies the source's database 0. Fails if that would skip other keys.
@@ -61,6 +62,10 @@ impl Sides {
 
     pub(super) fn open_target(&self) -> Result<Target, ImportError> {
         Target::open(self.target.clone(), self.source.database, self.timeout)
+    }
+
+    pub(super) fn lock_target(&self) -> Result<TargetLock, ImportError> {
+        TargetLock::acquire(|| self.connect_target(), self.databases().targets())
     }
 
     /// Another connection to the target, which must have been opened before.

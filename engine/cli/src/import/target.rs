@@ -1,19 +1,23 @@
 //! The target of an import: writes keys in batches to the client port of one node.
 
 pub(crate) mod collection;
+mod libraries;
 pub(crate) mod lock;
 pub(crate) mod stream;
 
 use std::time::Duration;
 
 use piccolo_resp::{number, value};
+use piccolo_schema::collection::Kind;
 use piccolo_schema::database::Database;
 use piccolo_schema::limits::VALUE_BYTES_MAX;
 
+use self::collection::CollectionWriter;
 use self::lock::TargetLock;
-use self::stream::StreamSupport;
+use self::stream::{StreamSupport, StreamWriter};
 use super::error::{ImportError, quote};
-use super::keys::summary::{SkipReason, Summary};
+use super::keys::summary::Summary;
+use super::keys::{BATCH_BYTES_TARGET, CollectionSink, KeySink, StreamSink};
 use super::progress::{print_line, unix_millis};
 use super::remote::address::Address;
 use super::remote::connection::RetryingConnection;
@@ -23,8 +27,6 @@ use super::remote::socket::{Request, encode_command, is_error};
 /// The number of commands at which a batch is sent. It is sent whole before any reply is read, so
 /// this is half of a node's pipeline limit.
 const BATCH_COMMANDS_TARGET: usize = 2048;
-/// A batch ends with the key that brings it to this size.
-pub(crate) const BATCH_BYTES_TARGET: usize = 1 << 20;
 
 /// The node that an import writes to, and the batch of commands that is not sent yet.
 pub(crate) struct Target {
@@ -42,7 +44,7 @@ pub(crate) struct Target {
     databases: usize,
     connection: RetryingConnection,
     /// The target's `INFO` before the import, to detect a restart or evictions afterwards.
-    info_at_start: Info,
+    pub(crate) info_at_start: Info,
     /// The only source database to import. If `None`, each database keeps its number.
     only_source_database: Option<u64>,
     batch: Vec<Request>,
@@ -120,45 +122,6 @@ impl Target {
         TargetLock::check_free(&mut self.connection, databases)
     }
 
-    /// Flushes the batch, then runs `read` with the same limits as the copy, but writes and counts
-    /// nothing.
-    pub(crate) fn dry_run<T>(
-        &mut self,
-        read: impl FnOnce(&mut Self) -> Result<T, ImportError>,
-    ) -> Result<T, ImportError> {
-        self.flush()?;
-        let summary = std::mem::take(&mut self.summary);
-        self.is_dry_run = true;
-        let outcome = read(self);
-        (self.summary, self.is_dry_run, self.incomplete_key) = (summary, false, None);
-        outcome
-    }
-
-    pub(crate) fn is_same_server_or_cluster(&self, server: &Info) -> bool {
-        server.is_same_server_or_cluster(&self.info_at_start)
-    }
-
-    /// The target database for a source database; `None` if it is not imported.
-    pub(crate) fn target_database(&self, database: u64) -> Option<u64> {
-        match self.only_source_database {
-            Some(only_source_database) => {
-                (only_source_database == database).then(|| self.connection.database())
-            }
-            None => (database < self.databases as u64).then_some(database),
-        }
-    }
-
-    /// Selects the target database for this source database, flushing the batch before a switch.
-    /// Returns false, and does nothing, if the source database is not imported.
-    pub(crate) fn select_source_database(&mut self, database: u64) -> Result<bool, ImportError> {
-        let Some(target_database) = self.target_database(database) else { return Ok(false) };
-        if target_database != self.connection.database() {
-            self.flush()?;
-            self.connection.select(target_database);
-        }
-        Ok(true)
-    }
-
     /// Counts the keys in all databases that may have been written to.
     fn key_count(&mut self) -> Result<i64, ImportError> {
         let databases: Vec<u64> = match self.only_source_database {
@@ -169,20 +132,6 @@ impl Target {
             self.connection.select(database);
             Ok(key_count + value::integer(&self.connection.call(&[b"DBSIZE"])?).unwrap_or(0))
         })
-    }
-
-    /// Queues a string. `expiry` is absolute, in Unix milliseconds, so delays never extend a TTL.
-    pub(crate) fn queue_string(
-        &mut self,
-        key: &[u8],
-        value: &[u8],
-        expiry: Option<i64>,
-    ) -> Result<(), ImportError> {
-        let request = match expiry {
-            Some(at) => encode_command(&[b"SET", key, value, b"PXAT", at.to_string().as_bytes()]),
-            None => encode_command(&[b"SET", key, value]),
-        };
-        self.queue_key_write(request, key.len() + value.len(), expiry.is_some())
     }
 
     /// Adds a request that writes one whole key of size `bytes` to the batch. Flushes the batch
@@ -220,24 +169,6 @@ impl Target {
         }
     }
 
-    pub(crate) fn count_skipped_key(&mut self, reason: SkipReason) {
-        self.summary.count_skipped_keys(reason, 1);
-    }
-
-    /// Sends the batch, waits for its replies, and adds the acknowledged keys to the summary. Fails
-    /// if the target refused any write.
-    pub(crate) fn flush(&mut self) -> Result<(), ImportError> {
-        let mut refusal = None;
-        self.connection.pipeline(&self.batch, |_, reply| match reply {
-            b"+OK\r\n" | [b'*', b'1'..=b'9', ..] => self.summary.keys_imported += 1,
-            _ => refusal = Some(reply.to_vec()),
-        })?;
-        self.batch.clear();
-        self.batch_command_count = 0;
-        self.summary.bytes += std::mem::take(&mut self.batch_bytes) as u64;
-        refusal.map_or(Ok(()), |reply| Err(self.connection.unexpected_reply_error(&reply)))
-    }
-
     /// Fails if the target was restarted and now has fewer keys than it acknowledged. Any other
     /// restart, or eviction, only adds a note to the summary.
     fn check_restart_and_eviction(&mut self) -> Result<(), ImportError> {
@@ -254,6 +185,78 @@ impl Target {
                 .insert("the target is full, and has evicted keys to make room".into());
         }
         Ok(())
+    }
+}
+
+impl KeySink for Target {
+    fn string_bytes_max(&self) -> usize {
+        self.string_bytes_max
+    }
+
+    fn target_database(&self, database: u64) -> Option<u64> {
+        match self.only_source_database {
+            Some(only_source_database) => {
+                (only_source_database == database).then(|| self.connection.database())
+            }
+            None => (database < self.databases as u64).then_some(database),
+        }
+    }
+
+    fn select_source_database(&mut self, database: u64) -> Result<bool, ImportError> {
+        let Some(target_database) = self.target_database(database) else { return Ok(false) };
+        if target_database != self.connection.database() {
+            self.flush()?;
+            self.connection.select(target_database);
+        }
+        Ok(true)
+    }
+
+    fn string(&mut self, key: &[u8], value: &[u8], expiry: Option<i64>) -> Result<(), ImportError> {
+        let request = match expiry {
+            Some(at) => encode_command(&[b"SET", key, value, b"PXAT", at.to_string().as_bytes()]),
+            None => encode_command(&[b"SET", key, value]),
+        };
+        self.queue_key_write(request, key.len() + value.len(), expiry.is_some())
+    }
+
+    fn collection(&mut self, key: &[u8], kind: Kind, expiry: Option<i64>) -> impl CollectionSink {
+        CollectionWriter::new(self, key, kind, expiry)
+    }
+
+    fn stream(&mut self, key: &[u8], expiry: Option<i64>) -> Result<impl StreamSink, ImportError> {
+        StreamWriter::new(self, key, expiry)
+    }
+
+    fn library(&mut self, code: Option<&[u8]>) -> Result<(), ImportError> {
+        libraries::load(code, self)
+    }
+
+    fn flush(&mut self) -> Result<(), ImportError> {
+        let mut refusal = None;
+        self.connection.pipeline(&self.batch, |_, reply| match reply {
+            b"+OK\r\n" | [b'*', b'1'..=b'9', ..] => self.summary.keys_imported += 1,
+            _ => refusal = Some(reply.to_vec()),
+        })?;
+        self.batch.clear();
+        self.batch_command_count = 0;
+        self.summary.bytes += std::mem::take(&mut self.batch_bytes) as u64;
+        refusal.map_or(Ok(()), |reply| Err(self.connection.unexpected_reply_error(&reply)))
+    }
+
+    fn dry_run<T>(
+        &mut self,
+        read: impl FnOnce(&mut Self) -> Result<T, ImportError>,
+    ) -> Result<T, ImportError> {
+        self.flush()?;
+        let summary = std::mem::take(&mut self.summary);
+        self.is_dry_run = true;
+        let outcome = read(self);
+        (self.summary, self.is_dry_run, self.incomplete_key) = (summary, false, None);
+        outcome
+    }
+
+    fn summary(&mut self) -> &mut Summary {
+        &mut self.summary
     }
 }
 

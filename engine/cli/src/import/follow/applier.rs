@@ -46,7 +46,7 @@ impl Applier {
             baseline: Info::fetch(&mut control)?,
             control,
             writer: Writer::default(),
-            lock: TargetLock::acquire(sides)?,
+            lock: sides.lock_target()?,
             string_bytes_max,
             libraries: BTreeSet::new(),
             has_written: false,

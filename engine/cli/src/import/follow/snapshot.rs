@@ -12,13 +12,13 @@ use super::signals::Signals;
 use crate::import::error::{FollowError, ImportError, quote};
 use crate::import::keys::expiry::defer;
 use crate::import::keys::summary::SkipReason;
+use crate::import::keys::{CollectionSink, KeySink as _, StreamSink};
 use crate::import::progress::{Progress, print_line};
 use crate::import::remote::address::Address;
 use crate::import::sides::Databases;
 use crate::import::source::slots::Slots;
 use crate::import::target::Target;
 use crate::import::target::collection::CollectionWriter;
-use crate::import::target::stream::StreamWriter;
 
 const BUFFER_BYTES: usize = 256 << 10;
 
@@ -74,9 +74,9 @@ impl<'a> Snapshot<'a> {
             target.select_source_database(entry.database)?;
             let expiry = entry.expiry.map(defer).transpose()?;
             match entry.content {
-                Content::String(key, value) => Ok(target.queue_string(&key, &value, expiry)?),
+                Content::String(key, value) => Ok(target.string(&key, &value, expiry)?),
                 Content::Collection(key, Kind::Stream) => {
-                    self.load_stream(reader, StreamWriter::new(target, &key, expiry)?)
+                    self.load_stream(reader, target.stream(&key, expiry)?)
                 }
                 Content::Collection(key, kind) => {
                     let writer =
@@ -98,7 +98,7 @@ impl<'a> Snapshot<'a> {
     fn load_stream(
         &self,
         reader: &mut FileReader<'_>,
-        mut writer: StreamWriter<'_>,
+        mut writer: impl StreamSink,
     ) -> Result<(), FollowError> {
         while let Some(part) = reader.stream_part().map_err(|error| self.error(error))? {
             writer.add(part)?;
@@ -109,7 +109,7 @@ impl<'a> Snapshot<'a> {
     fn load_collection(
         &self,
         reader: &mut FileReader<'_>,
-        mut writer: CollectionWriter<'_>,
+        mut writer: impl CollectionSink,
         has_field_expiry: &mut bool,
     ) -> Result<(), FollowError> {
         while let Some(element) = reader.element().map_err(|error| self.error(error))? {

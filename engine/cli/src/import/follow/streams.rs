@@ -9,6 +9,7 @@ use piccolo_resp::value;
 
 use crate::import::digest::hash;
 use crate::import::error::{FollowError, ImportError};
+use crate::import::keys::{KeySink as _, StreamSink as _};
 use crate::import::progress::print_line;
 use crate::import::remote::bulk::{self, PIPELINE_COMMANDS_MAX};
 use crate::import::remote::connection::RetryingConnection;
@@ -18,7 +19,6 @@ use crate::import::sides::Sides;
 use crate::import::source::stream;
 use crate::import::source::stream_replies::{format_id, overview};
 use crate::import::target::Target;
-use crate::import::target::stream::StreamWriter;
 
 /// The memory usage up to which one `XINFO` reads all pending entries of a stream.
 const SMALL_STREAM_BYTES_MAX: i64 = 32 << 10;
@@ -70,7 +70,7 @@ fn copy_streams(
 ) -> Result<(), ImportError> {
     let expiries = bulk::query(source, &[b"PEXPIRETIME"], keys, value::integer)?;
     for (key, expiry) in keys.iter().zip(expiries) {
-        let mut stream = StreamWriter::new(target, key, (expiry >= 0).then_some(expiry))?;
+        let mut stream = target.stream(key, (expiry >= 0).then_some(expiry))?;
         if let Some(reason) = stream::read(source, key, b"", &mut |part| stream.add(part))? {
             stream.skip(reason);
         }

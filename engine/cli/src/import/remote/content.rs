@@ -177,7 +177,7 @@ fn parse_page(
     has_field_expiry: bool,
     reply: &[u8],
 ) -> Option<(Vec<Item<'_>>, Vec<Read>)> {
-    let (scan_cursor, strings) = crate::import::source::scan::parse_collection_page(kind, reply)?;
+    let (scan_cursor, strings) = super::pages::parse_collection_page(kind, reply)?;
     let mut next = Vec::from_iter(cursor.advance(scan_cursor, &strings).map(|cursor| Read::Page {
         kind,
         cursor,

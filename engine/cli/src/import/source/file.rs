@@ -11,13 +11,10 @@ use piccolo_rdb::{Content, Element, Entry, RdbError, Reader, Record};
 use piccolo_schema::collection::Kind;
 use piccolo_wal::cluster_backup::file::MAGIC;
 
-use super::libraries;
 use crate::import::error::ImportError;
 use crate::import::keys::summary::SkipReason;
+use crate::import::keys::{CollectionSink, KeySink, StreamSink};
 use crate::import::progress::{Progress, print_line, unix_millis};
-use crate::import::target::Target;
-use crate::import::target::collection::CollectionWriter;
-use crate::import::target::stream::StreamWriter;
 use crate::temporary;
 
 const BUFFER_BYTES: usize = 256 << 10;
@@ -60,7 +57,7 @@ impl RdbFile {
 
     /// Imports the file's keys. The checksum comes last, so the file is checked in a first pass:
     /// then a damaged file overwrites no keys. That pass copies a pipe to a temporary file.
-    pub(crate) fn import_into(&self, target: &mut Target) -> Result<(), ImportError> {
+    pub(crate) fn import_into(&self, target: &mut impl KeySink) -> Result<(), ImportError> {
         if self.bytes.is_some() {
             self.check(None, target)?;
         } else if let Some(file) = temporary_file() {
@@ -73,14 +70,14 @@ impl RdbFile {
     }
 
     /// Reads the whole file, and rewinds it or its `copy`. Returns its size.
-    fn check(&self, copy: Option<&File>, target: &Target) -> Result<u64, ImportError> {
+    fn check(&self, copy: Option<&File>, target: &impl KeySink) -> Result<u64, ImportError> {
         let mut pass = self.pass("checking", copy, target)?;
         while !matches!(pass.record()?, Record::End { .. }) {}
         copy.unwrap_or(&self.file).rewind().map_err(|error| self.error(error.into()))?;
         Ok(pass.reader.position())
     }
 
-    fn write_keys(&self, target: &mut Target) -> Result<(), ImportError> {
+    fn write_keys(&self, target: &mut impl KeySink) -> Result<(), ImportError> {
         let mut pass = self.pass("importing", None, target)?;
         loop {
             match pass.record()? {
@@ -95,11 +92,11 @@ impl RdbFile {
         &'a self,
         verb: &'static str,
         copy: Option<&'a File>,
-        target: &Target,
+        target: &impl KeySink,
     ) -> Result<RdbReadPass<'a>, ImportError> {
         let source = BufReader::with_capacity(BUFFER_BYTES, Tee { file: &self.file, copy });
         let reader =
-            Reader::new(source, target.string_bytes_max).map_err(|error| self.error(error))?;
+            Reader::new(source, target.string_bytes_max()).map_err(|error| self.error(error))?;
         Ok(RdbReadPass {
             file: self,
             reader: reader.with_streams(),
@@ -139,46 +136,50 @@ impl RdbReadPass<'_> {
     }
 
     /// Imports a key or a library. Any other record at most adds a note to the summary.
-    fn import_record(&mut self, record: Record, target: &mut Target) -> Result<(), ImportError> {
+    fn import_record(
+        &mut self,
+        record: Record,
+        target: &mut impl KeySink,
+    ) -> Result<(), ImportError> {
         let note = match record {
             Record::Entry(entry) => return self.import_entry(entry, target),
             Record::End { verified: true } => return Ok(()),
             Record::End { verified: false } => "the file has no checksum: damage may go undetected",
             Record::Functions => {
-                return libraries::load(self.reader.take_library().as_deref(), target);
+                return target.library(self.reader.take_library().as_deref());
             }
             Record::OfCluster => {
                 "the file is from one node of a cluster: import each master's file"
             }
             Record::OfAppendOnly => "the file is only the base of an AOF: later writes are missing",
         };
-        target.summary.notes.insert(note.to_owned());
+        target.summary().notes.insert(note.to_owned());
         Ok(())
     }
 
     /// Selects the entry's database and writes the key. Counts it as skipped instead if it has
     /// expired, is too long, or has a type or database that is not imported.
-    fn import_entry(&mut self, entry: Entry, target: &mut Target) -> Result<(), ImportError> {
+    fn import_entry(&mut self, entry: Entry, target: &mut impl KeySink) -> Result<(), ImportError> {
         let reason = match entry.content {
             _ if entry.expiry.is_some_and(|at| at <= unix_millis()) => SkipReason::Expired,
             _ if !target.select_source_database(entry.database)? => {
                 SkipReason::Database(entry.database)
             }
-            Content::String(key, value) => return target.queue_string(&key, &value, entry.expiry),
+            Content::String(key, value) => return target.string(&key, &value, entry.expiry),
             Content::Collection(key, Kind::Stream) => {
-                return self.copy_stream(StreamWriter::new(target, &key, entry.expiry)?);
+                return self.copy_stream(target.stream(&key, entry.expiry)?);
             }
             Content::Collection(key, kind) => {
-                return self.copy_elements(CollectionWriter::new(target, &key, kind, entry.expiry));
+                return self.copy_elements(target.collection(&key, kind, entry.expiry));
             }
-            Content::TooLong => SkipReason::TooLong(target.string_bytes_max),
+            Content::TooLong => SkipReason::TooLong(target.string_bytes_max()),
             Content::Other(name) => SkipReason::Type(name.to_owned()),
         };
-        target.count_skipped_key(reason);
+        target.skip(reason);
         Ok(())
     }
 
-    fn copy_stream(&mut self, mut stream: StreamWriter<'_>) -> Result<(), ImportError> {
+    fn copy_stream(&mut self, mut stream: impl StreamSink) -> Result<(), ImportError> {
         loop {
             let before = self.reader.position();
             let part = self.reader.stream_part().map_err(|error| self.file.error(error))?;
@@ -190,7 +191,7 @@ impl RdbReadPass<'_> {
 
     /// Copies a collection's unexpired elements and finishes it; an element that is too long skips
     /// the whole key.
-    fn copy_elements(&mut self, mut collection: CollectionWriter<'_>) -> Result<(), ImportError> {
+    fn copy_elements(&mut self, mut collection: impl CollectionSink) -> Result<(), ImportError> {
         while let Some(element) = self.element()? {
             match element {
                 Element::TooLong => collection.skip_as_too_long(),

@@ -1,6 +1,6 @@
 //! One `SCAN` pass over the keys of one server.
 
-use piccolo_resp::{number, value};
+use piccolo_resp::value;
 use piccolo_schema::collection::{Kind, PageCursor};
 use piccolo_schema::limits::KEY_BYTES_MAX;
 
@@ -10,15 +10,14 @@ use crate::import::digest::{KeyspaceChecksum, hash};
 use crate::import::error::ImportError;
 use crate::import::keys::expiry::is_deferred;
 use crate::import::keys::summary::SkipReason;
+use crate::import::keys::{BATCH_BYTES_TARGET, CollectionSink as _, KeySink, StreamSink as _};
 use crate::import::progress::{Progress, unix_millis};
 use crate::import::remote::connection::RetryingConnection;
 use crate::import::remote::info::Info;
+use crate::import::remote::pages::{parse_collection_page, parse_scan_reply};
 use crate::import::remote::socket::{
     Request, encode_command, is_unavailable, is_wrong_type, status_or_error_text,
 };
-use crate::import::target::collection::CollectionWriter;
-use crate::import::target::stream::StreamWriter;
-use crate::import::target::{BATCH_BYTES_TARGET, Target};
 
 /// The `COUNT` of `SCAN`: low enough that the source's other clients hardly wait.
 const SCAN_COUNT_ARGUMENT: &[u8] = b"1000";
@@ -36,9 +35,9 @@ const DEFERRED_TTL_NOTE: &str = "some TTLs end in the years 5455 to 8941: if an 
 type ReplyWithExpiry = Option<(Vec<u8>, Option<i64>)>;
 
 /// One pass that reads the keys of a source server with `SCAN`, and hands them to the target.
-pub(crate) struct SourceScan<'a> {
+pub(crate) struct SourceScan<'a, S> {
     source: &'a mut RetryingConnection,
-    target: &'a mut Target,
+    target: &'a mut S,
     /// The checksum of the keys that this pass has read, for comparison with a second pass.
     digest: &'a mut KeyspaceChecksum,
     /// Whether the source has `PEXPIRETIME`, which came with Redis 7.0.
@@ -48,12 +47,12 @@ pub(crate) struct SourceScan<'a> {
     has_deferred_ttls: bool,
 }
 
-impl<'a> SourceScan<'a> {
+impl<'a, S: KeySink> SourceScan<'a, S> {
     /// Finds out which commands for expiry times the source supports.
     pub(crate) fn new(
         source: &'a mut RetryingConnection,
         info: &Info,
-        target: &'a mut Target,
+        target: &'a mut S,
         digest: &'a mut KeyspaceChecksum,
     ) -> Result<Self, ImportError> {
         let reply = source.call(&[b"PEXPIRETIME", b"any"])?;
@@ -84,7 +83,7 @@ impl<'a> SourceScan<'a> {
                 .ok_or_else(|| self.source.unexpected_reply_error(&reply))?;
             self.copy_page(&keys)?;
             if self.is_piccolo && self.has_deferred_ttls {
-                self.target.summary.notes.insert(DEFERRED_TTL_NOTE.into());
+                self.target.summary().notes.insert(DEFERRED_TTL_NOTE.into());
             }
             progress.advance(keys.len(), keys.len() as u64);
             if next == 0 {
@@ -105,8 +104,7 @@ impl<'a> SourceScan<'a> {
                     bytes += length;
                 }
                 Some(_) => {
-                    self.target
-                        .count_skipped_key(SkipReason::TooLong(self.target.string_bytes_max));
+                    self.target.skip_as_too_long();
                 }
                 None if is_wrong_type(&reply) => others.push(key),
                 None => return Err(self.source.unexpected_reply_error(&reply)),
@@ -127,18 +125,17 @@ impl<'a> SourceScan<'a> {
         for (key, timed) in keys.iter().zip(self.read_with_expiry(reads)?) {
             // The key may have changed in any way since its length was read.
             let Some((got, expiry)) = timed.filter(|(got, _)| got != b"$-1\r\n") else {
-                self.target.count_skipped_key(SkipReason::Expired);
+                self.target.skip(SkipReason::Expired);
                 continue;
             };
             match value::bulk(&got) {
                 Some(value) if self.fits_target_size_limits(key, value.len()) => {
                     let identity = self.identity(key, expiry);
                     self.digest.add((identity, value), expiry);
-                    self.target.queue_string(key, value, expiry)?;
+                    self.target.string(key, value, expiry)?;
                 }
                 Some(_) => {
-                    self.target
-                        .count_skipped_key(SkipReason::TooLong(self.target.string_bytes_max));
+                    self.target.skip_as_too_long();
                 }
                 None if is_wrong_type(&got) => self.copy_non_strings(&[key])?,
                 None => return Err(self.source.unexpected_reply_error(&got)),
@@ -166,15 +163,14 @@ impl<'a> SourceScan<'a> {
                     bytes += size.min(BATCH_BYTES_TARGET);
                 }
                 (Some(_), _) | (_, b"+stream\r\n") => {
-                    self.target
-                        .count_skipped_key(SkipReason::TooLong(self.target.string_bytes_max));
+                    self.target.skip_as_too_long();
                 }
                 // If it is a string now, it was recreated, and SCAN need not return new keys.
                 (_, b"+none\r\n" | b"+string\r\n") => {
-                    self.target.count_skipped_key(SkipReason::Expired);
+                    self.target.skip(SkipReason::Expired);
                 }
                 (_, [b'+', ..]) => {
-                    self.target.count_skipped_key(SkipReason::Type(status_or_error_text(&reply)));
+                    self.target.skip(SkipReason::Type(status_or_error_text(&reply)));
                 }
                 _ => return Err(self.source.unexpected_reply_error(&reply)),
             }
@@ -195,11 +191,11 @@ impl<'a> SourceScan<'a> {
         });
         for (&(key, _), timed) in all.iter().zip(self.read_with_expiry(reads)?) {
             let Some((dumped, expiry)) = timed else {
-                self.target.count_skipped_key(SkipReason::Expired);
+                self.target.skip(SkipReason::Expired);
                 continue;
             };
             let (identity, mut content) = (self.identity(key, expiry), 0_u64);
-            let mut stream = StreamWriter::new(self.target, key, expiry)?;
+            let mut stream = self.target.stream(key, expiry)?;
             let skip_reason = stream::read(self.source, key, &dumped, &mut |part| {
                 content = content.wrapping_add(stream::checksum(&part));
                 stream.add(part)
@@ -226,7 +222,7 @@ impl<'a> SourceScan<'a> {
         for ((&one, timed), times) in all.iter().zip(firsts).zip(field_times) {
             match timed {
                 Some((first, expiry)) => self.copy_collection(one, (first, times), expiry)?,
-                None => self.target.count_skipped_key(SkipReason::Expired),
+                None => self.target.skip(SkipReason::Expired),
             }
         }
         Ok(())
@@ -242,7 +238,7 @@ impl<'a> SourceScan<'a> {
     ) -> Result<(), ImportError> {
         let identity = (self.identity(key, expiry), kind as u8);
         let (mut content, mut position) = (0_u64, 0_usize);
-        let mut collection = CollectionWriter::new(self.target, key, kind, expiry);
+        let mut collection = self.target.collection(key, kind, expiry);
         while collection.is_not_skipped()
             && !is_wrong_type(&reply)
             && let Some(times) = &field_times
@@ -326,7 +322,7 @@ impl<'a> SourceScan<'a> {
     }
 
     fn fits_target_size_limits(&self, key: &[u8], value_bytes: usize) -> bool {
-        key.len() <= KEY_BYTES_MAX && key.len().max(value_bytes) <= self.target.string_bytes_max
+        key.len() <= KEY_BYTES_MAX && key.len().max(value_bytes) <= self.target.string_bytes_max()
     }
 }
 
@@ -335,25 +331,7 @@ fn parse_collection_kind(reply: &[u8]) -> Option<Kind> {
     Kind::plain_named(reply.strip_prefix(b"+")?.trim_ascii_end())
 }
 
-/// Parses a page of a collection. A page of a list has no cursor.
-pub(crate) fn parse_collection_page(kind: Kind, reply: &[u8]) -> Option<(Option<u64>, Vec<&[u8]>)> {
-    match kind {
-        Kind::List => Some((None, parse_bulk_string_array(reply)?)),
-        _ => parse_scan_reply(reply).map(|(cursor, strings)| (Some(cursor), strings)),
-    }
-}
-
 /// The fields and values in a page of a hash; nothing for another type, or for an error.
 fn hash_strings(kind: Kind, reply: &[u8]) -> Vec<&[u8]> {
     (kind == Kind::Hash).then(|| parse_scan_reply(reply)).flatten().unwrap_or_default().1
-}
-
-/// The next cursor and the strings in a reply to a scan.
-pub(crate) fn parse_scan_reply(reply: &[u8]) -> Option<(u64, Vec<&[u8]>)> {
-    let mut items = value::array_items(reply)?;
-    Some((number::parse_u64(value::bulk(items.next()?)?)?, parse_bulk_string_array(items.next()?)?))
-}
-
-fn parse_bulk_string_array(array: &[u8]) -> Option<Vec<&[u8]>> {
-    value::array_items(array)?.map(value::bulk).collect()
 }

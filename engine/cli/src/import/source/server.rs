@@ -12,12 +12,12 @@ use super::scan::SourceScan;
 use super::slots::Slots;
 use crate::import::digest::KeyspaceChecksum;
 use crate::import::error::{ImportError, writes};
+use crate::import::keys::KeySink;
 use crate::import::keys::summary::SkipReason;
 use crate::import::progress::{Progress, print_line, unix_millis};
 use crate::import::remote::address::Address;
 use crate::import::remote::connection::RetryingConnection;
 use crate::import::remote::info::Info;
-use crate::import::target::Target;
 
 /// Fields of a line of `CLUSTER NODES` in front of its slots.
 const CLUSTER_NODES_SLOTS_COLUMN: usize = 8;
@@ -78,10 +78,9 @@ impl SourceDeployment {
     /// note in the summary.
     pub(crate) fn import_into(
         mut self,
-        target: &mut Target,
+        target: &mut impl KeySink,
         allows_stale: bool,
     ) -> Result<(), ImportError> {
-        self.check_differs_from(target)?;
         if !self.masters.is_empty() {
             let count = count_phrase(self.masters.len(), "master", "masters");
             print_line(&format!("{} is a node of a cluster: reading its {count}", self.name));
@@ -92,7 +91,7 @@ impl SourceDeployment {
         let key_counts = self.key_counts()?;
         for (&database, &keys) in &key_counts {
             if target.target_database(database).is_none() && keys > 0 {
-                target.summary.count_skipped_keys(SkipReason::Database(database), keys);
+                target.summary().count_skipped_keys(SkipReason::Database(database), keys);
             }
         }
         for (connection, info) in &mut self.nodes {
@@ -109,7 +108,7 @@ impl SourceDeployment {
         if allows_stale {
             let unknown = "the source does not count writes: the copy may lack recent ones";
             let note = count.map_or(unknown.into(), |_| took + ": the copy may lack them");
-            target.summary.notes.insert(note);
+            target.summary().notes.insert(note);
             return Ok(());
         }
         let key_counts = self.key_counts()?;
@@ -119,13 +118,13 @@ impl SourceDeployment {
             return Err(ImportError::Written(count));
         }
         if count.is_some() {
-            target.summary.notes.insert(took + ", but a second read found the copied keys equal");
+            target.summary().notes.insert(took + ", but a second read found the copied keys equal");
         }
         Ok(())
     }
 
-    pub(crate) fn check_differs_from(&self, target: &Target) -> Result<(), ImportError> {
-        if self.nodes.iter().any(|(_, info)| target.is_same_server_or_cluster(info)) {
+    pub(crate) fn check_differs_from(&self, target: &Info) -> Result<(), ImportError> {
+        if self.nodes.iter().any(|(_, info)| info.is_same_server_or_cluster(target)) {
             let why = "the source and the target are the same server, or nodes of one cluster";
             return Err(ImportError::Usage(why));
         }
@@ -159,7 +158,7 @@ impl SourceDeployment {
         &mut self,
         verb: &'static str,
         key_counts: &BTreeMap<u64, usize>,
-        target: &mut Target,
+        target: &mut impl KeySink,
         start: i64,
     ) -> Result<KeyspaceChecksum, ImportError> {
         let taken: Vec<_> = key_counts
@@ -183,7 +182,7 @@ impl SourceDeployment {
     /// them.
     fn check_stable_and_count_writes(
         &mut self,
-        target: &mut Target,
+        target: &mut impl KeySink,
         allows_stale: bool,
     ) -> Result<Option<u64>, ImportError> {
         let mut total = Some(0);
@@ -206,7 +205,7 @@ impl SourceDeployment {
 fn check_source_not_stale_replica(
     source: &RetryingConnection,
     info: &Info,
-    target: &mut Target,
+    target: &mut impl KeySink,
     allows_stale: bool,
 ) -> Result<(), ImportError> {
     if info.is_stale_replica() {
@@ -214,7 +213,7 @@ fn check_source_not_stale_replica(
             return Err(ImportError::StaleReplica(source.address.to_string()));
         }
         let note = "the source is a replica that has lost its master: its keys may be stale";
-        target.summary.notes.insert(note.into());
+        target.summary().notes.insert(note.into());
     }
     Ok(())
 }

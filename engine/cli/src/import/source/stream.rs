@@ -9,10 +9,10 @@ use piccolo_resp::value;
 use super::stream_replies::{self, Overview, PendingRow, format_id};
 use crate::import::digest::hash;
 use crate::import::error::ImportError;
+use crate::import::keys::BATCH_BYTES_TARGET;
 use crate::import::keys::summary::SkipReason;
 use crate::import::remote::connection::RetryingConnection;
 use crate::import::remote::socket::status_or_error_text;
-use crate::import::target::BATCH_BYTES_TARGET;
 
 /// The memory usage up to which a stream is read with DUMP.
 pub(crate) const DUMP_BYTES_MAX: usize = 4 << 20;

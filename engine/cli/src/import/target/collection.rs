@@ -8,6 +8,7 @@ use super::Target;
 use super::stream::StreamSupport;
 use crate::import::error::ImportError;
 use crate::import::keys::summary::SkipReason;
+use crate::import::keys::{CollectionSink, KeySink as _};
 use crate::import::progress::unix_millis;
 use crate::import::remote::socket::{Request, encode_command};
 
@@ -20,8 +21,8 @@ const CLOCK_SKEW_MILLIS_MAX: u64 = 1000;
 /// Buffers the elements of one collection, and writes them to the target in chunks.
 /// A collection that fits one chunk is batched with other keys. For a larger one each chunk waits
 /// for the reply to the previous chunk, since retries could reorder them.
-pub(crate) struct CollectionWriter<'a> {
-    target: &'a mut Target,
+pub(crate) struct CollectionWriter<'t, 'a> {
+    target: &'t mut Target,
     /// The key, type, expiry and element offset of the next chunk; not its elements.
     chunk: Chunk<'a>,
     buffered_element_strings: Vec<Vec<u8>>,
@@ -36,9 +37,9 @@ pub(crate) struct CollectionWriter<'a> {
     uses_restore: bool,
 }
 
-impl<'a> CollectionWriter<'a> {
+impl<'t, 'a> CollectionWriter<'t, 'a> {
     pub(crate) fn new(
-        target: &'a mut Target,
+        target: &'t mut Target,
         key: &'a [u8],
         kind: Kind,
         expiry: Option<i64>,
@@ -63,79 +64,6 @@ impl<'a> CollectionWriter<'a> {
     pub(crate) fn with_restore(self) -> Result<Self, ImportError> {
         let support = StreamSupport::of(self.target, self.chunk.key)?;
         Ok(Self { uses_restore: matches!(support, StreamSupport::InParts), ..self })
-    }
-
-    /// Buffers the next element, given as its strings, after writing the chunk if it is full. An
-    /// element that is too long marks the whole collection as skipped; then nothing more is
-    /// buffered. `expiry` is that of a hash field, in Unix milliseconds.
-    pub(crate) fn add(
-        &mut self,
-        element: &[impl AsRef<[u8]>],
-        expiry: Option<i64>,
-    ) -> Result<(), ImportError> {
-        let lengths = || element.iter().map(|string| string.as_ref().len());
-        let bytes: usize = lengths().sum();
-        if bytes > ELEMENT_BYTES_MAX || lengths().any(|one| one > self.target.string_bytes_max) {
-            self.skip_as_too_long();
-        }
-        let is_full = self.buffered_element_count() >= CHUNK_ELEMENTS_TARGET
-            || self.bytes + bytes > CHUNK_BYTES_TARGET;
-        if is_full && self.is_not_skipped() && !self.buffered_element_strings.is_empty() {
-            self.write_chunk()?;
-        }
-        if self.is_not_skipped() {
-            self.buffered_element_strings
-                .extend(element.iter().map(|string| string.as_ref().to_vec()));
-            self.bytes += bytes;
-            self.buffered_expiries.push(expiry.map(|at| at as u64));
-            self.has_field_ttl |= expiry.is_some();
-        }
-        Ok(())
-    }
-
-    pub(crate) fn is_not_skipped(&self) -> bool {
-        self.skip_reason.is_none()
-    }
-
-    /// Marks the whole collection as skipped. The first reason is kept.
-    pub(crate) fn skip(&mut self, reason: SkipReason) {
-        self.skip_reason.get_or_insert(reason);
-    }
-
-    pub(crate) fn skip_as_too_long(&mut self) {
-        self.skip(SkipReason::TooLong(self.target.string_bytes_max.min(ELEMENT_BYTES_MAX)));
-    }
-
-    /// Writes the last chunk, or queues it if it is the only one, and counts the key. If the
-    /// collection is skipped, deletes what was already written. An empty one is skipped as expired.
-    pub(crate) fn finish(mut self) -> Result<(), ImportError> {
-        let (key, expires) = (self.chunk.key, self.chunk.expires_at_ms.is_some());
-        if self.buffered_element_strings.is_empty() {
-            self.skip(SkipReason::Expired);
-        }
-        if self.is_not_skipped() {
-            if self.chunk.offset == 0 {
-                self.target.summary.hashes_with_field_ttl += usize::from(self.has_field_ttl);
-                return self.target.queue_key_write(
-                    self.restore_request().unwrap_or_else(|| self.request()),
-                    key.len() + self.bytes,
-                    expires,
-                );
-            }
-            self.write_chunk()?;
-        }
-        self.target.incomplete_key = None;
-        let Some(reason) = self.skip_reason else {
-            self.target.summary.keys_imported += 1;
-            self.target.summary.hashes_with_field_ttl += usize::from(self.has_field_ttl);
-            self.target.summary.keys_with_ttl += usize::from(expires);
-            return Ok(());
-        };
-        if self.chunk.offset > 0 {
-            self.target.write_now(encode_command(&[b"DEL", key]))?;
-        }
-        self.target.count_skipped_key(reason);
-        Ok(())
     }
 
     /// Writes the buffered elements, waits for the reply, and clears the buffer. Marks the
@@ -209,5 +137,76 @@ impl<'a> CollectionWriter<'a> {
 
     fn buffered_element_count(&self) -> usize {
         self.buffered_element_strings.len() / self.chunk.kind.width()
+    }
+}
+
+impl CollectionSink for CollectionWriter<'_, '_> {
+    fn add(
+        &mut self,
+        element: &[impl AsRef<[u8]>],
+        expiry: Option<i64>,
+    ) -> Result<(), ImportError> {
+        let lengths = || element.iter().map(|string| string.as_ref().len());
+        let bytes: usize = lengths().sum();
+        if bytes > ELEMENT_BYTES_MAX || lengths().any(|one| one > self.target.string_bytes_max) {
+            self.skip_as_too_long();
+        }
+        let is_full = self.buffered_element_count() >= CHUNK_ELEMENTS_TARGET
+            || self.bytes + bytes > CHUNK_BYTES_TARGET;
+        if is_full && self.is_not_skipped() && !self.buffered_element_strings.is_empty() {
+            self.write_chunk()?;
+        }
+        if self.is_not_skipped() {
+            self.buffered_element_strings
+                .extend(element.iter().map(|string| string.as_ref().to_vec()));
+            self.bytes += bytes;
+            self.buffered_expiries.push(expiry.map(|at| at as u64));
+            self.has_field_ttl |= expiry.is_some();
+        }
+        Ok(())
+    }
+
+    fn is_not_skipped(&self) -> bool {
+        self.skip_reason.is_none()
+    }
+
+    fn skip(&mut self, reason: SkipReason) {
+        self.skip_reason.get_or_insert(reason);
+    }
+
+    fn skip_as_too_long(&mut self) {
+        self.skip(SkipReason::TooLong(self.target.string_bytes_max.min(ELEMENT_BYTES_MAX)));
+    }
+
+    /// Writes the last chunk, or queues it if it is the only one. If the collection is skipped,
+    /// deletes what was already written.
+    fn finish(mut self) -> Result<(), ImportError> {
+        let (key, expires) = (self.chunk.key, self.chunk.expires_at_ms.is_some());
+        if self.buffered_element_strings.is_empty() {
+            self.skip(SkipReason::Expired);
+        }
+        if self.is_not_skipped() {
+            if self.chunk.offset == 0 {
+                self.target.summary.hashes_with_field_ttl += usize::from(self.has_field_ttl);
+                return self.target.queue_key_write(
+                    self.restore_request().unwrap_or_else(|| self.request()),
+                    key.len() + self.bytes,
+                    expires,
+                );
+            }
+            self.write_chunk()?;
+        }
+        self.target.incomplete_key = None;
+        let Some(reason) = self.skip_reason else {
+            self.target.summary.keys_imported += 1;
+            self.target.summary.hashes_with_field_ttl += usize::from(self.has_field_ttl);
+            self.target.summary.keys_with_ttl += usize::from(expires);
+            return Ok(());
+        };
+        if self.chunk.offset > 0 {
+            self.target.write_now(encode_command(&[b"DEL", key]))?;
+        }
+        self.target.skip(reason);
+        Ok(())
     }
 }

@@ -13,7 +13,6 @@ use crate::import::error::{FollowError, ImportError};
 use crate::import::progress::print_line;
 use crate::import::remote::connection::RetryingConnection;
 use crate::import::remote::socket::{encode_command, is_error, status_or_error_text};
-use crate::import::sides::Sides;
 
 /// How long a node may take to notice that the previous holder has exited.
 const RELEASE_TIME_MAX: Duration = Duration::from_secs(1);
@@ -30,13 +29,16 @@ pub(crate) struct TargetLock {
 }
 
 impl TargetLock {
-    pub(crate) fn acquire(sides: &Sides) -> Result<Self, ImportError> {
-        let (subscriber, databases) = (sides.connect_target(), sides.databases().targets());
+    pub(crate) fn acquire(
+        connect: impl Fn() -> RetryingConnection,
+        databases: Range<u64>,
+    ) -> Result<Self, ImportError> {
+        let (subscriber, mut target) = (connect(), connect());
         let mut lock =
             Self { subscriber, databases, own_channel: unique_channel(), has_warned: false };
         lock.subscribe()?;
-        let is_shared = lock.is_shared(&mut sides.connect_target())?;
-        if is_shared { Err(sides.target.unusable_error(IN_USE)) } else { Ok(lock) }
+        let is_shared = lock.is_shared(&mut target)?;
+        if is_shared { Err(target.address.unusable_error(IN_USE)) } else { Ok(lock) }
     }
 
     /// Fails if one of these databases is locked.

@@ -10,6 +10,7 @@ use piccolo_schema::collection::CHUNK_BYTES_TARGET;
 use super::Target;
 use crate::import::error::ImportError;
 use crate::import::keys::summary::SkipReason;
+use crate::import::keys::{KeySink as _, StreamSink};
 use crate::import::progress::unix_millis;
 use crate::import::remote::socket::{Request, encode_command};
 
@@ -54,8 +55,8 @@ impl StreamSupport {
 }
 
 /// Buffers the entries of one stream, and writes them to the target.
-pub(crate) struct StreamWriter<'a> {
-    target: &'a mut Target,
+pub(crate) struct StreamWriter<'t, 'a> {
+    target: &'t mut Target,
     key: &'a [u8],
     expiry: Option<i64>,
     can_merge: bool,
@@ -68,9 +69,9 @@ pub(crate) struct StreamWriter<'a> {
     skip_reason: Option<SkipReason>,
 }
 
-impl<'a> StreamWriter<'a> {
+impl<'t, 'a> StreamWriter<'t, 'a> {
     pub(crate) fn new(
-        target: &'a mut Target,
+        target: &'t mut Target,
         key: &'a [u8],
         expiry: Option<i64>,
     ) -> Result<Self, ImportError> {
@@ -89,52 +90,6 @@ impl<'a> StreamWriter<'a> {
                 _ => None,
             },
         })
-    }
-
-    pub(crate) fn add(&mut self, part: Part) -> Result<(), ImportError> {
-        match part {
-            Part::Entries(entries) => entries.into_iter().try_for_each(|it| self.add_entry(it))?,
-            Part::TooLong => self.skip_as_too_long(),
-            Part::State(state) => self.state = Some(state),
-        }
-        Ok(())
-    }
-
-    /// Marks the whole stream as skipped. The first reason is kept.
-    pub(crate) fn skip(&mut self, reason: SkipReason) {
-        self.skip_reason.get_or_insert(reason);
-    }
-
-    /// Writes the rest, and counts the key. If the stream is skipped, deletes what was written.
-    pub(crate) fn finish(mut self) -> Result<(), ImportError> {
-        let part_bytes = if self.can_merge { self.part_bytes() } else { usize::MAX };
-        let states = self.state.take().map_or(Vec::new(), |it| it.split(part_bytes));
-        match &states[..] {
-            [] => self.skip(SkipReason::Expired),
-            [state] if self.written_entry_count.is_none() && self.is_sure_to_fit(state) => {
-                if let Some((request, bytes)) = self.request(state) {
-                    return self.target.queue_key_write(request, bytes, self.expiry.is_some());
-                }
-            }
-            _ => {
-                if self.can_merge {
-                    self.write_entries()?;
-                }
-                states.iter().try_for_each(|state| self.write_part(state))?;
-                self.check_length()?;
-            }
-        }
-        self.target.incomplete_key = None;
-        let Some(reason) = self.skip_reason else {
-            self.target.summary.keys_imported += 1;
-            self.target.summary.keys_with_ttl += usize::from(self.expiry.is_some());
-            return Ok(());
-        };
-        if self.written_entry_count.is_some() {
-            self.target.write_now(encode_command(&[b"DEL", self.key]))?;
-        }
-        self.target.count_skipped_key(reason);
-        Ok(())
     }
 
     /// Only such a stream is batched with other keys, since a refusal in a batch ends the import.
@@ -250,6 +205,53 @@ impl<'a> StreamWriter<'a> {
     fn skip_as_lost(&mut self) {
         let has_expired = self.expiry.is_some_and(|at| at <= unix_millis());
         self.skip(if has_expired { SkipReason::Expired } else { SkipReason::LostByTarget });
+    }
+}
+
+impl StreamSink for StreamWriter<'_, '_> {
+    fn add(&mut self, part: Part) -> Result<(), ImportError> {
+        match part {
+            Part::Entries(entries) => entries.into_iter().try_for_each(|it| self.add_entry(it))?,
+            Part::TooLong => self.skip_as_too_long(),
+            Part::State(state) => self.state = Some(state),
+        }
+        Ok(())
+    }
+
+    fn skip(&mut self, reason: SkipReason) {
+        self.skip_reason.get_or_insert(reason);
+    }
+
+    /// Writes the rest. If the stream is skipped, deletes what was written.
+    fn finish(mut self) -> Result<(), ImportError> {
+        let part_bytes = if self.can_merge { self.part_bytes() } else { usize::MAX };
+        let states = self.state.take().map_or(Vec::new(), |it| it.split(part_bytes));
+        match &states[..] {
+            [] => self.skip(SkipReason::Expired),
+            [state] if self.written_entry_count.is_none() && self.is_sure_to_fit(state) => {
+                if let Some((request, bytes)) = self.request(state) {
+                    return self.target.queue_key_write(request, bytes, self.expiry.is_some());
+                }
+            }
+            _ => {
+                if self.can_merge {
+                    self.write_entries()?;
+                }
+                states.iter().try_for_each(|state| self.write_part(state))?;
+                self.check_length()?;
+            }
+        }
+        self.target.incomplete_key = None;
+        let Some(reason) = self.skip_reason else {
+            self.target.summary.keys_imported += 1;
+            self.target.summary.keys_with_ttl += usize::from(self.expiry.is_some());
+            return Ok(());
+        };
+        if self.written_entry_count.is_some() {
+            self.target.write_now(encode_command(&[b"DEL", self.key]))?;
+        }
+        self.target.skip(reason);
+        Ok(())
     }
 }
 
