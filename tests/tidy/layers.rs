@@ -14,12 +14,118 @@ struct Rule {
     advice: &'static str,
 }
 
-const RULES: &[Rule] = &[Rule {
-    files: &["engine/cli/src/import/error", "engine/cli/src/import/progress"],
-    except: &[],
-    names: &["crate::import"],
-    advice: "every layer of the import uses this file",
-}];
+const RULES: &[Rule] = &[
+    Rule {
+        files: &[
+            "engine/cli/src/import/digest",
+            "engine/cli/src/import/error",
+            "engine/cli/src/import/progress",
+        ],
+        except: &[],
+        names: &["crate::import"],
+        advice: "every layer of the import uses this file",
+    },
+    Rule {
+        files: &["engine/cli/src/import/keys", "engine/cli/src/import/remote"],
+        except: &[],
+        names: &["crate::import::source", "crate::import::target"],
+        advice: "sources and targets are above this layer",
+    },
+    Rule {
+        files: &["engine/cli/src/import/keys"],
+        except: &[],
+        names: &["crate::import::remote"],
+        advice: "the stream of keys knows no server",
+    },
+    Rule {
+        files: &["engine/cli/src/import/source"],
+        except: &[],
+        names: &["crate::import::target"],
+        advice: "a source writes to a KeySink",
+    },
+    Rule {
+        files: &["engine/cli/src/import/target"],
+        except: &[],
+        names: &["crate::import::source"],
+        advice: "a target is a KeySink",
+    },
+    Rule {
+        files: &[
+            "engine/cli/src/import/keys",
+            "engine/cli/src/import/remote",
+            "engine/cli/src/import/source",
+            "engine/cli/src/import/target",
+        ],
+        except: &[],
+        names: &[
+            "crate::import::sides",
+            "crate::import::verify",
+            "crate::import::follow",
+            "crate::import::mode",
+        ],
+        advice: "the modes are above this layer",
+    },
+    Rule {
+        files: &["engine/cli/src/import/sides", "engine/cli/src/import/verify"],
+        except: &[],
+        names: &["crate::import::follow", "crate::import::mode"],
+        advice: "follow and mode are above this layer",
+    },
+    Rule {
+        files: &["engine/cli/src/import/sides"],
+        except: &[],
+        names: &["crate::import::verify"],
+        advice: "verify is above this layer",
+    },
+    Rule {
+        files: &["engine/cli/src/import/follow"],
+        except: &[],
+        names: &["crate::import::mode"],
+        advice: "mode is above this layer",
+    },
+    Rule {
+        files: RESP_CLIENTS,
+        // Measured connections decode in place, and the slot map decodes a complete reply.
+        except: &[
+            "loadgen/src/protocol/resp",
+            "loadgen/src/verify/commands",
+            "loadgen/src/slot_map",
+        ],
+        names: &["first_token", "value::skip", "Incoming::parse"],
+        advice: "piccolo_resp::client::Session is the one RESP client session",
+    },
+    Rule {
+        files: RESP_CLIENTS,
+        except: &[],
+        names: &[
+            "NOAUTH",
+            "WRONGPASS",
+            "NOPERM",
+            "CLUSTERDOWN",
+            "LOADING",
+            "BUSY",
+            "OOM",
+            "WRONGTYPE",
+            "EXECABORT",
+            "UNKNOWN",
+        ],
+        advice: "only piccolo_resp::client::ServerError reads the text of errors",
+    },
+    Rule {
+        files: &["engine/src/io"],
+        except: &[],
+        names: &["piccolo_cli::import"],
+        advice: "a node does not use the command line; see piccolo_resp::client",
+    },
+];
+
+const RESP_CLIENTS: &[&str] = &[
+    "client/src",
+    "cerializer/src",
+    "loadgen/src",
+    "engine/cli/src",
+    "engine/src/io/worker/migrate",
+];
 
 impl Rule {
     fn covers(&self, path: &str) -> bool {
