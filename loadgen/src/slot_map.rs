@@ -3,11 +3,11 @@
 use std::net::{SocketAddr, ToSocketAddrs as _};
 use std::time::Duration;
 
-use piccolo_resp::value::{Token, first_token};
+use piccolo_resp::value::{array_items, bulk, integer};
 use piccolo_schema::key_slot::slot_of;
 
 use crate::protocol::HandshakeSettings;
-use crate::query;
+use crate::query::{self, error_text};
 
 /// A leader for every slot.
 #[derive(Clone, Debug)]
@@ -42,9 +42,6 @@ impl SlotMap {
         setup: &HandshakeSettings,
     ) -> Result<(), String> {
         let reply = query::call(address, setup, &[b"CLUSTER", b"SLOTS"], QUERY_TIMEOUT)?;
-        let reply = parse_resp_value(&mut &reply[..], 0)
-            .map_err(|error| format!("{address}: {error}"))?
-            .unwrap_or(RespValue::Null);
         self.apply_cluster_slots_reply(&reply, address)
             .map_err(|error| format!("CLUSTER SLOTS of {address}: {error}"))
     }
@@ -83,10 +80,16 @@ impl SlotMap {
     /// covers too few slots; the ranges applied until then stay.
     fn apply_cluster_slots_reply(
         &mut self,
-        reply: &RespValue,
+        reply: &[u8],
         queried: SocketAddr,
     ) -> Result<(), String> {
-        let RespValue::Array(ranges) = reply else { return Err(format!("answered {reply:?}")) };
+        let ranges = array_items(reply).ok_or_else(|| match error_text(reply) {
+            Some(why) => format!(
+                "answered {why:?}; connect to the port for cluster clients (piccolo \
+                 --cluster-client), or use resp:// for a standalone server"
+            ),
+            None => format!("answered {:.60}", reply.escape_ascii().to_string()),
+        })?;
         let mut covered = 0;
         for range in ranges {
             let (first, last, leader) =
@@ -109,65 +112,24 @@ const SLOT_COUNT: usize = 16384;
 
 /// First slot, last slot and leader of one range. `None` if it is invalid. An empty host stands for
 /// the `queried` node's.
-fn parse_slot_range(range: &RespValue, queried: SocketAddr) -> Option<(usize, usize, SocketAddr)> {
-    let RespValue::Array(parts) = range else { return None };
-    let [RespValue::Number(first), RespValue::Number(last), RespValue::Array(node), ..] =
-        &parts[..]
-    else {
-        return None;
-    };
-    let [RespValue::Text(host), RespValue::Number(port), ..] = &node[..] else { return None };
-    let (first, last) = (usize::try_from(*first).ok()?, usize::try_from(*last).ok()?);
-    let port = u16::try_from(*port).ok()?;
+fn parse_slot_range(range: &[u8], queried: SocketAddr) -> Option<(usize, usize, SocketAddr)> {
+    let mut parts = array_items(range)?;
+    let mut slot = || usize::try_from(integer(parts.next()?)?).ok();
+    let (first, last) = (slot()?, slot()?);
+    let mut node = array_items(parts.next()?)?;
+    let host = str::from_utf8(bulk(node.next()?)?).ok()?;
+    let port = u16::try_from(integer(node.next()?)?).ok()?;
     // An empty host means the node that was queried.
     let leader = if host.is_empty() {
         SocketAddr::new(queried.ip(), port)
     } else {
-        (host.as_str(), port).to_socket_addrs().ok()?.next()?
+        (host, port).to_socket_addrs().ok()?.next()?
     };
     (first <= last && last < SLOT_COUNT).then_some((first, last, leader))
 }
 
-/// Any reply, as far as CLUSTER SLOTS needs it.
-#[derive(Debug, PartialEq)]
-enum RespValue {
-    Number(i64),
-    Text(String),
-    Array(Vec<RespValue>),
-    Null,
-}
-
 /// How long a node may take to answer.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(2);
-/// Maximum nesting depth of arrays in a reply to CLUSTER SLOTS.
-const ARRAY_DEPTH_MAX: u32 = 8;
-
-/// Consumes one value from the start of `rest`; `None` if it is incomplete.
-fn parse_resp_value(rest: &mut &[u8], depth: u32) -> Result<Option<RespValue>, String> {
-    let input = *rest;
-    let text = |bytes| String::from_utf8_lossy(bytes).into_owned();
-    let invalid = || {
-        let line = input.split(|byte| *byte == b'\r').next().unwrap_or_default();
-        format!("invalid RESP reply: {:?}", text(line))
-    };
-    let Some((token, length)) = first_token(input).map_err(|_| invalid())? else { return Ok(None) };
-    *rest = &input[length..];
-    match token {
-        Token::Status(bytes) | Token::Bulk(bytes) => Ok(Some(RespValue::Text(text(bytes)))),
-        Token::Integer(number) => Ok(Some(RespValue::Number(number))),
-        Token::Null => Ok(Some(RespValue::Null)),
-        Token::Error(why) => Err(format!(
-            "answered {:?}; connect to the port for cluster clients (piccolo --cluster-client), \
-             or use resp:// for a standalone server",
-            text(why)
-        )),
-        Token::Array(count) if depth < ARRAY_DEPTH_MAX => {
-            let items = (0..count).map(|_| parse_resp_value(rest, depth + 1));
-            Ok(items.collect::<Result<Option<_>, _>>()?.map(RespValue::Array))
-        }
-        Token::Array(_) => Err(invalid()),
-    }
-}
 
 #[cfg(test)]
 mod tests {
@@ -178,9 +140,10 @@ mod tests {
 
     fn slot_map_from(text: &str) -> Result<SlotMap, String> {
         let bytes = text.replace(' ', "\r\n");
-        let reply = parse_resp_value(&mut bytes.as_bytes(), 0)?.ok_or("cut off")?;
         let mut slots = SlotMap { nodes: Vec::new(), leader_index_by_slot: vec![0; SLOT_COUNT] };
-        slots.apply_cluster_slots_reply(&reply, "127.0.0.1:1".parse().unwrap()).map(|()| slots)
+        slots
+            .apply_cluster_slots_reply(bytes.as_bytes(), "127.0.0.1:1".parse().unwrap())
+            .map(|()| slots)
     }
 
     #[test]
@@ -198,13 +161,8 @@ mod tests {
 
     #[test]
     fn every_cut_of_the_reply_is_incomplete_and_gaps_are_named() {
-        let bytes = REPLY.replace(' ', "\r\n");
-        for cut in 0..bytes.len() {
-            assert_eq!(
-                parse_resp_value(&mut &bytes.as_bytes()[..cut], 0),
-                Ok(None),
-                "cut at {cut}"
-            );
+        for cut in 0..REPLY.len() {
+            assert!(slot_map_from(&REPLY[..cut]).is_err(), "cut at {cut}");
         }
         let gap = slot_map_from("*1 *3 :0 :8191 *2 $9 127.0.0.1 :1 ").unwrap_err();
         assert!(gap.contains("8192 of 16384"), "{gap}");

@@ -85,11 +85,11 @@ const RULES: &[Rule] = &[
     },
     Rule {
         files: RESP_CLIENTS,
-        // Measured connections decode in place, and the slot map decodes a complete reply.
+        // Measured connections decode in their link's buffers. A replication stream has commands.
         except: &[
             "loadgen/src/protocol/resp",
             "loadgen/src/verify/commands",
-            "loadgen/src/slot_map",
+            "engine/cli/src/import/follow/decoder",
         ],
         names: &["first_token", "value::skip", "Incoming::parse"],
         advice: "piccolo_resp::client::Session is the one RESP client session",
@@ -107,7 +107,6 @@ const RULES: &[Rule] = &[
             "OOM",
             "WRONGTYPE",
             "EXECABORT",
-            "UNKNOWN",
         ],
         advice: "only piccolo_resp::client::ServerError reads the text of errors",
     },
