@@ -8,7 +8,7 @@ mod acknowledgement;
 pub(crate) mod activation;
 mod backup;
 pub(crate) mod change_feed;
-mod damage;
+pub(crate) mod damage;
 pub(crate) mod diffs;
 mod disk_quorum;
 pub(crate) mod durable_voter;

@@ -2,6 +2,7 @@
 
 mod backup;
 mod cluster;
+mod damage;
 mod functions;
 mod keyspace;
 mod leader_change;

@@ -18,6 +18,7 @@ use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
 use crate::shard::maintenance::retransmits::RETRANSMIT_INTERVAL;
 use crate::shard::slots::Slots;
+use crate::shard::slots::damage::transfer_target;
 use crate::shard::slots::local_slot::LocalSlot;
 
 /// Limit on the snapshot bytes that one turn writes: about a millisecond of copying.
@@ -91,7 +92,8 @@ impl SnapshotSender {
         }
     }
 
-    /// Opens the snapshots that are needed, and sends as much as the budget and the links allow.
+    /// Opens the snapshots that are needed, and sends as much as the budget and the links allow. A
+    /// damaged leader leaves that to the next leader, or two damaged replicas would be a majority.
     pub(super) fn send(
         &mut self,
         slots: &mut Slots,
@@ -113,7 +115,9 @@ impl SnapshotSender {
         } else {
             env.context.target.placement.digest()
         };
-        if lacking.is_empty() && group.snapshots().next().is_none() {
+        if lacking.is_empty() && group.snapshots().next().is_none()
+            || slots.damaged.contains(slot) && transfer_target(group).is_some()
+        {
             return;
         }
         let urgent = is_urgent(slots, env, slot);
