@@ -113,7 +113,11 @@ fn is_urgent_report_change(before: &Report, after: &Report) -> bool {
     let actionable =
         |of: &Report| (of.pauses, of.ready, of.left > 0, of.stranded > 0, of.is_full(), of.ails);
     let faults = |of: &Report| (of.behind, of.no_tcp, of.no_udp, of.stalled, of.disk_trouble);
-    actionable(before) != actionable(after) || faults(before) != faults(after)
+    // WAIT counts fewer replicas while any slot lacks one.
+    let lacks_replicas = |of: &Report| of.short > 0;
+    actionable(before) != actionable(after)
+        || faults(before) != faults(after)
+        || lacks_replicas(before) != lacks_replicas(after)
 }
 
 impl Node {
