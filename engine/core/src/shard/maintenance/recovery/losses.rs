@@ -193,9 +193,9 @@ fn unverified_successor_warning(shard: u16, unverified: &AffectedSlots) -> Optio
 fn election_without_voter_warning(shard: u16, elected: &AffectedSlots) -> Option<String> {
     let (slots, continues) = elected.describe("continues", "continue")?;
     Some(format!(
-        "DATA LOST (possibly): shard {shard}: {slots} {continues} on nodes that have crashed, \
-         without a replica that is down. If those nodes crashed together, the writes since their \
-         last fsync are missing; --sync always prevents that"
+        "DATA LOST (possibly): shard {shard}: {slots} {continues} on nodes that have restarted \
+         after a crash, without a replica that is down. If those nodes crashed together, the \
+         writes since their last fsync are missing; --sync always prevents that"
     ))
 }
 
