@@ -17,6 +17,7 @@
 //! | `slots` | executes, replicates, and decides when a write is acknowledged |
 //! | `peers` | owns the links to and from other nodes |
 //! | `mesh` | buffers messages to the other shards of the node |
+//! | `protocol` | declares the requests between shards, and their answers |
 //!
 //! A lower part never calls a higher one. It queues events, which the shard dispatches upward.
 
@@ -28,6 +29,7 @@ mod maintenance;
 mod mesh;
 mod peers;
 mod probe;
+pub(crate) mod protocol;
 mod server_commands;
 mod slots;
 mod task;

@@ -3,7 +3,6 @@
 pub(crate) mod answers;
 pub(crate) mod batch;
 pub(crate) mod client_filter;
-pub(crate) mod direct;
 pub(crate) mod error;
 pub(crate) mod shard_request;
 pub(crate) mod too_long;

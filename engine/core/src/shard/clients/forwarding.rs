@@ -25,12 +25,12 @@ use super::session::Pause;
 use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
 use crate::shard::mesh::answers::{Answer, AnswerBuffer};
-use crate::shard::mesh::direct::DIRECT_REQUEST_BIT;
-use crate::shard::mesh::direct::with_args;
 use crate::shard::mesh::error::ClusterError;
 use crate::shard::mesh::work::{
     DEADLINE, Requester, ReturnAddress, SlotRequestHeader, SlotWorkRequest,
 };
+use crate::shard::protocol::direct::DIRECT_REQUEST_BIT;
+use crate::shard::protocol::direct::with_args;
 use crate::shard::slots::Slots;
 use crate::shard::slots::routes::Destination;
 use crate::shard::task::step::{LOST, NEEDS_OTHER_SLOTS, Step};

@@ -41,7 +41,7 @@ use super::connection::Connections;
 use super::reply_order::ReplyTo;
 use super::session::Session;
 use crate::shard::context::Context;
-use crate::shard::mesh::direct::{READY, number_at, with_args};
+use crate::shard::protocol::direct::{READY, number_at, with_args};
 use crate::shard::slots::Slots;
 use crate::shard::slots::publications::{Leadership, Publication};
 use crate::shard::slots::standing::ClientsRequest;
@@ -244,7 +244,7 @@ impl Messaging {
         }
     }
 
-    /// Answers a [direct request](crate::shard::mesh::direct) about this shard's clients.
+    /// Answers a [direct request](crate::shard::protocol::direct) about this shard's clients.
     fn on_request(&mut self, io: &mut MessagingIo<'_>, request: &ClientsRequest, args: &Args<'_>) {
         let mut answer = Vec::new();
         let mut reply = Reply::new(&mut answer, false);

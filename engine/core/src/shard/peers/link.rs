@@ -9,9 +9,9 @@ use piccolo_schema::link::{Batch, Hello, Outcome};
 use piccolo_schema::time::Moment;
 
 use super::offers::{LongReply, PendingLongReplies};
-use crate::shard::mesh::direct::DIRECT_REQUEST_BIT;
 use crate::shard::mesh::error::ClusterError;
 use crate::shard::mesh::work::RequestingShard;
+use crate::shard::protocol::direct::DIRECT_REQUEST_BIT;
 use crate::shard::transport::inbox::Inbox;
 use crate::shard::transport::outbox::Outbox;
 

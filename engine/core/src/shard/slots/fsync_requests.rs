@@ -7,8 +7,8 @@ use piccolo_wal::message::DiskFault;
 
 use super::Slots;
 use crate::shard::env::ShardEnv;
-use crate::shard::mesh::direct::READY;
 use crate::shard::mesh::work::Requester;
+use crate::shard::protocol::direct::READY;
 
 const WAIT_MAX: Duration = Duration::from_secs(30);
 const REQUESTS_MAX: usize = 4096;

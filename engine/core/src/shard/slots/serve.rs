@@ -22,10 +22,10 @@ use super::takes;
 use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
 use crate::shard::mesh::answers::Answer;
-use crate::shard::mesh::direct::DIRECT_REQUEST_BIT;
 use crate::shard::mesh::error::ClusterError;
 use crate::shard::mesh::too_long;
 use crate::shard::mesh::work::{Requester, RequestingShard, SlotRequestHeader, SlotWorkRequest};
+use crate::shard::protocol::direct::DIRECT_REQUEST_BIT;
 use crate::shard::task::step::Step;
 use crate::shard::task::{KeyCounts, SweepAccess};
 

@@ -1,4 +1,4 @@
-//! The [standing requests](crate::shard::mesh::direct) that wait at this shard for keys to change.
+//! The [standing requests](crate::shard::protocol::direct) that wait at this shard for keys to change.
 //!
 //! They are kept in memory only, and dropped with their link, their requester or the leadership
 //! of their slot. The requester then sends them again. While there are none, the change feed skips
@@ -25,10 +25,10 @@ use super::Slots;
 use super::change_feed::{Delta, SlotChange};
 use crate::shard::env::ShardEnv;
 use crate::shard::mesh::answers::Answer;
-use crate::shard::mesh::direct::{self, FLUSHED, READY, number_at};
 use crate::shard::mesh::work::{
     Requester, RequestingShard, ReturnAddress, SlotRequestHeader, SlotWorkRequest,
 };
+use crate::shard::protocol::direct::{self, FLUSHED, READY, number_at};
 use crate::shard::task::{FLUSH_ALL_REQUEST, FLUSH_DATABASE_REQUEST};
 use crate::shard::transport::ConnectionId;
 use crate::stats::activity::report;

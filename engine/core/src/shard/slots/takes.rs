@@ -11,9 +11,9 @@ use piccolo_store::keyspace::{Key, Keyspace};
 use super::Slots;
 use super::standing::RequestKey;
 use crate::shard::env::ShardEnv;
-use crate::shard::mesh::direct::{number_at, with_args};
 use crate::shard::mesh::error::ClusterError;
 use crate::shard::mesh::work::RequestingShard;
+use crate::shard::protocol::direct::{number_at, with_args};
 use crate::shard::task::encode_command;
 
 /// The arguments before the command in `BLOCKED.TAKE receipt number repeat wait command...`.

@@ -1,4 +1,4 @@
-//! The requester's side of [direct requests](crate::shard::mesh::direct).
+//! The requester's side of [direct requests](crate::shard::protocol::direct).
 //!
 //! Each request has an [`Owner`], which gets its answers. A request is *lost* with its link, when
 //! its node becomes silent, and if it stands at a leader, when the slot's route changes. The owner
@@ -19,8 +19,8 @@ use crate::shard::clients::messaging::owner::{Answered, Answers, Owner, Purpose}
 use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
 use crate::shard::mesh::answers::Answer;
-use crate::shard::mesh::direct::DIRECT_REQUEST_BIT;
 use crate::shard::mesh::work::{Requester, ReturnAddress, SlotRequestHeader, SlotWorkRequest};
+use crate::shard::protocol::direct::DIRECT_REQUEST_BIT;
 use crate::shard::slots::Slots;
 use crate::shard::slots::routes::Destination;
 use crate::shard::task::encode_command;

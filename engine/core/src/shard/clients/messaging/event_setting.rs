@@ -15,7 +15,7 @@ use piccolo_store::keyspace::EventClasses;
 use super::io::MessagingIo;
 use super::owner::Purpose;
 use crate::shard::clients::forwarding::direct::Target;
-use crate::shard::mesh::direct::number_at;
+use crate::shard::protocol::direct::number_at;
 use crate::shard::task::encode_command;
 
 /// The version of this shard's `notify-keyspace-events`, and the nodes that it was sent to.

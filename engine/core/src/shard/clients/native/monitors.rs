@@ -7,7 +7,7 @@ use piccolo_schema::kv::{Op, Request};
 
 use super::NativeInputHandler;
 use crate::shard::clients::monitors::origin;
-use crate::shard::mesh::direct::with_args;
+use crate::shard::protocol::direct::with_args;
 use crate::shard::task::encode_command;
 
 impl NativeInputHandler<'_> {

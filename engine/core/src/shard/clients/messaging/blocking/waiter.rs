@@ -15,9 +15,9 @@ use smallvec::SmallVec;
 use crate::shard::clients::messaging::receipts::ReceiptId;
 use crate::shard::clients::messaging::returns::Popped;
 use crate::shard::clients::reply_order::ReplyTo;
-use crate::shard::mesh::direct::with_args;
 use crate::shard::mesh::error::ClusterError;
 use crate::shard::mesh::work::Requester;
+use crate::shard::protocol::direct::with_args;
 use crate::shard::task::encode_command;
 
 const UNBLOCKED_ERROR: &[u8] = b"-UNBLOCKED client unblocked via CLIENT UNBLOCK\r\n";

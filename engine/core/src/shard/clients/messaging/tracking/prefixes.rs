@@ -17,7 +17,7 @@ use crate::shard::clients::forwarding::direct::Target;
 use crate::shard::clients::messaging::io::MessagingIo;
 use crate::shard::clients::messaging::owner::Purpose;
 use crate::shard::clients::reply_order::ReplyTo;
-use crate::shard::mesh::direct::READY;
+use crate::shard::protocol::direct::READY;
 use crate::shard::task::encode_command;
 use crate::shard::transport::ConnectionId;
 

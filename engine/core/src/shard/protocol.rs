@@ -1,0 +1,3 @@
+//! The requests between shards.
+
+pub(crate) mod direct;
