@@ -400,7 +400,7 @@ TRANSACTIONS = [
     Mutant("a decision is forgotten before it is applied", SHARD + "task/coordinator/resolution.rs",
            ".all(|answer| answer == DONE)", ".all(|_| true)",
            TRANSACTION_SEEDS),
-    Mutant("a step that takes locks is repeated", SHARD + "task/step.rs",
+    Mutant("a step that takes locks is repeated", SHARD + "protocol/step.rs",
            "=> run.mode != RunMode::Unlocked,", "=> run.mode != run.mode,",
            COMMIT_TESTS),
     Mutant("abandoned locks stay", PARTICIPANT + ".rs",

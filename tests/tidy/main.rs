@@ -64,6 +64,7 @@ const SHARD_LAYERS: &[&[&str]] = &[
     &["mesh"],
     &["context"],
     &["transport", "task"],
+    &["protocol"],
 ];
 
 /// The only files that may contain `unsafe`. Each has a single purpose.

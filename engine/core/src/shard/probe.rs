@@ -149,7 +149,7 @@ mod tests {
     use super::*;
     use crate::shard::context::TICK_INTERVAL;
     use crate::shard::testing::{connect, leader, wait};
-    use crate::shard::{Shard, task};
+    use crate::shard::{Shard, protocol};
 
     fn finish(shard: &mut Shard) {
         while shard.deadline() <= shard.env.context.now.moment {
@@ -171,13 +171,13 @@ mod tests {
                 let name = |number: usize| format!("{{{slot}}}{number}").into_bytes();
                 let set_with_ttl = |number: usize| {
                     let millis = (number % 7 * 50 + 1).to_string();
-                    task::encode_command(&[b"SET", &name(number), b"v", b"PX", millis.as_bytes()])
+                    protocol::encode_command(&[b"SET", &name(number), b"v", b"PX", millis.as_bytes()])
                 };
                 let commands: Vec<u8> = match what {
                     0..3 => (0..count).flat_map(set_with_ttl).collect(),
-                    3 => task::encode_command(&[b"SET", &name(0), &vec![b'x'; count * 200]]),
-                    4 => task::encode_command(&[b"DEL", &name(0), &name(count)]),
-                    5 => task::encode_command(&[b"FLUSHALL"]),
+                    3 => protocol::encode_command(&[b"SET", &name(0), &vec![b'x'; count * 200]]),
+                    4 => protocol::encode_command(&[b"DEL", &name(0), &name(count)]),
+                    5 => protocol::encode_command(&[b"FLUSHALL"]),
                     _ => Vec::new(),
                 };
                 shard.received(client, &commands);
@@ -189,7 +189,7 @@ mod tests {
                 wait(&mut shard, TICK_INTERVAL);
                 finish(&mut shard);
             }
-            shard.received(client, &task::encode_command(&[b"DEL", b"{0}0", b"{1}0", b"{2}0"]));
+            shard.received(client, &protocol::encode_command(&[b"DEL", b"{0}0", b"{1}0", b"{2}0"]));
             finish(&mut shard);
             let tally = &shard.env.context.counters.entry_and_byte_totals;
             prop_assert_eq!((tally.led(), tally.bytes()), (0, 0));

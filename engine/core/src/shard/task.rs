@@ -18,9 +18,7 @@ pub(crate) mod migrate;
 mod per_slot;
 mod script_texts;
 mod slot_query;
-mod slot_request;
 mod split;
-pub(crate) mod step;
 mod sweep;
 mod transaction;
 
@@ -37,8 +35,6 @@ pub(crate) use keyspace_info::{KEY_COUNT_LEADER_TIMEOUT, KeyCounts, KeyspaceInfo
 pub(crate) use per_slot::PerSlot;
 pub(crate) use script_texts::{ScriptSourceOperation, fetch_script_task};
 pub(crate) use slot_query::{SlotQuery, SlotQueryKind};
-pub(crate) use slot_request::SlotRequest;
-pub(crate) use slot_request::encode_command;
 pub(crate) use split::Split;
 pub(crate) use sweep::{
     FLUSH_ALL_REQUEST, FLUSH_DATABASE_REQUEST, Sweep, SweepKind, SweepSettings,

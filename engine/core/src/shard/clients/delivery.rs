@@ -199,7 +199,7 @@ mod tests {
 
     use super::*;
     use crate::shard::testing::{connect, exchange, pair};
-    use crate::shard::{Shard, task};
+    use crate::shard::{Shard, protocol};
 
     /// Sends `input`, and returns the chunks of the reply with their memory addresses.
     fn round_trip(
@@ -235,22 +235,22 @@ mod tests {
         let client = connect(&mut shards[0]);
         let value: Vec<u8> = (0..3 * LONG_VALUE_BYTES_MIN).map(|at| (at % 251) as u8).collect();
         for key in [&b"k1"[..], b"k"] {
-            let set = task::encode_command(&[b"SET", key, &value, b"EX", b"100"]);
+            let set = protocol::encode_command(&[b"SET", key, &value, b"EX", b"100"]);
             assert_eq!(round_trip(&mut shards, client, &set)[0].1, b"+OK\r\n");
-            let get = task::encode_command(&[b"GET", key]);
+            let get = protocol::encode_command(&[b"GET", key]);
             let chunks = [(); 2].map(|()| round_trip(&mut shards, client, &get));
             let [first, second] = &chunks;
             assert_eq!(first[0].1, format!("${}\r\n", value.len()).as_bytes());
             assert!(first[1].1 == value && first[1] == second[1], "the same, at the same place");
             assert_eq!((first.len(), &first[2].1[..]), (3, &b"\r\n"[..]));
             // APPEND copies the value if it is shared.
-            let more = task::encode_command(&[b"APPEND", key, b"!"]);
+            let more = protocol::encode_command(&[b"APPEND", key, b"!"]);
             let length = format!(":{}\r\n", value.len() + 1);
             assert_eq!(round_trip(&mut shards, client, &more)[0].1, length.as_bytes());
             let counted = shards
                 .each_ref()
                 .map(|shard| shard.env.context.counters.entry_and_byte_totals.bytes());
-            round_trip(&mut shards, client, &task::encode_command(&[b"DEL", key]));
+            round_trip(&mut shards, client, &protocol::encode_command(&[b"DEL", key]));
             let left = shards
                 .each_ref()
                 .map(|shard| shard.env.context.counters.entry_and_byte_totals.bytes());
@@ -266,10 +266,11 @@ mod tests {
         let client = connect(&mut shards[0]);
         let value = vec![b'x'; LONG_VALUE_BYTES_MIN];
         for key in [&b"k1"[..], b"k"] {
-            round_trip(&mut shards, client, &task::encode_command(&[b"SET", key, &value]));
+            round_trip(&mut shards, client, &protocol::encode_command(&[b"SET", key, &value]));
         }
-        let get = |key| task::encode_command(&[b"GET", key]);
-        let input = [get(b"k"), get(b"k1"), task::encode_command(&[b"MGET", b"k", b"k1"])].concat();
+        let get = |key| protocol::encode_command(&[b"GET", key]);
+        let input =
+            [get(b"k"), get(b"k1"), protocol::encode_command(&[b"MGET", b"k", b"k1"])].concat();
         let chunks =
             [&input[..], b"", b""].map(|input| round_trip(&mut shards, client, input)).concat();
         let chunks: Vec<u8> = chunks.into_iter().flat_map(|(_, chunk)| chunk).collect();

@@ -29,12 +29,13 @@ use crate::shard::mesh::error::ClusterError;
 use crate::shard::mesh::work::{
     DEADLINE, Requester, ReturnAddress, SlotRequestHeader, SlotWorkRequest,
 };
+use crate::shard::protocol::SlotRequest;
 use crate::shard::protocol::direct::DIRECT_REQUEST_BIT;
 use crate::shard::protocol::direct::with_args;
+use crate::shard::protocol::step::{LOST, NEEDS_OTHER_SLOTS, Step};
 use crate::shard::slots::Slots;
 use crate::shard::slots::routes::Destination;
-use crate::shard::task::step::{LOST, NEEDS_OTHER_SLOTS, Step};
-use crate::shard::task::{KEY_COUNT_LEADER_TIMEOUT, KeyCounts, SlotRequest, SweepAccess};
+use crate::shard::task::{KEY_COUNT_LEADER_TIMEOUT, KeyCounts, SweepAccess};
 use crate::shard::transport::ConnectionId;
 use direct::DirectRequests;
 use long_replies::LongReplyFetches;

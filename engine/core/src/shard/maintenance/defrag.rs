@@ -166,7 +166,7 @@ mod tests {
     use super::*;
     use crate::shard::context::TICK_INTERVAL;
     use crate::shard::testing::{connect, leader};
-    use crate::shard::{ProcessStats, Shard, task};
+    use crate::shard::{ProcessStats, Shard, protocol};
 
     /// Reports this resident size and advances 50 ms. Returns whether a round is in progress.
     fn wait(shard: &mut Shard, resident: u64) -> bool {
@@ -186,7 +186,7 @@ mod tests {
         let client = connect(&mut shard);
         for number in 0..5000_u32 {
             let words = [&b"SET"[..], &number.to_be_bytes(), &[b'v'; 1000]];
-            shard.received(client, &task::encode_command(&words));
+            shard.received(client, &protocol::encode_command(&words));
             shard.turn();
             shard.sent(client, 5);
         }

@@ -135,10 +135,10 @@ mod tests {
     use crate::shard::mesh::work::ReturnAddress;
     use crate::shard::peers::link::{InboundLink, LINK_QUEUED_BYTES_MAX};
     use crate::shard::testing::{LinkResponse, NO_REQUEST, leader, link_responses, serve, work};
-    use crate::shard::{Shard, task};
+    use crate::shard::{Shard, protocol};
 
     fn serve_command(shard: &mut Shard, address: ReturnAddress, args: &[&[u8]]) {
-        let body = task::encode_command(args);
+        let body = protocol::encode_command(args);
         serve(shard, address, &work(args[1], RequestKind::Command, &body));
     }
 

@@ -9,7 +9,7 @@ use piccolo_wal::cluster_backup::message::{Operation, Request};
 
 use super::dispatch::ServerCommandCall;
 use crate::shard::clients::Clients;
-use crate::shard::task::step::Step;
+use crate::shard::protocol::step::Step;
 use crate::shard::transport::ConnectionId;
 
 const AUDITED_RUNS_MAX: usize = 16;

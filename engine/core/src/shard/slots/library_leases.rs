@@ -17,7 +17,7 @@ use super::Slots;
 use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
 use crate::shard::mesh::work::{Requester, RequestingShard, SlotWorkRequest};
-use crate::shard::task::step::NEEDS_OTHER_SLOTS;
+use crate::shard::protocol::step::NEEDS_OTHER_SLOTS;
 
 /// A shard's messages about leases, and the leases that it has granted.
 #[derive(Debug, Default)]

@@ -1,4 +1,4 @@
-//! A slot's part in transactions across slots: executes the [steps](crate::shard::task::step) of
+//! A slot's part in transactions across slots: executes the [steps](crate::shard::protocol::step) of
 //! coordinators. `docs/transactions.md` explains the protocol.
 //!
 //! | part | what it does |
@@ -33,8 +33,8 @@ use super::scratch::RETAINED_REPLY_BYTES_MAX;
 use crate::shard::env::ShardEnv;
 use crate::shard::mesh::error::ClusterError;
 use crate::shard::mesh::work::{Requester, SlotRequestHeader, SlotWorkRequest};
+use crate::shard::protocol::step::{AttemptId, DONE, LOST, RUNNING, Step};
 use crate::shard::task::Unresolved;
-use crate::shard::task::step::{AttemptId, DONE, LOST, RUNNING, Step};
 use execution::HotKeyWarning;
 use votes::{Durability, PendingVote};
 

@@ -26,7 +26,7 @@ use crate::shard::mesh::error::ClusterError;
 use crate::shard::mesh::too_long;
 use crate::shard::mesh::work::{Requester, RequestingShard, SlotRequestHeader, SlotWorkRequest};
 use crate::shard::protocol::direct::DIRECT_REQUEST_BIT;
-use crate::shard::task::step::Step;
+use crate::shard::protocol::step::Step;
 use crate::shard::task::{KeyCounts, SweepAccess};
 
 impl Slots {
@@ -332,7 +332,7 @@ mod tests {
     use super::*;
     use crate::shard::mesh::work::ReturnAddress;
     use crate::shard::testing::{LinkResponse, NO_REQUEST, leader, link_responses, serve, work};
-    use crate::shard::{Members, PeerView, task};
+    use crate::shard::{Members, PeerView, protocol};
 
     /// The client already got UNKNOWN, so the request must not take effect later.
     #[test]
@@ -357,7 +357,7 @@ mod tests {
         let peers = vec![PeerView { id: NodeId(2), address: ([127, 0, 0, 1], 2).into() }];
         shard.env.context.members = Members { peers, ..Members::default() }.into();
         let transaction = [&[&b"SET"[..], b"k", b"v"][..], &[b"COPY", b"k", b"k", b"DB", b"2"]];
-        let body = transaction.map(task::encode_command).concat();
+        let body = transaction.map(protocol::encode_command).concat();
         serve(&mut shard, NO_REQUEST, &work(b"k", RequestKind::Unit, &body));
         assert_eq!(shard.env.context.counters.entry_and_byte_totals.led(), 1);
     }
@@ -367,13 +367,14 @@ mod tests {
     fn a_reply_longer_than_a_frame_is_an_error_and_the_link_stays() {
         let now = Now { moment: Moment(1_000_000), ..Now::default() };
         let mut shard = leader(now);
-        let set = task::encode_command(&[b"SET", b"k", &vec![b'x'; 40 << 20]]);
+        let set = protocol::encode_command(&[b"SET", b"k", &vec![b'x'; 40 << 20]]);
         serve(&mut shard, NO_REQUEST, &work(b"k", RequestKind::Command, &set));
         let connection_id = shard.accept_link();
         let twice =
-            [task::encode_command(&[b"GET", b"k"]), task::encode_command(&[b"GET", b"k"])].concat();
+            [protocol::encode_command(&[b"GET", b"k"]), protocol::encode_command(&[b"GET", b"k"])]
+                .concat();
         let requests = [
-            (RequestKind::Command, task::encode_command(&[b"MGET", b"k", b"k"])),
+            (RequestKind::Command, protocol::encode_command(&[b"MGET", b"k", b"k"])),
             (RequestKind::Unit, twice),
         ];
         for (id, (kind, body)) in requests.iter().enumerate() {

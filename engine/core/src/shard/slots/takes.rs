@@ -14,7 +14,7 @@ use crate::shard::env::ShardEnv;
 use crate::shard::mesh::error::ClusterError;
 use crate::shard::mesh::work::RequestingShard;
 use crate::shard::protocol::direct::{number_at, with_args};
-use crate::shard::task::encode_command;
+use crate::shard::protocol::encode_command;
 
 /// The arguments before the command in `BLOCKED.TAKE receipt number repeat wait command...`.
 const HEADER_ARGUMENTS: usize = 5;

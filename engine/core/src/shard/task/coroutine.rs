@@ -15,8 +15,8 @@ use piccolo_schema::database::Database;
 use piccolo_schema::time::Now;
 
 use super::migrate::target::TargetCall;
-use super::slot_request::SlotRequest;
 use super::transaction::WatchedKey;
+use crate::shard::protocol::SlotRequest;
 
 /// The most requests that [`Io::call_all`] has in flight, so that the slots' other clients are
 /// served in between.

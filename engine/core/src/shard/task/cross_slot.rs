@@ -12,7 +12,7 @@ use piccolo_schema::link::RequestKind;
 use super::Task;
 use super::coroutine::{Io, OnDisconnect};
 use super::gather::Gather;
-use super::slot_request::{SlotRequest, is_error};
+use crate::shard::protocol::slot_request::{SlotRequest, is_error};
 
 /// The task for such a command. It fails at once if the arguments alone exceed the transfer limit.
 pub(crate) fn cross_slot_task(

@@ -10,7 +10,7 @@ use piccolo_schema::database::Database;
 use piccolo_schema::link::RequestKind;
 use piccolo_store::slot_set::SlotSet;
 
-use super::slot_request::SlotRequest;
+use crate::shard::protocol::SlotRequest;
 
 /// Maximum requests at once. Several may reach the same shard, which then repeats its work.
 const REQUESTS_AT_ONCE_MAX: usize = 16;

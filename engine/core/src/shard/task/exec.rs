@@ -22,9 +22,9 @@ use super::Task;
 use super::coordinator::error_reply;
 use super::coroutine::{Event, Io, OnDisconnect};
 use super::cross_slot::cross_slot_task;
-use super::slot_request::{SlotRequest, encode_command, is_error};
 use super::split::Split;
 use super::transaction::{QueuedCommand, WatchedKey, exec_task, version_requests};
+use crate::shard::protocol::slot_request::{SlotRequest, encode_command, is_error};
 
 const PARTLY_EXECUTED: &str = "UNKNOWN the transaction may have been executed in only some of its \
     slots. Read the keys before you retry.";

@@ -16,7 +16,7 @@ use piccolo_schema::ids::Slot;
 use piccolo_schema::link::RequestKind;
 
 use super::coroutine::Io;
-use super::slot_request::{SlotRequest, encode_command};
+use crate::shard::protocol::{SlotRequest, encode_command};
 
 /// Maximum slots queried at once. Each may send up to the whole remaining size budget.
 const SLOTS_IN_FLIGHT_MAX: usize = 4;

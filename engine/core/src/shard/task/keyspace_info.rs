@@ -14,7 +14,7 @@ use piccolo_store::slot_set::SlotSet;
 
 use super::Task;
 use super::coroutine::{Io, OnDisconnect};
-use super::slot_request::{SlotRequest, encode_command};
+use crate::shard::protocol::{SlotRequest, encode_command};
 
 /// How long a request waits for a leader. Short, because monitoring needs INFO most in an outage.
 pub(crate) const KEY_COUNT_LEADER_TIMEOUT: Duration = Duration::from_secs(1);

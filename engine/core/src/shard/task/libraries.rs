@@ -14,7 +14,7 @@ use piccolo_schema::link::RequestKind;
 use super::Task;
 use super::coordinator::{error_reply, write_reply};
 use super::coroutine::{Io, OnDisconnect, ShardCall};
-use super::slot_request::{SlotRequest, encode_command};
+use crate::shard::protocol::{SlotRequest, encode_command};
 
 pub(crate) use transaction::LibraryTransaction;
 

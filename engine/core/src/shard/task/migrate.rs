@@ -12,7 +12,9 @@ use piccolo_schema::link::RequestKind;
 use super::Task;
 use super::coordinator::error_reply;
 use super::coroutine::{Io, OnDisconnect, ShardCall};
-use super::slot_request::{SlotRequest, encode_command, is_error, to_partial_write_error};
+use crate::shard::protocol::slot_request::{
+    SlotRequest, encode_command, is_error, to_partial_write_error,
+};
 use target::{TargetCall, TargetRequest};
 
 const BATCH_KEYS_MAX: usize = 64;

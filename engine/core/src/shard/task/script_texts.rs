@@ -11,7 +11,7 @@ use piccolo_schema::link::RequestKind;
 
 use super::Task;
 use super::coroutine::{Io, OnDisconnect, ShardCall};
-use super::slot_request::{SlotRequest, encode_command};
+use crate::shard::protocol::{SlotRequest, encode_command};
 
 /// An operation on script texts.
 #[derive(Debug)]

@@ -8,7 +8,7 @@ use piccolo_schema::link::RequestKind;
 
 use super::Task;
 use super::coroutine::{Io, OnDisconnect};
-use super::slot_request::{SlotRequest, encode_command, is_error};
+use crate::shard::protocol::slot_request::{SlotRequest, encode_command, is_error};
 
 /// What to query.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

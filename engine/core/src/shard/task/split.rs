@@ -15,7 +15,7 @@ use piccolo_schema::link::RequestKind;
 
 use super::Task;
 use super::coroutine::{Event, Io, OnDisconnect};
-use super::slot_request::{SlotRequest, is_error, to_partial_write_error};
+use crate::shard::protocol::slot_request::{SlotRequest, is_error, to_partial_write_error};
 
 /// Keys handled in one turn: about a millisecond of work. Other clients wait two turns at most.
 const KEYS_PER_TURN_MAX: usize = 2048;
@@ -283,7 +283,7 @@ mod tests {
 
     use super::*;
     use crate::shard::clients::session::ListenerKind;
-    use crate::shard::task;
+    use crate::shard::protocol;
     use crate::shard::testing::{leader, lookups};
 
     /// Otherwise a shard that gets no turn for a while would have to do all of it in its next turn.
@@ -292,7 +292,7 @@ mod tests {
         let names: Vec<String> = (0..20_000).map(|number| format!("key:{number}")).collect();
         let words = std::iter::once(&b"DEL"[..]).chain(names.iter().map(String::as_bytes));
         let (body, mut spans) =
-            (task::encode_command(&words.collect::<Vec<_>>()), Vec::<Span>::new());
+            (protocol::encode_command(&words.collect::<Vec<_>>()), Vec::<Span>::new());
         Parser::new(Limits::default()).next(&body, 0, &mut spans).unwrap();
         let args = Args::new(&body, &spans);
         let (command, lender) = (command::resolve(&args).unwrap(), Lender::default());
@@ -320,7 +320,8 @@ mod tests {
 
     #[test]
     fn an_error_of_one_slot_does_not_deny_the_writes_of_the_others() {
-        let (body, mut spans) = (task::encode_command(&[b"DEL", b"a", b"b"]), Vec::<Span>::new());
+        let (body, mut spans) =
+            (protocol::encode_command(&[b"DEL", b"a", b"b"]), Vec::<Span>::new());
         Parser::new(Limits::default()).next(&body, 0, &mut spans).unwrap();
         let args = Args::new(&body, &spans);
         let (command, lender) = (command::resolve(&args).unwrap(), Lender::default());
@@ -344,7 +345,7 @@ mod tests {
         ) {
             let names: Vec<String> = (0..count).map(|at| format!("k:{}", at % distinct)).collect();
             let words = std::iter::once(&b"MGET"[..]).chain(names.iter().map(String::as_bytes));
-            let body = task::encode_command(&words.collect::<Vec<_>>());
+            let body = protocol::encode_command(&words.collect::<Vec<_>>());
             let mut spans = Vec::<Span>::new();
             Parser::new(Limits::default()).next(&body, 0, &mut spans).unwrap();
             let args = Args::new(&body, &spans);
@@ -386,7 +387,7 @@ mod tests {
         Parser::new(Limits::default()).next(body, 0, &mut spans).unwrap();
         let args = Args::new(body, &spans);
         let names: Vec<&[u8]> = (1..args.len()).map(|index| args.get(index)).collect();
-        task::encode_command(&names)
+        protocol::encode_command(&names)
     }
 
     /// Other clients wait for a turn, so its length must not grow with one client's command.
@@ -399,9 +400,9 @@ mod tests {
         let pairs = names.iter().flat_map(|name| [name.as_bytes(); 2]);
         let keys = || names.iter().map(String::as_bytes);
         let command = |name: &'static str, args: Vec<&[u8]>| {
-            task::encode_command(&[&[name.as_bytes()], &args[..]].concat())
+            protocol::encode_command(&[&[name.as_bytes()], &args[..]].concat())
         };
-        let values = task::encode_command(&keys().collect::<Vec<_>>());
+        let values = protocol::encode_command(&keys().collect::<Vec<_>>());
         for (command, wanted) in [
             (command("MSET", pairs.collect()), &b"+OK\r\n"[..]),
             (command("MGET", keys().collect()), &values),

@@ -18,7 +18,9 @@ use super::coroutine::{Io, OnDisconnect};
 use super::cursor::Cursor;
 use super::empty_slots::{EmptySlotSearch, SweepAccess};
 use super::slot_query::KeyNames;
-use super::slot_request::{SlotRequest, encode_command, is_error, to_partial_write_error};
+use crate::shard::protocol::slot_request::{
+    SlotRequest, encode_command, is_error, to_partial_write_error,
+};
 
 /// What FLUSHDB sends to each slot: the internal command that clears one database.
 pub(crate) const FLUSH_DATABASE_REQUEST: &[u8] = b"*1\r\n$10\r\nSLOT.CLEAR\r\n";

@@ -11,7 +11,7 @@ use piccolo_schema::link::RequestKind;
 
 use super::Task;
 use super::coroutine::{Io, OnDisconnect, ShardCall};
-use super::slot_request::{SlotRequest, encode_command, is_error};
+use crate::shard::protocol::slot_request::{SlotRequest, encode_command, is_error};
 
 /// Memory overhead per watched key, assuming that tree nodes are half empty.
 pub(crate) const WATCHED_KEY_OVERHEAD_BYTES: usize = 2 * size_of::<WatchedKey>() + 16;

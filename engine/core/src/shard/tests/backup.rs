@@ -10,7 +10,7 @@ use piccolo_wal::cluster_backup::message::{HOLD_LEASE, Report, Request};
 use super::cluster::{A, B, C, Cluster, requests};
 use super::messaging::{call_at, read, submit};
 use super::transactions::{begin_increments, cluster};
-use crate::shard::task::encode_command;
+use crate::shard::protocol::encode_command;
 
 /// Has the leader of `k` or of `b` execute a request, with as few rounds as possible.
 fn request(cluster: &mut Cluster, key: &str, operation: Operation) -> Report {

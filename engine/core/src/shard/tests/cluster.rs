@@ -16,7 +16,7 @@ use piccolo_schema::slot_message::Records;
 use piccolo_schema::time::Now;
 
 use crate::shard::testing::{connect, single_shard};
-use crate::shard::{Action, ConnectionId, Control, Members, NodeView, PeerView, Shard, task};
+use crate::shard::{Action, ConnectionId, Control, Members, NodeView, PeerView, Shard, protocol};
 
 /// The node that leads the slot at first.
 pub(super) const A: NodeId = NodeId(1);
@@ -359,7 +359,7 @@ impl Cluster {
     /// Sends a command, and runs.
     pub(super) fn send(&mut self, client: Connection, words: &[&str]) {
         let words: Vec<&[u8]> = words.iter().map(|word| word.as_bytes()).collect();
-        self.receive(client, &task::encode_command(&words));
+        self.receive(client, &protocol::encode_command(&words));
         self.run();
     }
 

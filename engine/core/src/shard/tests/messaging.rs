@@ -8,7 +8,7 @@ use piccolo_ring::group::Step;
 use piccolo_schema::ids::NodeId;
 
 use super::cluster::{A, B, C, Cluster, Connection, KEY, replies, requests};
-use crate::shard::task::encode_command;
+use crate::shard::protocol::encode_command;
 
 /// More rounds than any command here takes.
 const ROUNDS: usize = 12;

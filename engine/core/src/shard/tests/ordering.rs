@@ -20,7 +20,7 @@ use super::cluster::{A, B, C, Cluster, Connection, KEY, replies, requests, slot}
 use crate::shard::mesh::error::ClusterError;
 use crate::shard::mesh::work::Requester;
 use crate::shard::testing::{NO_REQUEST, connect, leader, send_line, serve, work};
-use crate::shard::{LEADER_WAIT_MAX, task};
+use crate::shard::{LEADER_WAIT_MAX, protocol};
 
 const INCR: &[&str] = &["INCR", KEY];
 
@@ -116,7 +116,7 @@ fn a_new_leader_executes_held_requests_before_a_later_one() {
 fn a_full_queue_is_executed_before_the_request_that_does_not_fit() {
     let mut shard = leader(Now::default());
     let [first, second] =
-        [b'1', b'2'].map(|byte| task::encode_command(&[b"SET", b"k", &vec![byte; 33 << 20]]));
+        [b'1', b'2'].map(|byte| protocol::encode_command(&[b"SET", b"k", &vec![byte; 33 << 20]]));
     let (slot_index, requester) =
         (shard.slots.slot_index(slot()), Requester { shard: 0, address: NO_REQUEST });
     assert!(

@@ -6,7 +6,7 @@ use proptest::prelude::*;
 
 use crate::shard::testing::{SecondShard, connect, exchange, leader, pair, send_line, wait};
 use crate::shard::transport::ConnectionId;
-use crate::shard::{Shard, task};
+use crate::shard::{Shard, protocol};
 use crate::stats::counters::SharedCounters;
 
 /// Keys spread over both shards, and few enough that commands often share a key.
@@ -16,13 +16,13 @@ fn command((kind, key): (u8, usize)) -> Vec<u8> {
     let (key, long) = (format!("key:{key}"), "x".repeat(300));
     let key = key.as_bytes();
     match kind {
-        0 | 1 => task::encode_command(&[b"GET", key]),
-        2 => task::encode_command(&[b"SET", key, b"7"]),
-        3 => task::encode_command(&[b"INCR", key]),
-        4 => task::encode_command(&[b"APPEND", key, long.as_bytes()]),
-        5 => task::encode_command(&[b"DEL", key, b"key:1"]),
-        6 => task::encode_command(&[b"NONE", key]),
-        _ => task::encode_command(&[b"PING"]),
+        0 | 1 => protocol::encode_command(&[b"GET", key]),
+        2 => protocol::encode_command(&[b"SET", key, b"7"]),
+        3 => protocol::encode_command(&[b"INCR", key]),
+        4 => protocol::encode_command(&[b"APPEND", key, long.as_bytes()]),
+        5 => protocol::encode_command(&[b"DEL", key, b"key:1"]),
+        6 => protocol::encode_command(&[b"NONE", key]),
+        _ => protocol::encode_command(&[b"PING"]),
     }
 }
 
@@ -91,7 +91,7 @@ fn writes_in_a_borrowed_sibling_are_counted_at_once_and_not_forwarded() {
     let mut shards = pair(Now::default());
     let client = connect(&mut shards[0]);
     let commands: Vec<u8> = (0..100)
-        .flat_map(|key| task::encode_command(&[b"SET", format!("{key}").as_bytes(), b"7"]))
+        .flat_map(|key| protocol::encode_command(&[b"SET", format!("{key}").as_bytes(), b"7"]))
         .collect();
     shards[0].received(client, &commands);
     let [first, second] = &mut shards;
@@ -109,8 +109,10 @@ fn few_commands_are_parsed_after_a_waiting_command() {
     let client = connect(&mut shard);
     let ahead =
         |shard: &mut Shard| shard.clients.connections.session(client).unwrap().read_ahead_commands;
-    let (waits, fast) =
-        (task::encode_command(&[b"SUNION", b"a", b"b"]), task::encode_command(&[b"GET", b"a"]));
+    let (waits, fast) = (
+        protocol::encode_command(&[b"SUNION", b"a", b"b"]),
+        protocol::encode_command(&[b"GET", b"a"]),
+    );
     assert_eq!(ahead(&mut shard), 128);
     shard.received(client, &waits.repeat(10));
     shard.turn();

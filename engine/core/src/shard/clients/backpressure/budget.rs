@@ -129,7 +129,7 @@ mod tests {
 
     use crate::shard::testing::{connect, exchange, leader, lookups, pair};
     use crate::shard::transport::ConnectionId;
-    use crate::shard::{Shard, task};
+    use crate::shard::{Shard, protocol};
 
     fn shard() -> Shard {
         let mut shard = leader(Now::default());
@@ -139,7 +139,7 @@ mod tests {
 
     fn round_trip(shard: &mut Shard, client: ConnectionId, command: &[&[u8]]) -> Vec<u8> {
         let before = shard.output(client).len();
-        shard.received(client, &task::encode_command(command));
+        shard.received(client, &protocol::encode_command(command));
         shard.turn();
         shard.output(client).get(before..).unwrap_or_default().to_vec()
     }
@@ -153,7 +153,7 @@ mod tests {
         let mut shard = shard();
         let clients = [(); 8].map(|()| connect(&mut shard));
         round_trip(&mut shard, clients[0], &[b"SET", b"k", &vec![b'x'; 100_000]]);
-        let get = task::encode_command(&[b"GET", b"k"]);
+        let get = protocol::encode_command(&[b"GET", b"k"]);
         for (client, times) in clients.iter().zip([2, 1, 15, 1, 9, 1, 9, 1]) {
             shard.received(*client, &get.repeat(times));
             shard.turn();
@@ -179,7 +179,7 @@ mod tests {
     fn overwritten_values_count_against_readers_and_stored_values_do_not() {
         let mut shard = shard();
         let [writer, first, second] = [(); 3].map(|()| connect(&mut shard));
-        let get = task::encode_command(&[b"GET", b"k"]);
+        let get = protocol::encode_command(&[b"GET", b"k"]);
         let value = vec![b'x'; 1 << 20];
         round_trip(&mut shard, writer, &[b"SET", b"k", &value]);
         for client in [first, second] {
@@ -304,7 +304,7 @@ mod tests {
     fn input_is_bounded_for_a_client_that_sends_faster_than_it_is_served() {
         let mut shard = shard();
         let client = connect(&mut shard);
-        let pings = task::encode_command(&[b"PING"]).repeat(4000);
+        let pings = protocol::encode_command(&[b"PING"]).repeat(4000);
         for _ in 0..60 {
             if shard.read_capacity(client) > 0 {
                 shard.received(client, &pings);

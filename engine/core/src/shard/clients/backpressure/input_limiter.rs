@@ -171,7 +171,7 @@ mod tests {
 
     use super::*;
     use crate::shard::testing::{connect, connection_ids, leader};
-    use crate::shard::{Shard, task};
+    use crate::shard::{Shard, protocol};
 
     const MIB: usize = 1 << 20;
 
@@ -254,8 +254,13 @@ mod tests {
     fn long_commands_stay_within_the_memory_limit() {
         let mut shard = leader(Now::default());
         shard.clients.backpressure.input_limiter = InputLimiter::with_bytes_max(2 * MIB);
-        let long =
-            task::encode_command(&[b"MSET", b"a", &vec![b'x'; 300_000], b"b", &vec![b'y'; MIB]]);
+        let long = protocol::encode_command(&[
+            b"MSET",
+            b"a",
+            &vec![b'x'; 300_000],
+            b"b",
+            &vec![b'y'; MIB],
+        ]);
         let clients = [(); 9].map(|()| connect(&mut shard));
         let mut unread = clients.map(|_| &long[..]);
         unread[4] = &long[..MIB];
@@ -290,7 +295,7 @@ mod tests {
         let mut shard = leader(Now::default());
         let names: Vec<String> = (0..50_000).map(|number| format!("key:{number}")).collect();
         let args = std::iter::once(&b"DEL"[..]).chain(names.iter().map(String::as_bytes));
-        let del = task::encode_command(&args.collect::<Vec<_>>());
+        let del = protocol::encode_command(&args.collect::<Vec<_>>());
         let (connection_id, mut unread, mut turns) = (connect(&mut shard), &del[..], 0);
         while !unread.is_empty() {
             turns += usize::from(read(&mut shard, connection_id, &mut unread) > 0);
@@ -311,8 +316,12 @@ mod tests {
     fn nothing_is_read_behind_a_long_command_that_has_to_wait() {
         let mut shard = leader(Now::default());
         let [operator, connection_id] = [(); 2].map(|()| connect(&mut shard));
-        read(&mut shard, operator, &mut &task::encode_command(&[b"CLIENT", b"PAUSE", b"1000"])[..]);
-        let set = task::encode_command(&[b"SET", b"a", &vec![b'x'; 300_000]]).repeat(2);
+        read(
+            &mut shard,
+            operator,
+            &mut &protocol::encode_command(&[b"CLIENT", b"PAUSE", b"1000"])[..],
+        );
+        let set = protocol::encode_command(&[b"SET", b"a", &vec![b'x'; 300_000]]).repeat(2);
         let (mut unread, mut turns) = (&set[..], 0);
         while shard.read_capacity(connection_id) > 0 {
             read(&mut shard, connection_id, &mut unread);

@@ -130,7 +130,7 @@ mod tests {
     use super::*;
     use crate::shard::context::TICK_INTERVAL;
     use crate::shard::testing::{connect, leader};
-    use crate::shard::{Shard, task};
+    use crate::shard::{Shard, protocol};
 
     fn wait(shard: &mut Shard, time: Duration) {
         for _ in 0..time.as_millis() / TICK_INTERVAL.as_millis() + 2 {
@@ -159,8 +159,8 @@ mod tests {
     fn a_client_that_writes_too_much_before_reading_gets_an_error() {
         let mut shard = leader(Now::default());
         let client = connect(&mut shard);
-        let set = task::encode_command(&[b"SET", b"k", &vec![b'x'; 100_000]]);
-        let input = [set, task::encode_command(&[b"GET", b"k"]).repeat(100_000)].concat();
+        let set = protocol::encode_command(&[b"SET", b"k", &vec![b'x'; 100_000]]);
+        let input = [set, protocol::encode_command(&[b"GET", b"k"]).repeat(100_000)].concat();
         let left = write_all(&mut shard, client, &input);
         assert!(left > 0, "nothing more is read");
         wait(&mut shard, STALL_TIMEOUT);
@@ -177,8 +177,8 @@ mod tests {
     fn a_client_that_reads_nothing_in_the_grace_time_is_disconnected() {
         let mut shard = leader(Now::default());
         let client = connect(&mut shard);
-        let set = task::encode_command(&[b"SET", b"k", &vec![b'x'; 100_000]]);
-        let input = [set, task::encode_command(&[b"GET", b"k"]).repeat(100_000)].concat();
+        let set = protocol::encode_command(&[b"SET", b"k", &vec![b'x'; 100_000]]);
+        let input = [set, protocol::encode_command(&[b"GET", b"k"]).repeat(100_000)].concat();
         write_all(&mut shard, client, &input);
         wait(&mut shard, STALL_TIMEOUT);
         assert!(shard.clients.connections.get(client).is_some());

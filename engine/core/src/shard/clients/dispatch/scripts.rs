@@ -30,10 +30,10 @@ use crate::shard::clients::task_runner::begin_task;
 use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
 use crate::shard::mesh::shard_request::ShardRequest;
+use crate::shard::protocol::SlotRequest;
+use crate::shard::protocol::step::Step;
 use crate::shard::slots::Slots;
 use crate::shard::slots::publications::ReplyTarget;
-use crate::shard::task::SlotRequest;
-use crate::shard::task::step::Step;
 use crate::shard::task::{ScriptSourceOperation, Sweep, SweepKind, fetch_script_task};
 
 const NO_SCRIPT_ERROR: &str = "NOSCRIPT No matching script. Please use EVAL.";

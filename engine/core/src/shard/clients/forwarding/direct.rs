@@ -21,9 +21,9 @@ use crate::shard::env::ShardEnv;
 use crate::shard::mesh::answers::Answer;
 use crate::shard::mesh::work::{Requester, ReturnAddress, SlotRequestHeader, SlotWorkRequest};
 use crate::shard::protocol::direct::DIRECT_REQUEST_BIT;
+use crate::shard::protocol::encode_command;
 use crate::shard::slots::Slots;
 use crate::shard::slots::routes::Destination;
-use crate::shard::task::encode_command;
 
 /// Time between two pings on a link with standing requests. Heartbeats are datagrams, and do not
 /// show that a link has stopped delivering.

@@ -421,8 +421,8 @@ mod tests {
     use crate::shard::clients::session::ListenerKind;
     use crate::shard::context::control::Control;
     use crate::shard::mesh::answers::Answer;
-    use crate::shard::task;
-    use crate::shard::task::SlotRequest;
+    use crate::shard::protocol;
+    use crate::shard::protocol::SlotRequest;
     use crate::shard::testing::{connect, connection_ids, exchange, pair, single_shard, work};
 
     fn request(slot: Slot) -> PendingRequest {
@@ -438,7 +438,7 @@ mod tests {
     #[test]
     fn the_memory_of_a_burst_of_forwarded_requests_is_freed() {
         let mut shards = pair(Now::default());
-        let get = |key: usize| task::encode_command(&[b"GET", key.to_string().as_bytes()]);
+        let get = |key: usize| protocol::encode_command(&[b"GET", key.to_string().as_bytes()]);
         let gets: Vec<u8> = (0..4000).flat_map(get).collect();
         while shards[0].clients.forwarder.requests.len() <= 2 * RETAINED_CAPACITY_ITEMS {
             let client = connect(&mut shards[0]);
@@ -534,7 +534,7 @@ mod tests {
         let mut shard = single_shard(NodeId(1), now);
         for number in 0..100_000 {
             let key = number.to_string();
-            let body = task::encode_command(&[b"SET", key.as_bytes(), b"v"]);
+            let body = protocol::encode_command(&[b"SET", key.as_bytes(), b"v"]);
             let (slot, kind) = (slot_of(key.as_bytes()), RequestKind::Command);
             let database = piccolo_schema::database::Database::FIRST;
             let slot_request = SlotRequest {

@@ -20,8 +20,8 @@ use super::io::MessagingIo;
 use super::owner::Purpose;
 use super::publisher::MessageId;
 use crate::shard::clients::forwarding::direct::Target;
+use crate::shard::protocol::encode_command;
 use crate::shard::slots::publications::Leadership;
-use crate::shard::task::encode_command;
 
 /// A shard that has not acknowledged this many bytes of Pub/Sub messages is sent no more.
 const UNANSWERED_BYTES_MAX: usize = 256 << 20;

@@ -16,7 +16,7 @@ use super::io::MessagingIo;
 use super::owner::Purpose;
 use crate::shard::clients::forwarding::direct::Target;
 use crate::shard::protocol::direct::number_at;
-use crate::shard::task::encode_command;
+use crate::shard::protocol::encode_command;
 
 /// The version of this shard's `notify-keyspace-events`, and the nodes that it was sent to.
 #[derive(Debug, Default)]

@@ -13,8 +13,8 @@ use crate::shard::clients::forwarding::direct::Target;
 use crate::shard::clients::reply_order::{ReplyState, ReplyTo};
 use crate::shard::clients::session::Pause;
 use crate::shard::env::ShardEnv;
+use crate::shard::protocol::{SlotRequest, encode_command};
 use crate::shard::slots::Slots;
-use crate::shard::task::{SlotRequest, encode_command};
 use crate::shard::transport::ConnectionId;
 
 /// The parts of a shard that Pub/Sub, blocking and tracking use to send, borrowed for one call.

@@ -13,7 +13,7 @@ use super::save::UNANSWERED_ERROR;
 use crate::shard::clients::forwarding::direct::Target;
 use crate::shard::clients::messaging::tracking::options::TrackingOptions;
 use crate::shard::clients::reply_order::ReplyTo;
-use crate::shard::task::encode_command;
+use crate::shard::protocol::encode_command;
 use crate::shard::transport::ConnectionId;
 
 /// The answers that the shards have given to one query so far, merged into its reply.

@@ -18,7 +18,7 @@ use super::receipts::{AnsweredReceipt, ReceiptId};
 use crate::shard::clients::connection::Connections;
 use crate::shard::context::Context;
 use crate::shard::mesh::work::LEADER_WAIT_MAX;
-use crate::shard::task::encode_command;
+use crate::shard::protocol::encode_command;
 use crate::shard::transport::ConnectionId;
 
 /// How long a client of a stopping node may take to read its popped elements.

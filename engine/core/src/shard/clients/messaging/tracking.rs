@@ -20,7 +20,7 @@ use super::owner::Purpose;
 use crate::shard::clients::forwarding::direct::Target;
 use crate::shard::clients::reply_order::ReplyTo;
 use crate::shard::protocol::direct::FLUSHED;
-use crate::shard::task::encode_command;
+use crate::shard::protocol::encode_command;
 use crate::shard::transport::ConnectionId;
 pub(super) use invalidations::Invalidations;
 use options::TrackingOptions;

@@ -18,7 +18,8 @@ use crate::shard::clients::session::Pause;
 use crate::shard::clients::task_runner::begin_task;
 use crate::shard::clients::topology::native_topology;
 use crate::shard::mesh::shard_request::ShardRequest;
-use crate::shard::task::{AnswerMergeFormat, SlotRequest, Sweep, Task};
+use crate::shard::protocol::SlotRequest;
+use crate::shard::task::{AnswerMergeFormat, Sweep, Task};
 use crate::stats::calls::CallResult;
 
 /// Default and maximum for the approximate number of keys in a page.

@@ -120,7 +120,7 @@ mod tests {
     use piccolo_schema::time::Now;
 
     use crate::shard::testing::{connect, exchange, leader, pair};
-    use crate::shard::{Shard, task};
+    use crate::shard::{Shard, protocol};
 
     const KEYS: usize = 20_000;
 
@@ -128,7 +128,7 @@ mod tests {
         let names: Vec<String> = (0..KEYS).map(|number| format!("key:{number}")).collect();
         let words = names.iter().flat_map(|key| std::iter::repeat_n(key, 1 + usize::from(values)));
         let words: Vec<&[u8]> = words.map(String::as_bytes).collect();
-        task::encode_command(&[&[name.as_bytes()], &words[..]].concat())
+        protocol::encode_command(&[&[name.as_bytes()], &words[..]].concat())
     }
 
     /// A client sends `command` and disconnects once it has started. Returns whether it continues.

@@ -289,7 +289,7 @@ mod tests {
         LinkResponse, configure, connect, exchange, leader, link_responses, pair, send_line, serve,
         work,
     };
-    use crate::shard::{Shard, task};
+    use crate::shard::{Shard, protocol};
 
     const REFUSED: &str = "-OOM command not allowed when used memory > 'maxmemory'. Raise \
                            'maxmemory', or enable eviction: CONFIG SET maxmemory-policy \
@@ -334,13 +334,13 @@ mod tests {
             serve(shard, ReturnAddress::Link(link, id), &work(b"k", kind, body));
         };
         let [first, second] =
-            [&[&b"SET"[..], b"k", b"v"][..], &[b"SET", b"k", b"w"]].map(task::encode_command);
+            [&[&b"SET"[..], b"k", b"v"][..], &[b"SET", b"k", b"w"]].map(protocol::encode_command);
         submit(&mut shard, 1, RequestKind::Command, &first);
         submit(
             &mut shard,
             2,
             RequestKind::Unit,
-            &[&task::encode_command(&[b"GET", b"k"])[..], &second].concat(),
+            &[&protocol::encode_command(&[b"GET", b"k"])[..], &second].concat(),
         );
         let output = link_responses(&mut shard, link);
         let [LinkResponse::Reply(1, one), LinkResponse::Reply(2, transaction)] = &output[..] else {

@@ -10,7 +10,7 @@ use crate::shard::context::control::Control;
 use crate::shard::slots::eviction::out_of_memory::VISITS_PER_COMMAND_MAX;
 use crate::shard::testing::{configure, connect, leader, wait};
 use crate::shard::transport::ConnectionId;
-use crate::shard::{Shard, task};
+use crate::shard::{Shard, protocol};
 
 const LIMIT: usize = 4 << 20;
 
@@ -24,7 +24,7 @@ fn shard(policy: Policy) -> (Shard, ConnectionId) {
 
 /// Sends a command, runs one turn, and returns the output for the client.
 fn send_command(shard: &mut Shard, client: ConnectionId, command: &[&[u8]]) -> Vec<u8> {
-    shard.received(client, &task::encode_command(command));
+    shard.received(client, &protocol::encode_command(command));
     shard.turn();
     let output = shard.output(client).to_vec();
     shard.sent(client, output.len());
@@ -117,10 +117,11 @@ fn a_list_that_grows_without_pause_is_evicted_and_nothing_is_refused() {
     {
         let (mut shard, client) = shard(policy);
         for number in 0..3 * LIMIT / 10_000 {
-            let mut pipeline = task::encode_command(&[b"RPUSH", b"log", &[b'x'; 1000]]).repeat(10);
-            pipeline.extend(task::encode_command(&[b"EXPIRE", b"log", b"9999"]));
+            let mut pipeline =
+                protocol::encode_command(&[b"RPUSH", b"log", &[b'x'; 1000]]).repeat(10);
+            pipeline.extend(protocol::encode_command(&[b"EXPIRE", b"log", b"9999"]));
             if writes_others {
-                pipeline.extend(task::encode_command(&[b"SET", &number.to_be_bytes(), b"v"]));
+                pipeline.extend(protocol::encode_command(&[b"SET", &number.to_be_bytes(), b"v"]));
             }
             shard.received(client, &pipeline);
             shard.turn();
@@ -276,8 +277,9 @@ fn full(policy: Policy) -> (Shard, ConnectionId) {
 fn long_values_are_accepted_when_all_entries_are_evictable() {
     for policy in [Policy::VolatileLru, Policy::VolatileTtl] {
         let (mut shard, client) = full(policy);
-        let set =
-            |key: u8| task::encode_command(&[b"SET", &[key], &vec![key; 200_000], b"EX", b"999"]);
+        let set = |key: u8| {
+            protocol::encode_command(&[b"SET", &[key], &vec![key; 200_000], b"EX", b"999"])
+        };
         shard.received(client, &(0..40).flat_map(set).collect::<Vec<u8>>());
         shard.turn();
         assert_eq!(String::from_utf8_lossy(shard.output(client)), "+OK\r\n".repeat(40));

@@ -9,7 +9,7 @@ use piccolo_store::keyspace::KeyEvent;
 use piccolo_store::record::{self, Record};
 
 use super::pending_writes::PendingWrites;
-use crate::shard::task::step::AttemptId;
+use crate::shard::protocol::step::AttemptId;
 
 /// The attempts that are unfinished in a slot.
 #[derive(Debug, Default)]

@@ -11,10 +11,10 @@ use piccolo_schema::database::Database;
 use crate::shard::env::ShardEnv;
 use crate::shard::mesh::error::ClusterError;
 use crate::shard::mesh::work::SlotWorkRequest;
+use crate::shard::protocol::step::{AttemptId, LOST, Run, RunMode, Step};
 use crate::shard::slots::Slots;
 use crate::shard::slots::local_slot::LocalSlot;
 use crate::shard::slots::local_slot::locks::Locks;
-use crate::shard::task::step::{AttemptId, LOST, Run, RunMode, Step};
 
 /// How long before its deadline a request that waits for a lock is refused.
 const REFUSAL_MARGIN: Duration = Duration::from_millis(200);

@@ -11,8 +11,9 @@ use piccolo_schema::link::RequestKind;
 
 use super::execution::execution;
 use crate::shard::env::ShardEnv;
+use crate::shard::protocol::SlotRequest;
 use crate::shard::slots::Slots;
-use crate::shard::task::{PerSlot, QueuedCommand, SlotRequest, WatchedKey};
+use crate::shard::task::{PerSlot, QueuedCommand, WatchedKey};
 
 impl Slots {
     /// Whether the fast path applies to writes in all these slots.

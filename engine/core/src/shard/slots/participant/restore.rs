@@ -18,10 +18,10 @@ use super::votes::Durability;
 use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
 use crate::shard::mesh::work::{Requester, SlotRequestHeader};
+use crate::shard::protocol::step::AttemptId;
 use crate::shard::slots::Slots;
 use crate::shard::slots::backup::system_value;
 use crate::shard::slots::local_slot::locks::LockHolder;
-use crate::shard::task::step::AttemptId;
 
 /// The key of a slot's marker in the system database: the restore's id, and whether the slot is
 /// complete. It makes repeated parts harmless, and is lost if the slot's data is.

@@ -21,9 +21,9 @@ use smallvec::SmallVec;
 
 use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
+use crate::shard::protocol::step::AttemptId;
 use crate::shard::slots::Slots;
 use crate::shard::slots::local_slot::locks::{Decision, LockHolder, Locks};
-use crate::shard::task::step::AttemptId;
 
 const INTENT_PREFIX: &[u8] = b"intent:";
 const DECISION_PREFIX: &[u8] = b"decision:";

@@ -14,8 +14,8 @@ use piccolo_wal::SyncPolicy;
 use crate::shard::env::ShardEnv;
 use crate::shard::mesh::answers::Answer;
 use crate::shard::mesh::work::{Requester, SlotRequestHeader};
+use crate::shard::protocol::step::{AttemptId, LOST, RUNNING};
 use crate::shard::slots::Slots;
-use crate::shard::task::step::{AttemptId, LOST, RUNNING};
 
 /// How long a step of the first phase waits before it is answered with `RUNNING`. The coordinator
 /// then renews its other locks, long before they time out, and sends `AwaitVote`.

@@ -9,13 +9,13 @@ use piccolo_schema::ids::Slot;
 use piccolo_schema::time::Moment;
 
 use super::resolution;
-use crate::shard::task::Task;
-use crate::shard::task::coroutine::{Io, OnDisconnect, ShardCall};
-use crate::shard::task::slot_request::{SlotRequest, is_error};
-use crate::shard::task::step::{
+use crate::shard::protocol::slot_request::{SlotRequest, is_error};
+use crate::shard::protocol::step::{
     AttemptId, CONFLICT, Commands, DONE, LOST, READ_PREFIX, RUNNING, ReplyFormat, Run, RunMode,
     Step, WROTE_PREFIX,
 };
+use crate::shard::task::Task;
+use crate::shard::task::coroutine::{Io, OnDisconnect, ShardCall};
 
 /// The time between two renewals of the locks of a long attempt.
 const RENEW_INTERVAL: Duration = Duration::from_secs(1);

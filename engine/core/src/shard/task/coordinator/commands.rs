@@ -23,8 +23,8 @@ use piccolo_schema::link::RequestKind;
 use super::attempt::{Attempt, Failure};
 use super::executed::Executed;
 use super::{Coordinator, error_reply, run_task, values, write_reply};
-use crate::shard::task::slot_request::{SlotRequest, encode_command, is_error};
-use crate::shard::task::step::{ReplyFormat, RunMode};
+use crate::shard::protocol::slot_request::{SlotRequest, encode_command, is_error};
+use crate::shard::protocol::step::{ReplyFormat, RunMode};
 use crate::shard::task::{Split, Sweep, Task, cross_slot_task};
 
 /// How long a script may hold locks. Its CPU time has a limit of its own.

@@ -8,8 +8,9 @@ use piccolo_schema::key_slot::slot_of;
 use piccolo_schema::link::RequestKind;
 
 use super::error_reply;
+use crate::shard::protocol::{SlotRequest, encode_command};
 use crate::shard::task::coroutine::{Io, ReadKeys};
-use crate::shard::task::{QueuedCommand, SlotRequest, encode_command, with_args};
+use crate::shard::task::{QueuedCommand, with_args};
 
 const UNPUBLISHED_ERROR: &str =
     "UNKNOWN the transaction or script was executed, but its messages may not have been published";

@@ -13,7 +13,8 @@ use super::attempt::{Attempt, Failure};
 use super::executed::Executed;
 use super::values::{self, FORMAT};
 use super::{Coordinator, REPLIES_TOO_LONG_ERROR, error_reply, write_reply};
-use crate::shard::task::{QueuedCommand, SlotRequest, with_args};
+use crate::shard::protocol::SlotRequest;
+use crate::shard::task::{QueuedCommand, with_args};
 
 /// Copies are used from this many commands that transfer values, for each key.
 const TRANSFERS_PER_KEY_MIN: usize = 4;

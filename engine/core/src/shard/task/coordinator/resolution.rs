@@ -4,9 +4,9 @@
 use piccolo_schema::database::Database;
 use piccolo_schema::ids::Slot;
 
+use crate::shard::protocol::step::{AttemptId, DONE, LOST, Step};
 use crate::shard::task::Task;
 use crate::shard::task::coroutine::{Io, OnDisconnect};
-use crate::shard::task::step::{AttemptId, DONE, LOST, Step};
 
 /// What a slot has stored for an attempt, and cannot finish by itself.
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -9,8 +9,8 @@ use piccolo_schema::ids::Slot;
 use piccolo_schema::link::RequestKind;
 
 use super::attempt::{Attempt, Failure};
-use crate::shard::task::slot_request::{SlotRequest, encode_command};
-use crate::shard::task::step::{ReplyFormat, RunMode};
+use crate::shard::protocol::step::{ReplyFormat, RunMode};
+use crate::shard::protocol::{SlotRequest, encode_command};
 
 /// For replies that no client or script gets.
 pub(super) const FORMAT: ReplyFormat = ReplyFormat { resp3: false, is_for_script: false };

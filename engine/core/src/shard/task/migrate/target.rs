@@ -3,7 +3,7 @@
 use std::fmt;
 use std::time::Duration;
 
-use crate::shard::task::slot_request::write_command;
+use crate::shard::protocol::slot_request::write_command;
 
 /// The most calls of MIGRATE that a shard runs at once, each on a connection of its own.
 pub const TARGET_CONNECTIONS_MAX: usize = 4;

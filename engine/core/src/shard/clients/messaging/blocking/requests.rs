@@ -13,8 +13,9 @@ use crate::shard::clients::dispatch::transactions;
 use crate::shard::clients::forwarding::direct::Target;
 use crate::shard::clients::messaging::io::{LeaderRequest, MessagingIo};
 use crate::shard::clients::messaging::owner::Purpose;
+use crate::shard::protocol::encode_command;
 use crate::shard::slots::takes::TakeMode;
-use crate::shard::task::{QueuedCommand, encode_command};
+use crate::shard::task::QueuedCommand;
 
 /// Executes a take at once if its slot allows the fast path. Its answer then cannot be lost, so it
 /// needs no receipt.

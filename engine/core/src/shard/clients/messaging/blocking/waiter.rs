@@ -18,7 +18,7 @@ use crate::shard::clients::reply_order::ReplyTo;
 use crate::shard::mesh::error::ClusterError;
 use crate::shard::mesh::work::Requester;
 use crate::shard::protocol::direct::with_args;
-use crate::shard::task::encode_command;
+use crate::shard::protocol::encode_command;
 
 const UNBLOCKED_ERROR: &[u8] = b"-UNBLOCKED client unblocked via CLIENT UNBLOCK\r\n";
 

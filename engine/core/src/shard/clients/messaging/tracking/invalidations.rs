@@ -15,7 +15,7 @@ use crate::shard::clients::forwarding::direct::Target;
 use crate::shard::clients::messaging::fan_out::FanOut;
 use crate::shard::clients::messaging::io::MessagingIo;
 use crate::shard::clients::messaging::owner::Purpose;
-use crate::shard::task::encode_command;
+use crate::shard::protocol::encode_command;
 use crate::shard::transport::ConnectionId;
 
 const INVALIDATE_ALL_PUSH: &[u8] = b">2\r\n$10\r\ninvalidate\r\n_\r\n";

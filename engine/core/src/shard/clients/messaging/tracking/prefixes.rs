@@ -18,7 +18,7 @@ use crate::shard::clients::messaging::io::MessagingIo;
 use crate::shard::clients::messaging::owner::Purpose;
 use crate::shard::clients::reply_order::ReplyTo;
 use crate::shard::protocol::direct::READY;
-use crate::shard::task::encode_command;
+use crate::shard::protocol::encode_command;
 use crate::shard::transport::ConnectionId;
 
 /// The time between two invalidations of all keys while an unreachable node may become a leader.

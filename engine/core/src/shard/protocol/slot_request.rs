@@ -45,7 +45,7 @@ pub(crate) fn is_error(answer: &[u8]) -> bool {
 
 /// One slot's error as the reply to a write on several slots, of which the others may succeed.
 /// Rewords its "Nothing was changed" accordingly.
-pub(super) fn to_partial_write_error(answer: &[u8]) -> Vec<u8> {
+pub(crate) fn to_partial_write_error(answer: &[u8]) -> Vec<u8> {
     let text = String::from_utf8_lossy(answer);
     text.replace(NOTHING_CHANGED_ERROR_PHRASE, "Other slots may have been changed").into_bytes()
 }
