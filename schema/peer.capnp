@@ -71,7 +71,7 @@ struct Request {
   enum Kind {
     command @0;            # one client command
     unit @1;               # a transaction: several commands of one slot, executed as one change
-    sweep @2;              # an internal command on the whole slot, such as its part of a scan
+    sweep @2;              # an internal request (docs/messages.md)
   }
 }
 
@@ -81,6 +81,13 @@ struct Reply {
     done @1 :Data;         # in the requested RESP version
     bounced @2 :Route;     # a redirect: not executed, because the node does not lead the slot
     unknown @3 :Void;      # the request may or may not have been executed
+  }
+  source @4 :Source;       # who wrote `done`; a script can return any error text
+
+  enum Source {
+    unstated @0;           # from a release up to 0.3.0
+    command @1;            # the command or script
+    cluster @2;            # the node: an error in place of the command's reply
   }
 }
 

@@ -9,12 +9,12 @@ mod packed;
 mod read;
 mod write;
 
-pub use read::{Malformed, read, read_with_disk_info};
+pub use read::{Malformed, read, read_with_additions};
 pub use write::{Batch, write_challenge, write_hello, write_proof, write_refusal, write_welcome};
 
 use crate::database::Database;
 use crate::ids::{ClusterId, NodeId, Slot};
-use crate::slot_message::{Route, SlotMessage};
+use crate::slot_message::{DiskInfo, Route, SlotMessage};
 
 /// The number of ranges into which the slots are divided when two nodes compare their routes, with
 /// one digest per range.
@@ -99,12 +99,35 @@ pub struct Request<'a> {
 /// The outcome of a request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Outcome<'a> {
-    /// Executed; the reply in RESP.
+    /// The reply in RESP. Its [`ReplySource`] says whether it is the command's.
     Done(&'a [u8]),
     /// A redirect: not executed, because the receiver does not lead the slot. Holds its route.
     Bounced(Route),
     /// It is unknown whether the request was executed.
     Unknown,
+}
+
+/// Who wrote the reply in an [`Outcome::Done`]. Its text cannot tell: a script can return any error.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+#[non_exhaustive]
+pub enum ReplySource {
+    /// The sender does not say, as releases up to 0.3.0 do not.
+    #[default]
+    Unstated,
+    /// The command or script.
+    Command,
+    /// The node, which reports an error in place of the command's reply.
+    Cluster,
+}
+
+/// The fields of a message for which [`Item`], a released type, has no place.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+#[non_exhaustive]
+pub struct Additions {
+    /// Of an [`Item::Slot`].
+    pub disk: DiskInfo,
+    /// Of an [`Item::Reply`].
+    pub reply_source: ReplySource,
 }
 
 /// Sent instead of a long reply, which stays on the replying node until it is fetched.

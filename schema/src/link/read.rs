@@ -1,8 +1,8 @@
 //! Decoding of link frames.
 
 use super::{
-    Challenge, Fetch, Hello, Item, Offer, Outcome, ROUTE_RANGES, Request, RequestKind, Welcome,
-    packed,
+    Additions, Challenge, Fetch, Hello, Item, Offer, Outcome, ROUTE_RANGES, ReplySource, Request,
+    RequestKind, Welcome, packed,
 };
 use crate::arena::Arena;
 use crate::database::Database;
@@ -64,20 +64,20 @@ pub fn read(
     arena: &mut Arena,
     mut take: impl FnMut(Item<'_>),
 ) -> Result<(), Malformed> {
-    read_with_disk_info(frame, arena, |item, _| take(item))
+    read_with_additions(frame, arena, |item, _| take(item))
 }
 
-/// As [`read`], and passes on the [`DiskInfo`] of each [`Item::Slot`] too.
+/// As [`read`], and passes on the [`Additions`] of each item too.
 ///
 /// # Errors
 ///
 /// As [`read`].
-pub fn read_with_disk_info(
+pub fn read_with_additions(
     frame: &[u8],
     arena: &mut Arena,
-    mut take_with_info: impl FnMut(Item<'_>, DiskInfo),
+    mut take_with_additions: impl FnMut(Item<'_>, Additions),
 ) -> Result<(), Malformed> {
-    let mut take = |item: Item<'_>| take_with_info(item, DiskInfo::None);
+    let mut take = |item: Item<'_>| take_with_additions(item, Additions::default());
     let message = framing::open(frame)?;
     let Ok(variant) = message.get_root::<wire::frame::Reader<'_>>()?.which() else { return Ok(()) };
     match variant {
@@ -95,7 +95,7 @@ pub fn read_with_disk_info(
                 let Ok(wire::frame::Batch(inner)) = inner else { return Ok(()) };
                 batch = inner?;
             }
-            read_batch(batch, arena, &mut take_with_info)?;
+            read_batch(batch, arena, &mut take_with_additions)?;
         }
     }
     Ok(())
@@ -132,17 +132,19 @@ fn read_welcome(welcome: wire::welcome::Reader<'_>) -> Result<Welcome, Malformed
 fn read_batch(
     batch: wire::batch::Reader<'_>,
     arena: &mut Arena,
-    take: &mut impl FnMut(Item<'_>, DiskInfo),
+    take_with_additions: &mut impl FnMut(Item<'_>, Additions),
 ) -> Result<(), Malformed> {
+    let none = Additions::default();
     for route in batch.get_routes()? {
-        take(Item::Route(read_route(route)?), DiskInfo::None);
+        take_with_additions(Item::Route(read_route(route)?), none);
     }
     for message in batch.get_slots()? {
         if message.which().is_ok() {
-            take(Item::Slot(read_slot_message(message, arena)?), read_disk_info(message)?);
+            let additions = Additions { disk: read_disk_info(message)?, ..none };
+            take_with_additions(Item::Slot(read_slot_message(message, arena)?), additions);
         }
     }
-    let mut take = |item: Item<'_>| take(item, DiskInfo::None);
+    let mut take = |item: Item<'_>| take_with_additions(item, none);
     let requests = batch.get_requests()?;
     for request in requests {
         take(Item::Coming(read_slot(request.get_slot())?, request.get_body()?));
@@ -171,8 +173,17 @@ fn read_batch(
             Ok(wire::reply::Bounced(route)) => Outcome::Bounced(read_route(route?)?),
             Ok(wire::reply::Unknown(())) | Err(_) => Outcome::Unknown,
         };
-        take(Item::Reply(reply.get_id(), outcome));
+        let reply_source = match reply.get_source() {
+            Ok(wire::reply::Source::Command) => ReplySource::Command,
+            Ok(wire::reply::Source::Cluster) => ReplySource::Cluster,
+            Ok(wire::reply::Source::Unstated) | Err(_) => ReplySource::Unstated,
+        };
+        take_with_additions(
+            Item::Reply(reply.get_id(), outcome),
+            Additions { reply_source, ..none },
+        );
     }
+    let mut take = |item: Item<'_>| take_with_additions(item, none);
     for offer in batch.get_offers()? {
         take(Item::Offer(Offer { id: offer.get_id(), bytes: offer.get_bytes() }));
     }

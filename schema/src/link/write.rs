@@ -6,7 +6,10 @@ use capnp::message::{Builder, ScratchSpaceHeapAllocator};
 
 use super::merge::merge_append;
 use super::packed;
-use super::{Challenge, Fetch, Hello, Offer, Outcome, ROUTE_RANGES, Request, RequestKind, Welcome};
+use super::{
+    Challenge, Fetch, Hello, Offer, Outcome, ROUTE_RANGES, ReplySource, Request, RequestKind,
+    Welcome,
+};
 use crate::database::Database;
 use crate::framing;
 use crate::ids::{Slot, Term, Version};
@@ -67,7 +70,7 @@ struct BufferedRequest {
 /// An `Outcome` that waits for the next frame, with its reply as a range of a shared buffer.
 #[derive(Debug)]
 enum BufferedOutcome {
-    Done(Range<usize>),
+    Done(Range<usize>, ReplySource),
     Bounced(Route),
     Unknown,
 }
@@ -76,7 +79,7 @@ impl BufferedOutcome {
     /// An estimate of the encoded size: the body plus a fixed overhead.
     fn bytes(&self) -> usize {
         64 + match self {
-            Self::Done(body) => body.len(),
+            Self::Done(body, _) => body.len(),
             Self::Bounced(_) | Self::Unknown => 0,
         }
     }
@@ -142,10 +145,18 @@ impl Batch {
     /// Adds a reply; its body is copied.
     pub fn push_reply(&mut self, id: u64, outcome: &Outcome<'_>) {
         let head = match outcome {
-            Outcome::Done(body) => BufferedOutcome::Done(self.copy_body(body)),
+            Outcome::Done(body) => {
+                BufferedOutcome::Done(self.copy_body(body), ReplySource::Unstated)
+            }
             Outcome::Bounced(route) => BufferedOutcome::Bounced(*route),
             Outcome::Unknown => BufferedOutcome::Unknown,
         };
+        self.replies.push((id, head));
+    }
+
+    /// Adds an [`Outcome::Done`] that says who wrote it; `reply` is copied.
+    pub fn push_reply_from(&mut self, source: ReplySource, id: u64, reply: &[u8]) {
+        let head = BufferedOutcome::Done(self.copy_body(reply), source);
         self.replies.push((id, head));
     }
 
@@ -387,7 +398,14 @@ impl Batch {
             let mut reply = list.reborrow().get(i as u32);
             reply.set_id(*id);
             match head {
-                BufferedOutcome::Done(body) => reply.set_done(&self.body_buffer[body.clone()]),
+                BufferedOutcome::Done(body, source) => {
+                    reply.set_source(match source {
+                        ReplySource::Unstated => wire::reply::Source::Unstated,
+                        ReplySource::Command => wire::reply::Source::Command,
+                        ReplySource::Cluster => wire::reply::Source::Cluster,
+                    });
+                    reply.set_done(&self.body_buffer[body.clone()]);
+                }
                 BufferedOutcome::Bounced(route) => write_route(reply.init_bounced(), route),
                 BufferedOutcome::Unknown => reply.set_unknown(()),
             }
