@@ -18,12 +18,12 @@ use piccolo_command::script::timer::ScriptTime;
 use piccolo_resp::Args;
 use piccolo_schema::database::Database;
 use piccolo_schema::ids::{ClusterId, NodeId, Slot};
-use piccolo_schema::link::RequestKind;
 use piccolo_schema::time::{Moment, Now, UnixMillis};
 use piccolo_store::KeyHasher;
 use piccolo_store::keyspace::EventClasses;
 
 use super::task::AttemptIds;
+use crate::shard::protocol::Kind;
 use crate::stats::activity::ActivityMeter;
 use crate::stats::counters::{Counters, Proto, SharedCounters};
 use crate::stats::info::InfoGauges;
@@ -258,16 +258,16 @@ impl Context {
 
     /// As [`Self::sample_command`], for an encoded request.
     #[inline]
-    pub(crate) fn sample_request(&mut self, database: Database, kind: RequestKind, body: &[u8]) {
+    pub(crate) fn sample_request(&mut self, database: Database, kind: Kind, body: &[u8]) {
         if self.counters.key_sampler.is_due() {
             self.counters.key_sampler.sample_request(self.hasher, database, kind, body);
         }
     }
 
-    /// Handles an `ACTIVITY` message, unless its sender is not a known member.
-    pub(crate) fn on_activity_message(&mut self, sender: NodeId, body: &[u8]) {
+    /// Handles a report of activity, or without one a query, unless its sender is unknown.
+    pub(crate) fn on_activity_message(&mut self, sender: NodeId, report: Option<&[u8]>) {
         if let Some(node) = self.members.nodes.iter().find(|node| node.id == sender) {
-            self.activity.on_message(self.now.moment, (sender, &node.name), body);
+            self.activity.on_message(self.now.moment, (sender, &node.name), report);
         }
     }
 

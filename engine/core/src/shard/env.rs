@@ -3,14 +3,13 @@
 use piccolo_ring::group::Presence;
 use piccolo_schema::ids::NodeId;
 use piccolo_schema::lender::Lender;
-use piccolo_schema::link::Outcome;
 
 use crate::shard::context::Context;
 use crate::shard::mesh::SiblingShardMesh;
-use crate::shard::mesh::answers::Answer;
 use crate::shard::mesh::error::ClusterError;
 use crate::shard::mesh::work::{Requester, RequestingShard, ReturnAddress};
 use crate::shard::peers::Peers;
+use crate::shard::protocol::answer::Answer;
 
 /// The lower parts of a shard: shared state, and the channels to sibling shards and other nodes.
 #[derive(Debug)]
@@ -50,7 +49,7 @@ impl ShardEnv {
 
     /// Answers with a complete RESP reply.
     pub(crate) fn reply(&mut self, requester: Requester, reply: &[u8]) {
-        self.answer(requester, Answer::Outcome(Outcome::Done(reply)));
+        self.answer(requester, Answer::Reply(reply));
     }
 
     /// Answers with a long reply, without copying it if the requester is on this node.
@@ -66,7 +65,7 @@ impl ShardEnv {
     /// Answers with an error: the request was not executed.
     #[cold]
     pub(crate) fn refuse(&mut self, requester: Requester, error: ClusterError) {
-        self.reply(requester, &error.reply());
+        self.answer(requester, Answer::Failure(&error.reply()));
     }
 
     /// Whether another node is reachable, leaving or away, for deciding on migration steps.

@@ -4,18 +4,18 @@ use piccolo_schema::arena::Arena;
 use piccolo_schema::framing::frame_bytes;
 use piccolo_schema::ids::NodeId;
 use piccolo_schema::link;
-use piccolo_schema::link::Item;
+use piccolo_schema::link::{Additions, Item};
 use piccolo_schema::slot_message::{DiskInfo, SlotMessage};
 
 use crate::shard::clients::Clients;
 use crate::shard::clients::batch::BATCH_COMMANDS_MAX;
 use crate::shard::env::ShardEnv;
 use crate::shard::maintenance::Maintenance;
-use crate::shard::mesh::answers::Answer;
 use crate::shard::mesh::batch::MeshBatch;
 use crate::shard::mesh::work::{Requester, RequestingShard, ReturnAddress, SlotWorkRequest};
 use crate::shard::peers::link::LinkRemoteEnd;
 use crate::shard::peers::unauthenticated::UNAUTHENTICATED_FRAME_BYTES_MAX;
+use crate::shard::protocol::answer::Answer;
 use crate::shard::server_commands::ServerCommands;
 use crate::shard::slots::Slots;
 use crate::shard::transport::ConnectionId;
@@ -90,14 +90,14 @@ impl InboundHandler<'_> {
     fn read_frame(&mut self, connection_id: ConnectionId, frame: &[u8]) -> Result<(), String> {
         let (mut records, mut result) =
             (std::mem::take(&mut self.buffers.change_record_arena), Ok(()));
-        let read = link::read_with_disk_info(frame, &mut records, |item, info| {
+        let read = link::read_with_additions(frame, &mut records, |item, additions| {
             let buffered_max =
                 if matches!(item, Item::Slot(_)) { BUFFERED_MESSAGES_MAX } else { 1 };
             if self.buffers.messages.len() >= buffered_max {
                 self.deliver_messages();
             }
             if result.is_ok() {
-                result = self.handle_link_frame_item(connection_id, item, info);
+                result = self.handle_link_frame_item(connection_id, item, additions);
             }
         });
         self.buffers.change_record_arena = records;
@@ -111,7 +111,7 @@ impl InboundHandler<'_> {
         &mut self,
         connection_id: ConnectionId,
         item: Item<'_>,
-        info: DiskInfo,
+        Additions { disk: info, reply_source, .. }: Additions,
     ) -> Result<(), String> {
         let Self { clients: Clients { forwarder, connections, .. }, slots, env, .. } = self;
         let Some(remote) = env.peers.link_remote_end(connection_id) else { return Ok(()) };
@@ -153,7 +153,8 @@ impl InboundHandler<'_> {
                 );
             }
             (LinkRemoteEnd::Responder(..), Item::Reply(id, outcome)) => {
-                forwarder.on_answer(connections, slots, env, id, Answer::Outcome(outcome));
+                let answer = Answer::from_link(outcome, reply_source);
+                forwarder.on_answer(connections, slots, env, id, answer);
             }
             (LinkRemoteEnd::Responder(node, lane), Item::Offer(offer)) => {
                 forwarder.on_offer(connections, env, node, lane, offer);

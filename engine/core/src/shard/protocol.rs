@@ -1,7 +1,90 @@
-//! The requests between shards.
+//! The requests between shards, of one node or of two, and their answers.
+//!
+//! A client's commands travel as the RESP that the client sent. Every other request is a variant of
+//! an enum here, and no other part of the core knows its name or its encoding.
+//! `docs/messages.md` lists them.
+//!
+//! | part | what it declares |
+//! |---|---|
+//! | [`internal`] | the requests for the leader of a slot |
+//! | [`step`] | the steps of transactions across slots |
+//! | [`direct`] | the requests for one particular shard |
+//! | [`answer`] | the answers to all requests |
+//! | [`codec`], [`fields`] | the encoding: a RESP array of a name and the fields |
 
+pub(crate) mod answer;
+mod codec;
 pub(crate) mod direct;
+pub(crate) mod fields;
+pub(crate) mod internal;
 pub(crate) mod slot_request;
 pub(crate) mod step;
+#[cfg(test)]
+mod tests;
 
+use piccolo_schema::link::{Request, RequestKind};
+
+pub(crate) use codec::with_args;
+use direct::DIRECT_REQUEST_BIT;
+use internal::Internal;
 pub(crate) use slot_request::{SlotRequest, encode_command};
+use step::Step;
+
+/// What a request is, which decides how its shard handles it. It is determined once: when the
+/// request is sent, or when it arrives from another node.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Kind {
+    /// One command of a client.
+    Command,
+    /// Several commands of a client for one slot, executed as one change.
+    Transaction,
+    /// A [`Step`] of a transaction across slots.
+    Step,
+    /// One attempt of a blocking command.
+    Take,
+    /// A question about all slots that the receiving shard leads.
+    ShardQuery,
+    /// Any other [`Internal`] request. A row of the command table executes it.
+    Internal,
+    /// A [`Direct`](direct::Direct) request.
+    Direct,
+}
+
+impl Kind {
+    /// The kind of a request for the leader of a slot.
+    #[inline]
+    pub(crate) fn of(kind: RequestKind, body: &[u8]) -> Self {
+        match kind {
+            RequestKind::Command => Self::Command,
+            RequestKind::Unit => Self::Transaction,
+            RequestKind::Sweep if Step::is_step(body) => Self::Step,
+            RequestKind::Sweep => Internal::kind_of(body).unwrap_or(Self::Internal),
+        }
+    }
+
+    /// The kind of another node's request.
+    #[inline]
+    pub(crate) fn of_request(request: &Request<'_>) -> Self {
+        match request.kind {
+            RequestKind::Sweep if request.id & DIRECT_REQUEST_BIT != 0 => Self::Direct,
+            kind => Self::of(kind, request.body),
+        }
+    }
+
+    /// Whether the body is a client's RESP.
+    #[inline]
+    pub(crate) fn is_from_client(self) -> bool {
+        matches!(self, Self::Command | Self::Transaction)
+    }
+}
+
+impl From<Kind> for RequestKind {
+    #[inline]
+    fn from(kind: Kind) -> Self {
+        match kind {
+            Kind::Command => Self::Command,
+            Kind::Transaction => Self::Unit,
+            _ => Self::Sweep,
+        }
+    }
+}

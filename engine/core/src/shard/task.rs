@@ -29,16 +29,14 @@ pub(crate) use coordinator::{
 };
 pub(crate) use coroutine::{Event, OnDisconnect, Progress, ReadKeys, ShardCall, Task};
 pub(crate) use cross_slot::cross_slot_task;
-pub(crate) use empty_slots::{EmptySlotSearch, SweepAccess};
+pub(crate) use empty_slots::EmptySlotSearch;
 pub(crate) use exec::{Exec, QueueIndexAndReply, multi_key_task, with_args};
 pub(crate) use keyspace_info::{KEY_COUNT_LEADER_TIMEOUT, KeyCounts, KeyspaceInfo};
 pub(crate) use per_slot::PerSlot;
 pub(crate) use script_texts::{ScriptSourceOperation, fetch_script_task};
 pub(crate) use slot_query::{SlotQuery, SlotQueryKind};
 pub(crate) use split::Split;
-pub(crate) use sweep::{
-    FLUSH_ALL_REQUEST, FLUSH_DATABASE_REQUEST, Sweep, SweepKind, SweepSettings,
-};
+pub(crate) use sweep::{Sweep, SweepKind, SweepSettings};
 pub(crate) use transaction::{
     QueuedCommand, TRANSACTION_BYTES_MAX, Transaction, WATCHED_KEY_OVERHEAD_BYTES, WatchList,
     WatchedKey, watch_task,

@@ -19,6 +19,7 @@ use crate::shard::mesh::shard_request::ShardRequest;
 use crate::shard::mesh::work::{
     Requester, RequestingShard, ReturnAddress, SlotRequestHeader, SlotWorkRequest,
 };
+use crate::shard::protocol::Kind;
 use crate::shard::slots::fast_path::{Sibling, Siblings};
 use crate::shard::transport::{ClientOrPeer, ConnectionId, ConnectionTable};
 use crate::stats::counters::SharedCounters;
@@ -192,7 +193,7 @@ pub(super) fn work<'a>(key: &[u8], kind: RequestKind, body: &'a [u8]) -> SlotWor
         head: SlotRequestHeader {
             slot,
             database: Database::FIRST,
-            kind,
+            kind: Kind::of(kind, body),
             resp3: false,
             redirect_round: 0,
             source,

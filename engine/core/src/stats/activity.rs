@@ -18,7 +18,7 @@ use piccolo_schema::ids::NodeId;
 use piccolo_schema::time::Moment;
 
 use super::counters::{Counters, SharedCounters};
-use report::{Counts, HOT_KEYS_MAX, REQUEST, Report};
+use report::{Counts, HOT_KEYS_MAX, Report};
 
 const WINDOW: Duration = Duration::from_secs(1);
 const REQUEST_INTERVAL_MIN: Duration = Duration::from_millis(500);
@@ -65,10 +65,15 @@ impl ActivityMeter {
     }
 
     /// Handles a request or a report. After a malformed report, its node is listed as missing.
-    pub(crate) fn on_message(&mut self, now: Moment, (sender, name): (NodeId, &str), body: &[u8]) {
-        if body == REQUEST {
+    pub(crate) fn on_message(
+        &mut self,
+        now: Moment,
+        (sender, name): (NodeId, &str),
+        report: Option<&[u8]>,
+    ) {
+        if report.is_none() {
             self.requesters.insert(sender);
-        } else if let Some(report) = Report::decode(body) {
+        } else if let Some(report) = report.and_then(Report::decode) {
             self.unpublished_reports.insert(name.to_owned(), (now, report));
         }
     }

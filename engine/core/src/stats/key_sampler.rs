@@ -2,13 +2,14 @@
 
 use std::time::Duration;
 
+use crate::shard::protocol::Kind;
+use crate::shard::protocol::internal::Internal;
 use piccolo_command::script::forwarded_keys;
 use piccolo_command::{Command, Place, find_internal, resolve};
+use piccolo_resp::Args;
 use piccolo_resp::parse::{Limits, Parsed, Parser};
-use piccolo_resp::{Args, number};
 use piccolo_schema::database::Database;
 use piccolo_schema::key::Key;
-use piccolo_schema::link::RequestKind;
 use piccolo_store::KeyHasher;
 use piccolo_store::hot_keys::HotKeys;
 use rapidhash::v3::rapidhash_v3;
@@ -80,7 +81,7 @@ impl KeySampler {
         &mut self,
         hasher: KeyHasher,
         mut database: Database,
-        kind: RequestKind,
+        kind: Kind,
         body: &[u8],
     ) {
         let (mut parser, mut at, mut spans) = (Parser::new(Limits::default()), 0, Vec::new());
@@ -89,9 +90,10 @@ impl KeySampler {
             let args = Args::new(body, &spans);
             if let Some(command) = client_command(kind, &args) {
                 self.record_keys(hasher, database, command, &args);
-            } else if args.len() == 2 && args.get(0) == b"IN" {
-                database =
-                    number::parse_u64(args.get(1)).and_then(Database::new).unwrap_or(database);
+            } else if let Some(Internal::Select { database: selected }) =
+                Internal::decode(&body[at..end])
+            {
+                database = selected;
             }
             at = end;
             spans.clear();
@@ -148,10 +150,9 @@ impl KeySampler {
 }
 
 /// The RESP command or native operation with these arguments; `None` for the cluster's own work.
-fn client_command(kind: RequestKind, args: &Args<'_>) -> Option<&'static Command> {
-    match kind {
-        RequestKind::Command | RequestKind::Unit => resolve(args).ok(),
-        RequestKind::Sweep => find_internal(args.get(0))
-            .filter(|command| command.native_op().is_some() && command.arity_ok(args.len())),
+fn client_command(kind: Kind, args: &Args<'_>) -> Option<&'static Command> {
+    if kind.is_from_client() {
+        return resolve(args).ok();
     }
+    find_internal(args.get(0)).filter(|it| it.native_op().is_some() && it.arity_ok(args.len()))
 }

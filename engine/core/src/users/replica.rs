@@ -25,7 +25,6 @@ use super::vote::Vote;
 use super::voter_config::VoterId;
 use super::voters::{Presence, Voters};
 use crate::lease_grants::LEASE;
-pub(crate) use message::is_users_message;
 use message::{Message, Progress};
 use proposer::Proposer;
 use reconfiguration::Reconfiguration;

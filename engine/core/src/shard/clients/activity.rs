@@ -7,8 +7,8 @@ use piccolo_schema::features::ACTIVITY_REPORTS;
 use super::forwarding::direct::send_unanswered;
 use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
+use crate::shard::protocol::direct::Direct;
 use crate::shard::slots::Slots;
-use crate::stats::activity::report::REQUEST;
 
 /// Publishes the shard's activity. The first shard also exchanges reports with other nodes.
 pub(crate) fn tick(slots: &mut Slots, env: &mut ShardEnv) {
@@ -19,7 +19,7 @@ pub(crate) fn tick(slots: &mut Slots, env: &mut ShardEnv) {
     }
     let mut messages = activity.take_requested_reports(shared);
     if members.features & ACTIVITY_REPORTS != 0 && activity.take_demand(now.moment, shared) {
-        messages.extend(members.peers.iter().map(|peer| (peer.id, REQUEST.to_vec())));
+        messages.extend(members.peers.iter().map(|peer| (peer.id, Direct::ActivityQuery.encode())));
     }
     for (node, body) in messages {
         send_unanswered(slots, env, ShardAddress { node, shard: 0 }, &body);

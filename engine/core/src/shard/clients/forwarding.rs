@@ -14,7 +14,7 @@ use piccolo_ring::group::Lane;
 use piccolo_schema::database::Database;
 use piccolo_schema::ids::{NodeId, Slot};
 use piccolo_schema::limits::BODY_BYTES_MAX;
-use piccolo_schema::link::{Outcome, RequestKind};
+use piccolo_schema::link::RequestKind;
 use piccolo_schema::slot_message::Route;
 use piccolo_schema::time::Moment;
 use piccolo_store::LONG_VALUE_BYTES_MIN;
@@ -24,18 +24,20 @@ use super::reply_order::{ReplyOrder, ReplyState, ReplyTo, SentCommand};
 use super::session::Pause;
 use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
-use crate::shard::mesh::answers::{Answer, AnswerBuffer};
+use crate::shard::mesh::answers::AnswerBuffer;
 use crate::shard::mesh::error::ClusterError;
 use crate::shard::mesh::work::{
     DEADLINE, Requester, ReturnAddress, SlotRequestHeader, SlotWorkRequest,
 };
+use crate::shard::protocol::Kind;
 use crate::shard::protocol::SlotRequest;
+use crate::shard::protocol::answer::Answer;
 use crate::shard::protocol::direct::DIRECT_REQUEST_BIT;
-use crate::shard::protocol::direct::with_args;
 use crate::shard::protocol::step::{LOST, NEEDS_OTHER_SLOTS, Step};
+use crate::shard::protocol::with_args;
 use crate::shard::slots::Slots;
 use crate::shard::slots::routes::Destination;
-use crate::shard::task::{KEY_COUNT_LEADER_TIMEOUT, KeyCounts, SweepAccess};
+use crate::shard::task::KEY_COUNT_LEADER_TIMEOUT;
 use crate::shard::transport::ConnectionId;
 use direct::DirectRequests;
 use long_replies::LongReplyFetches;
@@ -173,9 +175,8 @@ impl Forwarder {
         };
         let mut deadline =
             self.requests.request_timeout.deadline(env.context.now.moment, body.len());
-        let is_for_shard =
-            || KeyCounts::is_request(&body) || SweepAccess::of_request(&body).is_some();
-        if kind == RequestKind::Sweep && is_for_shard() {
+        let kind = Kind::of(kind, &body);
+        if kind == Kind::ShardQuery {
             deadline = deadline.min(env.context.now.moment + KEY_COUNT_LEADER_TIMEOUT);
         }
         let head = SlotRequestHeader {
@@ -189,7 +190,7 @@ impl Forwarder {
         };
         let id = self.requests.insert(PendingRequest::new(head, is_write, body, reply_to));
         // A transaction applies its writes by internal commands.
-        if connections.noloop.has_clients() && (is_write || kind == RequestKind::Sweep) {
+        if connections.noloop.has_clients() && (is_write || !kind.is_from_client()) {
             connections.noloop.record_write(id, reply_to.connection_id);
         }
         self.send(connections, slots, env, id, None);
@@ -307,24 +308,26 @@ impl Forwarder {
             _ if id & DIRECT_REQUEST_BIT != 0 => {
                 self.direct.on_answer(&mut connections.task_queue.messaging_answers, id, answer);
             }
-            Answer::Outcome(Outcome::Done(reply)) => {
+            Answer::Reply(reply) => {
                 let Some(request) = self.requests.remove(id) else { return };
                 if reply == NEEDS_OTHER_SLOTS {
                     return on_script_left_slot(connections, slots, env, &request);
                 }
-                if let Some(error) = request.old_member_error(reply) {
+                if let Some(error) = request.old_member_error(&env.context, reply) {
                     return connections.deliver(&mut env.context, request.reply_to, &error.reply());
                 }
                 connections.deliver(&mut env.context, request.reply_to, reply);
+            }
+            Answer::Failure(error) => {
+                let Some(request) = self.requests.remove(id) else { return };
+                connections.deliver(&mut env.context, request.reply_to, error);
             }
             Answer::Value(value) => {
                 let Some(request) = self.requests.remove(id) else { return };
                 connections.deliver_value(&mut env.context, request.reply_to, value);
             }
-            Answer::Outcome(Outcome::Bounced(route)) => self.on_redirect(slots, env, id, &route),
-            Answer::Outcome(Outcome::Unknown) => {
-                self.fail_lost_request(connections, &mut env.context, id);
-            }
+            Answer::Redirect(route) => self.on_redirect(slots, env, id, &route),
+            Answer::Unknown => self.fail_lost_request(connections, &mut env.context, id),
         }
     }
 
@@ -433,7 +436,8 @@ impl Forwarder {
     /// be stale compared with what the client has read since. A step that takes locks is answered
     /// with `LOST` instead.
     fn retry_read(&mut self, connections: &mut Connections, env: &mut ShardEnv, id: u64) {
-        if self.requests.get(id).is_some_and(|it| Step::takes_locks(it.head.kind, &it.body))
+        let step = self.requests.get(id).filter(|it| it.head.kind == Kind::Step);
+        if step.and_then(|it| Step::decode(&it.body)).is_some_and(|it| it.takes_locks())
             && let Some(request) = self.cancel_request(env, id)
         {
             return connections.deliver(&mut env.context, request.reply_to, LOST);
@@ -544,8 +548,7 @@ fn transmit(slots: &mut Slots, env: &mut ShardEnv, id: u64, request: &PendingReq
                 link.push_request(&work.request(id, env.context.now.moment));
             }
             // A sweep over all slots is one command, not thousands.
-            env.context.counters.forwarded_commands +=
-                u64::from(work.head.kind != RequestKind::Sweep);
+            env.context.counters.forwarded_commands += u64::from(work.head.kind.is_from_client());
         }
         Some(Destination::Unknown) | None => {
             debug_assert!(false, "a request without a destination must be parked");

@@ -31,9 +31,8 @@ pub(crate) mod tracking;
 use std::time::Duration;
 
 use piccolo_command::glob;
-use piccolo_command::pubsub::directory::ShardAddress;
 use piccolo_command::pubsub::{TopicKind, directory};
-use piccolo_resp::{Args, Reply};
+use piccolo_resp::Reply;
 use piccolo_schema::ids::Era;
 use piccolo_schema::time::Moment;
 
@@ -41,9 +40,10 @@ use super::connection::Connections;
 use super::reply_order::ReplyTo;
 use super::session::Session;
 use crate::shard::context::Context;
-use crate::shard::protocol::direct::{READY, number_at, with_args};
+use crate::shard::protocol::answer::MALFORMED_REQUEST;
+use crate::shard::protocol::direct::{Direct, READY};
 use crate::shard::slots::Slots;
-use crate::shard::slots::publications::{Leadership, Publication};
+use crate::shard::slots::publications::Publication;
 use crate::shard::slots::standing::ClientsRequest;
 use crate::shard::transport::ConnectionId;
 use blocking::{BlockedClients, EndOfWait};
@@ -140,7 +140,7 @@ impl Messaging {
             while !io.slots.is_turn_budget_exhausted()
                 && let Some(request) = io.slots.clients_requests.pop_front()
             {
-                with_args(&request.body, |args| self.on_request(io, &request, args));
+                self.on_request(io, &request);
             }
             self.run_publisher(io);
             self.subscriptions.send_removals(io);
@@ -245,75 +245,64 @@ impl Messaging {
     }
 
     /// Answers a [direct request](crate::shard::protocol::direct) about this shard's clients.
-    fn on_request(&mut self, io: &mut MessagingIo<'_>, request: &ClientsRequest, args: &Args<'_>) {
+    fn on_request(&mut self, io: &mut MessagingIo<'_>, request: &ClientsRequest) {
         let mut answer = Vec::new();
         let mut reply = Reply::new(&mut answer, false);
-        let kind_at = |index| TopicKind::from_tag(args.get(index)).unwrap_or(TopicKind::Channel);
-        let topics_at = |index| &self.subscriptions.topics[kind_at(index) as usize];
-        match (args.get(0), args.len()) {
-            (b"DELIVER", 6) => {
-                let is_new = self.fan_out.is_new(request.source, number_at(args, 1));
-                let leadership = Leadership::decode(args.get(5)).filter(|_| is_new);
-                if leadership.is_some_and(|it| self.fan_out.is_overtaken(it)) {
-                    cut_off(io, self.subscriptions.subscribers.iter().copied(), &mut self.missed);
+        let topics_of = |kind: TopicKind| &self.subscriptions.topics[kind as usize];
+        match Direct::decode(&request.body) {
+            Some(Direct::Deliver { seq, kind, channel, payload, leadership }) => {
+                let is_new = self.fan_out.is_new(request.source, seq);
+                if is_new && leadership.is_some_and(|it| self.fan_out.is_overtaken(it)) {
+                    self.close_subscribers(io);
                 }
-                let (topic, payload) = ((kind_at(2), args.get(3)), is_new.then(|| args.get(4)));
+                let (topic, payload) = ((kind, channel), is_new.then_some(payload));
                 reply.count(self.fan_out.deliver(io, &self.subscriptions, topic, payload));
             }
-            (b"MISSED", 2) => {
-                let shard = ShardAddress::decode(args.get(1));
-                shard.inspect(|(shard, _)| {
-                    self.publisher.deliveries.report_missed(io.now(), *shard);
-                });
+            Some(Direct::RelayMissed { shard }) => {
+                self.publisher.deliveries.report_missed(io.now(), shard);
                 reply.raw(READY);
             }
-            (b"MISSED", _) => {
+            Some(Direct::Missed) => {
                 self.close_subscribers(io);
                 reply.raw(READY);
             }
-            (b"MISSED-EVENTS", 1) => {
+            Some(Direct::MissedEvents) => {
                 self.has_missed_events = true;
                 self.close_event_subscribers_if_due(io);
                 reply.raw(READY);
             }
-            (b"NAMES", 3) => {
-                let active = topics_at(1).iter().filter(|(_, topic)| !topic.subscribers.is_empty());
-                let names =
-                    active.map(|(name, _)| name).filter(|it| glob::matches(args.get(2), it));
+            Some(Direct::Names { kind, pattern }) => {
+                let active = topics_of(kind).iter().filter(|(_, it)| !it.subscribers.is_empty());
+                let names = active.map(|(name, _)| name).filter(|it| glob::matches(pattern, it));
                 reply.array(names.clone().count());
                 names.for_each(|name| reply.bulk(name));
             }
-            (b"NUMSUB", 2..) => {
-                reply.array(args.len() - 2);
-                for channel in args.iter().skip(2) {
-                    reply.count(topics_at(1).get(channel).map_or(0, |it| it.subscribers.len()));
+            Some(Direct::CountSubscribers { kind, channels }) => {
+                reply.array(channels.len());
+                for channel in channels {
+                    reply.count(topics_of(kind).get(channel).map_or(0, |it| it.subscribers.len()));
                 }
             }
-            (b"UNBLOCK", 2..) => {
-                let end = if args.len() > 2 { EndOfWait::Unblocked } else { EndOfWait::Timeout };
-                match self.blocked.find(io, number_at(args, 1)) {
-                    Some(waiter) => {
-                        return self.blocked.unblock(io, waiter, end, request.requester);
-                    }
-                    None => reply.integer(0),
+            Some(Direct::Unblock { client, reason }) => {
+                let end = reason.map_or(EndOfWait::Timeout, |_| EndOfWait::Unblocked);
+                if let Some(waiter) = self.blocked.find(io, client.cast_unsigned()) {
+                    return self.blocked.unblock(io, waiter, end, request.requester);
                 }
+                reply.integer(0);
             }
-            (b"LOCATE", 2) => {
-                let is_here =
-                    self.tracking.invalidations.locate(io.connections, number_at(args, 1));
+            Some(Direct::Locate { client }) => {
+                let is_here = self.tracking.invalidations.locate(io.connections, client);
                 reply.integer(if is_here { i64::from(io.env.context.index) + 1 } else { 0 });
             }
-            (b"INVALIDATE", 3) => {
-                let (invalidations, client) = (&self.tracking.invalidations, number_at(args, 1));
-                reply.integer(
-                    invalidations.receive(io, &mut self.fan_out, client, args.get(2)).into(),
-                );
+            Some(Direct::Invalidate { client, keys }) => {
+                let invalidations = &self.tracking.invalidations;
+                reply.integer(invalidations.receive(io, &mut self.fan_out, client, keys).into());
             }
-            (b"EVENTS", 4) => {
-                self.event_setting.receive(io, args);
+            Some(Direct::SetEvents { version, classes }) => {
+                self.event_setting.receive(io, version, classes);
                 reply.raw(READY);
             }
-            _ => reply.error("ERR malformed request"),
+            _ => reply.raw(MALFORMED_REQUEST),
         }
         io.env.reply(request.requester, &answer);
     }

@@ -25,7 +25,8 @@ use super::messaging::owner::{Answered, Purpose};
 use super::reply_order::ReplyTo;
 use crate::shard::env::ShardEnv;
 use crate::shard::mesh::work::DEADLINE;
-use crate::shard::protocol::direct::with_args;
+use crate::shard::protocol::answer::MALFORMED_REQUEST;
+use crate::shard::protocol::with_args;
 use crate::shard::slots::Slots;
 use crate::shard::transport::ConnectionId;
 use crate::users::replica::Replica;
@@ -142,7 +143,7 @@ fn exchange_messages(replica: &mut Replica, io: &mut MessagingIo<'_>) {
     let now = io.now();
     for request in std::mem::take(&mut io.slots.user_requests) {
         let answer = with_args(&request.body, |args| replica.on_request(args, now)).flatten();
-        io.env.reply(request.requester, answer.as_deref().unwrap_or(b"-ERR malformed request\r\n"));
+        io.env.reply(request.requester, answer.as_deref().unwrap_or(MALFORMED_REQUEST));
     }
     io.connections.task_queue.messaging_answers.retain(|answered| {
         if let Some(answer) = answered.answer.as_ref().filter(|_| is_about_users(answered)) {

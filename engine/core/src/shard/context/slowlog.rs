@@ -6,10 +6,11 @@
 use std::collections::VecDeque;
 use std::net::SocketAddr;
 
-use piccolo_command::{find, find_internal};
+use piccolo_command::find;
 use piccolo_resp::{Reply, number};
 use piccolo_schema::time::UnixMillis;
 
+use crate::shard::protocol::internal;
 use crate::shard::transport::ConnectionId;
 use crate::stats::counters::Counters;
 use crate::stats::slowlog::{SharedSlowlog, SlowEntry};
@@ -25,10 +26,6 @@ pub(crate) const SLOWLOG_ENTRIES_MAX: usize = 16_384;
 const COMMAND_BYTES_MAX: usize = 256;
 /// The most words of a command, its name included, that an entry keeps.
 const LOGGED_WORDS_MAX: usize = 8;
-
-/// The name that the slow log shows for INFO, and the internal command that it stands for:
-/// INFO's query to other shards, which is not in the command table.
-const INFO_PUBLIC_AND_INTERNAL_NAMES: (&str, &str) = ("info", "SHARD.KEYSPACE");
 
 /// One entry of the slow log.
 #[derive(Debug)]
@@ -245,14 +242,7 @@ impl Slowlog {
 
 /// The public name of a command. Nodes forward some commands under internal names.
 fn client_facing_command_name(name: &[u8]) -> String {
-    let (info, internal_info) = INFO_PUBLIC_AND_INTERNAL_NAMES;
-    let public = if name == internal_info.as_bytes() {
-        Some(info)
-    } else {
-        find_internal(name)
-            .and_then(|command| command.native_op().or(command.whole_keyspace_command()))
-    };
-    public.map_or_else(|| name.escape_ascii().to_string(), str::to_uppercase)
+    internal::public_name(name).map_or_else(|| name.escape_ascii().to_string(), str::to_uppercase)
 }
 
 /// Splits a possibly truncated command into words, with passwords redacted.

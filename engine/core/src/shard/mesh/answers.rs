@@ -2,35 +2,28 @@
 
 use std::ops::Range;
 
-use piccolo_schema::link::Outcome;
 use piccolo_schema::long_value::LongValue;
 use piccolo_schema::slot_message::Route;
 
 use super::work::ReturnAddress;
+use crate::shard::protocol::answer::Answer;
 
 /// Answers in the order given. Replies are stored back to back in one buffer.
 #[derive(Debug, Default)]
 pub(crate) struct AnswerBuffer {
     /// Each answer, with the address that it is delivered to.
     items: Vec<(ReturnAddress, StoredAnswer)>,
-    /// The bytes of all `Done` replies, back to back.
+    /// The bytes of all replies and failures, back to back.
     replies: Vec<u8>,
-}
-
-/// One answer to work.
-#[derive(Clone, Copy, Debug)]
-pub(crate) enum Answer<'a> {
-    /// A reply, a redirect, or an unknown outcome.
-    Outcome(Outcome<'a>),
-    /// A long value, which is the whole reply.
-    Value(&'a LongValue),
 }
 
 /// An answer that the list owns until the requesting shard reads it.
 #[derive(Debug)]
 enum StoredAnswer {
     /// A reply, at this range of the shared buffer.
-    Done(Range<usize>),
+    Reply(Range<usize>),
+    /// A failure, at this range of the shared buffer.
+    Failure(Range<usize>),
     /// A reply that keeps its own buffer, because it is too long to be copied.
     LongReply(Vec<u8>),
     /// A long value that is the whole reply, shared instead of copied.
@@ -49,15 +42,16 @@ impl AnswerBuffer {
 
     #[inline]
     pub(crate) fn push(&mut self, address: ReturnAddress, answer: Answer<'_>) {
+        let mut copy = |bytes: &[u8]| {
+            self.replies.extend_from_slice(bytes);
+            self.replies.len() - bytes.len()..self.replies.len()
+        };
         let stored = match answer {
-            Answer::Outcome(Outcome::Done(reply)) => {
-                let start = self.replies.len();
-                self.replies.extend_from_slice(reply);
-                StoredAnswer::Done(start..self.replies.len())
-            }
-            Answer::Outcome(Outcome::Bounced(route)) => StoredAnswer::Redirected(route),
-            Answer::Outcome(Outcome::Unknown) => StoredAnswer::Unknown,
+            Answer::Reply(reply) => StoredAnswer::Reply(copy(reply)),
+            Answer::Failure(error) => StoredAnswer::Failure(copy(error)),
             Answer::Value(value) => StoredAnswer::Value(value.clone()),
+            Answer::Redirect(route) => StoredAnswer::Redirected(route),
+            Answer::Unknown => StoredAnswer::Unknown,
         };
         self.items.push((address, stored));
     }
@@ -70,14 +64,15 @@ impl AnswerBuffer {
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = (ReturnAddress, Answer<'_>)> {
         self.items.iter().map(|(address, stored)| {
-            let outcome = match stored {
-                StoredAnswer::Done(range) => Outcome::Done(&self.replies[range.clone()]),
-                StoredAnswer::LongReply(reply) => Outcome::Done(reply),
-                StoredAnswer::Value(value) => return (*address, Answer::Value(value)),
-                StoredAnswer::Redirected(route) => Outcome::Bounced(*route),
-                StoredAnswer::Unknown => Outcome::Unknown,
+            let answer = match stored {
+                StoredAnswer::Reply(range) => Answer::Reply(&self.replies[range.clone()]),
+                StoredAnswer::Failure(range) => Answer::Failure(&self.replies[range.clone()]),
+                StoredAnswer::LongReply(reply) => Answer::Reply(reply),
+                StoredAnswer::Value(value) => Answer::Value(value),
+                StoredAnswer::Redirected(route) => Answer::Redirect(*route),
+                StoredAnswer::Unknown => Answer::Unknown,
             };
-            (*address, Answer::Outcome(outcome))
+            (*address, answer)
         })
     }
 

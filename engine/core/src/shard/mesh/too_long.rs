@@ -3,18 +3,15 @@
 
 use piccolo_resp::{Reply, value};
 use piccolo_schema::limits::BODY_BYTES_MAX;
-use piccolo_schema::link::RequestKind;
 
 use super::error::ClusterError;
+use crate::shard::protocol::Kind;
 
 /// The replacement for a `reply` of more than [`BODY_BYTES_MAX`] bytes. In a transaction, whose
 /// commands have been executed, only the replies that do not fit become errors.
-pub(crate) fn fit_into_frame(kind: RequestKind, reply: &[u8], resp3: bool) -> Vec<u8> {
+pub(crate) fn fit_into_frame(kind: Kind, reply: &[u8], resp3: bool) -> Vec<u8> {
     let error = ClusterError::ReplyTooLong(reply.len()).reply();
-    let items = match kind {
-        RequestKind::Unit => value::array_items(reply),
-        RequestKind::Command | RequestKind::Sweep => None,
-    };
+    let items = value::array_items(reply).filter(|_| kind == Kind::Transaction);
     let Some(items) = items else { return error };
     // Reserve space for one error per command, so that the last commands get a reply too.
     let count = items.clone().count();
@@ -50,7 +47,7 @@ mod tests {
         writer.bulk(&large);
         writer.bulk(&large);
         writer.ok();
-        let short = fit_into_frame(RequestKind::Unit, &reply, false);
+        let short = fit_into_frame(Kind::Transaction, &reply, false);
         assert!(short.len() <= BODY_BYTES_MAX, "{} bytes", short.len());
         let error = error_of(&reply);
         let items: Vec<&[u8]> = value::array_items(&short).unwrap().collect();
@@ -62,7 +59,7 @@ mod tests {
     #[test]
     fn a_command_has_one_error_in_place_of_its_reply() {
         let reply = vec![b'x'; BODY_BYTES_MAX + 1];
-        let short = fit_into_frame(RequestKind::Command, &reply, false);
+        let short = fit_into_frame(Kind::Command, &reply, false);
         assert_eq!(short, error_of(&reply).as_bytes());
     }
 
@@ -74,7 +71,7 @@ mod tests {
         let mut writer = Reply::new(&mut reply, false);
         writer.array(count);
         (0..count).for_each(|_| writer.bulk(&[b'x'; 250]));
-        let short = fit_into_frame(RequestKind::Unit, &reply, false);
+        let short = fit_into_frame(Kind::Transaction, &reply, false);
         assert_eq!(short, error_of(&reply).as_bytes());
     }
 }

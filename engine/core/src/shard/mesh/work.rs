@@ -6,9 +6,10 @@ use piccolo_command::Command;
 use piccolo_command::run::any_command;
 use piccolo_schema::database::Database;
 use piccolo_schema::ids::{NodeId, Slot};
-use piccolo_schema::link::{Request, RequestKind};
+use piccolo_schema::link::Request;
 use piccolo_schema::time::Moment;
 
+use crate::shard::protocol::Kind;
 use crate::shard::transport::ConnectionId;
 
 /// Default time that a client waits for an answer. Longer than a failover or slot migration takes.
@@ -33,8 +34,7 @@ pub(crate) struct SlotRequestHeader {
     pub(crate) slot: Slot,
     /// The database in which the commands start.
     pub(crate) database: Database,
-    /// A command, a transaction, or a query to the slot.
-    pub(crate) kind: RequestKind,
+    pub(crate) kind: Kind,
     /// Whether the reply is encoded in RESP3.
     pub(crate) resp3: bool,
     /// The requester's redirect round for the slot when it sent the work.
@@ -57,7 +57,7 @@ impl<'a> SlotWorkRequest<'a> {
             id: _,
             slot,
             database,
-            kind,
+            kind: _,
             resp3,
             fence: redirect_round,
             patience_ms,
@@ -68,7 +68,7 @@ impl<'a> SlotWorkRequest<'a> {
             head: SlotRequestHeader {
                 slot,
                 database,
-                kind,
+                kind: Kind::of_request(request),
                 resp3,
                 redirect_round,
                 source,
@@ -80,12 +80,12 @@ impl<'a> SlotWorkRequest<'a> {
 
     /// Whether any of its commands may change something.
     pub(crate) fn writes(&self) -> bool {
-        any_command(self.head.kind, self.body, Command::is_write)
+        any_command(self.head.kind.into(), self.body, Command::is_write)
     }
 
     /// Whether any of its commands may write in another way than by deleting.
     pub(crate) fn may_write_other_than_delete(&self) -> bool {
-        any_command(self.head.kind, self.body, |one| one.is_write() && !one.only_deletes())
+        any_command(self.head.kind.into(), self.body, |one| one.is_write() && !one.only_deletes())
     }
 
     /// The request that forwards this work to a peer. The deadline is sent as a duration from
@@ -99,7 +99,7 @@ impl<'a> SlotWorkRequest<'a> {
             id,
             slot,
             database,
-            kind,
+            kind: kind.into(),
             resp3,
             fence: redirect_round,
             patience_ms,

@@ -5,7 +5,7 @@ use std::time::Duration;
 use piccolo_ring::group::Lane;
 use piccolo_schema::ids::NodeId;
 use piccolo_schema::limits::OFFERED_BYTES_MIN;
-use piccolo_schema::link::{Batch, Hello, Outcome};
+use piccolo_schema::link::{Batch, Hello, ReplySource};
 use piccolo_schema::time::Moment;
 
 use super::offers::{LongReply, PendingLongReplies};
@@ -192,12 +192,12 @@ impl InboundLink {
         let dropped = (waiting + reply.len() > LINK_QUEUED_BYTES_MAX)
             .then(|| ClusterError::ReplyDropped.reply());
         if let Some(error) = dropped.filter(|error| reply.len() > error.len()) {
-            self.batch.push_reply(id, &Outcome::Done(&error));
+            self.batch.push_reply_from(ReplySource::Cluster, id, &error);
         } else if long {
             self.batch
                 .push_offer(self.long_replies.insert(id, LongReply::from_copied_reply(reply)));
         } else {
-            self.batch.push_reply(id, &Outcome::Done(reply));
+            self.batch.push_reply_from(ReplySource::Command, id, reply);
         }
     }
 }

@@ -1,13 +1,13 @@
 //! Input and output of links. Output is batched during a turn and written at its end.
 
-use piccolo_schema::link::{Fetch, Outcome};
+use piccolo_schema::link::{Fetch, Outcome, ReplySource};
 
 use super::Peers;
 use super::link::{Direction, InboundLink, Link, LinkRemoteEnd, STUCK_LINK_REASON};
 use super::offers::LongReply;
 use super::peer::LANES;
 use crate::shard::context::Context;
-use crate::shard::mesh::answers::Answer;
+use crate::shard::protocol::answer::Answer;
 use crate::shard::transport::ConnectionId;
 use crate::shard::transport::inbox::Inbox;
 use crate::stats::counters::Proto;
@@ -54,8 +54,10 @@ impl Peers {
     /// peer to fetch. Does nothing if the link has closed.
     pub(crate) fn answer(&mut self, connection_id: ConnectionId, id: u64, answer: Answer<'_>) {
         self.add_to_reply_batch(connection_id, |link, unsent| match answer {
-            Answer::Outcome(Outcome::Done(reply)) => link.reply(unsent, id, reply),
-            Answer::Outcome(outcome) => link.batch.push_reply(id, &outcome),
+            Answer::Reply(reply) => link.reply(unsent, id, reply),
+            Answer::Failure(error) => link.batch.push_reply_from(ReplySource::Cluster, id, error),
+            Answer::Redirect(route) => link.batch.push_reply(id, &Outcome::Bounced(route)),
+            Answer::Unknown => link.batch.push_reply(id, &Outcome::Unknown),
             Answer::Value(value) => {
                 link.batch
                     .push_offer(link.long_replies.insert(id, LongReply::from_shared_value(value)));

@@ -5,31 +5,18 @@
 //! request that stays at its shard until something happens, and may be answered several times. The
 //! answer `Unknown` means that the shard has dropped it.
 //!
-//! | request | answers |
-//! |---|---|
-//! | `WAIT waited_micros awaited count [key operand]...` | [`READY`], when a key has elements |
-//! | `TRACK key` | at the key's next change: its writer, or [`FLUSHED`] |
-//! | `PREFIX prefix` | [`READY`]; then for each change the writer and the key, or [`FLUSHED`] |
-//! | `CANCEL id` | none; drops a standing request |
-//! | `PING` | [`READY`] |
-//! | `FSYNC` | [`READY`] once the shard's earlier changes are durable, or an error |
-//! | `DELIVER seq tag channel payload leadership` | the number of receivers |
-//! | `MISSED [shard]` | [`READY`]; the shard closes its subscribers, or tells the named one to |
-//! | `MISSED-EVENTS` | [`READY`]; the shard closes its subscribers of keyspace notifications |
-//! | `NAMES tag pattern`, `NUMSUB tag [channel]...` | the shard's part of PUBSUB |
-//! | `UNBLOCK client [ERROR]` | 1 if the client was unblocked, else 0 |
-//! | `LOCATE client` | 1 plus the shard's index if it has the client, else 0 |
-//! | `INVALIDATE client keys` | 1 if the shard has the client, else 0 |
-//! | `EVENTS time node classes` | [`READY`]; sets `notify-keyspace-events` |
-//! | `USERS node promised version durable table ...` | the receiver's own `USERS` message |
-//! | `LIBRARIES kind ...` | none; a [message](piccolo_command::function::Message) about a lease |
-//! | `ACTIVITY [report]` | none; without a report, asks the node to send its own |
-//!
 //! A *writer* is the id of the request that changed the key, if the same shard sent it, and else 0.
 //! A TRACK stays after an answer with a writer other than 0, since the writer may have NOLOOP.
 
-use piccolo_resp::parse::{Limits, Parsed, Parser};
-use piccolo_resp::{Args, number};
+use piccolo_command::blocking::Awaited;
+use piccolo_command::pubsub::TopicKind;
+use piccolo_command::pubsub::directory::ShardAddress;
+#[cfg(test)]
+use piccolo_schema::features::{ACTIVITY_REPORTS, FUNCTIONS, MESSAGING, USERS};
+use piccolo_store::keyspace::EventClasses;
+
+use super::codec::requests;
+use super::fields::{Encoded, Leadership, List, Word};
 
 /// Set in the id of a direct request.
 pub(crate) const DIRECT_REQUEST_BIT: u64 = 1 << 31;
@@ -40,14 +27,71 @@ pub(crate) const READY: &[u8] = b"+READY\r\n";
 /// Tells a tracking client's shard that a slot's database was flushed.
 pub(crate) const FLUSHED: &[u8] = b"+FLUSHED\r\n";
 
-/// Parses the command in `body` and passes on its arguments; `None` if there is none.
-pub(crate) fn with_args<R>(body: &[u8], use_args: impl FnOnce(&Args<'_>) -> R) -> Option<R> {
-    let mut spans = Vec::with_capacity(16);
-    let parsed = Parser::new(Limits::default()).next(body, 0, &mut spans);
-    matches!(parsed, Ok(Parsed::Command { .. })).then(|| use_args(&Args::new(body, &spans)))
-}
-
-/// The argument at `index` as a number; 0 if it is none.
-pub(crate) fn number_at(args: &Args<'_>, index: usize) -> u64 {
-    number::parse_u64(args.get(index)).unwrap_or(0)
+requests! {
+    /// A request to one particular shard.
+    enum Direct<'a> {
+        /// Stands until one of the keys has elements. Each key is followed by a stream id or group.
+        Wait "WAIT" {
+            waited_micros: u64, awaited: Awaited, count: usize, keys: List<(Word<'a>, Word<'a>)>
+        } => "client's shard", Direct, MESSAGING, Idempotent;
+        /// Stands until the key changes, and answers with the writer or `FLUSHED`.
+        Track "TRACK" { key: Word<'a> }
+            => "client's shard", Direct, MESSAGING, Idempotent;
+        /// Stands, and answers each change of a key with the prefix as `TRACK` does, with the key.
+        Prefix "PREFIX" { prefix: Word<'a> }
+            => "client's shard", Direct, MESSAGING, Idempotent;
+        /// Drops a standing request. It has no answer.
+        Cancel "CANCEL" { id: u64 }
+            => "client's shard", Direct, MESSAGING, Idempotent;
+        /// Checks a link that carries standing requests.
+        Ping "PING"
+            => "client's shard", Direct, MESSAGING, Idempotent;
+        /// Answers once the shard's earlier changes are durable.
+        Fsync "FSYNC"
+            => "client's shard", Direct, MESSAGING, Idempotent;
+        /// Pushes a message to the shard's subscribers, and counts them.
+        Deliver "DELIVER" {
+            seq: u64, kind: TopicKind, channel: Word<'a>, payload: Word<'a>,
+            leadership: Option<Leadership>
+        } => "publisher", Direct, MESSAGING, Idempotent;
+        /// Closes the shard's subscribers, which may have missed a message.
+        Missed "MISSED"
+            => "publisher", Direct, MESSAGING, Idempotent;
+        /// Asks for `MISSED` to be sent to a shard that the publisher cannot reach.
+        RelayMissed "MISSED" { shard: ShardAddress }
+            => "publisher", Direct, MESSAGING, Idempotent;
+        /// Closes the shard's subscribers of keyspace notifications.
+        MissedEvents "MISSED-EVENTS"
+            => "publisher", Direct, MESSAGING, Idempotent;
+        /// Lists the shard's channels or patterns that match.
+        Names "NAMES" { kind: TopicKind, pattern: Word<'a> }
+            => "client's shard", Direct, MESSAGING, Idempotent;
+        /// Counts the shard's subscribers of each channel.
+        CountSubscribers "NUMSUB" { kind: TopicKind, channels: List<Word<'a>> }
+            => "client's shard", Direct, MESSAGING, Idempotent;
+        /// Unblocks a client, with an error if there is a reason. Answers 1 if it was blocked.
+        Unblock "UNBLOCK" { client: i64, reason: Option<Word<'a>> }
+            => "client's shard", Direct, MESSAGING, Never;
+        /// Answers 1 plus the shard's index if the shard has the client, and else 0.
+        Locate "LOCATE" { client: u64 }
+            => "client's shard", Direct, MESSAGING, Idempotent;
+        /// Pushes an invalidation to the target of a REDIRECT. Answers 1 if the shard has it.
+        Invalidate "INVALIDATE" { client: u64, keys: Word<'a> }
+            => "client's shard", Direct, MESSAGING, Idempotent;
+        /// Sets `notify-keyspace-events`, if the version of time and node is newer.
+        SetEvents "EVENTS" { version: (u64, u64), classes: EventClasses }
+            => "any shard", Direct, MESSAGING, Idempotent;
+        /// Reports a node's version of the users. The answer is the receiver's own report.
+        Users "USERS" { report: List<Word<'a>> }
+            => "any shard", Direct, USERS, Idempotent;
+        /// Polls for, grants or revokes a lease on the function libraries. It has no answer.
+        Libraries "LIBRARIES" { message: Encoded<'a> }
+            => "any shard", Direct, FUNCTIONS, Idempotent;
+        /// Asks a node to send its activity. It has no answer.
+        ActivityQuery "ACTIVITY"
+            => "first shard", Direct, ACTIVITY_REPORTS, Idempotent;
+        /// Reports a node's hits, errors and hot keys. It has no answer.
+        ActivityReport "ACTIVITY" { report: Encoded<'a> }
+            => "first shard", Direct, ACTIVITY_REPORTS, Idempotent;
+    }
 }

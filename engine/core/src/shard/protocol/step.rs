@@ -146,20 +146,19 @@ const MODES_BY_WIRE_INDEX: [RunMode; 3] = [RunMode::Keep, RunMode::DryRun, RunMo
 type Numbers = SmallVec<[u32; 6]>;
 
 impl<'a> Step<'a> {
-    /// Whether a request is a step.
+    /// Whether an internal request is a step.
     #[inline]
-    pub(crate) fn is_step(kind: RequestKind, body: &[u8]) -> bool {
-        kind == RequestKind::Sweep && REQUEST_PREFIXES.iter().any(|prefix| body.starts_with(prefix))
+    pub(crate) fn is_step(body: &[u8]) -> bool {
+        REQUEST_PREFIXES.iter().any(|prefix| body.starts_with(prefix))
     }
 
-    /// Whether a request is a step that takes locks. It must never be repeated: after the slot has
-    /// lost the locks, a late copy would take them again, and the loss would go unnoticed.
-    pub(crate) fn takes_locks(kind: RequestKind, body: &[u8]) -> bool {
-        Step::is_step(kind, body)
-            && match Step::decode(body) {
-                Some(Step::Run(run)) => run.mode != RunMode::Unlocked,
-                step => matches!(step, Some(Step::Lock(_))),
-            }
+    /// Whether the step takes locks. It must then never be repeated: after the slot has lost the
+    /// locks, a late copy would take them again, and the loss would go unnoticed.
+    pub(crate) fn takes_locks(&self) -> bool {
+        match self {
+            Self::Run(run) => run.mode != RunMode::Unlocked,
+            step => matches!(step, Self::Lock(_)),
+        }
     }
 
     /// The [`Self::Try`] for a request.
@@ -299,7 +298,7 @@ mod tests {
             Step::Forget(id),
         ] {
             let request = step.to(slot, Database::FIRST);
-            assert!(Step::is_step(request.kind, &request.body));
+            assert!(Step::is_step(&request.body));
             assert_eq!(Step::decode(&request.body), Some(step));
         }
     }

@@ -5,7 +5,6 @@ use std::time::Duration;
 use piccolo_command::function::stored as libraries;
 use piccolo_ring::group::{Effect, Group, Lane, LeaseGrants};
 use piccolo_schema::ids::{Era, NodeId, Slot, Version};
-use piccolo_schema::link::Outcome;
 use piccolo_schema::slot_message::{Body, SlotMessage};
 use piccolo_store::apply::apply;
 use piccolo_store::{Tables, record};
@@ -17,7 +16,7 @@ use super::participant::stored;
 use super::pending_checks::ReplicaEvent;
 use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
-use crate::shard::mesh::answers::Answer;
+use crate::shard::protocol::answer::Answer;
 
 /// How long a slot refuses snapshots after one that could not be decoded.
 const UNDECODABLE_SNAPSHOT_DELAY: Duration = Duration::from_secs(5);
@@ -320,7 +319,7 @@ impl Slots {
     fn abandon_pending_replies(&mut self, env: &mut ShardEnv, slot_index: usize) {
         let queue = &mut self.local_slots[slot_index].pending_replies;
         while let Some(requester) = self.pending_replies.discard_oldest(queue) {
-            env.answer(requester, Answer::Outcome(Outcome::Unknown));
+            env.answer(requester, Answer::Unknown);
         }
     }
 

@@ -2,19 +2,40 @@
 
 use piccolo_resp::Reply;
 use piccolo_schema::database::Database;
+use piccolo_store::slot_set::SlotSet;
 
 use super::Slots;
 use crate::shard::context::Context;
-use crate::shard::task::{EmptySlotSearch, KeyCounts, SweepAccess};
+use crate::shard::protocol::answer::MALFORMED_REQUEST;
+use crate::shard::protocol::fields::SweepAccess;
+use crate::shard::protocol::internal::Internal;
+use crate::shard::task::{EmptySlotSearch, KeyCounts};
 
 /// Entries of each database that a shard samples to estimate the average TTL.
 const TTL_SAMPLE_ENTRY_COUNT: usize = 256;
 
 impl Slots {
+    /// Answers a request of the kind `ShardQuery`.
+    #[inline(never)]
+    pub(super) fn answer_shard_query(
+        &mut self,
+        context: &Context,
+        database: Database,
+        body: &[u8],
+        reply: &mut Reply<'_>,
+    ) {
+        match Internal::decode(body) {
+            Some(Internal::CountKeys { slots }) => self.count_keys(context, slots, reply),
+            Some(Internal::FindEmptySlots { access }) => {
+                self.report_empty_slots(context, access, database, reply);
+            }
+            _ => reply.raw(MALFORMED_REQUEST),
+        }
+    }
+
     /// Answers a request of an [`EmptySlotSearch`]. A slot counts as empty only if it allows a
     /// fast-path read, so it has a lease, no lock, and no change that could still be lost.
-    #[inline(never)]
-    pub(super) fn report_empty_slots(
+    fn report_empty_slots(
         &mut self,
         context: &Context,
         access: SweepAccess,
@@ -45,11 +66,10 @@ impl Slots {
         EmptySlotSearch::write_answer(led, &empty, reply);
     }
 
-    /// Answers a [request](KeyCounts::is_request) for the slots in it that this shard leads.
-    #[cold]
-    pub(super) fn count_keys(&self, context: &Context, request: &[u8], reply: &mut Reply<'_>) {
+    /// Counts the keys in those slots of the bitmap that this shard leads.
+    fn count_keys(&self, context: &Context, bitmap: &[u8], reply: &mut Reply<'_>) {
         let leads = context.counters.entry_and_byte_totals.led_slots();
-        let mut counted = KeyCounts::requested_slots(request);
+        let mut counted = SlotSet::from_bitmap(bitmap);
         counted.retain(|slot| leads.contains(slot));
         let (mut all, mut visits) = (KeyCounts::default(), [0; Database::COUNT]);
         let tables =

@@ -7,17 +7,16 @@ use piccolo_command::Command;
 use piccolo_command::function::{Grantor, Message, stored};
 use piccolo_command::pubsub::directory::ShardAddress;
 use piccolo_command::run::any_command;
-use piccolo_resp::Args;
 use piccolo_schema::database::Database;
 use piccolo_schema::features::FUNCTIONS;
 use piccolo_schema::ids::{Era, Slot, Term};
-use piccolo_schema::link::RequestKind;
 
 use super::Slots;
 use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
 use crate::shard::mesh::work::{Requester, RequestingShard, SlotWorkRequest};
 use crate::shard::protocol::step::NEEDS_OTHER_SLOTS;
+use crate::shard::protocol::{Kind, with_args};
 
 /// A shard's messages about leases, and the leases that it has granted.
 #[derive(Debug, Default)]
@@ -29,15 +28,11 @@ pub(crate) struct LibraryLeases {
 }
 
 impl LibraryLeases {
-    pub(super) fn on_message(
-        &mut self,
-        context: &mut Context,
-        from: RequestingShard,
-        args: &Args<'_>,
-    ) {
+    pub(super) fn on_message(&mut self, context: &mut Context, from: RequestingShard, body: &[u8]) {
         context.start_using_functions();
         let from = ShardAddress { node: from.node, shard: from.shard };
-        self.inbox.extend(Message::decode(args).map(|message| (from, message)));
+        self.inbox
+            .extend(with_args(body, Message::decode).flatten().map(|message| (from, message)));
     }
 }
 
@@ -87,7 +82,7 @@ impl Slots {
         let stores_library = |it: &Command| it.requires() & FUNCTIONS != 0 && it.needs_memory();
         if let Some(disk) = &mut self.feed.disk
             && slot == stored::slot()
-            && any_command(RequestKind::Sweep, body, stores_library)
+            && any_command(Kind::Internal.into(), body, stores_library)
         {
             disk.wal.require_libraries_format();
         }
@@ -103,7 +98,7 @@ impl Slots {
         work: &SlotWorkRequest<'_>,
         requester: Requester,
     ) {
-        if !any_command(work.head.kind, work.body, Command::calls_function)
+        if !any_command(work.head.kind.into(), work.body, Command::calls_function)
             || self.scripts.libraries.lock().current(env.context.now.moment).is_ok()
         {
             return env.reply(requester, NEEDS_OTHER_SLOTS);

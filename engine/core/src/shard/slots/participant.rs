@@ -21,7 +21,6 @@ mod votes;
 use std::time::Duration;
 
 use piccolo_schema::ids::Slot;
-use piccolo_schema::link::RequestKind;
 use piccolo_store::keyspace::{Keyspace, UndoLog};
 use piccolo_store::record::{self, Record};
 use piccolo_store::slot_set::SlotSet;
@@ -33,6 +32,8 @@ use super::scratch::RETAINED_REPLY_BYTES_MAX;
 use crate::shard::env::ShardEnv;
 use crate::shard::mesh::error::ClusterError;
 use crate::shard::mesh::work::{Requester, SlotRequestHeader, SlotWorkRequest};
+use crate::shard::protocol::Kind;
+use crate::shard::protocol::answer::MALFORMED_REQUEST;
 use crate::shard::protocol::step::{AttemptId, DONE, LOST, RUNNING, Step};
 use crate::shard::task::Unresolved;
 use execution::HotKeyWarning;
@@ -73,7 +74,7 @@ impl Slots {
         requester: Requester,
     ) {
         let Some(step) = Step::decode(work.body) else {
-            return env.reply(requester, b"-ERR malformed request\r\n");
+            return env.reply(requester, MALFORMED_REQUEST);
         };
         if matches!(step, Step::Commit { .. }) && self.hold_commit(work, requester) {
             return;
@@ -86,9 +87,11 @@ impl Slots {
         };
         let answer = match (step, fault) {
             (Step::Try(commands), _) => {
-                let head = SlotRequestHeader { kind: commands.kind, ..work.head };
-                // An internal command cannot be a script.
-                let body = if head.kind == RequestKind::Sweep { b"" } else { commands.body };
+                let (kind, body) = (Kind::of(commands.kind, commands.body), commands.body);
+                if !kind.is_from_client() {
+                    return env.reply(requester, MALFORMED_REQUEST);
+                }
+                let head = SlotRequestHeader { kind, ..work.head };
                 self.scripts.allow_restart();
                 return self.execute(env, slot_index, &SlotWorkRequest { head, body }, requester);
             }

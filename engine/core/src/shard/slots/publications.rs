@@ -9,8 +9,7 @@ use std::time::Duration;
 use piccolo_command::pubsub::{Message, TopicKind, directory};
 use piccolo_ring::group::Lane;
 use piccolo_schema::database::Database;
-use piccolo_schema::ids::{Era, NodeId, Slot, Term, Version};
-use piccolo_schema::link::Outcome;
+use piccolo_schema::ids::{NodeId, Slot, Version};
 use piccolo_schema::slot_message::SlotMessage;
 use piccolo_schema::time::Moment;
 use piccolo_store::keyspace::{EventClasses, Key, KeyEvent};
@@ -19,8 +18,9 @@ use slab::Slab;
 use super::Slots;
 use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
-use crate::shard::mesh::answers::Answer;
 use crate::shard::mesh::work::{Requester, ReturnAddress};
+use crate::shard::protocol::answer::Answer;
+use crate::shard::protocol::fields::Leadership;
 use crate::shard::transport::ConnectionId;
 
 /// The longest that a leader transfer waits for the slot's Pub/Sub messages to be delivered. The
@@ -36,28 +36,6 @@ pub(crate) enum ReplyTarget {
     Requester(Requester),
     /// A client of this shard, and the position in its reply order.
     Client(ConnectionId, u64),
-}
-
-/// The slot and term in which a leader published a message. A leader sends its own messages in
-/// order, so a receiver needs only this to notice that a later leader's message came first.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Leadership {
-    pub(crate) slot: Slot,
-    pub(crate) term: (Era, Term),
-}
-
-impl Leadership {
-    pub(crate) fn encode(self) -> Vec<u8> {
-        let Self { slot, term: (era, term) } = self;
-        [&slot.number().to_le_bytes()[..], &era.0.to_le_bytes(), &term.0.to_le_bytes()].concat()
-    }
-
-    pub(crate) fn decode(bytes: &[u8]) -> Option<Self> {
-        let (slot, rest) = bytes.split_first_chunk()?;
-        let (era, term) = rest.split_first_chunk()?;
-        let term = (Era(u64::from_le_bytes(*era)), Term(u32::from_le_bytes(term.try_into().ok()?)));
-        Some(Self { slot: Slot::new(u16::from_le_bytes(*slot))?, term })
-    }
 }
 
 /// The Pub/Sub messages of one command, script or transaction on a slot, and its reply.
@@ -191,7 +169,7 @@ impl Slots {
         it: Answer<'_>,
     ) {
         let publication = self.publications.uncommitted.remove(key);
-        if !matches!(it, Answer::Outcome(Outcome::Unknown)) {
+        if !matches!(it, Answer::Unknown) {
             return self.publications.committed.push_back(publication);
         }
         if let ReplyTarget::Requester(to) = publication.target {

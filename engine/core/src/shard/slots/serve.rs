@@ -9,7 +9,6 @@ use piccolo_schema::database::Database;
 use piccolo_schema::ids::{Slot, Version};
 use piccolo_schema::key_slot::slot_of;
 use piccolo_schema::limits::BODY_BYTES_MAX;
-use piccolo_schema::link::{Outcome, RequestKind};
 use piccolo_store::Tables;
 use piccolo_store::keyspace::Keyspace;
 
@@ -18,16 +17,13 @@ use super::participant::admission::Admission;
 use super::publications::ReplyTarget;
 use super::scratch::RETAINED_REPLY_BYTES_MAX;
 use super::standing::RequestKey;
-use super::takes;
 use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
-use crate::shard::mesh::answers::Answer;
 use crate::shard::mesh::error::ClusterError;
 use crate::shard::mesh::too_long;
 use crate::shard::mesh::work::{Requester, RequestingShard, SlotRequestHeader, SlotWorkRequest};
-use crate::shard::protocol::direct::DIRECT_REQUEST_BIT;
-use crate::shard::protocol::step::Step;
-use crate::shard::task::{KeyCounts, SweepAccess};
+use crate::shard::protocol::Kind;
+use crate::shard::protocol::answer::Answer;
 
 impl Slots {
     /// Executes, holds or redirects a request. The outcome goes to `requester`. Refuses it if its
@@ -38,9 +34,7 @@ impl Slots {
         work: &SlotWorkRequest<'_>,
         requester: Requester,
     ) {
-        if work.head.kind == RequestKind::Sweep
-            && requester.address.request_id() & DIRECT_REQUEST_BIT != 0
-        {
+        if work.head.kind == Kind::Direct {
             return self.serve_direct(env, work, requester);
         }
         if work.head.deadline <= env.context.now.moment {
@@ -114,7 +108,7 @@ impl Slots {
         {
             route = group.route();
         }
-        env.answer(requester, Answer::Outcome(Outcome::Bounced(route)));
+        env.answer(requester, Answer::Redirect(route));
     }
 
     /// Executes a request as the serving leader. Replies at once, or queues the reply until the
@@ -128,7 +122,7 @@ impl Slots {
     ) {
         let SlotRequestHeader { database, kind, resp3, source, .. } = work.head;
         self.set_writer(Some((source.node, source.shard, requester.address.request_id())));
-        if Step::is_step(kind, work.body) {
+        if kind == Kind::Step {
             self.execute_step(env, slot_index, work, requester);
             return self.set_writer(None);
         }
@@ -198,7 +192,7 @@ impl Slots {
             env,
             slot_index,
             database,
-            (RequestKind::Sweep, env.request_source(), body),
+            (Kind::Internal, env.request_source(), body),
             &mut Reply::new(&mut reply, false),
         );
         let taken = take(&reply);
@@ -207,29 +201,24 @@ impl Slots {
     }
 
     /// Runs the commands of a request, evicting first if needed. Returns the version that the reply
-    /// must wait for, if any. During a disk fault it may write an error instead. A request for key
-    /// counts or empty slots is answered for the whole shard.
+    /// must wait for, if any. During a disk fault it may write an error instead.
     #[inline]
     fn run_request_commands(
         &mut self,
         env: &mut ShardEnv,
         slot_index: usize,
         database: Database,
-        (kind, source, body): (RequestKind, RequestingShard, &[u8]),
+        (kind, source, body): (Kind, RequestingShard, &[u8]),
         reply: &mut Reply<'_>,
     ) -> Option<Version> {
-        if kind == RequestKind::Sweep && KeyCounts::is_request(body) {
-            self.count_keys(&env.context, body, reply);
-            return None;
-        }
-        if kind == RequestKind::Sweep
-            && let Some(access) = SweepAccess::of_request(body)
-        {
-            self.report_empty_slots(&env.context, access, database, reply);
+        if kind == Kind::ShardQuery {
+            self.answer_shard_query(&env.context, database, body, reply);
             return None;
         }
         self.checkpoint_if_unlogged(slot_index);
-        if let Some(fault) = self.disk_fault_refusing(env, self.slot_at(slot_index), kind, body) {
+        if let Some(fault) =
+            self.disk_fault_refusing(env, self.slot_at(slot_index), kind.into(), body)
+        {
             reply.error(fault.text());
             return None;
         }
@@ -237,7 +226,7 @@ impl Slots {
             self.slot_at(slot_index),
             self.oom_error_for_slot(env, slot_index, database, body.len()),
         );
-        if kind == RequestKind::Sweep && takes::is_take(body) {
+        if kind == Kind::Take {
             return self.run_take_request(
                 env,
                 (slot_index, database),
@@ -246,13 +235,13 @@ impl Slots {
                 reply,
             );
         }
-        if kind == RequestKind::Sweep && database == Database::SYSTEM {
+        if kind == Kind::Internal && database == Database::SYSTEM {
             self.charge_pattern_matching(&env.context, slot_index, body.len());
             if oom_error.is_none() {
                 self.raise_format_if_storing_library(slot, body);
             }
         }
-        if let Some(standing) = self.feed.standing.as_mut().filter(|_| kind == RequestKind::Sweep) {
+        if let Some(standing) = self.feed.standing.as_mut().filter(|_| kind == Kind::Internal) {
             standing.on_internal_command(slot, database, body);
         }
         env.context.sample_request(database, kind, body);
@@ -269,11 +258,11 @@ impl Slots {
                 argument_spans: &mut spans,
                 scripts,
             }
-            .run(kind, keyspace, reply);
+            .run(kind.into(), keyspace, reply);
         });
         self.held_requests.budget.spend_time(self.scripts.end_execution(&mut env.context.now.wall));
         self.scratch.recycle_spans(spans);
-        if kind == RequestKind::Sweep {
+        if kind == Kind::Internal {
             self.age_watches_if_over_limit(slot_index);
         }
         awaited
@@ -326,10 +315,9 @@ mod tests {
 
     use piccolo_resp::value;
     use piccolo_schema::ids::NodeId;
-    use piccolo_schema::link::Fetch;
+    use piccolo_schema::link::{Fetch, RequestKind};
     use piccolo_schema::time::{Moment, Now};
 
-    use super::*;
     use crate::shard::mesh::work::ReturnAddress;
     use crate::shard::testing::{LinkResponse, NO_REQUEST, leader, link_responses, serve, work};
     use crate::shard::{Members, PeerView, protocol};

@@ -11,12 +11,9 @@ use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
-use piccolo_command::blocking::Awaited;
-use piccolo_command::function;
-use piccolo_resp::{Args, Reply};
+use piccolo_resp::Reply;
 use piccolo_schema::database::Database;
 use piccolo_schema::ids::{NodeId, Slot};
-use piccolo_schema::link::Outcome;
 use piccolo_schema::time::Moment;
 use piccolo_store::KeyHasher;
 use piccolo_store::record::{self, Record};
@@ -24,15 +21,13 @@ use piccolo_store::record::{self, Record};
 use super::Slots;
 use super::change_feed::{Delta, SlotChange};
 use crate::shard::env::ShardEnv;
-use crate::shard::mesh::answers::Answer;
 use crate::shard::mesh::work::{
     Requester, RequestingShard, ReturnAddress, SlotRequestHeader, SlotWorkRequest,
 };
-use crate::shard::protocol::direct::{self, FLUSHED, READY, number_at};
-use crate::shard::task::{FLUSH_ALL_REQUEST, FLUSH_DATABASE_REQUEST};
+use crate::shard::protocol::answer::{Answer, MALFORMED_REQUEST};
+use crate::shard::protocol::direct::{Direct, FLUSHED, READY};
+use crate::shard::protocol::internal::Internal;
 use crate::shard::transport::ConnectionId;
-use crate::stats::activity::report;
-use crate::users::replica::is_users_message;
 use waiters::AwaitedKey;
 pub(super) use waiters::Waiters;
 
@@ -153,11 +148,11 @@ impl StandingRequests {
 
     /// Reports a flush, which is missing from the change feed if the slot is empty.
     pub(super) fn on_internal_command(&mut self, slot: Slot, database: Database, body: &[u8]) {
-        match body {
-            FLUSH_DATABASE_REQUEST if database != Database::SYSTEM => {
+        match Internal::decode(body) {
+            Some(Internal::FlushDatabase) if database != Database::SYSTEM => {
                 self.on_flush(keys_of_database(slot, database));
             }
-            FLUSH_ALL_REQUEST => self.on_flush(keys_of_slot(slot)),
+            Some(Internal::FlushAll) => self.on_flush(keys_of_slot(slot)),
             _ => {}
         }
     }
@@ -233,35 +228,36 @@ impl StandingRequests {
     /// Adds a WAIT, TRACK or PREFIX request, unless it is there already.
     fn insert(
         &mut self,
-        work: &SlotWorkRequest<'_>,
-        args: &Args<'_>,
+        head: &SlotRequestHeader,
+        direct: Direct<'_>,
         requester: Requester,
         now: Moment,
     ) {
-        let SlotRequestHeader { slot, database, source, .. } = work.head;
+        let SlotRequestHeader { slot, database, source, .. } = *head;
         let request = (source.node, source.shard, requester.address.request_id());
         let Entry::Vacant(entry) = self.requests.entry(request) else { return };
         let id_of = |key| (slot, database, self.hasher.hash(key));
-        let subject = match args.get(0) {
-            b"WAIT" => {
-                let awaited = Awaited::ALL[number_at(args, 2) as usize % Awaited::ALL.len()];
-                let since = now.0.cast_signed().saturating_sub_unsigned(number_at(args, 1));
-                let keys = (5..args.len()).step_by(2).map(|at| {
-                    let (key, operand) = (args.get(at - 1), args.get(at));
-                    AwaitedKey { id: id_of(key), key, awaited, operand }
+        let subject = match direct {
+            Direct::Wait { waited_micros, awaited, count, keys } if !keys.is_empty() => {
+                let since = now.0.cast_signed().saturating_sub_unsigned(waited_micros);
+                let keys = keys.iter().map(|&(key, operand)| AwaitedKey {
+                    id: id_of(key),
+                    key,
+                    awaited,
+                    operand,
                 });
-                let count = number_at(args, 3) as usize;
                 Subject::Elements(self.waiters.insert(request, since, count, keys))
             }
-            b"TRACK" => {
-                self.trackers.insert((id_of(args.get(1)), request));
-                Subject::Key(id_of(args.get(1)))
+            Direct::Track { key } => {
+                self.trackers.insert((id_of(key), request));
+                Subject::Key(id_of(key))
             }
-            _ => {
-                self.prefixes.insert(request, args.get(1).into());
+            Direct::Prefix { prefix } => {
+                self.prefixes.insert(request, prefix.into());
                 self.answers.push((requester, Some(READY.into())));
                 Subject::Prefix
             }
+            _ => return self.answers.push((requester, Some(MALFORMED_REQUEST.into()))),
         };
         entry.insert(StandingRequest { requester, subject });
     }
@@ -278,38 +274,44 @@ impl Slots {
         requester: Requester,
     ) {
         let SlotRequestHeader { slot, source, .. } = work.head;
-        if report::is_message(work.body) {
-            return env.context.on_activity_message(source.node, work.body);
-        }
-        if is_users_message(work.body) {
-            env.context.users.is_active = true;
-            let body = work.body.to_vec();
-            return self.user_requests.push(ClientsRequest { source, requester, body });
-        }
-        env.context.uses_messaging = true;
-        direct::with_args(work.body, |args| match (args.get(0), args.len()) {
-            (b"PING", _) => env.reply(requester, READY),
-            (b"FSYNC", 1) => self.request_fsync(env, requester),
-            (function::Message::NAME, _) => {
-                self.library_leases.on_message(&mut env.context, source, args);
+        let Some(direct) = Direct::decode(work.body) else {
+            return env.reply(requester, MALFORMED_REQUEST);
+        };
+        let for_clients = || ClientsRequest { source, requester, body: work.body.to_vec() };
+        env.context.uses_messaging |= !matches!(
+            direct,
+            Direct::ActivityQuery | Direct::ActivityReport { .. } | Direct::Users { .. }
+        );
+        match direct {
+            Direct::ActivityQuery => env.context.on_activity_message(source.node, None),
+            Direct::ActivityReport { report } => {
+                env.context.on_activity_message(source.node, Some(report.items));
             }
-            (b"CANCEL", 2) => {
+            Direct::Users { .. } => {
+                env.context.users.is_active = true;
+                self.user_requests.push(for_clients());
+            }
+            Direct::Ping => env.reply(requester, READY),
+            Direct::Fsync => self.request_fsync(env, requester),
+            Direct::Libraries { .. } => {
+                self.library_leases.on_message(&mut env.context, source, work.body);
+            }
+            Direct::Cancel { id } => {
                 if let Some(standing) = &mut self.feed.standing {
-                    standing.remove((source.node, source.shard, number_at(args, 1)));
+                    standing.remove((source.node, source.shard, id));
                 }
             }
-            (b"WAIT" | b"TRACK", _) if !self.may_serve(&env.context, self.slot_index(slot)) => {
-                env.answer(requester, Answer::Outcome(Outcome::Unknown));
+            Direct::Wait { .. } | Direct::Track { .. }
+                if !self.may_serve(&env.context, self.slot_index(slot)) =>
+            {
+                env.answer(requester, Answer::Unknown);
             }
-            (b"WAIT", 6..) | (b"TRACK" | b"PREFIX", 2) => {
+            Direct::Wait { .. } | Direct::Track { .. } | Direct::Prefix { .. } => {
                 let standing = self.feed.standing_requests(env.context.hasher);
-                standing.insert(work, args, requester, env.context.now.moment);
+                standing.insert(&work.head, direct, requester, env.context.now.moment);
             }
-            _ => {
-                let body = work.body.to_vec();
-                self.clients_requests.push_back(ClientsRequest { source, requester, body });
-            }
-        });
+            _ => self.clients_requests.push_back(for_clients()),
+        }
     }
 
     /// Wakes the waiters of the keys that have changed, and sends the queued answers.
@@ -325,8 +327,7 @@ impl Slots {
             }
         }
         for (requester, answer) in standing.answers.drain(..) {
-            let outcome = answer.as_deref().map_or(Outcome::Unknown, Outcome::Done);
-            env.answer(requester, Answer::Outcome(outcome));
+            env.answer(requester, answer.as_deref().map_or(Answer::Unknown, Answer::Reply));
         }
     }
 

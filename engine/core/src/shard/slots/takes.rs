@@ -13,28 +13,11 @@ use super::standing::RequestKey;
 use crate::shard::env::ShardEnv;
 use crate::shard::mesh::error::ClusterError;
 use crate::shard::mesh::work::RequestingShard;
-use crate::shard::protocol::direct::{number_at, with_args};
+use crate::shard::protocol::answer::MALFORMED_REQUEST;
 use crate::shard::protocol::encode_command;
-
-/// The arguments before the command in `BLOCKED.TAKE receipt number repeat wait command...`.
-const HEADER_ARGUMENTS: usize = 5;
-
-/// The `repeat` argument of a take. Release 0.3.0 treats a fence as a repeat.
-#[derive(Clone, Copy, Debug)]
-pub(crate) enum TakeMode {
-    First = 0,
-    /// The take was sent before, with an unknown outcome.
-    Repeat = 1,
-    /// A repeat without a client. It gets the stored answer, or else keeps the take from popping.
-    Fence = 2,
-}
-
-/// Whether an internal command is one attempt of a blocking command: `BLOCKED.TAKE` or
-/// `BLOCKED.READ`.
-pub(super) fn is_take(body: &[u8]) -> bool {
-    let name = body.splitn(3, |byte| *byte == b'\n').nth(2).unwrap_or_default();
-    name.starts_with(b"BLOCKED.TAKE\r") || name.starts_with(b"BLOCKED.READ\r")
-}
+use crate::shard::protocol::fields::TakeMode;
+use crate::shard::protocol::internal::Internal;
+use crate::shard::protocol::with_args;
 
 impl Slots {
     /// Executes an encoded take. Returns the version that its answer must wait for, if any.
@@ -47,29 +30,32 @@ impl Slots {
         oom_error: Option<&'static str>,
         reply: &mut Reply<'_>,
     ) -> Option<Version> {
-        let executed = with_args(body, |header| {
-            let args =
-                (header.len() > HEADER_ARGUMENTS).then(|| header.starting_at(HEADER_ARGUMENTS))?;
+        let Some(
+            Internal::Take { receipt: key, number, mode, wait, command: words }
+            | Internal::Read { receipt: key, number, mode, wait, command: words },
+        ) = Internal::decode(body)
+        else {
+            reply.raw(MALFORMED_REQUEST);
+            return None;
+        };
+        let executed = with_args(body, |all| {
+            let args = (!words.is_empty()).then(|| all.starting_at(all.len() - words.len()))?;
             let command = piccolo_command::resolve(&args).ok()?;
             let blocking = &Blocking::parse(command, &args)?;
-            let (key, number) = (header.get(1), number_at(header, 2));
-            let mode = number_at(header, 3);
-            let (is_repeat, yields) =
-                (mode != TakeMode::First as u64, mode == TakeMode::Fence as u64);
+            let (is_repeat, yields) = (mode != TakeMode::First, mode == TakeMode::Fence);
             let receipt = command.is_write().then_some(Receipt { key, number, is_repeat });
             if let Some(receipt) = receipt
                 && env.context.members.over.contains(&source.node)
             {
                 return Some(self.answer_stopped_node(env, slot_index, receipt));
             }
-            let wait = Some(number_at(header, 4)).filter(|id| *id != 0);
             let resp3 = reply.resp3();
             let take = Take { command, args, blocking, resp3, receipt, oom_error, yields };
-            let wait = wait.map(|id| (source.node, source.shard, id));
+            let wait = (wait != 0).then_some((source.node, source.shard, wait));
             Some(self.run_take(env, slot_index, database, &take, wait))
         });
         let Some((answer, awaited)) = executed.flatten() else {
-            reply.error("ERR malformed request");
+            reply.raw(MALFORMED_REQUEST);
             return None;
         };
         reply.raw(&answer);

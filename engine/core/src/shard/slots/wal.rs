@@ -248,7 +248,9 @@ impl WalState {
             || wal.is_disk_blocking_writes()
             || wal.awaits_checkpoint(work.head.slot))
             && work.writes()
-            && self.fault_refusing_request(work.head.slot, work.head.kind, work.body).is_none()
+            && self
+                .fault_refusing_request(work.head.slot, work.head.kind.into(), work.body)
+                .is_none()
     }
 
     /// Checks how far the disk is behind, publishes that, and decides whether commands must check

@@ -7,39 +7,14 @@
 
 use piccolo_resp::{Reply, value};
 use piccolo_schema::database::Database;
-use piccolo_schema::link::RequestKind;
 use piccolo_store::slot_set::SlotSet;
 
 use crate::shard::protocol::SlotRequest;
+use crate::shard::protocol::fields::SweepAccess;
+use crate::shard::protocol::internal::Internal;
 
 /// Maximum requests at once. Several may reach the same shard, which then repeats its work.
 const REQUESTS_AT_ONCE_MAX: usize = 16;
-
-/// What a sweep would do in each slot.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum SweepAccess {
-    Read,
-    FlushDatabase,
-    FlushAll,
-}
-
-impl SweepAccess {
-    /// The access that `body` asks about, if it is a request for empty slots.
-    #[inline]
-    pub(crate) fn of_request(body: &[u8]) -> Option<Self> {
-        [Self::Read, Self::FlushDatabase, Self::FlushAll]
-            .into_iter()
-            .find(|it| it.request() == body)
-    }
-
-    fn request(self) -> &'static [u8] {
-        match self {
-            Self::Read => b"*2\r\n$11\r\nSHARD.EMPTY\r\n$4\r\nREAD\r\n",
-            Self::FlushDatabase => b"*2\r\n$11\r\nSHARD.EMPTY\r\n$7\r\nFLUSHDB\r\n",
-            Self::FlushAll => b"*2\r\n$11\r\nSHARD.EMPTY\r\n$8\r\nFLUSHALL\r\n",
-        }
-    }
-}
 
 /// A running search for empty slots.
 #[derive(Debug)]
@@ -61,14 +36,8 @@ impl EmptySlotSearch {
     pub(super) fn next_requests(&mut self) -> Vec<SlotRequest<'static>> {
         let shards = self.slots_per_shard.map_or(1, |slots| self.unknown_slots.len() / slots);
         let slots = std::iter::from_fn(|| self.unknown_slots.pop());
-        let request = |slot| SlotRequest {
-            task_part_id: 0,
-            slot,
-            database: self.database,
-            kind: RequestKind::Sweep,
-            is_write: false,
-            body: self.access.request().into(),
-        };
+        let request =
+            |slot| Internal::FindEmptySlots { access: self.access }.to(slot, self.database);
         slots.take(shards.clamp(1, REQUESTS_AT_ONCE_MAX)).map(request).collect()
     }
 

@@ -24,7 +24,8 @@ use super::coroutine::{Event, Io, OnDisconnect};
 use super::cross_slot::cross_slot_task;
 use super::split::Split;
 use super::transaction::{QueuedCommand, WatchedKey, exec_task, version_requests};
-use crate::shard::protocol::slot_request::{SlotRequest, encode_command, is_error};
+use crate::shard::protocol::internal::Internal;
+use crate::shard::protocol::slot_request::{SlotRequest, is_error};
 
 const PARTLY_EXECUTED: &str = "UNKNOWN the transaction may have been executed in only some of its \
     slots. Read the keys before you retry.";
@@ -282,12 +283,12 @@ pub(super) fn unit_request<'a>(
     let (mut body, mut current) = (Vec::new(), database);
     let mut add = |database: Database, bytes: &[u8]| {
         if std::mem::replace(&mut current, database) != database {
-            body.extend(encode_command(&[b"IN", database.to_string().as_bytes()]));
+            body.extend(Internal::Select { database }.encode());
         }
         body.extend_from_slice(bytes);
     };
     for WatchedKey { key, database, version } in watched {
-        add(*database, &encode_command(&[b"EXPECT", key, version.packed().to_string().as_bytes()]));
+        add(*database, &Internal::Expect { key, version: version.packed() }.encode());
     }
     let (kind, is_write) = (RequestKind::Unit, commands.clone().any(|it| it.command.is_write()));
     commands.for_each(|queued| add(queued.database, &queued.encoded_resp));

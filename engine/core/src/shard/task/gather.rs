@@ -10,13 +10,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use piccolo_command::Command;
 use piccolo_command::combine::gathering;
 use piccolo_command::combine::packed::TransferSize;
-use piccolo_resp::{Args, Reply, value};
+use piccolo_resp::{Args, value};
 use piccolo_schema::database::Database;
 use piccolo_schema::ids::Slot;
-use piccolo_schema::link::RequestKind;
 
 use super::coroutine::Io;
-use crate::shard::protocol::{SlotRequest, encode_command};
+use crate::shard::protocol::SlotRequest;
+use crate::shard::protocol::fields::{Encoded, Sources};
+use crate::shard::protocol::internal::Internal;
 
 /// Maximum slots queried at once. Each may send up to the whole remaining size budget.
 const SLOTS_IN_FLIGHT_MAX: usize = 4;
@@ -98,9 +99,10 @@ impl<'a> Gather<'a> {
         let Some(((slot, index), result)) = self.destination.zip(value::bulk(&answer)) else {
             return Ok(answer);
         };
-        let body = encode_command(&[b"GATHER.PUT", self.args.get(index), result]);
+        let request = Internal::PutResult { key: self.args.get(index), parcel: result }
+            .to(slot, self.database);
         drop(answer);
-        Ok(self.io.call(SlotRequest { is_write: true, ..self.request(slot, body) }).await)
+        Ok(self.io.call(request).await)
     }
 
     /// Fetches the sources of these parts, a few at a time. Returns the parts whose sources are not
@@ -137,10 +139,10 @@ impl<'a> Gather<'a> {
             Wanted::Small => SMALL_SOURCES_SIZE_MAX,
             Wanted::Any => self.transfer_budget,
         };
-        let [elements, bytes] = [budget.elements, budget.bytes].map(|it| it.to_string());
-        let mut words = vec![&b"GATHER.GET"[..], elements.as_bytes(), bytes.as_bytes()];
-        words.extend(keys.iter().map(|index| self.args.get(*index)));
-        SlotRequest { task_part_id: part as u32, ..self.request(*slot, encode_command(&words)) }
+        let keys = keys.iter().map(|index| self.args.get(*index)).collect();
+        let request =
+            Internal::GetSources { elements_max: budget.elements, bytes_max: budget.bytes, keys };
+        SlotRequest { task_part_id: part as u32, ..request.to(*slot, self.database) }
     }
 
     /// Adds a slot's sources to those for the home. Fails if they exceed the transfer budget, or if
@@ -164,20 +166,14 @@ impl<'a> Gather<'a> {
     /// the result if the destination is in that slot.
     fn execution_request(&mut self) -> SlotRequest<'static> {
         let (home, args) = (self.source_arg_indices_by_slot[self.executing_part].0, self.args);
-        let is_write = self.destination.is_some_and(|(slot, _)| slot == home);
-        let mut body = Vec::new();
-        let mut words = Reply::new(&mut body, false);
-        words.array(2 + self.source_arg_count + args.len());
-        words.bulk(if is_write { b"GATHER.STORE" } else { b"GATHER.READ" });
-        words.bulk((self.source_arg_count / 2).to_string().as_bytes());
-        words.raw(&std::mem::take(&mut self.sources_resp));
-        args.iter().for_each(|word| words.bulk(word));
-        SlotRequest { is_write, ..self.request(home, body) }
-    }
-
-    /// A read-only request to `slot` with the internal command `body`.
-    fn request(&self, slot: Slot, body: Vec<u8>) -> SlotRequest<'static> {
-        let (database, kind) = (self.database, RequestKind::Sweep);
-        SlotRequest { task_part_id: 0, slot, database, kind, is_write: false, body: body.into() }
+        let items = &std::mem::take(&mut self.sources_resp);
+        let (sources, command) =
+            (Sources(Encoded { count: self.source_arg_count, items }), args.iter().collect());
+        let request = if self.destination.is_some_and(|(slot, _)| slot == home) {
+            Internal::StoreWithSources { sources, command }
+        } else {
+            Internal::ReadWithSources { sources, command }
+        };
+        request.to(home, self.database)
     }
 }

@@ -9,18 +9,15 @@ use std::time::Duration;
 
 use piccolo_resp::{Reply, value};
 use piccolo_schema::database::Database;
-use piccolo_schema::link::RequestKind;
 use piccolo_store::slot_set::SlotSet;
 
 use super::Task;
 use super::coroutine::{Io, OnDisconnect};
-use crate::shard::protocol::{SlotRequest, encode_command};
+use crate::shard::protocol::SlotRequest;
+use crate::shard::protocol::internal::Internal;
 
 /// How long a request waits for a leader. Short, because monitoring needs INFO most in an outage.
 pub(crate) const KEY_COUNT_LEADER_TIMEOUT: Duration = Duration::from_secs(1);
-
-/// The prefix of a request. Its one argument is a bitmap of the slots to count.
-const REQUEST_HEAD: &[u8] = b"*2\r\n$14\r\nSHARD.KEYSPACE\r\n";
 
 /// INFO, waiting for its last section.
 #[derive(Debug)]
@@ -64,14 +61,9 @@ impl KeyspaceInfo {
     /// Asks one shard after another for each set of slots, and adds up their counts.
     async fn count_keys(&mut self, io: &Io) -> KeyCounts {
         let request = |task_part_id, slots: &SlotSet| {
-            Some(SlotRequest {
-                task_part_id,
-                slot: slots.first_from(0)?,
-                database: Database::FIRST,
-                kind: RequestKind::Sweep,
-                is_write: false,
-                body: KeyCounts::request(slots).into(),
-            })
+            let request = Internal::CountKeys { slots: &slots.to_bitmap() }
+                .to(slots.first_from(0)?, Database::FIRST);
+            Some(SlotRequest { task_part_id, ..request })
         };
         let sets = &mut self.uncounted_slot_sets;
         io.send_all((0..).zip(&*sets).filter_map(|(part, slots)| request(part, slots)));
@@ -121,24 +113,6 @@ pub(crate) struct DatabaseCounts {
 pub(crate) struct KeyCounts(pub(crate) BTreeMap<u64, DatabaseCounts>);
 
 impl KeyCounts {
-    /// A request that a shard count the keys in those of `slots` that it leads.
-    fn request(slots: &SlotSet) -> Vec<u8> {
-        encode_command(&[b"SHARD.KEYSPACE", &slots.to_bitmap()])
-    }
-
-    /// Whether `body` is a [request](Self::request).
-    #[inline]
-    pub(crate) fn is_request(body: &[u8]) -> bool {
-        body.starts_with(REQUEST_HEAD)
-    }
-
-    /// The slots that a request names.
-    pub(crate) fn requested_slots(body: &[u8]) -> SlotSet {
-        SlotSet::from_bitmap(
-            body.strip_prefix(REQUEST_HEAD).and_then(value::bulk).unwrap_or_default(),
-        )
-    }
-
     /// Answers a request: the slots that were `counted`, then six numbers for each database.
     pub(crate) fn write_answer(&self, counted: &SlotSet, reply: &mut Reply<'_>) {
         reply.array(1 + 6 * self.0.len());

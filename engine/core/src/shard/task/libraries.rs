@@ -14,6 +14,7 @@ use piccolo_schema::link::RequestKind;
 use super::Task;
 use super::coordinator::{error_reply, write_reply};
 use super::coroutine::{Io, OnDisconnect, ShardCall};
+use crate::shard::protocol::internal;
 use crate::shard::protocol::{SlotRequest, encode_command};
 
 pub(crate) use transaction::LibraryTransaction;
@@ -98,7 +99,7 @@ async fn check_libraries(
 
 /// Sends a change, and waits until it is in effect. Returns false if another change came first.
 async fn store(io: &Io, libraries: &SharedCatalog, body: Vec<u8>) -> Result<bool, Vec<u8>> {
-    let answer = io.call(request(RequestKind::Sweep, true, body)).await;
+    let answer = io.call(internal::request(stored::slot(), Database::SYSTEM, true, body)).await;
     if value::integer(&answer).ok_or(answer)? != 1 {
         return Ok(false);
     }
@@ -109,15 +110,12 @@ async fn store(io: &Io, libraries: &SharedCatalog, body: Vec<u8>) -> Result<bool
 /// Whether a cluster client deletes a library that is gone, presumably by its call to another node.
 async fn was_just_deleted(io: &Io, change: &Change) -> Result<bool, Vec<u8>> {
     let Some(key) = change.tombstone_key() else { return Ok(false) };
+    let (slot, database, kind) = (stored::slot(), Database::SYSTEM, RequestKind::Command);
+    let body = encode_command(&[b"EXISTS", &key]).into();
     let answer =
-        io.call(request(RequestKind::Command, false, encode_command(&[b"EXISTS", &key]))).await;
+        io.call(SlotRequest { task_part_id: 0, slot, database, kind, is_write: false, body }).await;
     if ReplyErrorKind::of(&answer).is_some_and(ReplyErrorKind::is_refusal) {
         return Err(answer);
     }
     Ok(value::integer(&answer) == Some(1))
-}
-
-fn request(kind: RequestKind, is_write: bool, body: Vec<u8>) -> SlotRequest<'static> {
-    let (slot, database) = (stored::slot(), Database::SYSTEM);
-    SlotRequest { task_part_id: 0, slot, database, kind, is_write, body: body.into() }
 }

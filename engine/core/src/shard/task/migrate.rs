@@ -7,13 +7,13 @@ use piccolo_command::migrate::{FALLBACK_FORMATS, MigrateOptions};
 use piccolo_resp::{Args, OwnedArgs, value};
 use piccolo_schema::database::Database;
 use piccolo_schema::ids::NodeId;
-use piccolo_schema::link::RequestKind;
 
 use super::Task;
 use super::coordinator::error_reply;
 use super::coroutine::{Io, OnDisconnect, ShardCall};
+use crate::shard::protocol::internal::Internal;
 use crate::shard::protocol::slot_request::{
-    SlotRequest, encode_command, is_error, to_partial_write_error,
+    SlotRequest, is_error, to_partial_write_error,
 };
 use target::{TargetCall, TargetRequest};
 
@@ -120,9 +120,10 @@ impl<'a> Transfer<'a> {
     ) -> Result<Vec<Key<'a>>, Vec<u8>> {
         let mut large_keys = Vec::new();
         while !keys.is_empty() {
-            let reads = keys
-                .iter()
-                .map(|key| self.slot_request("MIGRATE.READ", key.name, bytes_max, key.format()));
+            let reads = keys.iter().map(|key| {
+                let format = key.format().map(str::as_bytes);
+                self.to_slot_of(key, &Internal::ReadToMigrate { key: key.name, bytes_max, format })
+            });
             let answers = self.io.call_all(reads.collect()).await;
             let (mut request, mut sent) = (self.target_request(), Vec::new());
             for (key, answer) in keys.into_iter().zip(answers) {
@@ -202,9 +203,8 @@ impl<'a> Transfer<'a> {
                 _ => self.fail_key(target_error(reply)),
             }
         }
-        let deletions = restored.iter().map(|key| SlotRequest {
-            is_write: true,
-            ..self.slot_request("MIGRATE.DELETE", key.name, key.version, None)
+        let deletions = restored.iter().map(|key| {
+            self.to_slot_of(key, &Internal::DeleteMigrated { key: key.name, version: key.version })
         });
         let answers = self.io.call_all(deletions.collect()).await;
         for (key, answer) in restored.into_iter().zip(answers) {
@@ -242,18 +242,8 @@ impl<'a> Transfer<'a> {
         TargetRequest { timeout: self.options.timeout, ..TargetRequest::default() }
     }
 
-    fn slot_request(
-        &self,
-        name: &str,
-        key: &[u8],
-        operand: i64,
-        option: Option<&str>,
-    ) -> SlotRequest<'static> {
-        let operand = operand.to_string();
-        let words = [name.as_bytes(), key, operand.as_bytes()];
-        let body = encode_command(&[&words, option.map(str::as_bytes).as_slice()].concat()).into();
-        let (slot, database, kind) = (self.database.home(key), self.database, RequestKind::Sweep);
-        SlotRequest { task_part_id: 0, slot, database, kind, is_write: false, body }
+    fn to_slot_of(&self, key: &Key<'_>, request: &Internal<'_>) -> SlotRequest<'static> {
+        request.to(self.database.home(key.name), self.database)
     }
 }
 

@@ -6,7 +6,8 @@ use piccolo_resp::value;
 use piccolo_schema::ids::Slot;
 
 use super::exec::unit_request;
-use super::{QueuedCommand, SlotRequest, WatchedKey};
+use super::{QueuedCommand, WatchedKey};
+use crate::shard::protocol::SlotRequest;
 
 /// A transaction's single-slot commands and watched keys, grouped into one request per slot.
 #[derive(Debug)]

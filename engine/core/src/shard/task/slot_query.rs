@@ -1,14 +1,15 @@
 //! A query about all keys of one slot: CLUSTER COUNTKEYSINSLOT and GETKEYSINSLOT, and KEYS in a
 //! single-slot database.
 
+use piccolo_resp::number::parse_u64;
 use piccolo_resp::{Reply, value};
 use piccolo_schema::database::Database;
 use piccolo_schema::ids::Slot;
-use piccolo_schema::link::RequestKind;
 
 use super::Task;
 use super::coroutine::{Io, OnDisconnect};
-use crate::shard::protocol::slot_request::{SlotRequest, encode_command, is_error};
+use crate::shard::protocol::internal::Internal;
+use crate::shard::protocol::slot_request::is_error;
 
 /// What to query.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -47,7 +48,7 @@ impl SlotQuery {
             match self.query {
                 SlotQueryKind::Count if !self.is_led_here => io.reply(|reply| reply.integer(0)),
                 SlotQueryKind::Keys(_) if !self.is_led_here => io.reply(|reply| reply.array(0)),
-                SlotQueryKind::Count => io.call(self.request(&[b"SLOT.COUNT"])).await,
+                SlotQueryKind::Count => io.call(Internal::Count.to(self.slot, self.database)).await,
                 SlotQueryKind::Keys(count_max) => self.list_keys(&io, count_max).await,
             }
         })
@@ -55,26 +56,21 @@ impl SlotQuery {
 
     /// Fetches the keys in pages, so that each step is bounded.
     async fn list_keys(&self, io: &Io, count_max: usize) -> Vec<u8> {
-        let (mut keys, mut next_hash) = (KeyNames::default(), Some(b"0".to_vec()));
-        while let Some(hash) = next_hash.filter(|_| keys.count < count_max) {
+        let (mut keys, mut next_hash) = (KeyNames::default(), Some(0));
+        while let Some(from_hash) = next_hash.filter(|_| keys.count < count_max) {
             let missing = count_max - keys.count;
-            let count = missing.to_string();
-            let words = [&b"SLOT.SCAN"[..], &hash, count.as_bytes(), b"MATCH", &self.pattern];
-            let answer = io.call(self.request(&words)).await;
+            let options = [&b"MATCH"[..], &self.pattern].into_iter().collect();
+            let request =
+                Internal::Scan { from_hash, count: missing, options }.to(self.slot, self.database);
+            let answer = io.call(request).await;
             if is_error(&answer) {
                 return answer;
             }
             let mut parts = value::array_items(&answer).into_iter().flatten();
-            next_hash = parts.next().and_then(value::bulk).map(<[u8]>::to_vec);
+            next_hash = parts.next().and_then(value::bulk).and_then(parse_u64);
             keys.add(parts.next().unwrap_or_default(), missing);
         }
         io.reply(|reply| keys.write(reply))
-    }
-
-    fn request(&self, words: &[&[u8]]) -> SlotRequest<'static> {
-        let Self { slot, database, .. } = *self;
-        let (kind, body) = (RequestKind::Sweep, encode_command(words).into());
-        SlotRequest { task_part_id: 0, slot, database, kind, is_write: false, body }
     }
 }
 

@@ -10,22 +10,16 @@ use piccolo_resp::{Args, value};
 use piccolo_schema::database::Database;
 use piccolo_schema::ids::Slot;
 use piccolo_schema::limits::FRAME_BYTES_TARGET;
-use piccolo_schema::link::RequestKind;
 use piccolo_store::slot_set::SlotSet;
 
 use super::Task;
 use super::coroutine::{Io, OnDisconnect};
 use super::cursor::Cursor;
-use super::empty_slots::{EmptySlotSearch, SweepAccess};
+use super::empty_slots::EmptySlotSearch;
 use super::slot_query::KeyNames;
-use crate::shard::protocol::slot_request::{
-    SlotRequest, encode_command, is_error, to_partial_write_error,
-};
-
-/// What FLUSHDB sends to each slot: the internal command that clears one database.
-pub(crate) const FLUSH_DATABASE_REQUEST: &[u8] = b"*1\r\n$10\r\nSLOT.CLEAR\r\n";
-/// What FLUSHALL sends to each slot: the internal command that clears its databases.
-pub(crate) const FLUSH_ALL_REQUEST: &[u8] = b"*1\r\n$13\r\nSLOT.CLEARALL\r\n";
+use crate::shard::protocol::fields::SweepAccess;
+use crate::shard::protocol::internal::Internal;
+use crate::shard::protocol::slot_request::{SlotRequest, is_error, to_partial_write_error};
 
 /// Maximum slots queried at once.
 const SLOTS_QUERIED_AT_ONCE_MAX: u16 = 256;
@@ -336,27 +330,27 @@ impl Sweep {
                 break slot;
             }
         };
-        let body = self.encode_command_for_slot(slot.number()).into();
         self.slots_queried += 1;
-        let (database, kind, is_write) = (self.database, RequestKind::Sweep, self.writes());
-        Some(SlotRequest { task_part_id: 0, slot, database, kind, is_write, body })
+        Some(self.request_for(slot.number()).to(slot, self.database))
     }
 
-    fn encode_command_for_slot(&self, number: u16) -> Vec<u8> {
+    fn request_for(&self, slot: u16) -> Internal<'_> {
         match &self.kind {
-            SweepKind::DbSize => encode_command(&[b"SLOT.COUNT"]),
-            SweepKind::FlushDb => FLUSH_DATABASE_REQUEST.to_vec(),
-            SweepKind::FlushAll => FLUSH_ALL_REQUEST.to_vec(),
-            SweepKind::Keys { pattern } => encode_command(&[b"SLOT.KEYS", pattern]),
-            SweepKind::RandomKey { seed } => {
-                encode_command(&[b"SLOT.RANDOM", seed.to_string().as_bytes()])
-            }
+            SweepKind::DbSize => Internal::Count,
+            SweepKind::FlushDb => Internal::FlushDatabase,
+            SweepKind::FlushAll => Internal::FlushAll,
+            SweepKind::Keys { pattern } => Internal::Keys { pattern },
+            SweepKind::RandomKey { seed } => Internal::RandomKey { seed: *seed },
             SweepKind::Scan(Scan { start_cursor, keys_wanted, filter_args, .. }) => {
-                let hash = if start_cursor.slot == number { start_cursor.next_key_hash } else { 0 };
-                let (hash, count) = (hash.to_string(), keys_wanted.to_string());
-                let mut args: Vec<&[u8]> = vec![b"SLOT.SCAN", hash.as_bytes(), count.as_bytes()];
-                args.extend(filter_args.iter().map(Vec::as_slice));
-                encode_command(&args)
+                Internal::Scan {
+                    from_hash: if start_cursor.slot == slot {
+                        start_cursor.next_key_hash
+                    } else {
+                        0
+                    },
+                    count: *keys_wanted,
+                    options: filter_args.iter().map(Vec::as_slice).collect(),
+                }
             }
         }
     }
@@ -373,6 +367,7 @@ mod tests {
     use super::*;
     use crate::shard::Shard;
     use crate::shard::clients::session::ListenerKind;
+    use crate::shard::protocol::encode_command;
     use crate::shard::testing::leader;
     use crate::shard::transport::ConnectionId;
     use crate::shard::{Control, Members};

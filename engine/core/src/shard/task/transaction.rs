@@ -7,11 +7,11 @@ use piccolo_command::Command;
 use piccolo_resp::value;
 use piccolo_schema::database::Database;
 use piccolo_schema::ids::{Slot, Version};
-use piccolo_schema::link::RequestKind;
 
 use super::Task;
 use super::coroutine::{Io, OnDisconnect, ShardCall};
-use crate::shard::protocol::slot_request::{SlotRequest, encode_command, is_error};
+use crate::shard::protocol::internal::Internal;
+use crate::shard::protocol::slot_request::{SlotRequest, is_error};
 
 /// Memory overhead per watched key, assuming that tree nodes are half empty.
 pub(crate) const WATCHED_KEY_OVERHEAD_BYTES: usize = 2 * size_of::<WatchedKey>() + 16;
@@ -133,11 +133,7 @@ pub(super) fn exec_task<F: Future<Output = Vec<u8>> + Send>(
 pub(super) fn version_requests(keys: &[WatchedKey]) -> Vec<SlotRequest<'static>> {
     let request = |(part, watched): (usize, &WatchedKey)| SlotRequest {
         task_part_id: part as u32,
-        slot: watched.slot(),
-        database: watched.database,
-        kind: RequestKind::Sweep,
-        is_write: false,
-        body: encode_command(&[b"VERSION", &watched.key]).into(),
+        ..Internal::Version { key: &watched.key }.to(watched.slot(), watched.database)
     };
     keys.iter().enumerate().map(request).collect()
 }

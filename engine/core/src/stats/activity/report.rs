@@ -1,19 +1,18 @@
 //! The activity of a shard or node, and its encoding between nodes.
 //!
-//! A report is the RESP array `[ACTIVITY, [number...], [[database, accesses, length, name]...]]`.
-//! A later version may append to the inner arrays.
+//! A report is two RESP arrays: `[number...]` and `[[database, accesses, length, name]...]`. A later
+//! version may append to each.
 
 use std::array::from_fn;
 use std::cmp::Reverse;
 use std::iter::Sum;
 
 use piccolo_resp::Reply;
-use piccolo_resp::value::{array_items, bulk, integer};
+use piccolo_resp::value::{array_items, bulk, integer, skip};
 use piccolo_store::hot_keys::{HotKey, NAME_BYTES_MAX};
 
-/// Asks a node for its report.
-pub(crate) const REQUEST: &[u8] = b"*1\r\n$8\r\nACTIVITY\r\n";
-const REPORT_PREFIX: &[u8] = b"*3\r\n$8\r\nACTIVITY\r\n";
+use crate::shard::protocol::direct::Direct;
+use crate::shard::protocol::fields::Encoded;
 
 /// As many as `redis-cli --hotkeys` lists.
 pub(super) const HOT_KEYS_MAX: usize = 16;
@@ -30,15 +29,10 @@ pub(super) struct Report {
     pub(super) hot_keys: Vec<HotKey>,
 }
 
-/// Whether a direct request is a report, or asks for one.
-pub(crate) fn is_message(body: &[u8]) -> bool {
-    body == REQUEST || body.starts_with(REPORT_PREFIX)
-}
-
 impl Report {
     pub(super) fn encode(&self) -> Vec<u8> {
-        let mut body = REPORT_PREFIX.to_vec();
-        let mut out = Reply::new(&mut body, false);
+        let mut items = Vec::new();
+        let mut out = Reply::new(&mut items, false);
         let numbers = [&self.per_second[..], &self.total, &[self.accesses]].concat();
         out.array(numbers.len());
         for number in numbers {
@@ -52,12 +46,12 @@ impl Report {
             }
             out.bulk(&key.name_prefix);
         }
-        body
+        Direct::ActivityReport { report: Encoded { count: 2, items: &items } }.encode()
     }
 
-    pub(super) fn decode(body: &[u8]) -> Option<Self> {
-        let mut parts = array_items(body)?.skip(1);
-        let (mut numbers, keys) = (array_items(parts.next()?)?, array_items(parts.next()?)?);
+    pub(super) fn decode(items: &[u8]) -> Option<Self> {
+        let (numbers, keys) = items.split_at(skip(items).ok()??);
+        let (mut numbers, keys) = (array_items(numbers)?, array_items(keys)?);
         let mut next = || unsigned(numbers.next()?);
         Some(Self {
             per_second: [next()?, next()?, next()?, next()?],

@@ -2,19 +2,12 @@
 //! `USERS node promised version durable table`. Between nodes that list voters, `durable-promise
 //! voter-id` follows.
 
-use piccolo_resp::{Args, Reply};
+use piccolo_resp::Args;
 use piccolo_schema::ids::NodeId;
 
+use crate::shard::protocol::direct::Direct;
 use crate::users::table::{Version, parse_number};
 use crate::users::voter_config::VoterId;
-
-const SHORT_PREFIX: &[u8] = b"*6\r\n$5\r\nUSERS\r\n";
-const LONG_PREFIX: &[u8] = b"*8\r\n$5\r\nUSERS\r\n";
-
-/// Whether a direct request is about users.
-pub(crate) fn is_users_message(body: &[u8]) -> bool {
-    body.starts_with(LONG_PREFIX) || body.starts_with(SHORT_PREFIX)
-}
 
 /// How far a node has got. No field ever decreases.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -55,19 +48,13 @@ pub(super) struct Message<'a> {
 impl<'a> Message<'a> {
     pub(super) fn encode(&self) -> Vec<u8> {
         let Progress { promised, version, durable, durable_promise } = self.progress;
-        let mut bytes = Vec::new();
-        let mut words = Reply::new(&mut bytes, false);
-        words.raw(if self.is_long { LONG_PREFIX } else { SHORT_PREFIX });
-        words.bulk(self.from.0.to_string().as_bytes());
-        for version in [promised, version, durable] {
-            words.bulk(version.to_string().as_bytes());
-        }
-        words.bulk(self.table);
-        if self.is_long {
-            words.bulk(durable_promise.to_string().as_bytes());
-            words.bulk(self.voter_id.map(|id| id.0.0.to_string()).unwrap_or_default().as_bytes());
-        }
-        bytes
+        let from = self.from.0.to_string();
+        let versions = [promised, version, durable, durable_promise].map(|it| it.to_string());
+        let [promised, version, durable, promise] = versions.each_ref().map(String::as_bytes);
+        let voter_id = self.voter_id.map(|id| id.0.0.to_string()).unwrap_or_default();
+        let words =
+            [from.as_bytes(), promised, version, durable, self.table, promise, voter_id.as_bytes()];
+        Direct::Users { report: words[..if self.is_long { 7 } else { 5 }].into() }.encode()
     }
 
     pub(super) fn decode(args: &Args<'a>) -> Option<Self> {

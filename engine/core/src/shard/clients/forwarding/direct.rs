@@ -11,17 +11,16 @@ use piccolo_command::pubsub::directory::ShardAddress;
 use piccolo_ring::group::Lane;
 use piccolo_schema::database::Database;
 use piccolo_schema::ids::{NodeId, Slot};
-use piccolo_schema::link::{Outcome, RequestKind};
 use piccolo_schema::time::Moment;
 use slab::Slab;
 
 use crate::shard::clients::messaging::owner::{Answered, Answers, Owner, Purpose};
 use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
-use crate::shard::mesh::answers::Answer;
 use crate::shard::mesh::work::{Requester, ReturnAddress, SlotRequestHeader, SlotWorkRequest};
-use crate::shard::protocol::direct::DIRECT_REQUEST_BIT;
-use crate::shard::protocol::encode_command;
+use crate::shard::protocol::Kind;
+use crate::shard::protocol::answer::Answer;
+use crate::shard::protocol::direct::{DIRECT_REQUEST_BIT, Direct};
 use crate::shard::slots::Slots;
 use crate::shard::slots::routes::Destination;
 
@@ -115,7 +114,7 @@ impl DirectRequests {
     /// Forgets a standing request, and tells its shard to drop it.
     pub(crate) fn cancel(&mut self, slots: &mut Slots, env: &mut ShardEnv, id: u64) {
         if let Some(DirectRequest { node, target, .. }) = self.remove(id) {
-            let body = encode_command(&[b"CANCEL", id.to_string().as_bytes()]);
+            let body = Direct::Cancel { id }.encode();
             transmit(slots, env, node, target, UNANSWERED_ID, &body);
         }
     }
@@ -124,7 +123,9 @@ impl DirectRequests {
     #[inline(never)]
     pub(super) fn on_answer(&mut self, answers: &mut Answers, id: u64, answer: Answer<'_>) {
         let Some(&DirectRequest { owner, node, target, .. }) = self.get(id) else { return };
-        let Answer::Outcome(Outcome::Done(answer)) = answer else { return self.lose(answers, id) };
+        let (Answer::Reply(answer) | Answer::Failure(answer)) = answer else {
+            return self.lose(answers, id);
+        };
         if matches!(target, Target::Once(_)) {
             self.remove(id);
         }
@@ -164,7 +165,7 @@ impl DirectRequests {
             } else if unanswered_ping.is_none() && now.since(last_ping_at) >= PING_INTERVAL {
                 let (owner, to) =
                     (Purpose::Ping.of(0), Target::Once(ShardAddress { node, shard: 0 }));
-                let id = self.send((slots, env, answers), owner, to, &encode_command(&[b"PING"]));
+                let id = self.send((slots, env, answers), owner, to, &Direct::Ping.encode());
                 let ping = self.get(id).map(|_| id);
                 self.peers.entry(node).and_modify(|peer| {
                     (peer.last_ping_at, peer.unanswered_ping) = (now, ping);
@@ -256,7 +257,7 @@ fn transmit(
     let head = SlotRequestHeader {
         slot,
         database,
-        kind: RequestKind::Sweep,
+        kind: Kind::Direct,
         resp3: false,
         redirect_round: 0,
         source: env.request_source(),

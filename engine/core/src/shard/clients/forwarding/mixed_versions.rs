@@ -5,39 +5,29 @@
 //! A single command is sent anyway: its slot's leader may be a member that has the feature.
 
 use piccolo_command::run::required_features;
-use piccolo_schema::link::RequestKind;
 
 use super::requests::PendingRequest;
 use crate::shard::context::Context;
 use crate::shard::mesh::error::ClusterError;
-
-/// The reply of every version to a forwarded command that it does not know.
-const MALFORMED_REQUEST_REPLY: &[u8] = b"-ERR malformed request\r\n";
+use crate::shard::protocol::Kind;
+use crate::shard::protocol::answer::MALFORMED_REQUEST;
 
 impl PendingRequest {
     /// The error for a transaction that an old member might execute only in part.
     #[inline]
     pub(super) fn partial_execution_error(&self, context: &Context) -> Option<ClusterError> {
-        if self.head.kind != RequestKind::Unit {
-            return None;
-        }
-        match context.members.lacking_features() {
-            0 => None,
-            lacking => ClusterError::for_missing_features(self.required_feature_bits() & lacking),
-        }
+        (self.head.kind == Kind::Transaction).then(|| self.missing_feature_error(context)).flatten()
     }
 
     /// The error to report instead of `reply`, if that comes from a member that lacks a feature.
     #[inline]
-    pub(super) fn old_member_error(&self, reply: &[u8]) -> Option<ClusterError> {
-        if reply == MALFORMED_REQUEST_REPLY {
-            ClusterError::for_missing_features(self.required_feature_bits())
-        } else {
-            None
-        }
+    pub(super) fn old_member_error(&self, context: &Context, reply: &[u8]) -> Option<ClusterError> {
+        (reply == MALFORMED_REQUEST).then(|| self.missing_feature_error(context)).flatten()
     }
 
-    fn required_feature_bits(&self) -> u64 {
-        required_features(self.head.kind, &self.body)
+    fn missing_feature_error(&self, context: &Context) -> Option<ClusterError> {
+        let lacking = Some(context.members.lacking_features()).filter(|bits| *bits != 0)?;
+        let required = required_features(self.head.kind.into(), &self.body);
+        ClusterError::for_missing_features(required & lacking)
     }
 }

@@ -413,16 +413,16 @@ impl Requests {
 mod tests {
     use piccolo_schema::ids::ClusterId;
     use piccolo_schema::key_slot::slot_of;
-    use piccolo_schema::link::{Outcome, RequestKind};
+    use piccolo_schema::link::RequestKind;
     use piccolo_schema::time::Now;
 
     use super::*;
     use crate::shard::clients::Clients;
     use crate::shard::clients::session::ListenerKind;
     use crate::shard::context::control::Control;
-    use crate::shard::mesh::answers::Answer;
     use crate::shard::protocol;
     use crate::shard::protocol::SlotRequest;
+    use crate::shard::protocol::answer::Answer;
     use crate::shard::testing::{connect, connection_ids, exchange, pair, single_shard, work};
 
     fn request(slot: Slot) -> PendingRequest {
@@ -521,7 +521,7 @@ mod tests {
         assert_eq!([first, later, others].map(waits), [true, false, false]);
         assert_eq!(shard.clients.forwarder.requests.len(), 4);
         // The retried reads have new ids, so that a late answer from that node is ignored.
-        let late = Answer::Outcome(Outcome::Done(b"$3\r\nold\r\n"));
+        let late = Answer::Reply(b"$3\r\nold\r\n");
         let Clients { forwarder, connections, .. } = &mut shard.clients;
         forwarder.on_answer(connections, &mut shard.slots, &mut shard.env, others, late);
         assert_eq!(shard.clients.forwarder.requests.len(), 4);

@@ -17,6 +17,7 @@ use super::tracking::options::TrackingOptions;
 use crate::shard::clients::dispatch::transactions;
 use crate::shard::clients::dispatch::{DispatchResult, Invocation};
 use crate::shard::clients::session::ListenerKind;
+use crate::shard::protocol::direct::Direct;
 use crate::shard::slots::publications::ReplyTarget;
 use crate::shard::transport::ConnectionId;
 
@@ -202,11 +203,10 @@ impl Messaging {
         args: &Args<'_>,
     ) -> Result<(), String> {
         let given: Vec<&[u8]> = args.iter().skip(2).collect();
-        let names =
-            |kind: TopicKind| vec![b"NAMES", kind.tag(), given.first().unwrap_or(&&b"*"[..])];
-        let (words, merged) = match which {
+        let names = |kind| Direct::Names { kind, pattern: given.first().copied().unwrap_or(b"*") };
+        let (request, merged) = match which {
             MessagingCommand::NumSub(kind) => (
-                [&[b"NUMSUB", kind.tag()], &given[..]].concat(),
+                Direct::CountSubscribers { kind, channels: given[..].into() },
                 Merged::Counts(given.iter().map(|channel| (channel.to_vec(), 0)).collect()),
             ),
             MessagingCommand::Channels(_) if given.len() > 1 => {
@@ -222,7 +222,7 @@ impl Messaging {
         let port = io.connections.session(client).map(|session| session.listener_kind);
         let is_cluster_client = port == Some(ListenerKind::Cluster);
         let shards = if is_cluster_client { io.own_shards() } else { io.reachable_shards() };
-        self.queries.begin(io, client, &shards, &words, merged);
+        self.queries.begin(io, client, &shards, &request, merged);
         Ok(())
     }
 
@@ -237,12 +237,18 @@ impl Messaging {
         if args.len() > 4 || !matches!(reason.as_deref(), None | Some(b"timeout" | b"error")) {
             return Err("ERR CLIENT UNBLOCK reason should be TIMEOUT or ERROR".into());
         }
-        number::parse_i64(args.get(2)).ok_or("ERR value is not an integer or out of range")?;
-        let mut words = vec![&b"UNBLOCK"[..], args.get(2)];
-        words.extend((reason.as_deref() == Some(b"error")).then_some(&b"ERROR"[..]));
+        let id =
+            number::parse_i64(args.get(2)).ok_or("ERR value is not an integer or out of range")?;
+        let reason = (reason.as_deref() == Some(b"error")).then_some(&b"ERROR"[..]);
         let shards =
             if all_support_messaging(io) { io.reachable_shards() } else { io.own_shards() };
-        self.queries.begin(io, client, &shards, &words, Merged::Sum(0));
+        self.queries.begin(
+            io,
+            client,
+            &shards,
+            &Direct::Unblock { client: id, reason },
+            Merged::Sum(0),
+        );
         Ok(())
     }
 
@@ -266,8 +272,9 @@ impl Messaging {
             return Err(MEMBER_TOO_OLD_ERROR.into());
         }
         if let Some(to) = options.redirect {
-            let (id, merged) = (to.client_id.to_string(), Merged::Redirect(0, Box::new(options)));
-            self.queries.begin(io, client, &io.own_shards(), &[b"LOCATE", id.as_bytes()], merged);
+            let (request, merged) =
+                (Direct::Locate { client: to.client_id }, Merged::Redirect(0, Box::new(options)));
+            self.queries.begin(io, client, &io.own_shards(), &request, merged);
         } else {
             let to = io.reserve_reply_and_pause(client);
             self.tracking.enable(io, to, options);
@@ -283,9 +290,8 @@ impl Messaging {
         classes: EventClasses,
     ) {
         io.env.context.uses_messaging = true;
-        let words = self.event_setting.request_for(io, classes);
-        let words = words.each_ref().map(String::as_bytes);
-        self.queries.begin(io, client, &io.reachable_shards(), &words, Merged::Ok);
+        let request = self.event_setting.request_for(io, classes);
+        self.queries.begin(io, client, &io.reachable_shards(), &request, Merged::Ok);
     }
 }
 

@@ -20,8 +20,8 @@ use super::io::MessagingIo;
 use super::owner::Purpose;
 use super::publisher::MessageId;
 use crate::shard::clients::forwarding::direct::Target;
-use crate::shard::protocol::encode_command;
-use crate::shard::slots::publications::Leadership;
+use crate::shard::protocol::direct::Direct;
+use crate::shard::protocol::fields::Leadership;
 
 /// A shard that has not acknowledged this many bytes of Pub/Sub messages is sent no more.
 const UNANSWERED_BYTES_MAX: usize = 256 << 20;
@@ -107,10 +107,8 @@ impl Deliveries {
                 continue;
             }
             let body: &Bytes = body.get_or_insert_with(|| {
-                let (Message { kind, channel, payload, .. }, seq) = (message, seq.to_string());
-                let leadership = leadership.map(Leadership::encode).unwrap_or_default();
-                let seq = seq.as_bytes();
-                encode_command(&[b"DELIVER", seq, kind.tag(), channel, payload, &leadership]).into()
+                let Message { kind, ref channel, ref payload, .. } = *message;
+                Direct::Deliver { seq, kind, channel, payload, leadership }.encode().into()
             });
             if receiver.unanswered.is_empty() {
                 receiver.progress_at = io.now();
@@ -133,7 +131,7 @@ impl Deliveries {
 
     /// Tells every shard that keyspace notifications may be lost.
     pub(super) fn report_missed_events(&mut self, io: &mut MessagingIo<'_>) {
-        let body = encode_command(&[b"MISSED-EVENTS"]);
+        let body = Direct::MissedEvents.encode();
         for shard in [io.own_shards(), io.peer_shards(|_| true)].concat() {
             let index = self.find_or_add_receiver(shard, io.now());
             self.receivers[index].missed_events_request_count += 1;
@@ -257,7 +255,7 @@ impl Receiver {
         }
         let (to, index) = (Target::Once(self.address), index as u64);
         if is_missed_due {
-            let id = io.send(Purpose::Missed.of(index), to, &encode_command(&[b"MISSED"]));
+            let id = io.send(Purpose::Missed.of(index), to, &Direct::Missed.encode());
             (self.has_missed, self.missed_request) = (false, Some(id));
         }
         for delivery in self.unanswered.range_mut(self.sent_count..) {
@@ -295,7 +293,7 @@ fn relay_missed(io: &mut MessagingIo<'_>, shard: ShardAddress) {
     if has_exited(io, shard.node) {
         return;
     }
-    let body = encode_command(&[b"MISSED", &shard.encode()]);
+    let body = Direct::RelayMissed { shard }.encode();
     for node in relays_to(io, shard).take(RELAYS_MAX).collect::<Vec<_>>() {
         io.send(Purpose::Missed.of(u64::MAX), Target::Once(ShardAddress { node, shard: 0 }), &body);
     }

@@ -7,7 +7,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use piccolo_resp::Args;
 use piccolo_schema::ids::NodeId;
 use piccolo_schema::time::UnixMillis;
 use piccolo_store::keyspace::EventClasses;
@@ -15,8 +14,7 @@ use piccolo_store::keyspace::EventClasses;
 use super::io::MessagingIo;
 use super::owner::Purpose;
 use crate::shard::clients::forwarding::direct::Target;
-use crate::shard::protocol::direct::number_at;
-use crate::shard::protocol::encode_command;
+use crate::shard::protocol::direct::Direct;
 
 /// The version of this shard's `notify-keyspace-events`, and the nodes that it was sent to.
 #[derive(Debug, Default)]
@@ -31,19 +29,25 @@ pub(crate) struct EventSetting {
 }
 
 impl EventSetting {
-    /// The arguments of the request that sets `notify-keyspace-events` on another shard.
-    pub(super) fn request_for(&self, io: &MessagingIo<'_>, classes: EventClasses) -> [String; 4] {
+    /// The request that sets `notify-keyspace-events` on another shard.
+    pub(super) fn request_for(
+        &self,
+        io: &MessagingIo<'_>,
+        classes: EventClasses,
+    ) -> Direct<'static> {
         let context = &io.env.context;
-        events_request_arguments(
-            (context.now.wall.0.max(self.version.0 + 1), context.me.0 as u64),
-            classes,
-        )
+        let version = (context.now.wall.0.max(self.version.0 + 1), context.me.0 as u64);
+        Direct::SetEvents { version, classes }
     }
 
-    /// Adopts the value in another shard's `EVENTS time node classes`, if its version is newer.
-    pub(super) fn receive(&mut self, io: &mut MessagingIo<'_>, args: &Args<'_>) {
-        let version = (number_at(args, 1), number_at(args, 2));
-        if let Some(classes) = EventClasses::parse(args.get(3)).filter(|_| version > self.version) {
+    /// Adopts another shard's value, if its version is newer.
+    pub(super) fn receive(
+        &mut self,
+        io: &mut MessagingIo<'_>,
+        version: (u64, u64),
+        classes: EventClasses,
+    ) {
+        if version > self.version {
             self.set(io, version, classes);
         }
     }
@@ -77,9 +81,8 @@ impl EventSetting {
         for shard in
             io.peer_shards(|node| !self.notified_nodes.contains(&node) && io.can_reach(node))
         {
-            let words =
-                events_request_arguments(self.version, io.env.context.settings.event_classes);
-            let body = encode_command(&words.each_ref().map(String::as_bytes));
+            let (version, classes) = (self.version, io.env.context.settings.event_classes);
+            let body = Direct::SetEvents { version, classes }.encode();
             let request = io.send(Purpose::EventClasses.of(0), Target::Once(shard), &body);
             self.in_flight.insert(request, shard.node);
             self.notified_nodes.insert(shard.node);
@@ -92,8 +95,4 @@ impl EventSetting {
             self.notified_nodes.remove(&node);
         }
     }
-}
-
-fn events_request_arguments((time, node): (u64, u64), classes: EventClasses) -> [String; 4] {
-    ["EVENTS".to_owned(), time.to_string(), node.to_string(), classes.to_string()]
 }

@@ -14,7 +14,7 @@ use super::io::MessagingIo;
 use super::subscriptions::Subscriptions;
 use crate::shard::clients::connection::Connections;
 use crate::shard::mesh::work::RequestingShard;
-use crate::shard::slots::publications::Leadership;
+use crate::shard::protocol::fields::Leadership;
 use crate::shard::transport::ConnectionId;
 
 /// A client with more unread bytes gets no further push, and is closed. These are Redis' limits.

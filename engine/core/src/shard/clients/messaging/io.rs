@@ -1,9 +1,7 @@
 //! What the parts of messaging use to send requests, replies and pushes.
 
 use piccolo_command::pubsub::directory::ShardAddress;
-use piccolo_schema::database::Database;
-use piccolo_schema::ids::{NodeId, Slot};
-use piccolo_schema::link::RequestKind;
+use piccolo_schema::ids::NodeId;
 use piccolo_schema::time::Moment;
 
 use super::owner::Owner;
@@ -13,7 +11,7 @@ use crate::shard::clients::forwarding::direct::Target;
 use crate::shard::clients::reply_order::{ReplyState, ReplyTo};
 use crate::shard::clients::session::Pause;
 use crate::shard::env::ShardEnv;
-use crate::shard::protocol::{SlotRequest, encode_command};
+use crate::shard::protocol::SlotRequest;
 use crate::shard::slots::Slots;
 use crate::shard::transport::ConnectionId;
 
@@ -23,27 +21,6 @@ pub(crate) struct MessagingIo<'a> {
     pub(crate) forwarder: &'a mut Forwarder,
     pub(crate) slots: &'a mut Slots,
     pub(crate) env: &'a mut ShardEnv,
-}
-
-/// An internal command for the leader of a slot.
-pub(super) struct LeaderRequest {
-    pub(super) slot: Slot,
-    pub(super) database: Database,
-    pub(super) is_write: bool,
-    pub(super) resp3: bool,
-    pub(super) body: Vec<u8>,
-}
-
-impl LeaderRequest {
-    pub(super) fn in_system_database(slot: Slot, is_write: bool, words: &[&[u8]]) -> Self {
-        Self {
-            slot,
-            database: Database::SYSTEM,
-            is_write,
-            resp3: false,
-            body: encode_command(words),
-        }
-    }
 }
 
 impl MessagingIo<'_> {
@@ -56,10 +33,7 @@ impl MessagingIo<'_> {
     }
 
     /// Forwards a request like a client's command. Its owner gets exactly one answer.
-    pub(super) fn forward(&mut self, owner: Owner, request: LeaderRequest) {
-        let LeaderRequest { slot, database, is_write, resp3, body } = request;
-        let (kind, body) = (RequestKind::Sweep, body.into());
-        let request = SlotRequest { task_part_id: 0, slot, database, kind, is_write, body };
+    pub(super) fn forward(&mut self, owner: Owner, request: SlotRequest<'_>, resp3: bool) {
         let Self { connections, forwarder, slots, env } = self;
         forwarder.forward(connections, slots, env, request, resp3, owner.reply_to());
     }

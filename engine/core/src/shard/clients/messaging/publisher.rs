@@ -10,16 +10,19 @@ use std::time::Duration;
 use piccolo_command::pubsub::Message;
 use piccolo_command::pubsub::directory::{self, Receivers, ShardAddress};
 use piccolo_resp::{Reply, value};
+use piccolo_schema::database::Database;
 use piccolo_schema::ids::Slot;
 use piccolo_schema::time::Moment;
 use slab::Slab;
 
 use super::deliveries::Deliveries;
-use super::io::{LeaderRequest, MessagingIo};
+use super::io::MessagingIo;
 use super::owner::Purpose;
 use crate::shard::clients::reply_order::ReplyTo;
 use crate::shard::mesh::error::ClusterError;
-use crate::shard::slots::publications::{Leadership, ReplyTarget};
+use crate::shard::protocol::fields::Leadership;
+use crate::shard::protocol::internal::Internal;
+use crate::shard::slots::publications::ReplyTarget;
 use crate::shard::transport::ConnectionId;
 
 /// The most channels in one request to the subscription directory.
@@ -190,10 +193,10 @@ impl Publisher {
             for ids in ids.chunks(CHANNELS_PER_LOOKUP) {
                 let messages =
                     ids.iter().map(|(batch, at)| &self.batches[*batch].messages[*at].message);
-                let mut words: Vec<&[u8]> = vec![b"DIRECTORY.FIND"];
-                words.extend(messages.flat_map(|message| [message.kind.tag(), &message.channel]));
+                let channels = messages.map(|it| (it.kind, &it.channel[..])).collect();
+                let request = Internal::FindSubscribers { channels }.to(slot, Database::SYSTEM);
                 let owner = Purpose::Lookup.of(self.lookups.insert(ids.to_vec()) as u64);
-                io.forward(owner, LeaderRequest::in_system_database(slot, false, &words));
+                io.forward(owner, request, false);
             }
         }
         for origin in std::mem::take(&mut self.resolved_origins) {

@@ -13,7 +13,7 @@ use super::save::UNANSWERED_ERROR;
 use crate::shard::clients::forwarding::direct::Target;
 use crate::shard::clients::messaging::tracking::options::TrackingOptions;
 use crate::shard::clients::reply_order::ReplyTo;
-use crate::shard::protocol::encode_command;
+use crate::shard::protocol::direct::Direct;
 use crate::shard::transport::ConnectionId;
 
 /// The answers that the shards have given to one query so far, merged into its reply.
@@ -103,10 +103,10 @@ impl Queries {
         io: &mut MessagingIo<'_>,
         client: ConnectionId,
         shards: &[ShardAddress],
-        words: &[&[u8]],
+        request: &Direct<'_>,
         merged: Merged,
     ) {
-        let (client, body) = (io.reserve_reply_and_pause(client), encode_command(words));
+        let (client, body) = (io.reserve_reply_and_pause(client), request.encode());
         let index = self.0.insert(Query { client, unanswered_count: shards.len(), merged });
         for shard in shards {
             io.send(Purpose::Query.of(index as u64), Target::Once(*shard), &body);

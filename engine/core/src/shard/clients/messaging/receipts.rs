@@ -6,12 +6,14 @@ use std::time::Duration;
 
 use piccolo_command::ReplyErrorKind;
 use piccolo_command::blocking::take::KEPT_RECEIPT_PREFIX;
+use piccolo_schema::database::Database;
 use piccolo_schema::ids::Slot;
 use piccolo_schema::time::Moment;
 use slab::Slab;
 
-use super::io::{LeaderRequest, MessagingIo};
+use super::io::MessagingIo;
 use super::owner::Purpose;
+use crate::shard::protocol::internal::Internal;
 
 /// An answer of this length is freed soon, because it counts toward the memory limit.
 const LONG_ANSWER_BYTES_MIN: usize = 256;
@@ -111,9 +113,9 @@ impl Acknowledgments {
             && let Some((slot, id, number)) = self.due.pop()
         {
             let owner = Purpose::Forget.of(self.in_flight.insert((slot, id, number)) as u64);
-            let (key, number) = (id.key(io), number.to_string());
-            let words = [b"BLOCKED.FORGET", &key[..], number.as_bytes()];
-            io.forward(owner, LeaderRequest::in_system_database(slot, true, &words));
+            let request =
+                Internal::Forget { receipt: &id.key(io), number }.to(slot, Database::SYSTEM);
+            io.forward(owner, request, false);
         }
     }
 }

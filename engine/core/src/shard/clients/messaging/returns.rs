@@ -12,13 +12,14 @@ use piccolo_schema::ids::Slot;
 use piccolo_schema::time::{Moment, UnixMillis};
 use smallvec::SmallVec;
 
-use super::io::{LeaderRequest, MessagingIo};
+use super::io::MessagingIo;
 use super::owner::Purpose;
 use super::receipts::{AnsweredReceipt, ReceiptId};
 use crate::shard::clients::connection::Connections;
 use crate::shard::context::Context;
 use crate::shard::mesh::work::LEADER_WAIT_MAX;
 use crate::shard::protocol::encode_command;
+use crate::shard::protocol::internal::Internal;
 use crate::shard::transport::ConnectionId;
 
 /// How long a client of a stopping node may take to read its popped elements.
@@ -225,11 +226,9 @@ impl Returns {
     /// Asks the slot's leader to put back the elements of the pop with this number.
     fn send(&self, io: &mut MessagingIo<'_>, number: u64) {
         let Popped { slot, database, place, expiry, ref reply } = self.open[&number].popped;
-        let receipt = ReceiptId::Return(number).key(io);
-        let expiry = expiry.to_string();
-        let body = encode_command(&[b"BLOCKED.RETURN", &receipt, place, expiry.as_bytes(), reply]);
-        let request = LeaderRequest { slot, database, is_write: true, resp3: false, body };
-        io.forward(Purpose::Return.of(number), request);
+        let receipt = &ReceiptId::Return(number).key(io);
+        let request = Internal::Return { receipt, place, expiry, reply }.to(slot, database);
+        io.forward(Purpose::Return.of(number), request, false);
     }
 
     /// Handles the answer to an undo request: repeats the request if it may not have been executed,

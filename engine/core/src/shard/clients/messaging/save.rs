@@ -10,6 +10,7 @@ use super::io::MessagingIo;
 use super::queries::Merged;
 use crate::shard::clients::reply_order::ReplyTo;
 use crate::shard::clients::session::ListenerKind;
+use crate::shard::protocol::direct::Direct;
 use crate::shard::transport::ConnectionId;
 
 const NO_MAJORITY_ERROR: &str = "CLUSTERDOWN nothing was saved: this node does not reach a \
@@ -55,7 +56,7 @@ impl Messaging {
         }
         io.env.context.uses_messaging = true;
         let merged = Merged::Save(format!("+{status}\r\n").into_bytes());
-        self.queries.begin(io, client, &shards, &[b"FSYNC"], merged);
+        self.queries.begin(io, client, &shards, &Direct::Fsync, merged);
         true
     }
 }

@@ -12,15 +12,18 @@ use piccolo_command::pubsub::{
     NAME_BYTES_MAX, NAME_TOO_LONG_ERROR, PATTERN_BYTES_MAX, TopicKind, directory,
 };
 use piccolo_resp::Reply;
+use piccolo_schema::database::Database;
 use piccolo_schema::ids::Slot;
 use piccolo_schema::time::Moment;
 use slab::Slab;
 
-use super::io::{LeaderRequest, MessagingIo};
-use super::owner::{Owner, Purpose};
+use super::io::MessagingIo;
+use super::owner::Purpose;
 use crate::shard::clients::reply_order::ReplyTo;
 use crate::shard::mesh::error::ClusterError;
 use crate::shard::mesh::work::DEADLINE;
+use crate::shard::protocol::fields::{List, Word};
+use crate::shard::protocol::internal::Internal;
 use crate::shard::transport::ConnectionId;
 
 /// The most distinct names of each [`TopicKind`] on one shard. Every PUBLISH is matched against
@@ -162,8 +165,10 @@ impl Subscriptions {
             for names in names.chunks(NAMES_PER_REQUEST) {
                 (pending.unanswered_count, self.serial) =
                     (pending.unanswered_count + 1, self.serial + 1);
-                let owner = Purpose::Register.of(index as u64);
-                edit_directory(io, owner, (b"DIRECTORY.ADD", self.serial), (slot, kind), names);
+                let (shard, serial, names) = (io.own_address(), self.serial, words(names));
+                let request =
+                    Internal::Subscribe { shard, serial, kind, names }.to(slot, Database::SYSTEM);
+                io.forward(Purpose::Register.of(index as u64), request, false);
             }
         }
         if pending.unanswered_count == 0 {
@@ -308,7 +313,10 @@ impl Subscriptions {
             if !names.is_empty() {
                 self.serial += 1;
                 let owner = Purpose::Unregister.of(self.removals_in_flight.vacant_key() as u64);
-                edit_directory(io, owner, (b"DIRECTORY.REMOVE", self.serial), (slot, kind), &names);
+                let (shard, serial) = (io.own_address(), self.serial);
+                let request = Internal::Unsubscribe { shard, serial, kind, names: words(&names) }
+                    .to(slot, Database::SYSTEM);
+                io.forward(owner, request, false);
                 self.removals_in_flight.insert((slot, kind, names));
                 self.busy_slots.insert(slot);
             }
@@ -343,18 +351,8 @@ fn directory_slots_of(kind: TopicKind, name: &[u8]) -> impl Iterator<Item = Slot
     directory::slots().filter(move |slot| own.is_none_or(|own| own == *slot))
 }
 
-/// Sends `DIRECTORY.ADD` or `DIRECTORY.REMOVE` for this shard and these names.
-fn edit_directory(
-    io: &mut MessagingIo<'_>,
-    owner: Owner,
-    (command, serial): (&[u8], u64),
-    (slot, kind): (Slot, TopicKind),
-    names: &[Bytes],
-) {
-    let (shard, serial) = (io.own_address().encode(), serial.to_string());
-    let mut words = vec![command, &shard, serial.as_bytes(), kind.tag()];
-    words.extend(names.iter().map(|name| &name[..]));
-    io.forward(owner, LeaderRequest::in_system_database(slot, true, &words));
+fn words(names: &[Bytes]) -> List<Word<'_>> {
+    names.iter().map(|name| &name[..]).collect()
 }
 
 /// Pushes the confirmation of one name, with the client's number of subscriptions.

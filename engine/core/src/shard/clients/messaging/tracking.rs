@@ -19,8 +19,7 @@ use super::io::MessagingIo;
 use super::owner::Purpose;
 use crate::shard::clients::forwarding::direct::Target;
 use crate::shard::clients::reply_order::ReplyTo;
-use crate::shard::protocol::direct::FLUSHED;
-use crate::shard::protocol::encode_command;
+use crate::shard::protocol::direct::{Direct, FLUSHED};
 use crate::shard::transport::ConnectionId;
 pub(super) use invalidations::Invalidations;
 use options::TrackingOptions;
@@ -129,7 +128,7 @@ impl Tracking {
             (self.last_key_number + 1, self.key_bytes + key.len());
         let (owner, to) =
             (Purpose::TrackKey.of(self.last_key_number), Target::Leader(at.home(key), at));
-        let request = io.send(owner, to, &encode_command(&[b"TRACK", key]));
+        let request = io.send(owner, to, &Direct::Track { key }.encode());
         let (key, readers) = (Bytes::copy_from_slice(key), [client].into());
         self.reader_count += 1;
         numbers.insert(key.clone(), self.last_key_number);

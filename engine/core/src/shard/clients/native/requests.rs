@@ -4,7 +4,6 @@ use piccolo_command::native::write_command;
 use piccolo_command::number::{NATIVE_SCAN, NATIVE_TOPOLOGY, OTHER};
 use piccolo_schema::kv;
 use piccolo_schema::kv::{Answer, Op, Reason, Refusal, Reply, Request, Scan, Value};
-use piccolo_schema::link::RequestKind;
 use piccolo_schema::watch::Poll;
 
 use super::NativeInputHandler;
@@ -18,7 +17,7 @@ use crate::shard::clients::session::Pause;
 use crate::shard::clients::task_runner::begin_task;
 use crate::shard::clients::topology::native_topology;
 use crate::shard::mesh::shard_request::ShardRequest;
-use crate::shard::protocol::SlotRequest;
+use crate::shard::protocol::internal;
 use crate::shard::task::{AnswerMergeFormat, Sweep, Task};
 use crate::stats::calls::CallResult;
 
@@ -118,7 +117,7 @@ impl NativeInputHandler<'_> {
         };
         let Some(session) = self.connections.session(self.connection_id) else { return false };
         let database = session.database;
-        let (slot, kind) = (database.home(request.key), RequestKind::Sweep);
+        let slot = database.home(request.key);
         (session.info.last_command, session.running_command) =
             (name, Some(command_number_of(name)));
         if session.replies.is_empty()
@@ -137,8 +136,7 @@ impl NativeInputHandler<'_> {
         }
         // Register the request id first: the reply may arrive during the call.
         self.push_pending_reply(request.id, PendingReplyFormat::Answer(answer_kind));
-        let slot_request =
-            SlotRequest { task_part_id: 0, slot, database, kind, is_write, body: body.into() };
+        let slot_request = internal::request(slot, database, is_write, body);
         let is_sent = self.forwarder.forward_in_order(
             self.connections,
             self.slots,

@@ -11,6 +11,7 @@ use piccolo_schema::database::Database;
 use crate::shard::env::ShardEnv;
 use crate::shard::mesh::error::ClusterError;
 use crate::shard::mesh::work::SlotWorkRequest;
+use crate::shard::protocol::Kind;
 use crate::shard::protocol::step::{AttemptId, LOST, Run, RunMode, Step};
 use crate::shard::slots::Slots;
 use crate::shard::slots::local_slot::LocalSlot;
@@ -47,8 +48,8 @@ fn admission(locks: &Locks, work: &SlotWorkRequest<'_>) -> Admission {
     if work.head.database == Database::SYSTEM {
         return Admission::InOrder;
     }
-    if !Step::is_step(work.head.kind, work.body) {
-        return unless_locked(Footprint::of(work.head.kind, work.body), None);
+    if work.head.kind != Kind::Step {
+        return unless_locked(Footprint::of(work.head.kind.into(), work.body), None);
     }
     match Step::decode(work.body) {
         Some(Step::Try(commands)) => {
@@ -94,8 +95,7 @@ impl Slots {
     ) {
         let local_slot = &mut self.local_slots[slot_index];
         let is_own = |work: SlotWorkRequest<'_>| {
-            Step::is_step(work.head.kind, work.body)
-                && Step::decode(work.body) == Some(Step::Lock(id))
+            work.head.kind == Kind::Step && Step::decode(work.body) == Some(Step::Lock(id))
         };
         let find = |local_slot: &LocalSlot| local_slot.held_requests().position(is_own);
         while let Some(held) = find(local_slot).and_then(|at| local_slot.take_held_request_at(at)) {
@@ -111,7 +111,7 @@ impl Slots {
     ) -> bool {
         let local_slot = &self.local_slots[slot_index];
         let position = local_slot.held_requests().position(|work| {
-            Step::is_step(work.head.kind, work.body)
+            work.head.kind == Kind::Step
                 && work.head.deadline > env.context.now.moment
                 && local_slot.admission(&work) == Admission::Overtakes
                 && !self.feed.must_wait_for_disk(&work)

@@ -22,6 +22,7 @@ use crate::shard::context::memory::MemoryLimit;
 use crate::shard::env::ShardEnv;
 use crate::shard::mesh::too_long;
 use crate::shard::mesh::work::Requester;
+use crate::shard::protocol::Kind;
 use crate::shard::protocol::step::{
     AttemptId, CONFLICT, Commands, DONE, LOST, NEEDS_OTHER_SLOTS, READ_PREFIX, Run, RunMode,
     WROTE_PREFIX,
@@ -134,7 +135,7 @@ impl Slots {
         requester: Requester,
     ) -> Vec<u8> {
         let Commands { kind, format, body } = commands;
-        env.context.sample_request(database, kind, body);
+        env.context.sample_request(database, Kind::of(kind, body), body);
         if id.node() != env.context.me {
             env.context.slowlog.served(body);
         }
@@ -164,7 +165,7 @@ impl Slots {
         let must_restart = self.scripts.must_restart() | !self.scripts.published.take().is_empty();
         let is_aborted = self.scripts.end_tentative_execution();
         if reply.len() > BODY_BYTES_MAX && requester.is_remote() {
-            reply = too_long::fit_into_frame(kind, &reply, format.resp3);
+            reply = too_long::fit_into_frame(Kind::of(kind, body), &reply, format.resp3);
         }
         let prefix = match change {
             None => Err(LOST),

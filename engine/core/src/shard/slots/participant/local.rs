@@ -11,6 +11,7 @@ use piccolo_schema::link::RequestKind;
 
 use super::execution::execution;
 use crate::shard::env::ShardEnv;
+use crate::shard::protocol::Kind;
 use crate::shard::protocol::SlotRequest;
 use crate::shard::slots::Slots;
 use crate::shard::task::{PerSlot, QueuedCommand, WatchedKey};
@@ -62,7 +63,7 @@ impl Slots {
         reply_bytes_max: usize,
     ) -> (Vec<u8>, Vec<Range<usize>>) {
         for queued in commands {
-            env.context.sample_request(queued.database, RequestKind::Command, &queued.encoded_resp);
+            env.context.sample_request(queued.database, Kind::Command, &queued.encoded_resp);
         }
         let slots = commands.iter().map(|queued| queued.slot.unwrap_or_default());
         let mut order: Vec<(Slot, u32)> = slots.zip(0..).collect();

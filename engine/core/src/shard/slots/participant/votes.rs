@@ -7,13 +7,12 @@ use std::time::Duration;
 
 use piccolo_ring::group::Group;
 use piccolo_schema::ids::{Era, Slot, Term, Version};
-use piccolo_schema::link::Outcome;
 use piccolo_schema::time::Moment;
 use piccolo_wal::SyncPolicy;
 
 use crate::shard::env::ShardEnv;
-use crate::shard::mesh::answers::Answer;
 use crate::shard::mesh::work::{Requester, SlotRequestHeader};
+use crate::shard::protocol::answer::Answer;
 use crate::shard::protocol::step::{AttemptId, LOST, RUNNING};
 use crate::shard::slots::Slots;
 
@@ -180,7 +179,7 @@ impl Slots {
         if vote.version == Version::ZERO && is_durable {
             env.reply(requester, answer);
         } else if vote.version != Version::ZERO && !is_leader || deadline <= now {
-            env.answer(requester, Answer::Outcome(Outcome::Unknown));
+            env.answer(requester, Answer::Unknown);
         } else {
             if vote.progress.is_some_and(|(_, reported_at)| reported_at <= now) {
                 env.reply(requester, RUNNING);

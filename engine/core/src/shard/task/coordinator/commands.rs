@@ -23,6 +23,7 @@ use piccolo_schema::link::RequestKind;
 use super::attempt::{Attempt, Failure};
 use super::executed::Executed;
 use super::{Coordinator, error_reply, run_task, values, write_reply};
+use crate::shard::protocol::internal::Internal;
 use crate::shard::protocol::slot_request::{SlotRequest, encode_command, is_error};
 use crate::shard::protocol::step::{ReplyFormat, RunMode};
 use crate::shard::task::{Split, Sweep, Task, cross_slot_task};
@@ -170,8 +171,11 @@ impl Call<'_, '_> {
             return Ok(b":0\r\n".into());
         }
         self.write_all(vec![
-            self.internal(&[b"VALUE.MOVE", from, b"", b"rename_from"]),
-            self.internal(&[b"VALUE.MOVE", to, &dump, b"rename_to"]),
+            self.to_slot_of(
+                from,
+                &Internal::MoveValue { key: from, dump: b"", event: b"rename_from" },
+            ),
+            self.to_slot_of(to, &Internal::MoveValue { key: to, dump: &dump, event: b"rename_to" }),
         ])
         .await?;
         Ok(if replaces { b"+OK\r\n".into() } else { b":1\r\n".into() })
@@ -191,7 +195,7 @@ impl Call<'_, '_> {
         {
             return Ok(b":0\r\n".into());
         }
-        self.write_all(vec![self.internal(&[b"VALUE.PUT", to, &dump, b"copy_to"])]).await?;
+        self.put(to, &dump, b"copy_to").await?;
         Ok(b":1\r\n".into())
     }
 
@@ -365,7 +369,7 @@ impl Call<'_, '_> {
         let reply = self.run_on_copies(&mut copies);
         if let Some((key, event)) = destination.filter(|_| !is_error(&reply)) {
             let dump = copies.dump(key).ok_or_else(too_large)?;
-            self.write_all(vec![self.internal(&[b"VALUE.PUT", key, &dump, event])]).await?;
+            self.put(key, &dump, event).await?;
         }
         Ok(reply)
     }
@@ -417,12 +421,15 @@ impl Call<'_, '_> {
 
     /// The request for a command, in the slot of its first argument.
     fn command(&self, words: &[&[u8]]) -> SlotRequest<'static> {
-        SlotRequest { kind: RequestKind::Command, ..self.internal(words) }
+        self.request(self.database.home(words[1]), RequestKind::Command, encode_command(words))
     }
 
-    /// The request for an internal command whose first argument is its only key.
-    fn internal(&self, words: &[&[u8]]) -> SlotRequest<'static> {
-        values::internal_request(self.database, words)
+    async fn put(&mut self, key: &[u8], dump: &[u8], event: &[u8]) -> Result<(), Failure> {
+        self.write_all(vec![self.to_slot_of(key, &Internal::PutValue { key, dump, event })]).await
+    }
+
+    fn to_slot_of(&self, key: &[u8], request: &Internal<'_>) -> SlotRequest<'static> {
+        request.to(self.database.home(key), self.database)
     }
 
     fn request(&self, slot: Slot, kind: RequestKind, body: Vec<u8>) -> SlotRequest<'static> {

@@ -14,6 +14,8 @@ use super::executed::Executed;
 use super::values::{self, FORMAT};
 use super::{Coordinator, REPLIES_TOO_LONG_ERROR, error_reply, write_reply};
 use crate::shard::protocol::SlotRequest;
+use crate::shard::protocol::fields::List;
+use crate::shard::protocol::internal::Internal;
 use crate::shard::task::{QueuedCommand, with_args};
 
 /// Copies are used from this many commands that transfer values, for each key.
@@ -85,12 +87,16 @@ impl<'a> Plan<'a> {
             }
         }
         let needs_memory = self.commands.iter().any(|it| it.command.needs_memory());
-        let name: &[u8] = if needs_memory { b"VALUE.PUT" } else { b"VALUE.MOVE" };
         let mut writes = Vec::new();
         for (key, before) in dumps {
             if written.contains(key) || copies.has_changed(key, !before.is_empty()) {
-                let Some(dump) = copies.dump(key) else { return Ok(None) };
-                writes.push(values::internal_request(self.database, &[name, key, &dump, b""]));
+                let Some(dump) = &copies.dump(key) else { return Ok(None) };
+                let write = if needs_memory {
+                    Internal::PutValue { key, dump, event: b"" }
+                } else {
+                    Internal::MoveValue { key, dump, event: b"" }
+                };
+                writes.push(write.to(self.database.home(key), self.database));
             }
         }
         let Some(events) = copies.take_events() else { return Ok(None) };
@@ -101,12 +107,12 @@ impl<'a> Plan<'a> {
 
     /// One request for each slot with events, which publishes them in order when it commits.
     fn requests_to_report(&self, events: &[KeyEvent]) -> Vec<SlotRequest<'static>> {
-        let mut by_slot = BTreeMap::<_, Vec<&[u8]>>::new();
+        let mut by_slot = BTreeMap::<_, List<_>>::new();
         for KeyEvent { name, key, .. } in events {
-            let words = by_slot.entry(self.database.home(key));
-            words.or_insert_with(|| vec![b"VALUE.NOTIFY"]).extend([key, name.as_bytes()]);
+            by_slot.entry(self.database.home(key)).or_default().push((&key[..], name.as_bytes()));
         }
-        by_slot.values().map(|words| values::internal_request(self.database, words)).collect()
+        let request = |(slot, events)| Internal::Notify { events }.to(slot, self.database);
+        by_slot.into_iter().map(request).collect()
     }
 }
 

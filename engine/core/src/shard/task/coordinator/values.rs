@@ -6,11 +6,10 @@ use piccolo_command::combine::packed::TransferSize;
 use piccolo_resp::value;
 use piccolo_schema::database::Database;
 use piccolo_schema::ids::Slot;
-use piccolo_schema::link::RequestKind;
 
 use super::attempt::{Attempt, Failure};
+use crate::shard::protocol::internal::Internal;
 use crate::shard::protocol::step::{ReplyFormat, RunMode};
-use crate::shard::protocol::{SlotRequest, encode_command};
 
 /// For replies that no client or script gets.
 pub(super) const FORMAT: ReplyFormat = ReplyFormat { resp3: false, is_for_script: false };
@@ -27,7 +26,7 @@ pub(super) async fn fetch<'k>(
     let (mut dumps, mut bytes) = (Vec::new(), 0);
     for groups in group_by_slot(database, keys.iter().copied()).chunks(SLOTS_AT_ONCE) {
         let request = |keys: &Vec<&[u8]>| {
-            internal_request(database, &[&[&b"VALUE.GET"[..]], &keys[..]].concat())
+            Internal::GetValues { keys: keys[..].into() }.to(database.home(keys[0]), database)
         };
         let answers =
             attempt.run(groups.iter().map(request).collect(), RunMode::Keep, FORMAT).await?;
@@ -53,10 +52,4 @@ pub(super) fn group_by_slot<'k>(
     let mut by_slot = BTreeMap::<Slot, Vec<&[u8]>>::new();
     keys.for_each(|key| by_slot.entry(database.home(key)).or_default().push(key));
     by_slot.into_values().collect()
-}
-
-/// The request for an internal command, in the slot of its first argument.
-pub(super) fn internal_request(database: Database, words: &[&[u8]]) -> SlotRequest<'static> {
-    let (slot, body) = (database.home(words[1]), encode_command(words).into());
-    SlotRequest { task_part_id: 0, slot, database, kind: RequestKind::Sweep, is_write: false, body }
 }

@@ -11,10 +11,12 @@ use smallvec::SmallVec;
 use super::waiter::{OpenTake, WaitState, Waiter};
 use crate::shard::clients::dispatch::transactions;
 use crate::shard::clients::forwarding::direct::Target;
-use crate::shard::clients::messaging::io::{LeaderRequest, MessagingIo};
+use crate::shard::clients::messaging::io::MessagingIo;
 use crate::shard::clients::messaging::owner::Purpose;
+use crate::shard::protocol::direct::Direct;
 use crate::shard::protocol::encode_command;
-use crate::shard::slots::takes::TakeMode;
+use crate::shard::protocol::fields::TakeMode;
+use crate::shard::protocol::internal::Internal;
 use crate::shard::task::QueuedCommand;
 
 /// Executes a take at once if its slot allows the fast path. Its answer then cannot be lost, so it
@@ -58,39 +60,37 @@ pub(super) fn spawn_move(io: &mut MessagingIo<'_>, index: usize, waiter: &Waiter
 /// Sends the waiter's open take to the leader.
 pub(super) fn forward_take(io: &mut MessagingIo<'_>, index: usize, waiter: &Waiter) {
     let Some(OpenTake { run, number, is_repeat, wait, .. }) = waiter.take else { return };
-    let is_write = waiter.command.is_write();
-    let name: &[u8] = if is_write { b"BLOCKED.TAKE" } else { b"BLOCKED.READ" };
-    let receipt = waiter.receipt(index).key(io);
+    let receipt = &waiter.receipt(index).key(io);
     let mode = match waiter.client {
         None => TakeMode::Fence,
         Some(_) if is_repeat => TakeMode::Repeat,
         Some(_) => TakeMode::First,
     };
-    let numbers = [number, mode as u64, wait].map(|number| number.to_string());
-    let body = waiter.with_args_of_run(run, |args, _| {
-        let header = [name, &receipt].into_iter().chain(numbers.iter().map(String::as_bytes));
-        encode_command(&header.chain(args.iter()).collect::<Vec<_>>())
+    let request = waiter.with_args_of_run(run, |args, _| {
+        let command = args.iter().collect();
+        let take = if waiter.command.is_write() {
+            Internal::Take { receipt, number, mode, wait, command }
+        } else {
+            Internal::Read { receipt, number, mode, wait, command }
+        };
+        take.to(waiter.runs[run].slot, waiter.database)
     });
-    let Waiter { database, resp3, .. } = *waiter;
-    let request = LeaderRequest { slot: waiter.runs[run].slot, database, is_write, resp3, body };
-    io.forward(Purpose::Take.of(index as u64), request);
+    io.forward(Purpose::Take.of(index as u64), request, waiter.resp3);
 }
 
 /// Sends a WAIT for each run that has none. It says how long the client has waited, so that the
 /// client keeps its place in the queue at a new leader.
 pub(super) fn send_waits(io: &mut MessagingIo<'_>, index: usize, waiter: &mut Waiter) {
     let (args, blocking) = (waiter.args.args(), &waiter.blocking);
-    let waited = io.now().since(waiter.started_at).as_micros() as u64;
-    let [a, b, c] = &mut [itoa::Buffer::new(); 3];
-    let numbers = [a.format(waited), b.format(blocking.awaited as u8), c.format(blocking.count)];
+    let Blocking { awaited, count, .. } = *blocking;
+    let waited_micros = io.now().since(waiter.started_at).as_micros() as u64;
     let runs = waiter.runs.iter_mut().zip(0_u64..);
     for (run, number) in runs.filter(|(run, _)| run.wait == WaitState::NotSent) {
         let operands: SmallVec<[_; 2]> =
             run.keys.clone().map(|key| blocking.operand(&args, key)).collect();
-        let mut words = SmallVec::<[&[u8]; 8]>::from_slice(&[b"WAIT"]);
-        words.extend(numbers.map(str::as_bytes));
-        words.extend(run.keys.clone().zip(&operands).flat_map(|(key, it)| [args.get(key), it]));
+        let keys = run.keys.clone().zip(&operands).map(|(key, it)| (args.get(key), &it[..]));
+        let body = Direct::Wait { waited_micros, awaited, count, keys: keys.collect() }.encode();
         let (owner, to) = (number << 32 | index as u64, Target::Leader(run.slot, waiter.database));
-        run.wait = WaitState::Sent(io.send(Purpose::Wait.of(owner), to, &encode_command(&words)));
+        run.wait = WaitState::Sent(io.send(Purpose::Wait.of(owner), to, &body));
     }
 }

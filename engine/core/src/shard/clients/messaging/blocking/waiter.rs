@@ -17,8 +17,8 @@ use crate::shard::clients::messaging::returns::Popped;
 use crate::shard::clients::reply_order::ReplyTo;
 use crate::shard::mesh::error::ClusterError;
 use crate::shard::mesh::work::Requester;
-use crate::shard::protocol::direct::with_args;
 use crate::shard::protocol::encode_command;
+use crate::shard::protocol::with_args;
 
 const UNBLOCKED_ERROR: &[u8] = b"-UNBLOCKED client unblocked via CLIENT UNBLOCK\r\n";
 

@@ -15,6 +15,7 @@ use crate::shard::clients::forwarding::direct::Target;
 use crate::shard::clients::messaging::fan_out::FanOut;
 use crate::shard::clients::messaging::io::MessagingIo;
 use crate::shard::clients::messaging::owner::Purpose;
+use crate::shard::protocol::direct::Direct;
 use crate::shard::protocol::encode_command;
 use crate::shard::transport::ConnectionId;
 
@@ -116,8 +117,7 @@ impl Invalidations {
             {
                 let is_due = |(after, _): &mut (u64, _)| *after <= session.replies.first_seq();
                 let Some((_, keys)) = queue.pop_front_if(is_due) else { return !queue.is_empty() };
-                let body =
-                    encode_command(&[b"INVALIDATE", to.client_id.to_string().as_bytes(), &keys]);
+                let body = Direct::Invalidate { client: to.client_id, keys: &keys }.encode();
                 let shard = Target::Once(ShardAddress { shard: to.shard, ..io.own_address() });
                 self.redirected.insert(io.send(Purpose::Redirect.of(0), shard, &body), *client);
             }

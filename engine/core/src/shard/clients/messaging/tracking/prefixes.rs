@@ -17,8 +17,7 @@ use crate::shard::clients::forwarding::direct::Target;
 use crate::shard::clients::messaging::io::MessagingIo;
 use crate::shard::clients::messaging::owner::Purpose;
 use crate::shard::clients::reply_order::ReplyTo;
-use crate::shard::protocol::direct::READY;
-use crate::shard::protocol::encode_command;
+use crate::shard::protocol::direct::{Direct, READY};
 use crate::shard::transport::ConnectionId;
 
 /// The time between two invalidations of all keys while an unreachable node may become a leader.
@@ -143,7 +142,7 @@ impl Prefixes {
         let Some(Prefix { requests, .. }) = self.by_name.get_mut(prefix) else { return };
         for &shard in shards {
             requests.entry(shard).or_insert_with(|| {
-                let body = encode_command(&[b"PREFIX", prefix]);
+                let body = Direct::Prefix { prefix }.encode();
                 let id = io.send(Purpose::TrackPrefix.of(0), Target::Shard(shard), &body);
                 self.requests.insert(id, PrefixRequest { prefix: prefix.clone(), shard, is_late });
                 self.unconfirmed.insert(id);
