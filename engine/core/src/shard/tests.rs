@@ -14,6 +14,7 @@ mod node;
 mod ordering;
 mod overdue;
 mod rename;
+mod script_errors;
 mod split;
 mod sweeps;
 mod transactions;

@@ -4,6 +4,7 @@ use std::sync::OnceLock;
 
 use piccolo_command::ReplyErrorKind;
 use piccolo_command::number::{COMMAND_NUMBER_COUNT, CommandNumber};
+use piccolo_schema::link::ReplySource;
 
 use super::call_sampler::CallSampler;
 use super::durations::SharedDurations;
@@ -38,6 +39,12 @@ impl CallResult {
     /// Classifies a complete RESP reply.
     pub(crate) fn from_reply(reply: &[u8]) -> Self {
         if reply.first() == Some(&b'-') { Self::from_error_reply(reply) } else { Self::Ok }
+    }
+
+    /// The result if `source` has written the reply. A script's error is no failure of the cluster,
+    /// whatever its code.
+    pub(crate) fn written_by(self, source: ReplySource) -> Self {
+        if self == Self::Unserved && source == ReplySource::Command { Self::Error } else { self }
     }
 
     fn from_error_reply(reply: &[u8]) -> Self {

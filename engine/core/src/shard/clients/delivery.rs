@@ -5,6 +5,7 @@
 
 use bytes::Bytes;
 use piccolo_resp::Reply;
+use piccolo_schema::link::ReplySource;
 use piccolo_schema::long_value::LongValue;
 
 use super::connection::{Connection, Connections};
@@ -102,19 +103,45 @@ impl Connections {
         self.send_reply(connection_id, |reply| reply.error(text));
     }
 
+    /// Sends a reply that a script has written, as [`Self::send_reply`] does.
+    pub(crate) fn send_script_reply(
+        &mut self,
+        connection_id: ConnectionId,
+        write: impl FnOnce(&mut Reply<'_>),
+    ) {
+        self.send_reply(connection_id, write);
+        if let Some(session) = self.session(connection_id) {
+            session.last_result = session.last_result.written_by(ReplySource::Command);
+        }
+    }
+
+    /// Delivers an answer that this node has written.
+    pub(super) fn deliver(&mut self, context: &mut Context, to: ReplyTo, answer: &[u8]) {
+        self.deliver_from(ReplySource::Cluster, context, to, answer);
+    }
+
     /// Delivers an answer: to the outbox if it is next, else to its position in the reply order, or
     /// to the task that asked. Dropped if the client is gone, unless its task still runs.
-    pub(super) fn deliver(&mut self, context: &mut Context, to: ReplyTo, answer: &[u8]) {
+    pub(super) fn deliver_from(
+        &mut self,
+        source: ReplySource,
+        context: &mut Context,
+        to: ReplyTo,
+        answer: &[u8],
+    ) {
         let Some(Connection { outbox, session, .. }) = self.table.get_mut(to.connection_id) else {
             if self.task_queue.is_orphan(to) {
-                self.task_queue.push_answer(to, answer);
+                self.task_queue.push_answer_from(source, to, answer);
             }
             return;
         };
         let Some(pending) = session.replies.pending(to.reply_seq) else { return };
         match pending.state {
             ReplyState::Waiting | ReplyState::Offered { .. } => {
-                pending.record_call(context, self.error_counts.record_reply(answer));
+                pending.record_call(
+                    context,
+                    self.error_counts.record_reply(answer).written_by(source),
+                );
                 if !session.can_send_reply_directly(to.reply_seq) {
                     session.replies.make_ready(to.reply_seq, answer.to_vec());
                 } else if session.replies.pop_next_reply_is_wanted(answer.len()) {
@@ -122,7 +149,7 @@ impl Connections {
                 }
                 self.flush_ready_replies(to.connection_id);
             }
-            ReplyState::Task(_) => self.task_queue.push_answer(to, answer),
+            ReplyState::Task(_) => self.task_queue.push_answer_from(source, to, answer),
             ReplyState::Ready(_) => {}
         }
     }

@@ -14,7 +14,7 @@ use piccolo_ring::group::Lane;
 use piccolo_schema::database::Database;
 use piccolo_schema::ids::{NodeId, Slot};
 use piccolo_schema::limits::BODY_BYTES_MAX;
-use piccolo_schema::link::RequestKind;
+use piccolo_schema::link::{ReplySource, RequestKind};
 use piccolo_schema::slot_message::Route;
 use piccolo_schema::time::Moment;
 use piccolo_store::LONG_VALUE_BYTES_MIN;
@@ -316,7 +316,12 @@ impl Forwarder {
                 if let Some(error) = request.old_member_error(&env.context, reply) {
                     return connections.deliver(&mut env.context, request.reply_to, &error.reply());
                 }
-                connections.deliver(&mut env.context, request.reply_to, reply);
+                connections.deliver_from(
+                    ReplySource::Command,
+                    &mut env.context,
+                    request.reply_to,
+                    reply,
+                );
             }
             Answer::Failure(error) => {
                 let Some(request) = self.requests.remove(id) else { return };

@@ -15,6 +15,7 @@ use crate::shard::env::ShardEnv;
 use crate::shard::slots::Slots;
 use crate::shard::task::{AnswerMergeFormat, Event, Progress, ShardCall, Task, broadcast_task};
 use crate::shard::transport::ConnectionId;
+use piccolo_schema::link::ReplySource;
 use queue::{TaskEvent, TaskQueue};
 
 /// Drives the tasks of a shard's clients. A task is stored in its client's reply order.
@@ -106,13 +107,13 @@ impl TaskRunner {
         else {
             return;
         };
-        if let Some(Event::Answer(_, answer)) = &event {
+        if let Some(Event::Answer(_, answer, _)) = &event {
             connections.add_partial_result_bytes(connection_id, answer.len());
         }
         let Some((task, resp3)) = running_task(connections, connection_id, reply_seq) else {
             return;
         };
-        let Progress { requests, shard_calls, needs_next_turn, drops_answers, reply } =
+        let Progress { requests, shard_calls, needs_next_turn, drops_answers, reply, reply_source } =
             task.resume(event, env.context.now, resp3);
         if (drops_answers || reply.is_some())
             && let Some(connection) = connections.get_mut(connection_id)
@@ -127,7 +128,13 @@ impl TaskRunner {
             self.tasks_for_next_turn.push((connection_id, reply_seq, Some(Event::Turn)));
         }
         if let Some(reply) = reply {
-            return finish_task(connections, &mut env.context, connection_id, reply_seq, reply);
+            return finish_task(
+                connections,
+                &mut env.context,
+                connection_id,
+                reply_seq,
+                (reply, reply_source),
+            );
         }
         for request in requests {
             let reply_to =
@@ -184,14 +191,14 @@ fn finish_task(
     context: &mut Context,
     connection_id: ConnectionId,
     reply_seq: u64,
-    bytes: Vec<u8>,
+    (bytes, source): (Vec<u8>, ReplySource),
 ) {
     let Some(connection) = connections.table.get_mut(connection_id) else {
         return connections.task_queue.finish_orphan(connection_id, reply_seq, bytes);
     };
     let session = &mut connection.session;
     let Some(pending) = session.replies.pending(reply_seq) else { return };
-    pending.record_call(context, connections.error_counts.record_reply(&bytes));
+    pending.record_call(context, connections.error_counts.record_reply(&bytes).written_by(source));
     session.replies.make_ready(reply_seq, bytes);
     connections.flush_ready_replies(connection_id);
 }

@@ -32,7 +32,7 @@ use piccolo_resp::{Reply, value};
 use piccolo_schema::database::Database;
 use piccolo_schema::ids::{NodeId, Slot};
 use piccolo_schema::lender::Lender;
-use piccolo_schema::link::RequestKind;
+use piccolo_schema::link::{ReplySource, RequestKind};
 use piccolo_store::KeyHasher;
 use piccolo_store::keyspace::EventClasses;
 
@@ -119,15 +119,15 @@ impl Coordinator {
     pub(crate) fn run_command(self, queued: QueuedCommand) -> Task {
         Task::new(OnDisconnect::Continue, |io| async move {
             if let Some(slot) = only_slot(&queued) {
-                let answer =
-                    io.call(Step::try_in_slot(&command_request(&queued, slot), self.resp3)).await;
+                let request = Step::try_in_slot(&command_request(&queued, slot), self.resp3);
+                let (answer, source) = io.call_with_source(request).await;
                 if answer != NEEDS_OTHER_SLOTS {
-                    return answer;
+                    return io.reply_from(source, answer);
                 }
             }
             let program = Program { commands: vec![&queued], watched: &[] };
             match self.execute(&io, &program).await {
-                Ok(mut replies) => replies.swap_remove(0),
+                Ok(mut replies) => io.reply_from(ReplySource::Command, replies.swap_remove(0)),
                 Err(reply) => reply,
             }
         })
@@ -362,7 +362,11 @@ async fn run_task(
                 Some((attempt, mode, format)) => attempt.run(requests, *mode, *format).await?,
                 None => io.call_all(requests).await,
             };
-            parts.into_iter().zip(answers).map(|(part, it)| Event::Answer(part, it)).collect()
+            parts
+                .into_iter()
+                .zip(answers)
+                .map(|(part, it)| Event::Answer(part, it, ReplySource::Command))
+                .collect()
         };
     }
 }

@@ -12,6 +12,7 @@ use std::task::{Context, Poll, Waker};
 use piccolo_command::script::cache::ScriptSha;
 use piccolo_resp::Reply;
 use piccolo_schema::database::Database;
+use piccolo_schema::link::ReplySource;
 use piccolo_schema::time::Now;
 
 use super::migrate::target::TargetCall;
@@ -28,8 +29,8 @@ pub(crate) type ReadKeys = BTreeSet<(Database, Vec<u8>)>;
 /// What a task waits for.
 #[derive(Debug)]
 pub(crate) enum Event {
-    /// The answer to the request with this `task_part_id`.
-    Answer(u32, Vec<u8>),
+    /// The answer to the request with this `task_part_id`, and who has written it.
+    Answer(u32, Vec<u8>, ReplySource),
     /// The turn that the task has requested begins.
     Turn,
     /// The client has disconnected, so the reply is not needed.
@@ -80,6 +81,7 @@ pub(crate) struct Progress {
     pub(crate) drops_answers: bool,
     /// The encoded reply, if the task has ended.
     pub(crate) reply: Option<Vec<u8>>,
+    pub(crate) reply_source: ReplySource,
 }
 
 /// What a task and its shard pass to each other.
@@ -132,8 +134,25 @@ impl Io {
 
     /// Sends a request to the leader of its slot, and returns the answer.
     pub(super) async fn call(&self, request: SlotRequest<'static>) -> Vec<u8> {
+        self.call_with_source(request).await.0
+    }
+
+    /// As [`Self::call`], and says who has written the answer.
+    pub(super) async fn call_with_source(
+        &self,
+        request: SlotRequest<'static>,
+    ) -> (Vec<u8>, ReplySource) {
         self.send_all([request]);
-        self.next_answer().await.unwrap_or_default().1
+        match poll_fn(|_| self.mailbox().take_event(|it| matches!(it, Event::Answer(..)))).await {
+            Some(Event::Answer(_, answer, source)) => (answer, source),
+            _ => Default::default(),
+        }
+    }
+
+    /// Returns `reply`, as the task's reply that `source` has written.
+    pub(super) fn reply_from(&self, source: ReplySource, reply: Vec<u8>) -> Vec<u8> {
+        self.mailbox().progress.reply_source = source;
+        reply
     }
 
     /// Sends requests to the leaders of their slots, and returns the answers in the same order.
@@ -160,7 +179,7 @@ impl Io {
     /// The next answer to arrive, with its request's `task_part_id`; `None` after the last.
     pub(super) async fn next_answer(&self) -> Option<(u32, Vec<u8>)> {
         match poll_fn(|_| self.mailbox().take_event(|it| matches!(it, Event::Answer(..)))).await {
-            Some(Event::Answer(part, answer)) => Some((part, answer)),
+            Some(Event::Answer(part, answer, _)) => Some((part, answer)),
             _ => None,
         }
     }

@@ -213,7 +213,7 @@ impl Exec {
     async fn next_answer(&mut self, io: &Io) -> Option<(u32, Vec<u8>)> {
         loop {
             match io.next_event().await? {
-                Event::Answer(part, answer) => return Some((part, answer)),
+                Event::Answer(part, answer, _) => return Some((part, answer)),
                 Event::Disconnect => self.on_disconnect(),
                 Event::Turn => {}
             }
@@ -351,7 +351,10 @@ mod tests {
     use piccolo_schema::key_slot::slot_of;
     use piccolo_schema::time::Now;
 
+    use piccolo_schema::link::ReplySource as Source;
+
     use super::*;
+    use crate::shard::protocol::encode_command;
 
     const UNAVAILABLE: &str = "-CLUSTERDOWN no leader. Nothing was changed; try again.\r\n";
 
@@ -372,7 +375,9 @@ mod tests {
         let queue = vec![incr(b"a"), incr(b"b")];
         let mut task = Exec::new(queue, watched, vec![], BTreeMap::new(), |_| None).into_task(None);
         assert_eq!(task.resume(None, Now::default(), false).requests.len(), answers.len());
-        let events = (0..).zip(answers).map(|(part, it)| Event::Answer(part, it.as_bytes().into()));
+        let events = (0..)
+            .zip(answers)
+            .map(|(part, it)| Event::Answer(part, it.as_bytes().into(), Source::Cluster));
         String::from_utf8(task.resume(events, Now::default(), false).reply.unwrap()).unwrap()
     }
 
@@ -388,7 +393,10 @@ mod tests {
         };
         assert_eq!(next_slots(None), [slot_of(b"a")]);
         assert_eq!(next_slots(Some(Event::Disconnect)), []);
-        assert_eq!(next_slots(Some(Event::Answer(0, b"*1\r\n:1\r\n".into()))), [slot_of(b"b")]);
+        assert_eq!(
+            next_slots(Some(Event::Answer(0, b"*1\r\n:1\r\n".into(), Source::Command))),
+            [slot_of(b"b")]
+        );
     }
 
     #[test]

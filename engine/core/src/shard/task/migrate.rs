@@ -12,9 +12,7 @@ use super::Task;
 use super::coordinator::error_reply;
 use super::coroutine::{Io, OnDisconnect, ShardCall};
 use crate::shard::protocol::internal::Internal;
-use crate::shard::protocol::slot_request::{
-    SlotRequest, is_error, to_partial_write_error,
-};
+use crate::shard::protocol::slot_request::{SlotRequest, is_error, to_partial_write_error};
 use target::{TargetCall, TargetRequest};
 
 const BATCH_KEYS_MAX: usize = 64;

@@ -170,7 +170,7 @@ impl Split {
                 io.request_turn();
             }
             match io.next_event().await {
-                Some(Event::Answer(part, answer)) => self.on_answer(io, part, answer),
+                Some(Event::Answer(part, answer, _)) => self.on_answer(io, part, answer),
                 Some(Event::Turn) => self.turn_keys_left = KEYS_PER_TURN_MAX,
                 // The next answer then frees the values.
                 Some(Event::Disconnect) => self.value_bytes_max = 0,
@@ -281,6 +281,8 @@ mod tests {
     use piccolo_schema::time::Now;
     use proptest::prelude::*;
 
+    use piccolo_schema::link::ReplySource as Source;
+
     use super::*;
     use crate::shard::clients::session::ListenerKind;
     use crate::shard::protocol;
@@ -312,7 +314,9 @@ mod tests {
             events.extend(progress.needs_next_turn.then_some(Event::Turn));
             if turn % 9 == 0 {
                 part_count += requests.len() as i64;
-                let answer = |it: SlotRequest<'_>| Event::Answer(it.task_part_id, b":1\r\n".into());
+                let answer = |it: SlotRequest<'_>| {
+                    Event::Answer(it.task_part_id, b":1\r\n".into(), Source::Command)
+                };
                 events.extend(requests.drain(..).map(answer));
             }
         }
@@ -329,7 +333,10 @@ mod tests {
             Split::new(command, Merge::Sum, Database::FIRST, &args, &lender, 0).into_task();
         assert_eq!(split.resume(None, Now::default(), false).requests.len(), 2);
         let error = b"-CLUSTERDOWN no leader. Nothing was changed; try again.\r\n";
-        let answers = [Event::Answer(0, error.into()), Event::Answer(1, b":1\r\n".into())];
+        let answers = [
+            Event::Answer(0, error.into(), Source::Cluster),
+            Event::Answer(1, b":1\r\n".into(), Source::Command),
+        ];
         let reply = b"-CLUSTERDOWN no leader. Other slots may have been changed; try again.\r\n";
         assert_eq!(split.resume(answers, Now::default(), false).reply.unwrap(), reply);
     }
@@ -368,7 +375,7 @@ mod tests {
                 } else {
                     prop_assert!(!requests.is_empty(), "the task is stuck without a request");
                     let request = requests.swap_remove((random >> 33) as usize % requests.len());
-                    Some(Event::Answer(request.task_part_id, echo(&request.body)))
+                    Some(Event::Answer(request.task_part_id, echo(&request.body), Source::Command))
                 };
             };
             let mut wanted = Vec::new();

@@ -108,7 +108,7 @@ impl Clients {
         };
         env.context.sample_command(database, call.command, &call.args);
         let (mut held_reply, mut must_restart) = (None, false);
-        self.connections.send_reply(call.connection_id, |reply| {
+        self.connections.send_script_reply(call.connection_id, |reply| {
             let start = reply.written();
             slots.run_fast_path_script(env, slot_index, text, &call.args, terms, reply);
             must_restart = slots.scripts.must_restart();
@@ -232,10 +232,13 @@ impl Clients {
             && slots.scripts.reads(&env.context.hasher, text, &call.args) == ScriptReads::AnyKeys
             && transactions::are_available(&env.context, session.listener_kind);
         let call = &Invocation { slot, ..*call };
-        Ok(if !answer.is_empty() || session.transaction.is_some() {
+        Ok(if session.transaction.is_some() {
             reply_or_queue(&mut self.connections, slots, &env.context, call, |reply| {
                 reply.raw(&answer);
             })
+        } else if !answer.is_empty() {
+            self.connections.send_script_reply(call.connection_id, |reply| reply.raw(&answer));
+            DispatchResult::Accepted
         } else if has_unknown_reads {
             // Only a coordinator sees which keys to track.
             let call = &Invocation { slot: None, ..*call };

@@ -10,6 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use piccolo_ring::group::Lane;
 use piccolo_schema::ids::NodeId;
+use piccolo_schema::link::ReplySource;
 use piccolo_schema::link::{Fetch, Offer};
 use piccolo_schema::time::Moment;
 
@@ -123,10 +124,11 @@ impl Forwarder {
             return;
         };
         self.requests.remove(id);
-        let (result, reply) = (CallResult::from_reply(&reply), Bytes::from(reply));
+        let (source, reply) = (ReplySource::Command, Bytes::from(reply));
+        let result = CallResult::from_reply(&reply).written_by(source);
         let write = |outbox: &mut Outbox, _| outbox.push_shared(reply.clone());
         if !connections.deliver_if_next_in_order(context, reply_to, reply.len(), result, write) {
-            connections.deliver(context, reply_to, &reply);
+            connections.deliver_from(source, context, reply_to, &reply);
         }
     }
 

@@ -12,6 +12,7 @@ use piccolo_command::pubsub::directory::{self, Receivers, ShardAddress};
 use piccolo_resp::{Reply, value};
 use piccolo_schema::database::Database;
 use piccolo_schema::ids::Slot;
+use piccolo_schema::link::ReplySource;
 use piccolo_schema::time::Moment;
 use slab::Slab;
 
@@ -20,6 +21,7 @@ use super::io::MessagingIo;
 use super::owner::Purpose;
 use crate::shard::clients::reply_order::ReplyTo;
 use crate::shard::mesh::error::ClusterError;
+use crate::shard::protocol::answer::Answer;
 use crate::shard::protocol::fields::Leadership;
 use crate::shard::protocol::internal::Internal;
 use crate::shard::slots::publications::ReplyTarget;
@@ -87,6 +89,8 @@ struct Batch {
     target: ReplyTarget,
     /// The command's reply. Empty for PUBLISH, whose reply is the number of receivers.
     reply: Vec<u8>,
+    /// The error that replaces the reply.
+    failure: Option<Vec<u8>>,
 }
 
 /// The unfinished batches of one [`Origin`].
@@ -174,6 +178,7 @@ impl Publisher {
             started_at: io.now(),
             target,
             reply,
+            failure: None,
         });
         self.bytes += bytes;
         let state = self.origins.entry(origin).or_default();
@@ -254,7 +259,7 @@ impl Publisher {
                         shards.chunks(ShardAddress::BYTES).filter_map(ShardAddress::decode);
                     batch.messages[position].receivers = shards.map(|(shard, _)| shard).collect();
                 }
-                (None, Origin::Client(_)) => batch.reply = it.to_vec(),
+                (None, Origin::Client(_)) => batch.failure = Some(it.to_vec()),
                 (None, Origin::Slot(_)) if io.now().since(batch.started_at) < LOOKUP_TIME_MAX => {
                     self.failed_lookups.push((index, position));
                     continue;
@@ -275,7 +280,7 @@ impl Publisher {
             let batch = &mut self.batches[index];
             match count {
                 Some(count) => batch.messages[position].received_count += count,
-                None => batch.reply = ClusterError::OutcomeUnknown.reply(),
+                None => batch.failure = Some(ClusterError::OutcomeUnknown.reply()),
             }
             batch.undelivered_count -= 1;
             self.finish_if_delivered(io, index);
@@ -288,7 +293,8 @@ impl Publisher {
         if batch.undelivered_count > 0 || batch.started_count < batch.messages.len() {
             return;
         }
-        let Batch { origin, messages, bytes, target, reply, .. } = self.batches.remove(index);
+        let Batch { origin, messages, bytes, target, reply, failure, .. } =
+            self.batches.remove(index);
         self.bytes -= bytes;
         origin.on_finished(io);
         io.env.context.counters.published_messages += messages.len() as u64;
@@ -298,12 +304,17 @@ impl Publisher {
                 self.origins.remove(&origin);
             }
         }
-        match target {
-            ReplyTarget::Nobody => {}
-            ReplyTarget::Requester(to) => io.env.reply(to, &with_receiver_counts(reply, &messages)),
-            ReplyTarget::Client(connection_id, reply_seq) => {
+        let reply = || with_receiver_counts(reply, &messages);
+        match (target, failure) {
+            (ReplyTarget::Nobody, _) => {}
+            (ReplyTarget::Requester(to), Some(error)) => io.env.answer(to, Answer::Failure(&error)),
+            (ReplyTarget::Requester(to), None) => io.env.reply(to, &reply()),
+            (ReplyTarget::Client(connection_id, reply_seq), failure) => {
                 let to = ReplyTo { connection_id, reply_seq, task_part_index: 0 };
-                io.reply(to, &with_receiver_counts(reply, &messages));
+                let source =
+                    if failure.is_some() { ReplySource::Cluster } else { ReplySource::Command };
+                let reply = failure.unwrap_or_else(reply);
+                io.connections.deliver_from(source, &mut io.env.context, to, &reply);
             }
         }
     }

@@ -9,6 +9,7 @@ use crate::shard::clients::reply_order::{ReplyOrder, ReplyState, ReplyTo};
 use crate::shard::task::migrate::target::TargetCall;
 use crate::shard::task::{Event, OnDisconnect, ReadKeys, Task};
 use crate::shard::transport::ConnectionId;
+use piccolo_schema::link::ReplySource;
 
 /// An event for the task with this connection and reply sequence number. `None` starts the task.
 pub(super) type TaskEvent = (ConnectionId, u64, Option<Event>);
@@ -99,8 +100,12 @@ impl TaskQueue {
         }
     }
 
-    /// Queues an answer for its task.
+    /// Queues an answer of this node for its task.
     pub(crate) fn push_answer(&mut self, to: ReplyTo, answer: &[u8]) {
+        self.push_answer_from(ReplySource::Cluster, to, answer);
+    }
+
+    pub(crate) fn push_answer_from(&mut self, source: ReplySource, to: ReplyTo, answer: &[u8]) {
         if to.connection_id != spawned_tasks_connection_id()
             && let Some(owner) = Owner::of_reply(to)
         {
@@ -110,7 +115,7 @@ impl TaskQueue {
         self.events.push_back((
             to.connection_id,
             to.reply_seq,
-            Some(Event::Answer(to.task_part_index, answer.to_vec())),
+            Some(Event::Answer(to.task_part_index, answer.to_vec(), source)),
         ));
     }
 }
