@@ -116,6 +116,12 @@ const RULES: &[Rule] = &[
         names: &["piccolo_cli::import"],
         advice: "a node does not use the command line; see piccolo_resp::client",
     },
+    Rule {
+        files: &["engine/core/src"],
+        except: &["engine/core/src/shard/protocol"],
+        names: &["RequestKind::Sweep"],
+        advice: "declare the request in shard::protocol, and match on its Kind",
+    },
 ];
 
 const RESP_CLIENTS: &[&str] = &[

@@ -41,10 +41,3 @@ pub(crate) use transaction::{
     QueuedCommand, TRANSACTION_BYTES_MAX, Transaction, WATCHED_KEY_OVERHEAD_BYTES, WatchList,
     WatchedKey, watch_task,
 };
-
-impl Task {
-    #[expect(non_snake_case, reason = "clients/native/requests.rs calls it by this name")]
-    pub(crate) fn Sweep(sweep: Sweep) -> Self {
-        sweep.into_task()
-    }
-}

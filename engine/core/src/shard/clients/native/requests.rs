@@ -18,7 +18,7 @@ use crate::shard::clients::task_runner::begin_task;
 use crate::shard::clients::topology::native_topology;
 use crate::shard::mesh::shard_request::ShardRequest;
 use crate::shard::protocol::internal;
-use crate::shard::task::{AnswerMergeFormat, Sweep, Task};
+use crate::shard::task::{AnswerMergeFormat, Sweep};
 use crate::stats::calls::CallResult;
 
 /// Default and maximum for the approximate number of keys in a page.
@@ -170,7 +170,7 @@ impl NativeInputHandler<'_> {
         let sweep = Sweep::new(kind, session.database, None)
             .skipping_empty_slots(self.env.context.members.all_report_empty_slots());
         let begun = begin_task(self.connections, &mut self.env.context, self.connection_id, || {
-            Task::Sweep(sweep)
+            sweep.into_task()
         });
         if begun {
             self.push_pending_reply(id, PendingReplyFormat::Answer(AnswerKind::Page));
