@@ -237,7 +237,7 @@ DURABILITY = [
            unit("core", "with_sync_always_no_client_sees")),
     Mutant("a deposed leader acknowledges its writes", SHARD + "slots/effects.rs",
            "while let Some(requester) = self.pending_replies.discard_oldest(queue) {\n"
-           "            env.answer(requester, Answer::Outcome(Outcome::Unknown));",
+           "            env.answer(requester, Answer::Unknown);",
            "let all = Version { term: piccolo_schema::ids::Term::MAX, seq: u64::MAX }; "
            "while let Some((requester, reply)) = self.pending_replies.pop_committed(queue, all) { "
            "env.reply(requester, &reply);",
@@ -375,7 +375,7 @@ TRANSACTION_SEEDS = simulator(300, "transactions")
 
 TRANSACTIONS = [
     Mutant("a plain command ignores locks", PARTICIPANT + "/admission.rs",
-           "return unless_locked(Footprint::of(work.head.kind, work.body), None);",
+           "return unless_locked(Footprint::of(work.head.kind.into(), work.body), None);",
            "return Admission::InOrder;",
            COMMIT_TESTS),
     Mutant("a transaction ignores locks", PARTICIPANT + "/execution.rs",
