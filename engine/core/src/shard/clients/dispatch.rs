@@ -262,23 +262,6 @@ impl Clients {
         multi::queue(&mut self.connections, slots, &env.context, call, Vec::new())
     }
 
-    /// Runs or queues a script, a function, or a subcommand of SCRIPT or FUNCTION.
-    pub(crate) fn dispatch_scripting(
-        &mut self,
-        slots: &mut Slots,
-        env: &mut ShardEnv,
-        call: &Invocation<'_>,
-        is_queued: bool,
-    ) -> DispatchResult {
-        match call.command.place {
-            Place::Script(given) => self.dispatch_script(slots, env, call, given),
-            Place::Texts(which) if !(is_queued && call.command.is_refused_in_multi()) => {
-                self.dispatch_script_command(slots, env, call, which)
-            }
-            _ => self.queue(slots, env, call),
-        }
-    }
-
     /// Checks the lease on the users and the permissions, and shows the command to MONITOR. Returns
     /// a result if the command does not run now.
     #[inline(never)]

@@ -6,7 +6,7 @@ use piccolo_command::combine::gathering::CrossSlotStrategy;
 use piccolo_command::databases::CROSS_SLOT_ERROR;
 use piccolo_command::run::execabort_error;
 use piccolo_command::spec::Flags;
-use piccolo_command::{Place, SessionCommand};
+use piccolo_command::{Executor, Place, SessionCommand};
 use piccolo_resp::{Args, Reply};
 use piccolo_schema::ids::Version;
 use piccolo_schema::key_slot::slot_of;
@@ -246,23 +246,24 @@ impl ServerCommandCall<'_> {
             }
             let mut bytes = Vec::new();
             let reply = &mut Reply::new(&mut bytes, resp3);
-            task::with_args(queued, |args| match queued.command.place {
+            task::with_args(queued, |args| match queued.command.executor() {
                 _ if queued.command.flags.contains(Flags::PUBSUB) => {}
-                Place::Session(SessionCommand::Info) if info::requests_keyspace_section(args) => {}
-                Place::Session(command) => match (queued.command.acl(), queued.command.server()) {
-                    (Some(which), _) => self.answer_acl_query(which, args, reply),
-                    (_, Some(which)) => self.immediate_answer(which, reply),
-                    _ => self.stateless_answer(command, args, listener_kind, reply),
-                },
-                Place::Container(_) => {
+                Executor::Session(SessionCommand::Info)
+                    if info::requests_keyspace_section(args) => {}
+                Executor::Session(which) => {
+                    self.stateless_answer(which, args, listener_kind, reply)
+                }
+                Executor::Acl(which) => self.answer_acl_query(which, args, reply),
+                Executor::Server(which) => self.immediate_answer(which, reply),
+                Executor::Container => {
                     self.stateless_answer(SessionCommand::Command, args, listener_kind, reply);
                 }
-                Place::Sweep(sweep) => {
+                Executor::Sweep(sweep) => {
                     if let Err(text) = sweep_kind(&self.env.context, sweep, args) {
                         reply.error(text);
                     }
                 }
-                Place::Slot(_) | Place::Across(_)
+                Executor::Slot(_) | Executor::Across(_)
                     if !is_atomic
                         && queued.slot.is_none()
                         && CrossSlotStrategy::of(queued.command).is_none() =>
@@ -270,7 +271,7 @@ impl ServerCommandCall<'_> {
                     reply.error(CROSS_SLOT_ERROR);
                 }
                 // The members have changed since the script was queued.
-                Place::Script(_)
+                Executor::Script(_) | Executor::FunctionCall
                     if !is_atomic
                         && queued.slot.is_none()
                         && queued.precomputed_reply.is_empty() =>

@@ -3,7 +3,7 @@
 use std::ops::ControlFlow;
 
 use piccolo_command::spec::Flags;
-use piccolo_command::{Executor, SessionCommand, Sweep};
+use piccolo_command::{Executor, ScriptGivenBy, SessionCommand, Sweep};
 
 use crate::shard::clients::Clients;
 use crate::shard::clients::dispatch::{Admitted, DispatchResult, Invocation};
@@ -31,10 +31,13 @@ pub(super) fn dispatch(
     let mut server = ServerCommandCall { connection_id, server_commands, clients, slots, env };
     let accepted_if = DispatchResult::accepted_if;
     match command.executor() {
+        _ if is_queued && command.is_refused_in_multi() => clients.queue(slots, env, call),
         // These queue themselves, since some are answered when they are queued.
-        E::Script(_) | E::FunctionCall | E::ScriptCache(_) | E::ScriptShow | E::Function(_) => {
-            clients.dispatch_scripting(slots, env, call, is_queued)
-        }
+        E::Script(given) => clients.dispatch_script(slots, env, call, given),
+        E::FunctionCall => clients.dispatch_script(slots, env, call, ScriptGivenBy::Text),
+        E::ScriptCache(which) => clients.dispatch_script_command(slots, env, call, which),
+        E::ScriptShow => clients.show_script(slots, env, call),
+        E::Function(which) => clients.dispatch_function_command(slots, env, call, which),
         _ if is_queued => clients.queue(slots, env, call),
         E::Messaging(which) => {
             let (messaging, mut io) = clients.messaging_with_io(slots, env);

@@ -41,7 +41,7 @@ impl Clients {
     }
 
     /// FUNCTION. Inside MULTI, a subcommand that reads is answered when it is queued.
-    pub(super) fn dispatch_function_command(
+    pub(crate) fn dispatch_function_command(
         &mut self,
         slots: &mut Slots,
         env: &mut ShardEnv,

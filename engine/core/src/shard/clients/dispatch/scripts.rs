@@ -40,7 +40,7 @@ const NO_SCRIPT_ERROR: &str = "NOSCRIPT No matching script. Please use EVAL.";
 
 impl Clients {
     /// Dispatches EVAL, EVALSHA, FCALL and their read-only variants.
-    pub(super) fn dispatch_script(
+    pub(crate) fn dispatch_script(
         &mut self,
         slots: &mut Slots,
         env: &mut ShardEnv,
@@ -291,7 +291,7 @@ impl Clients {
     }
 
     /// SCRIPT. Inside a transaction no slot is queried, because that would break its atomicity.
-    pub(super) fn dispatch_script_command(
+    pub(crate) fn dispatch_script_command(
         &mut self,
         slots: &mut Slots,
         env: &mut ShardEnv,
@@ -299,11 +299,7 @@ impl Clients {
         which: ScriptCommand,
     ) -> DispatchResult {
         let Invocation { connection_id, args, .. } = *call;
-        if let Some(which) = call.command.function() {
-            return self.dispatch_function_command(slots, env, call, which);
-        }
         let operation = match which {
-            _ if call.command.shows_script() => return self.show_script(slots, env, call),
             ScriptCommand::Flush => return self.flush_scripts(slots, env, call),
             ScriptCommand::Kill => return self.kill_scripts(&env.context, call, ScriptKind::Eval),
             ScriptCommand::Load => cache_script(slots, env, args.get(2)).map(|()| {
@@ -342,7 +338,7 @@ impl Clients {
     }
 
     /// SCRIPT SHOW.
-    fn show_script(
+    pub(crate) fn show_script(
         &mut self,
         slots: &Slots,
         env: &mut ShardEnv,
