@@ -88,6 +88,13 @@ impl Slots {
         }
     }
 
+    /// Whether a request that was just executed calls a function, and found no lease.
+    #[cold]
+    pub(super) fn lacks_lease_for(&self, work: &SlotWorkRequest<'_>) -> bool {
+        any_command(work.head.kind.into(), work.body, Command::calls_function)
+            && self.scripts.libraries.lock().current(self.scripts.now).is_err()
+    }
+
     /// Answers a request that was rolled back in order to start again: as a transaction, or once
     /// this shard has a lease. In the second case a redirect makes its sender retry it in order.
     #[cold]
@@ -98,9 +105,7 @@ impl Slots {
         work: &SlotWorkRequest<'_>,
         requester: Requester,
     ) {
-        if !any_command(work.head.kind.into(), work.body, Command::calls_function)
-            || self.scripts.libraries.lock().current(env.context.now.moment).is_ok()
-        {
+        if !self.lacks_lease_for(work) {
             return env.reply(requester, NEEDS_OTHER_SLOTS);
         }
         env.context.start_using_functions();

@@ -24,6 +24,7 @@ use crate::shard::mesh::too_long;
 use crate::shard::mesh::work::{Requester, RequestingShard, SlotRequestHeader, SlotWorkRequest};
 use crate::shard::protocol::Kind;
 use crate::shard::protocol::answer::Answer;
+use crate::shard::protocol::slot_request::is_error;
 
 impl Slots {
     /// Executes, holds or redirects a request. The outcome goes to `requester`. Refuses it if its
@@ -137,6 +138,8 @@ impl Slots {
         self.set_writer(None);
         if self.scripts.must_restart() {
             self.answer_restart(env, slot_index, work, requester);
+        } else if is_error(&reply) && self.lacks_lease_for(work) {
+            env.answer(requester, Answer::Failure(&reply));
         } else if let (Some(chunk), None) = (chunks.first(), awaited) {
             // Only a reply of one value has a chunk: GET, GETDEL and similar commands.
             env.answer(requester, Answer::Value(&chunk.value));

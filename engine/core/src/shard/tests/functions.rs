@@ -8,6 +8,7 @@ use piccolo_schema::time::Now;
 use super::cluster::{A, B, C, Cluster, Connection, KEY, replies, requests};
 use crate::shard::ScriptTime;
 use crate::shard::testing::{connect, exchange, pair, send_line, wait};
+use crate::stats::calls::CallResult;
 
 const LOADED: &[u8] = b"$1\r\nl\r\n";
 const CALL: &[&str] = &["FCALL", "f", "1", KEY];
@@ -120,6 +121,21 @@ fn a_change_outlasts_the_lease_of_a_node_that_is_cut_off() {
     cluster.resume(requests(C, A));
     cluster.send(client, CALL);
     assert_eq!(value(&mut cluster, client), "ab");
+}
+
+#[test]
+fn a_call_counts_as_unserved_if_its_leader_has_no_lease() {
+    let (mut cluster, client) = start_with_leases();
+    cluster.pause(requests(C, A));
+    wait_seconds(&mut cluster, 2);
+    // The first call makes the leader wait for its lease, and the second finds that wait over.
+    for _ in 0..2 {
+        cluster.send(client, CALL);
+        wait_seconds(&mut cluster, 6);
+        assert!(cluster.take_output(client).starts_with(b"-CLUSTERDOWN a node cannot confirm"));
+    }
+    let calls = &cluster.shard(B).env.context.own_shared_counters().calls;
+    assert_eq!(calls.get(piccolo_command::find(b"fcall").unwrap().number, CallResult::Unserved), 2);
 }
 
 #[test]

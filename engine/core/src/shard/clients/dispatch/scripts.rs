@@ -73,8 +73,8 @@ impl Clients {
         })
     }
 
-    /// Runs a cached script at once and replies, if its slot allows writes on the fast path. `None`
-    /// if the script was not run.
+    /// Runs a cached script at once and replies, if its slot allows writes on the fast path. A
+    /// function also needs the shard's lease on the libraries. `None` if the script was not run.
     fn try_fast_script(
         &mut self,
         slots: &mut Slots,
@@ -96,6 +96,9 @@ impl Clients {
         };
         let text = cached.as_deref().unwrap_or(word);
         let slot_index = slots.slot_index_if_fast_path(context, slot, database, true)?;
+        if cached.is_none() && slots.scripts.libraries.lock().current(slots.scripts.now).is_err() {
+            return None;
+        }
         session.has_looked_up_script = false;
         slots.scripts.local_caller = Some(session.script_caller());
         if may_span_slots(context, session.listener_kind, database) {
@@ -116,11 +119,7 @@ impl Clients {
             held_reply = is_held.then(|| reply.split_off(start));
         });
         if must_restart {
-            // A function also starts again if the shard has no lease on its libraries.
-            if cached.is_some() || slots.scripts.libraries.lock().current(slots.scripts.now).is_ok()
-            {
-                slots.scripts.on_left_slot(&env.context.hasher, text, &call.args);
-            }
+            slots.scripts.on_left_slot(&env.context.hasher, text, &call.args);
             return None;
         }
         if let Some(reply) = held_reply {
