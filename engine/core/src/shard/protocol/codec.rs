@@ -70,10 +70,11 @@ macro_rules! requests {
                 }))*
             }
 
-            /// The kind of the request in `body`, by its name alone.
+            /// The kind of the request in `body`, by its name alone; `None` for `Kind::Internal`.
             pub(super) fn kind_of(body: &[u8]) -> Option<super::Kind> {
                 let (name, _) = super::codec::Reader::open(body)?;
-                None$(.or((name == $name.as_bytes()).then_some(super::Kind::$kind)))*
+                let is = |kind, row: &str| kind != super::Kind::Internal && name == row.as_bytes();
+                None$(.or(is(super::Kind::$kind, $name).then_some(super::Kind::$kind)))*
             }
 
             fn repeat(&self) -> super::codec::Repeat {

@@ -251,7 +251,7 @@ impl ServerCommandCall<'_> {
                 Executor::Session(SessionCommand::Info)
                     if info::requests_keyspace_section(args) => {}
                 Executor::Session(which) => {
-                    self.stateless_answer(which, args, listener_kind, reply)
+                    self.stateless_answer(which, args, listener_kind, reply);
                 }
                 Executor::Acl(which) => self.answer_acl_query(which, args, reply),
                 Executor::Server(which) => self.immediate_answer(which, reply),
