@@ -4,7 +4,7 @@ use std::io::{ErrorKind, Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
-use piccolo_resp::client::{self, Commands, Session};
+use piccolo_resp::client::{self, Commands, Session, SessionError};
 use piccolo_tls::blocking::Stream;
 
 use crate::protocol::{HandshakeSettings, ProtocolError, handshake};
@@ -33,7 +33,11 @@ pub(crate) fn call(
     let mut receive = || match session.receive(|buffer| stream.read(buffer)) {
         Ok(replies) => Ok(replies.to_vec()),
         Err(error) => Err(match error.kind() {
-            ErrorKind::UnexpectedEof => format!("{address}: the reply is incomplete or too long"),
+            kind if kind == ErrorKind::UnexpectedEof
+                || session.has_replies(1) == Err(SessionError::TooLong) =>
+            {
+                format!("{address}: the reply is incomplete or too long")
+            }
             ErrorKind::InvalidData if error.get_ref().is_none() => {
                 let what =
                     ProtocolError::malformed_with_excerpt("invalid RESP reply", session.input());
