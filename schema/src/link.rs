@@ -107,7 +107,7 @@ pub enum Outcome<'a> {
     Unknown,
 }
 
-/// Who wrote the reply in an [`Outcome::Done`]. Its text cannot tell: a script can return any error.
+/// Who wrote the reply in an [`Outcome::Done`]. A script can return the text of any error.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 #[non_exhaustive]
 pub enum ReplySource {

@@ -171,7 +171,8 @@ mod tests {
                 let name = |number: usize| format!("{{{slot}}}{number}").into_bytes();
                 let set_with_ttl = |number: usize| {
                     let millis = (number % 7 * 50 + 1).to_string();
-                    protocol::encode_command(&[b"SET", &name(number), b"v", b"PX", millis.as_bytes()])
+                    let key = name(number);
+                    protocol::encode_command(&[b"SET", &key, b"v", b"PX", millis.as_bytes()])
                 };
                 let commands: Vec<u8> = match what {
                     0..3 => (0..count).flat_map(set_with_ttl).collect(),

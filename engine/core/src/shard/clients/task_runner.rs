@@ -113,8 +113,9 @@ impl TaskRunner {
         let Some((task, resp3)) = running_task(connections, connection_id, reply_seq) else {
             return;
         };
-        let Progress { requests, shard_calls, needs_next_turn, drops_answers, reply, reply_source } =
-            task.resume(event, env.context.now, resp3);
+        let progress = task.resume(event, env.context.now, resp3);
+        let Progress { requests, shard_calls, needs_next_turn, drops_answers, .. } = progress;
+        let reply = progress.reply.map(|reply| (reply, progress.reply_source));
         if (drops_answers || reply.is_some())
             && let Some(connection) = connections.get_mut(connection_id)
         {
@@ -128,13 +129,7 @@ impl TaskRunner {
             self.tasks_for_next_turn.push((connection_id, reply_seq, Some(Event::Turn)));
         }
         if let Some(reply) = reply {
-            return finish_task(
-                connections,
-                &mut env.context,
-                connection_id,
-                reply_seq,
-                (reply, reply_source),
-            );
+            return finish_task(connections, &mut env.context, connection_id, reply_seq, reply);
         }
         for request in requests {
             let reply_to =

@@ -1,4 +1,5 @@
-//! The [standing requests](crate::shard::protocol::direct) that wait at this shard for keys to change.
+//! The [standing requests](crate::shard::protocol::direct) that wait at this shard for keys to
+//! change.
 //!
 //! They are kept in memory only, and dropped with their link, their requester or the leadership
 //! of their slot. The requester then sends them again. While there are none, the change feed skips

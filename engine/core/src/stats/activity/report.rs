@@ -1,7 +1,7 @@
 //! The activity of a shard or node, and its encoding between nodes.
 //!
-//! A report is two RESP arrays: `[number...]` and `[[database, accesses, length, name]...]`. A later
-//! version may append to each.
+//! A report is two RESP arrays: `[number...]` and `[[database, accesses, length, name]...]`. A
+//! later version may append to each.
 
 use std::array::from_fn;
 use std::cmp::Reverse;
