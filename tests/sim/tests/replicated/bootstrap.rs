@@ -3,6 +3,7 @@
 
 use piccolo_core::node::Persistence;
 use piccolo_core::shard::MigrationBudget;
+use piccolo_schema::ids::Slot;
 use piccolo_sim::client::Expected;
 use piccolo_sim::cluster::StartMode;
 use piccolo_sim::for_seeds;
@@ -78,6 +79,11 @@ fn writes_right_after_an_outage_survive_the_loss_of_a_disk() {
         world.settle(60 * SECOND);
         (0..3).for_each(|host| world.cut_power(host));
         start_bootstrap_nodes(&mut world);
+        // Two nodes can serve every slot while the third still answers LOADING.
+        world.run_until("each node has resumed its replicas", SECOND, |world| {
+            let has_all = |host| Slot::all().all(|it| world.instance(host).probe(it).is_some());
+            BOOTSTRAP_HOSTS.into_iter().all(has_all)
+        });
         write_and_lose_a_leader(&mut world);
     });
 }
