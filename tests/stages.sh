@@ -91,40 +91,40 @@ stage_crates() {
   return "$failed"
 }
 
-stage rest wide nodes "tests/rest: the REST API on real nodes"
-stage_rest() { pytest tests/rest; }
+stage rest wide nodes "tests/system/rest: the REST API on real nodes"
+stage_rest() { pytest tests/system/rest; }
 
-stage verify wide nodes "tests/loadgen: the models of verify, and loadgen's reports in Chromium"
+stage verify wide nodes "the models of verify, and loadgen's reports in Chromium"
 stage_verify() {
   need redis-server chromium node
-  pytest tests/loadgen
+  pytest tests/system/loadgen
 }
 
-stage guide wide nodes "tests/guide: the examples of the guide (root)"
+stage guide wide nodes "tests/system/guide: the examples of the guide (root)"
 stage_guide() {
   need_root
-  pytest tests/guide
+  pytest tests/system/guide
 }
 
-stage follow wide nodes "tests/follow: import --follow and --verify from Redis and Valkey"
+stage follow wide nodes "tests/system/follow: import --follow and --verify from Redis and Valkey"
 stage_follow() {
   need redis-server "$PICCOLO_REDIS_8" "$PICCOLO_VALKEY"
-  pytest tests/follow
+  pytest tests/system/follow
 }
 
-stage power-cuts wide nodes "tests/power_cuts: power cuts, full and lost disks on ext4 (root)"
+stage power-cuts wide nodes "power cuts, full and lost disks on ext4 (root)"
 stage_power_cuts() {
   need mkfs.ext4 unshare "$PICCOLO_PYTHON"
   need_root
   if [ "$full" = yes ]; then export PICCOLO_FULL=1; fi
   # The mounts end with their namespace, also if the tests are killed.
-  unshare --mount "$PICCOLO_PYTHON" -m pytest -rPf tests/power_cuts
+  unshare --mount "$PICCOLO_PYTHON" -m pytest -rPf tests/system/power_cuts
 }
 
 stage instructions wide nodes "instructions per GET and SET, against their limits"
 stage_instructions() {
   need valgrind
-  python3 -m tests.instructions.instructions "$target/$profile/shard_count"
+  python3 -m tests.bench.instructions "$target/$profile/shard_count"
 }
 
 stage format wide cpu "rustfmt"
@@ -149,7 +149,7 @@ stage_python() {
   "$bin/ruff" format --check
   "$bin/mypy"
   pytest tests/harness
-  python3 -m tests.mutants --check
+  python3 -m tests.checks.mutants --check
 }
 
 stage javascript wide cpu "eslint on all JavaScript, tsc on the web page"
@@ -174,8 +174,8 @@ stage_documentation() {
 
 stage public-api wide cpu "the crates' public items are compatible with the latest release"
 stage_public_api() {
-  pytest tests/public_api
-  python3 -m tests.public_api
+  pytest tests/checks/public_api
+  python3 -m tests.checks.public_api
 }
 
 stage schema wide cpu "the generated Cap'n Proto code is current"
@@ -199,7 +199,7 @@ stage valgrind wide cpu "memcheck on the store and the script interpreter"
 stage_valgrind() {
   need valgrind jq
   if [ "$full" = yes ]; then export PICCOLO_FULL=1; fi
-  tests/valgrind/run
+  tests/checks/valgrind/run
 }
 
 stage simulator wide cpu "whole clusters under virtual time, with 256 slots"
@@ -236,9 +236,9 @@ stage_upgrade() {
     PICCOLO_RELEASED=$(released_program "${release#*:}")
     export PICCOLO_RELEASED PICCOLO_RELEASED_VERSION=${release%:*}
     run_test system --ignored --nocapture --test-threads=1 upgrade::
-    pytest tests/rest -k released
+    pytest tests/system/rest -k released
     [ "$PICCOLO_RELEASED_VERSION" = 0.1.0 ] ||
-      python3 -m tests.load.transactions --released "$PICCOLO_RELEASED" \
+      python3 -m tests.system.load.transactions --released "$PICCOLO_RELEASED" \
         --kills 0 --outages 0 --joins 0
   done
 }
@@ -266,7 +266,7 @@ stage_export() {
 stage more-follow full nodes "import --follow with a million keys, clusters and failovers (root)"
 stage_more_follow() {
   need_root
-  PICCOLO_FOLLOW_KEYS=1000000 pytest -s tests/follow
+  PICCOLO_FOLLOW_KEYS=1000000 pytest -s tests/system/follow
 }
 
 stage import full nodes "a million keys from redis-server and from its RDB file"
@@ -276,7 +276,7 @@ stage_import() {
 
 stage more-rest full nodes "REST with more data, more random requests and a faster watch"
 stage_more_rest() {
-  PICCOLO_FULL=1 pytest tests/rest -s -k "memory or schemathesis or one_copy or high_rate"
+  PICCOLO_FULL=1 pytest tests/system/rest -s -k "memory or schemathesis or one_copy or high_rate"
 }
 
 stage more-redis full nodes "600 seeds of scripts and collections beside redis-server"
@@ -303,39 +303,39 @@ stage tls-clients full nodes "Redis clients, Sidekiq, curl and Prometheus over T
 stage_tls_clients() { python3 -m tests.compat.tls_clients; }
 
 stage crowds full nodes "thousands of idle and slow clients"
-stage_crowds() { python3 -m tests.load.crowds; }
+stage_crowds() { python3 -m tests.system.load.crowds; }
 
 stage full-cache full nodes "18 million requests on a cache that evicts"
-stage_full_cache() { python3 -m tests.load.full_cache; }
+stage_full_cache() { python3 -m tests.system.load.full_cache; }
 
 stage restarts full nodes "traffic, time and memory of nodes that return to 1 GB of data"
 stage_restarts() {
-  python3 -m tests.load.restarts
-  python3 -m tests.load.restarts --database 16
+  python3 -m tests.system.load.restarts
+  python3 -m tests.system.load.restarts --database 16
 }
 
 stage leader-kills full nodes "100 leaders of queues killed under BRPOP load"
-stage_leader_kills() { python3 -m tests.load.leader_kills; }
+stage_leader_kills() { python3 -m tests.system.load.leader_kills; }
 
 stage transactions full nodes "transactions across slots through 100 kills, 50 outages and joins"
 stage_transactions() {
-  python3 -m tests.load.transactions --sync always
-  python3 -m tests.load.transactions --sync everysec
+  python3 -m tests.system.load.transactions --sync always
+  python3 -m tests.system.load.transactions --sync everysec
 }
 
 stage sentinel-jobs full nodes "job queues with Sentinel addresses while their node is killed"
-stage_sentinel_jobs() { python3 -m tests.load.sentinel_jobs; }
+stage_sentinel_jobs() { python3 -m tests.system.load.sentinel_jobs; }
 
 stage installing full nodes "cargo install, packed crates, Debian packages and systemd (root)"
 stage_installing() {
   need_root
-  python3 -m tests.packaging.installing
+  python3 -m tests.system.packaging.installing
 }
 
 stage containers full nodes "the Compose and Kubernetes files, in network namespaces (root)"
 stage_containers() {
   need_root
-  python3 -m tests.packaging.containers
+  python3 -m tests.system.packaging.containers
 }
 
 stage model full cpu "every state of the larger models of a slot group"
@@ -373,7 +373,7 @@ stage_transaction_seeds() {
 }
 
 stage mutants full cpu "each planted fault is caught by a test"
-stage_mutants() { python3 -m tests.mutants "$target/mutants"; }
+stage_mutants() { python3 -m tests.checks.mutants "$target/mutants"; }
 
 stage fuzz full cpu "every fuzz target for about a minute"
 stage_fuzz() { tests/fuzz/run; }

@@ -1,4 +1,4 @@
-//! The web page of the admin port in a real browser. `tests/browser/page.js` has the steps.
+//! The web page of the admin port in a real browser. `tests/system/browser/page.js` has the steps.
 
 use std::process::Command;
 
@@ -11,7 +11,7 @@ use crate::harness::tools::node_modules;
 fn an_operator_follows_a_join_and_a_crash_in_chromium() {
     let mut node = Command::new("node");
     node.env("NODE_PATH", node_modules());
-    node.arg(concat!(env!("CARGO_MANIFEST_DIR"), "/browser/page.js"));
+    node.arg(concat!(env!("CARGO_MANIFEST_DIR"), "/system/browser/page.js"));
     node.args([piccolo(), loadgen(), folder("page")]);
     let steps = run_ok(node.args((0..16).map(|_| ports::free().to_string())));
     assert!(steps.contains("saysWhenItsOwnNodeIsGone"), "the last step is missing: {steps}");

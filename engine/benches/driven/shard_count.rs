@@ -3,7 +3,7 @@
 //! `shard_count [disk|user] TURNS [get|set PIPELINE]...`: fills a shard with keys, then runs that
 //! many turns of each pipeline in order. Everything is fixed, including the hash seed, so that
 //! callgrind's count is reproducible. It counts only inside [`take_turns`], and
-//! `tests/instructions/instructions.py` compares the count with its limit.
+//! `tests/bench/instructions.py` compares the count with its limit.
 
 #[path = "mod.rs"]
 mod driven;

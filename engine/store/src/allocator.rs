@@ -250,8 +250,8 @@ unsafe fn remap(start: *mut c_void, old: usize, new: usize) -> *mut u8 {
     moved.map_or(ptr::null_mut(), <*mut c_void>::cast)
 }
 
-/// Valgrind cannot see mimalloc's blocks, so `tests/valgrind/run` switches unit tests to `malloc`.
-/// The switch is made at run time, which saves a second build of this crate.
+/// Valgrind cannot see mimalloc's blocks, so `tests/checks/valgrind/run` switches unit tests to
+/// `malloc`. The switch is made at run time, which saves a second build of this crate.
 #[cfg(test)]
 pub(crate) mod memcheck {
     use std::alloc::{GlobalAlloc, Layout, System};

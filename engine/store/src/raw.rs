@@ -494,10 +494,10 @@ mod tests {
         }
     }
 
-    /// `tests/valgrind/run` requires one error for each of 64 consecutive sizes, which shows that
-    /// valgrind sees the entries and that no size is rounded up.
+    /// `tests/checks/valgrind/run` requires one error for each of 64 consecutive sizes, which shows
+    /// that valgrind sees the entries and that no size is rounded up.
     #[test]
-    #[ignore = "needs valgrind: tests/valgrind/run"]
+    #[ignore = "needs valgrind: tests/checks/valgrind/run"]
     fn canary_writes_one_byte_past_an_entry() {
         // `--include-ignored` must not corrupt the heap of the other tests.
         if !allocator::memcheck::is_enabled() {

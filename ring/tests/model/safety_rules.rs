@@ -1,5 +1,6 @@
 //! One counterexample for each rule of durable voters. A script leads up to it, and the checker
-//! searches the rest. `tests/mutants` removes the group's rules; a switch removes the caller's.
+//! searches the rest. `tests/checks/mutants` removes the group's rules; a switch removes the
+//! caller's.
 
 use piccolo_ring::group::DiskMode::Always;
 use stateright::Checker;

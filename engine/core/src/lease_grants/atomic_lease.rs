@@ -1,5 +1,5 @@
 //! A lease's epoch and expiry in one atomic word, so that a renewal and a withdrawal cannot miss
-//! each other. `tests/loom` checks every interleaving.
+//! each other. `tests/checks/loom` checks every interleaving.
 
 #[cfg(loom)]
 use loom::sync::atomic::{AtomicU64, Ordering::AcqRel, Ordering::Acquire};

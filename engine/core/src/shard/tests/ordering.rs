@@ -2,8 +2,8 @@
 //! transfer, an election or a slot migration.
 //!
 //! Each test scripts a schedule in which a single mechanism keeps that order, and
-//! `tests/mutants` removes each mechanism. Replies always leave in the order of the commands, so
-//! the replies to pipelined `INCR`s show the order of execution.
+//! `tests/checks/mutants` removes each mechanism. Replies always leave in the order of the
+//! commands, so the replies to pipelined `INCR`s show the order of execution.
 
 use std::time::Duration;
 

@@ -1,1 +1,0 @@
-"""Instruction counts of the shard."""

@@ -1,0 +1,245 @@
+// The web page of the admin port, as an operator uses it: in Chromium, on a live cluster.
+//
+//   node page.js PICCOLO LOADGEN FOLDER PORT...    16 free ports; logs and pictures go to FOLDER
+//
+// The browser is $PICCOLO_CHROMIUM, or `chromium` on the PATH.
+
+const assert = require("node:assert/strict");
+const { execFileSync } = require("node:child_process");
+const { once } = require("node:events");
+const fs = require("node:fs");
+const http = require("node:http");
+const { setTimeout: pause } = require("node:timers/promises");
+const { launchChromium } = require("./chromium.js");
+const { Cluster } = require("../../harness/nodes.js");
+
+const [piccolo, loadgen, folder, ...ports] = process.argv.slice(2);
+const TOKEN = "a-token-of-the-page-case";
+const PATIENCE_MILLIS = 120_000;
+
+const cluster = new Cluster(piccolo, folder, ports);
+const address = (number, listener) => cluster.address(number, listener);
+const url = (number) => `http://${address(number, "admin")}/`;
+const run = (program, ...words) => execFileSync(program, words, { encoding: "utf8" });
+const redis = (...words) => run("redis-cli", "-p", cluster.port(1, "client"), ...words).trim();
+const ask = (...words) =>
+  JSON.parse(run(piccolo, ...words, "--admin", address(2, "admin"), "-o", "json"));
+
+// Empty slots migrate at once. Slots with keys take minutes, so the pause catches a migration.
+const PACE = ["--move-steps-per-second=0", "--move-bytes-per-second=128k"];
+const startNode = (number, ...flags) => cluster.startNode(number, ...PACE, ...flags);
+
+async function until(what, condition) {
+  const deadline = Date.now() + PATIENCE_MILLIS;
+  while (!(await condition())) {
+    assert(Date.now() < deadline, `timed out waiting until ${what}`);
+    await pause(100);
+  }
+}
+
+const sees = (page, selector, hasText) => page.locator(selector, { hasText }).first().waitFor();
+const press = (page, name) => page.getByRole("button", { name, exact: true }).press("Enter");
+
+async function type(page, label, text) {
+  await page.getByLabel(label).fill(text);
+  await page.keyboard.press("Enter");
+}
+
+async function asksForTheTokenOnceInEachTab(page) {
+  fs.writeFileSync(`${folder}/token`, TOKEN);
+  startNode(1, "--admin-token=token");
+  [2, 3].forEach((number) => startNode(number));
+  await until("node-1 listens", () => fetch(url(1)).catch(() => false));
+  assert((await (await page.goto(url(1))).body()).length < 100_000);
+  await type(page, "Admin token", "wrong \u20ac");
+  await sees(page, "#refusal", "not the node's token");
+  await type(page, "Admin token", TOKEN);
+  await sees(page, "#origin", "as node-1 sees it");
+  await page.reload();
+  await sees(page, "#origin", "as node-1 sees it");
+  const tab = await page.context().newPage();
+  await tab.goto(url(1));
+  await sees(tab, "#login", "Admin token");
+  await tab.close();
+}
+
+// The rate depends on the machine, so the page is compared with the replies that it gets.
+async function showsTheSumOfTheRates(page) {
+  const sums = [];
+  await until("the page shows the sum of the rates of two busy nodes", async () => {
+    const { nodes } = await (await page.waitForResponse(`${url(1)}v1/cluster`)).json();
+    const rates = nodes.map(({ load }) => load?.commands_per_second).filter(Boolean);
+    if (rates.length >= 2) sums.push(rates.reduce((sum, rate) => sum + rate));
+    const shown = await page.locator("#totals dd").nth(1).textContent();
+    return sums.includes(Number(shown.replaceAll(",", "")));
+  });
+}
+
+async function showsThreeMembersAndTheirLoad(page) {
+  await sees(page, "#members", /(alive\d\d\.\d%\d.*){3}/);
+  await sees(page, "#verdict", /OK\s*All is well\.\s*$/);
+  await sees(page, "#moves", "No slots to migrate");
+  run(loadgen, "load", address(1, "client"), "--keys=20k", "--value-size=4000", "-c4", "-P16");
+  for (const number of [1, 2]) {
+    const load = ["--keys=20k", "--ratio=get=1", `--rate=${100 * number}`, "--duration=10m", "-c4"];
+    cluster.startProcess(`load-${number}`, loadgen, ["run", address(number, "client"), ...load]);
+  }
+  await sees(page, "#totals", /3 of 3Operations\/s[1-9][\d,]*Worst p99\d.*Keys20,000/);
+  await showsTheSumOfTheRates(page);
+  redis("-n", "16", "mset", "a", "1", "b", "2");
+  await sees(page, "#databases", /0 to 1520,000-all162[\d.]+\s\w*Bnode-/);
+  await sees(page, "#disk", /wellWAL[\d.]+\sMiB/);
+}
+
+async function showsNoRateOfANodeWithoutClients(page) {
+  const row = page.locator("#members tr", { hasText: "node-3" });
+  await sees(row, "[data-label='Client ops/s']", /^-$/);
+}
+
+// A tab without stored colors receives an extra member whose name sorts first.
+async function keepsColoursWhenAMemberIsAdded(page) {
+  const colours = (of) => of.locator("#members button.member", { hasText: "node-" })
+    .locator(".swatch").evaluateAll((all) => all.map((swatch) => swatch.style.background));
+  const tab = await page.context().newPage();
+  await tab.route("**/v1/cluster/members", async (route) => {
+    const members = await (await route.fetch()).json();
+    await route.fulfill({ json: [{ ...members[0], name: "anna" }, ...members] });
+  });
+  await tab.goto(url(2));
+  await sees(tab, "#members", "anna");
+  assert.deepEqual(await colours(tab), await colours(page));
+  assert.equal(new Set(await colours(page)).size, 3);
+  await tab.unrouteAll({ behavior: "ignoreErrors" });
+  await tab.close();
+}
+
+async function findsKeysAndShowsThemAsText(page) {
+  for (const key of ["<img src=x> & 100% +\u00e9#", "user:1000"]) {
+    await type(page, "Where is this key?", key);
+    const { slot, leader } = ask("locate", key);
+    await sees(page, "#located", `Key${key}Slot${slot}Leader${leader}`);
+  }
+}
+
+async function showsSlowCommandsWithoutTheirWords(page) {
+  redis("config", "set", "slowlog-log-slower-than", "0");
+  await sees(page, "#slowlog", "GET");
+  redis("config", "set", "slowlog-log-slower-than", "10000");
+  const commands = await page.locator("#slowlog code").allTextContents();
+  commands.forEach((command) => assert.match(command, /^[a-z]*$/i));
+}
+
+// Node 2 gets the commands, so the page of node 1 depends on its report.
+async function showsHitsErrorsAndHotKeysAsText(page) {
+  const repeat = (times, ...words) =>
+    run("redis-cli", "-p", cluster.port(2, "client"), "-r", times, ...words);
+  await sees(page, "#hits", "all nodes 100.0%");
+  await sees(page, "#evictions", /started: 0$/);
+  repeat(7, "incrby", "k", "no number");
+  await sees(page, "#errors", /started: [1-9]/);
+  const keys = ["<script>alert(1)</script>", "report:".repeat(30), "user:1000"];
+  await until("the page lists the hot keys", async () => {
+    repeat(100, "mget", ...keys);
+    const shown = await page.locator("#hot code").allTextContents();
+    return shown.includes(keys[0]) && shown.includes(`${keys[1].slice(0, 128)}\u2026`);
+  });
+  await sees(page, "#hits", /started: \d?\d\.\d%$/);
+}
+
+async function noOtherSiteChangesAnything(page) {
+  const site = http.createServer((_, answer) => answer.end("another site")).listen(0, "127.0.0.1");
+  await once(site, "listening");
+  const tab = await page.context().newPage();
+  await tab.goto(`http://127.0.0.1:${site.address().port}/`);
+  // Target a node that requires no token.
+  const action = `${url(2)}v1/cluster/moves/pause`;
+  await tab.setContent(`<form method=post action=${action}><button>Go</button></form>`);
+  const [answer] = await Promise.all([tab.waitForResponse(action), press(tab, "Go")]);
+  assert.equal(answer.status(), 403);
+  await tab.close();
+}
+
+async function showsAFourthJoiningAndPausesItsMoves(page) {
+  startNode(4);
+  await sees(page, "#events", "node-4 is");
+  await sees(page, "#members tr", /node-4.*[1-9]\.\d% \u2192 2\d\.\d%/);
+  await sees(page, "#moves", /[1-9][\d,]* of [\d,]+ slots migrated/);
+  await press(page, "Pause rebalancing");
+  await press(page, "Cancel");
+  assert.equal(ask("moves").paused, false);
+  await press(page, "Pause rebalancing");
+  await press(page, "Pause");
+  await sees(page, "#moves", "paused");
+  await sees(page, "#events", "rebalancing is paused");
+  await sees(page, "#verdict", /OK\s*All is well\.node-4 is not ready/);
+  await photograph(page, "light", "light", 1280);
+}
+
+async function keepsTheFocusWhileAKilledNodeTurnsDead(page) {
+  await press(page, "node-2");
+  cluster.killNode(3);
+  await sees(page, "#members tr", /node-3.*dead/);
+  await sees(page, "#verdict", /DEGRADED\s*node-3 is dead/);
+  const row = await page.locator("#members tr", { hasText: "node-3" }).innerText();
+  assert.doesNotMatch(row, /\u2192/);
+  await sees(page, ":focus[aria-pressed=true]", "node-2");
+  await page.keyboard.press("Enter");
+  await photograph(page, "dark", "dark", 1280);
+  await photograph(page, "middle", "light", 700);
+  await photograph(page, "narrow", "light", 320);
+  await press(page, "Remove node-3");
+  // The node refuses as long as a slot has no quorum, which a slow failover prolongs.
+  await until("the removal is accepted", async () => {
+    const isRemoval = (answer) => answer.request().method() === "DELETE";
+    const [answer] = await Promise.all([page.waitForResponse(isRemoval), press(page, "Remove")]);
+    return answer.ok();
+  });
+  await sees(page, "#events", "node-3 has left");
+}
+
+async function saysWhenItsOwnNodeIsGone(page) {
+  cluster.killNode(1);
+  await sees(page, "#verdict", /UNKNOWN\s*This node does not answer/);
+}
+
+async function photograph(page, name, colorScheme, width) {
+  await page.emulateMedia({ colorScheme });
+  await page.setViewportSize({ width, height: 800 });
+  /* global document -- in functions that run in the page */
+  await page.evaluate(() => document.activeElement.blur());
+  await page.screenshot({ path: `${folder}/page-${name}.png`, fullPage: true });
+  const tooWide = (boxes) =>
+    boxes.filter((box) => box.scrollWidth > box.clientWidth + 1).map((box) => box.innerText);
+  assert.deepEqual(await page.locator("html, .card, .list, td").evaluateAll(tooWide), []);
+}
+
+const STEPS = [
+  asksForTheTokenOnceInEachTab,
+  showsThreeMembersAndTheirLoad,
+  showsNoRateOfANodeWithoutClients,
+  keepsColoursWhenAMemberIsAdded,
+  findsKeysAndShowsThemAsText,
+  showsSlowCommandsWithoutTheirWords,
+  showsHitsErrorsAndHotKeysAsText,
+  noOtherSiteChangesAnything,
+  showsAFourthJoiningAndPausesItsMoves,
+  keepsTheFocusWhileAKilledNodeTurnsDead,
+  saysWhenItsOwnNodeIsGone,
+];
+
+async function main() {
+  const browser = await launchChromium();
+  const context = await browser.newContext();
+  context.setDefaultTimeout(PATIENCE_MILLIS);
+  const [page, faults] = [await context.newPage(), []];
+  page.on("pageerror", (error) => faults.push(error));
+  page.on("request", (sent) => sent.url().startsWith(url(1)) || faults.push(sent.url()));
+  for (const step of STEPS) {
+    await step(page).catch(async (error) => faults.push(error, await page.innerText("body")));
+    assert.deepEqual(faults, []);
+    console.log(`${process.uptime().toFixed(0)} s: ${step.name}`);
+  }
+  await browser.close();
+}
+
+main().then(() => process.exit(0));

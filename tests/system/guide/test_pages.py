@@ -1,0 +1,161 @@
+"""The examples of the guide's pages. `docs/testing.md` names those that other tests run."""
+
+import re
+
+from tests.harness.project import ROOT
+from tests.system.guide.reader import examples
+
+IN_PYTHON = """
+import redis, django.conf, django.core.cache
+from redis.backoff import ConstantBackoff
+from redis.cluster import ClusterNode
+from redis.exceptions import ConnectionError, TimeoutError
+from redis.retry import Retry
+{}
+{}
+django.conf.settings.configure(CACHES=CACHES)
+print(django.core.cache.cache.get_or_set("cached", 7))
+"""
+IN_JAVASCRIPT = """
+import Redis from "ioredis";
+import {{ createClient, createCluster }} from "redis";
+{}
+{}
+process.exit(0);
+"""
+
+
+def test_each_client_connects_and_counts(reader):
+    reader.starts_three()
+    python = IN_PYTHON.format(*examples("clients.md", ["python"]))
+    python = re.sub(r"(?m)^redis\.Redis.*", r'\g<0>.incr("n")', python)
+    assert reader.types(python, "python") == "7"
+    script = IN_JAVASCRIPT.format(*examples("clients.md", ["javascript"]))
+    reader.types(re.sub(r"(?m)^((new|await) .*);", r'await (\1).incr("n");', script), "js")
+    (tools,) = examples("clients.md")
+    single, routed, info, _, *benchmarks = tools.splitlines()
+    assert reader.types(f"{single} INCR n; {routed} INCR n").split() == ["7", "8"]
+    assert "in 3 masters" in reader.types(info)
+    for benchmark in benchmarks:
+        assert "GET: " in reader.types(f"{benchmark} -q -n 1000")
+
+
+def test_a_key_that_was_made_is_shown(reader):
+    make, show = examples("configuration.md")
+    reader.types(make)
+    reader.starts("piccolo serve --create --cluster-key cluster.key")
+    assert re.fullmatch(r'"cluster_keys":\["\w+"\]', reader.types(show))
+
+
+def test_the_application_user_may_write_its_keys_and_not_flush(reader):
+    (block,) = examples("users.md", ["sh"])
+    reader.starts("piccolo serve --create")
+    assert reader.types(block).split()[:5] == ["OK", "OK", "OK", "OK", "NOPERM"]
+
+
+def test_a_backup_is_restored_into_a_larger_cluster(reader):
+    backup, restore, _ = examples("backups.md")
+    node = reader.starts("piccolo serve --create")
+    reader.types("redis-cli -e -p 7379 SET k v")
+    reader.types(backup)
+    node.terminate()
+    node.wait()
+    reader.starts_three()
+    assert re.match(r"verified 1 key .*\nrestored 1 key ", reader.types(restore))
+    assert reader.types("redis-cli -p 7379 GET k") == "v"
+
+
+def test_a_copy_of_a_data_directory_has_the_keys(reader):
+    (serve,) = examples("keeping-data.md")
+    *_, backup = examples("backups.md")
+    node = reader.starts(serve)
+    written = reader.types("redis-cli -e -p 7379 SET k v >/dev/null; date +%s")
+    reader.awaits(f"test $(redis-cli -p 7379 LASTSAVE) -gt {written}")
+    reader.types(backup)
+    node.terminate()
+    node.wait()
+    reader.types("rm -r piccolo; mv monday piccolo")
+    reader.starts(serve)
+    assert reader.types("redis-cli -p 7379 GET k") == "v"
+
+
+def test_prometheus_finds_three_nodes_and_rest(reader):
+    (block,) = examples("metrics.md")
+    look, scrape = block.splitlines()
+    (reader.folder / "deploy").symlink_to(ROOT / "deploy")
+    reader.starts_three()
+    assert "piccolo_keys" in reader.types(look)
+    targets = "curl 127.0.0.1:9090/api/v1/targets | jq '.data.activeTargets | length' | grep -x 4"
+    reader.starts(f"{scrape} --storage.tsdb.path=series", ready=targets)
+
+
+def test_redis_starts_on_an_export(reader):
+    export, serve = examples("moving-to-redis.md")[0].splitlines()
+    reader.starts("piccolo serve --create --requirepass PASSWORD")
+    reader.types("redis-cli -p 7379 -a PASSWORD -n 31 SET k v")
+    assert "exported 1 key " in reader.types(export)
+    reader.starts(serve, ready="redis-cli -e DBSIZE")
+    assert reader.types("redis-cli -n 31 GET k") == "v"
+
+
+def test_keys_go_back_to_redis(reader):
+    _, line = examples("moving-to-redis.md")
+    reader.starts("redis-server", ready="redis-cli PING")
+    reader.starts("piccolo serve --create --requirepass PASSWORD")
+    reader.types("redis-cli -p 7379 -a PASSWORD -n 3 SET k v")
+    reader.types(line)
+    assert reader.types("redis-cli -n 3 GET k") == "v"
+
+
+def test_keys_come_from_redis_in_each_way(reader):
+    (block,) = examples("moving-from-redis.md")
+    reader.starts("redis-server", ready="redis-cli SET k v")
+    reader.types("redis-cli SAVE; gzip --keep dump.rdb")
+    for line in block.splitlines():
+        password = "--requirepass PASSWORD" if "PASSWORD" in line else ""
+        node = reader.starts(f"piccolo serve --create {password}")
+        reader.types(line)
+        assert reader.types("redis-cli -p 7379 -a PASSWORD GET k") == "v"
+        node.terminate()
+        node.wait()
+
+
+def test_a_token_opens_the_admin_door(reader):
+    make, serve, _, status, health = examples("monitoring.md")[-1].splitlines()
+    reader.types(make)
+    reader.starts(serve.replace("...", "--create"), ready=f"{status} --check")
+    assert reader.types(status).startswith("OK")
+    reader.types(f"{health} --fail")
+
+
+def test_the_last_node_goes_on_after_recover(reader):
+    recover = examples("operating.md")[-1]
+    ports = "--client {0}0 --cluster-client {0}1 --peer {0}2 --admin {0}3".format("127.0.0.1:701")
+    lost = reader.starts("piccolo serve --create")
+    ready = "curl -f 127.0.0.1:7013/readyz"
+    reader.starts(f"piccolo serve --name last --join 127.0.0.1:7380 {ports}", ready)
+    lost.kill()
+    reader.awaits("piccolo members --admin 127.0.0.1:7013 | grep dead")
+    reader.awaits(f"{recover} --yes")
+    reader.awaits("redis-cli -e -p 7010 DBSIZE")
+
+
+def test_collections_and_streams_answer_as_their_pages_show(reader):
+    def replies(page, number=0):
+        commands = re.split(r"\n|  +", examples(page)[number])
+        return [reader.types(f"echo '{one}' | redis-cli -p 7379").split() for one in commands]
+
+    reader.starts("piccolo serve --create")
+    board = ["ada", "120", "alan", "95"]
+    assert replies("collections.md") == [["2"], ["2"], ["2"], ["job1"], ["2"], [], ["2"], board]
+    created, [added], read, *rest = replies("streams.md")
+    assert (created, read) == (["OK"], ["jobs", added, "mail", "ada@example.org"])
+    # The id in the page differs from the real one, and nothing has been pending for a minute.
+    assert rest == [["0"], ["0-0"]]
+    [second], configured = replies("streams.md", 1)
+    assert re.fullmatch(r"\d+-\d+", second) and configured == ["OK"]
+    stored, extended, [seconds], persisted = replies("collections.md", 1)
+    assert (stored, extended, persisted) == (["1"], ["1"], ["1"]) and 900 < int(seconds) <= 3600
+    assert replies("hyperloglog-and-geo.md") == [["1"], ["2"], ["1"], ["OK"]]
+    located, found, inside = replies("hyperloglog-and-geo.md", 1)
+    assert (located, found[::2], inside) == (["2"], ["berlin", "potsdam"], ["1"])
