@@ -24,15 +24,16 @@
 mod clients;
 mod context;
 mod env;
+pub(crate) mod features;
 mod inbound;
 mod maintenance;
 mod mesh;
 mod peers;
 mod probe;
 pub(crate) mod protocol;
+pub(crate) mod runtime;
 mod server_commands;
 mod slots;
-mod task;
 #[cfg(test)]
 mod testing;
 #[cfg(test)]
@@ -48,6 +49,7 @@ pub use clients::session::{ListenerKind, NewClient};
 pub use context::control::{Action, Control, ShardConfig};
 pub use context::members::{Members, NodeView, PeerView, PollMembers, PollMode, TargetPlacement};
 pub use context::settings::{Acks, Atomicity, DEFAULT_SENTINEL_NAME, ListenerSettings};
+pub use features::keyspace::migrate::target::{TARGET_CONNECTIONS_MAX, TargetRequest};
 pub use maintenance::migration::budget::MigrationBudget;
 pub use maintenance::scrub::DEFAULT_SCRUB_BYTES_PER_SECOND;
 pub use mesh::batch::MeshBatch;
@@ -57,7 +59,6 @@ pub use probe::{Probe, SlotProbe};
 pub use slots::change_feed::{ChangeListener, Delta, SlotChange};
 pub(crate) use slots::eviction::STAYS_FULL_ABOVE_PERCENT;
 pub use slots::fast_path::{NoSiblings, Sibling, Siblings};
-pub use task::migrate::target::{TARGET_CONNECTIONS_MAX, TargetRequest};
 pub use transport::ConnectionId;
 
 use std::net::SocketAddr;

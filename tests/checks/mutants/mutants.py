@@ -217,7 +217,7 @@ DURABLE_VOTERS = [
            "(self.takeovers.is_replaceable(now, holder.id) || true)",
            replicated("two_empty_directories_do_not_make_a_stale_one_serve")),
     Mutant("two-phase commit waits only for the leader's disk",
-           SHARD + "slots/participant/votes.rs",
+           SHARD + "features/transactions/leader/votes.rs",
            "&& !group.is_alone();", "&& false;",
            replicated("a_transaction_across_slots_waits_for_a_majority_of_disks")),
     Mutant("a term's first change is durable without being logged", SHARD + "slots/effects.rs",
@@ -248,10 +248,10 @@ DURABILITY = [
     Mutant("serve an expired entry", "engine/store/src/keyspace/expiry.rs",
            "if expires.is_some_and(|at| at <= self.now)", "if expires.is_some_and(|at| at.0 == 0)",
            unit("core", "a_fast_path_get_matches_the_internal_command")),
-    Mutant("retry a write whose outcome is unknown", SHARD + "clients/forwarding.rs",
+    Mutant("retry a write whose outcome is unknown", SHARD + "runtime/forwarding.rs",
            "last_reads.contains(&id) && !self", "!self",
            unit("core", "a_read_is_not_retried_past_a_write")),
-    Mutant("retry a read past a later write", SHARD + "clients/forwarding/requests.rs",
+    Mutant("retry a read past a later write", SHARD + "runtime/forwarding/requests.rs",
            "request.seq > *last", "request.seq != *last",
            unit("core", "a_read_is_not_retried_past_a_write")),
     Mutant("recover a slot before all members answer", SHARD + "maintenance/recovery/poll.rs",
@@ -296,23 +296,23 @@ ORDERING = [
            "            let local_slot = &self.local_slots[slot_index];",
            "let local_slot = &super::local_slot::LocalSlot::default();",
            ordering("a_full_queue_is_executed_before_the_request_that_does_not_fit")),
-    Mutant("retry in the order of the redirects", SHARD + "clients/forwarding/requests.rs",
+    Mutant("retry in the order of the redirects", SHARD + "runtime/forwarding/requests.rs",
            "partition_point(|(other, _)| *other < seq)", "len()",
            ordering("requests_redirected_in_reverse_order_are_retried_in_the_order_sent")),
-    Mutant("a retry overtakes a request at another node", SHARD + "clients/forwarding/requests.rs",
+    Mutant("a retry overtakes a request at another node", SHARD + "runtime/forwarding/requests.rs",
            "*other != path && *first < seq", "other.1 != path.1 && *first < seq",
            ordering("a_retry_waits_for_an_earlier_request_at_another_node")),
     Mutant("a retry overtakes a request of an earlier round",
-           SHARD + "clients/forwarding/requests.rs",
+           SHARD + "runtime/forwarding/requests.rs",
            "*other != path && *first < seq", "other.0 != path.0 && *first < seq",
            ordering("a_retry_waits_for_an_earlier_request_of_an_earlier_round")),
-    Mutant("a retry overtakes one of the same turn", SHARD + "clients/forwarding.rs",
+    Mutant("a retry overtakes one of the same turn", SHARD + "runtime/forwarding.rs",
            "paths.record(slot, seq, (to, fence));", "",
            ordering("a_small_retry_waits_for_a_large_one")),
     Mutant("a small command overtakes a large one", SHARD + "clients/reply_order.rs",
            "return self.slots_on_bulk_link.contains(&sent.slot);", "return false;",
            ordering("a_small_command_waits_for_a_large_one")),
-    Mutant("a command overtakes a parked one", SHARD + "clients/forwarding.rs",
+    Mutant("a command overtakes a parked one", SHARD + "runtime/forwarding.rs",
            "= self.requests.has_parked(slot)",
            "= paths.is_some() && self.requests.has_parked(slot)",
            ordering("a_command_waits_behind_a_parked_one")),
@@ -325,7 +325,7 @@ ORDERING = [
     Mutant("a command overtakes one of an earlier round", SHARD + "clients/reply_order.rs",
            " || before.redirect_round != sent.redirect_round", "",
            ordering("a_command_waits_for_an_earlier_one_of_an_earlier_round")),
-    Mutant("the order check misses the end of a round", SHARD + "clients/forwarding.rs",
+    Mutant("the order check misses the end of a round", SHARD + "runtime/forwarding.rs",
            " + self.requests.redirect_rounds.ended_round_count", "",
            ordering("a_command_waits_for_an_earlier_one_of_an_earlier_round")),
     Mutant("the order check misses a local election", SHARD + "slots/routes.rs",
@@ -334,10 +334,10 @@ ORDERING = [
     Mutant("the fast path overtakes a forwarded command", SHARD + "clients/session.rs",
            " && self.replies.is_empty()", "",
            ordering("a_local_command_waits_for_a_forwarded_one")),
-    Mutant("the fast path ignores a route change", SHARD + "clients/forwarding.rs",
+    Mutant("the fast path ignores a route change", SHARD + "runtime/forwarding.rs",
            "!= self.reroute_count(slots)", "> self.reroute_count(slots)",
            ordering("a_local_command_waits_for_a_forwarded_one")),
-    Mutant("a multi-slot command overtakes a forwarded one", SHARD + "clients/task_runner.rs",
+    Mutant("a multi-slot command overtakes a forwarded one", SHARD + "runtime/task_runner.rs",
            "if !session.pause_until_answered() {", "if !session.pause_until_answered() && false {",
            ordering("a_multi_slot_command_waits_for_a_forwarded_one")),
     Mutant("a transaction does not wait for a forwarded command",
@@ -368,8 +368,8 @@ COLLECTIONS = [
            unit("store", "collection::")),
 ]
 
-PARTICIPANT = SHARD + "slots/participant"
-ATTEMPT = SHARD + "task/coordinator/attempt.rs"
+PARTICIPANT = SHARD + "features/transactions/leader"
+ATTEMPT = SHARD + "features/transactions/coordinator/attempt.rs"
 COMMIT_TESTS = unit("core", "shard::tests::transactions::")
 TRANSACTION_SEEDS = simulator(300, "transactions")
 
@@ -397,7 +397,7 @@ TRANSACTIONS = [
     Mutant("a running attempt is presumed aborted", PARTICIPANT + ".rs",
            "(RUNNING, Durability::None)", "(LOST, Durability::None)",
            COMMIT_TESTS),
-    Mutant("a decision is forgotten before it is applied", SHARD + "task/coordinator/resolution.rs",
+    Mutant("a decision is forgotten before it is applied", SHARD + "features/transactions/coordinator/resolution.rs",
            ".all(|answer| answer == DONE)", ".all(|_| true)",
            TRANSACTION_SEEDS),
     Mutant("a step that takes locks is repeated", SHARD + "protocol/step.rs",
@@ -419,11 +419,11 @@ TRANSACTIONS = [
            TRANSACTION_SEEDS),
 ]
 
-CUT = SHARD + "slots/backup/cut.rs"
+CUT = SHARD + "features/backup/leader/cut.rs"
 CUT_TESTS = unit("core", "shard::tests::backup::")
 
 BACKUPS = [
-    Mutant("a backup holds no commit", SHARD + "slots/backup.rs",
+    Mutant("a backup holds no commit", SHARD + "features/backup/leader.rs",
            "let holds = self.holds_commits();", "let holds = false;",
            CUT_TESTS),
     Mutant("a cut does not wait for decisions", CUT,

@@ -15,19 +15,14 @@ mod cork;
 mod delivery;
 pub(crate) mod dispatch;
 pub(crate) mod fast_path;
-mod forwarding;
-mod library_lease;
 mod memory_release;
-pub(crate) mod messaging;
 mod monitors;
 mod native;
-mod parse;
+pub(crate) mod parse;
 mod prefetch;
-mod reply_order;
+pub(crate) mod reply_order;
 pub(crate) mod session;
-pub(crate) mod task_runner;
 pub(crate) mod topology;
-pub(crate) mod users;
 
 use std::time::Duration;
 
@@ -38,8 +33,16 @@ use piccolo_store::allocator;
 use crate::shard::context::Context;
 use crate::shard::context::control::Action;
 use crate::shard::env::ShardEnv;
+use crate::shard::features::blocking::returns::overdue_readers;
+use crate::shard::features::keyspace::split::dispatch::FastPathParts;
+use crate::shard::features::messaging::{Disconnect, Messaging};
+use crate::shard::features::transactions::coordinator::resolution::Unresolved;
+use crate::shard::features::users::UserState;
+use crate::shard::features::users::login::Credentials;
+use crate::shard::runtime::forwarding::Forwarder;
+use crate::shard::runtime::io::MessagingIo;
+use crate::shard::runtime::task_runner::TaskRunner;
 use crate::shard::slots::Slots;
-use crate::shard::task::Unresolved;
 use crate::shard::transport::ConnectionId;
 use crate::stats::counters::SharedCounters;
 use backpressure::Backpressure;
@@ -47,18 +50,11 @@ use backpressure::budget::ClientMemoryBudget;
 use backpressure::slow_clients::{self, StalledReaders};
 use connection::Connections;
 use cork::Corks;
-use dispatch::split::FastPathParts;
-use forwarding::Forwarder;
-use messaging::io::MessagingIo;
-use messaging::{Disconnect, Messaging};
 use native::NativeInputHandler;
 use session::{NewClient, Session};
-use task_runner::TaskRunner;
-use users::UserState;
-use users::login::Credentials;
 
 /// Time between two checks for unused capacity: long, so that steady load seldom reallocates.
-const SHRINK_INTERVAL: Duration = Duration::from_secs(5);
+pub(crate) const SHRINK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The clients of one shard. Its methods coordinate its parts.
 #[derive(Debug)]
@@ -69,11 +65,11 @@ pub(crate) struct Clients {
     /// Drives the commands whose reply is built from several answers.
     pub(crate) tasks: TaskRunner,
     /// Pub/Sub, blocking commands and client tracking.
-    messaging: Box<Messaging>,
-    users: UserState,
+    pub(crate) messaging: Box<Messaging>,
+    pub(crate) users: UserState,
     /// The clients that listen with MONITOR.
     monitors: Vec<ConnectionId>,
-    fast_path_parts: Box<FastPathParts>,
+    pub(crate) fast_path_parts: Box<FastPathParts>,
     /// Reused for each fast-path reply that has to wait behind a pending one.
     reply_buffer: Vec<u8>,
     /// The connections whose output waits briefly, so that the next reply shares its write.
@@ -418,7 +414,7 @@ impl Clients {
                 .direct
                 .lose_all_at(&mut self.connections.task_queue.messaging_answers, *node);
         }
-        for connection_id in messaging::returns::overdue_readers(&self.connections, &env.context) {
+        for connection_id in overdue_readers(&self.connections, &env.context) {
             self.disconnect(env, connection_id);
         }
         let (messaging, mut io) = self.messaging_with_io(slots, env);

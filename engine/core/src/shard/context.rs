@@ -22,7 +22,7 @@ use piccolo_schema::time::{Moment, Now, UnixMillis};
 use piccolo_store::KeyHasher;
 use piccolo_store::keyspace::EventClasses;
 
-use super::task::AttemptIds;
+use crate::shard::features::transactions::coordinator::AttemptIds;
 use crate::shard::protocol::Kind;
 use crate::stats::activity::ActivityMeter;
 use crate::stats::counters::{Counters, Proto, SharedCounters};

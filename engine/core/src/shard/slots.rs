@@ -6,7 +6,6 @@
 
 mod acknowledgement;
 pub(crate) mod activation;
-mod backup;
 pub(crate) mod change_feed;
 pub(crate) mod damage;
 pub(crate) mod diffs;
@@ -15,31 +14,23 @@ pub(crate) mod durable_voter;
 mod effects;
 pub(crate) mod eviction;
 pub(crate) mod fast_path;
-mod fsync_requests;
 mod held_requests;
 mod history;
-mod key_counts;
 mod late_voters;
 mod lazy_free;
-mod library_leases;
 pub(crate) mod local_slot;
 mod mutation;
-mod participant;
 pub(crate) mod partition;
 pub(crate) mod pending_checks;
 mod prefetch;
-pub(crate) mod publications;
 mod replica_fsyncs;
 mod replicas;
 pub(crate) mod routes;
-mod scratch;
+pub(crate) mod scratch;
 mod second_voter;
 mod serve;
-pub(crate) mod standing;
 pub(crate) mod successor;
-pub(crate) mod takes;
 pub(crate) mod wal;
-pub(crate) mod watched_keys;
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -51,6 +42,11 @@ use piccolo_schema::time::Moment;
 use piccolo_store::slot_set::SlotSet;
 
 use crate::shard::context::Context;
+use crate::shard::features::backup::leader::Backups;
+use crate::shard::features::messaging::leader::ClientsRequest;
+use crate::shard::features::pubsub::leader::Publications;
+use crate::shard::features::scripts::leader::LibraryLeases;
+use crate::shard::features::transactions::leader::Participants;
 use acknowledgement::PendingReplies;
 use change_feed::ChangeFeed;
 use diffs::{DiffApplications, IncomingDiffs};
@@ -59,14 +55,11 @@ use held_requests::HeldRequests;
 use late_voters::LateVoters;
 use lazy_free::LazyFree;
 use local_slot::LocalSlot;
-use participant::Participants;
 use partition::SlotPartition;
 use pending_checks::PendingChecks;
-use publications::Publications;
 use replicas::DroppedReplicas;
 use routes::Routes;
 use scratch::Scratch;
-use standing::ClientsRequest;
 
 /// The slots of one shard.
 #[derive(Debug)]
@@ -79,7 +72,7 @@ pub(crate) struct Slots {
     /// The known leader of every slot of the cluster, not only of this shard's.
     pub(crate) routes: Routes,
     /// The slots whose replica here [is alone](Group::is_alone), to be read without a cache miss.
-    unreplicated: SlotSet,
+    pub(crate) unreplicated: SlotSet,
     /// Newly learned routes of this shard's slots, for the node's own routing table.
     pub(crate) new_routes: Vec<Route>,
     /// Passes each change to the WAL, to watchers and to other consumers.
@@ -96,15 +89,15 @@ pub(crate) struct Slots {
     pub(crate) clients_requests: VecDeque<ClientsRequest>,
     /// The direct requests about users, which the clients layer answers.
     pub(crate) user_requests: Vec<ClientsRequest>,
-    pub(crate) library_leases: Box<library_leases::LibraryLeases>,
+    pub(crate) library_leases: Box<LibraryLeases>,
     /// The replies that are held back until their change is committed, and durable if required.
-    pending_replies: PendingReplies,
+    pub(crate) pending_replies: PendingReplies,
     pub(crate) late_voters: LateVoters,
     /// Which slots resume their waiting requests next. The requests are queued in the slots.
-    held_requests: HeldRequests,
+    pub(crate) held_requests: HeldRequests,
     /// This shard's state as a participant in transactions across slots.
-    participants: Participants,
-    backups: backup::Backups,
+    pub(crate) participants: Participants,
+    pub(crate) backups: Backups,
     /// The era and term of the replicas that this shard has dropped.
     dropped_replicas: DroppedReplicas,
     /// The safeguards that apply to every replica in this shard.
@@ -124,9 +117,9 @@ pub(crate) struct Slots {
     /// Dropped tables, which are freed a little in each turn.
     pub(crate) lazy_free: LazyFree,
     /// Buffers that are reused between calls, to avoid allocations.
-    scratch: Scratch,
+    pub(crate) scratch: Scratch,
     /// Keys watched since the records of watched keys were last counted.
-    keys_watched_since_last_count: usize,
+    pub(crate) keys_watched_since_last_count: usize,
 }
 
 impl Slots {
@@ -161,7 +154,7 @@ impl Slots {
             late_voters: LateVoters::default(),
             held_requests: HeldRequests::default(),
             participants: Participants::default(),
-            backups: backup::Backups::default(),
+            backups: Backups::default(),
             dropped_replicas: DroppedReplicas::default(),
             replication_safeguards: Safeguards::default(),
             refuses_snapshots_until: BTreeMap::new(),

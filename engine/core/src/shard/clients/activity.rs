@@ -4,10 +4,10 @@
 use piccolo_command::pubsub::directory::ShardAddress;
 use piccolo_schema::features::ACTIVITY_REPORTS;
 
-use super::forwarding::direct::send_unanswered;
 use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
 use crate::shard::protocol::direct::Direct;
+use crate::shard::runtime::forwarding::direct::send_unanswered;
 use crate::shard::slots::Slots;
 
 /// Publishes the shard's activity. The first shard also exchanges reports with other nodes.

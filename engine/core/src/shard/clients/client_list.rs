@@ -3,8 +3,8 @@
 use piccolo_schema::time::Moment;
 
 use super::connection::Connection;
-use super::messaging::tracking::options::TrackingOptions;
 use super::session::{Pause, Session};
+use crate::shard::features::tracking::options::TrackingOptions;
 use crate::shard::mesh::client_filter::{ClientFilter, Condition};
 
 /// A line of CLIENT LIST.

@@ -6,12 +6,12 @@ use std::sync::Arc;
 use piccolo_schema::time::Moment;
 
 use super::backpressure::budget::{BudgetCharge, CHARGED_CLIENT_BYTES_MIN, ClientMemoryBudget};
-use super::messaging::noloop::Noloop;
 use super::session::{Pause, Session};
-use super::task_runner::queue::TaskQueue;
 use crate::shard::context::slowlog::LoggedCommand;
+use crate::shard::features::tracking::noloop::Noloop;
+use crate::shard::features::transactions::queue::Transaction;
 use crate::shard::peers::offers::LONG_REPLY_QUEUED_BYTES_MAX;
-use crate::shard::task::Transaction;
+use crate::shard::runtime::task_runner::queue::TaskQueue;
 use crate::shard::transport::inbox::Inbox;
 use crate::shard::transport::outbox::Outbox;
 use crate::shard::transport::{ClientOrPeer, ConnectionId, ConnectionTable};
@@ -47,7 +47,7 @@ pub(crate) struct Connection {
     pub(crate) is_in_ready_queue: bool,
     /// It waits in a blocking command. Kept here for the periodic checks, which then need not read
     /// the session of each of thousands of idle workers.
-    pub(super) is_blocked: bool,
+    pub(crate) is_blocked: bool,
     /// To be closed once everything is sent.
     pub(crate) is_closing: bool,
     /// When the client was cut off for not reading or for a missed push, or last read after that.
@@ -87,7 +87,7 @@ impl Connection {
 
     /// Whether its next reply is a long one that a peer has offered, and should be fetched now.
     #[inline]
-    pub(super) fn should_fetch_long_reply(&self) -> bool {
+    pub(crate) fn should_fetch_long_reply(&self) -> bool {
         self.session.replies.next_unfetched_offer_id().is_some()
             && self.outbox.unsent_bytes() < LONG_REPLY_QUEUED_BYTES_MAX
     }
@@ -145,20 +145,20 @@ impl Connection {
 /// All client connections of a shard, and the queues of those that need attention.
 #[derive(Debug)]
 pub(crate) struct Connections {
-    pub(super) table: ConnectionTable<Connection>,
+    pub(crate) table: ConnectionTable<Connection>,
     pub(crate) budget: ClientMemoryBudget,
     /// Connections with input, in order of arrival.
     ready: VecDeque<ConnectionId>,
     /// Connections whose next long reply may be due to be fetched.
-    pub(super) long_reply_fetches_due: Vec<ConnectionId>,
+    pub(crate) long_reply_fetches_due: Vec<ConnectionId>,
     /// Native connections with batched replies that are not written yet.
     pub(super) with_unwritten_native_replies: Vec<ConnectionId>,
     /// The answers for the tasks in the connections' reply orders.
     pub(crate) task_queue: TaskQueue,
     /// The clients that use CLIENT TRACKING NOLOOP, and their latest writes.
-    pub(super) noloop: Noloop,
+    pub(crate) noloop: Noloop,
     /// Counts the error replies sent to clients, for INFO.
-    pub(super) error_counts: Arc<ErrorCounts>,
+    pub(crate) error_counts: Arc<ErrorCounts>,
 }
 
 impl Connections {
@@ -322,7 +322,7 @@ impl Connections {
     }
 
     /// Whether any connection is queued with input to process.
-    pub(super) fn has_ready(&self) -> bool {
+    pub(crate) fn has_ready(&self) -> bool {
         !self.ready.is_empty()
     }
 

@@ -20,7 +20,7 @@ impl Connections {
     /// Reserves the next position in a connection's reply order, and returns its sequence number.
     /// The running command is then counted when its reply arrives. Returns 0 for a closed
     /// connection.
-    pub(super) fn reserve_reply(
+    pub(crate) fn reserve_reply(
         &mut self,
         context: &mut Context,
         connection_id: ConnectionId,
@@ -67,7 +67,7 @@ impl Connections {
     /// Sends a push of `item_count` encoded items, of which `last_item` is shared if possible. The
     /// push follows the client's pending replies, except that of a blocking command.
     #[inline]
-    pub(super) fn send_push(
+    pub(crate) fn send_push(
         &mut self,
         connection_id: ConnectionId,
         item_count: u8,
@@ -92,7 +92,7 @@ impl Connections {
     }
 
     /// Sends an encoded push ahead of the client's pending replies.
-    pub(super) fn send_push_first(&mut self, connection_id: ConnectionId, push: &[u8]) {
+    pub(crate) fn send_push_first(&mut self, connection_id: ConnectionId, push: &[u8]) {
         if let Some(connection) = self.table.get_mut(connection_id).filter(|it| !it.is_closing) {
             connection.outbox.bytes.extend_from_slice(push);
             self.mark_dirty(connection_id);
@@ -116,13 +116,13 @@ impl Connections {
     }
 
     /// Delivers an answer that this node has written.
-    pub(super) fn deliver(&mut self, context: &mut Context, to: ReplyTo, answer: &[u8]) {
+    pub(crate) fn deliver(&mut self, context: &mut Context, to: ReplyTo, answer: &[u8]) {
         self.deliver_from(ReplySource::Cluster, context, to, answer);
     }
 
     /// Delivers an answer: to the outbox if it is next, else to its position in the reply order, or
     /// to the task that asked. Dropped if the client is gone, unless its task still runs.
-    pub(super) fn deliver_from(
+    pub(crate) fn deliver_from(
         &mut self,
         source: ReplySource,
         context: &mut Context,
@@ -156,7 +156,7 @@ impl Connections {
 
     /// Delivers an answer that is a single long value.
     #[cold]
-    pub(super) fn deliver_value(&mut self, context: &mut Context, to: ReplyTo, value: &LongValue) {
+    pub(crate) fn deliver_value(&mut self, context: &mut Context, to: ReplyTo, value: &LongValue) {
         let send_reply = |outbox: &mut Outbox, resp3| outbox.reply_writer(resp3).shared(value);
         if !self.deliver_if_next_in_order(context, to, value.len(), CallResult::Ok, send_reply) {
             let mut reply = Vec::new();
@@ -168,7 +168,7 @@ impl Connections {
     /// Lets `send_reply` put a reply of `bytes` directly into the outbox. Returns false if it is
     /// not the next reply and must be delivered in another way. Native clients always get false.
     /// Returns true without sending if the reply is muted or nothing waits for it.
-    pub(super) fn deliver_if_next_in_order(
+    pub(crate) fn deliver_if_next_in_order(
         &mut self,
         context: &mut Context,
         to: ReplyTo,

@@ -1,14 +1,8 @@
 //! Admits the commands that cannot take the fast path, and sends them to the MULTI queue, one slot
 //! or several slots. `shard/turn/dispatch.rs` chooses among these by the command's executor.
 
-mod functions;
 pub(crate) mod moved;
-mod multi;
-mod scripts;
 pub(crate) mod select;
-pub(super) mod split;
-pub(crate) mod sweeps;
-pub(crate) mod transactions;
 
 use std::borrow::Cow;
 use std::ops::ControlFlow;
@@ -28,21 +22,24 @@ use super::batch::{ParsedCommand, Rejection};
 use super::connection::{Connection, Connections};
 use super::monitors::Shown;
 use super::session::ListenerKind;
-use super::task_runner::begin_task;
-use super::users::checks::{Obstacle, check_command};
 use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
+use crate::shard::features::keyspace::cross_slot::cross_slot_task;
+use crate::shard::features::keyspace::slot_query::{SlotQuery, SlotQueryKind};
+use crate::shard::features::keyspace::sweep;
+use crate::shard::features::keyspace::sweep::dispatch::{sweep_kind, swept_slots};
+use crate::shard::features::transactions::dispatch::command_needs_coordinator;
+use crate::shard::features::transactions::queue::Transaction;
+use crate::shard::features::transactions::{dispatch as transactions, multi};
+use crate::shard::features::users::checks::{Obstacle, check_command};
 use crate::shard::mesh::error::ClusterError;
 use crate::shard::protocol::SlotRequest;
+use crate::shard::runtime::task_runner::begin_task;
 use crate::shard::slots::Slots;
-use crate::shard::task;
-use crate::shard::task::{SlotQuery, SlotQueryKind, Transaction};
 use crate::shard::transport::ConnectionId;
 use crate::shard::transport::inbox::Inbox;
 use crate::stats::calls::CallResult;
 use moved::command_routing_error;
-use sweeps::{sweep_kind, swept_slots};
-use transactions::command_needs_coordinator;
 
 /// A command that cannot take the fast path.
 #[derive(Clone, Copy)]
@@ -99,7 +96,11 @@ impl Invocation<'_> {
     }
 
     /// The slot that the keys at these indices share.
-    fn slot_of(&self, keys: impl Iterator<Item = usize>, database: Database) -> Option<Slot> {
+    pub(crate) fn slot_of(
+        &self,
+        keys: impl Iterator<Item = usize>,
+        database: Database,
+    ) -> Option<Slot> {
         super::batch::slot_of_all(keys, database, &self.args).map(|(slot, _)| slot)
     }
 }
@@ -400,7 +401,7 @@ impl Clients {
         let is_begun = match command.place {
             Place::Sweep(sweep) => sweep_kind(context, sweep, args).map(|kind| {
                 let swept = swept_slots(slots, context, listener_kind);
-                let sweep = task::Sweep::new(kind, database, swept)
+                let sweep = sweep::Sweep::new(kind, database, swept)
                     .skipping_empty_slots(context.members.all_report_empty_slots());
                 begin_task(connections, context, connection_id, || sweep.into_task())
             }),
@@ -411,7 +412,7 @@ impl Clients {
                 }
             }
             _ => CrossSlotStrategy::of(command).ok_or(CROSS_SLOT_ERROR).map(|how| {
-                let cross_slot = || task::cross_slot_task(command, how, database, args);
+                let cross_slot = || cross_slot_task(command, how, database, args);
                 begin_task(connections, context, connection_id, cross_slot)
             }),
         };
@@ -423,7 +424,7 @@ impl Clients {
 }
 
 /// Refuses a command with an error, and makes the open transaction fail, if any.
-fn refuse_and_fail_transaction(
+pub(crate) fn refuse_and_fail_transaction(
     connections: &mut Connections,
     connection_id: ConnectionId,
     text: &str,

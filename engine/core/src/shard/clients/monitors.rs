@@ -16,9 +16,9 @@ use super::dispatch::select::selectable_database;
 use super::session::Session;
 use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
+use crate::shard::features::transactions::exec::with_args;
 use crate::shard::mesh::shard_request::ShardRequest;
 use crate::shard::slots::Slots;
-use crate::shard::task::with_args;
 use crate::shard::transport::ConnectionId;
 
 /// Whether listeners have seen a client's latest command. A command that waits is dispatched

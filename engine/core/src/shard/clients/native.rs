@@ -14,9 +14,9 @@ pub(super) mod session;
 
 use super::backpressure::Backpressure;
 use super::connection::Connections;
-use super::forwarding::Forwarder;
-use super::task_runner::TaskRunner;
 use crate::shard::env::ShardEnv;
+use crate::shard::runtime::forwarding::Forwarder;
+use crate::shard::runtime::task_runner::TaskRunner;
 use crate::shard::slots::Slots;
 use crate::shard::transport::ConnectionId;
 

@@ -215,7 +215,7 @@ fn locate_keys(
 /// Locates a key of `slot`, and prefetches the slot's state or its route.
 #[expect(clippy::inline_always, reason = "a call would cost every command")]
 #[inline(always)]
-pub(super) fn locate_key(slots: &Slots, context: &Context, slot: Slot, key: &[u8]) -> KeyLocation {
+pub(crate) fn locate_key(slots: &Slots, context: &Context, slot: Slot, key: &[u8]) -> KeyLocation {
     let slot_index = context
         .counters
         .entry_and_byte_totals

@@ -10,8 +10,8 @@ use piccolo_schema::time::Moment;
 use piccolo_store::LONG_VALUE_BYTES_MIN;
 
 use crate::shard::context::Context;
+use crate::shard::runtime::task::Task;
 use crate::shard::slots::routes::Destination;
-use crate::shard::task::Task;
 use crate::shard::transport::ConnectionId;
 use crate::shard::transport::outbox::{OUTPUT_BYTES_MAX, Outbox};
 use crate::stats::calls::CallResult;
@@ -85,7 +85,7 @@ impl QueuedReply {
     }
 
     /// Counts the command's result and duration, now that its reply is known.
-    pub(super) fn record_call(&mut self, context: &mut Context, result: CallResult) {
+    pub(crate) fn record_call(&mut self, context: &mut Context, result: CallResult) {
         let Some((number, at)) = self.uncounted_call.take() else { return };
         let path = match self.sent.map(|sent| sent.to) {
             Some(Destination::Sibling(_)) => Path::Sibling,
@@ -147,17 +147,17 @@ impl ReplyOrder {
     }
 
     #[inline]
-    pub(super) fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.pending.len()
     }
 
     /// The sequence number of the first pending reply. All earlier replies are in the outbox.
-    pub(super) fn first_seq(&self) -> u64 {
+    pub(crate) fn first_seq(&self) -> u64 {
         self.first_seq
     }
 
     /// The sequence number that the next pending reply gets.
-    pub(super) fn next_seq(&self) -> u64 {
+    pub(crate) fn next_seq(&self) -> u64 {
         self.first_seq + self.pending.len() as u64
     }
 
@@ -173,7 +173,7 @@ impl ReplyOrder {
     }
 
     /// The replies that peers have offered.
-    pub(super) fn long_reply_offers(&self) -> impl Iterator<Item = Offer> {
+    pub(crate) fn long_reply_offers(&self) -> impl Iterator<Item = Offer> {
         self.pending.iter().filter_map(QueuedReply::long_reply_offer)
     }
 
@@ -197,19 +197,19 @@ impl ReplyOrder {
     }
 
     /// Removes all pending replies and returns them with their sequence numbers.
-    pub(super) fn take_pending(&mut self) -> impl Iterator<Item = (u64, ReplyState)> + use<> {
+    pub(crate) fn take_pending(&mut self) -> impl Iterator<Item = (u64, ReplyState)> + use<> {
         let pending = std::mem::take(&mut self.pending);
         (self.first_seq..).zip(pending.into_iter().map(|pending| pending.state))
     }
 
     /// The queued reply with this sequence number; `None` if it is not in the queue.
-    pub(super) fn pending(&mut self, reply_seq: u64) -> Option<&mut QueuedReply> {
+    pub(crate) fn pending(&mut self, reply_seq: u64) -> Option<&mut QueuedReply> {
         let index = reply_seq.checked_sub(self.first_seq)?;
         self.pending.get_mut(usize::try_from(index).ok()?)
     }
 
     /// Records whether a reply's command, parked and now sent to `to`, has changed its destination.
-    pub(super) fn record_resent(&mut self, reply_seq: u64, to: Destination) {
+    pub(crate) fn record_resent(&mut self, reply_seq: u64, to: Destination) {
         if let Some(pending) = self.pending(reply_seq) {
             pending.is_rerouted = pending.sent.is_some_and(|sent| sent.to != to);
         }
@@ -250,7 +250,7 @@ impl ReplyOrder {
 
     /// Stores the reply with this sequence number, updates the size estimate, and stops counting
     /// its command as in flight. Sends nothing.
-    pub(super) fn make_ready(&mut self, reply_seq: u64, reply: Vec<u8>) {
+    pub(crate) fn make_ready(&mut self, reply_seq: u64, reply: Vec<u8>) {
         self.update_estimate(reply.len());
         let bytes = reply.len();
         if let Some(pending) = self.pending(reply_seq) {
@@ -284,7 +284,7 @@ impl ReplyOrder {
     }
 
     /// The request id of the next reply, if a peer has offered it and it is not being fetched.
-    pub(super) fn next_unfetched_offer_id(&self) -> Option<u64> {
+    pub(crate) fn next_unfetched_offer_id(&self) -> Option<u64> {
         match self.pending.front()?.state {
             ReplyState::Offered { offer, fetched: false } => Some(offer.id),
             _ => None,
@@ -292,7 +292,7 @@ impl ReplyOrder {
     }
 
     /// Like [`Self::next_unfetched_offer_id`], and marks the reply as being fetched.
-    pub(super) fn take_offer(&mut self) -> Option<u64> {
+    pub(crate) fn take_offer(&mut self) -> Option<u64> {
         let id = self.next_unfetched_offer_id()?;
         if let ReplyState::Offered { fetched, .. } = &mut self.pending.front_mut()?.state {
             *fetched = true;
@@ -368,7 +368,7 @@ impl ReplyOrder {
 
     /// Whether `sent` could overtake an unanswered command on its slot: one that went to another
     /// destination or on another link, or was sent before a redirect.
-    pub(super) fn overtakes(&self, sent: &SentCommand, reroutings: u64) -> bool {
+    pub(crate) fn overtakes(&self, sent: &SentCommand, reroutings: u64) -> bool {
         if self.pending.is_empty() {
             return false;
         }

@@ -12,15 +12,15 @@ use piccolo_schema::kv::PREFACE;
 use piccolo_schema::time::Moment;
 
 use super::batch::{BATCH_COMMANDS_MAX, Rejection};
-use super::messaging::PushState;
-use super::messaging::returns::UnsentPops;
-use super::messaging::tracking::options::TrackingOptions;
 use super::monitors::Shown;
 use super::native::session::NativeSession;
 use super::reply_order::ReplyOrder;
-use super::users::login::Login;
 use crate::shard::context::settings::Settings;
-use crate::shard::task::{Transaction, WatchList};
+use crate::shard::features::blocking::returns::UnsentPops;
+use crate::shard::features::messaging::PushState;
+use crate::shard::features::tracking::options::TrackingOptions;
+use crate::shard::features::transactions::queue::{Transaction, WatchList};
+use crate::shard::features::users::login::Login;
 use crate::stats::calls::CallResult;
 
 /// The port on which a client connected, which decides how the node behaves towards it.
@@ -103,7 +103,7 @@ pub(crate) struct Session {
     pub(crate) resp3: bool,
     pub(crate) database: Database,
     /// The cluster was already asked for the source of the script that the next EVALSHA names.
-    pub(super) has_looked_up_script: bool,
+    pub(crate) has_looked_up_script: bool,
     pub(crate) authenticated: bool,
     pub(crate) login: Login,
     pub(crate) parser: Parser,
@@ -123,7 +123,7 @@ pub(crate) struct Session {
     /// While the client is in a blocking command: the index of its waiter.
     pub(crate) blocked: Option<usize>,
     /// The blocking pops whose replies are not sent yet, to be undone if the client disconnects.
-    pub(super) unsent_pops: Option<Box<UnsentPops>>,
+    pub(crate) unsent_pops: Option<Box<UnsentPops>>,
     pub(crate) pause: Pause,
     pub(super) shown: Shown,
     /// Size of the server command that is running; zero if none is.
@@ -204,7 +204,7 @@ impl Session {
     }
 
     /// Whether this is a native client whose hello was accepted.
-    pub(super) fn has_native_hello(&self) -> bool {
+    pub(crate) fn has_native_hello(&self) -> bool {
         self.native.as_ref().is_some_and(|native| native.has_hello)
     }
 
@@ -228,7 +228,7 @@ impl Session {
     }
 
     /// The database of its next command, which may be queued behind a SELECT.
-    pub(super) fn database_for_next_command(&self) -> Database {
+    pub(crate) fn database_for_next_command(&self) -> Database {
         self.transaction
             .as_ref()
             .and_then(|queued| queued.selected_database)
@@ -274,7 +274,7 @@ impl Session {
 
     /// Whether a command may write its reply straight to the outbox.
     #[inline]
-    pub(super) fn allows_fast_path(&self) -> bool {
+    pub(crate) fn allows_fast_path(&self) -> bool {
         self.is_in_plain_mode() && self.replies.is_empty()
     }
 
@@ -319,17 +319,17 @@ impl Session {
     }
 
     /// Whether the client tracks keys, or is subscribed to the invalidations of another client.
-    pub(super) fn gets_invalidations(&self) -> bool {
+    pub(crate) fn gets_invalidations(&self) -> bool {
         let has_channel = |it: &PushState| it.topics[0].contains(&b"__redis__:invalidate"[..]);
         self.tracking().is_some() || self.pushes.as_deref().is_some_and(has_channel)
     }
 
-    pub(super) fn tracking_mut(&mut self) -> Option<&mut TrackingOptions> {
+    pub(crate) fn tracking_mut(&mut self) -> Option<&mut TrackingOptions> {
         self.pushes.as_mut()?.tracking.as_mut()
     }
 
     /// Frees `pushes` if the client neither subscribes nor tracks. That allows the fast path again.
-    pub(super) fn drop_unused_push_state(&mut self) {
+    pub(crate) fn drop_unused_push_state(&mut self) {
         if !self.is_subscribed() && self.tracking().is_none() {
             self.pushes = None;
         }

@@ -12,7 +12,7 @@ use crate::shard::clients::session::{ReplyMode, is_valid_name};
 use crate::shard::context::Context;
 use crate::shard::mesh::client_filter::{ClientFilter, FilterUse};
 use crate::shard::mesh::shard_request::ShardRequest;
-use crate::shard::task::AnswerMergeFormat;
+use crate::shard::runtime::broadcast::AnswerMergeFormat;
 
 pub(super) const INVALID_CLIENT_NAME_ERROR: &str =
     "ERR Client names cannot contain spaces, newlines or special characters.";

@@ -7,10 +7,10 @@ use piccolo_schema::ids::Slot;
 
 use super::cluster::CLUSTER_DISABLED_ERROR;
 use super::dispatch::ServerCommandCall;
-use crate::shard::clients::dispatch::sweeps::scan_page;
 use crate::shard::clients::session::ListenerKind;
 use crate::shard::context::Context;
-use crate::shard::task::{Sweep, SweepKind};
+use crate::shard::features::keyspace::sweep::dispatch::scan_page;
+use crate::shard::features::keyspace::sweep::{Sweep, SweepKind};
 
 impl ServerCommandCall<'_> {
     /// Returns false if the command must wait for earlier ones.

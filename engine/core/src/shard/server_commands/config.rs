@@ -20,7 +20,7 @@ use crate::shard::context::Context;
 use crate::shard::context::settings::Setting;
 use crate::shard::context::slowlog::SLOWLOG_ENTRIES_MAX;
 use crate::shard::mesh::shard_request::ShardRequest;
-use crate::shard::task::AnswerMergeFormat;
+use crate::shard::runtime::broadcast::AnswerMergeFormat;
 
 const REWRITE_UNSUPPORTED_ERROR: &str = "ERR Rewriting config file: not supported, edit the file \
      instead. CONFIG SET lasts until the node restarts";

@@ -9,12 +9,14 @@ use super::{ServerCommands, info, memory, persistence};
 use crate::shard::clients::Clients;
 use crate::shard::clients::dispatch::select::{select_database, selectable_database};
 use crate::shard::clients::session::{ReplyMode, Session};
-use crate::shard::clients::task_runner::begin_task;
-use crate::shard::clients::users::login::Credentials;
 use crate::shard::env::ShardEnv;
+use crate::shard::features::transactions::queue::WatchList;
+use crate::shard::features::users::login::Credentials;
 use crate::shard::mesh::shard_request::ShardRequest;
+use crate::shard::runtime::broadcast::AnswerMergeFormat;
+use crate::shard::runtime::task::Task;
+use crate::shard::runtime::task_runner::begin_task;
 use crate::shard::slots::Slots;
-use crate::shard::task::{AnswerMergeFormat, Task, WatchList};
 use crate::shard::transport::ConnectionId;
 
 /// One call of a server command: the calling client, and the parts of the shard that it borrows.

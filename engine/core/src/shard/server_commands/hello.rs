@@ -6,9 +6,9 @@ use piccolo_resp::{Args, Reply};
 use super::client::INVALID_CLIENT_NAME_ERROR;
 use super::dispatch::ServerCommandCall;
 use crate::shard::clients::session::{ListenerKind, is_valid_name};
-use crate::shard::clients::users::checks::Hold;
-use crate::shard::clients::users::login::{Credentials, LoginError};
-use crate::shard::task::migrate;
+use crate::shard::features::keyspace::migrate;
+use crate::shard::features::users::checks::Hold;
+use crate::shard::features::users::login::{Credentials, LoginError};
 
 /// The version in the reply to HELLO. It is above that of INFO, because redis-py refuses to cache
 /// with an older server.

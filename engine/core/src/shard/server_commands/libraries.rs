@@ -5,8 +5,9 @@ use piccolo_command::script::Caller;
 
 use super::dispatch::ServerCommandCall;
 use crate::shard::clients::session::ListenerKind;
-use crate::shard::task::libraries::LibraryTransaction;
-use crate::shard::task::{QueueIndexAndReply, QueuedCommand, WatchedKey};
+use crate::shard::features::scripts::libraries::LibraryTransaction;
+use crate::shard::features::transactions::exec::QueueIndexAndReply;
+use crate::shard::features::transactions::queue::{QueuedCommand, WatchedKey};
 
 /// A change takes effect when leases end, which cannot be atomic with a commit of keys.
 const MIXED_ERROR: &str = "a change of function libraries cannot be combined with FCALL, WATCH, \

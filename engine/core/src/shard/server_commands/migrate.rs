@@ -7,7 +7,7 @@ use piccolo_schema::key_slot::slot_of;
 
 use super::dispatch::ServerCommandCall;
 use crate::shard::clients::dispatch::moved::routing_error;
-use crate::shard::task::migrate;
+use crate::shard::features::keyspace::migrate;
 
 impl ServerCommandCall<'_> {
     /// Returns false if it must wait for earlier commands.

@@ -5,7 +5,7 @@ use piccolo_resp::{Args, number};
 use super::client::wrong_arguments;
 use super::dispatch::ServerCommandCall;
 use crate::shard::mesh::shard_request::ShardRequest;
-use crate::shard::task::AnswerMergeFormat;
+use crate::shard::runtime::broadcast::AnswerMergeFormat;
 
 impl ServerCommandCall<'_> {
     /// Runs SLOWLOG GET, LEN or RESET on all shards. Returns false if it must wait for earlier

@@ -15,15 +15,19 @@ use super::dispatch::ServerCommandCall;
 use super::info;
 use crate::shard::clients::backpressure::budget::MULTI_QUEUE_OOM_ERROR;
 use crate::shard::clients::dispatch::moved::{CROSS_SLOT, routing_error};
-use crate::shard::clients::dispatch::sweeps::{sweep_kind, swept_slots};
-use crate::shard::clients::dispatch::transactions;
 use crate::shard::clients::session::{ListenerKind, Pause};
-use crate::shard::mesh::error::ClusterError;
-use crate::shard::task;
-use crate::shard::task::{
-    Exec, QueueIndexAndReply, QueuedCommand, Task, Transaction, WATCHED_KEY_OVERHEAD_BYTES,
-    WatchList, WatchedKey,
+use crate::shard::features::keyspace::sweep::Sweep;
+use crate::shard::features::keyspace::sweep::dispatch::{sweep_kind, swept_slots};
+use crate::shard::features::transactions::dispatch as transactions;
+use crate::shard::features::transactions::exec::multi_key_task;
+use crate::shard::features::transactions::exec::with_args;
+use crate::shard::features::transactions::exec::{Exec, QueueIndexAndReply};
+use crate::shard::features::transactions::queue::watch_task;
+use crate::shard::features::transactions::queue::{
+    QueuedCommand, Transaction, WATCHED_KEY_OVERHEAD_BYTES, WatchList, WatchedKey,
 };
+use crate::shard::mesh::error::ClusterError;
+use crate::shard::runtime::task::Task;
 
 /// The reply to EXEC after a command could not be queued.
 const EXEC_ABORT_ERROR: &str = "EXECABORT Transaction discarded because of previous errors.";
@@ -92,7 +96,7 @@ impl ServerCommandCall<'_> {
         let lacking = self.env.context.members.lacking_features();
         let checked = if lacking == 0 { &[] } else { &queue[..] };
         let lacking = checked.iter().fold(0, |all, queued| {
-            all | task::with_args(queued, |args| queued.command.requires_with(args)) & lacking
+            all | with_args(queued, |args| queued.command.requires_with(args)) & lacking
         });
         if let Some(error) = ClusterError::for_missing_features(lacking) {
             let why = error.to_string();
@@ -174,7 +178,7 @@ impl ServerCommandCall<'_> {
         for queued in queue {
             match queued.command.place {
                 Place::Script(_) if session.login.user.is_some() => {
-                    queued.encoded_resp = task::with_args(queued, |args| {
+                    queued.encoded_resp = with_args(queued, |args| {
                         session.script_caller().encode_eval(queued.command, args.get(1), args)
                     });
                 }
@@ -199,7 +203,7 @@ impl ServerCommandCall<'_> {
             if matches!(queued.command.place, Place::Session(SessionCommand::Info))
                 && transactions::known_reply(known, position).is_none()
             {
-                let info = task::with_args(queued, |args| self.keyspace_info(args, listener_kind));
+                let info = with_args(queued, |args| self.keyspace_info(args, listener_kind));
                 tasks.insert(position, info.into_task());
             }
         }
@@ -209,12 +213,12 @@ impl ServerCommandCall<'_> {
     /// The task of a queued command that covers several slots.
     fn multi_slot_task(&self, queued: &QueuedCommand, listener_kind: ListenerKind) -> Option<Task> {
         let Place::Sweep(sweep) = queued.command.place else {
-            return task::multi_key_task(queued, self.clients.connections.budget.bytes_max());
+            return multi_key_task(queued, self.clients.connections.budget.bytes_max());
         };
         let context = &self.env.context;
-        let kind = task::with_args(queued, |args| sweep_kind(context, sweep, args)).ok()?;
+        let kind = with_args(queued, |args| sweep_kind(context, sweep, args)).ok()?;
         let only_slots = swept_slots(self.slots, context, listener_kind);
-        Some(task::Sweep::new(kind, queued.database, only_slots).into_task())
+        Some(Sweep::new(kind, queued.database, only_slots).into_task())
     }
 
     /// Discards the transaction and the watched keys, and replies with an error. Always returns
@@ -246,7 +250,7 @@ impl ServerCommandCall<'_> {
             }
             let mut bytes = Vec::new();
             let reply = &mut Reply::new(&mut bytes, resp3);
-            task::with_args(queued, |args| match queued.command.executor() {
+            with_args(queued, |args| match queued.command.executor() {
                 _ if queued.command.flags.contains(Flags::PUBSUB) => {}
                 Executor::Session(SessionCommand::Info)
                     if info::requests_keyspace_section(args) => {}
@@ -315,7 +319,7 @@ impl ServerCommandCall<'_> {
         }
         let watched =
             |key: &[u8]| WatchedKey { key: key.to_vec(), database, version: Version::ZERO };
-        let watch = || task::watch_task(args.iter().skip(1).map(watched).collect());
+        let watch = || watch_task(args.iter().skip(1).map(watched).collect());
         let begun = self.begin_task(watch);
         if begun {
             self.clients.connections.add_partial_result_bytes(self.connection_id, bytes);

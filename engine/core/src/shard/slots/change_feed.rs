@@ -9,11 +9,11 @@ use piccolo_store::keyspace::EventClasses;
 use piccolo_store::{KeyHasher, Tables};
 use piccolo_wal::position::{SlotPosition, SlotState};
 
-use super::backup::capture::Capture;
 use super::history::WatcherHistory;
 use super::local_slot::LocalSlot;
-use super::standing::StandingRequests;
 use super::wal::WalState;
+use crate::shard::features::backup::leader::capture::Capture;
+use crate::shard::features::messaging::leader::StandingRequests;
 use crate::shard::mesh::work::SlotWorkRequest;
 
 /// A change that was just applied to a slot's entries. It may not be committed yet.
@@ -51,9 +51,9 @@ pub(crate) struct ChangeFeed {
     /// The recent changes that watchers poll for.
     pub(super) history: Option<Box<WatcherHistory>>,
     /// The requests of blocked and tracking clients that wait for keys to change.
-    pub(super) standing: Option<Box<StandingRequests>>,
+    pub(crate) standing: Option<Box<StandingRequests>>,
     /// The backups that are running.
-    pub(super) captures: Vec<Capture>,
+    pub(crate) captures: Vec<Capture>,
     /// Set while keyspace notifications are on.
     event_classes: Option<EventClasses>,
     listeners: Vec<Box<dyn ChangeListener>>,
@@ -78,7 +78,7 @@ impl ChangeFeed {
     }
 
     /// The standing requests, which consume the feed from now on.
-    pub(super) fn standing_requests(&mut self, hasher: KeyHasher) -> &mut StandingRequests {
+    pub(crate) fn standing_requests(&mut self, hasher: KeyHasher) -> &mut StandingRequests {
         self.has_consumers = true;
         let standing = self.standing.get_or_insert_with(|| Box::new(StandingRequests::new(hasher)));
         standing.hasher = hasher;
@@ -86,18 +86,18 @@ impl ChangeFeed {
     }
 
     /// Frees all state for standing requests, which then no longer consume the feed.
-    pub(super) fn drop_standing_requests(&mut self) {
+    pub(crate) fn drop_standing_requests(&mut self) {
         self.standing = None;
         self.update_has_consumers();
     }
 
     /// Records which keyspace notifications are on; `None` for none.
-    pub(super) fn set_event_classes(&mut self, classes: Option<EventClasses>) {
+    pub(crate) fn set_event_classes(&mut self, classes: Option<EventClasses>) {
         self.event_classes = classes;
         self.update_has_consumers();
     }
 
-    pub(super) fn update_has_consumers(&mut self) {
+    pub(crate) fn update_has_consumers(&mut self) {
         self.has_consumers = self.history.is_some()
             || self.disk.is_some()
             || self.standing.is_some()
@@ -115,19 +115,19 @@ impl ChangeFeed {
 
     /// Whether a change of this slot may answer a standing request.
     #[inline]
-    pub(super) fn has_standing_requests_for(&self, slot: Slot) -> bool {
+    pub(crate) fn has_standing_requests_for(&self, slot: Slot) -> bool {
         self.standing.as_ref().is_some_and(|standing| standing.concerns(slot))
     }
 
     /// Whether the state of the disk allows a command to take the fast path.
     #[inline]
-    pub(super) fn allows_fast_path(&self, slot: Slot, writes: bool) -> bool {
+    pub(crate) fn allows_fast_path(&self, slot: Slot, writes: bool) -> bool {
         self.disk.as_ref().is_none_or(|disk| disk.allows_fast_path(slot, writes))
     }
 
     /// Whether a request must wait for the disk (backpressure) before it is executed.
     #[inline]
-    pub(super) fn must_wait_for_disk(&self, work: &SlotWorkRequest<'_>) -> bool {
+    pub(crate) fn must_wait_for_disk(&self, work: &SlotWorkRequest<'_>) -> bool {
         self.disk.as_ref().is_some_and(|disk| disk.must_wait_for_disk(work))
     }
 

@@ -29,7 +29,7 @@ impl Slots {
     }
 
     /// The fault of this node's disk, or of too many followers' disks, that refuses writes.
-    pub(super) fn disk_fault(&self, env: &ShardEnv, slot: Slot) -> Option<DiskFault> {
+    pub(crate) fn disk_fault(&self, env: &ShardEnv, slot: Slot) -> Option<DiskFault> {
         self.own_disk_fault().or_else(|| fault_of_followers(env, self.group(slot)?))
     }
 

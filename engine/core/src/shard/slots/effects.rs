@@ -12,10 +12,10 @@ use piccolo_wal::position::SlotPosition;
 
 use super::Slots;
 use super::acknowledgement::acknowledgeable_version;
-use super::participant::stored;
 use super::pending_checks::ReplicaEvent;
 use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
+use crate::shard::features::transactions::leader::stored;
 use crate::shard::protocol::answer::Answer;
 
 /// How long a slot refuses snapshots after one that could not be decoded.
@@ -258,7 +258,7 @@ impl Slots {
     /// Sends a replica's message with its `DiskInfo`. For a node that would ignore that, the
     /// message may have to wait for an fsync instead.
     #[inline]
-    pub(super) fn send_when_durable(
+    pub(crate) fn send_when_durable(
         &mut self,
         env: &mut ShardEnv,
         to: NodeId,

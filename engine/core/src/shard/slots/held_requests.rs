@@ -10,8 +10,8 @@ use piccolo_schema::ids::Slot;
 use piccolo_store::slot_set::SlotSet;
 
 use super::Slots;
-use super::participant::admission::Admission;
 use crate::shard::env::ShardEnv;
+use crate::shard::features::transactions::leader::admission::Admission;
 use crate::shard::mesh::error::ClusterError;
 
 /// Bytes of replies after which further requests wait: a few milliseconds of copying.
@@ -21,11 +21,11 @@ const BYTES_PER_SCRIPT_MICROSECOND: usize = 1 << 10;
 
 /// Which slots resume their held requests next. The requests are queued in the slots.
 #[derive(Debug, Default)]
-pub(super) struct HeldRequests {
+pub(crate) struct HeldRequests {
     /// Slots that may have held requests to resume.
     slots_to_resume: SlotSet,
     /// The reply bytes and script time spent so far; past the limit, requests are held.
-    pub(super) budget: TurnBudget,
+    pub(crate) budget: TurnBudget,
     /// The slot at which the budget last ran out. The slots after it go first next time.
     budget_exhausted_at_slot: Option<Slot>,
 }
@@ -33,7 +33,7 @@ pub(super) struct HeldRequests {
 impl HeldRequests {
     /// Marks a slot whose held requests may be able to proceed.
     #[inline]
-    pub(super) fn schedule_resume(&mut self, slot: Slot) {
+    pub(crate) fn schedule_resume(&mut self, slot: Slot) {
         self.slots_to_resume.insert(slot);
     }
 
@@ -49,7 +49,7 @@ impl HeldRequests {
 
 /// The budget spent since held requests were last resumed.
 #[derive(Debug, Default)]
-pub(super) struct TurnBudget {
+pub(crate) struct TurnBudget {
     /// Bytes of replies and other output, plus script time converted to bytes.
     spent_bytes: usize,
 }
@@ -57,12 +57,12 @@ pub(super) struct TurnBudget {
 impl TurnBudget {
     /// Charges the time that a script ran, converted to bytes.
     #[inline]
-    pub(super) fn spend_time(&mut self, time: Duration) {
+    pub(crate) fn spend_time(&mut self, time: Duration) {
         self.spend(time.as_micros() as usize * BYTES_PER_SCRIPT_MICROSECOND);
     }
 
     #[inline]
-    pub(super) fn spend(&mut self, bytes: usize) {
+    pub(crate) fn spend(&mut self, bytes: usize) {
         self.spent_bytes += bytes;
     }
 

@@ -1,7 +1,7 @@
 //! A shard's state of one slot: its entries, its replica, and the requests and replies that wait.
 
 mod fences;
-pub(super) mod locks;
+pub(crate) mod locks;
 mod pending_writes;
 mod request_queue;
 
@@ -45,7 +45,7 @@ pub(crate) struct TransitionState {
     /// Redirect the requests that were sent behind an already redirected one, to keep their order.
     fences: Fences,
     /// The locks of transactions across slots.
-    pub(super) locks: Locks,
+    pub(crate) locks: Locks,
     /// Writes wait for [a second voter](super::second_voter).
     pub(super) lacks_second_voter: bool,
 }
@@ -98,7 +98,7 @@ impl LocalSlot {
     /// command reads committed state under a valid lease.
     #[expect(clippy::inline_always, reason = "a call costs every command 10 instructions")]
     #[inline(always)]
-    pub(super) fn allows_fast_path(&mut self, writes: bool, now: Now, members: &Members) -> bool {
+    pub(crate) fn allows_fast_path(&mut self, writes: bool, now: Now, members: &Members) -> bool {
         self.transition_state.is_none() && self.group.as_ref().is_some_and(|group| group.is_alone())
             || !writes && self.is_quiescent(now.wall) && self.may_serve(now.moment, members)
     }
@@ -131,14 +131,14 @@ impl LocalSlot {
 
     /// Whether this node leads the slot, and no other node can currently lead it.
     #[inline]
-    pub(super) fn may_serve(&mut self, now: Moment, members: &Members) -> bool {
+    pub(crate) fn may_serve(&mut self, now: Moment, members: &Members) -> bool {
         let Some(group) = &mut self.group else { return false };
         let until = |voter, epoch| members.bonds.valid_until(voter, epoch);
         group.is_alone() || group.serves_under_lease(now, until)
     }
 
     /// The transition state, allocated if there is none.
-    pub(super) fn transition_state(&mut self) -> &mut TransitionState {
+    pub(crate) fn transition_state(&mut self) -> &mut TransitionState {
         self.transition_state.get_or_insert_default()
     }
 
@@ -157,7 +157,7 @@ impl LocalSlot {
     }
 
     /// Whether the slot already holds requests. Later requests must queue behind them.
-    pub(super) fn has_held_requests(&self) -> bool {
+    pub(crate) fn has_held_requests(&self) -> bool {
         self.transition_state
             .as_ref()
             .is_some_and(|transition| !transition.held_requests.is_empty())
@@ -191,23 +191,23 @@ impl LocalSlot {
     }
 
     /// The oldest held request.
-    pub(super) fn oldest_held_request(&self) -> Option<SlotWorkRequest<'_>> {
+    pub(crate) fn oldest_held_request(&self) -> Option<SlotWorkRequest<'_>> {
         self.transition_state.as_ref()?.held_requests.first().map(HeldRequest::as_slot_work_request)
     }
 
     /// Removes and returns the oldest held request.
-    pub(super) fn take_held_request(&mut self) -> Option<HeldRequest> {
+    pub(crate) fn take_held_request(&mut self) -> Option<HeldRequest> {
         self.take_held_request_at(0)
     }
 
     /// The held requests, the oldest first.
-    pub(super) fn held_requests(&self) -> impl Iterator<Item = SlotWorkRequest<'_>> {
+    pub(crate) fn held_requests(&self) -> impl Iterator<Item = SlotWorkRequest<'_>> {
         let held = self.transition_state.iter().flat_map(|it| it.held_requests.iter());
         held.map(HeldRequest::as_slot_work_request)
     }
 
     /// Removes and returns the held request at this position.
-    pub(super) fn take_held_request_at(&mut self, position: usize) -> Option<HeldRequest> {
+    pub(crate) fn take_held_request_at(&mut self, position: usize) -> Option<HeldRequest> {
         self.transition_state.as_mut()?.held_requests.remove(position)
     }
 
@@ -234,7 +234,7 @@ impl LocalSlot {
     /// Whether `work` is a write that must wait for a second voter. A delete in an empty slot
     /// changes nothing and does not wait; otherwise a flush would first replicate every slot.
     #[inline]
-    pub(super) fn needs_second_voter_for(&self, work: &SlotWorkRequest<'_>) -> bool {
+    pub(crate) fn needs_second_voter_for(&self, work: &SlotWorkRequest<'_>) -> bool {
         self.lacks_second_voter()
             && if self.table.is_empty() {
                 work.may_write_other_than_delete()
@@ -252,7 +252,7 @@ impl LocalSlot {
     }
 
     /// Frees the transition state if none of it is in use.
-    pub(super) fn free_idle_transition(&mut self) {
+    pub(crate) fn free_idle_transition(&mut self) {
         if self
             .transition_state
             .as_ref()

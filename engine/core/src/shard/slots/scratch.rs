@@ -6,22 +6,22 @@ use piccolo_schema::arena::Arena;
 use piccolo_store::keyspace::Changes;
 
 /// Capacity of the reply buffer that is kept between commands. Most replies fit.
-pub(super) const RETAINED_REPLY_BYTES_MAX: usize = 64 << 10;
+pub(crate) const RETAINED_REPLY_BYTES_MAX: usize = 64 << 10;
 
 /// Capacity for argument spans that is kept between commands.
 const RETAINED_SPANS_MAX: usize = 1024;
 
 /// Buffers that are empty between uses, and kept to avoid allocations.
 #[derive(Debug, Default)]
-pub(super) struct Scratch {
+pub(crate) struct Scratch {
     /// The reply to the current request.
-    pub(super) reply: Vec<u8>,
+    pub(crate) reply: Vec<u8>,
     /// The value in that reply, if it is long.
     pub(super) long_reply_value_chunks: Vec<ValueChunk>,
     /// The argument spans of one command.
-    pub(super) argument_spans: Vec<Span>,
+    pub(crate) argument_spans: Vec<Span>,
     /// The changes that the request makes.
-    pub(super) changes: Changes,
+    pub(crate) changes: Changes,
     /// The arena for records that are sent to followers.
     pub(super) replicated_records: Arena,
     /// The effects that a replica emits.
@@ -34,14 +34,14 @@ pub(super) struct Scratch {
 
 impl Scratch {
     /// Takes the reply buffer back, and clears it.
-    pub(super) fn recycle_reply(&mut self, mut reply: Vec<u8>) {
+    pub(crate) fn recycle_reply(&mut self, mut reply: Vec<u8>) {
         reply.clear();
         reply.shrink_to(RETAINED_REPLY_BYTES_MAX);
         self.reply = reply;
     }
 
     /// Takes the span buffer back, and clears it.
-    pub(super) fn recycle_spans(&mut self, mut spans: Vec<Span>) {
+    pub(crate) fn recycle_spans(&mut self, mut spans: Vec<Span>) {
         spans.clear();
         spans.shrink_to(RETAINED_SPANS_MAX);
         self.argument_spans = spans;

@@ -13,12 +13,12 @@ use piccolo_store::Tables;
 use piccolo_store::keyspace::Keyspace;
 
 use super::Slots;
-use super::participant::admission::Admission;
-use super::publications::ReplyTarget;
 use super::scratch::RETAINED_REPLY_BYTES_MAX;
-use super::standing::RequestKey;
 use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
+use crate::shard::features::messaging::leader::RequestKey;
+use crate::shard::features::pubsub::leader::ReplyTarget;
+use crate::shard::features::transactions::leader::admission::Admission;
 use crate::shard::mesh::error::ClusterError;
 use crate::shard::mesh::too_long;
 use crate::shard::mesh::work::{Requester, RequestingShard, SlotRequestHeader, SlotWorkRequest};
@@ -93,7 +93,7 @@ impl Slots {
     }
 
     /// Answers with the best known route, and fences the later requests of the same requester.
-    pub(super) fn redirect(
+    pub(crate) fn redirect(
         &mut self,
         env: &mut ShardEnv,
         slot_index: usize,
@@ -114,7 +114,7 @@ impl Slots {
 
     /// Executes a request as the serving leader. Replies at once, or queues the reply until the
     /// changes that it depends on are committed, and durable if required.
-    pub(super) fn execute(
+    pub(crate) fn execute(
         &mut self,
         env: &mut ShardEnv,
         slot_index: usize,

@@ -21,13 +21,13 @@ use piccolo_wal::wal_buffer::WalBuffer;
 use piccolo_wal::{StoredVotes, SyncPolicy};
 
 use super::Slots;
-use super::fsync_requests::FsyncRequest;
 use super::local_slot::LocalSlot;
-use super::participant::stored;
 use super::partition::SlotPartition;
 use super::replica_fsyncs::ReplicaFsyncs;
 use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
+use crate::shard::features::backup::leader::fsync_requests::FsyncRequest;
+use crate::shard::features::transactions::leader::stored;
 use crate::shard::mesh::work::SlotWorkRequest;
 use crate::shard::peers::Peers;
 use crate::stats::counters::SharedCounters;
@@ -50,7 +50,7 @@ pub(crate) struct WalState {
     /// Messages to other nodes, each sent once the block with its sequence number is durable.
     messages_awaiting_fsync: VecDeque<(u64, NodeId, SlotMessage)>,
     /// The saves that wait for the disk, oldest first.
-    pub(super) fsync_requests: VecDeque<FsyncRequest>,
+    pub(crate) fsync_requests: VecDeque<FsyncRequest>,
     /// The changes being applied come with a config. Their slot must not become unlogged halfway,
     /// or the WAL would have a change without the config before it.
     pub(super) is_logging_config: bool,
@@ -331,7 +331,7 @@ impl Slots {
     /// next change must reach the WAL. Writes to a large slot wait until its checkpoint is
     /// complete.
     #[inline]
-    pub(super) fn checkpoint_if_unlogged(&mut self, slot_index: usize) {
+    pub(crate) fn checkpoint_if_unlogged(&mut self, slot_index: usize) {
         let (slot, local_slot) =
             (self.partition.slot_at(slot_index), &self.local_slots[slot_index]);
         if let Some(disk) = &mut self.feed.disk

@@ -6,7 +6,7 @@ use std::time::Duration;
 use piccolo_schema::features::{KEY_COUNTS, SUPPORTED};
 
 use super::cluster::{A, B, C, Cluster, Connection, replies, requests};
-use crate::shard::task::KEY_COUNT_LEADER_TIMEOUT;
+use crate::shard::features::keyspace::info::KEY_COUNT_LEADER_TIMEOUT;
 use crate::shard::{Control, Members};
 
 /// The slot of `k` has two keys in database 0 and one in database 3. Returns a client of `C`,

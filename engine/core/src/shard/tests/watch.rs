@@ -4,7 +4,7 @@ use piccolo_store::Policy;
 
 use super::node::Node;
 use crate::shard::context::settings::Setting;
-use crate::shard::slots::watched_keys::WATCHES_PER_GENERATION;
+use crate::shard::features::transactions::leader::watched_keys::WATCHES_PER_GENERATION;
 use crate::shard::testing::{configure, exchange};
 
 /// The first client watches.

@@ -6,7 +6,7 @@ use piccolo_resp::{Args, Span};
 use piccolo_schema::time::Moment;
 
 use crate::shard::clients::session::{Pause, Session};
-use crate::shard::task::with_args;
+use crate::shard::features::transactions::exec::with_args;
 
 /// Maximum pause in milliseconds: one hour, so that a pause from a typo ends by itself.
 pub(crate) const PAUSE_MILLIS_MAX: u64 = 3_600_000;

@@ -18,9 +18,9 @@ use super::session::NativeSession;
 use crate::shard::clients::backpressure::input_limiter::InputLimiter;
 use crate::shard::clients::connection::Connection;
 use crate::shard::clients::session::is_valid_name;
-use crate::shard::clients::users::checks::Hold;
-use crate::shard::clients::users::login::{Credentials, LoginError};
 use crate::shard::context::Context;
+use crate::shard::features::users::checks::Hold;
+use crate::shard::features::users::login::{Credentials, LoginError};
 use crate::shard::transport::ConnectionId;
 use crate::shard::transport::inbox::Inbox;
 

@@ -7,8 +7,8 @@ use piccolo_schema::kv::{Op, Reason, Request};
 use piccolo_schema::watch::Poll;
 
 use crate::shard::clients::session::Session;
-use crate::shard::clients::users::checks::{Hold, deny, hold_for_lease};
 use crate::shard::context::Context;
+use crate::shard::features::users::checks::{Hold, deny, hold_for_lease};
 
 /// The result of checking a request or a poll.
 #[derive(Debug)]

@@ -11,14 +11,15 @@ use super::answer::{AnswerKind, answer_from_resp};
 use super::permissions::{Admission, admit, check_request};
 use super::session::{PendingReplyFormat, command_number_of};
 use crate::shard::clients::connection::Connection;
-use crate::shard::clients::dispatch::sweeps::scan_page;
 use crate::shard::clients::reply_order::{ReplyState, ReplyTo};
 use crate::shard::clients::session::Pause;
-use crate::shard::clients::task_runner::begin_task;
 use crate::shard::clients::topology::native_topology;
+use crate::shard::features::keyspace::sweep::Sweep;
+use crate::shard::features::keyspace::sweep::dispatch::scan_page;
 use crate::shard::mesh::shard_request::ShardRequest;
 use crate::shard::protocol::internal;
-use crate::shard::task::{AnswerMergeFormat, Sweep};
+use crate::shard::runtime::broadcast::AnswerMergeFormat;
+use crate::shard::runtime::task_runner::begin_task;
 use crate::stats::calls::CallResult;
 
 /// Default and maximum for the approximate number of keys in a page.

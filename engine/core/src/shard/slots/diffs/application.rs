@@ -57,13 +57,13 @@ impl DiffApplications {
     }
 
     /// The lowest slot to which a diff is being applied.
-    pub(in crate::shard::slots) fn first(&self) -> Option<Slot> {
+    pub(crate) fn first(&self) -> Option<Slot> {
         self.by_slot.keys().next().copied()
     }
 
     /// Queues an append until the slot's diff is applied. Drops any other message.
     #[cold]
-    pub(in crate::shard::slots) fn defer(&mut self, from: NodeId, message: SlotMessage) {
+    pub(crate) fn defer(&mut self, from: NodeId, message: SlotMessage) {
         if let Some(Application { queued_appends, .. }) = self.by_slot.get_mut(&message.slot)
             && matches!(message.body, Body::Append { .. })
             && queued_appends.len() < QUEUED_APPENDS_MAX
@@ -76,11 +76,7 @@ impl DiffApplications {
 impl Slots {
     /// If the slot's complete snapshot is a diff, activates its base and schedules its application.
     /// Returns whether it is a diff.
-    pub(in crate::shard::slots) fn begin_diff(
-        &mut self,
-        context: &mut Context,
-        slot: Slot,
-    ) -> bool {
+    pub(crate) fn begin_diff(&mut self, context: &mut Context, slot: Slot) -> bool {
         let Some(mut diff) = self.diffs.take_complete(slot) else { return false };
         let slot_index = self.slot_index(slot);
         let inactive = self.feed.disk.as_mut().and_then(|disk| {
@@ -125,7 +121,7 @@ impl Slots {
 
     /// Applies the next part of the slot's diff, if it has one. After the last part, delivers the
     /// queued appends, and then acknowledges.
-    pub(in crate::shard::slots) fn continue_diff(&mut self, env: &mut ShardEnv, slot: Slot) {
+    pub(crate) fn continue_diff(&mut self, env: &mut ShardEnv, slot: Slot) {
         if self.apply_next_part(env, slot) {
             return;
         }
@@ -140,7 +136,7 @@ impl Slots {
     }
 
     /// Applies the rest of the slot's diff at once, if it has one, and drops the queued appends.
-    pub(in crate::shard::slots) fn finish_diff(&mut self, env: &mut ShardEnv, slot: Slot) {
+    pub(crate) fn finish_diff(&mut self, env: &mut ShardEnv, slot: Slot) {
         while self.apply_next_part(env, slot) {}
         self.diff_applications.by_slot.remove(&slot);
     }

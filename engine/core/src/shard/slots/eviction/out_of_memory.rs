@@ -14,9 +14,10 @@ use piccolo_store::Policy;
 use super::{STEP_VISITS_MAX, balance};
 use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
+use crate::shard::features::transactions::exec::with_args;
+use crate::shard::features::transactions::queue::QueuedCommand;
 use crate::shard::slots::Slots;
 use crate::shard::slots::routes::Destination;
-use crate::shard::task::{QueuedCommand, with_args};
 use crate::stats::counters::SharedCounters;
 
 /// Entries that eviction visits before a command that finds the node full.

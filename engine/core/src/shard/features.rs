@@ -1,0 +1,11 @@
+//! The features that build on replicated slots, each in one directory.
+
+pub(crate) mod backup;
+pub(crate) mod blocking;
+pub(crate) mod keyspace;
+pub(crate) mod messaging;
+pub(crate) mod pubsub;
+pub(crate) mod scripts;
+pub(crate) mod tracking;
+pub(crate) mod transactions;
+pub(crate) mod users;

@@ -1,0 +1,4 @@
+//! Backups, restores and SAVE.
+
+pub(crate) mod leader;
+pub(crate) mod save;

@@ -1,0 +1,299 @@
+//! The queues of blocked clients at a leader.
+//!
+//! A leader never pops for a waiter. It wakes as many waiters as the key has elements, the oldest
+//! first, and reserves the elements until their shards send a take. So a wake needs no commit, and
+//! an idle waiter has no write in flight when its leader fails.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::ops::RangeInclusive;
+use std::time::Duration;
+
+use piccolo_command::blocking::Awaited;
+use piccolo_schema::ids::Slot;
+use piccolo_schema::time::{Moment, UnixMillis};
+use piccolo_store::Tables;
+use piccolo_store::keyspace::Key;
+use slab::Slab;
+use smallvec::SmallVec;
+
+use crate::shard::features::messaging::leader::{KeyId, RequestKey};
+
+/// How long elements stay reserved for a woken waiter. Then the next waiter is woken too.
+const RESERVATION_TIME: Duration = Duration::from_millis(100);
+
+/// One key on which a blocked client waits, and what it waits for.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct AwaitedKey<'a> {
+    pub(crate) id: KeyId,
+    pub(crate) key: &'a [u8],
+    pub(crate) awaited: Awaited,
+    /// The stream id of XREAD, or the consumer group of XREADGROUP; empty for a pop.
+    pub(crate) operand: &'a [u8],
+}
+
+/// A blocked client, as the leader of its keys sees it.
+#[derive(Debug)]
+struct Waiter {
+    /// The WAIT request by which the client's shard is woken.
+    request: RequestKey,
+    /// When the client blocked, in microseconds of this node's clock. That may be before this node
+    /// started, if the client has waited at an earlier leader.
+    since: i64,
+    /// The most elements that the client takes; once it is woken, those reserved for it.
+    count: usize,
+    /// The queues in which it waits; once it is woken, only the one that holds its reservation.
+    queues: SmallVec<[usize; 2]>,
+    /// Set once the waiter is woken: until when elements are reserved for it.
+    reserved_until: Option<Moment>,
+}
+
+/// The waiters that await the same thing in one key.
+#[derive(Debug)]
+struct Queue {
+    /// The slot, database and hash of the key.
+    id: KeyId,
+    key: SmallVec<[u8; 32]>,
+    /// What its waiters need from the key, such as list elements or stream entries.
+    awaited: Awaited,
+    /// The stream id of XREAD, or the consumer group of XREADGROUP; empty for a pop.
+    operand: Box<[u8]>,
+    /// The [`Waiter::since`] and index of each waiter that is not woken yet, oldest first.
+    waiting: VecDeque<(i64, usize)>,
+    /// The number of the key's elements that are reserved for woken waiters.
+    reserved: usize,
+    /// The number of woken waiters that have not popped yet.
+    woken_count: usize,
+    /// The queue is listed in [`Waiters::changed`].
+    is_changed: bool,
+    /// When the key may have more elements without a change, as listed in [`Waiters::timers`].
+    due_at: Option<UnixMillis>,
+}
+
+/// The blocked clients that wait for keys of one shard.
+#[derive(Debug, Default)]
+pub(crate) struct Waiters {
+    /// Every waiter, woken or not, by its index.
+    all: Slab<Waiter>,
+    queues: Slab<Queue>,
+    queues_by_key: BTreeMap<KeyId, SmallVec<[usize; 2]>>,
+    /// How many keys in `queues_by_key` have a queue of XREADGROUP.
+    group_key_count: usize,
+    /// The indices of the queues to examine, because their key may have elements for them.
+    changed: Vec<usize>,
+    /// The [`Queue::due_at`] and index of each queue that has one.
+    timers: BTreeSet<(UnixMillis, usize)>,
+    /// When each reservation ends, in order.
+    reservations: VecDeque<(Moment, usize)>,
+}
+
+impl Waiters {
+    /// The requests that wait for a key in this range, and are not woken.
+    pub(crate) fn requests_in(&self, keys: RangeInclusive<KeyId>) -> Vec<RequestKey> {
+        let queues = self.queues_by_key.range(keys).flat_map(|(_, queues)| queues);
+        let waiting = queues.flat_map(|queue| &self.queues[*queue].waiting);
+        waiting.map(|(_, waiter)| self.all[*waiter].request).collect()
+    }
+
+    pub(crate) fn has_key_in(&self, keys: RangeInclusive<KeyId>) -> bool {
+        self.queues_by_key.range(keys).next().is_some()
+    }
+
+    /// The number of keys with waiters, and of those among them with waiters in XREADGROUP.
+    pub(crate) fn key_counts(&self) -> (usize, usize) {
+        (self.queues_by_key.len(), self.group_key_count)
+    }
+
+    /// Whether a queue that is not among its key's queues is the key's only one of XREADGROUP.
+    fn is_only_group_queue(&self, id: KeyId, awaited: Awaited) -> bool {
+        let others = || self.queues_by_key.get(&id).into_iter().flatten();
+        awaited.is_in_group() && !others().any(|it| self.queues[*it].awaited.is_in_group())
+    }
+
+    /// Whether some queue is marked for the next `wake` to examine.
+    pub(crate) fn has_changed_keys(&self) -> bool {
+        !self.changed.is_empty()
+    }
+
+    /// Adds a waiter that takes up to `count` elements, and returns its index.
+    pub(crate) fn insert<'a>(
+        &mut self,
+        request: RequestKey,
+        since: i64,
+        count: usize,
+        keys: impl Iterator<Item = AwaitedKey<'a>>,
+    ) -> usize {
+        let (index, mut queues) = (self.all.vacant_key(), SmallVec::new());
+        for key in keys {
+            let queue = self.find_queue(key).unwrap_or_else(|| self.add_queue(key));
+            let waiting = &mut self.queues[queue].waiting;
+            let at = waiting.partition_point(|(other, _)| *other <= since);
+            // A command may name a key twice.
+            if at == 0 || waiting[at - 1].1 != index {
+                waiting.insert(at, (since, index));
+                queues.push(queue);
+                self.mark_queue_changed(queue);
+            }
+        }
+        self.all.insert(Waiter { request, since, count, queues, reserved_until: None })
+    }
+
+    fn find_queue(&self, wanted: AwaitedKey<'_>) -> Option<usize> {
+        self.queues_by_key.get(&wanted.id)?.iter().copied().find(|queue| {
+            let Queue { key, awaited, operand, .. } = &self.queues[*queue];
+            (*awaited, &**operand, &**key) == (wanted.awaited, wanted.operand, wanted.key)
+        })
+    }
+
+    fn add_queue(&mut self, AwaitedKey { id, key, awaited, operand }: AwaitedKey<'_>) -> usize {
+        self.group_key_count += usize::from(self.is_only_group_queue(id, awaited));
+        let index = self.queues.insert(Queue {
+            id,
+            key: key.into(),
+            awaited,
+            operand: operand.into(),
+            waiting: VecDeque::new(),
+            reserved: 0,
+            woken_count: 0,
+            is_changed: false,
+            due_at: None,
+        });
+        self.queues_by_key.entry(id).or_default().push(index);
+        index
+    }
+
+    fn remove_queue(&mut self, index: usize) {
+        self.set_timer(index, None);
+        let Queue { id, awaited, .. } = self.queues.remove(index);
+        let others = self.queues_by_key.entry(id).or_default();
+        others.retain(|other| *other != index);
+        if others.is_empty() {
+            self.queues_by_key.remove(&id);
+        }
+        self.group_key_count -= usize::from(self.is_only_group_queue(id, awaited));
+    }
+
+    /// Removes a waiter. Elements that were reserved for it go to the next waiter.
+    pub(crate) fn remove(&mut self, index: usize) {
+        let Waiter { since, count, queues, reserved_until, .. } = self.all.remove(index);
+        for queue in queues {
+            if reserved_until.is_some() {
+                let Queue { reserved, woken_count, .. } = &mut self.queues[queue];
+                (*reserved, *woken_count) = (*reserved - count, *woken_count - 1);
+                self.mark_queue_changed(queue);
+            } else {
+                self.leave_queue(queue, since, index);
+            }
+        }
+    }
+
+    /// Takes a waiter out of a queue. An unused queue is removed when it is next examined.
+    fn leave_queue(&mut self, queue: usize, since: i64, waiter: usize) {
+        let waiting = &mut self.queues[queue].waiting;
+        let first = waiting.partition_point(|(other, _)| *other < since);
+        if let Some(offset) = waiting.range(first..).position(|(_, other)| *other == waiter) {
+            waiting.remove(first + offset);
+        }
+        if waiting.is_empty() {
+            self.mark_queue_changed(queue);
+        }
+    }
+
+    /// Schedules the queues of these keys to be examined by [`Self::wake`].
+    pub(crate) fn mark_changed(&mut self, keys: RangeInclusive<KeyId>) {
+        for queue in self.queues_by_key.range(keys).flat_map(|(_, queues)| queues) {
+            if !std::mem::replace(&mut self.queues[*queue].is_changed, true) {
+                self.changed.push(*queue);
+            }
+        }
+    }
+
+    /// Schedules the queues whose timers have expired to be examined by [`Self::wake`].
+    pub(crate) fn mark_due(&mut self, now: UnixMillis) {
+        while let Some(&(_, queue)) = self.timers.first().filter(|(due_at, _)| *due_at <= now) {
+            self.set_timer(queue, None);
+            self.mark_queue_changed(queue);
+        }
+    }
+
+    fn set_timer(&mut self, queue: usize, due_at: Option<UnixMillis>) {
+        if let Some(old) = std::mem::replace(&mut self.queues[queue].due_at, due_at) {
+            self.timers.remove(&(old, queue));
+        }
+        self.timers.extend(due_at.map(|at| (at, queue)));
+    }
+
+    fn mark_queue_changed(&mut self, queue: usize) {
+        if !std::mem::replace(&mut self.queues[queue].is_changed, true) {
+            self.changed.push(queue);
+        }
+    }
+
+    /// The number of a list's or sorted set's elements that are reserved for woken waiters.
+    pub(crate) fn reserved(&self, id: KeyId, key: &[u8], awaited: Awaited) -> usize {
+        let queue = self.find_queue(AwaitedKey { id, key, awaited, operand: b"" });
+        queue.map_or(0, |queue| self.queues[queue].reserved)
+    }
+
+    /// The request of a woken waiter whose take has not arrived in time.
+    pub(crate) fn overdue_reservation(&mut self, now: Moment) -> Option<RequestKey> {
+        while let Some((until, index)) = self.reservations.pop_front_if(|(until, _)| *until <= now)
+        {
+            if let Some(waiter) = self.all.get(index).filter(|it| it.reserved_until == Some(until))
+            {
+                return Some(waiter.request);
+            }
+        }
+        None
+    }
+
+    /// Calls `wake` for each waiter for which a changed key has elements that are not reserved.
+    pub(crate) fn wake<'t>(
+        &mut self,
+        (now, wall): (Moment, UnixMillis),
+        tables_of: impl Fn(Slot) -> &'t Tables,
+        mut wake: impl FnMut(RequestKey),
+    ) {
+        let mut next = 0;
+        // Waking a waiter may add its other queues.
+        while let Some(&index) = self.changed.get(next) {
+            next += 1;
+            let Queue { id: (slot, database, hash), ref key, awaited, ref operand, .. } =
+                self.queues[index];
+            let value =
+                || tables_of(slot).live_collection(database, Key { bytes: key, hash }, wall);
+            let has_waiters = !self.queues[index].waiting.is_empty();
+            let (available, due_at) =
+                if has_waiters { awaited.available(operand, value(), wall) } else { (0, None) };
+            self.set_timer(index, due_at);
+            while available > self.queues[index].reserved
+                && let Some((_, waiter)) = self.queues[index].waiting.pop_front()
+            {
+                wake(self.reserve(waiter, index, available, now));
+            }
+            let queue = &mut self.queues[index];
+            queue.is_changed = false;
+            if queue.waiting.is_empty() && queue.woken_count == 0 {
+                self.remove_queue(index);
+            }
+        }
+        self.changed.clear();
+    }
+
+    /// Reserves elements for a waiter that has left `queue`, and takes it out of its other queues.
+    fn reserve(&mut self, index: usize, queue: usize, available: usize, now: Moment) -> RequestKey {
+        let (waiter, Queue { reserved, woken_count, .. }) =
+            (&mut self.all[index], &mut self.queues[queue]);
+        let left = if available == usize::MAX { 0 } else { available - *reserved };
+        (waiter.count, waiter.reserved_until) =
+            (waiter.count.min(left), Some(now + RESERVATION_TIME));
+        (*reserved, *woken_count) = (*reserved + waiter.count, *woken_count + 1);
+        self.reservations.push_back((now + RESERVATION_TIME, index));
+        let (request, since) = (waiter.request, waiter.since);
+        for other in std::mem::replace(&mut waiter.queues, SmallVec::from_slice(&[queue])) {
+            if other != queue {
+                self.leave_queue(other, since, index);
+            }
+        }
+        request
+    }
+}

@@ -1,0 +1,121 @@
+//! Names the receipts of this shard's takes and returns, and acknowledges them. That frees the
+//! stored answer, and lets a kept receipt expire.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use piccolo_command::ReplyErrorKind;
+use piccolo_command::blocking::take::KEPT_RECEIPT_PREFIX;
+use piccolo_schema::database::Database;
+use piccolo_schema::ids::Slot;
+use piccolo_schema::time::Moment;
+use slab::Slab;
+
+use crate::shard::features::messaging::owner::Purpose;
+use crate::shard::protocol::internal::Internal;
+use crate::shard::runtime::io::MessagingIo;
+
+/// An answer of this length is freed soon, because it counts toward the memory limit.
+const LONG_ANSWER_BYTES_MIN: usize = 256;
+/// Time between two passes that send acknowledgments, and the delay for a long answer.
+const PASS_INTERVAL: Duration = Duration::from_millis(250);
+/// The delay for a short answer. The next take of a busy worker replaces its receipt sooner.
+const SHORT_ANSWER_DELAY: Duration = Duration::from_secs(2);
+/// The delay after a repeat. The receipt must stop the original, which TCP may retransmit on an old
+/// link two minutes after a partition has healed.
+const REPEAT_DELAY: Duration = Duration::from_mins(3);
+/// The most acknowledgments in flight, so that those for an unreachable slot stall no client.
+const IN_FLIGHT_MAX: usize = 1024;
+
+/// Names a receipt of this shard within a slot. Takes use their waiter's index, so that short-lived
+/// connections leave no more receipts than long-lived ones.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(super) enum ReceiptId {
+    /// A take that leaves its elements in the database. Its receipt expires by itself.
+    Take(u32),
+    Pop(u32),
+    Return(u64),
+}
+
+impl ReceiptId {
+    /// The receipt's key in the system database.
+    pub(super) fn key(self, io: &MessagingIo<'_>) -> Vec<u8> {
+        let shard = &io.own_address().encode()[..];
+        match self {
+            Self::Take(waiter) => [b"t:", shard, &waiter.to_le_bytes()].concat(),
+            Self::Pop(waiter) => [KEPT_RECEIPT_PREFIX, shard, b"t", &waiter.to_le_bytes()].concat(),
+            Self::Return(number) => {
+                [KEPT_RECEIPT_PREFIX, shard, b"r", &number.to_le_bytes()].concat()
+            }
+        }
+    }
+}
+
+/// A receipt whose answer has arrived.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct AnsweredReceipt {
+    pub(super) slot: Slot,
+    pub(super) id: ReceiptId,
+    pub(super) number: u64,
+    pub(super) answer_bytes: usize,
+    pub(super) was_repeated: bool,
+}
+
+/// The receipts that this shard has yet to acknowledge.
+#[derive(Debug, Default)]
+pub(crate) struct Acknowledgments {
+    /// The latest number under each receipt, and when its acknowledgment is due.
+    waiting: BTreeMap<(Slot, ReceiptId), (u64, Moment)>,
+    due: Vec<(Slot, ReceiptId, u64)>,
+    in_flight: Slab<(Slot, ReceiptId, u64)>,
+    last_pass: Moment,
+}
+
+impl Acknowledgments {
+    pub(super) fn schedule(&mut self, receipt: AnsweredReceipt, now: Moment) {
+        let AnsweredReceipt { slot, id, number, answer_bytes, was_repeated } = receipt;
+        let is_kept = !matches!(id, ReceiptId::Take(_));
+        if is_kept && was_repeated {
+            self.postpone((slot, id, number), now + REPEAT_DELAY);
+        } else if answer_bytes >= LONG_ANSWER_BYTES_MIN {
+            self.postpone((slot, id, number), now + PASS_INTERVAL);
+        } else if is_kept {
+            self.postpone((slot, id, number), now + SHORT_ANSWER_DELAY);
+        }
+    }
+
+    pub(super) fn tick(&mut self, io: &mut MessagingIo<'_>) {
+        let now = io.now();
+        if now.since(self.last_pass) >= PASS_INTERVAL && self.due.is_empty() {
+            let due = self.waiting.extract_if(.., |_, (_, at)| *at <= now);
+            self.due = due.map(|((slot, id), (number, _))| (slot, id, number)).collect();
+            self.last_pass = now;
+            self.send_due(io);
+        }
+    }
+
+    /// Handles the answer to an acknowledgment, which is repeated until it succeeds.
+    pub(crate) fn on_answer(&mut self, io: &mut MessagingIo<'_>, index: usize, answer: &[u8]) {
+        let sent = self.in_flight.remove(index);
+        if ReplyErrorKind::of(answer).is_some() {
+            self.postpone(sent, io.now() + SHORT_ANSWER_DELAY);
+        }
+        self.send_due(io);
+    }
+
+    fn postpone(&mut self, (slot, id, number): (Slot, ReceiptId, u64), until: Moment) {
+        let (latest, due_at) = self.waiting.entry((slot, id)).or_default();
+        (*latest, *due_at) = (number.max(*latest), until.max(*due_at));
+    }
+
+    fn send_due(&mut self, io: &mut MessagingIo<'_>) {
+        while self.in_flight.len() < IN_FLIGHT_MAX
+            && let Some((slot, id, number)) = self.due.pop()
+        {
+            let owner = Purpose::Forget.of(self.in_flight.insert((slot, id, number)) as u64);
+            let request =
+                Internal::Forget { receipt: &id.key(io), number }.to(slot, Database::SYSTEM);
+            io.forward(owner, request, false);
+        }
+    }
+}

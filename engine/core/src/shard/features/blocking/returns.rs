@@ -1,0 +1,268 @@
+//! Returns popped elements whose client disconnected before their reply was written to its socket.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+use piccolo_command::ReplyErrorKind;
+use piccolo_command::blocking::Blocking;
+use piccolo_command::blocking::take::{RECEIPT_LIFETIME_MILLIS, key_and_elements};
+use piccolo_schema::database::Database;
+use piccolo_schema::features::KEPT_RECEIPTS;
+use piccolo_schema::ids::Slot;
+use piccolo_schema::time::{Moment, UnixMillis};
+use smallvec::SmallVec;
+
+use super::receipts::{AnsweredReceipt, ReceiptId};
+use crate::shard::clients::connection::Connections;
+use crate::shard::context::Context;
+use crate::shard::features::messaging::owner::Purpose;
+use crate::shard::mesh::work::LEADER_WAIT_MAX;
+use crate::shard::protocol::encode_command;
+use crate::shard::protocol::internal::Internal;
+use crate::shard::runtime::io::MessagingIo;
+use crate::shard::transport::ConnectionId;
+
+/// How long a client of a stopping node may take to read its popped elements.
+const SHUTDOWN_GRACE: Duration = Duration::from_millis(500);
+
+/// How long a return is repeated if its receipt may expire. A later repeat could put the elements
+/// back twice.
+const OLD_LEADER_REPEAT_TIME_MAX: Duration =
+    Duration::from_millis(RECEIPT_LIFETIME_MILLIS).saturating_sub(LEADER_WAIT_MAX);
+
+/// The most bytes of replies that are merged into one undo request.
+const MERGED_BYTES_MAX: usize = 4 << 20;
+
+/// Where popped elements go back: a database, a key, and a [`Popped::place`].
+type Destination = (Database, Vec<u8>, &'static [u8]);
+
+/// The clients of a stopping node that must be disconnected now, so that the elements in their
+/// outboxes are put back before the exit.
+pub(crate) fn overdue_readers(connections: &Connections, context: &Context) -> Vec<ConnectionId> {
+    if context.pops_paused_at.is_none_or(|at| context.now.moment.since(at) < SHUTDOWN_GRACE) {
+        return Vec::new();
+    }
+    connections.iter().filter(|it| it.session.unsent_pops.is_some()).map(|it| it.id).collect()
+}
+
+/// The number of pops whose replies are in the outboxes of clients.
+pub(crate) fn unsent_pop_count(connections: &Connections) -> usize {
+    let unsent = connections.iter().filter_map(|it| it.session.unsent_pops.as_ref());
+    unsent.map(|it| it.pops.len()).sum()
+}
+
+/// What is needed to undo a pop.
+#[derive(Debug)]
+pub(super) struct Popped {
+    pub(super) slot: Slot,
+    database: Database,
+    /// Where the elements go back: `head` or `tail` of a list, or `sorted` for a sorted set.
+    place: &'static [u8],
+    /// The key's expiry in Unix milliseconds, in case the pop has deleted the key; 0 for none.
+    expiry: u64,
+    /// The pop's reply, which has the key and the elements.
+    reply: Vec<u8>,
+}
+
+impl Popped {
+    /// `None` if the command leaves its elements in the database.
+    pub(super) fn new(
+        blocking: &Blocking,
+        slot: Slot,
+        database: Database,
+        expiry: u64,
+        reply: &[u8],
+    ) -> Option<Self> {
+        let place = blocking.return_place()?;
+        Some(Self { slot, database, place, expiry, reply: reply.to_vec() })
+    }
+
+    fn destination(&self) -> Destination {
+        let key = key_and_elements(&self.reply).first().copied().unwrap_or_default();
+        (self.database, key.to_vec(), self.place)
+    }
+
+    /// Removes the first pops of one destination's queue, which has the latest pop first, and
+    /// merges them into one. `None` if the queue is empty.
+    fn merge_first(queue: &mut VecDeque<Self>, now: UnixMillis) -> Option<Self> {
+        let mut latest = queue.pop_front()?;
+        let mut bytes = latest.reply.len();
+        // Elements from an earlier key of the same name must not expire with this key.
+        let has_expired = (1..=now.0).contains(&latest.expiry);
+        let fitting = queue.iter().take_while(|popped| {
+            bytes += popped.reply.len();
+            bytes <= MERGED_BYTES_MAX && (!has_expired || popped.expiry == latest.expiry)
+        });
+        if let count @ 1.. = fitting.count() {
+            let earlier: Vec<Self> = queue.drain(..count).rev().collect();
+            let mut words = key_and_elements(&latest.reply);
+            let elements = earlier.iter().flat_map(|it| key_and_elements(&it.reply).split_off(1));
+            words.splice(1..1, elements);
+            latest.reply = encode_command(&words);
+        }
+        Some(latest)
+    }
+}
+
+/// The pops whose replies are in a client's outbox.
+#[derive(Debug, Default)]
+pub(crate) struct UnsentPops {
+    /// Bytes written to the socket since the first pop was recorded.
+    sent_bytes: usize,
+    /// The pops, each with the value of `sent_bytes` at which its reply is completely written.
+    pops: SmallVec<[(usize, Popped); 1]>,
+}
+
+impl UnsentPops {
+    /// Records that `bytes` were written. Returns whether all replies are written now.
+    #[cold]
+    pub(crate) fn on_sent(&mut self, bytes: usize) -> bool {
+        self.sent_bytes += bytes;
+        self.pops.drain(..self.pops.partition_point(|(end, _)| *end <= self.sent_bytes));
+        self.pops.is_empty()
+    }
+
+    /// The pops in the order in which they must be undone: the latest first.
+    pub(super) fn into_latest_first(self) -> impl Iterator<Item = Popped> {
+        self.pops.into_iter().rev().map(|(_, popped)| popped)
+    }
+}
+
+/// A pop whose undo has not succeeded yet.
+#[derive(Debug)]
+struct OpenReturn {
+    popped: Popped,
+    /// When the first attempt that may have been executed was sent.
+    sent_at: Moment,
+    /// An attempt had an unknown outcome.
+    is_repeat: bool,
+}
+
+/// The pops that one shard undoes because their clients have disconnected.
+#[derive(Debug, Default)]
+pub(super) struct Returns {
+    /// The pops that were queued since the last turn.
+    queued: Vec<Popped>,
+    /// For each destination with an open request, the pops that wait for its answer. A second
+    /// request could overtake the first, on another link or during a retry.
+    waiting: BTreeMap<Destination, VecDeque<Popped>>,
+    /// The undo requests by number.
+    open: BTreeMap<u64, OpenReturn>,
+    /// Some member's version lets all receipts expire.
+    has_old_member: bool,
+    /// The numbers in `open` whose request has failed, and is sent again at the next tick.
+    refused: Vec<u64>,
+    /// The last key that was assigned in `open`.
+    last_number: u64,
+}
+
+impl Returns {
+    /// Remembers a pop whose reply was just appended to the client's outbox.
+    pub(super) fn keep_until_sent(all: &mut Connections, client: ConnectionId, it: Option<Popped>) {
+        if let (Some(client), Some(popped)) = (all.get_mut(client), it)
+            && let bytes @ 1.. = client.outbox.unsent_bytes()
+        {
+            let unsent = client.session.unsent_pops.get_or_insert_default();
+            unsent.pops.push((unsent.sent_bytes + bytes, popped));
+        }
+    }
+
+    /// Queues pops to be undone in this order, because their client has gone.
+    pub(super) fn queue(&mut self, pops: impl IntoIterator<Item = Popped>) {
+        self.queued.extend(pops);
+    }
+
+    /// The number of pops that are still to be undone. Those of one destination may count as one.
+    pub(super) fn count(&self) -> usize {
+        self.queued.len() + self.open.len()
+    }
+
+    pub(super) fn has_queued(&self) -> bool {
+        !self.queued.is_empty()
+    }
+
+    /// Starts to undo the queued pops, except behind an open request for the same destination.
+    pub(super) fn send_queued(&mut self, io: &mut MessagingIo<'_>) {
+        let mut idle = Vec::new();
+        for popped in std::mem::take(&mut self.queued) {
+            let queue =
+                self.waiting.entry(popped.destination()).or_insert_with_key(|destination| {
+                    idle.push(destination.clone());
+                    VecDeque::new()
+                });
+            queue.push_back(popped);
+        }
+        for destination in idle {
+            self.send_next(io, &destination);
+        }
+    }
+
+    /// Sends the next undo request of a destination that has no open request.
+    fn send_next(&mut self, io: &mut MessagingIo<'_>, destination: &Destination) {
+        let (queue, now) = (self.waiting.get_mut(destination), io.env.context.now.wall);
+        if let Some(popped) = queue.and_then(|queue| Popped::merge_first(queue, now)) {
+            self.last_number += 1;
+            self.open.insert(
+                self.last_number,
+                OpenReturn { popped, sent_at: io.now(), is_repeat: false },
+            );
+            self.send(io, self.last_number);
+        } else {
+            self.waiting.remove(destination);
+        }
+    }
+
+    /// Sends the undo requests again that were refused or had an unknown outcome.
+    pub(super) fn tick(&mut self, io: &mut MessagingIo<'_>) {
+        // The features are those of the live members, and an old one may only be cut off.
+        let members = &io.env.context.members;
+        self.has_old_member = members.features & KEPT_RECEIPTS == 0 && !members.peers.is_empty()
+            || self.has_old_member && members.nodes.iter().any(|it| !it.state.is_live());
+        for number in std::mem::take(&mut self.refused) {
+            self.send(io, number);
+        }
+    }
+
+    /// Asks the slot's leader to put back the elements of the pop with this number.
+    fn send(&self, io: &mut MessagingIo<'_>, number: u64) {
+        let Popped { slot, database, place, expiry, ref reply } = self.open[&number].popped;
+        let receipt = &ReceiptId::Return(number).key(io);
+        let request = Internal::Return { receipt, place, expiry, reply }.to(slot, database);
+        io.forward(Purpose::Return.of(number), request, false);
+    }
+
+    /// Handles the answer to an undo request: repeats the request if it may not have been executed,
+    /// and otherwise logs any failure, sends the next request, and returns the receipt.
+    pub(super) fn on_answer(
+        &mut self,
+        io: &mut MessagingIo<'_>,
+        number: u64,
+        answer: &[u8],
+    ) -> Option<AnsweredReceipt> {
+        let (open, error) = (self.open.get_mut(&number)?, ReplyErrorKind::of(answer));
+        let is_unknown = error == Some(ReplyErrorKind::OutcomeUnknown);
+        open.is_repeat |= is_unknown;
+        if !open.is_repeat {
+            open.sent_at = io.now();
+        }
+        let may_pass = |it: ReplyErrorKind| it.is_refusal() && it != ReplyErrorKind::RequestTooLong;
+        let is_safe =
+            !self.has_old_member || io.now().since(open.sent_at) < OLD_LEADER_REPEAT_TIME_MAX;
+        if is_safe && (is_unknown || error.is_some_and(may_pass)) {
+            self.refused.push(number);
+            return None;
+        }
+        let OpenReturn { popped, is_repeat: was_repeated, .. } = self.open.remove(&number)?;
+        self.send_next(io, &popped.destination());
+        if error.is_some() {
+            io.env.context.warn(format!(
+                "elements that were popped in slot {} for a client that has disconnected could not \
+                 be put back: {}",
+                popped.slot,
+                answer[1..].trim_ascii_end().escape_ascii()
+            ));
+        }
+        let (slot, id) = (popped.slot, ReceiptId::Return(number));
+        Some(AnsweredReceipt { slot, id, number: 0, answer_bytes: 0, was_repeated })
+    }
+}

@@ -1,0 +1,179 @@
+//! A command that combines collections from several slots, such as SUNIONSTORE. Its sources are
+//! fetched and sent with the command to one slot, its *home*. [`gathering`] has the slots' side.
+//!
+//! Each slot is read once, atomically, and one change replaces the destination. If the destination
+//! is also a source, its slot is the home, so concurrent writes to it are not lost. Otherwise the
+//! home is the slot with the largest sources, unless the sources of all other slots are small.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use piccolo_command::Command;
+use piccolo_command::combine::gathering;
+use piccolo_command::combine::packed::TransferSize;
+use piccolo_resp::{Args, value};
+use piccolo_schema::database::Database;
+use piccolo_schema::ids::Slot;
+
+use crate::shard::protocol::SlotRequest;
+use crate::shard::protocol::fields::{Encoded, Sources};
+use crate::shard::protocol::internal::Internal;
+use crate::shard::runtime::task::Io;
+
+/// Maximum slots queried at once. Each may send up to the whole remaining size budget.
+const SLOTS_IN_FLIGHT_MAX: usize = 4;
+
+/// Sources up to this size are fetched right away, without comparing the sizes of the slots.
+const SMALL_SOURCES_SIZE_MAX: TransferSize = TransferSize { elements: 512, bytes: 32 << 10 };
+
+/// A command that gathers its sources. An `Err` of its methods is the reply.
+#[derive(Debug)]
+pub(super) struct Gather<'a> {
+    io: &'a Io,
+    args: Args<'a>,
+    database: Database,
+    /// The destination key's slot and argument index.
+    destination: Option<(Slot, usize)>,
+    is_destination_a_source: bool,
+    /// Each slot with the argument indices of its source keys. Indexed by part number.
+    source_arg_indices_by_slot: Vec<(Slot, Vec<usize>)>,
+    /// The part number of the home, the slot that executes the command.
+    executing_part: usize,
+    /// How much more may be fetched before the command fails as too large.
+    transfer_budget: TransferSize,
+    /// The fetched keys and their serialized collections, as arguments in RESP.
+    sources_resp: Vec<u8>,
+    /// The number of arguments in `sources_resp`.
+    source_arg_count: usize,
+}
+
+/// Which sources a slot is asked for.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Wanted {
+    /// Only small ones. Otherwise the slot answers with their size.
+    Small,
+    Any,
+}
+
+impl<'a> Gather<'a> {
+    pub(super) fn new(
+        io: &'a Io,
+        command: &Command,
+        database: Database,
+        args: Args<'a>,
+        transfer_budget: TransferSize,
+    ) -> Self {
+        let written = gathering::destination(command, &args);
+        let (mut sources, mut slots) = (BTreeSet::new(), BTreeMap::<_, Vec<_>>::new());
+        for index in command.keys(&args) {
+            if Some(index) != written && sources.insert(args.get(index)) {
+                slots.entry(database.home(args.get(index))).or_default().push(index);
+            }
+        }
+        let destination = written.map(|index| (database.home(args.get(index)), index));
+        let home = destination.and_then(|(own, _)| slots.keys().position(|slot| *slot == own));
+        Self {
+            io,
+            args,
+            database,
+            destination,
+            is_destination_a_source: written.is_some_and(|index| sources.contains(args.get(index))),
+            source_arg_indices_by_slot: slots.into_iter().collect(),
+            executing_part: home.unwrap_or(0),
+            transfer_budget,
+            sources_resp: Vec::new(),
+            source_arg_count: 0,
+        }
+    }
+
+    /// Chooses the home, fetches the other sources, executes the command, and stores its result.
+    pub(super) async fn run(mut self) -> Result<Vec<u8>, Vec<u8>> {
+        let parts = 0..self.source_arg_indices_by_slot.len();
+        let mut others: Vec<usize> = parts.filter(|part| *part != self.executing_part).collect();
+        if !self.is_destination_a_source {
+            let mut large = self.fetch(others, Wanted::Small).await?;
+            self.executing_part = large.pop_last().map_or(self.executing_part, |(_, part)| part);
+            others = large.into_iter().map(|(_, part)| part).collect();
+        }
+        self.fetch(others, Wanted::Any).await?;
+        let answer = self.io.call(self.execution_request()).await;
+        let Some(((slot, index), result)) = self.destination.zip(value::bulk(&answer)) else {
+            return Ok(answer);
+        };
+        let request = Internal::PutResult { key: self.args.get(index), parcel: result }
+            .to(slot, self.database);
+        drop(answer);
+        Ok(self.io.call(request).await)
+    }
+
+    /// Fetches the sources of these parts, a few at a time. Returns the parts whose sources are not
+    /// small, as (size, part number).
+    async fn fetch(
+        &mut self,
+        mut parts: Vec<usize>,
+        wanted: Wanted,
+    ) -> Result<BTreeSet<(i64, usize)>, Vec<u8>> {
+        let mut large = BTreeSet::new();
+        loop {
+            let room = SLOTS_IN_FLIGHT_MAX - self.io.awaited_answer_count();
+            let next_parts = parts.drain(parts.len().saturating_sub(room)..);
+            self.io.send_all(next_parts.map(|part| self.fetch_request(part, wanted)));
+            let Some((part, answer)) = self.io.next_answer().await else { return Ok(large) };
+            if let Some(size) = value::integer(&answer).filter(|_| wanted == Wanted::Small) {
+                if large.is_empty() {
+                    // Query the current home too: its sources may be smaller.
+                    parts.push(self.executing_part);
+                }
+                large.insert((size, part as usize));
+            } else if let Err(error) = self.add_sources(&answer) {
+                // In a transaction, a late answer would go to the next command.
+                while self.io.next_answer().await.is_some() {}
+                return Err(error);
+            }
+        }
+    }
+
+    /// The request for one slot's sources.
+    fn fetch_request(&self, part: usize, wanted: Wanted) -> SlotRequest<'static> {
+        let (slot, keys) = &self.source_arg_indices_by_slot[part];
+        let budget = match wanted {
+            Wanted::Small => SMALL_SOURCES_SIZE_MAX,
+            Wanted::Any => self.transfer_budget,
+        };
+        let keys = keys.iter().map(|index| self.args.get(*index)).collect();
+        let request =
+            Internal::GetSources { elements_max: budget.elements, bytes_max: budget.bytes, keys };
+        SlotRequest { task_part_id: part as u32, ..request.to(*slot, self.database) }
+    }
+
+    /// Adds a slot's sources to those for the home. Fails if they exceed the transfer budget, or if
+    /// the answer is their size or an error.
+    fn add_sources(&mut self, answer: &[u8]) -> Result<(), Vec<u8>> {
+        let Some(mut words) = value::array_items(answer) else {
+            let is_size = value::integer(answer).is_some();
+            return Err(if is_size { TransferSize::too_large_reply() } else { answer.to_vec() });
+        };
+        let elements = words.next().and_then(value::integer).unwrap_or(0) as usize;
+        let left = self.transfer_budget.checked_sub(TransferSize { elements, bytes: answer.len() });
+        self.transfer_budget = left.ok_or_else(TransferSize::too_large_reply)?;
+        for word in words {
+            self.sources_resp.extend_from_slice(word);
+            self.source_arg_count += 1;
+        }
+        Ok(())
+    }
+
+    /// The request that runs the command at the home; it takes the fetched sources. It also stores
+    /// the result if the destination is in that slot.
+    fn execution_request(&mut self) -> SlotRequest<'static> {
+        let (home, args) = (self.source_arg_indices_by_slot[self.executing_part].0, self.args);
+        let items = &std::mem::take(&mut self.sources_resp);
+        let (sources, command) =
+            (Sources(Encoded { count: self.source_arg_count, items }), args.iter().collect());
+        let request = if self.destination.is_some_and(|(slot, _)| slot == home) {
+            Internal::StoreWithSources { sources, command }
+        } else {
+            Internal::ReadWithSources { sources, command }
+        };
+        request.to(home, self.database)
+    }
+}

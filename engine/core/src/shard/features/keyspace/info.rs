@@ -1,0 +1,144 @@
+//! The reply to INFO with its keyspace section, which adds up the key counts of many shards.
+//!
+//! Many clients send INFO on each connect, so this queries each shard once, not each slot as
+//! DBSIZE does. A request goes to the leader of one uncounted slot, and that shard counts all
+//! requested slots that it leads. No slot is counted twice, even while leaders change.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use piccolo_resp::{Reply, value};
+use piccolo_schema::database::Database;
+use piccolo_store::slot_set::SlotSet;
+
+use crate::shard::protocol::SlotRequest;
+use crate::shard::protocol::internal::Internal;
+use crate::shard::runtime::task::Task;
+use crate::shard::runtime::task::{Io, OnDisconnect};
+
+/// How long a request waits for a leader. Short, because monitoring needs INFO most in an outage.
+pub(crate) const KEY_COUNT_LEADER_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// INFO, waiting for its last section.
+#[derive(Debug)]
+pub(crate) struct KeyspaceInfo {
+    /// The text that precedes the lines of the databases.
+    preceding_text: String,
+    /// Disjoint sets of slots that are yet to be counted. Each has one request in flight at most.
+    uncounted_slot_sets: Vec<SlotSet>,
+    /// The number of slots that were given up on, because no leader answered for them.
+    uncounted_slot_count: usize,
+    /// Whether clients of this node use the expiry of hash fields.
+    is_field_expiry_in_use: bool,
+}
+
+impl KeyspaceInfo {
+    /// `uncounted_slot_sets` has the slots of each leader. `uncounted_slot_count` slots have no
+    /// leader that can be queried.
+    pub(crate) fn new(
+        preceding_text: String,
+        uncounted_slot_sets: Vec<SlotSet>,
+        uncounted_slot_count: usize,
+        is_field_expiry_in_use: bool,
+    ) -> Self {
+        Self { preceding_text, uncounted_slot_sets, uncounted_slot_count, is_field_expiry_in_use }
+    }
+
+    pub(crate) fn into_task(mut self) -> Task {
+        Task::new(OnDisconnect::Cancel, |io| async move {
+            let counts = self.count_keys(&io).await;
+            let lines: String =
+                counts.0.iter().map(|(number, it)| self.line(*number, it)).collect();
+            let text = self.preceding_text + &lines;
+            let text = match self.uncounted_slot_count {
+                0 => text,
+                slots => format!("{text}piccolo_uncounted_slots:{slots}\r\n"),
+            };
+            io.reply(|reply| reply.verbatim(*b"txt", &text))
+        })
+    }
+
+    /// Asks one shard after another for each set of slots, and adds up their counts.
+    async fn count_keys(&mut self, io: &Io) -> KeyCounts {
+        let request = |task_part_id, slots: &SlotSet| {
+            let request = Internal::CountKeys { slots: &slots.to_bitmap() }
+                .to(slots.first_from(0)?, Database::FIRST);
+            Some(SlotRequest { task_part_id, ..request })
+        };
+        let sets = &mut self.uncounted_slot_sets;
+        io.send_all((0..).zip(&*sets).filter_map(|(part, slots)| request(part, slots)));
+        let mut counts = KeyCounts::default();
+        while let Some((part, answer)) = io.next_answer().await {
+            let slots = &mut sets[part as usize];
+            let before = slots.len();
+            slots.remove_all(&counts.add_answer(&answer));
+            if slots.len() < before {
+                io.send_all(request(part, slots));
+            } else {
+                // The leader failed. Trying its other slots would add a timeout for each.
+                self.uncounted_slot_count += before;
+            }
+        }
+        counts
+    }
+
+    fn line(&self, database: u64, counts: &DatabaseCounts) -> String {
+        let DatabaseCounts { keys, keys_with_ttl, hashes_with_field_ttl, .. } = *counts;
+        let average = counts.sampled_ttl_sum_millis / counts.ttl_samples.max(1);
+        let line = format!("db{database}:keys={keys},expires={keys_with_ttl},avg_ttl={average}");
+        // Some monitoring tools reject a fourth count, so it appears only when it is needed.
+        if self.is_field_expiry_in_use || hashes_with_field_ttl > 0 {
+            format!("{line},keys_with_volatile_items={hashes_with_field_ttl}\r\n")
+        } else {
+            line + "\r\n"
+        }
+    }
+}
+
+/// The counts of one database.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct DatabaseCounts {
+    /// As DBSIZE counts them: with expired keys that are not deleted yet.
+    pub(crate) keys: u64,
+    /// Keys with a time to live.
+    pub(crate) keys_with_ttl: u64,
+    pub(crate) hashes_with_field_ttl: u64,
+    /// How many keys with a time to live were sampled for the average TTL.
+    pub(crate) ttl_samples: u64,
+    pub(crate) sampled_ttl_sum_millis: u64,
+}
+
+/// The counts of each database that has keys, by its number.
+#[derive(Debug, Default)]
+pub(crate) struct KeyCounts(pub(crate) BTreeMap<u64, DatabaseCounts>);
+
+impl KeyCounts {
+    /// Answers a request: the slots that were `counted`, then six numbers for each database.
+    pub(crate) fn write_answer(&self, counted: &SlotSet, reply: &mut Reply<'_>) {
+        reply.array(1 + 6 * self.0.len());
+        reply.bulk(&counted.to_bitmap());
+        for (&number, counts) in &self.0 {
+            let DatabaseCounts { keys, keys_with_ttl, ttl_samples, .. } = *counts;
+            let (millis, hashes) = (counts.sampled_ttl_sum_millis, counts.hashes_with_field_ttl);
+            for field in [number, keys, keys_with_ttl, ttl_samples, millis, hashes] {
+                reply.integer(i64::try_from(field).unwrap_or(i64::MAX));
+            }
+        }
+    }
+
+    /// Adds the counts in an answer, and returns the slots that they cover: none for an error.
+    fn add_answer(&mut self, answer: &[u8]) -> SlotSet {
+        let mut items = value::array_items(answer).into_iter().flatten();
+        let counted = items.next().and_then(value::bulk).unwrap_or_default();
+        let fields: Vec<u64> = items.filter_map(value::integer).map(i64::unsigned_abs).collect();
+        for &[number, keys, expiring, samples, millis, hashes] in fields.as_chunks().0 {
+            let sum = self.0.entry(number).or_default();
+            sum.keys = sum.keys.saturating_add(keys);
+            sum.keys_with_ttl = sum.keys_with_ttl.saturating_add(expiring);
+            sum.ttl_samples = sum.ttl_samples.saturating_add(samples);
+            sum.sampled_ttl_sum_millis = sum.sampled_ttl_sum_millis.saturating_add(millis);
+            sum.hashes_with_field_ttl = sum.hashes_with_field_ttl.saturating_add(hashes);
+        }
+        SlotSet::from_bitmap(counted)
+    }
+}

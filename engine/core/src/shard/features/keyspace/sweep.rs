@@ -1,0 +1,432 @@
+//! A sweep: a request to every slot, for DBSIZE, SCAN, KEYS, RANDOMKEY and FLUSHALL. Slots are
+//! queried in windows, so that no shard gets thousands of requests at once.
+//!
+//! Each slot is answered once, by its leader. So even during slot migrations DBSIZE counts each key
+//! exactly once and SCAN misses none.
+
+pub(crate) mod dispatch;
+
+use piccolo_command::sweep::{ScanOptions, check_flush_mode};
+use piccolo_resp::number::parse_u64;
+use piccolo_resp::{Args, value};
+use piccolo_schema::database::Database;
+use piccolo_schema::ids::Slot;
+use piccolo_schema::limits::FRAME_BYTES_TARGET;
+use piccolo_store::slot_set::SlotSet;
+
+use super::cursor::Cursor;
+use super::empty_slots::EmptySlotSearch;
+use super::slot_query::KeyNames;
+use crate::shard::protocol::fields::SweepAccess;
+use crate::shard::protocol::internal::Internal;
+use crate::shard::protocol::slot_request::{SlotRequest, is_error, to_partial_write_error};
+use crate::shard::runtime::task::Task;
+use crate::shard::runtime::task::{Io, OnDisconnect};
+
+/// Maximum slots queried at once.
+const SLOTS_QUERIED_AT_ONCE_MAX: u16 = 256;
+
+/// Maximum slots that one SCAN with a filter visits, if there are more keys than slots. It might
+/// otherwise examine all keys and return none.
+const FILTERED_SCAN_SLOTS_MAX: u16 = 1024;
+
+/// Bytes of keys at which a SCAN page includes no further slot, whatever COUNT is. Far below the
+/// frame limit.
+const SCAN_PAGE_BYTES_MAX: usize = FRAME_BYTES_TARGET;
+
+/// SCAN searches for empty slots once it has queried this many slots for each key that it has
+/// found, and for one more.
+const SPARSE_SLOTS_PER_KEY_MIN: usize = 32;
+
+/// RANDOMKEY needs only one key, so it first queries as many slots as a search costs.
+const RANDOM_KEY_SLOTS_BEFORE_SEARCH: u16 = 256;
+
+/// The command that a sweep executes.
+#[derive(Debug)]
+pub(crate) enum SweepKind {
+    DbSize,
+    FlushDb,
+    FlushAll,
+    Keys { pattern: Vec<u8> },
+    RandomKey { seed: u64 },
+    Scan(Scan),
+}
+
+/// The parameters of one SCAN call.
+#[derive(Debug)]
+pub(crate) struct Scan {
+    /// Where the scan resumes.
+    pub(crate) start_cursor: Cursor,
+    /// Approximate number of keys wanted.
+    pub(crate) keys_wanted: usize,
+    /// Options that are passed to each slot.
+    pub(crate) filter_args: Vec<Vec<u8>>,
+    /// Approximate number of keys per slot.
+    pub(crate) keys_per_slot: usize,
+    /// Whether every node can decode short cursors.
+    pub(crate) allows_short_cursor: bool,
+}
+
+impl Scan {
+    /// Whether the call ends after [`FILTERED_SCAN_SLOTS_MAX`] slots.
+    fn is_bounded(&self) -> bool {
+        !self.filter_args.is_empty() && self.keys_per_slot > 0
+    }
+}
+
+/// What the sweeps of a shard depend on, apart from their arguments.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct SweepSettings {
+    /// Whether every member has databases other than 0.
+    pub(crate) has_databases: bool,
+    /// Whether every node can decode SCAN cursors that fit in a double.
+    pub(crate) allows_short_cursor: bool,
+    /// The approximate number of keys per slot.
+    pub(crate) keys_per_slot: usize,
+    /// Seeds RANDOMKEY.
+    pub(crate) seed: u64,
+}
+
+impl SweepSettings {
+    /// The sweep for a command, or the error in its arguments.
+    pub(crate) fn kind(
+        self,
+        sweep: piccolo_command::Sweep,
+        args: &Args<'_>,
+    ) -> Result<SweepKind, &'static str> {
+        use piccolo_command::Sweep::{DbSize, FlushAll, FlushDb, Keys, RandomKey, Scan};
+        Ok(match sweep {
+            DbSize => SweepKind::DbSize,
+            FlushAll if self.has_databases => {
+                check_flush_mode(args, 1).map(|()| SweepKind::FlushAll)?
+            }
+            FlushAll | FlushDb => check_flush_mode(args, 1).map(|()| SweepKind::FlushDb)?,
+            Keys => SweepKind::Keys { pattern: args.get(1).to_vec() },
+            RandomKey => SweepKind::RandomKey { seed: self.seed },
+            Scan => {
+                let ScanOptions { cursor, count, match_and_type_args } = ScanOptions::parse(args)?;
+                let filter_args = match_and_type_args.into_iter().map(<[u8]>::to_vec).collect();
+                self.scan_page(cursor, count, filter_args)
+            }
+        })
+    }
+
+    /// The sweep for the next page of a scan, from cursor `from`.
+    pub(crate) fn scan_page(
+        self,
+        from: u64,
+        keys_wanted: usize,
+        filter_args: Vec<Vec<u8>>,
+    ) -> SweepKind {
+        let (Self { keys_per_slot, allows_short_cursor, .. }, start_cursor) =
+            (self, Cursor::decode(from));
+        let scan =
+            Scan { start_cursor, keys_wanted, filter_args, keys_per_slot, allows_short_cursor };
+        SweepKind::Scan(scan)
+    }
+}
+
+/// A request to every slot.
+#[derive(Debug)]
+pub(crate) struct Sweep {
+    kind: SweepKind,
+    database: Database,
+    /// The slots to query; `None` means all.
+    only_slots: Option<SlotSet>,
+    /// Whether a search for empty slots may still begin.
+    may_search: bool,
+    /// The next slot to query; `Slot::COUNT` after the last.
+    next_slot_number: u16,
+    slots_queried: u16,
+    /// The keys that KEYS or SCAN has found.
+    keys: KeyNames,
+}
+
+impl Sweep {
+    /// `only_slots` restricts the sweep. A single-slot database overrides it with its own slot,
+    /// except for FLUSHALL.
+    pub(crate) fn new(kind: SweepKind, database: Database, only_slots: Option<SlotSet>) -> Self {
+        let database = if matches!(kind, SweepKind::FlushAll) { Database::FIRST } else { database };
+        let next_slot_number =
+            if let SweepKind::Scan(scan) = &kind { scan.start_cursor.slot } else { 0 };
+        Self {
+            kind,
+            database,
+            only_slots: database.slot().map(|slot| std::iter::once(slot).collect()).or(only_slots),
+            may_search: false,
+            next_slot_number,
+            slots_queried: 0,
+            keys: KeyNames::default(),
+        }
+    }
+
+    /// Lets the sweep skip empty slots, if all members support that. Not for a sweep in a
+    /// transaction, whose own writes are not in the slots yet.
+    pub(crate) fn skipping_empty_slots(self, is_supported: bool) -> Self {
+        let may_search = is_supported && self.database.slot().is_none();
+        Self { may_search, ..self }
+    }
+
+    /// Whether the sweep changes entries, as only a flush does.
+    pub(crate) fn writes(&self) -> bool {
+        matches!(self.kind, SweepKind::FlushAll | SweepKind::FlushDb)
+    }
+
+    pub(crate) fn into_task(self) -> Task {
+        Task::new(OnDisconnect::continue_if(self.writes()), |io| async move {
+            self.run(&io).await.unwrap_or_else(|error| error)
+        })
+    }
+
+    /// Returns the reply, or the error of a slot.
+    #[expect(clippy::redundant_closure_for_method_calls, reason = "a path fixes one lifetime")]
+    async fn run(mut self, io: &Io) -> Result<Vec<u8>, Vec<u8>> {
+        match self.kind {
+            SweepKind::DbSize => {
+                let mut size = 0;
+                while let Some(answers) = self.query_next_window(io).await? {
+                    size += answers.iter().filter_map(|it| value::integer(&it.1)).sum::<i64>();
+                }
+                Ok(io.reply(|reply| reply.integer(size)))
+            }
+            SweepKind::FlushDb | SweepKind::FlushAll => {
+                while self.query_next_window(io).await?.is_some() {}
+                Ok(io.reply(|reply| reply.ok()))
+            }
+            SweepKind::Keys { .. } => {
+                while let Some(answers) = self.query_next_window(io).await? {
+                    for (_, keys) in answers {
+                        self.keys.add(&keys, usize::MAX);
+                    }
+                }
+                Ok(io.reply(|reply| self.keys.write(reply)))
+            }
+            SweepKind::RandomKey { .. } => {
+                while let Some(answers) = self.query_next_window(io).await? {
+                    // Choosing the first answer to arrive would favor the keys of one shard.
+                    let mut answers = answers.into_iter().map(|(_, answer)| answer);
+                    if let Some(key) = answers.find(|it| value::bulk(it).is_some()) {
+                        return Ok(key);
+                    }
+                }
+                Ok(io.reply(|reply| reply.null()))
+            }
+            SweepKind::Scan(ref scan) => {
+                let allows_short_cursor = scan.allows_short_cursor;
+                let next = self.scan_page(io, scan.keys_wanted, scan.is_bounded()).await?;
+                let cursor = next.map_or(0, |cursor| cursor.encode(allows_short_cursor));
+                Ok(io.reply(|reply| {
+                    reply.array(2);
+                    reply.bulk(cursor.to_string().as_bytes());
+                    self.keys.write(reply);
+                }))
+            }
+        }
+    }
+
+    /// Collects keys in slot order, up to the wanted count or the page size. Returns where the next
+    /// call resumes, which queries the rest of the window again; `None` if the scan is complete.
+    async fn scan_page(
+        &mut self,
+        io: &Io,
+        keys_wanted: usize,
+        is_bounded: bool,
+    ) -> Result<Option<Cursor>, Vec<u8>> {
+        while let Some(answers) = self.query_next_window(io).await? {
+            let mut next_slot = None;
+            for (slot, answer) in answers {
+                let mut parts = value::array_items(&answer).into_iter().flatten();
+                let next_key_hash = parts.next().and_then(value::bulk).and_then(parse_u64);
+                self.keys.add(parts.next().unwrap_or_default(), usize::MAX);
+                if let Some(next_key_hash) = next_key_hash {
+                    return Ok(Some(Cursor { slot, next_key_hash }));
+                }
+                next_slot =
+                    (slot + 1 < Slot::COUNT).then_some(Cursor { slot: slot + 1, next_key_hash: 0 });
+                if self.keys.count >= keys_wanted || self.keys.encoded.len() >= SCAN_PAGE_BYTES_MAX
+                {
+                    return Ok(next_slot);
+                }
+            }
+            if is_bounded && self.slots_queried >= FILTERED_SCAN_SLOTS_MAX {
+                return Ok(next_slot);
+            }
+        }
+        Ok(None)
+    }
+
+    /// The numbers and answers of the next slots, in their order; `None` if no slot is left. Fails
+    /// if a slot does.
+    async fn query_next_window(&mut self, io: &Io) -> Result<Option<Vec<(u16, Vec<u8>)>>, Vec<u8>> {
+        if self.next_slot_number >= Slot::COUNT {
+            return Ok(None);
+        }
+        if let Some(access) = self.access_if_search_is_due() {
+            self.exclude_empty_slots(io, access).await;
+        }
+        let requests: Vec<_> =
+            (0..self.slots_to_query_at_once()).map_while(|_| self.next_request()).collect();
+        let slots: Vec<u16> = requests.iter().map(|request| request.slot.number()).collect();
+        let answers = io.call_all(requests).await;
+        match answers.iter().find(|answer| is_error(answer)) {
+            Some(error) if self.writes() => Err(to_partial_write_error(error)),
+            Some(error) => Err(error.clone()),
+            None => Ok((!slots.is_empty()).then(|| slots.into_iter().zip(answers).collect())),
+        }
+    }
+
+    /// What the sweep would do in each slot, if a search for empty slots is worthwhile now.
+    fn access_if_search_is_due(&self) -> Option<SweepAccess> {
+        let is_sparse =
+            usize::from(self.slots_queried) >= SPARSE_SLOTS_PER_KEY_MIN * (self.keys.count + 1);
+        match &self.kind {
+            _ if !self.may_search => None,
+            SweepKind::FlushAll => Some(SweepAccess::FlushAll),
+            SweepKind::FlushDb => Some(SweepAccess::FlushDatabase),
+            SweepKind::Scan(scan) if scan.is_bounded() || !is_sparse => None,
+            SweepKind::RandomKey { .. } if self.slots_queried < RANDOM_KEY_SLOTS_BEFORE_SEARCH => {
+                None
+            }
+            _ => Some(SweepAccess::Read),
+        }
+    }
+
+    async fn exclude_empty_slots(&mut self, io: &Io, access: SweepAccess) {
+        self.may_search = false;
+        let slots = self.only_slots.get_or_insert_with(SlotSet::all);
+        let mut search = EmptySlotSearch::new(access, self.database, slots.clone());
+        while let requests = search.next_requests()
+            && !requests.is_empty()
+        {
+            for answer in io.call_all(requests).await {
+                slots.remove_all(&search.on_answer(&answer));
+            }
+        }
+    }
+
+    fn slots_to_query_at_once(&self) -> u16 {
+        match &self.kind {
+            SweepKind::Scan(scan) => {
+                let expected = (scan.keys_wanted / scan.keys_per_slot.max(1)).min(63) as u16 + 1;
+                // The longer a page takes to fill, the more slots are queried in one round trip.
+                expected.max(self.slots_queried / 4).min(SLOTS_QUERIED_AT_ONCE_MAX)
+            }
+            SweepKind::RandomKey { .. } => 32,
+            _ => SLOTS_QUERIED_AT_ONCE_MAX,
+        }
+    }
+
+    /// Advances to the next slot to query, and returns its request; `None` after the last slot.
+    fn next_request(&mut self) -> Option<SlotRequest<'static>> {
+        let slot = loop {
+            let number = match self.kind {
+                // Start at a random slot and wrap around.
+                SweepKind::RandomKey { seed } => {
+                    self.next_slot_number.wrapping_add(seed as u16) % Slot::COUNT
+                }
+                _ => self.next_slot_number,
+            };
+            let slot = Slot::new(number).filter(|_| self.next_slot_number < Slot::COUNT)?;
+            self.next_slot_number += 1;
+            if self.only_slots.as_ref().is_none_or(|only_slots| only_slots.contains(slot)) {
+                break slot;
+            }
+        };
+        self.slots_queried += 1;
+        Some(self.request_for(slot.number()).to(slot, self.database))
+    }
+
+    fn request_for(&self, slot: u16) -> Internal<'_> {
+        match &self.kind {
+            SweepKind::DbSize => Internal::Count,
+            SweepKind::FlushDb => Internal::FlushDatabase,
+            SweepKind::FlushAll => Internal::FlushAll,
+            SweepKind::Keys { pattern } => Internal::Keys { pattern },
+            SweepKind::RandomKey { seed } => Internal::RandomKey { seed: *seed },
+            SweepKind::Scan(Scan { start_cursor, keys_wanted, filter_args, .. }) => {
+                Internal::Scan {
+                    from_hash: if start_cursor.slot == slot {
+                        start_cursor.next_key_hash
+                    } else {
+                        0
+                    },
+                    count: *keys_wanted,
+                    options: filter_args.iter().map(Vec::as_slice).collect(),
+                }
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+    use std::sync::Arc;
+
+    use piccolo_schema::features::SHORT_CURSORS;
+    use piccolo_schema::time::Now;
+
+    use super::*;
+    use crate::shard::Shard;
+    use crate::shard::clients::session::ListenerKind;
+    use crate::shard::protocol::encode_command;
+    use crate::shard::testing::leader;
+    use crate::shard::transport::ConnectionId;
+    use crate::shard::{Control, Members};
+
+    fn round_trip(shard: &mut Shard, client: ConnectionId, words: &[&[u8]]) -> Vec<u8> {
+        shard.received(client, &encode_command(words));
+        let mut reply = Vec::new();
+        while reply.is_empty() {
+            shard.turn();
+            reply = shard.output(client).to_vec();
+        }
+        shard.sent(client, reply.len());
+        reply
+    }
+
+    /// All keys are in one slot, far more than fit a page. Some clients store the cursor as a
+    /// double, and a cursor may date from before all nodes supported short ones.
+    #[test]
+    fn a_scan_finds_every_key_though_its_cursors_are_rounded_and_change_their_form() {
+        let mut shard = leader(Now::default());
+        let client = shard.accept_client(([127, 0, 0, 1], 1).into(), ListenerKind::Client);
+        let keys: BTreeSet<Vec<u8>> = (0..2000).map(|n| format!("{{s}}{n}").into_bytes()).collect();
+        for key in &keys {
+            assert_eq!(round_trip(&mut shard, client, &[b"SET", key, b"v"]), b"+OK\r\n");
+        }
+        for long_pages in [0, 17, 50] {
+            let (mut cursor, mut found, mut pages) = (0.0, BTreeSet::new(), 0);
+            loop {
+                let features = if pages < long_pages { 0 } else { SHORT_CURSORS };
+                let members = Members { features, ..Members::default() };
+                shard.control(Control::Members(Arc::new(members)));
+                let text = (cursor as u64).to_string();
+                let reply = round_trip(&mut shard, client, &[b"SCAN", text.as_bytes()]);
+                let parts: Vec<&[u8]> = value::array_items(&reply).unwrap().collect();
+                let next = value::bulk(parts[0]).and_then(parse_u64).unwrap();
+                assert!(features == 0 || next < 1 << 53, "{next}");
+                let page_keys = value::array_items(parts[1]).unwrap().filter_map(value::bulk);
+                found.extend(page_keys.map(<[u8]>::to_vec));
+                (cursor, pages) = (next as f64, pages + 1);
+                if next == 0 {
+                    break;
+                }
+            }
+            assert!(found == keys && pages < 400, "{} keys in {pages} pages", found.len());
+        }
+    }
+
+    #[test]
+    fn one_call_scans_a_database_with_fewer_keys_than_its_count() {
+        let mut shard = leader(Now::default());
+        let client = shard.accept_client(([127, 0, 0, 1], 1).into(), ListenerKind::Client);
+        for key in [b"a", b"b", b"c", b"d", b"e"] {
+            round_trip(&mut shard, client, &[b"SET", key, b"v"]);
+        }
+        for scan in [&[&b"SCAN"[..], b"0"][..], &[b"SCAN", b"0", b"MATCH", b"?"]] {
+            let reply = round_trip(&mut shard, client, scan);
+            assert!(reply.starts_with(b"*2\r\n$1\r\n0\r\n*5\r\n"), "{}", reply.escape_ascii());
+        }
+    }
+}

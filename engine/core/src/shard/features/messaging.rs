@@ -1,0 +1,472 @@
+//! Messaging: blocking commands, Pub/Sub and client tracking, as the client's shard sees them.
+//!
+//! `docs/messaging.md` explains the design. Until a shard first uses messaging, a turn skips this
+//! module.
+//!
+//! | part | what it does |
+//! |---|---|
+//! | [`commands`] | dispatches the commands |
+//! | [`blocking`], [`receipts`], [`returns`] | blocked clients, and what their pops leave behind |
+//! | [`subscriptions`], [`fan_out`] | subscribers, and the messages for them |
+//! | [`publisher`], [`deliveries`] | messages on their way to the subscribers' shards |
+//! | [`tracking`], [`noloop`] | client-side caching |
+//! | [`queries`], [`event_setting`] | commands and a setting that involve all shards |
+
+mod commands;
+pub(crate) mod leader;
+pub(crate) mod owner;
+pub(crate) mod queries;
+
+use std::time::Duration;
+
+use piccolo_command::glob;
+use piccolo_command::pubsub::{TopicKind, directory};
+use piccolo_resp::Reply;
+use piccolo_schema::ids::Era;
+use piccolo_schema::time::Moment;
+
+use super::blocking::{BlockedClients, EndOfWait};
+use super::pubsub::event_setting::EventSetting;
+use super::pubsub::fan_out::FanOut;
+use super::pubsub::leader::Publication;
+use super::pubsub::publisher::{Origin, Publisher};
+use super::pubsub::subscriptions::{ClientTopics, Subscriptions};
+use super::tracking::Tracking;
+use super::tracking::options::TrackingOptions;
+use crate::shard::clients::connection::Connections;
+use crate::shard::clients::reply_order::ReplyTo;
+use crate::shard::clients::session::Session;
+use crate::shard::context::Context;
+use crate::shard::features::backup::save;
+use crate::shard::features::blocking::returns;
+use crate::shard::protocol::answer::MALFORMED_REQUEST;
+use crate::shard::protocol::direct::{Direct, READY};
+use crate::shard::runtime::io::MessagingIo;
+use crate::shard::slots::Slots;
+use crate::shard::transport::ConnectionId;
+use leader::ClientsRequest;
+use owner::{Answered, Purpose};
+use queries::{Merged, Queries};
+
+/// The longest stall of the process that subscribers survive. After a longer one they are closed:
+/// other nodes may have forgotten that they skipped this node.
+const PAUSE_MAX: Duration = Duration::from_secs(20);
+
+/// Subscribers are closed after this time without a quorum: publishers on other nodes then skip
+/// this node, and cannot tell it.
+const NO_QUORUM_TIME_MAX: Duration = Duration::from_secs(1);
+
+/// What a round of [`Messaging::run`] costs of the turn's budget, so that every turn ends.
+const BUDGET_BYTES_PER_ROUND: usize = 256;
+
+/// The least time between two disconnects for missed notifications. One failure causes thousands of
+/// elections, and a client that is disconnected for each would give up.
+const MISSED_EVENTS_INTERVAL: Duration = Duration::from_secs(5);
+
+const NO_REDIRECT_TARGET_ERROR: &[u8] = b"-ERR The client ID you want redirect to does not exist. \
+    It must be a client of the same node.\r\n";
+
+/// The state of a client that gets pushes.
+#[derive(Debug, Default)]
+pub(crate) struct PushState {
+    /// The channels, patterns and shard channels to which the client is subscribed.
+    pub(crate) topics: ClientTopics,
+    /// The client's CLIENT TRACKING options; `None` while tracking is off.
+    pub(crate) tracking: Option<TrackingOptions>,
+}
+
+/// Why messaging disconnects a client.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Disconnect {
+    /// It has left too many pushes unread.
+    Slow,
+    /// It may have missed a push.
+    Missed,
+}
+
+/// One shard's state for blocking commands, Pub/Sub and client tracking.
+#[derive(Debug, Default)]
+pub(crate) struct Messaging {
+    blocked: BlockedClients,
+    subscriptions: Subscriptions,
+    /// Pushes messages to this shard's subscribers.
+    fan_out: FanOut,
+    /// Sends published messages to the shards that have subscribers.
+    publisher: Publisher,
+    tracking: Tracking,
+    /// The commands that wait for the answers of several shards, such as PUBSUB.
+    pub(crate) queries: Queries,
+    /// Spreads `notify-keyspace-events` to all shards.
+    pub(crate) event_setting: EventSetting,
+    /// Clients that have closed since the last turn, with the subscriptions and tracking to end.
+    closed: Vec<(ConnectionId, PushState)>,
+    /// Clients to disconnect, because they may have missed a push.
+    missed: Vec<ConnectionId>,
+    /// The era of each directory slot at the last tick. A new era may have lost entries.
+    directory_eras: Vec<Option<Era>>,
+    last_tick: Option<Moment>,
+    /// The last tick at which this shard heard from a majority of the nodes, counting its own.
+    had_quorum_at: Moment,
+    /// A MISSED-EVENTS has arrived since the subscribers of notifications were last closed.
+    has_missed_events: bool,
+    /// When the subscribers of keyspace notifications were last closed for missed events.
+    event_subscribers_closed_at: Option<Moment>,
+}
+
+impl Messaging {
+    /// Does all work that is possible now.
+    pub(crate) fn run(&mut self, io: &mut MessagingIo<'_>) {
+        while let Some((client, pushes)) = self.closed.pop() {
+            self.release(io, client, pushes);
+        }
+        io.slots.renew_turn_budget();
+        loop {
+            io.slots.charge_turn(BUDGET_BYTES_PER_ROUND);
+            self.blocked.run(io);
+            io.slots.answer_standing_requests(io.env);
+            io.forwarder.deliver_same_shard_answers(io.connections, io.slots, io.env);
+            while let Some(answered) = io.connections.task_queue.messaging_answers.pop_front() {
+                self.on_answer(io, &answered);
+            }
+            while !io.slots.is_turn_budget_exhausted()
+                && let Some(request) = io.slots.clients_requests.pop_front()
+            {
+                self.on_request(io, &request);
+            }
+            self.run_publisher(io);
+            self.subscriptions.send_removals(io);
+            self.tracking.track_reads_of_tasks(io);
+            self.tracking.evict(io);
+            self.tracking.invalidations.send(io, &mut self.fan_out);
+            let has_work = self.has_work(io.connections, io.slots) || io.env.mesh.has_own_answers();
+            if !has_work || io.slots.is_turn_budget_exhausted() {
+                break;
+            }
+        }
+        self.publish_gauges(io);
+    }
+
+    fn has_work(&self, connections: &Connections, slots: &Slots) -> bool {
+        !connections.task_queue.messaging_answers.is_empty()
+            || !connections.task_queue.keys_to_track.is_empty()
+            || !slots.clients_requests.is_empty()
+            || !slots.publications.committed.is_empty()
+            || slots.has_standing_work()
+            || self.publisher.has_work()
+    }
+
+    /// When [`Self::run`] has something to do.
+    #[inline(never)]
+    pub(crate) fn deadline(&self, connections: &Connections, slots: &Slots, now: Moment) -> Moment {
+        if self.has_work(connections, slots) || !self.closed.is_empty() {
+            return now;
+        }
+        self.blocked.deadline().max(now)
+    }
+
+    /// Publishes the messages of committed changes, and advances all lookups and deliveries.
+    fn run_publisher(&mut self, io: &mut MessagingIo<'_>) {
+        let Self { publisher, subscriptions, fan_out, missed, .. } = self;
+        while let Some(publication) = io.slots.publications.committed.pop_front() {
+            let Publication { leadership, messages, target, reply } = publication;
+            let origin = (Origin::Slot(leadership.slot), Some(leadership));
+            publisher.publish(io, origin, (messages, None), target, reply);
+        }
+        publisher.run(io, |io, message, leadership| {
+            if leadership.is_some_and(|it| fan_out.is_overtaken(it)) {
+                cut_off(io, subscriptions.subscribers.iter().copied(), missed);
+            }
+            let topic = (message.kind, &message.channel[..]);
+            fan_out.deliver(io, subscriptions, topic, Some(&message.payload))
+        });
+        publisher.collect_deliveries(io);
+    }
+
+    /// Passes an answer to its owner.
+    fn on_answer(
+        &mut self,
+        io: &mut MessagingIo<'_>,
+        Answered { owner, request, answer }: &Answered,
+    ) {
+        let (answer, id, index, request) =
+            (answer.as_deref(), owner.id, owner.id as usize, *request);
+        let (bytes, is_lost) = (answer.unwrap_or_default(), answer.is_none());
+        let (deliveries, invalidations) =
+            (&mut self.publisher.deliveries, &mut self.tracking.invalidations);
+        match owner.purpose {
+            Purpose::Take => self.blocked.on_take_answer(io, index, bytes),
+            Purpose::Move => self.blocked.on_move_reply(io, index, bytes),
+            Purpose::Return => self.blocked.on_return_answer(io, id, bytes),
+            Purpose::Forget => self.blocked.acknowledgments.on_answer(io, index, bytes),
+            Purpose::Wait => self.blocked.on_wait_answer(io, id, request, !is_lost),
+            Purpose::Register => self.subscriptions.on_register_answer(io, index, bytes),
+            Purpose::Unregister => self.subscriptions.on_removal_answer(index, bytes),
+            Purpose::Lookup => self.publisher.on_lookup_answer(io, index, bytes),
+            Purpose::Delivery => deliveries.on_answer(io.now(), index, request, answer),
+            Purpose::Missed => deliveries.on_missed_answer(io, index, request, is_lost),
+            Purpose::MissedEvents => deliveries.on_missed_events_answer(index, is_lost),
+            Purpose::Query => {
+                if let Some((client, merged)) = self.queries.on_answer(index, answer) {
+                    self.finish_query(io, client, merged);
+                }
+            }
+            Purpose::TrackKey => self.tracking.on_key_answer(io, id, answer),
+            Purpose::TrackPrefix => {
+                self.tracking.prefixes.on_answer(io, invalidations, request, answer);
+            }
+            Purpose::Redirect => {
+                invalidations.on_redirect_answer(io.connections, request, bytes == b":0\r\n");
+            }
+            Purpose::EventClasses => self.event_setting.on_answer(request, is_lost),
+            Purpose::Ping | Purpose::Users => {}
+        }
+    }
+
+    /// Replies with a query's merged answers, or enables tracking once its REDIRECT is located.
+    fn finish_query(&mut self, io: &mut MessagingIo<'_>, client: ReplyTo, merged: Merged) {
+        match merged {
+            Merged::Redirect(0, _) => io.reply(client, NO_REDIRECT_TARGET_ERROR),
+            Merged::Redirect(answer, mut options) => {
+                options.redirect.iter_mut().for_each(|to| to.shard = answer as u16 - 1);
+                self.tracking.enable(io, client, *options);
+            }
+            Merged::Save(reply) => save::finish(io, client, &reply),
+            merged => io.reply(client, &merged.reply()),
+        }
+    }
+
+    /// Answers a [direct request](crate::shard::protocol::direct) about this shard's clients.
+    fn on_request(&mut self, io: &mut MessagingIo<'_>, request: &ClientsRequest) {
+        let mut answer = Vec::new();
+        let mut reply = Reply::new(&mut answer, false);
+        let topics_of = |kind: TopicKind| &self.subscriptions.topics[kind as usize];
+        match Direct::decode(&request.body) {
+            Some(Direct::Deliver { seq, kind, channel, payload, leadership }) => {
+                let is_new = self.fan_out.is_new(request.source, seq);
+                if is_new && leadership.is_some_and(|it| self.fan_out.is_overtaken(it)) {
+                    self.close_subscribers(io);
+                }
+                let (topic, payload) = ((kind, channel), is_new.then_some(payload));
+                reply.count(self.fan_out.deliver(io, &self.subscriptions, topic, payload));
+            }
+            Some(Direct::RelayMissed { shard }) => {
+                self.publisher.deliveries.report_missed(io.now(), shard);
+                reply.raw(READY);
+            }
+            Some(Direct::Missed) => {
+                self.close_subscribers(io);
+                reply.raw(READY);
+            }
+            Some(Direct::MissedEvents) => {
+                self.has_missed_events = true;
+                self.close_event_subscribers_if_due(io);
+                reply.raw(READY);
+            }
+            Some(Direct::Names { kind, pattern }) => {
+                let active = topics_of(kind).iter().filter(|(_, it)| !it.subscribers.is_empty());
+                let names = active.map(|(name, _)| name).filter(|it| glob::matches(pattern, it));
+                reply.array(names.clone().count());
+                names.for_each(|name| reply.bulk(name));
+            }
+            Some(Direct::CountSubscribers { kind, channels }) => {
+                reply.array(channels.len());
+                for channel in channels {
+                    reply.count(topics_of(kind).get(channel).map_or(0, |it| it.subscribers.len()));
+                }
+            }
+            Some(Direct::Unblock { client, reason }) => {
+                let end = reason.map_or(EndOfWait::Timeout, |_| EndOfWait::Unblocked);
+                if let Some(waiter) = self.blocked.find(io, client.cast_unsigned()) {
+                    return self.blocked.unblock(io, waiter, end, request.requester);
+                }
+                reply.integer(0);
+            }
+            Some(Direct::Locate { client }) => {
+                let is_here = self.tracking.invalidations.locate(io.connections, client);
+                reply.integer(if is_here { i64::from(io.env.context.index) + 1 } else { 0 });
+            }
+            Some(Direct::Invalidate { client, keys }) => {
+                let invalidations = &self.tracking.invalidations;
+                reply.integer(invalidations.receive(io, &mut self.fan_out, client, keys).into());
+            }
+            Some(Direct::SetEvents { version, classes }) => {
+                self.event_setting.receive(io, version, classes);
+                reply.raw(READY);
+            }
+            _ => reply.raw(MALFORMED_REQUEST),
+        }
+        io.env.reply(request.requester, &answer);
+    }
+
+    /// Repeats lost and refused requests, and closes the subscribers if the cluster may have
+    /// skipped them without telling this shard.
+    pub(crate) fn tick(&mut self, io: &mut MessagingIo<'_>) {
+        let (now, members) = (io.now(), io.env.context.members.clone());
+        let was_paused =
+            self.last_tick.replace(now).is_some_and(|last| now.since(last) > PAUSE_MAX);
+        let era_of = |slot| Some(io.slots.routes.get(slot)).filter(|it| it.leader.is_some());
+        let eras: Vec<_> = directory::slots().map(|slot| era_of(slot).map(|it| it.era)).collect();
+        let before = std::mem::replace(&mut self.directory_eras, eras);
+        let has_new_era =
+            before.iter().zip(&self.directory_eras).any(|(was, is)| was.is_some() && was != is);
+        let heard =
+            io.env.peers.ids().filter(|node| !io.env.peers.liveness.is_silent(*node)).count();
+        if 2 * (heard + 1) > members.peers.len() + 1 {
+            self.had_quorum_at = now;
+        }
+        let is_cut_off = now.since(self.had_quorum_at) > NO_QUORUM_TIME_MAX;
+        if was_paused || has_new_era || is_cut_off || !members.all_support_messaging() {
+            self.close_subscribers(io);
+            self.subscriptions.forget_registrations();
+        }
+        if members.all_support_messaging() {
+            self.event_setting.tick(io);
+        } else {
+            self.blocked.end_all_waits(io, EndOfWait::OldMember);
+            self.missed.extend(&self.tracking.clients);
+        }
+        if std::mem::take(&mut io.slots.publications.may_lack_events) {
+            self.publisher.deliveries.report_missed_events(io);
+        }
+        self.close_event_subscribers_if_due(io);
+        let answers = &mut io.connections.task_queue.messaging_answers;
+        io.forwarder.direct.tick(io.slots, io.env, answers);
+        self.blocked.tick(io);
+        self.subscriptions.tick();
+        self.publisher.tick(io);
+        self.tracking.prefixes.tick(io, &mut self.tracking.invalidations, !is_cut_off);
+        self.tracking.invalidations.tick(io);
+        self.fan_out.tick(io.connections, now, |node| members.over.contains(&node));
+    }
+
+    /// Sends a message to the subscribers of this shard only.
+    pub(crate) fn publish_on_this_shard(&mut self, io: &mut MessagingIo<'_>, to: &str, text: &str) {
+        let topic = (TopicKind::Channel, to.as_bytes());
+        self.fan_out.deliver(io, &self.subscriptions, topic, Some(text.as_bytes()));
+    }
+
+    /// Cuts off all subscribers of this shard, and queues them to be disconnected.
+    fn close_subscribers(&mut self, io: &mut MessagingIo<'_>) {
+        cut_off(io, self.subscriptions.subscribers.iter().copied(), &mut self.missed);
+    }
+
+    /// Cuts off the subscribers of keyspace notifications if some were lost, at most every 5 s.
+    fn close_event_subscribers_if_due(&mut self, io: &mut MessagingIo<'_>) {
+        let is_long_ago = |at| io.now().since(at) >= MISSED_EVENTS_INTERVAL;
+        if self.has_missed_events && self.event_subscribers_closed_at.is_none_or(is_long_ago) {
+            (self.has_missed_events, self.event_subscribers_closed_at) = (false, Some(io.now()));
+            cut_off(io, self.subscriptions.event_subscribers(), &mut self.missed);
+        }
+    }
+
+    /// Ends the blocking commands that their users may no longer run. Returns the clients whose
+    /// unconfirmed SUBSCRIBE is no longer allowed.
+    pub(super) fn check_permissions(&mut self, io: &mut MessagingIo<'_>) -> Vec<ConnectionId> {
+        self.blocked.end_denied_waits(io);
+        let denied = self.subscriptions.unconfirmed().filter(|(client, kind, names)| {
+            let user = io.connections.get(*client).and_then(|it| it.session.login.user.as_ref());
+            user.is_some_and(|user| !names.iter().all(|name| user.allows_topic(*kind, name)))
+        });
+        denied.map(|(client, ..)| client).collect()
+    }
+
+    /// The clients whose SUBSCRIBE is not confirmed yet.
+    pub(super) fn subscribing_clients(&self) -> impl Iterator<Item = ConnectionId> {
+        self.subscriptions.unconfirmed().map(|(client, ..)| client)
+    }
+
+    /// The next client to disconnect.
+    pub(crate) fn pop_disconnect(&mut self) -> Option<(ConnectionId, Disconnect)> {
+        let slow = self.fan_out.slow_clients.pop().map(|client| (client, Disconnect::Slow));
+        slow.or_else(|| Some((self.missed.pop()?, Disconnect::Missed)))
+    }
+
+    /// Takes over what a closed client leaves behind.
+    #[inline(never)]
+    pub(crate) fn on_closed(&mut self, client: ConnectionId, session: &mut Session) {
+        if let Some(unsent) = session.unsent_pops.take() {
+            self.blocked.return_unsent(*unsent, session.blocked);
+        }
+        self.abandon_blocking_command(session);
+        self.closed.extend(session.pushes.take().map(|pushes| (client, *pushes)));
+    }
+
+    /// Ends a client's blocking command without a reply, and returns the position of that reply.
+    pub(crate) fn abandon_blocking_command(&mut self, session: &mut Session) -> Option<ReplyTo> {
+        self.blocked.abandon(session.blocked.take()?)
+    }
+
+    /// Closes the blocked clients once their open takes are answered.
+    pub(crate) fn begin_shutdown(&mut self, io: &mut MessagingIo<'_>) {
+        self.blocked.end_all_waits(io, EndOfWait::Shutdown);
+    }
+
+    /// Closes the clients that wait to pop if pops are paused, once their open takes are answered.
+    pub(crate) fn on_pops_paused_or_resumed(&mut self, io: &mut MessagingIo<'_>) {
+        if io.env.context.pops_paused_at.is_some() {
+            self.blocked.end_waits_to_pop(io);
+        }
+        self.publish_end_of_pops(io);
+    }
+
+    /// The pops whose elements are neither written to a client nor back in their key.
+    pub(crate) fn undelivered_pop_count(&self, connections: &Connections) -> usize {
+        self.blocked.open_pop_count() + returns::unsent_pop_count(connections)
+    }
+
+    /// Tells the node whether it can leave the cluster without losing a popped element.
+    fn publish_end_of_pops(&self, io: &MessagingIo<'_>) {
+        let context = &io.env.context;
+        let have_ended =
+            context.pops_paused_at.is_some() && self.undelivered_pop_count(io.connections) == 0;
+        context.own_shared_counters().messaging.have_pops_ended.set(have_ended.into());
+    }
+
+    /// Tells the reactor how many pops the exit of the process must wait for.
+    pub(crate) fn publish_unfinished_pops(&self, context: &Context) {
+        let gauges = &context.own_shared_counters().messaging;
+        gauges.unfinished_pops.set(self.blocked.unfinished_count() as u64);
+    }
+
+    /// Ends a client's subscriptions and tracking.
+    fn release(&mut self, io: &mut MessagingIo<'_>, client: ConnectionId, pushes: PushState) {
+        self.subscriptions.unsubscribe_all(client, pushes.topics);
+        pushes.tracking.inspect(|options| self.tracking.disable(io, client, options));
+    }
+
+    fn publish_gauges(&self, io: &MessagingIo<'_>) {
+        let context = &io.env.context;
+        let gauges = &context.own_shared_counters().messaging;
+        let [channels, patterns, shard_channels] = &self.subscriptions.topics;
+        self.publish_unfinished_pops(context);
+        self.publish_end_of_pops(io);
+        gauges.blocked_clients.set(self.blocked.waiting_count as u64);
+        let (awaited_keys, keys_awaited_by_groups) = io.slots.awaited_key_counts();
+        gauges.awaited_keys.set(awaited_keys as u64);
+        gauges.keys_awaited_by_groups.set(keys_awaited_by_groups as u64);
+        gauges.subscribers.set(self.subscriptions.subscribers.len() as u64);
+        gauges.channels.set(channels.len() as u64);
+        gauges.patterns.set(patterns.len() as u64);
+        gauges.shard_channels.set(shard_channels.len() as u64);
+        gauges.tracking_clients.set(self.tracking.clients.len() as u64);
+        gauges.tracked_keys.set(self.tracking.key_count() as u64);
+        gauges.tracked_items.set(self.tracking.reader_count as u64);
+        gauges.tracked_prefixes.set(self.tracking.prefixes.len() as u64);
+        gauges.published_messages.set(context.counters.published_messages);
+    }
+}
+
+/// Stops the pushes to `clients`, which would not notice a gap, and adds them to `to_close`.
+fn cut_off(
+    io: &mut MessagingIo<'_>,
+    clients: impl IntoIterator<Item = ConnectionId>,
+    to_close: &mut Vec<ConnectionId>,
+) {
+    let now = io.now();
+    for client in clients {
+        if let Some(connection) = io.connections.get_mut(client) {
+            connection.cut_off_at = Some(now);
+            to_close.push(client);
+        }
+    }
+}

@@ -1,0 +1,340 @@
+//! Dispatches the commands of messaging, and applies a client's subscriptions and tracking to its
+//! other commands.
+
+use piccolo_command::blocking::{Blocking, Timeout};
+use piccolo_command::pubsub::{self, Message, MessagingCommand, TopicKind, directory};
+use piccolo_command::spec::Flags;
+use piccolo_command::{Executor, MEMBER_TOO_OLD_ERROR, SessionCommand};
+use piccolo_resp::{Args, number};
+use piccolo_schema::database::Database;
+use piccolo_store::keyspace::{EventClasses, Key};
+
+use super::Messaging;
+use super::queries::Merged;
+use crate::shard::clients::dispatch::{DispatchResult, Invocation};
+use crate::shard::clients::session::ListenerKind;
+use crate::shard::features::pubsub::leader::ReplyTarget;
+use crate::shard::features::pubsub::publisher::Origin;
+use crate::shard::features::tracking::options::TrackingOptions;
+use crate::shard::features::transactions::dispatch as transactions;
+use crate::shard::protocol::direct::Direct;
+use crate::shard::runtime::io::MessagingIo;
+use crate::shard::transport::ConnectionId;
+
+impl Messaging {
+    /// Called before each command of a client that subscribes or tracks. Returns a result if that
+    /// ends the command.
+    #[inline(never)]
+    pub(crate) fn before_command(
+        &mut self,
+        io: &mut MessagingIo<'_>,
+        call: &Invocation<'_>,
+    ) -> Option<DispatchResult> {
+        use MessagingCommand::{Subscribe, Unsubscribe};
+        let Invocation { connection_id, command, args, .. } = *call;
+        let session = io.connections.session(connection_id)?;
+        match command.executor() {
+            Executor::Messaging(Subscribe(_) | Unsubscribe(_))
+            | Executor::Session(SessionCommand::Quit) => {}
+            Executor::Session(SessionCommand::Reset) => {
+                let pushes = session.pushes.take()?;
+                self.release(io, connection_id, *pushes);
+            }
+            _ if session.resp3 || !session.is_subscribed() => self.tracking.track_reads(io, call),
+            Executor::Session(SessionCommand::Ping) if args.len() <= 2 => {
+                io.connections.send_reply(connection_id, |reply| {
+                    reply.array(2);
+                    reply.bulk(b"pong");
+                    reply.bulk(args.iter().nth(1).unwrap_or_default());
+                });
+                return Some(DispatchResult::Accepted);
+            }
+            _ => {
+                let text = format!(
+                    "ERR Can't execute '{}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT \
+                     / RESET are allowed in this context",
+                    command.name
+                );
+                io.connections.send_error(connection_id, &text);
+                return Some(DispatchResult::Accepted);
+            }
+        }
+        None
+    }
+
+    /// Runs a blocking command. `None` if it is an ordinary command for its slot: XREAD without
+    /// BLOCK, or a command with invalid arguments, which its handler reports.
+    #[inline(never)]
+    pub(crate) fn run_blocking(
+        &mut self,
+        io: &mut MessagingIo<'_>,
+        call: &Invocation<'_>,
+    ) -> Option<DispatchResult> {
+        let (client, blocking) = (call.connection_id, Blocking::parse(call.command, &call.args)?);
+        let (waits, all_support_messaging) =
+            (blocking.timeout != Timeout::NoWait, all_support_messaging(io));
+        let listener_kind = io.connections.session(client)?.listener_kind;
+        let has_transactions = transactions::are_available(&io.env.context, listener_kind);
+        let may_span_slots = if has_transactions {
+            waits
+        } else {
+            blocking.reads_streams() || call.command.flags.contains(Flags::KEY_BY_KEY)
+        };
+        if call.slot.map_or(!may_span_slots, |_| !waits) || !waits && !all_support_messaging {
+            return None;
+        }
+        io.env.context.uses_messaging = true;
+        if !all_support_messaging {
+            io.connections.send_error(client, MEMBER_TOO_OLD_ERROR);
+        } else if !io.is_answered_or_pause(client) {
+            return Some(DispatchResult::MustWait);
+        } else if waits
+            && io.connections.get(client)?.eof_received
+            && io.env.context.shutdown_began_at.is_none()
+        {
+            // The client has probably gone, and an element that is popped for it would be lost.
+            io.connections.close_after_replies(client);
+        } else {
+            self.blocked.begin(io, call, blocking);
+        }
+        Some(DispatchResult::Accepted)
+    }
+
+    /// Runs a command of Pub/Sub or client tracking, or CLIENT UNBLOCK.
+    #[inline(never)]
+    pub(crate) fn run_command(
+        &mut self,
+        io: &mut MessagingIo<'_>,
+        call: &Invocation<'_>,
+        which: MessagingCommand,
+    ) -> DispatchResult {
+        use MessagingCommand as C;
+        let Invocation { connection_id: client, command, ref args, .. } = *call;
+        io.env.context.uses_messaging = true;
+        let result = match which {
+            _ if command.flags.contains(Flags::PUBSUB) && !all_support_messaging(io) => {
+                Err(MEMBER_TOO_OLD_ERROR.into())
+            }
+            C::Publish(kind) => return self.publish(io, client, kind, args),
+            _ if !io.is_answered_or_pause(client) => return DispatchResult::MustWait,
+            C::Subscribe(kind) => {
+                self.subscriptions.subscribe(io, client, kind, args.iter().skip(1));
+                Ok(())
+            }
+            C::Unsubscribe(kind) => {
+                self.subscriptions.unsubscribe(io, client, kind, args.iter().skip(1));
+                Ok(())
+            }
+            C::Channels(_) | C::NumSub(_) | C::NumPat => self.run_pubsub(io, client, which, args),
+            C::ClientUnblock => self.unblock(io, client, args),
+            C::ClientTracking => self.set_tracking(io, client, args),
+            C::ClientCaching | C::ClientGetRedir | C::ClientTrackingInfo => {
+                run_tracking_subcommand(io, client, which, args)
+            }
+        };
+        if let Err(text) = result {
+            io.connections.send_error(client, &text);
+        }
+        DispatchResult::Accepted
+    }
+
+    /// Whether a client has a PUBLISH without a reply, which its next script must not overtake.
+    pub(crate) fn is_publishing(&self, client: ConnectionId) -> bool {
+        self.publisher.unfinished_count(client) > 0
+    }
+
+    /// PUBLISH and SPUBLISH. The directory is read only after the client's earlier writes are
+    /// committed: a subscriber may find a key unchanged, and then rely on the message.
+    fn publish(
+        &mut self,
+        io: &mut MessagingIo<'_>,
+        client: ConnectionId,
+        kind: TopicKind,
+        args: &Args<'_>,
+    ) -> DispatchResult {
+        if let Err(text) = pubsub::check_publish(args, 0) {
+            io.connections.send_error(client, text);
+            return DispatchResult::Accepted;
+        }
+        let Some(session) = io.connections.session(client) else { return DispatchResult::Accepted };
+        let (pending, is_subscribed) = (session.replies.len(), session.is_subscribed());
+        let is_pipelined = || pending == self.publisher.unfinished_count(client);
+        if pending > 0 && (self.publisher.is_full() || !is_pipelined()) {
+            session.pause_until_answered();
+            return DispatchResult::MustWait;
+        }
+        if io.slots.is_turn_budget_exhausted() {
+            io.connections.mark_ready(client);
+            return DispatchResult::MustWait;
+        }
+        let (channel, payload, own) = (args.get(1), args.get(2), io.own_address());
+        let receivers = find_receivers_on_fast_path(io, kind, channel);
+        // A subscriber gets its reply before its own message.
+        if pending == 0
+            && !is_subscribed
+            && receivers.as_ref().is_some_and(|it| it.iter().all(|it| *it == own))
+        {
+            let count =
+                self.fan_out.deliver(io, &self.subscriptions, (kind, channel), Some(payload));
+            io.env.context.counters.published_messages += 1;
+            io.connections.send_reply(client, |reply| reply.count(count));
+        } else {
+            let (channel, payload) = (channel.to_vec(), payload.to_vec());
+            let messages = vec![Message { kind, channel, payload, reply_index: None }];
+            let target = ReplyTarget::Client(client, io.reserve_reply(client).reply_seq);
+            self.publisher.publish(
+                io,
+                (Origin::Client(client), None),
+                (messages, receivers),
+                target,
+                Vec::new(),
+            );
+        }
+        DispatchResult::Accepted
+    }
+
+    /// Runs a PUBSUB subcommand by asking all reachable shards, or on the cluster port only this
+    /// node's: cluster clients add up the nodes themselves.
+    fn run_pubsub(
+        &mut self,
+        io: &mut MessagingIo<'_>,
+        client: ConnectionId,
+        which: MessagingCommand,
+        args: &Args<'_>,
+    ) -> Result<(), String> {
+        let given: Vec<&[u8]> = args.iter().skip(2).collect();
+        let names = |kind| Direct::Names { kind, pattern: given.first().copied().unwrap_or(b"*") };
+        let (request, merged) = match which {
+            MessagingCommand::NumSub(kind) => (
+                Direct::CountSubscribers { kind, channels: given[..].into() },
+                Merged::Counts(given.iter().map(|channel| (channel.to_vec(), 0)).collect()),
+            ),
+            MessagingCommand::Channels(_) if given.len() > 1 => {
+                return Err(format!(
+                    "ERR unknown subcommand or wrong number of arguments for '{}'. \
+                     Try PUBSUB HELP.",
+                    args.get(1).escape_ascii()
+                ));
+            }
+            MessagingCommand::Channels(kind) => (names(kind), Merged::Names([].into())),
+            _ => (names(TopicKind::Pattern), Merged::NameCount([].into())),
+        };
+        let port = io.connections.session(client).map(|session| session.listener_kind);
+        let is_cluster_client = port == Some(ListenerKind::Cluster);
+        let shards = if is_cluster_client { io.own_shards() } else { io.reachable_shards() };
+        self.queries.begin(io, client, &shards, &request, merged);
+        Ok(())
+    }
+
+    /// CLIENT UNBLOCK.
+    fn unblock(
+        &mut self,
+        io: &mut MessagingIo<'_>,
+        client: ConnectionId,
+        args: &Args<'_>,
+    ) -> Result<(), String> {
+        let reason = args.iter().nth(3).map(<[u8]>::to_ascii_lowercase);
+        if args.len() > 4 || !matches!(reason.as_deref(), None | Some(b"timeout" | b"error")) {
+            return Err("ERR CLIENT UNBLOCK reason should be TIMEOUT or ERROR".into());
+        }
+        let id =
+            number::parse_i64(args.get(2)).ok_or("ERR value is not an integer or out of range")?;
+        let reason = (reason.as_deref() == Some(b"error")).then_some(&b"ERROR"[..]);
+        let shards =
+            if all_support_messaging(io) { io.reachable_shards() } else { io.own_shards() };
+        self.queries.begin(
+            io,
+            client,
+            &shards,
+            &Direct::Unblock { client: id, reason },
+            Merged::Sum(0),
+        );
+        Ok(())
+    }
+
+    /// CLIENT TRACKING.
+    fn set_tracking(
+        &mut self,
+        io: &mut MessagingIo<'_>,
+        client: ConnectionId,
+        args: &Args<'_>,
+    ) -> Result<(), String> {
+        let all_support_messaging = all_support_messaging(io);
+        let Some(session) = io.connections.session(client) else { return Ok(()) };
+        let Some(options) = TrackingOptions::parse(args, session.tracking())? else {
+            let old = session.pushes.as_mut().and_then(|pushes| pushes.tracking.take());
+            session.drop_unused_push_state();
+            old.inspect(|old| self.tracking.disable(io, client, old));
+            io.connections.send_reply(client, |reply| reply.status("OK"));
+            return Ok(());
+        };
+        if !all_support_messaging {
+            return Err(MEMBER_TOO_OLD_ERROR.into());
+        }
+        if let Some(to) = options.redirect {
+            let (request, merged) =
+                (Direct::Locate { client: to.client_id }, Merged::Redirect(0, Box::new(options)));
+            self.queries.begin(io, client, &io.own_shards(), &request, merged);
+        } else {
+            let to = io.reserve_reply_and_pause(client);
+            self.tracking.enable(io, to, options);
+        }
+        Ok(())
+    }
+
+    /// CONFIG SET of `notify-keyspace-events`. The reply is OK once the reachable shards have it.
+    pub(crate) fn set_event_classes(
+        &mut self,
+        io: &mut MessagingIo<'_>,
+        client: ConnectionId,
+        classes: EventClasses,
+    ) {
+        io.env.context.uses_messaging = true;
+        let request = self.event_setting.request_for(io, classes);
+        self.queries.begin(io, client, &io.reachable_shards(), &request, Merged::Ok);
+    }
+}
+
+fn all_support_messaging(io: &MessagingIo<'_>) -> bool {
+    io.env.context.members.all_support_messaging()
+}
+
+/// Reads the directory at once, if this shard leads the channel's directory slot.
+fn find_receivers_on_fast_path(
+    io: &mut MessagingIo<'_>,
+    kind: TopicKind,
+    channel: &[u8],
+) -> Option<directory::Receivers> {
+    let (context, slot) = (&io.env.context, directory::slot_of_channel(channel));
+    let slot_index = io.slots.slot_index_if_fast_path(context, slot, Database::SYSTEM, false)?;
+    io.slots.charge_pattern_matching(context, slot_index, channel.len());
+    let tables = &io.slots.local_slots[slot_index].table;
+    Some(directory::find_receivers(kind, channel, |bytes| {
+        let key = Key { bytes, hash: context.hasher.hash(bytes) };
+        tables.live_collection(Database::SYSTEM, key, context.now.wall).ok().flatten()
+    }))
+}
+
+/// CLIENT CACHING, GETREDIR and TRACKINGINFO.
+fn run_tracking_subcommand(
+    io: &mut MessagingIo<'_>,
+    client: ConnectionId,
+    which: MessagingCommand,
+    args: &Args<'_>,
+) -> Result<(), String> {
+    let Some(session) = io.connections.session(client) else { return Ok(()) };
+    let mut bytes = Vec::new();
+    let mut reply = piccolo_resp::Reply::new(&mut bytes, session.resp3);
+    match which {
+        MessagingCommand::ClientCaching => {
+            TrackingOptions::set_caching(session.tracking_mut(), args.get(2))?;
+            reply.ok();
+        }
+        MessagingCommand::ClientGetRedir => {
+            reply.integer(TrackingOptions::redirect_id(session.tracking()));
+        }
+        _ => TrackingOptions::write_info(session.tracking(), &mut reply),
+    }
+    io.connections.send_reply(client, |reply| reply.raw(&bytes));
+    Ok(())
+}

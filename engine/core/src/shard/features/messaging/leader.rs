@@ -1,0 +1,385 @@
+//! The [standing requests](crate::shard::protocol::direct) that wait at this shard for keys to
+//! change.
+//!
+//! They are kept in memory only, and dropped with their link, their requester or the leadership
+//! of their slot. The requester then sends them again. While there are none, the change feed skips
+//! this module.
+
+use std::borrow::Cow;
+use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
+
+use piccolo_resp::Reply;
+use piccolo_schema::database::Database;
+use piccolo_schema::ids::{NodeId, Slot};
+use piccolo_schema::time::Moment;
+use piccolo_store::KeyHasher;
+use piccolo_store::record::{self, Record};
+
+use crate::shard::env::ShardEnv;
+use crate::shard::features::blocking::leader::waiters::AwaitedKey;
+pub(super) use crate::shard::features::blocking::leader::waiters::Waiters;
+use crate::shard::mesh::work::{
+    Requester, RequestingShard, ReturnAddress, SlotRequestHeader, SlotWorkRequest,
+};
+use crate::shard::protocol::answer::{Answer, MALFORMED_REQUEST};
+use crate::shard::protocol::direct::{Direct, FLUSHED, READY};
+use crate::shard::protocol::internal::Internal;
+use crate::shard::slots::Slots;
+use crate::shard::slots::change_feed::{Delta, SlotChange};
+use crate::shard::transport::ConnectionId;
+
+/// Identifies a request in the whole cluster: its requester's node and shard, and its id there.
+pub(crate) type RequestKey = (NodeId, u16, u64);
+
+/// A key by its slot, database and hash. Keys with the same hash cause a needless answer at most.
+pub(crate) type KeyId = (Slot, Database, u64);
+
+/// The range of all possible key ids in one database of a slot.
+fn keys_of_database(slot: Slot, database: Database) -> RangeInclusive<KeyId> {
+    (slot, database, 0)..=(slot, database, u64::MAX)
+}
+
+/// The range of all possible key ids in a slot, across its databases.
+fn keys_of_slot(slot: Slot) -> RangeInclusive<KeyId> {
+    (slot, Database::FIRST, 0)..=(slot, Database::SYSTEM, u64::MAX)
+}
+
+/// A request from another shard that concerns this shard's clients, such as a Pub/Sub message for
+/// them. The `clients` part handles it.
+#[derive(Debug)]
+pub(crate) struct ClientsRequest {
+    /// The node and shard where the request originated.
+    pub(crate) source: RequestingShard,
+    /// The shard of this node that gets the answer, and where that shard delivers it.
+    pub(crate) requester: Requester,
+    /// The internal command and its arguments, still encoded.
+    pub(crate) body: Vec<u8>,
+}
+
+/// A request that waits at this shard for a key to change.
+#[derive(Debug)]
+struct StandingRequest {
+    requester: Requester,
+    /// What the request waits for: elements, a change of one key, or a change under a prefix.
+    subject: Subject,
+}
+
+/// What a standing request waits for.
+#[derive(Debug)]
+enum Subject {
+    /// Elements for a blocked client (WAIT), which has this index among the [`Waiters`].
+    Elements(usize),
+    /// The next change of a key that a client has cached (TRACK).
+    Key(KeyId),
+    /// Any change of a key with a prefix, for the BCAST mode of tracking (PREFIX).
+    Prefix,
+}
+
+/// The requests that wait at one shard for keys to change: those of blocked clients and of client
+/// tracking.
+#[derive(Debug)]
+pub(crate) struct StandingRequests {
+    /// Hashes keys. It changes when the node enters its cluster, which a PREFIX request can
+    /// precede.
+    pub(crate) hasher: KeyHasher,
+    requests: BTreeMap<RequestKey, StandingRequest>,
+    /// The requests of blocked clients (WAIT).
+    pub(crate) waiters: Waiters,
+    /// The requests for single cached keys (TRACK), ordered by key.
+    trackers: BTreeSet<(KeyId, RequestKey)>,
+    /// The requests of the BCAST mode of tracking (PREFIX), each with its key prefix.
+    prefixes: BTreeMap<RequestKey, Box<[u8]>>,
+    /// A slot was flushed in this turn, which is reported once to each request in `prefixes`.
+    is_flush_due: bool,
+    /// The request that is being executed. Answers name it, so that NOLOOP can skip its client.
+    pub(crate) writer: Option<RequestKey>,
+    /// Answers to send in this turn. `None` says that the request was dropped.
+    answers: Vec<(Requester, Option<Cow<'static, [u8]>>)>,
+}
+
+impl StandingRequests {
+    pub(crate) fn new(hasher: KeyHasher) -> Self {
+        Self {
+            hasher,
+            requests: BTreeMap::new(),
+            waiters: Waiters::default(),
+            trackers: BTreeSet::new(),
+            prefixes: BTreeMap::new(),
+            is_flush_due: false,
+            writer: None,
+            answers: Vec::new(),
+        }
+    }
+
+    /// The requests that track a key in this range.
+    fn trackers_in(&self, keys: RangeInclusive<KeyId>) -> impl Iterator<Item = RequestKey> {
+        let (first, last) = ((NodeId(0), 0, 0), (NodeId(u128::MAX), u16::MAX, u64::MAX));
+        self.trackers.range((*keys.start(), first)..=(*keys.end(), last)).map(|(_, it)| *it)
+    }
+
+    /// Whether a change of this slot may answer a request.
+    pub(crate) fn concerns(&self, slot: Slot) -> bool {
+        !self.prefixes.is_empty()
+            || self.trackers_in(keys_of_slot(slot)).next().is_some()
+            || self.waiters.has_key_in(keys_of_slot(slot))
+    }
+
+    /// Handles a change that this shard has made as the slot's leader.
+    #[inline(never)]
+    pub(crate) fn on_change(&mut self, change: &SlotChange<'_>) {
+        let slot = change.slot;
+        let Delta::Records(mut records) = change.delta else {
+            return self.on_flush(keys_of_slot(slot));
+        };
+        while let Ok(Some((database, record))) = record::take_next(&mut records) {
+            match record.key() {
+                _ if database == Database::SYSTEM => {}
+                Some(key) => self.on_key_change(slot, database, key),
+                None => self.on_flush(keys_of_database(slot, database)),
+            }
+            if let Record::Rename(rename) = record {
+                self.on_key_change(slot, rename.database, rename.target);
+            }
+        }
+    }
+
+    /// Reports a flush, which is missing from the change feed if the slot is empty.
+    pub(crate) fn on_internal_command(&mut self, slot: Slot, database: Database, body: &[u8]) {
+        match Internal::decode(body) {
+            Some(Internal::FlushDatabase) if database != Database::SYSTEM => {
+                self.on_flush(keys_of_database(slot, database));
+            }
+            Some(Internal::FlushAll) => self.on_flush(keys_of_slot(slot)),
+            _ => {}
+        }
+    }
+
+    /// Queues an invalidation for each request that tracks the key, and marks its waiters.
+    fn on_key_change(&mut self, slot: Slot, database: Database, key: &[u8]) {
+        let (id, writer) = ((slot, database, self.hasher.hash(key)), self.writer);
+        self.waiters.mark_changed(id..=id);
+        let writer_for = |to: RequestKey| {
+            writer.filter(|by| (by.0, by.1) == (to.0, to.1)).map_or(0, |by| by.2.cast_signed())
+        };
+        for tracker in self.trackers_in(id..=id).collect::<Vec<_>>() {
+            let mut answer = Vec::new();
+            Reply::new(&mut answer, false).integer(writer_for(tracker));
+            if writer_for(tracker) == 0 {
+                self.remove_and_answer(tracker, Some(answer.into()));
+            } else {
+                self.answers.push((self.requests[&tracker].requester, Some(answer.into())));
+            }
+        }
+        for (tracker, _) in self.prefixes.iter().filter(|(_, prefix)| key.starts_with(prefix)) {
+            let mut answer = Vec::new();
+            let mut reply = Reply::new(&mut answer, false);
+            reply.array(2);
+            reply.integer(writer_for(*tracker));
+            reply.bulk(key);
+            self.answers.push((self.requests[tracker].requester, Some(answer.into())));
+        }
+    }
+
+    /// Queues a flush notice for the requests that track these keys, and marks their waiters.
+    fn on_flush(&mut self, keys: RangeInclusive<KeyId>) {
+        self.waiters.mark_changed(keys.clone());
+        for tracker in self.trackers_in(keys).collect::<Vec<_>>() {
+            self.remove_and_answer(tracker, Some(FLUSHED.into()));
+        }
+        self.is_flush_due = true;
+    }
+
+    /// Removes a request without answering it.
+    pub(crate) fn remove(&mut self, request: RequestKey) -> Option<Requester> {
+        let StandingRequest { requester, subject } = self.requests.remove(&request)?;
+        match subject {
+            Subject::Elements(index) => self.waiters.remove(index),
+            Subject::Key(id) => _ = self.trackers.remove(&(id, request)),
+            Subject::Prefix => _ = self.prefixes.remove(&request),
+        }
+        Some(requester)
+    }
+
+    fn remove_and_answer(&mut self, request: RequestKey, answer: Option<Cow<'static, [u8]>>) {
+        let requester = self.remove(request);
+        self.answers.extend(requester.map(|to| (to, answer)));
+    }
+
+    /// Drops the matching requests, and tells their requesters.
+    fn drop_if(&mut self, matches: impl Fn(RequestKey, Requester) -> bool) {
+        let dropped = self.requests.iter().filter(|(key, it)| matches(**key, it.requester));
+        for request in dropped.map(|(key, _)| *key).collect::<Vec<_>>() {
+            self.remove_and_answer(request, None);
+        }
+    }
+
+    /// Drops the requests for a slot whose changes this shard may not see any more.
+    pub(crate) fn drop_slot(&mut self, slot: Slot) {
+        let mut dropped = self.waiters.requests_in(keys_of_slot(slot));
+        dropped.extend(self.trackers_in(keys_of_slot(slot)));
+        for request in dropped {
+            self.remove_and_answer(request, None);
+        }
+    }
+
+    /// Adds a WAIT, TRACK or PREFIX request, unless it is there already.
+    fn insert(
+        &mut self,
+        head: &SlotRequestHeader,
+        direct: Direct<'_>,
+        requester: Requester,
+        now: Moment,
+    ) {
+        let SlotRequestHeader { slot, database, source, .. } = *head;
+        let request = (source.node, source.shard, requester.address.request_id());
+        let Entry::Vacant(entry) = self.requests.entry(request) else { return };
+        let id_of = |key| (slot, database, self.hasher.hash(key));
+        let subject = match direct {
+            Direct::Wait { waited_micros, awaited, count, keys } if !keys.is_empty() => {
+                let since = now.0.cast_signed().saturating_sub_unsigned(waited_micros);
+                let keys = keys.iter().map(|&(key, operand)| AwaitedKey {
+                    id: id_of(key),
+                    key,
+                    awaited,
+                    operand,
+                });
+                Subject::Elements(self.waiters.insert(request, since, count, keys))
+            }
+            Direct::Track { key } => {
+                self.trackers.insert((id_of(key), request));
+                Subject::Key(id_of(key))
+            }
+            Direct::Prefix { prefix } => {
+                self.prefixes.insert(request, prefix.into());
+                self.answers.push((requester, Some(READY.into())));
+                Subject::Prefix
+            }
+            _ => return self.answers.push((requester, Some(MALFORMED_REQUEST.into()))),
+        };
+        entry.insert(StandingRequest { requester, subject });
+    }
+}
+
+impl Slots {
+    /// Handles a request that is addressed to this shard itself, or queues it for the `clients`
+    /// part.
+    #[inline(never)]
+    pub(crate) fn serve_direct(
+        &mut self,
+        env: &mut ShardEnv,
+        work: &SlotWorkRequest<'_>,
+        requester: Requester,
+    ) {
+        let SlotRequestHeader { slot, source, .. } = work.head;
+        let Some(direct) = Direct::decode(work.body) else {
+            return env.reply(requester, MALFORMED_REQUEST);
+        };
+        let for_clients = || ClientsRequest { source, requester, body: work.body.to_vec() };
+        env.context.uses_messaging |= !matches!(
+            direct,
+            Direct::ActivityQuery | Direct::ActivityReport { .. } | Direct::Users { .. }
+        );
+        match direct {
+            Direct::ActivityQuery => env.context.on_activity_message(source.node, None),
+            Direct::ActivityReport { report } => {
+                env.context.on_activity_message(source.node, Some(report.items));
+            }
+            Direct::Users { .. } => {
+                env.context.users.is_active = true;
+                self.user_requests.push(for_clients());
+            }
+            Direct::Ping => env.reply(requester, READY),
+            Direct::Fsync => self.request_fsync(env, requester),
+            Direct::Libraries { .. } => {
+                self.library_leases.on_message(&mut env.context, source, work.body);
+            }
+            Direct::Cancel { id } => {
+                if let Some(standing) = &mut self.feed.standing {
+                    standing.remove((source.node, source.shard, id));
+                }
+            }
+            Direct::Wait { .. } | Direct::Track { .. }
+                if !self.may_serve(&env.context, self.slot_index(slot)) =>
+            {
+                env.answer(requester, Answer::Unknown);
+            }
+            Direct::Wait { .. } | Direct::Track { .. } | Direct::Prefix { .. } => {
+                let standing = self.feed.standing_requests(env.context.hasher);
+                standing.insert(&work.head, direct, requester, env.context.now.moment);
+            }
+            _ => self.clients_requests.push_back(for_clients()),
+        }
+    }
+
+    /// Wakes the waiters of the keys that have changed, and sends the queued answers.
+    pub(crate) fn answer_standing_requests(&mut self, env: &mut ShardEnv) {
+        let Some(standing) = &mut self.feed.standing else { return };
+        let tables_of = |slot| &*self.local_slots[self.partition.slot_index(slot)].table;
+        standing.waiters.wake((env.context.now.moment, env.context.now.wall), tables_of, |woken| {
+            standing.answers.push((standing.requests[&woken].requester, Some(READY.into())));
+        });
+        if std::mem::take(&mut standing.is_flush_due) {
+            for tracker in standing.prefixes.keys() {
+                env.reply(standing.requests[tracker].requester, FLUSHED);
+            }
+        }
+        for (requester, answer) in standing.answers.drain(..) {
+            env.answer(requester, answer.as_deref().map_or(Answer::Unknown, Answer::Reply));
+        }
+    }
+
+    /// The number of keys for which clients wait at this shard: in any command, and in XREADGROUP.
+    pub(crate) fn awaited_key_counts(&self) -> (usize, usize) {
+        self.feed.standing.as_ref().map_or((0, 0), |standing| standing.waiters.key_counts())
+    }
+
+    /// Whether [`Self::answer_standing_requests`] has something to do.
+    pub(crate) fn has_standing_work(&self) -> bool {
+        let standing = self.feed.standing.as_ref();
+        standing.is_some_and(|it| {
+            it.is_flush_due || !it.answers.is_empty() || it.waiters.has_changed_keys()
+        })
+    }
+
+    /// Drops the requests of silent nodes and of tracked slots without a lease, and reservations
+    /// that were not used in time. Marks the waiters for which pending entries have become idle.
+    pub(crate) fn tick_standing_requests(&mut self, env: &ShardEnv, silent: &[NodeId]) {
+        let Some(standing) = &mut self.feed.standing else { return };
+        let (now, members) = (env.context.now.moment, &env.context.members);
+        let mut tracked: Vec<Slot> = Vec::new();
+        let after = |slot: &Slot| ((*slot, Database::SYSTEM, u64::MAX), (NodeId(0), 0, 0));
+        while let Some(((slot, ..), _)) = match tracked.last() {
+            Some(last) => standing.trackers.range(after(last)..).next(),
+            None => standing.trackers.first(),
+        } {
+            tracked.push(*slot);
+        }
+        for slot in tracked {
+            if !self.local_slots[self.partition.slot_index(slot)].may_serve(now, members) {
+                standing.drop_slot(slot);
+            }
+        }
+        if !silent.is_empty() {
+            standing.drop_if(|(node, ..), _| silent.contains(&node));
+        }
+        standing.waiters.mark_due(env.context.now.wall);
+        while let Some(request) = standing.waiters.overdue_reservation(now) {
+            standing.remove(request);
+        }
+        if standing.requests.is_empty() && standing.answers.is_empty() {
+            self.feed.drop_standing_requests();
+        }
+    }
+
+    /// Drops the requests that arrived on a link of `shard`, which has closed.
+    pub(crate) fn drop_standing_requests_of_link(&mut self, shard: u16, link: ConnectionId) {
+        if let Some(standing) = &mut self.feed.standing {
+            standing.drop_if(|_, requester| {
+                requester.shard == shard
+                    && matches!(requester.address, ReturnAddress::Link(on, _) if on == link)
+            });
+        }
+    }
+}

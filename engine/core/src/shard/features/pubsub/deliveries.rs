@@ -1,0 +1,313 @@
+//! Delivers messages to other shards: once, in order, or not at all with a notice.
+//!
+//! Messages are numbered. After a lost link the unanswered ones are sent again, and the receiver
+//! drops those that it has. A shard that is unreachable or too far behind is skipped. It gets
+//! MISSED before any further message, and then closes its subscribers. If only the link to it is
+//! down, other nodes pass MISSED on.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+use bytes::Bytes;
+use piccolo_command::pubsub::Message;
+use piccolo_command::pubsub::directory::ShardAddress;
+use piccolo_resp::value;
+use piccolo_schema::ids::NodeId;
+use piccolo_schema::time::Moment;
+use slab::Slab;
+
+use super::publisher::MessageId;
+use crate::shard::features::messaging::owner::Purpose;
+use crate::shard::protocol::direct::Direct;
+use crate::shard::protocol::fields::Leadership;
+use crate::shard::runtime::forwarding::direct::Target;
+use crate::shard::runtime::io::MessagingIo;
+
+/// A shard that has not acknowledged this many bytes of Pub/Sub messages is sent no more.
+const UNANSWERED_BYTES_MAX: usize = 256 << 20;
+/// How long a shard may leave messages unacknowledged before they are dropped, although its node
+/// answers heartbeats.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// [`ANSWER_TIMEOUT`] for a node that this one has not heard of. It has just joined, or more likely
+/// the directory still names it from before a restart of the cluster.
+const UNKNOWN_NODE_TIMEOUT: Duration = Duration::from_millis(500);
+/// How long the delivery state of an unknown node is kept. By then the subscription directory has
+/// dropped the node too.
+const UNKNOWN_NODE_RETENTION: Duration = Duration::from_mins(5);
+/// How many other nodes are asked to tell an unreachable shard that it has missed messages.
+const RELAYS_MAX: usize = 3;
+
+/// One Pub/Sub message on its way to another shard.
+#[derive(Debug)]
+struct Delivery {
+    /// The publisher's id of the message: its batch, and its position there.
+    message: MessageId,
+    /// The encoded DELIVER request.
+    body: Bytes,
+    /// The id of its request; 0 before it is sent.
+    request: u64,
+}
+
+/// The Pub/Sub messages on their way to one other shard.
+#[derive(Debug)]
+struct Receiver {
+    address: ShardAddress,
+    /// The messages that the shard has not acknowledged, oldest first.
+    unanswered: VecDeque<Delivery>,
+    /// How many of `unanswered` are in flight. The others wait for the link.
+    sent_count: usize,
+    /// The total bytes of the requests in `unanswered`.
+    bytes: usize,
+    /// When the shard last answered, or had nothing to answer.
+    progress_at: Moment,
+    /// A message for the shard was dropped, and the shard has not been told.
+    has_missed: bool,
+    /// A message was dropped since other nodes were last asked to tell the shard.
+    needs_relay: bool,
+    /// The id of the request in flight that tells the shard of dropped messages (MISSED).
+    missed_request: Option<u64>,
+    /// The number of requests in flight that tell the shard of lost keyspace notifications.
+    missed_events_request_count: usize,
+}
+
+/// The Pub/Sub messages that one shard sends to other shards.
+#[derive(Debug, Default)]
+pub(crate) struct Deliveries {
+    /// The state for each destination shard.
+    receivers: Slab<Receiver>,
+    index_by_address: BTreeMap<ShardAddress, usize>,
+    /// The sequence number of the last message, by which receivers drop duplicates.
+    last_seq: u64,
+    /// The deliveries that have ended, each with its number of subscribers. `None` if subscribers
+    /// may have missed the message without being told.
+    pub(super) ended: VecDeque<(MessageId, Option<usize>)>,
+}
+
+impl Deliveries {
+    /// Sends a message to each of `shards` but this one. Returns how many deliveries will end
+    /// later.
+    pub(super) fn send(
+        &mut self,
+        io: &mut MessagingIo<'_>,
+        id: MessageId,
+        (message, leadership): (&Message, Option<Leadership>),
+        shards: &[ShardAddress],
+    ) -> usize {
+        let (own, mut body, mut count) = (io.own_address(), None, 0);
+        self.last_seq += 1;
+        for shard in shards.iter().filter(|shard| **shard != own) {
+            let (index, seq) = (self.find_or_add_receiver(*shard, io.now()), self.last_seq);
+            let receiver = &mut self.receivers[index];
+            receiver.flush(io, index);
+            if receiver.has_missed || receiver.bytes > UNANSWERED_BYTES_MAX || is_down(io, *shard) {
+                (receiver.has_missed, receiver.needs_relay) = (true, true);
+                self.ended.push_back((id, subscriber_count_of_skipped(io, *shard)));
+                count += 1;
+                continue;
+            }
+            let body: &Bytes = body.get_or_insert_with(|| {
+                let Message { kind, ref channel, ref payload, .. } = *message;
+                Direct::Deliver { seq, kind, channel, payload, leadership }.encode().into()
+            });
+            if receiver.unanswered.is_empty() {
+                receiver.progress_at = io.now();
+            }
+            receiver.bytes += body.len();
+            receiver.unanswered.push_back(Delivery { message: id, body: body.clone(), request: 0 });
+            receiver.flush(io, index);
+            count += 1;
+        }
+        count
+    }
+
+    /// Marks every shard to be told that it has missed messages: one was dropped whose receivers
+    /// are unknown.
+    pub(super) fn report_missed_everywhere(&mut self, io: &mut MessagingIo<'_>) {
+        for shard in [io.own_shards(), io.peer_shards(|_| true)].concat() {
+            self.report_missed(io.now(), shard);
+        }
+    }
+
+    /// Tells every shard that keyspace notifications may be lost.
+    pub(crate) fn report_missed_events(&mut self, io: &mut MessagingIo<'_>) {
+        let body = Direct::MissedEvents.encode();
+        for shard in [io.own_shards(), io.peer_shards(|_| true)].concat() {
+            let index = self.find_or_add_receiver(shard, io.now());
+            self.receivers[index].missed_events_request_count += 1;
+            io.send(Purpose::MissedEvents.of(index as u64), Target::Once(shard), &body);
+        }
+    }
+
+    /// Handles the answer to a notice of lost keyspace notifications (MISSED-EVENTS). If that
+    /// notice was lost, the shard gets MISSED, which is repeated and relayed.
+    pub(crate) fn on_missed_events_answer(&mut self, index: usize, is_lost: bool) {
+        let receiver = &mut self.receivers[index];
+        receiver.missed_events_request_count -= 1;
+        receiver.has_missed |= is_lost;
+        receiver.needs_relay |= is_lost;
+    }
+
+    /// Tells a shard that it has missed messages (MISSED), as soon as that is possible.
+    pub(crate) fn report_missed(&mut self, now: Moment, shard: ShardAddress) {
+        let index = self.find_or_add_receiver(shard, now);
+        self.receivers[index].has_missed = true;
+    }
+
+    fn find_or_add_receiver(&mut self, address: ShardAddress, now: Moment) -> usize {
+        *self.index_by_address.entry(address).or_insert_with(|| {
+            self.receivers.insert(Receiver {
+                address,
+                unanswered: VecDeque::new(),
+                sent_count: 0,
+                bytes: 0,
+                progress_at: now,
+                has_missed: false,
+                needs_relay: false,
+                missed_request: None,
+                missed_events_request_count: 0,
+            })
+        })
+    }
+
+    /// Handles the answer to a DELIVER, or its loss. A shard answers in order.
+    pub(crate) fn on_answer(&mut self, now: Moment, index: usize, id: u64, answer: Option<&[u8]>) {
+        let Some(receiver) = self.receivers.get_mut(index) else { return };
+        if receiver.sent_count == 0 || receiver.unanswered[0].request != id {
+            return;
+        }
+        let Some(answer) = answer else { return receiver.sent_count = 0 };
+        if let Some(Delivery { message, body, .. }) = receiver.unanswered.pop_front() {
+            receiver.sent_count -= 1;
+            (receiver.bytes, receiver.progress_at) = (receiver.bytes - body.len(), now);
+            self.ended.push_back((message, Some(value::integer(answer).unwrap_or(0) as usize)));
+        }
+    }
+
+    /// Handles the answer to a notice of missed messages (MISSED), which is repeated if it was
+    /// lost.
+    pub(crate) fn on_missed_answer(
+        &mut self,
+        io: &MessagingIo<'_>,
+        index: usize,
+        id: u64,
+        is_lost: bool,
+    ) {
+        if let Some(receiver) = self.receivers.get_mut(index)
+            && receiver.missed_request.take_if(|sent| *sent == id).is_some()
+        {
+            receiver.has_missed |= is_lost;
+            if is_lost {
+                // These follow the gap, and would be sent again before the next MISSED.
+                let count = subscriber_count_of_skipped(io, receiver.address);
+                self.ended.extend(receiver.unanswered.drain(..).map(|it| (it.message, count)));
+                (receiver.sent_count, receiver.bytes) = (0, 0);
+            }
+        }
+    }
+
+    /// Skips the shards that do not answer, sends what has waited for a link, and forgets idle
+    /// shards.
+    pub(super) fn tick(&mut self, io: &mut MessagingIo<'_>) {
+        self.receivers.retain(|index, receiver| {
+            let is_known = receiver.address.node == io.env.context.me
+                || io.env.peers.contains(receiver.address.node);
+            let waited = io.now().since(receiver.progress_at);
+            let is_late = waited > if is_known { ANSWER_TIMEOUT } else { UNKNOWN_NODE_TIMEOUT };
+            if !receiver.unanswered.is_empty() && (is_late || is_down(io, receiver.address)) {
+                for Delivery { message, request, .. } in receiver.unanswered.drain(..) {
+                    io.forwarder.direct.forget(request);
+                    self.ended
+                        .push_back((message, subscriber_count_of_skipped(io, receiver.address)));
+                }
+                (receiver.sent_count, receiver.bytes) = (0, 0);
+                (receiver.has_missed, receiver.needs_relay) = (true, true);
+            }
+            if std::mem::take(&mut receiver.needs_relay) {
+                relay_missed(io, receiver.address);
+            }
+            receiver.flush(io, index);
+            let has_notice = receiver.has_missed || receiver.missed_request.is_some();
+            let members = &io.env.context.members;
+            let is_forgotten = !is_known
+                && members.node(receiver.address.node).is_none()
+                && waited > UNKNOWN_NODE_RETENTION;
+            let is_over = is_forgotten || members.over.contains(&receiver.address.node);
+            let is_busy =
+                !receiver.unanswered.is_empty() || receiver.missed_events_request_count > 0;
+            let is_needed = is_busy || has_notice && !is_over;
+            if !is_needed {
+                self.index_by_address.remove(&receiver.address);
+            }
+            is_needed
+        });
+    }
+}
+
+impl Receiver {
+    /// Sends the messages that are not in flight. Once all are acknowledged, tells the shard of any
+    /// that it has missed.
+    fn flush(&mut self, io: &mut MessagingIo<'_>, index: usize) {
+        let is_missed_due = self.has_missed && self.unanswered.is_empty();
+        let has_unsent = self.sent_count < self.unanswered.len();
+        if !(is_missed_due || has_unsent) || !io.can_reach(self.address.node) {
+            return;
+        }
+        let (to, index) = (Target::Once(self.address), index as u64);
+        if is_missed_due {
+            let id = io.send(Purpose::Missed.of(index), to, &Direct::Missed.encode());
+            (self.has_missed, self.missed_request) = (false, Some(id));
+        }
+        for delivery in self.unanswered.range_mut(self.sent_count..) {
+            delivery.request = io.send(Purpose::Delivery.of(index), to, &delivery.body);
+        }
+        self.sent_count = self.unanswered.len();
+    }
+}
+
+/// The number of subscribers to report for a shard whose message was dropped. `None` if the shard
+/// may never learn of that, because this node has stopped or is cut off.
+fn subscriber_count_of_skipped(io: &MessagingIo<'_>, shard: ShardAddress) -> Option<usize> {
+    // The directory can name a node of an earlier run of the cluster.
+    let is_member = io.env.context.members.node(shard.node).is_some();
+    let is_running = is_member && !has_exited(io, shard.node);
+    let can_tell = io.can_reach(shard.node) || relays_to(io, shard).next().is_some();
+    (!is_running || can_tell && !has_exited(io, io.env.context.me)).then_some(0)
+}
+
+/// Whether a node is known to be dead, stopped or removed.
+fn has_exited(io: &MessagingIo<'_>, node: NodeId) -> bool {
+    let members = &io.env.context.members;
+    members.node(node).is_some_and(|member| !member.state.is_live())
+        || members.gone.contains(&node)
+        || members.over.contains(&node)
+}
+
+/// The nodes that can be asked to tell `shard` that it has missed messages.
+fn relays_to(io: &MessagingIo<'_>, shard: ShardAddress) -> impl Iterator<Item = NodeId> {
+    io.env.peers.ids().filter(move |node| *node != shard.node && io.can_reach(*node))
+}
+
+/// Asks a few other nodes to tell `shard` that it has missed messages, unless its node has exited.
+fn relay_missed(io: &mut MessagingIo<'_>, shard: ShardAddress) {
+    if has_exited(io, shard.node) {
+        return;
+    }
+    let body = Direct::RelayMissed { shard }.encode();
+    for node in relays_to(io, shard).take(RELAYS_MAX).collect::<Vec<_>>() {
+        io.send(Purpose::Missed.of(u64::MAX), Target::Once(ShardAddress { node, shard: 0 }), &body);
+    }
+}
+
+/// Whether waiting for a shard is useless. A node that this one has not heard of yet may have just
+/// joined, and is waited for.
+fn is_down(io: &MessagingIo<'_>, ShardAddress { node, .. }: ShardAddress) -> bool {
+    let (me, members) = (io.env.context.me, &io.env.context.members);
+    let is_dead = || members.node(node).is_some_and(|member| !member.state.is_live());
+    node != me
+        && !io.can_reach(node)
+        && (io.env.peers.liveness.is_silent(node)
+            || members.peers.is_empty()
+            || members.gone.contains(&node)
+            || is_dead())
+}

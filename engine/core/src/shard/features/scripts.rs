@@ -1,0 +1,8 @@
+//! Scripts and function libraries.
+
+pub(crate) mod dispatch;
+pub(crate) mod functions;
+pub(crate) mod leader;
+pub(crate) mod libraries;
+pub(crate) mod library_lease;
+pub(crate) mod texts;

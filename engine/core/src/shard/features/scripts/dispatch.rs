@@ -1,0 +1,412 @@
+//! Routes scripts (EVAL, EVALSHA) to their slots, and implements the SCRIPT command.
+//!
+//! The client's shard resolves script names and always sends the text to the leader. So even a new
+//! leader never lacks a script, and no second attempt is needed, which a later command could
+//! overtake.
+
+use std::sync::Arc;
+use std::task::Poll;
+
+use piccolo_command::databases::CROSS_SLOT_ERROR;
+use piccolo_command::script::cache::ScriptSha;
+use piccolo_command::script::gauges::ScriptKind;
+use piccolo_command::script::{Locality, ScriptLimits, ScriptReads, declared_keys};
+use piccolo_command::sweep::check_flush_mode;
+use piccolo_command::{Place, ScriptCommand, ScriptGivenBy};
+use piccolo_resp::Reply;
+use piccolo_schema::database::Database;
+use piccolo_schema::key_slot::hashtag;
+use piccolo_schema::link::RequestKind;
+
+use super::texts::{ScriptSourceOperation, fetch_script_task};
+use crate::shard::clients::Clients;
+use crate::shard::clients::dispatch::moved::CROSS_SLOT;
+use crate::shard::clients::dispatch::{DispatchResult, Invocation, refuse_and_fail_transaction};
+use crate::shard::clients::reply_order::ReplyState;
+use crate::shard::clients::session::ListenerKind;
+use crate::shard::clients::session::Session;
+use crate::shard::context::Context;
+use crate::shard::env::ShardEnv;
+use crate::shard::features::keyspace::sweep::{Sweep, SweepKind};
+use crate::shard::features::pubsub::leader::ReplyTarget;
+use crate::shard::features::transactions::dispatch as transactions;
+use crate::shard::features::transactions::multi::reply_or_queue;
+use crate::shard::mesh::shard_request::ShardRequest;
+use crate::shard::protocol::SlotRequest;
+use crate::shard::protocol::step::Step;
+use crate::shard::runtime::task_runner::begin_task;
+use crate::shard::slots::Slots;
+
+const NO_SCRIPT_ERROR: &str = "NOSCRIPT No matching script. Please use EVAL.";
+
+impl Clients {
+    /// Dispatches EVAL, EVALSHA, FCALL and their read-only variants.
+    pub(crate) fn dispatch_script(
+        &mut self,
+        slots: &mut Slots,
+        env: &mut ShardEnv,
+        call: &Invocation<'_>,
+        given: ScriptGivenBy,
+    ) -> DispatchResult {
+        slots.scripts.now = env.context.now.moment;
+        if self.try_fast_script(slots, env, call, given).is_some() {
+            return DispatchResult::Accepted;
+        }
+        if self.messaging.is_publishing(call.connection_id) {
+            self.connections.session(call.connection_id).map(Session::pause_until_answered);
+            return DispatchResult::MustWait;
+        }
+        let (word, call) = (call.args.get(1), &Invocation { slot: None, ..*call });
+        let taken = match given {
+            _ if call.command.calls_function() => self.route_function_call(slots, env, call),
+            ScriptGivenBy::Text => cache_script(slots, env, word)
+                .and_then(|()| self.route_as_eval(slots, env, call, word)),
+            ScriptGivenBy::Name => match self.look_up_script(slots, env, call, word) {
+                Poll::Ready(Some(text)) => self.route_as_eval(slots, env, call, &text),
+                Poll::Ready(None) => Err(NO_SCRIPT_ERROR.to_owned()),
+                Poll::Pending => Ok(DispatchResult::MustWait),
+            },
+        };
+        taken.unwrap_or_else(|text| {
+            reply_or_queue(&mut self.connections, slots, &env.context, call, |reply| {
+                reply.error(&text);
+            })
+        })
+    }
+
+    /// Runs a cached script at once and replies, if its slot allows writes on the fast path. A
+    /// function also needs the shard's lease on the libraries. `None` if the script was not run.
+    fn try_fast_script(
+        &mut self,
+        slots: &mut Slots,
+        env: &mut ShardEnv,
+        call: &Invocation<'_>,
+        given: ScriptGivenBy,
+    ) -> Option<()> {
+        let context = &env.context;
+        let session = self
+            .connections
+            .session(call.connection_id)
+            .filter(|session| session.allows_fast_path())?;
+        let slot = call.slot.filter(|_| !context.is_full() && !slots.is_turn_budget_exhausted())?;
+        let (database, word, texts) = (session.database, call.args.get(1), &slots.scripts.cache);
+        let cached = match given {
+            _ if call.command.calls_function() => None,
+            ScriptGivenBy::Text => Some(texts.get_by_source(word)?.clone()),
+            ScriptGivenBy::Name => Some(texts.get(&ScriptSha::parse(word)?)?.clone()),
+        };
+        let text = cached.as_deref().unwrap_or(word);
+        let slot_index = slots.slot_index_if_fast_path(context, slot, database, true)?;
+        if cached.is_none() && slots.scripts.libraries.lock().current(slots.scripts.now).is_err() {
+            return None;
+        }
+        session.has_looked_up_script = false;
+        slots.scripts.local_caller = Some(session.script_caller());
+        if may_span_slots(context, session.listener_kind, database) {
+            slots.scripts.allow_restart();
+        }
+        let terms = ScriptLimits {
+            slot: Some(slot),
+            only_reads: !call.command.is_write(),
+            oom_error: None,
+        };
+        env.context.sample_command(database, call.command, &call.args);
+        let (mut held_reply, mut must_restart) = (None, false);
+        self.connections.send_script_reply(call.connection_id, |reply| {
+            let start = reply.written();
+            slots.run_fast_path_script(env, slot_index, text, &call.args, terms, reply);
+            must_restart = slots.scripts.must_restart();
+            let is_held = must_restart || !slots.scripts.published.is_empty();
+            held_reply = is_held.then(|| reply.split_off(start));
+        });
+        if must_restart {
+            slots.scripts.on_left_slot(&env.context.hasher, text, &call.args);
+            return None;
+        }
+        if let Some(reply) = held_reply {
+            let (client, state) = (call.connection_id, ReplyState::Waiting);
+            let reply_seq = self.connections.reserve_reply(&mut env.context, client, state, None);
+            let target = ReplyTarget::Client(client, reply_seq);
+            slots.publish_before_reply(env, slot_index, None, target, reply);
+        }
+        Some(())
+    }
+
+    /// The source of the script with this SHA-1. On a cache miss the command waits while a task
+    /// fetches the text from the cluster; a second miss is final.
+    fn look_up_script(
+        &mut self,
+        slots: &Slots,
+        env: &mut ShardEnv,
+        call: &Invocation<'_>,
+        sha: &[u8],
+    ) -> Poll<Option<Arc<[u8]>>> {
+        let Some((name, session)) =
+            ScriptSha::parse(sha).zip(self.connections.session(call.connection_id))
+        else {
+            return Poll::Ready(None);
+        };
+        let was_looked_up = std::mem::take(&mut session.has_looked_up_script);
+        let text = slots.scripts.cache.get(&name).cloned();
+        if text.is_some() || was_looked_up {
+            return Poll::Ready(text);
+        }
+        // The command is counted when it is parsed again.
+        (session.running_command, session.has_looked_up_script) =
+            (None, session.replies.is_empty());
+        let fetch = || fetch_script_task(name);
+        begin_task(&mut self.connections, &mut env.context, call.connection_id, fetch);
+        Poll::Pending
+    }
+
+    /// Routes a script as an EVAL that has its text and its caller. A queued script gets its caller
+    /// at EXEC, with the permissions of that time.
+    pub(super) fn route_as_eval(
+        &mut self,
+        slots: &mut Slots,
+        env: &mut ShardEnv,
+        call: &Invocation<'_>,
+        text: &[u8],
+    ) -> Result<DispatchResult, String> {
+        let session = self.connections.session(call.connection_id);
+        let session = session.filter(|it| it.login.user.is_some() && it.transaction.is_none());
+        if session.is_none() && matches!(call.command.place, Place::Script(ScriptGivenBy::Text)) {
+            return self.route_script(slots, env, call, text);
+        }
+        let caller = session.map(|it| it.script_caller()).unwrap_or_default();
+        let resp_bytes = &caller.encode_eval(call.command, text, &call.args);
+        self.route_script(slots, env, &Invocation { resp_bytes, ..*call }, text)
+    }
+
+    /// Finds the slot of a script whose text is in its body, and sends it there or queues it. A
+    /// script without declared keys first runs here until it uses a key; if it uses none, that run
+    /// gives the reply.
+    fn route_script(
+        &mut self,
+        slots: &mut Slots,
+        env: &mut ShardEnv,
+        call: &Invocation<'_>,
+        text: &[u8],
+    ) -> Result<DispatchResult, String> {
+        let Some(session) = self.connections.session(call.connection_id) else {
+            return Ok(DispatchResult::Accepted);
+        };
+        let (mut listener_kind, database) =
+            (session.listener_kind, session.database_for_next_command());
+        let keys = declared_keys(call.args.get(2), call.args.len())?;
+        let (mut slot, mut answer) = (database.slot(), Vec::new());
+        let may_span_slots = may_span_slots(&env.context, listener_kind, database);
+        if !keys.is_empty() {
+            slot = call.slot_of(keys, database);
+            if slot.is_none() && !may_span_slots {
+                let is_cluster_port = listener_kind == ListenerKind::Cluster;
+                return Err(if is_cluster_port { CROSS_SLOT } else { CROSS_SLOT_ERROR }.to_owned());
+            }
+        } else if may_span_slots && session.transaction.is_some() && call.command.calls_function() {
+            // The function may be replaced before EXEC, so a coordinator finds its keys then.
+        } else if slot.is_none() && slots.is_turn_budget_exhausted() {
+            self.connections.mark_ready(call.connection_id);
+            return Ok(DispatchResult::MustWait);
+        } else if slot.is_none() {
+            let (only_reads, reply) =
+                (!call.command.is_write(), &mut Reply::new(&mut answer, session.resp3));
+            if may_span_slots {
+                slots.scripts.allow_restart();
+            }
+            slots.scripts.local_caller = Some(session.script_caller());
+            slot = slots.run_script_until_first_key(
+                &mut env.context,
+                text,
+                &call.args,
+                (database, only_reads),
+                reply,
+            );
+            if slots.scripts.must_restart() || slot.is_some() {
+                answer.clear();
+            }
+            // The client named no key, so it cannot follow a MOVED error: forward the script
+            // instead.
+            listener_kind = ListenerKind::Client;
+        }
+        let has_unknown_reads = session.tracks_reads()
+            && slots.scripts.reads(&env.context.hasher, text, &call.args) == ScriptReads::AnyKeys
+            && transactions::are_available(&env.context, session.listener_kind);
+        let call = &Invocation { slot, ..*call };
+        Ok(if session.transaction.is_some() {
+            reply_or_queue(&mut self.connections, slots, &env.context, call, |reply| {
+                reply.raw(&answer);
+            })
+        } else if !answer.is_empty() {
+            self.connections.send_script_reply(call.connection_id, |reply| reply.raw(&answer));
+            DispatchResult::Accepted
+        } else if has_unknown_reads {
+            // Only a coordinator sees which keys to track.
+            let call = &Invocation { slot: None, ..*call };
+            transactions::begin(&mut self.connections, slots, &mut env.context, call)
+        } else if may_span_slots {
+            self.route_script_that_may_span_slots(slots, env, call, text, database)
+        } else {
+            self.route(slots, env, call, listener_kind, database)
+        })
+    }
+
+    /// Later commands wait for a script that may have to start again as a transaction, or they
+    /// could overtake it. That would slow down the pipelines of applications that use hashtags, so
+    /// their scripts are trusted until one leaves its slot.
+    fn route_script_that_may_span_slots(
+        &mut self,
+        slots: &mut Slots,
+        env: &mut ShardEnv,
+        call: &Invocation<'_>,
+        text: &[u8],
+        database: Database,
+    ) -> DispatchResult {
+        let Invocation { connection_id, command, args, resp_bytes, .. } = *call;
+        let Self { connections, forwarder, .. } = self;
+        let session = connections.session(connection_id);
+        let (has_pending_replies, resp3) =
+            session.map(|it| (!it.replies.is_empty(), it.resp3)).unwrap_or_default();
+        let has_hashtags = || {
+            let keys = declared_keys(args.get(2), args.len()).unwrap_or_default();
+            !keys.is_empty()
+                && keys.map(|at| args.get(at)).all(|key| hashtag(key).len() < key.len())
+        };
+        match (call.slot, slots.scripts.locality(&env.context.hasher, text, &args)) {
+            (Some(_), Locality::DeclaredKeysOnly) => {
+                self.route(slots, env, call, ListenerKind::Client, database)
+            }
+            (Some(slot), Locality::Unknown)
+                if (call.has_next_command || has_pending_replies) && has_hashtags() =>
+            {
+                let (kind, is_write, body) =
+                    (RequestKind::Command, command.is_write(), resp_bytes.into());
+                let script = SlotRequest { task_part_id: 0, slot, database, kind, is_write, body };
+                let request = Step::try_in_slot(&script, resp3);
+                let is_sent =
+                    forwarder.forward_in_order(connections, slots, env, connection_id, request);
+                DispatchResult::accepted_if(is_sent)
+            }
+            _ => transactions::begin(connections, slots, &mut env.context, call),
+        }
+    }
+
+    /// SCRIPT. Inside a transaction no slot is queried, because that would break its atomicity.
+    pub(crate) fn dispatch_script_command(
+        &mut self,
+        slots: &mut Slots,
+        env: &mut ShardEnv,
+        call: &Invocation<'_>,
+        which: ScriptCommand,
+    ) -> DispatchResult {
+        let Invocation { connection_id, args, .. } = *call;
+        let operation = match which {
+            ScriptCommand::Flush => return self.flush_scripts(slots, env, call),
+            ScriptCommand::Kill => return self.kill_scripts(&env.context, call, ScriptKind::Eval),
+            ScriptCommand::Load => cache_script(slots, env, args.get(2)).map(|()| {
+                ScriptSourceOperation::Load(ScriptSha::of(args.get(2)), args.get(2).into())
+            }),
+            ScriptCommand::Exists => {
+                let known = args.iter().skip(2).map(|word| match ScriptSha::parse(word) {
+                    Some(name) if slots.scripts.cache.get(&name).is_some() => (true, None),
+                    name => (false, name),
+                });
+                Ok(ScriptSourceOperation::Exists(known.collect()))
+            }
+        };
+        let is_queued = self
+            .connections
+            .session(connection_id)
+            .is_some_and(|session| session.transaction.is_some());
+        match operation {
+            Err(text) => {
+                reply_or_queue(&mut self.connections, slots, &env.context, call, |reply| {
+                    reply.error(&text);
+                })
+            }
+            Ok(operation) if is_queued => {
+                reply_or_queue(&mut self.connections, slots, &env.context, call, |reply| {
+                    operation.write(reply);
+                })
+            }
+            Ok(operation) => DispatchResult::accepted_if(begin_task(
+                &mut self.connections,
+                &mut env.context,
+                connection_id,
+                || operation.into_task(),
+            )),
+        }
+    }
+
+    /// SCRIPT SHOW.
+    pub(crate) fn show_script(
+        &mut self,
+        slots: &Slots,
+        env: &mut ShardEnv,
+        call: &Invocation<'_>,
+    ) -> DispatchResult {
+        let Poll::Ready(text) = self.look_up_script(slots, env, call, call.args.get(2)) else {
+            return DispatchResult::MustWait;
+        };
+        reply_or_queue(&mut self.connections, slots, &env.context, call, |reply| match text {
+            Some(text) => reply.bulk(&text),
+            None => reply.error("NOSCRIPT No matching script."),
+        })
+    }
+
+    /// SCRIPT KILL or FUNCTION KILL for all shards of this node.
+    pub(super) fn kill_scripts(
+        &mut self,
+        context: &Context,
+        call: &Invocation<'_>,
+        kind: ScriptKind,
+    ) -> DispatchResult {
+        let killed = context.shared.iter().filter(|shared| shared.scripts.kill_kind(kind)).count();
+        self.connections.send_reply(call.connection_id, |reply| match killed {
+            0 => reply.error("NOTBUSY No scripts in execution right now."),
+            _ => reply.ok(),
+        });
+        DispatchResult::Accepted
+    }
+
+    /// SCRIPT FLUSH. The shards of other nodes clear their caches when they empty a slot.
+    fn flush_scripts(
+        &mut self,
+        slots: &mut Slots,
+        env: &mut ShardEnv,
+        call: &Invocation<'_>,
+    ) -> DispatchResult {
+        if check_flush_mode(&call.args, 2).is_err() {
+            return refuse_and_fail_transaction(
+                &mut self.connections,
+                call.connection_id,
+                "ERR SCRIPT FLUSH only support SYNC|ASYNC option",
+            );
+        }
+        slots.scripts.flush_cache();
+        env.mesh.broadcast(&ShardRequest::ClearScripts);
+        let sweep = || Sweep::new(SweepKind::FlushDb, Database::SCRIPTS, None).into_task();
+        let is_begun =
+            begin_task(&mut self.connections, &mut env.context, call.connection_id, sweep);
+        if let Some(session) = self.connections.session(call.connection_id).filter(|_| is_begun) {
+            env.context.users.shared.audit.record("script-flush", session.actor(), b"");
+        }
+        DispatchResult::accepted_if(is_begun)
+    }
+}
+
+/// Whether a script that needs several slots becomes a transaction, rather than failing.
+#[inline]
+fn may_span_slots(context: &Context, listener_kind: ListenerKind, database: Database) -> bool {
+    database.slot().is_none() && transactions::are_available(context, listener_kind)
+}
+
+/// Caches a script on all shards of this node, if it compiles.
+fn cache_script(slots: &mut Slots, env: &mut ShardEnv, text: &[u8]) -> Result<(), String> {
+    if slots.scripts.cache.get_by_source(text).is_none() {
+        slots.scripts.check_compiles(text)?;
+        let (name, text) = (ScriptSha::of(text), Arc::from(text));
+        slots.scripts.cache_script(name, &text);
+        env.mesh.broadcast(&ShardRequest::CacheScript(name, text));
+    }
+    Ok(())
+}

@@ -1,0 +1,94 @@
+//! Stores and looks up script texts. They are keys in a database of their own, so they are
+//! replicated, migrated and written to the WAL like other keys.
+
+use std::sync::Arc;
+
+use piccolo_command::ReplyErrorKind;
+use piccolo_command::script::cache::ScriptSha;
+use piccolo_resp::{Reply, value};
+use piccolo_schema::database::Database;
+use piccolo_schema::link::RequestKind;
+
+use crate::shard::protocol::{SlotRequest, encode_command};
+use crate::shard::runtime::task::Task;
+use crate::shard::runtime::task::{Io, OnDisconnect, ShardCall};
+
+/// An operation on script texts.
+#[derive(Debug)]
+pub(crate) enum ScriptSourceOperation {
+    /// SCRIPT LOAD: stores this text in the cluster under its SHA-1.
+    Load(ScriptSha, Arc<[u8]>),
+    /// SCRIPT EXISTS: whether each script is known, and the name to look up if that is undecided.
+    Exists(Vec<(bool, Option<ScriptSha>)>),
+}
+
+impl ScriptSourceOperation {
+    /// Writes the client's reply: the SHA-1 for `Load`, 1 or 0 per script for `Exists`.
+    pub(crate) fn write(&self, reply: &mut Reply<'_>) {
+        match self {
+            Self::Load(name, _) => reply.bulk(&name.0),
+            Self::Exists(all) => {
+                reply.array(all.len());
+                for (is_known, _) in all {
+                    reply.integer((*is_known).into());
+                }
+            }
+        }
+    }
+
+    pub(crate) fn into_task(mut self) -> Task {
+        Task::new(OnDisconnect::Cancel, |io| async move {
+            match &mut self {
+                Self::Load(name, text) => {
+                    if let Err(error) = store(&io, name, text).await {
+                        return error;
+                    }
+                }
+                Self::Exists(all) => look_up(&io, all).await,
+            }
+            io.reply(|reply| self.write(reply))
+        })
+    }
+}
+
+/// Fetches a text into the shard's cache, for a command that waits for it. There is no reply.
+pub(crate) fn fetch_script_task(name: ScriptSha) -> Task {
+    Task::new(OnDisconnect::Cancel, |io| async move {
+        let answer = io.call(request(0, &[b"GET", &name.0])).await;
+        if let Some(text) = value::bulk(&answer) {
+            io.tell_shard(ShardCall::CacheScript(name, text.into()));
+        }
+        Vec::new()
+    })
+}
+
+/// Stores a text, and tries once more after an unknown outcome.
+async fn store(io: &Io, name: &ScriptSha, text: &[u8]) -> Result<(), Vec<u8>> {
+    let set = || SlotRequest { is_write: true, ..request(0, &[b"SETNX", &name.0, text]) };
+    let mut answer = io.call(set()).await;
+    if ReplyErrorKind::of(&answer) == Some(ReplyErrorKind::OutcomeUnknown) {
+        answer = io.call(set()).await;
+    }
+    match ReplyErrorKind::of(&answer) {
+        // This node has cached the script, and a full store must not prevent a lock's release.
+        None | Some(ReplyErrorKind::OutOfMemory | ReplyErrorKind::Disk) => Ok(()),
+        _ => Err(answer),
+    }
+}
+
+/// A text whose lookup fails counts as unknown: clients then send it again.
+async fn look_up(io: &Io, scripts: &mut [(bool, Option<ScriptSha>)]) {
+    for (part, (_, name)) in (0..).zip(&*scripts) {
+        io.send_all(name.map(|name| request(part, &[b"EXISTS", &name.0])));
+    }
+    while let Some((part, answer)) = io.next_answer().await {
+        scripts[part as usize].0 = value::integer(&answer) == Some(1);
+    }
+}
+
+/// The request for a command whose first argument is the name of a script.
+fn request(task_part_id: u32, words: &[&[u8]]) -> SlotRequest<'static> {
+    let (database, kind) = (Database::SCRIPTS, RequestKind::Command);
+    let (slot, body) = (database.home(words[1]), encode_command(words).into());
+    SlotRequest { task_part_id, slot, database, kind, is_write: false, body }
+}

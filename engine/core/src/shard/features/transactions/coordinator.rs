@@ -1,0 +1,425 @@
+//! The coordinator of a transaction across slots. It runs at the client's shard: it executes the
+//! commands under locks, commits in two phases, and starts again after a conflict.
+//!
+//! | part | what it does |
+//! |---|---|
+//! | [`attempt`] | the locks and the commit of one attempt |
+//! | [`commands`] | splits a command or a script into commands on single slots |
+//! | [`executed`] | the replies and the Pub/Sub messages of an attempt |
+//! | [`on_copies`] | runs many commands on few keys at the coordinator |
+//! | [`values`] | fetches whole values |
+//! | [`resolution`] | finishes an attempt after its commit point, also without its coordinator |
+
+mod attempt;
+mod commands;
+mod executed;
+mod on_copies;
+pub(crate) mod resolution;
+mod values;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use piccolo_command::cross_slot::CrossSlotPlan;
+use piccolo_command::function::Catalog;
+use piccolo_command::run::execabort_error;
+use piccolo_command::script::CrossSlotScripts;
+use piccolo_command::spec::Flags;
+use piccolo_command::{Place, ReplyErrorKind, cross_slot};
+use piccolo_resp::{Reply, value};
+use piccolo_schema::database::Database;
+use piccolo_schema::ids::{NodeId, Slot};
+use piccolo_schema::lender::Lender;
+use piccolo_schema::link::{ReplySource, RequestKind};
+use piccolo_store::KeyHasher;
+use piccolo_store::keyspace::EventClasses;
+
+use super::exec::{QueueIndexAndReply, unit_request, with_args};
+use super::per_slot::PerSlot;
+use super::queue::exec_task;
+use super::queue::{QueuedCommand, WatchedKey};
+use crate::shard::features::keyspace::sweep::SweepSettings;
+use crate::shard::features::scripts::libraries::with_libraries;
+use crate::shard::protocol::SlotRequest;
+use crate::shard::protocol::step::{AttemptId, NEEDS_OTHER_SLOTS, ReplyFormat, RunMode, Step};
+use crate::shard::runtime::task::Task;
+use crate::shard::runtime::task::{Event, Io, OnDisconnect, ShardCall};
+use crate::stats::transactions::TransactionGauges;
+use attempt::{Attempt, Failure};
+use commands::Call;
+use executed::Executed;
+
+/// How long a transaction is repeated while a slot has no leader. A failover takes less.
+const UNREACHABLE_RETRY_TIME_MAX: Duration = Duration::from_secs(5);
+/// How long a transaction is repeated after conflicts and lost locks.
+const RETRY_TIME_MAX: Duration = Duration::from_secs(30);
+
+pub(crate) const REPLIES_TOO_LONG_ERROR: &str = "LIMIT the replies of the transaction exceed the \
+    memory for clients. Nothing was changed; read less at once.";
+const NOT_LOCKED_ERROR: &str = "CLUSTERDOWN the transaction could not lock its keys in time: a \
+    slot has no leader, or other transactions hold its keys. Nothing was changed; try again.";
+
+/// Gives the attempts of one shard their ids.
+#[derive(Clone, Debug)]
+pub(crate) struct AttemptIds {
+    node: NodeId,
+    shard: u16,
+    /// The number that the next attempt gets. All clones share it.
+    last_number: Arc<AtomicU64>,
+}
+
+impl AttemptIds {
+    pub(crate) fn new(node: NodeId, shard: u16) -> Self {
+        Self { node, shard, last_number: Arc::default() }
+    }
+
+    fn next(&self) -> AttemptId {
+        AttemptId::new(self.node, self.shard, self.last_number.fetch_add(1, Ordering::Relaxed))
+    }
+}
+
+/// Runs one transaction across slots, with locks, two-phase commit and retries.
+#[derive(Debug)]
+pub(crate) struct Coordinator {
+    pub(crate) ids: AttemptIds,
+    pub(crate) gauges: Arc<TransactionGauges>,
+    /// The shard's handle for running Lua scripts whose keys are in several slots.
+    pub(crate) scripts: CrossSlotScripts,
+    /// The settings for commands on all slots, such as KEYS and FLUSHDB.
+    pub(crate) sweeps: SweepSettings,
+    pub(crate) hasher: KeyHasher,
+    /// The limit for the reply to one command.
+    pub(crate) reply_bytes_max: usize,
+    pub(crate) value_bytes_max: usize,
+    /// The keyspace events that are on.
+    pub(crate) event_classes: EventClasses,
+    pub(crate) resp3: bool,
+    /// The keys that scripts read are tracked for the client.
+    pub(crate) tracks_reads: bool,
+    /// The client's reply waits until every slot has applied the writes. Locks hide the old values
+    /// from commands, but not from the client's own cache or from the key counts of INFO.
+    pub(crate) awaits_apply: bool,
+}
+
+/// The commands of a transaction that need keys.
+struct Program<'a> {
+    commands: Vec<&'a QueuedCommand>,
+    watched: &'a [WatchedKey],
+}
+
+impl Program<'_> {
+    /// Whether it has more than one command or watched key.
+    fn has_several_parts(&self) -> bool {
+        self.commands.len() + self.watched.len() > 1
+    }
+}
+
+impl Coordinator {
+    /// Runs one command or script. If it has a slot, it is first tried there.
+    pub(crate) fn run_command(self, queued: QueuedCommand) -> Task {
+        Task::new(OnDisconnect::Continue, |io| async move {
+            if let Some(slot) = only_slot(&queued) {
+                let request = Step::try_in_slot(&command_request(&queued, slot), self.resp3);
+                let (answer, source) = io.call_with_source(request).await;
+                if answer != NEEDS_OTHER_SLOTS {
+                    return io.reply_from(source, answer);
+                }
+            }
+            let program = Program { commands: vec![&queued], watched: &[] };
+            match self.execute(&io, &program).await {
+                Ok(mut replies) => io.reply_from(ReplySource::Command, replies.swap_remove(0)),
+                Err(reply) => reply,
+            }
+        })
+    }
+
+    /// Runs EXEC. `known` has the replies that need no slot, and `info` the tasks of INFO commands,
+    /// which run after the commit.
+    pub(crate) fn run_exec(
+        mut self,
+        queue: Vec<QueuedCommand>,
+        watched: Vec<WatchedKey>,
+        known: Vec<QueueIndexAndReply>,
+        info: BTreeMap<usize, Task>,
+        database_to_select: Option<Database>,
+    ) -> Task {
+        self.awaits_apply |= !info.is_empty();
+        exec_task(OnDisconnect::Continue, database_to_select, |io| async move {
+            let mut replies = BTreeMap::from_iter(known);
+            let is_open = |at: &usize| !replies.contains_key(at) && !info.contains_key(at);
+            let positions: Vec<usize> = (0..queue.len()).filter(is_open).collect();
+            let commands = positions.iter().map(|at| &queue[*at]).collect();
+            match self.execute_queue(&io, &Program { commands, watched: &watched }).await {
+                Ok(executed) => replies.extend(positions.into_iter().zip(executed)),
+                Err(reply) => return reply,
+            }
+            for (position, task) in info {
+                let reply = run_task(&io, task, self.resp3, None).await;
+                replies.insert(position, reply.unwrap_or_default());
+            }
+            write_reply(self.resp3, |reply| {
+                reply.array(replies.len());
+                for one in replies.into_values() {
+                    reply.raw(&one);
+                }
+            })
+        })
+    }
+
+    /// The reply of each command, or the reply to an EXEC that has executed none.
+    async fn execute_queue(&self, io: &Io, program: &Program<'_>) -> Result<Vec<Vec<u8>>, Vec<u8>> {
+        let with_keys = program.commands.iter().copied().filter(|it| !is_publish(it));
+        if let Some(slot) = shared_slot(with_keys, program.watched) {
+            let request =
+                unit_request(slot, program.watched.iter(), program.commands.iter().copied());
+            let answer = io.call(Step::try_in_slot(&request, self.resp3)).await;
+            if answer != NEEDS_OTHER_SLOTS {
+                return split_array(&answer).ok_or(answer);
+            }
+        }
+        self.execute(io, program).await.map_err(|reply| match ReplyErrorKind::of(&reply) {
+            Some(ReplyErrorKind::OutOfMemory | ReplyErrorKind::Other) => {
+                error_reply(&execabort_error(&String::from_utf8_lossy(reply[1..].trim_ascii_end())))
+            }
+            _ => reply,
+        })
+    }
+
+    /// Makes attempts until one commits, and returns the reply of each command. After a conflict,
+    /// the next attempt first waits for the slots in which it has found locks.
+    async fn execute(&self, io: &Io, program: &Program<'_>) -> Result<Vec<Vec<u8>>, Vec<u8>> {
+        let (started_at, mut contended_slots) = (io.now().moment, BTreeSet::new());
+        loop {
+            let mut attempt = Attempt::new(io, self.ids.next());
+            let failure = match self.make_attempt(&mut attempt, &contended_slots, program).await {
+                Ok(executed) => {
+                    self.gauges.committed.add(1);
+                    return executed.publish(io).await;
+                }
+                Err(failure) => failure,
+            };
+            let elapsed = io.now().moment.since(started_at);
+            let reply = match failure {
+                Failure::Unknown(reply) => {
+                    self.gauges.unknown.add(1);
+                    return Err(reply);
+                }
+                Failure::Conflict(slots) if elapsed < RETRY_TIME_MAX => {
+                    self.gauges.conflict_retries.add(1);
+                    contended_slots.extend(slots);
+                    attempt.abort().await;
+                    continue;
+                }
+                Failure::Unreachable if elapsed >= UNREACHABLE_RETRY_TIME_MAX => {
+                    error_reply(NOT_LOCKED_ERROR)
+                }
+                Failure::Lost | Failure::Unreachable if elapsed < RETRY_TIME_MAX => {
+                    self.gauges.lost_lock_retries.add(1);
+                    attempt.abort().await;
+                    io.yield_turn().await;
+                    continue;
+                }
+                Failure::Refused(reply) => reply,
+                _ => error_reply(NOT_LOCKED_ERROR),
+            };
+            self.gauges.aborted.add(1);
+            attempt.abort_in_background();
+            return Err(reply);
+        }
+    }
+
+    /// Executes and commits the program.
+    async fn make_attempt(
+        &self,
+        attempt: &mut Attempt<'_>,
+        contended_slots: &BTreeSet<Slot>,
+        program: &Program<'_>,
+    ) -> Result<Executed, Failure> {
+        let libraries = self.version_of_libraries(attempt.io, program).await?;
+        attempt.wait_for_slots(contended_slots).await?;
+        let mut executed = self.run_program(attempt, program).await?;
+        // The transaction takes effect while it has all its locks, so its code must be current now.
+        if self.version_of_libraries(attempt.io, program).await? != libraries {
+            return Err(Failure::Lost);
+        }
+        // The keys are still locked, so none can change before its TRACK arrives.
+        if !executed.read_keys.is_empty() {
+            attempt.io.call_shard(ShardCall::Track(std::mem::take(&mut executed.read_keys))).await;
+        }
+        attempt.commit(self.awaits_apply).await?;
+        Ok(executed)
+    }
+
+    /// Executes the program, on copies of its keys if that is faster.
+    async fn run_program(
+        &self,
+        attempt: &mut Attempt<'_>,
+        program: &Program<'_>,
+    ) -> Result<Executed, Failure> {
+        if let Some(plan) = on_copies::Plan::of(&program.commands) {
+            let only_watched = Program { commands: Vec::new(), watched: program.watched };
+            self.run_in_slots(attempt, &only_watched).await?;
+            if let Some(executed) = plan.run(self, attempt).await? {
+                return Ok(executed);
+            }
+        }
+        self.run_in_slots(attempt, program).await
+    }
+
+    /// Executes the program in its slots. Consecutive commands on single slots are sent at once,
+    /// and the watched keys are checked with the first of them.
+    async fn run_in_slots(
+        &self,
+        attempt: &mut Attempt<'_>,
+        program: &Program<'_>,
+    ) -> Result<Executed, Failure> {
+        let mut executed = Executed::default();
+        let (mut rest, mut watched) = (&program.commands[..], program.watched);
+        let format = ReplyFormat { resp3: self.resp3, is_for_script: false };
+        loop {
+            let round;
+            (round, rest) = rest.split_at(
+                rest.iter().take_while(|it| is_single_slot_command(it) || is_publish(it)).count(),
+            );
+            let simple: Vec<_> = round.iter().copied().filter(|it| !is_publish(it)).collect();
+            let per_slot = PerSlot::new(std::mem::take(&mut watched), &simple);
+            let answers = attempt.run(per_slot.requests(), RunMode::Keep, format).await?;
+            let replies = per_slot.replies(&answers).map_err(|it| Failure::Refused(it.to_vec()))?;
+            executed.add_round(round, replies);
+            if executed.reply_bytes > self.reply_bytes_max {
+                return Err(Failure::Refused(error_reply(REPLIES_TOO_LONG_ERROR)));
+            }
+            let Some(queued) = rest.split_off_first() else { break };
+            // A script that is alone has been tried in its slot already.
+            let slot = only_slot(queued).filter(|_| program.has_several_parts());
+            let reply = self.run_script_or_multi_slot(attempt, queued, slot, &mut executed).await?;
+            executed.add(reply);
+        }
+        Ok(executed)
+    }
+
+    /// The current version of the function libraries, if the program calls a function.
+    async fn version_of_libraries(
+        &self,
+        io: &Io,
+        program: &Program<'_>,
+    ) -> Result<Option<u64>, Failure> {
+        if !program.commands.iter().any(|queued| queued.command.calls_function()) {
+            return Ok(None);
+        }
+        let version = with_libraries(io, &self.scripts.libraries, Catalog::version).await;
+        version.map(Some).map_err(|text| Failure::Refused(error_reply(text)))
+    }
+
+    /// Runs a script, or a command on several slots. A script is first tried as a whole in `slot`.
+    async fn run_script_or_multi_slot(
+        &self,
+        attempt: &mut Attempt<'_>,
+        queued: &QueuedCommand,
+        slot: Option<Slot>,
+        executed: &mut Executed,
+    ) -> Result<Vec<u8>, Failure> {
+        let format = ReplyFormat { resp3: self.resp3, is_for_script: false };
+        if let Some(slot) = slot {
+            let request = command_request(queued, slot);
+            let reply = attempt.run(vec![request], RunMode::Keep, format).await?.swap_remove(0);
+            if reply != NEEDS_OTHER_SLOTS {
+                return Ok(reply);
+            }
+        }
+        let (command, database) = (queued.command, queued.database);
+        let args = with_args(queued, |args| args.owned(&Lender::default()));
+        let mut call =
+            Call { coordinator: self, attempt, command, args: args.args(), database, format };
+        match command.place {
+            Place::Script(_) => call.run_script(executed).await,
+            _ => call.run().await,
+        }
+    }
+}
+
+/// Runs a task to its reply. Its requests are steps of an attempt if one is given, and only then
+/// can it fail.
+async fn run_task(
+    io: &Io,
+    mut task: Task,
+    resp3: bool,
+    mut steps: Option<(&mut Attempt<'_>, RunMode, ReplyFormat)>,
+) -> Result<Vec<u8>, Failure> {
+    let mut events = Vec::new();
+    loop {
+        let progress = task.resume(events, io.now(), resp3);
+        if let Some(reply) = progress.reply {
+            return Ok(reply);
+        }
+        let requests = progress.requests;
+        events = if requests.is_empty() {
+            io.yield_turn().await;
+            vec![Event::Turn]
+        } else {
+            let parts: Vec<u32> = requests.iter().map(|request| request.task_part_id).collect();
+            let answers = match &mut steps {
+                Some((attempt, mode, format)) => attempt.run(requests, *mode, *format).await?,
+                None => io.call_all(requests).await,
+            };
+            parts
+                .into_iter()
+                .zip(answers)
+                .map(|(part, it)| Event::Answer(part, it, ReplySource::Command))
+                .collect()
+        };
+    }
+}
+
+/// Whether a queued command has the Pub/Sub flag, as PUBLISH and SPUBLISH do.
+fn is_publish(queued: &QueuedCommand) -> bool {
+    queued.command.flags.contains(Flags::PUBSUB)
+}
+
+/// The slot of a command's keys, unless it is known to need others too.
+pub(crate) fn only_slot(queued: &QueuedCommand) -> Option<Slot> {
+    let QueuedCommand { command, database, slot, .. } = *queued;
+    slot.filter(|_| {
+        command.cross_slot() != Some(CrossSlotPlan::Sort)
+            || !with_args(queued, |it| cross_slot::has_pattern_in_other_slot(command, it, database))
+    })
+}
+
+/// The one slot of all these commands and watched keys; `None` if they have none, or several.
+pub(crate) fn shared_slot<'a>(
+    commands: impl Iterator<Item = &'a QueuedCommand>,
+    watched: &[WatchedKey],
+) -> Option<Slot> {
+    let mut slots = commands.map(only_slot).chain(watched.iter().map(|key| Some(key.slot())));
+    slots.next()?.filter(|slot| slots.all(|other| other == Some(*slot)))
+}
+
+/// Whether a command runs in one slot, and is no script.
+pub(crate) fn is_single_slot_command(queued: &QueuedCommand) -> bool {
+    only_slot(queued).is_some() && !matches!(queued.command.place, Place::Script(_))
+}
+
+/// The request that runs one queued command in `slot`.
+fn command_request(queued: &QueuedCommand, slot: Slot) -> SlotRequest<'_> {
+    let (kind, is_write) = (RequestKind::Command, queued.command.is_write());
+    let (database, body) = (queued.database, queued.encoded_resp[..].into());
+    SlotRequest { task_part_id: 0, slot, database, kind, is_write, body }
+}
+
+/// The encoded items of a RESP array; `None` for any other reply.
+fn split_array(array: &[u8]) -> Option<Vec<Vec<u8>>> {
+    Some(value::array_items(array)?.map(<[u8]>::to_vec).collect())
+}
+
+/// Returns the bytes that `write` encodes as a reply.
+pub(crate) fn write_reply(resp3: bool, write: impl FnOnce(&mut Reply<'_>)) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    write(&mut Reply::new(&mut bytes, resp3));
+    bytes
+}
+
+pub(crate) fn error_reply(text: &str) -> Vec<u8> {
+    write_reply(false, |reply| reply.error(text))
+}

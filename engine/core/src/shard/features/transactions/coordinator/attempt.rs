@@ -1,0 +1,267 @@
+//! One attempt of a transaction: the slots that it has locked, and its two-phase commit.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use piccolo_command::ReplyErrorKind;
+use piccolo_schema::database::Database;
+use piccolo_schema::ids::Slot;
+use piccolo_schema::time::Moment;
+
+use super::resolution;
+use crate::shard::protocol::slot_request::{SlotRequest, is_error};
+use crate::shard::protocol::step::{
+    AttemptId, CONFLICT, Commands, DONE, LOST, READ_PREFIX, RUNNING, ReplyFormat, Run, RunMode,
+    Step, WROTE_PREFIX,
+};
+use crate::shard::runtime::task::Task;
+use crate::shard::runtime::task::{Io, OnDisconnect, ShardCall};
+
+/// The time between two renewals of the locks of a long attempt.
+const RENEW_INTERVAL: Duration = Duration::from_secs(1);
+
+/// How long an attempt waits for votes that are not durable yet, such as a large intent.
+const PREPARE_TIME_MAX: Duration = Duration::from_secs(30);
+
+/// An attempt lets the shard serve other clients after this many rounds. The shard answers steps
+/// for its own slots within the turn.
+const ROUNDS_PER_TURN: usize = 64;
+
+/// Why an attempt has ended without a known commit.
+#[derive(Debug)]
+pub(super) enum Failure {
+    /// Other attempts hold locks in these slots.
+    Conflict(Vec<Slot>),
+    /// A slot has lost the locks.
+    Lost,
+    /// A slot's leader has not answered.
+    Unreachable,
+    /// Another attempt would fail too. The client gets this reply.
+    Refused(Vec<u8>),
+    /// The attempt may have committed. The client gets this reply.
+    Unknown(Vec<u8>),
+}
+
+impl Failure {
+    /// The failure for an answer that is not the expected one, to a step that has changed nothing.
+    fn of(answer: Vec<u8>) -> Self {
+        match ReplyErrorKind::of(&answer) {
+            Some(ReplyErrorKind::ClusterDown) => Self::Unreachable,
+            None if answer == LOST => Self::Lost,
+            _ => Self::Refused(answer),
+        }
+    }
+}
+
+/// What the coordinator knows of a slot in which it may hold locks.
+#[derive(Debug, Default)]
+struct Participant {
+    /// The number of `Lock` and `Run` steps sent to the slot, which checks that it has lost none.
+    step_count: u32,
+    has_writes: bool,
+}
+
+/// One try of a transaction, from its first lock to its commit or abort.
+#[derive(Debug)]
+pub(super) struct Attempt<'a> {
+    pub(super) io: &'a Io,
+    id: AttemptId,
+    /// The slots in which it may hold locks.
+    participants: BTreeMap<Slot, Participant>,
+    /// When it last renewed its locks, or else when it started.
+    renewed_at: Moment,
+    /// How many batches of requests it has sent.
+    round_count: usize,
+    /// Its next commands run even if memory is full.
+    pub(super) ignores_memory: bool,
+}
+
+impl<'a> Attempt<'a> {
+    pub(super) fn new(io: &'a Io, id: AttemptId) -> Self {
+        let (participants, renewed_at) = (BTreeMap::new(), io.now().moment);
+        Self { io, id, participants, renewed_at, round_count: 0, ignores_memory: false }
+    }
+
+    /// Locks whole slots, before any other step. Attempts wait only here, and in ascending order of
+    /// slots, so they cannot deadlock.
+    pub(super) async fn wait_for_slots(&mut self, slots: &BTreeSet<Slot>) -> Result<(), Failure> {
+        for &slot in slots {
+            self.renew_locks_if_due().await?;
+            self.participants.entry(slot).or_default().step_count = 1;
+            self.send_steps_or_fail(vec![(slot, Step::Lock(self.id))]).await?;
+        }
+        Ok(())
+    }
+
+    /// Runs requests in their slots, and returns their replies.
+    pub(super) async fn run(
+        &mut self,
+        requests: Vec<SlotRequest<'_>>,
+        mode: RunMode,
+        format: ReplyFormat,
+    ) -> Result<Vec<Vec<u8>>, Failure> {
+        self.begin_round().await?;
+        let (slots, mut steps) =
+            (requests.iter().map(|it| it.slot).collect::<Vec<_>>(), Vec::new());
+        for SlotRequest { slot, database, kind, body, .. } in requests {
+            let mut number = 0;
+            if mode != RunMode::Unlocked {
+                let participant = self.participants.entry(slot).or_default();
+                (number, participant.step_count) =
+                    (participant.step_count, participant.step_count + 1);
+            }
+            let commands = Commands { kind, format, body: &body };
+            let Self { id, ignores_memory, .. } = *self;
+            let run = Run { id, number, mode, ignores_memory, commands };
+            steps.push(Step::Run(run).to(slot, database));
+        }
+        let (mut replies, mut conflicts, mut failure) = (Vec::new(), Vec::new(), None);
+        for (slot, mut answer) in slots.into_iter().zip(self.io.call_all(steps).await) {
+            if answer.starts_with(WROTE_PREFIX) {
+                self.participants.entry(slot).or_default().has_writes = true;
+                answer.drain(..WROTE_PREFIX.len());
+                replies.push(answer);
+            } else if answer.starts_with(READ_PREFIX) {
+                answer.drain(..READ_PREFIX.len());
+                replies.push(answer);
+            } else if answer == CONFLICT {
+                conflicts.push(slot);
+            } else {
+                failure.get_or_insert(Failure::of(answer));
+            }
+        }
+        let conflict = (!conflicts.is_empty()).then_some(Failure::Conflict(conflicts));
+        failure.or(conflict).map_or(Ok(replies), Err)
+    }
+
+    /// Runs writes that earlier checks have allowed. Should one fail, the attempt fails.
+    pub(super) async fn write_all(
+        &mut self,
+        requests: Vec<SlotRequest<'_>>,
+        format: ReplyFormat,
+    ) -> Result<(), Failure> {
+        let replies = self.run(requests, RunMode::Keep, format).await?;
+        let error = replies.into_iter().find(|reply| is_error(reply));
+        error.map_or(Ok(()), |error| Err(Failure::Refused(error)))
+    }
+
+    /// Lets the shard serve other clients, and renews the locks, if either is due.
+    pub(super) async fn begin_round(&mut self) -> Result<(), Failure> {
+        self.round_count += 1;
+        if self.round_count.is_multiple_of(ROUNDS_PER_TURN) {
+            self.io.yield_turn().await;
+        }
+        self.renew_locks_if_due().await
+    }
+
+    async fn renew_locks_if_due(&mut self) -> Result<(), Failure> {
+        if self.io.now().moment.since(self.renewed_at) < RENEW_INTERVAL {
+            return Ok(());
+        }
+        self.renewed_at = self.io.now().moment;
+        let steps = self.participants.keys().map(|slot| (*slot, Step::Renew(self.id))).collect();
+        self.send_steps_or_fail(steps).await
+    }
+
+    /// Commits the writes. The lowest slot with writes holds the decision; the other slots with
+    /// writes are prepared first, and those without are validated. Unless it `awaits_apply`, the
+    /// prepared slots apply their writes after this has returned.
+    pub(super) async fn commit(&mut self, awaits_apply: bool) -> Result<(), Failure> {
+        let id = self.id;
+        let written = self.participants.iter().filter(|(_, participant)| participant.has_writes);
+        let mut prepared: Vec<Slot> = written.map(|(slot, _)| *slot).collect();
+        let decision_slot = (!prepared.is_empty()).then(|| prepared.remove(0));
+        let mut votes = Vec::new();
+        for (&slot, &Participant { step_count, has_writes }) in &self.participants {
+            match decision_slot.filter(|_| has_writes) {
+                Some(decision_slot) if decision_slot == slot => {}
+                Some(decision_slot) => {
+                    votes.push((slot, Step::Prepare { id, step_count, decision_slot }));
+                }
+                None => {
+                    let syncs = decision_slot.is_some();
+                    votes.push((slot, Step::Validate { id, step_count, syncs }));
+                }
+            }
+        }
+        self.collect_votes(votes, decision_slot).await?;
+        let Some(slot) = decision_slot else { return Ok(()) };
+        let step_count = self.participants[&slot].step_count;
+        let commit = Step::Commit { id, step_count, prepared: prepared.clone() };
+        let answer = self.io.call(commit.to(slot, Database::FIRST)).await;
+        if answer == DONE {
+            if !prepared.is_empty() && awaits_apply {
+                resolution::apply_intents_and_forget(self.io, id, slot, &prepared).await;
+            } else if !prepared.is_empty() {
+                let completion = resolution::complete(id, slot, prepared);
+                self.io.tell_shard(ShardCall::Spawn(Box::new(completion)));
+            }
+            Ok(())
+        } else if answer == LOST
+            || ReplyErrorKind::of(&answer).is_some_and(ReplyErrorKind::is_refusal)
+        {
+            Err(Failure::of(answer))
+        } else {
+            Err(Failure::Unknown(answer))
+        }
+    }
+
+    /// Sends the steps of the first phase, and fails unless all answer `DONE`. Asks a slot again if
+    /// it answers `RUNNING`, and meanwhile renews the locks of the decision slot.
+    async fn collect_votes(
+        &self,
+        mut votes: Vec<(Slot, Step<'static>)>,
+        decision_slot: Option<Slot>,
+    ) -> Result<(), Failure> {
+        let started_at = self.io.now().moment;
+        while !votes.is_empty() {
+            if self.io.now().moment.since(started_at) >= PREPARE_TIME_MAX {
+                return Err(Failure::Unreachable);
+            }
+            let answers = self.send_steps(&votes).await;
+            for ((slot, _), answer) in std::mem::take(&mut votes).into_iter().zip(answers) {
+                if answer == RUNNING {
+                    votes.push((slot, Step::AwaitVote(self.id)));
+                } else if answer != DONE {
+                    return Err(Failure::of(answer));
+                }
+            }
+            if let Some(slot) = decision_slot.filter(|_| !votes.is_empty()) {
+                votes.push((slot, Step::Renew(self.id)));
+            }
+        }
+        Ok(())
+    }
+
+    /// Sends each step to its slot, and returns the answers.
+    async fn send_steps(&self, steps: &[(Slot, Step<'static>)]) -> Vec<Vec<u8>> {
+        let requests = steps.iter().map(|(slot, step)| step.to(*slot, Database::FIRST)).collect();
+        self.io.call_all(requests).await
+    }
+
+    /// Sends each step to its slot, and fails unless all answer `DONE`.
+    async fn send_steps_or_fail(&self, steps: Vec<(Slot, Step<'static>)>) -> Result<(), Failure> {
+        let answers = self.send_steps(&steps).await;
+        answers.into_iter().find(|it| it != DONE).map_or(Ok(()), |it| Err(Failure::of(it)))
+    }
+
+    /// Releases all locks. The attempt must be known not to have committed.
+    pub(super) async fn abort(self) {
+        self.io.call_all(self.abort_requests()).await;
+    }
+
+    /// As [`Self::abort`], without waiting for slots that may be unreachable.
+    pub(super) fn abort_in_background(self) {
+        let requests = self.abort_requests();
+        let abort = Task::new(OnDisconnect::Continue, |io| async move {
+            io.call_all(requests).await;
+            Vec::new()
+        });
+        self.io.tell_shard(ShardCall::Spawn(Box::new(abort)));
+    }
+
+    fn abort_requests(&self) -> Vec<SlotRequest<'static>> {
+        let abort = |slot: &Slot| Step::Abort(self.id).to(*slot, Database::FIRST);
+        self.participants.keys().map(abort).collect()
+    }
+}

@@ -1,0 +1,477 @@
+//! Runs one command or script of a transaction, as commands on single slots.
+//!
+//! As in Redis, a command that replies with an error has changed nothing. So each plan makes all
+//! its checks before its first write.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use piccolo_command::blocking::{Blocking, encode_with_keys};
+use piccolo_command::combine::gathering::{self, CrossSlotStrategy};
+use piccolo_command::combine::packed::TransferSize;
+use piccolo_command::cross_slot::{self, Copies, CrossSlotPlan, MultiSet};
+use piccolo_command::databases::CROSS_SLOT_ERROR;
+use piccolo_command::script::{CrossSlotScript, ScriptCall, ScriptProgress};
+use piccolo_command::spec::Flags;
+use piccolo_command::{Command, Merge, Place};
+use piccolo_resp::{Args, Reply, number, value};
+use piccolo_schema::database::Database;
+use piccolo_schema::ids::Slot;
+use piccolo_schema::lender::Lender;
+use piccolo_schema::link::RequestKind;
+
+use super::attempt::{Attempt, Failure};
+use super::executed::Executed;
+use super::{Coordinator, error_reply, run_task, values, write_reply};
+use crate::shard::features::keyspace::cross_slot::cross_slot_task;
+use crate::shard::features::keyspace::split::Split;
+use crate::shard::features::keyspace::sweep::Sweep;
+use crate::shard::protocol::internal::Internal;
+use crate::shard::protocol::slot_request::{SlotRequest, encode_command, is_error};
+use crate::shard::protocol::step::{ReplyFormat, RunMode};
+use crate::shard::runtime::task::Task;
+
+/// How long a script may hold locks. Its CPU time has a limit of its own.
+const SCRIPT_DURATION_MAX: Duration = Duration::from_mins(1);
+const SCRIPT_DURATION_ERROR: &str = "LIMIT Script aborted: with keys in several slots it may take \
+    at most 60 s. Nothing was changed.";
+/// SCRIPT KILL spares younger scripts, of which any number may be suspended.
+const KILLABLE_AFTER: Duration = Duration::from_secs(1);
+
+/// A reply, which may be an error; or the end of the attempt.
+type Outcome = Result<Vec<u8>, Failure>;
+
+/// One command of an attempt.
+pub(super) struct Call<'c, 'io> {
+    pub(super) coordinator: &'c Coordinator,
+    pub(super) attempt: &'c mut Attempt<'io>,
+    pub(super) command: &'static Command,
+    pub(super) args: Args<'c>,
+    pub(super) database: Database,
+    pub(super) format: ReplyFormat,
+}
+
+impl Call<'_, '_> {
+    /// Runs EVAL, and adds what it publishes and reads to `executed`.
+    pub(super) async fn run_script(&mut self, executed: &mut Executed) -> Outcome {
+        let Self { coordinator, command, ref args, database, format, .. } = *self;
+        let mut script =
+            match CrossSlotScript::new(&coordinator.scripts, command, args, database, format.resp3)
+            {
+                Ok(script) => script,
+                Err(text) => return Ok(error_reply(&text)),
+            };
+        let outcome = self.continue_script(&mut script, executed).await;
+        script.recycle();
+        self.attempt.ignores_memory = false;
+        outcome
+    }
+
+    /// Runs a script to its end, executing each command that it calls as part of the attempt.
+    async fn continue_script(
+        &mut self,
+        script: &mut CrossSlotScript,
+        executed: &mut Executed,
+    ) -> Outcome {
+        let coordinator = self.coordinator;
+        let io = self.attempt.io;
+        io.drop_answers();
+        let (started_at, mut reply) = (io.now().moment, None::<Vec<u8>>);
+        loop {
+            let ScriptCall { command, args, database, resp3, ignores_memory } =
+                match script.resume(reply.as_deref(), io.now().wall) {
+                    ScriptProgress::Called(call) => call,
+                    ScriptProgress::Aborted(error) => return Err(Failure::Refused(error)),
+                    ScriptProgress::Finished(reply, published) => {
+                        executed.messages.extend(published);
+                        return Ok(reply);
+                    }
+                };
+            match io.now().moment.since(started_at) {
+                duration if duration > SCRIPT_DURATION_MAX => break,
+                duration if duration > KILLABLE_AFTER => script.allow_kill(),
+                _ => {}
+            }
+            let (args, format) = (args.args(), ReplyFormat { resp3, is_for_script: true });
+            if coordinator.tracks_reads && command.flags.contains(Flags::READONLY) {
+                let keys = command.keys(&args).map(|index| (database, args.get(index).to_vec()));
+                executed.read_keys.extend(keys);
+            }
+            let attempt = &mut *self.attempt;
+            attempt.ignores_memory = ignores_memory;
+            reply =
+                Some(Call { coordinator, attempt, command, args, database, format }.run().await?);
+        }
+        Err(Failure::Refused(error_reply(SCRIPT_DURATION_ERROR)))
+    }
+
+    /// Runs any other command.
+    pub(super) async fn run(&mut self) -> Outcome {
+        let Self { coordinator, command, args, database, .. } = *self;
+        let mut slots = command.keys(&args).map(|index| database.home(args.get(index)));
+        let has_pattern_in_other_slot =
+            cross_slot::has_pattern_in_other_slot(command, &args, database);
+        if let Some(slot) = slots.next()
+            && slots.all(|other| other == slot)
+            && !has_pattern_in_other_slot
+        {
+            let words: Vec<&[u8]> = args.iter().collect();
+            let request = self.request(slot, RequestKind::Command, encode_command(&words));
+            return Ok(self.run_all(vec![request]).await?.swap_remove(0));
+        }
+        match (command.place, command.cross_slot()) {
+            (Place::Sweep(sweep), _) => match coordinator.sweeps.kind(sweep, &args) {
+                Ok(kind) => {
+                    let sweep = Sweep::new(kind, database, None);
+                    let mode = if sweep.writes() { RunMode::Keep } else { RunMode::Unlocked };
+                    self.run_task(sweep.into_task(), mode).await
+                }
+                Err(text) => Ok(error_reply(text)),
+            },
+            (Place::Split(_, merge), _) => self.run_split(command, merge).await,
+            (_, Some(CrossSlotPlan::Rename { replaces })) => self.rename(replaces).await,
+            (_, Some(CrossSlotPlan::Copy)) => self.copy().await,
+            (_, Some(CrossSlotPlan::MoveElement)) => self.move_element().await,
+            (_, Some(CrossSlotPlan::MoveMember)) => self.move_member().await,
+            (_, Some(CrossSlotPlan::SetIfNoneExist)) => self.set_if_none_exist().await,
+            (_, Some(CrossSlotPlan::SetMany)) => self.set_many().await,
+            (_, Some(CrossSlotPlan::ReadCopies)) => self.read_copies().await,
+            (_, Some(CrossSlotPlan::ReadStreams)) => self.read_streams().await,
+            (_, Some(CrossSlotPlan::Bitop)) => self.combine_strings(3, 2, b"set").await,
+            (_, Some(CrossSlotPlan::MergeHyperLogLogs)) => {
+                self.combine_strings(1, 1, b"pfadd").await
+            }
+            _ if has_pattern_in_other_slot => self.sort().await,
+            _ => {
+                let Some(how) = CrossSlotStrategy::of(command) else {
+                    return Ok(error_reply(CROSS_SLOT_ERROR));
+                };
+                self.run_task(cross_slot_task(command, how, database, &args), RunMode::Keep).await
+            }
+        }
+    }
+
+    async fn run_task(&mut self, task: Task, mode: RunMode) -> Outcome {
+        let Self { format, .. } = *self;
+        run_task(self.attempt.io, task, format.resp3, Some((self.attempt, mode, format))).await
+    }
+
+    /// Runs `command` with the arguments of this call.
+    async fn run_split(&mut self, command: &'static Command, merge: Merge) -> Outcome {
+        let (lender, bytes_max) = (Lender::default(), self.coordinator.reply_bytes_max);
+        let split = Split::new(command, merge, self.database, &self.args, &lender, bytes_max);
+        self.run_task(split.into_task(), RunMode::Keep).await
+    }
+
+    /// Runs RENAME across slots; without `replaces`, RENAMENX.
+    async fn rename(&mut self, replaces: bool) -> Outcome {
+        let (from, to) = (self.args.get(1), self.args.get(2));
+        let dump = self.fetch(&[from]).await?.swap_remove(0).1;
+        if dump.is_empty() {
+            return Ok(self.run_on_copies(&mut self.empty_copies()));
+        }
+        if !replaces && self.run_commands([&[b"EXISTS", to]]).await?[0] == b":1\r\n" {
+            return Ok(b":0\r\n".into());
+        }
+        self.write_all(vec![
+            self.to_slot_of(
+                from,
+                &Internal::MoveValue { key: from, dump: b"", event: b"rename_from" },
+            ),
+            self.to_slot_of(to, &Internal::MoveValue { key: to, dump: &dump, event: b"rename_to" }),
+        ])
+        .await?;
+        Ok(if replaces { b"+OK\r\n".into() } else { b":1\r\n".into() })
+    }
+
+    /// Runs COPY across slots: fetches the source's value and stores it at the destination.
+    async fn copy(&mut self) -> Outcome {
+        let (from, to) = (self.args.get(1), self.args.get(2));
+        let (database, replaces) = match cross_slot::copy_options(&self.args, self.database) {
+            Ok(options) => options,
+            Err(text) => return Ok(error_reply(text)),
+        };
+        let dump = self.fetch(&[from]).await?.swap_remove(0).1;
+        self.database = database;
+        if dump.is_empty()
+            || !replaces && self.run_commands([&[b"EXISTS", to]]).await?[0] == b":1\r\n"
+        {
+            return Ok(b":0\r\n".into());
+        }
+        self.put(to, &dump, b"copy_to").await?;
+        Ok(b":1\r\n".into())
+    }
+
+    /// Runs LMOVE or RPOPLPUSH between lists in different slots.
+    async fn move_element(&mut self) -> Outcome {
+        let (args, reply_if_empty) = (self.args, self.run_on_copies(&mut self.empty_copies()));
+        if is_error(&reply_if_empty) {
+            return Ok(reply_if_empty);
+        }
+        let is_left = |index| args.get(index).eq_ignore_ascii_case(b"left");
+        let (from_left, to_left) =
+            if args.len() < 5 { (false, true) } else { (is_left(3), is_left(4)) };
+        let (index, pop): (&[u8], &[u8]) =
+            if from_left { (b"0", b"LPOP") } else { (b"-1", b"RPOP") };
+        let (from, to, push) =
+            (args.get(1), args.get(2), if to_left { b"LPUSH" } else { b"RPUSH" });
+        let [found, length] =
+            self.run_commands([&[b"LINDEX", from, index], &[b"LLEN", to]]).await?;
+        let Some(element) = value::bulk(&found) else {
+            return Ok(if is_error(&found) { found } else { reply_if_empty });
+        };
+        if is_error(&length) {
+            return Ok(length);
+        }
+        self.write_all(vec![self.command(&[push, to, element]), self.command(&[pop, from])])
+            .await?;
+        Ok(found)
+    }
+
+    /// Runs SMOVE between sets in different slots.
+    async fn move_member(&mut self) -> Outcome {
+        let [from, to, member] = [1, 2, 3].map(|index| self.args.get(index));
+        let [source_size, is_member, size] = self
+            .run_commands([&[b"SCARD", from], &[b"SISMEMBER", from, member], &[b"SCARD", to]])
+            .await?;
+        if value::integer(&source_size).is_some_and(|size| size > 0) && is_error(&size) {
+            return Ok(size);
+        }
+        if is_member == b":1\r\n" {
+            self.write_all(vec![
+                self.command(&[b"SREM", from, member]),
+                self.command(&[b"SADD", to, member]),
+            ])
+            .await?;
+        }
+        Ok(is_member)
+    }
+
+    /// How many of the command's keys exist. A repeated key counts again.
+    async fn count_existing_keys(&mut self) -> Result<usize, Failure> {
+        let keys = self.command.keys(&self.args).map(|index| self.args.get(index));
+        let exists = |keys: Vec<&[u8]>| self.command(&[&[&b"EXISTS"[..]], &keys[..]].concat());
+        let requests = values::group_by_slot(self.database, keys).into_iter().map(exists).collect();
+        let replies = self.run_all(requests).await?;
+        let count = |reply: Vec<u8>| {
+            value::integer(&reply).map(|it| it as usize).ok_or(Failure::Refused(reply))
+        };
+        replies.into_iter().map(count).sum()
+    }
+
+    /// Runs MSETEX across slots.
+    async fn set_many(&mut self) -> Outcome {
+        let args = self.args;
+        let set = match MultiSet::parse_across_slots(&args, self.attempt.io.now().wall) {
+            Ok(set) => set,
+            Err(text) => return Ok(error_reply(&text)),
+        };
+        if let Some(required) = set.existing_keys_required
+            && self.count_existing_keys().await? != required
+        {
+            return Ok(b":0\r\n".into());
+        }
+        let mut by_slot = BTreeMap::<Slot, Vec<&[u8]>>::new();
+        for at in self.command.keys(&args) {
+            let pairs = by_slot.entry(self.database.home(args.get(at))).or_default();
+            pairs.extend([args.get(at), args.get(at + 1)]);
+        }
+        let expiry = set.expiry_option();
+        let expiry: Vec<&[u8]> = expiry.iter().map(String::as_bytes).collect();
+        let request = |(slot, pairs): (Slot, Vec<&[u8]>)| {
+            let count = (pairs.len() / 2).to_string();
+            let words = [&[b"MSETEX", count.as_bytes()], &pairs[..], &expiry].concat();
+            self.request(slot, RequestKind::Command, encode_command(&words))
+        };
+        self.write_all(by_slot.into_iter().map(request).collect()).await?;
+        Ok(b":1\r\n".into())
+    }
+
+    /// Runs a read-only command on local copies of its keys.
+    async fn read_copies(&mut self) -> Outcome {
+        let (args, mut copies) = (self.args, self.empty_copies());
+        let keys: Vec<_> = self.command.keys(&args).map(|index| args.get(index)).collect();
+        self.fetch_into_copies(&mut copies, &keys).await?;
+        Ok(self.run_on_copies(&mut copies))
+    }
+
+    /// Runs MSETNX across slots: sets all keys, unless one of them exists.
+    async fn set_if_none_exist(&mut self) -> Outcome {
+        if self.count_existing_keys().await? > 0 {
+            return Ok(b":0\r\n".into());
+        }
+        let mset = piccolo_command::find(b"mset").expect("MSET is a command");
+        self.run_split(mset, Merge::Ok).await?;
+        Ok(b":1\r\n".into())
+    }
+
+    /// Runs XREAD or XREADGROUP in each slot without blocking, and merges the replies.
+    async fn read_streams(&mut self) -> Outcome {
+        let Self { command, args, database, format, .. } = *self;
+        let Some(Blocking { keys, .. }) = Blocking::parse(command, &args) else {
+            return Ok(self.run_on_copies(&mut self.empty_copies()));
+        };
+        let mut by_slot = BTreeMap::<Slot, Vec<usize>>::new();
+        keys.clone()
+            .for_each(|at| by_slot.entry(database.home(args.get(at))).or_default().push(at));
+        let requests = |call: &Self| {
+            let request = |(slot, own): (&Slot, &Vec<usize>)| {
+                let body = encode_with_keys(command, &args, keys.clone(), own);
+                call.request(*slot, RequestKind::Command, body)
+            };
+            by_slot.iter().map(request).collect::<Vec<_>>()
+        };
+        let mode = if command.is_write() { RunMode::DryRun } else { RunMode::Keep };
+        let mut answers = self.attempt.run(requests(self), mode, format).await?;
+        let errors = by_slot.values().zip(&answers).filter(|(_, answer)| is_error(answer));
+        if let Some((_, error)) = errors.min_by_key(|(keys, _)| keys[0]) {
+            return Ok(error.clone());
+        }
+        if mode == RunMode::DryRun {
+            answers = self.run_all(requests(self)).await?;
+        }
+        let names: Vec<&[u8]> = keys.map(|index| args.get(index)).collect();
+        Ok(merge_streams(&answers, &names, format.resp3))
+    }
+
+    /// Runs BITOP or PFMERGE on local copies of its source keys, and stores the result. The keys
+    /// are given by their argument indices.
+    async fn combine_strings(
+        &mut self,
+        first_source: usize,
+        destination: usize,
+        event: &[u8],
+    ) -> Outcome {
+        let args = self.args;
+        let sources: Vec<&[u8]> = args.iter().skip(first_source).collect();
+        let mut copies = self.empty_copies();
+        self.fetch_into_copies(&mut copies, &sources).await?;
+        self.run_and_store(copies, Some((args.get(destination), event))).await
+    }
+
+    /// Runs SORT on local copies of its key and of the keys that BY and GET name in other slots.
+    async fn sort(&mut self) -> Outcome {
+        let (args, mut copies) = (self.args, self.empty_copies());
+        self.fetch_into_copies(&mut copies, &[args.get(1)]).await?;
+        let keys = copies.sort_pattern_keys(&args);
+        if keys.len() > TransferSize::MAX.elements {
+            return Err(Failure::Refused(TransferSize::too_large_reply()));
+        }
+        self.fetch_into_copies(&mut copies, &keys.iter().map(Vec::as_slice).collect::<Vec<_>>())
+            .await?;
+        let destination = gathering::destination(self.command, &args).map(|index| args.get(index));
+        self.run_and_store(copies, destination.map(|key| (key, &b"sortstore"[..]))).await
+    }
+
+    /// Runs the command on copies, and stores its `destination` with the event of that name.
+    async fn run_and_store(
+        &mut self,
+        mut copies: Copies,
+        destination: Option<(&[u8], &[u8])>,
+    ) -> Outcome {
+        let reply = self.run_on_copies(&mut copies);
+        if let Some((key, event)) = destination.filter(|_| !is_error(&reply)) {
+            let dump = copies.dump(key).ok_or_else(too_large)?;
+            self.put(key, &dump, event).await?;
+        }
+        Ok(reply)
+    }
+
+    /// An empty scratch keyspace, for local copies of keys from several slots.
+    fn empty_copies(&self) -> Copies {
+        Copies::new(self.coordinator.hasher)
+    }
+
+    /// Runs this command locally on copied keys, and returns its reply. No slot is changed.
+    fn run_on_copies(&self, copies: &mut Copies) -> Vec<u8> {
+        let mut bytes = Vec::new();
+        copies.run(self.command, &self.args, &mut self.format.writer(&mut bytes));
+        bytes
+    }
+
+    async fn fetch_into_copies(
+        &mut self,
+        copies: &mut Copies,
+        keys: &[&[u8]],
+    ) -> Result<(), Failure> {
+        self.fetch(keys).await?.iter().for_each(|(key, dump)| copies.insert(key, dump));
+        Ok(())
+    }
+
+    /// Each key with its dump, which is empty if the key is absent.
+    async fn fetch<'k>(&mut self, keys: &[&'k [u8]]) -> Result<Vec<(&'k [u8], Vec<u8>)>, Failure> {
+        values::fetch(self.attempt, self.database, keys).await?.ok_or_else(too_large)
+    }
+
+    /// Runs commands whose first argument is their only key, in one round.
+    async fn run_commands<const N: usize>(
+        &mut self,
+        commands: [&[&[u8]]; N],
+    ) -> Result<[Vec<u8>; N], Failure> {
+        let requests = commands.map(|words| self.command(words));
+        let mut replies = self.run_all(requests.into()).await?.into_iter();
+        Ok(std::array::from_fn(|_| replies.next().unwrap_or_default()))
+    }
+
+    /// Runs requests under the attempt's locks, keeps their writes, and returns their replies.
+    async fn run_all(&mut self, requests: Vec<SlotRequest<'_>>) -> Result<Vec<Vec<u8>>, Failure> {
+        self.attempt.run(requests, RunMode::Keep, self.format).await
+    }
+
+    async fn write_all(&mut self, requests: Vec<SlotRequest<'_>>) -> Result<(), Failure> {
+        self.attempt.write_all(requests, self.format).await
+    }
+
+    /// The request for a command, in the slot of its first argument.
+    fn command(&self, words: &[&[u8]]) -> SlotRequest<'static> {
+        self.request(self.database.home(words[1]), RequestKind::Command, encode_command(words))
+    }
+
+    async fn put(&mut self, key: &[u8], dump: &[u8], event: &[u8]) -> Result<(), Failure> {
+        self.write_all(vec![self.to_slot_of(key, &Internal::PutValue { key, dump, event })]).await
+    }
+
+    fn to_slot_of(&self, key: &[u8], request: &Internal<'_>) -> SlotRequest<'static> {
+        request.to(self.database.home(key), self.database)
+    }
+
+    fn request(&self, slot: Slot, kind: RequestKind, body: Vec<u8>) -> SlotRequest<'static> {
+        let (database, body) = (self.database, body.into());
+        SlotRequest { task_part_id: 0, slot, database, kind, is_write: false, body }
+    }
+}
+
+/// The failure of a command that would move too much data between slots.
+fn too_large() -> Failure {
+    Failure::Refused(TransferSize::too_large_reply())
+}
+
+/// Merges the replies of XREAD from several slots, with the streams in the order of `names`.
+fn merge_streams(answers: &[Vec<u8>], names: &[&[u8]], resp3: bool) -> Vec<u8> {
+    let mut streams = Vec::new();
+    for answer in answers {
+        let header = answer.iter().position(|byte| *byte == b'\n').map_or(0, |at| at + 1);
+        let (count, mut rest) = (answer[1..header].trim_ascii_end(), &answer[header..]);
+        for _ in 0..number::parse_u64(count).unwrap_or(0) {
+            // A stream is its name and its entries, in RESP2 inside an array of their own.
+            let start = if resp3 { 0 } else { b"*2\r\n".len() };
+            let end_of = |at: usize| at + value::skip(&rest[at..]).ok().flatten().unwrap_or(0);
+            let name_end = end_of(start);
+            let name = value::bulk(&rest[start..name_end]);
+            let stream;
+            (stream, rest) = rest.split_at(end_of(name_end));
+            streams.push((names.iter().position(|it| Some(*it) == name), stream));
+        }
+    }
+    streams.sort_by_key(|(position, _)| *position);
+    write_reply(resp3, |reply: &mut Reply<'_>| {
+        match streams.len() {
+            0 => reply.null_array(),
+            count if resp3 => reply.map(count),
+            count => reply.array(count),
+        }
+        for (_, stream) in &streams {
+            reply.raw(stream);
+        }
+    })
+}

@@ -1,0 +1,76 @@
+//! What the commands of an attempt have produced: their replies, the Pub/Sub messages that are
+//! published after the commit, and the keys to track.
+
+use piccolo_command::pubsub::{Message, MessagingCommand, TopicKind};
+use piccolo_resp::value;
+use piccolo_schema::database::Database;
+use piccolo_schema::key_slot::slot_of;
+use piccolo_schema::link::RequestKind;
+
+use super::error_reply;
+use crate::shard::features::transactions::exec::with_args;
+use crate::shard::features::transactions::queue::QueuedCommand;
+use crate::shard::protocol::{SlotRequest, encode_command};
+use crate::shard::runtime::task::{Io, ReadKeys};
+
+const UNPUBLISHED_ERROR: &str =
+    "UNKNOWN the transaction or script was executed, but its messages may not have been published";
+
+/// The replies, messages and read keys of an attempt's commands so far.
+#[derive(Debug, Default)]
+pub(super) struct Executed {
+    /// One for each command so far. That of a PUBLISH is empty until it is published.
+    replies: Vec<Vec<u8>>,
+    /// The total length of the replies so far.
+    pub(super) reply_bytes: usize,
+    /// The Pub/Sub messages to publish after the commit.
+    pub(super) messages: Vec<Message>,
+    /// The keys that scripts have read, for client tracking.
+    /// Empty unless the client tracks its reads.
+    pub(super) read_keys: ReadKeys,
+}
+
+impl Executed {
+    /// Appends the reply of the next command.
+    pub(super) fn add(&mut self, reply: Vec<u8>) {
+        self.reply_bytes += reply.len();
+        self.replies.push(reply);
+    }
+
+    /// Adds consecutive commands. `replies` has the replies of all but the PUBLISH commands.
+    pub(super) fn add_round(&mut self, commands: &[&QueuedCommand], replies: Vec<&[u8]>) {
+        let mut replies = replies.into_iter();
+        for queued in commands {
+            let Some(MessagingCommand::Publish(kind)) = queued.command.messaging() else {
+                self.add(replies.next().unwrap_or_default().to_vec());
+                continue;
+            };
+            let [channel, payload] =
+                with_args(queued, |args| [1, 2].map(|at| args.get(at).to_vec()));
+            let reply_index = Some(self.replies.len());
+            self.messages.push(Message { kind, channel, payload, reply_index });
+            self.add(Vec::new());
+        }
+    }
+
+    /// Publishes the messages in order, and returns the replies; or an error for the client.
+    pub(super) async fn publish(mut self, io: &Io) -> Result<Vec<Vec<u8>>, Vec<u8>> {
+        let Some(first) = self.messages.first() else { return Ok(self.replies) };
+        let encode = |Message { kind, channel, payload, .. }: &Message| {
+            let name: &[u8] =
+                if *kind == TopicKind::ShardChannel { b"SPUBLISH" } else { b"PUBLISH" };
+            encode_command(&[name, channel, payload])
+        };
+        let body = self.messages.iter().flat_map(encode).collect::<Vec<u8>>().into();
+        let (slot, database, kind) = (slot_of(&first.channel), Database::FIRST, RequestKind::Unit);
+        let request = SlotRequest { task_part_id: 0, slot, database, kind, is_write: true, body };
+        let answer = io.call(request).await;
+        let counts = value::array_items(&answer).ok_or_else(|| error_reply(UNPUBLISHED_ERROR))?;
+        for (message, count) in self.messages.iter().zip(counts) {
+            if let Some(index) = message.reply_index {
+                self.replies[index] = count.to_vec();
+            }
+        }
+        Ok(self.replies)
+    }
+}

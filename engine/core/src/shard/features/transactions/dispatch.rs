@@ -1,0 +1,178 @@
+//! Decides which commands run as transactions across slots, and starts their coordinators.
+
+use piccolo_command::script::{Locality, ScriptingState};
+use piccolo_command::{Command, Place, cross_slot};
+use piccolo_resp::{Args, Reply};
+use piccolo_schema::database::Database;
+
+use super::coordinator::{Coordinator, is_single_slot_command, only_slot, shared_slot};
+use super::exec::{QueueIndexAndReply, with_args};
+use super::queue::{QueuedCommand, WatchedKey};
+use crate::shard::clients::connection::Connections;
+use crate::shard::clients::dispatch::{DispatchResult, Invocation};
+use crate::shard::clients::session::ListenerKind;
+use crate::shard::context::Context;
+use crate::shard::context::settings::Atomicity;
+use crate::shard::env::ShardEnv;
+use crate::shard::features::keyspace::sweep::dispatch::sweep_settings;
+use crate::shard::runtime::task_runner::begin_task;
+use crate::shard::slots::Slots;
+use crate::shard::transport::ConnectionId;
+
+/// Whether a client of this port can have transactions across slots. The cluster port keeps the
+/// rules of Redis Cluster.
+#[inline]
+pub(crate) fn are_available(context: &Context, listener_kind: ListenerKind) -> bool {
+    listener_kind == ListenerKind::Client && context.members.all_support_transactions()
+}
+
+/// Whether a command other than a script needs a coordinator. `is_in_one_slot` is about the keys
+/// that it names.
+#[inline]
+pub(crate) fn command_needs_coordinator(
+    context: &Context,
+    (command, args): (&Command, &Args<'_>),
+    database: Database,
+    is_in_one_slot: bool,
+) -> bool {
+    if is_in_one_slot {
+        return cross_slot::has_pattern_in_other_slot(command, args, database);
+    }
+    let has_keys = matches!(command.place, Place::Slot(_) | Place::Split(..) | Place::Across(_));
+    command.cross_slot().is_some() || has_keys && context.settings.atomicity == Atomicity::All
+}
+
+/// Whether an EXEC needs a coordinator.
+pub(crate) fn exec_needs_coordinator(
+    context: &Context,
+    scripts: &mut ScriptingState,
+    queue: &[QueuedCommand],
+    watched: &[WatchedKey],
+) -> bool {
+    let mut may_leave_slot = |script: &QueuedCommand| {
+        script.database.slot().is_none()
+            && with_args(script, |args| scripts.locality(&context.hasher, args.get(1), args))
+                != Locality::DeclaredKeysOnly
+    };
+    let mut with_keys = queue.iter().filter(|queued| {
+        queued.precomputed_reply.is_empty()
+            && !matches!(
+                queued.command.place,
+                Place::Session(_) | Place::Container(_) | Place::Texts(_)
+            )
+    });
+    let always_needs_coordinator = |queued: &QueuedCommand| match queued.command.place {
+        Place::Script(_) => only_slot(queued).is_none() || may_leave_slot(queued),
+        _ => queued.command.cross_slot().is_some() && only_slot(queued).is_none(),
+    };
+    if with_keys.clone().any(always_needs_coordinator) {
+        return true;
+    }
+    let has_several_slots = shared_slot(with_keys.clone(), watched).is_none()
+        && (with_keys.next().is_some() || !watched.is_empty());
+    has_several_slots && (!watched.is_empty() || context.settings.atomicity != Atomicity::Watch)
+}
+
+/// Whether all slots of a transaction allow the fast path. `known` has the replies that need no
+/// slot, in the order of the queue.
+pub(crate) fn can_exec_at_once(
+    (slots, env): (&mut Slots, &ShardEnv),
+    (queue, watched): (&[QueuedCommand], &[WatchedKey]),
+    known: &[QueueIndexAndReply],
+) -> bool {
+    if env.context.target.placement.replicas() > 1 && !env.context.members.peers.is_empty() {
+        return false;
+    }
+    let mut commands = commands_for_slots(queue, known);
+    let used = commands.clone().map(|queued| (queued.slot.unwrap_or_default(), queued.database));
+    let used = used.chain(watched.iter().map(|key| (key.slot(), key.database)));
+    commands.all(is_single_slot_command) && slots.can_run_at_once(env, used)
+}
+
+/// Executes a transaction that [can run at once](can_exec_at_once), and returns the reply to EXEC.
+pub(crate) fn exec_at_once(
+    (connections, slots, env): (&Connections, &mut Slots, &mut ShardEnv),
+    (queue, watched): (&[QueuedCommand], &[WatchedKey]),
+    known: &[QueueIndexAndReply],
+    resp3: bool,
+) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    if !watched.is_empty() && slots.has_watched_key_changed(env, watched) {
+        env.context.own_shared_counters().transactions.aborted.add(1);
+        Reply::new(&mut bytes, resp3).null_array();
+        return bytes;
+    }
+    let mut commands = Vec::with_capacity(queue.len());
+    commands.extend(commands_for_slots(queue, known));
+    let (replies, ranges) =
+        slots.run_at_once(env, &commands, resp3, connections.budget.bytes_max());
+    let mut executed = ranges.into_iter().map(|range| &replies[range]);
+    let mut reply = Reply::new(&mut bytes, resp3);
+    reply.array(queue.len());
+    for position in 0..queue.len() {
+        reply.raw(known_reply(known, position).or_else(|| executed.next()).unwrap_or_default());
+    }
+    env.context.own_shared_counters().transactions.committed.add(1);
+    bytes
+}
+
+/// The queued commands whose replies are not `known`.
+fn commands_for_slots<'a>(
+    queue: &'a [QueuedCommand],
+    known: &[QueueIndexAndReply],
+) -> impl Iterator<Item = &'a QueuedCommand> + Clone {
+    (0..queue.len()).filter(|at| known_reply(known, *at).is_none()).map(|at| &queue[at])
+}
+
+/// The reply to the command at `position` in the queue, if it is among the `known` ones.
+pub(crate) fn known_reply(known: &[QueueIndexAndReply], position: usize) -> Option<&[u8]> {
+    Some(&known[known.binary_search_by_key(&position, |it| it.0).ok()?].1)
+}
+
+/// Builds the coordinator for one transaction of `client`, without starting it.
+pub(crate) fn coordinator(
+    connections: &Connections,
+    slots: &mut Slots,
+    context: &Context,
+    client: ConnectionId,
+) -> Coordinator {
+    let session = connections.get(client).map(|connection| &connection.session);
+    let caller = session.map(|session| session.script_caller()).unwrap_or_default();
+    Coordinator {
+        ids: context.attempt_ids.clone(),
+        gauges: context.own_shared_counters().transactions.clone(),
+        scripts: slots.scripts.for_transaction(
+            caller,
+            context.hasher,
+            context.memory.value_bytes_max,
+        ),
+        sweeps: sweep_settings(context),
+        hasher: context.hasher,
+        reply_bytes_max: connections.budget.bytes_max(),
+        value_bytes_max: context.memory.value_bytes_max,
+        event_classes: context.settings.event_classes,
+        resp3: session.is_some_and(|session| session.resp3),
+        tracks_reads: session.is_some_and(|session| session.tracks_reads()),
+        awaits_apply: session.is_some_and(|session| session.pushes.is_some()),
+    }
+}
+
+/// Starts a transaction for one command, once the client's earlier commands are answered.
+#[inline(never)]
+pub(crate) fn begin(
+    connections: &mut Connections,
+    slots: &mut Slots,
+    context: &mut Context,
+    call: &Invocation<'_>,
+) -> DispatchResult {
+    let Invocation { connection_id, command, slot, resp_bytes, .. } = *call;
+    let Some(session) = connections.session(connection_id) else { return DispatchResult::Accepted };
+    if !session.pause_until_answered() {
+        return DispatchResult::MustWait;
+    }
+    let (database, encoded_resp) = (session.database, resp_bytes.to_vec());
+    let queued =
+        QueuedCommand { command, slot, encoded_resp, database, precomputed_reply: Vec::new() };
+    let task = coordinator(connections, slots, context, connection_id).run_command(queued);
+    DispatchResult::accepted_if(begin_task(connections, context, connection_id, || task))
+}

@@ -1,0 +1,185 @@
+//! Intents and decisions, as entries of the system database. They are replicated, logged and
+//! migrated like any entry, so each leader of the slot finds them.
+//!
+//! | key | value |
+//! |---|---|
+//! | `intent:` and the attempt's id | the decision slot, then the records |
+//! | the same, and a big-endian `u32` from 1 | the next chunk, if an intent exceeds a value |
+//! | `decision:` and the attempt's id | the prepared slots |
+//!
+//! A slot number has two bytes, and is little-endian.
+
+use std::collections::BTreeMap;
+
+use piccolo_schema::database::Database;
+use piccolo_schema::ids::{NodeId, Slot};
+use piccolo_schema::limits::VALUE_BYTES_MAX;
+use piccolo_schema::time::Moment;
+use piccolo_store::keyspace::Keyspace;
+use piccolo_store::{Entry, KeyHasher, Tables, record};
+use smallvec::SmallVec;
+
+use crate::shard::context::Context;
+use crate::shard::env::ShardEnv;
+use crate::shard::protocol::step::AttemptId;
+use crate::shard::slots::Slots;
+use crate::shard::slots::local_slot::locks::{Decision, LockHolder, Locks};
+
+const INTENT_PREFIX: &[u8] = b"intent:";
+const DECISION_PREFIX: &[u8] = b"decision:";
+
+/// Small in unit tests, so that all their intents have several chunks.
+const INTENT_CHUNK_BYTES_MAX: usize = if cfg!(test) { 16 } else { VALUE_BYTES_MAX };
+
+/// The stored form of prepared writes: the slot that decides the commit, then the records.
+pub(super) fn encode_intent(decision_slot: Slot, records: &[u8]) -> Vec<u8> {
+    [&decision_slot.number().to_le_bytes(), records].concat()
+}
+
+pub(super) fn put_intent(keyspace: &mut Keyspace<'_>, id: AttemptId, intent: &[u8]) {
+    in_system_database(keyspace, |keyspace| {
+        for (number, chunk) in (0..).zip(intent.chunks(INTENT_CHUNK_BYTES_MAX)) {
+            keyspace.put(keyspace.key(&key_of(INTENT_PREFIX, id, number)), chunk, None);
+        }
+    });
+}
+
+pub(super) fn remove_intent(keyspace: &mut Keyspace<'_>, id: AttemptId) {
+    in_system_database(keyspace, |keyspace| {
+        let mut number = 0;
+        while keyspace.remove(keyspace.key(&key_of(INTENT_PREFIX, id, number))) {
+            number += 1;
+        }
+    });
+}
+
+/// Stores that an attempt has committed, with the slots that still hold its intents.
+pub(super) fn put_decision(keyspace: &mut Keyspace<'_>, id: AttemptId, prepared: &[Slot]) {
+    let value: Vec<u8> = prepared.iter().flat_map(|slot| slot.number().to_le_bytes()).collect();
+    let key = key_of(DECISION_PREFIX, id, 0);
+    in_system_database(keyspace, |keyspace| keyspace.put(keyspace.key(&key), &value, None));
+}
+
+pub(super) fn remove_decision(keyspace: &mut Keyspace<'_>, id: AttemptId) {
+    let key = key_of(DECISION_PREFIX, id, 0);
+    in_system_database(keyspace, |keyspace| _ = keyspace.remove(keyspace.key(&key)));
+}
+
+/// The system database's key for an attempt's decision, or for one chunk of its intent.
+fn key_of(prefix: &[u8], id: AttemptId, chunk_number: u32) -> SmallVec<[u8; 64]> {
+    let mut key = SmallVec::from_slice(prefix);
+    key.extend_from_slice(&id.0);
+    if chunk_number > 0 {
+        key.extend_from_slice(&chunk_number.to_be_bytes());
+    }
+    key
+}
+
+/// Runs `change` with the system database selected, then selects the previous one again.
+pub(crate) fn in_system_database(
+    keyspace: &mut Keyspace<'_>,
+    change: impl FnOnce(&mut Keyspace<'_>),
+) {
+    let selected = keyspace.database();
+    keyspace.set_reading(false);
+    keyspace.select(Database::SYSTEM);
+    change(keyspace);
+    keyspace.select(selected);
+}
+
+/// Rebuilds a slot's locks and decisions from the entries of its system database.
+fn load(tables: &Tables, context: &Context) -> Locks {
+    let (mut locks, mut entries) = (Locks::default(), BTreeMap::new());
+    for_each_system_entry(tables, &context.hasher, |Entry { key, value, .. }| {
+        if is_intent_or_decision(key) {
+            entries.insert(key.to_vec(), value.to_vec());
+        }
+    });
+    for (key, value) in entries {
+        load_entry(&mut locks, &key, &value, context);
+    }
+    locks.holders.iter_mut().for_each(LockHolder::lock_written_keys);
+    locks
+}
+
+/// Adds a decision, or the next chunk of an intent.
+fn load_entry(locks: &mut Locks, key: &[u8], value: &[u8], context: &Context) -> Option<()> {
+    let id_after = |prefix| Some(AttemptId(*key.strip_prefix(prefix)?.first_chunk()?));
+    let slot = |number: &[u8; 2]| Slot::new(u16::from_le_bytes(*number));
+    if let Some(id) = id_after(DECISION_PREFIX) {
+        let prepared = value.as_chunks().0.iter().filter_map(slot).collect();
+        locks.decisions.push(Decision { id, prepared, active_at: Moment::default() });
+        return Some(());
+    }
+    let id = id_after(INTENT_PREFIX)?;
+    if let Some(holder) = locks.holder(id) {
+        holder.writes.records.extend_from_slice(value);
+        return Some(());
+    }
+    let (decision_slot, records) = value.split_first_chunk()?;
+    let mut holder = LockHolder::new(id, context.now.wall, Moment::default());
+    (holder.decision_slot, holder.writes.records, holder.events) =
+        (Some(slot(decision_slot)?), records.to_vec(), None);
+    locks.holders.push(holder);
+    Some(())
+}
+
+fn is_intent_or_decision(key: &[u8]) -> bool {
+    key.starts_with(INTENT_PREFIX) || key.starts_with(DECISION_PREFIX)
+}
+
+/// Whether a change from the leader stores an intent or a decision.
+pub(crate) fn stores_intent_or_decision(mut records: &[u8]) -> bool {
+    std::iter::from_fn(|| record::take_next(&mut records).ok()?).any(|(database, record)| {
+        database == Database::SYSTEM && record.key().is_some_and(is_intent_or_decision)
+    })
+}
+
+/// Whether a slot has an intent or a decision.
+pub(crate) fn has_intent_or_decision(tables: &Tables, hasher: &KeyHasher) -> bool {
+    let mut is_found = false;
+    for_each_system_entry(tables, hasher, |entry| is_found |= is_intent_or_decision(entry.key));
+    is_found
+}
+
+fn for_each_system_entry(tables: &Tables, hasher: &KeyHasher, mut visit: impl FnMut(Entry<'_>)) {
+    for (_, table) in tables.iter().filter(|(database, _)| *database == Database::SYSTEM) {
+        table.walk(hasher, 0, |_, entry| {
+            visit(entry);
+            true
+        });
+    }
+}
+
+impl Slots {
+    /// Whether a slot has unfinished transactions that `node` would ignore. The releases without
+    /// transactions are those without rename records.
+    pub(crate) fn has_transactions_unsupported_by(
+        &self,
+        env: &ShardEnv,
+        slot: Slot,
+        node: NodeId,
+    ) -> bool {
+        let transition = self.local_slots[self.slot_index(slot)].transition_state.as_ref();
+        transition.is_some_and(|transition| !transition.locks.is_empty())
+            && env.peers.on_old_release.contains(&node)
+    }
+
+    /// For a new leader: locks the keys of the slot's intents, and takes over its decisions. Locks
+    /// from an earlier term are gone, since another leader may have changed their keys.
+    pub(crate) fn restore_locks(&mut self, context: &Context, slot_index: usize) {
+        self.drop_locks(slot_index);
+        let locks = load(&self.local_slots[slot_index].table, context);
+        if !locks.is_empty() {
+            *self.locks_mut(slot_index) = locks;
+        }
+    }
+
+    /// For a replica that no longer leads.
+    pub(crate) fn drop_locks(&mut self, slot_index: usize) {
+        if let Some(transition) = &mut self.local_slots[slot_index].transition_state {
+            transition.locks = Locks::default();
+            self.local_slots[slot_index].free_idle_transition();
+        }
+    }
+}

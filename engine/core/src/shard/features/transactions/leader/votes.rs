@@ -1,0 +1,192 @@
+//! Answers to steps that wait until the slot's state can no longer be lost.
+//!
+//! They wait for a majority whatever `--acks` says, and most of them for an fsync even with `--sync
+//! everysec`. Slots lose different tails in a power cut, which would otherwise tear a transaction.
+
+use std::time::Duration;
+
+use piccolo_ring::group::Group;
+use piccolo_schema::ids::{Era, Slot, Term, Version};
+use piccolo_schema::time::Moment;
+use piccolo_wal::SyncPolicy;
+
+use crate::shard::env::ShardEnv;
+use crate::shard::mesh::work::{Requester, SlotRequestHeader};
+use crate::shard::protocol::answer::Answer;
+use crate::shard::protocol::step::{AttemptId, LOST, RUNNING};
+use crate::shard::slots::Slots;
+
+/// How long a step of the first phase waits before it is answered with `RUNNING`. The coordinator
+/// then renews its other locks, long before they time out, and sends `AwaitVote`.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
+
+/// What must be true of the slot's last change before an answer is sent.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Durability {
+    /// The answer is sent at once.
+    None,
+    /// A majority has it. With `--sync always`, this node's disk has it too.
+    Committed,
+    /// It is durable on a majority, and on this node.
+    Synced,
+}
+
+/// An answer to a step of two-phase commit, held until the slot's last change is durable.
+#[derive(Debug)]
+pub(super) struct PendingVote {
+    slot: Slot,
+    /// The era and term in which this node led the slot when it executed the step.
+    leadership: (Era, Term),
+    /// The change that must be committed before the answer is sent; zero once it is.
+    version: Version,
+    /// The commit must be by a durable majority.
+    needs_durable_commit: bool,
+    sync: FsyncState,
+    /// The request's deadline. If the answer still waits then, the outcome is sent as unknown.
+    deadline: Moment,
+    /// `None` between a `RUNNING` and the next `AwaitVote`.
+    requester: Option<Requester>,
+    answer: &'static [u8],
+    /// For a step of the first phase: its attempt, and when it is answered with `RUNNING`.
+    progress: Option<(AttemptId, Moment)>,
+}
+
+/// The progress of the fsync that a held answer waits for.
+#[derive(Clone, Copy, Debug)]
+enum FsyncState {
+    NotNeeded,
+    /// The WAL does not have the slot's last change yet, or no fsync is requested.
+    ToRequest,
+    /// For the block with this sequence number.
+    Requested(u64),
+}
+
+impl Slots {
+    /// Sends a step's answer once the slot's last change has the given `durability`. For a step
+    /// of the first phase, `voting` is its attempt.
+    pub(crate) fn answer_when_durable(
+        &mut self,
+        env: &mut ShardEnv,
+        &SlotRequestHeader { slot, deadline, .. }: &SlotRequestHeader,
+        requester: Requester,
+        (answer, durability): (&'static [u8], Durability),
+        voting: Option<AttemptId>,
+    ) {
+        let Some(group) = self.group(slot).filter(|_| durability != Durability::None) else {
+            return env.reply(requester, answer);
+        };
+        // A power cut leaves a prefix of one shard's WAL, so one shard alone needs no fsync.
+        let has_one_wal = env.context.shards == 1 && env.context.members.nodes.len() <= 1;
+        let policy = self.feed.disk.as_ref().map(|disk| disk.wal.policy);
+        let sync = match policy {
+            Some(SyncPolicy::Always) => FsyncState::ToRequest,
+            Some(SyncPolicy::EverySecond) if durability == Durability::Synced && !has_one_wal => {
+                FsyncState::ToRequest
+            }
+            _ => FsyncState::NotNeeded,
+        };
+        let (leadership, version) = ((group.era(), group.term()), group.last());
+        let needs_durable_commit = durability == Durability::Synced
+            && policy != Some(SyncPolicy::Never)
+            && !group.is_alone();
+        if needs_durable_commit {
+            self.with_group_then_run_effects(env, self.slot_index(slot), |group, _, out| {
+                group.request_fsyncs(out);
+            });
+        }
+        let progress = voting.map(|id| (id, env.context.now.moment + PROGRESS_INTERVAL));
+        let requester = Some(requester);
+        let mut vote = PendingVote {
+            slot,
+            leadership,
+            version,
+            needs_durable_commit,
+            sync,
+            deadline,
+            requester,
+            answer,
+            progress,
+        };
+        if !self.try_to_send(env, &mut vote) {
+            self.participants.pending_votes.push(vote);
+        }
+    }
+
+    /// Executes `AwaitVote`: the request takes the place of the one that got `RUNNING`. It waits
+    /// for the same change and fsync, since on a busy slot the newest ones are never durable.
+    pub(super) fn await_vote(
+        &mut self,
+        env: &mut ShardEnv,
+        head: &SlotRequestHeader,
+        requester: Requester,
+        id: AttemptId,
+    ) {
+        let is_it = |vote: &&mut PendingVote| {
+            vote.slot == head.slot && vote.progress.is_some_and(|(voting, _)| voting == id)
+        };
+        let Some(vote) = self.participants.pending_votes.iter_mut().find(is_it) else {
+            return env.reply(requester, LOST);
+        };
+        vote.deadline = head.deadline;
+        vote.progress = Some((id, env.context.now.moment + PROGRESS_INTERVAL));
+        // The forwarder repeats a step whose link has closed.
+        if let Some(earlier) = vote.requester.replace(requester) {
+            env.reply(earlier, RUNNING);
+        }
+    }
+
+    /// Sends the held answers to transaction steps whose changes are now committed and durable.
+    #[inline]
+    pub(crate) fn send_durable_votes(&mut self, env: &mut ShardEnv) {
+        if !self.participants.pending_votes.is_empty() {
+            self.check_pending_votes(env);
+        }
+    }
+
+    /// Sends each held answer whose outcome is now known, and keeps the others.
+    #[inline(never)]
+    fn check_pending_votes(&mut self, env: &mut ShardEnv) {
+        let mut votes = std::mem::take(&mut self.participants.pending_votes);
+        votes.retain_mut(|vote| !self.try_to_send(env, vote));
+        self.participants.pending_votes = votes;
+    }
+
+    /// Answers if the outcome is known, or will never be. Returns whether the vote is finished.
+    fn try_to_send(&mut self, env: &mut ShardEnv, vote: &mut PendingVote) -> bool {
+        let PendingVote { slot, leadership, version, deadline, requester, answer, .. } = *vote;
+        let now = env.context.now.moment;
+        let Some(requester) = requester else { return deadline <= now };
+        let group = self.group(slot).filter(|it| (it.era(), it.term()) == leadership);
+        let commit =
+            if vote.needs_durable_commit { Group::durable_commit } else { Group::committed };
+        let is_committed = group.is_some_and(|it| it.is_alone() || commit(it) >= version);
+        let is_leader = group.is_some_and(Group::is_leader);
+        if let Some(wal) = self.feed.disk.as_mut().map(|disk| &mut disk.wal) {
+            match vote.sync {
+                FsyncState::ToRequest if wal.is_unlogged(slot) => wal.prioritize_checkpoint(slot),
+                FsyncState::ToRequest => vote.sync = FsyncState::Requested(wal.request_sync()),
+                FsyncState::Requested(_) | FsyncState::NotNeeded => {}
+            }
+            if matches!(vote.sync, FsyncState::Requested(block_seq) if wal.has_synced(block_seq)) {
+                vote.sync = FsyncState::NotNeeded;
+            }
+        }
+        let is_durable = matches!(vote.sync, FsyncState::NotNeeded);
+        // A leader transfer ends the term only after all changes are committed.
+        if is_committed {
+            vote.version = Version::ZERO;
+        }
+        if vote.version == Version::ZERO && is_durable {
+            env.reply(requester, answer);
+        } else if vote.version != Version::ZERO && !is_leader || deadline <= now {
+            env.answer(requester, Answer::Unknown);
+        } else {
+            if vote.progress.is_some_and(|(_, reported_at)| reported_at <= now) {
+                env.reply(requester, RUNNING);
+                vote.requester = None;
+            }
+            return false;
+        }
+        true
+    }
+}

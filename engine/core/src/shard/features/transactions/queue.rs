@@ -1,0 +1,180 @@
+//! The state that MULTI and WATCH collect on a connection for EXEC, and the task of WATCH.
+
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+
+use piccolo_command::Command;
+use piccolo_resp::value;
+use piccolo_schema::database::Database;
+use piccolo_schema::ids::{Slot, Version};
+
+use crate::shard::protocol::internal::Internal;
+use crate::shard::protocol::slot_request::{SlotRequest, is_error};
+use crate::shard::runtime::task::Task;
+use crate::shard::runtime::task::{Io, OnDisconnect, ShardCall};
+
+/// Memory overhead per watched key, assuming that tree nodes are half empty.
+pub(crate) const WATCHED_KEY_OVERHEAD_BYTES: usize = 2 * size_of::<WatchedKey>() + 16;
+
+/// Maximum bytes of commands that MULTI queues.
+pub(crate) const TRANSACTION_BYTES_MAX: usize = 64 << 20;
+
+/// Memory overhead per queued command.
+const QUEUED_COMMAND_OVERHEAD_BYTES: usize = size_of::<QueuedCommand>() + 16;
+
+/// A command queued by MULTI.
+#[derive(Debug)]
+pub(crate) struct QueuedCommand {
+    pub(crate) command: &'static Command,
+    /// The slot of all its keys; `None` if it has no keys or they are in several slots.
+    pub(crate) slot: Option<Slot>,
+    /// The command in RESP.
+    pub(crate) encoded_resp: Vec<u8>,
+    pub(crate) database: Database,
+    /// Its reply, if that was known when it was queued.
+    pub(crate) precomputed_reply: Vec<u8>,
+}
+
+/// The commands that MULTI has queued.
+#[derive(Debug, Default)]
+pub(crate) struct Transaction {
+    pub(crate) commands: Vec<QueuedCommand>,
+    /// The total length of the queued commands and of their precomputed replies.
+    pub(crate) queued_bytes: usize,
+    /// A command could not be queued, so EXEC will fail.
+    pub(crate) has_queueing_error: bool,
+    /// The database of the last queued SELECT.
+    pub(crate) selected_database: Option<Database>,
+}
+
+impl Transaction {
+    /// Approximate memory use in bytes.
+    pub(crate) fn memory_bytes(&self) -> usize {
+        self.queued_bytes + self.commands.len() * QUEUED_COMMAND_OVERHEAD_BYTES
+    }
+
+    /// Makes EXEC fail, and frees the queued commands.
+    pub(crate) fn fail(&mut self) {
+        *self = Self { has_queueing_error: true, ..Self::default() };
+    }
+}
+
+/// A key under WATCH and the token that its leader returned, in the form of a version.
+#[derive(Clone, Debug)]
+pub(crate) struct WatchedKey {
+    pub(crate) key: Vec<u8>,
+    pub(crate) database: Database,
+    /// The token for the key's state at the time of WATCH. EXEC aborts if it has changed.
+    pub(crate) version: Version,
+}
+
+impl WatchedKey {
+    pub(crate) fn slot(&self) -> Slot {
+        self.database.home(&self.key)
+    }
+}
+
+/// The keys under WATCH, without duplicates.
+#[derive(Debug, Default)]
+pub(crate) struct WatchList {
+    keys: BTreeMap<(Database, Vec<u8>), Version>,
+    /// The total length of the names of all watched keys.
+    key_bytes: usize,
+}
+
+impl WatchList {
+    /// Adds keys. A key that is already watched keeps its first version.
+    pub(crate) fn add(&mut self, keys: Vec<WatchedKey>) {
+        for WatchedKey { key, database, version } in keys {
+            let bytes = key.len();
+            if let Entry::Vacant(vacant) = self.keys.entry((database, key)) {
+                vacant.insert(version);
+                self.key_bytes += bytes;
+            }
+        }
+    }
+
+    /// Number of keys.
+    pub(crate) fn len(&self) -> usize {
+        self.keys.len()
+    }
+
+    /// Approximate memory use in bytes.
+    pub(crate) fn memory_bytes(&self) -> usize {
+        self.key_bytes + self.len() * WATCHED_KEY_OVERHEAD_BYTES
+    }
+
+    /// All watched keys, sorted.
+    pub(crate) fn into_keys(self) -> Vec<WatchedKey> {
+        let watched = |((database, key), version)| WatchedKey { key, database, version };
+        self.keys.into_iter().map(watched).collect()
+    }
+}
+
+/// The task of an EXEC that `execute` runs. A queued SELECT takes effect only if the reply is an
+/// array, which means that the commands were executed.
+pub(crate) fn exec_task<F: Future<Output = Vec<u8>> + Send>(
+    on_disconnect: OnDisconnect,
+    database_to_select: Option<Database>,
+    execute: impl FnOnce(Io) -> F + Send + 'static,
+) -> Task {
+    Task::new(on_disconnect, |io| async move {
+        let reply = execute(io.clone()).await;
+        if let Some(database) = database_to_select
+            && value::array_items(&reply).is_some()
+        {
+            io.tell_shard(ShardCall::Select(database));
+        }
+        reply
+    })
+}
+
+/// The requests for the current versions of `keys`.
+pub(super) fn version_requests(keys: &[WatchedKey]) -> Vec<SlotRequest<'static>> {
+    let request = |(part, watched): (usize, &WatchedKey)| SlotRequest {
+        task_part_id: part as u32,
+        ..Internal::Version { key: &watched.key }.to(watched.slot(), watched.database)
+    };
+    keys.iter().enumerate().map(request).collect()
+}
+
+/// WATCH: fetches from each key's leader a token for the key's current state.
+pub(crate) fn watch_task(mut keys: Vec<WatchedKey>) -> Task {
+    Task::new(OnDisconnect::Cancel, |io| async move {
+        io.send_all(version_requests(&keys));
+        let mut error = None;
+        while let Some((part, answer)) = io.next_answer().await {
+            if is_error(&answer) {
+                error = Some(answer);
+            } else if let Some(version) = value::integer(&answer) {
+                keys[part as usize].version = Version::unpacked(version as u64);
+            }
+        }
+        if let Some(error) = error {
+            return error;
+        }
+        io.tell_shard(ShardCall::Watch(keys));
+        b"+OK\r\n".into()
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_key_is_watched_once_with_its_first_version() {
+        let mut list = WatchList::default();
+        let at = |key: &[u8], seq| WatchedKey {
+            key: key.to_vec(),
+            database: Database::FIRST,
+            version: Version::unpacked(seq),
+        };
+        list.add(vec![at(b"b", 1), at(b"a", 2), at(b"b", 1)]);
+        list.add(vec![at(b"b", 3), at(b"c", 3)]);
+        assert_eq!(list.memory_bytes(), 3 * (1 + WATCHED_KEY_OVERHEAD_BYTES));
+        let keys = list.into_keys();
+        let watched: Vec<_> = keys.iter().map(|w| (&w.key[..], w.version.packed())).collect();
+        assert_eq!(watched, [(&b"a"[..], 2), (b"b", 1), (b"c", 3)]);
+    }
+}

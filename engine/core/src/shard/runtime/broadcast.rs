@@ -1,0 +1,74 @@
+//! Merges the answers of all shards of this node: CLIENT LIST, CONFIG SET, SLOWLOG and others.
+
+use std::cmp::Reverse;
+
+use piccolo_resp::{Reply, value};
+
+use super::task::OnDisconnect;
+use super::task::Task;
+
+/// How the shards' answers become one reply.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum AnswerMergeFormat {
+    /// The shards' texts, concatenated.
+    Text,
+    /// The answers unchanged, concatenated.
+    Frames,
+    /// The sum of the shards' numbers.
+    Count,
+    /// At most this many of the latest entries of all slow logs.
+    LatestSlowlogEntries(usize),
+    /// OK once all shards have answered, whatever their answers are.
+    Ok,
+    /// OK if the sum is at least one, else the error "No such client".
+    OkIfAnyClient,
+}
+
+/// The task that merges the answers of `shard_count` shards. The caller sends the requests.
+pub(crate) fn broadcast_task(shard_count: usize, format: AnswerMergeFormat) -> Task {
+    Task::new(OnDisconnect::Cancel, |io| async move {
+        io.expect_answers(shard_count);
+        let mut answers = Vec::new();
+        while let Some((_, answer)) = io.next_answer().await {
+            answers.push(answer);
+        }
+        io.reply(|reply| format.merge(&answers, reply))
+    })
+}
+
+impl AnswerMergeFormat {
+    fn merge(self, answers: &[Vec<u8>], reply: &mut Reply<'_>) {
+        let answers = answers.iter().map(Vec::as_slice);
+        let sum = || answers.clone().filter_map(value::integer).sum::<i64>();
+        match self {
+            Self::Text => {
+                let text = answers.filter_map(value::bulk).collect::<Vec<_>>().concat();
+                match std::str::from_utf8(&text) {
+                    Ok(text) => reply.verbatim(*b"txt", text),
+                    Err(_) => reply.bulk(&text),
+                }
+            }
+            Self::Frames => answers.for_each(|answer| reply.raw(answer)),
+            Self::Count => reply.integer(sum()),
+            Self::LatestSlowlogEntries(count) => {
+                let mut entries: Vec<_> =
+                    answers.filter_map(value::array_items).flatten().collect();
+                entries.sort_by_cached_key(|entry| Reverse((time_and_id(entry), *entry)));
+                entries.truncate(count);
+                reply.array(entries.len());
+                for entry in entries {
+                    reply.raw(entry);
+                }
+            }
+            Self::Ok => reply.ok(),
+            Self::OkIfAnyClient if sum() > 0 => reply.ok(),
+            Self::OkIfAnyClient => reply.error("ERR No such client"),
+        }
+    }
+}
+
+fn time_and_id(slowlog_entry: &[u8]) -> (Option<i64>, Option<i64>) {
+    let mut numbers = value::array_items(slowlog_entry).into_iter().flatten().map(value::integer);
+    let id = numbers.next().flatten();
+    (numbers.next().flatten(), id)
+}

@@ -1,0 +1,103 @@
+//! What the parts of messaging use to send requests, replies and pushes.
+
+use piccolo_command::pubsub::directory::ShardAddress;
+use piccolo_schema::ids::NodeId;
+use piccolo_schema::time::Moment;
+
+use super::forwarding::Forwarder;
+use super::forwarding::direct::Target;
+use crate::shard::clients::connection::Connections;
+use crate::shard::clients::reply_order::{ReplyState, ReplyTo};
+use crate::shard::clients::session::Pause;
+use crate::shard::env::ShardEnv;
+use crate::shard::features::messaging::owner::Owner;
+use crate::shard::protocol::SlotRequest;
+use crate::shard::slots::Slots;
+use crate::shard::transport::ConnectionId;
+
+/// The parts of a shard that Pub/Sub, blocking and tracking use to send, borrowed for one call.
+pub(crate) struct MessagingIo<'a> {
+    pub(crate) connections: &'a mut Connections,
+    pub(crate) forwarder: &'a mut Forwarder,
+    pub(crate) slots: &'a mut Slots,
+    pub(crate) env: &'a mut ShardEnv,
+}
+
+impl MessagingIo<'_> {
+    pub(crate) fn now(&self) -> Moment {
+        self.env.context.now.moment
+    }
+
+    pub(crate) fn own_address(&self) -> ShardAddress {
+        ShardAddress { node: self.env.context.me, shard: self.env.context.index }
+    }
+
+    /// Forwards a request like a client's command. Its owner gets exactly one answer.
+    pub(crate) fn forward(&mut self, owner: Owner, request: SlotRequest<'_>, resp3: bool) {
+        let Self { connections, forwarder, slots, env } = self;
+        forwarder.forward(connections, slots, env, request, resp3, owner.reply_to());
+    }
+
+    /// Sends a request directly to one shard, and returns its id. `owner` gets the answers.
+    pub(crate) fn send(&mut self, owner: Owner, target: Target, body: &[u8]) -> u64 {
+        let answers = &mut self.connections.task_queue.messaging_answers;
+        self.forwarder.direct.send((self.slots, self.env, answers), owner, target, body)
+    }
+
+    /// Cancels a standing request: one that waits at another shard for a key to change.
+    pub(crate) fn cancel(&mut self, request: u64) {
+        self.forwarder.direct.cancel(self.slots, self.env, request);
+    }
+
+    /// Whether a direct request to `node` can be sent now.
+    pub(crate) fn can_reach(&self, node: NodeId) -> bool {
+        node == self.env.context.me || self.env.peers.can_send_to(node)
+    }
+
+    /// The shards of this node.
+    pub(crate) fn own_shards(&self) -> Vec<ShardAddress> {
+        let node = self.env.context.me;
+        (0..self.env.context.shards).map(|shard| ShardAddress { node, shard }).collect()
+    }
+
+    /// The shards of the other members for which `is_wanted` is true.
+    pub(crate) fn peer_shards(&self, is_wanted: impl Fn(NodeId) -> bool) -> Vec<ShardAddress> {
+        let context = &self.env.context;
+        let nodes =
+            context.members.nodes.iter().filter(|it| it.id != context.me && is_wanted(it.id));
+        nodes
+            .flat_map(|it| (0..it.shards).map(|shard| ShardAddress { node: it.id, shard }))
+            .collect()
+    }
+
+    /// The shards of this node and of all nodes that it can reach.
+    pub(crate) fn reachable_shards(&self) -> Vec<ShardAddress> {
+        [self.own_shards(), self.peer_shards(|node| self.can_reach(node))].concat()
+    }
+
+    /// Whether a client has no pending reply. If it has one, pauses the client until it has none.
+    pub(crate) fn is_answered_or_pause(&mut self, client: ConnectionId) -> bool {
+        let session = self.connections.session(client);
+        session.is_some_and(|session| session.replies.is_empty() || session.pause_until_answered())
+    }
+
+    /// Reserves the position of a reply that is not known yet.
+    pub(crate) fn reserve_reply(&mut self, connection_id: ConnectionId) -> ReplyTo {
+        let (context, state) = (&mut self.env.context, ReplyState::Waiting);
+        let reply_seq = self.connections.reserve_reply(context, connection_id, state, None);
+        ReplyTo { connection_id, reply_seq, task_part_index: 0 }
+    }
+
+    /// Like [`Self::reserve_reply`], and the client's later commands wait for the reply.
+    pub(crate) fn reserve_reply_and_pause(&mut self, client: ConnectionId) -> ReplyTo {
+        if let Some(session) = self.connections.session(client) {
+            session.pause = Pause::UntilAnswered;
+        }
+        self.reserve_reply(client)
+    }
+
+    /// Delivers a client's reply at the position that was reserved for it.
+    pub(crate) fn reply(&mut self, to: ReplyTo, reply: &[u8]) {
+        self.connections.deliver(&mut self.env.context, to, reply);
+    }
+}
