@@ -27,6 +27,7 @@ mod functions;
 mod gathering;
 mod guide;
 mod guide_in_rust;
+#[path = "../harness/rust/mod.rs"]
 mod harness;
 mod histories;
 mod hot_keys;
