@@ -4,18 +4,22 @@
 #![expect(clippy::unwrap_used, reason = "this is a test all through, its helpers included")]
 
 mod background;
+#[path = "../../tests/harness/rust/ports.rs"]
+mod ports;
+#[path = "../../tests/harness/rust/redis.rs"]
+mod redis_process;
 mod series;
 mod workloads;
 
-use std::io::{BufRead as _, BufReader, Read as _, Write as _};
+use std::io::{Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
-use std::process::{Child, Command, Output, Stdio};
+use std::path::Path;
+use std::process::{Command, Output, Stdio};
 use std::time::Duration;
 
 use background::{Background, UNTIL_INTERRUPTED};
+use redis_process::RedisProcess;
 use serde_json::Value;
-
-const READY: &str = "Ready to accept";
 
 /// On a busy machine a timed run can end before it reaches the state under test. The run is then
 /// repeated with the next duration; the last one only guards against a hang.
@@ -26,25 +30,16 @@ const PAUSE_WRITES: &str = "CLIENT PAUSE 600000 WRITE";
 
 /// A server without persistence on a free loopback port, which is killed on drop.
 struct Server {
-    process: Child,
+    process: RedisProcess,
     port: u16,
 }
 
 impl Server {
     fn start(more: &[&str]) -> Self {
-        let port = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
-        let mut command = Command::new("redis-server");
-        command.args(["--port", &port.to_string(), "--bind", "127.0.0.1"]);
-        command.args(["--save", "", "--appendonly", "no", "--dir", env!("CARGO_TARGET_TMPDIR")]);
-        command.args(more).stdin(Stdio::null()).stdout(Stdio::piped());
-        let mut process = command.spawn().expect("redis-server is installed");
-        // The server logs a line when it listens; the rest of its output is not needed.
-        let output = BufReader::new(process.stdout.take().unwrap()).lines();
-        let is_last = |line: &String| line.contains(READY) || line.contains("already in use");
-        let last = output.map_while(Result::ok).find(is_last).expect("redis-server starts");
-        let server = Self { process, port };
-        // Another process may have taken the port since it was free.
-        if last.contains(READY) { server } else { Self::start(more) }
+        let port = ports::free();
+        let name = format!("cases/loadgen-redis-{}-{port}", std::process::id());
+        let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join(name);
+        Self { process: RedisProcess::start("redis-server", &folder, port, more), port }
     }
 
     fn url(&self) -> String {
@@ -52,7 +47,7 @@ impl Server {
     }
 
     fn pid(&self) -> String {
-        self.process.id().to_string()
+        self.process.0.id().to_string()
     }
 
     /// Sends one inline command and QUIT. Returns all replies.
@@ -70,13 +65,6 @@ impl Server {
         let stats = self.call("INFO commandstats");
         let rest = stats.split_once(&format!("cmdstat_{command}:calls="));
         rest.map_or(0, |(_, rest)| rest.split(',').next().unwrap().parse().unwrap())
-    }
-}
-
-impl Drop for Server {
-    fn drop(&mut self) {
-        self.process.kill().unwrap();
-        self.process.wait().unwrap();
     }
 }
 
@@ -207,20 +195,15 @@ fn passwords_are_sent_and_wrong_ones_are_reported() {
 
 /// Two nodes that share the slots.
 fn cluster() -> [Server; 2] {
-    let test = std::thread::current().id();
-    let config = |name: &str| format!("nodes-{}-{test:?}-{name}.conf", std::process::id());
-    let start = |name| {
-        let config = config(name);
-        let server = Server::start(&["--cluster-enabled", "yes", "--cluster-config-file", &config]);
-        std::fs::remove_file(format!("{}/{config}", env!("CARGO_TARGET_TMPDIR"))).unwrap();
-        server
-    };
-    let nodes = [start("a"), start("b")];
+    let buses = [ports::free(), ports::free()];
+    let nodes = buses.map(|bus| {
+        Server::start(&["--cluster-enabled", "yes", "--cluster-port", &bus.to_string()])
+    });
     for (node, range, epoch) in [(&nodes[0], "0 8191", 1), (&nodes[1], "8192 16383", 2)] {
         assert!(node.call(&format!("CLUSTER SET-CONFIG-EPOCH {epoch}")).starts_with("+OK"));
         assert!(node.call(&format!("CLUSTER ADDSLOTSRANGE {range}")).starts_with("+OK"));
     }
-    nodes[0].call(&format!("CLUSTER MEET 127.0.0.1 {}", nodes[1].port));
+    nodes[0].call(&format!("CLUSTER MEET 127.0.0.1 {} {}", nodes[1].port, buses[1]));
     let whole = |node: &Server| node.call("CLUSTER INFO").contains("cluster_state:ok");
     wait_until(|| nodes.iter().all(whole));
     nodes
@@ -451,7 +434,7 @@ fn a_target_that_dies_is_no_success() {
         let mut run = Background::start(&["run", &server.url(), "--duration", duration, "-c", "3"]);
         // More requests than connections: loadgen has read an answer.
         run.run_until(|| server.calls("get") > 3);
-        server.process.kill().unwrap();
+        server.process.0.kill().unwrap();
         let (out, report) = run.wait();
         (report["errors"]["disconnects"] != 0).then_some(out)
     };

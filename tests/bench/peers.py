@@ -1,6 +1,6 @@
 """Start key:value servers on loopback, load them, measure them.
 
-Own code, Python 3 stdlib only.  Needs redis-benchmark (for --tool rb) and/or
+Needs redis-benchmark (for --tool rb) and/or
 memtier_benchmark (for --tool memtier) on PATH or in $RB / $MEMTIER.
 
 Every server named on the command line is started (foreground command, one
@@ -45,6 +45,9 @@ import subprocess
 import sys
 import tempfile
 import time
+from pathlib import Path
+
+from tests.harness import nodes
 
 TICK = os.sysconf("SC_CLK_TCK")
 RB = os.environ.get("RB", "redis-benchmark")
@@ -82,7 +85,7 @@ class Server:
         self.port = int(port)
         self.dir = os.path.join(base, self.name)
         self.attach = attach
-        self.proc = None
+        self.launched = None
         self.pid = int(self.cmd) if attach else None
 
     def sock(self, timeout=60):
@@ -94,33 +97,19 @@ class Server:
         if not self.attach:
             os.makedirs(self.dir, exist_ok=True)
             cmd = self.cmd.replace("{port}", str(self.port)).replace("{dir}", self.dir)
-            with open(os.path.join(self.dir, "server.log"), "ab") as log:
-                self.proc = subprocess.Popen(
-                    shlex.split(cmd), cwd=self.dir, stdout=log, stderr=log, stdin=subprocess.DEVNULL
-                )
-            self.pid = self.proc.pid
-        end = time.time() + 20
-        while True:
-            try:
-                s = self.sock(2)
-                s.sendall(b"version\r\n" if self.mc else b"*2\r\n$3\r\nGET\r\n$1\r\nx\r\n")
-                if s.recv(64):
-                    s.close()
-                    return
-            except OSError:
-                pass
-            if time.time() > end or (self.proc and self.proc.poll() is not None):
-                raise SystemExit(f"{self.name}: did not come up, see {self.dir}/server.log")
-            time.sleep(0.1)
+            command = ["env", f"--chdir={self.dir}", *shlex.split(cmd)]
+            self.launched = nodes.Server(self.name, command, self.port, Path(self.dir))
+            self.launched.start()
+            self.pid = self.launched.process.pid
+            self.launched.await_ready()
+        with self.sock() as s:
+            s.sendall(b"version\r\n" if self.mc else b"*2\r\n$3\r\nGET\r\n$1\r\nx\r\n")
+            if not s.recv(64):
+                raise SystemExit(f"{self.name} has closed the connection")
 
     def stop(self):
-        if self.proc and self.proc.poll() is None:
-            self.proc.send_signal(signal.SIGTERM)
-            try:
-                self.proc.wait(15)
-            except subprocess.TimeoutExpired:
-                self.proc.kill()
-                self.proc.wait()
+        if self.launched:
+            self.launched.stop()
 
     def preload(self, nkeys, size, base, batch=100):
         """Sequential pipelined SET of every key; raises on any error reply."""

@@ -1,18 +1,57 @@
-//! The web page of the admin port in a real browser. `tests/system/browser/page.js` has the steps.
+//! The web page of the admin port in a real browser. `browser/page.js` has the steps.
 
+use std::fs;
+use std::io::{BufRead as _, BufReader};
+use std::path::Path;
 use std::process::Command;
 
-use crate::harness::ports;
-use crate::harness::process::{folder, loadgen, piccolo, run_ok};
+use crate::harness::process::{folder, loadgen, piccolo, show};
 use crate::harness::tools::node_modules;
+use crate::harness::{HANG_TIMEOUT, Node, Process};
+
+const TOKEN: &str = "a-token-of-the-page-case";
+/// Empty slots migrate at once. Slots with keys take minutes, so the pause catches a migration.
+const PACE: [&str; 2] = ["--move-steps-per-second=0", "--move-bytes-per-second=128k"];
 
 #[test]
 #[ignore = "needs node and chromium"]
 fn an_operator_follows_a_join_and_a_crash_in_chromium() {
-    let mut node = Command::new("node");
-    node.env("NODE_PATH", node_modules());
-    node.arg(concat!(env!("CARGO_MANIFEST_DIR"), "/system/browser/page.js"));
-    node.args([piccolo(), loadgen(), folder("page")]);
-    let steps = run_ok(node.args((0..16).map(|_| ports::free().to_string())));
-    assert!(steps.contains("saysWhenItsOwnNodeIsGone"), "the last step is missing: {steps}");
+    let folder = folder("page");
+    let mut nodes = four_nodes(&folder);
+    let mut command = Command::new("node");
+    command.env("NODE_PATH", node_modules());
+    command.arg(concat!(env!("CARGO_MANIFEST_DIR"), "/system/browser/page.js"));
+    command.args([piccolo(), loadgen()]).arg(&folder).arg(TOKEN);
+    command.args(nodes.iter().map(|node| format!("{},{}", node.client, node.admin.0)));
+    let (mut script, requests) = Process::start_piped("page", command, &folder);
+    for line in BufReader::new(requests).lines().map(Result::unwrap) {
+        let request = line.split_once(' ').and_then(|(verb, name)| {
+            Some((verb, nodes.iter_mut().find(|node| node.name == name)?))
+        });
+        match request {
+            Some(("start", node)) => node.start(),
+            Some(("kill", node)) => node.kill(),
+            _ => show(&(line + "\n")),
+        }
+    }
+    assert!(script.wait(HANG_TIMEOUT).success());
+    assert!(script.printed().contains("saysWhenItsOwnNodeIsGone"), "the last step is missing");
+    drop(nodes);
+    fs::remove_dir_all(folder.join("data")).unwrap();
+}
+
+/// Nodes that are not started yet. The first creates the cluster, and requires the token.
+fn four_nodes(folder: &Path) -> [Node; 4] {
+    let mut nodes = ["node-1", "node-2", "node-3", "node-4"].map(|name| {
+        let data = format!("--data-dir={}/data/{name}", folder.display());
+        Node::new(name, folder).paced().flags(PACE).flags(["--shards=1", &data])
+    });
+    let token = folder.join("token");
+    fs::write(&token, TOKEN).unwrap();
+    let [first, others @ ..] = &mut nodes;
+    first.add_flags(["--create", "--admin-token", token.to_str().unwrap()]);
+    for node in others {
+        node.add_flags(["--join", &first.peer.to_string()]);
+    }
+    nodes
 }

@@ -8,6 +8,7 @@ pub(crate) mod network;
 pub(crate) mod ports;
 pub(crate) mod process;
 mod programs;
+mod redis;
 pub(crate) mod resp;
 pub(crate) mod rest;
 pub(crate) mod tls;

@@ -72,7 +72,7 @@ impl Process {
         // too.
         let program = Path::new(command.get_program());
         let has_no_children = command.get_args().any(|argument| argument == "serve")
-            || ["cerializer", "loadgen", "redis-server"].iter().any(|name| program.ends_with(name));
+            || ["cerializer", "loadgen"].iter().any(|name| program.ends_with(name));
         if !has_no_children {
             command.process_group(0);
         }

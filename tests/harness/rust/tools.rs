@@ -7,7 +7,8 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 
 use super::process::folder;
-use super::{Client, HANG_TIMEOUT, Process, Reply, ports, until};
+use super::redis::RedisProcess;
+use super::{Client, HANG_TIMEOUT, Reply, ports};
 
 /// Path of a script in `tests/system/helpers`.
 pub(crate) fn script(name: &str) -> PathBuf {
@@ -61,7 +62,7 @@ pub(crate) struct RedisServer {
     pub(crate) client: Client,
     /// Its working directory.
     pub(crate) folder: PathBuf,
-    _process: Process,
+    _process: RedisProcess,
 }
 
 impl RedisServer {
@@ -81,15 +82,10 @@ impl RedisServer {
     pub(crate) fn start_program(program: &str, flags: &str) -> Self {
         let (address, folder) =
             (SocketAddr::from(([127, 0, 0, 1], ports::free())), folder("redis"));
-        let mut command = Command::new(program);
-        command.args(["--port", &address.port().to_string(), "--bind", "127.0.0.1", "--save", ""]);
-        command.args(["--enable-debug-command", "yes"]).args(flags.split_whitespace());
-        command.current_dir(&folder);
-        let process = Process::start("redis-server", command, &folder);
-        let client = until(HANG_TIMEOUT, "redis-server answers", || {
-            Client::try_connect(address).map_err(|error| error.to_string())
-        });
-        Self { address, client, folder, _process: process }
+        let mut words = vec!["--enable-debug-command", "yes"];
+        words.extend(flags.split_whitespace());
+        let process = RedisProcess::start(program, &folder, address.port(), &words);
+        Self { address, client: Client::connect(address), folder, _process: process }
     }
 }
 

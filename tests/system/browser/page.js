@@ -1,33 +1,37 @@
 // The web page of the admin port, as an operator uses it: in Chromium, on a live cluster.
 //
-//   node page.js PICCOLO LOADGEN FOLDER PORT...    16 free ports; logs and pictures go to FOLDER
+//   node page.js PICCOLO LOADGEN FOLDER TOKEN CLIENT,ADMIN...
 //
+// ../page.rs passes the addresses of four nodes, and starts or kills a node when this script writes
+// `start NAME` or `kill NAME` to standard error. Pictures go to FOLDER.
 // The browser is $PICCOLO_CHROMIUM, or `chromium` on the PATH.
 
 const assert = require("node:assert/strict");
-const { execFileSync } = require("node:child_process");
+const { execFileSync, spawn } = require("node:child_process");
 const { once } = require("node:events");
-const fs = require("node:fs");
 const http = require("node:http");
 const { setTimeout: pause } = require("node:timers/promises");
 const { launchChromium } = require("./chromium.js");
-const { Cluster } = require("../../harness/nodes.js");
 
-const [piccolo, loadgen, folder, ...ports] = process.argv.slice(2);
-const TOKEN = "a-token-of-the-page-case";
+const [piccolo, loadgen, folder, TOKEN, ...addresses] = process.argv.slice(2);
 const PATIENCE_MILLIS = 120_000;
 
-const cluster = new Cluster(piccolo, folder, ports);
-const address = (number, listener) => cluster.address(number, listener);
+const address = (number, listener) =>
+  addresses[number - 1].split(",")[listener === "admin" ? 1 : 0];
+const port = (number) => address(number, "client").split(":")[1];
 const url = (number) => `http://${address(number, "admin")}/`;
 const run = (program, ...words) => execFileSync(program, words, { encoding: "utf8" });
-const redis = (...words) => run("redis-cli", "-p", cluster.port(1, "client"), ...words).trim();
+const redis = (...words) => run("redis-cli", "-p", port(1), ...words).trim();
 const ask = (...words) =>
   JSON.parse(run(piccolo, ...words, "--admin", address(2, "admin"), "-o", "json"));
 
-// Empty slots migrate at once. Slots with keys take minutes, so the pause catches a migration.
-const PACE = ["--move-steps-per-second=0", "--move-bytes-per-second=128k"];
-const startNode = (number, ...flags) => cluster.startNode(number, ...PACE, ...flags);
+const startNode = (number) => console.error(`start node-${number}`);
+const killNode = (number) => console.error(`kill node-${number}`);
+
+function startLoad(...words) {
+  const child = spawn(loadgen, ["run", ...words], { stdio: "ignore" });
+  process.on("exit", () => child.kill("SIGKILL"));
+}
 
 async function until(what, condition) {
   const deadline = Date.now() + PATIENCE_MILLIS;
@@ -46,9 +50,7 @@ async function type(page, label, text) {
 }
 
 async function asksForTheTokenOnceInEachTab(page) {
-  fs.writeFileSync(`${folder}/token`, TOKEN);
-  startNode(1, "--admin-token=token");
-  [2, 3].forEach((number) => startNode(number));
+  [1, 2, 3].forEach(startNode);
   await until("node-1 listens", () => fetch(url(1)).catch(() => false));
   assert((await (await page.goto(url(1))).body()).length < 100_000);
   await type(page, "Admin token", "wrong \u20ac");
@@ -82,7 +84,7 @@ async function showsThreeMembersAndTheirLoad(page) {
   run(loadgen, "load", address(1, "client"), "--keys=20k", "--value-size=4000", "-c4", "-P16");
   for (const number of [1, 2]) {
     const load = ["--keys=20k", "--ratio=get=1", `--rate=${100 * number}`, "--duration=10m", "-c4"];
-    cluster.startProcess(`load-${number}`, loadgen, ["run", address(number, "client"), ...load]);
+    startLoad(address(number, "client"), ...load);
   }
   await sees(page, "#totals", /3 of 3Operations\/s[1-9][\d,]*Worst p99\d.*Keys20,000/);
   await showsTheSumOfTheRates(page);
@@ -131,8 +133,7 @@ async function showsSlowCommandsWithoutTheirWords(page) {
 
 // Node 2 gets the commands, so the page of node 1 depends on its report.
 async function showsHitsErrorsAndHotKeysAsText(page) {
-  const repeat = (times, ...words) =>
-    run("redis-cli", "-p", cluster.port(2, "client"), "-r", times, ...words);
+  const repeat = (times, ...words) => run("redis-cli", "-p", port(2), "-r", times, ...words);
   await sees(page, "#hits", "all nodes 100.0%");
   await sees(page, "#evictions", /started: 0$/);
   repeat(7, "incrby", "k", "no number");
@@ -177,7 +178,7 @@ async function showsAFourthJoiningAndPausesItsMoves(page) {
 
 async function keepsTheFocusWhileAKilledNodeTurnsDead(page) {
   await press(page, "node-2");
-  cluster.killNode(3);
+  killNode(3);
   await sees(page, "#members tr", /node-3.*dead/);
   await sees(page, "#verdict", /DEGRADED\s*node-3 is dead/);
   const row = await page.locator("#members tr", { hasText: "node-3" }).innerText();
@@ -198,7 +199,7 @@ async function keepsTheFocusWhileAKilledNodeTurnsDead(page) {
 }
 
 async function saysWhenItsOwnNodeIsGone(page) {
-  cluster.killNode(1);
+  killNode(1);
   await sees(page, "#verdict", /UNKNOWN\s*This node does not answer/);
 }
 

@@ -20,6 +20,8 @@ mod ours;
 mod parsed_reply;
 mod piccolo_only;
 mod redis;
+#[path = "../../../../tests/harness/rust/redis.rs"]
+mod redis_process;
 mod scripts;
 mod server;
 mod streams;

@@ -1,26 +1,25 @@
 //! Redis' side of the comparison: a redis-server process and a connection to it.
 
-use std::ffi::{OsStr, OsString};
-use std::io::{BufRead, BufReader, Read, Write};
+use std::io::{Read, Write};
 use std::os::unix::net::UnixStream;
 use std::path::PathBuf;
-use std::process::{Child, Command, Stdio};
 
 use piccolo_resp::{Reply, value};
 use piccolo_schema::time::UnixMillis;
 
 use crate::Words;
+use crate::redis_process::RedisProcess;
 
 /// A private redis-server, killed on drop.
 pub(crate) struct Redis {
-    process: Child,
+    _process: RedisProcess,
     folder: PathBuf,
 }
 
 impl Redis {
     /// Starts Debian's Redis 7.0. `name` must be unique among the tests.
     pub(crate) fn start(name: &str) -> Self {
-        Self::start_program("redis-server".as_ref(), name)
+        Self::start_program("redis-server", name)
     }
 
     /// Starts Valkey 9.1.
@@ -33,26 +32,10 @@ impl Redis {
         Self::start_program(&program_from("PICCOLO_REDIS_8"), name)
     }
 
-    fn start_program(program: &OsStr, name: &str) -> Self {
+    fn start_program(program: &str, name: &str) -> Self {
         let folder = std::env::temp_dir().join(format!("piccolo-{name}-{}", std::process::id()));
-        std::fs::create_dir_all(&folder).expect("the folder for temporary files is writable");
-        let process = Command::new(program)
-            .args(["--databases", "32"])
-            .args(["--port", "0", "--save", "", "--appendonly", "no", "--unixsocket"])
-            .arg(folder.join("socket"))
-            // SORT with ALPHA depends on the locale.
-            .env("LC_ALL", "C")
-            .current_dir(&folder)
-            .stdout(Stdio::piped())
-            .spawn()
-            .expect("tests/setup has installed the server");
-        let mut redis = Self { process, folder };
-        let output = redis.process.stdout.take().expect("its output is piped");
-        let ready = BufReader::new(output).lines().map_while(Result::ok).any(|line| {
-            line.contains("accept connections at") || line.contains("connections unix")
-        });
-        assert!(ready, "redis-server ended before it was ready");
-        redis
+        let flags = ["--databases", "32", "--unixsocket", "socket"];
+        Self { _process: RedisProcess::start(program, &folder, 0, &flags), folder }
     }
 
     pub(crate) fn connect(&self) -> Connection {
@@ -61,15 +44,13 @@ impl Redis {
     }
 }
 
-fn program_from(variable: &str) -> OsString {
-    std::env::var_os(variable)
-        .unwrap_or_else(|| panic!("{variable} is not set: source tests/environment.sh"))
+fn program_from(variable: &str) -> String {
+    std::env::var(variable)
+        .unwrap_or_else(|_| panic!("{variable} is not set: source tests/environment.sh"))
 }
 
 impl Drop for Redis {
     fn drop(&mut self) {
-        self.process.kill().expect("it still runs");
-        self.process.wait().expect("it was killed");
         std::fs::remove_dir_all(&self.folder).expect("the folder is ours");
     }
 }
