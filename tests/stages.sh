@@ -53,6 +53,8 @@ pytest() {
   "$PICCOLO_PYTHON" -m pytest "$@"
 }
 
+group build
+
 stage programs wide build "builds the optimized programs and the test programs"
 stage_programs() {
   need jq
@@ -65,67 +67,7 @@ stage_programs() {
       >"$scratch/tests"
 }
 
-stage system wide nodes "tests/system, ignored tests included: real nodes and clients (root)"
-stage_system() {
-  need redis-server redis-cli prometheus chromium node ip openssl tcpdump "$PICCOLO_PYTHON"
-  need_root
-  run_test system --include-ignored --skip upgrade:: --skip switches_to_tls --test-threads=4 \
-    --show-output
-}
-
-stage crates wide nodes "the crates' ignored tests, and their randomized tests with all seeds"
-stage_crates() {
-  need redis-server openssl "$PICCOLO_VALKEY" "$PICCOLO_REDIS_8"
-  local name folder program which failed=0
-  while IFS=$'\t' read -r -u 3 name folder program; do
-    case $name in system | simulated | replicated | operating) continue ;; esac
-    # `cargo test` has run the others. Only these two crates have more seeds here, and the model
-    # checker has no seeds.
-    case $full:$name:$folder in
-      no:model:*) which=--ignored ;;
-      yes:* | */ring | */tests/sim) which=--include-ignored ;;
-      *) which=--ignored ;;
-    esac
-    (cd "$folder" && "$program" "$which" --skip canary --quiet) || failed=1
-  done 3<"$scratch/tests"
-  return "$failed"
-}
-
-stage rest wide nodes "tests/system/rest: the REST API on real nodes"
-stage_rest() { pytest tests/system/rest; }
-
-stage verify wide nodes "the models of verify, and loadgen's reports in Chromium"
-stage_verify() {
-  need redis-server chromium node
-  pytest tests/system/loadgen
-}
-
-stage guide wide nodes "tests/system/guide: the examples of the guide (root)"
-stage_guide() {
-  need_root
-  pytest tests/system/guide
-}
-
-stage follow wide nodes "tests/system/follow: import --follow and --verify from Redis and Valkey"
-stage_follow() {
-  need redis-server "$PICCOLO_REDIS_8" "$PICCOLO_VALKEY"
-  pytest tests/system/follow
-}
-
-stage power-cuts wide nodes "power cuts, full and lost disks on ext4 (root)"
-stage_power_cuts() {
-  need mkfs.ext4 unshare "$PICCOLO_PYTHON"
-  need_root
-  if [ "$full" = yes ]; then export PICCOLO_FULL=1; fi
-  # The mounts end with their namespace, also if the tests are killed.
-  unshare --mount "$PICCOLO_PYTHON" -m pytest -rPf tests/system/power_cuts
-}
-
-stage instructions wide nodes "instructions per GET and SET, against their limits"
-stage_instructions() {
-  need valgrind
-  python3 -m tests.bench.instructions "$target/$profile/shard_count"
-}
+group checks
 
 stage format wide cpu "rustfmt"
 stage_format() { cargo fmt --all --check; }
@@ -202,18 +144,54 @@ stage_valgrind() {
   tests/checks/valgrind/run
 }
 
-stage simulator wide cpu "whole clusters under virtual time, with 256 slots"
-stage_simulator() {
-  # Cargo builds the `sim` program along with any test of its package.
-  cargo test --locked --config tests/sim/optimized.toml \
-    --features few-slots --test simulated --test replicated --test operating -- --include-ignored
-  "$target/debug/sim" slots --seeds 48
-  "$target/debug/sim" messaging --seeds 32
-  # A node that has stopped cannot deliver a message.
-  "$target/debug/sim" messaging --seeds 1 --from 273
-  # A pop waits at its leader until the client's node has exited.
-  "$target/debug/sim" messaging --seeds 1 --from 2707
-  "$target/debug/sim" transactions --seeds 24
+stage mutants full cpu "each planted fault is caught by a test"
+stage_mutants() { python3 -m tests.checks.mutants "$target/mutants"; }
+
+group system
+
+stage system wide nodes "tests/system, ignored tests included: real nodes and clients (root)"
+stage_system() {
+  need redis-server redis-cli prometheus chromium node ip openssl tcpdump "$PICCOLO_PYTHON"
+  need_root
+  run_test system --include-ignored --skip upgrade:: --skip switches_to_tls --test-threads=4 \
+    --show-output
+}
+
+stage rest wide nodes "tests/system/rest: the REST API on real nodes"
+stage_rest() {
+  if [ "$full" = yes ]; then export PICCOLO_FULL=1 PYTEST_ADDOPTS=-s; fi
+  pytest tests/system/rest
+}
+
+stage verify wide nodes "the models of verify, and loadgen's reports in Chromium"
+stage_verify() {
+  need redis-server chromium node
+  pytest tests/system/loadgen
+}
+
+stage guide wide nodes "tests/system/guide: the examples of the guide (root)"
+stage_guide() {
+  need_root
+  pytest tests/system/guide
+}
+
+stage follow wide nodes "tests/system/follow: import --follow and --verify from Redis and Valkey"
+stage_follow() {
+  need redis-server "$PICCOLO_REDIS_8" "$PICCOLO_VALKEY"
+  if [ "$full" = yes ]; then
+    need_root
+    export PICCOLO_FOLLOW_KEYS=1000000 PYTEST_ADDOPTS=-s
+  fi
+  pytest tests/system/follow
+}
+
+stage power-cuts wide nodes "power cuts, full and lost disks on ext4 (root)"
+stage_power_cuts() {
+  need mkfs.ext4 unshare "$PICCOLO_PYTHON"
+  need_root
+  if [ "$full" = yes ]; then export PICCOLO_FULL=1; fi
+  # The mounts end with their namespace, also if the tests are killed.
+  unshare --mount "$PICCOLO_PYTHON" -m pytest -rPf tests/system/power_cuts
 }
 
 # released_program COMMIT prints the path of that release's piccolo, which is built once.
@@ -263,44 +241,10 @@ stage_export() {
   PICCOLO_EXPORT_KEYS=1000000 run_test system --include-ignored --nocapture export::
 }
 
-stage more-follow full nodes "import --follow with a million keys, clusters and failovers (root)"
-stage_more_follow() {
-  need_root
-  PICCOLO_FOLLOW_KEYS=1000000 pytest -s tests/system/follow
-}
-
 stage import full nodes "a million keys from redis-server and from its RDB file"
 stage_import() {
   PICCOLO_IMPORT_KEYS=1000000 run_test system --include-ignored --nocapture import::every
 }
-
-stage more-rest full nodes "REST with more data, more random requests and a faster watch"
-stage_more_rest() {
-  PICCOLO_FULL=1 pytest tests/system/rest -s -k "memory or schemathesis or one_copy or high_rate"
-}
-
-stage more-redis full nodes "600 seeds of scripts and collections beside redis-server"
-stage_more_redis() {
-  PICCOLO_SEEDS=600 run_test against_redis --include-ignored scripts:: collections::
-}
-
-stage redis-suite full nodes "the test suite of Redis 7.0"
-stage_redis_suite() { python3 -m tests.compat.redis_suite; }
-
-stage cache-libraries full nodes "cache libraries of Django, Rails and Node on a full store"
-stage_cache_libraries() { python3 -m tests.compat.cache_libraries; }
-
-stage applications full nodes "suites and examples of locks, rate limiters and queues"
-stage_applications() { python3 -m tests.compat.applications; }
-
-stage messaging full nodes "suites and examples of job queues, Pub/Sub and client-side caching"
-stage_messaging() { python3 -m tests.compat.messaging; }
-
-stage database-zero full nodes "applications that are written for a single Redis, in database 0"
-stage_database_zero() { python3 -m tests.compat.database_zero; }
-
-stage tls-clients full nodes "Redis clients, Sidekiq, curl and Prometheus over TLS"
-stage_tls_clients() { python3 -m tests.compat.tls_clients; }
 
 stage crowds full nodes "thousands of idle and slow clients"
 stage_crowds() { python3 -m tests.system.load.crowds; }
@@ -338,6 +282,65 @@ stage_containers() {
   python3 -m tests.system.packaging.containers
 }
 
+group compat
+
+stage crates wide nodes "the crates' ignored tests, and their randomized tests with all seeds"
+stage_crates() {
+  need redis-server openssl "$PICCOLO_VALKEY" "$PICCOLO_REDIS_8"
+  local name folder program which failed=0
+  while IFS=$'\t' read -r -u 3 name folder program; do
+    case $name in system | simulated | replicated | operating) continue ;; esac
+    # `cargo test` has run the others. Only these two crates have more seeds here, and the model
+    # checker has no seeds.
+    case $full:$name:$folder in
+      no:model:*) which=--ignored ;;
+      yes:* | */ring | */tests/sim) which=--include-ignored ;;
+      *) which=--ignored ;;
+    esac
+    (cd "$folder" && "$program" "$which" --skip canary --quiet) || failed=1
+  done 3<"$scratch/tests"
+  return "$failed"
+}
+
+stage more-redis full nodes "600 seeds of scripts and collections beside redis-server"
+stage_more_redis() {
+  PICCOLO_SEEDS=600 run_test against_redis --include-ignored scripts:: collections::
+}
+
+stage redis-suite full nodes "the test suite of Redis 7.0"
+stage_redis_suite() { python3 -m tests.compat.redis_suite; }
+
+stage cache-libraries full nodes "cache libraries of Django, Rails and Node on a full store"
+stage_cache_libraries() { python3 -m tests.compat.cache_libraries; }
+
+stage applications full nodes "suites and examples of locks, rate limiters and queues"
+stage_applications() { python3 -m tests.compat.applications; }
+
+stage messaging full nodes "suites and examples of job queues, Pub/Sub and client-side caching"
+stage_messaging() { python3 -m tests.compat.messaging; }
+
+stage database-zero full nodes "applications that are written for a single Redis, in database 0"
+stage_database_zero() { python3 -m tests.compat.database_zero; }
+
+stage tls-clients full nodes "Redis clients, Sidekiq, curl and Prometheus over TLS"
+stage_tls_clients() { python3 -m tests.compat.tls_clients; }
+
+group sim
+
+stage simulator wide cpu "whole clusters under virtual time, with 256 slots"
+stage_simulator() {
+  # Cargo builds the `sim` program along with any test of its package.
+  cargo test --locked --config tests/sim/optimized.toml \
+    --features few-slots --test simulated --test replicated --test operating -- --include-ignored
+  "$target/debug/sim" slots --seeds 48
+  "$target/debug/sim" messaging --seeds 32
+  # A node that has stopped cannot deliver a message.
+  "$target/debug/sim" messaging --seeds 1 --from 273
+  # A pop waits at its leader until the client's node has exited.
+  "$target/debug/sim" messaging --seeds 1 --from 2707
+  "$target/debug/sim" transactions --seeds 24
+}
+
 stage model full cpu "every state of the larger models of a slot group"
 stage_model() {
   # Not --release, so that debug assertions take part.
@@ -354,29 +357,33 @@ stage_seeds() {
   PICCOLO_SEEDS=$(((seeds + 15) / 16)) "${tests[@]}" --test replicated -- --include-ignored
 }
 
-stage linearizability full cpu "10,000 random clusters under faults (PICCOLO_SEEDS)"
-stage_linearizability() {
+# simulate SCENARIO SEEDS
+simulate() {
   cargo run --locked --profile "$profile" -p piccolo-sim --features few-slots --bin sim -- \
-    slots --seeds "${PICCOLO_SEEDS:-10000}"
+    "$1" --seeds "${PICCOLO_SEEDS:-$2}"
 }
+
+stage linearizability full cpu "10,000 random clusters under faults (PICCOLO_SEEDS)"
+stage_linearizability() { simulate slots 10000; }
 
 stage messaging-seeds full cpu "3000 clusters with waiters, subscribers and caches (PICCOLO_SEEDS)"
-stage_messaging_seeds() {
-  cargo run --locked --profile "$profile" -p piccolo-sim --features few-slots --bin sim -- \
-    messaging --seeds "${PICCOLO_SEEDS:-3000}"
-}
+stage_messaging_seeds() { simulate messaging 3000; }
 
 stage transaction-seeds full cpu "1000 clusters with transactions across slots (PICCOLO_SEEDS)"
-stage_transaction_seeds() {
-  cargo run --locked --profile "$profile" -p piccolo-sim --features few-slots --bin sim -- \
-    transactions --seeds "${PICCOLO_SEEDS:-1000}"
-}
+stage_transaction_seeds() { simulate transactions 1000; }
 
-stage mutants full cpu "each planted fault is caught by a test"
-stage_mutants() { python3 -m tests.checks.mutants "$target/mutants"; }
+group fuzz
 
 stage fuzz full cpu "every fuzz target for about a minute"
 stage_fuzz() { tests/fuzz/run; }
+
+group bench
+
+stage instructions wide nodes "instructions per GET and SET, against their limits"
+stage_instructions() {
+  need valgrind
+  python3 -m tests.bench.instructions "$target/$profile/shard_count"
+}
 
 stage microbenchmarks full cpu "each criterion benchmark runs once; no time is judged"
 stage_microbenchmarks() {
