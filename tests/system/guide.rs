@@ -67,7 +67,7 @@ fn the_getting_started_examples_work() {
         examples.iter().filter(|line| line.starts_with(start)).collect()
     };
 
-    assert_eq!(with("cargo run --release -- dev").len(), 1);
+    assert_eq!(with("cargo run --profile quick -- dev").len(), 1);
     let mut dev = Process::start_with_stdin("dev", shell("piccolo dev", &folder), &folder);
     dev.wait_for_output("Ctrl-C ends it.");
     assert!(dev.printed().starts_with("Watch the cluster at http://127.0.0.1:7381/\n"));
