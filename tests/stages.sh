@@ -149,12 +149,14 @@ stage_mutants() { python3 -m tests.checks.mutants "$target/mutants"; }
 
 group system
 
-stage system wide nodes "tests/system, ignored tests included: real nodes and clients (root)"
+stage system wide nodes "the ignored tests of tests/system; with --full, all of them (root)"
 stage_system() {
   need redis-server redis-cli prometheus chromium node ip openssl tcpdump "$PICCOLO_PYTHON"
   need_root
-  run_test system --include-ignored --skip upgrade:: --skip switches_to_tls --test-threads=4 \
-    --show-output
+  # `cargo test` has run the others, on unoptimized programs.
+  local which=--ignored
+  [ "$full" = no ] || which=--include-ignored
+  run_test system "$which" --skip upgrade:: --skip switches_to_tls --test-threads=4 --show-output
 }
 
 stage rest wide nodes "tests/system/rest: the REST API on real nodes"
