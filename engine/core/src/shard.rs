@@ -357,7 +357,7 @@ impl Shard {
     pub fn on_target_answer(&mut self, connection_index: usize, answer: &[u8]) {
         let queue = &mut self.clients.connections.task_queue;
         if let Some(task) = queue.targets.task_by_connection[connection_index] {
-            queue.push_answer(task, answer);
+            queue.push_shard_answer(task, answer.to_vec());
         }
     }
 }

@@ -40,8 +40,7 @@ use crate::shard::features::transactions::coordinator::resolution::Unresolved;
 use crate::shard::features::users::UserState;
 use crate::shard::features::users::login::Credentials;
 use crate::shard::runtime::forwarding::Forwarder;
-use crate::shard::runtime::io::MessagingIo;
-use crate::shard::runtime::task_runner::TaskRunner;
+use crate::shard::runtime::io::ShardIo;
 use crate::shard::slots::Slots;
 use crate::shard::transport::ConnectionId;
 use crate::stats::counters::SharedCounters;
@@ -62,8 +61,6 @@ pub(crate) struct Clients {
     pub(crate) connections: Connections,
     pub(crate) backpressure: Backpressure,
     pub(crate) forwarder: Forwarder,
-    /// Drives the commands whose reply is built from several answers.
-    pub(crate) tasks: TaskRunner,
     /// Pub/Sub, blocking commands and client tracking.
     pub(crate) messaging: Box<Messaging>,
     pub(crate) users: UserState,
@@ -88,7 +85,6 @@ impl Clients {
             ),
             backpressure: Backpressure::new(context.shards),
             forwarder: Forwarder::default(),
-            tasks: TaskRunner::default(),
             messaging: Box::default(),
             users: UserState::default(),
             monitors: Vec::new(),
@@ -174,11 +170,12 @@ impl Clients {
     /// Handles EOF from a client. A blocked client counts as gone, and so does one with popped
     /// elements in its outbox. Writing to its socket might succeed, and lose them.
     pub(crate) fn on_client_eof(&mut self, env: &mut ShardEnv, connection_id: ConnectionId) {
-        let Some(session) = self.connections.session(connection_id) else { return };
+        let Connections { table, task_queue, .. } = &mut self.connections;
+        let Some(session) = table.get_mut(connection_id).map(|it| &mut it.session) else { return };
         if session.unsent_pops.is_some() {
             return self.on_closed(env, connection_id);
         }
-        if let Some(to) = self.messaging.abandon_blocking_command(session) {
+        if let Some(to) = self.messaging.abandon_blocking_command(task_queue, session) {
             self.connections.close_after_replies(connection_id);
             self.connections.deliver(&mut env.context, to, b"");
         }
@@ -227,7 +224,11 @@ impl Clients {
     pub(crate) fn on_closed(&mut self, env: &mut ShardEnv, connection_id: ConnectionId) {
         let Some(mut connection) = self.connections.close(connection_id) else { return };
         self.backpressure.input_limiter.remove(connection_id);
-        self.messaging.on_closed(connection_id, &mut connection.session);
+        self.messaging.on_closed(
+            &mut self.connections.task_queue,
+            connection_id,
+            &mut connection.session,
+        );
         // Before the number of clients falls, or the process could exit in between.
         self.messaging.publish_unfinished_pops(&env.context);
         self.forwarder.decline_long_reply_offers(env, &connection.session.replies);
@@ -244,7 +245,7 @@ impl Clients {
     /// Resumes tasks that yielded, and ends corks and a pause whose time is up.
     #[inline]
     pub(crate) fn begin_turn(&mut self, context: &Context) {
-        self.tasks.resume_yielded(&mut self.connections.task_queue);
+        self.connections.task_queue.begin_turn(context.now.moment);
         self.corked_connections.expire(&mut self.connections, context.now.moment);
         self.backpressure.expire_pause(&mut self.connections, context);
     }
@@ -267,16 +268,8 @@ impl Clients {
         env: &'a mut ShardEnv,
         connection_id: ConnectionId,
     ) -> NativeInputHandler<'a> {
-        let Self { connections, backpressure, forwarder, tasks, .. } = self;
-        NativeInputHandler {
-            connection_id,
-            connections,
-            backpressure,
-            forwarder,
-            tasks,
-            slots,
-            env,
-        }
+        let Self { connections, backpressure, forwarder, .. } = self;
+        NativeInputHandler { connection_id, connections, backpressure, forwarder, slots, env }
     }
 
     /// Retries parked requests, and times out overdue requests.
@@ -285,16 +278,10 @@ impl Clients {
         self.forwarder.tick_requests(&mut self.connections, slots, env);
     }
 
-    /// Runs tasks until none can progress.
-    #[inline]
-    pub(crate) fn run_tasks(&mut self, slots: &mut Slots, env: &mut ShardEnv) {
-        self.tasks.run(&mut self.connections, &mut self.forwarder, slots, env);
-    }
-
     /// Starts a task for each intent or decision that has waited too long for its coordinator.
     pub(crate) fn resolve_transactions(&mut self, unresolved: Vec<Unresolved>) {
         for it in unresolved {
-            self.connections.task_queue.spawn(it.resolve(), None);
+            self.connections.task_queue.spawn_task(it.resolve(), false);
         }
     }
 
@@ -322,7 +309,7 @@ impl Clients {
         if now.since(self.buffers_shrunk_at) >= SHRINK_INTERVAL {
             self.buffers_shrunk_at = now;
             self.forwarder.shrink();
-            self.tasks.shrink(&mut self.connections.task_queue);
+            self.connections.task_queue.shrink();
         }
         self.enforce_budget_among(&active, slots, env);
         if env.context.is_monitored {
@@ -346,14 +333,12 @@ impl Clients {
 
     /// When the next turn is due even if no input arrives.
     pub(crate) fn deadline(&self, now: Moment) -> Moment {
-        let Self { connections, backpressure, forwarder, tasks, corked_connections, .. } = self;
-        if connections.has_ready()
-            || !tasks.is_idle(&connections.task_queue)
-            || !connections.long_reply_fetches_due.is_empty()
-        {
+        let Self { connections, backpressure, forwarder, corked_connections, .. } = self;
+        if connections.has_ready() || !connections.long_reply_fetches_due.is_empty() {
             return now;
         }
         let deadline = backpressure.deadline().min(self.users.deadline());
+        let deadline = deadline.min(connections.task_queue.deadline(now));
         deadline.min(corked_connections.deadline()).min(forwarder.deadline())
     }
 }
@@ -365,9 +350,9 @@ impl Clients {
         &'a mut self,
         slots: &'a mut Slots,
         env: &'a mut ShardEnv,
-    ) -> (&'a mut Messaging, MessagingIo<'a>) {
+    ) -> (&'a mut Messaging, ShardIo<'a>) {
         let Self { connections, forwarder, messaging, .. } = self;
-        (messaging, MessagingIo { connections, forwarder, slots, env })
+        (messaging, ShardIo { connections, forwarder, slots, env })
     }
 
     /// Does the work of messaging, and disconnects the clients that cannot get further pushes.
@@ -376,11 +361,21 @@ impl Clients {
         if env.context.uses_functions {
             self.exchange_library_messages(slots, env);
         }
-        if self.users.pushes_held_until.is_some() {
+        if self.messaging.pushes_held_until.is_some() {
             return;
         }
-        let (messaging, mut io) = self.messaging_with_io(slots, env);
-        messaging.run(&mut io);
+        slots.renew_turn_budget();
+        loop {
+            let (messaging, mut io) = self.messaging_with_io(slots, env);
+            messaging.run_round(&mut io);
+            self.run_tasks(slots, env);
+            let has_work = self.messaging.has_work(slots) || env.mesh.has_own_answers();
+            if !has_work || slots.is_turn_budget_exhausted() {
+                break;
+            }
+        }
+        let (messaging, io) = self.messaging_with_io(slots, env);
+        messaging.publish_gauges(&io);
         let mut missed_count = 0;
         while let Some((client, why)) = self.messaging.pop_disconnect() {
             if why == Disconnect::Slow {
@@ -410,9 +405,7 @@ impl Clients {
         slots.tick_standing_requests(env, silent);
         slots.send_overdue_transfers(env);
         for node in silent {
-            self.forwarder
-                .direct
-                .lose_all_at(&mut self.connections.task_queue.messaging_answers, *node);
+            self.forwarder.direct.lose_all_at(&mut self.connections.task_queue, *node);
         }
         for connection_id in overdue_readers(&self.connections, &env.context) {
             self.disconnect(env, connection_id);
@@ -441,13 +434,8 @@ impl Clients {
 
     /// When messaging needs a turn.
     pub(crate) fn messaging_deadline(&self, slots: &Slots, now: Moment) -> Moment {
-        if !slots.library_leases.inbox.is_empty() {
-            return now;
-        }
-        if self.users.pushes_held_until.is_some() {
-            return Moment::NEVER;
-        }
-        self.messaging.deadline(&self.connections, slots, now)
+        let has_work = self.messaging.pushes_held_until.is_none() && self.messaging.has_work(slots);
+        if has_work || !slots.library_leases.inbox.is_empty() { now } else { Moment::NEVER }
     }
 }
 

@@ -194,13 +194,13 @@ impl InboundHandler<'_> {
         self.serve_sibling_requests(from, &batch);
         let Self { server_commands, clients, slots, env, .. } = self;
         clients.forwarder.on_answers(&mut clients.connections, slots, env, &batch.answers);
-        for (request_id, answer) in &batch.shard_replies {
-            clients.tasks.on_shard_answer(&mut clients.connections, *request_id, answer);
+        for (task, answer) in batch.shard_replies.drain(..) {
+            clients.connections.task_queue.push_shard_answer(task, answer);
         }
-        for (request_id, request) in &batch.shard_requests {
+        for (task, request) in &batch.shard_requests {
             clients.update_users(slots, env);
             let answer = server_commands.run_shard_request(clients, slots, env, request);
-            env.mesh.batch_for(from).shard_replies.push((*request_id, answer));
+            env.mesh.batch_for(from).shard_replies.extend(task.map(|task| (task, answer)));
         }
         env.mesh.recycle(batch);
     }

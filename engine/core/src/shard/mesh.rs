@@ -70,13 +70,13 @@ impl SiblingShardMesh {
         for (_, batch) in
             (0..).zip(&mut self.outbound_batch_by_sibling).filter(|(shard, _)| *shard != self.index)
         {
-            batch.shard_requests.push((usize::MAX, request.clone()));
+            batch.shard_requests.push((None, request.clone()));
         }
     }
 
     /// Sends one sibling a request whose answer is ignored.
     pub(crate) fn notify(&mut self, sibling: u16, request: shard_request::ShardRequest) {
-        self.batch_for(sibling).shard_requests.push((usize::MAX, request));
+        self.batch_for(sibling).shard_requests.push((None, request));
     }
 
     /// Takes the batch for a sibling, unless it is empty.

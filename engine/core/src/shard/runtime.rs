@@ -1,11 +1,19 @@
-//! Tasks: `async` functions that build one reply from the answers of several slots or shards.
+//! How a shard sends requests and waits for their answers.
 //!
-//! A task never blocks. Its shard [resumes](Task::resume) it with each event, and sends the
-//! requests that it has made, until it returns its reply. [`coroutine`] has the operations with
-//! which a task waits. A single command on one slot needs no task.
+//! | part | what it does |
+//! |---|---|
+//! | [`forwarding`] | keeps the pending requests, in order, and retries them after a redirect |
+//! | [`task`], [`wait`] | tasks: `async` functions that wait for answers and for time |
+//! | [`task_runner`] | resumes the tasks, and lets them access the shard |
+//! | [`inbox`], [`io`] | how tasks and state machines send to one particular shard |
+//! | [`broadcast`] | the task that asks all shards of this node |
+//!
+//! A single command on one slot needs no task.
 
 pub(crate) mod broadcast;
 pub(crate) mod forwarding;
+pub(crate) mod inbox;
 pub(crate) mod io;
 pub(crate) mod task;
 pub(crate) mod task_runner;
+pub(crate) mod wait;

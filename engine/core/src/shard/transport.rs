@@ -27,11 +27,6 @@ impl ConnectionId {
         Self { index: Self::NO_CLIENT_INDEX, generation: tag }
     }
 
-    /// Whether this id stands for a request that no client has sent, not for a real connection.
-    pub(crate) fn is_internal(self) -> bool {
-        self.index == Self::NO_CLIENT_INDEX
-    }
-
     /// Whether the remote end is a client or a peer.
     #[inline]
     pub(crate) fn remote_kind(self) -> ClientOrPeer {

@@ -131,7 +131,7 @@ impl Connections {
     ) {
         let Some(Connection { outbox, session, .. }) = self.table.get_mut(to.connection_id) else {
             if self.task_queue.is_orphan(to) {
-                self.task_queue.push_answer_from(source, to, answer);
+                self.task_queue.push_answer(source, to, answer);
             }
             return;
         };
@@ -149,7 +149,7 @@ impl Connections {
                 }
                 self.flush_ready_replies(to.connection_id);
             }
-            ReplyState::Task(_) => self.task_queue.push_answer_from(source, to, answer),
+            ReplyState::Task(_) => self.task_queue.push_answer(source, to, answer),
             ReplyState::Ready(_) => {}
         }
     }

@@ -16,7 +16,6 @@ use super::backpressure::Backpressure;
 use super::connection::Connections;
 use crate::shard::env::ShardEnv;
 use crate::shard::runtime::forwarding::Forwarder;
-use crate::shard::runtime::task_runner::TaskRunner;
 use crate::shard::slots::Slots;
 use crate::shard::transport::ConnectionId;
 
@@ -26,7 +25,6 @@ pub(super) struct NativeInputHandler<'a> {
     pub(super) connections: &'a mut Connections,
     pub(super) backpressure: &'a mut Backpressure,
     pub(super) forwarder: &'a mut Forwarder,
-    pub(super) tasks: &'a mut TaskRunner,
     pub(super) slots: &'a mut Slots,
     pub(super) env: &'a mut ShardEnv,
 }

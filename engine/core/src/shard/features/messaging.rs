@@ -14,7 +14,6 @@
 
 mod commands;
 pub(crate) mod leader;
-pub(crate) mod owner;
 pub(crate) mod queries;
 
 use std::time::Duration;
@@ -37,16 +36,14 @@ use crate::shard::clients::connection::Connections;
 use crate::shard::clients::reply_order::ReplyTo;
 use crate::shard::clients::session::Session;
 use crate::shard::context::Context;
-use crate::shard::features::backup::save;
 use crate::shard::features::blocking::returns;
 use crate::shard::protocol::answer::MALFORMED_REQUEST;
 use crate::shard::protocol::direct::{Direct, READY};
-use crate::shard::runtime::io::MessagingIo;
+use crate::shard::runtime::io::ShardIo;
+use crate::shard::runtime::task_runner::queue::TaskQueue;
 use crate::shard::slots::Slots;
 use crate::shard::transport::ConnectionId;
 use leader::ClientsRequest;
-use owner::{Answered, Purpose};
-use queries::{Merged, Queries};
 
 /// The longest stall of the process that subscribers survive. After a longer one they are closed:
 /// other nodes may have forgotten that they skipped this node.
@@ -56,15 +53,12 @@ const PAUSE_MAX: Duration = Duration::from_secs(20);
 /// this node, and cannot tell it.
 const NO_QUORUM_TIME_MAX: Duration = Duration::from_secs(1);
 
-/// What a round of [`Messaging::run`] costs of the turn's budget, so that every turn ends.
+/// What [`Messaging::run_round`] costs of the turn's budget, so that every turn ends.
 const BUDGET_BYTES_PER_ROUND: usize = 256;
 
 /// The least time between two disconnects for missed notifications. One failure causes thousands of
 /// elections, and a client that is disconnected for each would give up.
 const MISSED_EVENTS_INTERVAL: Duration = Duration::from_secs(5);
-
-const NO_REDIRECT_TARGET_ERROR: &[u8] = b"-ERR The client ID you want redirect to does not exist. \
-    It must be a client of the same node.\r\n";
 
 /// The state of a client that gets pushes.
 #[derive(Debug, Default)]
@@ -87,15 +81,13 @@ pub(crate) enum Disconnect {
 /// One shard's state for blocking commands, Pub/Sub and client tracking.
 #[derive(Debug, Default)]
 pub(crate) struct Messaging {
-    blocked: BlockedClients,
-    subscriptions: Subscriptions,
+    pub(super) blocked: BlockedClients,
+    pub(super) subscriptions: Subscriptions,
     /// Pushes messages to this shard's subscribers.
     fan_out: FanOut,
     /// Sends published messages to the shards that have subscribers.
-    publisher: Publisher,
-    tracking: Tracking,
-    /// The commands that wait for the answers of several shards, such as PUBSUB.
-    pub(crate) queries: Queries,
+    pub(super) publisher: Publisher,
+    pub(super) tracking: Tracking,
     /// Spreads `notify-keyspace-events` to all shards.
     pub(crate) event_setting: EventSetting,
     /// Clients that have closed since the last turn, with the subscriptions and tracking to end.
@@ -105,6 +97,8 @@ pub(crate) struct Messaging {
     /// The era of each directory slot at the last tick. A new era may have lost entries.
     directory_eras: Vec<Option<Era>>,
     last_tick: Option<Moment>,
+    /// After the lease on the users has expired: until when pushes and pops wait for its renewal.
+    pub(crate) pushes_held_until: Option<Moment>,
     /// The last tick at which this shard heard from a majority of the nodes, counting its own.
     had_quorum_at: Moment,
     /// A MISSED-EVENTS has arrived since the subscribers of notifications were last closed.
@@ -114,58 +108,39 @@ pub(crate) struct Messaging {
 }
 
 impl Messaging {
-    /// Does all work that is possible now.
-    pub(crate) fn run(&mut self, io: &mut MessagingIo<'_>) {
+    /// Advances the state machines once. Their tasks run between two such rounds.
+    pub(crate) fn run_round(&mut self, io: &mut ShardIo<'_>) {
         while let Some((client, pushes)) = self.closed.pop() {
             self.release(io, client, pushes);
         }
-        io.slots.renew_turn_budget();
-        loop {
-            io.slots.charge_turn(BUDGET_BYTES_PER_ROUND);
-            self.blocked.run(io);
-            io.slots.answer_standing_requests(io.env);
-            io.forwarder.deliver_same_shard_answers(io.connections, io.slots, io.env);
-            while let Some(answered) = io.connections.task_queue.messaging_answers.pop_front() {
-                self.on_answer(io, &answered);
-            }
-            while !io.slots.is_turn_budget_exhausted()
-                && let Some(request) = io.slots.clients_requests.pop_front()
-            {
-                self.on_request(io, &request);
-            }
-            self.run_publisher(io);
-            self.subscriptions.send_removals(io);
-            self.tracking.track_reads_of_tasks(io);
-            self.tracking.evict(io);
-            self.tracking.invalidations.send(io, &mut self.fan_out);
-            let has_work = self.has_work(io.connections, io.slots) || io.env.mesh.has_own_answers();
-            if !has_work || io.slots.is_turn_budget_exhausted() {
-                break;
-            }
+        io.slots.charge_turn(BUDGET_BYTES_PER_ROUND);
+        io.slots.answer_standing_requests(io.env);
+        io.forwarder.deliver_same_shard_answers(io.connections, io.slots, io.env);
+        self.publisher.deliveries.read_answers(io);
+        self.tracking.read_answers(io);
+        while !io.slots.is_turn_budget_exhausted()
+            && let Some(request) = io.slots.clients_requests.pop_front()
+        {
+            self.on_request(io, &request);
         }
-        self.publish_gauges(io);
+        self.run_publisher(io);
+        self.tracking.evict(io);
+        self.tracking.invalidations.send(io, &mut self.fan_out);
     }
 
-    fn has_work(&self, connections: &Connections, slots: &Slots) -> bool {
-        !connections.task_queue.messaging_answers.is_empty()
-            || !connections.task_queue.keys_to_track.is_empty()
-            || !slots.clients_requests.is_empty()
+    /// Whether a further round has something to do.
+    #[inline(never)]
+    pub(crate) fn has_work(&self, slots: &Slots) -> bool {
+        !slots.clients_requests.is_empty()
             || !slots.publications.committed.is_empty()
             || slots.has_standing_work()
+            || !self.closed.is_empty()
             || self.publisher.has_work()
-    }
-
-    /// When [`Self::run`] has something to do.
-    #[inline(never)]
-    pub(crate) fn deadline(&self, connections: &Connections, slots: &Slots, now: Moment) -> Moment {
-        if self.has_work(connections, slots) || !self.closed.is_empty() {
-            return now;
-        }
-        self.blocked.deadline().max(now)
+            || self.tracking.has_work()
     }
 
     /// Publishes the messages of committed changes, and advances all lookups and deliveries.
-    fn run_publisher(&mut self, io: &mut MessagingIo<'_>) {
+    fn run_publisher(&mut self, io: &mut ShardIo<'_>) {
         let Self { publisher, subscriptions, fan_out, missed, .. } = self;
         while let Some(publication) = io.slots.publications.committed.pop_front() {
             let Publication { leadership, messages, target, reply } = publication;
@@ -182,61 +157,8 @@ impl Messaging {
         publisher.collect_deliveries(io);
     }
 
-    /// Passes an answer to its owner.
-    fn on_answer(
-        &mut self,
-        io: &mut MessagingIo<'_>,
-        Answered { owner, request, answer }: &Answered,
-    ) {
-        let (answer, id, index, request) =
-            (answer.as_deref(), owner.id, owner.id as usize, *request);
-        let (bytes, is_lost) = (answer.unwrap_or_default(), answer.is_none());
-        let (deliveries, invalidations) =
-            (&mut self.publisher.deliveries, &mut self.tracking.invalidations);
-        match owner.purpose {
-            Purpose::Take => self.blocked.on_take_answer(io, index, bytes),
-            Purpose::Move => self.blocked.on_move_reply(io, index, bytes),
-            Purpose::Return => self.blocked.on_return_answer(io, id, bytes),
-            Purpose::Forget => self.blocked.acknowledgments.on_answer(io, index, bytes),
-            Purpose::Wait => self.blocked.on_wait_answer(io, id, request, !is_lost),
-            Purpose::Register => self.subscriptions.on_register_answer(io, index, bytes),
-            Purpose::Unregister => self.subscriptions.on_removal_answer(index, bytes),
-            Purpose::Lookup => self.publisher.on_lookup_answer(io, index, bytes),
-            Purpose::Delivery => deliveries.on_answer(io.now(), index, request, answer),
-            Purpose::Missed => deliveries.on_missed_answer(io, index, request, is_lost),
-            Purpose::MissedEvents => deliveries.on_missed_events_answer(index, is_lost),
-            Purpose::Query => {
-                if let Some((client, merged)) = self.queries.on_answer(index, answer) {
-                    self.finish_query(io, client, merged);
-                }
-            }
-            Purpose::TrackKey => self.tracking.on_key_answer(io, id, answer),
-            Purpose::TrackPrefix => {
-                self.tracking.prefixes.on_answer(io, invalidations, request, answer);
-            }
-            Purpose::Redirect => {
-                invalidations.on_redirect_answer(io.connections, request, bytes == b":0\r\n");
-            }
-            Purpose::EventClasses => self.event_setting.on_answer(request, is_lost),
-            Purpose::Ping | Purpose::Users => {}
-        }
-    }
-
-    /// Replies with a query's merged answers, or enables tracking once its REDIRECT is located.
-    fn finish_query(&mut self, io: &mut MessagingIo<'_>, client: ReplyTo, merged: Merged) {
-        match merged {
-            Merged::Redirect(0, _) => io.reply(client, NO_REDIRECT_TARGET_ERROR),
-            Merged::Redirect(answer, mut options) => {
-                options.redirect.iter_mut().for_each(|to| to.shard = answer as u16 - 1);
-                self.tracking.enable(io, client, *options);
-            }
-            Merged::Save(reply) => save::finish(io, client, &reply),
-            merged => io.reply(client, &merged.reply()),
-        }
-    }
-
     /// Answers a [direct request](crate::shard::protocol::direct) about this shard's clients.
-    fn on_request(&mut self, io: &mut MessagingIo<'_>, request: &ClientsRequest) {
+    fn on_request(&mut self, io: &mut ShardIo<'_>, request: &ClientsRequest) {
         let mut answer = Vec::new();
         let mut reply = Reply::new(&mut answer, false);
         let topics_of = |kind: TopicKind| &self.subscriptions.topics[kind as usize];
@@ -276,10 +198,7 @@ impl Messaging {
             }
             Some(Direct::Unblock { client, reason }) => {
                 let end = reason.map_or(EndOfWait::Timeout, |_| EndOfWait::Unblocked);
-                if let Some(waiter) = self.blocked.find(io, client.cast_unsigned()) {
-                    return self.blocked.unblock(io, waiter, end, request.requester);
-                }
-                reply.integer(0);
+                return self.blocked.unblock(io, client.cast_unsigned(), end, request.requester);
             }
             Some(Direct::Locate { client }) => {
                 let is_here = self.tracking.invalidations.locate(io.connections, client);
@@ -300,7 +219,7 @@ impl Messaging {
 
     /// Repeats lost and refused requests, and closes the subscribers if the cluster may have
     /// skipped them without telling this shard.
-    pub(crate) fn tick(&mut self, io: &mut MessagingIo<'_>) {
+    pub(crate) fn tick(&mut self, io: &mut ShardIo<'_>) {
         let (now, members) = (io.now(), io.env.context.members.clone());
         let was_paused =
             self.last_tick.replace(now).is_some_and(|last| now.since(last) > PAUSE_MAX);
@@ -322,17 +241,15 @@ impl Messaging {
         if members.all_support_messaging() {
             self.event_setting.tick(io);
         } else {
-            self.blocked.end_all_waits(io, EndOfWait::OldMember);
+            self.blocked.wake_all(io.tasks());
             self.missed.extend(&self.tracking.clients);
         }
         if std::mem::take(&mut io.slots.publications.may_lack_events) {
             self.publisher.deliveries.report_missed_events(io);
         }
         self.close_event_subscribers_if_due(io);
-        let answers = &mut io.connections.task_queue.messaging_answers;
-        io.forwarder.direct.tick(io.slots, io.env, answers);
+        io.forwarder.direct.tick(io.slots, io.env, &mut io.connections.task_queue);
         self.blocked.tick(io);
-        self.subscriptions.tick();
         self.publisher.tick(io);
         self.tracking.prefixes.tick(io, &mut self.tracking.invalidations, !is_cut_off);
         self.tracking.invalidations.tick(io);
@@ -340,18 +257,18 @@ impl Messaging {
     }
 
     /// Sends a message to the subscribers of this shard only.
-    pub(crate) fn publish_on_this_shard(&mut self, io: &mut MessagingIo<'_>, to: &str, text: &str) {
+    pub(crate) fn publish_on_this_shard(&mut self, io: &mut ShardIo<'_>, to: &str, text: &str) {
         let topic = (TopicKind::Channel, to.as_bytes());
         self.fan_out.deliver(io, &self.subscriptions, topic, Some(text.as_bytes()));
     }
 
     /// Cuts off all subscribers of this shard, and queues them to be disconnected.
-    fn close_subscribers(&mut self, io: &mut MessagingIo<'_>) {
+    fn close_subscribers(&mut self, io: &mut ShardIo<'_>) {
         cut_off(io, self.subscriptions.subscribers.iter().copied(), &mut self.missed);
     }
 
     /// Cuts off the subscribers of keyspace notifications if some were lost, at most every 5 s.
-    fn close_event_subscribers_if_due(&mut self, io: &mut MessagingIo<'_>) {
+    fn close_event_subscribers_if_due(&mut self, io: &mut ShardIo<'_>) {
         let is_long_ago = |at| io.now().since(at) >= MISSED_EVENTS_INTERVAL;
         if self.has_missed_events && self.event_subscribers_closed_at.is_none_or(is_long_ago) {
             (self.has_missed_events, self.event_subscribers_closed_at) = (false, Some(io.now()));
@@ -361,8 +278,8 @@ impl Messaging {
 
     /// Ends the blocking commands that their users may no longer run. Returns the clients whose
     /// unconfirmed SUBSCRIBE is no longer allowed.
-    pub(super) fn check_permissions(&mut self, io: &mut MessagingIo<'_>) -> Vec<ConnectionId> {
-        self.blocked.end_denied_waits(io);
+    pub(super) fn check_permissions(&mut self, io: &mut ShardIo<'_>) -> Vec<ConnectionId> {
+        self.blocked.wake_all(io.tasks());
         let denied = self.subscriptions.unconfirmed().filter(|(client, kind, names)| {
             let user = io.connections.get(*client).and_then(|it| it.session.login.user.as_ref());
             user.is_some_and(|user| !names.iter().all(|name| user.allows_topic(*kind, name)))
@@ -383,29 +300,36 @@ impl Messaging {
 
     /// Takes over what a closed client leaves behind.
     #[inline(never)]
-    pub(crate) fn on_closed(&mut self, client: ConnectionId, session: &mut Session) {
+    pub(crate) fn on_closed(
+        &mut self,
+        tasks: &mut TaskQueue,
+        client: ConnectionId,
+        session: &mut Session,
+    ) {
         if let Some(unsent) = session.unsent_pops.take() {
-            self.blocked.return_unsent(*unsent, session.blocked);
+            self.blocked.return_unsent(tasks, *unsent, session.blocked);
         }
-        self.abandon_blocking_command(session);
+        self.abandon_blocking_command(tasks, session);
         self.closed.extend(session.pushes.take().map(|pushes| (client, *pushes)));
     }
 
     /// Ends a client's blocking command without a reply, and returns the position of that reply.
-    pub(crate) fn abandon_blocking_command(&mut self, session: &mut Session) -> Option<ReplyTo> {
-        self.blocked.abandon(session.blocked.take()?)
+    pub(crate) fn abandon_blocking_command(
+        &mut self,
+        tasks: &mut TaskQueue,
+        session: &mut Session,
+    ) -> Option<ReplyTo> {
+        self.blocked.abandon(tasks, session.blocked.take()?)
     }
 
     /// Closes the blocked clients once their open takes are answered.
-    pub(crate) fn begin_shutdown(&mut self, io: &mut MessagingIo<'_>) {
-        self.blocked.end_all_waits(io, EndOfWait::Shutdown);
+    pub(crate) fn begin_shutdown(&mut self, io: &mut ShardIo<'_>) {
+        self.blocked.wake_all(io.tasks());
     }
 
     /// Closes the clients that wait to pop if pops are paused, once their open takes are answered.
-    pub(crate) fn on_pops_paused_or_resumed(&mut self, io: &mut MessagingIo<'_>) {
-        if io.env.context.pops_paused_at.is_some() {
-            self.blocked.end_waits_to_pop(io);
-        }
+    pub(crate) fn on_pops_paused_or_resumed(&mut self, io: &mut ShardIo<'_>) {
+        self.blocked.wake_all(io.tasks());
         self.publish_end_of_pops(io);
     }
 
@@ -415,7 +339,7 @@ impl Messaging {
     }
 
     /// Tells the node whether it can leave the cluster without losing a popped element.
-    fn publish_end_of_pops(&self, io: &MessagingIo<'_>) {
+    fn publish_end_of_pops(&self, io: &ShardIo<'_>) {
         let context = &io.env.context;
         let have_ended =
             context.pops_paused_at.is_some() && self.undelivered_pop_count(io.connections) == 0;
@@ -429,12 +353,12 @@ impl Messaging {
     }
 
     /// Ends a client's subscriptions and tracking.
-    fn release(&mut self, io: &mut MessagingIo<'_>, client: ConnectionId, pushes: PushState) {
-        self.subscriptions.unsubscribe_all(client, pushes.topics);
+    fn release(&mut self, io: &mut ShardIo<'_>, client: ConnectionId, pushes: PushState) {
+        self.subscriptions.unsubscribe_all(io.tasks(), client, pushes.topics);
         pushes.tracking.inspect(|options| self.tracking.disable(io, client, options));
     }
 
-    fn publish_gauges(&self, io: &MessagingIo<'_>) {
+    pub(crate) fn publish_gauges(&self, io: &ShardIo<'_>) {
         let context = &io.env.context;
         let gauges = &context.own_shared_counters().messaging;
         let [channels, patterns, shard_channels] = &self.subscriptions.topics;
@@ -458,7 +382,7 @@ impl Messaging {
 
 /// Stops the pushes to `clients`, which would not notice a gap, and adds them to `to_close`.
 fn cut_off(
-    io: &mut MessagingIo<'_>,
+    io: &mut ShardIo<'_>,
     clients: impl IntoIterator<Item = ConnectionId>,
     to_close: &mut Vec<ConnectionId>,
 ) {

@@ -8,7 +8,7 @@ mod invalidations;
 pub(crate) mod noloop;
 pub(crate) mod options;
 mod prefixes;
-mod reads;
+pub(crate) mod reads;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,11 +16,11 @@ use bytes::Bytes;
 use piccolo_resp::value;
 use piccolo_schema::database::Database;
 
-use super::messaging::owner::Purpose;
 use crate::shard::clients::reply_order::ReplyTo;
 use crate::shard::protocol::direct::{Direct, FLUSHED};
 use crate::shard::runtime::forwarding::direct::Target;
-use crate::shard::runtime::io::MessagingIo;
+use crate::shard::runtime::inbox::{DirectAnswer, Inbox};
+use crate::shard::runtime::io::ShardIo;
 use crate::shard::transport::ConnectionId;
 pub(super) use invalidations::Invalidations;
 use options::TrackingOptions;
@@ -54,6 +54,8 @@ pub(super) struct Tracking {
     number_by_key: BTreeMap<Database, BTreeMap<Bytes, u64>>,
     /// The sequence number of the most recently tracked key.
     last_key_number: u64,
+    /// The answers to TRACK, each tagged with the sequence number of its key.
+    answers: Inbox,
     /// The total length of all tracked keys.
     key_bytes: usize,
     /// The sum of the keys' readers.
@@ -69,12 +71,7 @@ impl Tracking {
 
     /// Turns tracking on, or changes its settings. The reply waits until every shard has the
     /// prefixes.
-    pub(super) fn enable(
-        &mut self,
-        io: &mut MessagingIo<'_>,
-        to: ReplyTo,
-        options: TrackingOptions,
-    ) {
+    pub(super) fn enable(&mut self, io: &mut ShardIo<'_>, to: ReplyTo, options: TrackingOptions) {
         let client = to.connection_id;
         if !self.prefixes.has_room_for(&options.prefixes) {
             return io.reply(to, format!("-{PREFIX_LIMIT_ERROR}\r\n").as_bytes());
@@ -88,12 +85,7 @@ impl Tracking {
     }
 
     /// Turns tracking off for a client whose settings were removed from its session.
-    pub(super) fn disable(
-        &mut self,
-        io: &mut MessagingIo<'_>,
-        id: ConnectionId,
-        it: &TrackingOptions,
-    ) {
+    pub(super) fn disable(&mut self, io: &mut ShardIo<'_>, id: ConnectionId, it: &TrackingOptions) {
         self.clients.remove(&id);
         io.connections.noloop.set(id, false);
         self.prefixes.remove(io, id, &it.prefixes);
@@ -101,7 +93,7 @@ impl Tracking {
     }
 
     /// Invalidates the oldest keys while there are too many.
-    pub(super) fn evict(&mut self, io: &mut MessagingIo<'_>) {
+    pub(super) fn evict(&mut self, io: &mut ShardIo<'_>) {
         let keys_max = io.env.context.settings.tracking_keys_max;
         while (keys_max > 0 && self.keys.len() > keys_max || self.key_bytes > KEY_BYTES_TOTAL_MAX)
             && let Some(TrackedKey { key, readers, .. }) = self.remove_oldest(io)
@@ -113,7 +105,7 @@ impl Tracking {
     }
 
     /// Adds a client to a key's readers. For a new key, also sends a TRACK to its leader.
-    fn track(&mut self, io: &mut MessagingIo<'_>, client: ConnectionId, at: Database, key: &[u8]) {
+    fn track(&mut self, io: &mut ShardIo<'_>, client: ConnectionId, at: Database, key: &[u8]) {
         let numbers = self.number_by_key.entry(at).or_default();
         if let Some(TrackedKey { readers, .. }) =
             numbers.get(key).and_then(|it| self.keys.get_mut(it))
@@ -127,9 +119,9 @@ impl Tracking {
         }
         (self.last_key_number, self.key_bytes) =
             (self.last_key_number + 1, self.key_bytes + key.len());
-        let (owner, to) =
-            (Purpose::TrackKey.of(self.last_key_number), Target::Leader(at.home(key), at));
-        let request = io.send(owner, to, &Direct::Track { key }.encode());
+        let to = Target::Leader(at.home(key), at);
+        let request =
+            io.send(&self.answers, self.last_key_number, to, &Direct::Track { key }.encode());
         let (key, readers) = (Bytes::copy_from_slice(key), [client].into());
         self.reader_count += 1;
         numbers.insert(key.clone(), self.last_key_number);
@@ -146,18 +138,27 @@ impl Tracking {
     }
 
     /// Forgets the oldest tracked key and cancels its TRACK. Does not tell its readers.
-    fn remove_oldest(&mut self, io: &mut MessagingIo<'_>) -> Option<TrackedKey> {
+    fn remove_oldest(&mut self, io: &mut ShardIo<'_>) -> Option<TrackedKey> {
         self.remove(*self.keys.first_key_value()?.0).inspect(|tracked| io.cancel(tracked.request))
+    }
+
+    pub(crate) fn has_work(&self) -> bool {
+        self.answers.len() + self.prefixes.answers.len() > 0
+    }
+
+    /// Turns the answers that have arrived into invalidations.
+    pub(crate) fn read_answers(&mut self, io: &mut ShardIo<'_>) {
+        for DirectAnswer { tag, reply, .. } in self.answers.take() {
+            self.on_key_answer(io, tag, reply.as_deref());
+        }
+        for DirectAnswer { request, reply, .. } in self.prefixes.answers.take() {
+            self.prefixes.on_answer(io, &mut self.invalidations, request, reply.as_deref());
+        }
     }
 
     /// Handles the answer to a TRACK, or its loss: either invalidates the key. The key stays
     /// tracked for a writer with NOLOOP, which is not told and may cache what it reads next.
-    pub(super) fn on_key_answer(
-        &mut self,
-        io: &mut MessagingIo<'_>,
-        number: u64,
-        it: Option<&[u8]>,
-    ) {
+    fn on_key_answer(&mut self, io: &mut ShardIo<'_>, number: u64, it: Option<&[u8]>) {
         let Some(TrackedKey { key, request, readers, .. }) = self.keys.get_mut(&number) else {
             return;
         };

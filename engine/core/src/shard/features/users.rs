@@ -18,7 +18,6 @@ use piccolo_command::pubsub::directory::ShardAddress;
 use piccolo_resp::Reply;
 use piccolo_schema::time::Moment;
 
-use super::messaging::owner::{Answered, Purpose};
 use crate::shard::clients::Clients;
 use crate::shard::clients::reply_order::ReplyTo;
 use crate::shard::env::ShardEnv;
@@ -26,7 +25,8 @@ use crate::shard::mesh::work::DEADLINE;
 use crate::shard::protocol::answer::MALFORMED_REQUEST;
 use crate::shard::protocol::with_args;
 use crate::shard::runtime::forwarding::direct::Target;
-use crate::shard::runtime::io::MessagingIo;
+use crate::shard::runtime::inbox::{DirectAnswer, Inbox};
+use crate::shard::runtime::io::ShardIo;
 use crate::shard::slots::Slots;
 use crate::shard::transport::ConnectionId;
 use crate::users::replica::Replica;
@@ -43,8 +43,8 @@ pub(crate) struct UserState {
     /// The clients that wait for a change, by client id.
     changing_clients: BTreeMap<u64, ReplyTo>,
     next_advance_at: Moment,
-    /// After the lease has expired: until when pushes and pops wait for its renewal.
-    pub(crate) pushes_held_until: Option<Moment>,
+    /// The answers of other nodes, each tagged with the time at which its request was sent.
+    answers: Inbox,
 }
 
 impl UserState {
@@ -66,10 +66,9 @@ impl Clients {
 
     #[inline(never)]
     fn update_active_users(&mut self, slots: &mut Slots, env: &mut ShardEnv) {
-        let answers = &self.connections.task_queue.messaging_answers;
         if self.users.next_advance_at <= env.context.now.moment
             || !slots.user_requests.is_empty()
-            || !answers.is_empty() && answers.iter().any(is_about_users)
+            || self.users.answers.len() > 0
         {
             self.advance_replica(slots, env);
         } else {
@@ -81,7 +80,11 @@ impl Clients {
     fn advance_replica(&mut self, slots: &mut Slots, env: &mut ShardEnv) {
         let Self { connections, forwarder, users, .. } = self;
         let outcomes: Vec<_> = env.context.users.shared.clone().with_replica(|replica| {
-            exchange_messages(replica, &mut MessagingIo { connections, forwarder, slots, env });
+            exchange_messages(
+                replica,
+                &users.answers,
+                &mut ShardIo { connections, forwarder, slots, env },
+            );
             let clients = users.changing_clients.keys();
             clients.filter_map(|id| Some((*id, replica.take_outcome(*id)?))).collect()
         });
@@ -133,29 +136,22 @@ impl Clients {
     }
 }
 
-fn is_about_users(answered: &Answered) -> bool {
-    answered.owner.purpose == Purpose::Users
-}
-
 /// Passes this shard's messages to the replica, and sends the replica's. A lost request needs no
 /// handling, because the next poll repeats it.
-fn exchange_messages(replica: &mut Replica, io: &mut MessagingIo<'_>) {
+fn exchange_messages(replica: &mut Replica, answers: &Inbox, io: &mut ShardIo<'_>) {
     let now = io.now();
     for request in std::mem::take(&mut io.slots.user_requests) {
         let answer = with_args(&request.body, |args| replica.on_request(args, now)).flatten();
         io.env.reply(request.requester, answer.as_deref().unwrap_or(MALFORMED_REQUEST));
     }
-    io.connections.task_queue.messaging_answers.retain(|answered| {
-        if let Some(answer) = answered.answer.as_ref().filter(|_| is_about_users(answered)) {
-            with_args(answer, |args| replica.on_answer(args, Moment(answered.owner.id), now));
-        }
-        !is_about_users(answered)
-    });
+    for DirectAnswer { tag, reply, .. } in answers.take() {
+        reply.and_then(|it| with_args(&it, |args| replica.on_answer(args, Moment(tag), now)));
+    }
     replica.advance(io.env.context.now);
     for (node, body) in replica.take_requests(now, |node| io.can_reach(node)) {
         // Any shard can answer. The peer takes the index modulo its number of shards.
         let to = ShardAddress { node, shard: io.env.context.index };
-        io.send(Purpose::Users.of(now.0), Target::Once(to), &body);
+        io.send(answers, now.0, Target::Once(to), &body);
     }
     for warning in replica.warnings.drain(..) {
         io.env.context.warn(warning);

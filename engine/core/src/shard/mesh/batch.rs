@@ -7,7 +7,7 @@ use piccolo_schema::ids::NodeId;
 use piccolo_schema::slot_message::{DiskInfo, Route, SlotMessage};
 
 use super::answers::AnswerBuffer;
-use super::shard_request::ShardRequest;
+use super::shard_request::{ShardRequest, TaskId};
 use super::work::{ReturnAddress, SlotRequestHeader, SlotWorkRequest};
 
 /// Total capacity of a shard's spare batches, in body bytes and in items: enough for a busy turn.
@@ -28,10 +28,10 @@ pub struct MeshBatch {
     pub(crate) slot_messages: Vec<(NodeId, SlotMessage, DiskInfo)>,
     /// Slot leaders that the sender has learned, for the receiving shard's routing table.
     pub(crate) routes: Vec<Route>,
-    /// Shard requests, each with an id that the sender chose and the reply repeats.
-    pub(crate) shard_requests: Vec<(usize, ShardRequest)>,
-    /// The answers to the receiving shard's shard requests, each with the request's id.
-    pub(crate) shard_replies: Vec<(usize, Vec<u8>)>,
+    /// Shard requests, each with the sender's task that awaits the answer, if any.
+    pub(crate) shard_requests: Vec<(Option<TaskId>, ShardRequest)>,
+    /// The answers to the receiving shard's shard requests, each with its task.
+    pub(crate) shard_replies: Vec<(TaskId, Vec<u8>)>,
 }
 
 /// Where a request body is stored.

@@ -12,6 +12,9 @@ use crate::shard::transport::ConnectionId;
 use crate::stats::calls::CallResult;
 use crate::stats::durations::HISTOGRAM_BUCKET_COUNT;
 
+/// Names a task within its shard: its connection, and the sequence number of its reply.
+pub(crate) type TaskId = (ConnectionId, u64);
+
 /// A request to a shard itself, not to one of its slots.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum ShardRequest {

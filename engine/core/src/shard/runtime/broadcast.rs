@@ -4,8 +4,14 @@ use std::cmp::Reverse;
 
 use piccolo_resp::{Reply, value};
 
+use super::task::Io;
 use super::task::OnDisconnect;
 use super::task::Task;
+use super::task_runner::try_begin_task;
+use crate::shard::clients::connection::Connections;
+use crate::shard::env::ShardEnv;
+use crate::shard::mesh::shard_request::{ShardRequest, TaskId};
+use crate::shard::transport::ConnectionId;
 
 /// How the shards' answers become one reply.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -24,16 +30,31 @@ pub(crate) enum AnswerMergeFormat {
     OkIfAnyClient,
 }
 
-/// The task that merges the answers of `shard_count` shards. The caller sends the requests.
-pub(crate) fn broadcast_task(shard_count: usize, format: AnswerMergeFormat) -> Task {
-    Task::new(OnDisconnect::Cancel, |io| async move {
-        io.expect_answers(shard_count);
+/// Starts a client's task that merges an answer from every shard, and sends `request` to the
+/// siblings. The caller queues this shard's answer. `None` if the
+/// command must wait for earlier ones.
+pub(crate) fn begin_broadcast(
+    connections: &mut Connections,
+    env: &mut ShardEnv,
+    client: ConnectionId,
+    request: &ShardRequest,
+    format: AnswerMergeFormat,
+) -> Option<TaskId> {
+    let (own, shards) = (env.context.index, env.context.shards);
+    let merge = |io: Io| async move {
+        io.expect_answers(shards.into());
         let mut answers = Vec::new();
         while let Some((_, answer)) = io.next_answer().await {
             answers.push(answer);
         }
         io.reply(|reply| format.merge(&answers, reply))
-    })
+    };
+    let make = || Task::new(OnDisconnect::Cancel, merge);
+    let task = try_begin_task(connections, &mut env.context, client, make)?;
+    for sibling in (0..shards).filter(|shard| *shard != own) {
+        env.mesh.batch_for(sibling).shard_requests.push((Some(task), request.clone()));
+    }
+    Some(task)
 }
 
 impl AnswerMergeFormat {

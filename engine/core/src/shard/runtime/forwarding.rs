@@ -5,6 +5,7 @@ pub(crate) mod direct;
 mod long_replies;
 mod mixed_versions;
 pub(super) mod requests;
+pub(crate) mod table;
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -306,7 +307,7 @@ impl Forwarder {
     ) {
         match answer {
             _ if id & DIRECT_REQUEST_BIT != 0 => {
-                self.direct.on_answer(&mut connections.task_queue.messaging_answers, id, answer);
+                self.direct.on_answer(&mut connections.task_queue, id, answer);
             }
             Answer::Reply(reply) => {
                 let Some(request) = self.requests.remove(id) else { return };
@@ -386,7 +387,7 @@ impl Forwarder {
         lane: Lane,
     ) {
         if lane == Lane::Ordinary {
-            self.direct.lose_all_at(&mut connections.task_queue.messaging_answers, node);
+            self.direct.lose_all_at(&mut connections.task_queue, node);
         }
         let lost_link = Some(Destination::Peer(node, lane));
         let last_reads = BTreeSet::from_iter(self.requests.retryable_reads_sent_to(node));

@@ -1,4 +1,4 @@
-//! What the parts of messaging use to send requests, replies and pushes.
+//! What tasks and the state machines of messaging use to send requests, replies and pushes.
 
 use piccolo_command::pubsub::directory::ShardAddress;
 use piccolo_schema::ids::NodeId;
@@ -6,24 +6,24 @@ use piccolo_schema::time::Moment;
 
 use super::forwarding::Forwarder;
 use super::forwarding::direct::Target;
+use super::inbox::Inbox;
+use super::task_runner::queue::TaskQueue;
 use crate::shard::clients::connection::Connections;
 use crate::shard::clients::reply_order::{ReplyState, ReplyTo};
-use crate::shard::clients::session::Pause;
+use crate::shard::clients::session::{Pause, Session};
 use crate::shard::env::ShardEnv;
-use crate::shard::features::messaging::owner::Owner;
-use crate::shard::protocol::SlotRequest;
 use crate::shard::slots::Slots;
 use crate::shard::transport::ConnectionId;
 
-/// The parts of a shard that Pub/Sub, blocking and tracking use to send, borrowed for one call.
-pub(crate) struct MessagingIo<'a> {
+/// The parts of a shard that send requests and replies, borrowed for one call.
+pub(crate) struct ShardIo<'a> {
     pub(crate) connections: &'a mut Connections,
     pub(crate) forwarder: &'a mut Forwarder,
     pub(crate) slots: &'a mut Slots,
     pub(crate) env: &'a mut ShardEnv,
 }
 
-impl MessagingIo<'_> {
+impl ShardIo<'_> {
     pub(crate) fn now(&self) -> Moment {
         self.env.context.now.moment
     }
@@ -32,16 +32,20 @@ impl MessagingIo<'_> {
         ShardAddress { node: self.env.context.me, shard: self.env.context.index }
     }
 
-    /// Forwards a request like a client's command. Its owner gets exactly one answer.
-    pub(crate) fn forward(&mut self, owner: Owner, request: SlotRequest<'_>, resp3: bool) {
-        let Self { connections, forwarder, slots, env } = self;
-        forwarder.forward(connections, slots, env, request, resp3, owner.reply_to());
+    pub(crate) fn tasks(&mut self) -> &mut TaskQueue {
+        &mut self.connections.task_queue
     }
 
-    /// Sends a request directly to one shard, and returns its id. `owner` gets the answers.
-    pub(crate) fn send(&mut self, owner: Owner, target: Target, body: &[u8]) -> u64 {
-        let answers = &mut self.connections.task_queue.messaging_answers;
-        self.forwarder.direct.send((self.slots, self.env, answers), owner, target, body)
+    /// The session of the running task's client, unless that has gone.
+    pub(crate) fn session_of_task(&mut self) -> Option<&mut Session> {
+        self.connections.session(self.connections.task_queue.running.0)
+    }
+
+    /// Sends a request directly to one shard, and returns its id. `inbox` gets the answers, each
+    /// with `tag`.
+    pub(crate) fn send(&mut self, inbox: &Inbox, tag: u64, target: Target, body: &[u8]) -> u64 {
+        let parts = (&mut *self.slots, &mut *self.env, &mut self.connections.task_queue);
+        self.forwarder.direct.send(parts, (inbox.clone(), tag), target, body)
     }
 
     /// Cancels a standing request: one that waits at another shard for a key to change.

@@ -1,30 +1,24 @@
 //! Runs a task's `async` function, and gives it the operations with which it waits.
 //!
-//! There is no runtime and no waker: the shard resumes the function with each [`Event`].
+//! There is no waker: the shard resumes the function with each [`Event`], and sends the requests
+//! that it has made, until it returns its reply.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::fmt;
 use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
 
-use piccolo_command::script::cache::ScriptSha;
 use piccolo_resp::Reply;
-use piccolo_schema::database::Database;
 use piccolo_schema::link::ReplySource;
 use piccolo_schema::time::Now;
 
-use crate::shard::features::keyspace::migrate::target::TargetCall;
-use crate::shard::features::transactions::queue::WatchedKey;
 use crate::shard::protocol::SlotRequest;
 
 /// The most requests that [`Io::call_all`] has in flight, so that the slots' other clients are
 /// served in between.
 const REQUESTS_IN_FLIGHT_MAX: usize = 2048;
-
-/// The keys that scripts have passed to read-only commands, each with its database.
-pub(crate) type ReadKeys = BTreeSet<(Database, Vec<u8>)>;
 
 /// What a task waits for.
 #[derive(Debug)]
@@ -52,29 +46,10 @@ impl OnDisconnect {
     }
 }
 
-/// What a task has its own shard do.
-#[derive(Debug)]
-pub(crate) enum ShardCall {
-    /// Tracks these keys for the client. Answered once the TRACK requests are sent.
-    Track(ReadKeys),
-    /// Answered when the shard's lease on the function libraries may have changed.
-    AwaitLibraries,
-    /// Uses a connection for MIGRATE. Answered with the target's replies, if any.
-    Target(TargetCall),
-    /// Starts a task whose result nobody waits for.
-    Spawn(Box<Task>),
-    /// Switches the client to this database.
-    Select(Database),
-    /// Adds these keys to those that the client watches.
-    Watch(Vec<WatchedKey>),
-    CacheScript(ScriptSha, Arc<[u8]>),
-}
-
 /// What a task has done since it was resumed.
 #[derive(Debug, Default)]
 pub(crate) struct Progress {
     pub(crate) requests: Vec<SlotRequest<'static>>,
-    pub(crate) shard_calls: Vec<ShardCall>,
     /// The task must get [`Event::Turn`] in the shard's next turn.
     pub(crate) needs_next_turn: bool,
     /// The task does not keep its answers, so they do not count as the client's memory.
@@ -143,9 +118,14 @@ impl Io {
         request: SlotRequest<'static>,
     ) -> (Vec<u8>, ReplySource) {
         self.send_all([request]);
+        let (_, answer, source) = self.take_answer().await.unwrap_or_default();
+        (answer, source)
+    }
+
+    async fn take_answer(&self) -> Option<(u32, Vec<u8>, ReplySource)> {
         match poll_fn(|_| self.mailbox().take_event(|it| matches!(it, Event::Answer(..)))).await {
-            Some(Event::Answer(_, answer, source)) => (answer, source),
-            _ => Default::default(),
+            Some(Event::Answer(part, answer, source)) => Some((part, answer, source)),
+            _ => None,
         }
     }
 
@@ -178,10 +158,7 @@ impl Io {
 
     /// The next answer to arrive, with its request's `task_part_id`; `None` after the last.
     pub(crate) async fn next_answer(&self) -> Option<(u32, Vec<u8>)> {
-        match poll_fn(|_| self.mailbox().take_event(|it| matches!(it, Event::Answer(..)))).await {
-            Some(Event::Answer(part, answer, _)) => Some((part, answer)),
-            _ => None,
-        }
+        self.take_answer().await.map(|(part, answer, _)| (part, answer))
     }
 
     /// The number of requests whose answers the task has not taken yet.
@@ -198,7 +175,6 @@ impl Io {
     pub(crate) fn resume_subtask(&self, task: &mut Task, event: Option<Event>) -> Option<Vec<u8>> {
         let Mailbox { now, resp3, .. } = *self.mailbox();
         let progress = task.resume(event, now, resp3);
-        debug_assert!(progress.shard_calls.is_empty(), "a subtask only sends requests");
         self.send_all(progress.requests);
         if progress.needs_next_turn {
             self.request_turn();
@@ -218,16 +194,15 @@ impl Io {
         mailbox.progress.needs_next_turn |= !std::mem::replace(&mut mailbox.awaits_turn, true);
     }
 
-    /// Makes a call that the shard answers, and returns the answer.
-    pub(crate) async fn call_shard(&self, call: ShardCall) -> Vec<u8> {
-        self.tell_shard(call);
+    /// Waits for one answer that another part of the shard queues for this task.
+    pub(crate) async fn shard_answer(&self) -> Vec<u8> {
         self.expect_answers(1);
         self.next_answer().await.unwrap_or_default().1
     }
 
-    /// Makes a call that the shard does not answer.
-    pub(crate) fn tell_shard(&self, call: ShardCall) {
-        self.mailbox().progress.shard_calls.push(call);
+    /// Frees the queue of events before a long wait.
+    pub(crate) fn free_event_queue(&self) {
+        self.mailbox().events.shrink_to_fit();
     }
 
     /// Announces answers to requests that the shard sends for the task.
@@ -241,16 +216,20 @@ impl Io {
     }
 }
 
+type ReplyFuture = Pin<Box<dyn Future<Output = Vec<u8>> + Send>>;
+
 /// A running `async` function that returns a reply.
 pub(crate) struct Task {
-    future: Pin<Box<dyn Future<Output = Vec<u8>> + Send>>,
-    io: Io,
+    /// `None` while the function is being resumed.
+    running: Option<(ReplyFuture, Io)>,
     on_disconnect: OnDisconnect,
 }
 
 impl fmt::Debug for Task {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Task").field("io", &self.io).finish_non_exhaustive()
+        f.debug_struct("Task")
+            .field("io", &self.running.as_ref().map(|(_, io)| io))
+            .finish_non_exhaustive()
     }
 }
 
@@ -260,7 +239,12 @@ impl Task {
         F: Future<Output = Vec<u8>> + Send + 'static,
     {
         let io = Io::default();
-        Self { future: Box::pin(start(io.clone())), io, on_disconnect }
+        Self { running: Some((Box::pin(start(io.clone())), io)), on_disconnect }
+    }
+
+    /// Moves the function out, so that it can borrow the shard that stores this task.
+    pub(super) fn take(&mut self) -> Self {
+        Self { running: self.running.take(), on_disconnect: self.on_disconnect }
     }
 
     pub(crate) fn on_disconnect(&self) -> OnDisconnect {
@@ -275,16 +259,17 @@ impl Task {
         now: Now,
         resp3: bool,
     ) -> Progress {
+        let (future, io) = self.running.as_mut().expect("a task does not resume itself");
         {
-            let mailbox = &mut *self.io.mailbox();
+            let mailbox = &mut *io.mailbox();
             (mailbox.now, mailbox.resp3) = (now, resp3);
             events.into_iter().for_each(|event| mailbox.events.push_back(event));
         }
-        let reply = match self.future.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
+        let reply = match future.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
             Poll::Ready(reply) => Some(reply),
             Poll::Pending => None,
         };
-        let progress = &mut self.io.mailbox().progress;
+        let progress = &mut io.mailbox().progress;
         let next = Progress { drops_answers: progress.drops_answers, ..Progress::default() };
         Progress { reply, ..std::mem::replace(progress, next) }
     }

@@ -14,6 +14,7 @@ use crate::shard::features::transactions::queue::WatchList;
 use crate::shard::features::users::login::Credentials;
 use crate::shard::mesh::shard_request::ShardRequest;
 use crate::shard::runtime::broadcast::AnswerMergeFormat;
+use crate::shard::runtime::broadcast::begin_broadcast;
 use crate::shard::runtime::task::Task;
 use crate::shard::runtime::task_runner::begin_task;
 use crate::shard::slots::Slots;
@@ -173,22 +174,10 @@ impl ServerCommandCall<'_> {
     /// merged by `format`. Returns false if it must wait for earlier commands.
     pub(super) fn broadcast(&mut self, request: &ShardRequest, format: AnswerMergeFormat) -> bool {
         let Self { connection_id, server_commands, clients, slots, env } = self;
-        let Some(request_ids) = clients.tasks.begin_broadcast(
-            &mut clients.connections,
-            &mut env.context,
-            *connection_id,
-            format,
-        ) else {
-            return false;
-        };
-        for (shard, request_id) in (0..).zip(request_ids) {
-            if shard == env.context.index {
-                let answer = server_commands.run_shard_request(clients, slots, env, request);
-                clients.tasks.on_shard_answer(&mut clients.connections, request_id, &answer);
-            } else {
-                env.mesh.batch_for(shard).shard_requests.push((request_id, request.clone()));
-            }
-        }
+        let begun = begin_broadcast(&mut clients.connections, env, *connection_id, request, format);
+        let Some(task) = begun else { return false };
+        let answer = server_commands.run_shard_request(clients, slots, env, request);
+        clients.connections.task_queue.push_shard_answer(task, answer);
         true
     }
 

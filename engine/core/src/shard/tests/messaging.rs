@@ -518,3 +518,23 @@ fn a_new_leader_recognizes_a_repeated_idempotent_xadd() {
     assert_eq!(call_at(&mut cluster, C, line), id);
     assert_eq!(call_at(&mut cluster, C, "XLEN k"), ":1");
 }
+
+#[test]
+fn a_blocking_command_leaves_no_task_or_timer_behind() {
+    type End = fn(&mut Cluster, Connection);
+    let ends: [(End, &str); 3] = [
+        (|cluster, _| _ = call_at(cluster, A, "RPUSH k a"), "*2 $1 k $1 a"),
+        (|cluster, _| (0..12).for_each(|_| cluster.wait(TICK)), "*-1"),
+        (Cluster::disconnect, ""),
+    ];
+    for (node, (end, reply)) in [A, C].into_iter().flat_map(|node| ends.map(|end| (node, end))) {
+        let mut cluster = cluster();
+        let client = cluster.client(node);
+        assert_eq!(call(&mut cluster, client, "BLPOP k 0.5"), "");
+        assert!(!cluster.shard(node).clients.connections.task_queue.is_empty());
+        end(&mut cluster, client);
+        cluster.run();
+        assert!(reply.is_empty() || read(&mut cluster, client) == reply);
+        assert!(cluster.shard(node).clients.connections.task_queue.is_empty(), "{reply}");
+    }
+}

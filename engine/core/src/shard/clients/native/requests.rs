@@ -19,6 +19,7 @@ use crate::shard::features::keyspace::sweep::dispatch::scan_page;
 use crate::shard::mesh::shard_request::ShardRequest;
 use crate::shard::protocol::internal;
 use crate::shard::runtime::broadcast::AnswerMergeFormat;
+use crate::shard::runtime::broadcast::begin_broadcast;
 use crate::shard::runtime::task_runner::begin_task;
 use crate::stats::calls::CallResult;
 
@@ -181,24 +182,13 @@ impl NativeInputHandler<'_> {
 
     /// Sends a poll to every shard. Returns false if it must wait for the previous poll.
     pub(super) fn broadcast_watcher_poll(&mut self, poll: &Poll) -> bool {
-        let Some(request_ids) = self.tasks.begin_broadcast(
-            self.connections,
-            &mut self.env.context,
-            self.connection_id,
-            AnswerMergeFormat::Frames,
-        ) else {
-            return false;
-        };
+        let (request, format) = (ShardRequest::Poll(poll.clone()), AnswerMergeFormat::Frames);
+        let begun =
+            begin_broadcast(self.connections, self.env, self.connection_id, &request, format);
+        let Some(task) = begun else { return false };
         self.push_pending_reply(0, PendingReplyFormat::Frame);
-        for (shard, request_id) in (0..).zip(request_ids) {
-            if shard == self.env.context.index {
-                let answer = self.slots.answer_watcher_poll(&self.env.context, poll);
-                self.tasks.on_shard_answer(self.connections, request_id, &answer);
-            } else {
-                let request = ShardRequest::Poll(poll.clone());
-                self.env.mesh.batch_for(shard).shard_requests.push((request_id, request));
-            }
-        }
+        let answer = self.slots.answer_watcher_poll(&self.env.context, poll);
+        self.connections.task_queue.push_shard_answer(task, answer);
         true
     }
 

@@ -8,9 +8,9 @@ use piccolo_schema::ids::Slot;
 use crate::shard::clients::reply_order::ReplyTo;
 use crate::shard::clients::session::ListenerKind;
 use crate::shard::features::messaging::Messaging;
-use crate::shard::features::messaging::queries::Merged;
+use crate::shard::features::messaging::queries::{Answers, query_then};
 use crate::shard::protocol::direct::Direct;
-use crate::shard::runtime::io::MessagingIo;
+use crate::shard::runtime::io::ShardIo;
 use crate::shard::transport::ConnectionId;
 
 const NO_MAJORITY_ERROR: &str = "CLUSTERDOWN nothing was saved: this node does not reach a \
@@ -20,7 +20,7 @@ const NO_LEADER_ERROR: &str =
     "CLUSTERDOWN nothing was saved: a slot has no live leader; see `piccolo status`";
 
 /// Stands for the answer of a shard whose request was lost.
-pub(crate) const UNANSWERED_ERROR: &[u8] =
+const UNANSWERED_ERROR: &[u8] =
     b"-TRYAGAIN the save is incomplete: a node has not answered; see `piccolo status`\r\n";
 
 impl Messaging {
@@ -28,7 +28,7 @@ impl Messaging {
     /// earlier commands.
     pub(crate) fn save(
         &mut self,
-        io: &mut MessagingIo<'_>,
+        io: &mut ShardIo<'_>,
         client: ConnectionId,
         status: &str,
     ) -> bool {
@@ -55,19 +55,22 @@ impl Messaging {
             }
         }
         io.env.context.uses_messaging = true;
-        let merged = Merged::Save(format!("+{status}\r\n").into_bytes());
-        self.queries.begin(io, client, &shards, &Direct::Fsync, merged);
+        let saved = format!("+{status}\r\n");
+        query_then(io, client, shards, &Direct::Fsync, move |_, io, to, Answers(answers)| {
+            let mut answers = answers.iter().map(|it| it.as_deref().unwrap_or(UNANSWERED_ERROR));
+            finish(io, to, answers.find(|it| it.starts_with(b"-")).unwrap_or(saved.as_bytes()));
+        });
         true
     }
 }
 
-fn refuse(io: &mut MessagingIo<'_>, client: ConnectionId, error: &str) {
+fn refuse(io: &mut ShardIo<'_>, client: ConnectionId, error: &str) {
     io.env.context.shared[0].saving.has_save_failed.set(1);
     io.connections.send_error(client, error);
 }
 
 /// Records the outcome of a save for INFO, and replies.
-pub(crate) fn finish(io: &mut MessagingIo<'_>, client: ReplyTo, reply: &[u8]) {
+fn finish(io: &mut ShardIo<'_>, client: ReplyTo, reply: &[u8]) {
     let (context, has_failed) = (&io.env.context, reply.starts_with(b"-"));
     let saves = &context.own_shared_counters().saving.saves;
     saves.set(saves.get() + u64::from(!has_failed));

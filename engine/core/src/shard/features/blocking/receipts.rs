@@ -9,11 +9,11 @@ use piccolo_command::blocking::take::KEPT_RECEIPT_PREFIX;
 use piccolo_schema::database::Database;
 use piccolo_schema::ids::Slot;
 use piccolo_schema::time::Moment;
-use slab::Slab;
 
-use crate::shard::features::messaging::owner::Purpose;
 use crate::shard::protocol::internal::Internal;
-use crate::shard::runtime::io::MessagingIo;
+use crate::shard::runtime::io::ShardIo;
+use crate::shard::runtime::task::Io;
+use crate::shard::runtime::task_runner::{with_messaging, with_shard};
 
 /// An answer of this length is freed soon, because it counts toward the memory limit.
 const LONG_ANSWER_BYTES_MIN: usize = 256;
@@ -39,7 +39,7 @@ pub(super) enum ReceiptId {
 
 impl ReceiptId {
     /// The receipt's key in the system database.
-    pub(super) fn key(self, io: &MessagingIo<'_>) -> Vec<u8> {
+    pub(super) fn key(self, io: &ShardIo<'_>) -> Vec<u8> {
         let shard = &io.own_address().encode()[..];
         match self {
             Self::Take(waiter) => [b"t:", shard, &waiter.to_le_bytes()].concat(),
@@ -67,7 +67,8 @@ pub(crate) struct Acknowledgments {
     /// The latest number under each receipt, and when its acknowledgment is due.
     waiting: BTreeMap<(Slot, ReceiptId), (u64, Moment)>,
     due: Vec<(Slot, ReceiptId, u64)>,
-    in_flight: Slab<(Slot, ReceiptId, u64)>,
+    /// The tasks that send those in `due`, each one at a time.
+    task_count: usize,
     last_pass: Moment,
 }
 
@@ -84,38 +85,34 @@ impl Acknowledgments {
         }
     }
 
-    pub(super) fn tick(&mut self, io: &mut MessagingIo<'_>) {
+    pub(super) fn tick(&mut self, io: &mut ShardIo<'_>) {
         let now = io.now();
         if now.since(self.last_pass) >= PASS_INTERVAL && self.due.is_empty() {
             let due = self.waiting.extract_if(.., |_, (_, at)| *at <= now);
             self.due = due.map(|((slot, id), (number, _))| (slot, id, number)).collect();
             self.last_pass = now;
-            self.send_due(io);
+            let new_tasks = self.due.len().min(IN_FLIGHT_MAX - self.task_count);
+            self.task_count += new_tasks;
+            (0..new_tasks).for_each(|_| io.tasks().spawn(send_due));
         }
-    }
-
-    /// Handles the answer to an acknowledgment, which is repeated until it succeeds.
-    pub(crate) fn on_answer(&mut self, io: &mut MessagingIo<'_>, index: usize, answer: &[u8]) {
-        let sent = self.in_flight.remove(index);
-        if ReplyErrorKind::of(answer).is_some() {
-            self.postpone(sent, io.now() + SHORT_ANSWER_DELAY);
-        }
-        self.send_due(io);
     }
 
     fn postpone(&mut self, (slot, id, number): (Slot, ReceiptId, u64), until: Moment) {
         let (latest, due_at) = self.waiting.entry((slot, id)).or_default();
         (*latest, *due_at) = (number.max(*latest), until.max(*due_at));
     }
+}
 
-    fn send_due(&mut self, io: &mut MessagingIo<'_>) {
-        while self.in_flight.len() < IN_FLIGHT_MAX
-            && let Some((slot, id, number)) = self.due.pop()
-        {
-            let owner = Purpose::Forget.of(self.in_flight.insert((slot, id, number)) as u64);
-            let request =
-                Internal::Forget { receipt: &id.key(io), number }.to(slot, Database::SYSTEM);
-            io.forward(owner, request, false);
+/// Sends acknowledgments while any is due. One that fails is due again later.
+async fn send_due(io: Io) {
+    let next = || with_messaging(|messaging, _| messaging.blocked.acknowledgments.due.pop());
+    while let Some((slot, id, number)) = next() {
+        let receipt = &with_shard(|shard| id.key(shard));
+        let request = Internal::Forget { receipt, number }.to(slot, Database::SYSTEM);
+        if ReplyErrorKind::of(&io.call(request).await).is_some() {
+            let until = io.now().moment + SHORT_ANSWER_DELAY;
+            with_messaging(|it, _| it.blocked.acknowledgments.postpone((slot, id, number), until));
         }
     }
+    with_messaging(|messaging, _| messaging.blocked.acknowledgments.task_count -= 1);
 }

@@ -9,17 +9,20 @@ use piccolo_command::blocking::take::{RECEIPT_LIFETIME_MILLIS, key_and_elements}
 use piccolo_schema::database::Database;
 use piccolo_schema::features::KEPT_RECEIPTS;
 use piccolo_schema::ids::Slot;
-use piccolo_schema::time::{Moment, UnixMillis};
+use piccolo_schema::time::UnixMillis;
 use smallvec::SmallVec;
 
 use super::receipts::{AnsweredReceipt, ReceiptId};
 use crate::shard::clients::connection::Connections;
 use crate::shard::context::Context;
-use crate::shard::features::messaging::owner::Purpose;
+use crate::shard::context::members::Members;
 use crate::shard::mesh::work::LEADER_WAIT_MAX;
 use crate::shard::protocol::encode_command;
 use crate::shard::protocol::internal::Internal;
-use crate::shard::runtime::io::MessagingIo;
+use crate::shard::runtime::task::Io;
+use crate::shard::runtime::task_runner::queue::TaskQueue;
+use crate::shard::runtime::task_runner::{with_messaging, with_shard};
+use crate::shard::runtime::wait;
 use crate::shard::transport::ConnectionId;
 
 /// How long a client of a stopping node may take to read its popped elements.
@@ -128,31 +131,15 @@ impl UnsentPops {
     }
 }
 
-/// A pop whose undo has not succeeded yet.
-#[derive(Debug)]
-struct OpenReturn {
-    popped: Popped,
-    /// When the first attempt that may have been executed was sent.
-    sent_at: Moment,
-    /// An attempt had an unknown outcome.
-    is_repeat: bool,
-}
-
 /// The pops that one shard undoes because their clients have disconnected.
 #[derive(Debug, Default)]
 pub(super) struct Returns {
-    /// The pops that were queued since the last turn.
-    queued: Vec<Popped>,
-    /// For each destination with an open request, the pops that wait for its answer. A second
-    /// request could overtake the first, on another link or during a retry.
+    /// The pops that wait for the task of their destination. It sends one request at a time, since
+    /// a second could overtake the first, on another link or during a retry.
     waiting: BTreeMap<Destination, VecDeque<Popped>>,
-    /// The undo requests by number.
-    open: BTreeMap<u64, OpenReturn>,
     /// Some member's version lets all receipts expire.
     has_old_member: bool,
-    /// The numbers in `open` whose request has failed, and is sent again at the next tick.
-    refused: Vec<u64>,
-    /// The last key that was assigned in `open`.
+    /// Counts the requests. The number names a request's receipt.
     last_number: u64,
 }
 
@@ -168,101 +155,80 @@ impl Returns {
     }
 
     /// Queues pops to be undone in this order, because their client has gone.
-    pub(super) fn queue(&mut self, pops: impl IntoIterator<Item = Popped>) {
-        self.queued.extend(pops);
-    }
-
-    /// The number of pops that are still to be undone. Those of one destination may count as one.
-    pub(super) fn count(&self) -> usize {
-        self.queued.len() + self.open.len()
-    }
-
-    pub(super) fn has_queued(&self) -> bool {
-        !self.queued.is_empty()
-    }
-
-    /// Starts to undo the queued pops, except behind an open request for the same destination.
-    pub(super) fn send_queued(&mut self, io: &mut MessagingIo<'_>) {
-        let mut idle = Vec::new();
-        for popped in std::mem::take(&mut self.queued) {
+    pub(super) fn queue(&mut self, tasks: &mut TaskQueue, pops: impl IntoIterator<Item = Popped>) {
+        for popped in pops {
             let queue =
                 self.waiting.entry(popped.destination()).or_insert_with_key(|destination| {
-                    idle.push(destination.clone());
+                    let destination = destination.clone();
+                    tasks.spawn(|io| undo_all(io, destination));
                     VecDeque::new()
                 });
             queue.push_back(popped);
         }
-        for destination in idle {
-            self.send_next(io, &destination);
-        }
     }
 
-    /// Sends the next undo request of a destination that has no open request.
-    fn send_next(&mut self, io: &mut MessagingIo<'_>, destination: &Destination) {
-        let (queue, now) = (self.waiting.get_mut(destination), io.env.context.now.wall);
-        if let Some(popped) = queue.and_then(|queue| Popped::merge_first(queue, now)) {
-            self.last_number += 1;
-            self.open.insert(
-                self.last_number,
-                OpenReturn { popped, sent_at: io.now(), is_repeat: false },
-            );
-            self.send(io, self.last_number);
-        } else {
-            self.waiting.remove(destination);
-        }
+    /// The number of destinations whose pops are still to be undone.
+    pub(super) fn count(&self) -> usize {
+        self.waiting.len()
     }
 
-    /// Sends the undo requests again that were refused or had an unknown outcome.
-    pub(super) fn tick(&mut self, io: &mut MessagingIo<'_>) {
+    pub(super) fn observe_members(&mut self, members: &Members) {
         // The features are those of the live members, and an old one may only be cut off.
-        let members = &io.env.context.members;
         self.has_old_member = members.features & KEPT_RECEIPTS == 0 && !members.peers.is_empty()
             || self.has_old_member && members.nodes.iter().any(|it| !it.state.is_live());
-        for number in std::mem::take(&mut self.refused) {
-            self.send(io, number);
+    }
+
+    /// The next pops to undo at a destination, and their number. `None` ends its task.
+    fn next(&mut self, destination: &Destination, now: UnixMillis) -> Option<(Popped, u64)> {
+        let popped = Popped::merge_first(self.waiting.get_mut(destination)?, now);
+        if popped.is_none() {
+            self.waiting.remove(destination);
         }
+        self.last_number += 1;
+        Some((popped?, self.last_number))
     }
+}
 
-    /// Asks the slot's leader to put back the elements of the pop with this number.
-    fn send(&self, io: &mut MessagingIo<'_>, number: u64) {
-        let Popped { slot, database, place, expiry, ref reply } = self.open[&number].popped;
-        let receipt = &ReceiptId::Return(number).key(io);
+async fn undo_all(io: Io, destination: Destination) {
+    let next = || with_messaging(|it, _| it.blocked.returns.next(&destination, io.now().wall));
+    while let Some((popped, number)) = next() {
+        undo(&io, &popped, ReceiptId::Return(number)).await;
+    }
+}
+
+/// Has the slot's leader put elements back. Repeats the request while it may not have been
+/// executed, and logs a failure.
+async fn undo(io: &Io, popped: &Popped, id: ReceiptId) {
+    let Popped { slot, database, place, expiry, ref reply } = *popped;
+    let receipt = &with_shard(|shard| id.key(shard));
+    // `sent_at` is of the first attempt that may have been executed.
+    let (mut sent_at, mut was_repeated) = (io.now().moment, false);
+    let answer = loop {
         let request = Internal::Return { receipt, place, expiry, reply }.to(slot, database);
-        io.forward(Purpose::Return.of(number), request, false);
-    }
-
-    /// Handles the answer to an undo request: repeats the request if it may not have been executed,
-    /// and otherwise logs any failure, sends the next request, and returns the receipt.
-    pub(super) fn on_answer(
-        &mut self,
-        io: &mut MessagingIo<'_>,
-        number: u64,
-        answer: &[u8],
-    ) -> Option<AnsweredReceipt> {
-        let (open, error) = (self.open.get_mut(&number)?, ReplyErrorKind::of(answer));
+        let answer = io.call(request).await;
+        let (error, now) = (ReplyErrorKind::of(&answer), io.now().moment);
         let is_unknown = error == Some(ReplyErrorKind::OutcomeUnknown);
-        open.is_repeat |= is_unknown;
-        if !open.is_repeat {
-            open.sent_at = io.now();
+        was_repeated |= is_unknown;
+        if !was_repeated {
+            sent_at = now;
         }
         let may_pass = |it: ReplyErrorKind| it.is_refusal() && it != ReplyErrorKind::RequestTooLong;
-        let is_safe =
-            !self.has_old_member || io.now().since(open.sent_at) < OLD_LEADER_REPEAT_TIME_MAX;
-        if is_safe && (is_unknown || error.is_some_and(may_pass)) {
-            self.refused.push(number);
-            return None;
+        let is_safe = now.since(sent_at) < OLD_LEADER_REPEAT_TIME_MAX
+            || !with_messaging(|messaging, _| messaging.blocked.returns.has_old_member);
+        if !(is_safe && (is_unknown || error.is_some_and(may_pass))) {
+            break answer;
         }
-        let OpenReturn { popped, is_repeat: was_repeated, .. } = self.open.remove(&number)?;
-        self.send_next(io, &popped.destination());
-        if error.is_some() {
-            io.env.context.warn(format!(
-                "elements that were popped in slot {} for a client that has disconnected could not \
-                 be put back: {}",
-                popped.slot,
+        wait::until_retry().await;
+    };
+    with_messaging(|messaging, shard| {
+        if ReplyErrorKind::of(&answer).is_some() {
+            shard.env.context.warn(format!(
+                "elements that were popped in slot {slot} for a client that has disconnected could \
+                 not be put back: {}",
                 answer[1..].trim_ascii_end().escape_ascii()
             ));
         }
-        let (slot, id) = (popped.slot, ReceiptId::Return(number));
-        Some(AnsweredReceipt { slot, id, number: 0, answer_bytes: 0, was_repeated })
-    }
+        let receipt = AnsweredReceipt { slot, id, number: 0, answer_bytes: 0, was_repeated };
+        messaging.blocked.acknowledgments.schedule(receipt, shard.now());
+    });
 }

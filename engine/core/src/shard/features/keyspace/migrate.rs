@@ -13,7 +13,8 @@ use crate::shard::features::transactions::coordinator::error_reply;
 use crate::shard::protocol::internal::Internal;
 use crate::shard::protocol::slot_request::{SlotRequest, is_error, to_partial_write_error};
 use crate::shard::runtime::task::Task;
-use crate::shard::runtime::task::{Io, OnDisconnect, ShardCall};
+use crate::shard::runtime::task::{Io, OnDisconnect};
+use crate::shard::runtime::task_runner::with_shard;
 use target::{TargetCall, TargetRequest};
 
 const BATCH_KEYS_MAX: usize = 64;
@@ -45,13 +46,13 @@ pub(crate) fn task(
     me: NodeId,
 ) -> Task {
     Task::new(OnDisconnect::Continue, |io| async move {
-        io.call_shard(ShardCall::Target(TargetCall::Acquire)).await;
+        call_target(&io, TargetCall::Acquire).await;
         io.drop_answers();
         let (io, args) = (&io, args.args());
         let mut transfer =
             Transfer { io, args, options, database, me, is_connected: false, first_error: None };
         let fatal_error = transfer.run().await.err();
-        io.call_shard(ShardCall::Target(TargetCall::Release)).await;
+        call_target(&io, TargetCall::Release).await;
         let success = if transfer.is_connected { OK } else { b"+NOKEY\r\n" };
         fatal_error.or(transfer.first_error).unwrap_or_else(|| success.to_vec())
     })
@@ -166,7 +167,7 @@ impl<'a> Transfer<'a> {
         let (hello_index, name) =
             (request.command_count, format!("{CLIENT_NAME_PREFIX}{:x}", self.me.0));
         request.push(&[b"HELLO", b"2", b"SETNAME", name.as_bytes()]);
-        let answer = self.io.call_shard(ShardCall::Target(TargetCall::Send(request))).await;
+        let answer = call_target(&self.io, TargetCall::Send(request)).await;
         for (index, reply) in replies(&answer).enumerate() {
             if is_io_error(reply) || reply == error_reply(SAME_CLUSTER_ERROR) {
                 return Err(reply.to_vec());
@@ -189,7 +190,7 @@ impl<'a> Transfer<'a> {
         request: TargetRequest,
         keys: Vec<Key<'a>>,
     ) -> Result<Vec<Key<'a>>, Vec<u8>> {
-        let answer = self.io.call_shard(ShardCall::Target(TargetCall::Send(request))).await;
+        let answer = call_target(&self.io, TargetCall::Send(request)).await;
         let (mut restored, mut repeated, mut result) = (Vec::new(), Vec::new(), Ok(()));
         for (key, reply) in keys.into_iter().zip(replies(&answer)) {
             match reply {
@@ -286,4 +287,15 @@ fn deletion_error(answer: &[u8]) -> Vec<u8> {
     error_reply(&format!(
         "ERR MIGRATE copied a key, but may not have deleted it: repeat with REPLACE ({cause})"
     ))
+}
+
+/// Uses one of the shard's connections. Returns the target's replies, if any.
+async fn call_target(io: &Io, call: TargetCall) -> Vec<u8> {
+    with_shard(|shard| {
+        let tasks = shard.tasks();
+        for ready in tasks.targets.on_call(tasks.running, call).into_iter().flatten() {
+            tasks.push_shard_answer(ready, Vec::new());
+        }
+    });
+    io.shard_answer().await
 }

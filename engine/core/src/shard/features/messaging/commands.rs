@@ -10,7 +10,7 @@ use piccolo_schema::database::Database;
 use piccolo_store::keyspace::{EventClasses, Key};
 
 use super::Messaging;
-use super::queries::Merged;
+use super::queries::{query, query_then};
 use crate::shard::clients::dispatch::{DispatchResult, Invocation};
 use crate::shard::clients::session::ListenerKind;
 use crate::shard::features::pubsub::leader::ReplyTarget;
@@ -18,8 +18,11 @@ use crate::shard::features::pubsub::publisher::Origin;
 use crate::shard::features::tracking::options::TrackingOptions;
 use crate::shard::features::transactions::dispatch as transactions;
 use crate::shard::protocol::direct::Direct;
-use crate::shard::runtime::io::MessagingIo;
+use crate::shard::runtime::io::ShardIo;
 use crate::shard::transport::ConnectionId;
+
+const NO_REDIRECT_TARGET_ERROR: &[u8] = b"-ERR The client ID you want redirect to does not exist. \
+    It must be a client of the same node.\r\n";
 
 impl Messaging {
     /// Called before each command of a client that subscribes or tracks. Returns a result if that
@@ -27,7 +30,7 @@ impl Messaging {
     #[inline(never)]
     pub(crate) fn before_command(
         &mut self,
-        io: &mut MessagingIo<'_>,
+        io: &mut ShardIo<'_>,
         call: &Invocation<'_>,
     ) -> Option<DispatchResult> {
         use MessagingCommand::{Subscribe, Unsubscribe};
@@ -67,7 +70,7 @@ impl Messaging {
     #[inline(never)]
     pub(crate) fn run_blocking(
         &mut self,
-        io: &mut MessagingIo<'_>,
+        io: &mut ShardIo<'_>,
         call: &Invocation<'_>,
     ) -> Option<DispatchResult> {
         let (client, blocking) = (call.connection_id, Blocking::parse(call.command, &call.args)?);
@@ -104,7 +107,7 @@ impl Messaging {
     #[inline(never)]
     pub(crate) fn run_command(
         &mut self,
-        io: &mut MessagingIo<'_>,
+        io: &mut ShardIo<'_>,
         call: &Invocation<'_>,
         which: MessagingCommand,
     ) -> DispatchResult {
@@ -125,8 +128,8 @@ impl Messaging {
                 self.subscriptions.unsubscribe(io, client, kind, args.iter().skip(1));
                 Ok(())
             }
-            C::Channels(_) | C::NumSub(_) | C::NumPat => self.run_pubsub(io, client, which, args),
-            C::ClientUnblock => self.unblock(io, client, args),
+            C::Channels(_) | C::NumSub(_) | C::NumPat => Self::run_pubsub(io, client, which, args),
+            C::ClientUnblock => Self::unblock(io, client, args),
             C::ClientTracking => self.set_tracking(io, client, args),
             C::ClientCaching | C::ClientGetRedir | C::ClientTrackingInfo => {
                 run_tracking_subcommand(io, client, which, args)
@@ -147,7 +150,7 @@ impl Messaging {
     /// committed: a subscriber may find a key unchanged, and then rely on the message.
     fn publish(
         &mut self,
-        io: &mut MessagingIo<'_>,
+        io: &mut ShardIo<'_>,
         client: ConnectionId,
         kind: TopicKind,
         args: &Args<'_>,
@@ -196,19 +199,28 @@ impl Messaging {
     /// Runs a PUBSUB subcommand by asking all reachable shards, or on the cluster port only this
     /// node's: cluster clients add up the nodes themselves.
     fn run_pubsub(
-        &mut self,
-        io: &mut MessagingIo<'_>,
+        io: &mut ShardIo<'_>,
         client: ConnectionId,
         which: MessagingCommand,
         args: &Args<'_>,
     ) -> Result<(), String> {
         let given: Vec<&[u8]> = args.iter().skip(2).collect();
         let names = |kind| Direct::Names { kind, pattern: given.first().copied().unwrap_or(b"*") };
-        let (request, merged) = match which {
-            MessagingCommand::NumSub(kind) => (
-                Direct::CountSubscribers { kind, channels: given[..].into() },
-                Merged::Counts(given.iter().map(|channel| (channel.to_vec(), 0)).collect()),
-            ),
+        let port = io.connections.session(client).map(|session| session.listener_kind);
+        let is_cluster_client = port == Some(ListenerKind::Cluster);
+        let shards = if is_cluster_client { io.own_shards() } else { io.reachable_shards() };
+        match which {
+            MessagingCommand::NumSub(kind) => {
+                let request = Direct::CountSubscribers { kind, channels: given[..].into() };
+                let channels: Vec<Vec<u8>> = given.iter().map(|it| it.to_vec()).collect();
+                query(io, client, shards, &request, move |answers, reply| {
+                    reply.array(2 * channels.len());
+                    for (channel, sum) in channels.iter().zip(answers.sums(channels.len())) {
+                        reply.bulk(channel);
+                        reply.integer(sum);
+                    }
+                });
+            }
             MessagingCommand::Channels(_) if given.len() > 1 => {
                 return Err(format!(
                     "ERR unknown subcommand or wrong number of arguments for '{}'. \
@@ -216,23 +228,22 @@ impl Messaging {
                     args.get(1).escape_ascii()
                 ));
             }
-            MessagingCommand::Channels(kind) => (names(kind), Merged::Names([].into())),
-            _ => (names(TopicKind::Pattern), Merged::NameCount([].into())),
-        };
-        let port = io.connections.session(client).map(|session| session.listener_kind);
-        let is_cluster_client = port == Some(ListenerKind::Cluster);
-        let shards = if is_cluster_client { io.own_shards() } else { io.reachable_shards() };
-        self.queries.begin(io, client, &shards, &request, merged);
+            MessagingCommand::Channels(kind) => {
+                query(io, client, shards, &names(kind), |answers, reply| {
+                    let names = answers.names();
+                    reply.array(names.len());
+                    names.into_iter().for_each(|name| reply.bulk(name));
+                })
+            }
+            _ => query(io, client, shards, &names(TopicKind::Pattern), |answers, reply| {
+                reply.count(answers.names().len());
+            }),
+        }
         Ok(())
     }
 
     /// CLIENT UNBLOCK.
-    fn unblock(
-        &mut self,
-        io: &mut MessagingIo<'_>,
-        client: ConnectionId,
-        args: &Args<'_>,
-    ) -> Result<(), String> {
+    fn unblock(io: &mut ShardIo<'_>, client: ConnectionId, args: &Args<'_>) -> Result<(), String> {
         let reason = args.iter().nth(3).map(<[u8]>::to_ascii_lowercase);
         if args.len() > 4 || !matches!(reason.as_deref(), None | Some(b"timeout" | b"error")) {
             return Err("ERR CLIENT UNBLOCK reason should be TIMEOUT or ERROR".into());
@@ -242,26 +253,21 @@ impl Messaging {
         let reason = (reason.as_deref() == Some(b"error")).then_some(&b"ERROR"[..]);
         let shards =
             if all_support_messaging(io) { io.reachable_shards() } else { io.own_shards() };
-        self.queries.begin(
-            io,
-            client,
-            &shards,
-            &Direct::Unblock { client: id, reason },
-            Merged::Sum(0),
-        );
+        let request = Direct::Unblock { client: id, reason };
+        query(io, client, shards, &request, |answers, reply| reply.integer(answers.sum()));
         Ok(())
     }
 
     /// CLIENT TRACKING.
     fn set_tracking(
         &mut self,
-        io: &mut MessagingIo<'_>,
+        io: &mut ShardIo<'_>,
         client: ConnectionId,
         args: &Args<'_>,
     ) -> Result<(), String> {
         let all_support_messaging = all_support_messaging(io);
         let Some(session) = io.connections.session(client) else { return Ok(()) };
-        let Some(options) = TrackingOptions::parse(args, session.tracking())? else {
+        let Some(mut options) = TrackingOptions::parse(args, session.tracking())? else {
             let old = session.pushes.as_mut().and_then(|pushes| pushes.tracking.take());
             session.drop_unused_push_state();
             old.inspect(|old| self.tracking.disable(io, client, old));
@@ -272,9 +278,15 @@ impl Messaging {
             return Err(MEMBER_TOO_OLD_ERROR.into());
         }
         if let Some(to) = options.redirect {
-            let (request, merged) =
-                (Direct::Locate { client: to.client_id }, Merged::Redirect(0, Box::new(options)));
-            self.queries.begin(io, client, &io.own_shards(), &request, merged);
+            // The shard that has the client answers with 1 plus its index, and the others with 0.
+            let (shards, request) = (io.own_shards(), Direct::Locate { client: to.client_id });
+            query_then(io, client, shards, &request, move |messaging, io, to, answers| {
+                let Some(shard) = (answers.sum() as u16).checked_sub(1) else {
+                    return io.reply(to, NO_REDIRECT_TARGET_ERROR);
+                };
+                options.redirect.iter_mut().for_each(|target| target.shard = shard);
+                messaging.tracking.enable(io, to, options);
+            });
         } else {
             let to = io.reserve_reply_and_pause(client);
             self.tracking.enable(io, to, options);
@@ -285,23 +297,23 @@ impl Messaging {
     /// CONFIG SET of `notify-keyspace-events`. The reply is OK once the reachable shards have it.
     pub(crate) fn set_event_classes(
         &mut self,
-        io: &mut MessagingIo<'_>,
+        io: &mut ShardIo<'_>,
         client: ConnectionId,
         classes: EventClasses,
     ) {
         io.env.context.uses_messaging = true;
         let request = self.event_setting.request_for(io, classes);
-        self.queries.begin(io, client, &io.reachable_shards(), &request, Merged::Ok);
+        query(io, client, io.reachable_shards(), &request, |_, reply| reply.ok());
     }
 }
 
-fn all_support_messaging(io: &MessagingIo<'_>) -> bool {
+fn all_support_messaging(io: &ShardIo<'_>) -> bool {
     io.env.context.members.all_support_messaging()
 }
 
 /// Reads the directory at once, if this shard leads the channel's directory slot.
 fn find_receivers_on_fast_path(
-    io: &mut MessagingIo<'_>,
+    io: &mut ShardIo<'_>,
     kind: TopicKind,
     channel: &[u8],
 ) -> Option<directory::Receivers> {
@@ -317,7 +329,7 @@ fn find_receivers_on_fast_path(
 
 /// CLIENT CACHING, GETREDIR and TRACKINGINFO.
 fn run_tracking_subcommand(
-    io: &mut MessagingIo<'_>,
+    io: &mut ShardIo<'_>,
     client: ConnectionId,
     which: MessagingCommand,
     args: &Args<'_>,

@@ -17,11 +17,14 @@ use piccolo_schema::time::Moment;
 use slab::Slab;
 
 use super::publisher::MessageId;
-use crate::shard::features::messaging::owner::Purpose;
 use crate::shard::protocol::direct::Direct;
 use crate::shard::protocol::fields::Leadership;
 use crate::shard::runtime::forwarding::direct::Target;
-use crate::shard::runtime::io::MessagingIo;
+use crate::shard::runtime::forwarding::direct::send_unanswered;
+use crate::shard::runtime::inbox::{DirectAnswer, Inbox};
+use crate::shard::runtime::io::ShardIo;
+use crate::shard::runtime::task_runner::with_messaging;
+use crate::shard::runtime::wait::call_shard;
 
 /// A shard that has not acknowledged this many bytes of Pub/Sub messages is sent no more.
 const UNANSWERED_BYTES_MAX: usize = 256 << 20;
@@ -67,8 +70,6 @@ struct Receiver {
     needs_relay: bool,
     /// The id of the request in flight that tells the shard of dropped messages (MISSED).
     missed_request: Option<u64>,
-    /// The number of requests in flight that tell the shard of lost keyspace notifications.
-    missed_events_request_count: usize,
 }
 
 /// The Pub/Sub messages that one shard sends to other shards.
@@ -79,6 +80,8 @@ pub(crate) struct Deliveries {
     index_by_address: BTreeMap<ShardAddress, usize>,
     /// The sequence number of the last message, by which receivers drop duplicates.
     last_seq: u64,
+    /// The answers to DELIVER and MISSED, each tagged with the index of its receiver.
+    answers: Inbox,
     /// The deliveries that have ended, each with its number of subscribers. `None` if subscribers
     /// may have missed the message without being told.
     pub(super) ended: VecDeque<(MessageId, Option<usize>)>,
@@ -89,7 +92,7 @@ impl Deliveries {
     /// later.
     pub(super) fn send(
         &mut self,
-        io: &mut MessagingIo<'_>,
+        io: &mut ShardIo<'_>,
         id: MessageId,
         (message, leadership): (&Message, Option<Leadership>),
         shards: &[ShardAddress],
@@ -99,7 +102,7 @@ impl Deliveries {
         for shard in shards.iter().filter(|shard| **shard != own) {
             let (index, seq) = (self.find_or_add_receiver(*shard, io.now()), self.last_seq);
             let receiver = &mut self.receivers[index];
-            receiver.flush(io, index);
+            receiver.flush(io, &self.answers, index);
             if receiver.has_missed || receiver.bytes > UNANSWERED_BYTES_MAX || is_down(io, *shard) {
                 (receiver.has_missed, receiver.needs_relay) = (true, true);
                 self.ended.push_back((id, subscriber_count_of_skipped(io, *shard)));
@@ -115,7 +118,7 @@ impl Deliveries {
             }
             receiver.bytes += body.len();
             receiver.unanswered.push_back(Delivery { message: id, body: body.clone(), request: 0 });
-            receiver.flush(io, index);
+            receiver.flush(io, &self.answers, index);
             count += 1;
         }
         count
@@ -123,35 +126,46 @@ impl Deliveries {
 
     /// Marks every shard to be told that it has missed messages: one was dropped whose receivers
     /// are unknown.
-    pub(super) fn report_missed_everywhere(&mut self, io: &mut MessagingIo<'_>) {
+    pub(super) fn report_missed_everywhere(&mut self, io: &mut ShardIo<'_>) {
         for shard in [io.own_shards(), io.peer_shards(|_| true)].concat() {
             self.report_missed(io.now(), shard);
         }
     }
 
     /// Tells every shard that keyspace notifications may be lost.
-    pub(crate) fn report_missed_events(&mut self, io: &mut MessagingIo<'_>) {
-        let body = Direct::MissedEvents.encode();
+    pub(crate) fn report_missed_events(&mut self, io: &mut ShardIo<'_>) {
         for shard in [io.own_shards(), io.peer_shards(|_| true)].concat() {
-            let index = self.find_or_add_receiver(shard, io.now());
-            self.receivers[index].missed_events_request_count += 1;
-            io.send(Purpose::MissedEvents.of(index as u64), Target::Once(shard), &body);
+            io.tasks().spawn(move |io| async move {
+                // MISSED replaces a lost notice, because it is repeated and relayed.
+                if call_shard(shard, &Direct::MissedEvents.encode()).await.is_none() {
+                    with_messaging(|messaging, _| {
+                        let deliveries = &mut messaging.publisher.deliveries;
+                        let index = deliveries.report_missed(io.now().moment, shard);
+                        deliveries.receivers[index].needs_relay = true;
+                    });
+                }
+            });
         }
     }
 
-    /// Handles the answer to a notice of lost keyspace notifications (MISSED-EVENTS). If that
-    /// notice was lost, the shard gets MISSED, which is repeated and relayed.
-    pub(crate) fn on_missed_events_answer(&mut self, index: usize, is_lost: bool) {
-        let receiver = &mut self.receivers[index];
-        receiver.missed_events_request_count -= 1;
-        receiver.has_missed |= is_lost;
-        receiver.needs_relay |= is_lost;
+    pub(super) fn has_work(&self) -> bool {
+        self.answers.len() > 0
     }
 
-    /// Tells a shard that it has missed messages (MISSED), as soon as that is possible.
-    pub(crate) fn report_missed(&mut self, now: Moment, shard: ShardAddress) {
+    /// Handles the answers that have arrived, and the losses of requests.
+    pub(crate) fn read_answers(&mut self, io: &ShardIo<'_>) {
+        for DirectAnswer { tag, request, reply } in self.answers.take() {
+            self.on_answer(io.now(), tag as usize, request, reply.as_deref());
+            self.on_missed_answer(io, tag as usize, request, reply.is_none());
+        }
+    }
+
+    /// Tells a shard that it has missed messages (MISSED), as soon as that is possible. Returns
+    /// the index of its receiver.
+    pub(crate) fn report_missed(&mut self, now: Moment, shard: ShardAddress) -> usize {
         let index = self.find_or_add_receiver(shard, now);
         self.receivers[index].has_missed = true;
+        index
     }
 
     fn find_or_add_receiver(&mut self, address: ShardAddress, now: Moment) -> usize {
@@ -165,13 +179,12 @@ impl Deliveries {
                 has_missed: false,
                 needs_relay: false,
                 missed_request: None,
-                missed_events_request_count: 0,
             })
         })
     }
 
     /// Handles the answer to a DELIVER, or its loss. A shard answers in order.
-    pub(crate) fn on_answer(&mut self, now: Moment, index: usize, id: u64, answer: Option<&[u8]>) {
+    fn on_answer(&mut self, now: Moment, index: usize, id: u64, answer: Option<&[u8]>) {
         let Some(receiver) = self.receivers.get_mut(index) else { return };
         if receiver.sent_count == 0 || receiver.unanswered[0].request != id {
             return;
@@ -186,13 +199,7 @@ impl Deliveries {
 
     /// Handles the answer to a notice of missed messages (MISSED), which is repeated if it was
     /// lost.
-    pub(crate) fn on_missed_answer(
-        &mut self,
-        io: &MessagingIo<'_>,
-        index: usize,
-        id: u64,
-        is_lost: bool,
-    ) {
+    fn on_missed_answer(&mut self, io: &ShardIo<'_>, index: usize, id: u64, is_lost: bool) {
         if let Some(receiver) = self.receivers.get_mut(index)
             && receiver.missed_request.take_if(|sent| *sent == id).is_some()
         {
@@ -208,7 +215,7 @@ impl Deliveries {
 
     /// Skips the shards that do not answer, sends what has waited for a link, and forgets idle
     /// shards.
-    pub(super) fn tick(&mut self, io: &mut MessagingIo<'_>) {
+    pub(super) fn tick(&mut self, io: &mut ShardIo<'_>) {
         self.receivers.retain(|index, receiver| {
             let is_known = receiver.address.node == io.env.context.me
                 || io.env.peers.contains(receiver.address.node);
@@ -226,16 +233,14 @@ impl Deliveries {
             if std::mem::take(&mut receiver.needs_relay) {
                 relay_missed(io, receiver.address);
             }
-            receiver.flush(io, index);
+            receiver.flush(io, &self.answers, index);
             let has_notice = receiver.has_missed || receiver.missed_request.is_some();
             let members = &io.env.context.members;
             let is_forgotten = !is_known
                 && members.node(receiver.address.node).is_none()
                 && waited > UNKNOWN_NODE_RETENTION;
             let is_over = is_forgotten || members.over.contains(&receiver.address.node);
-            let is_busy =
-                !receiver.unanswered.is_empty() || receiver.missed_events_request_count > 0;
-            let is_needed = is_busy || has_notice && !is_over;
+            let is_needed = !receiver.unanswered.is_empty() || has_notice && !is_over;
             if !is_needed {
                 self.index_by_address.remove(&receiver.address);
             }
@@ -247,7 +252,7 @@ impl Deliveries {
 impl Receiver {
     /// Sends the messages that are not in flight. Once all are acknowledged, tells the shard of any
     /// that it has missed.
-    fn flush(&mut self, io: &mut MessagingIo<'_>, index: usize) {
+    fn flush(&mut self, io: &mut ShardIo<'_>, answers: &Inbox, index: usize) {
         let is_missed_due = self.has_missed && self.unanswered.is_empty();
         let has_unsent = self.sent_count < self.unanswered.len();
         if !(is_missed_due || has_unsent) || !io.can_reach(self.address.node) {
@@ -255,11 +260,11 @@ impl Receiver {
         }
         let (to, index) = (Target::Once(self.address), index as u64);
         if is_missed_due {
-            let id = io.send(Purpose::Missed.of(index), to, &Direct::Missed.encode());
+            let id = io.send(answers, index, to, &Direct::Missed.encode());
             (self.has_missed, self.missed_request) = (false, Some(id));
         }
         for delivery in self.unanswered.range_mut(self.sent_count..) {
-            delivery.request = io.send(Purpose::Delivery.of(index), to, &delivery.body);
+            delivery.request = io.send(answers, index, to, &delivery.body);
         }
         self.sent_count = self.unanswered.len();
     }
@@ -267,7 +272,7 @@ impl Receiver {
 
 /// The number of subscribers to report for a shard whose message was dropped. `None` if the shard
 /// may never learn of that, because this node has stopped or is cut off.
-fn subscriber_count_of_skipped(io: &MessagingIo<'_>, shard: ShardAddress) -> Option<usize> {
+fn subscriber_count_of_skipped(io: &ShardIo<'_>, shard: ShardAddress) -> Option<usize> {
     // The directory can name a node of an earlier run of the cluster.
     let is_member = io.env.context.members.node(shard.node).is_some();
     let is_running = is_member && !has_exited(io, shard.node);
@@ -276,7 +281,7 @@ fn subscriber_count_of_skipped(io: &MessagingIo<'_>, shard: ShardAddress) -> Opt
 }
 
 /// Whether a node is known to be dead, stopped or removed.
-fn has_exited(io: &MessagingIo<'_>, node: NodeId) -> bool {
+fn has_exited(io: &ShardIo<'_>, node: NodeId) -> bool {
     let members = &io.env.context.members;
     members.node(node).is_some_and(|member| !member.state.is_live())
         || members.gone.contains(&node)
@@ -284,24 +289,24 @@ fn has_exited(io: &MessagingIo<'_>, node: NodeId) -> bool {
 }
 
 /// The nodes that can be asked to tell `shard` that it has missed messages.
-fn relays_to(io: &MessagingIo<'_>, shard: ShardAddress) -> impl Iterator<Item = NodeId> {
+fn relays_to(io: &ShardIo<'_>, shard: ShardAddress) -> impl Iterator<Item = NodeId> {
     io.env.peers.ids().filter(move |node| *node != shard.node && io.can_reach(*node))
 }
 
 /// Asks a few other nodes to tell `shard` that it has missed messages, unless its node has exited.
-fn relay_missed(io: &mut MessagingIo<'_>, shard: ShardAddress) {
+fn relay_missed(io: &mut ShardIo<'_>, shard: ShardAddress) {
     if has_exited(io, shard.node) {
         return;
     }
     let body = Direct::RelayMissed { shard }.encode();
     for node in relays_to(io, shard).take(RELAYS_MAX).collect::<Vec<_>>() {
-        io.send(Purpose::Missed.of(u64::MAX), Target::Once(ShardAddress { node, shard: 0 }), &body);
+        send_unanswered(io.slots, io.env, ShardAddress { node, shard: 0 }, &body);
     }
 }
 
 /// Whether waiting for a shard is useless. A node that this one has not heard of yet may have just
 /// joined, and is waited for.
-fn is_down(io: &MessagingIo<'_>, ShardAddress { node, .. }: ShardAddress) -> bool {
+fn is_down(io: &ShardIo<'_>, ShardAddress { node, .. }: ShardAddress) -> bool {
     let (me, members) = (io.env.context.me, &io.env.context.members);
     let is_dead = || members.node(node).is_some_and(|member| !member.state.is_live());
     node != me

@@ -5,16 +5,16 @@
 //! node also sends it to every peer that it has not told yet, so a node that joins or returns gets
 //! it too. The latest version wins.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use piccolo_schema::ids::NodeId;
 use piccolo_schema::time::UnixMillis;
 use piccolo_store::keyspace::EventClasses;
 
-use crate::shard::features::messaging::owner::Purpose;
 use crate::shard::protocol::direct::Direct;
-use crate::shard::runtime::forwarding::direct::Target;
-use crate::shard::runtime::io::MessagingIo;
+use crate::shard::runtime::io::ShardIo;
+use crate::shard::runtime::task_runner::with_messaging;
+use crate::shard::runtime::wait::call_shard;
 
 /// The version of this shard's `notify-keyspace-events`, and the nodes that it was sent to.
 #[derive(Debug, Default)]
@@ -24,17 +24,11 @@ pub(crate) struct EventSetting {
     version: (u64, u64),
     /// The nodes to which the current value was sent.
     notified_nodes: BTreeSet<NodeId>,
-    /// The destination of each unanswered request, by request id.
-    in_flight: BTreeMap<u64, NodeId>,
 }
 
 impl EventSetting {
     /// The request that sets `notify-keyspace-events` on another shard.
-    pub(crate) fn request_for(
-        &self,
-        io: &MessagingIo<'_>,
-        classes: EventClasses,
-    ) -> Direct<'static> {
+    pub(crate) fn request_for(&self, io: &ShardIo<'_>, classes: EventClasses) -> Direct<'static> {
         let context = &io.env.context;
         let version = (context.now.wall.0.max(self.version.0 + 1), context.me.0 as u64);
         Direct::SetEvents { version, classes }
@@ -43,7 +37,7 @@ impl EventSetting {
     /// Adopts another shard's value, if its version is newer.
     pub(crate) fn receive(
         &mut self,
-        io: &mut MessagingIo<'_>,
+        io: &mut ShardIo<'_>,
         version: (u64, u64),
         classes: EventClasses,
     ) {
@@ -56,7 +50,7 @@ impl EventSetting {
     /// flag of a node that starts later: a rolling restart can change the value.
     pub(crate) fn set_initial(
         &mut self,
-        io: &mut MessagingIo<'_>,
+        io: &mut ShardIo<'_>,
         classes: EventClasses,
         started_at: UnixMillis,
     ) {
@@ -66,14 +60,14 @@ impl EventSetting {
     }
 
     /// Applies `classes` on this shard under `version`, and marks all peers as not told yet.
-    fn set(&mut self, io: &mut MessagingIo<'_>, version: (u64, u64), classes: EventClasses) {
+    fn set(&mut self, io: &mut ShardIo<'_>, version: (u64, u64), classes: EventClasses) {
         (self.version, self.notified_nodes) = (version, BTreeSet::new());
         io.env.context.settings.event_classes = classes;
         io.slots.set_event_classes(classes);
     }
 
     /// In the node's first shard: sends the value to the reachable nodes that lack it.
-    pub(crate) fn tick(&mut self, io: &mut MessagingIo<'_>) {
+    pub(crate) fn tick(&mut self, io: &mut ShardIo<'_>) {
         if self.version == (0, 0) || io.env.context.index > 0 {
             return;
         }
@@ -83,16 +77,12 @@ impl EventSetting {
         {
             let (version, classes) = (self.version, io.env.context.settings.event_classes);
             let body = Direct::SetEvents { version, classes }.encode();
-            let request = io.send(Purpose::EventClasses.of(0), Target::Once(shard), &body);
-            self.in_flight.insert(request, shard.node);
             self.notified_nodes.insert(shard.node);
-        }
-    }
-
-    /// Ends a request that spread the value. If it was lost, the next tick tells its node again.
-    pub(crate) fn on_answer(&mut self, request: u64, is_lost: bool) {
-        if let Some(node) = self.in_flight.remove(&request).filter(|_| is_lost) {
-            self.notified_nodes.remove(&node);
+            io.tasks().spawn(move |_| async move {
+                if call_shard(shard, &body).await.is_none() {
+                    with_messaging(|it, _| it.event_setting.notified_nodes.remove(&shard.node));
+                }
+            });
         }
     }
 }

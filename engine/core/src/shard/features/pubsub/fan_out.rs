@@ -14,7 +14,7 @@ use super::subscriptions::Subscriptions;
 use crate::shard::clients::connection::Connections;
 use crate::shard::mesh::work::RequestingShard;
 use crate::shard::protocol::fields::Leadership;
-use crate::shard::runtime::io::MessagingIo;
+use crate::shard::runtime::io::ShardIo;
 use crate::shard::transport::ConnectionId;
 
 /// A client with more unread bytes gets no further push, and is closed. These are Redis' limits.
@@ -63,7 +63,7 @@ impl FanOut {
     /// counts them.
     pub(crate) fn deliver(
         &mut self,
-        io: &mut MessagingIo<'_>,
+        io: &mut ShardIo<'_>,
         subscriptions: &Subscriptions,
         (kind, channel): (TopicKind, &[u8]),
         payload: Option<&[u8]>,

@@ -19,12 +19,14 @@ use slab::Slab;
 use super::deliveries::Deliveries;
 use super::leader::ReplyTarget;
 use crate::shard::clients::reply_order::ReplyTo;
-use crate::shard::features::messaging::owner::Purpose;
 use crate::shard::mesh::error::ClusterError;
 use crate::shard::protocol::answer::Answer;
 use crate::shard::protocol::fields::Leadership;
 use crate::shard::protocol::internal::Internal;
-use crate::shard::runtime::io::MessagingIo;
+use crate::shard::runtime::io::ShardIo;
+use crate::shard::runtime::task::Io;
+use crate::shard::runtime::task_runner::with_messaging;
+use crate::shard::runtime::wait;
 use crate::shard::transport::ConnectionId;
 
 /// The most channels in one request to the subscription directory.
@@ -48,7 +50,7 @@ pub(crate) enum Origin {
 impl Origin {
     /// Tells the slot, if any, that a batch is delivered or dropped: a leader transfer may wait for
     /// that.
-    fn on_finished(self, io: &mut MessagingIo<'_>) {
+    fn on_finished(self, io: &mut ShardIo<'_>) {
         if let Self::Slot(slot) = self {
             io.slots.on_publication_finished(io.env, slot);
         }
@@ -115,10 +117,6 @@ pub(crate) struct Publisher {
     /// The messages whose receivers are still to be looked up, by slot of the subscription
     /// directory.
     queued_lookups: BTreeMap<Slot, Vec<MessageId>>,
-    /// The messages of each request in flight to the subscription directory.
-    lookups: Slab<Vec<MessageId>>,
-    /// The messages whose receivers are looked up again at the next tick.
-    failed_lookups: Vec<MessageId>,
     /// The messages on their way to other shards.
     pub(crate) deliveries: Deliveries,
 }
@@ -135,13 +133,15 @@ impl Publisher {
     }
 
     pub(crate) fn has_work(&self) -> bool {
-        !self.queued_lookups.is_empty() || !self.resolved_origins.is_empty()
+        !self.queued_lookups.is_empty()
+            || !self.resolved_origins.is_empty()
+            || self.deliveries.has_work()
     }
 
     /// Queues the messages of one command. `receivers` are those of its only message, if known.
     pub(crate) fn publish(
         &mut self,
-        io: &mut MessagingIo<'_>,
+        io: &mut ShardIo<'_>,
         (origin, leadership): (Origin, Option<Leadership>),
         (messages, receivers): (Vec<Message>, Option<Receivers>),
         target: ReplyTarget,
@@ -191,17 +191,13 @@ impl Publisher {
     /// `deliver_here` hands a message to this shard's subscribers.
     pub(crate) fn run(
         &mut self,
-        io: &mut MessagingIo<'_>,
-        mut deliver_here: impl FnMut(&mut MessagingIo<'_>, &Message, Option<Leadership>) -> usize,
+        io: &mut ShardIo<'_>,
+        mut deliver_here: impl FnMut(&mut ShardIo<'_>, &Message, Option<Leadership>) -> usize,
     ) {
         while let Some((slot, ids)) = self.queued_lookups.pop_first() {
             for ids in ids.chunks(CHANNELS_PER_LOOKUP) {
-                let messages =
-                    ids.iter().map(|(batch, at)| &self.batches[*batch].messages[*at].message);
-                let channels = messages.map(|it| (it.kind, &it.channel[..])).collect();
-                let request = Internal::FindSubscribers { channels }.to(slot, Database::SYSTEM);
-                let owner = Purpose::Lookup.of(self.lookups.insert(ids.to_vec()) as u64);
-                io.forward(owner, request, false);
+                let ids = ids.to_vec();
+                io.tasks().spawn(move |io| look_up(io, slot, ids));
             }
         }
         for origin in std::mem::take(&mut self.resolved_origins) {
@@ -215,9 +211,9 @@ impl Publisher {
     /// has ended first, which bounds the copies for subscribers until their memory is checked.
     fn start_deliveries(
         &mut self,
-        io: &mut MessagingIo<'_>,
+        io: &mut ShardIo<'_>,
         origin: Origin,
-        deliver_here: &mut impl FnMut(&mut MessagingIo<'_>, &Message, Option<Leadership>) -> usize,
+        deliver_here: &mut impl FnMut(&mut ShardIo<'_>, &Message, Option<Leadership>) -> usize,
     ) -> bool {
         while let Some(state) = self.origins.get_mut(&origin)
             && let Some(&index) = state.waiting.front()
@@ -247,11 +243,16 @@ impl Publisher {
         true
     }
 
-    /// Handles the directory's answer. After an error a PUBLISH fails; a slot's messages are looked
-    /// up again, because their change is committed.
-    pub(crate) fn on_lookup_answer(&mut self, io: &mut MessagingIo<'_>, lookup: usize, it: &[u8]) {
-        let mut found = value::array_items(it);
-        for (index, position) in self.lookups.remove(lookup) {
+    /// Handles the directory's answer. After an error a PUBLISH fails; a slot's messages are
+    /// returned to be looked up again, because their change is committed.
+    fn on_lookup_answer(
+        &mut self,
+        io: &mut ShardIo<'_>,
+        ids: Vec<MessageId>,
+        it: &[u8],
+    ) -> Vec<MessageId> {
+        let (mut found, mut failed) = (value::array_items(it), Vec::new());
+        for (index, position) in ids {
             let batch = &mut self.batches[index];
             match (found.as_mut().and_then(Iterator::next).and_then(value::bulk), batch.origin) {
                 (Some(shards), _) => {
@@ -261,7 +262,7 @@ impl Publisher {
                 }
                 (None, Origin::Client(_)) => batch.failure = Some(it.to_vec()),
                 (None, Origin::Slot(_)) if io.now().since(batch.started_at) < LOOKUP_TIME_MAX => {
-                    self.failed_lookups.push((index, position));
+                    failed.push((index, position));
                     continue;
                 }
                 (None, Origin::Slot(_)) => self.deliveries.report_missed_everywhere(io),
@@ -271,11 +272,12 @@ impl Publisher {
                 self.resolved_origins.push(batch.origin);
             }
         }
+        failed
     }
 
     /// Counts the deliveries that have ended, and replies to the commands whose messages are all
     /// delivered.
-    pub(crate) fn collect_deliveries(&mut self, io: &mut MessagingIo<'_>) {
+    pub(crate) fn collect_deliveries(&mut self, io: &mut ShardIo<'_>) {
         while let Some(((index, position), count)) = self.deliveries.ended.pop_front() {
             let batch = &mut self.batches[index];
             match count {
@@ -288,7 +290,7 @@ impl Publisher {
     }
 
     /// If all messages of the batch at `index` are delivered, removes it and sends its reply.
-    fn finish_if_delivered(&mut self, io: &mut MessagingIo<'_>, index: usize) {
+    fn finish_if_delivered(&mut self, io: &mut ShardIo<'_>, index: usize) {
         let batch = &self.batches[index];
         if batch.undelivered_count > 0 || batch.started_count < batch.messages.len() {
             return;
@@ -319,17 +321,30 @@ impl Publisher {
         }
     }
 
-    /// Repeats failed lookups and lost deliveries, and skips receivers that are unreachable.
-    pub(crate) fn tick(&mut self, io: &mut MessagingIo<'_>) {
-        for (index, position) in self.failed_lookups.drain(..) {
-            let channel = &self.batches[index].messages[position].message.channel;
-            let slot = directory::slot_of_channel(channel);
-            self.queued_lookups.entry(slot).or_default().push((index, position));
-        }
+    /// Repeats lost deliveries, and skips receivers that are unreachable.
+    pub(crate) fn tick(&mut self, io: &mut ShardIo<'_>) {
         self.deliveries.tick(io);
         if self.batches.capacity() > 4 * self.batches.len().max(1024) {
             self.batches.shrink_to_fit();
         }
+    }
+}
+
+/// Finds the receivers of messages in one slot of the directory.
+async fn look_up(io: Io, slot: Slot, mut ids: Vec<MessageId>) {
+    loop {
+        let request = with_messaging(|messaging, _| {
+            let batches = &messaging.publisher.batches;
+            let messages = ids.iter().map(|(batch, at)| &batches[*batch].messages[*at].message);
+            let channels = messages.map(|it| (it.kind, &it.channel[..])).collect();
+            Internal::FindSubscribers { channels }.to(slot, Database::SYSTEM)
+        });
+        let answer = io.call(request).await;
+        ids = with_messaging(|it, shard| it.publisher.on_lookup_answer(shard, ids, &answer));
+        if ids.is_empty() {
+            return;
+        }
+        wait::until_retry().await;
     }
 }
 

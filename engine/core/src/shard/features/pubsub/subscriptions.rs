@@ -8,22 +8,25 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use piccolo_command::ReplyErrorKind;
+use piccolo_command::pubsub::directory::ShardAddress;
 use piccolo_command::pubsub::{
     NAME_BYTES_MAX, NAME_TOO_LONG_ERROR, PATTERN_BYTES_MAX, TopicKind, directory,
 };
 use piccolo_resp::Reply;
 use piccolo_schema::database::Database;
 use piccolo_schema::ids::Slot;
-use piccolo_schema::time::Moment;
-use slab::Slab;
 
 use crate::shard::clients::reply_order::ReplyTo;
-use crate::shard::features::messaging::owner::Purpose;
 use crate::shard::mesh::error::ClusterError;
 use crate::shard::mesh::work::DEADLINE;
+use crate::shard::protocol::SlotRequest;
 use crate::shard::protocol::fields::{List, Word};
 use crate::shard::protocol::internal::Internal;
-use crate::shard::runtime::io::MessagingIo;
+use crate::shard::runtime::io::ShardIo;
+use crate::shard::runtime::task::Io;
+use crate::shard::runtime::task_runner::queue::TaskQueue;
+use crate::shard::runtime::task_runner::with_messaging;
+use crate::shard::runtime::wait;
 use crate::shard::transport::ConnectionId;
 
 /// The most distinct names of each [`TopicKind`] on one shard. Every PUBLISH is matched against
@@ -53,21 +56,6 @@ pub(crate) struct Topic {
     is_registered: bool,
 }
 
-/// A SUBSCRIBE that waits for the directory.
-#[derive(Debug)]
-struct PendingSubscribe {
-    client: ReplyTo,
-    kind: TopicKind,
-    names: Vec<Bytes>,
-    started_at: Moment,
-    /// The number of requests in flight to the subscription directory.
-    unanswered_count: usize,
-    /// The error reply from the directory, if a request has failed.
-    error: Option<Vec<u8>>,
-    /// The directory may have lost entries since the requests were sent.
-    must_repeat: bool,
-}
-
 /// The subscriptions of one shard.
 #[derive(Debug, Default)]
 pub(crate) struct Subscriptions {
@@ -76,17 +64,15 @@ pub(crate) struct Subscriptions {
     /// The bytes that count towards [`NAME_BYTES_TOTAL_MAX`].
     name_bytes: usize,
     /// The SUBSCRIBE commands that wait for the directory to commit their entries.
-    pending: Slab<PendingSubscribe>,
+    pending: BTreeMap<ConnectionId, (TopicKind, Vec<Bytes>)>,
+    /// Rises whenever the directory may have lost entries.
+    directory_loss_count: u64,
     /// Rises with each request to the subscription directory, which ignores a delayed older
     /// request.
     serial: u64,
     /// The names without subscribers that are still to be removed from the subscription directory.
+    /// Each entry has a task.
     to_remove: BTreeMap<(Slot, TopicKind), BTreeSet<Bytes>>,
-    /// The slot, kind and names of each unanswered `DIRECTORY.REMOVE`, kept for a retry.
-    removals_in_flight: Slab<(Slot, TopicKind, Vec<Bytes>)>,
-    /// The slots with a removal in flight, or one that has failed since the last tick. One at a
-    /// time keeps a client with many channels from delaying others when it closes.
-    busy_slots: BTreeSet<Slot>,
     /// Clients with at least one subscription.
     pub(crate) subscribers: BTreeSet<ConnectionId>,
 }
@@ -95,7 +81,7 @@ impl Subscriptions {
     /// Runs SUBSCRIBE, PSUBSCRIBE or SSUBSCRIBE of a client that has no pending reply.
     pub(crate) fn subscribe<'a>(
         &mut self,
-        io: &mut MessagingIo<'_>,
+        io: &mut ShardIo<'_>,
         client: ConnectionId,
         kind: TopicKind,
         names: impl Iterator<Item = &'a [u8]>,
@@ -106,23 +92,17 @@ impl Subscriptions {
         }
         let names: Vec<Bytes> =
             names.into_iter().map(|name| self.retain_topic(kind, name)).collect();
-        let (client, started_at) = (io.reserve_reply_and_pause(client), io.now());
-        let pending = PendingSubscribe {
-            client,
-            kind,
-            names,
-            started_at,
-            unanswered_count: 0,
-            error: None,
-            must_repeat: false,
-        };
-        let index = self.pending.insert(pending);
-        self.register(io, index);
+        self.pending.insert(client, (kind, names));
+        let to = io.reserve_reply_and_pause(client);
+        io.tasks().spawn(move |io| async move {
+            let error = register(&io, client).await.err();
+            with_messaging(|it, shard| it.subscriptions.finish_subscribe(shard, to, error));
+        });
     }
 
     /// The client and the topics of each SUBSCRIBE that waits for the directory.
     pub(crate) fn unconfirmed(&self) -> impl Iterator<Item = (ConnectionId, TopicKind, &[Bytes])> {
-        self.pending.iter().map(|(_, it)| (it.client.connection_id, it.kind, &it.names[..]))
+        self.pending.iter().map(|(client, (kind, names))| (*client, *kind, &names[..]))
     }
 
     /// Fails if a name is too long, or the new names would exceed this shard's count or byte limit.
@@ -152,59 +132,31 @@ impl Subscriptions {
         name
     }
 
-    /// Adds the names of a pending SUBSCRIBE to the directory, or confirms it if all are there.
-    fn register(&mut self, io: &mut MessagingIo<'_>, index: usize) {
-        let pending = &mut self.pending[index];
-        let (kind, mut by_slot) = (pending.kind, BTreeMap::<Slot, Vec<Bytes>>::new());
-        let topics = &self.topics[kind as usize];
-        for name in pending.names.iter().filter(|name| !topics[*name].is_registered) {
+    /// The requests that add the names of a pending SUBSCRIBE that the directory may lack.
+    fn additions(
+        &mut self,
+        shard: ShardAddress,
+        client: ConnectionId,
+    ) -> Vec<SlotRequest<'static>> {
+        let (kind, ref names) = self.pending[&client];
+        let (mut by_slot, mut requests) = (BTreeMap::<Slot, Vec<Bytes>>::new(), Vec::new());
+        for name in names.iter().filter(|name| !self.topics[kind as usize][*name].is_registered) {
             directory_slots_of(kind, name)
                 .for_each(|it| by_slot.entry(it).or_default().push(name.clone()));
         }
         for (slot, names) in by_slot {
-            for names in names.chunks(NAMES_PER_REQUEST) {
-                (pending.unanswered_count, self.serial) =
-                    (pending.unanswered_count + 1, self.serial + 1);
-                let (shard, serial, names) = (io.own_address(), self.serial, words(names));
-                let request =
-                    Internal::Subscribe { shard, serial, kind, names }.to(slot, Database::SYSTEM);
-                io.forward(Purpose::Register.of(index as u64), request, false);
+            for names in names.chunks(NAMES_PER_REQUEST).map(words) {
+                self.serial += 1;
+                let request = Internal::Subscribe { shard, serial: self.serial, kind, names };
+                requests.push(request.to(slot, Database::SYSTEM));
             }
         }
-        if pending.unanswered_count == 0 {
-            self.finish_subscribe(io, index);
-        }
-    }
-
-    /// Handles an answer to `DIRECTORY.ADD`. After the last, finishes or repeats the SUBSCRIBE.
-    pub(crate) fn on_register_answer(&mut self, io: &mut MessagingIo<'_>, index: usize, it: &[u8]) {
-        let pending = &mut self.pending[index];
-        pending.unanswered_count -= 1;
-        if ReplyErrorKind::of(it).is_some() {
-            pending.error = Some(it.to_vec());
-        }
-        if pending.unanswered_count > 0 {
-            return;
-        }
-        if std::mem::take(&mut pending.must_repeat) && pending.error.is_none() {
-            return self.register(io, index);
-        }
-        if pending.error.as_deref().and_then(ReplyErrorKind::of)
-            == Some(ReplyErrorKind::OutcomeUnknown)
-        {
-            if io.now().since(pending.started_at) < 2 * DEADLINE {
-                pending.error = None;
-                return self.register(io, index);
-            }
-            let slot = directory::slot_of_channel(&pending.names[0]);
-            pending.error = Some(ClusterError::NotServed(slot).reply());
-        }
-        self.finish_subscribe(io, index);
+        requests
     }
 
     /// Ends a pending SUBSCRIBE: subscribes the client and confirms each name, or sends the error.
-    fn finish_subscribe(&mut self, io: &mut MessagingIo<'_>, index: usize) {
-        let PendingSubscribe { client, kind, names, error, .. } = self.pending.remove(index);
+    fn finish_subscribe(&mut self, io: &mut ShardIo<'_>, client: ReplyTo, error: Option<Vec<u8>>) {
+        let Some((kind, names)) = self.pending.remove(&client.connection_id) else { return };
         io.reply(client, error.as_deref().unwrap_or_default());
         let client = client.connection_id;
         for name in names {
@@ -217,14 +169,14 @@ impl Subscriptions {
                 session.pushes.get_or_insert_default().topics[kind as usize].insert(name.clone());
                 push_confirmation(io, client, kind, true, Some(&name));
             }
-            self.drop_if_unused(kind, &name);
+            self.drop_if_unused(io.tasks(), kind, &name);
         }
     }
 
     /// Runs UNSUBSCRIBE, PUNSUBSCRIBE or SUNSUBSCRIBE. Without names it covers all of its kind.
     pub(crate) fn unsubscribe<'a>(
         &mut self,
-        io: &mut MessagingIo<'_>,
+        io: &mut ShardIo<'_>,
         client: ConnectionId,
         kind: TopicKind,
         names: impl Iterator<Item = &'a [u8]>,
@@ -241,7 +193,7 @@ impl Subscriptions {
         for name in names {
             let pushes = io.connections.session(client).and_then(|it| it.pushes.as_mut());
             if pushes.is_some_and(|pushes| pushes.topics[kind as usize].remove(&name)) {
-                self.remove_subscriber(client, kind, &name);
+                self.remove_subscriber(io.tasks(), client, kind, &name);
             }
             push_confirmation(io, client, kind, false, Some(&name));
         }
@@ -252,30 +204,45 @@ impl Subscriptions {
     }
 
     /// Ends the subscriptions of a client that has closed, or sent RESET.
-    pub(crate) fn unsubscribe_all(&mut self, client: ConnectionId, topics: ClientTopics) {
+    pub(crate) fn unsubscribe_all(
+        &mut self,
+        tasks: &mut TaskQueue,
+        client: ConnectionId,
+        topics: ClientTopics,
+    ) {
         self.subscribers.remove(&client);
         for (kind, names) in TopicKind::ALL.into_iter().zip(topics) {
             for name in &names {
-                self.remove_subscriber(client, kind, name);
+                self.remove_subscriber(tasks, client, kind, name);
             }
         }
     }
 
-    fn remove_subscriber(&mut self, client: ConnectionId, kind: TopicKind, name: &Bytes) {
+    fn remove_subscriber(
+        &mut self,
+        tasks: &mut TaskQueue,
+        client: ConnectionId,
+        kind: TopicKind,
+        name: &Bytes,
+    ) {
         if let Some(topic) = self.topics[kind as usize].get_mut(name) {
             topic.subscribers.remove(&client);
-            self.drop_if_unused(kind, name);
+            self.drop_if_unused(tasks, kind, name);
         }
     }
 
     /// Drops a topic with no subscriber or pending SUBSCRIBE, and queues its directory removal.
-    fn drop_if_unused(&mut self, kind: TopicKind, name: &Bytes) {
+    fn drop_if_unused(&mut self, tasks: &mut TaskQueue, kind: TopicKind, name: &Bytes) {
         let topics = &mut self.topics[kind as usize];
         if topics.get(name).is_some_and(|it| it.subscribers.is_empty() && it.pending_count == 0) {
             topics.remove(name);
             self.name_bytes -= charged_bytes(kind, name);
             for slot in directory_slots_of(kind, name) {
-                self.to_remove.entry((slot, kind)).or_default().insert(name.clone());
+                let queued = self.to_remove.entry((slot, kind)).or_insert_with(|| {
+                    tasks.spawn(move |io| unregister(io, slot, kind));
+                    BTreeSet::new()
+                });
+                queued.insert(name.clone());
             }
         }
     }
@@ -293,50 +260,67 @@ impl Subscriptions {
 
     /// The directory may have lost this shard's entries, so the next SUBSCRIBE adds them again.
     pub(crate) fn forget_registrations(&mut self) {
-        self.pending.iter_mut().for_each(|(_, pending)| pending.must_repeat = true);
+        self.directory_loss_count += 1;
         self.topics
             .iter_mut()
             .flat_map(BTreeMap::values_mut)
             .for_each(|it| it.is_registered = false);
     }
 
-    /// Removes dropped names from the directory, in batches.
-    pub(crate) fn send_removals(&mut self, io: &mut MessagingIo<'_>) {
-        self.to_remove.retain(|&(slot, kind), queued| {
-            if self.busy_slots.contains(&slot) {
-                return true;
-            }
-            // The removal's serial number is higher than that of a subscription made meanwhile.
-            let is_unused = |name: &Bytes| !self.topics[kind as usize].contains_key(name);
-            let names = std::iter::from_fn(|| queued.pop_first()).filter(is_unused);
-            let names: Vec<Bytes> = names.take(NAMES_PER_REQUEST).collect();
-            if !names.is_empty() {
-                self.serial += 1;
-                let owner = Purpose::Unregister.of(self.removals_in_flight.vacant_key() as u64);
-                let (shard, serial) = (io.own_address(), self.serial);
-                let request = Internal::Unsubscribe { shard, serial, kind, names: words(&names) }
-                    .to(slot, Database::SYSTEM);
-                io.forward(owner, request, false);
-                self.removals_in_flight.insert((slot, kind, names));
-                self.busy_slots.insert(slot);
-            }
-            !queued.is_empty()
-        });
+    /// The next names to remove from a slot of the directory, and the serial number for that.
+    /// `None` ends the task that removes them.
+    fn next_removal(&mut self, slot: Slot, kind: TopicKind) -> Option<(Vec<Bytes>, u64)> {
+        let queued = self.to_remove.get_mut(&(slot, kind))?;
+        // The removal's serial number is higher than that of a subscription made meanwhile.
+        let is_unused = |name: &Bytes| !self.topics[kind as usize].contains_key(name);
+        let names = std::iter::from_fn(|| queued.pop_first()).filter(is_unused);
+        let names: Vec<Bytes> = names.take(NAMES_PER_REQUEST).collect();
+        if names.is_empty() {
+            self.to_remove.remove(&(slot, kind));
+            return None;
+        }
+        self.serial += 1;
+        Some((names, self.serial))
     }
+}
 
-    /// Handles the answer to `DIRECTORY.REMOVE`. After an error the names are queued again.
-    pub(crate) fn on_removal_answer(&mut self, index: usize, answer: &[u8]) {
-        let (slot, kind, names) = self.removals_in_flight.remove(index);
-        if ReplyErrorKind::of(answer).is_some() {
-            self.to_remove.entry((slot, kind)).or_default().extend(names);
-        } else {
-            self.busy_slots.remove(&slot);
+/// Adds the names of a client's pending SUBSCRIBE to the directory. Fails with the error reply.
+async fn register(io: &Io, client: ConnectionId) -> Result<(), Vec<u8>> {
+    let give_up_at = io.now().moment + 2 * DEADLINE;
+    let loss_count = || with_messaging(|it, _| it.subscriptions.directory_loss_count);
+    loop {
+        let losses_before = loss_count();
+        let requests =
+            with_messaging(|it, shard| it.subscriptions.additions(shard.own_address(), client));
+        let slots: Vec<Slot> = requests.iter().map(|request| request.slot).collect();
+        let mut answers = slots.into_iter().zip(io.call_all(requests).await);
+        match answers.find_map(|(slot, it)| Some((ReplyErrorKind::of(&it)?, slot, it))) {
+            None if loss_count() == losses_before => return Ok(()),
+            None => {}
+            Some((ReplyErrorKind::OutcomeUnknown, ..)) if io.now().moment < give_up_at => {}
+            Some((ReplyErrorKind::OutcomeUnknown, slot, _)) => {
+                return Err(ClusterError::NotServed(slot).reply());
+            }
+            Some((.., error)) => return Err(error),
         }
     }
+}
 
-    /// Allows the removals that have failed to be sent again.
-    pub(crate) fn tick(&mut self) {
-        self.busy_slots = self.removals_in_flight.iter().map(|(_, (slot, ..))| *slot).collect();
+/// Removes dropped names from one slot of the directory. One request at a time keeps a client with
+/// many channels from delaying others when it closes.
+async fn unregister(io: Io, slot: Slot, kind: TopicKind) {
+    let shard = with_messaging(|_, shard| shard.own_address());
+    while let Some((names, serial)) =
+        with_messaging(|it, _| it.subscriptions.next_removal(slot, kind))
+    {
+        let request = Internal::Unsubscribe { shard, serial, kind, names: words(&names) }
+            .to(slot, Database::SYSTEM);
+        if ReplyErrorKind::of(&io.call(request).await).is_some() {
+            with_messaging(|it, _| {
+                it.subscriptions.to_remove.entry((slot, kind)).or_default().extend(names)
+            });
+            wait::until_retry().await;
+        }
     }
 }
 
@@ -357,7 +341,7 @@ fn words(names: &[Bytes]) -> List<Word<'_>> {
 
 /// Pushes the confirmation of one name, with the client's number of subscriptions.
 fn push_confirmation(
-    io: &mut MessagingIo<'_>,
+    io: &mut ShardIo<'_>,
     client: ConnectionId,
     kind: TopicKind,
     has_subscribed: bool,

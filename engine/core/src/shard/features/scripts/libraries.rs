@@ -10,12 +10,15 @@ use piccolo_command::script::CrossSlotScripts;
 use piccolo_resp::value;
 use piccolo_schema::database::Database;
 use piccolo_schema::link::RequestKind;
+use piccolo_schema::time::Moment;
 
 use crate::shard::features::transactions::coordinator::{error_reply, write_reply};
 use crate::shard::protocol::internal;
 use crate::shard::protocol::{SlotRequest, encode_command};
 use crate::shard::runtime::task::Task;
-use crate::shard::runtime::task::{Io, OnDisconnect, ShardCall};
+use crate::shard::runtime::task::{Io, OnDisconnect};
+use crate::shard::runtime::task_runner::with_shard;
+use crate::shard::runtime::wait;
 
 pub(crate) use transaction::LibraryTransaction;
 
@@ -56,7 +59,11 @@ pub(crate) async fn with_libraries<R>(
             Err(NoLease::TimedOut) => return Err(NO_LEASE_ERROR),
             Err(NoLease::Pending) => {}
         }
-        io.call_shard(ShardCall::AwaitLibraries).await;
+        with_shard(|shard| {
+            let tasks = shard.tasks();
+            tasks.library_waiters.push(tasks.running);
+        });
+        wait::until_woken(Moment::NEVER).await;
     }
 }
 

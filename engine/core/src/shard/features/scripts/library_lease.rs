@@ -15,7 +15,15 @@ impl Clients {
     /// when it has served.
     pub(crate) fn tick_library_lease(&mut self, slots: &mut Slots, env: &mut ShardEnv) {
         self.exchange_library_messages(slots, env);
-        self.connections.task_queue.wake_library_waiters();
+        self.wake_library_waiters();
+    }
+
+    /// Lets the tasks that wait for the lease check it again.
+    fn wake_library_waiters(&mut self) {
+        let tasks = &mut self.connections.task_queue;
+        for task in std::mem::take(&mut tasks.library_waiters) {
+            tasks.wake(task);
+        }
     }
 
     /// Runs until no message to this shard is left, since it may be its own grantor.
@@ -51,7 +59,7 @@ impl Clients {
                 Message::Grant(poll, update) => {
                     slots.scripts.libraries.lock().on_grant(poll, &update, now);
                     slots.scripts.free_deleted_libraries();
-                    self.connections.task_queue.wake_library_waiters();
+                    self.wake_library_waiters();
                 }
                 Message::Revoke(epoch) => slots.scripts.libraries.lock().on_revoke(epoch, now),
             }

@@ -11,7 +11,8 @@ use piccolo_schema::link::RequestKind;
 
 use crate::shard::protocol::{SlotRequest, encode_command};
 use crate::shard::runtime::task::Task;
-use crate::shard::runtime::task::{Io, OnDisconnect, ShardCall};
+use crate::shard::runtime::task::{Io, OnDisconnect};
+use crate::shard::runtime::task_runner::with_shard;
 
 /// An operation on script texts.
 #[derive(Debug)]
@@ -56,7 +57,7 @@ pub(crate) fn fetch_script_task(name: ScriptSha) -> Task {
     Task::new(OnDisconnect::Cancel, |io| async move {
         let answer = io.call(request(0, &[b"GET", &name.0])).await;
         if let Some(text) = value::bulk(&answer) {
-            io.tell_shard(ShardCall::CacheScript(name, text.into()));
+            with_shard(|shard| shard.slots.scripts.cache_script(name, &text.into()));
         }
         Vec::new()
     })

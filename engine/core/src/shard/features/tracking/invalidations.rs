@@ -11,12 +11,12 @@ use piccolo_command::pubsub::directory::ShardAddress;
 use piccolo_resp::Reply;
 
 use crate::shard::clients::connection::Connections;
-use crate::shard::features::messaging::owner::Purpose;
 use crate::shard::features::pubsub::fan_out::FanOut;
 use crate::shard::protocol::direct::Direct;
 use crate::shard::protocol::encode_command;
-use crate::shard::runtime::forwarding::direct::Target;
-use crate::shard::runtime::io::MessagingIo;
+use crate::shard::runtime::io::ShardIo;
+use crate::shard::runtime::task_runner::with_shard;
+use crate::shard::runtime::wait::call_shard;
 use crate::shard::transport::ConnectionId;
 
 const INVALIDATE_ALL_PUSH: &[u8] = b">2\r\n$10\r\ninvalidate\r\n_\r\n";
@@ -64,8 +64,6 @@ pub(crate) struct Invalidations {
     deferred: BTreeMap<ConnectionId, VecDeque<(u64, Vec<u8>)>>,
     /// The clients whose invalidations wait behind pending replies.
     delayed: BTreeMap<ConnectionId, InvalidationDelay>,
-    /// The tracking client of each request in flight to a REDIRECT target, by request id.
-    redirected: BTreeMap<u64, ConnectionId>,
     /// This shard's clients that others redirect to, by client id.
     redirect_targets: BTreeMap<u64, ConnectionId>,
 }
@@ -88,7 +86,7 @@ impl Invalidations {
     }
 
     /// Sends the queued invalidations; those for a REDIRECT target wait for earlier replies.
-    pub(crate) fn send(&mut self, io: &mut MessagingIo<'_>, fan_out: &mut FanOut) {
+    pub(crate) fn send(&mut self, io: &mut ShardIo<'_>, fan_out: &mut FanOut) {
         while let Some((client, due)) = self.due.pop_first() {
             let Some(session) = io.connections.session(client) else { continue };
             let Some(options) = session.tracking() else { continue };
@@ -118,15 +116,20 @@ impl Invalidations {
                 let is_due = |(after, _): &mut (u64, _)| *after <= session.replies.first_seq();
                 let Some((_, keys)) = queue.pop_front_if(is_due) else { return !queue.is_empty() };
                 let body = Direct::Invalidate { client: to.client_id, keys: &keys }.encode();
-                let shard = Target::Once(ShardAddress { shard: to.shard, ..io.own_address() });
-                self.redirected.insert(io.send(Purpose::Redirect.of(0), shard, &body), *client);
+                let (shard, client) =
+                    (ShardAddress { shard: to.shard, ..io.own_address() }, *client);
+                io.tasks().spawn(move |_| async move {
+                    if call_shard(shard, &body).await.is_some_and(|answer| answer == b":0\r\n") {
+                        with_shard(|shard| report_broken_redirect(shard.connections, client));
+                    }
+                });
             }
             false
         });
     }
 
     /// Invalidates all keys of the clients whose invalidations have waited for a whole tick.
-    pub(crate) fn tick(&mut self, io: &mut MessagingIo<'_>) {
+    pub(crate) fn tick(&mut self, io: &mut ShardIo<'_>) {
         self.delayed.retain(|client, delayed| {
             let Some(session) = io.connections.session(*client) else { return false };
             let Some(options) = session.tracking() else { return false };
@@ -153,7 +156,7 @@ impl Invalidations {
     /// still has that target.
     pub(crate) fn receive(
         &self,
-        io: &mut MessagingIo<'_>,
+        io: &mut ShardIo<'_>,
         fan_out: &mut FanOut,
         client_id: u64,
         keys: &[u8],
@@ -162,31 +165,25 @@ impl Invalidations {
             self.redirect_targets.get(&client_id).filter(|it| io.connections.get(**it).is_some());
         target.inspect(|target| push(io, fan_out, **target, keys)).is_some()
     }
+}
 
-    /// Tells the tracking client if the client of its REDIRECT has gone.
-    pub(crate) fn on_redirect_answer(
-        &mut self,
-        all: &mut Connections,
-        request: u64,
-        is_broken: bool,
-    ) {
-        let Some(client) = self.redirected.remove(&request).filter(|_| is_broken) else { return };
-        let Some(session) = all.session(client) else { return };
-        let resp3 = session.resp3;
-        let Some(to) = session.tracking_mut().and_then(|it| it.redirect.as_mut()) else { return };
-        to.is_broken = true;
-        let mut items = Vec::new();
-        let mut reply = Reply::new(&mut items, true);
-        reply.bulk(b"tracking-redir-broken");
-        reply.integer(to.client_id.cast_signed());
-        if resp3 {
-            all.send_push(client, 2, &items, None);
-        }
+/// Tells a tracking client that the client of its REDIRECT has gone.
+fn report_broken_redirect(all: &mut Connections, client: ConnectionId) {
+    let Some(session) = all.session(client) else { return };
+    let resp3 = session.resp3;
+    let Some(to) = session.tracking_mut().and_then(|it| it.redirect.as_mut()) else { return };
+    to.is_broken = true;
+    let mut items = Vec::new();
+    let mut reply = Reply::new(&mut items, true);
+    reply.bulk(b"tracking-redir-broken");
+    reply.integer(to.client_id.cast_signed());
+    if resp3 {
+        all.send_push(client, 2, &items, None);
     }
 }
 
 /// Pushes one invalidation. In RESP2 it is a Pub/Sub message, which only a subscriber gets.
-fn push(io: &mut MessagingIo<'_>, fan_out: &mut FanOut, client: ConnectionId, keys: &[u8]) {
+fn push(io: &mut ShardIo<'_>, fan_out: &mut FanOut, client: ConnectionId, keys: &[u8]) {
     let now = io.now();
     let Some(session) = io.connections.session(client) else { return };
     let header: &[&[u8]] = match session.resp3 {

@@ -14,10 +14,10 @@ use piccolo_schema::time::Moment;
 
 use super::{Invalidations, PREFIXES_MAX};
 use crate::shard::clients::reply_order::ReplyTo;
-use crate::shard::features::messaging::owner::Purpose;
 use crate::shard::protocol::direct::{Direct, READY};
 use crate::shard::runtime::forwarding::direct::Target;
-use crate::shard::runtime::io::MessagingIo;
+use crate::shard::runtime::inbox::Inbox;
+use crate::shard::runtime::io::ShardIo;
 use crate::shard::transport::ConnectionId;
 
 /// The time between two invalidations of all keys while an unreachable node may become a leader.
@@ -47,6 +47,7 @@ pub(crate) struct Prefixes {
     by_name: BTreeMap<Bytes, Prefix>,
     /// The standing PREFIX requests, one for each prefix and shard, by request id.
     requests: BTreeMap<u64, PrefixRequest>,
+    pub(super) answers: Inbox,
     /// The ids of the requests that their shard has not confirmed yet.
     unconfirmed: BTreeSet<u64>,
     /// The CLIENT TRACKING commands that wait until no request is unconfirmed.
@@ -67,7 +68,7 @@ impl Prefixes {
     }
 
     /// Adds a client's prefixes, and replies OK once all shards have them.
-    pub(super) fn add(&mut self, io: &mut MessagingIo<'_>, to: ReplyTo, prefixes: BTreeSet<Bytes>) {
+    pub(super) fn add(&mut self, io: &mut ShardIo<'_>, to: ReplyTo, prefixes: BTreeSet<Bytes>) {
         if prefixes.is_empty() {
             return io.reply(to, b"+OK\r\n");
         }
@@ -83,12 +84,7 @@ impl Prefixes {
     }
 
     /// Removes a client from its prefixes, and cancels the requests of those left without a client.
-    pub(super) fn remove(
-        &mut self,
-        io: &mut MessagingIo<'_>,
-        id: ConnectionId,
-        all: &BTreeSet<Bytes>,
-    ) {
+    pub(super) fn remove(&mut self, io: &mut ShardIo<'_>, id: ConnectionId, all: &BTreeSet<Bytes>) {
         for name in all {
             let Some(prefix) = self.by_name.get_mut(name) else { continue };
             prefix.clients.remove(&id);
@@ -108,7 +104,7 @@ impl Prefixes {
     /// unreachable node may change them. Without a quorum, a node that seems down may be running.
     pub(crate) fn tick(
         &mut self,
-        io: &mut MessagingIo<'_>,
+        io: &mut ShardIo<'_>,
         invalidations: &mut Invalidations,
         has_quorum: bool,
     ) {
@@ -134,7 +130,7 @@ impl Prefixes {
     /// Sends a request for `prefix` to each of `shards` that has none.
     fn send_missing_requests(
         &mut self,
-        io: &mut MessagingIo<'_>,
+        io: &mut ShardIo<'_>,
         prefix: &Bytes,
         shards: &[ShardAddress],
         is_late: bool,
@@ -143,7 +139,7 @@ impl Prefixes {
         for &shard in shards {
             requests.entry(shard).or_insert_with(|| {
                 let body = Direct::Prefix { prefix }.encode();
-                let id = io.send(Purpose::TrackPrefix.of(0), Target::Shard(shard), &body);
+                let id = io.send(&self.answers, 0, Target::Shard(shard), &body);
                 self.requests.insert(id, PrefixRequest { prefix: prefix.clone(), shard, is_late });
                 self.unconfirmed.insert(id);
                 id
@@ -155,7 +151,7 @@ impl Prefixes {
     /// or the loss of the request.
     pub(crate) fn on_answer(
         &mut self,
-        io: &mut MessagingIo<'_>,
+        io: &mut ShardIo<'_>,
         invalidations: &mut Invalidations,
         id: u64,
         answer: Option<&[u8]>,
@@ -186,7 +182,7 @@ impl Prefixes {
     }
 
     /// Replies OK to all waiting CLIENT TRACKING commands, unless a request is still unconfirmed.
-    fn reply_if_confirmed(&mut self, io: &mut MessagingIo<'_>) {
+    fn reply_if_confirmed(&mut self, io: &mut ShardIo<'_>) {
         if self.unconfirmed.is_empty() {
             for client in self.waiting_replies.drain(..) {
                 io.reply(client, b"+OK\r\n");

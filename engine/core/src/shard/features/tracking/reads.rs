@@ -10,17 +10,21 @@ use piccolo_command::{Command, Place, ScriptGivenBy, SessionCommand};
 use piccolo_resp::Args;
 use piccolo_schema::database::Database;
 use piccolo_schema::limits::ORDINARY_BYTES_MAX;
+use std::collections::BTreeSet;
 
 use super::Tracking;
 use crate::shard::clients::dispatch::Invocation;
 use crate::shard::features::transactions::dispatch as transactions;
 use crate::shard::features::transactions::exec::with_args;
-use crate::shard::runtime::io::MessagingIo;
+use crate::shard::runtime::io::ShardIo;
 use crate::shard::transport::ConnectionId;
 
 /// The longest request whose keys are tracked; those of a longer one are invalidated at once.
 /// A longer request may use the bulk link, where it can overtake its TRACK.
 const TRACKED_REQUEST_BYTES_MAX: usize = ORDINARY_BYTES_MAX / 2;
+
+/// The keys that scripts have passed to read-only commands, each with its database.
+pub(crate) type ReadKeys = BTreeSet<(Database, Vec<u8>)>;
 
 /// A command that a tracking client is about to send.
 struct Read<'a> {
@@ -36,7 +40,7 @@ struct Read<'a> {
 
 impl Tracking {
     /// Tracks the keys that a command reads, or that EXEC will read. Call it before they are sent.
-    pub(crate) fn track_reads(&mut self, io: &mut MessagingIo<'_>, call: &Invocation<'_>) {
+    pub(crate) fn track_reads(&mut self, io: &mut ShardIo<'_>, call: &Invocation<'_>) {
         let Invocation { connection_id: client, command, ref args, resp_bytes, .. } = *call;
         let Some(session) = io.connections.session(client).filter(|it| it.tracks_reads()) else {
             return;
@@ -65,7 +69,7 @@ impl Tracking {
     }
 
     /// Tracks the keys that the client's queued commands will read at EXEC.
-    fn track_transaction(&mut self, io: &mut MessagingIo<'_>, client: ConnectionId) {
+    fn track_transaction(&mut self, io: &mut ShardIo<'_>, client: ConnectionId) {
         let Some(session) = io.connections.session(client) else { return };
         let Some(mut transaction) = session.transaction.take() else { return };
         let request_bytes = transaction.memory_bytes() + session.watched.memory_bytes();
@@ -87,7 +91,7 @@ impl Tracking {
 
     /// Tracks the keys that one command reads, or invalidates them if they cannot be tracked.
     /// Returns true for a script whose keys only a coordinator can find.
-    fn track_command(&mut self, io: &mut MessagingIo<'_>, read: &Read<'_>) -> bool {
+    fn track_command(&mut self, io: &mut ShardIo<'_>, read: &Read<'_>) -> bool {
         let Read { client, database, command, args, script, request_bytes } = *read;
         let (context, scripts) = (&io.env.context, &mut io.slots.scripts);
         let keys: Vec<usize> = match script.map(|text| scripts.reads(&context.hasher, text, args)) {
@@ -117,15 +121,13 @@ impl Tracking {
         false
     }
 
-    /// Tracks the keys that scripts have read at their coordinators, which then continue.
-    pub(crate) fn track_reads_of_tasks(&mut self, io: &mut MessagingIo<'_>) {
-        while let Some((task, keys)) = io.connections.task_queue.keys_to_track.pop() {
-            if self.clients.contains(&task.connection_id) {
-                for (database, key) in keys {
-                    self.track(io, task.connection_id, database, &key);
-                }
+    /// Tracks the keys that scripts have read in the running task, a coordinator.
+    pub(crate) fn track_reads_of_task(&mut self, io: &mut ShardIo<'_>, keys: ReadKeys) {
+        let (client, _) = io.tasks().running;
+        if self.clients.contains(&client) {
+            for (database, key) in keys {
+                self.track(io, client, database, &key);
             }
-            io.connections.task_queue.push_answer(task, b"");
         }
     }
 }

@@ -45,7 +45,8 @@ use crate::shard::features::scripts::libraries::with_libraries;
 use crate::shard::protocol::SlotRequest;
 use crate::shard::protocol::step::{AttemptId, NEEDS_OTHER_SLOTS, ReplyFormat, RunMode, Step};
 use crate::shard::runtime::task::Task;
-use crate::shard::runtime::task::{Event, Io, OnDisconnect, ShardCall};
+use crate::shard::runtime::task::{Event, Io, OnDisconnect};
+use crate::shard::runtime::task_runner::with_messaging;
 use crate::stats::transactions::TransactionGauges;
 use attempt::{Attempt, Failure};
 use commands::Call;
@@ -119,20 +120,26 @@ impl Program<'_> {
 impl Coordinator {
     /// Runs one command or script. If it has a slot, it is first tried there.
     pub(crate) fn run_command(self, queued: QueuedCommand) -> Task {
-        Task::new(OnDisconnect::Continue, |io| async move {
-            if let Some(slot) = only_slot(&queued) {
-                let request = Step::try_in_slot(&command_request(&queued, slot), self.resp3);
-                let (answer, source) = io.call_with_source(request).await;
-                if answer != NEEDS_OTHER_SLOTS {
-                    return io.reply_from(source, answer);
-                }
+        Task::new(
+            OnDisconnect::Continue,
+            |io| async move { self.execute_command(&io, queued).await },
+        )
+    }
+
+    /// The work of [`Self::run_command`], for a caller that is a task already.
+    pub(crate) async fn execute_command(&self, io: &Io, queued: QueuedCommand) -> Vec<u8> {
+        if let Some(slot) = only_slot(&queued) {
+            let request = Step::try_in_slot(&command_request(&queued, slot), self.resp3);
+            let (answer, source) = io.call_with_source(request).await;
+            if answer != NEEDS_OTHER_SLOTS {
+                return io.reply_from(source, answer);
             }
-            let program = Program { commands: vec![&queued], watched: &[] };
-            match self.execute(&io, &program).await {
-                Ok(mut replies) => io.reply_from(ReplySource::Command, replies.swap_remove(0)),
-                Err(reply) => reply,
-            }
-        })
+        }
+        let program = Program { commands: vec![&queued], watched: &[] };
+        match self.execute(io, &program).await {
+            Ok(mut replies) => io.reply_from(ReplySource::Command, replies.swap_remove(0)),
+            Err(reply) => reply,
+        }
     }
 
     /// Runs EXEC. `known` has the replies that need no slot, and `info` the tasks of INFO commands,
@@ -246,7 +253,8 @@ impl Coordinator {
         }
         // The keys are still locked, so none can change before its TRACK arrives.
         if !executed.read_keys.is_empty() {
-            attempt.io.call_shard(ShardCall::Track(std::mem::take(&mut executed.read_keys))).await;
+            let keys = std::mem::take(&mut executed.read_keys);
+            with_messaging(|messaging, shard| messaging.tracking.track_reads_of_task(shard, keys));
         }
         attempt.commit(self.awaits_apply).await?;
         Ok(executed)

@@ -11,7 +11,8 @@ use piccolo_schema::ids::{Slot, Version};
 use crate::shard::protocol::internal::Internal;
 use crate::shard::protocol::slot_request::{SlotRequest, is_error};
 use crate::shard::runtime::task::Task;
-use crate::shard::runtime::task::{Io, OnDisconnect, ShardCall};
+use crate::shard::runtime::task::{Io, OnDisconnect};
+use crate::shard::runtime::task_runner::with_shard;
 
 /// Memory overhead per watched key, assuming that tree nodes are half empty.
 pub(crate) const WATCHED_KEY_OVERHEAD_BYTES: usize = 2 * size_of::<WatchedKey>() + 16;
@@ -123,7 +124,7 @@ pub(crate) fn exec_task<F: Future<Output = Vec<u8>> + Send>(
         if let Some(database) = database_to_select
             && value::array_items(&reply).is_some()
         {
-            io.tell_shard(ShardCall::Select(database));
+            with_shard(|shard| shard.session_of_task().map(|it| it.database = database));
         }
         reply
     })
@@ -153,7 +154,11 @@ pub(crate) fn watch_task(mut keys: Vec<WatchedKey>) -> Task {
         if let Some(error) = error {
             return error;
         }
-        io.tell_shard(ShardCall::Watch(keys));
+        with_shard(|shard| {
+            let client = shard.tasks().running.0;
+            shard.session_of_task().map(|session| session.watched.add(keys));
+            shard.connections.update_charge(client);
+        });
         b"+OK\r\n".into()
     })
 }

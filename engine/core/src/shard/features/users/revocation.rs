@@ -47,9 +47,9 @@ impl Clients {
         (view.table, view.has_members) =
             view.shared.with_replica(|replica| (replica.table.clone(), replica.has_members()));
         if is_confirmed {
-            self.users.pushes_held_until = None;
+            self.messaging.pushes_held_until = None;
         } else if view.is_confirmed && view.has_members {
-            self.users.pushes_held_until = Some(env.context.now.moment + PUSH_HOLD_MAX);
+            self.messaging.pushes_held_until = Some(env.context.now.moment + PUSH_HOLD_MAX);
         }
         (view.generation, view.is_confirmed, view.is_active) = (generation, is_confirmed, true);
         let mut revoked: Vec<ConnectionId> = self.connections.iter().map(|it| it.id).collect();
@@ -76,10 +76,10 @@ impl Clients {
         resume_paused_clients(&mut self.connections);
         let Context { now, pops_paused_at, .. } = env.context;
         let is_over = |until: &mut _| *until <= now.moment || pops_paused_at.is_some();
-        if self.users.pushes_held_until.is_none() {
+        if self.messaging.pushes_held_until.is_none() {
             return;
         }
-        let is_over = self.users.pushes_held_until.take_if(is_over).is_some();
+        let is_over = self.messaging.pushes_held_until.take_if(is_over).is_some();
         // A client that gets no invalidations would read stale values from its cache.
         let waiting = self.connections.iter().filter(|it| {
             it.session.gets_invalidations()

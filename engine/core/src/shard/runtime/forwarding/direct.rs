@@ -1,7 +1,7 @@
 //! The requester's side of [direct requests](crate::shard::protocol::direct).
 //!
-//! Each request has an [`Owner`], which gets its answers. A request is *lost* with its link, when
-//! its node becomes silent, and if it stands at a leader, when the slot's route changes. The owner
+//! The answers to a request go to its sender's [`Inbox`]. A request is *lost* with its link, when
+//! its node becomes silent, and if it stands at a leader, when the slot's route changes. The sender
 //! decides whether to send it again.
 
 use std::collections::BTreeMap;
@@ -12,15 +12,16 @@ use piccolo_ring::group::Lane;
 use piccolo_schema::database::Database;
 use piccolo_schema::ids::{NodeId, Slot};
 use piccolo_schema::time::Moment;
-use slab::Slab;
 
+use super::table::PendingTable;
 use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
-use crate::shard::features::messaging::owner::{Answered, Answers, Owner, Purpose};
 use crate::shard::mesh::work::{Requester, ReturnAddress, SlotRequestHeader, SlotWorkRequest};
 use crate::shard::protocol::Kind;
 use crate::shard::protocol::answer::Answer;
 use crate::shard::protocol::direct::{DIRECT_REQUEST_BIT, Direct};
+use crate::shard::runtime::inbox::{DirectAnswer, Inbox};
+use crate::shard::runtime::task_runner::queue::TaskQueue;
 use crate::shard::slots::Slots;
 use crate::shard::slots::routes::Destination;
 
@@ -48,10 +49,9 @@ pub(crate) enum Target {
 /// An unfinished request to one particular shard, which is never redirected or retried.
 #[derive(Debug)]
 struct DirectRequest {
-    /// The upper half of the request's id, which tells it from earlier requests at its slab index.
-    generation: u32,
-    /// The part of messaging that gets the answers.
-    owner: Owner,
+    /// Where the answers go, and the sender's number for them.
+    inbox: Inbox,
+    tag: u64,
     /// The node to which the request was sent.
     node: NodeId,
     target: Target,
@@ -63,16 +63,15 @@ struct PingedPeer {
     /// The number of this shard's requests that wait at the peer for a key to change.
     standing_count: usize,
     last_ping_at: Moment,
-    /// The request id of the ping in flight.
-    unanswered_ping: Option<u64>,
+    /// The request id of the last ping.
+    last_ping: u64,
 }
 
 /// The open direct requests of a shard.
 #[derive(Debug, Default)]
 pub(crate) struct DirectRequests {
-    open: Slab<DirectRequest>,
-    /// The [`DirectRequest::generation`] of the last request.
-    generation: u32,
+    /// Apart from the forwarded requests, whose scans would be slow with a million tracked keys.
+    open: PendingTable<DirectRequest, DIRECT_REQUEST_BIT>,
     /// The peers that hold standing requests of this shard, with the state of their pings.
     peers: BTreeMap<NodeId, PingedPeer>,
     /// The routes' count of destination changes when the requests at leaders were last checked.
@@ -83,8 +82,8 @@ impl DirectRequests {
     /// Sends a request, and returns its id. If it cannot be sent, it is lost at once.
     pub(crate) fn send(
         &mut self,
-        (slots, env, answers): (&mut Slots, &mut ShardEnv, &mut Answers),
-        owner: Owner,
+        (slots, env, tasks): (&mut Slots, &mut ShardEnv, &mut TaskQueue),
+        (inbox, tag): (Inbox, u64),
         target: Target,
         body: &[u8],
     ) -> u64 {
@@ -92,16 +91,14 @@ impl DirectRequests {
             Target::Once(to) | Target::Shard(to) => to.node,
             Target::Leader(slot, _) => leader_of(slots, &env.context, slot),
         };
-        self.generation = self.generation.wrapping_add(1);
-        let request = DirectRequest { generation: self.generation, owner, node, target };
-        let id = request_id(self.generation, self.open.insert(request));
+        let id = self.open.insert(DirectRequest { inbox, tag, node, target });
         if node != env.context.me && !matches!(target, Target::Once(_)) {
             let new =
                 || PingedPeer { last_ping_at: env.context.now.moment, ..PingedPeer::default() };
             self.peers.entry(node).or_insert_with(new).standing_count += 1;
         }
         if env.peers.liveness.is_silent(node) || !transmit(slots, env, node, target, id, body) {
-            self.lose(answers, id);
+            self.lose(tasks, id);
         }
         id
     }
@@ -119,34 +116,30 @@ impl DirectRequests {
         }
     }
 
-    /// Passes an answer to the request's owner. Does nothing for an unknown id.
+    /// Passes an answer to the request's inbox. Does nothing for an unknown id.
     #[inline(never)]
-    pub(super) fn on_answer(&mut self, answers: &mut Answers, id: u64, answer: Answer<'_>) {
-        let Some(&DirectRequest { owner, node, target, .. }) = self.get(id) else { return };
-        let (Answer::Reply(answer) | Answer::Failure(answer)) = answer else {
-            return self.lose(answers, id);
+    pub(super) fn on_answer(&mut self, tasks: &mut TaskQueue, id: u64, answer: Answer<'_>) {
+        let Some(request) = self.open.get(id) else { return };
+        let (Answer::Reply(reply) | Answer::Failure(reply)) = answer else {
+            return self.lose(tasks, id);
         };
-        if matches!(target, Target::Once(_)) {
+        request.answer(tasks, id, Some(reply));
+        if matches!(request.target, Target::Once(_)) {
             self.remove(id);
-        }
-        if owner.purpose != Purpose::Ping {
-            answers.push_back(Answered { owner, request: id, answer: Some(answer.into()) });
-        } else if let Some(peer) = self.peers.get_mut(&node) {
-            peer.unanswered_ping = None;
         }
     }
 
     /// Reports all requests to `node` as lost: the link has closed, or the node has become silent.
-    pub(crate) fn lose_all_at(&mut self, answers: &mut Answers, node: NodeId) {
+    pub(crate) fn lose_all_at(&mut self, tasks: &mut TaskQueue, node: NodeId) {
         for id in self.ids(|request| request.node == node) {
-            self.lose(answers, id);
+            self.lose(tasks, id);
         }
         self.peers.remove(&node);
     }
 
     /// Pings the peers at which requests stand. Cancels and loses the requests at a peer that does
     /// not answer, and those at a former leader.
-    pub(crate) fn tick(&mut self, slots: &mut Slots, env: &mut ShardEnv, answers: &mut Answers) {
+    pub(crate) fn tick(&mut self, slots: &mut Slots, env: &mut ShardEnv, tasks: &mut TaskQueue) {
         let (now, mut lost) = (env.context.now.moment, Vec::new());
         let changes = slots.routes.destination_change_count();
         if std::mem::replace(&mut self.checked_destination_change_count, changes) != changes {
@@ -155,42 +148,31 @@ impl DirectRequests {
                 _ => false,
             });
         }
-        self.peers.retain(|_, peer| peer.standing_count > 0 || peer.unanswered_ping.is_some());
+        self.peers
+            .retain(|_, peer| peer.standing_count > 0 || self.open.get(peer.last_ping).is_some());
         for node in self.peers.keys().copied().collect::<Vec<_>>() {
-            let PingedPeer { last_ping_at, unanswered_ping, .. } = self.peers[&node];
-            if unanswered_ping.is_some() && now.since(last_ping_at) >= PING_TIMEOUT {
+            let PingedPeer { last_ping_at, last_ping, .. } = self.peers[&node];
+            let is_unanswered = self.open.get(last_ping).is_some();
+            if is_unanswered && now.since(last_ping_at) >= PING_TIMEOUT {
                 lost.extend(
                     self.ids(|it| it.node == node && !matches!(it.target, Target::Once(_))),
                 );
-            } else if unanswered_ping.is_none() && now.since(last_ping_at) >= PING_INTERVAL {
-                let (owner, to) =
-                    (Purpose::Ping.of(0), Target::Once(ShardAddress { node, shard: 0 }));
-                let id = self.send((slots, env, answers), owner, to, &Direct::Ping.encode());
-                let ping = self.get(id).map(|_| id);
-                self.peers.entry(node).and_modify(|peer| {
-                    (peer.last_ping_at, peer.unanswered_ping) = (now, ping);
-                });
+            } else if !is_unanswered && now.since(last_ping_at) >= PING_INTERVAL {
+                let (to, body) =
+                    (Target::Once(ShardAddress { node, shard: 0 }), Direct::Ping.encode());
+                let id = self.send((slots, env, tasks), (Inbox::default(), 0), to, &body);
+                self.peers.entry(node).and_modify(|it| (it.last_ping_at, it.last_ping) = (now, id));
             }
         }
         for id in lost {
-            let owner = self.get(id).map(|request| request.owner);
-            answers.extend(owner.map(|owner| Answered { owner, request: id, answer: None }));
+            self.open.get(id).inspect(|request| request.answer(tasks, id, None));
             self.cancel(slots, env, id);
         }
-        if self.open.capacity() > 4 * self.open.len().max(1024) {
-            self.open.shrink_to_fit();
-        }
-    }
-
-    fn get(&self, id: u64) -> Option<&DirectRequest> {
-        let request = self.open.get((id & (DIRECT_REQUEST_BIT - 1)) as usize)?;
-        (id & DIRECT_REQUEST_BIT != 0 && u64::from(request.generation) == id >> 32)
-            .then_some(request)
+        self.open.shrink();
     }
 
     fn remove(&mut self, id: u64) -> Option<DirectRequest> {
-        self.get(id)?;
-        let request = self.open.remove((id & (DIRECT_REQUEST_BIT - 1)) as usize);
+        let request = self.open.remove(id)?;
         if let Some(peer) = self.peers.get_mut(&request.node)
             && !matches!(request.target, Target::Once(_))
         {
@@ -199,18 +181,24 @@ impl DirectRequests {
         Some(request)
     }
 
-    /// Removes a request, and tells its owner that no answer will come.
-    fn lose(&mut self, answers: &mut Answers, id: u64) {
-        let owner = self.remove(id).map(|request| request.owner);
-        answers.extend(owner.map(|owner| Answered { owner, request: id, answer: None }));
+    /// Removes a request, and tells its sender that no answer will come.
+    fn lose(&mut self, tasks: &mut TaskQueue, id: u64) {
+        self.remove(id).inspect(|request| request.answer(tasks, id, None));
     }
 
     /// The ids of the matching requests, oldest first.
     fn ids(&self, matches: impl Fn(&DirectRequest) -> bool) -> Vec<u64> {
         let found = self.open.iter().filter(|(_, request)| matches(request));
-        let mut ids: Vec<u64> = found.map(|(index, it)| request_id(it.generation, index)).collect();
+        let mut ids: Vec<u64> = found.map(|(id, _)| id).collect();
         ids.sort_unstable();
         ids
+    }
+}
+
+impl DirectRequest {
+    fn answer(&self, tasks: &mut TaskQueue, request: u64, reply: Option<&[u8]>) {
+        self.inbox
+            .push(tasks, DirectAnswer { tag: self.tag, request, reply: reply.map(Into::into) });
     }
 }
 
@@ -224,11 +212,6 @@ pub(crate) fn send_unanswered(
     if !env.peers.liveness.is_silent(to.node) {
         transmit(slots, env, to.node, Target::Once(to), UNANSWERED_ID, body);
     }
-}
-
-/// The id of a direct request: its generation, the bit that marks it as direct, and its slab index.
-fn request_id(generation: u32, index: usize) -> u64 {
-    u64::from(generation) << 32 | DIRECT_REQUEST_BIT | index as u64
 }
 
 /// The presumed leader of a slot; `NodeId::NONE` if none is known.

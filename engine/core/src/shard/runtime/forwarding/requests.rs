@@ -10,8 +10,8 @@ use piccolo_schema::ids::{NodeId, Slot};
 use piccolo_schema::limits::BODY_BYTES_MAX;
 use piccolo_schema::link::Offer;
 use piccolo_schema::time::Moment;
-use slab::Slab;
 
+use super::table::PendingTable;
 use crate::shard::clients::reply_order::ReplyTo;
 use crate::shard::mesh::work::{DEADLINE, SlotRequestHeader};
 use crate::shard::slots::routes::Destination;
@@ -30,15 +30,10 @@ const REQUESTS_BYTES_MAX: usize = 256 << 20;
 /// Time between two scans for overdue requests.
 const OVERDUE_SCAN_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The capacity, in requests or task events, that a shard keeps however few are in use.
-pub(crate) const RETAINED_CAPACITY_ITEMS: usize = 16 << 10;
-
 /// A request sent for a client. It is kept until it is answered, because it may need a retry at
 /// another destination.
 #[derive(Debug)]
 pub(super) struct PendingRequest {
-    /// The upper half of the request's id, which tells it from earlier requests at its slab index.
-    slab_generation: u32,
     /// Sequence number among this shard's requests.
     pub(super) seq: u64,
     /// The request's metadata, with the redirect round in which it was last sent.
@@ -64,16 +59,7 @@ impl PendingRequest {
         body: Bytes,
         reply_to: ReplyTo,
     ) -> Self {
-        Self {
-            slab_generation: 0,
-            seq: 0,
-            head,
-            write,
-            body,
-            reply_to,
-            destination: None,
-            incoming_reply: None,
-        }
+        Self { seq: 0, head, write, body, reply_to, destination: None, incoming_reply: None }
     }
 
     /// The link on which it was sent, if it went to a peer.
@@ -133,10 +119,10 @@ impl RequestTimeout {
 /// All unanswered requests of a shard.
 #[derive(Debug, Default)]
 pub(super) struct Requests {
-    slab: Slab<PendingRequest>,
+    table: PendingTable<PendingRequest>,
     /// Total bytes of the stored bodies.
     bytes: usize,
-    /// The sequence number of the latest request; it also rises when a request gets a new id.
+    /// The sequence number of the latest request.
     last_seq: u64,
     /// Requests that cannot be sent now. Every later request on the same slot is parked behind
     /// them, so that none overtakes them.
@@ -183,11 +169,6 @@ impl InFlightPathsBySlot {
     }
 }
 
-/// The id by which an answer finds its request.
-fn pack_request_id(generation: u32, index: usize) -> u64 {
-    (u64::from(generation) << 32) | index as u64
-}
-
 /// The current redirect round of each slot: a number that requests carry, and that rises when one
 /// is redirected, so that later requests cannot overtake it.
 #[derive(Debug)]
@@ -224,52 +205,34 @@ impl RedirectRounds {
 impl Requests {
     /// Stores a request under the next sequence number, and returns its id.
     pub(super) fn insert(&mut self, request: PendingRequest) -> u64 {
-        let slab_generation = self.next_generation();
+        self.last_seq += 1;
         self.bytes += request.body.len();
-        let index =
-            self.slab.insert(PendingRequest { slab_generation, seq: self.last_seq, ..request });
-        pack_request_id(slab_generation, index)
+        self.table.insert(PendingRequest { seq: self.last_seq, ..request })
     }
 
     /// Gives a request a new id, so that a late answer to the old id is ignored. Drops any partly
     /// received long reply.
     pub(super) fn assign_new_request_id(&mut self, id: u64) -> Option<u64> {
-        let generation = self.next_generation();
-        let request = self.get_mut(id)?;
-        (request.slab_generation, request.incoming_reply) = (generation, None);
-        Some(pack_request_id(generation, id as u32 as usize))
-    }
-
-    /// Increments `last_seq` and returns its low 32 bits.
-    fn next_generation(&mut self) -> u32 {
-        self.last_seq += 1;
-        self.last_seq as u32
+        let request = self.table.remove(id)?;
+        Some(self.table.insert(PendingRequest { incoming_reply: None, ..request }))
     }
 
     pub(super) fn get(&self, id: u64) -> Option<&PendingRequest> {
-        let request = self.slab.get(id as u32 as usize)?;
-        (u64::from(request.slab_generation) == id >> 32).then_some(request)
+        self.table.get(id)
     }
 
     pub(super) fn get_mut(&mut self, id: u64) -> Option<&mut PendingRequest> {
-        let request = self.slab.get_mut(id as u32 as usize)?;
-        (u64::from(request.slab_generation) == id >> 32).then_some(request)
+        self.table.get_mut(id)
     }
 
     pub(super) fn remove(&mut self, id: u64) -> Option<PendingRequest> {
-        self.get_mut(id)?;
-        let request = self.slab.remove(id as u32 as usize);
-        self.bytes -= request.body.len();
-        Some(request)
+        self.table.remove(id).inspect(|request| self.bytes -= request.body.len())
     }
 
     /// The ids of the matching requests, oldest first.
     pub(super) fn ids(&self, matches: impl Fn(&PendingRequest) -> bool) -> Vec<u64> {
-        let entries = self.slab.iter().filter(|(_, request)| matches(request));
-        let mut found: Vec<(u64, u64)> = entries
-            .map(|(index, request)| (request.seq, pack_request_id(request.slab_generation, index)))
-            .collect();
-        // Sort into the original order.
+        let entries = self.table.iter().filter(|(_, request)| matches(request));
+        let mut found: Vec<(u64, u64)> = entries.map(|(id, request)| (request.seq, id)).collect();
         found.sort_unstable();
         found.into_iter().map(|(_, id)| id).collect()
     }
@@ -278,7 +241,7 @@ impl Requests {
     /// that resending the requests of a lost link takes linear time, not quadratic.
     pub(super) fn in_flight_paths(&self, slots: &[Slot]) -> InFlightPathsBySlot {
         let mut paths = InFlightPathsBySlot::default();
-        for (_, request) in &self.slab {
+        for (_, request) in self.table.iter() {
             // A request whose reply is offered has been executed, so nothing can overtake it.
             if let Some(to) = request.destination
                 && request.incoming_reply.is_none()
@@ -299,22 +262,18 @@ impl Requests {
     }
 
     pub(super) fn len(&self) -> usize {
-        self.slab.len()
+        self.table.len()
     }
 
-    /// Frees the capacity that a burst of requests left behind. Ids are indexes, so the table keeps
-    /// its capacity up to the last unanswered request.
     pub(super) fn shrink(&mut self) {
-        if self.slab.capacity() > RETAINED_CAPACITY_ITEMS.max(4 * self.slab.len()) {
-            self.slab.shrink_to_fit();
-        }
+        self.table.shrink();
     }
 
     /// When the next retry or scan for overdue requests is due.
     pub(super) fn deadline(&self) -> Moment {
         let parked =
             self.parked.values().map(|parked| parked.retry_at).min().unwrap_or(Moment::NEVER);
-        if self.slab.is_empty() {
+        if self.table.len() == 0 {
             parked
         } else {
             parked.min(self.overdue_scanned_at + OVERDUE_SCAN_INTERVAL)
@@ -374,7 +333,7 @@ impl Requests {
     /// Whether no request is in flight or parked.
     #[inline]
     pub(super) fn is_idle(&self) -> bool {
-        self.slab.is_empty() && self.parked.is_empty()
+        self.table.len() == 0 && self.parked.is_empty()
     }
 
     /// Whether the requests of all connections together exceed the shard's limit.
@@ -388,7 +347,7 @@ impl Requests {
         &mut self,
         node: NodeId,
     ) -> impl Iterator<Item = &mut PendingRequest> {
-        let all = self.slab.iter_mut().map(|(_, request)| request);
+        let all = self.table.values_mut();
         all.filter(move |request| request.sent_on_link().is_some_and(|(peer, _)| peer == node))
     }
 
@@ -423,6 +382,7 @@ mod tests {
     use crate::shard::protocol;
     use crate::shard::protocol::SlotRequest;
     use crate::shard::protocol::answer::Answer;
+    use crate::shard::runtime::forwarding::table::RETAINED_CAPACITY_ITEMS;
     use crate::shard::testing::{connect, connection_ids, exchange, pair, single_shard, work};
 
     fn request(slot: Slot) -> PendingRequest {
@@ -453,14 +413,15 @@ mod tests {
         let moment = Now::default().moment + crate::shard::clients::SHRINK_INTERVAL;
         shards[0].set_now(Now { moment, ..Now::default() });
         exchange(&mut shards);
-        assert!(shards[0].clients.forwarder.requests.slab.capacity() <= RETAINED_CAPACITY_ITEMS);
+        assert!(shards[0].clients.forwarder.requests.table.capacity() <= RETAINED_CAPACITY_ITEMS);
     }
 
     /// Request ids wrap around; sequence numbers do not.
     #[test]
     fn requests_keep_their_order_when_ids_wrap_around() {
         let slot = Slot::default();
-        let mut requests = Requests { last_seq: (1 << 32) - 3, ..Requests::default() };
+        let mut requests = Requests::default();
+        requests.table.last_generation = u32::MAX - 2;
         let ids: Vec<u64> = (0..5).map(|_| requests.insert(request(slot))).collect();
         assert!(!ids.is_sorted(), "{ids:x?}");
         assert_eq!(requests.ids(|_| true), ids);

@@ -1,122 +1,149 @@
-//! A shard's queue of task events, and the tasks whose client has disconnected. Such a task runs to
-//! completion if it writes: otherwise only some of its slots would apply the write.
+//! A shard's queues of task events and timers, and the tasks that have no client.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use piccolo_schema::link::ReplySource;
+use piccolo_schema::time::Moment;
 
 use crate::shard::clients::reply_order::{ReplyOrder, ReplyState, ReplyTo};
 use crate::shard::features::keyspace::migrate::connections::TargetConnections;
-use crate::shard::features::keyspace::migrate::target::TargetCall;
-use crate::shard::features::messaging::owner::{Answered, Answers, Owner};
-use crate::shard::runtime::task::{Event, OnDisconnect, ReadKeys, Task};
+use crate::shard::mesh::shard_request::TaskId;
+use crate::shard::runtime::forwarding::table::RETAINED_CAPACITY_ITEMS;
+use crate::shard::runtime::task::{Event, Io, OnDisconnect, Task};
 use crate::shard::transport::ConnectionId;
-use piccolo_schema::link::ReplySource;
 
-/// An event for the task with this connection and reply sequence number. `None` starts the task.
-pub(super) type TaskEvent = (ConnectionId, u64, Option<Event>);
-
-/// The input of the [`TaskRunner`](super::TaskRunner), which delivery fills.
-#[derive(Debug, Default)]
+/// What the tasks of a shard wait for. A task with a client is stored in that client's reply order.
+#[derive(Debug)]
 pub(crate) struct TaskQueue {
-    /// The events that tasks have yet to be given, oldest first.
-    pub(super) events: VecDeque<TaskEvent>,
-    /// Tasks without a client, by the original connection and reply sequence number, which their
-    /// answers carry.
-    pub(super) tasks_of_closed_clients: BTreeMap<(ConnectionId, u64), Box<Task>>,
-    /// The answers to the requests of messaging, which belong to no client either.
-    pub(crate) messaging_answers: Answers,
-    /// Tasks that wait until messaging tracks the keys that their scripts have read.
-    pub(crate) keys_to_track: Vec<(ReplyTo, ReadKeys)>,
+    /// The events that tasks have yet to be given, oldest first. `None` only resumes a task.
+    pub(super) events: VecDeque<(TaskId, Option<Event>)>,
+    /// The tasks that have yielded in this turn.
+    pub(super) next_turn: Vec<TaskId>,
+    /// When tasks are woken at the latest.
+    pub(crate) timers: BTreeSet<(Moment, TaskId)>,
+    /// The task that is being resumed.
+    pub(crate) running: TaskId,
+    /// The spawned tasks, and those that continue after their client has disconnected. Each has
+    /// whether its requests ask for RESP3.
+    pub(super) detached: BTreeMap<TaskId, (Task, bool)>,
+    spawned_count: u64,
     /// Tasks that wait for the shard's lease on the function libraries.
-    pub(super) library_waiters: Vec<ReplyTo>,
+    pub(crate) library_waiters: Vec<TaskId>,
     /// The connections of MIGRATE.
     pub(crate) targets: Box<TargetConnections>,
-    /// The number of tasks that were started without a client.
-    spawned_count: u64,
-    /// Who gets the replies of such tasks, by their number.
-    owner_by_spawned_task: BTreeMap<u64, Owner>,
 }
 
-/// Stands for the connection of the tasks that never had a client. No [`Owner`] has this id.
-fn spawned_tasks_connection_id() -> ConnectionId {
-    ConnectionId::internal(u32::MAX)
+impl Default for TaskQueue {
+    fn default() -> Self {
+        Self {
+            events: VecDeque::new(),
+            next_turn: Vec::new(),
+            timers: BTreeSet::new(),
+            running: (ConnectionId::internal(0), 0),
+            detached: BTreeMap::new(),
+            spawned_count: 0,
+            library_waiters: Vec::new(),
+            targets: Box::default(),
+        }
+    }
 }
 
 impl TaskQueue {
+    /// Makes the tasks runnable that have yielded in the last turn, or whose timer is due.
+    #[inline]
+    pub(crate) fn begin_turn(&mut self, now: Moment) {
+        if !self.next_turn.is_empty() {
+            self.events.extend(self.next_turn.drain(..).map(|task| (task, Some(Event::Turn))));
+        }
+        while !self.timers.is_empty() && self.first_timer() <= now {
+            self.events.extend(self.timers.pop_first().map(|(_, task)| (task, None)));
+        }
+    }
+
+    /// When a task can run next, unless an answer arrives sooner.
+    #[inline]
+    pub(crate) fn deadline(&self, now: Moment) -> Moment {
+        if self.events.is_empty() && self.next_turn.is_empty() {
+            self.first_timer().max(now)
+        } else {
+            now
+        }
+    }
+
+    #[inline]
+    fn first_timer(&self) -> Moment {
+        self.timers.first().map_or(Moment::NEVER, |(at, _)| *at)
+    }
+
+    /// Whether no task without a client, and no timer, is left.
+    #[cfg(test)]
+    pub(crate) fn is_empty(&self) -> bool {
+        self.detached.is_empty() && self.timers.is_empty()
+    }
+
+    /// Frees the capacity that a burst of events left behind.
+    pub(crate) fn shrink(&mut self) {
+        self.events.shrink_to(RETAINED_CAPACITY_ITEMS.max(2 * self.events.len()));
+        self.next_turn.shrink_to(RETAINED_CAPACITY_ITEMS.max(2 * self.next_turn.len()));
+    }
+
     /// Empties the `replies` of a client that has disconnected, and keeps only its writing tasks.
+    /// Otherwise only some of the slots would apply a write.
     pub(crate) fn adopt_orphans(&mut self, connection_id: ConnectionId, replies: &mut ReplyOrder) {
         for (reply_seq, state) in replies.take_pending() {
             if let ReplyState::Task(task) = state
                 && task.on_disconnect() == OnDisconnect::Continue
                 && !self.targets.cancel_wait(connection_id)
             {
-                self.events.push_back((connection_id, reply_seq, Some(Event::Disconnect)));
-                self.tasks_of_closed_clients.insert((connection_id, reply_seq), task);
+                self.events.push_back(((connection_id, reply_seq), Some(Event::Disconnect)));
+                self.detached.insert((connection_id, reply_seq), (*task, false));
             }
         }
     }
 
-    /// Starts a task that has no client. Its reply goes to `owner`, if there is one.
-    pub(crate) fn spawn(&mut self, task: Task, owner: Option<Owner>) {
+    /// Starts a task whose result nobody waits for.
+    pub(crate) fn spawn_task(&mut self, task: Task, resp3: bool) -> TaskId {
         self.spawned_count += 1;
-        let (id, number) = (spawned_tasks_connection_id(), self.spawned_count);
-        self.tasks_of_closed_clients.insert((id, number), Box::new(task));
-        self.owner_by_spawned_task.extend(owner.map(|owner| (number, owner)));
-        self.events.push_back((id, number, None));
+        // Its own connection id, because a read is not retried if a write of its connection follows.
+        let id = (ConnectionId::internal(self.spawned_count as u32), self.spawned_count);
+        self.detached.insert(id, (task, resp3));
+        self.wake(id);
+        id
     }
 
-    /// Removes a finished task that has no client, and passes its reply to its owner.
-    pub(super) fn finish_orphan(
-        &mut self,
-        connection_id: ConnectionId,
-        reply_seq: u64,
-        reply: Vec<u8>,
-    ) {
-        if self.tasks_of_closed_clients.remove(&(connection_id, reply_seq)).is_some()
-            && connection_id == spawned_tasks_connection_id()
-            && let Some(owner) = self.owner_by_spawned_task.remove(&reply_seq)
-        {
-            let answer = Some(reply.into());
-            self.messaging_answers.push_back(Answered { owner, request: 0, answer });
-        }
+    /// Starts an `async` function that has no result. Tasks start in the order of these calls.
+    pub(crate) fn spawn<F>(&mut self, start: impl FnOnce(Io) -> F + Send + 'static)
+    where
+        F: Future<Output = ()> + Send,
+    {
+        let task = Task::new(OnDisconnect::Continue, |io| async move {
+            start(io).await;
+            Vec::new()
+        });
+        self.spawn_task(task, false);
     }
 
-    /// Whether an answer is for a task without a client, or for messaging.
+    /// Resumes a task, which then checks again what it waits for.
+    pub(crate) fn wake(&mut self, task: TaskId) {
+        self.events.push_back((task, None));
+    }
+
+    /// Whether an answer is for a task without a client.
     pub(crate) fn is_orphan(&self, to: ReplyTo) -> bool {
-        to.connection_id.is_internal()
-            || self.tasks_of_closed_clients.contains_key(&(to.connection_id, to.reply_seq))
+        self.detached.contains_key(&(to.connection_id, to.reply_seq))
     }
 
-    /// Lets the tasks that wait for the lease on the function libraries check it again.
-    pub(crate) fn wake_library_waiters(&mut self) {
-        for task in std::mem::take(&mut self.library_waiters) {
-            self.push_answer(task, b"");
-        }
+    /// Queues the answer to a slot request for its task.
+    #[inline]
+    pub(crate) fn push_answer(&mut self, source: ReplySource, to: ReplyTo, answer: &[u8]) {
+        let event = Event::Answer(to.task_part_index, answer.to_vec(), source);
+        self.events.push_back(((to.connection_id, to.reply_seq), Some(event)));
     }
 
-    /// Handles a task's use of a connection for MIGRATE.
-    pub(super) fn call_target(&mut self, task: ReplyTo, call: TargetCall) {
-        for ready in self.targets.on_call(task, call).into_iter().flatten() {
-            self.push_answer(ready, b"");
-        }
-    }
-
-    /// Queues an answer of this node for its task.
-    pub(crate) fn push_answer(&mut self, to: ReplyTo, answer: &[u8]) {
-        self.push_answer_from(ReplySource::Cluster, to, answer);
-    }
-
-    pub(crate) fn push_answer_from(&mut self, source: ReplySource, to: ReplyTo, answer: &[u8]) {
-        if to.connection_id != spawned_tasks_connection_id()
-            && let Some(owner) = Owner::of_reply(to)
-        {
-            let answer = Some(answer.into());
-            return self.messaging_answers.push_back(Answered { owner, request: 0, answer });
-        }
-        self.events.push_back((
-            to.connection_id,
-            to.reply_seq,
-            Some(Event::Answer(to.task_part_index, answer.to_vec(), source)),
-        ));
+    /// Queues an answer from a shard of this node, which the task has
+    /// [announced](Io::expect_answers).
+    pub(crate) fn push_shard_answer(&mut self, task: TaskId, answer: Vec<u8>) {
+        self.events.push_back((task, Some(Event::Answer(0, answer, ReplySource::Cluster))));
     }
 }
 
@@ -142,14 +169,14 @@ mod tests {
         shard.received(client, command);
         (0..3).for_each(|_| shard.turn());
         shard.closed(client);
-        !shard.clients.connections.task_queue.tasks_of_closed_clients.is_empty()
+        !shard.clients.connections.task_queue.detached.is_empty()
     }
 
     fn finish(shard: &mut Shard) -> usize {
         while shard.deadline() <= shard.env.context.now.moment {
             shard.turn();
         }
-        assert!(shard.clients.connections.task_queue.tasks_of_closed_clients.is_empty());
+        assert!(shard.clients.connections.task_queue.detached.is_empty());
         shard.env.context.counters.entry_and_byte_totals.led()
     }
 
@@ -168,7 +195,7 @@ mod tests {
     fn a_write_completes_on_siblings_after_its_client_disconnects() {
         let mut shards = pair(Now::default());
         assert!(begin(&mut shards[0], &on_all("MSET", true)));
-        while !shards[0].clients.connections.task_queue.tasks_of_closed_clients.is_empty() {
+        while !shards[0].clients.connections.task_queue.detached.is_empty() {
             exchange(&mut shards);
         }
         assert_eq!(

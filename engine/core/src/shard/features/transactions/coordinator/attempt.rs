@@ -15,7 +15,8 @@ use crate::shard::protocol::step::{
     Step, WROTE_PREFIX,
 };
 use crate::shard::runtime::task::Task;
-use crate::shard::runtime::task::{Io, OnDisconnect, ShardCall};
+use crate::shard::runtime::task::{Io, OnDisconnect};
+use crate::shard::runtime::task_runner::with_shard;
 
 /// The time between two renewals of the locks of a long attempt.
 const RENEW_INTERVAL: Duration = Duration::from_secs(1);
@@ -194,7 +195,7 @@ impl<'a> Attempt<'a> {
                 resolution::apply_intents_and_forget(self.io, id, slot, &prepared).await;
             } else if !prepared.is_empty() {
                 let completion = resolution::complete(id, slot, prepared);
-                self.io.tell_shard(ShardCall::Spawn(Box::new(completion)));
+                with_shard(|shard| shard.tasks().spawn_task(completion, false));
             }
             Ok(())
         } else if answer == LOST
@@ -257,7 +258,7 @@ impl<'a> Attempt<'a> {
             io.call_all(requests).await;
             Vec::new()
         });
-        self.io.tell_shard(ShardCall::Spawn(Box::new(abort)));
+        with_shard(|shard| shard.tasks().spawn_task(abort, false));
     }
 
     fn abort_requests(&self) -> Vec<SlotRequest<'static>> {

@@ -8,10 +8,11 @@ use piccolo_schema::key_slot::slot_of;
 use piccolo_schema::link::RequestKind;
 
 use super::error_reply;
+use crate::shard::features::tracking::reads::ReadKeys;
 use crate::shard::features::transactions::exec::with_args;
 use crate::shard::features::transactions::queue::QueuedCommand;
 use crate::shard::protocol::{SlotRequest, encode_command};
-use crate::shard::runtime::task::{Io, ReadKeys};
+use crate::shard::runtime::task::Io;
 
 const UNPUBLISHED_ERROR: &str =
     "UNKNOWN the transaction or script was executed, but its messages may not have been published";

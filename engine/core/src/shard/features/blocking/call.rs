@@ -1,0 +1,301 @@
+//! The arguments and the progress of one blocking command, and the encoding of its requests.
+
+use std::ops::Range;
+
+use piccolo_command::Command;
+use piccolo_command::blocking::{Awaited, Blocking, Timeout, encode_with_keys};
+use piccolo_command::cross_slot::CrossSlotPlan;
+use piccolo_resp::{Args, OwnedArgs, Reply, number, value};
+use piccolo_schema::database::Database;
+use piccolo_schema::ids::Slot;
+use piccolo_schema::lender::Lender;
+use piccolo_schema::time::Moment;
+use smallvec::SmallVec;
+
+use super::receipts::ReceiptId;
+use crate::shard::clients::dispatch::Invocation;
+use crate::shard::features::transactions::queue::QueuedCommand;
+use crate::shard::mesh::error::ClusterError;
+use crate::shard::protocol::direct::Direct;
+use crate::shard::protocol::fields::TakeMode;
+use crate::shard::protocol::internal::Internal;
+use crate::shard::protocol::{SlotRequest, encode_command, with_args};
+use crate::shard::runtime::inbox::DirectAnswer;
+use crate::shard::runtime::wait::retry_time;
+
+const UNBLOCKED_ERROR: &[u8] = b"-UNBLOCKED client unblocked via CLIENT UNBLOCK\r\n";
+
+/// Why a client stops waiting.
+#[derive(Clone, Debug)]
+pub(crate) enum EndOfWait {
+    /// The command's timeout has passed, or CLIENT UNBLOCK has the same effect: the reply is null.
+    Timeout,
+    /// CLIENT UNBLOCK with ERROR.
+    Unblocked,
+    /// A member whose version has no blocking commands has joined.
+    OldMember,
+    /// The client's user has lost the permission, and gets this error.
+    Denied(Box<str>),
+    /// The node stops, and closes the connection.
+    Shutdown,
+}
+
+/// Consecutive keys of a command that share a slot.
+#[derive(Debug)]
+pub(super) struct KeyRun {
+    pub(super) slot: Slot,
+    /// The argument indices of the keys.
+    keys: Range<usize>,
+    pub(super) wait: WaitState,
+}
+
+/// The state of the WAIT request by which a slot's leader reports that a key has elements.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum WaitState {
+    /// There is no WAIT, and one may be sent from this moment on.
+    NotSent(Moment),
+    /// The WAIT with this request id waits at the leader.
+    Sent(u64),
+    /// The leader has answered the WAIT with this request id, so a take is due.
+    Woken(u64),
+}
+
+impl KeyRun {
+    /// Prepares a take. Returns the id of the WAIT that has woken the client; 0 for none.
+    pub(super) fn take_wake_up(&mut self) -> u64 {
+        match std::mem::replace(&mut self.wait, WaitState::NotSent(Moment(0))) {
+            WaitState::Woken(id) => id,
+            _ => 0,
+        }
+    }
+}
+
+/// One blocking command in progress, which its task owns.
+#[derive(Debug)]
+pub(super) struct BlockingCall {
+    /// The index of the command's [`Waiter`](super::Waiter).
+    pub(super) index: usize,
+    pub(super) command: &'static Command,
+    args: OwnedArgs,
+    /// The command's parsed keys, timeout and count.
+    pub(super) blocking: Blocking,
+    pub(super) database: Database,
+    pub(super) resp3: bool,
+    started_at: Moment,
+    pub(super) runs: SmallVec<[KeyRun; 1]>,
+    /// For XREAD and XREADGROUP: the number of streams with entries so far, and their encoded part
+    /// of the reply.
+    streams: (usize, Vec<u8>),
+    /// For XREAD: the last id of each stream tried so far. `None` once they have replaced each `$`.
+    last_stream_ids: Option<Vec<Vec<u8>>>,
+    /// A take has failed while the node is about to stop.
+    pub(super) must_close: bool,
+}
+
+impl BlockingCall {
+    pub(super) fn new(
+        index: usize,
+        call: &Invocation<'_>,
+        blocking: Blocking,
+        runs: SmallVec<[KeyRun; 1]>,
+        (database, resp3): (Database, bool),
+        started_at: Moment,
+    ) -> Self {
+        Self {
+            index,
+            command: call.command,
+            args: call.args.owned(&Lender::default()),
+            last_stream_ids: (blocking.awaited == Awaited::Entries).then(Vec::new),
+            blocking,
+            database,
+            resp3,
+            started_at,
+            runs,
+            streams: (0, Vec::new()),
+            must_close: false,
+        }
+    }
+
+    pub(super) fn args(&self) -> Args<'_> {
+        self.args.args()
+    }
+
+    pub(super) fn timeout_at(&self) -> Moment {
+        let Timeout::After(timeout) = self.blocking.timeout else { return Moment::NEVER };
+        self.started_at + timeout
+    }
+
+    /// When the command times out, or a lost WAIT is due again.
+    pub(super) fn next_deadline(&self) -> Moment {
+        self.runs.iter().fold(self.timeout_at(), |deadline, run| match run.wait {
+            WaitState::NotSent(due_at) => deadline.min(due_at),
+            _ => deadline,
+        })
+    }
+
+    /// Whether the command removes elements from the database, so that they can be lost.
+    pub(super) fn pops(&self) -> bool {
+        self.blocking.return_place().is_some()
+    }
+
+    pub(super) fn receipt(&self) -> ReceiptId {
+        let index = self.index as u32;
+        if self.pops() { ReceiptId::Pop(index) } else { ReceiptId::Take(index) }
+    }
+
+    /// Whether it is a BLMOVE to another slot, whose take is a transaction.
+    pub(super) fn moves_across_slots(&self) -> bool {
+        self.command.cross_slot() == Some(CrossSlotPlan::MoveElement)
+            && self.database.home(self.args().get(2)) != self.runs[0].slot
+    }
+
+    pub(super) fn as_queued_command(&self) -> QueuedCommand {
+        QueuedCommand {
+            command: self.command,
+            slot: None,
+            encoded_resp: encode_command(&self.args().iter().collect::<Vec<_>>()),
+            database: self.database,
+            precomputed_reply: Vec::new(),
+        }
+    }
+
+    /// Calls `use_args` with the command's arguments, reduced to the keys of one [`KeyRun`].
+    pub(super) fn with_args_of_run<R>(
+        &self,
+        run: usize,
+        use_args: impl FnOnce(&Args<'_>, &Blocking) -> R,
+    ) -> R {
+        if self.runs.len() == 1 {
+            return use_args(&self.args(), &self.blocking);
+        }
+        let (mut blocking, kept) =
+            (self.blocking.clone(), self.runs[run].keys.clone().collect::<Vec<_>>());
+        let body = encode_with_keys(self.command, &self.args(), blocking.keys.clone(), &kept);
+        blocking.keys.end = blocking.keys.start + kept.len();
+        with_args(&body, |args| use_args(args, &blocking)).expect("the command was just encoded")
+    }
+
+    pub(super) fn take_request(
+        &self,
+        run: usize,
+        receipt: &[u8],
+        number: u64,
+        mode: TakeMode,
+        wait: u64,
+    ) -> SlotRequest<'static> {
+        self.with_args_of_run(run, |args, _| {
+            let command = args.iter().collect();
+            let take = if self.command.is_write() {
+                Internal::Take { receipt, number, mode, wait, command }
+            } else {
+                Internal::Read { receipt, number, mode, wait, command }
+            };
+            take.to(self.runs[run].slot, self.database)
+        })
+    }
+
+    /// The WAIT of a run that needs one now. It says how long the client has waited, so that the
+    /// client keeps its place in the queue at a new leader.
+    pub(super) fn due_wait_request(&self, run: usize, now: Moment) -> Option<Vec<u8>> {
+        let KeyRun { keys, wait, .. } = &self.runs[run];
+        if !matches!(*wait, WaitState::NotSent(due_at) if due_at <= now) {
+            return None;
+        }
+        let (args, &Blocking { awaited, count, .. }) = (self.args(), &self.blocking);
+        let operands: SmallVec<[_; 2]> =
+            keys.clone().map(|key| self.blocking.operand(&args, key)).collect();
+        let keys = keys.clone().zip(&operands).map(|(key, it)| (args.get(key), &it[..]));
+        let waited_micros = now.since(self.started_at).as_micros() as u64;
+        Some(Direct::Wait { waited_micros, awaited, count, keys: keys.collect() }.encode())
+    }
+
+    /// Records which runs their leaders have woken, and which have lost their WAIT.
+    pub(super) fn on_wait_answers(
+        &mut self,
+        answers: impl IntoIterator<Item = DirectAnswer>,
+        now: Moment,
+    ) {
+        // Ids that are read after the first round would skip the entries in between.
+        self.last_stream_ids = None;
+        for DirectAnswer { tag, request, reply } in answers {
+            let wait = &mut self.runs[tag as usize].wait;
+            if *wait == WaitState::Sent(request) {
+                let lost = WaitState::NotSent(retry_time(now));
+                *wait = if reply.is_some() { WaitState::Woken(request) } else { lost };
+            }
+        }
+    }
+
+    pub(super) fn woken_run(&self) -> Option<usize> {
+        self.runs.iter().position(|run| matches!(run.wait, WaitState::Woken(_)))
+    }
+
+    /// Records the ids that a first take of XREAD has found. After the last one they replace each
+    /// `$`, so that no entry that is added later is skipped.
+    pub(super) fn resolve_last_ids(&mut self, ids: &[u8]) {
+        let Some(found) = &mut self.last_stream_ids else { return };
+        let ids = value::array_items(ids).into_iter().flatten().filter_map(value::bulk);
+        found.extend(ids.map(<[u8]>::to_vec));
+        if let Some(ids) = self.last_stream_ids.take_if(|it| it.len() == self.blocking.keys.len()) {
+            let args = self.args();
+            let mut words: Vec<&[u8]> = args.iter().collect();
+            for (word, id) in words[self.blocking.keys.end..].iter_mut().zip(&ids) {
+                *word = if *word == b"$" { id } else { word };
+            }
+            let resolved = with_args(&encode_command(&words), |it| it.owned(&Lender::default()));
+            self.args = resolved.expect("the command was just encoded");
+        }
+    }
+
+    /// Keeps the streams of one run's reply, until the other runs were tried too.
+    pub(super) fn add_streams(&mut self, reply: &[u8]) {
+        let header = reply.iter().position(|byte| *byte == b'\n').map_or(0, |at| at + 1);
+        self.streams.0 +=
+            number::parse_u64(reply[1..header].trim_ascii_end()).unwrap_or(0) as usize;
+        self.streams.1.extend_from_slice(&reply[header..]);
+    }
+
+    pub(super) fn has_streams(&self) -> bool {
+        self.streams.0 > 0
+    }
+
+    /// The reply once no further take is to be sent; `None` while the client is to wait.
+    pub(super) fn final_reply(&self, end: Option<EndOfWait>) -> Option<Vec<u8>> {
+        let mut bytes = Vec::new();
+        let mut reply = Reply::new(&mut bytes, self.resp3);
+        match (self.streams.0, end) {
+            (0, None) if self.blocking.timeout != Timeout::NoWait => return None,
+            (0, None | Some(EndOfWait::Timeout)) => reply.null_array(),
+            (0, Some(EndOfWait::Unblocked)) => reply.raw(UNBLOCKED_ERROR),
+            (0, Some(EndOfWait::OldMember)) => reply.raw(&ClusterError::MemberLacksFeature.reply()),
+            (0, Some(EndOfWait::Denied(error))) => reply.error(&error),
+            (0, Some(EndOfWait::Shutdown)) => {}
+            (count, _) => {
+                if self.resp3 {
+                    reply.map(count);
+                } else {
+                    reply.array(count);
+                }
+                reply.raw(&self.streams.1);
+            }
+        }
+        Some(bytes)
+    }
+}
+
+/// Splits the keys at these argument indices wherever the slot changes.
+pub(super) fn key_runs(
+    args: &Args<'_>,
+    keys: Range<usize>,
+    database: Database,
+) -> SmallVec<[KeyRun; 1]> {
+    let (mut runs, wait) = (SmallVec::<[KeyRun; 1]>::new(), WaitState::NotSent(Moment(0)));
+    for key in keys {
+        let slot = database.home(args.get(key));
+        match runs.last_mut().filter(|run| run.slot == slot) {
+            Some(run) => run.keys.end = key + 1,
+            None => runs.push(KeyRun { slot, keys: key..key + 1, wait }),
+        }
+    }
+    runs
+}

@@ -1,0 +1,279 @@
+//! The task of a blocking command, at its client's shard. [`block`] is the whole protocol.
+//!
+//! A [take](piccolo_command::blocking::take) is one attempt to pop or read. A client has at most
+//! one take in flight, and its timeout, CLIENT UNBLOCK and its disconnect wait for that take. So
+//! this task alone decides whether the command returns elements.
+
+use piccolo_command::blocking::Blocking;
+use piccolo_command::blocking::take::{Take, TakeAnswer};
+use piccolo_command::{Command, ReplyErrorKind};
+use piccolo_resp::{Args, value};
+use piccolo_schema::database::Database;
+use piccolo_schema::ids::Slot;
+use piccolo_schema::time::Moment;
+
+use super::call::{BlockingCall, EndOfWait, WaitState};
+use super::receipts::AnsweredReceipt;
+use super::returns::{Popped, Returns};
+use crate::shard::features::transactions::dispatch::coordinator;
+use crate::shard::features::users::checks::deny;
+use crate::shard::mesh::error::ClusterError;
+use crate::shard::mesh::work::DEADLINE;
+use crate::shard::protocol::fields::TakeMode;
+use crate::shard::runtime::forwarding::direct::Target;
+use crate::shard::runtime::inbox::Inbox;
+use crate::shard::runtime::io::ShardIo;
+use crate::shard::runtime::task::{Io, OnDisconnect, Task};
+use crate::shard::runtime::task_runner::{with_messaging, with_shard};
+use crate::shard::runtime::wait;
+use crate::shard::transport::ConnectionId;
+
+/// The task of a command whose first `runs_tried` runs were found empty.
+pub(super) fn task(mut call: BlockingCall, runs_tried: usize) -> Task {
+    Task::new(OnDisconnect::Continue, |io| async move {
+        block(&io, &mut call, runs_tried).await;
+        with_messaging(|messaging, shard| {
+            for run in &call.runs {
+                if let WaitState::Sent(id) | WaitState::Woken(id) = run.wait {
+                    shard.cancel(id);
+                }
+            }
+            messaging.blocked.remove(shard, call.index);
+        });
+        Vec::new()
+    })
+}
+
+/// Runs the command until its client has a reply or has gone. The futures of takes are boxed, so
+/// that a client that only waits needs no memory for them.
+async fn block(io: &Io, call: &mut BlockingCall, runs_tried: usize) {
+    // The keys are tried in their order, one run of keys in the same slot at a time.
+    for run in runs_tried..call.runs.len() {
+        if client(call).is_none() || with_shard(|shard| is_paused(shard, call)) {
+            break;
+        }
+        Box::pin(take(io, call, run)).await;
+    }
+    // All were empty. A WAIT at each slot's leader reports when a key has elements.
+    let wait_answers = with_shard(|shard| Inbox::of_task(shard.tasks().running));
+    loop {
+        until_user_is_confirmed(call).await;
+        if reply_if_ended(call) {
+            return;
+        }
+        // A WAIT is lost with its leader. After a failover it is sent to the new one.
+        call.on_wait_answers(wait_answers.take(), io.now().moment);
+        if let Some(run) = call.woken_run() {
+            // The take may still find nothing, and then the run needs a new WAIT.
+            Box::pin(take(io, call, run)).await;
+        } else {
+            send_waits(call, &wait_answers);
+            io.free_event_queue();
+            wait::until_woken(call.next_deadline()).await;
+        }
+    }
+}
+
+/// Tries to pop or read the keys of one run, and replies if that ends the command.
+async fn take(io: &Io, call: &mut BlockingCall, run: usize) {
+    let (slot, wait) = (call.runs[run].slot, call.runs[run].take_wake_up());
+    if call.moves_across_slots() {
+        return move_across_slots(io, call, wait).await;
+    }
+    let answer = with_shard(|shard| {
+        // The take removes the WAIT at the leader.
+        shard.forwarder.direct.forget(wait);
+        call.with_args_of_run(run, |args, blocking| {
+            let take = (call.command, *args, blocking, call.resp3);
+            take_on_fast_path(shard, slot, call.database, take, wait)
+        })
+    });
+    if let Some(answer) = answer {
+        return on_take_answer(call, slot, &answer);
+    }
+    let set_pops_in =
+        |slot| with_messaging(|messaging, _| messaging.blocked.waiters[call.index].pops_in = slot);
+    set_pops_in(call.pops().then_some(slot));
+    let answer = take_at_leader(io, call, run, wait).await;
+    until_user_is_confirmed(call).await;
+    set_pops_in(None);
+    answer.inspect(|answer| on_take_answer(call, slot, answer));
+}
+
+/// Forwards a take, and repeats it until its outcome is known. The leader keeps a receipt with the
+/// answer, so a repeat pops nothing twice. `None` if nobody needs the outcome any more.
+async fn take_at_leader(io: &Io, call: &BlockingCall, run: usize, wait: u64) -> Option<Vec<u8>> {
+    let (receipt, number) = with_messaging(|messaging, shard| {
+        messaging.blocked.last_take_number += 1;
+        (call.receipt().key(shard), messaging.blocked.last_take_number)
+    });
+    let (first_sent_at, mut mode) = (io.now().moment, TakeMode::First);
+    let answer = loop {
+        let answer = io.call(call.take_request(run, &receipt, number, mode, wait)).await;
+        let error = ReplyErrorKind::of(&answer);
+        // A refused repeat says nothing about the first attempt.
+        let is_refused = mode != TakeMode::First && error.is_some_and(ReplyErrorKind::is_refusal);
+        if error != Some(ReplyErrorKind::OutcomeUnknown) && !is_refused {
+            break answer;
+        }
+        if io.now().moment.since(first_sent_at) >= if is_refused { DEADLINE } else { 2 * DEADLINE }
+        {
+            reply(call, &ClusterError::OutcomeUnknown.reply());
+        }
+        if is_refused {
+            wait::until_retry().await;
+        }
+        if client(call).is_some() {
+            mode = TakeMode::Repeat;
+        } else if !call.pops() {
+            return None;
+        } else if std::mem::replace(&mut mode, TakeMode::Fence) != TakeMode::Fence {
+            // A fence pops nothing. It only learns whether elements must be put back.
+            with_messaging(|messaging, _| messaging.blocked.pops_in_doubt += 1);
+        }
+    };
+    with_messaging(|messaging, shard| {
+        messaging.blocked.pops_in_doubt -= usize::from(mode == TakeMode::Fence);
+        let was_repeated = mode != TakeMode::First;
+        let is_found = matches!(TakeAnswer::parse(&answer), TakeAnswer::Found { .. });
+        if call.command.is_write() && (is_found || was_repeated) {
+            let (slot, id, answer_bytes) = (call.runs[run].slot, call.receipt(), answer.len());
+            let receipt = AnsweredReceipt { slot, id, number, answer_bytes, was_repeated };
+            messaging.blocked.acknowledgments.schedule(receipt, shard.now());
+        }
+    });
+    Some(answer)
+}
+
+/// Executes a take at once if its slot allows the fast path. Its answer then cannot be lost, so it
+/// needs no receipt.
+pub(super) fn take_on_fast_path(
+    io: &mut ShardIo<'_>,
+    slot: Slot,
+    database: Database,
+    (command, args, blocking, resp3): (&'static Command, Args<'_>, &Blocking, bool),
+    wait: u64,
+) -> Option<Vec<u8>> {
+    let context = &io.env.context;
+    if command.needs_memory() && context.is_full() {
+        return None;
+    }
+    let slot_index =
+        io.slots.slot_index_if_fast_path(context, slot, database, command.is_write())?;
+    let wait = (wait != 0).then_some((context.me, context.index, wait));
+    let take =
+        Take { command, args, blocking, resp3, receipt: None, oom_error: None, yields: false };
+    Some(io.slots.run_take(io.env, slot_index, database, &take, wait).0)
+}
+
+/// One attempt of a BLMOVE, as a transaction across slots. It has no receipt, so it is never
+/// repeated.
+async fn move_across_slots(io: &Io, call: &BlockingCall, wait: u64) {
+    let Some(client) = client(call) else { return };
+    let coordinator =
+        with_shard(|shard| coordinator(shard.connections, shard.slots, &shard.env.context, client));
+    let answer = Box::pin(coordinator.execute_command(io, call.as_queued_command())).await;
+    with_shard(|shard| shard.cancel(wait));
+    until_user_is_confirmed(call).await;
+    if value::bulk(&answer).is_some() || ReplyErrorKind::of(&answer).is_some() {
+        reply(call, &answer);
+    }
+}
+
+/// Handles the known outcome of a take, and replies if that ends the command.
+fn on_take_answer(call: &mut BlockingCall, slot: Slot, answer: &[u8]) {
+    let (has_others, reads_streams) = (call.runs.len() > 1, call.blocking.reads_streams());
+    let is_down = ReplyErrorKind::of(answer) == Some(ReplyErrorKind::ClusterDown);
+    match TakeAnswer::parse(answer) {
+        TakeAnswer::Found { reply, .. } if has_others && reads_streams => call.add_streams(reply),
+        TakeAnswer::Found { expiry, reply } => {
+            let popped = Popped::new(&call.blocking, slot, call.database, expiry, reply);
+            let client = client(call);
+            with_messaging(|messaging, shard| match client {
+                Some(client) => {
+                    messaging.blocked.reply(shard, call, reply);
+                    Returns::keep_until_sent(shard.connections, client, popped);
+                }
+                None => messaging.blocked.returns.queue(shard.tasks(), popped),
+            });
+        }
+        TakeAnswer::Empty(ids) => call.resolve_last_ids(ids),
+        // Entries that a group was given must reach the client. Its next read finds the error.
+        TakeAnswer::Error(_) if call.has_streams() && call.command.is_write() => {}
+        // The client reconnects after a close, but would pass an error on to its user.
+        TakeAnswer::Error(_)
+            if is_down && with_shard(|shard| shard.env.context.pops_paused_at.is_some()) =>
+        {
+            call.must_close = true;
+        }
+        // A slot without a leader does not stop the client's other queues.
+        TakeAnswer::Error(_) if is_down && has_others && !reads_streams => {}
+        TakeAnswer::Error(error) => reply(call, error),
+    }
+}
+
+/// Sends a WAIT for each run that has none, and counts the client as blocked.
+fn send_waits(call: &mut BlockingCall, answers: &Inbox) {
+    with_messaging(|messaging, shard| {
+        let has_waited = &mut messaging.blocked.waiters[call.index].has_waited;
+        messaging.blocked.waiting_count += usize::from(!std::mem::replace(has_waited, true));
+        for run in 0..call.runs.len() {
+            if let Some(body) = call.due_wait_request(run, shard.now()) {
+                let to = Target::Leader(call.runs[run].slot, call.database);
+                call.runs[run].wait = WaitState::Sent(shard.send(answers, run as u64, to, &body));
+            }
+        }
+    });
+}
+
+/// Replies if the command has the entries of its streams, or must not wait any longer. Returns
+/// whether the command has ended.
+fn reply_if_ended(call: &BlockingCall) -> bool {
+    let Some(client) = client(call) else { return true };
+    with_messaging(|messaging, shard| {
+        let waiter = &mut messaging.blocked.waiters[call.index];
+        let unblocked = waiter.unblockers.first().map(|(_, end)| end.clone());
+        let end = unblocked.or_else(|| end_of_wait(shard, call, client));
+        let Some(reply) = call.final_reply(end) else { return false };
+        waiter.answer_unblockers(shard, !call.has_streams());
+        messaging.blocked.reply(shard, call, &reply);
+        true
+    })
+}
+
+/// Why the client must stop waiting, apart from CLIENT UNBLOCK.
+fn end_of_wait(io: &ShardIo<'_>, call: &BlockingCall, client: ConnectionId) -> Option<EndOfWait> {
+    let (context, session) = (&io.env.context, &io.connections.get(client)?.session);
+    let user = session.login.user.as_ref();
+    if call.must_close || context.shutdown_began_at.is_some() || is_paused(io, call) {
+        Some(EndOfWait::Shutdown)
+    } else if let Some(denial) = user.and_then(|it| it.check(call.command, &call.args()).err()) {
+        context.own_shared_counters().calls.count_rejected(call.command.number);
+        Some(EndOfWait::Denied(deny(context, session, denial).into()))
+    } else if !context.members.all_support_messaging() {
+        Some(EndOfWait::OldMember)
+    } else {
+        (io.now() >= call.timeout_at()).then_some(EndOfWait::Timeout)
+    }
+}
+
+/// A node that is about to stop starts no pop, because it may be unable to undo it.
+fn is_paused(io: &ShardIo<'_>, call: &BlockingCall) -> bool {
+    call.pops() && io.env.context.pops_paused_at.is_some()
+}
+
+/// Waits while the node has no lease on its users, since the client's user may be deleted.
+async fn until_user_is_confirmed(call: &BlockingCall) {
+    while with_messaging(|it, _| it.pushes_held_until.is_some()) && client(call).is_some() {
+        wait::until_woken(Moment::NEVER).await;
+    }
+}
+
+/// The command's client; `None` once it has its reply, or has gone.
+fn client(call: &BlockingCall) -> Option<ConnectionId> {
+    with_messaging(|messaging, _| Some(messaging.blocked.waiters[call.index].client?.connection_id))
+}
+
+fn reply(call: &BlockingCall, reply: &[u8]) {
+    with_messaging(|messaging, shard| messaging.blocked.reply(shard, call, reply));
+}
