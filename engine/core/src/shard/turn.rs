@@ -250,6 +250,10 @@ impl Shard {
                 siblings,
             );
             begin = end;
+            // A blocking command or a SUBSCRIBE takes effect before the next client's commands.
+            if self.env.context.uses_messaging {
+                self.clients.run_tasks(&mut self.slots, &mut self.env);
+            }
             self.clients.enforce_budget_if_overdrawn(&self.slots, &mut self.env);
         }
         batch.commands.clear();

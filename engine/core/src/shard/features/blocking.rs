@@ -137,9 +137,9 @@ impl BlockedClients {
     /// Sends a command's reply, unless the client has gone. An empty reply closes the connection.
     fn reply(&mut self, io: &mut ShardIo<'_>, call: &BlockingCall, reply: &[u8]) {
         let waiter = &mut self.waiters[call.index];
+        waiter.answer_unblockers(io, false);
         let Some(client) = waiter.client.take() else { return };
         self.waiting_count -= usize::from(waiter.has_waited);
-        waiter.answer_unblockers(io, false);
         io.env.context.counters.calls.count(call.command.number, CallResult::from_reply(reply));
         if let Some(connection) = io.connections.get_mut(client.connection_id) {
             (connection.session.blocked, connection.is_blocked) = (None, false);
@@ -221,9 +221,11 @@ impl BlockedClients {
 }
 
 impl Waiter {
-    fn answer_unblockers(&mut self, io: &mut ShardIo<'_>, was_unblocked: bool) {
+    /// At most the first request has ended the command.
+    fn answer_unblockers(&mut self, io: &mut ShardIo<'_>, mut was_unblocked: bool) {
         for (unblocker, _) in self.unblockers.drain(..) {
-            io.env.reply(unblocker, if was_unblocked { b":1\r\n" } else { b":0\r\n" });
+            let was_first = std::mem::take(&mut was_unblocked);
+            io.env.reply(unblocker, if was_first { b":1\r\n" } else { b":0\r\n" });
         }
     }
 }

@@ -143,7 +143,7 @@ impl Tracking {
     }
 
     pub(crate) fn has_work(&self) -> bool {
-        self.answers.len() + self.prefixes.answers.len() > 0
+        self.answers.has_answers() || self.prefixes.answers.has_answers()
     }
 
     /// Turns the answers that have arrived into invalidations.

@@ -68,7 +68,7 @@ impl Clients {
     fn update_active_users(&mut self, slots: &mut Slots, env: &mut ShardEnv) {
         if self.users.next_advance_at <= env.context.now.moment
             || !slots.user_requests.is_empty()
-            || self.users.answers.len() > 0
+            || self.users.answers.has_answers()
         {
             self.advance_replica(slots, env);
         } else {

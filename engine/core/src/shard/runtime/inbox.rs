@@ -43,7 +43,7 @@ impl Inbox {
         std::mem::take(&mut self.answers())
     }
 
-    pub(crate) fn len(&self) -> usize {
-        self.answers().len()
+    pub(crate) fn has_answers(&self) -> bool {
+        !self.answers().is_empty()
     }
 }

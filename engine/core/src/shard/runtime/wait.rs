@@ -15,16 +15,16 @@ use crate::shard::context::TICK_INTERVAL;
 /// Waits until the task is woken, or at most until `deadline`. It may also end for no reason, so
 /// the caller checks its condition again.
 pub(crate) async fn until_woken(deadline: Moment) {
-    let timer = with_shard(|shard| (deadline, shard.tasks().running));
-    if deadline != Moment::NEVER {
-        with_shard(|shard| shard.tasks().timers.insert(timer));
-    }
+    let timer = (deadline, with_shard(|shard| shard.tasks().running));
+    let has_timer = deadline != Moment::NEVER && with_shard(|it| it.tasks().timers.insert(timer));
     let mut has_waited = false;
     poll_fn(
         |_| if std::mem::replace(&mut has_waited, true) { Poll::Ready(()) } else { Poll::Pending },
     )
     .await;
-    with_shard(|shard| shard.tasks().timers.remove(&timer));
+    if has_timer {
+        with_shard(|shard| shard.tasks().timers.remove(&timer));
+    }
 }
 
 /// When a request that has failed at `now` is sent again. Requests that fail at about the same time
@@ -42,9 +42,13 @@ pub(crate) async fn until_retry() {
     }
 }
 
-/// Sends a direct request to each of `shards`, and returns the answers in the order of their
-/// arrival. A lost request has the answer `None`.
-pub(crate) async fn call_shards(shards: &[ShardAddress], body: &[u8]) -> Vec<Option<Vec<u8>>> {
+/// Sends a direct request to each of `shards`, and passes each answer to `on_answer` as it arrives.
+/// A lost request has the answer `None`.
+pub(crate) async fn call_shards(
+    shards: &[ShardAddress],
+    body: &[u8],
+    mut on_answer: impl FnMut(Option<&[u8]>),
+) {
     let inbox = with_shard(|shard| {
         let inbox = Inbox::of_task(shard.tasks().running);
         for to in shards {
@@ -52,13 +56,19 @@ pub(crate) async fn call_shards(shards: &[ShardAddress], body: &[u8]) -> Vec<Opt
         }
         inbox
     });
-    while inbox.len() < shards.len() {
+    let mut unanswered_count = shards.len();
+    while unanswered_count > 0 {
         until_woken(Moment::NEVER).await;
+        for answer in inbox.take() {
+            on_answer(answer.reply.as_deref());
+            unanswered_count -= 1;
+        }
     }
-    inbox.take().into_iter().map(|answer| Some(answer.reply?.into_vec())).collect()
 }
 
-/// [`call_shards`] for one shard.
+/// Sends a direct request to one shard, and returns its answer; `None` if the request was lost.
 pub(crate) async fn call_shard(shard: ShardAddress, body: &[u8]) -> Option<Vec<u8>> {
-    call_shards(&[shard], body).await.pop().flatten()
+    let mut answer = None;
+    call_shards(&[shard], body, |it| answer = it.map(<[u8]>::to_vec)).await;
+    answer
 }

@@ -538,3 +538,51 @@ fn a_blocking_command_leaves_no_task_or_timer_behind() {
         assert!(cluster.shard(node).clients.connections.task_queue.is_empty(), "{reply}");
     }
 }
+
+#[test]
+fn a_blocking_command_takes_effect_before_the_next_clients_command_of_its_turn() {
+    let mut cluster = cluster();
+    let [reader, writer] = [C, C].map(|node| cluster.client(node));
+    submit(&mut cluster, reader, "XREAD BLOCK 0 STREAMS k $");
+    submit(&mut cluster, writer, "XADD k 1-1 f v");
+    cluster.run();
+    assert_eq!(read(&mut cluster, reader), "*1 *2 $1 k *1 *2 $3 1-1 *2 $1 f $1 v");
+}
+
+/// Blocks a client at `C`, and returns it with the command that unblocks it.
+fn block_at_c(cluster: &mut Cluster) -> (Connection, String) {
+    let client = cluster.client(C);
+    let unblock = format!("CLIENT UNBLOCK {}", &call(cluster, client, "CLIENT ID")[1..]);
+    assert_eq!(call(cluster, client, "BLPOP k 0"), "");
+    (client, unblock)
+}
+
+#[test]
+fn only_the_first_of_two_requests_unblocks_a_client() {
+    let mut cluster = cluster();
+    let (client, unblock) = block_at_c(&mut cluster);
+    let others = [C, C].map(|node| cluster.client(node));
+    for other in others {
+        submit(&mut cluster, other, &unblock);
+    }
+    cluster.run();
+    assert_eq!(
+        [others[0], others[1], client].map(|it| read(&mut cluster, it)),
+        [":1", ":0", "*-1"]
+    );
+}
+
+#[test]
+fn an_unblock_does_not_wait_for_the_pop_in_doubt_of_a_client_that_has_gone() {
+    let mut cluster = cluster();
+    cluster.pause(replies(A, C));
+    let ((client, unblock), other) = (block_at_c(&mut cluster), cluster.client(C));
+    // Otherwise the UNBLOCK would also wait for the answer of `A`.
+    cluster.remove_peer(C, A);
+    submit(&mut cluster, other, &unblock);
+    cluster.run();
+    assert_eq!(read(&mut cluster, other), "");
+    cluster.disconnect(client);
+    (0..300).for_each(|_| cluster.wait(TICK));
+    assert_eq!(read(&mut cluster, other), ":0");
+}

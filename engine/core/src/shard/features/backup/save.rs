@@ -8,7 +8,7 @@ use piccolo_schema::ids::Slot;
 use crate::shard::clients::reply_order::ReplyTo;
 use crate::shard::clients::session::ListenerKind;
 use crate::shard::features::messaging::Messaging;
-use crate::shard::features::messaging::queries::{Answers, query_then};
+use crate::shard::features::messaging::queries::query_then;
 use crate::shard::protocol::direct::Direct;
 use crate::shard::runtime::io::ShardIo;
 use crate::shard::transport::ConnectionId;
@@ -56,9 +56,9 @@ impl Messaging {
         }
         io.env.context.uses_messaging = true;
         let saved = format!("+{status}\r\n");
-        query_then(io, client, shards, &Direct::Fsync, move |_, io, to, Answers(answers)| {
-            let mut answers = answers.iter().map(|it| it.as_deref().unwrap_or(UNANSWERED_ERROR));
-            finish(io, to, answers.find(|it| it.starts_with(b"-")).unwrap_or(saved.as_bytes()));
+        query_then(io, client, shards, &Direct::Fsync, move |_, io, to, answers| {
+            let lost = answers.is_incomplete.then_some(UNANSWERED_ERROR);
+            finish(io, to, answers.error.as_deref().or(lost).unwrap_or(saved.as_bytes()));
         });
         true
     }

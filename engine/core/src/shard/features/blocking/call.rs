@@ -87,7 +87,7 @@ pub(super) struct BlockingCall {
     /// of the reply.
     streams: (usize, Vec<u8>),
     /// For XREAD: the last id of each stream tried so far. `None` once they have replaced each `$`.
-    last_stream_ids: Option<Vec<Vec<u8>>>,
+    pub(super) last_stream_ids: Option<Vec<Vec<u8>>>,
     /// A take has failed while the node is about to stop.
     pub(super) must_close: bool,
 }
@@ -215,8 +215,6 @@ impl BlockingCall {
         answers: impl IntoIterator<Item = DirectAnswer>,
         now: Moment,
     ) {
-        // Ids that are read after the first round would skip the entries in between.
-        self.last_stream_ids = None;
         for DirectAnswer { tag, request, reply } in answers {
             let wait = &mut self.runs[tag as usize].wait;
             if *wait == WaitState::Sent(request) {

@@ -54,6 +54,8 @@ async fn block(io: &Io, call: &mut BlockingCall, runs_tried: usize) {
         }
         Box::pin(take(io, call, run)).await;
     }
+    // A `$` that is resolved later would skip the entries in between.
+    call.last_stream_ids = None;
     // All were empty. A WAIT at each slot's leader reports when a key has elements.
     let wait_answers = with_shard(|shard| Inbox::of_task(shard.tasks().running));
     loop {

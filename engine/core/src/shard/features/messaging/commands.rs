@@ -215,9 +215,9 @@ impl Messaging {
                 let channels: Vec<Vec<u8>> = given.iter().map(|it| it.to_vec()).collect();
                 query(io, client, shards, &request, move |answers, reply| {
                     reply.array(2 * channels.len());
-                    for (channel, sum) in channels.iter().zip(answers.sums(channels.len())) {
+                    for (at, channel) in channels.iter().enumerate() {
                         reply.bulk(channel);
-                        reply.integer(sum);
+                        reply.integer(answers.sums.get(at).copied().unwrap_or(0));
                     }
                 });
             }
@@ -230,13 +230,15 @@ impl Messaging {
             }
             MessagingCommand::Channels(kind) => {
                 query(io, client, shards, &names(kind), |answers, reply| {
-                    let names = answers.names();
+                    let names = &answers.names;
                     reply.array(names.len());
-                    names.into_iter().for_each(|name| reply.bulk(name));
+                    for name in names {
+                        reply.bulk(name);
+                    }
                 })
             }
             _ => query(io, client, shards, &names(TopicKind::Pattern), |answers, reply| {
-                reply.count(answers.names().len());
+                reply.count(answers.names.len());
             }),
         }
         Ok(())
@@ -254,7 +256,7 @@ impl Messaging {
         let shards =
             if all_support_messaging(io) { io.reachable_shards() } else { io.own_shards() };
         let request = Direct::Unblock { client: id, reason };
-        query(io, client, shards, &request, |answers, reply| reply.integer(answers.sum()));
+        query(io, client, shards, &request, |answers, reply| reply.integer(answers.sum));
         Ok(())
     }
 
@@ -281,7 +283,7 @@ impl Messaging {
             // The shard that has the client answers with 1 plus its index, and the others with 0.
             let (shards, request) = (io.own_shards(), Direct::Locate { client: to.client_id });
             query_then(io, client, shards, &request, move |messaging, io, to, answers| {
-                let Some(shard) = (answers.sum() as u16).checked_sub(1) else {
+                let Some(shard) = (answers.sum as u16).checked_sub(1) else {
                     return io.reply(to, NO_REDIRECT_TARGET_ERROR);
                 };
                 options.redirect.iter_mut().for_each(|target| target.shard = shard);

@@ -8,35 +8,40 @@ use piccolo_resp::{Reply, value};
 use super::Messaging;
 use crate::shard::clients::reply_order::ReplyTo;
 use crate::shard::protocol::direct::Direct;
+use crate::shard::protocol::slot_request::is_error;
 use crate::shard::runtime::io::ShardIo;
 use crate::shard::runtime::task_runner::with_messaging;
 use crate::shard::runtime::wait::call_shards;
 use crate::shard::transport::ConnectionId;
 
-/// The answers of several shards. That of a shard that cannot be reached is `None`.
-pub(crate) struct Answers(pub(crate) Vec<Option<Vec<u8>>>);
+/// The answers of several shards, merged by their type.
+#[derive(Debug, Default)]
+pub(crate) struct Answers {
+    /// The sum of the numbers.
+    pub(super) sum: i64,
+    /// The distinct strings in the arrays.
+    pub(super) names: BTreeSet<Vec<u8>>,
+    /// The sum at each position of the arrays of numbers.
+    pub(super) sums: Vec<i64>,
+    pub(crate) error: Option<Vec<u8>>,
+    /// Some shard could not be reached.
+    pub(crate) is_incomplete: bool,
+}
 
 impl Answers {
-    pub(super) fn sum(&self) -> i64 {
-        self.0.iter().flatten().filter_map(|answer| value::integer(answer)).sum()
-    }
-
-    /// The distinct strings in the answers, which are arrays.
-    pub(super) fn names(&self) -> BTreeSet<&[u8]> {
-        self.arrays().flatten().filter_map(value::bulk).collect()
-    }
-
-    /// The sum at each position of the answers, which are arrays of `count` numbers.
-    pub(super) fn sums(&self, count: usize) -> Vec<i64> {
-        let mut sums = vec![0; count];
-        for numbers in self.arrays().map(|items| items.filter_map(value::integer)) {
-            sums.iter_mut().zip(numbers).for_each(|(sum, number)| *sum += number);
+    fn add(&mut self, answer: Option<&[u8]>) {
+        let Some(answer) = answer else { return self.is_incomplete = true };
+        self.sum += value::integer(answer).unwrap_or(0);
+        if is_error(answer) {
+            self.error = Some(answer.to_vec());
         }
-        sums
-    }
-
-    fn arrays(&self) -> impl Iterator<Item = impl Iterator<Item = &[u8]>> {
-        self.0.iter().flatten().filter_map(|answer| value::array_items(answer))
+        for (at, item) in value::array_items(answer).into_iter().flatten().enumerate() {
+            self.names.extend(value::bulk(item).map(<[u8]>::to_vec));
+            if let Some(number) = value::integer(item) {
+                self.sums.resize(self.sums.len().max(at + 1), 0);
+                self.sums[at] += number;
+            }
+        }
     }
 }
 
@@ -66,7 +71,8 @@ pub(crate) fn query_then(
 ) {
     let (to, body) = (io.reserve_reply_and_pause(client), request.encode());
     io.tasks().spawn(move |_| async move {
-        let answers = Answers(call_shards(&shards, &body).await);
+        let mut answers = Answers::default();
+        call_shards(&shards, &body, |answer| answers.add(answer)).await;
         with_messaging(|messaging, shard| finish(messaging, shard, to, &answers));
     });
 }

@@ -149,12 +149,13 @@ impl Deliveries {
     }
 
     pub(super) fn has_work(&self) -> bool {
-        self.answers.len() > 0
+        self.answers.has_answers()
     }
 
     /// Handles the answers that have arrived, and the losses of requests.
     pub(crate) fn read_answers(&mut self, io: &ShardIo<'_>) {
         for DirectAnswer { tag, request, reply } in self.answers.take() {
+            // Each handler ignores the requests of the other.
             self.on_answer(io.now(), tag as usize, request, reply.as_deref());
             self.on_missed_answer(io, tag as usize, request, reply.is_none());
         }

@@ -331,20 +331,18 @@ impl Publisher {
 }
 
 /// Finds the receivers of messages in one slot of the directory.
-async fn look_up(io: Io, slot: Slot, mut ids: Vec<MessageId>) {
-    loop {
-        let request = with_messaging(|messaging, _| {
-            let batches = &messaging.publisher.batches;
-            let messages = ids.iter().map(|(batch, at)| &batches[*batch].messages[*at].message);
-            let channels = messages.map(|it| (it.kind, &it.channel[..])).collect();
-            Internal::FindSubscribers { channels }.to(slot, Database::SYSTEM)
-        });
-        let answer = io.call(request).await;
-        ids = with_messaging(|it, shard| it.publisher.on_lookup_answer(shard, ids, &answer));
-        if ids.is_empty() {
-            return;
-        }
+async fn look_up(io: Io, slot: Slot, ids: Vec<MessageId>) {
+    let request = with_messaging(|messaging, _| {
+        let batches = &messaging.publisher.batches;
+        let messages = ids.iter().map(|(batch, at)| &batches[*batch].messages[*at].message);
+        let channels = messages.map(|it| (it.kind, &it.channel[..])).collect();
+        Internal::FindSubscribers { channels }.to(slot, Database::SYSTEM)
+    });
+    let answer = io.call(request).await;
+    let failed = with_messaging(|it, shard| it.publisher.on_lookup_answer(shard, ids, &answer));
+    if !failed.is_empty() {
         wait::until_retry().await;
+        with_messaging(|it, _| it.publisher.queued_lookups.entry(slot).or_default().extend(failed));
     }
 }
 

@@ -96,6 +96,9 @@ impl Subscriptions {
         let to = io.reserve_reply_and_pause(client);
         io.tasks().spawn(move |io| async move {
             let error = register(&io, client).await.err();
+            while with_messaging(|messaging, _| messaging.pushes_held_until.is_some()) {
+                wait::until_retry().await;
+            }
             with_messaging(|it, shard| it.subscriptions.finish_subscribe(shard, to, error));
         });
     }

@@ -123,9 +123,12 @@ impl TaskQueue {
         self.spawn_task(task, false);
     }
 
-    /// Resumes a task, which then checks again what it waits for.
+    /// Resumes a task, which then checks again what it waits for. One resume serves a burst of
+    /// wake-ups, such as the loss of all its requests at one node.
     pub(crate) fn wake(&mut self, task: TaskId) {
-        self.events.push_back((task, None));
+        if !matches!(self.events.back(), Some((last, None)) if *last == task) {
+            self.events.push_back((task, None));
+        }
     }
 
     /// Whether an answer is for a task without a client.
