@@ -5,6 +5,7 @@ use std::io;
 use piccolo_resp::client::{Cause, Commands, Handshake, ServerError, Session};
 use piccolo_schema::database::Database;
 
+use super::value::Decoder;
 use super::{Pipeline, Value};
 use crate::error::{Error, error_from_reply};
 
@@ -16,6 +17,7 @@ pub(crate) struct ConnectionState {
     /// Only a shared connection relies on this, and there the caller cannot send `SELECT`.
     database: Database,
     session: Session,
+    decoder: Decoder,
     /// The replies of the current exchange.
     replies: Replies,
     /// Stays set if an exchange fails or is canceled.
@@ -37,6 +39,7 @@ impl ConnectionState {
             address: address.to_owned(),
             database: Database::FIRST,
             session: Session::default(),
+            decoder: Decoder::default(),
             replies: Vec::new(),
             is_exchanging: false,
             has_unpaired_replies: false,
@@ -49,7 +52,8 @@ impl ConnectionState {
     }
 
     pub(crate) fn is_reusable(&self) -> bool {
-        !self.is_exchanging && !self.has_connection_error && self.session.is_empty()
+        let has_input = !self.session.is_empty() || !self.decoder.is_empty();
+        !self.is_exchanging && !self.has_connection_error && !has_input
     }
 
     /// Fails if an exchange has not ended.
@@ -82,11 +86,11 @@ impl ConnectionState {
     }
 
     pub(crate) fn next_value(&mut self) -> io::Result<Option<Value>> {
-        let value = self.session.next_reply().map_err(io::Error::other)?.map(Value::decode);
+        let value = self.decoder.next_value(&mut self.session);
         if self.session.is_empty() {
             self.session.discard_consumed();
         }
-        value.transpose()
+        value
     }
 
     pub(crate) fn add_reply(&mut self, value: Value) {
@@ -176,4 +180,32 @@ fn is_connection_error(error: ServerError) -> bool {
 
 fn is_timeout(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_input_of_a_long_array_is_not_kept_until_its_end() {
+        const ITEMS: usize = 10_000;
+        let item = format!("$100\r\n{}\r\n", "x".repeat(100));
+        let reply = format!("*{ITEMS}\r\n{}", item.repeat(ITEMS));
+        let (mut state, mut value) = (ConnectionState::new("node"), None);
+        for read in reply.as_bytes().chunks(item.len() * 10) {
+            state.read_buffer()[..read.len()].copy_from_slice(read);
+            state.received(read.len()).unwrap();
+            value = state.next_value().unwrap();
+            assert!(state.session.input().len() < item.len());
+        }
+        assert_eq!(value.unwrap().as_array().unwrap().len(), ITEMS);
+    }
+
+    #[test]
+    fn a_connection_within_an_array_is_not_reusable() {
+        let mut state = ConnectionState::new("node");
+        state.session.input().extend(b"*2\r\n:1\r\n");
+        assert_eq!(state.next_value().unwrap(), None);
+        assert!(!state.is_reusable());
+    }
 }

@@ -2,8 +2,8 @@
 
 use std::io;
 
-use piccolo_resp::client::ServerError;
-use piccolo_resp::value::{Token, tokens};
+use piccolo_resp::client::{ServerError, Session};
+use piccolo_resp::value::Token;
 
 use crate::error::Error;
 
@@ -53,12 +53,6 @@ impl Value {
         if let Self::Array(items) = self { Some(items) } else { None }
     }
 
-    /// Decodes one complete reply.
-    pub(super) fn decode(reply: &[u8]) -> io::Result<Self> {
-        let too_deep = || io::Error::other(format!("a reply nests more than {DEPTH_MAX} arrays"));
-        next_value(&mut tokens(reply), DEPTH_MAX).ok_or_else(too_deep)
-    }
-
     pub(super) fn into_result(self) -> Result<Self, Error> {
         match self {
             Self::Error(detail) if ServerError::of(&detail) == ServerError::OutcomeUnknown => {
@@ -70,24 +64,61 @@ impl Value {
     }
 }
 
-/// `None` if the value nests more than `depth` arrays.
-fn next_value<'a>(tokens: &mut impl Iterator<Item = Token<'a>>, depth: usize) -> Option<Value> {
-    Some(match tokens.next()? {
-        Token::Null => Value::Null,
-        Token::Integer(number) => Value::Integer(number),
-        Token::Status(text) => Value::Status(String::from_utf8_lossy(text).into()),
-        Token::Error(text) => Value::Error(String::from_utf8_lossy(text).into()),
-        Token::Bulk(bytes) => Value::Bytes(bytes.to_vec()),
-        Token::Array(count) => Value::Array(
-            (0..count).map(|_| next_value(tokens, depth.checked_sub(1)?)).collect::<Option<_>>()?,
-        ),
-    })
+/// Builds values as their tokens arrive, so that a long array is never in memory twice.
+#[derive(Default)]
+pub(super) struct Decoder {
+    /// The items and the announced length of each incomplete array, outermost first.
+    open_arrays: Vec<(Vec<Value>, usize)>,
+}
+
+impl Decoder {
+    pub(super) fn is_empty(&self) -> bool {
+        self.open_arrays.is_empty()
+    }
+
+    /// Takes tokens from `session` until a value is complete, or the input ends.
+    pub(super) fn next_value(&mut self, session: &mut Session) -> io::Result<Option<Value>> {
+        while let Some(token) = session.next_token().map_err(io::Error::other)? {
+            let value = match token {
+                Token::Null => Value::Null,
+                Token::Integer(number) => Value::Integer(number),
+                Token::Status(text) => Value::Status(String::from_utf8_lossy(text).into()),
+                Token::Error(text) => Value::Error(String::from_utf8_lossy(text).into()),
+                Token::Bulk(bytes) => Value::Bytes(bytes.to_vec()),
+                Token::Array(0) => Value::Array(Vec::new()),
+                Token::Array(count) => {
+                    self.open_array(count as usize)?;
+                    continue;
+                }
+            };
+            if let Some(whole) = self.add_to_open_arrays(value) {
+                return Ok(Some(whole));
+            }
+        }
+        Ok(None)
+    }
+
+    fn open_array(&mut self, length: usize) -> io::Result<()> {
+        if self.open_arrays.len() == DEPTH_MAX {
+            return Err(io::Error::other(format!("a reply nests more than {DEPTH_MAX} arrays")));
+        }
+        self.open_arrays.push((Vec::new(), length));
+        Ok(())
+    }
+
+    /// Returns the outermost value if `value` completes it.
+    fn add_to_open_arrays(&mut self, mut value: Value) -> Option<Value> {
+        while let Some((items, _)) = self.open_arrays.last_mut() {
+            items.push(value);
+            let (items, _) = self.open_arrays.pop_if(|(items, length)| items.len() == *length)?;
+            value = Value::Array(items);
+        }
+        Some(value)
+    }
 }
 
 #[cfg(test)]
 mod tests {
-    use piccolo_resp::client::Session;
-
     use super::*;
 
     #[test]
@@ -98,21 +129,24 @@ mod tests {
             Array(vec![Bytes(b"a\r\nb".into()), Array(vec![]), Array(vec![Integer(-1), Null])]);
         for size in 1..=input.len() {
             let (mut session, mut values) = (Session::default(), Vec::new());
+            let mut decoder = Decoder::default();
             for chunk in input.chunks(size) {
                 session.input().extend(chunk);
-                while let Some(reply) = session.next_reply().unwrap() {
-                    values.push(Value::decode(reply).unwrap());
-                }
+                values.extend(std::iter::from_fn(|| decoder.next_value(&mut session).unwrap()));
             }
             assert_eq!(values, [nested.clone(), Value::Error("ERR no".into())]);
-            assert!(session.is_empty());
+            assert!(session.is_empty() && decoder.is_empty());
         }
     }
 
     #[test]
     fn nesting_is_bounded() {
-        let nested = |depth| Value::decode(("*1\r\n".repeat(depth) + ":1\r\n").as_bytes());
-        assert!(nested(DEPTH_MAX).is_ok());
+        let nested = |depth| {
+            let mut session = Session::default();
+            session.input().extend(("*1\r\n".repeat(depth) + ":1\r\n").bytes());
+            Decoder::default().next_value(&mut session)
+        };
+        assert!(nested(DEPTH_MAX).unwrap().is_some());
         assert!(nested(DEPTH_MAX + 1).is_err());
     }
 }

@@ -109,6 +109,21 @@ impl Session {
         Ok(self.next_reply()?.map(Incoming::of))
     }
 
+    /// The next token, if it is complete, for a caller that decodes a long array as it arrives.
+    /// The limit does not apply.
+    ///
+    /// # Errors
+    ///
+    /// The input is malformed.
+    pub fn next_token(&mut self) -> Result<Option<Token<'_>>, SessionError> {
+        let token = first_token(&self.input[self.consumed_bytes..]);
+        Ok(token.or(Err(SessionError::Malformed))?.map(|(token, length)| {
+            self.scanner = None;
+            self.consumed_bytes += length;
+            token
+        }))
+    }
+
     /// Calls the blocking `read` until the next reply is complete, and returns it.
     ///
     /// # Errors
