@@ -3,7 +3,7 @@
 //! The layers, each of which uses only those below it:
 //!
 //! * `mode` chooses between one copy, `follow` and `verify`. The last two connect both `sides`.
-//! * A `source` reads keys, and the `target` writes them. Neither uses the other.
+//! * A `source` reads keys, and `target_cluster` writes them. Neither uses the other.
 //! * `keys` is the stream between them. `remote` talks to one server, and alone waits and retries.
 //! * `digest`, `error` and `progress` serve all layers.
 
@@ -16,7 +16,7 @@ pub(crate) mod progress;
 pub(crate) mod remote;
 mod sides;
 mod source;
-pub(crate) mod target;
+pub(crate) mod target_cluster;
 mod tls;
 mod verify;
 
@@ -32,7 +32,7 @@ use self::remote::address::Address;
 pub use self::remote::socket::RespSocket;
 use self::source::file::RdbFile;
 use self::source::server::SourceDeployment;
-use self::target::Target;
+use self::target_cluster::Target;
 pub use self::tls::ImportTlsFlags;
 
 /// The flags of `piccolo import`. Clap does not validate the addresses, since its error would

@@ -28,7 +28,7 @@ const RULES: &[Rule] = &[
     Rule {
         files: &["engine/cli/src/import/keys", "engine/cli/src/import/remote"],
         except: &[],
-        names: &["crate::import::source", "crate::import::target"],
+        names: &["crate::import::source", "crate::import::target_cluster"],
         advice: "sources and targets are above this layer",
     },
     Rule {
@@ -40,11 +40,11 @@ const RULES: &[Rule] = &[
     Rule {
         files: &["engine/cli/src/import/source"],
         except: &[],
-        names: &["crate::import::target"],
+        names: &["crate::import::target_cluster"],
         advice: "a source writes to a KeySink",
     },
     Rule {
-        files: &["engine/cli/src/import/target"],
+        files: &["engine/cli/src/import/target_cluster"],
         except: &[],
         names: &["crate::import::source"],
         advice: "a target is a KeySink",
@@ -54,7 +54,7 @@ const RULES: &[Rule] = &[
             "engine/cli/src/import/keys",
             "engine/cli/src/import/remote",
             "engine/cli/src/import/source",
-            "engine/cli/src/import/target",
+            "engine/cli/src/import/target_cluster",
         ],
         except: &[],
         names: &[

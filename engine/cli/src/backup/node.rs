@@ -18,7 +18,7 @@ use crate::import::remote::connection::RetryingConnection;
 use crate::import::remote::socket::{
     self, encode_command, is_error, is_unknown_command, status_or_error_text,
 };
-use crate::import::target::string_bytes_max;
+use crate::import::target_cluster::string_bytes_max;
 use crate::tls::TlsFlags;
 
 const DEFAULT_PORT: u16 = 7379;

@@ -9,8 +9,8 @@ use super::remote::address::Address;
 use super::remote::connection::RetryingConnection;
 use super::remote::info::Info;
 use super::source::server::SourceDeployment;
-use super::target::Target;
-use super::target::lock::TargetLock;
+use super::target_cluster::Target;
+use super::target_cluster::lock::TargetLock;
 
 /// The addresses of the source and the target.
 #[derive(Clone)]

@@ -17,7 +17,7 @@ use crate::import::remote::socket::encode_command;
 use crate::import::sides::Sides;
 use crate::import::source::libraries;
 use crate::import::source::slots::Slots;
-use crate::import::target::lock::TargetLock;
+use crate::import::target_cluster::lock::TargetLock;
 
 /// The connections to the target, and what has been written to it.
 pub(super) struct Applier {

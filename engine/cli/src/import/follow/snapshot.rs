@@ -17,8 +17,8 @@ use crate::import::progress::{Progress, print_line};
 use crate::import::remote::address::Address;
 use crate::import::sides::Databases;
 use crate::import::source::slots::Slots;
-use crate::import::target::Target;
-use crate::import::target::collection::CollectionWriter;
+use crate::import::target_cluster::Target;
+use crate::import::target_cluster::collection::CollectionWriter;
 
 const BUFFER_BYTES: usize = 256 << 10;
 

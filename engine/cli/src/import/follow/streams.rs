@@ -18,7 +18,7 @@ use crate::import::remote::socket::{Request, encode_command};
 use crate::import::sides::Sides;
 use crate::import::source::stream;
 use crate::import::source::stream_replies::{format_id, overview};
-use crate::import::target::Target;
+use crate::import::target_cluster::Target;
 
 /// The memory usage up to which one `XINFO` reads all pending entries of a stream.
 const SMALL_STREAM_BYTES_MAX: i64 = 32 << 10;
