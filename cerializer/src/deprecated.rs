@@ -24,35 +24,27 @@ use crate::upstream::cluster::Cluster;
 use crate::upstream::node::Node;
 
 pub(crate) mod front_activity {
-    #[deprecated = "renamed to `ConnectionGuard`"]
-    #[doc(hidden)]
-    pub type Listed = crate::front::activity::ConnectionGuard;
+    piccolo_schema::aliases! { type Listed = crate::front::activity::ConnectionGuard; }
 }
 
 pub(crate) mod front_metrics {
-    #[deprecated = "renamed to `InFlightGuard`"]
-    #[doc(hidden)]
-    pub type UnderWay<'a> = crate::front::metrics::InFlightGuard<'a>;
+    piccolo_schema::aliases! { type UnderWay<'a> = crate::front::metrics::InFlightGuard<'a>; }
 }
 
 pub(crate) mod http_bearer {
-    #[deprecated = "renamed to `is_in_query`"]
-    #[doc(hidden)]
-    pub fn stands_in(query: Option<&str>, token: &str) -> bool {
-        crate::http::bearer::is_in_query(query, token)
+    piccolo_schema::aliases! {
+        fn stands_in(query: Option<&str>, token: &str) -> bool = crate::http::bearer::is_in_query;
     }
 }
 
 pub(crate) mod http_collection {
-    #[deprecated = "renamed to `append_type_and_expiry`"]
-    #[doc(hidden)]
-    pub fn append_facts(
-        kind: piccolo_schema::collection::Kind,
-        expires_at_ms: Option<u64>,
-        now_ms: u64,
-        to: &mut Vec<u8>,
-    ) {
-        crate::http::collection::append_type_and_expiry(kind, expires_at_ms, now_ms, to);
+    piccolo_schema::aliases! {
+        fn append_facts(
+            kind: piccolo_schema::collection::Kind,
+            expires_at_ms: Option<u64>,
+            now_ms: u64,
+            to: &mut Vec<u8>,
+        ) = crate::http::collection::append_type_and_expiry;
     }
 }
 
@@ -68,34 +60,31 @@ pub(crate) mod http_cors {
 }
 
 pub(crate) mod http_envelope {
-    #[deprecated = "renamed to `EntryMeta`"]
-    #[doc(hidden)]
-    pub type Facts<'a> = crate::http::envelope::EntryMeta<'a>;
-
-    #[deprecated = "renamed to `OVERHEAD_BYTES`"]
-    #[doc(hidden)]
-    pub const AROUND_BYTES: usize = crate::http::envelope::OVERHEAD_BYTES;
+    piccolo_schema::aliases! {
+        type Facts<'a> = crate::http::envelope::EntryMeta<'a>;
+        const AROUND_BYTES: usize = crate::http::envelope::OVERHEAD_BYTES;
+    }
 }
 
 pub(crate) mod http_json {
-    #[deprecated = "renamed to `LossyString`"]
-    #[doc(hidden)]
-    pub use crate::http::json::LossyString as Mended;
+    piccolo_schema::aliases! { use crate::http::json::LossyString as Mended; }
 }
 
 pub(crate) mod http_range {
-    #[deprecated = "renamed to `RequestedRange`"]
-    #[doc(hidden)]
-    pub type Wanted = crate::http::range::RequestedRange;
+    piccolo_schema::aliases! { type Wanted = crate::http::range::RequestedRange; }
 }
 
 pub(crate) mod http_reply {
-    #[deprecated = "renamed to `ChunkSource`"]
-    #[doc(hidden)]
-    pub use crate::http::reply::ChunkSource as Pieces;
+    piccolo_schema::aliases! { use crate::http::reply::ChunkSource as Pieces; }
 }
 
 pub(crate) mod upstream {
+    piccolo_schema::aliases! {
+        mod stream = crate::upstream::body_connection {
+            type Stream = BodyConnection;
+        }
+    }
+
     #[deprecated = "moved to `batch`"]
     #[doc(hidden)]
     pub mod answers {
@@ -107,129 +96,63 @@ pub(crate) mod upstream {
     pub mod many {
         pub use crate::upstream::batch::Call;
     }
-
-    #[deprecated = "renamed to `body_connection`"]
-    #[doc(hidden)]
-    pub mod stream {
-        pub use crate::upstream::body_connection::*;
-
-        #[deprecated = "renamed to `BodyConnection`"]
-        #[doc(hidden)]
-        pub type Stream = BodyConnection;
-    }
 }
 
 pub(crate) mod upstream_redis {
-    #[deprecated = "renamed to `IdlePool`"]
-    #[doc(hidden)]
-    pub type Idle = crate::upstream::redis::IdlePool;
+    piccolo_schema::aliases! { type Idle = crate::upstream::redis::IdlePool; }
 }
 
 pub(crate) mod upstream_socket {
-    #[deprecated = "renamed to `CONNECT_TIMEOUT`"]
-    #[doc(hidden)]
-    pub const CONNECT_LIMIT: std::time::Duration = crate::upstream::socket::CONNECT_TIMEOUT;
+    piccolo_schema::aliases! {
+        const CONNECT_LIMIT: std::time::Duration = crate::upstream::socket::CONNECT_TIMEOUT;
+    }
 }
 
 impl Activity {
-    #[deprecated = "renamed to `is_response_pending`"]
-    #[doc(hidden)]
-    pub fn is_owing(&self) -> bool {
-        self.is_response_pending()
-    }
-
-    #[deprecated = "renamed to `register_waker`"]
-    #[doc(hidden)]
-    pub fn remember(&self, waker: &Waker) {
-        self.register_waker(waker);
-    }
-
-    #[deprecated = "renamed to `on_read`"]
-    #[doc(hidden)]
-    pub fn has_read(&self) {
-        self.on_read();
-    }
-
-    #[deprecated = "renamed to `on_write`"]
-    #[doc(hidden)]
-    pub fn has_written(&self) {
-        self.on_write();
-    }
-
-    #[deprecated = "renamed to `on_progress`"]
-    #[doc(hidden)]
-    pub fn has_worked(&self) {
-        self.on_progress();
-    }
-
-    #[deprecated = "renamed to `on_write_blocked`"]
-    #[doc(hidden)]
-    pub fn is_blocked(&self) {
-        self.on_write_blocked();
-    }
-
-    #[deprecated = "renamed to `on_flush`"]
-    #[doc(hidden)]
-    pub fn has_flushed(&self) {
-        self.on_flush();
+    piccolo_schema::aliases! {
+        fn is_owing(&self) -> bool = Self::is_response_pending;
+        fn remember(&self, waker: &Waker) = Self::register_waker;
+        fn has_read(&self) = Self::on_read;
+        fn has_written(&self) = Self::on_write;
+        fn has_worked(&self) = Self::on_progress;
+        fn is_blocked(&self) = Self::on_write_blocked;
+        fn has_flushed(&self) = Self::on_flush;
     }
 }
 
 impl Line<'_> {
-    #[deprecated = "renamed to `is_collection_line`"]
-    #[doc(hidden)]
-    pub fn is_meant(text: &[u8]) -> bool {
-        Self::is_collection_line(text)
-    }
+    piccolo_schema::aliases! { fn is_meant(text: &[u8]) -> bool = Self::is_collection_line; }
 }
 
 impl Conditions {
-    #[deprecated = "renamed to `is_cached`"]
-    #[doc(hidden)]
-    pub fn is_known(&self, tag: Tag) -> bool {
-        self.is_cached(tag)
-    }
+    piccolo_schema::aliases! { fn is_known(&self, tag: Tag) -> bool = Self::is_cached; }
 }
 
 impl Reset {
-    #[deprecated = "renamed to `label`"]
-    #[doc(hidden)]
-    pub fn word(self) -> &'static str {
-        self.label()
-    }
+    piccolo_schema::aliases! { fn word(self) -> &'static str = Self::label; }
 }
 
 impl Problem {
-    #[deprecated = "renamed to `to_closing_response`"]
-    #[doc(hidden)]
-    pub fn last_words(&self) -> Vec<u8> {
-        self.to_closing_response()
-    }
+    piccolo_schema::aliases! { fn last_words(&self) -> Vec<u8> = Self::to_closing_response; }
 }
 
 impl Body {
-    #[deprecated = "renamed to `streamed`"]
-    #[doc(hidden)]
-    pub fn pieces(source: impl ChunkSource + 'static) -> Self {
-        Self::streamed(source)
-    }
-
-    #[deprecated = "renamed to `is_streamed`"]
-    #[doc(hidden)]
-    pub fn is_in_pieces(&self) -> bool {
-        self.is_streamed()
+    piccolo_schema::aliases! {
+        fn pieces(source: impl ChunkSource + 'static) -> Self = Self::streamed;
+        fn is_in_pieces(&self) -> bool = Self::is_streamed;
     }
 }
 
 impl Channel {
-    #[deprecated = "renamed to `send`"]
-    #[doc(hidden)]
-    pub fn ask(&self, key: Key<'_>, slot: Slot, op: Op<'_>) -> Result<Pending, Failure> {
-        self.send(key, slot, op)
+    piccolo_schema::aliases! {
+        fn ask(&self, key: Key<'_>, slot: Slot, op: Op<'_>) -> Result<Pending, Failure> =
+            Self::send;
     }
 }
 
 impl Cluster {
+    piccolo_schema::aliases! { fn note(&self, failure: &Failure) = Self::record_failure; }
+
     #[deprecated = "renamed to `body_connection`"]
     #[doc(hidden)]
     pub async fn stream(&self, key: Key<'_>) -> Result<(Rc<Node>, BodyConnection), Failure> {
@@ -241,38 +164,24 @@ impl Cluster {
     pub async fn keep_fresh(self: Rc<Self>) {
         self.refresh_topology().await;
     }
-
-    #[deprecated = "renamed to `record_failure`"]
-    #[doc(hidden)]
-    pub fn note(&self, failure: &Failure) {
-        self.record_failure(failure);
-    }
 }
 
 impl Node {
+    piccolo_schema::aliases! {
+        fn stalls(&self) -> bool = Self::has_stalled_connections;
+        fn complain(&self, why: &str) = Self::log_error;
+    }
+
     #[deprecated = "renamed to `body_connection`"]
     #[doc(hidden)]
     pub async fn stream(&self) -> Result<BodyConnection, Failure> {
         self.body_connection().await
     }
-
-    #[deprecated = "renamed to `has_stalled_connections`"]
-    #[doc(hidden)]
-    pub fn stalls(&self) -> bool {
-        self.has_stalled_connections()
-    }
-
-    #[deprecated = "renamed to `log_error`"]
-    #[doc(hidden)]
-    pub fn complain(&self, why: &str) {
-        self.log_error(why);
-    }
 }
 
 impl BodyConnection {
-    #[deprecated = "renamed to `poll_chunk`"]
-    #[doc(hidden)]
-    pub fn poll_piece(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Bytes, Failure>>> {
-        self.poll_chunk(cx)
+    piccolo_schema::aliases! {
+        fn poll_piece(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Bytes, Failure>>> =
+            Self::poll_chunk;
     }
 }

@@ -10,58 +10,24 @@ use piccolo_schema::time::Moment;
 use crate::{Gossip, HeartbeatMessage, Member, Report, State};
 
 pub(crate) mod root {
-    #[deprecated = "renamed to `HeartbeatMessage`"]
-    #[doc(hidden)]
-    pub type Beat = crate::HeartbeatMessage;
-
-    #[deprecated = "renamed to `HeartbeatQuery`"]
-    #[doc(hidden)]
-    pub type Question = crate::HeartbeatQuery;
-
-    #[deprecated = "renamed to `HeartbeatReply`"]
-    #[doc(hidden)]
-    pub type Answer = crate::HeartbeatReply;
-
-    #[deprecated = "renamed to `RosterEntry`"]
-    #[doc(hidden)]
-    pub type Listed = crate::RosterEntry;
-
-    #[deprecated = "renamed to `RosterStatus`"]
-    #[doc(hidden)]
-    pub use crate::RosterStatus as Fate;
-
-    #[deprecated = "renamed to `AUTH_BYTES`"]
-    #[doc(hidden)]
-    pub const SEAL_BYTES: usize = crate::AUTH_BYTES;
-
-    #[deprecated = "renamed to `AuthFault`"]
-    #[doc(hidden)]
-    pub use crate::AuthFault as SealFault;
+    piccolo_schema::aliases! {
+        type Beat = crate::HeartbeatMessage;
+        type Question = crate::HeartbeatQuery;
+        type Answer = crate::HeartbeatReply;
+        type Listed = crate::RosterEntry;
+        use crate::RosterStatus as Fate;
+        const SEAL_BYTES: usize = crate::AUTH_BYTES;
+        use crate::AuthFault as SealFault;
+    }
 }
 
 impl Gossip {
-    #[deprecated = "renamed to `finish_leave`"]
-    #[doc(hidden)]
-    pub fn left(&mut self, now: Moment) {
-        self.finish_leave(now);
-    }
-
-    #[deprecated = "renamed to `set_reachable_until`"]
-    #[doc(hidden)]
-    pub fn stand(&mut self, reachable_until: Vec<Moment>) {
-        self.set_reachable_until(reachable_until);
-    }
-
-    #[deprecated = "renamed to `bootstrap_nodes`"]
-    #[doc(hidden)]
-    pub fn founders(&self) -> impl Iterator<Item = &str> {
-        self.bootstrap_nodes()
-    }
-
-    #[deprecated = "renamed to `send_heartbeat`"]
-    #[doc(hidden)]
-    pub fn send_beat(&mut self, to: SocketAddr, id: NodeId, beat: HeartbeatMessage) {
-        self.send_heartbeat(to, id, beat);
+    piccolo_schema::aliases! {
+        fn left(&mut self, now: Moment) = Self::finish_leave;
+        fn stand(&mut self, reachable_until: Vec<Moment>) = Self::set_reachable_until;
+        fn founders(&self) -> impl Iterator<Item = &str> = Self::bootstrap_nodes;
+        fn send_beat(&mut self, to: SocketAddr, id: NodeId, beat: HeartbeatMessage) =
+            Self::send_heartbeat;
     }
 }
 
@@ -74,23 +40,12 @@ impl State {
 }
 
 impl Member {
-    #[deprecated = "renamed to `is_known_only_from_roster`"]
-    #[doc(hidden)]
-    pub fn is_only_listed(&self) -> bool {
-        self.is_known_only_from_roster()
-    }
-
-    #[deprecated = "renamed to `may_hold_data`"]
-    #[doc(hidden)]
-    pub fn may_hold(&self) -> bool {
-        self.may_hold_data()
+    piccolo_schema::aliases! {
+        fn is_only_listed(&self) -> bool = Self::is_known_only_from_roster;
+        fn may_hold(&self) -> bool = Self::may_hold_data;
     }
 }
 
 impl Report {
-    #[deprecated = "renamed to `free_bytes`"]
-    #[doc(hidden)]
-    pub fn room(&self) -> Option<u64> {
-        self.free_bytes()
-    }
+    piccolo_schema::aliases! { fn room(&self) -> Option<u64> = Self::free_bytes; }
 }

@@ -20,6 +20,7 @@
 //! Nothing here does I/O, reads a clock or starts a thread.
 #![forbid(unsafe_code)]
 
+mod aliases;
 pub mod arena;
 pub mod collection;
 pub mod comparison;

@@ -3,35 +3,17 @@
 use crate::status::{MemberState, MemberStatus, Status};
 
 impl MemberState {
-    #[deprecated = "renamed to `names_of_members_in_state`"]
-    #[doc(hidden)]
-    pub fn names(self, members: &[MemberStatus]) -> Vec<String> {
-        self.names_of_members_in_state(members)
-    }
-
-    #[deprecated = "renamed to `as_str`"]
-    #[doc(hidden)]
-    pub fn word(self) -> &'static str {
-        self.as_str()
-    }
-
-    #[deprecated = "renamed to `is_dead_or_gone`"]
-    #[doc(hidden)]
-    pub fn is_over(self) -> bool {
-        self.is_dead_or_gone()
+    piccolo_schema::aliases! {
+        fn names(self, members: &[MemberStatus]) -> Vec<String> = Self::names_of_members_in_state;
+        fn word(self) -> &'static str = Self::as_str;
+        fn is_over(self) -> bool = Self::is_dead_or_gone;
     }
 }
 
 impl Status {
-    #[deprecated = "renamed to `count_slots_by_leader`"]
-    #[doc(hidden)]
-    pub fn slots_of(&self, predicate: impl Fn(Option<&String>) -> bool) -> u32 {
-        self.count_slots_by_leader(predicate)
-    }
-
-    #[deprecated = "renamed to `has_live_peer`"]
-    #[doc(hidden)]
-    pub fn has_company(&self) -> bool {
-        self.has_live_peer()
+    piccolo_schema::aliases! {
+        fn slots_of(&self, predicate: impl Fn(Option<&String>) -> bool) -> u32 =
+            Self::count_slots_by_leader;
+        fn has_company(&self) -> bool = Self::has_live_peer;
     }
 }

@@ -6,24 +6,13 @@ use crate::key_spec::KeySpec;
 use crate::{Command, find_full, find_internal};
 
 impl KeySpec {
-    #[deprecated = "renamed to `is_single_key`"]
-    #[doc(hidden)]
-    pub fn is_one(self) -> bool {
-        self.is_single_key()
-    }
+    piccolo_schema::aliases! { fn is_one(self) -> bool = Self::is_single_key; }
 }
 
 impl Command {
-    #[deprecated = "renamed to `is_callable`"]
-    #[doc(hidden)]
-    pub fn is_called(&self) -> bool {
-        self.is_callable()
-    }
-
-    #[deprecated = "renamed to `is_refused_in_multi`"]
-    #[doc(hidden)]
-    pub fn stands_alone(&self) -> bool {
-        self.is_refused_in_multi()
+    piccolo_schema::aliases! {
+        fn is_called(&self) -> bool = Self::is_callable;
+        fn stands_alone(&self) -> bool = Self::is_refused_in_multi;
     }
 
     #[deprecated = "use `requires`"]

@@ -5,43 +5,19 @@ use piccolo_schema::lender::Lender;
 use crate::{Args, OwnedArgs, Reply, ValueChunk};
 
 impl Args<'_> {
-    #[deprecated = "renamed to `short_arg_as_u64`"]
-    #[doc(hidden)]
-    pub fn word(&self, index: usize) -> Option<(u64, usize)> {
-        self.short_arg_as_u64(index)
-    }
-
-    #[deprecated = "renamed to `owned`"]
-    #[doc(hidden)]
-    pub fn kept(&self, lender: &Lender) -> OwnedArgs {
-        self.owned(lender)
+    piccolo_schema::aliases! {
+        fn word(&self, index: usize) -> Option<(u64, usize)> = Self::short_arg_as_u64;
+        fn kept(&self, lender: &Lender) -> OwnedArgs = Self::owned;
     }
 }
 
 impl<'a> Reply<'a> {
-    #[deprecated = "renamed to `with_chunks`"]
-    #[doc(hidden)]
-    #[must_use]
-    pub fn with_pieces(self, chunks: &'a mut Vec<ValueChunk>) -> Self {
-        self.with_chunks(chunks)
-    }
-
-    #[deprecated = "renamed to `after`"]
-    #[doc(hidden)]
-    #[must_use]
-    pub fn behind(self, bytes: usize) -> Self {
-        self.after(bytes)
-    }
-
-    #[deprecated = "renamed to `budget`"]
-    #[doc(hidden)]
-    pub fn room(&self, bytes_max: usize) -> usize {
-        self.budget(bytes_max)
-    }
-
-    #[deprecated = "renamed to `truncate`"]
-    #[doc(hidden)]
-    pub fn take_back(&mut self, bytes: usize) {
-        self.truncate(bytes);
+    piccolo_schema::aliases! {
+        fn room(&self, bytes_max: usize) -> usize = Self::budget;
+        fn take_back(&mut self, bytes: usize) = Self::truncate;
+        #[must_use]
+        fn with_pieces(self, chunks: &'a mut Vec<ValueChunk>) -> Self = Self::with_chunks;
+        #[must_use]
+        fn behind(self, bytes: usize) -> Self = Self::after;
     }
 }

@@ -6,63 +6,32 @@ use crate::keyspace::{Key, Keyspace};
 use crate::{ClockHand, Defragmenter, Entry, KeyHasher, Policy, SlotTable, Victims};
 
 impl Keyspace<'_> {
-    #[deprecated = "renamed to `expired_key_count`"]
-    #[doc(hidden)]
-    pub fn expired(&self) -> u32 {
-        self.expired_key_count()
-    }
-
-    #[deprecated = "renamed to `use_count`"]
-    #[doc(hidden)]
-    pub fn uses(&mut self, key: Key<'_>) -> Option<u8> {
-        self.use_count(key)
-    }
-
-    #[deprecated = "renamed to `get_no_touch`"]
-    #[doc(hidden)]
-    pub fn look(&mut self, key: Key<'_>) -> Option<Entry<'_>> {
-        self.get_no_touch(key)
-    }
-
-    #[deprecated = "renamed to `long_value`"]
-    #[doc(hidden)]
-    pub fn held(&self, key: Key<'_>) -> Option<&LongValue> {
-        self.long_value(key)
-    }
-
-    #[deprecated = "renamed to `force_remove`"]
-    #[doc(hidden)]
-    pub fn forget(&mut self, key: Key<'_>) {
-        self.force_remove(key);
+    piccolo_schema::aliases! {
+        fn expired(&self) -> u32 = Self::expired_key_count;
+        fn uses(&mut self, key: Key<'_>) -> Option<u8> = Self::use_count;
+        fn look(&mut self, key: Key<'_>) -> Option<Entry<'_>> = Self::get_no_touch;
+        fn held(&self, key: Key<'_>) -> Option<&LongValue> = Self::long_value;
+        fn forget(&mut self, key: Key<'_>) = Self::force_remove;
     }
 }
 
 impl Defragmenter {
-    #[deprecated = "renamed to `advance`"]
-    #[doc(hidden)]
-    pub fn pass(&mut self, table: &mut SlotTable, work: &mut usize) -> bool {
-        self.advance(table, work)
+    piccolo_schema::aliases! {
+        fn pass(&mut self, table: &mut SlotTable, work: &mut usize) -> bool = Self::advance;
     }
 }
 
 impl ClockHand {
-    #[deprecated = "renamed to `advance`"]
-    #[doc(hidden)]
-    pub fn pass(
-        &mut self,
-        policy: Policy,
-        hasher: &KeyHasher,
-        (number, table): (usize, &mut SlotTable),
-        (visits_left, bytes_wanted): (&mut usize, usize),
-        victims: &mut Victims,
-    ) -> bool {
-        self.advance(policy, hasher, (number, table), (visits_left, bytes_wanted), victims)
-    }
-
-    #[deprecated = "renamed to `finish_sample`"]
-    #[doc(hidden)]
-    pub fn settle(&mut self, victims: &mut Victims) {
-        self.finish_sample(victims);
+    piccolo_schema::aliases! {
+        fn pass(
+            &mut self,
+            policy: Policy,
+            hasher: &KeyHasher,
+            table: (usize, &mut SlotTable),
+            budget: (&mut usize, usize),
+            victims: &mut Victims,
+        ) -> bool = Self::advance;
+        fn settle(&mut self, victims: &mut Victims) = Self::finish_sample;
     }
 }
 
@@ -75,15 +44,8 @@ impl Policy {
 }
 
 impl SlotTable {
-    #[deprecated = "renamed to `long_value`"]
-    #[doc(hidden)]
-    pub fn held(&self, hash: u64, key: &[u8]) -> Option<&LongValue> {
-        self.long_value(hash, key)
-    }
-
-    #[deprecated = "renamed to `use_count`"]
-    #[doc(hidden)]
-    pub fn uses(&self, hash: u64, key: &[u8]) -> Option<u8> {
-        self.use_count(hash, key)
+    piccolo_schema::aliases! {
+        fn held(&self, hash: u64, key: &[u8]) -> Option<&LongValue> = Self::long_value;
+        fn uses(&self, hash: u64, key: &[u8]) -> Option<u8> = Self::use_count;
     }
 }

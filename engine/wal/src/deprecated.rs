@@ -3,33 +3,19 @@
 use crate::{Block, Directory, DiskError, DiskStatus, ReplayBatch, WalLoader, Writer};
 
 impl DiskError {
-    #[deprecated = "renamed to `is_transient`"]
-    #[doc(hidden)]
-    pub fn may_pass(&self) -> bool {
-        self.is_transient()
-    }
+    piccolo_schema::aliases! { fn may_pass(&self) -> bool = Self::is_transient; }
 }
 
 impl DiskStatus {
-    #[deprecated = "renamed to `synced_through`"]
-    #[doc(hidden)]
-    pub fn has_synced(block: &Block) -> Self {
-        Self::synced_through(block)
-    }
+    piccolo_schema::aliases! { fn has_synced(block: &Block) -> Self = Self::synced_through; }
 }
 
 impl<D: Directory> WalLoader<D> {
-    #[deprecated = "renamed to `next_batch`"]
-    #[doc(hidden)]
-    pub fn next_lot(&mut self) -> Result<Option<ReplayBatch>, DiskError> {
-        self.next_batch()
+    piccolo_schema::aliases! {
+        fn next_lot(&mut self) -> Result<Option<ReplayBatch>, DiskError> = Self::next_batch;
     }
 }
 
 impl<D: Directory> Writer<D> {
-    #[deprecated = "renamed to `status`"]
-    #[doc(hidden)]
-    pub fn news(&self, shard: usize) -> DiskStatus {
-        self.status(shard)
-    }
+    piccolo_schema::aliases! { fn news(&self, shard: usize) -> DiskStatus = Self::status; }
 }
