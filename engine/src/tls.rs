@@ -11,7 +11,7 @@ use piccolo_tls::rustls::{ClientConfig, ServerConfig};
 use piccolo_tls::{AuthClients, CertificateUser, Error, LinkConfigs, Mode, Reloadable};
 
 use crate::config::TlsSettings;
-pub(crate) use ports::{ClearTextConnection, Failure, Port, PortCounters};
+pub(crate) use ports::{ClearTextConnection, Counters, Failure, Port, PortCounters};
 
 /// The TLS state of a node. The default is that of a node without a certificate.
 #[derive(Debug, Default)]

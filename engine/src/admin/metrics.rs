@@ -27,8 +27,6 @@ use super::reply::{self, Reply};
 use super::view::View;
 use crate::tls::NodeTls;
 use collector::NodeCollector;
-use process::ProcessCollector;
-use tls::TlsCollector;
 
 const KEY_NAMES_HIDDEN_MESSAGE: &str = "clients must authenticate, but the admin port has no \
     token: start the node with `--admin-token FILE`, or use `redis-cli --hotkeys`";
@@ -52,12 +50,8 @@ impl Metrics {
         tls: Arc<NodeTls>,
     ) -> Self {
         let registry = Registry::new();
-        let node = NodeCollector::new(view, Arc::clone(&shard_counters));
-        let added = registry
-            .register(Box::new(node))
-            .and_then(|()| registry.register(Box::new(TlsCollector::new(tls))))
-            .and_then(|()| registry.register(Box::new(ProcessCollector::new())));
-        if let Err(error) = added {
+        let collector = NodeCollector::new(view, Arc::clone(&shard_counters), tls);
+        if let Err(error) = registry.register(Box::new(collector)) {
             unreachable!("metric family names must be valid and unique: {error}");
         }
         Self { registry, shard_counters }

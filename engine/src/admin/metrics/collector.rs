@@ -16,7 +16,10 @@ use prometheus::core::{Collector, Desc};
 use prometheus::proto::MetricFamily;
 
 use super::families::Families;
+use super::process::add_process_metrics;
+use super::tls::add_tls_metrics;
 use crate::admin::view::View;
+use crate::tls::NodeTls;
 
 /// Microseconds per second.
 const MICROS_PER_SECOND: f64 = 1e6;
@@ -26,19 +29,24 @@ const MICROS_PER_SECOND: f64 = 1e6;
 pub(super) struct NodeCollector {
     view: Arc<View>,
     shard_counters: Arc<[SharedCounters]>,
+    tls: Arc<NodeTls>,
     /// One descriptor per metric family, which the Prometheus registry asks for.
     descriptions: Vec<Desc>,
 }
 
 impl NodeCollector {
     /// Runs one scrape, to learn the descriptors of the families.
-    pub(super) fn new(view: Arc<View>, shard_counters: Arc<[SharedCounters]>) -> Self {
-        let mut collector = Self { view, shard_counters, descriptions: Vec::new() };
+    pub(super) fn new(
+        view: Arc<View>,
+        shard_counters: Arc<[SharedCounters]>,
+        tls: Arc<NodeTls>,
+    ) -> Self {
+        let mut collector = Self { view, shard_counters, tls, descriptions: Vec::new() };
         collector.descriptions = collector.collect_families().descriptions();
         collector
     }
 
-    /// Runs one scrape: reads the current value of every `piccolo_*` metric.
+    /// Runs one scrape: reads the current value of every metric.
     fn collect_families(&self) -> Families {
         let status = self.view.status();
         let mut out = Families::default();
@@ -61,6 +69,8 @@ impl NodeCollector {
         add_gossip_metrics(&status.counts.gossip, &mut out);
         let help = "Running nodes that are refused their names because of their data directories.";
         out.gauge("piccolo_gossip_refused_nodes", help).set(self.view.refused_nodes().len() as u64);
+        add_tls_metrics(&self.tls, &mut out);
+        add_process_metrics(&mut out);
         out
     }
 
@@ -113,10 +123,8 @@ impl NodeCollector {
         let mut by_name = first.map(|it| it.users().audit.refused.by_name()).unwrap_or_default();
         by_name.entry(OTHER_NAME.to_owned()).or_default();
         let help = "Calls of commands that Piccolo does not have, by name.";
-        let mut series = out.counter("piccolo_refused_commands_total", help);
-        for (name, refusals) in by_name {
-            series = series.with_sample(&[("command", &name)], refusals.total as f64);
-        }
+        out.counter("piccolo_refused_commands_total", help)
+            .set_by("command", by_name.iter().map(|(name, refusals)| (name, refusals.total)));
     }
 
     /// Adds a histogram only for the commands that were called, since each has 19 series.
@@ -183,21 +191,15 @@ impl NodeCollector {
         let help = "Clients disconnected for not reading replies or not finishing a large command.";
         out.counter("piccolo_connections_cut_off_total", help)
             .set(self.sum_over_shards(|shared| &shared.cut_off));
-        let gossip = ("gossip", counts.gossip.bytes_in, counts.gossip.bytes_out);
-        let received =
-            |proto: Proto| self.sum_over_shards(|shared| &shared.received[proto as usize]);
-        let help = "Bytes received.";
-        let mut series = out.counter("piccolo_network_receive_bytes_total", help);
-        for proto in Proto::ALL {
-            series = series.with_sample(&[("proto", proto.label())], received(proto) as f64);
-        }
-        series.with_sample(&[("proto", gossip.0)], gossip.1 as f64);
-        let sent = |proto: Proto| self.sum_over_shards(|shared| &shared.sent[proto as usize]);
-        let mut series = out.counter("piccolo_network_transmit_bytes_total", "Bytes sent.");
-        for proto in Proto::ALL {
-            series = series.with_sample(&[("proto", proto.label())], sent(proto) as f64);
-        }
-        series.with_sample(&[("proto", gossip.0)], gossip.2 as f64);
+        let bytes = |field: fn(&SharedCounters) -> &[Gauge], gossip| {
+            let sum = |proto| self.sum_over_shards(|shared| &field(shared)[proto as usize]);
+            let others = Proto::ALL.map(|proto| (proto.label(), sum(proto)));
+            others.into_iter().chain([("gossip", gossip)])
+        };
+        out.counter("piccolo_network_receive_bytes_total", "Bytes received.")
+            .set_by("proto", bytes(|shared| &shared.received, counts.gossip.bytes_in));
+        out.counter("piccolo_network_transmit_bytes_total", "Bytes sent.")
+            .set_by("proto", bytes(|shared| &shared.sent, counts.gossip.bytes_out));
         let help = "Links between nodes closed because the peer violated the protocol.";
         out.counter("piccolo_link_faults_total", help)
             .set(self.sum_over_shards(|shared| &shared.link_faults));
@@ -205,77 +207,27 @@ impl NodeCollector {
 
     /// Adds, for each shard: busy time, slow turns, commands, keys, memory and connections.
     fn add_shard_metrics(&self, out: &mut Families) {
-        let busy = |shared: &SharedCounters| shared.busy.get() as f64 / MICROS_PER_SECOND;
-        let help = "Time spent working; its rate is the share of a core that the shard uses.";
-        self.add_per_shard_family(
-            out,
-            CounterOrGauge::Counter,
-            "piccolo_shard_busy_seconds_total",
-            help,
-            busy,
-        );
-        let slow = |shared: &SharedCounters| shared.slow_turns.get() as f64;
-        let help = "Event-loop iterations that took slowlog-log-slower-than or longer.";
-        self.add_per_shard_family(
-            out,
-            CounterOrGauge::Counter,
-            "piccolo_shard_slow_turns_total",
-            help,
-            slow,
-        );
-        let commands = |shared: &SharedCounters| shared.commands.get() as f64;
-        let help = "Commands received from the shard's clients.";
-        self.add_per_shard_family(
-            out,
-            CounterOrGauge::Counter,
-            "piccolo_shard_commands_total",
-            help,
-            commands,
-        );
-        let keys = |shared: &SharedCounters| shared.keys.get() as f64;
-        self.add_per_shard_family(
-            out,
-            CounterOrGauge::Gauge,
-            "piccolo_shard_keys",
-            "Keys in slots that the shard leads.",
-            keys,
-        );
-        let bytes = |shared: &SharedCounters| shared.bytes.get() as f64;
-        let help = "Memory used by the shard's keys, values and hash tables.";
-        self.add_per_shard_family(
-            out,
-            CounterOrGauge::Gauge,
-            "piccolo_shard_memory_bytes",
-            help,
-            bytes,
-        );
-        let open = |shared: &SharedCounters| shared.connections.get() as f64;
-        let help = "Open client connections of the shard.";
-        self.add_per_shard_family(
-            out,
-            CounterOrGauge::Gauge,
-            "piccolo_shard_connections",
-            help,
-            open,
-        );
-    }
-
-    /// Adds a metric with one series for each shard, labelled with the shard's number.
-    fn add_per_shard_family(
-        &self,
-        out: &mut Families,
-        kind: CounterOrGauge,
-        name: &str,
-        help: &str,
-        value: impl Fn(&SharedCounters) -> f64,
-    ) {
-        let mut series = match kind {
-            CounterOrGauge::Counter => out.counter(name, help),
-            CounterOrGauge::Gauge => out.gauge(name, help),
+        let by_shard = |field: fn(&SharedCounters) -> &Gauge| {
+            self.shard_counters.iter().map(move |shared| field(shared).get()).enumerate()
         };
-        for (number, shared) in self.shard_counters.iter().enumerate() {
-            series = series.with_sample(&[("shard", &number.to_string())], value(shared));
+        let help = "Time spent working; its rate is the share of a core that the shard uses.";
+        let mut series = out.counter("piccolo_shard_busy_seconds_total", help);
+        for (shard, micros) in by_shard(|shared| &shared.busy) {
+            let seconds = micros as f64 / MICROS_PER_SECOND;
+            series = series.with_sample(&[("shard", &shard.to_string())], seconds);
         }
+        let help = "Event-loop iterations that took slowlog-log-slower-than or longer.";
+        out.counter("piccolo_shard_slow_turns_total", help)
+            .set_by("shard", by_shard(|shared| &shared.slow_turns));
+        out.counter("piccolo_shard_commands_total", "Commands received from the shard's clients.")
+            .set_by("shard", by_shard(|shared| &shared.commands));
+        out.gauge("piccolo_shard_keys", "Keys in slots that the shard leads.")
+            .set_by("shard", by_shard(|shared| &shared.keys));
+        let help = "Memory used by the shard's keys, values and hash tables.";
+        out.gauge("piccolo_shard_memory_bytes", help)
+            .set_by("shard", by_shard(|shared| &shared.bytes));
+        out.gauge("piccolo_shard_connections", "Open client connections of the shard.")
+            .set_by("shard", by_shard(|shared| &shared.connections));
     }
 
     /// Adds the slot counts by state, and the migration counters.
@@ -311,13 +263,6 @@ impl NodeCollector {
         out.counter("piccolo_migration_bytes_total", "Bytes of snapshots sent to other nodes.")
             .set(self.sum_over_shards(|shared| &shared.snapshot_bytes));
     }
-}
-
-/// The metric type of a family that has one series per shard.
-#[derive(Clone, Copy)]
-enum CounterOrGauge {
-    Counter,
-    Gauge,
 }
 
 impl Collector for NodeCollector {
@@ -364,11 +309,9 @@ fn add_cluster_metrics(status: &Status, out: &mut Families) {
     let help = "Other nodes that currently grant this node a lease.";
     out.gauge("piccolo_supporters", help).set(status.counts.supporters as u64);
     let help = "Members of the cluster as this node sees them, itself included.";
-    let mut series = out.gauge("piccolo_cluster_members", help);
-    for state in MemberState::ALL {
-        let count = status.members.iter().filter(|member| member.state == state).count();
-        series = series.with_sample(&[("state", state.as_str())], count as f64);
-    }
+    let count = |state| status.members.iter().filter(|member| member.state == state).count() as u64;
+    out.gauge("piccolo_cluster_members", help)
+        .set_by("state", MemberState::ALL.map(|state| (state.as_str(), count(state))));
     let help = "A 48-bit hash of the ring; equal on nodes that agree on placement.";
     out.gauge("piccolo_cluster_ring_digest", help)
         .set(ring_digest_top_48_bits(&status.ring_digest));
@@ -396,10 +339,7 @@ fn add_gossip_metrics(stats: &Stats, out: &mut Families) {
         ("undated", stats.rejects_undated),
         ("other", stats.rejects_other),
     ];
-    let mut series = out.counter("piccolo_gossip_rejects_total", help);
-    for (reason, count) in rejects {
-        series = series.with_sample(&[("reason", reason)], count as f64);
-    }
+    out.counter("piccolo_gossip_rejects_total", help).set_by("reason", rejects);
     out.counter("piccolo_gossip_probes_total", "Probes of members started.").set(stats.probes);
     let help = "Probes with no direct or indirect ack.";
     out.counter("piccolo_gossip_probes_failed_total", help).set(stats.probes_failed);
@@ -461,14 +401,10 @@ fn add_database_metrics(status: &Status, shared: &[SharedCounters], out: &mut Fa
             .map(|database| (database, SharedCounters::size_led(shared, database)))
             .filter(|(database, size)| *database == Database::FIRST || size.entries > 0)
     };
-    let mut series = out.gauge("piccolo_database_keys", "Keys that this node leads, by database.");
-    for (database, size) in sizes() {
-        series = series.with_sample(&[("database", &database.to_string())], size.entries as f64);
-    }
-    let mut series = out.gauge("piccolo_database_bytes", "Memory of keys led here, by database.");
-    for (database, size) in sizes() {
-        series = series.with_sample(&[("database", &database.to_string())], size.bytes as f64);
-    }
+    out.gauge("piccolo_database_keys", "Keys that this node leads, by database.")
+        .set_by("database", sizes().map(|(database, size)| (database, size.entries as u64)));
+    out.gauge("piccolo_database_bytes", "Memory of keys led here, by database.")
+        .set_by("database", sizes().map(|(database, size)| (database, size.bytes as u64)));
     let help = "Bytes by which a single-slot database that this node leads can grow.";
     let mut series = out.gauge("piccolo_database_room_bytes", help);
     let me = status.nodes.iter().filter(|node| node.name == status.name);
@@ -568,9 +504,7 @@ fn add_user_metrics(shards: &[SharedCounters], out: &mut Families) {
     let Some(users) = shards.first().map(SharedCounters::users) else { return };
     out.gauge("piccolo_acl_users", "ACL users, including the default user.")
         .set(users.table().users().len() as u64);
-    let mut series = out.counter("piccolo_acl_denied_total", "Failed logins and refused commands.");
-    for reason in [Auth, Command, Key, Channel] {
-        let count = users.audit.log().count(reason);
-        series = series.with_sample(&[("reason", reason.name())], count as f64);
-    }
+    let count = |reason: DenialReason| (reason.name(), users.audit.log().count(reason));
+    out.counter("piccolo_acl_denied_total", "Failed logins and refused commands.")
+        .set_by("reason", [Auth, Command, Key, Channel].map(count));
 }

@@ -52,15 +52,14 @@ impl Families {
         family.set_name(name.to_owned());
         family.set_help(help.to_owned());
         family.set_field_type(kind);
-        self.0.push(family);
-        SeriesBuilder { family: self.0.last_mut() }
+        SeriesBuilder { family: self.0.push_mut(family) }
     }
 }
 
 /// Adds series to the most recently started family.
 #[derive(Debug)]
 pub(super) struct SeriesBuilder<'f> {
-    family: Option<&'f mut MetricFamily>,
+    family: &'f mut MetricFamily,
 }
 
 impl SeriesBuilder<'_> {
@@ -74,12 +73,21 @@ impl SeriesBuilder<'_> {
         self.with_sample(&[], value);
     }
 
+    /// Adds the family's samples, one for each value of `label`.
+    pub(super) fn set_by(
+        mut self,
+        label: &str,
+        samples: impl IntoIterator<Item = (impl ToString, u64)>,
+    ) {
+        for (name, value) in samples {
+            self = self.with_sample(&[(label, &name.to_string())], value as f64);
+        }
+    }
+
     /// Adds a sample with these labels.
-    pub(super) fn with_sample(mut self, labels: Labels<'_>, value: f64) -> Self {
-        let is_counter =
-            self.family.as_ref().is_some_and(|f| f.get_field_type() == MetricType::COUNTER);
+    pub(super) fn with_sample(self, labels: Labels<'_>, value: f64) -> Self {
         let mut metric = Metric::from_label(to_label_pairs(labels));
-        if is_counter {
+        if self.family.get_field_type() == MetricType::COUNTER {
             let mut counter = Counter::default();
             counter.set_value(value);
             metric.set_counter(counter);
@@ -88,7 +96,7 @@ impl SeriesBuilder<'_> {
             gauge.set_value(value);
             metric.set_gauge(gauge);
         }
-        self.push(metric);
+        self.family.mut_metric().push(metric);
         self
     }
 
@@ -111,7 +119,7 @@ impl SeriesBuilder<'_> {
     /// Adds a histogram. `counts` has one non-cumulative count per bound, and a last one for times
     /// above all bounds. `microseconds` is the sum of all times.
     pub(super) fn add_histogram(
-        mut self,
+        self,
         labels: &[(&str, &str)],
         bounds_microseconds: &[u64],
         counts: &[u64],
@@ -132,14 +140,8 @@ impl SeriesBuilder<'_> {
         histogram.set_sample_sum(microseconds as f64 / MICROS_PER_SECOND);
         let mut metric = Metric::from_label(to_label_pairs(labels));
         metric.set_histogram(histogram);
-        self.push(metric);
+        self.family.mut_metric().push(metric);
         self
-    }
-
-    fn push(&mut self, metric: Metric) {
-        if let Some(family) = &mut self.family {
-            family.mut_metric().push(metric);
-        }
     }
 }
 

@@ -6,38 +6,29 @@
 use std::fs;
 
 use piccolo_program::proc_stat::StatField;
-use prometheus::core::{Collector, Desc};
-use prometheus::proto::MetricFamily;
 use rustix::param::clock_ticks_per_second;
 
 use super::families::Families;
 
-/// Reads `/proc` for every scrape.
-#[derive(Debug)]
-pub(super) struct ProcessCollector {
-    descriptions: Vec<Desc>,
-}
-
-impl ProcessCollector {
-    pub(super) fn new() -> Self {
-        Self { descriptions: to_metric_families(&Sample::default()).descriptions() }
-    }
-}
-
-impl Collector for ProcessCollector {
-    fn desc(&self) -> Vec<&Desc> {
-        self.descriptions.iter().collect()
-    }
-
-    fn collect(&self) -> Vec<MetricFamily> {
-        // Without /proc, report nothing rather than wrong values.
-        Sample::read_from_proc()
-            .map_or_else(Vec::new, |sample| to_metric_families(&sample).into_inner())
-    }
+/// Without `/proc`, adds nothing rather than wrong values.
+pub(super) fn add_process_metrics(out: &mut Families) {
+    let Some(sample) = Sample::read_from_proc() else { return };
+    out.counter("process_cpu_seconds_total", "Total user and system CPU time spent in seconds.")
+        .set_f64(sample.cpu_seconds);
+    out.gauge("process_open_fds", "Number of open file descriptors.").set(sample.open_fd_count);
+    out.gauge("process_max_fds", "Maximum number of open file descriptors.")
+        .set(sample.descriptors_max);
+    out.gauge("process_virtual_memory_bytes", "Virtual memory size in bytes.")
+        .set(sample.virtual_bytes);
+    out.gauge("process_resident_memory_bytes", "Resident memory size in bytes.")
+        .set(sample.resident_bytes);
+    let help = "Start time of the process since unix epoch in seconds.";
+    out.gauge("process_start_time_seconds", help).set_f64(sample.start_time_unix_seconds);
+    out.gauge("process_threads", "Number of OS threads in the process.").set(sample.threads);
 }
 
 /// One reading of the process's statistics.
-#[derive(Debug, Default, PartialEq)]
+#[derive(Debug, PartialEq)]
 struct Sample {
     cpu_seconds: f64,
     start_time_unix_seconds: f64,
@@ -89,23 +80,6 @@ impl Sample {
 fn parse_number_after_label(text: &str, word: &str) -> Option<u64> {
     let rest = text.lines().find_map(|line| line.strip_prefix(word))?;
     rest.split_whitespace().next()?.parse().ok()
-}
-
-fn to_metric_families(sample: &Sample) -> Families {
-    let mut out = Families::default();
-    out.counter("process_cpu_seconds_total", "Total user and system CPU time spent in seconds.")
-        .set_f64(sample.cpu_seconds);
-    out.gauge("process_open_fds", "Number of open file descriptors.").set(sample.open_fd_count);
-    out.gauge("process_max_fds", "Maximum number of open file descriptors.")
-        .set(sample.descriptors_max);
-    out.gauge("process_virtual_memory_bytes", "Virtual memory size in bytes.")
-        .set(sample.virtual_bytes);
-    out.gauge("process_resident_memory_bytes", "Resident memory size in bytes.")
-        .set(sample.resident_bytes);
-    let help = "Start time of the process since unix epoch in seconds.";
-    out.gauge("process_start_time_seconds", help).set_f64(sample.start_time_unix_seconds);
-    out.gauge("process_threads", "Number of OS threads in the process.").set(sample.threads);
-    out
 }
 
 #[cfg(test)]
