@@ -3,101 +3,67 @@
 
 use std::path::PathBuf;
 
-use clap::{Arg, ArgAction, ArgMatches, value_parser};
+use clap::{Arg, ArgMatches, Args, Command, FromArgMatches};
 use piccolo_core::shard::{Atomicity, DEFAULT_SCRUB_BYTES_PER_SECOND, DEFAULT_SENTINEL_NAME};
 use piccolo_program::byte_count::ByteCount;
 use piccolo_program::logger::LogFormat;
 use piccolo_store::keyspace::EventClasses;
 use toml::Value;
 
-use super::flags::env_unless_empty;
+use super::flags::{ACCESS, CLIENTS, REBALANCING, env_unless_empty};
 use super::tls::TlsSettings;
 
-const SENTINEL_NAME_FLAG: &str = "sentinel-name";
-const EVENTS_FLAG: &str = "notify-keyspace-events";
-const ATOMICITY_FLAG: &str = "atomicity";
-const ACL_FILE_FLAG: &str = "aclfile";
-const SCRUB_RATE_FLAG: &str = "scrub-bytes-per-second";
 const SENTINEL_NAME_BYTES_MAX: usize = 64;
 
 /// The settings that were added after the first release. `None` means not given.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Args, Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct AddedSettings {
     /// `--log-format`.
+    #[arg(skip)]
     pub log_format: Option<LogFormat>,
-    /// `--sentinel-name`: the names by which Sentinel clients ask for the master.
+    /// Master name for Sentinel clients; may be repeated [default: mymaster]
+    #[arg(id = "sentinel-name", long, help_heading = CLIENTS, value_name = "NAME",
+          env = env_unless_empty("PICCOLO_SENTINEL_NAME"), value_delimiter = ',',
+          value_parser = parse_sentinel_name)]
     pub sentinel_names: Option<Vec<String>>,
-    /// `--notify-keyspace-events`.
+    /// Keyspace notifications to publish, as in Redis, such as Ex [default: none]
+    #[arg(id = "notify-keyspace-events", long, help_heading = CLIENTS, value_name = "LETTERS",
+          env = env_unless_empty("PICCOLO_NOTIFY_KEYSPACE_EVENTS"),
+          value_parser = parse_event_classes)]
     pub event_classes: Option<EventClasses>,
-    /// `--atomicity`.
+    /// Atomic across slots: multi (any MULTI), all (also MGET, MSET, DEL and the like) or watch
+    /// (MULTI only with WATCH) [default: multi]
+    #[arg(long, help_heading = CLIENTS, value_name = "SCOPE",
+          env = env_unless_empty("PICCOLO_ATOMICITY"))]
     pub atomicity: Option<Atomicity>,
-    /// `--aclfile`.
+    /// Users for the whole cluster, in the format of Redis' ACL file
+    #[arg(id = "aclfile", long, help_heading = ACCESS, value_name = "FILE",
+          env = env_unless_empty("PICCOLO_ACLFILE"))]
     pub acl_file: Option<PathBuf>,
-    /// `--scrub-bytes-per-second`.
+    /// Bytes per second to compare with other replicas; 0 for off [default: 256k]
+    #[arg(id = "scrub-bytes-per-second", long, help_heading = REBALANCING, value_name = "BYTES",
+          env = env_unless_empty("PICCOLO_SCRUB_BYTES_PER_SECOND"),
+          value_parser = |text: &str| text.parse().map(|ByteCount(bytes)| bytes))]
     pub scrub_bytes_per_second: Option<u64>,
     /// The `--tls-*` flags.
+    #[command(flatten)]
     pub tls: TlsSettings,
 }
 
 impl AddedSettings {
-    /// The flags for Sentinel clients, notifications and transactions.
-    pub(super) fn client_flags() -> [Arg; 3] {
-        let sentinel_name = Arg::new(SENTINEL_NAME_FLAG)
-            .env(env_unless_empty("PICCOLO_SENTINEL_NAME"))
-            .value_name("NAME")
-            .value_parser(parse_sentinel_name)
-            .value_delimiter(',')
-            .action(ArgAction::Append)
-            .help("Master name for Sentinel clients; may be repeated [default: mymaster]");
-        let events = Arg::new(EVENTS_FLAG)
-            .env(env_unless_empty("PICCOLO_NOTIFY_KEYSPACE_EVENTS"))
-            .value_name("LETTERS")
-            .value_parser(parse_event_classes)
-            .help("Keyspace notifications to publish, as in Redis, such as Ex [default: none]");
-        let atomicity = Arg::new(ATOMICITY_FLAG)
-            .long(ATOMICITY_FLAG)
-            .env(env_unless_empty("PICCOLO_ATOMICITY"))
-            .value_name("SCOPE")
-            .value_parser(str::parse::<Atomicity>)
-            .help(
-                "Atomic across slots: multi (any MULTI), all (also MGET, MSET, DEL and the like) \
-                 or watch (MULTI only with WATCH) [default: multi]",
-            );
-        [sentinel_name.long(SENTINEL_NAME_FLAG), events.long(EVENTS_FLAG), atomicity]
-    }
-
-    pub(super) fn acl_file_flag() -> Arg {
-        Arg::new(ACL_FILE_FLAG)
-            .long(ACL_FILE_FLAG)
-            .env(env_unless_empty("PICCOLO_ACLFILE"))
-            .value_name("FILE")
-            .value_parser(value_parser!(PathBuf))
-            .help("Users for the whole cluster, in the format of Redis' ACL file")
-    }
-
-    pub(super) fn scrub_rate_flag() -> Arg {
-        Arg::new(SCRUB_RATE_FLAG)
-            .long(SCRUB_RATE_FLAG)
-            .env(env_unless_empty("PICCOLO_SCRUB_BYTES_PER_SECOND"))
-            .value_name("BYTES")
-            .value_parser(|text: &str| text.parse().map(|ByteCount(bytes)| bytes))
-            .help("Bytes per second to compare with other replicas; 0 for off [default: 256k]")
+    /// The flags, to add to a command whose struct cannot get a new field.
+    pub(super) fn flags() -> Vec<Arg> {
+        let command = Command::new("added").next_display_order(None);
+        Self::augment_args(command).get_arguments().cloned().collect()
     }
 
     /// The settings in a parsed command, or in its subcommand.
     pub fn from_parsed_args(matches: &ArgMatches) -> Self {
         let matches = matches.subcommand().map_or(matches, |(_, subcommand)| subcommand);
-        let names = matches.try_get_many(SENTINEL_NAME_FLAG).ok().flatten();
-        Self {
-            log_format: LogFormat::from_parsed_args(matches),
-            sentinel_names: names.map(|names| names.cloned().collect()),
-            event_classes: matches.try_get_one(EVENTS_FLAG).ok().flatten().copied(),
-            atomicity: matches.try_get_one(ATOMICITY_FLAG).ok().flatten().copied(),
-            acl_file: matches.try_get_one(ACL_FILE_FLAG).ok().flatten().cloned(),
-            scrub_bytes_per_second: matches.try_get_one(SCRUB_RATE_FLAG).ok().flatten().copied(),
-            tls: TlsSettings::from_parsed_args(matches),
-        }
+        let has_flags = matches.try_contains_id("atomicity").is_ok();
+        let parsed = has_flags.then(|| Self::from_arg_matches(matches).ok()).flatten();
+        Self { log_format: LogFormat::from_parsed_args(matches), ..parsed.unwrap_or_default() }
     }
 
     /// Merges two layers of settings: `self` wins, and `lower` fills in what is unset.
@@ -124,11 +90,11 @@ impl AddedSettings {
         let bytes = |bytes| Value::from(ByteCount(bytes).to_string());
         let scrub_rate = self.scrub_bytes_per_second.map(bytes);
         self.log_format.unwrap_or_default().to_toml()
-            + &line(SENTINEL_NAME_FLAG, names, vec![DEFAULT_SENTINEL_NAME].into())
-            + &line(EVENTS_FLAG, events, "".into())
-            + &line(ATOMICITY_FLAG, self.atomicity.map(word), word(Atomicity::default()))
-            + &line(ACL_FILE_FLAG, acl_file, "".into())
-            + &line(SCRUB_RATE_FLAG, scrub_rate, bytes(DEFAULT_SCRUB_BYTES_PER_SECOND))
+            + &line("sentinel-name", names, vec![DEFAULT_SENTINEL_NAME].into())
+            + &line("notify-keyspace-events", events, "".into())
+            + &line("atomicity", self.atomicity.map(word), word(Atomicity::default()))
+            + &line("aclfile", acl_file, "".into())
+            + &line("scrub-bytes-per-second", scrub_rate, bytes(DEFAULT_SCRUB_BYTES_PER_SECOND))
             + &self.tls.to_toml()
     }
 }

@@ -17,15 +17,14 @@ use piccolo_wal::SyncPolicy;
 use super::added::AddedSettings;
 use super::host::{Address, Host};
 use super::start::{CLUSTER, StartFlags};
-use super::tls::TlsSettings;
 
 // The headings of `--help`.
-const ACCESS: &str = "Access";
-const CLIENTS: &str = "Clients";
+pub(super) const ACCESS: &str = "Access";
+pub(super) const CLIENTS: &str = "Clients";
 const DATA: &str = "Memory and disk";
 const ADDRESSES: &str = "Addresses, as HOST:PORT (--host sets them all)";
 const LIMITS: &str = "Limits";
-const REBALANCING: &str = "Rebalancing";
+pub(super) const REBALANCING: &str = "Rebalancing";
 const PROCESS: &str = "Process";
 
 /// The flags of `piccolo serve`, from its command line and its environment.
@@ -46,10 +45,7 @@ pub struct ServeFlags {
 /// default and the reason of each.
 #[derive(Args, Debug, Clone, Default, PartialEq, Eq)]
 #[command(arg = LogFormat::flag("PICCOLO_LOG_FORMAT").help_heading(PROCESS))]
-#[command(args = AddedSettings::client_flags().map(|flag| flag.help_heading(CLIENTS)))]
-#[command(arg = AddedSettings::acl_file_flag().help_heading(ACCESS))]
-#[command(arg = AddedSettings::scrub_rate_flag().help_heading(REBALANCING))]
-#[command(args = TlsSettings::flags())]
+#[command(args = AddedSettings::flags())]
 pub struct Settings {
     /// Whether the node bootstraps a cluster or joins one.
     #[command(flatten)]

@@ -15,10 +15,6 @@ impl Config {
             // Writing to a String cannot fail.
             writeln!(text, "{key} = {value}").unwrap_or_default();
         }
-        if let Some(file) = &self.cluster_key {
-            let file = Value::String(file.display().to_string());
-            writeln!(text, "cluster-key = {file}").unwrap_or_default();
-        }
         if self.requirepass.is_some() {
             text.push_str("# requirepass is set, and not shown\n");
         }
@@ -71,6 +67,7 @@ impl Config {
             entries.extend([("data-dir", text(&disk.path.display())), ("sync", text(&disk.sync))]);
         }
         entries.extend(self.members_dir.iter().map(|path| ("members-dir", text(&path.display()))));
+        entries.extend(self.cluster_key.iter().map(|file| ("cluster-key", text(&file.display()))));
         entries
     }
 }

@@ -57,18 +57,6 @@ impl TlsSettings {
         Files { cert: self.tls_cert.clone(), key: self.tls_key.clone(), ca: self.tls_ca.clone() }
     }
 
-    /// The flags, to add to a command whose struct cannot get a new field.
-    pub(super) fn flags() -> Vec<clap::Arg> {
-        Self::augment_args(clap::Command::new("tls")).get_arguments().cloned().collect()
-    }
-
-    /// The settings in a command that was parsed with [`Self::flags`]; none in any other.
-    pub(super) fn from_parsed_args(matches: &clap::ArgMatches) -> Self {
-        let has_flags = matches.try_contains_id("tls_peer_name").is_ok();
-        let parsed = has_flags.then(|| clap::FromArgMatches::from_arg_matches(matches).ok());
-        parsed.flatten().unwrap_or_default()
-    }
-
     /// Merges two layers of settings: `self` wins, and `lower` fills in what is unset.
     pub(super) fn over(self, lower: Self) -> Self {
         Self {
