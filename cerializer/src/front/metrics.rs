@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use hyper::{Method, StatusCode};
 use piccolo_tls::ServerTls;
+use prometheus::core::Collector;
 use prometheus::{
     Encoder as _, Histogram, HistogramOpts, HistogramVec, IntCounter, IntCounterVec, IntGauge,
     Opts, PullingGauge, Registry, TextEncoder,
@@ -30,8 +31,8 @@ const HTTP_METHOD_LABELS: [&str; 7] = ["GET", "HEAD", "PUT", "DELETE", "POST", "
 /// All Prometheus metrics of cerializer, and the registry that `/metrics` is rendered from.
 #[derive(Debug)]
 pub struct Metrics {
-    pub(super) watch: WatchMetrics,
-    pub(super) channels: ChannelMetrics,
+    pub(super) watch: EventMetrics,
+    pub(super) channels: EventMetrics,
     registry: Registry,
     /// HTTP requests answered, by method, route and status code.
     requests: IntCounterVec,
@@ -60,62 +61,41 @@ impl Metrics {
     ///
     /// Two metric families have the same name, which is a bug in this file.
     pub fn new() -> prometheus::Result<Self> {
-        let requests = IntCounterVec::new(
-            prefixed_metric_opts("http_requests_total", "Requests answered."),
-            &["method", "route", "code"],
-        )?;
-        let request_durations = HistogramVec::new(
-            HistogramOpts::new(
-                "cerializer_http_request_duration_seconds",
-                "Time from request headers to response headers.",
-            )
-            .buckets(DURATION_BUCKETS_SECONDS.to_vec()),
-            &["method", "route"],
-        )?;
-        let in_flight_gauge =
-            IntGauge::with_opts(prefixed_metric_opts("inflight_requests", "Requests in flight."))?;
-        let connections = IntGauge::with_opts(prefixed_metric_opts(
-            "http_connections",
-            "Open HTTP connections.",
-        ))?;
-        let upstream_connections = IntGauge::with_opts(prefixed_metric_opts(
-            "upstream_connections",
-            "Open connections to nodes: shared, or idle in the pool for large bodies.",
-        ))?;
-        let upstream_errors = IntCounterVec::new(
-            prefixed_metric_opts(
-                "upstream_errors_total",
-                "Requests to nodes that got no reply, by cause.",
-            ),
-            &["kind"],
-        )?;
-        for kind in Failure::KINDS {
-            upstream_errors.with_label_values(&[kind]);
-        }
-        let user_sessions = IntGauge::with_opts(prefixed_metric_opts(
-            "user_sessions",
-            "Credentials of users that have their own connections to nodes.",
-        ))?;
         let registry = Registry::new();
-        registry.register(Box::new(user_sessions.clone()))?;
-        registry.register(Box::new(requests.clone()))?;
-        registry.register(Box::new(request_durations.clone()))?;
-        registry.register(Box::new(in_flight_gauge.clone()))?;
-        registry.register(Box::new(connections.clone()))?;
-        registry.register(Box::new(upstream_connections.clone()))?;
-        registry.register(Box::new(upstream_errors.clone()))?;
+        let request_durations = HistogramOpts::new(
+            "cerializer_http_request_duration_seconds",
+            "Time from request headers to response headers.",
+        )
+        .buckets(DURATION_BUCKETS_SECONDS.to_vec());
+        let request_durations = HistogramVec::new(request_durations, &["method", "route"])?;
+        let requests = options("http_requests_total", "Requests answered.");
+        let requests = IntCounterVec::new(requests, &["method", "route", "code"])?;
+        let upstream_errors =
+            options("upstream_errors_total", "Requests to nodes that got no reply, by cause.");
+        let gauge = |name, help| register(&registry, IntGauge::with_opts(options(name, help))?);
         Ok(Self {
-            watch: WatchMetrics::new(&registry)?,
-            channels: ChannelMetrics::new(&registry)?,
+            watch: EventMetrics::of_watches(&registry)?,
+            channels: EventMetrics::of_channels(&registry)?,
+            requests: register(&registry, requests)?,
+            request_durations: register(&registry, request_durations)?,
+            in_flight_gauge: gauge("inflight_requests", "Requests in flight.")?,
+            connections: gauge("http_connections", "Open HTTP connections.")?,
+            upstream_connections: gauge(
+                "upstream_connections",
+                "Open connections to nodes: shared, or idle in the pool for large bodies.",
+            )?,
+            user_sessions: gauge(
+                "user_sessions",
+                "Credentials of users that have their own connections to nodes.",
+            )?,
+            upstream_errors: register_counters(
+                &registry,
+                upstream_errors,
+                "kind",
+                &Failure::KINDS,
+            )?,
             registry,
-            requests,
-            request_durations,
-            in_flight_gauge,
-            connections,
-            upstream_connections,
-            user_sessions,
             session_connection_count: Cell::new(0),
-            upstream_errors,
             cached_request_counters: RefCell::default(),
             cached_duration_histograms: RefCell::default(),
             in_flight_count: Cell::new(0),
@@ -197,68 +177,68 @@ impl Metrics {
     }
 }
 
-/// The metrics of `/v1/watch`.
+/// The metrics of `/v1/watch`, or of `/v1/channels`.
 #[derive(Clone, Debug)]
-pub(super) struct WatchMetrics {
+pub(super) struct EventMetrics {
     pub(super) connected_clients: IntGauge,
-    pub(super) change_events_sent: IntCounter,
+    /// Changes or messages.
+    pub(super) events_sent: IntCounter,
     pub(super) reset_events_sent: IntCounterVec,
 }
 
-impl WatchMetrics {
-    fn new(registry: &Registry) -> prometheus::Result<Self> {
-        let connected_clients =
-            IntGauge::with_opts(prefixed_metric_opts("watch_clients", "Open watch connections."))?;
-        let change_events_sent = IntCounter::with_opts(prefixed_metric_opts(
-            "watch_events_total",
-            "Changes sent to clients.",
-        ))?;
+impl EventMetrics {
+    fn of_watches(registry: &Registry) -> prometheus::Result<Self> {
+        let clients = options("watch_clients", "Open watch connections.");
+        let events = options("watch_events_total", "Changes sent to clients.");
+        let resets = options("watch_resets_total", "Reset events sent to clients, by reason.");
+        Self::new(registry, [clients, events, resets], &Reset::ALL.map(Reset::label))
+    }
+
+    fn of_channels(registry: &Registry) -> prometheus::Result<Self> {
+        let clients = options("channel_clients", "Open subscriber connections.");
+        let events = options("channel_messages_total", "Messages sent to clients.");
         let resets =
-            prefixed_metric_opts("watch_resets_total", "Reset events sent to clients, by reason.");
-        let reset_events_sent = IntCounterVec::new(resets, &["reason"])?;
-        for reset in Reset::ALL {
-            reset_events_sent.with_label_values(&[reset.label()]);
-        }
-        registry.register(Box::new(connected_clients.clone()))?;
-        registry.register(Box::new(change_events_sent.clone()))?;
-        registry.register(Box::new(reset_events_sent.clone()))?;
-        Ok(Self { connected_clients, change_events_sent, reset_events_sent })
+            options("channel_resets_total", "Reset events sent to subscribers, by reason.");
+        let reasons = [Reset::Gap, Reset::TooSlow].map(Reset::label);
+        Self::new(registry, [clients, events, resets], &reasons)
+    }
+
+    fn new(
+        registry: &Registry,
+        [clients, events, resets]: [Opts; 3],
+        reset_reasons: &[&str],
+    ) -> prometheus::Result<Self> {
+        Ok(Self {
+            connected_clients: register(registry, IntGauge::with_opts(clients)?)?,
+            events_sent: register(registry, IntCounter::with_opts(events)?)?,
+            reset_events_sent: register_counters(registry, resets, "reason", reset_reasons)?,
+        })
     }
 }
 
-/// The metrics of `/v1/channels`.
-#[derive(Clone, Debug)]
-pub(super) struct ChannelMetrics {
-    pub(super) connected_clients: IntGauge,
-    pub(super) message_events_sent: IntCounter,
-    pub(super) reset_events_sent: IntCounterVec,
-}
-
-impl ChannelMetrics {
-    fn new(registry: &Registry) -> prometheus::Result<Self> {
-        let clients = prefixed_metric_opts("channel_clients", "Open subscriber connections.");
-        let messages = prefixed_metric_opts("channel_messages_total", "Messages sent to clients.");
-        let resets = prefixed_metric_opts(
-            "channel_resets_total",
-            "Reset events sent to subscribers, by reason.",
-        );
-        let metrics = Self {
-            connected_clients: IntGauge::with_opts(clients)?,
-            message_events_sent: IntCounter::with_opts(messages)?,
-            reset_events_sent: IntCounterVec::new(resets, &["reason"])?,
-        };
-        for reset in [Reset::Gap, Reset::TooSlow] {
-            metrics.reset_events_sent.with_label_values(&[reset.label()]);
-        }
-        registry.register(Box::new(metrics.connected_clients.clone()))?;
-        registry.register(Box::new(metrics.message_events_sent.clone()))?;
-        registry.register(Box::new(metrics.reset_events_sent.clone()))?;
-        Ok(metrics)
-    }
-}
-
-fn prefixed_metric_opts(name: &str, help: &str) -> Opts {
+fn options(name: &str, help: &str) -> Opts {
     Opts::new(format!("cerializer_{name}"), help)
+}
+
+fn register<M: Collector + Clone + 'static>(
+    registry: &Registry,
+    metric: M,
+) -> prometheus::Result<M> {
+    registry.register(Box::new(metric.clone())).map(|()| metric)
+}
+
+/// Registers a counter at zero for each of the `values` of `label`.
+fn register_counters(
+    registry: &Registry,
+    options: Opts,
+    label: &str,
+    values: &[&str],
+) -> prometheus::Result<IntCounterVec> {
+    let counters = IntCounterVec::new(options, &[label])?;
+    for value in values {
+        counters.with_label_values(&[value]);
+    }
+    register(registry, counters)
 }
 
 /// A guard that counts a request as in flight.

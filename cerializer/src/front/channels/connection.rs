@@ -17,7 +17,7 @@ use tokio::sync::Notify;
 use super::subscriptions::{ClientId, Subscriptions};
 use crate::clock::stopwatch;
 use crate::front::errors::problem_from_failure;
-use crate::front::metrics::ChannelMetrics;
+use crate::front::metrics::EventMetrics;
 use crate::http::problem::Problem;
 use crate::upstream::answer::Failure;
 use crate::upstream::cluster::Cluster;
@@ -34,7 +34,7 @@ const RECONNECT_DELAY: Duration = Duration::from_millis(250);
 #[derive(Debug)]
 pub(in crate::front) struct SharedConnection {
     pub(super) subscriptions: RefCell<Subscriptions>,
-    pub(super) metrics: ChannelMetrics,
+    pub(super) metrics: EventMetrics,
     close_reason: RefCell<Option<Problem>>,
     /// The number of logins with subscribers. Their backlogs share one memory limit.
     backlog_count: Rc<Cell<usize>>,
@@ -52,7 +52,7 @@ impl SharedConnection {
     pub(in crate::front) fn new(
         cluster: Rc<Cluster>,
         node_timeout: Duration,
-        metrics: ChannelMetrics,
+        metrics: EventMetrics,
     ) -> Rc<Self> {
         Rc::new(Self::unconnected(cluster, node_timeout, metrics))
     }
@@ -66,7 +66,7 @@ impl SharedConnection {
         })
     }
 
-    fn unconnected(cluster: Rc<Cluster>, node_timeout: Duration, metrics: ChannelMetrics) -> Self {
+    fn unconnected(cluster: Rc<Cluster>, node_timeout: Duration, metrics: EventMetrics) -> Self {
         Self {
             subscriptions: RefCell::default(),
             metrics,

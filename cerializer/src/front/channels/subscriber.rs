@@ -162,7 +162,7 @@ impl Subscriber {
         let mut chunk = Vec::new();
         for (number, text) in backlog.events_after(topic_ids, self.last_consumed_event_number)? {
             self.last_consumed_event_number = number;
-            self.shared.metrics.message_events_sent.inc();
+            self.shared.metrics.events_sent.inc();
             chunk.extend_from_slice(&text[..text.len().min(CHUNK_BYTES)]);
             if text.len() > CHUNK_BYTES {
                 self.partial_event = Some((Rc::downgrade(text), CHUNK_BYTES));

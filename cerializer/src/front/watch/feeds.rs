@@ -17,7 +17,7 @@ use tokio::sync::{mpsc, watch};
 
 use super::backlog::Backlog;
 use crate::clock::{stopwatch, wall_ms};
-use crate::front::metrics::WatchMetrics;
+use crate::front::metrics::EventMetrics;
 use crate::http::problem::{Kind, Problem};
 use crate::upstream::answer::is_permission_denied;
 use crate::upstream::cluster::Cluster;
@@ -69,11 +69,11 @@ impl FeedKey {
 #[derive(Debug)]
 pub(in crate::front) struct Feeds {
     backlogs: RefCell<BTreeMap<FeedKey, watch::Sender<Backlog>>>,
-    pub(super) metrics: WatchMetrics,
+    pub(super) metrics: EventMetrics,
 }
 
 impl Feeds {
-    pub(in crate::front) fn new(metrics: WatchMetrics) -> Rc<Self> {
+    pub(in crate::front) fn new(metrics: EventMetrics) -> Rc<Self> {
         Rc::new(Self { backlogs: RefCell::default(), metrics })
     }
 

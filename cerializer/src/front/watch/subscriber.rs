@@ -109,7 +109,7 @@ impl Subscriber {
             self.last_consumed_event_number += 1;
             match backlog_event {
                 BacklogEvent::Change { text, .. } if backlog_event.matches_prefix(&self.prefix) => {
-                    self.feeds.metrics.change_events_sent.inc();
+                    self.feeds.metrics.events_sent.inc();
                     chunk.extend_from_slice(text);
                 }
                 BacklogEvent::Change { .. } => {}
