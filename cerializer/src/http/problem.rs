@@ -241,63 +241,44 @@ impl Kind {
 
     /// The type's name and its HTTP status.
     pub fn parts(self) -> (&'static str, StatusCode) {
-        match self {
-            Self::BadRequest => ("bad-request", StatusCode::BAD_REQUEST),
-            Self::BadKey => ("bad-key", StatusCode::BAD_REQUEST),
-            Self::Unauthorised => ("unauthorised", StatusCode::UNAUTHORIZED),
-            Self::Forbidden => ("forbidden", StatusCode::FORBIDDEN),
-            Self::NoSuchPath => ("no-such-path", StatusCode::NOT_FOUND),
-            Self::NoSuchKey => ("no-such-key", StatusCode::NOT_FOUND),
-            Self::MethodNotAllowed => ("method-not-allowed", StatusCode::METHOD_NOT_ALLOWED),
-            Self::NotAcceptable => ("not-acceptable", StatusCode::NOT_ACCEPTABLE),
-            Self::BodyTimeout => ("body-timeout", StatusCode::REQUEST_TIMEOUT),
-            Self::WrongType => ("wrong-type", StatusCode::CONFLICT),
-            Self::LengthRequired => ("length-required", StatusCode::LENGTH_REQUIRED),
-            Self::VersionMismatch => ("version-mismatch", StatusCode::PRECONDITION_FAILED),
-            Self::BodyTooLarge => ("body-too-large", StatusCode::PAYLOAD_TOO_LARGE),
-            Self::PathTooLong => ("path-too-long", StatusCode::URI_TOO_LONG),
-            Self::EncodedBody => ("encoded-body", StatusCode::UNSUPPORTED_MEDIA_TYPE),
-            Self::OutOfRange => ("out-of-range", StatusCode::RANGE_NOT_SATISFIABLE),
-            Self::HeadTooLarge => ("head-too-large", StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE),
-            Self::NotImplemented => ("not-implemented", StatusCode::NOT_IMPLEMENTED),
-            Self::BadGateway => ("bad-gateway", StatusCode::BAD_GATEWAY),
-            Self::NoNode => ("no-node", StatusCode::SERVICE_UNAVAILABLE),
-            Self::NotServed => ("not-served", StatusCode::SERVICE_UNAVAILABLE),
-            Self::Busy => ("busy", StatusCode::SERVICE_UNAVAILABLE),
-            Self::Timeout => ("timeout", StatusCode::GATEWAY_TIMEOUT),
-            Self::OutcomeUnknown => ("outcome-unknown", StatusCode::GATEWAY_TIMEOUT),
-            Self::OutOfMemory => ("out-of-memory", StatusCode::INSUFFICIENT_STORAGE),
-        }
+        let (name, status, _) = self.name_status_and_title();
+        (name, StatusCode::from_u16(status).expect("each status has three digits"))
     }
 
     /// The short summary in the member `title`.
     pub fn title(self) -> &'static str {
+        self.name_status_and_title().2
+    }
+
+    fn name_status_and_title(self) -> (&'static str, u16, &'static str) {
         match self {
-            Self::BadRequest => "Invalid request",
-            Self::BadKey => "Invalid key",
-            Self::Unauthorised => "Missing or wrong token",
-            Self::Forbidden => "Forbidden",
-            Self::NoSuchPath => "No such path",
-            Self::NoSuchKey => "No such key",
-            Self::MethodNotAllowed => "Method not allowed",
-            Self::NotAcceptable => "Too large for a JSON response",
-            Self::BodyTimeout => "Request body timed out",
-            Self::WrongType => "Wrong value type for the operation",
-            Self::LengthRequired => "Content-Length required",
-            Self::VersionMismatch => "Precondition failed",
-            Self::BodyTooLarge => "The body is too long",
-            Self::PathTooLong => "The path is too long",
-            Self::EncodedBody => "The body is compressed",
-            Self::OutOfRange => "Range not satisfiable",
-            Self::HeadTooLarge => "The headers are too long",
-            Self::NotImplemented => "Not implemented",
-            Self::BadGateway => "Node refused the connection or sent a bad reply",
-            Self::NoNode => "No node answers",
-            Self::NotServed => "The key is not served at the moment",
-            Self::Busy => "Overloaded",
-            Self::Timeout => "Timed out waiting for a node",
-            Self::OutcomeUnknown => "The outcome is unknown",
-            Self::OutOfMemory => "The cluster is out of memory",
+            Self::BadRequest => ("bad-request", 400, "Invalid request"),
+            Self::BadKey => ("bad-key", 400, "Invalid key"),
+            Self::Unauthorised => ("unauthorised", 401, "Missing or wrong token"),
+            Self::Forbidden => ("forbidden", 403, "Forbidden"),
+            Self::NoSuchPath => ("no-such-path", 404, "No such path"),
+            Self::NoSuchKey => ("no-such-key", 404, "No such key"),
+            Self::MethodNotAllowed => ("method-not-allowed", 405, "Method not allowed"),
+            Self::NotAcceptable => ("not-acceptable", 406, "Too large for a JSON response"),
+            Self::BodyTimeout => ("body-timeout", 408, "Request body timed out"),
+            Self::WrongType => ("wrong-type", 409, "Wrong value type for the operation"),
+            Self::LengthRequired => ("length-required", 411, "Content-Length required"),
+            Self::VersionMismatch => ("version-mismatch", 412, "Precondition failed"),
+            Self::BodyTooLarge => ("body-too-large", 413, "The body is too long"),
+            Self::PathTooLong => ("path-too-long", 414, "The path is too long"),
+            Self::EncodedBody => ("encoded-body", 415, "The body is compressed"),
+            Self::OutOfRange => ("out-of-range", 416, "Range not satisfiable"),
+            Self::HeadTooLarge => ("head-too-large", 431, "The headers are too long"),
+            Self::NotImplemented => ("not-implemented", 501, "Not implemented"),
+            Self::BadGateway => {
+                ("bad-gateway", 502, "Node refused the connection or sent a bad reply")
+            }
+            Self::NoNode => ("no-node", 503, "No node answers"),
+            Self::NotServed => ("not-served", 503, "The key is not served at the moment"),
+            Self::Busy => ("busy", 503, "Overloaded"),
+            Self::Timeout => ("timeout", 504, "Timed out waiting for a node"),
+            Self::OutcomeUnknown => ("outcome-unknown", 504, "The outcome is unknown"),
+            Self::OutOfMemory => ("out-of-memory", 507, "The cluster is out of memory"),
         }
     }
 }
