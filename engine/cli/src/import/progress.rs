@@ -25,16 +25,13 @@ static BARS: LazyLock<MultiProgress> = LazyLock::new(|| {
 
 /// The progress of one pass over a source.
 pub(crate) struct Progress {
-    phase_label: &'static str,
     /// The size of the whole pass, in bytes of a file or keys of a server; zero if it is not known.
     total_bytes_or_keys: u64,
     done_bytes_or_keys: u64,
     /// The number of keys that this pass has read so far.
     keys: usize,
     start_millis: i64,
-    next_output_at: Deadline,
-    /// The progress bar; hidden unless stderr is a terminal.
-    bar: ProgressBar,
+    line: StatusLine,
 }
 
 impl Progress {
@@ -42,23 +39,11 @@ impl Progress {
         Self::with_bar(verb, total, BARS.add(ProgressBar::hidden()))
     }
 
-    fn with_bar(phase_label: &'static str, total_bytes_or_keys: u64, bar: ProgressBar) -> Self {
-        let bar = progress_bar::apply_bar_style(
-            bar,
-            phase_label,
-            if total_bytes_or_keys == 0 { 0 } else { BAR_COLUMNS },
-        );
-        let next_output_at =
-            Deadline::after(if bar.is_hidden() { FIRST_LINE_AFTER } else { Duration::ZERO });
-        Self {
-            phase_label,
-            total_bytes_or_keys,
-            done_bytes_or_keys: 0,
-            keys: 0,
-            start_millis: unix_millis(),
-            next_output_at,
-            bar,
-        }
+    fn with_bar(verb: &'static str, total_bytes_or_keys: u64, bar: ProgressBar) -> Self {
+        let columns = if total_bytes_or_keys == 0 { 0 } else { BAR_COLUMNS };
+        let line = StatusLine::with_bar(verb, bar, columns, FIRST_LINE_AFTER);
+        let start_millis = unix_millis();
+        Self { total_bytes_or_keys, done_bytes_or_keys: 0, keys: 0, start_millis, line }
     }
 
     /// Records `keys` more keys, which add `share` to the amount done, in the unit of `total`.
@@ -66,34 +51,18 @@ impl Progress {
     pub(crate) fn advance(&mut self, keys: usize, share: u64) {
         self.keys += keys;
         self.done_bytes_or_keys += share;
-        if self.next_output_at.remaining().is_some() {
-            return;
-        }
-        let passed_millis = unix_millis() - self.start_millis;
-        if self.bar.is_hidden() {
-            print_line(&self.format_line(passed_millis));
-            self.next_output_at = Deadline::after(LINE_INTERVAL);
-        } else {
-            progress_bar::draw(
-                &self.bar,
-                self.done_bytes_or_keys,
-                self.total_bytes_or_keys,
-                self.text(passed_millis),
-            );
-            self.next_output_at = Deadline::after(BAR_REDRAW_INTERVAL);
+        if self.line.is_due() {
+            let text = self.text(unix_millis() - self.start_millis);
+            self.line.show(self.done_bytes_or_keys, self.total_bytes_or_keys, text);
         }
     }
 
     /// Corrects the size of the whole pass.
     pub(crate) fn set_total(&mut self, total: u64) {
         if std::mem::replace(&mut self.total_bytes_or_keys, total) == 0 && total > 0 {
-            self.bar =
-                progress_bar::apply_bar_style(self.bar.clone(), self.phase_label, BAR_COLUMNS);
+            let StatusLine { label, bar, .. } = &mut self.line;
+            *bar = progress_bar::apply_bar_style(bar.clone(), label, BAR_COLUMNS);
         }
-    }
-
-    fn format_line(&self, passed_millis: i64) -> String {
-        format!("{} {}", self.phase_label, self.text(passed_millis))
     }
 
     /// The key count, with the percentage done if the total is known, and after the first second
@@ -113,30 +82,48 @@ impl Progress {
     }
 }
 
-/// A state without a known end: redrawn on a terminal, otherwise a periodic line.
+/// A state that is redrawn on a terminal, and otherwise printed periodically.
 pub(super) struct StatusLine {
     label: &'static str,
     next_output_at: Deadline,
+    /// Hidden unless stderr is a terminal.
     bar: ProgressBar,
 }
 
 impl StatusLine {
     pub(super) fn new(label: &'static str) -> Self {
-        let bar = progress_bar::apply_bar_style(BARS.add(ProgressBar::hidden()), label, 0);
-        Self { label, next_output_at: Deadline::after(Duration::ZERO), bar }
+        Self::with_bar(label, BARS.add(ProgressBar::hidden()), 0, Duration::ZERO)
+    }
+
+    /// Without a terminal, the first line is printed after `delay`.
+    fn with_bar(label: &'static str, bar: ProgressBar, columns: usize, delay: Duration) -> Self {
+        let bar = progress_bar::apply_bar_style(bar, label, columns);
+        let next_output_at = Deadline::after(if bar.is_hidden() { delay } else { Duration::ZERO });
+        Self { label, next_output_at, bar }
     }
 
     pub(super) fn update(&mut self, text: impl FnOnce() -> String) {
-        if self.next_output_at.remaining().is_some() {
-            return;
+        if self.is_due() {
+            self.show(0, 0, text());
         }
+    }
+
+    fn is_due(&self) -> bool {
+        self.next_output_at.remaining().is_none()
+    }
+
+    fn show(&mut self, done: u64, total: u64, text: String) {
         if self.bar.is_hidden() {
-            print_line(&format!("{} {}", self.label, text()));
+            print_line(&self.format_line(&text));
             self.next_output_at = Deadline::after(LINE_INTERVAL);
         } else {
-            progress_bar::draw(&self.bar, 0, 0, text());
+            progress_bar::draw(&self.bar, done, total, text);
             self.next_output_at = Deadline::after(BAR_REDRAW_INTERVAL);
         }
+    }
+
+    fn format_line(&self, text: &str) -> String {
+        format!("{} {text}", self.label)
     }
 
     pub(super) fn remove(&self) {
@@ -185,6 +172,7 @@ mod tests {
     fn other_output_gets_a_line() {
         let mut progress = Progress::with_bar("importing", 400, ProgressBar::hidden());
         (progress.done_bytes_or_keys, progress.keys) = (100, 7);
-        assert_eq!(progress.format_line(2000), "importing 25%, 7 keys, 6 s left");
+        let line = progress.line.format_line(&progress.text(2000));
+        assert_eq!(line, "importing 25%, 7 keys, 6 s left");
     }
 }

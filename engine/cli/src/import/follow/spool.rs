@@ -2,10 +2,9 @@
 //! slowly, so receiving must never wait for the target.
 
 use std::collections::VecDeque;
-use std::fs::{self, File};
-use std::hash::{BuildHasher, RandomState};
+use std::fs::File;
 use std::io;
-use std::os::unix::fs::{FileExt, OpenOptionsExt};
+use std::os::unix::fs::FileExt;
 
 /// Disk space is freed in units of this size.
 const SEGMENT_BYTES_TARGET: u64 = 256 << 20;
@@ -52,8 +51,5 @@ impl Spool {
 
 /// An unlinked file in `TMPDIR`, which disappears however the process ends.
 pub(super) fn temporary_file() -> io::Result<File> {
-    let name = format!("piccolo-import-{:x}", RandomState::new().hash_one(()));
-    let path = std::env::temp_dir().join(name);
-    let file = File::options().read(true).write(true).create_new(true).mode(0o600).open(&path)?;
-    fs::remove_file(path).map(|()| file)
+    crate::temporary::file(&std::env::temp_dir())
 }
