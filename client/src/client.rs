@@ -54,8 +54,8 @@ pub struct Client {
 }
 
 /// The calls that go to one node.
+#[derive(Default)]
 struct NodeCalls {
-    address: String,
     /// The indexes of the unsent calls, the next one last.
     unsent_call_indexes: Vec<usize>,
     /// The request id and index of each call that awaits its reply.
@@ -331,23 +331,14 @@ impl Client {
                 Ok(address) => address,
                 Err(error) => return Some(error),
             };
-            let new = || NodeCalls {
-                address: address.clone(),
-                unsent_call_indexes: vec![],
-                call_index_by_request_id: BTreeMap::new(),
-            };
-            calls_by_node
-                .entry(address.clone())
-                .or_insert_with(new)
-                .unsent_call_indexes
-                .push(*index);
+            calls_by_node.entry(address).or_default().unsent_call_indexes.push(*index);
         }
         let mut failed = None;
         while !calls_by_node.is_empty() {
             // Send to all nodes before receiving from any, so that they work in parallel.
             for send in [true, false] {
-                calls_by_node.retain(|_, node_calls| {
-                    let Some(link) = self.links.get_mut(&node_calls.address) else { return false };
+                calls_by_node.retain(|address, node_calls| {
+                    let Some(link) = self.links.get_mut(address) else { return false };
                     let step = if send {
                         node_calls.send(link, calls, results)
                     } else {
@@ -356,7 +347,7 @@ impl Client {
                     if let Err(link_error) = step {
                         failed =
                             Some(node_calls.handle_link_error(link, link_error, calls, results));
-                        self.links.remove(&node_calls.address);
+                        self.links.remove(address);
                         return false;
                     }
                     !node_calls.unsent_call_indexes.is_empty()

@@ -21,11 +21,12 @@ pub(crate) const IN_FLIGHT_BYTES_MAX: usize = 512 << 10;
 pub(crate) const IN_FLIGHT_REQUESTS_MAX: usize = 1024;
 
 /// A fatal error of a link.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
+#[error(transparent)]
 pub(crate) enum LinkError {
-    Socket(io::Error),
+    Socket(#[from] io::Error),
     /// The node refused the connection, or sent something invalid.
-    Protocol(Broken),
+    Protocol(#[from] Broken),
 }
 
 impl LinkError {
@@ -35,18 +36,6 @@ impl LinkError {
             Self::Socket(error) => Error::unreachable(address, &error),
             Self::Protocol(broken) => Error::from_connection_error(address, broken),
         }
-    }
-}
-
-impl From<io::Error> for LinkError {
-    fn from(error: io::Error) -> Self {
-        Self::Socket(error)
-    }
-}
-
-impl From<Broken> for LinkError {
-    fn from(error: Broken) -> Self {
-        Self::Protocol(error)
     }
 }
 
