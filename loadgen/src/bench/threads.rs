@@ -191,15 +191,18 @@ fn start_and_collect_workers(
         // A worker that exited early has reported that in its outcome.
         begin.send(Start { at: start, window, recorder }).unwrap_or_default();
     }
-    let mut collector = ResultCollector { results: Vec::new(), worker_count: starts.len() };
-    collector.collect_until(from, messages)?;
+    let mut results = Vec::new();
+    let mut collect_until = |deadline| collect(messages, starts.len(), deadline, &mut results);
+    collect_until(from)?;
     let before = CpuUsage::sample(plan)?;
-    collector.collect_until(end, messages)?;
+    collect_until(end)?;
     let after = CpuUsage::sample(plan)?;
-    collector.collect_until(u64::MAX, messages)?;
+    collect_until(u64::MAX)?;
     let mut tally = Tally::of(plan, window);
-    collector.results.iter().for_each(|outcome| tally.merge(&outcome.tally));
-    let loads = collector.results.iter().map(|outcome| outcome.load);
+    for outcome in &results {
+        tally.merge(&outcome.tally);
+    }
+    let loads = results.iter().map(|outcome| outcome.load);
     Ok(Measurements {
         tally,
         window,
@@ -210,31 +213,24 @@ fn start_and_collect_workers(
     })
 }
 
-/// Gathers the results of the worker threads until all have reported.
-struct ResultCollector {
-    results: Vec<WorkerResult>,
-    worker_count: usize,
-}
-
-impl ResultCollector {
-    /// Collects outcomes until `deadline`, or until all have arrived. Fails if a worker has failed.
-    fn collect_until(
-        &mut self,
-        deadline: u64,
-        messages: &Receiver<WorkerMessage>,
-    ) -> Result<(), String> {
-        while self.results.len() < self.worker_count {
-            let left = deadline.saturating_sub(clock::monotonic_nanos());
-            if left == 0 {
-                break;
-            }
-            match messages.recv_timeout(Duration::from_nanos(left)) {
-                Ok(WorkerMessage::Done(outcome)) => self.results.push(*outcome?),
-                Ok(WorkerMessage::Ready) | Err(_) => {}
-            }
+/// Collects results until `deadline`, or until there are `count`. Fails if a worker has failed.
+fn collect(
+    messages: &Receiver<WorkerMessage>,
+    count: usize,
+    deadline: u64,
+    results: &mut Vec<WorkerResult>,
+) -> Result<(), String> {
+    while results.len() < count {
+        let left = deadline.saturating_sub(clock::monotonic_nanos());
+        if left == 0 {
+            break;
         }
-        Ok(())
+        match messages.recv_timeout(Duration::from_nanos(left)) {
+            Ok(WorkerMessage::Done(outcome)) => results.push(*outcome?),
+            Ok(WorkerMessage::Ready) | Err(_) => {}
+        }
     }
+    Ok(())
 }
 
 const WORKER_EXITED_MESSAGE: &str = "a worker thread exited without a result";
