@@ -1,12 +1,11 @@
 //! The HTTP listener: accepts connections, and drains them at shutdown.
 
-use std::cell::Cell;
 use std::future::{Future, poll_fn};
 use std::io;
 use std::net::SocketAddr;
 use std::pin::pin;
 use std::rc::Rc;
-use std::task::Poll;
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use piccolo_tls::{ClientTls, ServerTls};
@@ -78,8 +77,7 @@ async fn run(config: &Config, security: &Security) -> Result<(), ServeError> {
         .map_err(|error| ServeError::Listen { address: config.listen, error })?;
     let connections_max =
         descriptors::raise_open_file_limit(config.connections_max, config.bodies_max);
-    let mut terminate = signal(SignalKind::terminate())?;
-    let mut interrupt = signal(SignalKind::interrupt())?;
+    let stop_signals = [signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?];
     let clock = Clock::start();
     let connections = Connections::new(clock.clone(), Limits::of(config));
     let handler = start_handler(config, security, &clock, &connections)?;
@@ -88,20 +86,18 @@ async fn run(config: &Config, security: &Security) -> Result<(), ServeError> {
     }
     let protocol = if handler.tls.is_some() { " with TLS" } else { "" };
     tracing::info!("listening on {}{protocol}", config.listen);
-    let connections_max = connections_max as usize;
-    let (refusals_since_last_warning, refusal_logged_at_ms) = (Cell::new(0), Cell::new(None));
-    let server = Server {
+    let mut server = Server {
         connections,
         handler,
-        connections_max,
+        connections_max: connections_max as usize,
         clock,
-        refusals_since_last_warning,
-        refusal_logged_at_ms,
+        stop_signals,
+        refusals_since_last_warning: 0,
+        refusal_logged_at_ms: None,
     };
-    server.accept_until_signal(&listener, &mut terminate, &mut interrupt).await;
-    drop(listener);
+    server.accept_until_signal(listener).await;
     tracing::info!("stopping: draining {} connections", server.connections.count());
-    server.drain(config.drain, &mut terminate, &mut interrupt).await;
+    server.drain(config.drain).await;
     Ok(())
 }
 
@@ -169,24 +165,20 @@ struct Server {
     handler: Rc<Handler>,
     connections_max: usize,
     clock: Clock,
+    stop_signals: [Signal; 2],
     /// Connections refused since the last log line.
-    refusals_since_last_warning: Cell<u32>,
+    refusals_since_last_warning: u32,
     /// When the last warning about refused connections was logged, by the coarse clock.
-    refusal_logged_at_ms: Cell<Option<u64>>,
+    refusal_logged_at_ms: Option<u64>,
 }
 
 impl Server {
     /// Accepts connections and spawns a task for each, until a signal comes. Those beyond
     /// `connections_max` get a 503.
-    async fn accept_until_signal(
-        &self,
-        listener: &TcpListener,
-        terminate: &mut Signal,
-        interrupt: &mut Signal,
-    ) {
+    async fn accept_until_signal(&mut self, listener: TcpListener) {
         loop {
             let accepted = poll_fn(|cx| {
-                if terminate.poll_recv(cx).is_ready() || interrupt.poll_recv(cx).is_ready() {
+                if self.has_stop_signal(cx) {
                     return Poll::Ready(None);
                 }
                 listener.poll_accept(cx).map(Some)
@@ -211,7 +203,7 @@ impl Server {
 
     /// Sends "too many connections". The short response fits the buffer of a new socket; if it does
     /// not, the close is signal enough. Logs the count of refusals at most every 10 s.
-    fn refuse_with_503(&self, stream: &TcpStream) {
+    fn refuse_with_503(&mut self, stream: &TcpStream) {
         let response = Problem::new(Kind::Busy, "too many connections").to_closing_response();
         // A TLS client could not read it.
         if self.handler.tls.is_none()
@@ -219,13 +211,11 @@ impl Server {
         {
             tracing::debug!("cannot send 503 to a refused connection: {error}");
         }
-        self.refusals_since_last_warning.set(self.refusals_since_last_warning.get() + 1);
-        if self.refusal_logged_at_ms.get().is_none_or(|refusal_logged_at_ms| {
-            self.clock.passed(refusal_logged_at_ms, REFUSAL_LOG_INTERVAL)
-        }) {
-            self.refusal_logged_at_ms.set(Some(self.clock.millis()));
-            let (refused_since_log, open) =
-                (self.refusals_since_last_warning.take(), self.connections.count());
+        self.refusals_since_last_warning += 1;
+        if self.refusal_logged_at_ms.is_none_or(|at| self.clock.passed(at, REFUSAL_LOG_INTERVAL)) {
+            self.refusal_logged_at_ms = Some(self.clock.millis());
+            let refused_since_log = std::mem::take(&mut self.refusals_since_last_warning);
+            let open = self.connections.count();
             tracing::warn!(
                 "connections refused: {refused_since_log}, since {open} are open \
                  (--connections-max)"
@@ -235,18 +225,19 @@ impl Server {
 
     /// Stops the service and the connections gracefully, then waits for them to close: at most
     /// `limit`, or until another signal arrives.
-    async fn drain(&self, limit: Duration, terminate: &mut Signal, interrupt: &mut Signal) {
+    async fn drain(&mut self, limit: Duration) {
         self.handler.service.stop();
         self.connections.stop();
+        let connections = Rc::clone(&self.connections);
         let drained = async {
             let mut interval = tokio::time::interval(Duration::from_millis(5));
-            while self.connections.count() > 0 {
+            while connections.count() > 0 {
                 interval.tick().await;
             }
         };
         let mut drained = pin!(tokio::time::timeout(limit, drained));
         let in_time = poll_fn(|cx| {
-            if terminate.poll_recv(cx).is_ready() || interrupt.poll_recv(cx).is_ready() {
+            if self.has_stop_signal(cx) {
                 return Poll::Ready(false);
             }
             drained.as_mut().poll(cx).map(|drained| drained.is_ok())
@@ -254,5 +245,9 @@ impl Server {
         if !in_time.await {
             tracing::warn!("closing {} connections that did not drain", self.connections.count());
         }
+    }
+
+    fn has_stop_signal(&mut self, cx: &mut Context<'_>) -> bool {
+        self.stop_signals.iter_mut().any(|signal| signal.poll_recv(cx).is_ready())
     }
 }
