@@ -85,18 +85,20 @@ pub(super) fn spawn_stdin_reader(events: SyncSender<Event>) -> Result<(), CliErr
         let stdin = std::io::stdin();
         let input: Box<dyn Read> =
             if stdin.is_terminal() { Box::new(ForegroundTerminalReader) } else { Box::new(stdin) };
-        let mut input = BufReader::new(input);
-        loop {
-            let mut line = Vec::new();
-            let read = input.by_ref().take(LINE_BYTES_MAX).read_until(b'\n', &mut line);
-            let line = Event::Line(String::from_utf8_lossy(&line).into_owned());
-            if matches!(read, Ok(0) | Err(_)) || events.send(line).is_err() {
-                break;
-            }
-        }
+        drop(lines(input, LINE_BYTES_MAX).try_for_each(|line| events.send(Event::Line(line))));
     };
     let thread = std::thread::Builder::new().name("input".into()).spawn(forward);
     thread.map(drop).map_err(|error| CliError::System { what: "read commands", error })
+}
+
+/// The lines of `input`, split at `bytes_max`, until it ends or fails.
+pub(super) fn lines(input: impl Read, bytes_max: u64) -> impl Iterator<Item = String> {
+    let mut input = BufReader::new(input);
+    std::iter::from_fn(move || {
+        let mut line = Vec::new();
+        let bytes = input.by_ref().take(bytes_max).read_until(b'\n', &mut line).ok()?;
+        (bytes > 0).then(|| String::from_utf8_lossy(&line).into_owned())
+    })
 }
 
 /// Standard input as a terminal. A background job that reads it is stopped by SIGTTIN, and so is

@@ -1,6 +1,6 @@
 //! The processes that `piccolo dev` starts, and their process group.
 
-use std::io::{BufRead, BufReader, Read, Write};
+use std::io::Read;
 use std::os::unix::process::CommandExt;
 use std::process::{Command, Stdio};
 use std::sync::Arc;
@@ -8,9 +8,11 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::mpsc::SyncSender;
 
 use piccolo_cli::CliError;
+use piccolo_program::exit::print_stderr;
 use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 
 use super::events::Event;
+use super::input::lines;
 use super::plan::ProcessPlan;
 
 /// Maximum length of a line of a child's output; longer lines are split.
@@ -137,25 +139,16 @@ impl Drop for ProcessGroup {
 /// Copies a child's output to stderr, each line prefixed with the child's name. Returns whether
 /// there was any output. Drops WARN lines while `is_muted` is set.
 fn relay_output(output: impl Read, name: &str, is_muted: &AtomicBool) -> bool {
-    let mut output = BufReader::new(output);
-    let mut line = Vec::new();
     let mut had_output = false;
-    loop {
-        line.clear();
-        match output.by_ref().take(LINE_BYTES_MAX).read_until(b'\n', &mut line) {
-            Ok(0) | Err(_) => return had_output,
-            Ok(_) => {
-                had_output = true;
-                let text = String::from_utf8_lossy(&line);
-                if is_muted.load(Relaxed) && text.split(' ').nth(1) == Some("WARN") {
-                    continue;
-                }
-                let shown = format!("{name} | {}\n", text.trim_end());
-                // Keep reading even if stderr is closed, or the node would block on the pipe.
-                std::io::stderr().write_all(shown.as_bytes()).unwrap_or_default();
-            }
+    for line in lines(output, LINE_BYTES_MAX) {
+        had_output = true;
+        let is_hidden = is_muted.load(Relaxed) && line.split(' ').nth(1) == Some("WARN");
+        if !is_hidden {
+            // Keep reading even if stderr is closed, or the node would block on the pipe.
+            print_stderr(&format!("{name} | {}\n", line.trim_end()));
         }
     }
+    had_output
 }
 
 /// Whether to hide a variable from the children. Settings would conflict with the planned flags;
