@@ -4,6 +4,7 @@ use piccolo_rdb::stream::{Consumer, Entry, Group, Idempotence, Pending, State, U
 use piccolo_resp::value;
 
 use crate::import::progress::unix_millis;
+use crate::import::remote::content::property;
 
 /// The reply to XINFO STREAM FULL.
 pub(crate) struct Overview {
@@ -44,26 +45,27 @@ pub(crate) fn with_delivery_times(
 }
 
 /// Fields that the server's release lacks get the values of a new stream.
-pub(crate) fn overview(reply: &[u8]) -> Option<Overview> {
-    let (stream, new) = (Fields::parse(reply)?, Idempotence::default());
-    let groups = list(stream.get("groups")?, Fields::parse)?;
+pub(crate) fn overview(stream: &[u8]) -> Option<Overview> {
+    let new = Idempotence::default();
+    let groups = list(property(stream, "groups")?, Some)?;
     let state = State {
-        last_id: parse_id(stream.get("last-generated-id")?)?,
-        max_deleted_id: stream.get("max-deleted-entry-id").map_or(Some(0), parse_id)?,
-        entries_added: stream.number("entries-added").or(stream.number("length"))?,
-        groups: groups.iter().map(group).collect::<Option<_>>()?,
+        last_id: parse_id(property(stream, "last-generated-id")?)?,
+        max_deleted_id: property(stream, "max-deleted-entry-id").map_or(Some(0), parse_id)?,
+        entries_added: number(stream, "entries-added").or(number(stream, "length"))?,
+        groups: groups.iter().copied().map(group).collect::<Option<_>>()?,
         idempotence: Idempotence {
-            duration_seconds: stream.number("idmp-duration").unwrap_or(new.duration_seconds),
-            ids_per_producer_max: stream.number("idmp-maxsize").unwrap_or(new.ids_per_producer_max),
-            added_count: stream.number("iids-added").unwrap_or(0),
-            duplicate_count: stream.number("iids-duplicates").unwrap_or(0),
+            duration_seconds: number(stream, "idmp-duration").unwrap_or(new.duration_seconds),
+            ids_per_producer_max: number(stream, "idmp-maxsize")
+                .unwrap_or(new.ids_per_producer_max),
+            added_count: number(stream, "iids-added").unwrap_or(0),
+            duplicate_count: number(stream, "iids-duplicates").unwrap_or(0),
         },
         producers: Vec::new(),
     };
     Some(Overview {
         state,
-        has_idempotent_ids: stream.number("iids-tracked") > Some(0),
-        has_released: groups.iter().any(|it| it.number("nacked-count") > Some(0)),
+        has_idempotent_ids: number(stream, "iids-tracked") > Some(0),
+        has_released: groups.iter().any(|it| number(it, "nacked-count") > Some(0)),
     })
 }
 
@@ -94,24 +96,23 @@ fn parse_id(reply: &[u8]) -> Option<u128> {
     Some(half(millis)? << u64::BITS | half(sequence)?)
 }
 
-fn group(group: &Fields<'_>) -> Option<Group> {
+fn group(group: &[u8]) -> Option<Group> {
     Some(Group {
-        name: value::bulk(group.get("name")?)?.to_vec(),
-        last_delivered: parse_id(group.get("last-delivered-id")?)?,
-        entries_read: group.number("entries-read").unwrap_or(UNKNOWN),
-        consumers: list(group.get("consumers")?, consumer)?,
+        name: value::bulk(property(group, "name")?)?.to_vec(),
+        last_delivered: parse_id(property(group, "last-delivered-id")?)?,
+        entries_read: number(group, "entries-read").unwrap_or(UNKNOWN),
+        consumers: list(property(group, "consumers")?, consumer)?,
         released: Vec::new(),
     })
 }
 
-fn consumer(reply: &[u8]) -> Option<Consumer> {
-    let consumer = Fields::parse(reply)?;
-    let seen_at_ms = consumer.number("seen-time")?;
+fn consumer(consumer: &[u8]) -> Option<Consumer> {
+    let seen_at_ms = number(consumer, "seen-time")?;
     Some(Consumer {
-        name: value::bulk(consumer.get("name")?)?.to_vec(),
+        name: value::bulk(property(consumer, "name")?)?.to_vec(),
         seen_at_ms,
-        active_at_ms: consumer.number("active-time").unwrap_or(seen_at_ms),
-        pending: list(consumer.get("pending")?, |row| {
+        active_at_ms: number(consumer, "active-time").unwrap_or(seen_at_ms),
+        pending: list(property(consumer, "pending")?, |row| {
             let [id, time, count] = tuple(row)?;
             let (delivered_at_ms, delivery_count) = (value::integer(time)?, value::integer(count)?);
             Some(Pending { id: parse_id(id)?, delivered_at_ms, delivery_count })
@@ -119,22 +120,8 @@ fn consumer(reply: &[u8]) -> Option<Consumer> {
     })
 }
 
-/// An array of alternating names and values.
-struct Fields<'a>(Vec<&'a [u8]>);
-
-impl<'a> Fields<'a> {
-    fn parse(reply: &'a [u8]) -> Option<Self> {
-        list(reply, Some).map(Self)
-    }
-
-    fn get(&self, name: &str) -> Option<&'a [u8]> {
-        let mut pairs = self.0.as_chunks().0.iter();
-        pairs.find(|[it, _]| value::bulk(it) == Some(name.as_bytes())).map(|[_, value]| *value)
-    }
-
-    fn number(&self, name: &str) -> Option<i64> {
-        value::integer(self.get(name)?)
-    }
+fn number(reply: &[u8], name: &str) -> Option<i64> {
+    value::integer(property(reply, name)?)
 }
 
 fn list<'a, T>(array: &'a [u8], parse: impl FnMut(&'a [u8]) -> Option<T>) -> Option<Vec<T>> {
