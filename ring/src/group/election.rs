@@ -188,6 +188,9 @@ impl Group {
         if self.is_leader() {
             return self.probe_or_dismiss(from, out);
         }
+        if pre_vote && last < self.last {
+            self.repeat_pre_vote_request(from, out);
+        }
         let has_expired = |leader, epoch| {
             if pre_vote { grants.has_lapsed(leader, epoch) } else { grants.withdraw(leader, epoch) }
         };
@@ -210,7 +213,29 @@ impl Group {
             self.voted_for = from;
             return self.send_vote_when_durable(out);
         }
+        // Two pre-candidates that grant each other's request would split the votes, so one of them
+        // gives up. It gets this request before the other's answer, which takes the same link.
+        if matches!(&self.role, Role::Candidate(candidacy) if candidacy.pre_vote)
+            && (last, from) > (self.last, self.me)
+            && !self.awaits_more_voters()
+        {
+            self.become_follower(self.term, NodeId::NONE, out);
+        }
         self.send(from, Lane::Ordinary, Body::Vote { pre: true }, out);
+    }
+
+    /// Makes a pre-candidate repeat its request to a `voter` that is behind it and now campaigns.
+    /// So the lease grant for which that voter may have refused has expired.
+    fn repeat_pre_vote_request(&self, voter: NodeId, out: &mut Vec<Effect>) {
+        if let Role::Candidate(candidacy) = &self.role
+            && candidacy.pre_vote
+            && !candidacy.votes.contains(&voter)
+            && self.config.has_voter(voter)
+        {
+            let given_up = candidacy.resignation.term;
+            let body = Body::Canvass { pre: true, last: self.last, given_up };
+            self.send(voter, Lane::Ordinary, body, out);
+        }
     }
 
     /// Records a new vote or pre-vote for the current round, and moves on if that makes a majority.

@@ -3,6 +3,7 @@
 mod backup;
 mod cluster;
 mod damage;
+mod failover;
 mod functions;
 mod keyspace;
 mod leader_change;

@@ -340,11 +340,16 @@ impl Cluster {
 
     /// Advances the clock, and runs.
     pub(super) fn wait(&mut self, time: Duration) {
+        self.advance_clock(time);
+        self.run();
+    }
+
+    /// Advances the clock. The nodes take no turn yet.
+    pub(super) fn advance_clock(&mut self, time: Duration) {
         self.now.moment = self.now.moment + time;
         for shard in &mut self.shards {
             shard.set_now(self.now);
         }
-        self.run();
     }
 
     pub(super) fn client(&mut self, node: NodeId) -> Connection {
