@@ -7,7 +7,7 @@
 mod acknowledgement;
 pub(crate) mod activation;
 pub(crate) mod change_feed;
-pub(crate) mod damage;
+mod damage;
 pub(crate) mod diffs;
 mod disk_quorum;
 pub(crate) mod durable_voter;

@@ -1,18 +1,12 @@
 //! Damaged replicas: those whose entries differ from the other replicas' at the same version. Such
 //! a replica is no base for a diff, and keeps its entries until a snapshot replaces them.
 
-use piccolo_ring::group::{Group, Step};
-use piccolo_schema::ids::{NodeId, Slot};
+use piccolo_ring::group::Step;
+use piccolo_schema::ids::Slot;
 
 use super::Slots;
 use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
-
-/// The voter to which a damaged leader can transfer its leadership now, if any.
-pub(crate) fn transfer_target(group: &Group) -> Option<NodeId> {
-    let synced = group.config().voters.iter().copied().find(|voter| group.is_synced(*voter));
-    synced.filter(|_| group.serves())
-}
 
 impl Slots {
     /// Counts and logs that the slot's replica here is damaged, unless that is known.
@@ -36,7 +30,8 @@ impl Slots {
 
     pub(crate) fn request_repair(&mut self, env: &mut ShardEnv, slot: Slot) {
         self.with_group_then_run_effects(env, self.slot_index(slot), |group, _, out| {
-            if let Some(voter) = transfer_target(group) {
+            let synced = group.config().voters.iter().find(|voter| group.is_synced(**voter));
+            if let Some(&voter) = synced.filter(|_| group.serves()) {
                 group.take_step(Step::Transfer(voter), out);
             } else if !group.is_leader() && group.is_quiet() {
                 group.refuse_snapshot(out);

@@ -18,7 +18,6 @@ use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
 use crate::shard::maintenance::retransmits::RETRANSMIT_INTERVAL;
 use crate::shard::slots::Slots;
-use crate::shard::slots::damage::transfer_target;
 use crate::shard::slots::local_slot::LocalSlot;
 
 /// Limit on the snapshot bytes that one turn writes: about a millisecond of copying.
@@ -30,6 +29,10 @@ const VERIFIED_SLOT_BYTES_MAX: usize = 16 << 10;
 /// How long snapshots pause for a receiver that is out of memory.
 const OUT_OF_MEMORY_RECEIVER_PAUSE: Duration = Duration::from_millis(500);
 
+/// How long a damaged leader sends no snapshot, so that it can transfer its leadership first. A
+/// transfer that takes longer may need the snapshot's receiver to commit.
+const DAMAGED_LEADER_WAIT: Duration = Duration::from_secs(2);
+
 /// The state of a shard's outgoing snapshots. The cursor of each snapshot is in its replica.
 #[derive(Debug, Default)]
 pub(crate) struct SnapshotSender {
@@ -37,6 +40,8 @@ pub(crate) struct SnapshotSender {
     diffs: BTreeMap<(Slot, NodeId), OutgoingDiff>,
     /// For each migrating slot, the receiver and start time of its latest snapshot.
     last_receiver_and_start_by_slot: BTreeMap<Slot, (NodeId, Moment)>,
+    /// Since when the snapshots of each damaged slot have waited.
+    withheld_since_by_slot: BTreeMap<Slot, Moment>,
     /// The rate limit on bytes of entries sent.
     throttle: Throttle,
     /// Bytes of entries that snapshots may still send in this turn.
@@ -73,6 +78,7 @@ impl SnapshotSender {
     /// Forgets a slot whose migration has ended.
     pub(super) fn forget(&mut self, slot: Slot) {
         self.last_receiver_and_start_by_slot.remove(&slot);
+        self.withheld_since_by_slot.remove(&slot);
         self.diffs.retain(|(of, _), _| *of != slot);
     }
 
@@ -115,8 +121,11 @@ impl SnapshotSender {
         } else {
             env.context.target.placement.digest()
         };
+        let now = env.context.now.moment;
         if lacking.is_empty() && group.snapshots().next().is_none()
-            || slots.damaged.contains(slot) && transfer_target(group).is_some()
+            || slots.damaged.contains(slot)
+                && now
+                    < *self.withheld_since_by_slot.entry(slot).or_insert(now) + DAMAGED_LEADER_WAIT
         {
             return;
         }
