@@ -31,9 +31,9 @@ mod mesh;
 mod peers;
 mod probe;
 pub(crate) mod protocol;
+mod replicas;
 pub(crate) mod runtime;
 mod server_commands;
-mod slots;
 #[cfg(test)]
 mod testing;
 #[cfg(test)]
@@ -56,9 +56,9 @@ pub use mesh::batch::MeshBatch;
 pub use mesh::work::{DEADLINE, LEADER_WAIT_MAX};
 pub use piccolo_command::script::timer::ScriptTime;
 pub use probe::{Probe, SlotProbe};
-pub use slots::change_feed::{ChangeListener, Delta, SlotChange};
-pub(crate) use slots::eviction::STAYS_FULL_ABOVE_PERCENT;
-pub use slots::fast_path::{NoSiblings, Sibling, Siblings};
+pub use replicas::change_feed::{ChangeListener, Delta, SlotChange};
+pub(crate) use replicas::eviction::STAYS_FULL_ABOVE_PERCENT;
+pub use replicas::fast_path::{NoSiblings, Sibling, Siblings};
 pub use transport::ConnectionId;
 
 use std::net::SocketAddr;
@@ -80,9 +80,9 @@ use context::Context;
 use env::ShardEnv;
 use inbound::{InboundBuffers, InboundHandler};
 use maintenance::Maintenance;
+use replicas::Slots;
+use replicas::wal::WalState;
 use server_commands::ServerCommands;
-use slots::Slots;
-use slots::wal::WalState;
 use transport::ClientOrPeer;
 
 /// A sample of the statistics of the process, for INFO and defragmentation.

@@ -19,7 +19,7 @@ use crate::shard::context::{Context, TICK_INTERVAL};
 use crate::shard::env::ShardEnv;
 use crate::shard::mesh::shard_request::ShardRequest;
 use crate::shard::peers::LinkEvent;
-use crate::shard::slots::fast_path::{NoSiblings, Siblings};
+use crate::shard::replicas::fast_path::{NoSiblings, Siblings};
 use crate::shard::transport::ConnectionId;
 use crate::stats::durations::Path;
 

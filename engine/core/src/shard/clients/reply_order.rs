@@ -10,8 +10,8 @@ use piccolo_schema::time::Moment;
 use piccolo_store::LONG_VALUE_BYTES_MIN;
 
 use crate::shard::context::Context;
+use crate::shard::replicas::routes::Destination;
 use crate::shard::runtime::task::Task;
-use crate::shard::slots::routes::Destination;
 use crate::shard::transport::ConnectionId;
 use crate::shard::transport::outbox::{OUTPUT_BYTES_MAX, Outbox};
 use crate::stats::calls::CallResult;

@@ -4,7 +4,7 @@ use piccolo_schema::ids::{NodeId, Slot};
 use piccolo_schema::kv;
 
 use crate::shard::context::members::{Members, NodeView};
-use crate::shard::slots::routes::Routes;
+use crate::shard::replicas::routes::Routes;
 
 /// Consecutive slots that one node leads.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -39,9 +39,9 @@ use crate::shard::context::Context;
 use crate::shard::features::blocking::returns;
 use crate::shard::protocol::answer::MALFORMED_REQUEST;
 use crate::shard::protocol::direct::{Direct, READY};
+use crate::shard::replicas::Slots;
 use crate::shard::runtime::io::ShardIo;
 use crate::shard::runtime::task_runner::queue::TaskQueue;
-use crate::shard::slots::Slots;
 use crate::shard::transport::ConnectionId;
 use leader::ClientsRequest;
 

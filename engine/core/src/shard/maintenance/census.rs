@@ -14,7 +14,7 @@ use piccolo_store::slot_set::SlotSet;
 
 use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
-use crate::shard::slots::Slots;
+use crate::shard::replicas::Slots;
 use followers::LaggingFollowers;
 
 /// The number of parts in which a shard's slots are scanned, each about a millisecond.

@@ -8,7 +8,7 @@ use piccolo_wal::position::SlotPosition;
 
 use super::{Maintenance, scrub};
 use crate::shard::env::ShardEnv;
-use crate::shard::slots::Slots;
+use crate::shard::replicas::Slots;
 
 impl Maintenance {
     /// Handles the comparison message that is `encoded` in `message`, and sends the answer, if any.

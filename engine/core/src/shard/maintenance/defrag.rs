@@ -11,7 +11,7 @@ use piccolo_store::Defragmenter;
 use piccolo_store::allocator;
 
 use crate::shard::context::Context;
-use crate::shard::slots::Slots;
+use crate::shard::replicas::Slots;
 use crate::stats::counters::SharedCounters;
 
 /// The memory that a process needs besides its data: code, buffers and stacks.

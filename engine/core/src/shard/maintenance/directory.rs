@@ -12,7 +12,7 @@ use piccolo_schema::ids::NodeId;
 use piccolo_schema::time::Moment;
 
 use crate::shard::env::ShardEnv;
-use crate::shard::slots::Slots;
+use crate::shard::replicas::Slots;
 
 /// The entries of a slot that one tick visits.
 const ENTRIES_PER_TICK: usize = 256;

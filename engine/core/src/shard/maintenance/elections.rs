@@ -18,9 +18,9 @@ use piccolo_wal::message::DiskFault;
 
 use crate::shard::context::{Context, TICK_INTERVAL};
 use crate::shard::env::ShardEnv;
-use crate::shard::slots::Slots;
-use crate::shard::slots::pending_checks::ReplicaEvent;
-use crate::shard::slots::successor::needs_successor;
+use crate::shard::replicas::Slots;
+use crate::shard::replicas::pending_checks::ReplicaEvent;
+use crate::shard::replicas::successor::needs_successor;
 
 /// The delay between the campaigns of two voters in order: many times the length of an election.
 const CAMPAIGN_DELAY_PER_RANK: Duration = Duration::from_millis(150);

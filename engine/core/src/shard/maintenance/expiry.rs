@@ -5,7 +5,7 @@ use std::time::Duration;
 use piccolo_schema::time::{Moment, UnixMillis};
 
 use crate::shard::env::ShardEnv;
-use crate::shard::slots::Slots;
+use crate::shard::replicas::Slots;
 
 /// Limit on the entries that one sweep visits: about a millisecond, if all have expired.
 const SWEEP_ENTRIES_MAX: usize = 2048;

@@ -19,7 +19,7 @@ use piccolo_store::slot_set::SlotSet;
 
 use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
-use crate::shard::slots::Slots;
+use crate::shard::replicas::Slots;
 use budget::MigrationBudget;
 use queue::MigrationQueue;
 use snapshots::SnapshotSender;

@@ -14,7 +14,7 @@ use piccolo_store::slot_set::SlotSet;
 use crate::shard::context::Context;
 use crate::shard::context::members::Members;
 use crate::shard::env::ShardEnv;
-use crate::shard::slots::Slots;
+use crate::shard::replicas::Slots;
 use losses::PendingLossWarnings;
 use poll::RecoveryPolls;
 use quorum_loss::QuorumLossRecovery;

@@ -7,7 +7,7 @@ use piccolo_schema::time::Moment;
 
 use super::elections::remove_silent_voters_from_quorum;
 use crate::shard::env::ShardEnv;
-use crate::shard::slots::Slots;
+use crate::shard::replicas::Slots;
 
 /// The time between two rounds of retransmissions.
 pub(super) const RETRANSMIT_INTERVAL: Duration = Duration::from_millis(200);

@@ -7,7 +7,7 @@ use piccolo_ring::group::Lane;
 use piccolo_schema::time::Moment;
 
 use crate::shard::env::ShardEnv;
-use crate::shard::slots::Slots;
+use crate::shard::replicas::Slots;
 
 /// Time between two sends of route digests.
 const SEND_INTERVAL: Duration = Duration::from_millis(500);

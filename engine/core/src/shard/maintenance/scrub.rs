@@ -18,7 +18,7 @@ use piccolo_wal::position::SlotPosition;
 
 use crate::shard::context::TICK_INTERVAL;
 use crate::shard::env::ShardEnv;
-use crate::shard::slots::Slots;
+use crate::shard::replicas::Slots;
 
 /// The default of `--scrub-bytes-per-second`.
 pub const DEFAULT_SCRUB_BYTES_PER_SECOND: u64 = 256 << 10;

@@ -15,7 +15,7 @@ use crate::shard::clients::session::ListenerKind;
 use crate::shard::clients::topology::{LeaderSlotRange, leader_slot_ranges};
 use crate::shard::context::members::{Members, NodeView};
 use crate::shard::features::keyspace::slot_query::{SlotQuery, SlotQueryKind};
-use crate::shard::slots::routes::{Destination, Routes};
+use crate::shard::replicas::routes::{Destination, Routes};
 
 pub(super) const CLUSTER_DISABLED_ERROR: &str = "ERR This instance has cluster support disabled";
 const NOT_A_NUMBER: &str = "ERR value is not an integer or out of range";

@@ -22,7 +22,7 @@ use crate::shard::clients::session::ListenerKind;
 use crate::shard::context::Context;
 use crate::shard::features::keyspace::info::KeyspaceInfo;
 use crate::shard::mesh::shard_request::ResettableStatsSnapshot;
-use crate::shard::slots::routes::Destination;
+use crate::shard::replicas::routes::Destination;
 use crate::stats::calls::CallResult;
 use crate::stats::counters::SharedCounters;
 use crate::stats::durations::merged_counts;

@@ -10,7 +10,7 @@ use crate::shard::clients::client_list::{client_list_line, matches_filter};
 use crate::shard::env::ShardEnv;
 use crate::shard::mesh::client_filter::ClientFilter;
 use crate::shard::mesh::shard_request::ShardRequest;
-use crate::shard::slots::Slots;
+use crate::shard::replicas::Slots;
 
 impl ServerCommands {
     /// Executes a shard request and returns this shard's answer.

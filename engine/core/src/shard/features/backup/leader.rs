@@ -18,7 +18,7 @@ use piccolo_wal::cluster_backup::message::{DONE, OVERFLOWED, Operation, Report, 
 use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
 use crate::shard::mesh::work::{Requester, SlotRequestHeader, SlotWorkRequest};
-use crate::shard::slots::Slots;
+use crate::shard::replicas::Slots;
 use capture::Capture;
 
 /// A backup's state is dropped after this time without a request.

@@ -19,7 +19,7 @@ use crate::shard::protocol::encode_command;
 use crate::shard::protocol::fields::TakeMode;
 use crate::shard::protocol::internal::Internal;
 use crate::shard::protocol::with_args;
-use crate::shard::slots::Slots;
+use crate::shard::replicas::Slots;
 
 impl Slots {
     /// Executes an encoded take. Returns the version that its answer must wait for, if any.

@@ -10,7 +10,7 @@ use crate::shard::context::Context;
 use crate::shard::protocol::answer::MALFORMED_REQUEST;
 use crate::shard::protocol::fields::SweepAccess;
 use crate::shard::protocol::internal::Internal;
-use crate::shard::slots::Slots;
+use crate::shard::replicas::Slots;
 
 /// Entries of each database that a shard samples to estimate the average TTL.
 const TTL_SAMPLE_ENTRY_COUNT: usize = 256;

@@ -26,8 +26,8 @@ use crate::shard::mesh::work::{
 use crate::shard::protocol::answer::{Answer, MALFORMED_REQUEST};
 use crate::shard::protocol::direct::{Direct, FLUSHED, READY};
 use crate::shard::protocol::internal::Internal;
-use crate::shard::slots::Slots;
-use crate::shard::slots::change_feed::{Delta, SlotChange};
+use crate::shard::replicas::Slots;
+use crate::shard::replicas::change_feed::{Delta, SlotChange};
 use crate::shard::transport::ConnectionId;
 
 /// Identifies a request in the whole cluster: its requester's node and shard, and its id there.

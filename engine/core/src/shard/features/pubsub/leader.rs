@@ -20,7 +20,7 @@ use crate::shard::env::ShardEnv;
 use crate::shard::mesh::work::{Requester, ReturnAddress};
 use crate::shard::protocol::answer::Answer;
 use crate::shard::protocol::fields::Leadership;
-use crate::shard::slots::Slots;
+use crate::shard::replicas::Slots;
 use crate::shard::transport::ConnectionId;
 
 /// The longest that a leader transfer waits for the slot's Pub/Sub messages to be delivered. The

@@ -16,7 +16,7 @@ use crate::shard::env::ShardEnv;
 use crate::shard::mesh::work::{Requester, RequestingShard, SlotWorkRequest};
 use crate::shard::protocol::step::NEEDS_OTHER_SLOTS;
 use crate::shard::protocol::{Kind, with_args};
-use crate::shard::slots::Slots;
+use crate::shard::replicas::Slots;
 
 /// A shard's messages about leases, and the leases that it has granted.
 #[derive(Debug, Default)]

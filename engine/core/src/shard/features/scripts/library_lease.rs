@@ -7,8 +7,8 @@ use piccolo_schema::features::FUNCTIONS;
 
 use crate::shard::clients::Clients;
 use crate::shard::env::ShardEnv;
+use crate::shard::replicas::Slots;
 use crate::shard::runtime::forwarding::direct::{leader_of, send_unanswered};
-use crate::shard::slots::Slots;
 
 impl Clients {
     /// Lets waiting tasks time out. Runs even if functions are unused, so that a leader knows since

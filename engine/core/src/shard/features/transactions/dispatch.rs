@@ -15,8 +15,8 @@ use crate::shard::context::Context;
 use crate::shard::context::settings::Atomicity;
 use crate::shard::env::ShardEnv;
 use crate::shard::features::keyspace::sweep::dispatch::sweep_settings;
+use crate::shard::replicas::Slots;
 use crate::shard::runtime::task_runner::begin_task;
-use crate::shard::slots::Slots;
 use crate::shard::transport::ConnectionId;
 
 /// Whether a client of this port can have transactions across slots. The cluster port keeps the

@@ -34,9 +34,9 @@ use crate::shard::mesh::work::{Requester, SlotRequestHeader, SlotWorkRequest};
 use crate::shard::protocol::Kind;
 use crate::shard::protocol::answer::MALFORMED_REQUEST;
 use crate::shard::protocol::step::{AttemptId, DONE, LOST, RUNNING, Step};
-use crate::shard::slots::Slots;
-use crate::shard::slots::local_slot::locks::{Decision, LockHolder, Locks};
-use crate::shard::slots::scratch::RETAINED_REPLY_BYTES_MAX;
+use crate::shard::replicas::Slots;
+use crate::shard::replicas::local_slot::locks::{Decision, LockHolder, Locks};
+use crate::shard::replicas::scratch::RETAINED_REPLY_BYTES_MAX;
 use execution::HotKeyWarning;
 use votes::{Durability, PendingVote};
 

@@ -6,8 +6,8 @@ use piccolo_schema::ids::Slot;
 use piccolo_store::slot_set::SlotSet;
 
 use crate::shard::context::Context;
-use crate::shard::slots::Slots;
-use crate::shard::slots::durable_voter::is_kept_at_stop;
+use crate::shard::replicas::Slots;
+use crate::shard::replicas::durable_voter::is_kept_at_stop;
 
 /// Limit on the slots that one turn checks: a few tenths of a millisecond.
 const CHECKS_PER_TURN_MAX: usize = Slot::COUNT as usize / 8;

@@ -1,5 +1,5 @@
 //! Produces the chunks of a snapshot whose receiver may have a base for a
-//! [diff](crate::shard::slots::diffs): from the backlog if that reaches back to the base, and
+//! [diff](crate::shard::replicas::diffs): from the backlog if that reaches back to the base, and
 //! otherwise by comparing the entries, one range of hashes at a time.
 
 use std::time::Duration;

@@ -17,8 +17,8 @@ use super::is_urgent;
 use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
 use crate::shard::maintenance::retransmits::RETRANSMIT_INTERVAL;
-use crate::shard::slots::Slots;
-use crate::shard::slots::local_slot::LocalSlot;
+use crate::shard::replicas::Slots;
+use crate::shard::replicas::local_slot::LocalSlot;
 
 /// Limit on the snapshot bytes that one turn writes: about a millisecond of copying.
 const TURN_BYTES_MAX: usize = 512 << 10;

@@ -21,8 +21,8 @@ use super::losses::PendingLossWarnings;
 use crate::shard::context::Context;
 use crate::shard::context::members::PollMode;
 use crate::shard::env::ShardEnv;
-use crate::shard::slots::Slots;
-use crate::shard::slots::activation::raise_era_to_wall_clock;
+use crate::shard::replicas::Slots;
+use crate::shard::replicas::activation::raise_era_to_wall_clock;
 use checksums::InactiveChecksums;
 use messages::{
     ANSWER_VALIDITY, PollMessage, confirm_unneeded_when_durable, query_number_at, replica_status,

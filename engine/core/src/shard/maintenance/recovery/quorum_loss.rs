@@ -15,7 +15,7 @@ use super::losses::PendingLossWarnings;
 use crate::shard::context::Context;
 use crate::shard::context::members::{Members, PollMode};
 use crate::shard::env::ShardEnv;
-use crate::shard::slots::Slots;
+use crate::shard::replicas::Slots;
 
 /// How long a slot must be without a live leader, and not recovered, before its owner recreates it
 /// empty.

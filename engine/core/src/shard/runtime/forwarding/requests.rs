@@ -14,7 +14,7 @@ use piccolo_schema::time::Moment;
 use super::table::PendingTable;
 use crate::shard::clients::reply_order::ReplyTo;
 use crate::shard::mesh::work::{DEADLINE, SlotRequestHeader};
-use crate::shard::slots::routes::Destination;
+use crate::shard::replicas::routes::Destination;
 
 /// A request's timeout grows by one millisecond per this many bytes. A 64 MiB value goes to the
 /// leader and to each replica, which takes a second on an idle two-core machine.

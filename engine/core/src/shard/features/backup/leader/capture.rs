@@ -13,7 +13,7 @@ use piccolo_wal::cluster_backup::piece::{Piece, PieceKind};
 
 use super::cut::Cut;
 use super::stream::Stream;
-use crate::shard::slots::change_feed::{Delta, SlotChange};
+use crate::shard::replicas::change_feed::{Delta, SlotChange};
 
 /// A scan inside a list or stream must be faster than the appends, or it would never end.
 const SCAN_BYTES_PER_CHANGE_BYTE: usize = 2;

@@ -6,7 +6,7 @@ use piccolo_store::slot_set::SlotSet;
 use piccolo_wal::cluster_backup::message::{HOLD_LEASE, Operation, Report};
 
 use super::capture::Capture;
-use crate::shard::slots::Slots;
+use crate::shard::replicas::Slots;
 
 /// A cut fails if more changes than this have come since the last read.
 const UNREAD_BYTES_MAX: usize = 16 << 20;

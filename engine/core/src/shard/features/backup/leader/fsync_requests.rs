@@ -8,7 +8,7 @@ use piccolo_wal::message::DiskFault;
 use crate::shard::env::ShardEnv;
 use crate::shard::mesh::work::Requester;
 use crate::shard::protocol::direct::READY;
-use crate::shard::slots::Slots;
+use crate::shard::replicas::Slots;
 
 const WAIT_MAX: Duration = Duration::from_secs(30);
 const REQUESTS_MAX: usize = 4096;

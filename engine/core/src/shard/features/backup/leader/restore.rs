@@ -20,8 +20,8 @@ use crate::shard::env::ShardEnv;
 use crate::shard::features::transactions::leader::votes::Durability;
 use crate::shard::mesh::work::{Requester, SlotRequestHeader};
 use crate::shard::protocol::step::AttemptId;
-use crate::shard::slots::Slots;
-use crate::shard::slots::local_slot::locks::LockHolder;
+use crate::shard::replicas::Slots;
+use crate::shard::replicas::local_slot::locks::LockHolder;
 
 /// The key of a slot's marker in the system database: the restore's id, and whether the slot is
 /// complete. It makes repeated parts harmless, and is lost if the slot's data is.

@@ -13,9 +13,9 @@ use crate::shard::mesh::error::ClusterError;
 use crate::shard::mesh::work::SlotWorkRequest;
 use crate::shard::protocol::Kind;
 use crate::shard::protocol::step::{AttemptId, LOST, Run, RunMode, Step};
-use crate::shard::slots::Slots;
-use crate::shard::slots::local_slot::LocalSlot;
-use crate::shard::slots::local_slot::locks::Locks;
+use crate::shard::replicas::Slots;
+use crate::shard::replicas::local_slot::LocalSlot;
+use crate::shard::replicas::local_slot::locks::Locks;
 
 /// How long before its deadline a request that waits for a lock is refused.
 const REFUSAL_MARGIN: Duration = Duration::from_millis(200);

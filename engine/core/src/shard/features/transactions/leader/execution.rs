@@ -27,9 +27,9 @@ use crate::shard::protocol::step::{
     AttemptId, CONFLICT, Commands, DONE, LOST, NEEDS_OTHER_SLOTS, READ_PREFIX, Run, RunMode,
     WROTE_PREFIX,
 };
-use crate::shard::slots::Slots;
-use crate::shard::slots::local_slot::LocalSlot;
-use crate::shard::slots::local_slot::locks::LockHolder;
+use crate::shard::replicas::Slots;
+use crate::shard::replicas::local_slot::LocalSlot;
+use crate::shard::replicas::local_slot::locks::LockHolder;
 
 /// The most bytes of an attempt's records in one slot, after a call of a script.
 const SCRIPT_RECORD_BYTES_MAX: usize = 64 << 20;

@@ -15,7 +15,7 @@ use crate::shard::features::transactions::per_slot::PerSlot;
 use crate::shard::features::transactions::queue::{QueuedCommand, WatchedKey};
 use crate::shard::protocol::Kind;
 use crate::shard::protocol::SlotRequest;
-use crate::shard::slots::Slots;
+use crate::shard::replicas::Slots;
 
 impl Slots {
     /// Whether the fast path applies to writes in all these slots.

@@ -22,8 +22,8 @@ use smallvec::SmallVec;
 use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
 use crate::shard::protocol::step::AttemptId;
-use crate::shard::slots::Slots;
-use crate::shard::slots::local_slot::locks::{Decision, LockHolder, Locks};
+use crate::shard::replicas::Slots;
+use crate::shard::replicas::local_slot::locks::{Decision, LockHolder, Locks};
 
 const INTENT_PREFIX: &[u8] = b"intent:";
 const DECISION_PREFIX: &[u8] = b"decision:";

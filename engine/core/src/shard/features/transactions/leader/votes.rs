@@ -14,7 +14,7 @@ use crate::shard::env::ShardEnv;
 use crate::shard::mesh::work::{Requester, SlotRequestHeader};
 use crate::shard::protocol::answer::Answer;
 use crate::shard::protocol::step::{AttemptId, LOST, RUNNING};
-use crate::shard::slots::Slots;
+use crate::shard::replicas::Slots;
 
 /// How long a step of the first phase waits before it is answered with `RUNNING`. The coordinator
 /// then renews its other locks, long before they time out, and sends `AwaitVote`.

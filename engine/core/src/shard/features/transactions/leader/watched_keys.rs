@@ -1,7 +1,7 @@
 //! The bound on a shard's records of watched keys. A leader does not learn of UNWATCH or of a
 //! closed connection, so it drops the records that were not used recently.
 
-use crate::shard::slots::Slots;
+use crate::shard::replicas::Slots;
 
 /// A shard counts its records after this many keys were watched, and ages them if it has more than
 /// this many. It holds at most three times as many: about 5 MB.

@@ -13,7 +13,7 @@ use super::verdict::ReplicaStatus;
 use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
 use crate::shard::maintenance::scrub::outvoted;
-use crate::shard::slots::Slots;
+use crate::shard::replicas::Slots;
 
 /// The first checksum of each inactive replica that was polled, and its position then.
 #[derive(Debug, Default)]

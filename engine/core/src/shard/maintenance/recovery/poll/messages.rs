@@ -12,7 +12,7 @@ use piccolo_wal::position::SlotPosition;
 
 use super::verdict::{ReplicaStatus, Role};
 use crate::shard::env::ShardEnv;
-use crate::shard::slots::Slots;
+use crate::shard::replicas::Slots;
 
 /// An answer's `epoch` field holds an index into this array; the next index means
 /// [`PollMessage::Durable`].

@@ -12,7 +12,7 @@ use piccolo_wal::position::SlotPosition;
 use super::messages::{ANSWER_VALIDITY, PollMessage, query_number_at};
 use crate::shard::context::members::TargetPlacement;
 use crate::shard::env::ShardEnv;
-use crate::shard::slots::Slots;
+use crate::shard::replicas::Slots;
 
 /// The unneeded inactive replicas of a shard: the position of each, and when to start querying its
 /// leader.

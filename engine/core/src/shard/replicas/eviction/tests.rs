@@ -5,9 +5,9 @@ use piccolo_store::Policy;
 
 use super::*;
 
+use super::out_of_memory::VISITS_PER_COMMAND_MAX;
 use crate::shard::context::TICK_INTERVAL;
 use crate::shard::context::control::Control;
-use crate::shard::slots::eviction::out_of_memory::VISITS_PER_COMMAND_MAX;
 use crate::shard::testing::{configure, connect, leader, wait};
 use crate::shard::transport::ConnectionId;
 use crate::shard::{Shard, protocol};

@@ -16,8 +16,8 @@ use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
 use crate::shard::features::transactions::exec::with_args;
 use crate::shard::features::transactions::queue::QueuedCommand;
-use crate::shard::slots::Slots;
-use crate::shard::slots::routes::Destination;
+use crate::shard::replicas::Slots;
+use crate::shard::replicas::routes::Destination;
 use crate::stats::counters::SharedCounters;
 
 /// Entries that eviction visits before a command that finds the node full.

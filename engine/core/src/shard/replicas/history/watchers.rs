@@ -10,7 +10,7 @@ use piccolo_schema::watch::{Poll, PollReply};
 use super::WatcherHistory;
 use crate::shard::context::Context;
 use crate::shard::context::members::{Members, NodeView};
-use crate::shard::slots::Slots;
+use crate::shard::replicas::Slots;
 
 /// How long the history is kept without a poll.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);

@@ -5,7 +5,7 @@ use piccolo_schema::database::Database;
 use piccolo_store::{ClockHand, Policy, Victims};
 
 use crate::shard::context::Context;
-use crate::shard::slots::local_slot::LocalSlot;
+use crate::shard::replicas::local_slot::LocalSlot;
 
 /// Skipping this many slots without candidates costs as much as visiting one entry.
 const SKIPPED_SLOTS_PER_VISIT: usize = 8;

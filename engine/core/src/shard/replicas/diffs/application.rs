@@ -16,7 +16,7 @@ use piccolo_store::apply::apply;
 
 use crate::shard::context::{Context, TICK_INTERVAL};
 use crate::shard::env::ShardEnv;
-use crate::shard::slots::Slots;
+use crate::shard::replicas::Slots;
 
 /// The pause between two steps, in which clients are served.
 const STEP_INTERVAL: Duration = Duration::from_millis(1);
