@@ -14,7 +14,9 @@
 //! | `server_commands` | answers commands about a connection, the node and the cluster |
 //! | `clients` | parses commands, forwards them to their leaders, and keeps replies in order |
 //! | `maintenance` | runs background work: elections, slot migration, expiry, statistics |
-//! | `slots` | executes, replicates, and decides when a write is acknowledged |
+//! | `slots` | serves a request: holds or redirects it, or passes it to its feature |
+//! | `features/*/leader` | each feature's part at a slot's leader |
+//! | `replicas` | changes entries, replicates, and decides when a write is acknowledged |
 //! | `peers` | owns the links to and from other nodes |
 //! | `mesh` | buffers messages to the other shards of the node |
 //! | `protocol` | declares the requests between shards, and their answers |
@@ -34,6 +36,7 @@ pub(crate) mod protocol;
 mod replicas;
 pub(crate) mod runtime;
 mod server_commands;
+mod slots;
 #[cfg(test)]
 mod testing;
 #[cfg(test)]
@@ -58,7 +61,7 @@ pub use piccolo_command::script::timer::ScriptTime;
 pub use probe::{Probe, SlotProbe};
 pub use replicas::change_feed::{ChangeListener, Delta, SlotChange};
 pub(crate) use replicas::eviction::STAYS_FULL_ABOVE_PERCENT;
-pub use replicas::fast_path::{NoSiblings, Sibling, Siblings};
+pub use slots::siblings::{NoSiblings, Sibling, Siblings};
 pub use transport::ConnectionId;
 
 use std::net::SocketAddr;
@@ -80,9 +83,10 @@ use context::Context;
 use env::ShardEnv;
 use inbound::{InboundBuffers, InboundHandler};
 use maintenance::Maintenance;
-use replicas::Slots;
+use replicas::Replicas;
 use replicas::wal::WalState;
 use server_commands::ServerCommands;
+use slots::Slots;
 use transport::ClientOrPeer;
 
 /// A sample of the statistics of the process, for INFO and defragmentation.
@@ -235,7 +239,8 @@ impl Shard {
             Control::Members(members) => {
                 let before = env.context.replace_members(members);
                 maintenance.on_members_changed(slots, &env.context, &before);
-                slots.eviction.evict_for_full_peers(&env.context, &slots.local_slots, &before);
+                let Replicas { eviction, local_slots, .. } = &mut slots.replicas;
+                eviction.evict_for_full_peers(&env.context, local_slots, &before);
                 env.peers.sync_with_members(&mut env.context);
                 slots.rebind_new_instances(env, &before);
                 slots.update_rename_support(&env.context);

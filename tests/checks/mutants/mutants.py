@@ -266,7 +266,7 @@ DURABILITY = [
 ]
 
 ORDERING = [
-    Mutant("ignore the fence of redirected requests", SHARD + "replicas/serve.rs",
+    Mutant("ignore the fence of redirected requests", SHARD + "slots/serve.rs",
            "if local_slot.check_fence(work) {", "if local_slot.check_fence(work) && false {",
            ordering("the_fence_redirects_a_request_sent_behind_a_redirected_one")),
     Mutant("an idle slot drops its fences", SHARD + "replicas/local_slot.rs",
@@ -282,13 +282,13 @@ ORDERING = [
            "fence.is_active_on_link[link_index_of(work)] = false;",
            "fence.is_active_on_link = [false; 2];",
            ordering("a_request_on_the_other_link_does_not_lift_the_fence")),
-    Mutant("serve a new request while older ones are held", SHARD + "replicas/serve.rs",
+    Mutant("serve a new request while older ones are held", SHARD + "slots/serve.rs",
            "Admission::InOrder => !local_slot.has_held_requests(),", "Admission::InOrder => true,",
            ordering("a_new_leader_executes_held_requests_before_a_later_one")),
     Mutant("serve held requests in reverse order", SHARD + "replicas/local_slot/request_queue.rs",
            "self.requests.push_back(", "self.requests.push_front(",
            ordering("a_new_leader_executes_held_requests_before_a_later_one")),
-    Mutant("a request overtakes a full queue of held requests", SHARD + "replicas/serve.rs",
+    Mutant("a request overtakes a full queue of held requests", SHARD + "slots/serve.rs",
            "while serves && self.resume_oldest_held_request(env, slot_index, true) {}\n"
            "            if self.local_slots[slot_index].check_fence(work) {\n"
            "                return self.redirect(env, slot_index, work, requester);\n"
@@ -382,7 +382,7 @@ TRANSACTIONS = [
            "if jumps_queue || locks.conflicts(footprint, Some(id)) {", "if jumps_queue {",
            COMMIT_TESTS),
     Mutant("a locked key expires", SHARD + "maintenance/expiry.rs",
-           "\n        || local_slot.locks().is_some()", "",
+           "\n        || local_slot.has_locked_keys()", "",
            COMMIT_TESTS),
     Mutant("a new leader ignores intents", SHARD + "replicas/effects.rs",
            "self.restore_locks(&env.context, slot_index);", "",
@@ -397,7 +397,8 @@ TRANSACTIONS = [
     Mutant("a running attempt is presumed aborted", PARTICIPANT + ".rs",
            "(RUNNING, Durability::None)", "(LOST, Durability::None)",
            COMMIT_TESTS),
-    Mutant("a decision is forgotten before it is applied", SHARD + "features/transactions/coordinator/resolution.rs",
+    Mutant("a decision is forgotten before it is applied",
+           SHARD + "features/transactions/coordinator/resolution.rs",
            ".all(|answer| answer == DONE)", ".all(|_| true)",
            TRANSACTION_SEEDS),
     Mutant("a step that takes locks is repeated", SHARD + "protocol/step.rs",
@@ -424,10 +425,10 @@ CUT_TESTS = unit("core", "shard::tests::backup::")
 
 BACKUPS = [
     Mutant("a backup holds no commit", SHARD + "features/backup/leader.rs",
-           "let holds = self.holds_commits();", "let holds = false;",
+           "let holds = holds_commits(replicas);", "let holds = false;",
            CUT_TESTS),
     Mutant("a cut does not wait for decisions", CUT,
-           "!it.locks.decisions.is_empty()", "it.locks.decisions.len() > 9",
+           "!it.decisions.is_empty()", "it.decisions.len() > 9",
            CUT_TESTS),
     Mutant("a cut counts after its hold has expired", CUT,
            "self.slots.clear();", "",

@@ -132,6 +132,25 @@ const RESP_CLIENTS: &[&str] = &[
     "engine/src/io/worker/migrate",
 ];
 
+/// The layers of `engine/core/src/shard`, top first. A part may only use parts of a lower layer.
+const SHARD_LAYERS: &[&[&str]] = &[
+    &["turn"],
+    &["inbound", "probe"],
+    &["server_commands"],
+    &[CLIENT_SIDE, "maintenance"],
+    &["slots"],
+    &[LEADER_SIDE],
+    &["replicas"],
+    &["env"],
+    &["peers"],
+    &["mesh"],
+    &["context"],
+    &["transport"],
+    &["protocol"],
+];
+const CLIENT_SIDE: &str = "clients, runtime and features";
+const LEADER_SIDE: &str = "features/*/leader";
+
 impl Rule {
     fn covers(&self, path: &str) -> bool {
         let is_under = |prefixes: &[&str]| prefixes.iter().any(|prefix| is_under(path, prefix));
@@ -158,6 +177,57 @@ fn files_use_only_what_their_layer_allows() {
         let rules = RULES.iter().filter(|rule| rule.covers(path));
         rules.flat_map(|rule| rule.findings(path, text)).collect()
     });
+}
+
+#[test]
+fn shard_modules_use_only_lower_layers() {
+    let mut files = product_files();
+    files.retain(|file| is_under(&file.path, "engine/core/src/shard") && !file.is_test());
+    files.retain(|file| !file.path.ends_with("/shard.rs"));
+    assert!(files.len() > 50, "the files of the shard have moved");
+    report(&files, shard_layer_findings);
+}
+
+#[test]
+fn replicas_use_no_feature_and_leaders_no_client_side() {
+    let is_allowed = |file, path| {
+        let file = format!("engine/core/src/shard/{file}.rs");
+        shard_layer_findings(&file, &format!("use {path};")).is_empty()
+    };
+    assert!(!is_allowed("replicas/wal", "crate::shard::features::backup::leader::Backups"));
+    assert!(!is_allowed("replicas/wal", "super::super::slots::Slots"));
+    assert!(!is_allowed("features/backup/leader", "crate::shard::slots::Slots"));
+    assert!(!is_allowed("features/backup/leader/cut", "crate::shard::runtime::Task"));
+    assert!(!is_allowed("features/backup/leader", "super::save::Save"));
+    assert!(is_allowed("features/backup/leader", "crate::shard::replicas::Replicas"));
+    assert!(is_allowed("slots/serve", "crate::shard::features::backup::leader::Backups"));
+}
+
+fn shard_layer_findings(path: &str, text: &str) -> Vec<(usize, String)> {
+    let layer = |part: &str| SHARD_LAYERS.iter().position(|layer| layer.contains(&part));
+    let module = path.trim_start_matches("engine/core/src/shard/").trim_end_matches(".rs");
+    let own = shard_part(module, "/");
+    match layer(own) {
+        None => return vec![(1, format!("{own}: add it to SHARD_LAYERS"))],
+        Some(0) => return Vec::new(),
+        Some(_) => {}
+    }
+    let finding = |(at, used): (usize, String)| {
+        let part = shard_part(used.strip_prefix("crate::shard::")?, "::");
+        (part != own && layer(part) <= layer(own))
+            .then(|| (at, format!("{own} names {used}, which is not below it")))
+    };
+    used_paths(path, text).into_iter().filter_map(finding).collect()
+}
+
+/// The entry of [`SHARD_LAYERS`] for a path inside the shard.
+fn shard_part<'a>(path: &'a str, separator: &str) -> &'a str {
+    match path.split(separator).collect::<Vec<_>>()[..] {
+        ["features", "leader" | "watchers", ..] | ["features", _, "leader", ..] => LEADER_SIDE,
+        ["clients" | "runtime" | "features", ..] => CLIENT_SIDE,
+        [first, ..] => first,
+        [] => path,
+    }
 }
 
 #[test]

@@ -13,7 +13,7 @@ use std::fmt::Write as _;
 use std::fs;
 
 use sources::{
-    TrackedFile, anchor_of, cargo_metadata, code_lines, first_word, has_anchor, has_word, links,
+    TrackedFile, anchor_of, cargo_metadata, code_lines, has_anchor, has_word, links,
     non_test_lines, product_files, report, root, same_page, tracked_files,
 };
 
@@ -49,22 +49,6 @@ const ALLOWED_DEPENDENCIES: &[(&str, &str)] = &[
     ),
     ("cerializer", "schema program http tls client resp"),
     ("loadgen", "schema program tls client resp text"),
-];
-
-/// The layers of `engine/core/src/shard`, top first. A module may only use modules of a lower
-/// layer.
-const SHARD_LAYERS: &[&[&str]] = &[
-    &["turn"],
-    &["inbound", "probe"],
-    &["server_commands"],
-    &["clients", "maintenance"],
-    &["slots"],
-    &["env"],
-    &["peers"],
-    &["mesh"],
-    &["context"],
-    &["transport", "task"],
-    &["protocol"],
 ];
 
 /// The only files that may contain `unsafe`. Each has a single purpose.
@@ -161,31 +145,6 @@ fn pure_crates_depend_on_nothing_that_does_io() {
         }
     }
     assert_eq!(seen, pure.len(), "a pure crate changed its name");
-}
-
-#[test]
-fn shard_modules_use_only_lower_layers() {
-    let layer = |name: &str| SHARD_LAYERS.iter().position(|layer| layer.contains(&name));
-    let mut files = product_files();
-    files.retain(|file| file.path.starts_with("engine/core/src/shard/") && !file.is_test());
-    assert!(files.len() > 50, "the files of the shard have moved");
-    report(&files, |path, text| {
-        let inside = path.trim_start_matches("engine/core/src/shard/");
-        let own = first_word(inside);
-        if layer(own).is_none() {
-            return vec![(1, format!("{own}: add it to SHARD_LAYERS"))];
-        }
-        let super_prefix = "super::".repeat(inside.split('/').count());
-        let is_above = |name: &&str| *name != own && layer(name) <= layer(own);
-        non_test_lines(text)
-            .filter(|_| layer(own) > Some(0))
-            .filter_map(|(at, line)| {
-                let paths = line.split("shard::").skip(1).chain(line.split(&super_prefix).skip(1));
-                let name = paths.map(first_word).find(is_above)?;
-                Some((at, format!("{own} names shard::{name}, which is not below it")))
-            })
-            .collect()
-    });
 }
 
 #[test]

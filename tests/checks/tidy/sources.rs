@@ -122,10 +122,6 @@ pub(crate) fn non_test_lines(text: &str) -> impl Iterator<Item = (usize, &str)> 
     })
 }
 
-pub(crate) fn first_word(text: &str) -> &str {
-    text.split(|c: char| !c.is_ascii_alphanumeric() && c != '_').next().unwrap_or_default()
-}
-
 pub(crate) fn has_word(line: &str, word: &str) -> bool {
     let part = |c: char| c.is_ascii_alphanumeric() || c == '_';
     line.match_indices(word).any(|(at, _)| {

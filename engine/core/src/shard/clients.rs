@@ -35,13 +35,15 @@ use crate::shard::context::control::Action;
 use crate::shard::env::ShardEnv;
 use crate::shard::features::blocking::returns::overdue_readers;
 use crate::shard::features::keyspace::split::dispatch::FastPathParts;
+use crate::shard::features::messaging::leader::tick_standing_requests;
 use crate::shard::features::messaging::{Disconnect, Messaging};
-use crate::shard::features::transactions::coordinator::resolution::Unresolved;
+use crate::shard::features::pubsub::leader::send_overdue_transfers;
+use crate::shard::features::transactions::leader::Unresolved;
 use crate::shard::features::users::UserState;
 use crate::shard::features::users::login::Credentials;
-use crate::shard::replicas::Slots;
 use crate::shard::runtime::forwarding::Forwarder;
 use crate::shard::runtime::io::ShardIo;
+use crate::shard::slots::Slots;
 use crate::shard::transport::ConnectionId;
 use crate::stats::counters::SharedCounters;
 use backpressure::Backpressure;
@@ -402,8 +404,8 @@ impl Clients {
         env: &mut ShardEnv,
         silent: &[NodeId],
     ) {
-        slots.tick_standing_requests(env, silent);
-        slots.send_overdue_transfers(env);
+        tick_standing_requests(slots, env, silent);
+        send_overdue_transfers(slots, env);
         for node in silent {
             self.forwarder.direct.lose_all_at(&mut self.connections.task_queue, *node);
         }

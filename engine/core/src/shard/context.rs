@@ -22,8 +22,8 @@ use piccolo_schema::time::{Moment, Now, UnixMillis};
 use piccolo_store::KeyHasher;
 use piccolo_store::keyspace::EventClasses;
 
-use crate::shard::features::transactions::coordinator::AttemptIds;
 use crate::shard::protocol::Kind;
+use crate::shard::protocol::step::AttemptIds;
 use crate::stats::activity::ActivityMeter;
 use crate::stats::counters::{Counters, Proto, SharedCounters};
 use crate::stats::info::InfoGauges;

@@ -3,9 +3,11 @@
 pub(crate) mod backup;
 pub(crate) mod blocking;
 pub(crate) mod keyspace;
+pub(crate) mod leader;
 pub(crate) mod messaging;
 pub(crate) mod pubsub;
 pub(crate) mod scripts;
 pub(crate) mod tracking;
 pub(crate) mod transactions;
 pub(crate) mod users;
+pub(crate) mod watchers;

@@ -16,8 +16,8 @@ use crate::shard::mesh::work::{Requester, RequestingShard, ReturnAddress, SlotWo
 use crate::shard::peers::link::LinkRemoteEnd;
 use crate::shard::peers::unauthenticated::UNAUTHENTICATED_FRAME_BYTES_MAX;
 use crate::shard::protocol::answer::Answer;
-use crate::shard::replicas::Slots;
 use crate::shard::server_commands::ServerCommands;
+use crate::shard::slots::Slots;
 use crate::shard::transport::ConnectionId;
 use crate::shard::transport::inbox::Inbox;
 

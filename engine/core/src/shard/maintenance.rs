@@ -22,8 +22,8 @@ use piccolo_schema::time::Moment;
 use crate::shard::context::Context;
 use crate::shard::context::members::Members;
 use crate::shard::env::ShardEnv;
+use crate::shard::features::leader::Replicas;
 use crate::shard::peers::silence::LivenessChanges;
-use crate::shard::replicas::Slots;
 use crate::shard::replicas::pending_checks::ReplicaEvent;
 use census::Census;
 use census::slot_count::SlotCounter;
@@ -79,7 +79,7 @@ impl Maintenance {
     /// are checked again. `before` is the previous membership.
     pub(crate) fn on_members_changed(
         &mut self,
-        slots: &mut Slots,
+        slots: &mut Replicas,
         context: &Context,
         before: &Members,
     ) {
@@ -98,7 +98,7 @@ impl Maintenance {
 
     /// Handles a new target placement: empties the migration queue, records quorum losses, and
     /// marks all slots for a check.
-    pub(crate) fn on_target_changed(&mut self, slots: &mut Slots, env: &ShardEnv) {
+    pub(crate) fn on_target_changed(&mut self, slots: &mut Replicas, env: &ShardEnv) {
         self.migrations.queue.clear();
         self.recovery.on_target_changed(slots, &env.context);
         slots.mark_all_for_check(env);
@@ -110,7 +110,7 @@ impl Maintenance {
     #[inline]
     pub(crate) fn intercept_message(
         &mut self,
-        slots: &mut Slots,
+        slots: &mut Replicas,
         env: &mut ShardEnv,
         from: NodeId,
         message: &SlotMessage,
@@ -131,7 +131,7 @@ impl Maintenance {
     }
 
     /// Handles the queued events of replicas.
-    pub(crate) fn handle_replica_events(&mut self, slots: &mut Slots, env: &mut ShardEnv) {
+    pub(crate) fn handle_replica_events(&mut self, slots: &mut Replicas, env: &mut ShardEnv) {
         let now = env.context.now.moment;
         for (slot, event) in std::mem::take(&mut slots.pending_checks.events) {
             match event {
@@ -158,7 +158,7 @@ impl Maintenance {
     /// digests. Schedules elections and expiry for [`Self::continue_due_jobs`].
     pub(crate) fn tick(
         &mut self,
-        slots: &mut Slots,
+        slots: &mut Replicas,
         env: &mut ShardEnv,
         liveness_changes: &LivenessChanges,
     ) {
@@ -190,7 +190,7 @@ impl Maintenance {
     /// Continues every job that is due.
     #[expect(clippy::inline_always, reason = "a call costs every turn 20 instructions")]
     #[inline(always)]
-    pub(crate) fn continue_due_jobs(&mut self, slots: &mut Slots, env: &mut ShardEnv) {
+    pub(crate) fn continue_due_jobs(&mut self, slots: &mut Replicas, env: &mut ShardEnv) {
         let now = env.context.now.moment;
         if self.elections.has_more_work {
             self.elections.start_due_campaigns(slots, env);
@@ -219,7 +219,7 @@ impl Maintenance {
     }
 
     /// Scans the next part of the slots for the replica health counts, if a scan is due or running.
-    fn continue_census(&mut self, slots: &Slots, env: &ShardEnv) {
+    fn continue_census(&mut self, slots: &Replicas, env: &ShardEnv) {
         self.census.scan_next_part(
             slots,
             env,
@@ -232,7 +232,7 @@ impl Maintenance {
     /// quorum, placement and lag. Between rounds, retries blocked migrations and recovers lost
     /// slots.
     #[inline(never)]
-    fn retransmit(&mut self, slots: &mut Slots, env: &mut ShardEnv) {
+    fn retransmit(&mut self, slots: &mut Replicas, env: &mut ShardEnv) {
         let now = env.context.now.moment;
         self.handle_replica_events(slots, env);
         if self.retransmits.is_idle() {
@@ -253,7 +253,7 @@ impl Maintenance {
     /// Recounts changed slots, which also invalidates the census, and publishes the numbers of
     /// running and waiting migrations.
     #[inline]
-    pub(crate) fn publish_slot_stats(&mut self, slots: &mut Slots, context: &mut Context) {
+    pub(crate) fn publish_slot_stats(&mut self, slots: &mut Replicas, context: &mut Context) {
         if !slots.pending_checks.needs_recount.is_empty() {
             self.census.invalidate();
             self.slot_counter.recount_changed_slots(slots, context);
@@ -264,7 +264,7 @@ impl Maintenance {
     }
 
     /// When a job next needs a turn.
-    pub(crate) fn deadline(&self, slots: &Slots, context: &Context) -> Moment {
+    pub(crate) fn deadline(&self, slots: &Replicas, context: &Context) -> Moment {
         let now = context.now.moment;
         let has_more_work = self.elections.has_more_work || slots.eviction.has_more_work;
         if has_more_work
@@ -281,7 +281,7 @@ impl Maintenance {
 }
 
 /// Adopts a change of the members' disks, on which migrations and a slot's majority depend.
-fn check_member_disks(slots: &mut Slots, env: &mut ShardEnv) {
+fn check_member_disks(slots: &mut Replicas, env: &mut ShardEnv) {
     let Context { disks, shared, index, .. } = &mut env.context;
     if disks.update(&shared[usize::from(*index)].member_disks) {
         slots.mark_all_for_check(env);

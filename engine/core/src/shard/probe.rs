@@ -7,7 +7,7 @@ use piccolo_schema::time::Moment;
 
 use crate::shard::env::ShardEnv;
 use crate::shard::maintenance::Maintenance;
-use crate::shard::replicas::Slots;
+use crate::shard::slots::Slots;
 use crate::stats::comparisons::ComparisonGauges;
 
 /// The current state of one replica.

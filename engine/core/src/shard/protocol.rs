@@ -8,11 +8,13 @@
 //! |---|---|
 //! | [`internal`] | the requests for the leader of a slot |
 //! | [`step`] | the steps of transactions across slots |
+//! | [`backup`] | the requests of backups and restores |
 //! | [`direct`] | the requests for one particular shard |
 //! | [`answer`] | the answers to all requests |
 //! | [`codec`], [`fields`] | the encoding: a RESP array of a name and the fields |
 
 pub(crate) mod answer;
+pub(crate) mod backup;
 mod codec;
 pub(crate) mod direct;
 pub(crate) mod fields;
@@ -40,6 +42,8 @@ pub(crate) enum Kind {
     Transaction,
     /// A [`Step`] of a transaction across slots.
     Step,
+    /// A request of a [backup] or a restore.
+    Backup,
     /// One attempt of a blocking command.
     Take,
     /// A question about all slots that the receiving shard leads.
@@ -57,7 +61,9 @@ impl Kind {
         match kind {
             RequestKind::Command => Self::Command,
             RequestKind::Unit => Self::Transaction,
-            RequestKind::Sweep if Step::is_step(body) => Self::Step,
+            RequestKind::Sweep if Step::is_step(body) => {
+                backup::payload(body).map_or(Self::Step, |_| Self::Backup)
+            }
             RequestKind::Sweep => Internal::kind_of(body).unwrap_or(Self::Internal),
         }
     }

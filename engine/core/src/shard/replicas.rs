@@ -1,8 +1,15 @@
-//! The slots of a shard: their entries, replicas, waiting requests and routes.
+//! A shard's replicas of slots: their entries, consensus groups, waiting requests and routes.
 //!
-//! Requests enter through [`Slots::run_fast_path`] or [`Slots::serve`], and replication messages
-//! through [`Slots::receive_message`]. This module calls no higher part: it queues answers, and
-//! [marks](PendingChecks) the slots that maintenance has to check.
+//! | to | call |
+//! |---|---|
+//! | check that this node leads a slot | [`Replicas::may_serve`] |
+//! | execute a command at once | [`Replicas::run_fast_path`] |
+//! | change a slot's entries | [`Replicas::mutate_and_replicate`] |
+//! | reply once a change is committed | [`Replicas::reply_when_committed`] |
+//! | pass in a message of another replica | [`Replicas::receive_message`] |
+//!
+//! This module names no feature. It reports to an [`Observer`], asks a slot's [locks] whether a
+//! request may run, and [marks](PendingChecks) the slots that maintenance has to check.
 
 mod acknowledgement;
 pub(crate) mod activation;
@@ -16,11 +23,12 @@ pub(crate) mod eviction;
 pub(crate) mod fast_path;
 mod groups;
 mod held_requests;
-mod history;
 mod late_voters;
 mod lazy_free;
 pub(crate) mod local_slot;
+pub(crate) mod locks;
 mod mutation;
+pub(crate) mod observer;
 pub(crate) mod partition;
 pub(crate) mod pending_checks;
 mod prefetch;
@@ -28,13 +36,12 @@ mod replica_fsyncs;
 pub(crate) mod routes;
 pub(crate) mod scratch;
 mod second_voter;
-mod serve;
 pub(crate) mod successor;
+pub(crate) mod system_keys;
 pub(crate) mod wal;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 
-use piccolo_command::script::ScriptingState;
 use piccolo_ring::group::{Group, Safeguards};
 use piccolo_schema::ids::Slot;
 use piccolo_schema::slot_message::Route;
@@ -42,11 +49,6 @@ use piccolo_schema::time::Moment;
 use piccolo_store::slot_set::SlotSet;
 
 use crate::shard::context::Context;
-use crate::shard::features::backup::leader::Backups;
-use crate::shard::features::messaging::leader::ClientsRequest;
-use crate::shard::features::pubsub::leader::Publications;
-use crate::shard::features::scripts::leader::LibraryLeases;
-use crate::shard::features::transactions::leader::Participants;
 use acknowledgement::PendingReplies;
 use change_feed::ChangeFeed;
 use diffs::{DiffApplications, IncomingDiffs};
@@ -56,18 +58,18 @@ use held_requests::HeldRequests;
 use late_voters::LateVoters;
 use lazy_free::LazyFree;
 use local_slot::LocalSlot;
+use observer::Observer;
 use partition::SlotPartition;
 use pending_checks::PendingChecks;
 use routes::Routes;
 use scratch::Scratch;
 
-/// The slots of one shard.
+/// One shard's replicas of slots.
 #[derive(Debug)]
-pub(crate) struct Slots {
+pub(crate) struct Replicas<O> {
     /// Which shard of the node owns each slot, and the slot's index in that shard.
     pub(crate) partition: SlotPartition,
     /// The entries and replica of each slot of this shard, by the slot's index in the partition.
-    #[expect(clippy::struct_field_names, reason = "named after its type")]
     pub(crate) local_slots: Vec<LocalSlot>,
     /// The known leader of every slot of the cluster, not only of this shard's.
     pub(crate) routes: Routes,
@@ -75,30 +77,22 @@ pub(crate) struct Slots {
     pub(crate) unreplicated: SlotSet,
     /// Newly learned routes of this shard's slots, for the node's own routing table.
     pub(crate) new_routes: Vec<Route>,
-    /// Passes each change to the WAL, to watchers and to other consumers.
+    /// Passes each change to the WAL and to other consumers.
     pub(crate) feed: ChangeFeed,
     pub(crate) eviction: Eviction,
     /// The slots and replica events that maintenance has yet to look at.
     pub(crate) pending_checks: PendingChecks,
-    /// The Lua VM and the script cache, and the sources of TIME and LASTSAVE.
-    pub(crate) scripts: Box<ScriptingState>,
-    /// The Pub/Sub messages of scripts, transactions and keyspace events, until they are delivered.
-    pub(crate) publications: Publications,
-    /// Requests from other shards that concern this shard's clients, for the `clients` part to
-    /// handle.
-    pub(crate) clients_requests: VecDeque<ClientsRequest>,
-    /// The direct requests about users, which the clients layer answers.
-    pub(crate) user_requests: Vec<ClientsRequest>,
-    pub(crate) library_leases: Box<LibraryLeases>,
+    /// The state of the features that observe the replicas.
+    pub(crate) observers: O,
+    /// The slots that may have [locks].
+    pub(crate) locked_slots: SlotSet,
     /// The replies that are held back until their change is committed, and durable if required.
-    pub(crate) pending_replies: PendingReplies,
+    pending_replies: PendingReplies,
     pub(crate) late_voters: LateVoters,
     /// Which slots resume their waiting requests next. The requests are queued in the slots.
     pub(crate) held_requests: HeldRequests,
-    /// This shard's state as a participant in transactions across slots.
-    pub(crate) participants: Participants,
-    pub(crate) backups: Backups,
     /// The era and term of the replicas that this shard has dropped.
+    #[expect(clippy::struct_field_names, reason = "named after its type")]
     dropped_replicas: DroppedReplicas,
     /// The safeguards that apply to every replica in this shard.
     replication_safeguards: Safeguards,
@@ -118,19 +112,16 @@ pub(crate) struct Slots {
     pub(crate) lazy_free: LazyFree,
     /// Buffers that are reused between calls, to avoid allocations.
     pub(crate) scratch: Scratch,
-    /// Keys watched since the records of watched keys were last counted.
-    pub(crate) keys_watched_since_last_count: usize,
 }
 
-impl Slots {
-    /// Creates the slots of a shard that holds no replicas and knows no leaders.
+impl<O: Observer> Replicas<O> {
+    /// Creates the state of a shard that holds no replicas and knows no leaders.
     pub(crate) fn new(context: &Context) -> Self {
         let partition = SlotPartition::new(context.index, context.shards);
         // Until the first count, the node must not assume that all routes are known.
         context.own_shared_counters().slots_unrouted.set(partition.len() as u64);
         let mut pending_checks = PendingChecks::default();
         pending_checks.needs_recount.extend(partition.slots());
-        let seed = context.me.0 as u64 ^ u64::from(context.index) << 48;
         Self {
             partition,
             local_slots: partition.slots().map(|_| LocalSlot::default()).collect(),
@@ -140,21 +131,11 @@ impl Slots {
             feed: ChangeFeed::default(),
             eviction: Eviction::default(),
             pending_checks,
-            scripts: Box::new(ScriptingState::new(
-                seed,
-                context.started_at_wall,
-                context.own_shared_counters().scripts.clone(),
-                context.users.shared.audit.clone(),
-            )),
-            publications: Publications::default(),
-            user_requests: Vec::new(),
-            library_leases: Box::default(),
-            clients_requests: VecDeque::new(),
+            observers: O::default(),
+            locked_slots: SlotSet::default(),
             pending_replies: PendingReplies::default(),
             late_voters: LateVoters::default(),
             held_requests: HeldRequests::default(),
-            participants: Participants::default(),
-            backups: Backups::default(),
             dropped_replicas: DroppedReplicas::default(),
             replication_safeguards: Safeguards::default(),
             refuses_snapshots_until: BTreeMap::new(),
@@ -165,7 +146,6 @@ impl Slots {
             unverified: SlotSet::default(),
             lazy_free: LazyFree::default(),
             scratch: Scratch::default(),
-            keys_watched_since_last_count: 0,
         }
     }
 
@@ -189,6 +169,13 @@ impl Slots {
     /// The replica of a slot of this shard, if there is one.
     pub(crate) fn group(&self, slot: Slot) -> Option<&Group> {
         self.local_slots[self.slot_index(slot)].group.as_deref()
+    }
+
+    /// Whether this node leads the slot at `slot_index`, and no other node can currently lead it.
+    /// Reads then see every acknowledged write.
+    #[inline]
+    pub(crate) fn may_serve(&mut self, context: &Context, slot_index: usize) -> bool {
+        self.local_slots[slot_index].may_serve(context.now.moment, &context.members)
     }
 
     /// The replicas in this shard that are leaders.

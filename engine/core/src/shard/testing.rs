@@ -20,7 +20,7 @@ use crate::shard::mesh::work::{
     Requester, RequestingShard, ReturnAddress, SlotRequestHeader, SlotWorkRequest,
 };
 use crate::shard::protocol::Kind;
-use crate::shard::replicas::fast_path::{Sibling, Siblings};
+use crate::shard::slots::siblings::{Sibling, Siblings};
 use crate::shard::transport::{ClientOrPeer, ConnectionId, ConnectionTable};
 use crate::stats::counters::SharedCounters;
 

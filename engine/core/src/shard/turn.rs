@@ -17,9 +17,11 @@ use crate::shard::clients::fast_path::run_fast_path;
 use crate::shard::clients::{Clients, activity};
 use crate::shard::context::{Context, TICK_INTERVAL};
 use crate::shard::env::ShardEnv;
+use crate::shard::features::messaging::leader::drop_standing_requests_of_link;
+use crate::shard::features::watchers::polls::drop_idle_history;
 use crate::shard::mesh::shard_request::ShardRequest;
 use crate::shard::peers::LinkEvent;
-use crate::shard::replicas::fast_path::{NoSiblings, Siblings};
+use crate::shard::slots::siblings::{NoSiblings, Siblings};
 use crate::shard::transport::ConnectionId;
 use crate::stats::durations::Path;
 
@@ -105,7 +107,7 @@ impl Shard {
         maintenance.tick(slots, env, &liveness_changes);
         clients.resolve_transactions(slots.tick_transactions(env));
         slots.tick_backups(env);
-        slots.drop_idle_history(env.context.now.moment);
+        drop_idle_history(slots, env.context.now.moment);
         // A clock that was ahead at the start must not keep LASTSAVE in the future.
         env.context.started_at_wall = env.context.started_at_wall.min(env.context.now.wall);
         slots.scripts.lastsave_reply = super::server_commands::last_save_unix_seconds(&env.context);
@@ -149,7 +151,7 @@ impl Shard {
             match event {
                 LinkEvent::Opened(node, lane) => slots.on_link_opened(env, node, lane),
                 LinkEvent::InboundClosed(link) => {
-                    slots.drop_standing_requests_of_link(env.context.index, link);
+                    drop_standing_requests_of_link(slots, env.context.index, link);
                     env.mesh
                         .broadcast(&ShardRequest::DropStandingRequests(env.context.index, link));
                 }

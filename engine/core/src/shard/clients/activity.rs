@@ -7,8 +7,8 @@ use piccolo_schema::features::ACTIVITY_REPORTS;
 use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
 use crate::shard::protocol::direct::Direct;
-use crate::shard::replicas::Slots;
 use crate::shard::runtime::forwarding::direct::send_unanswered;
+use crate::shard::slots::Slots;
 
 /// Publishes the shard's activity. The first shard also exchanges reports with other nodes.
 pub(crate) fn tick(slots: &mut Slots, env: &mut ShardEnv) {

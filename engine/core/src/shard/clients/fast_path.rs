@@ -1,7 +1,7 @@
 //! The fast path of GET, SET and other commands on one slot.
 //!
 //! The command executes at once and writes its reply straight into the outbox, without a request
-//! or a pending reply. [`slots::fast_path`](crate::shard::replicas::fast_path) decides whether the
+//! or a pending reply. [`replicas`](crate::shard::replicas::fast_path) decides whether the
 //! slot allows it. Any other command is [dispatched](super::dispatch).
 
 use piccolo_command::Place;
@@ -14,8 +14,9 @@ use super::connection::{Connection, Connections};
 use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
 use crate::shard::features::users::checks;
-use crate::shard::replicas::Slots;
-use crate::shard::replicas::fast_path::{FastPathCommand, NoSiblings, Siblings, run_at_sibling};
+use crate::shard::replicas::fast_path::FastPathCommand;
+use crate::shard::slots::Slots;
+use crate::shard::slots::siblings::{NoSiblings, Siblings, run_at_sibling};
 use crate::shard::transport::ConnectionId;
 
 /// Behind a pending reply, the fast path ends once a client has this many bytes of unsent replies.

@@ -18,7 +18,7 @@ use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
 use crate::shard::features::transactions::exec::with_args;
 use crate::shard::mesh::shard_request::ShardRequest;
-use crate::shard::replicas::Slots;
+use crate::shard::slots::Slots;
 use crate::shard::transport::ConnectionId;
 
 /// Whether listeners have seen a client's latest command. A command that waits is dispatched

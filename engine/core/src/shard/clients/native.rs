@@ -15,8 +15,8 @@ pub(super) mod session;
 use super::backpressure::Backpressure;
 use super::connection::Connections;
 use crate::shard::env::ShardEnv;
-use crate::shard::replicas::Slots;
 use crate::shard::runtime::forwarding::Forwarder;
+use crate::shard::slots::Slots;
 use crate::shard::transport::ConnectionId;
 
 /// Serves the input of one native client: its connection, and the parts that its requests use.

@@ -16,7 +16,7 @@ use super::connection::Connection;
 use super::session::Pause;
 use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
-use crate::shard::replicas::Slots;
+use crate::shard::slots::Slots;
 use crate::shard::transport::ConnectionId;
 
 impl Clients {

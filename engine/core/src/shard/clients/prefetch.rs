@@ -6,7 +6,7 @@ use piccolo_store::collection::Collection;
 
 use super::Clients;
 use super::batch::ParsedCommand;
-use crate::shard::replicas::Slots;
+use crate::shard::slots::Slots;
 use crate::shard::transport::ConnectionId;
 
 impl Clients {

@@ -39,11 +39,11 @@ use crate::shard::context::Context;
 use crate::shard::features::blocking::returns;
 use crate::shard::protocol::answer::MALFORMED_REQUEST;
 use crate::shard::protocol::direct::{Direct, READY};
-use crate::shard::replicas::Slots;
 use crate::shard::runtime::io::ShardIo;
 use crate::shard::runtime::task_runner::queue::TaskQueue;
+use crate::shard::slots::Slots;
 use crate::shard::transport::ConnectionId;
-use leader::ClientsRequest;
+use leader::{ClientsRequest, answer_standing_requests, awaited_key_counts, has_standing_work};
 
 /// The longest stall of the process that subscribers survive. After a longer one they are closed:
 /// other nodes may have forgotten that they skipped this node.
@@ -114,7 +114,7 @@ impl Messaging {
             self.release(io, client, pushes);
         }
         io.slots.charge_turn(BUDGET_BYTES_PER_ROUND);
-        io.slots.answer_standing_requests(io.env);
+        answer_standing_requests(io.slots, io.env);
         io.forwarder.deliver_same_shard_answers(io.connections, io.slots, io.env);
         self.publisher.deliveries.read_answers(io);
         self.tracking.read_answers(io);
@@ -132,8 +132,8 @@ impl Messaging {
     #[inline(never)]
     pub(crate) fn has_work(&self, slots: &Slots) -> bool {
         !slots.clients_requests.is_empty()
-            || !slots.publications.committed.is_empty()
-            || slots.has_standing_work()
+            || !slots.observers.publications.committed.is_empty()
+            || has_standing_work(slots)
             || !self.closed.is_empty()
             || self.publisher.has_work()
             || self.tracking.has_work()
@@ -142,7 +142,7 @@ impl Messaging {
     /// Publishes the messages of committed changes, and advances all lookups and deliveries.
     fn run_publisher(&mut self, io: &mut ShardIo<'_>) {
         let Self { publisher, subscriptions, fan_out, missed, .. } = self;
-        while let Some(publication) = io.slots.publications.committed.pop_front() {
+        while let Some(publication) = io.slots.observers.publications.committed.pop_front() {
             let Publication { leadership, messages, target, reply } = publication;
             let origin = (Origin::Slot(leadership.slot), Some(leadership));
             publisher.publish(io, origin, (messages, None), target, reply);
@@ -244,7 +244,7 @@ impl Messaging {
             self.blocked.wake_all(io.tasks());
             self.missed.extend(&self.tracking.clients);
         }
-        if std::mem::take(&mut io.slots.publications.may_lack_events) {
+        if std::mem::take(&mut io.slots.observers.publications.may_lack_events) {
             self.publisher.deliveries.report_missed_events(io);
         }
         self.close_event_subscribers_if_due(io);
@@ -365,7 +365,7 @@ impl Messaging {
         self.publish_unfinished_pops(context);
         self.publish_end_of_pops(io);
         gauges.blocked_clients.set(self.blocked.waiting_count as u64);
-        let (awaited_keys, keys_awaited_by_groups) = io.slots.awaited_key_counts();
+        let (awaited_keys, keys_awaited_by_groups) = awaited_key_counts(io.slots);
         gauges.awaited_keys.set(awaited_keys as u64);
         gauges.keys_awaited_by_groups.set(keys_awaited_by_groups as u64);
         gauges.subscribers.set(self.subscriptions.subscribers.len() as u64);

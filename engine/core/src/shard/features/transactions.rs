@@ -4,6 +4,7 @@ pub(crate) mod coordinator;
 pub(crate) mod dispatch;
 pub(crate) mod exec;
 pub(crate) mod leader;
+pub(crate) mod local;
 pub(crate) mod multi;
 pub(crate) mod per_slot;
 pub(crate) mod queue;

@@ -14,7 +14,7 @@ use piccolo_store::slot_set::SlotSet;
 
 use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
-use crate::shard::replicas::Slots;
+use crate::shard::features::leader::Replicas;
 use followers::LaggingFollowers;
 
 /// The number of parts in which a shard's slots are scanned, each about a millisecond.
@@ -70,7 +70,7 @@ impl Census {
 
     /// Requests a new census if this node leads the slot and a reachable voter is not in sync. Such
     /// a follower sets no mark by itself.
-    pub(super) fn check_for_lag(&mut self, slots: &Slots, env: &ShardEnv, slot: Slot) {
+    pub(super) fn check_for_lag(&mut self, slots: &Replicas, env: &ShardEnv, slot: Slot) {
         let lags = |group: &Group, node: NodeId| {
             node != env.context.me && !group.is_synced(node) && env.peers.is_reachable(node)
         };
@@ -89,7 +89,7 @@ impl Census {
     /// replica here.
     pub(crate) fn scan_next_part(
         &mut self,
-        slots: &Slots,
+        slots: &Replicas,
         env: &ShardEnv,
         stranded_inactive: &SlotSet,
         has_migrations: bool,
@@ -153,7 +153,7 @@ impl Census {
     /// leaderless, or as without a quorum if this node would recover it.
     fn count_replicas(
         &mut self,
-        slots: &Slots,
+        slots: &Replicas,
         context: &Context,
         slot_index: usize,
         reachable_nodes: &[NodeId],

@@ -8,14 +8,14 @@ use piccolo_wal::position::SlotPosition;
 
 use super::{Maintenance, scrub};
 use crate::shard::env::ShardEnv;
-use crate::shard::replicas::Slots;
+use crate::shard::features::leader::Replicas;
 
 impl Maintenance {
     /// Handles the comparison message that is `encoded` in `message`, and sends the answer, if any.
     #[cold]
     pub(super) fn on_comparison(
         &mut self,
-        slots: &mut Slots,
+        slots: &mut Replicas,
         env: &mut ShardEnv,
         from: NodeId,
         message: &SlotMessage,

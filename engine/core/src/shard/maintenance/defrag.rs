@@ -11,7 +11,7 @@ use piccolo_store::Defragmenter;
 use piccolo_store::allocator;
 
 use crate::shard::context::Context;
-use crate::shard::replicas::Slots;
+use crate::shard::features::leader::Replicas;
 use crate::stats::counters::SharedCounters;
 
 /// The memory that a process needs besides its data: code, buffers and stacks.
@@ -98,7 +98,7 @@ impl Defrag {
     /// Moves the next entries of a round. After the last slot, returns free memory to the OS and
     /// sets the pause before the next round.
     #[cold]
-    pub(crate) fn step(&mut self, slots: &mut Slots, context: &Context) {
+    pub(crate) fn step(&mut self, slots: &mut Replicas, context: &Context) {
         let resident = resident_bytes(context);
         let Self {
             defragmenter,

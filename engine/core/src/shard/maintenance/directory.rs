@@ -12,7 +12,7 @@ use piccolo_schema::ids::NodeId;
 use piccolo_schema::time::Moment;
 
 use crate::shard::env::ShardEnv;
-use crate::shard::replicas::Slots;
+use crate::shard::features::leader::Replicas;
 
 /// The entries of a slot that one tick visits.
 const ENTRIES_PER_TICK: usize = 256;
@@ -39,7 +39,7 @@ pub(super) struct DirectorySweep {
 
 impl DirectorySweep {
     /// Sweeps the next few slots that this shard serves, or a part of a large one.
-    pub(super) fn tick(&mut self, slots: &mut Slots, env: &mut ShardEnv) {
+    pub(super) fn tick(&mut self, slots: &mut Replicas, env: &mut ShardEnv) {
         let now = env.context.now.moment;
         if now < self.paused_until {
             return;
@@ -67,7 +67,12 @@ impl DirectorySweep {
     }
 
     /// Sweeps a part of one slot. Returns the hash to resume from.
-    fn sweep(&mut self, slots: &mut Slots, env: &mut ShardEnv, slot_index: usize) -> Option<u64> {
+    fn sweep(
+        &mut self,
+        slots: &mut Replicas,
+        env: &mut ShardEnv,
+        slot_index: usize,
+    ) -> Option<u64> {
         let (me, now) = (env.context.me, env.context.now.moment);
         let members = env.context.members.clone();
         self.unknown_since.retain(|node, _| members.node(*node).is_none());
@@ -79,7 +84,7 @@ impl DirectorySweep {
         };
         let is_directory = directory::slots().any(|slot| slot == slots.slot_at(slot_index));
         let (from, mut next) = (self.next_hash, None);
-        slots.mutate_and_replicate(env, slot_index, |keyspace, _| {
+        slots.mutate_and_replicate(env, slot_index, |keyspace| {
             keyspace.select(Database::SYSTEM);
             next = expire_receipts_of_gone_nodes(keyspace, from, ENTRIES_PER_TICK, &mut is_gone);
             if is_directory {

@@ -18,7 +18,7 @@ use piccolo_wal::message::DiskFault;
 
 use crate::shard::context::{Context, TICK_INTERVAL};
 use crate::shard::env::ShardEnv;
-use crate::shard::replicas::Slots;
+use crate::shard::features::leader::Replicas;
 use crate::shard::replicas::pending_checks::ReplicaEvent;
 use crate::shard::replicas::successor::needs_successor;
 
@@ -106,7 +106,7 @@ impl Elections {
 
     /// The tick of a durable voter. After an outage all slots elect at once, so many elections in
     /// progress slow the clock. A peer that returns gives all campaigns a new start.
-    pub(super) fn tick_as_durable_voter(&mut self, slots: &Slots, env: &ShardEnv) {
+    pub(super) fn tick_as_durable_voter(&mut self, slots: &Replicas, env: &ShardEnv) {
         let now = env.context.now.moment;
         let votes = std::mem::take(&mut self.recent_votes);
         let is_busy = votes > slots.local_slots.len() / SLOTS_PER_VOTE_OF_BUSY_TICK
@@ -142,7 +142,7 @@ impl Elections {
 
     /// Starts the campaigns that are due, as many as the turn and the links allow. Each is planned
     /// again with backoff, and dropped once its slot has a leader.
-    pub(crate) fn start_due_campaigns(&mut self, slots: &mut Slots, env: &mut ShardEnv) {
+    pub(crate) fn start_due_campaigns(&mut self, slots: &mut Replicas, env: &mut ShardEnv) {
         let (now, congested) = (self.clock, env.peers.congested_nodes());
         let is_congested = |slot: Slot| {
             let group = slots.group(slot);
@@ -166,7 +166,7 @@ impl Elections {
             let slot_index = slots.slot_index(slot);
             let Some(group) = &slots.local_slots[slot_index].group else { continue };
             let has_won = plan.tries > 0 && group.is_leader();
-            slots.publications.may_lack_events |=
+            slots.observers.publications.may_lack_events |=
                 has_won && env.context.settings.event_classes.publishes();
             if lacks_leader(env, group) {
                 let next = self.campaign(slots, env, slot, plan);
@@ -177,7 +177,13 @@ impl Elections {
 
     /// Starts a campaign, or continues one that has waited long enough for more voters. Returns the
     /// plan for the next.
-    fn campaign(&self, slots: &mut Slots, env: &mut ShardEnv, slot: Slot, mut plan: Plan) -> Plan {
+    fn campaign(
+        &self,
+        slots: &mut Replicas,
+        env: &mut ShardEnv,
+        slot: Slot,
+        mut plan: Plan,
+    ) -> Plan {
         // An only voter would lead without a peer's reply, which is what checks its clock.
         if env.context.shared[0].clock().awaits_peer_time.get() != 0
             && slots.group(slot).is_some_and(|group| group.config().voters.len() == 1)
@@ -222,7 +228,7 @@ impl Elections {
     /// continue without silent voters; a follower of that node plans a campaign by its rank.
     pub(super) fn on_node_silent(
         &mut self,
-        slots: &mut Slots,
+        slots: &mut Replicas,
         env: &mut ShardEnv,
         slot_index: usize,
         node: NodeId,
@@ -250,7 +256,7 @@ impl Elections {
     }
 
     /// Plans a campaign in a slot whose replica has just lost its leader.
-    pub(super) fn on_leader_lost(&mut self, slots: &Slots, env: &ShardEnv, slot: Slot) {
+    pub(super) fn on_leader_lost(&mut self, slots: &Replicas, env: &ShardEnv, slot: Slot) {
         let Some(group) = slots.group(slot) else { return };
         if !self.planned_campaigns.contains_key(&slot) && lacks_leader(env, group) {
             let at =
@@ -282,7 +288,7 @@ fn is_reachable(env: &ShardEnv, voter: NodeId) -> bool {
 }
 
 /// The other voters whose disk has a fault, unless this node's has one too.
-fn voters_with_disk_fault(slots: &Slots, env: &ShardEnv, slot_index: usize) -> Vec<NodeId> {
+fn voters_with_disk_fault(slots: &Replicas, env: &ShardEnv, slot_index: usize) -> Vec<NodeId> {
     let disks = &env.context.disks;
     let group = slots.local_slots[slot_index].group.as_ref();
     let group = group.filter(|_| disks.has_fault && slots.own_disk_fault().is_none());
@@ -294,7 +300,7 @@ fn voters_with_disk_fault(slots: &Slots, env: &ShardEnv, slot_index: usize) -> V
 /// cannot fsync, if that is safe, and then marks the slot for migration. May first pass a vote to a
 /// successor.
 pub(super) fn remove_silent_voters_from_quorum(
-    slots: &mut Slots,
+    slots: &mut Replicas,
     env: &mut ShardEnv,
     slot_index: usize,
 ) {
@@ -322,7 +328,11 @@ pub(super) fn remove_silent_voters_from_quorum(
 
 /// Voters that are reachable but grant this node no lease yet. Where two voters are required,
 /// demoting one of them would fail the writes in flight.
-fn reachable_voters_without_lease(slots: &Slots, env: &ShardEnv, slot_index: usize) -> Vec<NodeId> {
+fn reachable_voters_without_lease(
+    slots: &Replicas,
+    env: &ShardEnv,
+    slot_index: usize,
+) -> Vec<NodeId> {
     let group = slots.local_slots[slot_index].group.as_ref().filter(|_| slots.needs_two_voters());
     let is_new = |node: &NodeId| {
         !env.peers.liveness.lease_grantors.contains(node)

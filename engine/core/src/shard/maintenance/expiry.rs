@@ -5,7 +5,7 @@ use std::time::Duration;
 use piccolo_schema::time::{Moment, UnixMillis};
 
 use crate::shard::env::ShardEnv;
-use crate::shard::replicas::Slots;
+use crate::shard::features::leader::Replicas;
 
 /// Limit on the entries that one sweep visits: about a millisecond, if all have expired.
 const SWEEP_ENTRIES_MAX: usize = 2048;
@@ -51,7 +51,7 @@ impl Expiry {
 
     /// Deletes expired entries as changes of their slots, visiting a bounded number of slots and
     /// entries.
-    pub(crate) fn sweep(&mut self, slots: &mut Slots, env: &mut ShardEnv) {
+    pub(crate) fn sweep(&mut self, slots: &mut Replicas, env: &mut ShardEnv) {
         let (wall, table_change_count) =
             (env.context.now.wall, env.context.counters.entry_and_byte_totals.change_count());
         self.next_sweep_at = Moment::NEVER;
@@ -94,7 +94,7 @@ impl Expiry {
 /// Deletes expired entries of a slot that is served here and has no locks, as a replicated change.
 /// Returns how many entries were visited, and how many of them were deleted.
 fn expire_in_slot(
-    slots: &mut Slots,
+    slots: &mut Replicas,
     env: &mut ShardEnv,
     slot_index: usize,
     entries_max: usize,
@@ -104,13 +104,13 @@ fn expire_in_slot(
     // entries.
     if local_slot.table.first_expiry().is_none_or(|at| at > wall)
         || local_slot.group.as_ref().is_none_or(|group| !group.serves())
-        || local_slot.locks().is_some()
+        || local_slot.has_locked_keys()
         || !slots.has_disks_for_change(env, slots.slot_at(slot_index))
     {
         return (0, 0);
     }
     let mut swept = (0, 0);
-    slots.mutate_and_replicate(env, slot_index, |keyspace, _| swept = keyspace.sweep(entries_max));
+    slots.mutate_and_replicate(env, slot_index, |keyspace| swept = keyspace.sweep(entries_max));
     swept
 }
 
@@ -137,7 +137,7 @@ mod tests {
     fn put(shard: &mut Shard, key: &str, millis: u64) {
         let slot_index = shard.slots.slot_index(slot_of(key.as_bytes()));
         let expires_at = UnixMillis(shard.env.context.now.wall.0 + millis);
-        shard.slots.mutate_and_replicate(&mut shard.env, slot_index, |keyspace, _| {
+        shard.slots.mutate_and_replicate(&mut shard.env, slot_index, |keyspace| {
             let key = keyspace.key(key.as_bytes());
             keyspace.put(key, b"v", Some(expires_at));
         });
@@ -192,7 +192,7 @@ mod tests {
             let mut shard = shard();
             let at = UnixMillis(shard.env.context.now.wall.0 + 100);
             let slot_index = shard.slots.slot_index(slot_of(b"one"));
-            shard.slots.mutate_and_replicate(&mut shard.env, slot_index, |keyspace, _| {
+            shard.slots.mutate_and_replicate(&mut shard.env, slot_index, |keyspace| {
                 for i in 0..=3000_u32 {
                     let (key, field) = (format!("{{one}}{}", i % hashes), i.to_le_bytes());
                     let key = keyspace.key(key.as_bytes());

@@ -19,7 +19,8 @@ use piccolo_store::slot_set::SlotSet;
 
 use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
-use crate::shard::replicas::Slots;
+use crate::shard::features::leader::Replicas;
+use crate::shard::features::transactions::leader::stored::has_transactions_unsupported_by;
 use budget::MigrationBudget;
 use queue::MigrationQueue;
 use snapshots::SnapshotSender;
@@ -68,7 +69,7 @@ impl Migrations {
     }
 
     /// Marks a slot for a check if it should be migrating but is not.
-    pub(super) fn mark_if_misplaced(&self, slots: &mut Slots, env: &ShardEnv, slot: Slot) {
+    pub(super) fn mark_if_misplaced(&self, slots: &mut Replicas, env: &ShardEnv, slot: Slot) {
         let is_misplaced =
             slots.next_migration_step(env, slot).is_some_and(|step| step != Step::Settled);
         if is_misplaced && !self.in_progress.contains(&slot) {
@@ -78,7 +79,7 @@ impl Migrations {
 
     /// Checks the next few slots that are withheld from a node of an old release. No event reports
     /// that the last data which that node cannot hold has expired or been deleted.
-    pub(super) fn recheck_withheld_slots(&mut self, slots: &mut Slots, env: &ShardEnv) {
+    pub(super) fn recheck_withheld_slots(&mut self, slots: &mut Replicas, env: &ShardEnv) {
         let old_nodes = &env.peers.on_old_release;
         if old_nodes.is_empty() || !env.context.target.settled {
             return;
@@ -98,7 +99,7 @@ impl Migrations {
     /// Queues the slots marked for migration, and takes the steps that are due. Returns whether a
     /// migration has ended.
     #[inline]
-    pub(super) fn run(&mut self, slots: &mut Slots, env: &mut ShardEnv) -> bool {
+    pub(super) fn run(&mut self, slots: &mut Replicas, env: &mut ShardEnv) -> bool {
         if !slots.pending_checks.slots_to_check_for_migration.is_empty()
             && env.context.target.settled
         {
@@ -110,14 +111,14 @@ impl Migrations {
 
     /// Whether a migration is in progress, or a write waits for a second voter.
     #[inline]
-    fn is_busy(&self, slots: &Slots) -> bool {
+    fn is_busy(&self, slots: &Replicas) -> bool {
         !self.in_progress.is_empty() || !slots.pending_checks.awaiting_second_voter.is_empty()
     }
 
     /// At most once per step interval: starts migrations within the limits, takes their next steps,
     /// and sends snapshot chunks. Returns whether a migration has ended.
     #[inline(never)]
-    fn advance_and_start_migrations(&mut self, slots: &mut Slots, env: &mut ShardEnv) -> bool {
+    fn advance_and_start_migrations(&mut self, slots: &mut Replicas, env: &mut ShardEnv) -> bool {
         let now = env.context.now.moment;
         self.had_turn_since_last_steps = now < self.next_steps_at;
         if self.had_turn_since_last_steps {
@@ -154,7 +155,7 @@ impl Migrations {
     /// Checks up to `CHECKS_PER_TURN_MAX` marked slots, and queues those that should migrate as
     /// urgent, non-urgent or blocked.
     #[inline(never)]
-    fn queue_marked_slots(&mut self, slots: &mut Slots, env: &ShardEnv) {
+    fn queue_marked_slots(&mut self, slots: &mut Replicas, env: &ShardEnv) {
         for _ in 0..CHECKS_PER_TURN_MAX {
             let Some(slot) = slots.pending_checks.slots_to_check_for_migration.pop() else {
                 return;
@@ -173,7 +174,7 @@ impl Migrations {
     }
 
     /// Starts migrations of slots in which writes wait. These have their own concurrency limit.
-    fn start_for_waiting_writes(&mut self, slots: &mut Slots, env: &ShardEnv) {
+    fn start_for_waiting_writes(&mut self, slots: &mut Replicas, env: &ShardEnv) {
         for _ in 0..CHECKS_PER_TURN_MAX {
             let awaiting_voter = &mut slots.pending_checks.awaiting_second_voter;
             let next = awaiting_voter
@@ -203,7 +204,7 @@ impl Migrations {
 
     /// Starts queued migrations. Each kind has its own concurrency limit, so that slow,
     /// rate-limited migrations do not delay urgent ones.
-    fn start_migrations(&mut self, slots: &Slots, env: &ShardEnv) {
+    fn start_migrations(&mut self, slots: &Replicas, env: &ShardEnv) {
         if !self.queue.has_startable_migration() {
             return;
         }
@@ -222,7 +223,7 @@ impl Migrations {
     /// Takes steps of one slot until it has to wait for an answer. Returns false if no steps
     /// remain, or if the next step needs an unreachable node: that may take long, and must not
     /// delay migrations to other nodes.
-    fn advance_slot(&mut self, slots: &mut Slots, env: &mut ShardEnv, slot: Slot) -> bool {
+    fn advance_slot(&mut self, slots: &mut Replicas, env: &mut ShardEnv, slot: Slot) -> bool {
         let is_expedited = self.expedited.contains(slot);
         loop {
             let Some(step) = slots.next_migration_step(env, slot) else { return false };
@@ -248,7 +249,7 @@ impl Migrations {
 
     /// Takes a step that is possible now. A successor gets the reserved vote instead of becoming a
     /// learner.
-    fn take_step(&mut self, slots: &mut Slots, env: &mut ShardEnv, slot: Slot, step: Step) {
+    fn take_step(&mut self, slots: &mut Replicas, env: &mut ShardEnv, slot: Slot, step: Step) {
         let (slot_index, has_wal) = (slots.slot_index(slot), slots.feed.disk.is_some());
         let successor = slots.successor(env, slot_index).filter(|node| step == Step::Learn(*node));
         let has_its_data = |node| has_wal && !env.context.members.roll.wiped.contains(&node);
@@ -267,7 +268,7 @@ impl Migrations {
     }
 
     /// Whether a step needs a node that is unreachable now, or comes too early.
-    fn is_blocked(&self, slots: &Slots, env: &ShardEnv, slot: Slot, step: Step) -> bool {
+    fn is_blocked(&self, slots: &Replicas, env: &ShardEnv, slot: Slot, step: Step) -> bool {
         match step {
             Step::Transfer(to) if self.queue.was_transferred_from(slot, to) => true,
             Step::Learn(_) | Step::Promote(_) | Step::Remove(_) | Step::Transfer(_)
@@ -288,7 +289,7 @@ impl Migrations {
             Step::Learn(node) | Step::Resync(node) | Step::Promote(node) | Step::Transfer(node) => {
                 slots.presence_for_migration(env, slot, node) == Presence::Away
                     || slots.has_data_unsupported_by(env, slot, node)
-                    || slots.has_transactions_unsupported_by(env, slot, node)
+                    || has_transactions_unsupported_by(slots, env, slot, node)
             }
             // The slot stops serving with this step, so wait for a follower that is only slow.
             Step::Reserve { informs: true, .. } => {
@@ -303,7 +304,7 @@ impl Migrations {
     }
 
     /// When migrations next have work. `resume` is the deadline of the retransmissions.
-    pub(crate) fn deadline(&self, slots: &Slots, context: &Context, resume: Moment) -> Moment {
+    pub(crate) fn deadline(&self, slots: &Replicas, context: &Context, resume: Moment) -> Moment {
         let now = context.now.moment;
         if self.is_busy(slots) {
             // Migrations that send little data are driven by the answers of other nodes.
@@ -326,7 +327,7 @@ impl Migrations {
 
 /// Whether keys are at risk while a slot led here waits to migrate: it has fewer replicas than
 /// there are nodes for, or this node is leaving with its data.
-fn is_urgent(slots: &Slots, env: &ShardEnv, slot: Slot) -> bool {
+fn is_urgent(slots: &Replicas, env: &ShardEnv, slot: Slot) -> bool {
     let is_reachable = |node| env.node_availability(node) == Presence::Here;
     let group = slots.group(slot);
     let replicas = group.map_or(0, |group| group.reachable_replicas(&is_reachable));

@@ -14,7 +14,7 @@ use piccolo_store::slot_set::SlotSet;
 use crate::shard::context::Context;
 use crate::shard::context::members::Members;
 use crate::shard::env::ShardEnv;
-use crate::shard::replicas::Slots;
+use crate::shard::features::leader::Replicas;
 use losses::PendingLossWarnings;
 use poll::RecoveryPolls;
 use quorum_loss::QuorumLossRecovery;
@@ -35,7 +35,7 @@ impl Recovery {
     /// all polls if their participants do.
     pub(super) fn on_members_changed(
         &mut self,
-        slots: &Slots,
+        slots: &Replicas,
         context: &Context,
         before: &Members,
     ) {
@@ -49,7 +49,7 @@ impl Recovery {
     }
 
     /// Handles a new target placement: records every slot that has permanently lost its quorum.
-    pub(super) fn on_target_changed(&mut self, slots: &Slots, context: &Context) {
+    pub(super) fn on_target_changed(&mut self, slots: &Replicas, context: &Context) {
         self.quorum_loss.record_all_quorum_losses(slots, context);
     }
 
@@ -57,7 +57,7 @@ impl Recovery {
     #[inline]
     pub(super) fn intercept_message(
         &mut self,
-        slots: &mut Slots,
+        slots: &mut Replicas,
         env: &mut ShardEnv,
         from: NodeId,
         message: &SlotMessage,
@@ -91,7 +91,7 @@ impl Recovery {
     /// the timeout of that place, and counts and records a possible data loss.
     pub(super) fn on_unverified_successor(
         &mut self,
-        slots: &Slots,
+        slots: &Replicas,
         context: &mut Context,
         slot: Slot,
         node: NodeId,
@@ -121,12 +121,12 @@ impl Recovery {
     }
 
     /// Records an unsettled slot for recovery if it has permanently lost its quorum.
-    pub(super) fn check_quorum(&mut self, slots: &Slots, context: &Context, slot: Slot) {
+    pub(super) fn check_quorum(&mut self, slots: &Replicas, context: &Context, slot: Slot) {
         self.quorum_loss.record_if_quorum_lost(slots, context, slots.slot_index(slot));
     }
 
     /// Starts or continues the recovery polls for the next part of the slots.
-    pub(super) fn poll_next_slot_range(&mut self, slots: &mut Slots, env: &mut ShardEnv) {
+    pub(super) fn poll_next_slot_range(&mut self, slots: &mut Replicas, env: &mut ShardEnv) {
         self.polls.scan_next_part(slots, env, &mut self.losses);
     }
 
@@ -134,7 +134,7 @@ impl Recovery {
     /// due. `missing` are the slots that this node should hold or lead, but does not.
     pub(super) fn recover_lost_slots(
         &mut self,
-        slots: &mut Slots,
+        slots: &mut Replicas,
         env: &mut ShardEnv,
         missing: &SlotSet,
     ) {

@@ -7,7 +7,7 @@ use piccolo_schema::time::Moment;
 
 use super::elections::remove_silent_voters_from_quorum;
 use crate::shard::env::ShardEnv;
-use crate::shard::replicas::Slots;
+use crate::shard::features::leader::Replicas;
 
 /// The time between two rounds of retransmissions.
 pub(super) const RETRANSMIT_INTERVAL: Duration = Duration::from_millis(200);
@@ -54,9 +54,9 @@ impl Retransmits {
     /// leader's term, calls `visit`, and retransmits. Idle slots leave the set.
     pub(super) fn continue_round(
         &mut self,
-        slots: &mut Slots,
+        slots: &mut Replicas,
         env: &mut ShardEnv,
-        mut visit: impl FnMut(&mut Slots, &ShardEnv, Slot),
+        mut visit: impl FnMut(&mut Replicas, &ShardEnv, Slot),
     ) {
         if self.is_idle() {
             (self.next_slot_number, self.congested_nodes) = (Some(0), env.peers.congested_nodes());
@@ -88,7 +88,7 @@ impl Retransmits {
 
 /// Retransmits the pending messages of a slot's replica, and reports its position to the routed
 /// leader. Aborts a leader transfer if the target placement wants the leader here again.
-fn retransmit(slots: &mut Slots, env: &mut ShardEnv, slot: Slot) {
+fn retransmit(slots: &mut Replicas, env: &mut ShardEnv, slot: Slot) {
     let slot_index = slots.slot_index(slot);
     let leader = slots.routes.get(slot).leader;
     let (target_leader, me) = (env.context.target.placement.primary(slot), env.context.me);

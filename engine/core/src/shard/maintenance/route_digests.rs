@@ -7,7 +7,7 @@ use piccolo_ring::group::Lane;
 use piccolo_schema::time::Moment;
 
 use crate::shard::env::ShardEnv;
-use crate::shard::replicas::Slots;
+use crate::shard::features::leader::Replicas;
 
 /// Time between two sends of route digests.
 const SEND_INTERVAL: Duration = Duration::from_millis(500);
@@ -26,7 +26,7 @@ impl RouteDigestSender {
     }
 
     /// If it is time, sends the digests to the next peer and removes expired fences.
-    pub(super) fn send_if_due(&mut self, slots: &mut Slots, env: &mut ShardEnv) {
+    pub(super) fn send_if_due(&mut self, slots: &mut Replicas, env: &mut ShardEnv) {
         let now = env.context.now.moment;
         if now.since(self.last_sent) < SEND_INTERVAL {
             return;

@@ -18,7 +18,7 @@ use piccolo_wal::position::SlotPosition;
 
 use crate::shard::context::TICK_INTERVAL;
 use crate::shard::env::ShardEnv;
-use crate::shard::replicas::Slots;
+use crate::shard::features::leader::Replicas;
 
 /// The default of `--scrub-bytes-per-second`.
 pub const DEFAULT_SCRUB_BYTES_PER_SECOND: u64 = 256 << 10;
@@ -89,7 +89,7 @@ impl Scrub {
 
     /// Sends the queries and the requests for repairs that are due.
     #[inline(never)]
-    pub(super) fn tick(&mut self, slots: &mut Slots, env: &mut ShardEnv) {
+    pub(super) fn tick(&mut self, slots: &mut Replicas, env: &mut ShardEnv) {
         let now = env.context.now.moment;
         if now >= self.next_repair_at {
             self.next_repair_at = now + REPAIR_INTERVAL;
@@ -118,7 +118,7 @@ impl Scrub {
     /// Records a follower's checksum. With the last one, reports the replicas that differ.
     pub(super) fn on_checksum(
         &mut self,
-        slots: &mut Slots,
+        slots: &mut Replicas,
         env: &mut ShardEnv,
         slot: Slot,
         (from, id): (NodeId, u64),
@@ -148,7 +148,7 @@ impl Scrub {
     }
 
     /// Takes one step of the pass over the unverified slots that are led here.
-    fn query_unverified(&mut self, slots: &mut Slots, env: &mut ShardEnv) {
+    fn query_unverified(&mut self, slots: &mut Replicas, env: &mut ShardEnv) {
         let mut cost = 0;
         while cost < STEP_BYTES_MAX
             && self.queries.len() < UNANSWERED_QUERIES_MAX
@@ -168,7 +168,7 @@ impl Scrub {
     }
 
     /// Queries the next part of the current slot, or skips the slot. Returns the cost in bytes.
-    fn query_next(&mut self, slots: &Slots, env: &mut ShardEnv) -> u64 {
+    fn query_next(&mut self, slots: &Replicas, env: &mut ShardEnv) -> u64 {
         // Each process starts at another slot, so that frequent restarts leave no slot out.
         let start = usize::from(env.context.me.instance_bits() as u16);
         let slot = slots.slot_at((start + self.slots_passed) % slots.local_slots.len());
@@ -182,7 +182,7 @@ impl Scrub {
     /// Queries the followers, and returns the leader's checksum; `None` if the slot is skipped.
     fn send_query(
         &mut self,
-        slots: &Slots,
+        slots: &Replicas,
         env: &mut ShardEnv,
         slot: Slot,
         cursor: ChecksumCursor,
@@ -208,7 +208,7 @@ impl Scrub {
 }
 
 /// Asks the leader of each slot that awaits the scrub to verify it.
-fn request_scrubs(slots: &mut Slots, env: &mut ShardEnv) {
+fn request_scrubs(slots: &mut Replicas, env: &mut ShardEnv) {
     for slot in slots.awaiting_scrub.iter().collect::<Vec<_>>() {
         let leader = slots.group(slot).map(Group::leader);
         if let Some(leader) = leader.filter(|leader| *leader != env.context.me) {
@@ -228,7 +228,7 @@ fn request_scrubs(slots: &mut Slots, env: &mut ShardEnv) {
 
 /// The answer to a checksum query; `None` unless the replica is at exactly this position.
 pub(super) fn answer_query(
-    slots: &mut Slots,
+    slots: &mut Replicas,
     env: &ShardEnv,
     slot: Slot,
     position: SlotPosition,
@@ -249,7 +249,7 @@ pub(super) fn answer_query(
 
 /// The other voters of a slot that is led here, if all of them can answer. Without one of them, a
 /// damaged leader could outvote an intact follower.
-fn followers(slots: &Slots, env: &ShardEnv, slot: Slot) -> Option<Vec<NodeId>> {
+fn followers(slots: &Replicas, env: &ShardEnv, slot: Slot) -> Option<Vec<NodeId>> {
     let group =
         slots.group(slot).filter(|group| group.serves() && !slots.damaged.contains(slot))?;
     let voters = &group.config().voters;

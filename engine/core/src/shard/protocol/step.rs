@@ -4,15 +4,17 @@
 //! A step is one internal command, `TXN.STEP` or `TXN.WRITE`. The commands that it runs follow it
 //! in the same request.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
 use piccolo_resp::reply::bulk_bytes;
 use piccolo_resp::{Reply, value};
 use piccolo_schema::database::Database;
 use piccolo_schema::ids::{NodeId, Slot};
 use piccolo_schema::link::RequestKind;
-use piccolo_wal::cluster_backup::message::Request as BackupRequest;
 use smallvec::{SmallVec, smallvec};
 
-use super::slot_request::{SlotRequest, encode_command};
+use super::slot_request::SlotRequest;
 
 /// Identifies one attempt of a transaction in the whole cluster, for all time.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -30,6 +32,25 @@ impl AttemptId {
     /// The node of its coordinator.
     pub(crate) fn node(self) -> NodeId {
         NodeId(u128::from_le_bytes(*self.0.first_chunk().expect("the id starts with the node")))
+    }
+}
+
+/// Gives the attempts of one shard their ids.
+#[derive(Clone, Debug)]
+pub(crate) struct AttemptIds {
+    node: NodeId,
+    shard: u16,
+    /// The number that the next attempt gets. All clones share it.
+    last_number: Arc<AtomicU64>,
+}
+
+impl AttemptIds {
+    pub(crate) fn new(node: NodeId, shard: u16) -> Self {
+        Self { node, shard, last_number: Arc::default() }
+    }
+
+    pub(crate) fn next(&self) -> AttemptId {
+        AttemptId::new(self.node, self.shard, self.last_number.fetch_add(1, Ordering::Relaxed))
     }
 }
 
@@ -113,8 +134,6 @@ pub(crate) enum Step<'a> {
     Status(AttemptId),
     /// Deletes a decision whose intents are all applied.
     Forget(AttemptId),
-    /// A request of a backup or a restore. As a step, it overtakes requests that wait for locks.
-    Backup(BackupRequest<'a>),
 }
 
 /// The step has succeeded, or the attempt has committed.
@@ -134,7 +153,8 @@ pub(crate) const WROTE_PREFIX: &[u8] = b"+WROTE\r\n";
 pub(crate) const NEEDS_OTHER_SLOTS: &[u8] = b"!5\r\nSLOTS\r\n";
 
 /// The encoded starts of `TXN.STEP` and of `TXN.WRITE`, which marks a step that may add data.
-const REQUEST_PREFIXES: [&[u8]; 2] = [b"*4\r\n$8\r\nTXN.STEP\r\n", b"*4\r\n$9\r\nTXN.WRITE\r\n"];
+pub(super) const REQUEST_PREFIXES: [&[u8]; 2] =
+    [b"*4\r\n$8\r\nTXN.STEP\r\n", b"*4\r\n$9\r\nTXN.WRITE\r\n"];
 /// Extra capacity for an encoded step, so that writing its last word does not reallocate.
 /// [`Reply::bulk`] reserves more than it writes.
 const SPARE_BYTES: usize = 32;
@@ -199,13 +219,6 @@ impl<'a> Step<'a> {
             Self::Abort(id) => (b"abort", id, Numbers::new()),
             Self::Status(id) => (b"status", id, Numbers::new()),
             Self::Forget(id) => (b"forget", id, Numbers::new()),
-            Self::Backup(request) => {
-                let is_write = request.operation.restores();
-                let name: &[u8] = if is_write { b"TXN.WRITE" } else { b"TXN.STEP" };
-                let body = encode_command(&[name, b"backup", b"", &request.encode()]).into();
-                let kind = RequestKind::Sweep;
-                return SlotRequest { task_part_id: 0, slot, database, kind, is_write, body };
-            }
         };
         let numbers: SmallVec<[u8; 24]> = numbers.into_iter().flat_map(u32::to_le_bytes).collect();
         let adds_data = matches!(self, Self::Try(_) | Self::Prepare { .. } | Self::Commit { .. });
@@ -233,9 +246,6 @@ impl<'a> Step<'a> {
         let mut rest = REQUEST_PREFIXES.iter().find_map(|prefix| body.strip_prefix(*prefix))?;
         let mut next_word = || value::bulk(rest.split_off(..value::skip(rest).ok()??)?);
         let (name, id, numbers) = (next_word()?, next_word()?, next_word()?);
-        if name == b"backup" {
-            return BackupRequest::decode(numbers).map(Self::Backup);
-        }
         let id = AttemptId(id.try_into().ok()?);
         let numbers: Numbers =
             numbers.as_chunks().0.iter().copied().map(u32::from_le_bytes).collect();

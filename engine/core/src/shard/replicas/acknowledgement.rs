@@ -9,6 +9,8 @@ use piccolo_schema::ids::{Slot, Term, Version};
 use slab::Slab;
 use smallvec::SmallVec;
 
+use super::Replicas;
+use super::observer::Observer;
 use super::wal::WalState;
 use crate::shard::context::settings::Acks;
 use crate::shard::env::ShardEnv;
@@ -151,6 +153,22 @@ impl PendingReplies {
     /// Discards the oldest reply, whose outcome will never be known. Returns its requester.
     pub(crate) fn discard_oldest(&mut self, queue: &mut SlotPendingReplyList) -> Option<Requester> {
         self.pop_committed(queue, VERSION_MAX).map(|(requester, _)| requester)
+    }
+}
+
+impl<O: Observer> Replicas<O> {
+    /// Replies once the slot at `slot_index` has committed `version`, and made it durable if
+    /// required. If the leader is deposed first, the answer is "unknown".
+    #[inline]
+    pub(crate) fn reply_when_committed(
+        &mut self,
+        slot_index: usize,
+        version: Version,
+        requester: Requester,
+        reply: &[u8],
+    ) {
+        let queue = &mut self.local_slots[slot_index].pending_replies;
+        self.pending_replies.push(queue, version, requester, reply);
     }
 }
 

@@ -12,7 +12,8 @@ use piccolo_wal::StoredVotes;
 use piccolo_wal::inactive_replicas::InactiveReplica;
 use piccolo_wal::position::SlotPosition;
 
-use super::Slots;
+use super::Replicas;
+use super::observer::Observer;
 use crate::lease_grants::LEASE_GRANT;
 use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
@@ -21,7 +22,7 @@ const DEFERRED_TTLS_WARNING: &str = "the data directory has TTLs that end in the
     8941: if an `import --follow` wrote them and no longer runs, run `piccolo import \
     --restore-ttls --to HOST:PORT`";
 
-impl Slots {
+impl<O: Observer> Replicas<O> {
     /// Turns the slots replayed from the WAL into inactive replicas, once the node has entered its
     /// cluster. Logs and counts as data loss each slot that lacks a complete checkpoint. A durable
     /// voter then resumes its replicas, unless it `is_only_member`.
@@ -146,7 +147,7 @@ impl Slots {
         self.run_effect(env, slot_index, Effect::Leads);
         self.run_effect(env, slot_index, Effect::Serves);
         self.update_replica_state(env, slot_index);
-        self.release_to_watchers(slot_index);
+        O::on_commit(self, slot_index);
     }
 
     /// Makes the replica at `slot_index` the leader and only voter of a new era, with its current

@@ -1,19 +1,18 @@
 //! The change feed: every change to a slot's entries passes through here, in order and with its
 //! version. That holds on a leader, whichever shard executed the change, and on a follower. The
-//! WAL, the history for watchers, standing requests, backups and listeners consume the feed.
+//! WAL, the [observer](super::observer) and listeners consume the feed.
 
 use std::fmt::Debug;
 
 use piccolo_schema::ids::{Era, Slot, Version};
+use piccolo_store::Tables;
 use piccolo_store::keyspace::EventClasses;
-use piccolo_store::{KeyHasher, Tables};
 use piccolo_wal::position::{SlotPosition, SlotState};
 
-use super::history::WatcherHistory;
+use super::Replicas;
 use super::local_slot::LocalSlot;
+use super::observer::Observer;
 use super::wal::WalState;
-use crate::shard::features::backup::leader::capture::Capture;
-use crate::shard::features::messaging::leader::StandingRequests;
 use crate::shard::mesh::work::SlotWorkRequest;
 
 /// A change that was just applied to a slot's entries. It may not be committed yet.
@@ -48,12 +47,6 @@ pub trait ChangeListener: Debug + Send {
 pub(crate) struct ChangeFeed {
     /// The WAL, if the node persists its keys.
     pub(crate) disk: Option<Box<WalState>>,
-    /// The recent changes that watchers poll for.
-    pub(super) history: Option<Box<WatcherHistory>>,
-    /// The requests of blocked and tracking clients that wait for keys to change.
-    pub(crate) standing: Option<Box<StandingRequests>>,
-    /// The backups that are running.
-    pub(crate) captures: Vec<Capture>,
     /// Set while keyspace notifications are on.
     event_classes: Option<EventClasses>,
     listeners: Vec<Box<dyn ChangeListener>>,
@@ -71,41 +64,6 @@ impl ChangeFeed {
         (self.disk, self.has_consumers) = (Some(Box::new(disk)), true);
     }
 
-    /// Starts or stops keeping changes for watchers.
-    pub(super) fn set_history(&mut self, history: Option<WatcherHistory>) {
-        self.history = history.map(Box::new);
-        self.update_has_consumers();
-    }
-
-    /// The standing requests, which consume the feed from now on.
-    pub(crate) fn standing_requests(&mut self, hasher: KeyHasher) -> &mut StandingRequests {
-        self.has_consumers = true;
-        let standing = self.standing.get_or_insert_with(|| Box::new(StandingRequests::new(hasher)));
-        standing.hasher = hasher;
-        standing
-    }
-
-    /// Frees all state for standing requests, which then no longer consume the feed.
-    pub(crate) fn drop_standing_requests(&mut self) {
-        self.standing = None;
-        self.update_has_consumers();
-    }
-
-    /// Records which keyspace notifications are on; `None` for none.
-    pub(crate) fn set_event_classes(&mut self, classes: Option<EventClasses>) {
-        self.event_classes = classes;
-        self.update_has_consumers();
-    }
-
-    pub(crate) fn update_has_consumers(&mut self) {
-        self.has_consumers = self.history.is_some()
-            || self.disk.is_some()
-            || self.standing.is_some()
-            || self.event_classes.is_some()
-            || !self.captures.is_empty()
-            || !self.listeners.is_empty();
-    }
-
     /// Whether a command may cause a keyspace event, which only the slow path publishes. A read
     /// does if it finds an expired key, or none.
     #[inline]
@@ -113,16 +71,11 @@ impl ChangeFeed {
         self.event_classes.is_some_and(|it| writes || it.contains(b'm') || has_expired_keys())
     }
 
-    /// Whether a change of this slot may answer a standing request.
-    #[inline]
-    pub(crate) fn has_standing_requests_for(&self, slot: Slot) -> bool {
-        self.standing.as_ref().is_some_and(|standing| standing.concerns(slot))
-    }
-
     /// Whether the state of the disk allows a command to take the fast path.
     #[inline]
     pub(crate) fn allows_fast_path(&self, slot: Slot, writes: bool) -> bool {
-        self.disk.as_ref().is_none_or(|disk| disk.allows_fast_path(slot, writes))
+        !self.has_consumers
+            || self.disk.as_ref().is_none_or(|disk| disk.allows_fast_path(slot, writes))
     }
 
     /// Whether a request must wait for the disk (backpressure) before it is executed.
@@ -133,13 +86,18 @@ impl ChangeFeed {
 
     /// Whether the feed has any consumer. Without one, a slot without followers creates no records.
     #[inline]
-    pub(super) fn has_consumers(&self) -> bool {
+    pub(crate) fn has_consumers(&self) -> bool {
         self.has_consumers
     }
 
     /// Passes the change that was just applied to `local_slot` to every consumer.
     #[inline]
-    pub(super) fn publish(&mut self, change: &SlotChange<'_>, local_slot: &LocalSlot) {
+    pub(super) fn publish(
+        &mut self,
+        observer: &mut impl Observer,
+        change: &SlotChange<'_>,
+        local_slot: &LocalSlot,
+    ) {
         if let Some(disk) = &mut self.disk {
             let SlotChange { slot, version, delta } = *change;
             match delta {
@@ -161,13 +119,14 @@ impl ChangeFeed {
             }
             disk.update_needs_disk_check();
         }
-        self.notify_history_and_listeners(change, local_slot);
+        self.notify(observer, change, local_slot);
     }
 
     /// As [`Self::publish`], for records with a rename.
     #[cold]
     pub(super) fn publish_rename(
         &mut self,
+        observer: &mut impl Observer,
         slot: Slot,
         position: SlotPosition,
         records: &[u8],
@@ -180,7 +139,8 @@ impl ChangeFeed {
             );
             disk.update_needs_disk_check();
         }
-        self.notify_history_and_listeners(
+        self.notify(
+            observer,
             &SlotChange { slot, version: position.last, delta: Delta::Records(records) },
             local_slot,
         );
@@ -190,37 +150,45 @@ impl ChangeFeed {
     /// or with `None` that they are no longer valid.
     pub(super) fn publish_without_wal(
         &mut self,
+        observer: &mut impl Observer,
         slot: Slot,
         position: Option<SlotPosition>,
         local_slot: &LocalSlot,
     ) {
         let (SlotPosition { era, last }, empty) = (position.unwrap_or_default(), Tables::new());
         let delta = Delta::Whole(era, position.map_or(&empty, |_| &local_slot.table));
-        self.notify_history_and_listeners(&SlotChange { slot, version: last, delta }, local_slot);
+        self.notify(observer, &SlotChange { slot, version: last, delta }, local_slot);
     }
 
-    /// Passes a change to the watchers' history, the listeners and, on a leader, standing requests.
     #[expect(clippy::inline_always, reason = "a call would cost every logged write")]
     #[inline(always)]
-    fn notify_history_and_listeners(&mut self, change: &SlotChange<'_>, local_slot: &LocalSlot) {
-        if let Some(history) = &mut self.history {
-            let records = match change.delta {
-                Delta::Records(records) => Some(records),
-                Delta::Whole(..) => None,
-            };
-            history.record_change(change.slot, change.version, records, local_slot);
-        }
-        if let Some(standing) = &mut self.standing
-            && local_slot.group.as_ref().is_some_and(|group| group.is_leader())
-        {
-            standing.on_change(change);
-        }
-        for capture in &mut self.captures {
-            capture.on_change(change, &local_slot.table);
-        }
+    fn notify(
+        &mut self,
+        observer: &mut impl Observer,
+        change: &SlotChange<'_>,
+        local_slot: &LocalSlot,
+    ) {
+        observer.on_change(change, local_slot);
         for listener in &mut self.listeners {
             listener.changed(change);
         }
+    }
+}
+
+impl<O: Observer> Replicas<O> {
+    /// Applies a new value of `notify-keyspace-events`.
+    pub(crate) fn set_event_classes(&mut self, classes: EventClasses) {
+        let classes = Some(classes).filter(|classes| classes.publishes());
+        (self.scratch.changes.events.classes, self.feed.event_classes) = (classes, classes);
+        self.update_has_consumers();
+    }
+
+    /// Must be called when [`Observer::wants_changes`] has changed.
+    pub(crate) fn update_has_consumers(&mut self) {
+        self.feed.has_consumers = self.observers.wants_changes()
+            || self.feed.disk.is_some()
+            || self.feed.event_classes.is_some()
+            || !self.feed.listeners.is_empty();
     }
 }
 

@@ -4,11 +4,12 @@
 use piccolo_ring::group::Step;
 use piccolo_schema::ids::Slot;
 
-use super::Slots;
+use super::Replicas;
+use super::observer::Observer;
 use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
 
-impl Slots {
+impl<O: Observer> Replicas<O> {
     /// Counts and logs that the slot's replica here is damaged, unless that is known.
     pub(crate) fn mark_damaged(&mut self, context: &mut Context, slot: Slot) {
         if !self.damaged.contains(slot) {

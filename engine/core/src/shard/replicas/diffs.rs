@@ -18,8 +18,10 @@ use piccolo_store::Tables;
 use piccolo_store::slot_set::SlotSet;
 use piccolo_wal::position::SlotPosition;
 
-use super::Slots;
+use super::Replicas;
+use super::observer::Observer;
 use crate::shard::env::ShardEnv;
+
 pub(crate) use application::DiffApplications;
 
 /// A diff may always have this size. Beyond it, a diff may be 1.5 times as large as its base:
@@ -78,7 +80,7 @@ impl IncomingDiffs {
     }
 }
 
-impl Slots {
+impl<O: Observer> Replicas<O> {
     /// Chooses the base and reports it, if the replica has just accepted a snapshot with the offer
     /// of a diff.
     pub(super) fn on_snapshot_opened(&mut self, env: &mut ShardEnv, slot: Slot, snapshot: u64) {

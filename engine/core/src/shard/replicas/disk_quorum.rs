@@ -8,7 +8,8 @@ use piccolo_schema::ids::Slot;
 use piccolo_schema::link::RequestKind;
 use piccolo_wal::message::DiskFault;
 
-use super::Slots;
+use super::Replicas;
+use super::observer::Observer;
 use super::wal::refuses_command;
 use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
@@ -16,7 +17,7 @@ use crate::shard::env::ShardEnv;
 /// The free space with which a full disk can log a vote and a new term in every slot.
 const ELECTIONS_BYTES: u64 = 256 * Slot::COUNT as u64;
 
-impl Slots {
+impl<O: Observer> Replicas<O> {
     /// Whether a leader may change a slot of its own accord, or resign. Reads would otherwise wait
     /// for a commit or an election that too few disks can store.
     pub(crate) fn has_disks_for_change(&self, env: &ShardEnv, slot: Slot) -> bool {
@@ -40,7 +41,7 @@ impl Slots {
     /// The disk fault for which a leader refuses a request, if any. A read is refused too if it
     /// would wait for a change that cannot commit.
     #[inline]
-    pub(super) fn disk_fault_refusing(
+    pub(crate) fn disk_fault_refusing(
         &self,
         env: &ShardEnv,
         slot: Slot,

@@ -7,7 +7,8 @@ use piccolo_schema::features::STORES_VOTES;
 use piccolo_schema::ids::{NodeId, Slot};
 use piccolo_wal::message::DiskFault;
 
-use super::Slots;
+use super::Replicas;
+use super::observer::Observer;
 use crate::shard::context::Context;
 use crate::shard::context::members::Members;
 use crate::shard::env::ShardEnv;
@@ -15,7 +16,7 @@ use crate::shard::env::ShardEnv;
 /// Fewer voters than this have no majority without one of them.
 const VOTERS_TO_SPARE_ONE_MIN: usize = 3;
 
-impl Slots {
+impl<O: Observer> Replicas<O> {
     /// Whether this shard stores terms and configs.
     pub(crate) fn stores_votes(&self) -> bool {
         self.feed.disk.as_ref().is_some_and(|disk| disk.wal.stores_votes())

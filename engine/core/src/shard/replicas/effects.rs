@@ -10,21 +10,22 @@ use piccolo_store::apply::apply;
 use piccolo_store::{Tables, record};
 use piccolo_wal::position::SlotPosition;
 
-use super::Slots;
+use super::Replicas;
 use super::acknowledgement::acknowledgeable_version;
+use super::observer::Observer;
 use super::pending_checks::ReplicaEvent;
+use super::system_keys::has_intent_or_decision;
 use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
-use crate::shard::features::transactions::leader::stored;
 use crate::shard::protocol::answer::Answer;
 
 /// How long a slot refuses snapshots after one that could not be decoded.
 const UNDECODABLE_SNAPSHOT_DELAY: Duration = Duration::from_secs(5);
 
-impl Slots {
+impl<O: Observer> Replicas<O> {
     /// Calls `act` on the replica at `slot_index`, then runs the effects that it emits, in order.
-    /// Also logs a new era or term to the WAL, updates derived state and releases changes to
-    /// watchers. Undecodable records discard the remaining effects, and a snapshot is requested.
+    /// Also logs a new era or term to the WAL, updates derived state and reports commits to the
+    /// observer. Undecodable records discard the remaining effects, and a snapshot is requested.
     pub(crate) fn with_group_then_run_effects(
         &mut self,
         env: &mut ShardEnv,
@@ -91,7 +92,7 @@ impl Slots {
             Some(is_chunk) => {
                 self.request_new_snapshot(env, slot_index, is_chunk, held.unwrap_or_default().last);
             }
-            None => self.release_to_watchers(slot_index),
+            None => O::on_commit(self, slot_index),
         }
     }
 
@@ -227,7 +228,7 @@ impl Slots {
     }
 
     /// Sends a message of the replica of `slot`. Withholds a record from a node that cannot decode
-    /// it, reports a vote to maintenance, and lets a leader transfer wait for Pub/Sub messages.
+    /// it, reports a vote to maintenance, and lets the observer delay a leader transfer.
     #[inline]
     fn send_message(
         &mut self,
@@ -244,8 +245,8 @@ impl Slots {
             Body::Ack { .. } if self.diff_applications.contains(slot) => return,
             Body::Vote { .. } => self.pending_checks.events.push((slot, ReplicaEvent::Voted)),
             Body::Stand(_) => {
-                let now = env.context.now.moment;
-                if let Some(message) = self.publications.delay_transfer(now, (to, lane, message)) {
+                let (now, transfer) = (env.context.now.moment, (to, lane, message));
+                if let Some((.., message)) = self.observers.delay_transfer(now, transfer) {
                     self.send_when_durable(env, to, lane, message);
                 }
                 return;
@@ -302,7 +303,7 @@ impl Slots {
     }
 
     /// Sends the pending replies whose changes are committed, and durable if required. Also
-    /// releases those changes to watchers.
+    /// reports the commit to the observer.
     pub(super) fn send_committed_replies(&mut self, env: &mut ShardEnv, slot_index: usize) {
         let (slot, local_slot) =
             (self.partition.slot_at(slot_index), &mut self.local_slots[slot_index]);
@@ -312,7 +313,7 @@ impl Slots {
             &mut local_slot.pending_replies,
             acknowledgeable_version(slot, local_slot.group.as_deref(), acks, disk),
         );
-        self.release_to_watchers(slot_index);
+        O::on_commit(self, slot_index);
     }
 
     /// Answers the requests with pending replies: their outcome will never be known here.
@@ -335,7 +336,7 @@ impl Slots {
                 .tables
                 .extend(disk.inactive_replicas.take(slot).map(|inactive| inactive.table));
             disk.on_follower_snapshot(slot, &staged);
-            if stored::has_intent_or_decision(&staged, &context.hasher) {
+            if has_intent_or_decision(&staged, &context.hasher) {
                 disk.wal.require_transactions_format();
             }
             if slot == libraries::slot() && libraries::has_libraries(&staged, &context.hasher) {

@@ -18,8 +18,9 @@ use piccolo_schema::features::EVICTS_FOR_FOLLOWERS;
 use piccolo_schema::time::Moment;
 use piccolo_store::Victims;
 
-use super::Slots;
+use super::Replicas;
 use super::local_slot::LocalSlot;
+use super::observer::Observer;
 use crate::shard::context::Context;
 use crate::shard::context::members::Members;
 use crate::shard::context::settings::Setting;
@@ -76,7 +77,7 @@ pub(crate) struct Eviction {
     pub(crate) has_more_work: bool,
 }
 
-impl Slots {
+impl<O: Observer> Replicas<O> {
     /// Runs background eviction for up to about a millisecond. Also publishes the clock hand's
     /// progress, and wakes the siblings if they must evict.
     pub(crate) fn run_eviction(&mut self, env: &mut ShardEnv) {
@@ -107,11 +108,11 @@ impl Slots {
             let (slot_index, database) = decode_slot_index_and_database(number);
             let local_slot = &self.local_slots[slot_index];
             if local_slot.group.as_ref().is_some_and(|it| it.serves())
-                && local_slot.locks().is_none()
+                && !local_slot.has_locked_keys()
             {
                 let mut evicted = 0;
                 let policy = env.context.memory.policy;
-                self.mutate_and_replicate(env, slot_index, |keyspace, _| {
+                self.mutate_and_replicate(env, slot_index, |keyspace| {
                     keyspace.select(database);
                     evicted = keyspace.evict(policy, found);
                 });

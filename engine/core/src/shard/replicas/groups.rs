@@ -11,9 +11,10 @@ use piccolo_schema::slot_message::{Body, DiskInfo, SlotMessage};
 use piccolo_schema::time::Moment;
 use piccolo_store::slot_set::SlotSet;
 
-use super::Slots;
+use super::Replicas;
 use super::disk_quorum::must_demote_follower;
 use super::durable_voter::{keeps_vote, substitutes_needed};
+use super::observer::Observer;
 use super::pending_checks::ReplicaEvent;
 use super::successor::needs_successor;
 use crate::shard::context::Context;
@@ -60,7 +61,7 @@ impl DroppedReplicas {
     }
 }
 
-impl Slots {
+impl<O: Observer> Replicas<O> {
     /// Handles a replication message from another node.
     #[inline]
     pub(crate) fn receive_message(
@@ -180,9 +181,7 @@ impl Slots {
             if !leads {
                 self.drop_locks(slot_index);
             }
-            if let Some(standing) = &mut self.feed.standing {
-                standing.drop_slot(slot);
-            }
+            self.observers.on_leadership_change(slot);
             env.context.counters.entry_and_byte_totals.set_leadership(
                 slot,
                 leads,
@@ -324,7 +323,7 @@ impl Slots {
 }
 
 /// The target owners of a slot: the ring's choice, except members too old for the slot's data.
-impl Slots {
+impl<O: Observer> Replicas<O> {
     /// The nodes that should hold a slot, its preferred leader first. A member that would lose
     /// entries is replaced by another, and every node picks the same replacement. So is a stopped
     /// owner without which the slot has no majority.

@@ -1,4 +1,4 @@
-//! Resumes the requests that slots hold, within a budget of reply bytes for each turn.
+//! Schedules the requests that slots hold, within a budget of reply bytes for each turn.
 //!
 //! A short command may have a long reply, whose size is unknown until it runs. Without the budget,
 //! the replies to many clients would all be in memory before the client memory budget saw the
@@ -9,10 +9,8 @@ use std::time::Duration;
 use piccolo_schema::ids::Slot;
 use piccolo_store::slot_set::SlotSet;
 
-use super::Slots;
-use crate::shard::env::ShardEnv;
-use crate::shard::features::transactions::leader::admission::Admission;
-use crate::shard::mesh::error::ClusterError;
+use super::Replicas;
+use super::observer::Observer;
 
 /// Bytes of replies after which further requests wait: a few milliseconds of copying.
 const TURN_REPLY_BYTES_MAX: usize = 8 << 20;
@@ -23,11 +21,13 @@ const BYTES_PER_SCRIPT_MICROSECOND: usize = 1 << 10;
 #[derive(Debug, Default)]
 pub(crate) struct HeldRequests {
     /// Slots that may have held requests to resume.
-    slots_to_resume: SlotSet,
+    pub(crate) slots_to_resume: SlotSet,
     /// The reply bytes and script time spent so far; past the limit, requests are held.
     pub(crate) budget: TurnBudget,
     /// The slot at which the budget last ran out. The slots after it go first next time.
-    budget_exhausted_at_slot: Option<Slot>,
+    pub(crate) budget_exhausted_at_slot: Option<Slot>,
+    /// A lock was released after held requests were last resumed.
+    has_unlocked: bool,
 }
 
 impl HeldRequests {
@@ -38,7 +38,8 @@ impl HeldRequests {
     }
 
     /// Removes and returns the marked slots, in the order in which they resume.
-    fn take_slots_to_resume(&mut self) -> Vec<Slot> {
+    pub(crate) fn take_slots_to_resume(&mut self) -> Vec<Slot> {
+        self.has_unlocked = false;
         let (mut marked, budget_exhausted_at_slot) =
             (self.slots_to_resume.take(), self.budget_exhausted_at_slot.take());
         let first = marked.partition_point(|slot| Some(*slot) <= budget_exhausted_at_slot);
@@ -67,7 +68,7 @@ impl TurnBudget {
     }
 
     #[inline]
-    pub(super) fn is_exhausted(&self) -> bool {
+    pub(crate) fn is_exhausted(&self) -> bool {
         self.spent_bytes > TURN_REPLY_BYTES_MAX
     }
 
@@ -77,7 +78,7 @@ impl TurnBudget {
     }
 }
 
-impl Slots {
+impl<O: Observer> Replicas<O> {
     /// Whether this turn has used up its reply budget.
     pub(crate) fn is_turn_budget_exhausted(&self) -> bool {
         self.held_requests.budget.is_exhausted()
@@ -93,13 +94,11 @@ impl Slots {
         self.held_requests.budget.reset();
     }
 
-    /// Resumes the held requests of slots whose state has changed, or that waited for a later turn.
-    /// Also renews the turn's reply budget.
-    #[inline]
-    pub(crate) fn resume_held_requests(&mut self, env: &mut ShardEnv) {
-        self.held_requests.budget.reset();
-        if !self.held_requests.slots_to_resume.is_empty() {
-            self.resume_all_slots(env);
+    /// Lets the requests continue that waited for a lock in the slot at `slot_index`.
+    pub(crate) fn on_unlocked(&mut self, slot_index: usize) {
+        if self.local_slots[slot_index].has_held_requests() {
+            self.held_requests.schedule_resume(self.slot_at(slot_index));
+            self.held_requests.has_unlocked = true;
         }
     }
 
@@ -108,84 +107,6 @@ impl Slots {
         !self.held_requests.slots_to_resume.is_empty()
             && (self.held_requests.budget_exhausted_at_slot.is_some()
                 || self.held_requests.budget.is_exhausted()
-                || self.participants.has_unlocked)
-    }
-
-    /// Resumes the marked slots until the budget runs out; the rest stay marked. Then renews the
-    /// budget.
-    fn resume_all_slots(&mut self, env: &mut ShardEnv) {
-        self.participants.has_unlocked = false;
-        for slot in self.held_requests.take_slots_to_resume() {
-            if self.held_requests.budget.is_exhausted() {
-                self.held_requests.schedule_resume(slot);
-            } else {
-                self.resume_slot(env, slot);
-                self.held_requests.budget_exhausted_at_slot =
-                    self.held_requests.budget.is_exhausted().then_some(slot);
-            }
-        }
-        self.held_requests.budget.reset();
-    }
-
-    /// Executes or redirects a slot's held requests, within the budget. If the slot must still hold
-    /// them, only refuses the overdue ones, and stays marked.
-    fn resume_slot(&mut self, env: &mut ShardEnv, slot: Slot) {
-        let slot_index = self.slot_index(slot);
-        let serves = self.may_serve(&env.context, slot_index);
-        if !serves && self.local_slots[slot_index].accepts_requests() {
-            self.held_requests.schedule_resume(slot);
-            while let Some(held) =
-                self.local_slots[slot_index].take_overdue_request(env.context.now.moment)
-            {
-                env.refuse(held.requester, ClusterError::NotServed(slot));
-            }
-            return;
-        }
-        while self.resume_oldest_held_request(env, slot_index, serves) {
-            if self.held_requests.budget.is_exhausted() {
-                return self.held_requests.schedule_resume(slot);
-            }
-        }
-        self.local_slots[slot_index].free_idle_transition();
-    }
-
-    /// Executes the oldest held request of a slot if it `serves`, else redirects it; an overdue one
-    /// is refused. Returns false if there is none, or if it must keep waiting.
-    pub(super) fn resume_oldest_held_request(
-        &mut self,
-        env: &mut ShardEnv,
-        slot_index: usize,
-        serves: bool,
-    ) -> bool {
-        if serves && self.refuse_oldest_if_locked_too_long(env, slot_index) {
-            return true;
-        }
-        if serves && self.must_oldest_wait(env, slot_index) {
-            self.held_requests.schedule_resume(self.slot_at(slot_index));
-            return self.resume_overtaking_step(env, slot_index);
-        }
-        let Some(held) = self.local_slots[slot_index].take_held_request() else { return false };
-        if held.is_overdue(env.context.now.moment) {
-            env.refuse(held.requester, ClusterError::NotServed(self.slot_at(slot_index)));
-        } else if serves {
-            self.execute(env, slot_index, &held.as_slot_work_request(), held.requester);
-        } else {
-            self.redirect(env, slot_index, &held.as_slot_work_request(), held.requester);
-        }
-        true
-    }
-
-    /// Whether the oldest held request of a slot must keep waiting, for a lock, the disk or a
-    /// second voter. In the last case it also requests that voter.
-    fn must_oldest_wait(&mut self, env: &ShardEnv, slot_index: usize) -> bool {
-        let (local_slot, now) = (&self.local_slots[slot_index], env.context.now.moment);
-        let Some(work) = local_slot.oldest_held_request().filter(|work| work.head.deadline > now)
-        else {
-            return false;
-        };
-        local_slot.admission(&work) == Admission::Blocked
-            || self.feed.must_wait_for_disk(&work)
-            || local_slot.needs_second_voter_for(&work)
-                && self.request_second_voter(env, slot_index)
+                || self.held_requests.has_unlocked)
     }
 }

@@ -9,7 +9,8 @@ use std::time::Duration;
 use piccolo_schema::ids::{NodeId, Slot, Version};
 use piccolo_schema::time::Moment;
 
-use super::Slots;
+use super::Replicas;
+use super::observer::Observer;
 use crate::shard::env::ShardEnv;
 
 const WAIT_MIN: Duration = Duration::from_millis(2);
@@ -35,7 +36,7 @@ pub(crate) struct LateVoters {
 }
 
 impl LateVoters {
-    /// When [`Slots::check_late_voters`] may find one.
+    /// When [`Replicas::check_late_voters`] may find one.
     #[inline]
     pub(crate) fn deadline(&self) -> Moment {
         self.waiting_changes.front().map_or(Moment::NEVER, |(since, ..)| *since + self.wait)
@@ -51,7 +52,7 @@ impl LateVoters {
     }
 }
 
-impl Slots {
+impl<O: Observer> Replicas<O> {
     /// Call after a replica has handled the acknowledgement of an uncommitted `version`.
     #[inline]
     pub(super) fn on_timely_ack(

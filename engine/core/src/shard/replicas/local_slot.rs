@@ -1,12 +1,10 @@
 //! A shard's state of one slot: its entries, its replica, and the requests and replies that wait.
 
 mod fences;
-pub(crate) mod locks;
-mod pending_writes;
 mod request_queue;
 
 use piccolo_ring::group::Group;
-use piccolo_schema::ids::Version;
+use piccolo_schema::ids::{Slot, Version};
 use piccolo_schema::time::{Moment, Now, UnixMillis};
 use piccolo_store::tally::CountedTable;
 use piccolo_store::{Tables, prefetch};
@@ -14,10 +12,11 @@ use piccolo_wal::inactive_replicas::InactiveReplica;
 use piccolo_wal::position::SlotPosition;
 
 use super::acknowledgement::SlotPendingReplyList;
+use super::change_feed::ChangeFeed;
+use super::locks::{Admission, SlotLocks};
 use crate::shard::context::members::Members;
 use crate::shard::mesh::work::{Requester, SlotWorkRequest};
 use fences::Fences;
-use locks::Locks;
 use request_queue::{HeldRequest, RequestQueue};
 
 /// A shard's state of one slot. It is small because a shard has thousands, and the fields that
@@ -35,8 +34,8 @@ pub(crate) struct LocalSlot {
     pub(crate) transition_state: Option<Box<TransitionState>>,
 }
 
-/// State that a slot needs only during a migration, an election, backpressure or a
-/// transaction across slots.
+/// State that a slot needs only during a migration, an election, backpressure, or while it
+/// has locks.
 #[derive(Debug, Default)]
 pub(crate) struct TransitionState {
     /// The staged snapshot that is being received.
@@ -44,8 +43,8 @@ pub(crate) struct TransitionState {
     held_requests: RequestQueue,
     /// Redirect the requests that were sent behind an already redirected one, to keep their order.
     fences: Fences,
-    /// The locks of transactions across slots.
-    pub(crate) locks: Locks,
+    /// Only a leader has locks.
+    pub(crate) locks: Option<Box<dyn SlotLocks>>,
     /// Writes wait for [a second voter](super::second_voter).
     pub(super) lacks_second_voter: bool,
 }
@@ -56,7 +55,7 @@ impl TransitionState {
     fn is_idle(&self) -> bool {
         self.held_requests.is_empty()
             && self.fences.is_empty()
-            && self.locks.is_empty()
+            && self.locks.as_ref().is_none_or(|locks| locks.is_empty())
             && self.staged_snapshot.is_empty()
     }
 }
@@ -95,12 +94,21 @@ impl LocalSlot {
     }
 
     /// Whether a command can take the fast path: this node is the slot's only replica, or the
-    /// command reads committed state under a valid lease.
+    /// command reads committed state under a valid lease. The disk must allow it too. Every use of
+    /// the fast path asks this function.
     #[expect(clippy::inline_always, reason = "a call costs every command 10 instructions")]
     #[inline(always)]
-    pub(crate) fn allows_fast_path(&mut self, writes: bool, now: Now, members: &Members) -> bool {
-        self.transition_state.is_none() && self.group.as_ref().is_some_and(|group| group.is_alone())
-            || !writes && self.is_quiescent(now.wall) && self.may_serve(now.moment, members)
+    pub(crate) fn allows_fast_path(
+        &mut self,
+        (feed, slot): (&ChangeFeed, Slot),
+        writes: bool,
+        now: Now,
+        members: &Members,
+    ) -> bool {
+        (self.transition_state.is_none()
+            && self.group.as_ref().is_some_and(|group| group.is_alone())
+            || !writes && self.is_quiescent(now.wall) && self.may_serve(now.moment, members))
+            && feed.allows_fast_path(slot, writes)
     }
 
     /// Prefetches this struct, which spans two cache lines.
@@ -145,7 +153,7 @@ impl LocalSlot {
     /// Whether a fence redirects the request; one of a later round lifts the fence instead. See
     /// [`Fences::must_redirect`].
     #[inline]
-    pub(super) fn check_fence(&mut self, work: &SlotWorkRequest<'_>) -> bool {
+    pub(crate) fn check_fence(&mut self, work: &SlotWorkRequest<'_>) -> bool {
         self.transition_state
             .as_mut()
             .is_some_and(|transition| transition.fences.must_redirect(work))
@@ -181,7 +189,7 @@ impl LocalSlot {
 
     /// Removes the oldest held request if its deadline has passed. Checking the front is enough,
     /// because all but the largest requests have the same timeout.
-    pub(super) fn take_overdue_request(&mut self, now: Moment) -> Option<HeldRequest> {
+    pub(crate) fn take_overdue_request(&mut self, now: Moment) -> Option<HeldRequest> {
         self.transition_state
             .as_ref()?
             .held_requests
@@ -211,10 +219,21 @@ impl LocalSlot {
         self.transition_state.as_mut()?.held_requests.remove(position)
     }
 
-    /// The slot's locks, if a transaction holds any.
+    /// The slot's locks, which may be empty.
     #[inline]
-    pub(crate) fn locks(&self) -> Option<&Locks> {
-        Some(&self.transition_state.as_ref()?.locks).filter(|locks| !locks.holders.is_empty())
+    pub(crate) fn locks(&self) -> Option<&dyn SlotLocks> {
+        self.transition_state.as_ref()?.locks.as_deref()
+    }
+
+    #[inline]
+    pub(crate) fn has_locked_keys(&self) -> bool {
+        self.locks().is_some_and(SlotLocks::has_locked_keys)
+    }
+
+    /// Whether the slot's locks let a request run in order, ahead of the queue, or not yet.
+    #[inline]
+    pub(crate) fn admission(&self, work: &SlotWorkRequest<'_>) -> Admission {
+        self.locks().map_or(Admission::InOrder, |locks| locks.admission(work))
     }
 
     /// Removes fences so old that every request sent before them has timed out.

@@ -3,7 +3,6 @@
 
 use std::ops::Range;
 
-use piccolo_command::script::ScriptingState;
 use piccolo_ring::group::{ANY_RING, Group};
 use piccolo_schema::database::Database;
 use piccolo_schema::ids::{Era, NodeId, Version};
@@ -15,15 +14,16 @@ use piccolo_store::record::NotARecord;
 use piccolo_store::{LONG_VALUE_BYTES_MIN, Tables, record};
 use piccolo_wal::position::SlotPosition;
 
-use super::Slots;
+use super::Replicas;
 use super::acknowledgement::version_required_for_reply;
 use super::change_feed::{Delta, SlotChange};
 use super::disk_quorum::needs_own_disk;
 use super::local_slot::LocalSlot;
+use super::observer::Observer;
 use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
 
-impl Slots {
+impl<O: Observer> Replicas<O> {
     /// Calls `run` on a slot that this shard leads, then versions and replicates its changes.
     /// Returns the version that the reply must wait for, if any. Does nothing if the slot has no
     /// replica.
@@ -32,7 +32,7 @@ impl Slots {
         &mut self,
         env: &mut ShardEnv,
         slot_index: usize,
-        run: impl FnOnce(&mut Keyspace<'_>, &mut ScriptingState),
+        run: impl FnOnce(&mut Keyspace<'_>),
     ) -> Option<Version> {
         let slot = self.slot_at(slot_index);
         let LocalSlot { table, group: Some(group), .. } = &mut self.local_slots[slot_index] else {
@@ -50,7 +50,7 @@ impl Slots {
                     .with_lender(&env.shared_command_buffers)
                     .with_hot_keys(&counters.key_sampler.hot_keys)
                     .with_lookups(Some(&mut counters.key_hits_and_misses));
-                run(&mut keyspace, &mut self.scripts);
+                run(&mut keyspace);
                 counters.expired.add(&keyspace);
                 self.lazy_free.tables.extend(keyspace.take_cleared());
                 keyspace.dirty()
@@ -67,7 +67,7 @@ impl Slots {
         let awaited =
             version_required_for_reply(group, env.context.settings.acks, self.feed.disk.as_deref());
         if self.scratch.changes.events.has_reports() {
-            self.publish_events(env, slot, awaited);
+            O::on_key_events(self, env, slot, awaited);
         }
         awaited
     }
@@ -78,7 +78,7 @@ impl Slots {
         if self.feed.has_consumers() {
             self.publish_recorded_change(slot_index, version);
             self.scratch.changes.clear();
-            self.release_to_watchers(slot_index);
+            O::on_commit(self, slot_index);
         }
     }
 
@@ -89,6 +89,7 @@ impl Slots {
         let changes = &self.scratch.changes;
         if changes.has_rename {
             return self.feed.publish_rename(
+                &mut self.observers,
                 slot,
                 position_in_current_era(local_slot, version),
                 &changes.records,
@@ -100,7 +101,7 @@ impl Slots {
         } else {
             Delta::Records(&changes.records)
         };
-        self.feed.publish(&SlotChange { slot, version, delta }, local_slot);
+        self.feed.publish(&mut self.observers, &SlotChange { slot, version, delta }, local_slot);
     }
 
     /// Sends the recorded change to the followers, and clears it. After a change that was too long
@@ -153,9 +154,7 @@ impl Slots {
         records: &Records,
     ) -> Result<(), NotARecord> {
         let (slot, local_slot) = (self.slot_at(slot_index), &mut self.local_slots[slot_index]);
-        if let Some(history) = &mut self.feed.history {
-            history.fill_values(slot, &local_slot.table);
-        }
+        self.observers.before_follower_change(slot, &local_slot.table);
         let context = &mut env.context;
         let has_rename = local_slot.table.modify_and_update_totals(
             &mut context.counters.entry_and_byte_totals,
@@ -178,14 +177,18 @@ impl Slots {
         }
         if has_rename {
             self.feed.publish_rename(
+                &mut self.observers,
                 slot,
                 position_in_current_era(local_slot, version),
                 records,
                 local_slot,
             );
         } else {
-            self.feed
-                .publish(&SlotChange { slot, version, delta: Delta::Records(records) }, local_slot);
+            self.feed.publish(
+                &mut self.observers,
+                &SlotChange { slot, version, delta: Delta::Records(records) },
+                local_slot,
+            );
         }
         Ok(())
     }
@@ -206,13 +209,13 @@ impl Slots {
             with,
         ));
         let delta = full_state_delta(local_slot);
-        self.feed.publish(&SlotChange { slot, version, delta }, local_slot);
+        self.feed.publish(&mut self.observers, &SlotChange { slot, version, delta }, local_slot);
     }
 }
 
 /// Changes with a rename record. Snapshots in progress need different records, and older nodes
 /// cannot decode a rename.
-impl Slots {
+impl<O: Observer> Replicas<O> {
     /// Enables rename records only while every live member can decode them.
     pub(crate) fn update_rename_support(&mut self, context: &Context) {
         self.scratch.changes.avoids_renames = !context.members.all_support_renames();

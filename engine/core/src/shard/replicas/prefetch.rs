@@ -7,11 +7,11 @@ use piccolo_schema::ids::{NodeId, Slot};
 use piccolo_schema::slot_message::{Body, ChangeKind, DiskInfo, SlotMessage};
 use piccolo_store::{prefetch_slice, record};
 
-use super::Slots;
-use super::fast_path::{Sibling, Siblings};
+use super::Replicas;
+use super::observer::Observer;
 use crate::shard::context::Context;
 
-impl Slots {
+impl<O: Observer> Replicas<O> {
     /// Prefetches the buckets and then the entries for pairs of slot index and key hash, so that
     /// the cache misses overlap.
     #[inline]
@@ -22,32 +22,6 @@ impl Slots {
         for (slot_index, hash) in keys {
             self.local_slots[slot_index].table.selected.prefetch_entry(hash);
         }
-    }
-
-    /// Prefetches the keys that siblings lead, in each sibling that can be borrowed: first the
-    /// slots, then the buckets and replicas, then the entries.
-    pub(crate) fn prefetch_at_siblings(
-        &self,
-        context: &Context,
-        keys: &(impl Iterator<Item = (Slot, u64)> + Clone),
-        siblings: &mut dyn Siblings,
-    ) {
-        for index in 0..context.shards {
-            let is_led_there = |(slot, _): &(Slot, u64)| {
-                self.partition.sibling_shard_of(*slot) == Some(index)
-                    && self.routes.get(*slot).leader == context.me
-            };
-            let mut keys = keys.clone().filter(is_led_there).peekable();
-            if keys.peek().is_none() {
-                continue;
-            }
-            let Some(Sibling { slots, .. }) = siblings.take(index) else { continue };
-            for (slot, _) in keys.clone() {
-                slots.local_slots[slots.slot_index(slot)].prefetch_self();
-            }
-            slots.prefetch(keys.map(|(slot, hash)| (slots.slot_index(slot), hash)));
-        }
-        siblings.release();
     }
 
     /// Prefetches the slot of a request in a batch, and queues its first argument, taken as the

@@ -8,8 +8,9 @@ use piccolo_store::slot_set::SlotSet;
 use piccolo_wal::message::DiskFault;
 use piccolo_wal::position::SlotState;
 
-use super::Slots;
+use super::Replicas;
 use super::disk_quorum::needs_own_disk;
+use super::observer::Observer;
 use crate::shard::env::ShardEnv;
 
 /// Limit on the requests that wait for a stalled disk. Replicas repeat those that are dropped.
@@ -30,7 +31,7 @@ impl ReplicaFsyncs {
     }
 }
 
-impl Slots {
+impl<O: Observer> Replicas<O> {
     /// Logs the terms of the replicas that have requested an fsync, and requests it from the WAL.
     #[inline]
     pub(crate) fn start_replica_fsyncs(&mut self, env: &mut ShardEnv) {

@@ -8,10 +8,14 @@ use piccolo_schema::link::ROUTE_RANGES;
 use piccolo_schema::slot_message::Route;
 use piccolo_store::slot_set::SlotSet;
 
-use super::Slots;
+use super::Replicas;
+
+use super::observer::Observer;
 use super::pending_checks::ReplicaEvent;
 use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
+use crate::shard::mesh::work::{Requester, SlotWorkRequest};
+use crate::shard::protocol::answer::Answer;
 
 /// Slots per range. Nodes compare their routes by one digest for each range.
 const SLOTS_PER_DIGEST_RANGE: usize = Slot::COUNT as usize / ROUTE_RANGES;
@@ -146,7 +150,27 @@ impl Destination {
     }
 }
 
-impl Slots {
+impl<O: Observer> Replicas<O> {
+    /// Answers with the best known route, and fences the later requests of the same requester.
+    pub(crate) fn redirect(
+        &mut self,
+        env: &mut ShardEnv,
+        slot_index: usize,
+        work: &SlotWorkRequest<'_>,
+        requester: Requester,
+    ) {
+        let local_slot = &mut self.local_slots[slot_index];
+        local_slot.raise_fence(work, env.context.now.moment);
+        let mut route = *self.routes.get(work.head.slot);
+        if let Some(group) = &local_slot.group
+            && (group.era(), group.term()) > (route.era, route.term)
+            && group.leader().is_some()
+        {
+            route = group.route();
+        }
+        env.answer(requester, Answer::Redirect(route));
+    }
+
     /// The current destination of a request of `bytes` bytes for `slot`.
     pub(crate) fn destination(&self, context: &Context, slot: Slot, bytes: usize) -> Destination {
         let shard = self.shard_of(slot);

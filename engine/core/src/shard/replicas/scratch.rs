@@ -17,7 +17,7 @@ pub(crate) struct Scratch {
     /// The reply to the current request.
     pub(crate) reply: Vec<u8>,
     /// The value in that reply, if it is long.
-    pub(super) long_reply_value_chunks: Vec<ValueChunk>,
+    pub(crate) long_reply_value_chunks: Vec<ValueChunk>,
     /// The argument spans of one command.
     pub(crate) argument_spans: Vec<Span>,
     /// The changes that the request makes.

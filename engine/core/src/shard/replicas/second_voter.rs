@@ -9,12 +9,13 @@ use piccolo_ring::group::{Presence, Safeguards};
 use piccolo_schema::features::RESERVED_VOTES;
 use piccolo_schema::ids::Slot;
 
-use super::Slots;
+use super::Replicas;
+use super::observer::Observer;
 use crate::shard::context::Context;
 use crate::shard::context::settings::Acks;
 use crate::shard::env::ShardEnv;
 
-impl Slots {
+impl<O: Observer> Replicas<O> {
     /// Recomputes the safeguards after a membership or placement change, and applies them to all
     /// replicas.
     pub(crate) fn update_safeguards(&mut self, context: &Context) {
@@ -71,7 +72,7 @@ impl Slots {
     /// slot for maintenance. Without the safeguard it waits only while the placement is unsettled
     /// or some node can become that voter; a node without peers ends the slot's wait.
     #[cold]
-    pub(super) fn request_second_voter(&mut self, env: &ShardEnv, slot_index: usize) -> bool {
+    pub(crate) fn request_second_voter(&mut self, env: &ShardEnv, slot_index: usize) -> bool {
         let slot = self.slot_at(slot_index);
         let waits = self.replication_safeguards.needs_two_voters
             || !env.context.target.settled

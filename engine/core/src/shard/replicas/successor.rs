@@ -6,7 +6,8 @@ use piccolo_schema::ids::{NodeId, Slot};
 use piccolo_schema::slot_message::{Body, DiskInfo, SlotMessage};
 use piccolo_wal::position::SlotPosition;
 
-use super::Slots;
+use super::Replicas;
+use super::observer::Observer;
 use super::pending_checks::ReplicaEvent;
 use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
@@ -22,7 +23,7 @@ enum SuccessorCheck {
     Unverified,
 }
 
-impl Slots {
+impl<O: Observer> Replicas<O> {
     /// The node for which the slot at `slot_index` reserves a vote, if that node is reachable.
     pub(crate) fn successor(&self, env: &ShardEnv, slot_index: usize) -> Option<NodeId> {
         let placeholder = self.local_slots[slot_index].group.as_ref()?.placeholder()?;

@@ -11,8 +11,8 @@ use piccolo_schema::ids::{NodeId, Slot};
 use piccolo_schema::link::RequestKind;
 use piccolo_schema::slot_message::{Body, SlotMessage};
 use piccolo_schema::time::Now;
-use piccolo_store::Tables;
-use piccolo_store::record::{self, Record};
+use piccolo_store::record::Record;
+use piccolo_store::{Tables, record};
 use piccolo_wal::inactive_replicas::InactiveReplicas;
 use piccolo_wal::message::{DiskFault, DiskStatus};
 use piccolo_wal::position::{SlotPosition, SlotSource, SlotState};
@@ -20,14 +20,14 @@ use piccolo_wal::replay::Replay;
 use piccolo_wal::wal_buffer::WalBuffer;
 use piccolo_wal::{StoredVotes, SyncPolicy};
 
-use super::Slots;
+use super::Replicas;
 use super::local_slot::LocalSlot;
+use super::observer::Observer;
 use super::partition::SlotPartition;
 use super::replica_fsyncs::ReplicaFsyncs;
+use super::system_keys::stores_intent_or_decision;
 use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
-use crate::shard::features::backup::leader::fsync_requests::FsyncRequest;
-use crate::shard::features::transactions::leader::stored;
 use crate::shard::mesh::work::SlotWorkRequest;
 use crate::shard::peers::Peers;
 use crate::stats::counters::SharedCounters;
@@ -49,8 +49,6 @@ pub(crate) struct WalState {
     commands_must_check_disk: bool,
     /// Messages to other nodes, each sent once the block with its sequence number is durable.
     messages_awaiting_fsync: VecDeque<(u64, NodeId, SlotMessage)>,
-    /// The saves that wait for the disk, oldest first.
-    pub(crate) fsync_requests: VecDeque<FsyncRequest>,
     /// The changes being applied come with a config. Their slot must not become unlogged halfway,
     /// or the WAL would have a change without the config before it.
     pub(super) is_logging_config: bool,
@@ -67,7 +65,6 @@ impl WalState {
             inactive_replicas: InactiveReplicas::default(),
             commands_must_check_disk: true,
             messages_awaiting_fsync: VecDeque::new(),
-            fsync_requests: VecDeque::new(),
             is_logging_config: false,
             replica_fsyncs: ReplicaFsyncs::default(),
             replayed_votes: StoredVotes::None,
@@ -145,7 +142,7 @@ impl WalState {
 
     /// Upgrades the directory's format if the records have an intent, a decision or a library.
     pub(super) fn require_format_for_system_records(&mut self, slot: Slot, records: &[u8]) {
-        if stored::stores_intent_or_decision(records) {
+        if stores_intent_or_decision(records) {
             self.wal.require_transactions_format();
         }
         if slot == libraries::slot() && libraries::changes_libraries(records) {
@@ -308,14 +305,19 @@ impl SlotSource for ShardReplicas<'_> {
     }
 }
 
-impl Slots {
+impl<O: Observer> Replicas<O> {
     /// Handles a status report from the WAL writer, and sends the messages and replies that are now
-    /// durable.
-    pub(crate) fn on_disk_status(&mut self, env: &mut ShardEnv, status: DiskStatus) {
+    /// durable. Calls `before_replies` between the two.
+    pub(crate) fn on_disk_status(
+        &mut self,
+        env: &mut ShardEnv,
+        status: DiskStatus,
+        before_replies: impl FnOnce(&WalBuffer, &mut ShardEnv),
+    ) {
         let Some(disk) = &mut self.feed.disk else { return };
         let block_seq = disk.wal.on_disk_status(status);
         disk.send_durable_messages(&mut env.peers);
-        self.answer_fsync_requests(env);
+        before_replies(&disk.wal, env);
         self.finish_replica_fsyncs(env, block_seq);
         while let Some(slot) = self
             .feed

@@ -26,6 +26,7 @@ use crate::shard::clients::session::Pause;
 use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
 use crate::shard::features::keyspace::info::KEY_COUNT_LEADER_TIMEOUT;
+use crate::shard::features::pubsub::leader::on_publication_outcome;
 use crate::shard::mesh::answers::AnswerBuffer;
 use crate::shard::mesh::error::ClusterError;
 use crate::shard::mesh::work::{
@@ -37,8 +38,8 @@ use crate::shard::protocol::answer::Answer;
 use crate::shard::protocol::direct::DIRECT_REQUEST_BIT;
 use crate::shard::protocol::step::{LOST, NEEDS_OTHER_SLOTS, Step};
 use crate::shard::protocol::with_args;
-use crate::shard::replicas::Slots;
 use crate::shard::replicas::routes::Destination;
+use crate::shard::slots::Slots;
 use crate::shard::transport::ConnectionId;
 use direct::DirectRequests;
 use long_replies::LongReplyFetches;
@@ -291,7 +292,7 @@ impl Forwarder {
             match address {
                 ReturnAddress::Own(id) => self.on_answer(connections, slots, env, id, answer),
                 ReturnAddress::Link(link, id) => env.peers.answer(link, id, answer),
-                ReturnAddress::Publication(key) => slots.on_publication_outcome(env, key, answer),
+                ReturnAddress::Publication(key) => on_publication_outcome(slots, env, key, answer),
             }
         }
     }

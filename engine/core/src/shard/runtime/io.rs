@@ -12,7 +12,7 @@ use crate::shard::clients::connection::Connections;
 use crate::shard::clients::reply_order::{ReplyState, ReplyTo};
 use crate::shard::clients::session::{Pause, Session};
 use crate::shard::env::ShardEnv;
-use crate::shard::replicas::Slots;
+use crate::shard::slots::Slots;
 use crate::shard::transport::ConnectionId;
 
 /// The parts of a shard that send requests and replies, borrowed for one call.

@@ -14,7 +14,7 @@ use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
 use crate::shard::features::messaging::Messaging;
 use crate::shard::mesh::shard_request::TaskId;
-use crate::shard::replicas::Slots;
+use crate::shard::slots::Slots;
 use crate::shard::transport::ConnectionId;
 
 // A future cannot keep a `&mut` across an `await` while other tasks run. So the shard lends itself

@@ -3,13 +3,12 @@
 use std::collections::VecDeque;
 
 use piccolo_resp::Args;
-use piccolo_schema::database::Database;
 use piccolo_schema::ids::Slot;
 use piccolo_wal::cluster_backup::message::{Operation, Request};
 
 use super::dispatch::ServerCommandCall;
 use crate::shard::clients::Clients;
-use crate::shard::protocol::step::Step;
+use crate::shard::protocol::backup;
 use crate::shard::transport::ConnectionId;
 
 const AUDITED_RUNS_MAX: usize = 16;
@@ -31,9 +30,9 @@ impl ServerCommandCall<'_> {
             return self.refuse(INVALID_REQUEST_ERROR);
         };
         self.audit_once(if restores { "restore" } else { "backup" }, request.id);
-        let step = Step::Backup(request).to(slot, Database::FIRST);
+        let work = backup::to(&request, slot);
         let Clients { connections, forwarder, .. } = self.clients;
-        forwarder.forward_in_order(connections, self.slots, self.env, self.connection_id, step)
+        forwarder.forward_in_order(connections, self.slots, self.env, self.connection_id, work)
     }
 
     fn audit_once(&mut self, event: &'static str, id: u64) {

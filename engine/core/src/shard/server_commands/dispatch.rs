@@ -13,11 +13,11 @@ use crate::shard::env::ShardEnv;
 use crate::shard::features::transactions::queue::WatchList;
 use crate::shard::features::users::login::Credentials;
 use crate::shard::mesh::shard_request::ShardRequest;
-use crate::shard::replicas::Slots;
 use crate::shard::runtime::broadcast::AnswerMergeFormat;
 use crate::shard::runtime::broadcast::begin_broadcast;
 use crate::shard::runtime::task::Task;
 use crate::shard::runtime::task_runner::begin_task;
+use crate::shard::slots::Slots;
 use crate::shard::transport::ConnectionId;
 
 /// One call of a server command: the calling client, and the parts of the shard that it borrows.

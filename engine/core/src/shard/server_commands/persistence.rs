@@ -11,7 +11,7 @@ use super::dispatch::ServerCommandCall;
 use super::info::sum_over_shards;
 use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
-use crate::shard::replicas::Slots;
+use crate::shard::slots::Slots;
 use crate::stats::counters::SharedCounters;
 
 const NO_DISK_ERROR: &str = "ERR nothing can be saved: this node has no --data-dir";

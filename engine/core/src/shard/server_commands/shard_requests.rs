@@ -8,9 +8,11 @@ use super::ServerCommands;
 use crate::shard::clients::Clients;
 use crate::shard::clients::client_list::{client_list_line, matches_filter};
 use crate::shard::env::ShardEnv;
+use crate::shard::features::messaging::leader::drop_standing_requests_of_link;
+use crate::shard::features::watchers::polls::answer_watcher_poll;
 use crate::shard::mesh::client_filter::ClientFilter;
 use crate::shard::mesh::shard_request::ShardRequest;
-use crate::shard::replicas::Slots;
+use crate::shard::slots::Slots;
 
 impl ServerCommands {
     /// Executes a shard request and returns this shard's answer.
@@ -28,7 +30,7 @@ impl ServerCommands {
                 reply.bulk(list(clients, context.now.moment, filter).as_bytes());
             }
             ShardRequest::DropStandingRequests(shard, link) => {
-                slots.drop_standing_requests_of_link(*shard, *link);
+                drop_standing_requests_of_link(slots, *shard, *link);
             }
             ShardRequest::KillClients(filter) => reply.integer(kill(clients, env, filter)),
             ShardRequest::PauseClients { until, all } => clients.backpressure.pause(*until, *all),
@@ -50,7 +52,7 @@ impl ServerCommands {
             ShardRequest::SlowlogReset => context.slowlog.clear(),
             ShardRequest::CacheScript(name, text) => slots.scripts.cache_script(*name, text),
             ShardRequest::ClearScripts => slots.scripts.flush_cache(),
-            ShardRequest::Poll(poll) => return slots.answer_watcher_poll(context, poll),
+            ShardRequest::Poll(poll) => return answer_watcher_poll(slots, context, poll),
         }
         answer
     }

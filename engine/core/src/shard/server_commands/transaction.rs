@@ -90,7 +90,8 @@ impl ServerCommandCall<'_> {
         let transaction = session.transaction.take().unwrap_or_default();
         let bytes = transaction.memory_bytes() + watched.memory_bytes();
         let mut queue = transaction.commands;
-        if let Some(text) = self.slots.transaction_refusal_error(&self.env.context, &queue) {
+        let commands = queue.iter().map(|it| (it.command, it.slot, &it.encoded_resp[..]));
+        if let Some(text) = self.slots.predicted_refusal_of_any(&self.env.context, commands) {
             return self.refuse_exec(&execabort_error(text));
         }
         let lacking = self.env.context.members.lacking_features();

@@ -10,6 +10,7 @@ use piccolo_wal::{DiskSettings, SyncPolicy};
 
 use super::cluster::{A, B, C, Cluster, Connection, replies, requests};
 use super::messaging::{call, call_at, read, submit};
+use crate::shard::features::transactions::leader::locks::Locks;
 
 /// More rounds than any transaction here takes.
 const ROUNDS: usize = 24;
@@ -286,7 +287,7 @@ fn a_command_on_a_key_that_stays_locked_gets_busy_and_changes_nothing() {
     let mut cluster = cluster();
     begin_increments(&mut cluster, B, "b", 0);
     let has_intent = |cluster: &mut Cluster| {
-        let locks = cluster.shard(A).slots.local_slots.iter().filter_map(|slot| slot.locks());
+        let locks = cluster.shard(A).slots.local_slots.iter().filter_map(Locks::of);
         locks.flat_map(|locks| &locks.holders).any(|holder| holder.decision_slot.is_some())
     };
     assert!((0..ROUNDS).any(|_| cluster.run_round() && has_intent(&mut cluster)));

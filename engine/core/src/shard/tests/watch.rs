@@ -5,6 +5,7 @@ use piccolo_store::Policy;
 use super::node::Node;
 use crate::shard::context::settings::Setting;
 use crate::shard::features::transactions::leader::watched_keys::WATCHES_PER_GENERATION;
+use crate::shard::features::transactions::leader::watched_keys::watch_record_count;
 use crate::shard::testing::{configure, exchange};
 
 /// The first client watches.
@@ -136,7 +137,7 @@ fn records_are_bounded_and_a_key_without_its_record_still_aborts() {
         let keys: Vec<_> = (0..1024).map(|key| format!("{{k}}{batch}:{key}")).collect();
         node.run(&format!("WATCH {}; UNWATCH", keys.join(" ")));
     }
-    let records = node.shards[1].slots.watch_record_count();
+    let records = watch_record_count(&node.shards[1].slots);
     assert!(records <= 2 * WATCHES_PER_GENERATION, "{records} records");
     node.run("SET k 1; DEL k");
     assert!(!node.commits("k"));

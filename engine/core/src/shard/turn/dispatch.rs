@@ -8,9 +8,9 @@ use piccolo_command::{Executor, ScriptGivenBy, SessionCommand, Sweep};
 use crate::shard::clients::Clients;
 use crate::shard::clients::dispatch::{Admitted, DispatchResult, Invocation};
 use crate::shard::env::ShardEnv;
-use crate::shard::replicas::Slots;
 use crate::shard::server_commands::ServerCommands;
 use crate::shard::server_commands::dispatch::ServerCommandCall;
+use crate::shard::slots::Slots;
 
 /// Admits a command, and then queues it for EXEC or hands it to its executor.
 pub(super) fn dispatch(

@@ -10,8 +10,8 @@ use piccolo_schema::key_slot::slot_of;
 
 use crate::shard::clients::session::ListenerKind;
 use crate::shard::context::Context;
-use crate::shard::replicas::Slots;
 use crate::shard::replicas::routes::Destination;
+use crate::shard::slots::Slots;
 
 /// The error for a command with keys in several slots, on the cluster port.
 pub(crate) const CROSS_SLOT: &str = "CROSSSLOT Keys in request don't hash to the same slot";

@@ -15,7 +15,7 @@ use super::permissions::check_request;
 use super::session::command_number_of;
 use crate::shard::clients::connection::Connection;
 use crate::shard::context::Context;
-use crate::shard::replicas::Slots;
+use crate::shard::slots::Slots;
 
 /// The internal command under which a GET is counted, and as which it is forwarded.
 const GET_COMMAND_NAME: &str = "n.get";

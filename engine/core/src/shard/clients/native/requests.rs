@@ -16,6 +16,7 @@ use crate::shard::clients::session::Pause;
 use crate::shard::clients::topology::native_topology;
 use crate::shard::features::keyspace::sweep::Sweep;
 use crate::shard::features::keyspace::sweep::dispatch::scan_page;
+use crate::shard::features::watchers::polls::answer_watcher_poll;
 use crate::shard::mesh::shard_request::ShardRequest;
 use crate::shard::protocol::internal;
 use crate::shard::runtime::broadcast::AnswerMergeFormat;
@@ -187,7 +188,7 @@ impl NativeInputHandler<'_> {
             begin_broadcast(self.connections, self.env, self.connection_id, &request, format);
         let Some(task) = begun else { return false };
         self.push_pending_reply(0, PendingReplyFormat::Frame);
-        let answer = self.slots.answer_watcher_poll(&self.env.context, poll);
+        let answer = answer_watcher_poll(self.slots, &self.env.context, poll);
         self.connections.task_queue.push_shard_answer(task, answer);
         true
     }

@@ -2,8 +2,8 @@
 
 pub(crate) mod capture;
 mod cut;
-pub(crate) mod fsync_requests;
-pub(crate) mod restore;
+mod fsync_requests;
+mod restore;
 mod stream;
 
 use std::time::Duration;
@@ -17,9 +17,14 @@ use piccolo_wal::cluster_backup::message::{DONE, OVERFLOWED, Operation, Report, 
 
 use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
+use crate::shard::features::leader::Replicas;
+use crate::shard::features::transactions::leader::locks::unlock;
+use crate::shard::features::transactions::leader::votes::{Durability, PendingVotes};
 use crate::shard::mesh::work::{Requester, SlotRequestHeader, SlotWorkRequest};
-use crate::shard::replicas::Slots;
 use capture::Capture;
+use cut::advance_cut;
+use fsync_requests::FsyncRequests;
+use restore::{EvictionBaseline, lock_id, restore};
 
 /// A backup's state is dropped after this time without a request.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -32,152 +37,194 @@ const SCAN_BYTES_TARGET: usize = 1 << 20;
 /// The key of the last backup's time, in the system database of slot 0.
 const TIME_KEY: &[u8] = b"backup";
 
-/// The state of backups, apart from their [captures](Capture), which are in the change feed.
+type HeldCommit = (SlotRequestHeader, Vec<u8>, Requester);
+
+/// The state of backups, apart from their [captures](Capture), which observe the replicas.
 #[derive(Debug, Default)]
 pub(crate) struct Backups {
     streams_opened: u64,
     /// The `Commit` steps that wait for the end of a cut: one for each running transaction.
-    held_commits: Vec<(SlotRequestHeader, Vec<u8>, Requester)>,
+    held_commits: Vec<HeldCommit>,
+    eviction_baseline: EvictionBaseline,
+    pub(crate) fsyncs: FsyncRequests,
 }
 
-impl Slots {
-    /// Executes a request that concerns all slots that this shard leads.
-    pub(super) fn execute_capture_request(
+impl Backups {
+    /// Executes a request of a backup or a restore.
+    pub(crate) fn execute(
         &mut self,
+        replicas: &mut Replicas,
+        votes: &mut PendingVotes,
         env: &mut ShardEnv,
+        head: &SlotRequestHeader,
         request: &Request<'_>,
         requester: Requester,
     ) {
-        let answer = self.answer_capture_request(&env.context, request);
-        self.feed.update_has_consumers();
-        self.held_requests.budget.spend(answer.len());
-        env.reply_long(requester, answer);
-        self.resume_held_commits(env);
+        let slot_index = replicas.slot_index(head.slot);
+        let fault = replicas.disk_fault(env, replicas.slot_at(slot_index));
+        let answer = if request.operation == Operation::RecordTime {
+            record_backup_time(replicas, env, slot_index, request.number);
+            (DONE, if fault.is_none() { Durability::Synced } else { Durability::None })
+        } else if !request.operation.restores() {
+            let answer = self.answer_capture_request(replicas, &env.context, request);
+            replicas.update_has_consumers();
+            replicas.charge_turn(answer.len());
+            return env.reply_long(requester, answer);
+        } else if request.operation == Operation::Abort {
+            unlock(replicas, slot_index, lock_id(&env.context, request.id));
+            (DONE, Durability::None)
+        } else if let Some(fault) = fault {
+            return env.reply(requester, format!("-{}\r\n", fault.text()).as_bytes());
+        } else {
+            restore(replicas, env, slot_index, request, &mut self.eviction_baseline)
+        };
+        replicas.local_slots[slot_index].free_idle_transition();
+        votes.answer_when_durable(replicas, env, head, requester, answer, None);
     }
 
-    fn answer_capture_request(&mut self, context: &Context, request: &Request<'_>) -> Vec<u8> {
+    fn answer_capture_request(
+        &mut self,
+        replicas: &mut Replicas,
+        context: &Context,
+        request: &Request<'_>,
+    ) -> Vec<u8> {
         let Request { operation, id, number, .. } = *request;
         if operation == Operation::Close {
-            self.feed.captures.retain(|it| (it.backup_id, it.stream.id) != (id, number));
+            replicas.observers.captures.retain(|it| (it.backup_id, it.stream.id) != (id, number));
             return DONE.to_vec();
         }
-        let Some(mut capture) = self.take_or_open_capture(context, id) else {
+        let Some(mut capture) = self.take_or_open_capture(replicas, context, id) else {
             return TOO_MANY_ERROR.to_vec();
         };
         if capture.stream.has_overflowed() {
             return OVERFLOWED.to_vec();
         }
         capture.expires_at = context.now.moment + IDLE_TIMEOUT;
-        let report = self.advance_capture(context, &mut capture, request);
-        self.feed.captures.push(capture);
+        let report = advance_capture(replicas, context, &mut capture, request);
+        replicas.observers.captures.push(capture);
         let mut answer = Vec::new();
         Reply::new(&mut answer, false).bulk(&report.encode());
         answer
     }
 
-    /// Takes a backup's capture out of the feed; `None` if there is no room for a new one.
-    fn take_or_open_capture(&mut self, context: &Context, id: u64) -> Option<Capture> {
-        let known = self.feed.captures.extract_if(.., |it| it.backup_id == id).next();
-        if known.is_some() || self.feed.captures.len() >= CONCURRENT_BACKUPS_MAX {
+    /// Takes a backup's capture out of the observers; `None` if there is no room for a new one.
+    fn take_or_open_capture(
+        &mut self,
+        replicas: &mut Replicas,
+        context: &Context,
+        id: u64,
+    ) -> Option<Capture> {
+        let known = replicas.observers.captures.extract_if(.., |it| it.backup_id == id).next();
+        if known.is_some() || replicas.observers.captures.len() >= CONCURRENT_BACKUPS_MAX {
             return known;
         }
-        self.backups.streams_opened += 1;
-        let unique = [context.me.0, context.index.into(), self.backups.streams_opened.into()];
+        self.streams_opened += 1;
+        let unique = [context.me.0, context.index.into(), self.streams_opened.into()];
         let stream_id = context.hasher.hash(unique.map(u128::to_le_bytes).as_flattened());
         Some(Capture::new(id, stream_id, context.hasher))
     }
 
-    fn advance_capture(
-        &mut self,
-        context: &Context,
-        capture: &mut Capture,
-        &Request { operation, number: attempt, .. }: &Request<'_>,
-    ) -> Report {
-        let (stream, offset) = (capture.stream.id, capture.stream.offset());
-        let slots = self.update_captured_slots(context, capture);
-        let mut report =
-            Report { stream, offset, slots, time: context.now.wall, ..Report::default() };
-        if operation == Operation::Read {
-            let has_room = capture.stream.unread_bytes() < REPLY_BYTES_MAX;
-            capture.scan(if has_room { SCAN_BYTES_TARGET } else { 0 }, |slot| self.tables_of(slot));
-            report.bytes = capture.stream.read(REPLY_BYTES_MAX);
-            report.pending = (capture.unscanned_count() + capture.stream.unread_bytes()) as u64;
-        } else {
-            self.advance_cut(context.now.moment, capture, (operation, attempt), &mut report);
-        }
-        for tables in report.slots.iter().map(|slot| self.tables_of(slot)) {
-            report.key_count += tables.len() as u64;
-            report.slot_bytes += tables.bytes() as u64;
-        }
-        report
-    }
-
-    /// Tells a capture which slots this shard leads. Returns those that it may serve now.
-    fn update_captured_slots(&mut self, context: &Context, capture: &mut Capture) -> SlotSet {
-        let mut served = SlotSet::default();
-        for slot_index in 0..self.local_slots.len() {
-            let slot = self.slot_at(slot_index);
-            let group = self.local_slots[slot_index].group.as_ref().filter(|it| it.is_leader());
-            capture.set_leadership(slot, group.map(|it| (it.era(), it.term())));
-            if group.is_some() && self.may_serve(context, slot_index) {
-                served.insert(slot);
-            }
-        }
-        served
-    }
-
-    fn tables_of(&self, slot: Slot) -> &Tables {
-        &self.local_slots[self.slot_index(slot)].table
-    }
-
     /// Holds a `Commit` step if a backup is making its cut. Returns whether it did.
-    pub(crate) fn hold_commit(&mut self, work: &SlotWorkRequest<'_>, requester: Requester) -> bool {
-        let holds = self.holds_commits();
+    pub(crate) fn hold_commit(
+        &mut self,
+        replicas: &Replicas,
+        work: &SlotWorkRequest<'_>,
+        requester: Requester,
+    ) -> bool {
+        let holds = holds_commits(replicas);
         if holds {
-            self.backups.held_commits.push((work.head, work.body.to_vec(), requester));
+            self.held_commits.push((work.head, work.body.to_vec(), requester));
         }
         holds
     }
 
-    fn holds_commits(&self) -> bool {
-        self.feed.captures.iter().any(|capture| capture.cut.holds_commits())
+    /// Removes the held `Commit` steps if no backup is making its cut any more.
+    pub(crate) fn take_released_commits(&mut self, replicas: &Replicas) -> Vec<HeldCommit> {
+        if holds_commits(replicas) { Vec::new() } else { std::mem::take(&mut self.held_commits) }
     }
+}
 
-    fn resume_held_commits(&mut self, env: &mut ShardEnv) {
-        if !self.holds_commits() {
-            for (head, body, requester) in std::mem::take(&mut self.backups.held_commits) {
-                self.serve(env, &SlotWorkRequest { head, body: &body }, requester);
-            }
+fn advance_capture(
+    replicas: &mut Replicas,
+    context: &Context,
+    capture: &mut Capture,
+    &Request { operation, number: attempt, .. }: &Request<'_>,
+) -> Report {
+    let (stream, offset) = (capture.stream.id, capture.stream.offset());
+    let slots = update_captured_slots(replicas, context, capture);
+    let mut report = Report { stream, offset, slots, time: context.now.wall, ..Report::default() };
+    if operation == Operation::Read {
+        let has_room = capture.stream.unread_bytes() < REPLY_BYTES_MAX;
+        capture
+            .scan(if has_room { SCAN_BYTES_TARGET } else { 0 }, |slot| tables_of(replicas, slot));
+        report.bytes = capture.stream.read(REPLY_BYTES_MAX);
+        report.pending = (capture.unscanned_count() + capture.stream.unread_bytes()) as u64;
+    } else {
+        advance_cut(replicas, context.now.moment, capture, (operation, attempt), &mut report);
+    }
+    for tables in report.slots.iter().map(|slot| tables_of(replicas, slot)) {
+        report.key_count += tables.len() as u64;
+        report.slot_bytes += tables.bytes() as u64;
+    }
+    report
+}
+
+/// Tells a capture which slots this shard leads. Returns those that it may serve now.
+fn update_captured_slots(
+    replicas: &mut Replicas,
+    context: &Context,
+    capture: &mut Capture,
+) -> SlotSet {
+    let mut served = SlotSet::default();
+    for slot_index in 0..replicas.local_slots.len() {
+        let slot = replicas.slot_at(slot_index);
+        let group = replicas.local_slots[slot_index].group.as_ref().filter(|it| it.is_leader());
+        capture.set_leadership(slot, group.map(|it| (it.era(), it.term())));
+        if group.is_some() && replicas.may_serve(context, slot_index) {
+            served.insert(slot);
         }
     }
+    served
+}
 
-    /// Ends the holds and captures of interrupted backups, and updates the last backup's gauges.
-    #[inline(never)]
-    pub(crate) fn tick_backups(&mut self, env: &mut ShardEnv) {
-        if !self.feed.captures.is_empty() {
-            let now = env.context.now.moment;
-            self.feed.captures.retain(|capture| now < capture.expires_at);
-            self.feed.captures.iter_mut().for_each(|capture| capture.cut.expire(now));
-            self.feed.update_has_consumers();
-            self.resume_held_commits(env);
-        }
-        if self.shard_of(Slot::default()) == env.context.index {
-            let millis = backup_time(self.tables_of(Slot::default()), &env.context.hasher);
-            let age = if millis == 0 { 0 } else { env.context.now.wall.0.saturating_sub(millis) };
-            env.context.own_shared_counters().backup_unix_seconds.set(millis / 1000);
-            env.context.own_shared_counters().backup_age_seconds.set(age / 1000);
-        }
-    }
+fn tables_of(replicas: &Replicas, slot: Slot) -> &Tables {
+    &replicas.local_slots[replicas.slot_index(slot)].table
+}
 
-    /// Stores the time of a backup. A time in the future would silence the alert.
-    pub(super) fn record_backup_time(&mut self, env: &mut ShardEnv, slot_index: usize, time: u64) {
-        let stored = backup_time(&self.local_slots[slot_index].table, &env.context.hasher);
-        let time = time.max(stored).min(env.context.now.wall.0);
-        self.mutate_and_replicate(env, slot_index, |keyspace, _| {
-            keyspace.select(Database::SYSTEM);
-            keyspace.put(keyspace.key(TIME_KEY), &time.to_le_bytes(), None);
-        });
+fn holds_commits(replicas: &Replicas) -> bool {
+    replicas.observers.captures.iter().any(|capture| capture.cut.holds_commits())
+}
+
+/// Ends the holds and captures of interrupted backups, and updates the last backup's gauges.
+#[inline(never)]
+pub(crate) fn tick_backups(replicas: &mut Replicas, env: &mut ShardEnv) {
+    if !replicas.observers.captures.is_empty() {
+        let now = env.context.now.moment;
+        replicas.observers.captures.retain(|capture| now < capture.expires_at);
+        replicas.observers.captures.iter_mut().for_each(|capture| capture.cut.expire(now));
+        replicas.update_has_consumers();
     }
+    if replicas.shard_of(Slot::default()) == env.context.index {
+        let millis = backup_time(tables_of(replicas, Slot::default()), &env.context.hasher);
+        let age = if millis == 0 { 0 } else { env.context.now.wall.0.saturating_sub(millis) };
+        env.context.own_shared_counters().backup_unix_seconds.set(millis / 1000);
+        env.context.own_shared_counters().backup_age_seconds.set(age / 1000);
+    }
+}
+
+/// Stores the time of a backup. A time in the future would silence the alert.
+pub(super) fn record_backup_time(
+    replicas: &mut Replicas,
+    env: &mut ShardEnv,
+    slot_index: usize,
+    time: u64,
+) {
+    let stored = backup_time(&replicas.local_slots[slot_index].table, &env.context.hasher);
+    let time = time.max(stored).min(env.context.now.wall.0);
+    replicas.mutate_and_replicate(env, slot_index, |keyspace| {
+        keyspace.select(Database::SYSTEM);
+        keyspace.put(keyspace.key(TIME_KEY), &time.to_le_bytes(), None);
+    });
 }
 
 /// The value of a key in a slot's system database.

@@ -11,132 +11,128 @@ use piccolo_schema::ids::Version;
 use piccolo_store::keyspace::{Key, Keyspace};
 
 use crate::shard::env::ShardEnv;
-use crate::shard::features::messaging::leader::RequestKey;
+use crate::shard::features::leader::Replicas;
+use crate::shard::features::messaging::leader::{RequestKey, answer_standing_requests};
 use crate::shard::mesh::error::ClusterError;
 use crate::shard::mesh::work::RequestingShard;
 use crate::shard::protocol::answer::MALFORMED_REQUEST;
-use crate::shard::protocol::encode_command;
 use crate::shard::protocol::fields::TakeMode;
 use crate::shard::protocol::internal::Internal;
-use crate::shard::protocol::with_args;
-use crate::shard::replicas::Slots;
+use crate::shard::protocol::{encode_command, with_args};
 
-impl Slots {
-    /// Executes an encoded take. Returns the version that its answer must wait for, if any.
-    #[inline(never)]
-    pub(crate) fn run_take_request(
-        &mut self,
-        env: &mut ShardEnv,
-        (slot_index, database): (usize, Database),
-        (source, body): (RequestingShard, &[u8]),
-        oom_error: Option<&'static str>,
-        reply: &mut Reply<'_>,
-    ) -> Option<Version> {
-        let Some(
-            Internal::Take { receipt: key, number, mode, wait, command: words }
-            | Internal::Read { receipt: key, number, mode, wait, command: words },
-        ) = Internal::decode(body)
-        else {
-            reply.raw(MALFORMED_REQUEST);
-            return None;
-        };
-        let executed = with_args(body, |all| {
-            let args = (!words.is_empty()).then(|| all.starting_at(all.len() - words.len()))?;
-            let command = piccolo_command::resolve(&args).ok()?;
-            let blocking = &Blocking::parse(command, &args)?;
-            let (is_repeat, yields) = (mode != TakeMode::First, mode == TakeMode::Fence);
-            let receipt = command.is_write().then_some(Receipt { key, number, is_repeat });
-            if let Some(receipt) = receipt
-                && env.context.members.over.contains(&source.node)
-            {
-                return Some(self.answer_stopped_node(env, slot_index, receipt));
-            }
-            let resp3 = reply.resp3();
-            let take = Take { command, args, blocking, resp3, receipt, oom_error, yields };
-            let wait = (wait != 0).then_some((source.node, source.shard, wait));
-            Some(self.run_take(env, slot_index, database, &take, wait))
-        });
-        let Some((answer, awaited)) = executed.flatten() else {
-            reply.raw(MALFORMED_REQUEST);
-            return None;
-        };
-        reply.raw(&answer);
-        awaited
-    }
-
-    /// Answers a take from a node that has stopped, without popping: the take may have waited here
-    /// until that node's process has exited. A repeated take still gets its stored answer.
-    fn answer_stopped_node(
-        &mut self,
-        env: &mut ShardEnv,
-        slot_index: usize,
-        receipt: Receipt<'_>,
-    ) -> (Vec<u8>, Option<Version>) {
-        let mut stored = None;
-        let awaited = self.mutate_and_replicate(env, slot_index, |keyspace, _| {
-            stored = receipt.stored_answer(keyspace);
-        });
-        (stored.unwrap_or_else(|| ClusterError::NodeStopped.reply()), awaited)
-    }
-
-    /// Executes a take, and returns its answer and the version that the answer must wait for.
-    /// `wait` is the request by which its client was woken.
-    pub(crate) fn run_take(
-        &mut self,
-        env: &mut ShardEnv,
-        slot_index: usize,
-        database: Database,
-        take: &Take<'_>,
-        wait: Option<RequestKey>,
-    ) -> (Vec<u8>, Option<Version>) {
-        self.answer_standing_requests(env);
-        // A client whose reservation has ended yields to none, or on a slow link all would.
-        let is_late = wait.is_some_and(|wait| {
-            self.feed.standing.as_mut().and_then(|standing| standing.remove(wait)).is_none()
-        });
-        let unreserved = (!is_late && !take.blocking.reads_streams())
-            .then(|| self.find_unreserved(env, slot_index, database, take))
-            .flatten();
-        let mut answer = Vec::new();
-        let awaited = self.mutate_and_replicate(env, slot_index, |keyspace, _| {
-            keyspace.select(database);
-            answer = match unreserved {
-                Some(part) => part.run(take, keyspace).expect("the command was just encoded"),
-                None => take.run(keyspace),
-            };
-        });
-        (answer, awaited)
-    }
-
-    /// What a take may pop. `None` if reservations do not restrict it.
-    fn find_unreserved(
-        &self,
-        env: &ShardEnv,
-        slot_index: usize,
-        database: Database,
-        take: &Take<'_>,
-    ) -> Option<Unreserved> {
-        let (waiters, slot) = (&self.feed.standing.as_ref()?.waiters, self.slot_at(slot_index));
-        let (context, Blocking { awaited, count, .. }) = (&env.context, take.blocking);
-        let key_at = |index: usize| {
-            let bytes = take.args.get(index);
-            Key { bytes, hash: context.hasher.hash(bytes) }
-        };
-        let reserved =
-            |key: Key<'_>| waiters.reserved((slot, database, key.hash), key.bytes, *awaited);
-        if take.blocking.keys.clone().all(|index| reserved(key_at(index)) == 0) {
-            return None;
+/// Executes an encoded take. Returns the version that its answer must wait for, if any.
+#[inline(never)]
+pub(crate) fn run_take_request(
+    replicas: &mut Replicas,
+    env: &mut ShardEnv,
+    (slot_index, database): (usize, Database),
+    (source, body): (RequestingShard, &[u8]),
+    oom_error: Option<&'static str>,
+    reply: &mut Reply<'_>,
+) -> Option<Version> {
+    let Some(
+        Internal::Take { receipt: key, number, mode, wait, command: words }
+        | Internal::Read { receipt: key, number, mode, wait, command: words },
+    ) = Internal::decode(body)
+    else {
+        reply.raw(MALFORMED_REQUEST);
+        return None;
+    };
+    let executed = with_args(body, |all| {
+        let args = (!words.is_empty()).then(|| all.starting_at(all.len() - words.len()))?;
+        let command = piccolo_command::resolve(&args).ok()?;
+        let blocking = &Blocking::parse(command, &args)?;
+        let (is_repeat, yields) = (mode != TakeMode::First, mode == TakeMode::Fence);
+        let receipt = command.is_write().then_some(Receipt { key, number, is_repeat });
+        if let Some(receipt) = receipt
+            && env.context.members.over.contains(&source.node)
+        {
+            return Some(answer_stopped_node(replicas, env, slot_index, receipt));
         }
-        let tables = &self.local_slots[slot_index].table;
-        let first = take.blocking.keys.clone().find_map(|index| {
-            let key = key_at(index);
-            let value = tables.live_collection(database, key, context.now.wall);
-            let free =
-                awaited.available(b"", value, context.now.wall).0.saturating_sub(reserved(key));
-            (free > 0).then_some(Unreserved { key: index, count: free.min(*count) })
-        });
-        Some(first.unwrap_or_default())
+        let resp3 = reply.resp3();
+        let take = Take { command, args, blocking, resp3, receipt, oom_error, yields };
+        let wait = (wait != 0).then_some((source.node, source.shard, wait));
+        Some(run_take(replicas, env, slot_index, database, &take, wait))
+    });
+    let Some((answer, awaited)) = executed.flatten() else {
+        reply.raw(MALFORMED_REQUEST);
+        return None;
+    };
+    reply.raw(&answer);
+    awaited
+}
+
+/// Answers a take from a node that has stopped, without popping: the take may have waited here
+/// until that node's process has exited. A repeated take still gets its stored answer.
+fn answer_stopped_node(
+    replicas: &mut Replicas,
+    env: &mut ShardEnv,
+    slot_index: usize,
+    receipt: Receipt<'_>,
+) -> (Vec<u8>, Option<Version>) {
+    let mut stored = None;
+    let awaited = replicas.mutate_and_replicate(env, slot_index, |keyspace| {
+        stored = receipt.stored_answer(keyspace);
+    });
+    (stored.unwrap_or_else(|| ClusterError::NodeStopped.reply()), awaited)
+}
+
+/// Executes a take, and returns its answer and the version that the answer must wait for.
+/// `wait` is the request by which its client was woken.
+pub(crate) fn run_take(
+    replicas: &mut Replicas,
+    env: &mut ShardEnv,
+    slot_index: usize,
+    database: Database,
+    take: &Take<'_>,
+    wait: Option<RequestKey>,
+) -> (Vec<u8>, Option<Version>) {
+    answer_standing_requests(replicas, env);
+    // A client whose reservation has ended yields to none, or on a slow link all would.
+    let is_late = wait.is_some_and(|wait| {
+        replicas.observers.standing.as_mut().and_then(|standing| standing.remove(wait)).is_none()
+    });
+    let unreserved = (!is_late && !take.blocking.reads_streams())
+        .then(|| find_unreserved(replicas, env, slot_index, database, take))
+        .flatten();
+    let mut answer = Vec::new();
+    let awaited = replicas.mutate_and_replicate(env, slot_index, |keyspace| {
+        keyspace.select(database);
+        answer = match unreserved {
+            Some(part) => part.run(take, keyspace).expect("the command was just encoded"),
+            None => take.run(keyspace),
+        };
+    });
+    (answer, awaited)
+}
+
+/// What a take may pop. `None` if reservations do not restrict it.
+fn find_unreserved(
+    replicas: &Replicas,
+    env: &ShardEnv,
+    slot_index: usize,
+    database: Database,
+    take: &Take<'_>,
+) -> Option<Unreserved> {
+    let (waiters, slot) =
+        (&replicas.observers.standing.as_ref()?.waiters, replicas.slot_at(slot_index));
+    let (context, Blocking { awaited, count, .. }) = (&env.context, take.blocking);
+    let key_at = |index: usize| {
+        let bytes = take.args.get(index);
+        Key { bytes, hash: context.hasher.hash(bytes) }
+    };
+    let reserved = |key: Key<'_>| waiters.reserved((slot, database, key.hash), key.bytes, *awaited);
+    if take.blocking.keys.clone().all(|index| reserved(key_at(index)) == 0) {
+        return None;
     }
+    let tables = &replicas.local_slots[slot_index].table;
+    let first = take.blocking.keys.clone().find_map(|index| {
+        let key = key_at(index);
+        let value = tables.live_collection(database, key, context.now.wall);
+        let free = awaited.available(b"", value, context.now.wall).0.saturating_sub(reserved(key));
+        (free > 0).then_some(Unreserved { key: index, count: free.min(*count) })
+    });
+    Some(first.unwrap_or_default())
 }
 
 /// The first key of a blocking pop that has elements not reserved for other blocked clients, and

@@ -15,6 +15,7 @@ use piccolo_schema::time::Moment;
 use super::call::{BlockingCall, EndOfWait, WaitState};
 use super::receipts::AnsweredReceipt;
 use super::returns::{Popped, Returns};
+use crate::shard::features::blocking::leader::run_take;
 use crate::shard::features::transactions::dispatch::coordinator;
 use crate::shard::features::users::checks::deny;
 use crate::shard::mesh::error::ClusterError;
@@ -165,7 +166,7 @@ pub(super) fn take_on_fast_path(
     let wait = (wait != 0).then_some((context.me, context.index, wait));
     let take =
         Take { command, args, blocking, resp3, receipt: None, oom_error: None, yields: false };
-    Some(io.slots.run_take(io.env, slot_index, database, &take, wait).0)
+    Some(run_take(io.slots, io.env, slot_index, database, &take, wait).0)
 }
 
 /// One attempt of a BLMOVE, as a transaction across slots. It has no receipt, so it is never

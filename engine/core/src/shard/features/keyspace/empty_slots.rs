@@ -5,7 +5,7 @@
 //! which the sweep takes effect. Any other slot is queried as usual, so no answer is needed for
 //! correctness.
 
-use piccolo_resp::{Reply, value};
+use piccolo_resp::value;
 use piccolo_schema::database::Database;
 use piccolo_store::slot_set::SlotSet;
 
@@ -54,12 +54,5 @@ impl EmptySlotSearch {
             None => self.unknown_slots.clear(),
         }
         sets.next().unwrap_or_default()
-    }
-
-    /// Writes a shard's answer: the slots that it leads, and the empty ones among them.
-    pub(crate) fn write_answer(led: &SlotSet, empty: &SlotSet, reply: &mut Reply<'_>) {
-        reply.array(2);
-        reply.bulk(&led.to_bitmap());
-        reply.bulk(&empty.to_bitmap());
     }
 }

@@ -4,17 +4,15 @@
 //! DBSIZE does. A request goes to the leader of one uncounted slot, and that shard counts all
 //! requested slots that it leads. No slot is counted twice, even while leaders change.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
-use piccolo_resp::{Reply, value};
 use piccolo_schema::database::Database;
 use piccolo_store::slot_set::SlotSet;
 
+use super::leader::{DatabaseCounts, KeyCounts};
 use crate::shard::protocol::SlotRequest;
 use crate::shard::protocol::internal::Internal;
-use crate::shard::runtime::task::Task;
-use crate::shard::runtime::task::{Io, OnDisconnect};
+use crate::shard::runtime::task::{Io, OnDisconnect, Task};
 
 /// How long a request waits for a leader. Short, because monitoring needs INFO most in an outage.
 pub(crate) const KEY_COUNT_LEADER_TIMEOUT: Duration = Duration::from_secs(1);
@@ -92,53 +90,5 @@ impl KeyspaceInfo {
         } else {
             line + "\r\n"
         }
-    }
-}
-
-/// The counts of one database.
-#[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct DatabaseCounts {
-    /// As DBSIZE counts them: with expired keys that are not deleted yet.
-    pub(crate) keys: u64,
-    /// Keys with a time to live.
-    pub(crate) keys_with_ttl: u64,
-    pub(crate) hashes_with_field_ttl: u64,
-    /// How many keys with a time to live were sampled for the average TTL.
-    pub(crate) ttl_samples: u64,
-    pub(crate) sampled_ttl_sum_millis: u64,
-}
-
-/// The counts of each database that has keys, by its number.
-#[derive(Debug, Default)]
-pub(crate) struct KeyCounts(pub(crate) BTreeMap<u64, DatabaseCounts>);
-
-impl KeyCounts {
-    /// Answers a request: the slots that were `counted`, then six numbers for each database.
-    pub(crate) fn write_answer(&self, counted: &SlotSet, reply: &mut Reply<'_>) {
-        reply.array(1 + 6 * self.0.len());
-        reply.bulk(&counted.to_bitmap());
-        for (&number, counts) in &self.0 {
-            let DatabaseCounts { keys, keys_with_ttl, ttl_samples, .. } = *counts;
-            let (millis, hashes) = (counts.sampled_ttl_sum_millis, counts.hashes_with_field_ttl);
-            for field in [number, keys, keys_with_ttl, ttl_samples, millis, hashes] {
-                reply.integer(i64::try_from(field).unwrap_or(i64::MAX));
-            }
-        }
-    }
-
-    /// Adds the counts in an answer, and returns the slots that they cover: none for an error.
-    fn add_answer(&mut self, answer: &[u8]) -> SlotSet {
-        let mut items = value::array_items(answer).into_iter().flatten();
-        let counted = items.next().and_then(value::bulk).unwrap_or_default();
-        let fields: Vec<u64> = items.filter_map(value::integer).map(i64::unsigned_abs).collect();
-        for &[number, keys, expiring, samples, millis, hashes] in fields.as_chunks().0 {
-            let sum = self.0.entry(number).or_default();
-            sum.keys = sum.keys.saturating_add(keys);
-            sum.keys_with_ttl = sum.keys_with_ttl.saturating_add(expiring);
-            sum.ttl_samples = sum.ttl_samples.saturating_add(samples);
-            sum.sampled_ttl_sum_millis = sum.sampled_ttl_sum_millis.saturating_add(millis);
-            sum.hashes_with_field_ttl = sum.hashes_with_field_ttl.saturating_add(hashes);
-        }
-        SlotSet::from_bitmap(counted)
     }
 }

@@ -13,7 +13,7 @@ use super::Messaging;
 use super::queries::{query, query_then};
 use crate::shard::clients::dispatch::{DispatchResult, Invocation};
 use crate::shard::clients::session::ListenerKind;
-use crate::shard::features::pubsub::leader::ReplyTarget;
+use crate::shard::features::pubsub::leader::{ReplyTarget, charge_pattern_matching};
 use crate::shard::features::pubsub::publisher::Origin;
 use crate::shard::features::tracking::options::TrackingOptions;
 use crate::shard::features::transactions::dispatch as transactions;
@@ -321,7 +321,7 @@ fn find_receivers_on_fast_path(
 ) -> Option<directory::Receivers> {
     let (context, slot) = (&io.env.context, directory::slot_of_channel(channel));
     let slot_index = io.slots.slot_index_if_fast_path(context, slot, Database::SYSTEM, false)?;
-    io.slots.charge_pattern_matching(context, slot_index, channel.len());
+    charge_pattern_matching(io.slots, context, slot_index, channel.len());
     let tables = &io.slots.local_slots[slot_index].table;
     Some(directory::find_receivers(kind, channel, |bytes| {
         let key = Key { bytes, hash: context.hasher.hash(bytes) };

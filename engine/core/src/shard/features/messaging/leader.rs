@@ -14,21 +14,21 @@ use piccolo_resp::Reply;
 use piccolo_schema::database::Database;
 use piccolo_schema::ids::{NodeId, Slot};
 use piccolo_schema::time::Moment;
-use piccolo_store::KeyHasher;
-use piccolo_store::record::{self, Record};
+use piccolo_store::record::Record;
+use piccolo_store::{KeyHasher, record};
 
+use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
 use crate::shard::features::blocking::leader::waiters::AwaitedKey;
-pub(super) use crate::shard::features::blocking::leader::waiters::Waiters;
-use crate::shard::mesh::work::{
-    Requester, RequestingShard, ReturnAddress, SlotRequestHeader, SlotWorkRequest,
-};
+use crate::shard::features::leader::Replicas;
+use crate::shard::mesh::work::{Requester, RequestingShard, ReturnAddress, SlotRequestHeader};
 use crate::shard::protocol::answer::{Answer, MALFORMED_REQUEST};
 use crate::shard::protocol::direct::{Direct, FLUSHED, READY};
 use crate::shard::protocol::internal::Internal;
-use crate::shard::replicas::Slots;
 use crate::shard::replicas::change_feed::{Delta, SlotChange};
 use crate::shard::transport::ConnectionId;
+
+pub(super) use crate::shard::features::blocking::leader::waiters::Waiters;
 
 /// Identifies a request in the whole cluster: its requester's node and shard, and its id there.
 pub(crate) type RequestKey = (NodeId, u16, u64);
@@ -262,124 +262,98 @@ impl StandingRequests {
     }
 }
 
-impl Slots {
-    /// Handles a request that is addressed to this shard itself, or queues it for the `clients`
-    /// part.
-    #[inline(never)]
-    pub(crate) fn serve_direct(
-        &mut self,
-        env: &mut ShardEnv,
-        work: &SlotWorkRequest<'_>,
-        requester: Requester,
-    ) {
-        let SlotRequestHeader { slot, source, .. } = work.head;
-        let Some(direct) = Direct::decode(work.body) else {
-            return env.reply(requester, MALFORMED_REQUEST);
-        };
-        let for_clients = || ClientsRequest { source, requester, body: work.body.to_vec() };
-        env.context.uses_messaging |= !matches!(
-            direct,
-            Direct::ActivityQuery | Direct::ActivityReport { .. } | Direct::Users { .. }
-        );
-        match direct {
-            Direct::ActivityQuery => env.context.on_activity_message(source.node, None),
-            Direct::ActivityReport { report } => {
-                env.context.on_activity_message(source.node, Some(report.items));
-            }
-            Direct::Users { .. } => {
-                env.context.users.is_active = true;
-                self.user_requests.push(for_clients());
-            }
-            Direct::Ping => env.reply(requester, READY),
-            Direct::Fsync => self.request_fsync(env, requester),
-            Direct::Libraries { .. } => {
-                self.library_leases.on_message(&mut env.context, source, work.body);
-            }
-            Direct::Cancel { id } => {
-                if let Some(standing) = &mut self.feed.standing {
-                    standing.remove((source.node, source.shard, id));
-                }
-            }
-            Direct::Wait { .. } | Direct::Track { .. }
-                if !self.may_serve(&env.context, self.slot_index(slot)) =>
-            {
-                env.answer(requester, Answer::Unknown);
-            }
-            Direct::Wait { .. } | Direct::Track { .. } | Direct::Prefix { .. } => {
-                let standing = self.feed.standing_requests(env.context.hasher);
-                standing.insert(&work.head, direct, requester, env.context.now.moment);
-            }
-            _ => self.clients_requests.push_back(for_clients()),
+/// Adds a WAIT, TRACK or PREFIX request. The first two need the slot's leader.
+pub(crate) fn add_standing_request(
+    replicas: &mut Replicas,
+    env: &mut ShardEnv,
+    head: &SlotRequestHeader,
+    direct: Direct<'_>,
+    requester: Requester,
+) {
+    let Context { hasher, now, .. } = env.context;
+    if !matches!(direct, Direct::Prefix { .. })
+        && !replicas.may_serve(&env.context, replicas.slot_index(head.slot))
+    {
+        return env.answer(requester, Answer::Unknown);
+    }
+    let standing =
+        replicas.observers.standing.get_or_insert_with(|| Box::new(StandingRequests::new(hasher)));
+    standing.hasher = hasher;
+    standing.insert(head, direct, requester, now.moment);
+    replicas.update_has_consumers();
+}
+
+/// Wakes the waiters of the keys that have changed, and sends the queued answers.
+pub(crate) fn answer_standing_requests(replicas: &mut Replicas, env: &mut ShardEnv) {
+    let Some(standing) = &mut replicas.observers.standing else { return };
+    let tables_of = |slot| &*replicas.local_slots[replicas.partition.slot_index(slot)].table;
+    standing.waiters.wake((env.context.now.moment, env.context.now.wall), tables_of, |woken| {
+        standing.answers.push((standing.requests[&woken].requester, Some(READY.into())));
+    });
+    if std::mem::take(&mut standing.is_flush_due) {
+        for tracker in standing.prefixes.keys() {
+            env.reply(standing.requests[tracker].requester, FLUSHED);
         }
     }
+    for (requester, answer) in standing.answers.drain(..) {
+        env.answer(requester, answer.as_deref().map_or(Answer::Unknown, Answer::Reply));
+    }
+}
 
-    /// Wakes the waiters of the keys that have changed, and sends the queued answers.
-    pub(crate) fn answer_standing_requests(&mut self, env: &mut ShardEnv) {
-        let Some(standing) = &mut self.feed.standing else { return };
-        let tables_of = |slot| &*self.local_slots[self.partition.slot_index(slot)].table;
-        standing.waiters.wake((env.context.now.moment, env.context.now.wall), tables_of, |woken| {
-            standing.answers.push((standing.requests[&woken].requester, Some(READY.into())));
+/// The number of keys for which clients wait at this shard: in any command, and in XREADGROUP.
+pub(super) fn awaited_key_counts(replicas: &Replicas) -> (usize, usize) {
+    replicas.observers.standing.as_ref().map_or((0, 0), |standing| standing.waiters.key_counts())
+}
+
+/// Whether [`answer_standing_requests`] has something to do.
+pub(super) fn has_standing_work(replicas: &Replicas) -> bool {
+    let standing = replicas.observers.standing.as_ref();
+    standing.is_some_and(|it| {
+        it.is_flush_due || !it.answers.is_empty() || it.waiters.has_changed_keys()
+    })
+}
+
+/// Drops the requests of silent nodes and of tracked slots without a lease, and reservations
+/// that were not used in time. Marks the waiters for which pending entries have become idle.
+pub(crate) fn tick_standing_requests(replicas: &mut Replicas, env: &ShardEnv, silent: &[NodeId]) {
+    let Some(standing) = &mut replicas.observers.standing else { return };
+    let (now, members) = (env.context.now.moment, &env.context.members);
+    let mut tracked: Vec<Slot> = Vec::new();
+    let after = |slot: &Slot| ((*slot, Database::SYSTEM, u64::MAX), (NodeId(0), 0, 0));
+    while let Some(((slot, ..), _)) = match tracked.last() {
+        Some(last) => standing.trackers.range(after(last)..).next(),
+        None => standing.trackers.first(),
+    } {
+        tracked.push(*slot);
+    }
+    for slot in tracked {
+        if !replicas.local_slots[replicas.partition.slot_index(slot)].may_serve(now, members) {
+            standing.drop_slot(slot);
+        }
+    }
+    if !silent.is_empty() {
+        standing.drop_if(|(node, ..), _| silent.contains(&node));
+    }
+    standing.waiters.mark_due(env.context.now.wall);
+    while let Some(request) = standing.waiters.overdue_reservation(now) {
+        standing.remove(request);
+    }
+    if standing.requests.is_empty() && standing.answers.is_empty() {
+        replicas.observers.standing = None;
+        replicas.update_has_consumers();
+    }
+}
+
+/// Drops the requests that arrived on a link of `shard`, which has closed.
+pub(crate) fn drop_standing_requests_of_link(
+    replicas: &mut Replicas,
+    shard: u16,
+    link: ConnectionId,
+) {
+    if let Some(standing) = &mut replicas.observers.standing {
+        standing.drop_if(|_, requester| {
+            requester.shard == shard
+                && matches!(requester.address, ReturnAddress::Link(on, _) if on == link)
         });
-        if std::mem::take(&mut standing.is_flush_due) {
-            for tracker in standing.prefixes.keys() {
-                env.reply(standing.requests[tracker].requester, FLUSHED);
-            }
-        }
-        for (requester, answer) in standing.answers.drain(..) {
-            env.answer(requester, answer.as_deref().map_or(Answer::Unknown, Answer::Reply));
-        }
-    }
-
-    /// The number of keys for which clients wait at this shard: in any command, and in XREADGROUP.
-    pub(crate) fn awaited_key_counts(&self) -> (usize, usize) {
-        self.feed.standing.as_ref().map_or((0, 0), |standing| standing.waiters.key_counts())
-    }
-
-    /// Whether [`Self::answer_standing_requests`] has something to do.
-    pub(crate) fn has_standing_work(&self) -> bool {
-        let standing = self.feed.standing.as_ref();
-        standing.is_some_and(|it| {
-            it.is_flush_due || !it.answers.is_empty() || it.waiters.has_changed_keys()
-        })
-    }
-
-    /// Drops the requests of silent nodes and of tracked slots without a lease, and reservations
-    /// that were not used in time. Marks the waiters for which pending entries have become idle.
-    pub(crate) fn tick_standing_requests(&mut self, env: &ShardEnv, silent: &[NodeId]) {
-        let Some(standing) = &mut self.feed.standing else { return };
-        let (now, members) = (env.context.now.moment, &env.context.members);
-        let mut tracked: Vec<Slot> = Vec::new();
-        let after = |slot: &Slot| ((*slot, Database::SYSTEM, u64::MAX), (NodeId(0), 0, 0));
-        while let Some(((slot, ..), _)) = match tracked.last() {
-            Some(last) => standing.trackers.range(after(last)..).next(),
-            None => standing.trackers.first(),
-        } {
-            tracked.push(*slot);
-        }
-        for slot in tracked {
-            if !self.local_slots[self.partition.slot_index(slot)].may_serve(now, members) {
-                standing.drop_slot(slot);
-            }
-        }
-        if !silent.is_empty() {
-            standing.drop_if(|(node, ..), _| silent.contains(&node));
-        }
-        standing.waiters.mark_due(env.context.now.wall);
-        while let Some(request) = standing.waiters.overdue_reservation(now) {
-            standing.remove(request);
-        }
-        if standing.requests.is_empty() && standing.answers.is_empty() {
-            self.feed.drop_standing_requests();
-        }
-    }
-
-    /// Drops the requests that arrived on a link of `shard`, which has closed.
-    pub(crate) fn drop_standing_requests_of_link(&mut self, shard: u16, link: ConnectionId) {
-        if let Some(standing) = &mut self.feed.standing {
-            standing.drop_if(|_, requester| {
-                requester.shard == shard
-                    && matches!(requester.address, ReturnAddress::Link(on, _) if on == link)
-            });
-        }
     }
 }

@@ -7,20 +7,19 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use piccolo_command::pubsub::{Message, TopicKind, directory};
-use piccolo_ring::group::Lane;
 use piccolo_schema::database::Database;
-use piccolo_schema::ids::{NodeId, Slot, Version};
-use piccolo_schema::slot_message::SlotMessage;
+use piccolo_schema::ids::{Slot, Version};
 use piccolo_schema::time::Moment;
-use piccolo_store::keyspace::{EventClasses, Key, KeyEvent};
+use piccolo_store::keyspace::{Key, KeyEvent};
 use slab::Slab;
 
 use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
+use crate::shard::features::leader::Replicas;
 use crate::shard::mesh::work::{Requester, ReturnAddress};
 use crate::shard::protocol::answer::Answer;
 use crate::shard::protocol::fields::Leadership;
-use crate::shard::replicas::Slots;
+use crate::shard::replicas::observer::Transfer;
 use crate::shard::transport::ConnectionId;
 
 /// The longest that a leader transfer waits for the slot's Pub/Sub messages to be delivered. The
@@ -62,166 +61,141 @@ pub(crate) struct Publications {
     /// The number of each slot's publications that are not delivered yet.
     unfinished: BTreeMap<Slot, usize>,
     /// Each `TimeoutNow` that waits for the slot's publications, with its receiver and deadline.
-    delayed_transfers: BTreeMap<Slot, (NodeId, Lane, SlotMessage, Moment)>,
+    delayed_transfers: BTreeMap<Slot, (Transfer, Moment)>,
 }
 
 impl Publications {
     /// Keeps the message that completes a leader transfer while the slot has undelivered messages.
     /// Returns it otherwise. A directory slot does not wait: its messages may need its leader.
     #[cold]
-    pub(crate) fn delay_transfer(
-        &mut self,
-        now: Moment,
-        (to, lane, message): (NodeId, Lane, SlotMessage),
-    ) -> Option<SlotMessage> {
-        let slot = message.slot;
+    pub(crate) fn delay_transfer(&mut self, now: Moment, transfer: Transfer) -> Option<Transfer> {
+        let slot = transfer.2.slot;
         if !self.unfinished.contains_key(&slot) || directory::slots().any(|it| it == slot) {
-            return Some(message);
+            return Some(transfer);
         }
-        let until = self.delayed_transfers.get(&slot).map_or(now + TRANSFER_DELAY_MAX, |it| it.3);
-        self.delayed_transfers.insert(slot, (to, lane, message, until));
+        let until = self.delayed_transfers.get(&slot).map_or(now + TRANSFER_DELAY_MAX, |it| it.1);
+        self.delayed_transfers.insert(slot, (transfer, until));
         None
     }
 }
 
-impl Slots {
-    /// Queues what the last execution has published. Its reply follows the delivery.
-    #[cold]
-    pub(crate) fn publish_before_reply(
-        &mut self,
-        env: &mut ShardEnv,
-        slot_index: usize,
-        awaited: Option<Version>,
-        target: ReplyTarget,
-        reply: Vec<u8>,
-    ) {
-        let (slot, messages) = (self.slot_at(slot_index), self.scripts.published.take());
-        self.publish_when_committed(env, (slot, awaited), messages, target, reply);
+/// Queues the keyspace notifications for the collected events.
+#[cold]
+pub(crate) fn publish_events(
+    replicas: &mut Replicas,
+    env: &mut ShardEnv,
+    slot: Slot,
+    awaited: Option<Version>,
+) {
+    let events = &mut replicas.scratch.changes.events;
+    let (classes, mut messages) = (events.classes.unwrap_or_default(), Vec::new());
+    let (collected, has_dropped) = events.take();
+    replicas.observers.publications.may_lack_events |= has_dropped;
+    if collected.is_empty() {
+        return;
     }
-
-    /// Queues the keyspace notifications for the collected events.
-    #[cold]
-    pub(crate) fn publish_events(
-        &mut self,
-        env: &mut ShardEnv,
-        slot: Slot,
-        awaited: Option<Version>,
-    ) {
-        let events = &mut self.scratch.changes.events;
-        let (classes, mut messages) = (events.classes.unwrap_or_default(), Vec::new());
-        let (collected, has_dropped) = events.take();
-        self.publications.may_lack_events |= has_dropped;
-        if collected.is_empty() {
-            return;
+    for KeyEvent { name, database, key } in collected {
+        let mut add = |prefix: &str, suffix: &[u8], payload: &[u8]| {
+            let channel = [format!("__{prefix}@{database}__:").as_bytes(), suffix].concat();
+            let (kind, payload) = (TopicKind::Channel, payload.to_vec());
+            messages.push(Message { kind, channel, payload, reply_index: None });
+        };
+        if classes.contains(b'K') {
+            add("keyspace", &key, name.as_bytes());
         }
-        for KeyEvent { name, database, key } in collected {
-            let mut add = |prefix: &str, suffix: &[u8], payload: &[u8]| {
-                let channel = [format!("__{prefix}@{database}__:").as_bytes(), suffix].concat();
-                let (kind, payload) = (TopicKind::Channel, payload.to_vec());
-                messages.push(Message { kind, channel, payload, reply_index: None });
-            };
-            if classes.contains(b'K') {
-                add("keyspace", &key, name.as_bytes());
-            }
-            if classes.contains(b'E') {
-                add("keyevent", name.as_bytes(), &key);
-            }
-        }
-        self.publish_when_committed(
-            env,
-            (slot, awaited),
-            messages,
-            ReplyTarget::Nobody,
-            Vec::new(),
-        );
-    }
-
-    /// Queues Pub/Sub messages and their reply until the slot has committed version `awaited`.
-    fn publish_when_committed(
-        &mut self,
-        env: &mut ShardEnv,
-        (slot, awaited): (Slot, Option<Version>),
-        messages: Vec<Message>,
-        target: ReplyTarget,
-        reply: Vec<u8>,
-    ) {
-        env.context.uses_messaging = true;
-        *self.publications.unfinished.entry(slot).or_default() += 1;
-        let slot_index = self.slot_index(slot);
-        let term = self.group(slot).map(|group| (group.era(), group.term())).unwrap_or_default();
-        let leadership = Leadership { slot, term };
-        let publication = Publication { leadership, messages, target, reply };
-        let address = ReturnAddress::Publication(self.publications.uncommitted.insert(publication));
-        let requester = Requester { shard: env.context.index, address };
-        let queue = &mut self.local_slots[slot_index].pending_replies;
-        match awaited {
-            Some(version) => self.pending_replies.push(queue, version, requester, b""),
-            None => env.reply(requester, b""),
+        if classes.contains(b'E') {
+            add("keyevent", name.as_bytes(), &key);
         }
     }
+    publish_when_committed(
+        replicas,
+        env,
+        (slot, awaited),
+        messages,
+        ReplyTarget::Nobody,
+        Vec::new(),
+    );
+}
 
-    /// Handles the outcome of a publication's change. If that is unknown, nothing is published.
-    #[cold]
-    pub(crate) fn on_publication_outcome(
-        &mut self,
-        env: &mut ShardEnv,
-        key: usize,
-        it: Answer<'_>,
-    ) {
-        let publication = self.publications.uncommitted.remove(key);
-        if !matches!(it, Answer::Unknown) {
-            return self.publications.committed.push_back(publication);
-        }
-        if let ReplyTarget::Requester(to) = publication.target {
-            env.answer(to, it);
-        }
-        self.on_publication_finished(env, publication.leadership.slot);
+/// Queues Pub/Sub messages and their reply until the slot has committed version `awaited`.
+pub(crate) fn publish_when_committed(
+    replicas: &mut Replicas,
+    env: &mut ShardEnv,
+    (slot, awaited): (Slot, Option<Version>),
+    messages: Vec<Message>,
+    target: ReplyTarget,
+    reply: Vec<u8>,
+) {
+    env.context.uses_messaging = true;
+    *replicas.observers.publications.unfinished.entry(slot).or_default() += 1;
+    let slot_index = replicas.slot_index(slot);
+    let term = replicas.group(slot).map(|group| (group.era(), group.term())).unwrap_or_default();
+    let leadership = Leadership { slot, term };
+    let publication = Publication { leadership, messages, target, reply };
+    let key = replicas.observers.publications.uncommitted.insert(publication);
+    let requester =
+        Requester { shard: env.context.index, address: ReturnAddress::Publication(key) };
+
+    match awaited {
+        Some(version) => replicas.reply_when_committed(slot_index, version, requester, b""),
+        None => env.reply(requester, b""),
     }
+}
 
-    /// Counts a publication as delivered or dropped. The slot's last one resumes a leader transfer.
-    pub(crate) fn on_publication_finished(&mut self, env: &mut ShardEnv, slot: Slot) {
-        let Some(count) = self.publications.unfinished.get_mut(&slot) else { return };
-        *count -= 1;
-        if *count == 0 {
-            self.publications.unfinished.remove(&slot);
-            if let Some((to, lane, message, _)) = self.publications.delayed_transfers.remove(&slot)
-            {
-                self.send_when_durable(env, to, lane, message);
-            }
+/// Handles the outcome of a publication's change. If that is unknown, nothing is published.
+#[cold]
+pub(crate) fn on_publication_outcome(
+    replicas: &mut Replicas,
+    env: &mut ShardEnv,
+    key: usize,
+    it: Answer<'_>,
+) {
+    let publication = replicas.observers.publications.uncommitted.remove(key);
+    if !matches!(it, Answer::Unknown) {
+        return replicas.observers.publications.committed.push_back(publication);
+    }
+    if let ReplyTarget::Requester(to) = publication.target {
+        env.answer(to, it);
+    }
+    on_publication_finished(replicas, env, publication.leadership.slot);
+}
+
+/// Counts a publication as delivered or dropped. The slot's last one resumes a leader transfer.
+pub(super) fn on_publication_finished(replicas: &mut Replicas, env: &mut ShardEnv, slot: Slot) {
+    let Publications { unfinished, delayed_transfers, .. } = &mut replicas.observers.publications;
+    let Some(count) = unfinished.get_mut(&slot) else { return };
+    *count -= 1;
+    if *count == 0 {
+        unfinished.remove(&slot);
+        if let Some(((to, lane, message), _)) = delayed_transfers.remove(&slot) {
+            replicas.send_when_durable(env, to, lane, message);
         }
     }
+}
 
-    /// Completes the leader transfers that have waited long enough.
-    pub(crate) fn send_overdue_transfers(&mut self, env: &mut ShardEnv) {
-        let (now, delayed) = (env.context.now.moment, &mut self.publications.delayed_transfers);
-        for (_, (to, lane, message, _)) in
-            delayed.extract_if(.., |_, it| it.3 <= now).collect::<Vec<_>>()
-        {
-            self.send_when_durable(env, to, lane, message);
-        }
+/// Completes the leader transfers that have waited long enough.
+pub(crate) fn send_overdue_transfers(replicas: &mut Replicas, env: &mut ShardEnv) {
+    let (now, delayed) =
+        (env.context.now.moment, &mut replicas.observers.publications.delayed_transfers);
+    for (_, ((to, lane, message), _)) in
+        delayed.extract_if(.., |_, it| it.1 <= now).collect::<Vec<_>>()
+    {
+        replicas.send_when_durable(env, to, lane, message);
     }
+}
 
-    /// Charges the turn for matching channel names of this many bytes against the patterns in a
-    /// directory slot, so that many patterns delay publishers but not all clients.
-    pub(crate) fn charge_pattern_matching(
-        &mut self,
-        context: &Context,
-        slot_index: usize,
-        bytes: usize,
-    ) {
-        let tag = TopicKind::Pattern.tag();
-        let key = Key { bytes: tag, hash: context.hasher.hash(tag) };
-        let tables = &self.local_slots[slot_index].table;
-        if let Ok(Some(patterns)) = tables.live_collection(Database::SYSTEM, key, context.now.wall)
-        {
-            self.held_requests.budget.spend(patterns.bytes() * bytes.div_ceil(8));
-        }
-    }
-
-    /// Applies a new value of `notify-keyspace-events`.
-    pub(crate) fn set_event_classes(&mut self, classes: EventClasses) {
-        let classes = Some(classes).filter(|classes| classes.publishes());
-        self.scratch.changes.events.classes = classes;
-        self.feed.set_event_classes(classes);
+/// Charges the turn for matching channel names of this many bytes against the patterns in a
+/// directory slot, so that many patterns delay publishers but not all clients.
+pub(crate) fn charge_pattern_matching(
+    replicas: &mut Replicas,
+    context: &Context,
+    slot_index: usize,
+    bytes: usize,
+) {
+    let tag = TopicKind::Pattern.tag();
+    let key = Key { bytes: tag, hash: context.hasher.hash(tag) };
+    let tables = &replicas.local_slots[slot_index].table;
+    if let Ok(Some(patterns)) = tables.live_collection(Database::SYSTEM, key, context.now.wall) {
+        replicas.charge_turn(patterns.bytes() * bytes.div_ceil(8));
     }
 }

@@ -19,6 +19,7 @@ use slab::Slab;
 use super::deliveries::Deliveries;
 use super::leader::ReplyTarget;
 use crate::shard::clients::reply_order::ReplyTo;
+use crate::shard::features::pubsub::leader::on_publication_finished;
 use crate::shard::mesh::error::ClusterError;
 use crate::shard::protocol::answer::Answer;
 use crate::shard::protocol::fields::Leadership;
@@ -52,7 +53,7 @@ impl Origin {
     /// that.
     fn on_finished(self, io: &mut ShardIo<'_>) {
         if let Self::Slot(slot) = self {
-            io.slots.on_publication_finished(io.env, slot);
+            on_publication_finished(io.slots, io.env, slot);
         }
     }
 }

@@ -34,8 +34,8 @@ use crate::shard::features::transactions::multi::reply_or_queue;
 use crate::shard::mesh::shard_request::ShardRequest;
 use crate::shard::protocol::SlotRequest;
 use crate::shard::protocol::step::Step;
-use crate::shard::replicas::Slots;
 use crate::shard::runtime::task_runner::begin_task;
+use crate::shard::slots::Slots;
 
 const NO_SCRIPT_ERROR: &str = "NOSCRIPT No matching script. Please use EVAL.";
 

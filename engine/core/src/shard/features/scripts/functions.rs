@@ -13,8 +13,8 @@ use crate::shard::clients::dispatch::{DispatchResult, Invocation, refuse_and_fai
 use crate::shard::clients::session::ListenerKind;
 use crate::shard::env::ShardEnv;
 use crate::shard::features::transactions::multi::{queue, reply_or_queue};
-use crate::shard::replicas::Slots;
 use crate::shard::runtime::task_runner::begin_task;
+use crate::shard::slots::Slots;
 
 impl Clients {
     /// Routes an FCALL that cannot take the fast path.

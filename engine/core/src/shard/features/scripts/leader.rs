@@ -7,16 +7,16 @@ use piccolo_command::Command;
 use piccolo_command::function::{Grantor, Message, stored};
 use piccolo_command::pubsub::directory::ShardAddress;
 use piccolo_command::run::any_command;
+use piccolo_command::script::ScriptingState;
 use piccolo_schema::database::Database;
 use piccolo_schema::features::FUNCTIONS;
 use piccolo_schema::ids::{Era, Slot, Term};
 
 use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
-use crate::shard::mesh::work::{Requester, RequestingShard, SlotWorkRequest};
-use crate::shard::protocol::step::NEEDS_OTHER_SLOTS;
+use crate::shard::features::leader::Replicas;
+use crate::shard::mesh::work::{RequestingShard, SlotWorkRequest};
 use crate::shard::protocol::{Kind, with_args};
-use crate::shard::replicas::Slots;
 
 /// A shard's messages about leases, and the leases that it has granted.
 #[derive(Debug, Default)]
@@ -34,17 +34,21 @@ impl LibraryLeases {
         self.inbox
             .extend(with_args(body, Message::decode).flatten().map(|message| (from, message)));
     }
-}
 
-impl Slots {
     /// The grantor of this term, if this shard serves the libraries' slot now.
-    pub(crate) fn library_grantor(&mut self, context: &Context) -> Option<&mut Grantor> {
+    pub(super) fn library_grantor(
+        &mut self,
+        replicas: &mut Replicas,
+        context: &Context,
+    ) -> Option<&mut Grantor> {
         let slot = stored::slot();
-        if self.shard_of(slot) != context.index || !self.may_serve(context, self.slot_index(slot)) {
+        if replicas.shard_of(slot) != context.index
+            || !replicas.may_serve(context, replicas.slot_index(slot))
+        {
             return None;
         }
-        let term = self.group(slot).map(|group| (group.era(), group.term()))?;
-        let grantor = &mut self.library_leases.grantor;
+        let term = replicas.group(slot).map(|group| (group.era(), group.term()))?;
+        let grantor = &mut self.grantor;
         let has_earlier_term = grantor.take_if(|(known, _)| *known != term).is_some();
         let may_have_leases = has_earlier_term || !context.members.peers.is_empty();
         Some(
@@ -57,62 +61,43 @@ impl Slots {
     /// The grants and revocations to send now. Polls wait while a change is not committed.
     pub(crate) fn answer_library_polls(
         &mut self,
+        replicas: &mut Replicas,
         env: &mut ShardEnv,
     ) -> Vec<(ShardAddress, Message)> {
         let (slot, now, mut messages) = (stored::slot(), env.context.now.moment, Vec::new());
-        if self.library_grantor(&env.context).is_some_and(|it| it.has_unanswered_polls())
-            && let Some((committed, last)) = self.group(slot).map(|it| (it.committed(), it.last()))
-            && let Some((term, mut grantor)) = self.library_leases.grantor.take()
+        if self.library_grantor(replicas, &env.context).is_some_and(|it| it.has_unanswered_polls())
+            && let Some((committed, last)) =
+                replicas.group(slot).map(|it| (it.committed(), it.last()))
+            && let Some((term, mut grantor)) = self.grantor.take()
         {
-            self.mutate_and_replicate(env, self.slot_index(slot), |keyspace, _| {
+            replicas.mutate_and_replicate(env, replicas.slot_index(slot), |keyspace| {
                 keyspace.select(Database::SYSTEM);
                 if committed == last || stored::changed_at(keyspace) <= committed {
                     let update_from = |version| stored::update_from(keyspace, version);
                     messages = grantor.answer_polls(stored::version(keyspace), now, update_from);
                 }
             });
-            self.library_leases.grantor = Some((term, grantor));
+            self.grantor = Some((term, grantor));
         }
         messages
     }
+}
 
-    /// Upgrades the data directory's format if this internal command stores a library.
-    #[inline(never)]
-    pub(crate) fn raise_format_if_storing_library(&mut self, slot: Slot, body: &[u8]) {
-        let stores_library = |it: &Command| it.requires() & FUNCTIONS != 0 && it.needs_memory();
-        if let Some(disk) = &mut self.feed.disk
-            && slot == stored::slot()
-            && any_command(Kind::Internal.into(), body, stores_library)
-        {
-            disk.wal.require_libraries_format();
-        }
+/// Upgrades the data directory's format if this internal command stores a library.
+#[inline(never)]
+pub(crate) fn raise_format_if_storing_library(replicas: &mut Replicas, slot: Slot, body: &[u8]) {
+    let stores_library = |it: &Command| it.requires() & FUNCTIONS != 0 && it.needs_memory();
+    if let Some(disk) = &mut replicas.feed.disk
+        && slot == stored::slot()
+        && any_command(Kind::Internal.into(), body, stores_library)
+    {
+        disk.wal.require_libraries_format();
     }
+}
 
-    /// Whether a request that was just executed calls a function, and found no lease.
-    #[cold]
-    pub(crate) fn lacks_lease_for(&self, work: &SlotWorkRequest<'_>) -> bool {
-        any_command(work.head.kind.into(), work.body, Command::calls_function)
-            && self.scripts.libraries.lock().current(self.scripts.now).is_err()
-    }
-
-    /// Answers a request that was rolled back in order to start again: as a transaction, or once
-    /// this shard has a lease. In the second case a redirect makes its sender retry it in order.
-    #[cold]
-    pub(crate) fn answer_restart(
-        &mut self,
-        env: &mut ShardEnv,
-        slot_index: usize,
-        work: &SlotWorkRequest<'_>,
-        requester: Requester,
-    ) {
-        if !self.lacks_lease_for(work) {
-            return env.reply(requester, NEEDS_OTHER_SLOTS);
-        }
-        env.context.start_using_functions();
-        self.redirect(env, slot_index, work, requester);
-        // Held requests have already passed the fence.
-        while let Some(held) = self.local_slots[slot_index].take_held_request() {
-            self.redirect(env, slot_index, &held.as_slot_work_request(), held.requester);
-        }
-    }
+/// Whether a request that was just executed calls a function, and found no lease.
+#[cold]
+pub(crate) fn lacks_lease_for(scripts: &ScriptingState, work: &SlotWorkRequest<'_>) -> bool {
+    any_command(work.head.kind.into(), work.body, Command::calls_function)
+        && scripts.libraries.lock().current(scripts.now).is_err()
 }

@@ -7,8 +7,8 @@ use piccolo_schema::features::FUNCTIONS;
 
 use crate::shard::clients::Clients;
 use crate::shard::env::ShardEnv;
-use crate::shard::replicas::Slots;
 use crate::shard::runtime::forwarding::direct::{leader_of, send_unanswered};
+use crate::shard::slots::Slots;
 
 impl Clients {
     /// Lets waiting tasks time out. Runs even if functions are unused, so that a leader knows since
@@ -31,7 +31,7 @@ impl Clients {
     pub(crate) fn exchange_library_messages(&mut self, slots: &mut Slots, env: &mut ShardEnv) {
         loop {
             self.receive_library_messages(slots, env);
-            let mut messages = slots.answer_library_polls(env);
+            let mut messages = slots.library_leases.answer_library_polls(&mut slots.replicas, env);
             if env.context.members.lacking_features() & FUNCTIONS == 0
                 && let Some(poll) = slots.scripts.libraries.lock().take_poll(env.context.now.moment)
             {
@@ -52,7 +52,9 @@ impl Clients {
         while let Some((from, message)) = slots.library_leases.inbox.pop_front() {
             match message {
                 Message::Poll(poll) => {
-                    if let Some(grantor) = slots.library_grantor(&env.context) {
+                    if let Some(grantor) =
+                        slots.library_leases.library_grantor(&mut slots.replicas, &env.context)
+                    {
                         grantor.on_poll(from, poll, now);
                     }
                 }

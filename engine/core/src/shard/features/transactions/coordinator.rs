@@ -19,7 +19,6 @@ mod values;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use piccolo_command::cross_slot::CrossSlotPlan;
@@ -30,7 +29,7 @@ use piccolo_command::spec::Flags;
 use piccolo_command::{Place, ReplyErrorKind, cross_slot};
 use piccolo_resp::{Reply, value};
 use piccolo_schema::database::Database;
-use piccolo_schema::ids::{NodeId, Slot};
+use piccolo_schema::ids::Slot;
 use piccolo_schema::lender::Lender;
 use piccolo_schema::link::{ReplySource, RequestKind};
 use piccolo_store::KeyHasher;
@@ -38,14 +37,12 @@ use piccolo_store::keyspace::EventClasses;
 
 use super::exec::{QueueIndexAndReply, unit_request, with_args};
 use super::per_slot::PerSlot;
-use super::queue::exec_task;
-use super::queue::{QueuedCommand, WatchedKey};
+use super::queue::{QueuedCommand, WatchedKey, exec_task};
 use crate::shard::features::keyspace::sweep::SweepSettings;
 use crate::shard::features::scripts::libraries::with_libraries;
 use crate::shard::protocol::SlotRequest;
-use crate::shard::protocol::step::{AttemptId, NEEDS_OTHER_SLOTS, ReplyFormat, RunMode, Step};
-use crate::shard::runtime::task::Task;
-use crate::shard::runtime::task::{Event, Io, OnDisconnect};
+use crate::shard::protocol::step::{AttemptIds, NEEDS_OTHER_SLOTS, ReplyFormat, RunMode, Step};
+use crate::shard::runtime::task::{Event, Io, OnDisconnect, Task};
 use crate::shard::runtime::task_runner::with_messaging;
 use crate::stats::transactions::TransactionGauges;
 use attempt::{Attempt, Failure};
@@ -61,25 +58,6 @@ pub(crate) const REPLIES_TOO_LONG_ERROR: &str = "LIMIT the replies of the transa
     memory for clients. Nothing was changed; read less at once.";
 const NOT_LOCKED_ERROR: &str = "CLUSTERDOWN the transaction could not lock its keys in time: a \
     slot has no leader, or other transactions hold its keys. Nothing was changed; try again.";
-
-/// Gives the attempts of one shard their ids.
-#[derive(Clone, Debug)]
-pub(crate) struct AttemptIds {
-    node: NodeId,
-    shard: u16,
-    /// The number that the next attempt gets. All clones share it.
-    last_number: Arc<AtomicU64>,
-}
-
-impl AttemptIds {
-    pub(crate) fn new(node: NodeId, shard: u16) -> Self {
-        Self { node, shard, last_number: Arc::default() }
-    }
-
-    fn next(&self) -> AttemptId {
-        AttemptId::new(self.node, self.shard, self.last_number.fetch_add(1, Ordering::Relaxed))
-    }
-}
 
 /// Runs one transaction across slots, with locks, two-phase commit and retries.
 #[derive(Debug)]

@@ -15,8 +15,11 @@ use crate::shard::context::Context;
 use crate::shard::context::settings::Atomicity;
 use crate::shard::env::ShardEnv;
 use crate::shard::features::keyspace::sweep::dispatch::sweep_settings;
-use crate::shard::replicas::Slots;
+use crate::shard::features::transactions::local::{
+    can_run_at_once, has_watched_key_changed, run_at_once,
+};
 use crate::shard::runtime::task_runner::begin_task;
+use crate::shard::slots::Slots;
 use crate::shard::transport::ConnectionId;
 
 /// Whether a client of this port can have transactions across slots. The cluster port keeps the
@@ -86,7 +89,7 @@ pub(crate) fn can_exec_at_once(
     let mut commands = commands_for_slots(queue, known);
     let used = commands.clone().map(|queued| (queued.slot.unwrap_or_default(), queued.database));
     let used = used.chain(watched.iter().map(|key| (key.slot(), key.database)));
-    commands.all(is_single_slot_command) && slots.can_run_at_once(env, used)
+    commands.all(is_single_slot_command) && can_run_at_once(slots, env, used)
 }
 
 /// Executes a transaction that [can run at once](can_exec_at_once), and returns the reply to EXEC.
@@ -97,7 +100,7 @@ pub(crate) fn exec_at_once(
     resp3: bool,
 ) -> Vec<u8> {
     let mut bytes = Vec::new();
-    if !watched.is_empty() && slots.has_watched_key_changed(env, watched) {
+    if !watched.is_empty() && has_watched_key_changed(slots, env, watched) {
         env.context.own_shared_counters().transactions.aborted.add(1);
         Reply::new(&mut bytes, resp3).null_array();
         return bytes;
@@ -105,7 +108,7 @@ pub(crate) fn exec_at_once(
     let mut commands = Vec::with_capacity(queue.len());
     commands.extend(commands_for_slots(queue, known));
     let (replies, ranges) =
-        slots.run_at_once(env, &commands, resp3, connections.budget.bytes_max());
+        run_at_once(slots, env, &commands, resp3, connections.budget.bytes_max());
     let mut executed = ranges.into_iter().map(|range| &replies[range]);
     let mut reply = Reply::new(&mut bytes, resp3);
     reply.array(queue.len());

@@ -10,7 +10,7 @@ use crate::shard::clients::dispatch::moved::command_routing_error;
 use crate::shard::clients::dispatch::select::selectable_database;
 use crate::shard::clients::dispatch::{DispatchResult, Invocation, refuse_and_fail_transaction};
 use crate::shard::context::Context;
-use crate::shard::replicas::Slots;
+use crate::shard::slots::Slots;
 
 /// Maximum bytes of a transaction in a single-slot database. A change of twice this size forces a
 /// new snapshot of the slot.

@@ -12,7 +12,7 @@ use crate::shard::clients::session::Session;
 use crate::shard::context::Context;
 use crate::shard::context::users::UserView;
 use crate::shard::env::ShardEnv;
-use crate::shard::replicas::Slots;
+use crate::shard::slots::Slots;
 use crate::shard::transport::ConnectionId;
 
 /// How long subscribers and blocked clients stay connected after the lease has expired. They get

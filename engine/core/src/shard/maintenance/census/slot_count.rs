@@ -6,7 +6,7 @@ use piccolo_schema::ids::Slot;
 use piccolo_store::slot_set::SlotSet;
 
 use crate::shard::context::Context;
-use crate::shard::replicas::Slots;
+use crate::shard::features::leader::Replicas;
 use crate::shard::replicas::durable_voter::is_kept_at_stop;
 
 /// Limit on the slots that one turn checks: a few tenths of a millisecond.
@@ -39,7 +39,7 @@ struct SlotStatus {
 
 impl SlotCounter {
     /// Checks slots that have changed, and publishes the counts once none is left.
-    pub(crate) fn recount_changed_slots(&mut self, slots: &mut Slots, context: &mut Context) {
+    pub(crate) fn recount_changed_slots(&mut self, slots: &mut Replicas, context: &mut Context) {
         for _ in 0..CHECKS_PER_TURN_MAX {
             let Some(slot) = slots.pending_checks.needs_recount.pop() else { break };
             self.set(slot, compute_slot_status(slots, context, slot));
@@ -62,7 +62,7 @@ impl SlotCounter {
     /// that affects the counts must mark the slot.
     pub(crate) fn is_slot_counted_correctly(
         &self,
-        slots: &Slots,
+        slots: &Replicas,
         context: &Context,
         slot: Slot,
     ) -> bool {
@@ -89,7 +89,7 @@ impl SlotCounter {
     }
 }
 
-fn compute_slot_status(slots: &Slots, context: &Context, slot: Slot) -> SlotStatus {
+fn compute_slot_status(slots: &Replicas, context: &Context, slot: Slot) -> SlotStatus {
     let slot_index = slots.slot_index(slot);
     let group = slots.local_slots[slot_index].group.as_ref();
     SlotStatus {

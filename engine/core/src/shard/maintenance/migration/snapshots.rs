@@ -16,8 +16,8 @@ use super::diff::{Action, OutgoingDiff};
 use super::is_urgent;
 use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
+use crate::shard::features::leader::Replicas;
 use crate::shard::maintenance::retransmits::RETRANSMIT_INTERVAL;
-use crate::shard::replicas::Slots;
 use crate::shard::replicas::local_slot::LocalSlot;
 
 /// Limit on the snapshot bytes that one turn writes: about a millisecond of copying.
@@ -85,7 +85,7 @@ impl SnapshotSender {
     /// Handles an answer from the receiver of a diff.
     pub(crate) fn on_answer(
         &mut self,
-        slots: &Slots,
+        slots: &Replicas,
         env: &ShardEnv,
         slot: Slot,
         (from, snapshot): (NodeId, u64),
@@ -102,7 +102,7 @@ impl SnapshotSender {
     /// damaged leader leaves that to the next leader, or two damaged replicas would be a majority.
     pub(super) fn send(
         &mut self,
-        slots: &mut Slots,
+        slots: &mut Replicas,
         env: &mut ShardEnv,
         slot: Slot,
         is_expedited: bool,
@@ -145,7 +145,14 @@ impl SnapshotSender {
     }
 
     /// Opens a snapshot, with the offer of a diff unless the slot is tiny.
-    fn open(&mut self, slots: &mut Slots, env: &mut ShardEnv, slot: Slot, node: NodeId, ring: u64) {
+    fn open(
+        &mut self,
+        slots: &mut Replicas,
+        env: &mut ShardEnv,
+        slot: Slot,
+        node: NodeId,
+        ring: u64,
+    ) {
         let (slot_index, now) = (slots.slot_index(slot), env.context.now.moment);
         self.last_receiver_and_start_by_slot.insert(slot, (node, now));
         env.context.counters.snapshots_sent += 1;
@@ -165,7 +172,7 @@ impl SnapshotSender {
     /// the rate limit, and delays the others.
     fn send_chunks(
         &mut self,
-        slots: &mut Slots,
+        slots: &mut Replicas,
         env: &mut ShardEnv,
         slot_index: usize,
         (node, snapshot, cursor): (NodeId, u64, Cursor),
@@ -218,7 +225,7 @@ impl SnapshotSender {
     /// Returns the cursor at which the snapshot can continue at once, if any.
     fn take_action(
         &mut self,
-        slots: &mut Slots,
+        slots: &mut Replicas,
         env: &mut ShardEnv,
         slot_index: usize,
         (node, snapshot, cursor): (NodeId, u64, Cursor),
@@ -259,7 +266,7 @@ impl SnapshotSender {
 
 /// Sends the records that move the cursor of the snapshot to `node` on to `next`.
 fn send_chunk(
-    slots: &mut Slots,
+    slots: &mut Replicas,
     env: &mut ShardEnv,
     slot_index: usize,
     node: NodeId,

@@ -21,7 +21,7 @@ use super::losses::PendingLossWarnings;
 use crate::shard::context::Context;
 use crate::shard::context::members::PollMode;
 use crate::shard::env::ShardEnv;
-use crate::shard::replicas::Slots;
+use crate::shard::features::leader::Replicas;
 use crate::shard::replicas::activation::raise_era_to_wall_clock;
 use checksums::InactiveChecksums;
 use messages::{
@@ -98,7 +98,7 @@ impl RecoveryPolls {
     /// needed.
     pub(super) fn scan_next_part(
         &mut self,
-        slots: &mut Slots,
+        slots: &mut Replicas,
         env: &mut ShardEnv,
         losses: &mut PendingLossWarnings,
     ) {
@@ -132,7 +132,7 @@ impl RecoveryPolls {
     }
 
     /// Whether a slot may be leaderless, and this node may be the one to recover it.
-    fn needs_poll(&self, slots: &mut Slots, env: &ShardEnv, slot: Slot) -> bool {
+    fn needs_poll(&self, slots: &mut Replicas, env: &ShardEnv, slot: Slot) -> bool {
         let (poll_members, me) = (&env.context.members.roll, env.context.me);
         let leader = slots.routes.get(slot).leader;
         if poll_members.calls == PollMode::UntilRouted && leader.is_some() {
@@ -160,7 +160,7 @@ impl RecoveryPolls {
     }
 
     /// Plans a poll for a slot, or queries the members that have not answered yet.
-    fn advance_poll(&mut self, slots: &Slots, env: &mut ShardEnv, slot: Slot) {
+    fn advance_poll(&mut self, slots: &Replicas, env: &mut ShardEnv, slot: Slot) {
         let (now, replica_state) = (env.context.now.moment, replica_state(slots, slot));
         let delay = match slots.routes.get(slot).leader {
             leader if self.reachable.contains(&leader) => POLL_DELAY_WITH_REACHABLE_LEADER,
@@ -206,7 +206,7 @@ impl RecoveryPolls {
     /// slot. Returns true if the message must not reach the local replica.
     pub(super) fn receive_message(
         &mut self,
-        slots: &mut Slots,
+        slots: &mut Replicas,
         env: &mut ShardEnv,
         from: NodeId,
         message: &SlotMessage,
@@ -262,7 +262,7 @@ impl RecoveryPolls {
     /// stranded.
     fn act_on_answers(
         &mut self,
-        slots: &mut Slots,
+        slots: &mut Replicas,
         env: &mut ShardEnv,
         slot: Slot,
         losses: &mut PendingLossWarnings,
@@ -304,7 +304,7 @@ impl RecoveryPolls {
 
     /// Sets whether the slot is in `slots_awaiting_member_removal`, and requests a recount on a
     /// change.
-    fn mark_stranded(&mut self, slots: &mut Slots, slot: Slot, is_stranded: bool) {
+    fn mark_stranded(&mut self, slots: &mut Replicas, slot: Slot, is_stranded: bool) {
         if self.slots_awaiting_member_removal.contains(slot) != is_stranded {
             self.slots_awaiting_member_removal.set(slot, is_stranded);
             slots.pending_checks.needs_recount.insert(slot);
@@ -345,7 +345,7 @@ impl RecoveryPoll {
 }
 
 /// The local replica's role and config version (if inactive, last version), to detect a change.
-fn replica_state(slots: &Slots, slot: Slot) -> ReplicaStateAtPoll {
+fn replica_state(slots: &Replicas, slot: Slot) -> ReplicaStateAtPoll {
     let held = replica_status(slots, slot);
     (
         held.role,
@@ -357,7 +357,7 @@ fn replica_state(slots: &Slots, slot: Slot) -> ReplicaStateAtPoll {
 /// any loss. An active replica recovers nothing until its lease grant can be withdrawn.
 /// `is_doubtful` means that the replica may lack acknowledged writes.
 fn recover_slot(
-    slots: &mut Slots,
+    slots: &mut Replicas,
     env: &mut ShardEnv,
     slot: Slot,
     held: ReplicaStatus,

@@ -15,7 +15,7 @@ use super::losses::PendingLossWarnings;
 use crate::shard::context::Context;
 use crate::shard::context::members::{Members, PollMode};
 use crate::shard::env::ShardEnv;
-use crate::shard::replicas::Slots;
+use crate::shard::features::leader::Replicas;
 
 /// How long a slot must be without a live leader, and not recovered, before its owner recreates it
 /// empty.
@@ -90,7 +90,7 @@ impl QuorumLossRecovery {
 
     /// Whether so many voters of the slot at `slot_index` will never return, or never vote, that no
     /// election can succeed.
-    fn has_lost_majority(&self, slots: &Slots, context: &Context, slot_index: usize) -> bool {
+    fn has_lost_majority(&self, slots: &Replicas, context: &Context, slot_index: usize) -> bool {
         let Some(group) = &slots.local_slots[slot_index].group else { return false };
         let refuses = |node: NodeId| {
             self.unverified_successors.get(&group.slot()).is_some_and(|successor| {
@@ -133,7 +133,7 @@ impl QuorumLossRecovery {
     /// Records the slot at `slot_index` if it has permanently lost its quorum.
     pub(super) fn record_if_quorum_lost(
         &mut self,
-        slots: &Slots,
+        slots: &Replicas,
         context: &Context,
         slot_index: usize,
     ) {
@@ -145,7 +145,7 @@ impl QuorumLossRecovery {
     }
 
     /// Records every slot that has permanently lost its quorum.
-    pub(super) fn record_all_quorum_losses(&mut self, slots: &Slots, context: &Context) {
+    pub(super) fn record_all_quorum_losses(&mut self, slots: &Replicas, context: &Context) {
         (0..slots.local_slots.len())
             .for_each(|slot_index| self.record_if_quorum_lost(slots, context, slot_index));
     }
@@ -155,7 +155,7 @@ impl QuorumLossRecovery {
     /// use.
     pub(super) fn recover_lost_slots(
         &mut self,
-        slots: &mut Slots,
+        slots: &mut Replicas,
         env: &mut ShardEnv,
         losses: &mut PendingLossWarnings,
     ) {
@@ -175,7 +175,7 @@ impl QuorumLossRecovery {
     /// Whether this node may recover the slot now: it has the best surviving replica, and has
     /// withdrawn its lease grant here. Queries the nodes that have not reported, and is false
     /// meanwhile.
-    fn has_best_replica(&mut self, slots: &mut Slots, env: &mut ShardEnv, slot: Slot) -> bool {
+    fn has_best_replica(&mut self, slots: &mut Replicas, env: &mut ShardEnv, slot: Slot) -> bool {
         let Some(group) = slots.group(slot) else { return false };
         let (last, Config { voters, learners, .. }) = (group.last(), group.config());
         let leader = group.leader();
@@ -221,7 +221,7 @@ impl QuorumLossRecovery {
     /// for a delay, a majority and a settled ring, and does nothing if recovery polls are in use.
     pub(super) fn recreate_lost_slots(
         &mut self,
-        slots: &mut Slots,
+        slots: &mut Replicas,
         env: &mut ShardEnv,
         missing: &SlotSet,
         losses: &mut PendingLossWarnings,
@@ -268,7 +268,12 @@ impl QuorumLossRecovery {
 
     /// Records a node's answer to a position query. A reported replica cancels the recreation of
     /// the slot. Ignores other messages.
-    pub(super) fn receive_message(&mut self, slots: &Slots, from: NodeId, message: &SlotMessage) {
+    pub(super) fn receive_message(
+        &mut self,
+        slots: &Replicas,
+        from: NodeId,
+        message: &SlotMessage,
+    ) {
         let SlotMessage { slot, era, ref body, .. } = *message;
         let Body::Ack { last, member, .. } = *body else { return };
         let group = slots.group(slot);
@@ -331,7 +336,7 @@ fn may_member_return_with_replicas(env: &ShardEnv) -> bool {
 /// Recovers a slot in a new era from the local replica, because the other replicas are permanently
 /// gone. Always counts as a possible data loss.
 fn recover_slot(
-    slots: &mut Slots,
+    slots: &mut Replicas,
     env: &mut ShardEnv,
     slot: Slot,
     losses: &mut PendingLossWarnings,
@@ -346,7 +351,7 @@ fn recover_slot(
 
 /// How long a slot must be without a live leader before it is recreated here; `None` if it has a
 /// leader or belongs to another node.
-fn recreate_delay(slots: &Slots, env: &ShardEnv, slot: Slot) -> Option<Duration> {
+fn recreate_delay(slots: &Replicas, env: &ShardEnv, slot: Slot) -> Option<Duration> {
     // A replica without a vote cannot recover the slot by itself.
     let voteless = |group: &Group| !group.is_leader() && !group.has_vote();
     let mine = env.context.target.placement.primary(slot) == Some(env.context.me)
@@ -373,7 +378,7 @@ fn query_positions(env: &mut ShardEnv, slot: Slot, nodes: &[NodeId]) {
 
 /// Discards any local replica, creates the slot empty in a new era, and records the data loss.
 fn recreate_empty(
-    slots: &mut Slots,
+    slots: &mut Replicas,
     env: &mut ShardEnv,
     slot: Slot,
     losses: &mut PendingLossWarnings,

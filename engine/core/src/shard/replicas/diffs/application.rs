@@ -2,7 +2,7 @@
 //!
 //! Meanwhile the replica is already at the diff's position, but its entries are not. So it
 //! acknowledges nothing, queues appends and ignores all other messages: it cannot become leader.
-//! Code that needs the entries anyway calls [`Slots::finish_diff`] first.
+//! Code that needs the entries anyway calls [`Replicas::finish_diff`] first.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -16,7 +16,8 @@ use piccolo_store::apply::apply;
 
 use crate::shard::context::{Context, TICK_INTERVAL};
 use crate::shard::env::ShardEnv;
-use crate::shard::replicas::Slots;
+use crate::shard::replicas::Replicas;
+use crate::shard::replicas::observer::Observer;
 
 /// The pause between two steps, in which clients are served.
 const STEP_INTERVAL: Duration = Duration::from_millis(1);
@@ -31,7 +32,7 @@ const APPENDS_PER_STEP_MAX: usize = 1024;
 #[derive(Debug)]
 pub(crate) struct DiffApplications {
     by_slot: BTreeMap<Slot, Application>,
-    /// When [`Slots::continue_diffs`] is due.
+    /// When [`Replicas::continue_diffs`] is due.
     pub(crate) next_step_at: Moment,
 }
 
@@ -73,7 +74,7 @@ impl DiffApplications {
     }
 }
 
-impl Slots {
+impl<O: Observer> Replicas<O> {
     /// If the slot's complete snapshot is a diff, activates its base and schedules its application.
     /// Returns whether it is a diff.
     pub(crate) fn begin_diff(&mut self, context: &mut Context, slot: Slot) -> bool {
@@ -90,7 +91,7 @@ impl Slots {
         }
         local_slot.table.modify_and_update_totals(totals, slot, |tables| tables.watches = None);
         local_slot.free_idle_transition();
-        self.feed.publish_without_wal(slot, None, local_slot);
+        self.feed.publish_without_wal(&mut self.observers, slot, None, local_slot);
         // The last part completes the diff, so an empty diff needs one too.
         diff.parts.resize(diff.parts.len().max(1), Vec::new());
         let application = Application {
@@ -181,7 +182,7 @@ impl Slots {
         }
         if is_last {
             local_slot.update_group_size();
-            self.feed.publish_without_wal(slot, end, local_slot);
+            self.feed.publish_without_wal(&mut self.observers, slot, end, local_slot);
             env.context.own_shared_counters().comparisons.applied_diffs.add(1);
         }
         !is_last

@@ -14,9 +14,9 @@ use piccolo_store::Policy;
 use super::{STEP_VISITS_MAX, balance};
 use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
-use crate::shard::features::transactions::exec::with_args;
-use crate::shard::features::transactions::queue::QueuedCommand;
-use crate::shard::replicas::Slots;
+use crate::shard::protocol::with_args;
+use crate::shard::replicas::Replicas;
+use crate::shard::replicas::observer::Observer;
 use crate::shard::replicas::routes::Destination;
 use crate::stats::counters::SharedCounters;
 
@@ -41,7 +41,7 @@ const OOM_KEYS_LED_ELSEWHERE: &str = "OOM command not allowed when used memory >
      node has nothing left to evict, and other nodes lead the keys that fill the memory: raise \
      'maxmemory', or check that every node has this maxmemory-policy";
 
-impl Slots {
+impl<O: Observer> Replicas<O> {
     /// The OOM error for commands that need memory in the slot at `slot_index`, if any. With
     /// eviction, this first frees twice the request's `bytes`. It then refuses only if nothing is
     /// evictable, or if the request could never fit and all other entries would be evicted in vain.
@@ -178,15 +178,20 @@ impl Slots {
         )
     }
 
-    /// The error for a transaction, if any of its commands would be refused.
-    pub(crate) fn transaction_refusal_error(
+    /// The error if any of several encoded commands would be refused. Each has its slot, if any.
+    pub(crate) fn predicted_refusal_of_any<'a>(
         &self,
         context: &Context,
-        queue: &[QueuedCommand],
+        mut commands: impl Iterator<Item = (&'a Command, Option<Slot>, &'a [u8])> + Clone,
     ) -> Option<&'static str> {
-        let of_disk =
-            queue.iter().find_map(|queued| self.disk_fault_error_for(context, queued.command));
-        of_disk.or(self.lacks_memory_for_any(context, queue).then(|| oom_error(context)))
+        let of_disk = commands.clone().find_map(|it| self.disk_fault_error_for(context, it.0));
+        let lacks_memory = !self.can_free_memory(context)
+            && is_any_node_full(context)
+            && commands.any(|(command, slot, body)| {
+                with_args(body, |args| self.lacks_memory_for(context, command, slot, args))
+                    == Some(true)
+            });
+        of_disk.or(lacks_memory.then(|| oom_error(context)))
     }
 
     /// The error if a fault of this node's disk refuses the command. `None` if this shard leads no
@@ -200,16 +205,6 @@ impl Slots {
                 .fault_refusing_command(command)?
                 .text(),
         )
-    }
-
-    /// Whether any queued command of a transaction would be refused for lack of memory.
-    fn lacks_memory_for_any(&self, context: &Context, queue: &[QueuedCommand]) -> bool {
-        !self.can_free_memory(context)
-            && is_any_node_full(context)
-            && queue.iter().any(|queued| {
-                let QueuedCommand { command, slot, .. } = queued;
-                with_args(queued, |args| self.lacks_memory_for(context, command, *slot, args))
-            })
     }
 
     /// Whether the policy evicts, and this shard, a sibling or other leaders may still find

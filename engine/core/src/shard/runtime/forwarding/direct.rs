@@ -20,10 +20,10 @@ use crate::shard::mesh::work::{Requester, ReturnAddress, SlotRequestHeader, Slot
 use crate::shard::protocol::Kind;
 use crate::shard::protocol::answer::Answer;
 use crate::shard::protocol::direct::{DIRECT_REQUEST_BIT, Direct};
-use crate::shard::replicas::Slots;
 use crate::shard::replicas::routes::Destination;
 use crate::shard::runtime::inbox::{DirectAnswer, Inbox};
 use crate::shard::runtime::task_runner::queue::TaskQueue;
+use crate::shard::slots::Slots;
 
 /// Time between two pings on a link with standing requests. Heartbeats are datagrams, and do not
 /// show that a link has stopped delivering.

@@ -6,7 +6,8 @@ use piccolo_store::slot_set::SlotSet;
 use piccolo_wal::cluster_backup::message::{HOLD_LEASE, Operation, Report};
 
 use super::capture::Capture;
-use crate::shard::replicas::Slots;
+use crate::shard::features::leader::Replicas;
+use crate::shard::features::transactions::leader::locks::Locks;
 
 /// A cut fails if more changes than this have come since the last read.
 const UNREAD_BYTES_MAX: usize = 16 << 20;
@@ -40,53 +41,51 @@ impl Cut {
     }
 }
 
-impl Slots {
-    /// Executes `Hold`, `Cut` or `Release`. The report comes with the slots that this shard serves,
-    /// and keeps those for which the attempt is still valid.
-    pub(super) fn advance_cut(
-        &self,
-        now: Moment,
-        Capture { cut, stream, scanned, .. }: &mut Capture,
-        (operation, attempt): (Operation, u64),
-        report: &mut Report,
-    ) {
-        if attempt < cut.attempt {
-            return report.slots.clear();
-        }
-        if attempt > cut.attempt {
-            *cut = Cut { attempt, ..Cut::default() };
-            if operation == Operation::Hold {
-                (cut.holds_until, cut.slots) = (Some(now + HOLD_LEASE), scanned.clone());
-            }
-        }
-        cut.slots.retain(|slot| report.slots.contains(slot));
-        match operation {
-            Operation::Hold => {
-                report.pending =
-                    cut.slots.iter().filter(|it| self.has_decisions(*it)).count() as u64;
-            }
-            Operation::Cut if cut.holds_commits() && stream.unread_bytes() <= UNREAD_BYTES_MAX => {
-                report.bytes = stream.read(usize::MAX);
-                let last = cut.slots.iter().filter_map(|it| Some((it, self.group(it)?.last())));
-                cut.uncommitted = last.filter(|it| !self.is_committed(*it)).collect();
-            }
-            Operation::Release => {
-                cut.holds_until = None;
-                cut.uncommitted.retain(|it| cut.slots.contains(it.0) && !self.is_committed(*it));
-                report.pending = cut.uncommitted.len() as u64;
-            }
-            _ => cut.slots.clear(),
-        }
-        report.slots.clone_from(&cut.slots);
+/// Executes `Hold`, `Cut` or `Release`. The report comes with the slots that this shard serves,
+/// and keeps those for which the attempt is still valid.
+pub(super) fn advance_cut(
+    replicas: &Replicas,
+    now: Moment,
+    Capture { cut, stream, scanned, .. }: &mut Capture,
+    (operation, attempt): (Operation, u64),
+    report: &mut Report,
+) {
+    if attempt < cut.attempt {
+        return report.slots.clear();
     }
+    if attempt > cut.attempt {
+        *cut = Cut { attempt, ..Cut::default() };
+        if operation == Operation::Hold {
+            (cut.holds_until, cut.slots) = (Some(now + HOLD_LEASE), scanned.clone());
+        }
+    }
+    cut.slots.retain(|slot| report.slots.contains(slot));
+    match operation {
+        Operation::Hold => {
+            report.pending =
+                cut.slots.iter().filter(|it| has_decisions(replicas, *it)).count() as u64;
+        }
+        Operation::Cut if cut.holds_commits() && stream.unread_bytes() <= UNREAD_BYTES_MAX => {
+            report.bytes = stream.read(usize::MAX);
+            let last = cut.slots.iter().filter_map(|it| Some((it, replicas.group(it)?.last())));
+            cut.uncommitted = last.filter(|it| !is_committed(replicas, *it)).collect();
+        }
+        Operation::Release => {
+            cut.holds_until = None;
+            cut.uncommitted.retain(|it| cut.slots.contains(it.0) && !is_committed(replicas, *it));
+            report.pending = cut.uncommitted.len() as u64;
+        }
+        _ => cut.slots.clear(),
+    }
+    report.slots.clone_from(&cut.slots);
+}
 
-    /// Whether a transaction has committed here that other slots may not have applied.
-    fn has_decisions(&self, slot: Slot) -> bool {
-        let transition = self.local_slots[self.slot_index(slot)].transition_state.as_ref();
-        transition.is_some_and(|it| !it.locks.decisions.is_empty())
-    }
+/// Whether a transaction has committed here that other slots may not have applied.
+fn has_decisions(replicas: &Replicas, slot: Slot) -> bool {
+    let locks = Locks::of(&replicas.local_slots[replicas.slot_index(slot)]);
+    locks.is_some_and(|it| !it.decisions.is_empty())
+}
 
-    fn is_committed(&self, (slot, version): (Slot, Version)) -> bool {
-        self.group(slot).is_some_and(|group| group.is_alone() || group.committed() >= version)
-    }
+fn is_committed(replicas: &Replicas, (slot, version): (Slot, Version)) -> bool {
+    replicas.group(slot).is_some_and(|group| group.is_alone() || group.committed() >= version)
 }

@@ -1,14 +1,16 @@
 //! A shard's part of SAVE and BGSAVE: answers once its earlier changes are durable.
 
+use std::collections::VecDeque;
 use std::time::Duration;
 
 use piccolo_schema::time::Moment;
 use piccolo_wal::message::DiskFault;
+use piccolo_wal::wal_buffer::WalBuffer;
 
 use crate::shard::env::ShardEnv;
+use crate::shard::features::leader::Replicas;
 use crate::shard::mesh::work::Requester;
 use crate::shard::protocol::direct::READY;
-use crate::shard::replicas::Slots;
 
 const WAIT_MAX: Duration = Duration::from_secs(30);
 const REQUESTS_MAX: usize = 4096;
@@ -20,32 +22,42 @@ const FAULT_ERROR: &[u8] = b"-MISCONF the save is incomplete: the disk of a node
 
 /// A request that waits until a block is durable.
 #[derive(Debug)]
-pub(crate) struct FsyncRequest {
+struct FsyncRequest {
     block_seq: u64,
     deadline: Moment,
     requester: Requester,
 }
 
-impl Slots {
-    pub(crate) fn request_fsync(&mut self, env: &mut ShardEnv, requester: Requester) {
-        let Some(disk) = &mut self.feed.disk else { return env.reply(requester, NO_DISK_ERROR) };
+/// The saves that wait for the disk, oldest first.
+#[derive(Debug, Default)]
+pub(crate) struct FsyncRequests(VecDeque<FsyncRequest>);
+
+impl FsyncRequests {
+    pub(crate) fn request(
+        &mut self,
+        replicas: &mut Replicas,
+        env: &mut ShardEnv,
+        requester: Requester,
+    ) {
+        let Some(disk) = &mut replicas.feed.disk else {
+            return env.reply(requester, NO_DISK_ERROR);
+        };
         // The changes of an unlogged slot are in no block.
-        if disk.wal.has_unlogged_slots() || disk.fsync_requests.len() >= REQUESTS_MAX {
+        if disk.wal.has_unlogged_slots() || self.0.len() >= REQUESTS_MAX {
             return env.reply(requester, disk.wal.fault().map_or(BEHIND_ERROR, |_| FAULT_ERROR));
         }
         let (block_seq, deadline) = (disk.wal.request_sync(), env.context.now.moment + WAIT_MAX);
-        disk.fsync_requests.push_back(FsyncRequest { block_seq, deadline, requester });
-        self.answer_fsync_requests(env);
+        self.0.push_back(FsyncRequest { block_seq, deadline, requester });
+        self.answer(&disk.wal, env);
     }
 
     /// Answers the requests that are durable, have failed, or have timed out.
-    pub(crate) fn answer_fsync_requests(&mut self, env: &mut ShardEnv) {
-        let Some(disk) = &mut self.feed.disk else { return };
-        while let Some(request) = disk.fsync_requests.front() {
+    pub(crate) fn answer(&mut self, wal: &WalBuffer, env: &mut ShardEnv) {
+        while let Some(request) = self.0.front() {
             // A disk that counts as full still has space for the changes that it has accepted.
-            let answer = if disk.wal.fault().is_some_and(|fault| fault != DiskFault::Full) {
+            let answer = if wal.fault().is_some_and(|fault| fault != DiskFault::Full) {
                 FAULT_ERROR
-            } else if disk.wal.has_synced(request.block_seq) {
+            } else if wal.has_synced(request.block_seq) {
                 READY
             } else if request.deadline <= env.context.now.moment {
                 BEHIND_ERROR
@@ -54,9 +66,9 @@ impl Slots {
             };
             // The client may ask for LASTSAVE before the next tick.
             let gauges = &env.context.own_shared_counters().wal;
-            gauges.durable_until_unix_millis.set(disk.wal.durable_until_time().0);
+            gauges.durable_until_unix_millis.set(wal.durable_until_time().0);
             env.reply(request.requester, answer);
-            disk.fsync_requests.pop_front();
+            self.0.pop_front();
         }
     }
 }

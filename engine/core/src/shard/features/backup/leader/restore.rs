@@ -17,11 +17,10 @@ use piccolo_wal::cluster_backup::piece::belongs_to;
 use super::system_value;
 use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
+use crate::shard::features::leader::Replicas;
+use crate::shard::features::transactions::leader::locks::{LockHolder, locks_mut, unlock};
 use crate::shard::features::transactions::leader::votes::Durability;
-use crate::shard::mesh::work::{Requester, SlotRequestHeader};
 use crate::shard::protocol::step::AttemptId;
-use crate::shard::replicas::Slots;
-use crate::shard::replicas::local_slot::locks::LockHolder;
 
 /// The key of a slot's marker in the system database: the restore's id, and whether the slot is
 /// complete. It makes repeated parts harmless, and is lost if the slot's data is.
@@ -51,124 +50,96 @@ impl EvictionBaseline {
     }
 }
 
-impl Slots {
-    /// Executes a request of a backup or a restore.
-    #[cold]
-    pub(crate) fn execute_backup_step(
-        &mut self,
-        env: &mut ShardEnv,
-        head: &SlotRequestHeader,
-        request: &Request<'_>,
-        requester: Requester,
-    ) {
-        let slot_index = self.slot_index(head.slot);
-        let fault = self.disk_fault(env, self.slot_at(slot_index));
-        let answer = if request.operation == Operation::RecordTime {
-            self.record_backup_time(env, slot_index, request.number);
-            (DONE, if fault.is_none() { Durability::Synced } else { Durability::None })
-        } else if !request.operation.restores() {
-            return self.execute_capture_request(env, request, requester);
-        } else if request.operation == Operation::Abort {
-            self.unlock(slot_index, lock_id(&env.context, request.id));
-            (DONE, Durability::None)
-        } else if let Some(fault) = fault {
-            return env.reply(requester, format!("-{}\r\n", fault.text()).as_bytes());
-        } else {
-            self.restore(env, slot_index, request)
-        };
-        self.local_slots[slot_index].free_idle_transition();
-        self.answer_when_durable(env, head, requester, answer, None);
-    }
+/// Executes a part of a restore, or its check.
+pub(super) fn restore(
+    replicas: &mut Replicas,
+    env: &mut ShardEnv,
+    slot_index: usize,
+    request: &Request<'_>,
+    baseline: &mut EvictionBaseline,
+) -> (&'static [u8], Durability) {
+    let (Request { operation, id, .. }, context) = (*request, &env.context);
+    let tables = &replicas.local_slots[slot_index].table;
+    let (marker, key_count) = (system_value(tables, &context.hasher, MARKER_KEY), tables.len());
+    let is_complete = marker.and_then(|it| Some(it.strip_prefix(&id.to_le_bytes())? == [1]));
 
-    fn restore(
-        &mut self,
-        env: &mut ShardEnv,
-        slot_index: usize,
-        request: &Request<'_>,
-    ) -> (&'static [u8], Durability) {
-        let (Request { operation, id, .. }, context) = (*request, &env.context);
-        let tables = &self.local_slots[slot_index].table;
-        let (marker, key_count) = (system_value(tables, &context.hasher, MARKER_KEY), tables.len());
-        let is_complete = marker.and_then(|it| Some(it.strip_prefix(&id.to_le_bytes())? == [1]));
-        let baseline = &mut self.participants.eviction_baseline;
-        let refusal = match (operation, is_complete) {
-            (_, None) if key_count > 0 => OCCUPIED,
-            _ if baseline.has_evicted_during(id, context.counters.evicted_keys) => EVICTED_ERROR,
-            (Operation::Check, Some(true)) => {
-                let expires = after(context, CHECKED_MARKER_TTL);
-                self.mutate_and_replicate(env, slot_index, |it, _| mark(it, id, true, expires));
-                return (DONE, Durability::Synced);
-            }
-            (Operation::Check, _) => MISSING,
-            (_, Some(true)) => return (DONE, Durability::Committed),
-            _ if self.lacks_memory(context, slot_index) => FULL_ERROR,
-            _ => match self.restore_part(env, slot_index, request) {
-                Ok(()) => return (DONE, Durability::Committed),
-                Err(refusal) => refusal,
-            },
-        };
-        (refusal, Durability::None)
-    }
-
-    /// Applies the records that a part completes. The first part deletes those of earlier tries.
-    fn restore_part(
-        &mut self,
-        env: &mut ShardEnv,
-        slot_index: usize,
-        request: &Request<'_>,
-    ) -> Result<(), &'static [u8]> {
-        let (is_first, is_last) = (request.number == 0, request.operation == Operation::LastPart);
-        let mut holder = self.take_restore_lock(&env.context, slot_index, request)?;
-        let buffer = &mut holder.writes.records;
-        buffer.extend_from_slice(request.payload);
-        let rest_bytes_max = if is_last { 0 } else { RECORD_BYTES_MAX };
-        let whole_bytes = whole_record_bytes(self.slot_at(slot_index), buffer)
-            .filter(|bytes| buffer.len() - bytes <= rest_bytes_max)
-            .ok_or(MALFORMED_ERROR)?;
-        let (expires, mut applied) = (after(&env.context, MARKER_TTL), Ok(()));
-        self.mutate_and_replicate(env, slot_index, |keyspace, _| {
-            if is_first {
-                keyspace.clear_all();
-            }
-            applied = keyspace.apply_records(&buffer[..whole_bytes]);
-            if is_first || is_last {
-                mark(keyspace, request.id, is_last && applied.is_ok(), expires);
-            }
-        });
-        self.held_requests.budget.spend(whole_bytes);
-        applied.map_err(|_| MALFORMED_ERROR)?;
-        if !is_last {
-            buffer.drain(..whole_bytes);
-            holder.steps = [request.number as u32].into();
-            holder.active_at = env.context.now.moment + LOCK_EXTENSION;
-            self.locks_mut(slot_index).holders.push(holder);
+    let refusal = match (operation, is_complete) {
+        (_, None) if key_count > 0 => OCCUPIED,
+        _ if baseline.has_evicted_during(id, context.counters.evicted_keys) => EVICTED_ERROR,
+        (Operation::Check, Some(true)) => {
+            let expires = after(context, CHECKED_MARKER_TTL);
+            replicas.mutate_and_replicate(env, slot_index, |it| mark(it, id, true, expires));
+            return (DONE, Durability::Synced);
         }
-        Ok(())
-    }
-
-    /// Takes out the lock that the previous part has left, or makes a new one for a first part.
-    fn take_restore_lock(
-        &mut self,
-        context: &Context,
-        slot_index: usize,
-        &Request { id, number, .. }: &Request<'_>,
-    ) -> Result<LockHolder, &'static [u8]> {
-        let id = lock_id(context, id);
-        let earlier = self.unlock(slot_index, id);
-        if number > 0 {
-            let follows = |last: &u32| u64::from(*last) + 1 == number;
-            return earlier.filter(|it| it.steps.last().is_some_and(follows)).ok_or(MISSING);
-        }
-        if self.locks_mut(slot_index).conflicts(&Footprint::WholeSlot, None) {
-            return Err(LOCKED_ERROR);
-        }
-        let mut holder = LockHolder::new(id, context.now.wall, context.now.moment);
-        holder.lock(&Footprint::WholeSlot);
-        Ok(holder)
-    }
+        (Operation::Check, _) => MISSING,
+        (_, Some(true)) => return (DONE, Durability::Committed),
+        _ if replicas.lacks_memory(context, slot_index) => FULL_ERROR,
+        _ => match restore_part(replicas, env, slot_index, request) {
+            Ok(()) => return (DONE, Durability::Committed),
+            Err(refusal) => refusal,
+        },
+    };
+    (refusal, Durability::None)
 }
 
-fn lock_id(context: &Context, restore_id: u64) -> AttemptId {
+/// Applies the records that a part completes. The first part deletes those of earlier tries.
+fn restore_part(
+    replicas: &mut Replicas,
+    env: &mut ShardEnv,
+    slot_index: usize,
+    request: &Request<'_>,
+) -> Result<(), &'static [u8]> {
+    let (is_first, is_last) = (request.number == 0, request.operation == Operation::LastPart);
+    let mut holder = take_restore_lock(replicas, &env.context, slot_index, request)?;
+    let buffer = &mut holder.writes.records;
+    buffer.extend_from_slice(request.payload);
+    let rest_bytes_max = if is_last { 0 } else { RECORD_BYTES_MAX };
+    let whole_bytes = whole_record_bytes(replicas.slot_at(slot_index), buffer)
+        .filter(|bytes| buffer.len() - bytes <= rest_bytes_max)
+        .ok_or(MALFORMED_ERROR)?;
+    let (expires, mut applied) = (after(&env.context, MARKER_TTL), Ok(()));
+    replicas.mutate_and_replicate(env, slot_index, |keyspace| {
+        if is_first {
+            keyspace.clear_all();
+        }
+        applied = keyspace.apply_records(&buffer[..whole_bytes]);
+        if is_first || is_last {
+            mark(keyspace, request.id, is_last && applied.is_ok(), expires);
+        }
+    });
+    replicas.charge_turn(whole_bytes);
+    applied.map_err(|_| MALFORMED_ERROR)?;
+    if !is_last {
+        buffer.drain(..whole_bytes);
+        holder.steps = [request.number as u32].into();
+        holder.active_at = env.context.now.moment + LOCK_EXTENSION;
+        locks_mut(replicas, slot_index).holders.push(holder);
+    }
+    Ok(())
+}
+
+/// Takes out the lock that the previous part has left, or makes a new one for a first part.
+fn take_restore_lock(
+    replicas: &mut Replicas,
+    context: &Context,
+    slot_index: usize,
+    &Request { id, number, .. }: &Request<'_>,
+) -> Result<LockHolder, &'static [u8]> {
+    let id = lock_id(context, id);
+    let earlier = unlock(replicas, slot_index, id);
+    if number > 0 {
+        let follows = |last: &u32| u64::from(*last) + 1 == number;
+        return earlier.filter(|it| it.steps.last().is_some_and(follows)).ok_or(MISSING);
+    }
+    if locks_mut(replicas, slot_index).conflicts(&Footprint::WholeSlot, None) {
+        return Err(LOCKED_ERROR);
+    }
+    let mut holder = LockHolder::new(id, context.now.wall, context.now.moment);
+    holder.lock(&Footprint::WholeSlot);
+    Ok(holder)
+}
+
+pub(super) fn lock_id(context: &Context, restore_id: u64) -> AttemptId {
     // No coordinator has this shard index.
     AttemptId::new(context.me, u16::MAX, restore_id)
 }

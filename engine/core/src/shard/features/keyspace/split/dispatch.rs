@@ -19,9 +19,10 @@ use crate::shard::clients::dispatch::Invocation;
 use crate::shard::clients::parse::locate_key;
 use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
-use crate::shard::replicas::Slots;
-use crate::shard::replicas::fast_path::{FastPathCommand, Siblings};
+use crate::shard::replicas::fast_path::FastPathCommand;
 use crate::shard::runtime::task_runner::begin_task;
+use crate::shard::slots::Slots;
+use crate::shard::slots::siblings::Siblings;
 
 /// A longer command is left to the task: grouping its keys by slot takes quadratic time here.
 const ARGUMENTS_MAX: usize = 512;

@@ -9,7 +9,7 @@ use piccolo_store::slot_set::SlotSet;
 use super::{SweepKind, SweepSettings};
 use crate::shard::clients::session::ListenerKind;
 use crate::shard::context::Context;
-use crate::shard::replicas::Slots;
+use crate::shard::slots::Slots;
 
 /// The sweep for a command, or the error in its arguments.
 pub(crate) fn sweep_kind(

@@ -4,18 +4,9 @@
 use piccolo_schema::database::Database;
 use piccolo_schema::ids::Slot;
 
+use crate::shard::features::transactions::leader::Unresolved;
 use crate::shard::protocol::step::{AttemptId, DONE, LOST, Step};
-use crate::shard::runtime::task::Task;
-use crate::shard::runtime::task::{Io, OnDisconnect};
-
-/// What a slot has stored for an attempt, and cannot finish by itself.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) enum Unresolved {
-    /// Prepared writes in `slot`, whose outcome only `decision_slot` knows.
-    Intent { id: AttemptId, slot: Slot, decision_slot: Slot },
-    /// A commit recorded in `slot`, which the `prepared` slots may not have applied yet.
-    Decision { id: AttemptId, slot: Slot, prepared: Vec<Slot> },
-}
+use crate::shard::runtime::task::{Io, OnDisconnect, Task};
 
 impl Unresolved {
     /// Asks for the attempt's outcome, and acts on it. The slot repeats this if it fails.

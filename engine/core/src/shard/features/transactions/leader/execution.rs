@@ -17,9 +17,10 @@ use piccolo_store::keyspace::{Changes, Keyspace, Lookups, TentativeChange};
 use piccolo_store::{KeyHasher, Tables};
 use piccolo_text::log_limiter::LogLimiter;
 
+use super::Participant;
+use super::locks::{LockHolder, Locks, locks_mut};
 use crate::shard::context::Context;
 use crate::shard::context::memory::MemoryLimit;
-use crate::shard::env::ShardEnv;
 use crate::shard::mesh::too_long;
 use crate::shard::mesh::work::Requester;
 use crate::shard::protocol::Kind;
@@ -27,9 +28,7 @@ use crate::shard::protocol::step::{
     AttemptId, CONFLICT, Commands, DONE, LOST, NEEDS_OTHER_SLOTS, READ_PREFIX, Run, RunMode,
     WROTE_PREFIX,
 };
-use crate::shard::replicas::Slots;
 use crate::shard::replicas::local_slot::LocalSlot;
-use crate::shard::replicas::local_slot::locks::LockHolder;
 
 /// The most bytes of an attempt's records in one slot, after a call of a script.
 const SCRIPT_RECORD_BYTES_MAX: usize = 64 << 20;
@@ -79,27 +78,20 @@ impl HotKeyWarning {
     }
 }
 
-impl Slots {
+impl Participant<'_> {
     /// Locks a slot in which no other attempt holds locks.
-    pub(super) fn lock_whole_slot(
-        &mut self,
-        env: &mut ShardEnv,
-        slot_index: usize,
-        id: AttemptId,
-    ) -> &'static [u8] {
-        self.lock(env, slot_index, (id, 0), &Footprint::WholeSlot).err().unwrap_or(DONE)
+    pub(super) fn lock_whole_slot(&mut self, id: AttemptId) -> &'static [u8] {
+        self.lock((id, 0), &Footprint::WholeSlot).err().unwrap_or(DONE)
     }
 
     /// Takes the locks of the step with this number, or returns the answer that refuses the step.
     fn lock(
         &mut self,
-        env: &mut ShardEnv,
-        slot_index: usize,
         (id, number): (AttemptId, u32),
         footprint: &Footprint<'_>,
     ) -> Result<(), &'static [u8]> {
-        let has_waiters = self.local_slots[slot_index].has_held_requests();
-        let locks = self.locks_mut(slot_index);
+        let has_waiters = self.local_slot().has_held_requests();
+        let locks = locks_mut(self.replicas, self.slot_index);
         // New locks must not keep a request waiting that needs the whole slot.
         let jumps_queue = has_waiters && !locks.holders.is_empty() && locks.holder(id).is_none();
         if jumps_queue || locks.conflicts(footprint, Some(id)) {
@@ -107,11 +99,11 @@ impl Slots {
                 && let Some(key) =
                     keys.iter().find(|key| locks.conflicts(&Footprint::Keys(vec![key]), Some(id)))
             {
-                self.participants.hot_key_warning.count_conflict(&mut env.context, key);
+                self.participants.hot_key_warning.count_conflict(&mut self.env.context, key);
             }
             return Err(CONFLICT);
         }
-        let now = env.context.now;
+        let now = self.env.context.now;
         if locks.holder(id).is_none() {
             // A holder is large, and a slot rarely has a second.
             locks.holders.reserve_exact(1);
@@ -128,18 +120,17 @@ impl Slots {
     /// Executes a `Run` step, and returns its answer.
     pub(super) fn run_step(
         &mut self,
-        env: &mut ShardEnv,
-        slot_index: usize,
         database: Database,
         run @ &Run { id, number, mode, ignores_memory, commands }: &Run<'_>,
         requester: Requester,
     ) -> Vec<u8> {
         let Commands { kind, format, body } = commands;
-        env.context.sample_request(database, Kind::of(kind, body), body);
-        if id.node() != env.context.me {
-            env.context.slowlog.served(body);
+        self.env.context.sample_request(database, Kind::of(kind, body), body);
+        if id.node() != self.env.context.me {
+            self.env.context.slowlog.served(body);
         }
-        if let Some(text) = self.oom_error_for_slot(env, slot_index, database, body.len())
+        if let Some(text) =
+            self.replicas.oom_error_for_slot(self.env, self.slot_index, database, body.len())
             && !ignores_memory
             && any_command(kind, body, Command::needs_memory)
         {
@@ -147,20 +138,21 @@ impl Slots {
         }
         let footprint = Footprint::of(kind, body);
         if mode != RunMode::Unlocked
-            && let Err(answer) = self.lock(env, slot_index, (id, number), &footprint)
+            && let Err(answer) = self.lock((id, number), &footprint)
         {
             return answer.into();
         }
-        let mut reply = std::mem::take(&mut self.scratch.reply);
+        let mut reply = std::mem::take(&mut self.replicas.scratch.reply);
         self.scripts.allow_restart();
-        self.scripts.now = env.context.now.moment;
-        self.scratch.changes.is_tentative = true;
-        let change = self.run_tentatively(env, slot_index, database, (run, &footprint), &mut reply);
-        self.scratch.changes.is_tentative = false;
-        let spans = std::mem::take(&mut self.scratch.argument_spans);
-        self.scratch.recycle_spans(spans);
-        self.held_requests.budget.spend_time(self.scripts.end_execution(&mut env.context.now.wall));
-        self.held_requests.budget.spend(reply.len());
+        self.scripts.now = self.env.context.now.moment;
+        self.replicas.scratch.changes.is_tentative = true;
+        let change = self.run_tentatively(database, (run, &footprint), &mut reply);
+        self.replicas.scratch.changes.is_tentative = false;
+        let spans = std::mem::take(&mut self.replicas.scratch.argument_spans);
+        self.replicas.scratch.recycle_spans(spans);
+        let script_time = self.scripts.end_execution(&mut self.env.context.now.wall);
+        self.replicas.held_requests.budget.spend_time(script_time);
+        self.replicas.charge_turn(reply.len());
         // Only the coordinator can publish after the commit, so it runs such a script too.
         let must_restart = self.scripts.must_restart() | !self.scripts.published.take().is_empty();
         let is_aborted = self.scripts.end_tentative_execution();
@@ -171,9 +163,7 @@ impl Slots {
             None => Err(LOST),
             Some(_) if must_restart => return [READ_PREFIX, NEEDS_OTHER_SLOTS].concat(),
             Some(_) if is_aborted => return reply,
-            Some(change) if mode == RunMode::Keep => {
-                self.keep(&env.context.memory, slot_index, run, change)
-            }
+            Some(change) if mode == RunMode::Keep => self.keep(run, change),
             Some(_) => Ok(READ_PREFIX),
         };
         match prefix {
@@ -186,18 +176,17 @@ impl Slots {
     /// Adds a change to an attempt's writes. Returns the prefix of the answer, or a whole error.
     fn keep(
         &mut self,
-        memory: &MemoryLimit,
-        slot_index: usize,
         &Run { id, commands, .. }: &Run<'_>,
         change: TentativeChange,
     ) -> Result<&'static [u8], &'static [u8]> {
         let records = change.records.ok_or(STEP_WRITES_ERROR)?;
         let (bytes, is_script) = (records.len(), commands.format.is_for_script);
         if bytes > 0 {
+            let memory = &self.env.context.memory;
             check_shard_limit(memory, self.participants.record_bytes, bytes, is_script)?;
         }
         self.participants.record_bytes += bytes;
-        let holder = self.locks_mut(slot_index).holder(id).ok_or(LOST)?;
+        let holder = self.locks().holder(id).ok_or(LOST)?;
         if is_script && bytes > 0 && holder.writes.records.len() + bytes > SCRIPT_RECORD_BYTES_MAX {
             return Err(SCRIPT_WRITES_ERROR);
         }
@@ -209,17 +198,16 @@ impl Slots {
     /// Runs commands after the attempt's earlier writes, and leaves the slot's tables as they were.
     fn run_tentatively(
         &mut self,
-        env: &mut ShardEnv,
-        slot_index: usize,
         database: Database,
         (run, footprint): (&Run<'_>, &Footprint<'_>),
         reply: &mut Vec<u8>,
     ) -> Option<TentativeChange> {
-        let (slot, Commands { kind, format, body }) = (self.slot_at(slot_index), run.commands);
-        let LocalSlot { table, group, transition_state, .. } = &mut self.local_slots[slot_index];
-        let Context { hasher, memory, counters, now, members, .. } = &mut env.context;
+        let (slot, Commands { kind, format, body }) = (self.slot, run.commands);
+        let LocalSlot { table, group, transition_state, .. } =
+            &mut self.replicas.local_slots[self.slot_index];
+        let Context { hasher, memory, counters, now, members, .. } = &mut self.env.context;
         let mut no_locks = LockHolder::new(run.id, now.wall, now.moment);
-        let holder = transition_state.as_mut().and_then(|it| it.locks.holder(run.id));
+        let holder = Locks::of_mut(transition_state).and_then(|locks| locks.holder(run.id));
         let LockHolder { writes, wall, .. } = holder.unwrap_or(&mut no_locks);
         let version = group.as_ref()?.next_version();
         let hot_keys = &counters.key_sampler.hot_keys;
@@ -232,12 +220,12 @@ impl Slots {
             hot_keys,
             lacking_features: members.lacking_features(),
         };
-        let spans = &mut self.scratch.argument_spans;
-        let mut execution = execution(slot, body, spans, &mut self.scripts);
+        let spans = &mut self.replicas.scratch.argument_spans;
+        let mut execution = execution(slot, body, spans, self.scripts);
         let mut execute =
             |it: &mut Keyspace<'_>| execution.run(kind, it, &mut format.writer(reply));
         let (changes, lookups) =
-            (Some(&mut self.scratch.changes), Some(&mut counters.key_hits_and_misses));
+            (Some(&mut self.replicas.scratch.changes), Some(&mut counters.key_hits_and_misses));
         let keys = keys_of_one_database(run, footprint);
         if keys.is_some_and(|keys| writes.has_copies_of(database, keys)) {
             let mut copies = view.open(&mut writes.copies, changes, lookups);
@@ -246,7 +234,7 @@ impl Slots {
         }
         writes.drop_copies_in(footprint);
         let (earlier, mut dumps) = (writes.records_for(footprint), Vec::new());
-        self.held_requests.budget.spend(earlier.len());
+        self.replicas.held_requests.budget.spend(earlier.len());
         let to_copy = keys.and_then(|keys| Some((keys, writes.count_reapplied(earlier.len())?)));
         let run_and_dump = |keyspace: &mut Keyspace<'_>| {
             execute(keyspace);
@@ -270,7 +258,7 @@ impl Slots {
 }
 
 /// The execution of a transaction's commands, whose memory check has been made.
-pub(super) fn execution<'a>(
+pub(crate) fn execution<'a>(
     slot: Slot,
     body: &'a [u8],
     argument_spans: &'a mut Vec<Span>,

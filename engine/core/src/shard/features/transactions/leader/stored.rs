@@ -16,17 +16,18 @@ use piccolo_schema::ids::{NodeId, Slot};
 use piccolo_schema::limits::VALUE_BYTES_MAX;
 use piccolo_schema::time::Moment;
 use piccolo_store::keyspace::Keyspace;
-use piccolo_store::{Entry, KeyHasher, Tables, record};
+use piccolo_store::{Entry, Tables};
 use smallvec::SmallVec;
 
+use super::locks::{Decision, LockHolder, Locks};
 use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
+use crate::shard::features::leader::Replicas;
 use crate::shard::protocol::step::AttemptId;
-use crate::shard::replicas::Slots;
-use crate::shard::replicas::local_slot::locks::{Decision, LockHolder, Locks};
-
-const INTENT_PREFIX: &[u8] = b"intent:";
-const DECISION_PREFIX: &[u8] = b"decision:";
+use crate::shard::replicas::locks::SlotLocks;
+use crate::shard::replicas::system_keys::{
+    DECISION_PREFIX, INTENT_PREFIX, for_each_system_entry, is_intent_or_decision,
+};
 
 /// Small in unit tests, so that all their intents have several chunks.
 const INTENT_CHUNK_BYTES_MAX: usize = if cfg!(test) { 16 } else { VALUE_BYTES_MAX };
@@ -88,7 +89,7 @@ pub(crate) fn in_system_database(
 }
 
 /// Rebuilds a slot's locks and decisions from the entries of its system database.
-fn load(tables: &Tables, context: &Context) -> Locks {
+pub(crate) fn load_locks(tables: &Tables, context: &Context) -> Option<Box<dyn SlotLocks>> {
     let (mut locks, mut entries) = (Locks::default(), BTreeMap::new());
     for_each_system_entry(tables, &context.hasher, |Entry { key, value, .. }| {
         if is_intent_or_decision(key) {
@@ -99,7 +100,7 @@ fn load(tables: &Tables, context: &Context) -> Locks {
         load_entry(&mut locks, &key, &value, context);
     }
     locks.holders.iter_mut().for_each(LockHolder::lock_written_keys);
-    locks
+    if locks.is_empty() { None } else { Some(Box::new(locks)) }
 }
 
 /// Adds a decision, or the next chunk of an intent.
@@ -124,62 +125,14 @@ fn load_entry(locks: &mut Locks, key: &[u8], value: &[u8], context: &Context) ->
     Some(())
 }
 
-fn is_intent_or_decision(key: &[u8]) -> bool {
-    key.starts_with(INTENT_PREFIX) || key.starts_with(DECISION_PREFIX)
-}
-
-/// Whether a change from the leader stores an intent or a decision.
-pub(crate) fn stores_intent_or_decision(mut records: &[u8]) -> bool {
-    std::iter::from_fn(|| record::take_next(&mut records).ok()?).any(|(database, record)| {
-        database == Database::SYSTEM && record.key().is_some_and(is_intent_or_decision)
-    })
-}
-
-/// Whether a slot has an intent or a decision.
-pub(crate) fn has_intent_or_decision(tables: &Tables, hasher: &KeyHasher) -> bool {
-    let mut is_found = false;
-    for_each_system_entry(tables, hasher, |entry| is_found |= is_intent_or_decision(entry.key));
-    is_found
-}
-
-fn for_each_system_entry(tables: &Tables, hasher: &KeyHasher, mut visit: impl FnMut(Entry<'_>)) {
-    for (_, table) in tables.iter().filter(|(database, _)| *database == Database::SYSTEM) {
-        table.walk(hasher, 0, |_, entry| {
-            visit(entry);
-            true
-        });
-    }
-}
-
-impl Slots {
-    /// Whether a slot has unfinished transactions that `node` would ignore. The releases without
-    /// transactions are those without rename records.
-    pub(crate) fn has_transactions_unsupported_by(
-        &self,
-        env: &ShardEnv,
-        slot: Slot,
-        node: NodeId,
-    ) -> bool {
-        let transition = self.local_slots[self.slot_index(slot)].transition_state.as_ref();
-        transition.is_some_and(|transition| !transition.locks.is_empty())
-            && env.peers.on_old_release.contains(&node)
-    }
-
-    /// For a new leader: locks the keys of the slot's intents, and takes over its decisions. Locks
-    /// from an earlier term are gone, since another leader may have changed their keys.
-    pub(crate) fn restore_locks(&mut self, context: &Context, slot_index: usize) {
-        self.drop_locks(slot_index);
-        let locks = load(&self.local_slots[slot_index].table, context);
-        if !locks.is_empty() {
-            *self.locks_mut(slot_index) = locks;
-        }
-    }
-
-    /// For a replica that no longer leads.
-    pub(crate) fn drop_locks(&mut self, slot_index: usize) {
-        if let Some(transition) = &mut self.local_slots[slot_index].transition_state {
-            transition.locks = Locks::default();
-            self.local_slots[slot_index].free_idle_transition();
-        }
-    }
+/// Whether a slot has unfinished transactions that `node` would ignore. The releases without
+/// transactions are those without rename records.
+pub(crate) fn has_transactions_unsupported_by(
+    replicas: &Replicas,
+    env: &ShardEnv,
+    slot: Slot,
+    node: NodeId,
+) -> bool {
+    replicas.local_slots[replicas.slot_index(slot)].locks().is_some_and(|locks| !locks.is_empty())
+        && env.peers.on_old_release.contains(&node)
 }

@@ -11,10 +11,10 @@ use piccolo_schema::time::Moment;
 use piccolo_wal::SyncPolicy;
 
 use crate::shard::env::ShardEnv;
+use crate::shard::features::leader::Replicas;
 use crate::shard::mesh::work::{Requester, SlotRequestHeader};
 use crate::shard::protocol::answer::Answer;
 use crate::shard::protocol::step::{AttemptId, LOST, RUNNING};
-use crate::shard::replicas::Slots;
 
 /// How long a step of the first phase waits before it is answered with `RUNNING`. The coordinator
 /// then renews its other locks, long before they time out, and sends `AwaitVote`.
@@ -33,7 +33,7 @@ pub(crate) enum Durability {
 
 /// An answer to a step of two-phase commit, held until the slot's last change is durable.
 #[derive(Debug)]
-pub(super) struct PendingVote {
+struct PendingVote {
     slot: Slot,
     /// The era and term in which this node led the slot when it executed the step.
     leadership: (Era, Term),
@@ -61,23 +61,28 @@ enum FsyncState {
     Requested(u64),
 }
 
-impl Slots {
+/// The answers to steps that wait for a commit or an fsync.
+#[derive(Debug, Default)]
+pub(crate) struct PendingVotes(Vec<PendingVote>);
+
+impl PendingVotes {
     /// Sends a step's answer once the slot's last change has the given `durability`. For a step
     /// of the first phase, `voting` is its attempt.
     pub(crate) fn answer_when_durable(
         &mut self,
+        replicas: &mut Replicas,
         env: &mut ShardEnv,
         &SlotRequestHeader { slot, deadline, .. }: &SlotRequestHeader,
         requester: Requester,
         (answer, durability): (&'static [u8], Durability),
         voting: Option<AttemptId>,
     ) {
-        let Some(group) = self.group(slot).filter(|_| durability != Durability::None) else {
+        let Some(group) = replicas.group(slot).filter(|_| durability != Durability::None) else {
             return env.reply(requester, answer);
         };
         // A power cut leaves a prefix of one shard's WAL, so one shard alone needs no fsync.
         let has_one_wal = env.context.shards == 1 && env.context.members.nodes.len() <= 1;
-        let policy = self.feed.disk.as_ref().map(|disk| disk.wal.policy);
+        let policy = replicas.feed.disk.as_ref().map(|disk| disk.wal.policy);
         let sync = match policy {
             Some(SyncPolicy::Always) => FsyncState::ToRequest,
             Some(SyncPolicy::EverySecond) if durability == Durability::Synced && !has_one_wal => {
@@ -90,9 +95,13 @@ impl Slots {
             && policy != Some(SyncPolicy::Never)
             && !group.is_alone();
         if needs_durable_commit {
-            self.with_group_then_run_effects(env, self.slot_index(slot), |group, _, out| {
-                group.request_fsyncs(out);
-            });
+            replicas.with_group_then_run_effects(
+                env,
+                replicas.slot_index(slot),
+                |group, _, out| {
+                    group.request_fsyncs(out);
+                },
+            );
         }
         let progress = voting.map(|id| (id, env.context.now.moment + PROGRESS_INTERVAL));
         let requester = Some(requester);
@@ -107,8 +116,8 @@ impl Slots {
             answer,
             progress,
         };
-        if !self.try_to_send(env, &mut vote) {
-            self.participants.pending_votes.push(vote);
+        if !try_to_send(replicas, env, &mut vote) {
+            self.0.push(vote);
         }
     }
 
@@ -124,7 +133,7 @@ impl Slots {
         let is_it = |vote: &&mut PendingVote| {
             vote.slot == head.slot && vote.progress.is_some_and(|(voting, _)| voting == id)
         };
-        let Some(vote) = self.participants.pending_votes.iter_mut().find(is_it) else {
+        let Some(vote) = self.0.iter_mut().find(is_it) else {
             return env.reply(requester, LOST);
         };
         vote.deadline = head.deadline;
@@ -135,58 +144,50 @@ impl Slots {
         }
     }
 
-    /// Sends the held answers to transaction steps whose changes are now committed and durable.
-    #[inline]
-    pub(crate) fn send_durable_votes(&mut self, env: &mut ShardEnv) {
-        if !self.participants.pending_votes.is_empty() {
-            self.check_pending_votes(env);
-        }
-    }
-
     /// Sends each held answer whose outcome is now known, and keeps the others.
-    #[inline(never)]
-    fn check_pending_votes(&mut self, env: &mut ShardEnv) {
-        let mut votes = std::mem::take(&mut self.participants.pending_votes);
-        votes.retain_mut(|vote| !self.try_to_send(env, vote));
-        self.participants.pending_votes = votes;
+    #[inline]
+    pub(crate) fn send_durable(&mut self, replicas: &mut Replicas, env: &mut ShardEnv) {
+        if !self.0.is_empty() {
+            self.0.retain_mut(|vote| !try_to_send(replicas, env, vote));
+        }
     }
+}
 
-    /// Answers if the outcome is known, or will never be. Returns whether the vote is finished.
-    fn try_to_send(&mut self, env: &mut ShardEnv, vote: &mut PendingVote) -> bool {
-        let PendingVote { slot, leadership, version, deadline, requester, answer, .. } = *vote;
-        let now = env.context.now.moment;
-        let Some(requester) = requester else { return deadline <= now };
-        let group = self.group(slot).filter(|it| (it.era(), it.term()) == leadership);
-        let commit =
-            if vote.needs_durable_commit { Group::durable_commit } else { Group::committed };
-        let is_committed = group.is_some_and(|it| it.is_alone() || commit(it) >= version);
-        let is_leader = group.is_some_and(Group::is_leader);
-        if let Some(wal) = self.feed.disk.as_mut().map(|disk| &mut disk.wal) {
-            match vote.sync {
-                FsyncState::ToRequest if wal.is_unlogged(slot) => wal.prioritize_checkpoint(slot),
-                FsyncState::ToRequest => vote.sync = FsyncState::Requested(wal.request_sync()),
-                FsyncState::Requested(_) | FsyncState::NotNeeded => {}
-            }
-            if matches!(vote.sync, FsyncState::Requested(block_seq) if wal.has_synced(block_seq)) {
-                vote.sync = FsyncState::NotNeeded;
-            }
+/// Answers if the outcome is known, or will never be. Returns whether the vote is finished.
+#[inline(never)]
+fn try_to_send(replicas: &mut Replicas, env: &mut ShardEnv, vote: &mut PendingVote) -> bool {
+    let PendingVote { slot, leadership, version, deadline, requester, answer, .. } = *vote;
+    let now = env.context.now.moment;
+    let Some(requester) = requester else { return deadline <= now };
+    let group = replicas.group(slot).filter(|it| (it.era(), it.term()) == leadership);
+    let commit = if vote.needs_durable_commit { Group::durable_commit } else { Group::committed };
+    let is_committed = group.is_some_and(|it| it.is_alone() || commit(it) >= version);
+    let is_leader = group.is_some_and(Group::is_leader);
+    if let Some(wal) = replicas.feed.disk.as_mut().map(|disk| &mut disk.wal) {
+        match vote.sync {
+            FsyncState::ToRequest if wal.is_unlogged(slot) => wal.prioritize_checkpoint(slot),
+            FsyncState::ToRequest => vote.sync = FsyncState::Requested(wal.request_sync()),
+            FsyncState::Requested(_) | FsyncState::NotNeeded => {}
         }
-        let is_durable = matches!(vote.sync, FsyncState::NotNeeded);
-        // A leader transfer ends the term only after all changes are committed.
-        if is_committed {
-            vote.version = Version::ZERO;
+        if matches!(vote.sync, FsyncState::Requested(block_seq) if wal.has_synced(block_seq)) {
+            vote.sync = FsyncState::NotNeeded;
         }
-        if vote.version == Version::ZERO && is_durable {
-            env.reply(requester, answer);
-        } else if vote.version != Version::ZERO && !is_leader || deadline <= now {
-            env.answer(requester, Answer::Unknown);
-        } else {
-            if vote.progress.is_some_and(|(_, reported_at)| reported_at <= now) {
-                env.reply(requester, RUNNING);
-                vote.requester = None;
-            }
-            return false;
-        }
-        true
     }
+    let is_durable = matches!(vote.sync, FsyncState::NotNeeded);
+    // A leader transfer ends the term only after all changes are committed.
+    if is_committed {
+        vote.version = Version::ZERO;
+    }
+    if vote.version == Version::ZERO && is_durable {
+        env.reply(requester, answer);
+    } else if vote.version != Version::ZERO && !is_leader || deadline <= now {
+        env.answer(requester, Answer::Unknown);
+    } else {
+        if vote.progress.is_some_and(|(_, reported_at)| reported_at <= now) {
+            env.reply(requester, RUNNING);
+            vote.requester = None;
+        }
+        return false;
+    }
+    true
 }

@@ -12,8 +12,8 @@ use piccolo_wal::position::SlotPosition;
 use super::verdict::ReplicaStatus;
 use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
+use crate::shard::features::leader::Replicas;
 use crate::shard::maintenance::scrub::outvoted;
-use crate::shard::replicas::Slots;
 
 /// The first checksum of each inactive replica that was polled, and its position then.
 #[derive(Debug, Default)]
@@ -22,7 +22,7 @@ pub(super) struct InactiveChecksums(BTreeMap<Slot, (SlotPosition, u64)>);
 impl InactiveChecksums {
     /// The checksum of a slot's inactive replica. `None` while a member would decide the poll
     /// without checksums, since all members must choose the same winner.
-    pub(super) fn of(&mut self, slots: &Slots, context: &Context, slot: Slot) -> Option<u64> {
+    pub(super) fn of(&mut self, slots: &Replicas, context: &Context, slot: Slot) -> Option<u64> {
         let all_compare = context.members.lacking_features() & DURABLE_VOTERS == 0;
         let replica = slots.inactive_replica(slot).filter(|_| all_compare)?;
         let (position, checksum) = self.0.entry(slot).or_default();
@@ -36,7 +36,7 @@ impl InactiveChecksums {
     /// and reports them as damaged. `checksums` are those of the other members.
     pub(super) fn exclude_damaged(
         &mut self,
-        slots: &mut Slots,
+        slots: &mut Replicas,
         env: &mut ShardEnv,
         slot: Slot,
         all: &mut Vec<(NodeId, ReplicaStatus)>,

@@ -12,7 +12,7 @@ use piccolo_wal::position::SlotPosition;
 
 use super::verdict::{ReplicaStatus, Role};
 use crate::shard::env::ShardEnv;
-use crate::shard::replicas::Slots;
+use crate::shard::features::leader::Replicas;
 
 /// An answer's `epoch` field holds an index into this array; the next index means
 /// [`PollMessage::Durable`].
@@ -89,7 +89,7 @@ impl PollMessage {
 }
 
 /// The position and role of this shard's replica of a slot.
-pub(super) fn replica_status(slots: &Slots, slot: Slot) -> ReplicaStatus {
+pub(super) fn replica_status(slots: &Replicas, slot: Slot) -> ReplicaStatus {
     let leads = slots.group(slot).is_some_and(Group::is_leader);
     match (slots.local_slots[slots.slot_index(slot)].position(), slots.inactive_replica(slot)) {
         (Some(position), _) => {
@@ -105,7 +105,7 @@ pub(super) fn replica_status(slots: &Slots, slot: Slot) -> ReplicaStatus {
 /// Confirms that the requester's inactive replica is no longer needed, if so, once the slot is
 /// durable here. A leader that may serve has every committed change.
 pub(super) fn confirm_unneeded_when_durable(
-    slots: &mut Slots,
+    slots: &mut Replicas,
     env: &mut ShardEnv,
     requester: NodeId,
     slot: Slot,

@@ -12,7 +12,7 @@ use piccolo_wal::position::SlotPosition;
 use super::messages::{ANSWER_VALIDITY, PollMessage, query_number_at};
 use crate::shard::context::members::TargetPlacement;
 use crate::shard::env::ShardEnv;
-use crate::shard::replicas::Slots;
+use crate::shard::features::leader::Replicas;
 
 /// The unneeded inactive replicas of a shard: the position of each, and when to start querying its
 /// leader.
@@ -23,7 +23,7 @@ impl UnneededInactiveReplicas {
     /// Asks the slot's leader whether the slot is durable, once the inactive replica here has been
     /// unneeded for `ANSWER_VALIDITY`. Drops it without asking if the leader does not support
     /// polls.
-    pub(super) fn check_slot(&mut self, slots: &mut Slots, env: &mut ShardEnv, slot: Slot) {
+    pub(super) fn check_slot(&mut self, slots: &mut Replicas, env: &mut ShardEnv, slot: Slot) {
         let Some(position) = unneeded_replica_position(slots, env, slot) else {
             self.0.remove(&slot);
             return;
@@ -52,7 +52,12 @@ impl UnneededInactiveReplicas {
 
     /// Drops the inactive replica now that the leader has the slot on disk, if `number` is that of
     /// the current query and the replica is unchanged.
-    pub(super) fn on_leader_confirmed_durable(&self, slots: &mut Slots, slot: Slot, number: u32) {
+    pub(super) fn on_leader_confirmed_durable(
+        &self,
+        slots: &mut Replicas,
+        slot: Slot,
+        number: u32,
+    ) {
         let queried = self.0.get(&slot).filter(|(_, since)| query_number_at(*since) == number);
         if queried
             .zip(slots.inactive_replica(slot))
@@ -64,7 +69,7 @@ impl UnneededInactiveReplicas {
 }
 
 /// The position of the slot's inactive replica, if no snapshot will replace it.
-fn unneeded_replica_position(slots: &Slots, env: &ShardEnv, slot: Slot) -> Option<SlotPosition> {
+fn unneeded_replica_position(slots: &Replicas, env: &ShardEnv, slot: Slot) -> Option<SlotPosition> {
     let (position, route, me) =
         (slots.inactive_replica(slot)?.position, slots.routes.get(slot), env.context.me);
     let TargetPlacement { placement, settled, leaving, .. } = &*env.context.target;

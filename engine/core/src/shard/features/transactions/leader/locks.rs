@@ -1,5 +1,6 @@
 //! The locks that transactions hold in one slot, at its leader.
 
+use std::any::Any;
 use std::collections::BTreeSet;
 
 use piccolo_command::footprint::Footprint;
@@ -9,7 +10,9 @@ use piccolo_store::keyspace::KeyEvent;
 use piccolo_store::record::{self, Record};
 
 use super::pending_writes::PendingWrites;
+use crate::shard::features::leader::Replicas;
 use crate::shard::protocol::step::AttemptId;
+use crate::shard::replicas::local_slot::{LocalSlot, TransitionState};
 
 /// The attempts that are unfinished in a slot.
 #[derive(Debug, Default)]
@@ -51,10 +54,13 @@ pub(crate) struct Decision {
 }
 
 impl Locks {
-    /// Whether the slot has neither lock holders nor stored decisions.
-    #[inline]
-    pub(crate) fn is_empty(&self) -> bool {
-        self.holders.is_empty() && self.decisions.is_empty()
+    /// The locks of a slot, if it has had any since it was last idle.
+    pub(crate) fn of(local_slot: &LocalSlot) -> Option<&Self> {
+        <dyn Any>::downcast_ref(local_slot.locks()?)
+    }
+
+    pub(super) fn of_mut(transition: &mut Option<Box<TransitionState>>) -> Option<&mut Self> {
+        <dyn Any>::downcast_mut(transition.as_mut()?.locks.as_deref_mut()?)
     }
 
     /// The locks and writes of the attempt `id`, if it holds locks in this slot.
@@ -110,4 +116,23 @@ impl LockHolder {
             }
         }
     }
+}
+
+/// The slot's locks, allocated if it has none. Also lists the slot for the periodic tick.
+pub(crate) fn locks_mut(replicas: &mut Replicas, slot_index: usize) -> &mut Locks {
+    replicas.locked_slots.insert(replicas.slot_at(slot_index));
+    let local_slot = &mut replicas.local_slots[slot_index];
+    local_slot.transition_state().locks.get_or_insert_with(|| Box::<Locks>::default());
+    Locks::of_mut(&mut local_slot.transition_state).expect("all locks have this type")
+}
+
+/// Releases an attempt's locks, and lets the requests that wait for them continue.
+pub(crate) fn unlock(
+    replicas: &mut Replicas,
+    slot_index: usize,
+    id: AttemptId,
+) -> Option<LockHolder> {
+    let holder = locks_mut(replicas, slot_index).remove_holder(id)?;
+    replicas.on_unlocked(slot_index);
+    Some(holder)
 }

@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 
 use piccolo_schema::database::Database;
 use piccolo_schema::watch::{Edit, EditKind, Stored, TOLD_VALUE_BYTES_MAX};
-use piccolo_store::record::{self, Record};
-use piccolo_store::{KeyHasher, Tables};
+use piccolo_store::record::Record;
+use piccolo_store::{KeyHasher, Tables, record};
 
 /// An edit without a value for each key in `records`; `None` if the edits exceed `capacity` bytes
 /// or the records cannot be decoded.

@@ -5,10 +5,10 @@
 //! Any of it may be dropped at any time: a watcher detects the gap between its steps.
 
 mod edits;
+pub(crate) mod polls;
 mod recent;
 #[cfg(test)]
 mod tests;
-mod watchers;
 
 use std::collections::VecDeque;
 
@@ -18,9 +18,10 @@ use piccolo_schema::watch::{Poll, PollReply, Step};
 use piccolo_store::{KeyHasher, Tables};
 use piccolo_wal::position::SlotPosition;
 
-use super::local_slot::LocalSlot;
-use super::partition::SlotPartition;
 use crate::shard::context::Context;
+use crate::shard::replicas::change_feed::{Delta, SlotChange};
+use crate::shard::replicas::local_slot::LocalSlot;
+use crate::shard::replicas::partition::SlotPartition;
 use recent::RecentCommittedChanges;
 
 /// Limit on the bytes of committed steps in all shards of a node. Uncommitted steps have the same
@@ -90,15 +91,11 @@ impl WatcherHistory {
     }
 
     /// Records the change that was just applied to `local_slot` as an uncommitted step. Without
-    /// `records`, in a new era or over capacity, it restarts the slot's chain: watchers see a gap.
+    /// records, in a new era or over capacity, it restarts the slot's chain: watchers see a gap.
     #[inline(never)]
-    pub(super) fn record_change(
-        &mut self,
-        slot: Slot,
-        to: Version,
-        records: Option<&[u8]>,
-        local_slot: &LocalSlot,
-    ) {
+    pub(super) fn record_change(&mut self, change: &SlotChange<'_>, local_slot: &LocalSlot) {
+        let SlotChange { slot, version: to, delta } = *change;
+        let records = if let Delta::Records(records) = delta { Some(records) } else { None };
         let slot_index = self.partition.slot_index(slot);
         let Some(group) = local_slot.group.as_ref().filter(|_| to > Version::ZERO) else {
             return self.restart_chain(slot_index, None);

@@ -13,6 +13,7 @@ use piccolo_wal::message::DiskStatus;
 use piccolo_wal::{DiskSettings, SyncPolicy};
 
 use super::*;
+use crate::shard::features::watchers::polls::answer_watcher_poll;
 use crate::shard::testing::{connect, leader, send_line, single_shard};
 use crate::shard::{Control, Shard};
 
@@ -40,7 +41,7 @@ impl Watched {
     }
 
     fn response(&mut self) -> PollReply {
-        let frame = self.shard.slots.answer_watcher_poll(&self.shard.env.context, &self.poll);
+        let frame = answer_watcher_poll(&mut self.shard.slots, &self.shard.env.context, &self.poll);
         let response = PollReply::read(&frame).unwrap().unwrap();
         self.poll.cursors = vec![response.cursor];
         response
@@ -102,7 +103,7 @@ fn an_idle_follower_keeps_no_value_twice_and_reports_each_as_it_was() {
         let (prev, version) = (at(1, seq - 1), at(1, seq));
         let entry = Entry::new(b"k", value, version);
         follower.append(prev, version, prev, data(&Record::Put(entry)));
-        let history = follower.shard.slots.feed.history.as_ref().unwrap();
+        let history = follower.shard.slots.observers.history.as_ref().unwrap();
         assert!(history.uncommitted_bytes < 256, "{}", history.uncommitted_bytes);
     }
     follower.append(at(1, 7), at(2, 8), at(2, 8), ChangeKind::Empty);
@@ -128,7 +129,7 @@ fn a_rolled_back_change_is_never_reported() {
     follower.append(at(1, 5), at(1, 6), at(1, 5), deletion());
     follower.install(at(2, 9));
     assert_eq!(follower.steps(), [(9, 9, 0)]);
-    assert_eq!(follower.shard.slots.feed.history.unwrap().uncommitted_bytes, 0);
+    assert_eq!(follower.shard.slots.replicas.observers.history.unwrap().uncommitted_bytes, 0);
 }
 
 #[test]

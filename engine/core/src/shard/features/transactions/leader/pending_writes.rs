@@ -9,8 +9,8 @@ use std::ops::Range;
 
 use piccolo_command::footprint::Footprint;
 use piccolo_schema::database::Database;
-use piccolo_store::Tables;
-use piccolo_store::record::{self, Record};
+use piccolo_store::record::Record;
+use piccolo_store::{Tables, record};
 
 /// No key is copied before this many bytes of records were applied again.
 const REAPPLIED_BYTES_MIN: usize = 4 << 10;

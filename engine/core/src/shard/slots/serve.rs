@@ -2,9 +2,8 @@
 
 use piccolo_command::run::Execution;
 use piccolo_command::script::ScriptLimits;
-use piccolo_resp::Args;
-use piccolo_resp::reply;
 use piccolo_resp::reply::Reply;
+use piccolo_resp::{Args, reply};
 use piccolo_schema::database::Database;
 use piccolo_schema::ids::{Slot, Version};
 use piccolo_schema::key_slot::slot_of;
@@ -13,18 +12,24 @@ use piccolo_store::Tables;
 use piccolo_store::keyspace::Keyspace;
 
 use super::Slots;
-use super::scratch::RETAINED_REPLY_BYTES_MAX;
 use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
+use crate::shard::features::blocking::leader::run_take_request;
+use crate::shard::features::keyspace::leader::answer_shard_query;
 use crate::shard::features::messaging::leader::RequestKey;
-use crate::shard::features::pubsub::leader::ReplyTarget;
-use crate::shard::features::transactions::leader::admission::Admission;
+use crate::shard::features::pubsub::leader::{
+    ReplyTarget, charge_pattern_matching, publish_when_committed,
+};
+use crate::shard::features::scripts::leader::{lacks_lease_for, raise_format_if_storing_library};
 use crate::shard::mesh::error::ClusterError;
 use crate::shard::mesh::too_long;
 use crate::shard::mesh::work::{Requester, RequestingShard, SlotRequestHeader, SlotWorkRequest};
 use crate::shard::protocol::Kind;
 use crate::shard::protocol::answer::Answer;
 use crate::shard::protocol::slot_request::is_error;
+use crate::shard::protocol::step::NEEDS_OTHER_SLOTS;
+use crate::shard::replicas::locks::Admission;
+use crate::shard::replicas::scratch::RETAINED_REPLY_BYTES_MAX;
 
 impl Slots {
     /// Executes, holds or redirects a request. The outcome goes to `requester`. Refuses it if its
@@ -43,7 +48,7 @@ impl Slots {
             return env.refuse(requester, ClusterError::NotServed(work.head.slot));
         }
         let slot_index = self.slot_index(work.head.slot);
-        let local_slot = &mut self.local_slots[slot_index];
+        let local_slot = &mut self.replicas.local_slots[slot_index];
         if local_slot.check_fence(work) {
             return self.redirect(env, slot_index, work, requester);
         }
@@ -57,8 +62,8 @@ impl Slots {
             }
         };
         let can_run_now = is_next
-            && !self.held_requests.budget.is_exhausted()
-            && !self.feed.must_wait_for_disk(work);
+            && !self.replicas.held_requests.budget.is_exhausted()
+            && !self.replicas.feed.must_wait_for_disk(work);
         let needs_voter = local_slot.needs_second_voter_for(work);
         let serves = self.may_serve(&env.context, slot_index);
         let awaits_voter = serves && needs_voter && self.request_second_voter(env, slot_index);
@@ -85,33 +90,6 @@ impl Slots {
         }
     }
 
-    /// Whether this node leads the slot at `slot_index`, and no other node can currently lead it.
-    /// Reads then see every acknowledged write.
-    #[inline]
-    pub(crate) fn may_serve(&mut self, context: &Context, slot_index: usize) -> bool {
-        self.local_slots[slot_index].may_serve(context.now.moment, &context.members)
-    }
-
-    /// Answers with the best known route, and fences the later requests of the same requester.
-    pub(crate) fn redirect(
-        &mut self,
-        env: &mut ShardEnv,
-        slot_index: usize,
-        work: &SlotWorkRequest<'_>,
-        requester: Requester,
-    ) {
-        let local_slot = &mut self.local_slots[slot_index];
-        local_slot.raise_fence(work, env.context.now.moment);
-        let mut route = *self.routes.get(work.head.slot);
-        if let Some(group) = &local_slot.group
-            && (group.era(), group.term()) > (route.era, route.term)
-            && group.leader().is_some()
-        {
-            route = group.route();
-        }
-        env.answer(requester, Answer::Redirect(route));
-    }
-
     /// Executes a request as the serving leader. Replies at once, or queues the reply until the
     /// changes that it depends on are committed, and durable if required.
     pub(crate) fn execute(
@@ -123,8 +101,12 @@ impl Slots {
     ) {
         let SlotRequestHeader { database, kind, resp3, source, .. } = work.head;
         self.set_writer(Some((source.node, source.shard, requester.address.request_id())));
-        if kind == Kind::Step {
-            self.execute_step(env, slot_index, work, requester);
+        if matches!(kind, Kind::Step | Kind::Backup) {
+            if kind == Kind::Step {
+                self.execute_step(env, slot_index, work, requester);
+            } else {
+                self.execute_backup_request(env, slot_index, work, requester);
+            }
             return self.set_writer(None);
         }
         if source != env.request_source() {
@@ -138,7 +120,7 @@ impl Slots {
         self.set_writer(None);
         if self.scripts.must_restart() {
             self.answer_restart(env, slot_index, work, requester);
-        } else if is_error(&reply) && self.lacks_lease_for(work) {
+        } else if is_error(&reply) && lacks_lease_for(&self.scripts, work) {
             env.answer(requester, Answer::Failure(&reply));
         } else if let (Some(chunk), None) = (chunks.first(), awaited) {
             // Only a reply of one value has a chunk: GET, GETDEL and similar commands.
@@ -150,17 +132,12 @@ impl Slots {
             if reply.len() > BODY_BYTES_MAX && requester.is_remote() {
                 reply = too_long::fit_into_frame(kind, &reply, resp3);
             }
-            self.held_requests.budget.spend(reply.len());
+            self.charge_turn(reply.len());
             if !self.scripts.published.is_empty() {
                 let (target, reply) = (ReplyTarget::Requester(requester), reply.clone());
                 self.publish_before_reply(env, slot_index, awaited, target, reply);
             } else if let Some(version) = awaited {
-                self.pending_replies.push(
-                    &mut self.local_slots[slot_index].pending_replies,
-                    version,
-                    requester,
-                    &reply,
-                );
+                self.reply_when_committed(slot_index, version, requester, &reply);
             } else if reply.len() > RETAINED_REPLY_BYTES_MAX {
                 env.reply_long(requester, std::mem::take(&mut reply));
             } else {
@@ -172,16 +149,58 @@ impl Slots {
         self.scratch.recycle_reply(reply);
     }
 
+    /// Answers a request that was rolled back in order to start again: as a transaction, or once
+    /// this shard has a lease. In the second case a redirect makes its sender retry it in order.
+    #[cold]
+    fn answer_restart(
+        &mut self,
+        env: &mut ShardEnv,
+        slot_index: usize,
+        work: &SlotWorkRequest<'_>,
+        requester: Requester,
+    ) {
+        if !lacks_lease_for(&self.scripts, work) {
+            return env.reply(requester, NEEDS_OTHER_SLOTS);
+        }
+        env.context.start_using_functions();
+        self.redirect(env, slot_index, work, requester);
+        // Held requests have already passed the fence.
+        while let Some(held) = self.local_slots[slot_index].take_held_request() {
+            self.redirect(env, slot_index, &held.as_slot_work_request(), held.requester);
+        }
+    }
+
+    /// Queues what the last execution has published. Its reply follows the delivery.
+    #[cold]
+    pub(crate) fn publish_before_reply(
+        &mut self,
+        env: &mut ShardEnv,
+        slot_index: usize,
+        awaited: Option<Version>,
+        target: ReplyTarget,
+        reply: Vec<u8>,
+    ) {
+        let (slot, messages) = (self.slot_at(slot_index), self.scripts.published.take());
+        publish_when_committed(self, env, (slot, awaited), messages, target, reply);
+    }
+
+    /// Ends an execution, and charges the turn for the time of its scripts.
+    #[inline]
+    fn end_execution(&mut self, context: &mut Context) {
+        let script_time = self.scripts.end_execution(&mut context.now.wall);
+        self.held_requests.budget.spend_time(script_time);
+    }
+
     /// Tells the standing requests which request is being executed.
     #[inline]
     fn set_writer(&mut self, writer: Option<RequestKey>) {
-        if let Some(standing) = &mut self.feed.standing {
+        if let Some(standing) = &mut self.observers.standing {
             standing.writer = writer;
         }
     }
 
     /// Executes an internal command in a slot that allows the [fast
-    /// path](Self::slot_index_if_fast_path), and passes the reply to `take`.
+    /// path](crate::shard::replicas::fast_path), and passes the reply to `take`.
     pub(crate) fn run_internal_command<R>(
         &mut self,
         env: &mut ShardEnv,
@@ -215,7 +234,7 @@ impl Slots {
         reply: &mut Reply<'_>,
     ) -> Option<Version> {
         if kind == Kind::ShardQuery {
-            self.answer_shard_query(&env.context, database, body, reply);
+            answer_shard_query(self, &env.context, database, body, reply);
             return None;
         }
         self.checkpoint_if_unlogged(slot_index);
@@ -230,28 +249,24 @@ impl Slots {
             self.oom_error_for_slot(env, slot_index, database, body.len()),
         );
         if kind == Kind::Take {
-            return self.run_take_request(
-                env,
-                (slot_index, database),
-                (source, body),
-                oom_error,
-                reply,
-            );
+            let (place, request) = ((slot_index, database), (source, body));
+            return run_take_request(self, env, place, request, oom_error, reply);
         }
         if kind == Kind::Internal && database == Database::SYSTEM {
-            self.charge_pattern_matching(&env.context, slot_index, body.len());
+            charge_pattern_matching(self, &env.context, slot_index, body.len());
             if oom_error.is_none() {
-                self.raise_format_if_storing_library(slot, body);
+                raise_format_if_storing_library(self, slot, body);
             }
         }
-        if let Some(standing) = self.feed.standing.as_mut().filter(|_| kind == Kind::Internal) {
+        if let Some(standing) = self.observers.standing.as_mut().filter(|_| kind == Kind::Internal)
+        {
             standing.on_internal_command(slot, database, body);
         }
         env.context.sample_request(database, kind, body);
         self.scripts.now = env.context.now.moment;
         let cluster_supports_databases = env.context.members.all_support_databases();
         let mut spans = std::mem::take(&mut self.scratch.argument_spans);
-        let awaited = self.mutate_and_replicate(env, slot_index, |keyspace, scripts| {
+        let awaited = self.replicas.mutate_and_replicate(env, slot_index, |keyspace| {
             keyspace.select(database);
             Execution {
                 slot,
@@ -259,19 +274,19 @@ impl Slots {
                 oom_error,
                 cluster_supports_databases,
                 argument_spans: &mut spans,
-                scripts,
+                scripts: &mut self.scripts,
             }
             .run(kind.into(), keyspace, reply);
         });
-        self.held_requests.budget.spend_time(self.scripts.end_execution(&mut env.context.now.wall));
+        self.end_execution(&mut env.context);
         self.scratch.recycle_spans(spans);
         if kind == Kind::Internal {
-            self.age_watches_if_over_limit(slot_index);
+            self.participants.age_watches_if_over_limit(&mut self.replicas, slot_index);
         }
         awaited
     }
 
-    /// Runs a script in a slot that allows the [fast path](Self::slot_index_if_fast_path) for
+    /// Runs a script in a slot that allows the [fast path](crate::shard::replicas::fast_path) for
     /// writes.
     pub(crate) fn run_fast_path_script(
         &mut self,
@@ -282,11 +297,11 @@ impl Slots {
         limits: ScriptLimits,
         reply: &mut Reply<'_>,
     ) {
-        let awaited = self.mutate_and_replicate(env, slot_index, |keyspace, scripts| {
-            scripts.run(text, args, limits, keyspace, reply);
+        let awaited = self.replicas.mutate_and_replicate(env, slot_index, |keyspace| {
+            self.scripts.run(text, args, limits, keyspace, reply);
         });
         debug_assert!(awaited.is_none(), "a fast-path script must not wait for replication");
-        self.held_requests.budget.spend_time(self.scripts.end_execution(&mut env.context.now.wall));
+        self.end_execution(&mut env.context);
     }
 
     /// Runs a script that declares no keys until it accesses one, and returns that key's slot. The
@@ -307,7 +322,7 @@ impl Slots {
         let slot = self.scripts.run(text, args, limits, &mut keyspace, reply);
         // Only a leader publishes for a script, so a script without keys runs again in some slot.
         let slot = slot.or(self.scripts.published.take().first().map(|it| slot_of(&it.channel)));
-        self.held_requests.budget.spend_time(self.scripts.end_execution(&mut context.now.wall));
+        self.end_execution(context);
         slot
     }
 }

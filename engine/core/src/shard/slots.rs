@@ -1,0 +1,105 @@
+//! The slots of a shard: its replicas, and the state that features keep at a slot's leader.
+//!
+//! A request that cannot take the fast path enters through [`Slots::serve`], which holds or
+//! redirects it, or passes it to its feature. This module calls no higher part: it queues answers.
+
+mod dispatch;
+mod resume;
+mod serve;
+pub(crate) mod siblings;
+
+use std::collections::VecDeque;
+use std::ops::{Deref, DerefMut};
+
+use piccolo_command::script::ScriptingState;
+use piccolo_wal::message::DiskStatus;
+
+use crate::shard::context::Context;
+use crate::shard::env::ShardEnv;
+use crate::shard::features::backup::leader::{Backups, tick_backups};
+use crate::shard::features::leader::Replicas;
+use crate::shard::features::messaging::leader::ClientsRequest;
+use crate::shard::features::scripts::leader::LibraryLeases;
+use crate::shard::features::transactions::leader::{Participants, Unresolved};
+
+/// The slots of one shard. It dereferences to its replicas.
+#[derive(Debug)]
+pub(crate) struct Slots {
+    pub(crate) replicas: Replicas,
+    /// The Lua VM and the script cache, and the sources of TIME and LASTSAVE.
+    pub(crate) scripts: Box<ScriptingState>,
+    /// Requests from other shards that concern this shard's clients, for the `clients` part to
+    /// handle.
+    pub(crate) clients_requests: VecDeque<ClientsRequest>,
+    /// The direct requests about users, which the clients layer answers.
+    pub(crate) user_requests: Vec<ClientsRequest>,
+    pub(crate) library_leases: Box<LibraryLeases>,
+    /// This shard's state as a participant in transactions across slots.
+    participants: Participants,
+    backups: Backups,
+}
+
+impl Slots {
+    /// Creates the slots of a shard that holds no replicas and knows no leaders.
+    pub(crate) fn new(context: &Context) -> Self {
+        let seed = context.me.0 as u64 ^ u64::from(context.index) << 48;
+        Self {
+            replicas: Replicas::new(context),
+            scripts: Box::new(ScriptingState::new(
+                seed,
+                context.started_at_wall,
+                context.own_shared_counters().scripts.clone(),
+                context.users.shared.audit.clone(),
+            )),
+            clients_requests: VecDeque::new(),
+            user_requests: Vec::new(),
+            library_leases: Box::default(),
+            participants: Participants::default(),
+            backups: Backups::default(),
+        }
+    }
+
+    /// Sends the held answers to transaction steps whose changes are now committed and durable.
+    #[inline]
+    pub(crate) fn send_durable_votes(&mut self, env: &mut ShardEnv) {
+        self.participants.votes.send_durable(&mut self.replicas, env);
+    }
+
+    /// Releases abandoned locks, and returns the intents and decisions that need resolving.
+    pub(crate) fn tick_transactions(&mut self, env: &mut ShardEnv) -> Vec<Unresolved> {
+        self.participants.tick(&mut self.replicas, env)
+    }
+
+    pub(crate) fn tick_backups(&mut self, env: &mut ShardEnv) {
+        tick_backups(self, env);
+        self.resume_held_commits(env);
+    }
+
+    /// Answers the saves that are durable, have failed, or have timed out.
+    pub(crate) fn answer_fsync_requests(&mut self, env: &mut ShardEnv) {
+        if let Some(disk) = &self.replicas.feed.disk {
+            self.backups.fsyncs.answer(&disk.wal, env);
+        }
+    }
+
+    /// Handles a status report from the WAL writer.
+    pub(crate) fn on_disk_status(&mut self, env: &mut ShardEnv, status: DiskStatus) {
+        self.replicas.on_disk_status(env, status, |wal, env| self.backups.fsyncs.answer(wal, env));
+    }
+}
+
+impl Deref for Slots {
+    type Target = Replicas;
+
+    #[inline]
+    fn deref(&self) -> &Replicas {
+        &self.replicas
+    }
+}
+
+impl DerefMut for Slots {
+    #[inline]
+    fn deref_mut(&mut self) -> &mut Replicas {
+        &mut self.replicas
+    }
+}

@@ -1,0 +1,112 @@
+//! Passes the requests that are no commands to their features.
+
+use super::Slots;
+use crate::shard::env::ShardEnv;
+use crate::shard::features::messaging::leader::{ClientsRequest, add_standing_request};
+use crate::shard::features::transactions::leader::Participant;
+use crate::shard::mesh::work::{Requester, SlotRequestHeader, SlotWorkRequest};
+use crate::shard::protocol::answer::MALFORMED_REQUEST;
+use crate::shard::protocol::direct::{Direct, READY};
+use crate::shard::protocol::step::{Commands, Step};
+use crate::shard::protocol::{Kind, backup};
+
+impl Slots {
+    /// Handles a request that is addressed to this shard itself, or queues it for the `clients`
+    /// part.
+    #[inline(never)]
+    pub(crate) fn serve_direct(
+        &mut self,
+        env: &mut ShardEnv,
+        work: &SlotWorkRequest<'_>,
+        requester: Requester,
+    ) {
+        let source = work.head.source;
+        let Some(direct) = Direct::decode(work.body) else {
+            return env.reply(requester, MALFORMED_REQUEST);
+        };
+        let for_clients = || ClientsRequest { source, requester, body: work.body.to_vec() };
+        env.context.uses_messaging |= !matches!(
+            direct,
+            Direct::ActivityQuery | Direct::ActivityReport { .. } | Direct::Users { .. }
+        );
+        match direct {
+            Direct::ActivityQuery => env.context.on_activity_message(source.node, None),
+            Direct::ActivityReport { report } => {
+                env.context.on_activity_message(source.node, Some(report.items));
+            }
+            Direct::Users { .. } => {
+                env.context.users.is_active = true;
+                self.user_requests.push(for_clients());
+            }
+            Direct::Ping => env.reply(requester, READY),
+            Direct::Fsync => self.backups.fsyncs.request(&mut self.replicas, env, requester),
+            Direct::Libraries { .. } => {
+                self.library_leases.on_message(&mut env.context, source, work.body);
+            }
+            Direct::Cancel { id } => {
+                if let Some(standing) = &mut self.observers.standing {
+                    standing.remove((source.node, source.shard, id));
+                }
+            }
+            Direct::Wait { .. } | Direct::Track { .. } | Direct::Prefix { .. } => {
+                add_standing_request(self, env, &work.head, direct, requester);
+            }
+            _ => self.clients_requests.push_back(for_clients()),
+        }
+    }
+
+    /// Executes a step of a transaction across slots.
+    #[inline(never)]
+    pub(super) fn execute_step(
+        &mut self,
+        env: &mut ShardEnv,
+        slot_index: usize,
+        work: &SlotWorkRequest<'_>,
+        requester: Requester,
+    ) {
+        let Self { replicas, scripts, participants, backups, .. } = self;
+        let Some(step) = Step::decode(work.body) else {
+            return env.reply(requester, MALFORMED_REQUEST);
+        };
+        if matches!(step, Step::Commit { .. }) && backups.hold_commit(replicas, work, requester) {
+            return;
+        }
+        replicas.checkpoint_if_unlogged(slot_index);
+        let Step::Try(Commands { kind, body, .. }) = step else {
+            let slot = work.head.slot;
+            return Participant { participants, replicas, scripts, env, slot, slot_index }
+                .execute_step(&work.head, step, requester);
+        };
+        let head = SlotRequestHeader { kind: Kind::of(kind, body), ..work.head };
+        if !head.kind.is_from_client() {
+            return env.reply(requester, MALFORMED_REQUEST);
+        }
+        scripts.allow_restart();
+        self.execute(env, slot_index, &SlotWorkRequest { head, body }, requester);
+    }
+
+    /// Executes a request of a backup or a restore.
+    #[cold]
+    pub(super) fn execute_backup_request(
+        &mut self,
+        env: &mut ShardEnv,
+        slot_index: usize,
+        work: &SlotWorkRequest<'_>,
+        requester: Requester,
+    ) {
+        let Self { replicas, participants, backups, .. } = self;
+        let Some(request) = backup::decode(work.body) else {
+            return env.reply(requester, MALFORMED_REQUEST);
+        };
+        replicas.checkpoint_if_unlogged(slot_index);
+        backups.execute(replicas, &mut participants.votes, env, &work.head, &request, requester);
+        self.resume_held_commits(env);
+    }
+
+    /// Serves the `Commit` steps that have waited for the end of a backup's cut.
+    pub(super) fn resume_held_commits(&mut self, env: &mut ShardEnv) {
+        for (head, body, requester) in self.backups.take_released_commits(&self.replicas) {
+            self.serve(env, &SlotWorkRequest { head, body: &body }, requester);
+        }
+    }
+}

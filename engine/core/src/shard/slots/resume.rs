@@ -1,0 +1,129 @@
+//! Resumes the requests that slots hold, within the turn's budget.
+
+use std::time::Duration;
+
+use piccolo_schema::ids::Slot;
+
+use super::Slots;
+use crate::shard::env::ShardEnv;
+use crate::shard::mesh::error::ClusterError;
+use crate::shard::replicas::locks::Admission;
+
+/// How long before its deadline a request that waits for a lock is refused.
+const REFUSAL_MARGIN: Duration = Duration::from_millis(200);
+
+impl Slots {
+    /// Resumes the held requests of slots whose state has changed, or that waited for a later turn.
+    /// Also renews the turn's reply budget.
+    #[inline]
+    pub(crate) fn resume_held_requests(&mut self, env: &mut ShardEnv) {
+        self.renew_turn_budget();
+        if !self.held_requests.slots_to_resume.is_empty() {
+            self.resume_all_slots(env);
+        }
+    }
+
+    /// Resumes the marked slots until the budget runs out; the rest stay marked. Then renews the
+    /// budget.
+    fn resume_all_slots(&mut self, env: &mut ShardEnv) {
+        for slot in self.held_requests.take_slots_to_resume() {
+            if self.is_turn_budget_exhausted() {
+                self.held_requests.schedule_resume(slot);
+            } else {
+                self.resume_slot(env, slot);
+                self.held_requests.budget_exhausted_at_slot =
+                    self.is_turn_budget_exhausted().then_some(slot);
+            }
+        }
+        self.renew_turn_budget();
+    }
+
+    /// Executes or redirects a slot's held requests, within the budget. If the slot must still hold
+    /// them, only refuses the overdue ones, and stays marked.
+    fn resume_slot(&mut self, env: &mut ShardEnv, slot: Slot) {
+        let slot_index = self.slot_index(slot);
+        let serves = self.may_serve(&env.context, slot_index);
+        if !serves && self.local_slots[slot_index].accepts_requests() {
+            self.held_requests.schedule_resume(slot);
+            while let Some(held) =
+                self.local_slots[slot_index].take_overdue_request(env.context.now.moment)
+            {
+                env.refuse(held.requester, ClusterError::NotServed(slot));
+            }
+            return;
+        }
+        while self.resume_oldest_held_request(env, slot_index, serves) {
+            if self.is_turn_budget_exhausted() {
+                return self.held_requests.schedule_resume(slot);
+            }
+        }
+        self.local_slots[slot_index].free_idle_transition();
+    }
+
+    /// Executes the oldest held request of a slot if it `serves`, else redirects it; an overdue one
+    /// is refused. Returns false if there is none, or if it must keep waiting.
+    pub(super) fn resume_oldest_held_request(
+        &mut self,
+        env: &mut ShardEnv,
+        slot_index: usize,
+        serves: bool,
+    ) -> bool {
+        if serves && self.refuse_oldest_if_locked_too_long(env, slot_index) {
+            return true;
+        }
+        if serves && self.must_oldest_wait(env, slot_index) {
+            self.replicas.held_requests.schedule_resume(self.replicas.slot_at(slot_index));
+            return self.resume_overtaking_step(env, slot_index);
+        }
+        let Some(held) = self.local_slots[slot_index].take_held_request() else { return false };
+        if held.is_overdue(env.context.now.moment) {
+            env.refuse(held.requester, ClusterError::NotServed(self.slot_at(slot_index)));
+        } else if serves {
+            self.execute(env, slot_index, &held.as_slot_work_request(), held.requester);
+        } else {
+            self.redirect(env, slot_index, &held.as_slot_work_request(), held.requester);
+        }
+        true
+    }
+
+    /// Whether the oldest held request of a slot must keep waiting, for a lock, the disk or a
+    /// second voter. In the last case it also requests that voter.
+    fn must_oldest_wait(&mut self, env: &ShardEnv, slot_index: usize) -> bool {
+        let (local_slot, now) = (&self.local_slots[slot_index], env.context.now.moment);
+        let Some(work) = local_slot.oldest_held_request().filter(|work| work.head.deadline > now)
+        else {
+            return false;
+        };
+        local_slot.admission(&work) == Admission::Blocked
+            || self.feed.must_wait_for_disk(&work)
+            || local_slot.needs_second_voter_for(&work)
+                && self.request_second_voter(env, slot_index)
+    }
+
+    /// Refuses the oldest held request if it waits for a lock and is about to time out. Its
+    /// requester could only guess the cause, and would not know that nothing was changed.
+    #[inline]
+    fn refuse_oldest_if_locked_too_long(&mut self, env: &mut ShardEnv, slot_index: usize) -> bool {
+        let (slot, local_slot) = (self.slot_at(slot_index), &mut self.local_slots[slot_index]);
+        let is_refused = local_slot.oldest_held_request().is_some_and(|work| {
+            work.head.deadline <= env.context.now.moment + REFUSAL_MARGIN
+                && local_slot.admission(&work) == Admission::Blocked
+        });
+        let refused = is_refused.then(|| local_slot.take_held_request()).flatten();
+        refused.map(|held| env.refuse(held.requester, ClusterError::Locked(slot))).is_some()
+    }
+
+    /// Executes the first held step that may overtake the others. Returns false if there is none.
+    fn resume_overtaking_step(&mut self, env: &mut ShardEnv, slot_index: usize) -> bool {
+        let local_slot = &self.local_slots[slot_index];
+        let position = local_slot.held_requests().position(|work| {
+            work.head.deadline > env.context.now.moment
+                && local_slot.admission(&work) == Admission::Overtakes
+                && !self.feed.must_wait_for_disk(&work)
+                && !local_slot.needs_second_voter_for(&work)
+        });
+        let held = position.and_then(|at| self.local_slots[slot_index].take_held_request_at(at));
+        held.map(|it| self.execute(env, slot_index, &it.as_slot_work_request(), it.requester))
+            .is_some()
+    }
+}

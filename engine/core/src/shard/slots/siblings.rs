@@ -1,0 +1,131 @@
+//! The fast path in the slots of sibling shards.
+//!
+//! A client's keys are spread over all shards of its node. Forwarding to a sibling costs many times
+//! as much as a fast-path command: the command is copied, numbered, answered and put back in order,
+//! and a thread may have to be woken. So a shard briefly borrows an idle sibling and executes the
+//! command there. It forwards the command if the sibling is busy or the fast path does not apply.
+
+use piccolo_resp::Reply;
+use piccolo_schema::ids::Slot;
+
+use super::Slots;
+use crate::shard::context::Context;
+use crate::shard::replicas::fast_path::FastPathCommand;
+use crate::shard::replicas::wal::WalState;
+
+/// Access to the other shards of a node. A borrowed shard must be released after one command, since
+/// its own thread may be waiting for it.
+pub trait Siblings {
+    /// Borrows the shard with this index, which must not be the caller's own; `None` if it is in
+    /// use. Releases the previously borrowed shard.
+    fn take(&mut self, index: u16) -> Option<Sibling<'_>>;
+
+    /// Releases the borrowed shard.
+    fn release(&mut self);
+}
+
+/// No sibling can be borrowed.
+#[derive(Clone, Copy, Debug)]
+pub struct NoSiblings;
+
+impl Siblings for NoSiblings {
+    fn take(&mut self, _index: u16) -> Option<Sibling<'_>> {
+        None
+    }
+
+    fn release(&mut self) {}
+}
+
+/// The parts of a shard that a sibling borrows: its slots and its context.
+#[derive(Debug)]
+pub struct Sibling<'a> {
+    pub(crate) slots: &'a mut Slots,
+    pub(crate) context: &'a mut Context,
+}
+
+impl Slots {
+    /// As `run_fast_path` if this shard leads the slot at `slot_index`, or else in the
+    /// sibling that owns the command's slot.
+    #[inline(never)]
+    pub(crate) fn run_here_or_at_sibling(
+        &mut self,
+        context: &mut Context,
+        siblings: &mut dyn Siblings,
+        slot_index: Option<u32>,
+        call: &FastPathCommand<'_>,
+        reply: &mut Reply<'_>,
+    ) -> bool {
+        if let Some(slot_index) = slot_index {
+            return self.run_fast_path(context, slot_index as usize, context.now, call, reply);
+        }
+        let sibling = self.partition.sibling_shard_of(call.slot);
+        sibling.is_some_and(|at| run_at_sibling(siblings, at, context, call, reply))
+    }
+
+    /// Prefetches the keys that siblings lead, in each sibling that can be borrowed: first the
+    /// slots, then the buckets and replicas, then the entries.
+    pub(crate) fn prefetch_at_siblings(
+        &self,
+        context: &Context,
+        keys: &(impl Iterator<Item = (Slot, u64)> + Clone),
+        siblings: &mut dyn Siblings,
+    ) {
+        for index in 0..context.shards {
+            let is_led_there = |(slot, _): &(Slot, u64)| {
+                self.partition.sibling_shard_of(*slot) == Some(index)
+                    && self.routes.get(*slot).leader == context.me
+            };
+            let mut keys = keys.clone().filter(is_led_there).peekable();
+            if keys.peek().is_none() {
+                continue;
+            }
+            let Some(Sibling { slots, .. }) = siblings.take(index) else { continue };
+            for (slot, _) in keys.clone() {
+                slots.local_slots[slots.slot_index(slot)].prefetch_self();
+            }
+            slots.prefetch(keys.map(|(slot, hash)| (slots.slot_index(slot), hash)));
+        }
+        siblings.release();
+    }
+}
+
+/// Executes a command from `requester` in the shard `sibling_index`, if that shard can be borrowed
+/// and the fast path applies there. Returns whether it was executed.
+#[inline(never)]
+pub(crate) fn run_at_sibling(
+    siblings: &mut dyn Siblings,
+    sibling_index: u16,
+    requester: &Context,
+    call: &FastPathCommand<'_>,
+    reply: &mut Reply<'_>,
+) -> bool {
+    let executed = siblings.take(sibling_index).is_some_and(|Sibling { slots, context }| {
+        // Key hashes depend on the cluster id, and one of the two shards may not have the new id
+        // yet.
+        let led = context.counters.entry_and_byte_totals.led_slots().contains(call.slot)
+            && context.cluster == requester.cluster;
+        // Either shard may have read the clock more recently.
+        let now =
+            if context.now.moment > requester.now.moment { context.now } else { requester.now };
+        // A change must not sit in the WAL buffer for as long as its shard sleeps.
+        let is_logged = |disk: &WalState| disk.wal.is_seal_scheduled() || !call.command.is_write();
+        // Nor must an answer to a standing request.
+        let wakes = call.command.is_write() && slots.observers.has_standing_requests_for(call.slot);
+        let ran = led
+            && !wakes
+            && slots.feed.disk.as_deref().is_none_or(is_logged)
+            && slots.replicas.run_fast_path(
+                context,
+                slots.replicas.slot_index(call.slot),
+                now,
+                call,
+                reply,
+            );
+        // The client may ask for the key count next, and the sibling may not run a turn for a
+        // while. Even a read may have deleted an expired key.
+        context.own_shared_counters().publish_keyspace_counters(&context.counters);
+        ran
+    });
+    siblings.release();
+    executed
+}
