@@ -14,7 +14,6 @@ mod retransmits;
 mod route_digests;
 pub(crate) mod scrub;
 
-use piccolo_schema::comparison::COMPARISON_SNAPSHOT;
 use piccolo_schema::ids::NodeId;
 use piccolo_schema::slot_message::{Body, DiskInfo, SlotMessage};
 use piccolo_schema::time::Moment;
@@ -24,6 +23,7 @@ use crate::shard::context::members::Members;
 use crate::shard::env::ShardEnv;
 use crate::shard::features::leader::Replicas;
 use crate::shard::peers::silence::LivenessChanges;
+use crate::shard::protocol::replica::ReplicaMessage;
 use crate::shard::replicas::pending_checks::ReplicaEvent;
 use census::Census;
 use census::slot_count::SlotCounter;
@@ -116,18 +116,22 @@ impl Maintenance {
         message: &SlotMessage,
         info: DiskInfo,
     ) -> bool {
-        match message.body {
-            Body::Stand(_) => {
+        let mut poll = None;
+        match ReplicaMessage::decode(message, self.recovery.is_polling()) {
+            ReplicaMessage::Consensus(Body::Stand(_)) => {
                 self.migrations.queue.record_transfer(message.slot, from, env.context.now.moment);
             }
-            Body::Vote { pre } => self.elections.on_vote(message.slot, pre),
-            Body::Piece { snapshot: COMPARISON_SNAPSHOT, ref records } => {
-                self.on_comparison(slots, env, from, message, records);
+            ReplicaMessage::Consensus(&Body::Vote { pre }) => {
+                self.elections.on_vote(message.slot, pre);
+            }
+            ReplicaMessage::Consensus(_) => {}
+            ReplicaMessage::Poll(poll_message, number) => poll = Some((poll_message, number)),
+            ReplicaMessage::Comparison(decoded) => {
+                self.on_comparison(slots, env, from, message, decoded);
                 return true;
             }
-            _ => {}
         }
-        self.recovery.intercept_message(slots, env, from, message, info)
+        self.recovery.intercept_message(slots, env, (from, message, info), poll)
     }
 
     /// Handles the queued events of replicas.

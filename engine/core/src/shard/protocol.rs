@@ -10,6 +10,7 @@
 //! | [`step`] | the steps of transactions across slots |
 //! | [`backup`] | the requests of backups and restores |
 //! | [`direct`] | the requests for one particular shard |
+//! | [`replica`] | the messages between replicas |
 //! | [`answer`] | the answers to all requests |
 //! | [`codec`], [`fields`] | the encoding: a RESP array of a name and the fields |
 
@@ -19,6 +20,7 @@ mod codec;
 pub(crate) mod direct;
 pub(crate) mod fields;
 pub(crate) mod internal;
+pub(crate) mod replica;
 pub(crate) mod slot_request;
 pub(crate) mod step;
 #[cfg(test)]
@@ -26,7 +28,7 @@ mod tests;
 
 use piccolo_schema::link::{Request, RequestKind};
 
-pub(crate) use codec::with_args;
+pub(crate) use codec::{spans_in, with_args};
 use direct::DIRECT_REQUEST_BIT;
 use internal::Internal;
 pub(crate) use slot_request::{SlotRequest, encode_command};

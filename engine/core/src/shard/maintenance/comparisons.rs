@@ -11,7 +11,7 @@ use crate::shard::env::ShardEnv;
 use crate::shard::features::leader::Replicas;
 
 impl Maintenance {
-    /// Handles the comparison message that is `encoded` in `message`, and sends the answer, if any.
+    /// Handles the comparison that was `decoded` from `message`, and sends the answer, if any.
     #[cold]
     pub(super) fn on_comparison(
         &mut self,
@@ -19,9 +19,9 @@ impl Maintenance {
         env: &mut ShardEnv,
         from: NodeId,
         message: &SlotMessage,
-        encoded: &[u8],
+        decoded: Option<(u64, Comparison)>,
     ) {
-        let Some((id, comparison)) = Comparison::decode(encoded) else { return };
+        let Some((id, comparison)) = decoded else { return };
         let SlotMessage { slot, era, term, .. } = *message;
         let answer = match comparison {
             Comparison::BaseQuery | Comparison::RangeQuery(..) | Comparison::Expected(_) => {

@@ -15,6 +15,7 @@ use crate::shard::context::Context;
 use crate::shard::context::members::Members;
 use crate::shard::env::ShardEnv;
 use crate::shard::features::leader::Replicas;
+use crate::shard::protocol::replica::PollMessage;
 use losses::PendingLossWarnings;
 use poll::RecoveryPolls;
 use quorum_loss::QuorumLossRecovery;
@@ -53,21 +54,27 @@ impl Recovery {
         self.quorum_loss.record_all_quorum_losses(slots, context);
     }
 
-    /// Inspects a replication message. Returns true if it must not reach the local replica.
+    #[inline]
+    pub(super) fn is_polling(&self) -> bool {
+        self.polls.is_polling()
+    }
+
+    /// Inspects a replication message, which may be one of a `poll`. Returns true if it must not
+    /// reach the local replica.
     #[inline]
     pub(super) fn intercept_message(
         &mut self,
         slots: &mut Replicas,
         env: &mut ShardEnv,
-        from: NodeId,
-        message: &SlotMessage,
-        info: DiskInfo,
+        received @ (from, message, _): (NodeId, &SlotMessage, DiskInfo),
+        poll: Option<(PollMessage, u32)>,
     ) -> bool {
         if self.quorum_loss.awaits_answers() {
             self.quorum_loss.receive_message(slots, from, message);
         }
-        self.polls.may_be_poll_message(message)
-            && self.polls.receive_message(slots, env, from, message, info, &mut self.losses)
+        poll.is_some_and(|it| {
+            self.polls.receive_message(slots, env, received, it, &mut self.losses)
+        })
     }
 
     /// Whether this node knows that a slot needs recovery.

@@ -5,7 +5,8 @@ use std::fmt;
 use piccolo_resp::parse::{Limits, Parsed, Parser};
 use piccolo_resp::reply::bulk_bytes;
 use piccolo_resp::value::{self, Token};
-use piccolo_resp::{Args, Reply};
+use piccolo_resp::{Args, Reply, Span};
+use smallvec::SmallVec;
 
 /// Capacity for the array's header, and for what [`Reply::bulk`] reserves beyond its word.
 const SPARE_BYTES: usize = 48;
@@ -193,4 +194,10 @@ pub(crate) fn with_args<R>(body: &[u8], use_args: impl FnOnce(&Args<'_>) -> R) -
     let mut spans = Vec::with_capacity(16);
     let parsed = Parser::new(Limits::default()).next(body, 0, &mut spans);
     matches!(parsed, Ok(Parsed::Command { .. })).then(|| use_args(&Args::new(body, &spans)))
+}
+
+/// The positions of `words` that were decoded from `body`, to make [`Args`] of them.
+pub(crate) fn spans_in(body: &[u8], words: &[&[u8]]) -> SmallVec<[Span; 8]> {
+    let start_of = |word: &[u8]| (word.as_ptr().addr() - body.as_ptr().addr()) as u32;
+    words.iter().map(|word| Span { start: start_of(word), bytes: word.len() as u32 }).collect()
 }

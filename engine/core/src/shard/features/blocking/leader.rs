@@ -5,7 +5,7 @@ pub(crate) mod waiters;
 
 use piccolo_command::blocking::take::{Receipt, Take};
 use piccolo_command::blocking::{Blocking, encode_with_keys};
-use piccolo_resp::Reply;
+use piccolo_resp::{Args, Reply};
 use piccolo_schema::database::Database;
 use piccolo_schema::ids::Version;
 use piccolo_store::keyspace::{Key, Keyspace};
@@ -18,7 +18,7 @@ use crate::shard::mesh::work::RequestingShard;
 use crate::shard::protocol::answer::MALFORMED_REQUEST;
 use crate::shard::protocol::fields::TakeMode;
 use crate::shard::protocol::internal::Internal;
-use crate::shard::protocol::{encode_command, with_args};
+use crate::shard::protocol::{encode_command, spans_in, with_args};
 
 /// Executes an encoded take. Returns the version that its answer must wait for, if any.
 #[inline(never)]
@@ -30,16 +30,14 @@ pub(crate) fn run_take_request(
     oom_error: Option<&'static str>,
     reply: &mut Reply<'_>,
 ) -> Option<Version> {
-    let Some(
-        Internal::Take { receipt: key, number, mode, wait, command: words }
-        | Internal::Read { receipt: key, number, mode, wait, command: words },
-    ) = Internal::decode(body)
-    else {
-        reply.raw(MALFORMED_REQUEST);
-        return None;
-    };
-    let executed = with_args(body, |all| {
-        let args = (!words.is_empty()).then(|| all.starting_at(all.len() - words.len()))?;
+    let executed = Internal::decode(body).and_then(|request| {
+        let (Internal::Take { receipt: key, number, mode, wait, command: words }
+        | Internal::Read { receipt: key, number, mode, wait, command: words }) = request
+        else {
+            return None;
+        };
+        let spans = spans_in(body, &words);
+        let args = (!spans.is_empty()).then(|| Args::new(body, &spans))?;
         let command = piccolo_command::resolve(&args).ok()?;
         let blocking = &Blocking::parse(command, &args)?;
         let (is_repeat, yields) = (mode != TakeMode::First, mode == TakeMode::Fence);
@@ -54,7 +52,7 @@ pub(crate) fn run_take_request(
         let wait = (wait != 0).then_some((source.node, source.shard, wait));
         Some(run_take(replicas, env, slot_index, database, &take, wait))
     });
-    let Some((answer, awaited)) = executed.flatten() else {
+    let Some((answer, awaited)) = executed else {
         reply.raw(MALFORMED_REQUEST);
         return None;
     };

@@ -22,16 +22,12 @@ use crate::shard::context::Context;
 use crate::shard::context::members::PollMode;
 use crate::shard::env::ShardEnv;
 use crate::shard::features::leader::Replicas;
+use crate::shard::protocol::replica::{PollMessage, ReplicaStatus, Role};
 use crate::shard::replicas::activation::raise_era_to_wall_clock;
 use checksums::InactiveChecksums;
-use messages::{
-    ANSWER_VALIDITY, PollMessage, confirm_unneeded_when_durable, query_number_at, replica_status,
-};
+use messages::{ANSWER_VALIDITY, confirm_unneeded_when_durable, query_number_at, replica_status};
 use unneeded_replicas::UnneededInactiveReplicas;
-use verdict::{
-    ReplicaStatus, Role, Verdict, decide_recovery_verdict, lacks_a_majority, may_lack_writes,
-    tie_breaker,
-};
+use verdict::{Verdict, decide_recovery_verdict, lacks_a_majority, may_lack_writes, tie_breaker};
 use window::QueryWindow;
 
 /// The number of parts in which a shard's slots are scanned, one every 50 ms.
@@ -196,10 +192,10 @@ impl RecoveryPolls {
         }
     }
 
-    /// Whether a message may belong to a recovery poll.
+    /// Whether any slot has a poll.
     #[inline]
-    pub(super) fn may_be_poll_message(&self, message: &SlotMessage) -> bool {
-        message.term == Term(0) || !self.polls.is_empty()
+    pub(super) fn is_polling(&self) -> bool {
+        !self.polls.is_empty()
     }
 
     /// Answers a poll query, or records an answer, which may complete the poll and recover the
@@ -208,13 +204,12 @@ impl RecoveryPolls {
         &mut self,
         slots: &mut Replicas,
         env: &mut ShardEnv,
-        from: NodeId,
-        message: &SlotMessage,
-        info: DiskInfo,
+        (from, message, info): (NodeId, &SlotMessage, DiskInfo),
+        (poll_message, number): (PollMessage, u32),
         losses: &mut PendingLossWarnings,
     ) -> bool {
         let (slot, poll_members) = (message.slot, &env.context.members.roll);
-        let Some((poll_message, number)) = PollMessage::decode(message) else { return false };
+
         match poll_message {
             PollMessage::StatusQuery(_)
                 if number == 0 && slots.inactive_replica(slot).is_none() =>

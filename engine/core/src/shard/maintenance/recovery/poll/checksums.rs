@@ -9,11 +9,11 @@ use piccolo_schema::ids::{NodeId, Slot};
 use piccolo_schema::slot_message::SlotMessage;
 use piccolo_wal::position::SlotPosition;
 
-use super::verdict::ReplicaStatus;
 use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
 use crate::shard::features::leader::Replicas;
 use crate::shard::maintenance::scrub::outvoted;
+use crate::shard::protocol::replica::ReplicaStatus;
 
 /// The first checksum of each inactive replica that was polled, and its position then.
 #[derive(Debug, Default)]

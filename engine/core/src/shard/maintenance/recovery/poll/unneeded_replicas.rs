@@ -9,10 +9,11 @@ use piccolo_schema::ids::Slot;
 use piccolo_schema::time::Moment;
 use piccolo_wal::position::SlotPosition;
 
-use super::messages::{ANSWER_VALIDITY, PollMessage, query_number_at};
+use super::messages::{ANSWER_VALIDITY, query_number_at};
 use crate::shard::context::members::TargetPlacement;
 use crate::shard::env::ShardEnv;
 use crate::shard::features::leader::Replicas;
+use crate::shard::protocol::replica::PollMessage;
 
 /// The unneeded inactive replicas of a shard: the position of each, and when to start querying its
 /// leader.

@@ -3,34 +3,8 @@
 
 use piccolo_schema::ids::{NodeId, Slot};
 use piccolo_schema::slot_message::Config;
-use piccolo_wal::position::SlotPosition;
 
-/// A node's replica of a slot, as reported in a poll. The greatest one recovers the slot.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
-pub(super) struct ReplicaStatus {
-    /// The era and last version of the replica.
-    pub(super) position: SlotPosition,
-    pub(super) role: Role,
-}
-
-/// The role of a node's replica in a recovery poll, in ascending order of preference.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
-pub(super) enum Role {
-    /// The node holds nothing of the slot.
-    #[default]
-    Absent,
-    /// The node keeps the slot's data, but is not in its group.
-    Inactive,
-    Follower,
-    Leader,
-}
-
-impl ReplicaStatus {
-    /// Whether it is an active replica, which may vote or lead.
-    pub(super) fn is_active(self) -> bool {
-        self.role > Role::Inactive
-    }
-}
+use crate::shard::protocol::replica::{ReplicaStatus, Role};
 
 /// What a node does after a poll.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -107,6 +81,7 @@ pub(super) fn lacks_a_majority(config: &Config, all: &[(NodeId, ReplicaStatus)])
 #[cfg(test)]
 mod tests {
     use piccolo_schema::ids::{Era, Term, Version};
+    use piccolo_wal::position::SlotPosition;
 
     use super::Role::{Follower, Inactive, Leader};
     use super::Verdict::{Recover, StepDown, Wait};
