@@ -7,9 +7,8 @@ use std::time::Duration;
 
 use super::plan::{Plan, RunLength};
 use super::tally::{MeasurementWindow, Tally};
-use crate::clock;
-use crate::cpu;
 use crate::series::{Collector, Recorder, SeriesWriter, TimeSeries};
+use crate::{clock, cpu};
 
 /// The work of a thread that has connected.
 pub(super) trait Task {

@@ -5,10 +5,9 @@ use std::ops::Range;
 use capnp::message::{Builder, ScratchSpaceHeapAllocator};
 
 use super::merge::merge_append;
-use super::packed;
 use super::{
     Challenge, Fetch, Hello, Offer, Outcome, ROUTE_RANGES, ReplySource, Request, RequestKind,
-    Welcome,
+    Welcome, packed,
 };
 use crate::database::Database;
 use crate::framing;

@@ -7,8 +7,7 @@
 use std::time::Duration;
 
 use piccolo_schema::time::Moment;
-use piccolo_store::Defragmenter;
-use piccolo_store::allocator;
+use piccolo_store::{Defragmenter, allocator};
 
 use crate::shard::context::Context;
 use crate::shard::features::leader::Replicas;

@@ -4,9 +4,7 @@ use std::cmp::Reverse;
 
 use piccolo_resp::{Reply, value};
 
-use super::task::Io;
-use super::task::OnDisconnect;
-use super::task::Task;
+use super::task::{Io, OnDisconnect, Task};
 use super::task_runner::try_begin_task;
 use crate::shard::clients::connection::Connections;
 use crate::shard::env::ShardEnv;

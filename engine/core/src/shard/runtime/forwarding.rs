@@ -32,12 +32,10 @@ use crate::shard::mesh::error::ClusterError;
 use crate::shard::mesh::work::{
     DEADLINE, Requester, ReturnAddress, SlotRequestHeader, SlotWorkRequest,
 };
-use crate::shard::protocol::Kind;
-use crate::shard::protocol::SlotRequest;
 use crate::shard::protocol::answer::Answer;
 use crate::shard::protocol::direct::DIRECT_REQUEST_BIT;
 use crate::shard::protocol::step::{LOST, NEEDS_OTHER_SLOTS, Step};
-use crate::shard::protocol::with_args;
+use crate::shard::protocol::{Kind, SlotRequest, with_args};
 use crate::shard::replicas::routes::Destination;
 use crate::shard::slots::Slots;
 use crate::shard::transport::ConnectionId;

@@ -2,10 +2,9 @@
 
 use std::time::Duration;
 
-use piccolo_command::MEMBER_TOO_OLD_ERROR;
 use piccolo_command::acl::DEFAULT_USER;
 use piccolo_command::acl::audit::LOG_ENTRIES_MAX;
-use piccolo_command::glob;
+use piccolo_command::{MEMBER_TOO_OLD_ERROR, glob};
 use piccolo_resp::{Args, Reply, number};
 use piccolo_schema::limits::PACKED_ELEMENTS_MAX;
 use piccolo_store::Policy;
@@ -14,8 +13,7 @@ use piccolo_store::keyspace::EventClasses;
 
 use super::dispatch::ServerCommandCall;
 use super::info;
-use crate::shard::clients::session::ListenerKind;
-use crate::shard::clients::session::Session;
+use crate::shard::clients::session::{ListenerKind, Session};
 use crate::shard::context::Context;
 use crate::shard::context::settings::Setting;
 use crate::shard::context::slowlog::SLOWLOG_ENTRIES_MAX;

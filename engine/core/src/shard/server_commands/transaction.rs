@@ -19,12 +19,11 @@ use crate::shard::clients::session::{ListenerKind, Pause};
 use crate::shard::features::keyspace::sweep::Sweep;
 use crate::shard::features::keyspace::sweep::dispatch::{sweep_kind, swept_slots};
 use crate::shard::features::transactions::dispatch as transactions;
-use crate::shard::features::transactions::exec::multi_key_task;
-use crate::shard::features::transactions::exec::with_args;
-use crate::shard::features::transactions::exec::{Exec, QueueIndexAndReply};
-use crate::shard::features::transactions::queue::watch_task;
+use crate::shard::features::transactions::exec::{
+    Exec, QueueIndexAndReply, multi_key_task, with_args,
+};
 use crate::shard::features::transactions::queue::{
-    QueuedCommand, Transaction, WATCHED_KEY_OVERHEAD_BYTES, WatchList, WatchedKey,
+    QueuedCommand, Transaction, WATCHED_KEY_OVERHEAD_BYTES, WatchList, WatchedKey, watch_task,
 };
 use crate::shard::mesh::error::ClusterError;
 use crate::shard::runtime::task::Task;

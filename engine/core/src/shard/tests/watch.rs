@@ -4,8 +4,9 @@ use piccolo_store::Policy;
 
 use super::node::Node;
 use crate::shard::context::settings::Setting;
-use crate::shard::features::transactions::leader::watched_keys::WATCHES_PER_GENERATION;
-use crate::shard::features::transactions::leader::watched_keys::watch_record_count;
+use crate::shard::features::transactions::leader::watched_keys::{
+    WATCHES_PER_GENERATION, watch_record_count,
+};
 use crate::shard::testing::{configure, exchange};
 
 /// The first client watches.

@@ -7,8 +7,7 @@ use piccolo_schema::kv::{Op, Request};
 
 use super::NativeInputHandler;
 use crate::shard::clients::monitors::origin;
-use crate::shard::protocol::encode_command;
-use crate::shard::protocol::with_args;
+use crate::shard::protocol::{encode_command, with_args};
 
 impl NativeInputHandler<'_> {
     /// Publishes a request as the command that executes it. Listeners get it by their next tick.

@@ -19,8 +19,7 @@ use crate::shard::features::keyspace::sweep::dispatch::scan_page;
 use crate::shard::features::watchers::polls::answer_watcher_poll;
 use crate::shard::mesh::shard_request::ShardRequest;
 use crate::shard::protocol::internal;
-use crate::shard::runtime::broadcast::AnswerMergeFormat;
-use crate::shard::runtime::broadcast::begin_broadcast;
+use crate::shard::runtime::broadcast::{AnswerMergeFormat, begin_broadcast};
 use crate::shard::runtime::task_runner::begin_task;
 use crate::stats::calls::CallResult;
 

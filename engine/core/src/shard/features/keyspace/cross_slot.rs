@@ -11,8 +11,7 @@ use piccolo_schema::link::RequestKind;
 
 use super::gather::Gather;
 use crate::shard::protocol::slot_request::{SlotRequest, is_error};
-use crate::shard::runtime::task::Task;
-use crate::shard::runtime::task::{Io, OnDisconnect};
+use crate::shard::runtime::task::{Io, OnDisconnect, Task};
 
 /// The task for such a command. It fails at once if the arguments alone exceed the transfer limit.
 pub(crate) fn cross_slot_task(

@@ -12,8 +12,7 @@ use piccolo_schema::ids::NodeId;
 use crate::shard::features::transactions::coordinator::error_reply;
 use crate::shard::protocol::internal::Internal;
 use crate::shard::protocol::slot_request::{SlotRequest, is_error, to_partial_write_error};
-use crate::shard::runtime::task::Task;
-use crate::shard::runtime::task::{Io, OnDisconnect};
+use crate::shard::runtime::task::{Io, OnDisconnect, Task};
 use crate::shard::runtime::task_runner::with_shard;
 use target::{TargetCall, TargetRequest};
 

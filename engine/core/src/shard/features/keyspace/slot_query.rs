@@ -8,8 +8,7 @@ use piccolo_schema::ids::Slot;
 
 use crate::shard::protocol::internal::Internal;
 use crate::shard::protocol::slot_request::is_error;
-use crate::shard::runtime::task::Task;
-use crate::shard::runtime::task::{Io, OnDisconnect};
+use crate::shard::runtime::task::{Io, OnDisconnect, Task};
 
 /// What to query.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -16,8 +16,7 @@ use piccolo_schema::lender::Lender;
 use piccolo_schema::link::RequestKind;
 
 use crate::shard::protocol::slot_request::{SlotRequest, is_error, to_partial_write_error};
-use crate::shard::runtime::task::Task;
-use crate::shard::runtime::task::{Event, Io, OnDisconnect};
+use crate::shard::runtime::task::{Event, Io, OnDisconnect, Task};
 
 /// Keys handled in one turn: about a millisecond of work. Other clients wait two turns at most.
 const KEYS_PER_TURN_MAX: usize = 2048;

@@ -20,8 +20,7 @@ use super::slot_query::KeyNames;
 use crate::shard::protocol::fields::SweepAccess;
 use crate::shard::protocol::internal::Internal;
 use crate::shard::protocol::slot_request::{SlotRequest, is_error, to_partial_write_error};
-use crate::shard::runtime::task::Task;
-use crate::shard::runtime::task::{Io, OnDisconnect};
+use crate::shard::runtime::task::{Io, OnDisconnect, Task};
 
 /// Maximum slots queried at once.
 const SLOTS_QUERIED_AT_ONCE_MAX: u16 = 256;

@@ -13,10 +13,8 @@ use piccolo_schema::link::RequestKind;
 use piccolo_schema::time::Moment;
 
 use crate::shard::features::transactions::coordinator::{error_reply, write_reply};
-use crate::shard::protocol::internal;
-use crate::shard::protocol::{SlotRequest, encode_command};
-use crate::shard::runtime::task::Task;
-use crate::shard::runtime::task::{Io, OnDisconnect};
+use crate::shard::protocol::{SlotRequest, encode_command, internal};
+use crate::shard::runtime::task::{Io, OnDisconnect, Task};
 use crate::shard::runtime::task_runner::with_shard;
 use crate::shard::runtime::wait;
 

@@ -10,8 +10,7 @@ use piccolo_schema::database::Database;
 use piccolo_schema::link::RequestKind;
 
 use crate::shard::protocol::{SlotRequest, encode_command};
-use crate::shard::runtime::task::Task;
-use crate::shard::runtime::task::{Io, OnDisconnect};
+use crate::shard::runtime::task::{Io, OnDisconnect, Task};
 use crate::shard::runtime::task_runner::with_shard;
 
 /// An operation on script texts.

@@ -24,8 +24,7 @@ use crate::shard::features::keyspace::cross_slot::cross_slot_task;
 use crate::shard::features::keyspace::split::Split;
 use crate::shard::protocol::internal::Internal;
 use crate::shard::protocol::slot_request::{SlotRequest, is_error};
-use crate::shard::runtime::task::Task;
-use crate::shard::runtime::task::{Event, Io, OnDisconnect};
+use crate::shard::runtime::task::{Event, Io, OnDisconnect, Task};
 
 const PARTLY_EXECUTED: &str = "UNKNOWN the transaction may have been executed in only some of its \
     slots. Read the keys before you retry.";

@@ -10,8 +10,7 @@ use piccolo_schema::ids::{Slot, Version};
 
 use crate::shard::protocol::internal::Internal;
 use crate::shard::protocol::slot_request::{SlotRequest, is_error};
-use crate::shard::runtime::task::Task;
-use crate::shard::runtime::task::{Io, OnDisconnect};
+use crate::shard::runtime::task::{Io, OnDisconnect, Task};
 use crate::shard::runtime::task_runner::with_shard;
 
 /// Memory overhead per watched key, assuming that tree nodes are half empty.

@@ -10,8 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use piccolo_ring::group::Lane;
 use piccolo_schema::ids::NodeId;
-use piccolo_schema::link::ReplySource;
-use piccolo_schema::link::{Fetch, Offer};
+use piccolo_schema::link::{Fetch, Offer, ReplySource};
 use piccolo_schema::time::Moment;
 
 use super::Forwarder;

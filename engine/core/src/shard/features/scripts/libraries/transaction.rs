@@ -12,10 +12,8 @@ use crate::shard::features::transactions::coordinator::{
     REPLIES_TOO_LONG_ERROR, error_reply, write_reply,
 };
 use crate::shard::features::transactions::exec::with_args;
-use crate::shard::features::transactions::queue::QueuedCommand;
-use crate::shard::features::transactions::queue::exec_task;
-use crate::shard::runtime::task::Task;
-use crate::shard::runtime::task::{Io, OnDisconnect};
+use crate::shard::features::transactions::queue::{QueuedCommand, exec_task};
+use crate::shard::runtime::task::{Io, OnDisconnect, Task};
 
 /// A transaction in which every command is FUNCTION, or has a precomputed reply.
 #[derive(Debug)]

@@ -14,8 +14,7 @@ use crate::shard::protocol::step::{
     AttemptId, CONFLICT, Commands, DONE, LOST, READ_PREFIX, RUNNING, ReplyFormat, Run, RunMode,
     Step, WROTE_PREFIX,
 };
-use crate::shard::runtime::task::Task;
-use crate::shard::runtime::task::{Io, OnDisconnect};
+use crate::shard::runtime::task::{Io, OnDisconnect, Task};
 use crate::shard::runtime::task_runner::with_shard;
 
 /// The time between two renewals of the locks of a long attempt.
