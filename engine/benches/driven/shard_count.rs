@@ -4,7 +4,7 @@
 //! that many turns of each pipeline in order. With `pair`, a node of two shards runs that many
 //! commands, one at a time.
 //!
-//! Everything is fixed, including the hash seed, so that the count is reproducible. Callgrind counts
+//! The hash seed and all input are fixed, so that the count is reproducible. Callgrind counts
 //! only inside [`take_turns`], and `tests/bench/instructions.py` compares the count with its limit.
 
 #[path = "mod.rs"]

@@ -2,8 +2,8 @@
 //!
 //! Commands are [parsed](parse) into a [batch]. Those on the [fast path](fast_path) run at once.
 //! Any other command is [dispatched](dispatch): it reserves a position in the
-//! [reply order](reply_order), is [forwarded](forwarding) to the leader of its slot or becomes a
-//! [task](task_runner), and has its reply [delivered](delivery) when the answer arrives.
+//! [reply order](reply_order), is forwarded to the leader of its slot or becomes a task of the
+//! [runtime](super::runtime), and has its reply [delivered](delivery) when the answer arrives.
 //! [`backpressure`] lists the limits on clients.
 
 pub(crate) mod activity;
@@ -345,7 +345,7 @@ impl Clients {
     }
 }
 
-/// [Messaging](messaging).
+/// [`Messaging`].
 impl Clients {
     /// Splits the borrow: the messaging state, and the parts of the shard through which it sends.
     pub(crate) fn messaging_with_io<'a>(

@@ -1,4 +1,7 @@
 //! The features that build on replicated slots, each in one directory.
+//!
+//! A feature's `leader` module is its part at the leader of a slot. The rest runs at the client's
+//! shard.
 
 pub(crate) mod backup;
 pub(crate) mod blocking;

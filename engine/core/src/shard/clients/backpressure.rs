@@ -5,7 +5,7 @@
 //! | input of a waiting client | [`Backpressure::read_limit`] | its socket is not read |
 //! | long commands being received | [`input_limiter`] | only the oldest is read |
 //! | pending replies of a client | [`reply_order`](super::reply_order) | its commands wait |
-//! | unanswered requests of the shard | [`forwarding`](crate::shard::runtime::forwarding) | pipelines wait |
+//! | unanswered requests of the shard | `runtime::forwarding` | pipelines wait |
 //! | writes that are not durable yet | [`pause`] | writes wait |
 //! | memory of all clients | [`budget`] | [`slow_clients`] are disconnected |
 

@@ -16,7 +16,6 @@ use super::dispatch::select::selectable_database;
 use super::session::Session;
 use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
-use crate::shard::features::transactions::exec::with_args;
 use crate::shard::mesh::shard_request::ShardRequest;
 use crate::shard::slots::Slots;
 use crate::shard::transport::ConnectionId;
@@ -66,7 +65,7 @@ impl Clients {
         if matches!(call.command.place, Place::Session(SessionCommand::Exec)) {
             let transaction = session.transaction.iter().filter(|it| !it.has_queueing_error);
             for queued in transaction.flat_map(|it| &it.commands) {
-                with_args(queued, |args| push(queued.command, args));
+                queued.with_args(|args| push(queued.command, args));
             }
         }
         push(call.command, &call.args);

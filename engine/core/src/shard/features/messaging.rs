@@ -1,16 +1,9 @@
-//! Messaging: blocking commands, Pub/Sub and client tracking, as the client's shard sees them.
+//! What blocking commands, Pub/Sub and client tracking share: their state at the client's shard,
+//! the dispatch of their [commands], [queries] to many shards, and the standing requests at a
+//! [leader].
 //!
 //! `docs/messaging.md` explains the design. Until a shard first uses messaging, a turn skips this
 //! module.
-//!
-//! | part | what it does |
-//! |---|---|
-//! | [`commands`] | dispatches the commands |
-//! | [`blocking`], [`receipts`], [`returns`] | blocked clients, and what their pops leave behind |
-//! | [`subscriptions`], [`fan_out`] | subscribers, and the messages for them |
-//! | [`publisher`], [`deliveries`] | messages on their way to the subscribers' shards |
-//! | [`tracking`], [`noloop`] | client-side caching |
-//! | [`queries`], [`event_setting`] | commands and a setting that involve all shards |
 
 mod commands;
 pub(crate) mod leader;
@@ -25,6 +18,7 @@ use piccolo_schema::ids::Era;
 use piccolo_schema::time::Moment;
 
 use super::blocking::{BlockedClients, EndOfWait};
+use super::pubsub::deliveries::Deliveries;
 use super::pubsub::event_setting::EventSetting;
 use super::pubsub::fan_out::FanOut;
 use super::pubsub::leader::Publication;
@@ -245,7 +239,7 @@ impl Messaging {
             self.missed.extend(&self.tracking.clients);
         }
         if std::mem::take(&mut io.slots.observers.publications.may_lack_events) {
-            self.publisher.deliveries.report_missed_events(io);
+            Deliveries::report_missed_events(io);
         }
         self.close_event_subscribers_if_due(io);
         io.forwarder.direct.tick(io.slots, io.env, &mut io.connections.task_queue);

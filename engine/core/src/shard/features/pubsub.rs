@@ -1,4 +1,11 @@
 //! Pub/Sub and keyspace notifications.
+//!
+//! | part | what it does |
+//! |---|---|
+//! | [`subscriptions`], [`fan_out`] | subscribers, and the messages for them |
+//! | [`publisher`], [`deliveries`] | messages on their way to the subscribers' shards |
+//! | [`leader`] | the messages that a slot's changes produce |
+//! | [`event_setting`] | spreads `notify-keyspace-events` |
 
 pub(crate) mod deliveries;
 pub(crate) mod event_setting;

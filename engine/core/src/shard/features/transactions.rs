@@ -1,4 +1,12 @@
 //! MULTI, WATCH, and transactions across slots.
+//!
+//! | part | what it does |
+//! |---|---|
+//! | [`multi`], [`queue`] | collect the commands and the watched keys of a connection |
+//! | [`dispatch`] | decides whether they need a coordinator |
+//! | [`coordinator`] | the task that locks the slots and commits in two phases: start here |
+//! | [`leader`] | a participant: the locks, intents and votes at a slot's leader |
+//! | [`exec`], [`per_slot`], [`local`] | EXEC without a coordinator |
 
 pub(crate) mod coordinator;
 pub(crate) mod dispatch;

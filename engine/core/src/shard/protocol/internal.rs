@@ -15,6 +15,11 @@ use super::codec::{Repeat, requests};
 use super::fields::{List, Sources, SweepAccess, TakeMode, Word};
 use super::slot_request::SlotRequest;
 
+/// The names under which the requests of native clients are counted and shown to MONITOR.
+pub(crate) const NATIVE_GET: &str = "n.get";
+pub(crate) const NATIVE_SET: &str = "n.set";
+pub(crate) const NATIVE_SCAN: &str = "n.scan";
+
 requests! {
     /// A request for the leader of a slot.
     enum Internal<'a> {

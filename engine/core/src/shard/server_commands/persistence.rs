@@ -11,6 +11,7 @@ use super::dispatch::ServerCommandCall;
 use super::info::sum_over_shards;
 use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
+use crate::shard::features::backup::save::save;
 use crate::shard::slots::Slots;
 use crate::stats::counters::SharedCounters;
 
@@ -23,8 +24,8 @@ impl ServerCommandCall<'_> {
         if self.env.context.settings.disk.is_none() {
             return self.refuse(NO_DISK_ERROR);
         }
-        let (messaging, mut io) = self.clients.messaging_with_io(self.slots, self.env);
-        messaging.save(&mut io, self.connection_id, status)
+        let (_, mut io) = self.clients.messaging_with_io(self.slots, self.env);
+        save(&mut io, self.connection_id, status)
     }
 
     /// BGSAVE replies only after the fsync, so its caller sees a failure, and has nothing to poll.

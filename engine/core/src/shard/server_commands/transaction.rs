@@ -19,9 +19,7 @@ use crate::shard::clients::session::{ListenerKind, Pause};
 use crate::shard::features::keyspace::sweep::Sweep;
 use crate::shard::features::keyspace::sweep::dispatch::{sweep_kind, swept_slots};
 use crate::shard::features::transactions::dispatch as transactions;
-use crate::shard::features::transactions::exec::{
-    Exec, QueueIndexAndReply, multi_key_task, with_args,
-};
+use crate::shard::features::transactions::exec::{Exec, QueueIndexAndReply, multi_key_task};
 use crate::shard::features::transactions::queue::{
     QueuedCommand, Transaction, WATCHED_KEY_OVERHEAD_BYTES, WatchList, WatchedKey, watch_task,
 };
@@ -89,18 +87,8 @@ impl ServerCommandCall<'_> {
         let transaction = session.transaction.take().unwrap_or_default();
         let bytes = transaction.memory_bytes() + watched.memory_bytes();
         let mut queue = transaction.commands;
-        let commands = queue.iter().map(|it| (it.command, it.slot, &it.encoded_resp[..]));
-        if let Some(text) = self.slots.predicted_refusal_of_any(&self.env.context, commands) {
-            return self.refuse_exec(&execabort_error(text));
-        }
-        let lacking = self.env.context.members.lacking_features();
-        let checked = if lacking == 0 { &[] } else { &queue[..] };
-        let lacking = checked.iter().fold(0, |all, queued| {
-            all | with_args(queued, |args| queued.command.requires_with(args)) & lacking
-        });
-        if let Some(error) = ClusterError::for_missing_features(lacking) {
-            let why = error.to_string();
-            return self.refuse_exec(&execabort_error(why.trim_start_matches("ERR ")));
+        if let Some(error) = self.execabort_error_for(&queue) {
+            return self.refuse_exec(&error);
         }
         let mut slots = queue.iter().filter_map(|queued| queued.slot);
         if listener_kind == ListenerKind::Cluster
@@ -142,6 +130,21 @@ impl ServerCommandCall<'_> {
         begun
     }
 
+    /// The error if one of the queued commands cannot run now, or needs a newer member.
+    fn execabort_error_for(&mut self, queue: &[QueuedCommand]) -> Option<String> {
+        let commands = queue.iter().map(|it| (it.command, it.slot, &it.encoded_resp[..]));
+        if let Some(text) = self.slots.predicted_refusal_of_any(&self.env.context, commands) {
+            return Some(execabort_error(text));
+        }
+        let lacking = self.env.context.members.lacking_features();
+        let checked = if lacking == 0 { &[] } else { queue };
+        let lacking = checked.iter().fold(0, |all, queued| {
+            all | queued.with_args(|args| queued.command.requires_with(args)) & lacking
+        });
+        let why = ClusterError::for_missing_features(lacking)?.to_string();
+        Some(execabort_error(why.trim_start_matches("ERR ")))
+    }
+
     /// Chooses how EXEC runs, and prepares the queue for that. Also returns the replies that need
     /// no slot.
     fn plan_exec(
@@ -178,7 +181,7 @@ impl ServerCommandCall<'_> {
         for queued in queue {
             match queued.command.place {
                 Place::Script(_) if session.login.user.is_some() => {
-                    queued.encoded_resp = with_args(queued, |args| {
+                    queued.encoded_resp = queued.with_args(|args| {
                         session.script_caller().encode_eval(queued.command, args.get(1), args)
                     });
                 }
@@ -203,7 +206,7 @@ impl ServerCommandCall<'_> {
             if matches!(queued.command.place, Place::Session(SessionCommand::Info))
                 && transactions::known_reply(known, position).is_none()
             {
-                let info = with_args(queued, |args| self.keyspace_info(args, listener_kind));
+                let info = queued.with_args(|args| self.keyspace_info(args, listener_kind));
                 tasks.insert(position, info.into_task());
             }
         }
@@ -216,7 +219,7 @@ impl ServerCommandCall<'_> {
             return multi_key_task(queued, self.clients.connections.budget.bytes_max());
         };
         let context = &self.env.context;
-        let kind = with_args(queued, |args| sweep_kind(context, sweep, args)).ok()?;
+        let kind = queued.with_args(|args| sweep_kind(context, sweep, args)).ok()?;
         let only_slots = swept_slots(self.slots, context, listener_kind);
         Some(Sweep::new(kind, queued.database, only_slots).into_task())
     }
@@ -250,7 +253,7 @@ impl ServerCommandCall<'_> {
             }
             let mut bytes = Vec::new();
             let reply = &mut Reply::new(&mut bytes, resp3);
-            with_args(queued, |args| match queued.command.executor() {
+            queued.with_args(|args| match queued.command.executor() {
                 _ if queued.command.flags.contains(Flags::PUBSUB) => {}
                 Executor::Session(SessionCommand::Info)
                     if info::requests_keyspace_section(args) => {}

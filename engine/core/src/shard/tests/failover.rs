@@ -26,7 +26,9 @@ fn fail_over([early, late]: [NodeId; 2], ticks_apart: u32, is_c_behind: bool) ->
         cluster.run();
     }
     assert_eq!(cluster.group(C).last() < cluster.group(B).last(), is_c_behind);
-    [requests(A, B), requests(B, A), requests(C, A)].into_iter().for_each(|it| cluster.pause(it));
+    for pipe in [requests(A, B), requests(B, A), requests(C, A)] {
+        cluster.pause(pipe);
+    }
     let term = cluster.group(A).term();
     // This stands in for the grant to `A`, since the nodes send no heartbeats.
     let context = &mut cluster.shard(late).env.context;

@@ -6,7 +6,6 @@ use piccolo_resp::{Args, Span};
 use piccolo_schema::time::Moment;
 
 use crate::shard::clients::session::{Pause, Session};
-use crate::shard::features::transactions::exec::with_args;
 
 /// Maximum pause in milliseconds: one hour, so that a pause from a typo ends by itself.
 pub(crate) const PAUSE_MILLIS_MAX: u64 = 3_600_000;
@@ -77,7 +76,7 @@ fn may_write(
             let queue = session.transaction.iter().flat_map(|it| &it.commands);
             queue.filter(|it| it.command.is_write()).any(|it| {
                 !matches!(it.command.place, Place::Script(_))
-                    || with_args(it, |args| only_reads(it.command, args, true)) != Ok(true)
+                    || it.with_args(|args| only_reads(it.command, args, true)) != Ok(true)
             })
         }
         // Without a lease, FCALL waits for one, and is then checked again.

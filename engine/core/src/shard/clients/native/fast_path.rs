@@ -15,12 +15,10 @@ use super::permissions::check_request;
 use super::session::command_number_of;
 use crate::shard::clients::connection::Connection;
 use crate::shard::context::Context;
+use crate::shard::protocol::internal::NATIVE_GET;
 use crate::shard::slots::Slots;
 
-/// The internal command under which a GET is counted, and as which it is forwarded.
-const GET_COMMAND_NAME: &str = "n.get";
-
-static GET_COMMAND_NUMBER: LazyLock<u16> = LazyLock::new(|| command_number_of(GET_COMMAND_NAME));
+static GET_COMMAND_NUMBER: LazyLock<u16> = LazyLock::new(|| command_number_of(NATIVE_GET));
 
 /// The smallest frame whose GETs have their table entries prefetched into the CPU cache.
 /// A frame of this size has several requests or a long value. For a single request, prefetching
@@ -60,7 +58,7 @@ impl NativeInputHandler<'_> {
         else {
             return false;
         };
-        session.info.last_command = GET_COMMAND_NAME;
+        session.info.last_command = NATIVE_GET;
         self.connections.send_native_now(self.connection_id, request.id, answer);
         true
     }
@@ -121,7 +119,7 @@ impl NativeInputHandler<'_> {
                 return false;
             };
             native.batch.push(&Reply { id, answer }, &mut outbox.bytes);
-            (session.database, session.info.last_command) = (database, GET_COMMAND_NAME);
+            (session.database, session.info.last_command) = (database, NATIVE_GET);
             context.counters.commands += 1;
             *requests_left -= 1;
             true

@@ -7,6 +7,7 @@ use piccolo_schema::kv::{Op, Request};
 
 use super::NativeInputHandler;
 use crate::shard::clients::monitors::origin;
+use crate::shard::protocol::internal::NATIVE_SCAN;
 use crate::shard::protocol::{encode_command, with_args};
 
 impl NativeInputHandler<'_> {
@@ -17,7 +18,12 @@ impl NativeInputHandler<'_> {
         let (context, mut body, mut lines) = (&self.env.context, Vec::new(), Lines::default());
         let command = if let Op::Scan(scan) = request.op {
             let cursor = scan.cursor.to_string();
-            body = encode_command(&[b"n.scan", cursor.as_bytes(), scan.prefix, scan.pattern]);
+            body = encode_command(&[
+                NATIVE_SCAN.as_bytes(),
+                cursor.as_bytes(),
+                scan.prefix,
+                scan.pattern,
+            ]);
             find(b"scan")
         } else {
             write_command(request.key, &request.op, value, &mut body)

@@ -19,6 +19,7 @@ use crate::shard::features::keyspace::sweep::dispatch::scan_page;
 use crate::shard::features::watchers::polls::answer_watcher_poll;
 use crate::shard::mesh::shard_request::ShardRequest;
 use crate::shard::protocol::internal;
+use crate::shard::protocol::internal::NATIVE_SET;
 use crate::shard::runtime::broadcast::{AnswerMergeFormat, begin_broadcast};
 use crate::shard::runtime::task_runner::begin_task;
 use crate::stats::calls::CallResult;
@@ -106,7 +107,7 @@ impl NativeInputHandler<'_> {
         {
             let max = self.env.context.settings.limits.bulk_bytes_max;
             let Some(session) = self.connections.session(self.connection_id) else { return false };
-            session.running_command = Some(command_number_of("n.set"));
+            session.running_command = Some(command_number_of(NATIVE_SET));
             let detail = format!("a value of {} bytes exceeds the limit of {max}", here.len());
             let refusal = Refusal { reason: Reason::TooLarge, detail: &detail };
             self.send_in_order(request.id, Answer::Refused(refusal));

@@ -7,7 +7,6 @@ use piccolo_schema::ids::Slot;
 
 use crate::shard::clients::reply_order::ReplyTo;
 use crate::shard::clients::session::ListenerKind;
-use crate::shard::features::messaging::Messaging;
 use crate::shard::features::messaging::queries::query_then;
 use crate::shard::protocol::direct::Direct;
 use crate::shard::runtime::io::ShardIo;
@@ -23,45 +22,34 @@ const NO_LEADER_ERROR: &str =
 const UNANSWERED_ERROR: &[u8] =
     b"-TRYAGAIN the save is incomplete: a node has not answered; see `piccolo status`\r\n";
 
-impl Messaging {
-    /// Starts a save that replies with `status`. Returns false if it must wait for the client's
-    /// earlier commands.
-    pub(crate) fn save(
-        &mut self,
-        io: &mut ShardIo<'_>,
-        client: ConnectionId,
-        status: &str,
-    ) -> bool {
-        if !io.is_answered_or_pause(client) {
-            return false;
-        }
-        let (members, mut shards) = (&io.env.context.members, io.own_shards());
-        // Cluster clients send the command to each node themselves.
-        if io
-            .connections
-            .get(client)
-            .is_some_and(|it| it.session.listener_kind == ListenerKind::Client)
-        {
-            if !members.majority && members.nodes.len() > 1 {
-                refuse(io, client, NO_MAJORITY_ERROR);
-                return true;
-            }
-            shards
-                .extend(io.peer_shards(|id| members.node(id).is_some_and(|it| it.state.is_live())));
-            let asked: BTreeSet<_> = shards.iter().map(|shard| shard.node).collect();
-            if Slot::all().any(|slot| !asked.contains(&io.slots.routes.get(slot).leader)) {
-                refuse(io, client, NO_LEADER_ERROR);
-                return true;
-            }
-        }
-        io.env.context.uses_messaging = true;
-        let saved = format!("+{status}\r\n");
-        query_then(io, client, shards, &Direct::Fsync, move |_, io, to, answers| {
-            let lost = answers.is_incomplete.then_some(UNANSWERED_ERROR);
-            finish(io, to, answers.error.as_deref().or(lost).unwrap_or(saved.as_bytes()));
-        });
-        true
+/// Starts a save that replies with `status`. Returns false if it must wait for the client's
+/// earlier commands.
+pub(crate) fn save(io: &mut ShardIo<'_>, client: ConnectionId, status: &str) -> bool {
+    if !io.is_answered_or_pause(client) {
+        return false;
     }
+    let (members, mut shards) = (&io.env.context.members, io.own_shards());
+    // Cluster clients send the command to each node themselves.
+    if io.connections.get(client).is_some_and(|it| it.session.listener_kind == ListenerKind::Client)
+    {
+        if !members.majority && members.nodes.len() > 1 {
+            refuse(io, client, NO_MAJORITY_ERROR);
+            return true;
+        }
+        shards.extend(io.peer_shards(|id| members.node(id).is_some_and(|it| it.state.is_live())));
+        let asked: BTreeSet<_> = shards.iter().map(|shard| shard.node).collect();
+        if Slot::all().any(|slot| !asked.contains(&io.slots.routes.get(slot).leader)) {
+            refuse(io, client, NO_LEADER_ERROR);
+            return true;
+        }
+    }
+    io.env.context.uses_messaging = true;
+    let saved = format!("+{status}\r\n");
+    query_then(io, client, shards, &Direct::Fsync, move |_, io, to, answers| {
+        let lost = answers.is_incomplete.then_some(UNANSWERED_ERROR);
+        finish(io, to, answers.error.as_deref().or(lost).unwrap_or(saved.as_bytes()));
+    });
+    true
 }
 
 fn refuse(io: &mut ShardIo<'_>, client: ConnectionId, error: &str) {

@@ -51,7 +51,7 @@ pub(crate) fn task(
         let mut transfer =
             Transfer { io, args, options, database, me, is_connected: false, first_error: None };
         let fatal_error = transfer.run().await.err();
-        call_target(&io, TargetCall::Release).await;
+        call_target(io, TargetCall::Release).await;
         let success = if transfer.is_connected { OK } else { b"+NOKEY\r\n" };
         fatal_error.or(transfer.first_error).unwrap_or_else(|| success.to_vec())
     })
@@ -166,7 +166,7 @@ impl<'a> Transfer<'a> {
         let (hello_index, name) =
             (request.command_count, format!("{CLIENT_NAME_PREFIX}{:x}", self.me.0));
         request.push(&[b"HELLO", b"2", b"SETNAME", name.as_bytes()]);
-        let answer = call_target(&self.io, TargetCall::Send(request)).await;
+        let answer = call_target(self.io, TargetCall::Send(request)).await;
         for (index, reply) in replies(&answer).enumerate() {
             if is_io_error(reply) || reply == error_reply(SAME_CLUSTER_ERROR) {
                 return Err(reply.to_vec());
@@ -189,7 +189,7 @@ impl<'a> Transfer<'a> {
         request: TargetRequest,
         keys: Vec<Key<'a>>,
     ) -> Result<Vec<Key<'a>>, Vec<u8>> {
-        let answer = call_target(&self.io, TargetCall::Send(request)).await;
+        let answer = call_target(self.io, TargetCall::Send(request)).await;
         let (mut restored, mut repeated, mut result) = (Vec::new(), Vec::new(), Ok(()));
         for (key, reply) in keys.into_iter().zip(replies(&answer)) {
             match reply {

@@ -235,7 +235,7 @@ impl Messaging {
                     for name in names {
                         reply.bulk(name);
                     }
-                })
+                });
             }
             _ => query(io, client, shards, &names(TopicKind::Pattern), |answers, reply| {
                 reply.count(answers.names.len());

@@ -132,7 +132,7 @@ impl Deliveries {
     }
 
     /// Tells every shard that keyspace notifications may be lost.
-    pub(crate) fn report_missed_events(&mut self, io: &mut ShardIo<'_>) {
+    pub(crate) fn report_missed_events(io: &mut ShardIo<'_>) {
         for shard in [io.own_shards(), io.peer_shards(|_| true)].concat() {
             io.tasks().spawn(move |io| async move {
                 // MISSED replaces a lost notice, because it is repeated and relayed.

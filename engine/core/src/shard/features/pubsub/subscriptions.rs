@@ -99,7 +99,9 @@ impl Subscriptions {
             while with_messaging(|messaging, _| messaging.pushes_held_until.is_some()) {
                 wait::until_retry().await;
             }
-            with_messaging(|it, shard| it.subscriptions.finish_subscribe(shard, to, error));
+            with_messaging(|it, shard| {
+                it.subscriptions.finish_subscribe(shard, to, error.as_deref());
+            });
         });
     }
 
@@ -158,9 +160,9 @@ impl Subscriptions {
     }
 
     /// Ends a pending SUBSCRIBE: subscribes the client and confirms each name, or sends the error.
-    fn finish_subscribe(&mut self, io: &mut ShardIo<'_>, client: ReplyTo, error: Option<Vec<u8>>) {
+    fn finish_subscribe(&mut self, io: &mut ShardIo<'_>, client: ReplyTo, error: Option<&[u8]>) {
         let Some((kind, names)) = self.pending.remove(&client.connection_id) else { return };
-        io.reply(client, error.as_deref().unwrap_or_default());
+        io.reply(client, error.unwrap_or_default());
         let client = client.connection_id;
         for name in names {
             let Some(topic) = self.topics[kind as usize].get_mut(&name) else { continue };
@@ -320,7 +322,7 @@ async fn unregister(io: Io, slot: Slot, kind: TopicKind) {
             .to(slot, Database::SYSTEM);
         if ReplyErrorKind::of(&io.call(request).await).is_some() {
             with_messaging(|it, _| {
-                it.subscriptions.to_remove.entry((slot, kind)).or_default().extend(names)
+                it.subscriptions.to_remove.entry((slot, kind)).or_default().extend(names);
             });
             wait::until_retry().await;
         }

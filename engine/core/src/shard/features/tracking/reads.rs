@@ -15,7 +15,6 @@ use std::collections::BTreeSet;
 use super::Tracking;
 use crate::shard::clients::dispatch::Invocation;
 use crate::shard::features::transactions::dispatch as transactions;
-use crate::shard::features::transactions::exec::with_args;
 use crate::shard::runtime::io::ShardIo;
 use crate::shard::transport::ConnectionId;
 
@@ -75,7 +74,7 @@ impl Tracking {
         let request_bytes = transaction.memory_bytes() + session.watched.memory_bytes();
         for queued in transaction.commands.iter_mut().filter(|it| it.precomputed_reply.is_empty()) {
             let (database, command) = (queued.database, queued.command);
-            let needs_coordinator = with_args(queued, |args| {
+            let needs_coordinator = queued.with_args(|args| {
                 let script = matches!(command.place, Place::Script(_)).then(|| args.get(1));
                 let read = Read { client, database, command, args, script, request_bytes };
                 self.track_command(io, &read)

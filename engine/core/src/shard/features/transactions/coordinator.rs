@@ -35,7 +35,7 @@ use piccolo_schema::link::{ReplySource, RequestKind};
 use piccolo_store::KeyHasher;
 use piccolo_store::keyspace::EventClasses;
 
-use super::exec::{QueueIndexAndReply, unit_request, with_args};
+use super::exec::{QueueIndexAndReply, unit_request};
 use super::per_slot::PerSlot;
 use super::queue::{QueuedCommand, WatchedKey, exec_task};
 use crate::shard::features::keyspace::sweep::SweepSettings;
@@ -316,7 +316,7 @@ impl Coordinator {
             }
         }
         let (command, database) = (queued.command, queued.database);
-        let args = with_args(queued, |args| args.owned(&Lender::default()));
+        let args = queued.with_args(|args| args.owned(&Lender::default()));
         let mut call =
             Call { coordinator: self, attempt, command, args: args.args(), database, format };
         match command.place {
@@ -369,7 +369,7 @@ pub(crate) fn only_slot(queued: &QueuedCommand) -> Option<Slot> {
     let QueuedCommand { command, database, slot, .. } = *queued;
     slot.filter(|_| {
         command.cross_slot() != Some(CrossSlotPlan::Sort)
-            || !with_args(queued, |it| cross_slot::has_pattern_in_other_slot(command, it, database))
+            || !queued.with_args(|it| cross_slot::has_pattern_in_other_slot(command, it, database))
     })
 }
 

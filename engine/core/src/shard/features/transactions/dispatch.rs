@@ -6,7 +6,7 @@ use piccolo_resp::{Args, Reply};
 use piccolo_schema::database::Database;
 
 use super::coordinator::{Coordinator, is_single_slot_command, only_slot, shared_slot};
-use super::exec::{QueueIndexAndReply, with_args};
+use super::exec::QueueIndexAndReply;
 use super::queue::{QueuedCommand, WatchedKey};
 use crate::shard::clients::connection::Connections;
 use crate::shard::clients::dispatch::{DispatchResult, Invocation};
@@ -54,7 +54,7 @@ pub(crate) fn exec_needs_coordinator(
 ) -> bool {
     let mut may_leave_slot = |script: &QueuedCommand| {
         script.database.slot().is_none()
-            && with_args(script, |args| scripts.locality(&context.hasher, args.get(1), args))
+            && script.with_args(|args| scripts.locality(&context.hasher, args.get(1), args))
                 != Locality::DeclaredKeysOnly
     };
     let mut with_keys = queue.iter().filter(|queued| {

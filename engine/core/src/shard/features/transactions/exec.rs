@@ -11,7 +11,7 @@ use piccolo_command::combine::gathering::CrossSlotStrategy;
 use piccolo_command::run::execabort_reason;
 use piccolo_command::spec::Flags;
 use piccolo_command::{Place, ReplyErrorKind};
-use piccolo_resp::{Args, Span, value};
+use piccolo_resp::value;
 use piccolo_schema::database::Database;
 use piccolo_schema::ids::Slot;
 use piccolo_schema::key_slot::slot_of;
@@ -101,7 +101,7 @@ impl Exec {
             steps.push_back(TransactionStep::PerSlot(per_slot));
         }
         if let Some(&first) = publishes.first() {
-            let any_slot = || with_args(&queue[first], |args| slot_of(args.get(1)));
+            let any_slot = || queue[first].with_args(|args| slot_of(args.get(1)));
             add_publishes(
                 &mut steps,
                 publishes,
@@ -298,7 +298,7 @@ pub(super) fn unit_request<'a>(
 /// limited to `bytes_max`.
 pub(crate) fn multi_key_task(queued: &QueuedCommand, bytes_max: usize) -> Option<Task> {
     let QueuedCommand { command, database, .. } = *queued;
-    with_args(queued, |args| {
+    queued.with_args(|args| {
         Some(if let Place::Split(_, merge) = command.place {
             Split::new(command, merge, database, args, &Lender::default(), bytes_max).into_task()
         } else {
@@ -330,18 +330,6 @@ fn single_slot(steps: &VecDeque<TransactionStep>, watched: &[WatchedKey]) -> Opt
     watched.iter().all(|watched| watched.slot() == slot).then_some(slot)
 }
 
-/// Parses a queued command, which was complete when it was queued, and passes on its arguments.
-pub(crate) fn with_args<R>(queued: &QueuedCommand, use_args: impl FnOnce(&Args<'_>) -> R) -> R {
-    let mut spans: Vec<Span> = Vec::new();
-    let parsed = piccolo_resp::parse::Parser::new(piccolo_resp::parse::Limits::default()).next(
-        &queued.encoded_resp,
-        0,
-        &mut spans,
-    );
-    assert!(parsed.is_ok() && !spans.is_empty(), "a queued command is complete");
-    use_args(&Args::new(&queued.encoded_resp, &spans))
-}
-
 #[cfg(test)]
 mod tests {
     use piccolo_command::resolve;
@@ -364,7 +352,7 @@ mod tests {
     fn queued(words: &[&[u8]], slot: Option<Slot>) -> QueuedCommand {
         let (encoded_resp, mut spans) = (encode_command(words), Vec::new());
         Parser::new(Limits::default()).next(&encoded_resp, 0, &mut spans).unwrap();
-        let command = resolve(&Args::new(&encoded_resp, &spans)).unwrap();
+        let command = resolve(&piccolo_resp::Args::new(&encoded_resp, &spans)).unwrap();
         let database = Database::FIRST;
         QueuedCommand { command, slot, encoded_resp, database, precomputed_reply: Vec::new() }
     }

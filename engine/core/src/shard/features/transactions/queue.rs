@@ -4,12 +4,13 @@ use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 
 use piccolo_command::Command;
-use piccolo_resp::value;
+use piccolo_resp::{Args, value};
 use piccolo_schema::database::Database;
 use piccolo_schema::ids::{Slot, Version};
 
 use crate::shard::protocol::internal::Internal;
 use crate::shard::protocol::slot_request::{SlotRequest, is_error};
+use crate::shard::protocol::with_args;
 use crate::shard::runtime::task::{Io, OnDisconnect, Task};
 use crate::shard::runtime::task_runner::with_shard;
 
@@ -33,6 +34,12 @@ pub(crate) struct QueuedCommand {
     pub(crate) database: Database,
     /// Its reply, if that was known when it was queued.
     pub(crate) precomputed_reply: Vec<u8>,
+}
+
+impl QueuedCommand {
+    pub(crate) fn with_args<R>(&self, use_args: impl FnOnce(&Args<'_>) -> R) -> R {
+        with_args(&self.encoded_resp, use_args).expect("a queued command is complete")
+    }
 }
 
 /// The commands that MULTI has queued.
@@ -123,7 +130,11 @@ pub(crate) fn exec_task<F: Future<Output = Vec<u8>> + Send>(
         if let Some(database) = database_to_select
             && value::array_items(&reply).is_some()
         {
-            with_shard(|shard| shard.session_of_task().map(|it| it.database = database));
+            with_shard(|shard| {
+                if let Some(session) = shard.session_of_task() {
+                    session.database = database;
+                }
+            });
         }
         reply
     })
@@ -155,7 +166,9 @@ pub(crate) fn watch_task(mut keys: Vec<WatchedKey>) -> Task {
         }
         with_shard(|shard| {
             let client = shard.tasks().running.0;
-            shard.session_of_task().map(|session| session.watched.add(keys));
+            if let Some(session) = shard.session_of_task() {
+                session.watched.add(keys);
+            }
             shard.connections.update_charge(client);
         });
         b"+OK\r\n".into()

@@ -12,7 +12,6 @@ use crate::shard::clients::client_list::own_client_list_line;
 use crate::shard::clients::dispatch::Invocation;
 use crate::shard::clients::session::{Pause, Session};
 use crate::shard::context::Context;
-use crate::shard::features::transactions::exec::with_args;
 use crate::shard::features::transactions::queue::WatchList;
 use crate::shard::mesh::work::DEADLINE;
 
@@ -99,7 +98,7 @@ fn busy_error(context: &Context, command: &Command) -> Option<String> {
 fn check_queued_commands(context: &Context, session: &Session) -> Option<String> {
     let user = session.login.user.as_ref()?;
     session.transaction.as_ref()?.commands.iter().find_map(|queued| {
-        with_args(queued, |args| {
+        queued.with_args(|args| {
             let denial = user.check(queued.command, args).err()?;
             record_refusal(context, session, user.name(), denial);
             Some(denial.exec_error())

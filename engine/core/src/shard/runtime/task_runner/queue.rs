@@ -104,7 +104,7 @@ impl TaskQueue {
     /// Starts a task whose result nobody waits for.
     pub(crate) fn spawn_task(&mut self, task: Task, resp3: bool) -> TaskId {
         self.spawned_count += 1;
-        // Its own connection id, because a read is not retried if a write of its connection follows.
+        // An id of its own, because a read is not retried if a write of its connection follows.
         let id = (ConnectionId::internal(self.spawned_count as u32), self.spawned_count);
         self.detached.insert(id, (task, resp3));
         self.wake(id);

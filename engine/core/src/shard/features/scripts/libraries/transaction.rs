@@ -11,7 +11,6 @@ use super::{
 use crate::shard::features::transactions::coordinator::{
     REPLIES_TOO_LONG_ERROR, error_reply, write_reply,
 };
-use crate::shard::features::transactions::exec::with_args;
 use crate::shard::features::transactions::queue::{QueuedCommand, exec_task};
 use crate::shard::runtime::task::{Io, OnDisconnect, Task};
 
@@ -57,7 +56,7 @@ impl LibraryTransaction {
                 Some(which) if queued.command.is_write() => {
                     replies.extend(self.change(io, draft, which, queued).await?);
                 }
-                Some(which) => with_args(queued, |args| {
+                Some(which) => queued.with_args(|args| {
                     let reply = &mut Reply::new(&mut replies, self.resp3);
                     function::write_query(which, draft.catalog(), None, args, reply);
                 }),
@@ -78,7 +77,7 @@ impl LibraryTransaction {
         which: FunctionCommand,
         queued: &QueuedCommand,
     ) -> Result<Vec<u8>, Vec<u8>> {
-        let parsed = with_args(queued, |it| Change::parse(which, it, self.is_from_cluster_port));
+        let parsed = queued.with_args(|it| Change::parse(which, it, self.is_from_cluster_port));
         let mut change = match parsed {
             Ok(change) => change,
             Err(text) => return Ok(error_reply(&text)),

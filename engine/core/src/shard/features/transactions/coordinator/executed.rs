@@ -9,7 +9,6 @@ use piccolo_schema::link::RequestKind;
 
 use super::error_reply;
 use crate::shard::features::tracking::reads::ReadKeys;
-use crate::shard::features::transactions::exec::with_args;
 use crate::shard::features::transactions::queue::QueuedCommand;
 use crate::shard::protocol::{SlotRequest, encode_command};
 use crate::shard::runtime::task::Io;
@@ -47,7 +46,7 @@ impl Executed {
                 continue;
             };
             let [channel, payload] =
-                with_args(queued, |args| [1, 2].map(|at| args.get(at).to_vec()));
+                queued.with_args(|args| [1, 2].map(|at| args.get(at).to_vec()));
             let reply_index = Some(self.replies.len());
             self.messages.push(Message { kind, channel, payload, reply_index });
             self.add(Vec::new());

@@ -13,7 +13,6 @@ use super::attempt::{Attempt, Failure};
 use super::executed::Executed;
 use super::values::{self, FORMAT};
 use super::{Coordinator, REPLIES_TOO_LONG_ERROR, error_reply, write_reply};
-use crate::shard::features::transactions::exec::with_args;
 use crate::shard::features::transactions::queue::QueuedCommand;
 use crate::shard::protocol::SlotRequest;
 use crate::shard::protocol::fields::List;
@@ -73,7 +72,7 @@ impl<'a> Plan<'a> {
         for queued in self.commands {
             attempt.begin_round().await?;
             executed.add(write_reply(coordinator.resp3, |reply| {
-                with_args(queued, |args| copies.run(queued.command, args, reply));
+                queued.with_args(|args| copies.run(queued.command, args, reply));
             }));
             let keys = keys_of(queued);
             turn_bytes += keys.iter().map(|key| copies.entry_bytes(key)).sum::<usize>();
@@ -131,7 +130,7 @@ fn can_run_on_copies(queued: &QueuedCommand, database: Database) -> bool {
         // The copies are in a database of their own, so even the current one cannot be named.
         let is_option = |word: &[u8]| word.eq_ignore_ascii_case(b"db");
         command.cross_slot() == Some(CrossSlotPlan::Copy)
-            && !with_args(queued, |args| args.iter().skip(3).any(is_option))
+            && !queued.with_args(|args| args.iter().skip(3).any(is_option))
     };
     // OBJECT reads use counts, which a copy lacks.
     queued.database == database
@@ -142,5 +141,5 @@ fn can_run_on_copies(queued: &QueuedCommand, database: Database) -> bool {
 }
 
 fn keys_of(queued: &QueuedCommand) -> Vec<Vec<u8>> {
-    with_args(queued, |args| queued.command.keys(args).map(|at| args.get(at).to_vec()).collect())
+    queued.with_args(|args| queued.command.keys(args).map(|at| args.get(at).to_vec()).collect())
 }
