@@ -221,6 +221,7 @@ stage_upgrade() {
       python3 -m tests.system.load.transactions --released "$PICCOLO_RELEASED" \
         --kills 0 --outages 0 --joins 0
   done
+  python3 -m tests.system.load.mixed_cluster "$PICCOLO_RELEASED"
 }
 
 stage crashes full nodes "100 nodes killed under load, and 50 outages of a whole cluster"

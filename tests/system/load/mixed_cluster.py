@@ -1,0 +1,92 @@
+"""Runs three loads at once on three nodes, of which first two and then one run a release.
+
+keys          loadgen's registers and counters
+transactions  loadgen's transfers across slots
+messaging     numbered jobs for BRPOP workers, and numbered messages for subscribers, on every node
+
+  python3 -m tests.system.load.mixed_cluster RELEASED_PICCOLO [--seconds 20]
+"""
+
+import argparse
+import contextlib
+import subprocess
+import time
+from collections.abc import Sequence
+from concurrent.futures import ThreadPoolExecutor
+
+from tests.harness.checks import Checks
+from tests.harness.nodes import Node, cluster, settle
+from tests.harness.project import LOADGEN, PICCOLO
+from tests.harness.resp import Client, Reply
+
+QUEUES = [f"jobs:{number}" for number in range(12)]
+CHANNELS = [f"news:{number}" for number in range(12)]
+END = -1
+
+
+def number_in(reply: Reply) -> int:
+    """The job of a BRPOP, or the payload of a message."""
+    assert isinstance(reply, list) and isinstance(reply[-1], bytes), reply
+    return int(reply[-1])
+
+
+def work(client: Client) -> list[int]:
+    return list(iter(lambda: number_in(client.call("BRPOP", *QUEUES, 0)), END))
+
+
+def listen(client: Client) -> list[int]:
+    return list(iter(lambda: number_in(client.reply()), END))
+
+
+def produce(clients: Sequence[Client], seconds: int) -> int:
+    """Pushes and publishes each number through the next node. Returns how many."""
+    count, end = 0, time.monotonic() + seconds
+    while time.monotonic() < end:
+        # The offset makes every queue and channel get numbers from every node.
+        client, at = clients[count % len(clients)], count // len(clients) % len(QUEUES)
+        client.call_all([("LPUSH", QUEUES[at], count), ("PUBLISH", CHANNELS[at], count)])
+        count += 1
+    clients[0].call("LPUSH", QUEUES[-1], *[END] * len(clients))
+    clients[0].call("PUBLISH", CHANNELS[0], END)
+    return count
+
+
+def run_loads(nodes: Sequence[Node], seconds: int, title: str, checks: Checks) -> None:
+    verify = [str(LOADGEN), "verify", *(f"127.0.0.1:{node.port}" for node in nodes), "-c6"]
+    verify += ["--model=register,counter,transfer", f"--duration={seconds}s"]
+    with ThreadPoolExecutor(max_workers=7) as pool, contextlib.ExitStack() as stack:
+        workers, subscribers, producers = (
+            [stack.enter_context(contextlib.closing(Client(node.port))) for node in nodes]
+            for _ in range(3)
+        )
+        for client in subscribers:
+            client.call_all([("SUBSCRIBE", channel) for channel in CHANNELS])
+        jobs, messages = pool.map(work, workers), pool.map(listen, subscribers)
+        verified = pool.submit(subprocess.run, verify, check=False)
+        numbers = list(range(produce(producers, seconds)))
+        checks.holds(f"{title}: loadgen finds no violation", verified.result().returncode == 0)
+        taken = [job for some in jobs for job in some]
+        left = [producers[0].call("LRANGE", queue, 0, -1) for queue in QUEUES]
+        taken += [number_in([job]) for queue in left if isinstance(queue, list) for job in queue]
+        producers[0].call("DEL", *QUEUES)
+        checks.holds(f"{title}: {len(numbers)} jobs exist once", sorted(taken) == numbers)
+        checks.holds(f"{title}: messages arrive in order", all(it == numbers for it in messages))
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__.split("\n")[0])
+    parser.add_argument("released")
+    parser.add_argument("--seconds", type=int, default=20)
+    args, checks = parser.parse_args(), Checks()
+    with cluster(args.released, 3, has_disks=True) as nodes:
+        for upgraded, node in enumerate(nodes[:2], start=1):
+            node.stop()
+            node.command[0] = PICCOLO
+            node.start(nodes[2])
+            settle(nodes)
+            run_loads(nodes, args.seconds, f"{upgraded} of 3 upgraded", checks)
+    checks.end()
+
+
+if __name__ == "__main__":
+    main()
