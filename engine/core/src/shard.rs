@@ -12,7 +12,7 @@
 //! | part | what it does |
 //! |---|---|
 //! | `server_commands` | answers commands about a connection, the node and the cluster |
-//! | `clients` | parses commands, forwards them to their leaders, and keeps replies in order |
+//! | `clients`, `runtime`, `features` | one layer: parsing; forwarding and tasks; each protocol |
 //! | `maintenance` | runs background work: elections, slot migration, expiry, statistics |
 //! | `slots` | serves a request: holds or redirects it, or passes it to its feature |
 //! | `features/*/leader` | each feature's part at a slot's leader |
