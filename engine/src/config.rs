@@ -10,6 +10,17 @@
 //!
 //! The guide's page `docs/guide/configuration.md` is checked against [`flags`] by a test.
 
+/// Merges two layers of settings: a field that is set in the upper one wins. A group of settings
+/// is merged by its own `over`.
+macro_rules! merge {
+    ($upper:ident over $lower:ident: $($field:ident),+ $(; group $group:ident)?) => {
+        Self {
+            $($field: $upper.$field.or($lower.$field),)+
+            $($group: $upper.$group.over($lower.$group))?
+        }
+    };
+}
+
 mod added;
 mod addresses;
 pub mod error;

@@ -68,14 +68,9 @@ impl AddedSettings {
 
     /// Merges two layers of settings: `self` wins, and `lower` fills in what is unset.
     pub(super) fn over(self, lower: Self) -> Self {
-        Self {
-            log_format: self.log_format.or(lower.log_format),
-            sentinel_names: self.sentinel_names.or(lower.sentinel_names),
-            event_classes: self.event_classes.or(lower.event_classes),
-            atomicity: self.atomicity.or(lower.atomicity),
-            acl_file: self.acl_file.or(lower.acl_file),
-            scrub_bytes_per_second: self.scrub_bytes_per_second.or(lower.scrub_bytes_per_second),
-            tls: self.tls.over(lower.tls),
+        merge! { self over lower:
+            log_format, sentinel_names, event_classes, atomicity, acl_file, scrub_bytes_per_second;
+            group tls
         }
     }
 

@@ -181,44 +181,13 @@ impl Settings {
     /// Merges two layers of settings: `self` wins, and `lower` fills in what is unset.
     #[must_use]
     pub fn over(self, lower: Self) -> Self {
-        Self {
-            start: self.start.over(lower.start),
-            host: self.host.or(lower.host),
-            name: self.name.or(lower.name),
-            client: self.client.or(lower.client),
-            cluster_client: self.cluster_client.or(lower.cluster_client),
-            peer: self.peer.or(lower.peer),
-            admin: self.admin.or(lower.admin),
-            admin_token: self.admin_token.or(lower.admin_token),
-            admin_open_probes: self.admin_open_probes.or(lower.admin_open_probes),
-            advertise_client: self.advertise_client.or(lower.advertise_client),
-            advertise_cluster_client: self
-                .advertise_cluster_client
-                .or(lower.advertise_cluster_client),
-            advertise_peer: self.advertise_peer.or(lower.advertise_peer),
-            requirepass: self.requirepass.or(lower.requirepass),
-            cluster_key: self.cluster_key.or(lower.cluster_key),
-            shards: self.shards.or(lower.shards),
-            pin: self.pin.or(lower.pin),
-            replicas: self.replicas.or(lower.replicas),
-            acks: self.acks.or(lower.acks),
-            max_memory: self.max_memory.or(lower.max_memory),
-            evict: self.evict.or(lower.evict),
-            value_bytes_max: self.value_bytes_max.or(lower.value_bytes_max),
-            zone: self.zone.or(lower.zone),
-            weight: self.weight.or(lower.weight),
-            drain: self.drain.or(lower.drain),
-            down_grace: self.down_grace.or(lower.down_grace),
-            leader_wait: self.leader_wait.or(lower.leader_wait),
-            script_time_max: self.script_time_max.or(lower.script_time_max),
-            move_slots_max: self.move_slots_max.or(lower.move_slots_max),
-            move_bytes_per_second: self.move_bytes_per_second.or(lower.move_bytes_per_second),
-            move_steps_per_second: self.move_steps_per_second.or(lower.move_steps_per_second),
-            clients_max: self.clients_max.or(lower.clients_max),
-            log_level: self.log_level.or(lower.log_level),
-            members_dir: self.members_dir.or(lower.members_dir),
-            data_dir: self.data_dir.or(lower.data_dir),
-            sync: self.sync.or(lower.sync),
+        merge! { self over lower:
+            host, name, client, cluster_client, peer, admin, admin_token, admin_open_probes,
+            advertise_client, advertise_cluster_client, advertise_peer, requirepass, cluster_key,
+            shards, pin, replicas, acks, max_memory, evict, value_bytes_max, zone, weight, drain,
+            down_grace, leader_wait, script_time_max, move_slots_max, move_bytes_per_second,
+            move_steps_per_second, clients_max, log_level, members_dir, data_dir, sync;
+            group start
         }
     }
 }

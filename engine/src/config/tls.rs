@@ -59,14 +59,9 @@ impl TlsSettings {
 
     /// Merges two layers of settings: `self` wins, and `lower` fills in what is unset.
     pub(super) fn over(self, lower: Self) -> Self {
-        Self {
-            tls_cert: self.tls_cert.or(lower.tls_cert),
-            tls_key: self.tls_key.or(lower.tls_key),
-            tls_ca: self.tls_ca.or(lower.tls_ca),
-            tls_mode: self.tls_mode.or(lower.tls_mode),
-            tls_auth_clients: self.tls_auth_clients.or(lower.tls_auth_clients),
-            tls_auth_clients_user: self.tls_auth_clients_user.or(lower.tls_auth_clients_user),
-            tls_peer_name: self.tls_peer_name.or(lower.tls_peer_name),
+        merge! { self over lower:
+            tls_cert, tls_key, tls_ca, tls_mode, tls_auth_clients, tls_auth_clients_user,
+            tls_peer_name
         }
     }
 

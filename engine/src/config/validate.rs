@@ -31,8 +31,6 @@ const MIGRATION_BYTES_PER_SECOND_MIN: u64 = 64 << 10;
 /// Minimum of `--value-bytes-max`: a lower value must be a forgotten suffix.
 const VALUE_BYTES_MAX_LOWEST: u64 = 1 << 10;
 
-const BYTES_UNIT_HELP_TEXT: &str = "bytes, optionally with a suffix k, m or g";
-
 impl Config {
     /// Checks `settings`, resolves their host names, and fills in what they leave out.
     pub(super) fn from_settings(
@@ -133,19 +131,12 @@ fn validate_script_time_max(given: Option<u64>) -> Result<Duration, ConfigError>
 /// The limit in bytes; 0, for no limit, if it is not given or is 0.
 fn validate_max_memory(given: Option<ByteCount>) -> Result<u64, ConfigError> {
     let Some(ByteCount(bytes @ 1..)) = given else { return Ok(0) };
-    within("max-memory", bytes, MAX_MEMORY_MIN, 1 << 50, BYTES_UNIT_HELP_TEXT)?;
-    Ok(bytes)
+    bytes_within("max-memory", bytes, MAX_MEMORY_MIN, 1 << 50)
 }
 
 fn validate_value_bytes_max(given: Option<ByteCount>) -> Result<usize, ConfigError> {
     let Some(ByteCount(bytes)) = given else { return Ok(VALUE_BYTES_MAX) };
-    within(
-        "value-bytes-max",
-        bytes,
-        VALUE_BYTES_MAX_LOWEST,
-        VALUE_BYTES_MAX as u64,
-        BYTES_UNIT_HELP_TEXT,
-    )?;
+    bytes_within("value-bytes-max", bytes, VALUE_BYTES_MAX_LOWEST, VALUE_BYTES_MAX as u64)?;
     Ok(bytes as usize)
 }
 
@@ -243,13 +234,8 @@ fn validate_migration_budget(
     within("move-slots-max", slots_max.into(), 1, Slot::COUNT.into(), "slots")?;
     let bytes_per_second = settings.move_bytes_per_second.map_or(0, |count| count.0);
     if bytes_per_second != 0 {
-        within(
-            "move-bytes-per-second",
-            bytes_per_second,
-            MIGRATION_BYTES_PER_SECOND_MIN,
-            1 << 40,
-            BYTES_UNIT_HELP_TEXT,
-        )?;
+        let lowest = MIGRATION_BYTES_PER_SECOND_MIN;
+        bytes_within("move-bytes-per-second", bytes_per_second, lowest, 1 << 40)?;
     }
     let steps_per_second =
         settings.move_steps_per_second.map_or(MigrationBudget::STEPS_PER_SECOND, u64::from);
@@ -258,6 +244,11 @@ fn validate_migration_budget(
         within("move-steps-per-second", steps_per_second, 1000, 1_000_000, "steps")?;
     }
     Ok(MigrationBudget { slots_max, bytes_per_second, steps_per_second })
+}
+
+fn bytes_within(flag: &'static str, bytes: u64, min: u64, max: u64) -> Result<u64, ConfigError> {
+    within(flag, bytes, min, max, "bytes, optionally with a suffix k, m or g")?;
+    Ok(bytes)
 }
 
 /// `given`, or 30 by default, as seconds; it must be between `lowest` and an hour.
