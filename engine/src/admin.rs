@@ -34,6 +34,7 @@ pub use metrics::Metrics;
 pub use piccolo_admin_api::{Status, Token};
 pub use requests::{AdminRequest, Requests};
 pub use timeouts::Limits;
+pub(crate) use view::Diagnostics;
 pub use view::View;
 
 #[cfg(test)]

@@ -1,6 +1,5 @@
 //! The admin HTTP server: accepts and serves connections in its own thread.
 
-use std::fmt;
 use std::future::{Future, poll_fn};
 use std::io;
 use std::net::{SocketAddr, TcpListener};
@@ -146,7 +145,13 @@ impl AdminServerState {
         let mut connections = JoinSet::new();
         let mut stopped = self.stopped.clone();
         let mut stop = pin!(wait_for_stop(&mut stopped));
-        let mut warnings = RateLimitedLog::new();
+        // Warnings are rate-limited, since clients control how often they occur.
+        let (started_at, mut limiter) = (Instant::now(), LogLimiter::default());
+        let mut warn = |what: &str| {
+            if limiter.allow(Moment(started_at.elapsed().as_micros() as u64)) {
+                tracing::warn!("admin: {what}");
+            }
+        };
         loop {
             let accepted = poll_fn(|cx| {
                 if stop.as_mut().poll(cx).is_ready() {
@@ -159,16 +164,16 @@ impl AdminServerState {
             match accepted.await {
                 None => break,
                 Some(Ok((stream, _))) if connections.len() >= self.limits.connections_max => {
-                    if self.tls.accepts_clear_text() {
+                    if self.tls.node.accepts_clear_text() {
                         refuse_excess_connection(&stream);
                     }
-                    warnings.warn(format_args!("too many connections, refused one"));
+                    warn("too many connections, refused one");
                 }
                 Some(Ok((stream, from))) => {
                     connections.spawn(self.clone().serve(stream, from));
                 }
                 Some(Err(error)) => {
-                    warnings.warn(format_args!("cannot accept: {error}"));
+                    warn(&format!("cannot accept: {error}"));
                     tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
                 }
             }
@@ -242,22 +247,4 @@ fn refuse_excess_connection(stream: &TcpStream) {
     let detail = "too many connections: close some, or retry later";
     let result = stream.try_write(&encode_problem(StatusCode::SERVICE_UNAVAILABLE, detail));
     tracing::debug!("admin: refused a connection ({result:?})");
-}
-
-/// Rate-limited warnings about connections, since clients control how often they occur.
-struct RateLimitedLog {
-    started_at: Instant,
-    limiter: LogLimiter,
-}
-
-impl RateLimitedLog {
-    fn new() -> Self {
-        Self { started_at: Instant::now(), limiter: LogLimiter::default() }
-    }
-
-    fn warn(&mut self, what: fmt::Arguments<'_>) {
-        if self.limiter.allow(Moment(self.started_at.elapsed().as_micros() as u64)) {
-            tracing::warn!("admin: {what}");
-        }
-    }
 }

@@ -5,7 +5,7 @@ use piccolo_admin_api::status::{MemberState, Status};
 use piccolo_http::{percent, query};
 use serde_json::json;
 
-use super::reply::{Reply, busy, json, problem};
+use super::reply::{Reply, accept, problem};
 use super::requests::{AdminRequest, Requests};
 
 pub use crate::deprecated::admin_recovery::*;
@@ -33,8 +33,5 @@ pub(super) fn recover(query: Option<&str>, status: &Status, requests: &Requests)
         names.push(name);
     }
     let reply = json!({ "recovering": names });
-    if requests.push(AdminRequest::Recover(names)).is_err() {
-        return busy();
-    }
-    json(StatusCode::ACCEPTED, &reply)
+    accept(requests, AdminRequest::Recover(names), &reply)
 }

@@ -7,6 +7,7 @@ use hyper::{Response, StatusCode};
 use piccolo_http::problem::{MEDIA_TYPE, connection_close_response};
 use serde::Serialize;
 
+use super::requests::{AdminRequest, Requests};
 pub use crate::deprecated::admin_reply::*;
 
 /// A reply with its whole body in memory.
@@ -44,9 +45,12 @@ pub fn method_not_allowed(allow: &'static str) -> Reply {
     reply
 }
 
-/// 503: the queue to the reactor is full.
-pub(super) fn busy() -> Reply {
-    problem(StatusCode::SERVICE_UNAVAILABLE, "the node is busy: retry later")
+/// Queues `request` for the reactor, and answers 202 with `body`, or 503 if the queue is full.
+pub(super) fn accept(requests: &Requests, request: AdminRequest, body: &impl Serialize) -> Reply {
+    match requests.push(request) {
+        Ok(()) => json(StatusCode::ACCEPTED, body),
+        Err(_) => problem(StatusCode::SERVICE_UNAVAILABLE, "the node is busy: retry later"),
+    }
 }
 
 /// A 200 reply with a text body of this media type.

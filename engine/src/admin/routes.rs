@@ -12,7 +12,7 @@ use piccolo_schema::key_slot::slot_of;
 use serde_json::json;
 
 use super::metrics::Metrics;
-use super::reply::{Reply, busy, json, method_not_allowed, problem};
+use super::reply::{Reply, accept, json, method_not_allowed, problem};
 use super::requests::{AdminRequest, Requests};
 use super::tls::OverTls;
 use super::view::View;
@@ -110,7 +110,7 @@ fn handle_mutating_route(
 /// `piccolo leave` is recorded, which delays the exit until it has the outcome.
 fn handle_read<B>(request: &Request<B>, view: &View, metrics: &Metrics) -> Option<Reply> {
     let (path, query) = (request.uri().path(), request.uri().query());
-    let (ok, status) = (StatusCode::OK, &view.status());
+    let (ok, status, diagnostics) = (StatusCode::OK, &view.status(), view.diagnostics());
     Some(match path {
         "/" => page::reply(),
         "/livez" => json(ok, &json!({ "live": true })),
@@ -118,9 +118,9 @@ fn handle_read<B>(request: &Request<B>, view: &View, metrics: &Metrics) -> Optio
         "/version" => json(ok, &json!({ "name": "piccolo", "version": status.version })),
         "/metrics" => metrics.reply(),
         "/v1/cluster" => {
-            let mut reply = ExtendedClusterReply::of(status, view.security_warnings());
-            reply.wrong_clocks = view.wrong_clocks();
-            reply.refused_nodes = view.refused_nodes();
+            let mut reply = ExtendedClusterReply::of(status, diagnostics.security_warnings);
+            reply.wrong_clocks = diagnostics.wrong_clocks;
+            reply.refused_nodes = diagnostics.refused_nodes;
             json(ok, &reply)
         }
         "/v1/cluster/activity" => {
@@ -130,8 +130,8 @@ fn handle_read<B>(request: &Request<B>, view: &View, metrics: &Metrics) -> Optio
         "/v1/cluster/events" => json(ok, &view.events()),
         "/v1/cluster/health" => {
             let verdict = Verdict::of(&ClusterReply::of(status), &status.members);
-            let verdict = verdict.with_refused_nodes(&view.refused_nodes());
-            json(ok, &verdict.with_wrong_clocks(&view.wrong_clocks()))
+            let verdict = verdict.with_refused_nodes(&diagnostics.refused_nodes);
+            json(ok, &verdict.with_wrong_clocks(&diagnostics.wrong_clocks))
         }
         "/v1/cluster/members" => json(ok, &status.members),
         "/v1/cluster/moves" => json(ok, &MovesReply::of(status)),
@@ -203,18 +203,16 @@ fn handle_locate_key(query: Option<&str>, status: &Status) -> Reply {
 /// Asks the reactor to decommission this node, unless it is leaving already, and replies 202.
 /// Replies 409 if the node has no cluster or no live peer.
 fn handle_leave(status: &Status, requests: &Requests) -> Reply {
-    if !status.leaving {
-        if status.cluster.is_none() {
-            return problem(StatusCode::CONFLICT, NO_CLUSTER_MESSAGE);
-        }
-        if !status.has_live_peer() {
-            return problem(StatusCode::CONFLICT, NO_LIVE_PEER_MESSAGE);
-        }
-        if requests.push(AdminRequest::Leave).is_err() {
-            return busy();
-        }
+    let reply = json!({ "leaving": status.name });
+    if status.leaving {
+        json(StatusCode::ACCEPTED, &reply)
+    } else if status.cluster.is_none() {
+        problem(StatusCode::CONFLICT, NO_CLUSTER_MESSAGE)
+    } else if !status.has_live_peer() {
+        problem(StatusCode::CONFLICT, NO_LIVE_PEER_MESSAGE)
+    } else {
+        accept(requests, AdminRequest::Leave, &reply)
     }
-    json(StatusCode::ACCEPTED, &json!({ "leaving": status.name }))
 }
 
 /// Asks the reactor to pause or resume rebalancing, and replies 202; 409 without a cluster.
@@ -223,10 +221,7 @@ fn handle_pause_rebalancing(paused: bool, status: &Status, requests: &Requests) 
         let detail = "this node is in no cluster yet: send the request to a cluster member";
         return problem(StatusCode::CONFLICT, detail);
     }
-    if requests.push(AdminRequest::PauseMoves(paused)).is_err() {
-        return busy();
-    }
-    json(StatusCode::ACCEPTED, &json!({ "paused": paused }))
+    accept(requests, AdminRequest::PauseMoves(paused), &json!({ "paused": paused }))
 }
 
 /// Why a leave is refused on a node that has not joined a cluster.
@@ -293,10 +288,7 @@ fn handle_remove_member(
     if let Some((status, why)) = refusal {
         return problem(status, &format!("{name} {why}"));
     }
-    if requests.push(AdminRequest::Remove(name.clone())).is_err() {
-        return busy();
-    }
-    json(StatusCode::ACCEPTED, &json!({ "removing": name }))
+    accept(requests, AdminRequest::Remove(name.clone()), &json!({ "removing": name }))
 }
 
 #[cfg(test)]

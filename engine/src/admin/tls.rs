@@ -40,17 +40,13 @@ impl Protection {
 /// Performs the handshakes of the admin port.
 #[derive(Clone, Debug)]
 pub(super) struct AdminTls {
-    node: Arc<NodeTls>,
+    pub(super) node: Arc<NodeTls>,
     started_at: Instant,
 }
 
 impl AdminTls {
     pub(super) fn new(node: Arc<NodeTls>) -> Self {
         Self { node, started_at: Instant::now() }
-    }
-
-    pub(super) fn accepts_clear_text(&self) -> bool {
-        self.node.accepts_clear_text()
     }
 
     /// The stream to serve; `None` if the connection is refused.

@@ -27,11 +27,17 @@ pub struct View {
 struct StatusAndEvents {
     status: Arc<Status>,
     events: ClusterEventHistory,
-    refused_nodes: Vec<RefusedNode>,
-    security_warnings: Vec<String>,
-    wrong_clocks: Vec<WrongClock>,
+    diagnostics: Diagnostics,
+}
+
+/// What the reactor publishes beside [`Status`].
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Diagnostics {
+    pub(crate) refused_nodes: Vec<RefusedNode>,
+    pub(crate) security_warnings: Vec<String>,
+    pub(crate) wrong_clocks: Vec<WrongClock>,
     /// A majority of disks has just returned, and elects leaders.
-    is_electing: bool,
+    pub(crate) is_electing: bool,
 }
 
 impl View {
@@ -40,10 +46,7 @@ impl View {
         let published = RwLock::new(StatusAndEvents {
             status: Arc::new(status),
             events: ClusterEventHistory::default(),
-            refused_nodes: Vec::new(),
-            security_warnings: Vec::new(),
-            wrong_clocks: Vec::new(),
-            is_electing: false,
+            diagnostics: Diagnostics::default(),
         });
         Self { published, is_departure_watched: AtomicBool::new(false) }
     }
@@ -55,31 +58,11 @@ impl View {
         published.status = Arc::new(status);
     }
 
-    pub(crate) fn publish_security_warnings(&self, warnings: Vec<String>) {
-        self.published.write().unwrap_or_else(PoisonError::into_inner).security_warnings = warnings;
-    }
-
-    pub(crate) fn security_warnings(&self) -> Vec<String> {
-        self.published().security_warnings.clone()
-    }
-
-    pub(crate) fn publish_wrong_clocks(&self, clocks: Vec<WrongClock>) {
-        self.published.write().unwrap_or_else(PoisonError::into_inner).wrong_clocks = clocks;
-    }
-
-    pub(crate) fn wrong_clocks(&self) -> Vec<WrongClock> {
-        self.published().wrong_clocks.clone()
-    }
-
-    pub(crate) fn publish_is_electing(&self, is_electing: bool) {
-        self.published.write().unwrap_or_else(PoisonError::into_inner).is_electing = is_electing;
-    }
-
     /// The effect of removing the dead members. No slot needs that while leaders are elected.
     pub(super) fn recovery_preview(&self) -> RecoveryReply {
         let published = self.published();
         let mut preview = RecoveryReply::of(&published.status);
-        if published.is_electing {
+        if published.diagnostics.is_electing {
             (preview.slots_without_majority, preview.slots_without_copy) = (0, 0);
             preview.nodes.clear();
         }
@@ -91,12 +74,12 @@ impl View {
         Arc::clone(&self.published().status)
     }
 
-    pub(crate) fn publish_refused_nodes(&self, nodes: Vec<RefusedNode>) {
-        self.published.write().unwrap_or_else(PoisonError::into_inner).refused_nodes = nodes;
+    pub(crate) fn publish_diagnostics(&self, diagnostics: Diagnostics) {
+        self.published.write().unwrap_or_else(PoisonError::into_inner).diagnostics = diagnostics;
     }
 
-    pub(crate) fn refused_nodes(&self) -> Vec<RefusedNode> {
-        self.published().refused_nodes.clone()
+    pub(crate) fn diagnostics(&self) -> Diagnostics {
+        self.published().diagnostics.clone()
     }
 
     /// Whether a client waits for the outcome of a leave, which it can only read before the exit.

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use piccolo_admin_api::clock::WrongClock;
 use piccolo_admin_api::health::MovesReply;
 use piccolo_admin_api::status::{MemberState, Status};
 use piccolo_command as command;
@@ -9,20 +10,16 @@ use piccolo_command::acl::DenialReason;
 use piccolo_command::number::{NATIVE_SCAN, NATIVE_TOPOLOGY, OTHER};
 use piccolo_command::refused::OTHER_NAME;
 use piccolo_core::shard::{CallResult, Gauge, Path, Proto, SharedCounters};
-use piccolo_core::stats::comparisons::ComparisonGauges;
 use piccolo_gossip::{ProbeTimes, Stats};
 use piccolo_schema::database::Database;
 use prometheus::core::{Collector, Desc};
 use prometheus::proto::MetricFamily;
 
-use super::families::Families;
+use super::families::{Families, MICROS_PER_SECOND};
 use super::process::add_process_metrics;
 use super::tls::add_tls_metrics;
 use crate::admin::view::View;
 use crate::tls::NodeTls;
-
-/// Microseconds per second.
-const MICROS_PER_SECOND: f64 = 1e6;
 
 /// Builds the node's Prometheus metrics on each scrape, from its status and shard counters.
 #[derive(Debug)]
@@ -48,220 +45,31 @@ impl NodeCollector {
 
     /// Runs one scrape: reads the current value of every metric.
     fn collect_families(&self) -> Families {
-        let status = self.view.status();
+        let (status, shards) = (self.view.status(), &*self.shard_counters);
         let mut out = Families::default();
         add_node_metrics(&status, &mut out);
-        self.add_command_metrics(&mut out);
-        self.add_keyspace_metrics(&mut out);
-        self.add_connection_metrics(&status, &mut out);
-        self.add_shard_metrics(&mut out);
-        self.add_slot_metrics(&mut out);
-        add_wal_metrics(&self.shard_counters, &mut out);
-        add_database_metrics(&status, &self.shard_counters, &mut out);
-        add_script_metrics(&self.shard_counters, &mut out);
-        add_messaging_metrics(&self.shard_counters, &mut out);
-        add_transaction_metrics(&self.shard_counters, &mut out);
-        add_backup_metrics(&self.shard_counters, &mut out);
-        add_comparison_metrics(&self.shard_counters, &mut out);
-        add_user_metrics(&self.shard_counters, &mut out);
+        add_command_metrics(shards, &mut out);
+        add_keyspace_metrics(shards, &mut out);
+        add_connection_metrics(shards, &status, &mut out);
+        add_shard_metrics(shards, &mut out);
+        add_slot_metrics(shards, &mut out);
+        add_wal_metrics(shards, &mut out);
+        add_database_metrics(&status, shards, &mut out);
+        add_script_metrics(shards, &mut out);
+        add_messaging_metrics(shards, &mut out);
+        add_transaction_metrics(shards, &mut out);
+        add_backup_metrics(shards, &mut out);
+        add_comparison_metrics(shards, &mut out);
+        add_user_metrics(shards, &mut out);
         add_cluster_metrics(&status, &mut out);
-        self.add_clock_metrics(&status, &mut out);
+        let diagnostics = self.view.diagnostics();
+        add_clock_metrics(&status, &diagnostics.wrong_clocks, &mut out);
         add_gossip_metrics(&status.counts.gossip, &mut out);
         let help = "Running nodes that are refused their names because of their data directories.";
-        out.gauge("piccolo_gossip_refused_nodes", help).set(self.view.refused_nodes().len() as u64);
+        out.gauge("piccolo_gossip_refused_nodes", help).set(diagnostics.refused_nodes.len() as u64);
         add_tls_metrics(&self.tls, &mut out);
         add_process_metrics(&mut out);
         out
-    }
-
-    fn sum_over_shards(&self, field: impl Fn(&SharedCounters) -> &Gauge) -> u64 {
-        self.shard_counters.iter().map(|shared| field(shared).get()).sum()
-    }
-
-    fn add_clock_metrics(&self, status: &Status, out: &mut Families) {
-        let clocks = self.view.wrong_clocks();
-        let help = "Members whose system clocks differ from cluster time.";
-        out.gauge("piccolo_cluster_wrong_clocks", help).set(clocks.len() as u64);
-        let own = clocks.iter().find(|clock| clock.name == status.name);
-        let help = "How far the system clock is ahead of cluster time; 0 while it is in use.";
-        out.gauge("piccolo_clock_offset_seconds", help)
-            .set_f64(own.map_or(0.0, |clock| clock.ahead_millis as f64 / 1000.0));
-    }
-
-    fn add_command_metrics(&self, out: &mut Families) {
-        let help = "Client commands answered, by command, protocol and result.";
-        let mut series = out.counter("piccolo_commands_total", help);
-        for (proto, name, number) in command_labels() {
-            for result in CallResult::ALL {
-                let calls: u64 =
-                    self.shard_counters.iter().map(|s| s.calls.get(number, result)).sum();
-                let labels =
-                    [("command", name), ("proto", proto.label()), ("result", result.label())];
-                series = series.with_sample(&labels, calls as f64);
-            }
-        }
-        let help = "Time from receiving a command to replying.";
-        let mut series = out.histogram("piccolo_command_duration_seconds", help);
-        for path in Path::ALL {
-            let shards = self.shard_counters.iter().map(|shared| &shared.durations[path as usize]);
-            series = series.add_duration_histogram(&[("path", path.label())], shards);
-        }
-        self.add_latency_by_command(out);
-        self.add_refused_commands(out);
-        out.counter("piccolo_forwarded_commands_total", "Commands sent to other nodes.")
-            .set(self.sum_over_shards(|shared| &shared.forwarded));
-        let help = "Forwarded commands that were redirected because their slot had migrated.";
-        out.counter("piccolo_bounced_commands_total", help)
-            .set(self.sum_over_shards(|shared| &shared.bounced));
-        let help = "Commands waiting for another shard, another node or a leader.";
-        out.gauge("piccolo_commands_waiting", help)
-            .set(self.sum_over_shards(|shared| &shared.asking));
-    }
-
-    fn add_refused_commands(&self, out: &mut Families) {
-        let first = self.shard_counters.first();
-        let mut by_name = first.map(|it| it.users().audit.refused.by_name()).unwrap_or_default();
-        by_name.entry(OTHER_NAME.to_owned()).or_default();
-        let help = "Calls of commands that Piccolo does not have, by name.";
-        out.counter("piccolo_refused_commands_total", help)
-            .set_by("command", by_name.iter().map(|(name, refusals)| (name, refusals.total)));
-    }
-
-    /// Adds a histogram only for the commands that were called, since each has 19 series.
-    fn add_latency_by_command(&self, out: &mut Families) {
-        let help = "Time from receiving a successful command to replying, from samples.";
-        let mut series = out.histogram("piccolo_command_latency_seconds", help);
-        for (proto, name, number) in command_labels() {
-            let shards = || self.shard_counters.iter().filter_map(|it| it.calls.durations(number));
-            if shards().next().is_some() {
-                let labels = [("command", name), ("proto", proto.label())];
-                series = series.add_duration_histogram(&labels, shards());
-            }
-        }
-    }
-
-    /// Adds hits, misses and key counts, and also the node's memory use and limit.
-    fn add_keyspace_metrics(&self, out: &mut Families) {
-        let help = "Successful key lookups by read-only commands on this node.";
-        out.counter("piccolo_keyspace_hits_total", help)
-            .set(self.sum_over_shards(|shared| &shared.hits));
-        let help = "Failed key lookups by read-only commands on this node.";
-        out.counter("piccolo_keyspace_misses_total", help)
-            .set(self.sum_over_shards(|shared| &shared.misses));
-        let help = "Keys deleted because they expired.";
-        out.counter("piccolo_expired_keys_total", help)
-            .set(self.sum_over_shards(|shared| &shared.expired));
-        let help = "Keys evicted from slots that this node leads.";
-        out.counter("piccolo_evicted_keys_total", help)
-            .set(self.sum_over_shards(|shared| &shared.evicted));
-        out.gauge("piccolo_keys", "Keys in slots led here.")
-            .set(self.sum_over_shards(|shared| &shared.keys));
-        let help = "Memory used by keys, values and hash tables.";
-        out.gauge("piccolo_memory_used_bytes", help)
-            .set(self.sum_over_shards(|shared| &shared.bytes));
-        let help = "Memory above which keys are evicted or writes refused; 0 for no limit.";
-        // Every shard has the limit of the whole node.
-        let limit = self.shard_counters.first().map_or(0, |shared| shared.memory_bytes_max.get());
-        out.gauge("piccolo_memory_limit_bytes", help).set(limit);
-        let help = "1 if keys are evicted at the memory limit, 0 if writes are refused.";
-        let evicts = self.shard_counters.first().map_or(0, |shared| shared.evicts.get());
-        out.gauge("piccolo_memory_evicts", help).set(evicts);
-        let help = "Memory used by unread replies and by commands queued in MULTI.";
-        out.gauge("piccolo_clients_memory_bytes", help)
-            .set(self.sum_over_shards(|shared| &shared.clients_bytes));
-    }
-
-    /// Adds the client connection counts, and also network bytes by protocol and link faults.
-    fn add_connection_metrics(&self, status: &Status, out: &mut Families) {
-        let (resp, native) = (("proto", Proto::Resp.label()), ("proto", Proto::Native.label()));
-        let open = self.sum_over_shards(|shared| &shared.connections);
-        let open_native = self.sum_over_shards(|shared| &shared.native_connections);
-        out.gauge("piccolo_connections", "Open client connections.")
-            .with_sample(&[resp], open.saturating_sub(open_native) as f64)
-            .with_sample(&[native], open_native as f64);
-        let accepted = self.sum_over_shards(|shared| &shared.accepted);
-        let accepted_native = self.sum_over_shards(|shared| &shared.native_accepted);
-        out.counter("piccolo_connections_accepted_total", "Client connections accepted.")
-            .with_sample(&[resp], accepted.saturating_sub(accepted_native) as f64)
-            .with_sample(&[native], accepted_native as f64);
-        let counts = &status.counts;
-        out.counter("piccolo_connections_rejected_total", "Client connections rejected.")
-            .with_sample(&[("reason", "full")], counts.clients_refused_full as f64)
-            .with_sample(&[("reason", "leaving")], counts.clients_refused_leaving as f64);
-        let help = "Clients disconnected for not reading replies or not finishing a large command.";
-        out.counter("piccolo_connections_cut_off_total", help)
-            .set(self.sum_over_shards(|shared| &shared.cut_off));
-        let bytes = |field: fn(&SharedCounters) -> &[Gauge], gossip| {
-            let sum = |proto| self.sum_over_shards(|shared| &field(shared)[proto as usize]);
-            let others = Proto::ALL.map(|proto| (proto.label(), sum(proto)));
-            others.into_iter().chain([("gossip", gossip)])
-        };
-        out.counter("piccolo_network_receive_bytes_total", "Bytes received.")
-            .set_by("proto", bytes(|shared| &shared.received, counts.gossip.bytes_in));
-        out.counter("piccolo_network_transmit_bytes_total", "Bytes sent.")
-            .set_by("proto", bytes(|shared| &shared.sent, counts.gossip.bytes_out));
-        let help = "Links between nodes closed because the peer violated the protocol.";
-        out.counter("piccolo_link_faults_total", help)
-            .set(self.sum_over_shards(|shared| &shared.link_faults));
-    }
-
-    /// Adds, for each shard: busy time, slow turns, commands, keys, memory and connections.
-    fn add_shard_metrics(&self, out: &mut Families) {
-        let by_shard = |field: fn(&SharedCounters) -> &Gauge| {
-            self.shard_counters.iter().map(move |shared| field(shared).get()).enumerate()
-        };
-        let help = "Time spent working; its rate is the share of a core that the shard uses.";
-        let mut series = out.counter("piccolo_shard_busy_seconds_total", help);
-        for (shard, micros) in by_shard(|shared| &shared.busy) {
-            let seconds = micros as f64 / MICROS_PER_SECOND;
-            series = series.with_sample(&[("shard", &shard.to_string())], seconds);
-        }
-        let help = "Event-loop iterations that took slowlog-log-slower-than or longer.";
-        out.counter("piccolo_shard_slow_turns_total", help)
-            .set_by("shard", by_shard(|shared| &shared.slow_turns));
-        out.counter("piccolo_shard_commands_total", "Commands received from the shard's clients.")
-            .set_by("shard", by_shard(|shared| &shared.commands));
-        out.gauge("piccolo_shard_keys", "Keys in slots that the shard leads.")
-            .set_by("shard", by_shard(|shared| &shared.keys));
-        let help = "Memory used by the shard's keys, values and hash tables.";
-        out.gauge("piccolo_shard_memory_bytes", help)
-            .set_by("shard", by_shard(|shared| &shared.bytes));
-        out.gauge("piccolo_shard_connections", "Open client connections of the shard.")
-            .set_by("shard", by_shard(|shared| &shared.connections));
-    }
-
-    /// Adds the slot counts by state, and the migration counters.
-    fn add_slot_metrics(&self, out: &mut Families) {
-        out.gauge("piccolo_slots_led", "Slots that this node leads.")
-            .set(self.sum_over_shards(|shared| &shared.slots_led));
-        out.gauge("piccolo_slots_moving", "Slots led here that are migrating.")
-            .set(self.sum_over_shards(|shared| &shared.slots_moving));
-        out.gauge("piccolo_slots_waiting", "Slots led here that are queued for migration.")
-            .set(self.sum_over_shards(|shared| &shared.slots_waiting));
-        let help = "Slots led here that have fewer live replicas than --replicas.";
-        out.gauge("piccolo_slots_short_of_copies", help)
-            .set(self.sum_over_shards(|shared| &shared.slots_short));
-        let help = "Slots that have lost their majority, and are not served: see piccolo recover.";
-        out.gauge("piccolo_slots_without_majority", help)
-            .set(self.sum_over_shards(|shared| &shared.slots_stranded));
-        out.gauge(
-            "piccolo_slots_missing",
-            "Slots that this node should lead or hold, and does not yet.",
-        )
-        .set(self.sum_over_shards(|shared| &shared.slots_missing));
-        out.gauge("piccolo_slots_unrouted", "Slots with no leader known to this node.")
-            .set(self.sum_over_shards(|shared| &shared.slots_unrouted));
-        let help = "Slots that lost acknowledged writes, or may have: see DATA LOST in the log.";
-        out.counter("piccolo_slots_lost_total", help)
-            .set(self.sum_over_shards(|shared| &shared.slots_lost));
-        let help = "Slot replicas on this node, as leader or follower.";
-        out.gauge("piccolo_slots_held", help).set(self.sum_over_shards(|shared| &shared.replicas));
-        out.counter("piccolo_migration_slots_total", "Finished migrations of slots led here.")
-            .set(self.sum_over_shards(|shared| &shared.slots_moved));
-        out.counter("piccolo_migration_snapshots_total", "Snapshots of slots sent to other nodes.")
-            .set(self.sum_over_shards(|shared| &shared.snapshots));
-        out.counter("piccolo_migration_bytes_total", "Bytes of snapshots sent to other nodes.")
-            .set(self.sum_over_shards(|shared| &shared.snapshot_bytes));
     }
 }
 
@@ -273,6 +81,179 @@ impl Collector for NodeCollector {
     fn collect(&self) -> Vec<MetricFamily> {
         self.collect_families().into_inner()
     }
+}
+
+/// The sum of a gauge over all shards.
+fn sum(shards: &[SharedCounters], field: impl Fn(&SharedCounters) -> &Gauge) -> u64 {
+    shards.iter().map(|shard| field(shard).get()).sum()
+}
+
+fn add_clock_metrics(status: &Status, clocks: &[WrongClock], out: &mut Families) {
+    let help = "Members whose system clocks differ from cluster time.";
+    out.gauge("piccolo_cluster_wrong_clocks", help).set(clocks.len() as u64);
+    let own = clocks.iter().find(|clock| clock.name == status.name);
+    let help = "How far the system clock is ahead of cluster time; 0 while it is in use.";
+    out.gauge("piccolo_clock_offset_seconds", help)
+        .set_f64(own.map_or(0.0, |clock| clock.ahead_millis as f64 / 1000.0));
+}
+
+fn add_command_metrics(shards: &[SharedCounters], out: &mut Families) {
+    let help = "Client commands answered, by command, protocol and result.";
+    let mut series = out.counter("piccolo_commands_total", help);
+    for (proto, name, number) in command_labels() {
+        for result in CallResult::ALL {
+            let calls: u64 = shards.iter().map(|s| s.calls.get(number, result)).sum();
+            let labels = [("command", name), ("proto", proto.label()), ("result", result.label())];
+            series = series.with_sample(&labels, calls as f64);
+        }
+    }
+    let help = "Time from receiving a command to replying.";
+    let mut series = out.histogram("piccolo_command_duration_seconds", help);
+    for path in Path::ALL {
+        let durations = shards.iter().map(|shared| &shared.durations[path as usize]);
+        series = series.add_duration_histogram(&[("path", path.label())], durations);
+    }
+    add_latency_by_command(shards, out);
+    add_refused_commands(shards, out);
+    out.counter("piccolo_forwarded_commands_total", "Commands sent to other nodes.")
+        .set(sum(shards, |it| &it.forwarded));
+    let help = "Forwarded commands that were redirected because their slot had migrated.";
+    out.counter("piccolo_bounced_commands_total", help).set(sum(shards, |it| &it.bounced));
+    let help = "Commands waiting for another shard, another node or a leader.";
+    out.gauge("piccolo_commands_waiting", help).set(sum(shards, |it| &it.asking));
+}
+
+fn add_refused_commands(shards: &[SharedCounters], out: &mut Families) {
+    let first = shards.first();
+    let mut by_name = first.map(|it| it.users().audit.refused.by_name()).unwrap_or_default();
+    by_name.entry(OTHER_NAME.to_owned()).or_default();
+    let help = "Calls of commands that Piccolo does not have, by name.";
+    out.counter("piccolo_refused_commands_total", help)
+        .set_by("command", by_name.iter().map(|(name, refusals)| (name, refusals.total)));
+}
+
+/// Adds a histogram only for the commands that were called, since each has 19 series.
+fn add_latency_by_command(shards: &[SharedCounters], out: &mut Families) {
+    let help = "Time from receiving a successful command to replying, from samples.";
+    let mut series = out.histogram("piccolo_command_latency_seconds", help);
+    for (proto, name, number) in command_labels() {
+        let durations = || shards.iter().filter_map(|it| it.calls.durations(number));
+        if durations().next().is_some() {
+            let labels = [("command", name), ("proto", proto.label())];
+            series = series.add_duration_histogram(&labels, durations());
+        }
+    }
+}
+
+/// Adds hits, misses and key counts, and also the node's memory use and limit.
+fn add_keyspace_metrics(shards: &[SharedCounters], out: &mut Families) {
+    let help = "Successful key lookups by read-only commands on this node.";
+    out.counter("piccolo_keyspace_hits_total", help).set(sum(shards, |it| &it.hits));
+    let help = "Failed key lookups by read-only commands on this node.";
+    out.counter("piccolo_keyspace_misses_total", help).set(sum(shards, |it| &it.misses));
+    let help = "Keys deleted because they expired.";
+    out.counter("piccolo_expired_keys_total", help).set(sum(shards, |it| &it.expired));
+    let help = "Keys evicted from slots that this node leads.";
+    out.counter("piccolo_evicted_keys_total", help).set(sum(shards, |it| &it.evicted));
+    out.gauge("piccolo_keys", "Keys in slots led here.").set(sum(shards, |it| &it.keys));
+    let help = "Memory used by keys, values and hash tables.";
+    out.gauge("piccolo_memory_used_bytes", help).set(sum(shards, |it| &it.bytes));
+    let help = "Memory above which keys are evicted or writes refused; 0 for no limit.";
+    // Every shard has the limit of the whole node.
+    let limit = shards.first().map_or(0, |shared| shared.memory_bytes_max.get());
+    out.gauge("piccolo_memory_limit_bytes", help).set(limit);
+    let help = "1 if keys are evicted at the memory limit, 0 if writes are refused.";
+    let evicts = shards.first().map_or(0, |shared| shared.evicts.get());
+    out.gauge("piccolo_memory_evicts", help).set(evicts);
+    let help = "Memory used by unread replies and by commands queued in MULTI.";
+    out.gauge("piccolo_clients_memory_bytes", help).set(sum(shards, |it| &it.clients_bytes));
+}
+
+/// Adds the client connection counts, and also network bytes by protocol and link faults.
+fn add_connection_metrics(shards: &[SharedCounters], status: &Status, out: &mut Families) {
+    let (resp, native) = (("proto", Proto::Resp.label()), ("proto", Proto::Native.label()));
+    let open = sum(shards, |it| &it.connections);
+    let open_native = sum(shards, |it| &it.native_connections);
+    out.gauge("piccolo_connections", "Open client connections.")
+        .with_sample(&[resp], open.saturating_sub(open_native) as f64)
+        .with_sample(&[native], open_native as f64);
+    let accepted = sum(shards, |it| &it.accepted);
+    let accepted_native = sum(shards, |it| &it.native_accepted);
+    out.counter("piccolo_connections_accepted_total", "Client connections accepted.")
+        .with_sample(&[resp], accepted.saturating_sub(accepted_native) as f64)
+        .with_sample(&[native], accepted_native as f64);
+    let counts = &status.counts;
+    out.counter("piccolo_connections_rejected_total", "Client connections rejected.")
+        .with_sample(&[("reason", "full")], counts.clients_refused_full as f64)
+        .with_sample(&[("reason", "leaving")], counts.clients_refused_leaving as f64);
+    let help = "Clients disconnected for not reading replies or not finishing a large command.";
+    out.counter("piccolo_connections_cut_off_total", help).set(sum(shards, |it| &it.cut_off));
+    let bytes = |field: fn(&SharedCounters) -> &[Gauge], gossip| {
+        let total = |proto| sum(shards, |it| &field(it)[proto as usize]);
+        let others = Proto::ALL.map(|proto| (proto.label(), total(proto)));
+        others.into_iter().chain([("gossip", gossip)])
+    };
+    out.counter("piccolo_network_receive_bytes_total", "Bytes received.")
+        .set_by("proto", bytes(|shared| &shared.received, counts.gossip.bytes_in));
+    out.counter("piccolo_network_transmit_bytes_total", "Bytes sent.")
+        .set_by("proto", bytes(|shared| &shared.sent, counts.gossip.bytes_out));
+    let help = "Links between nodes closed because the peer violated the protocol.";
+    out.counter("piccolo_link_faults_total", help).set(sum(shards, |it| &it.link_faults));
+}
+
+/// Adds, for each shard: busy time, slow turns, commands, keys, memory and connections.
+fn add_shard_metrics(shards: &[SharedCounters], out: &mut Families) {
+    let by_shard = |field: fn(&SharedCounters) -> &Gauge| {
+        shards.iter().map(move |shared| field(shared).get()).enumerate()
+    };
+    let help = "Time spent working; its rate is the share of a core that the shard uses.";
+    let mut series = out.counter("piccolo_shard_busy_seconds_total", help);
+    for (shard, micros) in by_shard(|shared| &shared.busy) {
+        let seconds = micros as f64 / MICROS_PER_SECOND;
+        series = series.with_sample(&[("shard", &shard.to_string())], seconds);
+    }
+    let help = "Event-loop iterations that took slowlog-log-slower-than or longer.";
+    out.counter("piccolo_shard_slow_turns_total", help)
+        .set_by("shard", by_shard(|shared| &shared.slow_turns));
+    out.counter("piccolo_shard_commands_total", "Commands received from the shard's clients.")
+        .set_by("shard", by_shard(|shared| &shared.commands));
+    out.gauge("piccolo_shard_keys", "Keys in slots that the shard leads.")
+        .set_by("shard", by_shard(|shared| &shared.keys));
+    let help = "Memory used by the shard's keys, values and hash tables.";
+    out.gauge("piccolo_shard_memory_bytes", help).set_by("shard", by_shard(|shared| &shared.bytes));
+    out.gauge("piccolo_shard_connections", "Open client connections of the shard.")
+        .set_by("shard", by_shard(|shared| &shared.connections));
+}
+
+/// Adds the slot counts by state, and the migration counters.
+fn add_slot_metrics(shards: &[SharedCounters], out: &mut Families) {
+    out.gauge("piccolo_slots_led", "Slots that this node leads.")
+        .set(sum(shards, |it| &it.slots_led));
+    out.gauge("piccolo_slots_moving", "Slots led here that are migrating.")
+        .set(sum(shards, |it| &it.slots_moving));
+    out.gauge("piccolo_slots_waiting", "Slots led here that are queued for migration.")
+        .set(sum(shards, |it| &it.slots_waiting));
+    let help = "Slots led here that have fewer live replicas than --replicas.";
+    out.gauge("piccolo_slots_short_of_copies", help).set(sum(shards, |it| &it.slots_short));
+    let help = "Slots that have lost their majority, and are not served: see piccolo recover.";
+    out.gauge("piccolo_slots_without_majority", help).set(sum(shards, |it| &it.slots_stranded));
+    out.gauge(
+        "piccolo_slots_missing",
+        "Slots that this node should lead or hold, and does not yet.",
+    )
+    .set(sum(shards, |it| &it.slots_missing));
+    out.gauge("piccolo_slots_unrouted", "Slots with no leader known to this node.")
+        .set(sum(shards, |it| &it.slots_unrouted));
+    let help = "Slots that lost acknowledged writes, or may have: see DATA LOST in the log.";
+    out.counter("piccolo_slots_lost_total", help).set(sum(shards, |it| &it.slots_lost));
+    let help = "Slot replicas on this node, as leader or follower.";
+    out.gauge("piccolo_slots_held", help).set(sum(shards, |it| &it.replicas));
+    out.counter("piccolo_migration_slots_total", "Finished migrations of slots led here.")
+        .set(sum(shards, |it| &it.slots_moved));
+    out.counter("piccolo_migration_snapshots_total", "Snapshots of slots sent to other nodes.")
+        .set(sum(shards, |it| &it.snapshots));
+    out.counter("piccolo_migration_bytes_total", "Bytes of snapshots sent to other nodes.")
+        .set(sum(shards, |it| &it.snapshot_bytes));
 }
 
 /// Every command's protocol and name label, with the number that indexes its counters.
@@ -424,54 +405,50 @@ fn add_script_metrics(shared: &[SharedCounters], out: &mut Families) {
 }
 
 /// Adds the metrics of blocked clients, pub/sub and client-side caching (tracking).
-fn add_messaging_metrics(shared: &[SharedCounters], out: &mut Families) {
-    let sum = |field: fn(&SharedCounters) -> &Gauge| -> u64 {
-        shared.iter().map(|shared| field(shared).get()).sum()
-    };
+fn add_messaging_metrics(shards: &[SharedCounters], out: &mut Families) {
     out.gauge("piccolo_blocked_clients", "Clients that wait in a blocking command.")
-        .set(sum(|it| &it.messaging.blocked_clients));
+        .set(sum(shards, |it| &it.messaging.blocked_clients));
     out.gauge("piccolo_pubsub_clients", "Clients with at least one subscription.")
-        .set(sum(|it| &it.messaging.subscribers));
-    out.gauge("piccolo_pubsub_names", "Names with subscribers, summed over the shards.")
-        .with_sample(&[("kind", "channel")], sum(|it| &it.messaging.channels) as f64)
-        .with_sample(&[("kind", "pattern")], sum(|it| &it.messaging.patterns) as f64)
-        .with_sample(&[("kind", "shard_channel")], sum(|it| &it.messaging.shard_channels) as f64);
+        .set(sum(shards, |it| &it.messaging.subscribers));
+    let channel = sum(shards, |it| &it.messaging.channels);
+    let pattern = sum(shards, |it| &it.messaging.patterns);
+    let shard_channel = sum(shards, |it| &it.messaging.shard_channels);
+    out.gauge("piccolo_pubsub_names", "Names with subscribers, summed over the shards.").set_by(
+        "kind",
+        [("channel", channel), ("pattern", pattern), ("shard_channel", shard_channel)],
+    );
     out.counter("piccolo_pubsub_messages_total", "Messages published by this node.")
-        .set(sum(|it| &it.messaging.published_messages));
+        .set(sum(shards, |it| &it.messaging.published_messages));
     out.gauge("piccolo_tracking_clients", "Clients with tracking on.")
-        .set(sum(|it| &it.messaging.tracking_clients));
+        .set(sum(shards, |it| &it.messaging.tracking_clients));
     out.gauge("piccolo_tracking_keys", "Keys that clients may have cached.")
-        .set(sum(|it| &it.messaging.tracked_keys));
+        .set(sum(shards, |it| &it.messaging.tracked_keys));
     out.gauge("piccolo_tracking_items", "Pairs of a tracked key and a client that has read it.")
-        .set(sum(|it| &it.messaging.tracked_items));
+        .set(sum(shards, |it| &it.messaging.tracked_items));
     out.gauge("piccolo_tracking_prefixes", "Prefixes of the clients that track with BCAST.")
-        .set(sum(|it| &it.messaging.tracked_prefixes));
+        .set(sum(shards, |it| &it.messaging.tracked_prefixes));
     out.counter(
         "piccolo_connections_missed_message_total",
         "Clients closed because they may have missed a message.",
     )
-    .set(sum(|it| &it.messaging.closed_after_missed_message));
+    .set(sum(shards, |it| &it.messaging.closed_after_missed_message));
 }
 
 /// Adds the outcomes, retries and locks of transactions across slots.
-fn add_transaction_metrics(shared: &[SharedCounters], out: &mut Families) {
-    let sum = |field: fn(&SharedCounters) -> &Gauge| -> u64 {
-        shared.iter().map(|shared| field(shared).get()).sum()
-    };
+fn add_transaction_metrics(shards: &[SharedCounters], out: &mut Families) {
+    let committed = sum(shards, |it| &it.transactions.committed);
+    let aborted = sum(shards, |it| &it.transactions.aborted);
+    let unknown = sum(shards, |it| &it.transactions.unknown);
     out.counter("piccolo_transactions_total", "Transactions across slots that this node has run.")
-        .with_sample(&[("outcome", "committed")], sum(|it| &it.transactions.committed) as f64)
-        .with_sample(&[("outcome", "aborted")], sum(|it| &it.transactions.aborted) as f64)
-        .with_sample(&[("outcome", "unknown")], sum(|it| &it.transactions.unknown) as f64);
+        .set_by("outcome", [("committed", committed), ("aborted", aborted), ("unknown", unknown)]);
+    let conflict = sum(shards, |it| &it.transactions.conflict_retries);
+    let lost_lock = sum(shards, |it| &it.transactions.lost_lock_retries);
     out.counter("piccolo_transaction_retries_total", "Attempts that were repeated.")
-        .with_sample(&[("cause", "conflict")], sum(|it| &it.transactions.conflict_retries) as f64)
-        .with_sample(
-            &[("cause", "lost_lock")],
-            sum(|it| &it.transactions.lost_lock_retries) as f64,
-        );
+        .set_by("cause", [("conflict", conflict), ("lost_lock", lost_lock)]);
     out.counter("piccolo_lock_waits_total", "Requests that have waited for a transaction's lock.")
-        .set(sum(|it| &it.transactions.lock_waits));
+        .set(sum(shards, |it| &it.transactions.lock_waits));
     out.gauge("piccolo_locked_slots", "Slots in which a transaction holds locks.")
-        .set(sum(|it| &it.transactions.locked_slots));
+        .set(sum(shards, |it| &it.transactions.locked_slots));
 }
 
 fn add_backup_metrics(shards: &[SharedCounters], out: &mut Families) {
@@ -482,21 +459,19 @@ fn add_backup_metrics(shards: &[SharedCounters], out: &mut Families) {
 }
 
 /// Adds the counters of diffs and of the scrub.
-fn add_comparison_metrics(shared: &[SharedCounters], out: &mut Families) {
-    let sum = |field: fn(&ComparisonGauges) -> &Gauge| -> u64 {
-        shared.iter().map(|shared| field(&shared.comparisons).get()).sum()
-    };
+fn add_comparison_metrics(shards: &[SharedCounters], out: &mut Families) {
+    let backlog = sum(shards, |it| &it.comparisons.backlog_diffs);
+    let comparison = sum(shards, |it| &it.comparisons.compared_diffs);
     out.counter("piccolo_diffs_sent_total", "Snapshots begun with only what a replica lacks.")
-        .with_sample(&[("source", "backlog")], sum(|it| &it.backlog_diffs) as f64)
-        .with_sample(&[("source", "comparison")], sum(|it| &it.compared_diffs) as f64);
+        .set_by("source", [("backlog", backlog), ("comparison", comparison)]);
     out.counter("piccolo_diffs_applied_total", "Replicas here that a diff has brought up to date.")
-        .set(sum(|it| &it.applied_diffs));
+        .set(sum(shards, |it| &it.comparisons.applied_diffs));
     out.counter("piccolo_scrubbed_bytes_total", "Bytes of led slots compared with all replicas.")
-        .set(sum(|it| &it.scrubbed_bytes));
+        .set(sum(shards, |it| &it.comparisons.scrubbed_bytes));
     out.counter("piccolo_replicas_damaged_total", "Replicas here that differed from the others.")
-        .set(sum(|it| &it.damaged));
+        .set(sum(shards, |it| &it.comparisons.damaged));
     out.counter("piccolo_replicas_repaired_total", "Damaged replicas here that were replaced.")
-        .set(sum(|it| &it.repaired));
+        .set(sum(shards, |it| &it.comparisons.repaired));
 }
 
 fn add_user_metrics(shards: &[SharedCounters], out: &mut Families) {

@@ -8,7 +8,7 @@ use prometheus::proto::{
 use piccolo_core::shard::{BOUNDS_MICROSECONDS, SharedDurations};
 
 /// Microseconds per second.
-const MICROS_PER_SECOND: f64 = 1e6;
+pub(super) const MICROS_PER_SECOND: f64 = 1e6;
 
 /// Label names with their values.
 type Labels<'a> = &'a [(&'a str, &'a str)];

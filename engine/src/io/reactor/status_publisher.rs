@@ -11,7 +11,7 @@ use piccolo_core::stats::load::LoadMeter;
 use piccolo_schema::time::Moment;
 
 use super::acceptor::RefusedClientCounts;
-use crate::admin::{Status, View};
+use crate::admin::{Diagnostics, Status, View};
 use crate::exposure::{Exposure, Peer};
 use crate::io::clock::Clock;
 use crate::io::wal_thread::WalThread;
@@ -84,18 +84,20 @@ impl StatusPublisher {
         if let Some(wal) = wal.filter(|wal| wal.persistence == Persistence::Keys) {
             self.add_disk_status(&mut status, wal);
         }
-        self.view.publish_refused_nodes(node.refused_nodes());
-        self.publish_security_warnings(node, &status.name);
-        self.view.publish_wrong_clocks(node.wrong_clocks());
-        self.view.publish_is_electing(node.is_electing());
+        self.view.publish_diagnostics(Diagnostics {
+            refused_nodes: node.refused_nodes(),
+            security_warnings: self.security_warnings(node, &status.name),
+            wrong_clocks: node.wrong_clocks(),
+            is_electing: node.is_electing(),
+        });
         self.view.publish(status);
     }
 
     /// Also logs each warning about this node when it first applies.
-    fn publish_security_warnings(&self, node: &Node, name: &str) {
+    fn security_warnings(&self, node: &Node, name: &str) -> Vec<String> {
         let is_anonymous = self.shard_counters[0].users().allows_anonymous_clients();
         let mut warnings = self.exposure.own_warnings(name, is_anonymous);
-        let published = self.view.security_warnings();
+        let published = self.view.diagnostics().security_warnings;
         for warning in warnings.iter().filter(|warning| !published.contains(warning)) {
             tracing::warn!("unprotected: {warning}");
         }
@@ -108,7 +110,7 @@ impl StatusPublisher {
             is_live: member.state.is_live(),
         });
         warnings.extend(self.exposure.peer_warnings(name, &members.collect::<Vec<_>>()));
-        self.view.publish_security_warnings(warnings);
+        warnings
     }
 
     /// Sets `status.disk`. During WAL replay, also sets the not-ready reason to the replay's
