@@ -32,6 +32,7 @@ pub use error::ServeError;
 pub(crate) use fs_directory::FsDirectory;
 
 use std::sync::Arc;
+use std::thread::JoinHandle;
 
 use piccolo_core::node::{Node, NodeConfig, Persistence};
 use piccolo_core::shard::SharedCounters;
@@ -76,35 +77,20 @@ pub fn serve_with_added(config: &Config, added: &AddedSettings) -> Result<(), Se
     let access = admin_access(config)?;
     let tls = load_tls(added)?;
     let fd_budget = FdBudget::raise_limit(config.clients_max, config.shards.get());
-    if let Some(warning) = fd_budget.low_limit_warning(config.clients_max) {
-        tracing::warn!("{warning}");
-    }
-    let clients_max = fd_budget.clients_max(config.clients_max);
     let directory = DataDirectory::open(config)?;
-    let name = directory
-        .as_ref()
-        .map_or(&config.name, |directory| &directory.wal_loader.node_file.name)
-        .clone();
-    let config = &Config { name, clients_max, ..config.clone() };
-    let resumes =
-        directory.as_ref().is_some_and(|found| found.wal_loader.roster().cluster.is_some());
+    let config = &effective_config(config, fd_budget, directory.as_ref());
+    let startup_message = startup_message(config, directory.as_ref());
     let (sockets, listener) = Sockets::bind(config)?;
-    let random = NodeId(clock::random_u128());
-    let me = directory
-        .as_ref()
-        .map_or(random, |directory| directory.wal_loader.resuming_instance_id(random));
-    let shards = config.shards.get();
+    let me = instance_id(directory.as_ref());
     let shard_counters: Arc<[SharedCounters]> =
-        (0..shards).map(|_| SharedCounters::default()).collect();
+        (0..config.shards.get()).map(|_| SharedCounters::default()).collect();
     let users = shard_counters[0].users();
     let path = directory.as_ref().map(|directory| &*directory.settings.path);
     let _user_files = user_files::start(users, path, added.acl_file.as_deref())?;
     let poll = mio::Poll::new().map_err(ServeError::System)?;
     let reactor_waker = ThreadWaker::new(poll.registry()).map_err(ServeError::System)?;
-    let admin_requests = {
-        let reactor_waker = reactor_waker.clone();
-        Arc::new(Requests::new(move || reactor_waker.wake()))
-    };
+    let waker = reactor_waker.clone();
+    let admin_requests = Arc::new(Requests::new(move || waker.wake()));
     let admin_status_view = Arc::new(View::new(starting_status(config, me)));
     let connections_max = fd_budget.admin_connections_max();
     let admin = admin::start_with_tls(
@@ -148,16 +134,34 @@ pub fn serve_with_added(config: &Config, added: &AddedSettings) -> Result<(), Se
         wal,
     };
     let mut reactor = Reactor::new(config, node, resources).map_err(ServeError::System)?;
-    tracing::info!("{}", startup_message(config, resumes));
+    tracing::info!("{startup_message}");
+    let result = run_until_exit(&mut reactor, workers);
+    drop(admin);
+    result
+}
+
+/// `config` with the name that the directory records, and only as many clients as can be opened.
+fn effective_config(config: &Config, fds: FdBudget, directory: Option<&DataDirectory>) -> Config {
+    let name = directory.map_or(&config.name, |directory| &directory.wal_loader.node_file.name);
+    let clients_max = fds.clients_max(config.clients_max);
+    Config { name: name.clone(), clients_max, ..config.clone() }
+}
+
+/// The id with which the directory resumes, or else a new one.
+fn instance_id(directory: Option<&DataDirectory>) -> NodeId {
+    let random = NodeId(clock::random_u128());
+    directory.map_or(random, |directory| directory.wal_loader.resuming_instance_id(random))
+}
+
+/// Runs the reactor until the node stops, then waits for the shards and the WAL.
+fn run_until_exit(reactor: &mut Reactor, workers: Vec<JoinHandle<()>>) -> Result<(), ServeError> {
     let result = reactor.run();
     let wal = reactor.stop_shards();
     for worker in workers {
         // A panic in a shard would have aborted the process already.
         drop(worker.join());
     }
-    let saved = wal.map_or(Ok(()), WalThread::finish);
-    drop(admin);
-    saved.and(result)
+    wal.map_or(Ok(()), WalThread::finish).and(result)
 }
 
 /// Makes a panic in any thread abort the process: a shard that lost a sibling would give wrong
@@ -197,7 +201,8 @@ fn load_tls(added: &AddedSettings) -> Result<Arc<NodeTls>, ServeError> {
 }
 
 /// The startup line of the server log.
-fn startup_message(config: &Config, resumes: bool) -> String {
+fn startup_message(config: &Config, directory: Option<&DataDirectory>) -> String {
+    let resumes = directory.is_some_and(|found| found.wal_loader.roster().cluster.is_some());
     let how = match &config.start {
         _ if resumes => "rejoining the cluster recorded in its directory".to_owned(),
         Start::Create => "creating a cluster".to_owned(),

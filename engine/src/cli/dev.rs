@@ -144,7 +144,7 @@ impl Cluster {
             Err(Interruption::Signal) => return Ok(()),
             Err(Interruption::Failed(error)) => return Err(error),
         }
-        input::spawn_stdin_reader(self.events.sender())?;
+        input::spawn_stdin_reader(self.events.sender.clone())?;
         Supervisor::new(self, out).run()
     }
 
@@ -193,7 +193,7 @@ impl Cluster {
     }
 
     fn spawn(&self, plan: ProcessPlan) -> Result<Child, CliError> {
-        Child::start(plan, &self.process_group, self.events.sender())
+        Child::start(plan, &self.process_group, self.events.sender.clone())
     }
 
     /// Names of the nodes that satisfy `predicate`.

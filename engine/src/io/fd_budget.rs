@@ -39,7 +39,11 @@ impl FdBudget {
                 tracing::warn!("{refused}");
                 refused.allowed
             });
-        Self::new(limit, shards)
+        let budget = Self::new(limit, shards);
+        if let Some(warning) = budget.low_limit_warning(clients_max) {
+            tracing::warn!("{warning}");
+        }
+        budget
     }
 
     fn new(open_files_soft_limit: u64, shards: u16) -> Self {
@@ -73,7 +77,7 @@ impl FdBudget {
     }
 
     /// The warning to log if there are descriptors for fewer clients than `wanted`.
-    pub(super) fn low_limit_warning(self, wanted: u32) -> Option<String> {
+    fn low_limit_warning(self, wanted: u32) -> Option<String> {
         let clients_max = self.clients_max(wanted);
         (clients_max < wanted).then(|| {
             format!(

@@ -39,7 +39,7 @@ const DAMAGED_DIRECTORY_ADVICE: &str = "the directory is damaged; repair its fil
     the node on a backup, or on an empty directory if other nodes have replicas";
 
 /// A data directory in the file system.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct FsDirectory {
     path: PathBuf,
     /// The lock file; `None` if the directory is opened read-only.
@@ -57,14 +57,7 @@ pub(crate) struct FsDirectory {
 impl FsDirectory {
     /// Opens a directory read-only and without the lock, so a running node may be using it.
     pub(crate) fn open_read_only(path: &Path) -> Self {
-        Self {
-            path: path.to_owned(),
-            lock: None,
-            files: BTreeMap::new(),
-            replaced_file: None,
-            fsync_thread: None,
-            fsync_durations: Durations::default(),
-        }
+        Self { path: path.to_owned(), ..Self::default() }
     }
 
     /// Creates the directory if it is missing, and locks it exclusively for this process. Waits up

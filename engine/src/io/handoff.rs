@@ -38,50 +38,54 @@ pub(super) enum ReactorToShardMessage {
     Stop(Moment),
 }
 
-/// The reactor's ends of the queues, each indexed by shard.
+/// The reactor's ends of the queues.
 #[derive(Debug)]
 pub(super) struct ReactorQueues {
-    to_shards: Vec<Arc<ArrayQueue<ReactorToShardMessage>>>,
-    /// The messages that are not in their queue yet, for example because it was full.
-    unsent_by_shard: Vec<VecDeque<ReactorToShardMessage>>,
-    shard_wakers: Vec<Arc<ThreadWaker>>,
-    /// One queue per shard, with the changes of slot leaders that it reports.
-    route_updates_from_shards: Vec<Arc<ArrayQueue<Vec<Route>>>>,
+    shards: Vec<ReactorEnd>,
     /// The shard that got the last connection.
     last_assigned_shard: usize,
+}
+
+/// The reactor's ends of the queues to and from one shard.
+#[derive(Debug)]
+struct ReactorEnd {
+    to_shard: Arc<ArrayQueue<ReactorToShardMessage>>,
+    /// The messages that are not in the queue yet, for example because it was full.
+    unsent: VecDeque<ReactorToShardMessage>,
+    waker: Arc<ThreadWaker>,
+    /// The changes of slot leaders that the shard reports.
+    route_updates: Arc<ArrayQueue<Vec<Route>>>,
 }
 
 impl ReactorQueues {
     /// Assigns a connection to the next shard, round-robin. It stays there until it closes. The
     /// shard gets it at the next `flush`.
     pub(super) fn assign_to_next_shard(&mut self, connection: ReactorToShardMessage) {
-        self.last_assigned_shard = (self.last_assigned_shard + 1) % self.unsent_by_shard.len();
-        self.unsent_by_shard[self.last_assigned_shard].push_back(connection);
+        self.last_assigned_shard = (self.last_assigned_shard + 1) % self.shards.len();
+        self.shards[self.last_assigned_shard].unsent.push_back(connection);
     }
 
     /// Makes the next assignment pass over blocked shards, unless all are blocked.
     pub(super) fn skip_blocked_shards(&mut self, is_blocked: impl Fn(usize) -> bool) {
-        let (last, count) = (self.last_assigned_shard, self.unsent_by_shard.len());
+        let (last, count) = (self.last_assigned_shard, self.shards.len());
         let skipped = (1..=count).take_while(|step| is_blocked((last + step) % count)).count();
         self.last_assigned_shard = (last + skipped) % count;
     }
 
     /// Queues `control` for every shard; `flush` sends it.
     pub(super) fn broadcast(&mut self, control: &Control) {
-        for pending in &mut self.unsent_by_shard {
-            pending.push_back(ReactorToShardMessage::Control(control.clone()));
+        for shard in &mut self.shards {
+            shard.unsent.push_back(ReactorToShardMessage::Control(control.clone()));
         }
     }
 
     /// Sends the pending messages, as far as the queues have room, and wakes their shards.
     pub(super) fn flush(&mut self) {
-        for ((pending, queue), waker) in
-            self.unsent_by_shard.iter_mut().zip(&self.to_shards).zip(&self.shard_wakers)
-        {
-            let has_pending = !pending.is_empty();
-            while let Some(handoff) = pending.pop_front() {
-                if let Err(rejected) = queue.push(handoff) {
-                    pending.push_front(rejected);
+        for ReactorEnd { to_shard, unsent, waker, .. } in &mut self.shards {
+            let has_pending = !unsent.is_empty();
+            while let Some(handoff) = unsent.pop_front() {
+                if let Err(rejected) = to_shard.push(handoff) {
+                    unsent.push_front(rejected);
                     break;
                 }
             }
@@ -94,8 +98,8 @@ impl ReactorQueues {
     /// Sends [`ReactorToShardMessage::Stop`] to each shard, and waits for room if its queue is
     /// full.
     pub(super) fn stop(&self, deadline: Moment) {
-        for (queue, waker) in self.to_shards.iter().zip(&self.shard_wakers) {
-            while queue.push(ReactorToShardMessage::Stop(deadline)).is_err() {
+        for ReactorEnd { to_shard, waker, .. } in &self.shards {
+            while to_shard.push(ReactorToShardMessage::Stop(deadline)).is_err() {
                 waker.wake();
                 std::thread::yield_now();
             }
@@ -105,15 +109,15 @@ impl ReactorQueues {
 
     /// Takes the route updates of all shards.
     pub(super) fn take_routes(&self) -> impl Iterator<Item = Route> {
-        self.route_updates_from_shards
+        self.shards
             .iter()
-            .flat_map(|queue| std::iter::from_fn(|| queue.pop()))
+            .flat_map(|shard| std::iter::from_fn(|| shard.route_updates.pop()))
             .flatten()
     }
 
     /// Whether all queues to the reactor are empty.
     pub(super) fn is_idle(&self) -> bool {
-        self.route_updates_from_shards.iter().all(|queue| queue.is_empty())
+        self.shards.iter().all(|shard| shard.route_updates.is_empty())
     }
 }
 
@@ -152,14 +156,13 @@ pub(super) fn create_queues(
     wal: Option<&WalThread>,
 ) -> (ReactorQueues, Vec<ShardQueues>) {
     let count = shard_wakers.len();
-    let to_shards: Vec<_> = shard_wakers
-        .iter()
-        .map(|_| Arc::new(ArrayQueue::new(REACTOR_TO_SHARD_QUEUE_CAPACITY)))
-        .collect();
-    let route_updates_from_shards: Vec<_> = shard_wakers
-        .iter()
-        .map(|_| Arc::new(ArrayQueue::new(ROUTE_UPDATE_QUEUE_CAPACITY)))
-        .collect();
+    let reactor_end = |waker: &Arc<ThreadWaker>| ReactorEnd {
+        to_shard: Arc::new(ArrayQueue::new(REACTOR_TO_SHARD_QUEUE_CAPACITY)),
+        unsent: VecDeque::new(),
+        waker: waker.clone(),
+        route_updates: Arc::new(ArrayQueue::new(ROUTE_UPDATE_QUEUE_CAPACITY)),
+    };
+    let shards: Vec<_> = shard_wakers.iter().map(reactor_end).collect();
     let mesh: Vec<Vec<_>> = (0..count)
         .map(|_| {
             (0..count).map(|_| Arc::new(ArrayQueue::new(SHARD_TO_SHARD_QUEUE_CAPACITY))).collect()
@@ -168,8 +171,8 @@ pub(super) fn create_queues(
     let shard_queues = (0..count)
         .map(|index| ShardQueues {
             own_waker: shard_wakers[index].clone(),
-            from_reactor: to_shards[index].clone(),
-            route_updates_to_reactor: route_updates_from_shards[index].clone(),
+            from_reactor: shards[index].to_shard.clone(),
+            route_updates_to_reactor: shards[index].route_updates.clone(),
             reactor_waker: reactor.clone(),
             admin_requests: requests.clone(),
             from_siblings: mesh.iter().map(|row| row[index].clone()).collect(),
@@ -178,15 +181,5 @@ pub(super) fn create_queues(
             sibling_wakers: shard_wakers.to_vec(),
         })
         .collect();
-    let unsent_by_shard = shard_wakers.iter().map(|_| VecDeque::new()).collect();
-    (
-        ReactorQueues {
-            to_shards,
-            unsent_by_shard,
-            shard_wakers: shard_wakers.to_vec(),
-            route_updates_from_shards,
-            last_assigned_shard: 0,
-        },
-        shard_queues,
-    )
+    (ReactorQueues { shards, last_assigned_shard: 0 }, shard_queues)
 }

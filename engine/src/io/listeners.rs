@@ -44,13 +44,11 @@ impl Sockets {
     /// Binds all addresses of a node, and also returns the admin port's listener. The error names
     /// the address that failed.
     pub(super) fn bind(config: &Config) -> Result<(Self, std::net::TcpListener), ServeError> {
-        let listener = |address, flag, kind| {
-            let socket = listen(address).map(TcpListener::from_std);
-            let socket =
-                socket.map_err(|error| ServeError::from_bind_error(error, address, flag))?;
-            Ok(Listener { socket, kind })
-        };
         let in_use = |address, flag| move |error| ServeError::from_bind_error(error, address, flag);
+        let listener = |address, flag, kind| {
+            let socket = listen(address).map_err(in_use(address, flag))?;
+            Ok(Listener { socket: TcpListener::from_std(socket), kind })
+        };
         let sockets = Self {
             listeners: [
                 listener(config.client, "client", ConnectionKind::Client(ListenerKind::Client))?,

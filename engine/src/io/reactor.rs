@@ -184,7 +184,7 @@ impl Reactor {
         let node =
             if is_replaying(self.wal.as_ref()) { Moment::NEVER } else { self.node.deadline() };
         let due = node.min(self.last_tick + TICK_INTERVAL).since(now);
-        self.waker.announce_sleep();
+        self.waker.sleep.announce();
         let is_idle = !self.gossip.is_readable && self.shards.is_idle() && self.acceptor.is_idle();
         let timeout = if is_idle { due } else { Duration::ZERO };
         if let Err(error) = self.poll.poll(events, Some(timeout))
@@ -192,7 +192,7 @@ impl Reactor {
         {
             panic!("the system's event queue failed: {error}");
         }
-        self.waker.mark_awake();
+        self.waker.sleep.awake();
     }
 
     /// Marks sockets as ready, begins to stop on SIGTERM or SIGINT, and reloads the cluster keys on

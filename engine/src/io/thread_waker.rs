@@ -13,32 +13,23 @@ pub(super) const WAKER_TOKEN: Token = Token(usize::MAX);
 /// Wakes a thread that sleeps in `Poll::poll`.
 #[derive(Debug)]
 pub(super) struct ThreadWaker {
-    flag: SleepFlag,
+    /// After announcing its sleep here, the thread must check its queues once more.
+    pub(super) sleep: SleepFlag,
     waker: Waker,
 }
 
 impl ThreadWaker {
     pub(super) fn new(registry: &Registry) -> io::Result<Arc<Self>> {
-        Ok(Arc::new(Self { flag: SleepFlag::new(), waker: Waker::new(registry, WAKER_TOKEN)? }))
+        Ok(Arc::new(Self { sleep: SleepFlag::new(), waker: Waker::new(registry, WAKER_TOKEN)? }))
     }
 
     /// Wakes the thread if it sleeps. Call this after pushing to one of its queues.
     pub(super) fn wake(&self) {
-        if self.flag.must_wake()
+        if self.sleep.must_wake()
             && let Err(error) = self.waker.wake()
         {
             // The eventfd is our own; if it fails, the thread cannot be reached any more.
             panic!("cannot wake a thread: {error}");
         }
-    }
-
-    /// Marks the thread as sleeping. It must check its queues once more before it really sleeps.
-    pub(super) fn announce_sleep(&self) {
-        self.flag.announce();
-    }
-
-    /// Marks the thread as awake.
-    pub(super) fn mark_awake(&self) {
-        self.flag.awake();
     }
 }

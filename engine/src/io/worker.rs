@@ -142,12 +142,12 @@ impl Worker {
     /// not block if a queue or a connection has work, or if pages remain to be freed.
     fn wait(&mut self, events: &mut Events) {
         let timeout = if free_dropped_pages() { Duration::ZERO } else { self.next_poll_timeout() };
-        self.queues.own_waker.announce_sleep();
+        self.queues.own_waker.sleep.announce();
         let timeout =
             if self.queues.is_idle() && self.migrate.is_idle() { timeout } else { Duration::ZERO };
         self.shard.unlock();
         self.connections.poll(events, timeout);
-        self.queues.own_waker.mark_awake();
+        self.queues.own_waker.sleep.awake();
     }
 
     /// Records how long the last turn took. Before a sleep the clock is read anyway. Without a

@@ -30,7 +30,7 @@ pub(super) enum Event {
 /// The queue that brings the events of all threads to the main loop of `piccolo dev`.
 #[derive(Debug)]
 pub(super) struct Events {
-    sender: SyncSender<Event>,
+    pub(super) sender: SyncSender<Event>,
     receiver: Receiver<Event>,
 }
 
@@ -41,10 +41,6 @@ impl Events {
         watch_signals(sender.clone())
             .map_err(|error| CliError::System { what: "watch for signals", error })?;
         Ok(Self { sender, receiver })
-    }
-
-    pub(super) fn sender(&self) -> SyncSender<Event> {
-        self.sender.clone()
     }
 
     /// The next event, if one arrives within `timeout`.

@@ -28,17 +28,13 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 const PROGRESS_LINE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Why startup did not finish.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub(super) enum Interruption {
     /// SIGINT, SIGTERM or SIGHUP arrived, which ends `dev` without an error.
+    #[error("interrupted")]
     Signal,
-    Failed(CliError),
-}
-
-impl From<CliError> for Interruption {
-    fn from(error: CliError) -> Self {
-        Self::Failed(error)
-    }
+    #[error(transparent)]
+    Failed(#[from] CliError),
 }
 
 /// Starts the nodes and the REST gateway, waits until they are ready, and prints the greeting.

@@ -203,19 +203,11 @@ impl<'a> Supervisor<'a> {
         if index >= NODES_MAX as usize {
             return Err(format!("dev runs {NODES_MAX} nodes at most"));
         }
-        let start = || {
-            let ports = Ports::of_node(cluster.planner.flags.base_port, index)?;
-            ports.check_free()?;
-            Ok((
-                ports,
-                cluster.spawn(cluster.planner.node_process_plan(
-                    index,
-                    ports,
-                    &cluster.seeds(index),
-                ))?,
-            ))
-        };
-        let (ports, child) = start().map_err(|error: CliError| error.to_string())?;
+        let ports = Ports::of_node(cluster.planner.flags.base_port, index)
+            .and_then(|ports| ports.check_free().map(|()| ports))
+            .map_err(|error| error.to_string())?;
+        let plan = cluster.planner.node_process_plan(index, ports, &cluster.seeds(index));
+        let child = cluster.spawn(plan).map_err(|error| error.to_string())?;
         let pid = child.pid();
         self.set_node(Node { index, ports, state: State::Child(child) });
         Ok(pid)

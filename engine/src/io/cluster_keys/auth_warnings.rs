@@ -41,13 +41,8 @@ impl AuthWarnings {
         own_state: LocalKeyAndClusterState,
     ) -> Option<String> {
         let text = key_mismatch_warning(from, reject, own_state)?;
-        while self
-            .logged_senders
-            .front()
-            .is_some_and(|&(_, at)| now.since(at) >= log_limiter::LOG_INTERVAL)
-        {
-            self.logged_senders.pop_front();
-        }
+        let is_old = |&mut (_, at): &mut (_, Moment)| now.since(at) >= log_limiter::LOG_INTERVAL;
+        while self.logged_senders.pop_front_if(is_old).is_some() {}
         if self.logged_senders.iter().any(|&(known, _)| is_same_sender(known, from)) {
             return None;
         }
@@ -74,27 +69,19 @@ fn is_same_sender(one: SocketAddr, other: SocketAddr) -> bool {
 fn key_mismatch_warning(
     from: SocketAddr,
     reject: &Reject,
-    own_state: LocalKeyAndClusterState,
+    LocalKeyAndClusterState { has_key, in_cluster }: LocalKeyAndClusterState,
 ) -> Option<String> {
-    match (reject, own_state) {
-        (Reject::Unauthentic(AuthFault::Key), LocalKeyAndClusterState { in_cluster: true, .. }) => {
-            Some(format!(
-                "gossip from {from} is not signed with a key in --cluster-key: if that node should \
+    match reject {
+        Reject::Unauthentic(AuthFault::Key) if in_cluster => Some(format!(
+            "gossip from {from} is not signed with a key in --cluster-key: if that node should \
              be a member, give it the same key file"
-            ))
-        }
-        (
-            Reject::Unauthentic(AuthFault::Key),
-            LocalKeyAndClusterState { in_cluster: false, .. },
-        ) => Some(format!(
+        )),
+        Reject::Unauthentic(AuthFault::Key) => Some(format!(
             "gossip from {from} is not signed with a key in --cluster-key, and this node has no \
              cluster yet: one of the two nodes has the wrong key; give both the same key file"
         )),
         // To a node without a key, the MAC looks like garbage after the message.
-        (
-            Reject::Malformed(Malformed::Encoding),
-            LocalKeyAndClusterState { has_key: false, in_cluster: false },
-        ) => Some(format!(
+        Reject::Malformed(Malformed::Encoding) if !has_key && !in_cluster => Some(format!(
             "gossip from {from} cannot be read, and this node has no cluster yet: if the other \
              nodes have a --cluster-key, give this node the same file"
         )),

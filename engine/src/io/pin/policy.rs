@@ -82,17 +82,12 @@ impl PinPolicy {
     /// Records the scheduler times since the last call, and returns the resulting action, if any.
     pub(super) fn observe(&mut self, spent: SchedTimes) -> Option<PinAction> {
         if self.is_pinned {
-            return spent.wait_exceeds_run_time_fraction(UNPIN_BELOW_RUN_TO_WAIT_RATIO).then(
-                || {
-                    *self = Self {
-                        is_pinned: false,
-                        uncontended_time: Duration::ZERO,
-                        uncontended_time_required: (2 * self.uncontended_time_required)
-                            .min(UNCONTENDED_TIME_TO_PIN_MAX),
-                    };
-                    PinAction::Unpin
-                },
-            );
+            if !spent.wait_exceeds_run_time_fraction(UNPIN_BELOW_RUN_TO_WAIT_RATIO) {
+                return None;
+            }
+            let required = (2 * self.uncontended_time_required).min(UNCONTENDED_TIME_TO_PIN_MAX);
+            *self = Self { uncontended_time_required: required, ..Self::default() };
+            return Some(PinAction::Unpin);
         }
         self.uncontended_time += spent.run_time;
         if spent.wait_exceeds_run_time_fraction(PIN_ABOVE_RUN_TO_WAIT_RATIO) {
