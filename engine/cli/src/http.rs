@@ -69,6 +69,11 @@ pub fn get<T: DeserializeOwned>(
     })
 }
 
+/// [`get`] with [`REQUEST_TIMEOUT`].
+pub(crate) fn fetch<T: DeserializeOwned>(nodes: &Nodes, path: &str) -> Result<T, CliError> {
+    get(nodes, path, REQUEST_TIMEOUT)
+}
+
 /// Sends POST `path`, and expects status 202.
 ///
 /// # Errors

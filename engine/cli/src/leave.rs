@@ -52,7 +52,7 @@ pub fn run(flags: &LeaveFlags, out: &mut dyn Write) -> Result<(), CliError> {
     if admin.has_multiple_addresses() {
         return Err(CliError::SeveralToLeave);
     }
-    let mut status: Status = http::get(admin, "/v1/node", http::REQUEST_TIMEOUT)?;
+    let mut status: Status = http::fetch(admin, "/v1/node")?;
     if !flags.yes && !admin.are_on_command_line() && terminal::is_interactive(flags.ask.output) {
         let (name, address) = (&status.name, admin.current_address());
         let question = format!("Permanently remove {name} (at {address}) from its cluster?");
@@ -80,7 +80,7 @@ fn poll_until_left(
     let deadline = Deadline::after(Duration::from_secs(flags.wait));
     let mut silence = Deadline::after(NO_REPLY_TIMEOUT);
     while deadline.remaining().is_some() {
-        match http::get::<Status>(&flags.ask.admin, &path, http::REQUEST_TIMEOUT) {
+        match http::fetch::<Status>(&flags.ask.admin, &path) {
             Ok(now) if now.id != status.id => return Ok(()),
             Ok(now) => (*status, silence) = (now, Deadline::after(NO_REPLY_TIMEOUT)),
             Err(CliError::Unreachable { closed: true, .. }) => return Ok(()),

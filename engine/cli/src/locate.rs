@@ -29,7 +29,7 @@ pub struct LocateFlags {
 pub fn run(flags: LocateFlags, out: &mut dyn Write) -> Result<(), CliError> {
     let key = http::percent_encoded(&flags.key.into_vec());
     let path = format!("/v1/cluster/ring/locate?key={key}");
-    let located: LocateReply = http::get(&flags.ask.admin, &path, http::REQUEST_TIMEOUT)?;
+    let located: LocateReply = http::fetch(&flags.ask.admin, &path)?;
     match flags.ask.output {
         Output::Json => write_json(out, &located),
         Output::Table => print_location_table(&located, out),

@@ -14,8 +14,7 @@ use super::{Output, QueryFlags, http};
 ///
 /// If the request fails, or the output cannot be written.
 pub fn run(flags: &QueryFlags, out: &mut dyn Write) -> Result<(), CliError> {
-    let members: Vec<MemberStatus> =
-        http::get(&flags.admin, "/v1/cluster/members", http::REQUEST_TIMEOUT)?;
+    let members: Vec<MemberStatus> = http::fetch(&flags.admin, "/v1/cluster/members")?;
     match flags.output {
         Output::Json => write_json(out, &members),
         Output::Table => print_members_table(&members, out),

@@ -46,7 +46,7 @@ pub enum MovesChange {
 /// If the request fails, the node does not apply it in time, or the output cannot be written.
 pub fn run(flags: &MovesFlags, out: &mut dyn Write) -> Result<(), CliError> {
     let QueryFlags { admin, output } = &flags.ask;
-    let fetch = || http::get::<MovesReply>(admin, "/v1/cluster/moves", http::REQUEST_TIMEOUT);
+    let fetch = || http::fetch::<MovesReply>(admin, "/v1/cluster/moves");
     let moves = match flags.change {
         None => fetch()?,
         Some(change) => {

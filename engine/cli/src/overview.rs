@@ -30,9 +30,8 @@ impl ClusterOverview {
     pub(super) fn fetch(flags: &QueryFlags) -> Result<Self, CliError> {
         let ExtendedClusterReply {
             cluster, refused_nodes, security_warnings, wrong_clocks, ..
-        } = http::get(&flags.admin, "/v1/cluster", http::REQUEST_TIMEOUT)?;
-        let members: Vec<_> =
-            http::get(&flags.admin, "/v1/cluster/members", http::REQUEST_TIMEOUT)?;
+        } = http::fetch(&flags.admin, "/v1/cluster")?;
+        let members: Vec<_> = http::fetch(&flags.admin, "/v1/cluster/members")?;
         let verdict = Verdict::of(&cluster, &members)
             .with_refused_nodes(&refused_nodes)
             .with_wrong_clocks(&wrong_clocks);

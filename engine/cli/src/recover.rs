@@ -59,7 +59,7 @@ pub fn recover(
     out: &mut dyn Write,
 ) -> Result<(), CliError> {
     let QueryFlags { admin, output } = &flags.ask;
-    let fetch = || http::get::<RecoveryReply>(admin, "/v1/cluster/recovery", http::REQUEST_TIMEOUT);
+    let fetch = || http::fetch::<RecoveryReply>(admin, "/v1/cluster/recovery");
     let preview = preview(&fetch, flags.yes, RECOVERY_TIMEOUT_SECONDS)?;
     let table = *output == Output::Table;
     if table {

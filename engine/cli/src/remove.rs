@@ -44,8 +44,7 @@ pub struct RemoveFlags {
 /// output cannot be written.
 pub fn run(flags: &RemoveFlags, out: &mut dyn Write) -> Result<(), CliError> {
     let RemoveFlags { name, force, ask: QueryFlags { admin, output } } = flags;
-    let members =
-        || http::get::<Vec<MemberStatus>>(admin, "/v1/cluster/members", http::REQUEST_TIMEOUT);
+    let members = || http::fetch::<Vec<MemberStatus>>(admin, "/v1/cluster/members");
     let id = members()?.into_iter().find(|member| member.name == *name).map(|member| member.id);
     let mut path = format!("/v1/cluster/members/{}", http::percent_encoded(name.as_bytes()));
     if *force {

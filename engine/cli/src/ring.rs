@@ -55,12 +55,10 @@ struct NodeShare {
 ///
 /// If a request fails, or the output cannot be written.
 pub fn run(flags: &QueryFlags, out: &mut dyn Write) -> Result<(), CliError> {
-    let ring: RingReply = http::get(&flags.admin, "/v1/cluster/ring", http::REQUEST_TIMEOUT)?;
-    let slots: Vec<SlotRangeStatus> =
-        http::get(&flags.admin, "/v1/cluster/slots", http::REQUEST_TIMEOUT)?;
-    let members: Vec<MemberStatus> =
-        http::get(&flags.admin, "/v1/cluster/members", http::REQUEST_TIMEOUT)?;
-    let cluster: ClusterReply = http::get(&flags.admin, "/v1/cluster", http::REQUEST_TIMEOUT)?;
+    let ring: RingReply = http::fetch(&flags.admin, "/v1/cluster/ring")?;
+    let slots: Vec<SlotRangeStatus> = http::fetch(&flags.admin, "/v1/cluster/slots")?;
+    let members: Vec<MemberStatus> = http::fetch(&flags.admin, "/v1/cluster/members")?;
+    let cluster: ClusterReply = http::fetch(&flags.admin, "/v1/cluster")?;
     let reported =
         |name: &str| cluster.nodes.iter().find(|node| node.name == name).map(|node| node.keys);
     let keys = |member: &MemberStatus| {

@@ -45,9 +45,9 @@ impl Progress {
         if !status.leaving {
             return Ok(());
         }
-        if slots_left_to_hand_over(status) > self.peak_slots_left_and_uptime.0 {
-            self.peak_slots_left_and_uptime =
-                (slots_left_to_hand_over(status), status.uptime_seconds);
+        let left = slots_left_to_hand_over(status);
+        if left > self.peak_slots_left_and_uptime.0 {
+            self.peak_slots_left_and_uptime = (left, status.uptime_seconds);
         }
         let blocked = status.departure.as_ref().and_then(|of| of.blocked_because.clone());
         if let Some(reason) = blocked.as_ref().filter(|_| blocked != self.blocked_because) {
@@ -58,14 +58,8 @@ impl Progress {
         }
         self.blocked_because = blocked;
         if !self.bar.is_hidden() {
-            let (total, left) =
-                (self.peak_slots_left_and_uptime.0, slots_left_to_hand_over(status));
-            progress_bar::draw(
-                &self.bar,
-                (total - left).into(),
-                total.into(),
-                self.format_progress(status),
-            );
+            let (total, text) = (self.peak_slots_left_and_uptime.0, self.format_progress(status));
+            progress_bar::draw(&self.bar, (total - left).into(), total.into(), text);
         } else if status.uptime_seconds >= self.next_line_at_uptime_seconds {
             self.next_line_at_uptime_seconds = status.uptime_seconds + LINE_INTERVAL_SECONDS;
             writeln!(out, "{}: {}", status.name, self.format_progress(status))?;

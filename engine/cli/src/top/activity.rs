@@ -21,11 +21,7 @@ const RETRY_DELAY: Duration = Duration::from_millis(100);
 pub(super) fn fetch(flags: &QueryFlags) -> Result<Option<ActivityReply>, CliError> {
     let mut attempts = 1;
     loop {
-        match http::get::<ActivityReply>(
-            &flags.admin,
-            "/v1/cluster/activity",
-            http::REQUEST_TIMEOUT,
-        ) {
+        match http::fetch::<ActivityReply>(&flags.admin, "/v1/cluster/activity") {
             Ok(reply) if !reply.missing.is_empty() && attempts < ATTEMPTS_MAX => pause(RETRY_DELAY),
             Err(CliError::Refused { status: 404, .. }) => return Ok(None),
             reply => return reply.map(Some),

@@ -182,7 +182,8 @@ impl<'a> Replica<'a> {
         self.record_client_write()?;
         let master = &mut self.masters[at];
         let (source, mut target) = (master.receiver.master(), self.sides.open_target()?);
-        let snapshot = Snapshot::new(file, &source, self.sides.databases(), self.signals);
+        let databases = self.sides.databases();
+        let snapshot = Snapshot { file, source: &source, databases, signals: self.signals };
         snapshot.check(&target, &master.slots)?;
         self.applier.has_written = true;
         master.data_offset = Some(offset);

@@ -26,22 +26,13 @@ type FileReader<'a> = Reader<BufReader<&'a File>>;
 
 /// A received RDB file.
 pub(super) struct Snapshot<'a> {
-    file: File,
-    source: &'a Address,
-    databases: Databases,
-    signals: &'a Signals,
+    pub(super) file: File,
+    pub(super) source: &'a Address,
+    pub(super) databases: Databases,
+    pub(super) signals: &'a Signals,
 }
 
-impl<'a> Snapshot<'a> {
-    pub(super) fn new(
-        file: File,
-        source: &'a Address,
-        databases: Databases,
-        signals: &'a Signals,
-    ) -> Self {
-        Self { file, source, databases, signals }
-    }
-
+impl Snapshot<'_> {
     /// Finds damage and unsupported keys before the target is changed.
     pub(super) fn check(&self, target: &Target, slots: &Slots) -> Result<(), FollowError> {
         self.read("checking", target.string_bytes_max, |entry, _| {

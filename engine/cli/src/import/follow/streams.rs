@@ -79,10 +79,6 @@ fn copy_streams(
     target.flush()
 }
 
-fn first_reads(_: usize, _: usize) -> Vec<Read> {
-    vec![Read::Groups]
-}
-
 fn differing<'k>(
     source: &mut RetryingConnection,
     target: &mut RetryingConnection,
@@ -98,7 +94,8 @@ fn checksums(server: &mut RetryingConnection, keys: &[&[u8]]) -> Result<Vec<u64>
         let first_id = property(reply, "first-entry").and_then(|it| value::array_items(it)?.next());
         Some(hash((property(reply, "length"), first_id)))
     })?;
-    bulk::read(server, keys, first_reads, |_, items| {
+    let first = |_, _| vec![Read::Groups];
+    bulk::read(server, keys, first, |_, items| {
         for (at, item) in items {
             sums[*at] = sums[*at].wrapping_add(hash(item));
         }

@@ -32,22 +32,33 @@ pub(crate) struct Summary {
     skipped_keys_by_reason: BTreeMap<SkipReason, usize>,
 }
 
-/// Why a key is skipped.
-#[derive(PartialEq, Eq, PartialOrd, Ord)]
+/// Why a key is skipped. The message follows "skipped N keys".
+#[derive(PartialEq, Eq, PartialOrd, Ord, Debug, thiserror::Error)]
 pub(crate) enum SkipReason {
     /// It had expired, or it was deleted or replaced at the source while it was read.
+    #[error("that had expired")]
     Expired,
     /// Its type, of this name, is not imported.
+    #[error("of type {0}: the import does not support that type")]
     Type(String),
     /// It is a stream that cannot be copied, for this reason.
+    #[error("of type stream: {0}")]
     Stream(String),
     /// Too long for the target, which accepts strings of up to this many bytes.
+    #[error(
+        "too long for the target: it accepts keys up to {} and values up to {}",
+        output::bytes(KEY_BYTES_MAX.min(*.0) as u64),
+        output::bytes(*.0 as u64)
+    )]
     TooLong(usize),
     /// The target no longer had the earlier chunks of a collection when a later one was written.
+    #[error("that the target evicted or lost while half written")]
     LostByTarget,
     /// Its source database, of this number, is not imported.
+    #[error("of database {0}: --database {0} imports it into the database of --to")]
     Database(u64),
     /// Any reason beyond the first `SKIP_REASONS_MAX`.
+    #[error("of other databases and types")]
     Other,
 }
 
@@ -94,29 +105,5 @@ impl fmt::Display for Summary {
             writeln!(out, "{hashes} fields with a TTL")?;
         }
         self.notes.iter().try_for_each(|note| writeln!(out, "note: {note}"))
-    }
-}
-
-impl fmt::Display for SkipReason {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Expired => write!(out, "that had expired"),
-            Self::Type(name) => {
-                write!(out, "of type {name}: the import does not support that type")
-            }
-            Self::Stream(why) => write!(out, "of type stream: {why}"),
-            Self::LostByTarget => write!(out, "that the target evicted or lost while half written"),
-            Self::TooLong(bytes) => write!(
-                out,
-                "too long for the target: it accepts keys up to {} and values up to {}",
-                output::bytes(KEY_BYTES_MAX.min(*bytes) as u64),
-                output::bytes(*bytes as u64)
-            ),
-            Self::Database(number) => write!(
-                out,
-                "of database {number}: --database {number} imports it into the database of --to"
-            ),
-            Self::Other => write!(out, "of other databases and types"),
-        }
     }
 }

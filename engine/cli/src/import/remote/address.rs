@@ -92,12 +92,13 @@ impl Address {
         let (Some(host_and_port), Ok(database)) = (endpoint, database) else {
             return Err(unusable_error(MALFORMED_ADDRESS_MESSAGE));
         };
-        let credentials =
-            login.splitn(2, ':').skip_while(|word| word.is_empty()).map(percent_decode);
+        // Decoding is lenient, since passwords are also pasted unescaped: a `%` without two hex
+        // digits is literal.
+        let words = login.splitn(2, ':').skip_while(|word| word.is_empty());
         Ok(Self {
             source_or_target_label,
             host_and_port,
-            credentials: credentials.collect(),
+            credentials: words.map(|word| percent_decode_str(word).collect()).collect(),
             database,
             is_tls_scheme,
             tls: None,
@@ -109,12 +110,6 @@ impl fmt::Display for Address {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(out, "{} {}", self.source_or_target_label, self.host_and_port)
     }
-}
-
-/// Lenient percent-decoding, since passwords are also pasted unescaped: a `%` without two hex
-/// digits is literal.
-fn percent_decode(text: &str) -> Vec<u8> {
-    percent_decode_str(text).collect()
 }
 
 #[cfg(test)]

@@ -23,6 +23,7 @@ pub(crate) fn scan<E: From<ImportError>>(
 ) -> Result<(), E> {
     let mut cursor = "0".to_owned();
     loop {
+        // The count is low enough that the server's other clients hardly wait.
         let mut words = vec![&b"SCAN"[..], cursor.as_bytes(), b"COUNT", b"1000"];
         words.extend(type_name.into_iter().flat_map(|name| [b"TYPE", name.as_bytes()]));
         let reply = server.call(&words)?;
@@ -43,10 +44,19 @@ pub(crate) fn query<T>(
     keys: &[&[u8]],
     parse: impl Fn(&[u8]) -> Option<T>,
 ) -> Result<Vec<T>, ImportError> {
-    let requests = keys.iter().map(|&key| encode_command(&[name, &[key]].concat()));
-    let replies = server.call_all(&requests.collect::<Vec<_>>())?;
+    let replies = call_each(server, name, keys)?;
     let parse = |reply: &Vec<u8>| parse(reply).ok_or_else(|| server.unexpected_reply_error(reply));
     replies.iter().map(parse).collect()
+}
+
+/// The replies to the command `name` for each key, from one pipeline.
+pub(crate) fn call_each(
+    server: &mut RetryingConnection,
+    name: &[&[u8]],
+    keys: &[&[u8]],
+) -> Result<Vec<Vec<u8>>, ImportError> {
+    let requests = keys.iter().map(|&key| encode_command(&[name, &[key]].concat()));
+    server.call_all(&requests.collect::<Vec<_>>())
 }
 
 /// Sends idempotent writes, which may execute in any order.
@@ -104,7 +114,7 @@ fn pop_pipeline(stack: &mut Vec<(usize, Read)>, sizes: &[usize]) -> Vec<(usize, 
 }
 
 /// Whether the reply says that the key has expired or been replaced since it was listed.
-fn is_gone(reply: &[u8]) -> bool {
+pub(crate) fn is_gone(reply: &[u8]) -> bool {
     use ServerError::{Generic, NoGroup, WrongType};
     matches!(ServerError::of_reply(reply), Some(WrongType | NoGroup | Generic(Cause::NoSuchKey)))
 }

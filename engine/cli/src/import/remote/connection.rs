@@ -29,17 +29,13 @@ pub(crate) struct RetryingConnection {
 }
 
 /// Why an attempt did not get all its replies.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
 enum AttemptError {
-    Socket(io::Error),
+    Socket(#[from] io::Error),
     /// An error reply that is worth a retry, such as `LOADING`; holds the text to show.
     Transient(String),
     Permanent(ImportError),
-}
-
-impl From<io::Error> for AttemptError {
-    fn from(error: io::Error) -> Self {
-        Self::Socket(error)
-    }
 }
 
 impl RetryingConnection {

@@ -50,12 +50,7 @@ pub(crate) enum Read {
     Range {
         offset: usize,
     },
-    Page {
-        kind: Kind,
-        cursor: PageCursor,
-        position: usize,
-        has_field_expiry: bool,
-    },
+    Page(Page),
     /// The expiry times of these fields, which alternate with their values.
     FieldExpiry(Vec<Vec<u8>>),
     Entries {
@@ -73,13 +68,22 @@ pub(crate) enum Read {
     },
 }
 
+/// A page of a hash, list, set or sorted set.
+#[derive(Clone, Copy)]
+pub(crate) struct Page {
+    kind: Kind,
+    cursor: PageCursor,
+    position: usize,
+    has_field_expiry: bool,
+}
+
 impl Read {
     /// The first reads of a key of about `bytes` bytes; none for an unknown type.
     pub(crate) fn first(type_name: &[u8], bytes: usize, has_field_expiry: bool) -> Vec<Self> {
         match (Kind::plain_named(type_name), type_name) {
             (Some(kind), _) => {
                 let cursor = PageCursor::new(kind, bytes);
-                vec![Self::Page { kind, cursor, position: 0, has_field_expiry }]
+                vec![Self::Page(Page { kind, cursor, position: 0, has_field_expiry })]
             }
             (_, b"string") => vec![Self::Range { offset: 0 }],
             (_, b"stream") => {
@@ -99,7 +103,7 @@ impl Read {
                 let last = text(offset + CHUNK_BYTES_TARGET - 1);
                 encode_command(&[b"GETRANGE", key, &text(*offset), &last])
             }
-            Self::Page { cursor, .. } => cursor.next_page_command(key, encode_command),
+            Self::Page(page) => page.cursor.next_page_command(key, encode_command),
             Self::FieldExpiry(strings) => {
                 let count = text(strings.len() / 2);
                 let mut words = vec![&b"HPEXPIRETIME"[..], key, b"FIELDS", &count];
@@ -123,9 +127,7 @@ impl Read {
     pub(crate) fn parse<'a>(&'a self, reply: &'a [u8]) -> Option<(Vec<Item<'a>>, Vec<Self>)> {
         match self {
             Self::Range { offset } => Some(parse_range(*offset, value::bulk(reply)?)),
-            &Self::Page { kind, cursor, position, has_field_expiry } => {
-                parse_page(kind, cursor, position, has_field_expiry, reply)
-            }
+            Self::Page(page) => parse_page(*page, reply),
             Self::FieldExpiry(strings) => Some((parse_field_expiry(strings, reply)?, Vec::new())),
             Self::Entries { count, .. } => {
                 let entries: Vec<_> = value::array_items(reply)?.collect();
@@ -170,20 +172,12 @@ fn parse_range(offset: usize, bytes: &[u8]) -> (Vec<Item<'_>>, Vec<Read>) {
     (items, Vec::from_iter((bytes.len() == CHUNK_BYTES_TARGET).then_some(next)))
 }
 
-fn parse_page(
-    kind: Kind,
-    cursor: PageCursor,
-    position: usize,
-    has_field_expiry: bool,
-    reply: &[u8],
-) -> Option<(Vec<Item<'_>>, Vec<Read>)> {
+fn parse_page(page: Page, reply: &[u8]) -> Option<(Vec<Item<'_>>, Vec<Read>)> {
+    let Page { kind, cursor, position, has_field_expiry } = page;
     let (scan_cursor, strings) = super::pages::parse_collection_page(kind, reply)?;
-    let mut next = Vec::from_iter(cursor.advance(scan_cursor, &strings).map(|cursor| Read::Page {
-        kind,
-        cursor,
-        position: position + strings.len(),
-        has_field_expiry,
-    }));
+    let next_page =
+        |cursor| Read::Page(Page { cursor, position: position + strings.len(), ..page });
+    let mut next = Vec::from_iter(cursor.advance(scan_cursor, &strings).map(next_page));
     if kind == Kind::Hash && has_field_expiry && !strings.is_empty() {
         next.push(Read::FieldExpiry(strings.into_iter().map(Vec::from).collect()));
         return Some((Vec::new(), next));

@@ -6,6 +6,7 @@ use piccolo_text::plural::count_phrase;
 use crate::import::error::ImportError;
 use crate::import::keys::KeySink;
 use crate::import::remote::connection::RetryingConnection;
+use crate::import::remote::content::property;
 use crate::import::remote::info::Info;
 use crate::import::remote::socket::{is_error, is_unknown_command, status_or_error_text};
 
@@ -31,12 +32,7 @@ pub(crate) fn copy_from(
         }
     }
     for library in value::array_items(&reply).into_iter().flatten() {
-        let fields: Vec<_> =
-            value::array_items(library).into_iter().flatten().map(value::bulk).collect();
-        let code = fields.chunks(2).find_map(|pair| match pair {
-            [Some(b"library_code"), code] => *code,
-            _ => None,
-        });
+        let code = property(library, "library_code").and_then(value::bulk);
         sink.library(Some(code.ok_or_else(|| source.unexpected_reply_error(&reply))?))?;
     }
     Ok(())

@@ -12,6 +12,7 @@ use crate::import::keys::expiry::is_deferred;
 use crate::import::keys::summary::SkipReason;
 use crate::import::keys::{BATCH_BYTES_TARGET, CollectionSink as _, KeySink, StreamSink as _};
 use crate::import::progress::{Progress, unix_millis};
+use crate::import::remote::bulk;
 use crate::import::remote::connection::RetryingConnection;
 use crate::import::remote::info::Info;
 use crate::import::remote::pages::{parse_collection_page, parse_scan_reply};
@@ -19,8 +20,6 @@ use crate::import::remote::socket::{
     Request, encode_command, is_unavailable, is_wrong_type, status_or_error_text,
 };
 
-/// The `COUNT` of `SCAN`: low enough that the source's other clients hardly wait.
-const SCAN_COUNT_ARGUMENT: &[u8] = b"1000";
 /// The reply of `PTTL` and `PEXPIRETIME` for a key without a TTL; likewise for a field.
 const TTL_NONE: i64 = -1;
 /// The reply of `PTTL` and `PEXPIRETIME` for a missing key; likewise for a field.
@@ -34,8 +33,36 @@ const DEFERRED_TTL_NOTE: &str = "some TTLs end in the years 5455 to 8941: if an 
 /// The reply to a read of a key, and the key's expiry time; `None` if the key is gone.
 type ReplyWithExpiry = Option<(Vec<u8>, Option<i64>)>;
 
-/// One pass that reads the keys of a source server with `SCAN`, and hands them to the target.
-pub(crate) struct SourceScan<'a, S> {
+/// Scans the source's selected database to its end, copying each page of keys to the target.
+pub(super) fn copy_database(
+    source: &mut RetryingConnection,
+    info: &Info,
+    target: &mut impl KeySink,
+    digest: &mut KeyspaceChecksum,
+    progress: &mut Progress,
+) -> Result<(), ImportError> {
+    let has_pexpiretime = !is_unavailable(&source.call(&[b"PEXPIRETIME", b"any"])?);
+    let reads_field_expiry = field_expiry::is_needed(source, info)?;
+    bulk::scan(source, None, |source, keys| {
+        let mut scan = SourceScan {
+            source,
+            target,
+            digest,
+            has_pexpiretime,
+            reads_field_expiry,
+            has_deferred_ttls: false,
+        };
+        scan.copy_page(keys)?;
+        if info.is_piccolo() && scan.has_deferred_ttls {
+            target.summary().notes.insert(DEFERRED_TTL_NOTE.into());
+        }
+        progress.advance(keys.len(), keys.len() as u64);
+        Ok(())
+    })
+}
+
+/// Reads keys that `SCAN` has listed at a source server, and hands them to the target.
+struct SourceScan<'a, S> {
     source: &'a mut RetryingConnection,
     target: &'a mut S,
     /// The checksum of the keys that this pass has read, for comparison with a second pass.
@@ -43,61 +70,15 @@ pub(crate) struct SourceScan<'a, S> {
     /// Whether the source has `PEXPIRETIME`, which came with Redis 7.0.
     has_pexpiretime: bool,
     reads_field_expiry: bool,
-    is_piccolo: bool,
     has_deferred_ttls: bool,
 }
 
-impl<'a, S: KeySink> SourceScan<'a, S> {
-    /// Finds out which commands for expiry times the source supports.
-    pub(crate) fn new(
-        source: &'a mut RetryingConnection,
-        info: &Info,
-        target: &'a mut S,
-        digest: &'a mut KeyspaceChecksum,
-    ) -> Result<Self, ImportError> {
-        let reply = source.call(&[b"PEXPIRETIME", b"any"])?;
-        let has_pexpiretime = !is_unavailable(&reply);
-        let reads_field_expiry = field_expiry::is_needed(source, info)?;
-        Ok(Self {
-            source,
-            target,
-            digest,
-            has_pexpiretime,
-            reads_field_expiry,
-            is_piccolo: info.is_piccolo(),
-            has_deferred_ttls: false,
-        })
-    }
-
-    /// Scans the source's selected database to its end, copying each page of keys to the target.
-    pub(crate) fn run(mut self, progress: &mut Progress) -> Result<(), ImportError> {
-        let mut cursor = 0_u64;
-        loop {
-            let reply = self.source.call(&[
-                b"SCAN",
-                cursor.to_string().as_bytes(),
-                b"COUNT",
-                SCAN_COUNT_ARGUMENT,
-            ])?;
-            let (next, keys) = parse_scan_reply(&reply)
-                .ok_or_else(|| self.source.unexpected_reply_error(&reply))?;
-            self.copy_page(&keys)?;
-            if self.is_piccolo && self.has_deferred_ttls {
-                self.target.summary().notes.insert(DEFERRED_TTL_NOTE.into());
-            }
-            progress.advance(keys.len(), keys.len() as u64);
-            if next == 0 {
-                return Ok(());
-            }
-            cursor = next;
-        }
-    }
-
+impl<S: KeySink> SourceScan<'_, S> {
     /// Copies the keys of one `SCAN` page, and counts those that are too long as skipped. Reads
     /// lengths first: a whole page of long values could exhaust the source's memory and ours.
     fn copy_page(&mut self, keys: &[&[u8]]) -> Result<(), ImportError> {
         let (mut strings, mut others, mut bytes) = (Vec::new(), Vec::new(), 0);
-        for (&key, reply) in keys.iter().zip(self.call_for_each_key(&[b"STRLEN"], keys)?) {
+        for (&key, reply) in keys.iter().zip(bulk::call_each(self.source, &[b"STRLEN"], keys)?) {
             match value::integer(&reply).map(|length| length as usize) {
                 Some(length) if self.fits_target_size_limits(key, length) => {
                     strings.push(key);
@@ -147,8 +128,8 @@ impl<'a, S: KeySink> SourceScan<'a, S> {
     /// Queries each key's type and size, and copies the collections in batches. Counts the other
     /// keys as skipped: those that are gone, too long or of an unsupported type.
     fn copy_non_strings(&mut self, keys: &[&[u8]]) -> Result<(), ImportError> {
-        let types = self.call_for_each_key(&[b"TYPE"], keys)?;
-        let sizes = self.call_for_each_key(&[b"MEMORY", b"USAGE"], keys)?;
+        let types = bulk::call_each(self.source, &[b"TYPE"], keys)?;
+        let sizes = bulk::call_each(self.source, &[b"MEMORY", b"USAGE"], keys)?;
         let (mut collections, mut streams, mut bytes) = (Vec::new(), Vec::new(), 0);
         for ((&key, reply), size) in keys.iter().zip(types).zip(sizes) {
             let known_size = value::integer(&size).map(|size| size as usize);
@@ -303,16 +284,6 @@ impl<'a, S: KeySink> SourceScan<'a, S> {
             Ok((millis != TTL_KEY_MISSING).then(|| (std::mem::take(got), expiry)))
         });
         timed.collect()
-    }
-
-    /// Pipelines the command `name` once per key, and returns the raw replies in order.
-    fn call_for_each_key(
-        &mut self,
-        name: &[&[u8]],
-        keys: &[&[u8]],
-    ) -> Result<Vec<Vec<u8>>, ImportError> {
-        let commands = keys.iter().map(|&key| encode_command(&[name, &[key]].concat()));
-        self.source.call_all(&commands.collect::<Vec<_>>())
     }
 
     /// Hashes a key's database, name and expiry. An expiry from `PTTL` differs in each pass, so

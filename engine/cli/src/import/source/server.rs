@@ -8,7 +8,7 @@ use piccolo_schema::database::Database;
 use piccolo_text::plural::count_phrase;
 
 use super::libraries;
-use super::scan::SourceScan;
+use super::scan;
 use super::slots::Slots;
 use crate::import::digest::KeyspaceChecksum;
 use crate::import::error::{ImportError, writes};
@@ -171,7 +171,7 @@ impl SourceDeployment {
             target.select_source_database(database)?;
             for (connection, info) in &mut self.nodes {
                 connection.select(database);
-                SourceScan::new(connection, info, target, &mut digest)?.run(&mut progress)?;
+                scan::copy_database(connection, info, target, &mut digest, &mut progress)?;
             }
         }
         Ok(digest)

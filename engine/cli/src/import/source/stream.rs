@@ -3,7 +3,7 @@
 
 use piccolo_rdb::payload::{self, Limits, Value};
 use piccolo_rdb::stream::{Group, Part, Pending};
-use piccolo_resp::client::{Cause, ServerError};
+use piccolo_resp::client::ServerError;
 use piccolo_resp::value;
 
 use super::stream_replies::{self, Overview, PendingRow, format_id};
@@ -11,6 +11,7 @@ use crate::import::digest::hash;
 use crate::import::error::ImportError;
 use crate::import::keys::BATCH_BYTES_TARGET;
 use crate::import::keys::summary::SkipReason;
+use crate::import::remote::bulk::is_gone;
 use crate::import::remote::connection::RetryingConnection;
 use crate::import::remote::socket::status_or_error_text;
 
@@ -73,15 +74,11 @@ pub(crate) fn checksum(part: &Part) -> u64 {
 }
 
 /// Why a stream is not read to its end.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
 enum Stop {
     Skip(SkipReason),
-    Fail(ImportError),
-}
-
-impl From<ImportError> for Stop {
-    fn from(error: ImportError) -> Self {
-        Self::Fail(error)
-    }
+    Fail(#[from] ImportError),
 }
 
 struct StreamSource<'a, 'v> {
@@ -212,9 +209,4 @@ impl StreamSource<'_, '_> {
 
 fn skip(why: String) -> Stop {
     Stop::Skip(SkipReason::Stream(why))
-}
-
-fn is_gone(reply: &[u8]) -> bool {
-    use ServerError::{Generic, WrongType};
-    matches!(ServerError::of_reply(reply), Some(WrongType | Generic(Cause::NoSuchKey)))
 }
