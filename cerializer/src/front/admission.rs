@@ -35,7 +35,9 @@ pub(super) struct AdmissionControl {
     /// One permit per large body or RESP request in flight (`--bodies-max`).
     large_body_permits: Arc<Semaphore>,
     import_export_permits: Arc<Semaphore>,
-    json_memory_budget: MemoryBudget,
+    /// One permit per byte of JSON that must be buffered: batches, commands, their responses, and
+    /// import lines.
+    json_memory_budget: Arc<Semaphore>,
     /// How long a request may wait for a permit.
     permit_timeout: Duration,
 }
@@ -48,14 +50,14 @@ impl AdmissionControl {
             sub_batch_permits: Semaphore::new(waves_weight),
             large_body_permits: Arc::new(Semaphore::new(config.bodies_max as usize)),
             import_export_permits: Arc::new(Semaphore::new(BULK_TRANSFERS_MAX)),
-            json_memory_budget: MemoryBudget::new(),
+            json_memory_budget: Arc::new(Semaphore::new(JSON_BUDGET_BYTES)),
             permit_timeout: config.body_timeout,
         }
     }
 
     /// An empty reservation of the memory budget.
     pub(super) fn empty_memory_reservation(&self) -> MemoryReservation<'_> {
-        self.json_memory_budget.empty_reservation()
+        MemoryReservation { budget: &self.json_memory_budget, permit: None }
     }
 
     /// A permit for one more import or export. Fails with `Busy` at once if none is free.
@@ -89,35 +91,16 @@ impl AdmissionControl {
         if operation_count == 1 {
             return Ok(None);
         }
-        tokio::time::timeout(
-            self.permit_timeout,
-            self.sub_batch_permits.acquire_many(weight as u32),
-        )
-        .await
-        .map(Result::ok)
-        .map_err(|_| Problem::new(Kind::Busy, "too many batches are queued"))
-    }
-}
-
-/// The memory budget for JSON that must be buffered: batches, commands, their responses, and import
-/// lines.
-#[derive(Debug)]
-struct MemoryBudget(Arc<Semaphore>);
-
-impl MemoryBudget {
-    fn new() -> Self {
-        Self(Arc::new(Semaphore::new(JSON_BUDGET_BYTES)))
-    }
-
-    fn empty_reservation(&self) -> MemoryReservation<'_> {
-        MemoryReservation { budget: self, permit: None }
+        let permit = self.sub_batch_permits.acquire_many(weight as u32);
+        let permit = tokio::time::timeout(self.permit_timeout, permit).await;
+        permit.map(Result::ok).map_err(|_| Problem::new(Kind::Busy, "too many batches are queued"))
     }
 }
 
 /// One buffer's part of the budget, which is released on drop.
 #[derive(Debug)]
 pub(super) struct MemoryReservation<'a> {
-    budget: &'a MemoryBudget,
+    budget: &'a Arc<Semaphore>,
     permit: Option<OwnedSemaphorePermit>,
 }
 
@@ -132,7 +115,7 @@ impl MemoryReservation<'_> {
     }
 
     fn try_reserve_more(&mut self, missing: usize) -> Result<(), Problem> {
-        let more = Arc::clone(&self.budget.0).try_acquire_many_owned(missing as u32);
+        let more = Arc::clone(self.budget).try_acquire_many_owned(missing as u32);
         let more = more.map_err(|_| Problem::new(Kind::Busy, "no memory left for JSON: retry"))?;
         match &mut self.permit {
             Some(permit) => permit.merge(more),
@@ -182,14 +165,15 @@ mod tests {
 
     #[test]
     fn an_exhausted_budget_refuses_long_buffers_until_one_is_freed() {
-        let budget = MemoryBudget::new();
-        let mut first = budget.empty_reservation();
+        let budget = Arc::new(Semaphore::new(JSON_BUDGET_BYTES));
+        let empty_reservation = || MemoryReservation { budget: &budget, permit: None };
+        let mut first = empty_reservation();
         first.grow_to(JSON_BUDGET_BYTES / 2).unwrap();
         first.grow_to(JSON_BUDGET_BYTES).unwrap();
         let text = first.attach_to(vec![0]);
-        assert_eq!(budget.empty_reservation().grow_to(1 << 20).unwrap_err().kind, Kind::Busy);
-        assert_eq!(budget.empty_reservation().grow_to(1 << 10), Ok(()));
+        assert_eq!(empty_reservation().grow_to(1 << 20).unwrap_err().kind, Kind::Busy);
+        assert_eq!(empty_reservation().grow_to(1 << 10), Ok(()));
         drop(text);
-        assert_eq!(budget.empty_reservation().grow_to(JSON_BUDGET_BYTES), Ok(()));
+        assert_eq!(empty_reservation().grow_to(JSON_BUDGET_BYTES), Ok(()));
     }
 }

@@ -71,7 +71,7 @@ impl Service {
     pub(super) async fn keys(&self, uri: &Uri) -> Result<Reply, Problem> {
         let database = route::database(uri.path())?;
         let (prefix, limit, mut cursor) =
-            parse_page_query(uri.query()).map_err(bad_query_problem)?;
+            parse_page_query(uri.query()).map_err(Problem::bad_request)?;
         let started_at = stopwatch();
         let (mut found, mut bytes, mut longest) = (Vec::new(), 0, INITIAL_KEY_BYTES_ESTIMATE);
         // One scan covers only some of the slots, and those may have no matching key.
@@ -109,7 +109,7 @@ impl Service {
 
     /// `GET /v1/cluster/members`, from the cached topology. Fails unless the cluster is ready.
     pub(super) fn members(&self, query: Option<&str>) -> Result<Reply, Problem> {
-        let [] = query::parse(query, []).map_err(bad_query_problem)?;
+        let [] = query::parse(query, []).map_err(Problem::bad_request)?;
         if !self.shared.own_cluster.is_ready() {
             return Err(Problem::new(Kind::NoNode, "no node answers: check --nodes and the log"));
         }
@@ -139,8 +139,4 @@ fn parse_page_query(query: Option<&str>) -> Result<(Vec<u8>, u64, u64), BadQuery
     let hint = "use the cursor of the previous page, or omit it";
     let cursor = query::number("cursor", cursor.as_deref(), 0, hint)?;
     Ok((prefix.unwrap_or_default().into_owned(), count, cursor))
-}
-
-fn bad_query_problem(error: BadQuery) -> Problem {
-    Problem::new(Kind::BadRequest, error)
 }

@@ -28,6 +28,9 @@ const DURATION_BUCKETS_SECONDS: [f64; 16] = [
 /// Methods that have a label of their own; the rest is `other`.
 const HTTP_METHOD_LABELS: [&str; 7] = ["GET", "HEAD", "PUT", "DELETE", "POST", "OPTIONS", "other"];
 
+/// The index into `HTTP_METHOD_LABELS`, the route and the status code.
+type RequestLabels = (usize, Resource, u16);
+
 /// All Prometheus metrics of cerializer, and the registry that `/metrics` is rendered from.
 #[derive(Debug)]
 pub struct Metrics {
@@ -47,10 +50,8 @@ pub struct Metrics {
     session_connection_count: Cell<usize>,
     /// Requests to nodes that got no reply, by the kind of failure.
     upstream_errors: IntCounterVec,
-    /// Cached counters: looking one up by its labels costs more than incrementing it.
-    cached_request_counters: RefCell<BTreeMap<(usize, Resource, u16), IntCounter>>,
-    /// The histograms of `request_durations`, by method index and route, to save the label lookup.
-    cached_duration_histograms: RefCell<BTreeMap<(usize, Resource), Histogram>>,
+    /// Looking a series up by its labels costs more than updating it.
+    cached_series: RefCell<BTreeMap<RequestLabels, (IntCounter, Histogram)>>,
     in_flight_count: Cell<i64>,
 }
 
@@ -96,8 +97,7 @@ impl Metrics {
             )?,
             registry,
             session_connection_count: Cell::new(0),
-            cached_request_counters: RefCell::default(),
-            cached_duration_histograms: RefCell::default(),
+            cached_series: RefCell::default(),
             in_flight_count: Cell::new(0),
         })
     }
@@ -119,18 +119,14 @@ impl Metrics {
         let route = route.into();
         let method = HTTP_METHOD_LABELS.iter().position(|name| *name == method.as_str());
         let method = method.unwrap_or(HTTP_METHOD_LABELS.len() - 1);
-        let mut cached_counters = self.cached_request_counters.borrow_mut();
-        let counter =
-            cached_counters.entry((method, route, status.as_u16())).or_insert_with(|| {
-                let name = HTTP_METHOD_LABELS.get(method).copied().unwrap_or_default();
-                self.requests.with_label_values(&[name, route.template(), status.as_str()])
+        let mut cached = self.cached_series.borrow_mut();
+        let (counter, histogram) =
+            cached.entry((method, route, status.as_u16())).or_insert_with(|| {
+                let labels = [HTTP_METHOD_LABELS[method], route.template(), status.as_str()];
+                let counter = self.requests.with_label_values(&labels);
+                (counter, self.request_durations.with_label_values(&labels[..2]))
             });
         counter.inc();
-        let mut cached_histograms = self.cached_duration_histograms.borrow_mut();
-        let histogram = cached_histograms.entry((method, route)).or_insert_with(|| {
-            let name = HTTP_METHOD_LABELS.get(method).copied().unwrap_or_default();
-            self.request_durations.with_label_values(&[name, route.template()])
-        });
         histogram.observe(took.as_secs_f64());
     }
 

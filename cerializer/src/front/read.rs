@@ -33,12 +33,11 @@ struct ReadRequest {
 
 impl ReadRequest {
     fn parse<B>(request: &Request<B>) -> Result<Self, Problem> {
-        let bad = |error: &dyn ToString| Problem::new(Kind::BadRequest, error.to_string());
         let key = route::key(request.uri().path());
         let key = key.map_err(|error| Problem::new(Kind::BadKey, error))?;
-        let [] = query::parse(request.uri().query(), []).map_err(|error| bad(&error))?;
+        let [] = query::parse(request.uri().query(), []).map_err(Problem::bad_request)?;
         let conditions = Conditions::of(request.headers())
-            .map_err(|(name, error)| bad(&format!("{name}: {error}")))?;
+            .map_err(|(name, error)| Problem::bad_request(format!("{name}: {error}")))?;
         let is_json_wanted = accept::wants_json(request.headers());
         let range = RequestedRange::of(request.headers())
             .filter(|_| !is_json_wanted && request.method() == Method::GET);
@@ -51,9 +50,8 @@ impl ReadRequest {
         range.part(entry.version, entry.value_bytes.into())
     }
 
-    /// The representation to serve, or in the inner `Err` the 304 if the client has it cached.
     /// Fails if `If-Match` does not hold, or if JSON is wanted for a value above 1 MiB.
-    fn representation(&self, entry: &Entry) -> Result<Result<ValueRepresentation, Reply>, Problem> {
+    fn representation(&self, entry: &Entry) -> Result<ValueRepresentation, Problem> {
         if self.is_json_wanted && u64::from(entry.value_bytes) > BUFFERED_BODY_BYTES_MAX {
             let detail = "values above 1 MiB are not available as JSON: omit Accept";
             return Err(Problem::new(Kind::NotAcceptable, detail));
@@ -61,12 +59,7 @@ impl ReadRequest {
         if !self.conditions.match_holds(Some(entry.version)) {
             return Err(Problem::version_mismatch(Some(entry.version)));
         }
-        let representation = ValueRepresentation::of(entry, self.is_json_wanted);
-        Ok(if self.conditions.is_cached(representation.etag()) {
-            Err(representation.not_modified_reply())
-        } else {
-            Ok(representation)
-        })
+        Ok(ValueRepresentation::of(entry, self.is_json_wanted))
     }
 }
 
@@ -85,10 +78,10 @@ impl Service {
             GetKind::UpTo(SMALL_BODY_BYTES_MAX as u32)
         };
         let mut entry = self.entry(read_request.key.borrowed(), kind).await?;
-        let representation = match read_request.representation(&entry)? {
-            Ok(representation) => representation,
-            Err(reply) => return Ok(reply),
-        };
+        let representation = read_request.representation(&entry)?;
+        if read_request.conditions.is_cached(representation.etag()) {
+            return Ok(representation.not_modified_reply());
+        }
         match (entry.value.take(), read_request.part(&entry)?) {
             _ if needs_only_length => Ok(representation.head_reply(&entry)),
             (Some(value), None) => {
@@ -138,10 +131,10 @@ impl Service {
     /// Serves a value that is too long for a shared connection.
     async fn read_long_value(&self, read_request: &ReadRequest) -> Result<Reply, Problem> {
         let (entry, mut download) = self.start_value_download(read_request.key.borrowed()).await?;
-        let representation = match read_request.representation(&entry)? {
-            Ok(representation) => representation,
-            Err(reply) => return Ok(reply),
-        };
+        let representation = read_request.representation(&entry)?;
+        if read_request.conditions.is_cached(representation.etag()) {
+            return Ok(representation.not_modified_reply());
+        }
         if read_request.is_json_wanted {
             let value = download.read_all(self.body_timeout).await?;
             return self

@@ -104,7 +104,7 @@ impl Service {
             node_timeout: config.node_timeout,
             admission: Rc::new(AdmissionControl::from_config(config)),
             watch_feeds: Feeds::new(metrics.watch.clone()),
-            channels,
+            channels: Rc::new(channels),
             event_streams_max: config.connections_max.div_ceil(2) as usize,
             shared: Rc::new(SharedState {
                 sessions: Sessions::new(&cluster, config.idle_timeout),

@@ -4,7 +4,7 @@
 use std::collections::VecDeque;
 use std::future::Future;
 use std::pin::pin;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
 use piccolo_client::{Broken, Event, Unasked};
@@ -81,7 +81,11 @@ impl BodyConnection {
     ///
     /// The connection broke; the value may have been stored.
     pub async fn finish(&mut self) -> Result<Answer, Failure> {
-        self.answer().await
+        loop {
+            if let Some(answer) = self.receive().await? {
+                return Ok(answer);
+            }
+        }
     }
 
     /// Requests the whole entry of `key`. If the value is not inline, read it with
@@ -93,7 +97,7 @@ impl BodyConnection {
     pub async fn get(&mut self, key: Key<'_>) -> Result<Answer, Failure> {
         self.queue_request(key, Op::Get(GetKind::Whole))?;
         self.socket.flush().await.map_err(|error| failure_after_send(&error))?;
-        self.answer().await
+        self.finish().await
     }
 
     /// Bytes of the value that are still to be returned.
@@ -111,16 +115,7 @@ impl BodyConnection {
             if self.left == 0 {
                 return Poll::Ready(None);
             }
-            let read = pin!(self.socket.read()).poll(cx);
-            match read {
-                Poll::Pending => return Poll::Pending,
-                Poll::Ready(Ok(0)) => return Poll::Ready(Some(Err(failure_on_node_close()))),
-                Poll::Ready(Err(error)) => {
-                    return Poll::Ready(Some(Err(failure_after_send(&error))));
-                }
-                Poll::Ready(Ok(_)) => {}
-            }
-            if let Err(failure) = self.parse_buffered_input() {
+            if let Err(failure) = ready!(pin!(self.receive()).poll(cx)) {
                 return Poll::Ready(Some(Err(failure)));
             }
         }
@@ -141,20 +136,12 @@ impl BodyConnection {
         }
     }
 
-    /// Reads one answer, without waiting for the value that follows it.
-    async fn answer(&mut self) -> Result<Answer, Failure> {
-        loop {
-            if self.socket.read().await.map_err(|error| failure_after_send(&error))? == 0 {
-                return Err(failure_on_node_close());
-            }
-            if let Some(answer) = self.parse_buffered_input()? {
-                return Ok(answer);
-            }
+    /// Reads once: returns the answer if it has arrived, and queues value chunks.
+    async fn receive(&mut self) -> Result<Option<Answer>, Failure> {
+        if self.socket.read().await.map_err(|error| failure_after_send(&error))? == 0 {
+            let why = "the node closed the connection".to_owned();
+            return Err(Failure::Lost { sent: true, why });
         }
-    }
-
-    /// Parses the buffered bytes: returns the answer if they contain it, and queues value chunks.
-    fn parse_buffered_input(&mut self) -> Result<Option<Answer>, Failure> {
         let Self { socket, chunks, left } = self;
         let mut found = None;
         let parsed = socket.take(|event| match event {
@@ -186,8 +173,4 @@ fn failure_before_send(error: &std::io::Error) -> Failure {
 /// A broken connection on which the request may have been executed.
 fn failure_after_send(error: &std::io::Error) -> Failure {
     Failure::Lost { sent: true, why: error.to_string() }
-}
-
-fn failure_on_node_close() -> Failure {
-    Failure::Lost { sent: true, why: "the node closed the connection".to_owned() }
 }

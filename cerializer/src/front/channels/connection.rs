@@ -49,24 +49,20 @@ pub(in crate::front) struct SharedConnection {
 }
 
 impl SharedConnection {
-    pub(in crate::front) fn new(
-        cluster: Rc<Cluster>,
-        node_timeout: Duration,
-        metrics: EventMetrics,
-    ) -> Rc<Self> {
-        Rc::new(Self::unconnected(cluster, node_timeout, metrics))
-    }
-
     /// The connection of another login.
     pub(in crate::front) fn for_cluster(&self, cluster: Rc<Cluster>) -> Rc<Self> {
         Rc::new(Self {
             close_reason: self.close_reason.clone(),
             backlog_count: Rc::clone(&self.backlog_count),
-            ..Self::unconnected(cluster, self.node_timeout, self.metrics.clone())
+            ..Self::new(cluster, self.node_timeout, self.metrics.clone())
         })
     }
 
-    fn unconnected(cluster: Rc<Cluster>, node_timeout: Duration, metrics: EventMetrics) -> Self {
+    pub(in crate::front) fn new(
+        cluster: Rc<Cluster>,
+        node_timeout: Duration,
+        metrics: EventMetrics,
+    ) -> Self {
         Self {
             subscriptions: RefCell::default(),
             metrics,

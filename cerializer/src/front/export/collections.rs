@@ -22,13 +22,8 @@ impl Export {
         let service = std::rc::Rc::clone(&self.service);
         loop {
             let mut reservation = service.admission.empty_memory_reservation();
-            let reply = self
-                .run_read_commands(
-                    key,
-                    &walk.next_page_command(key, |args| Commands::of(args)),
-                    &mut reservation,
-                )
-                .await;
+            let command = walk.next_page_command(key, |args| Commands::of(args));
+            let reply = self.run_read_commands(key, &command, &mut reservation).await;
             // Elements may be far longer than the earlier ones: retry with a smaller page.
             if let (Err(_), Some(narrow)) = (&reply, walk.with_smallest_page()) {
                 walk = narrow;
@@ -68,13 +63,9 @@ impl Export {
         let mut commands = Commands::of(&[b"TYPE", key]);
         commands.push(&[b"PEXPIRETIME", key]);
         commands.push(&[b"MEMORY".as_slice(), b"USAGE", key]);
-        let replies = self
-            .run_read_commands(
-                key,
-                &commands,
-                &mut self.service.admission.empty_memory_reservation(),
-            )
-            .await?;
+        let mut reservation = self.service.admission.empty_memory_reservation();
+        let replies = self.run_read_commands(key, &commands, &mut reservation).await?;
+        drop(reservation);
         let tokens: Vec<_> = resp::tokens(&replies).collect();
         let [Token::Status(name), Token::Integer(expires_at_ms @ -1..), Token::Integer(bytes)] =
             tokens[..]

@@ -121,15 +121,9 @@ impl Import<'_> {
         transaction: &Commands,
     ) -> Result<u64, Problem> {
         let (service, key) = (self.service, Key { database: self.database, name: chunk.key });
-        let replies = fail_on_error_reply(
-            service
-                .execute_resp_commands(
-                    key,
-                    transaction,
-                    &mut service.admission.empty_memory_reservation(),
-                )
-                .await?,
-        )?;
+        let reservation = &mut service.admission.empty_memory_reservation();
+        let replies = service.execute_resp_commands(key, transaction, reservation).await?;
+        let replies = fail_on_error_reply(replies)?;
         let first = resp::tokens(&replies).nth(transaction.count);
         Ok(if let Some(Token::Integer(found)) = first { found as u64 } else { 0 })
     }

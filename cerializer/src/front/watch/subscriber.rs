@@ -1,15 +1,14 @@
 //! One client of a feed. It gets events as fast as it reads them.
 
-use std::io;
 use std::rc::Rc;
 use std::time::Duration;
 
-use bytes::Bytes;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::watch;
 
 use super::backlog::{Backlog, BacklogEvent};
 use super::feeds::Feeds;
 use crate::clock::stopwatch;
+use crate::front::event_stream::ChunkSender;
 use crate::http::event::{self, EventId, Reset};
 
 /// The approximate size of one chunk of events for a client.
@@ -44,12 +43,7 @@ impl Subscriber {
     }
 
     /// Streams until the client disconnects, the feed closes, or `duration` has passed.
-    pub(super) async fn run(
-        mut self,
-        mut chunk: Vec<u8>,
-        duration: Duration,
-        client: mpsc::Sender<io::Result<Bytes>>,
-    ) {
+    pub(super) async fn run(mut self, mut chunk: Vec<u8>, duration: Duration, client: ChunkSender) {
         let (end, mut is_last) = (stopwatch().saturating_add(duration), false);
         while client.send(Ok(chunk.into())).await.is_ok() && !is_last {
             let wait_max = self.keepalive_interval.min(end.saturating_sub(stopwatch()));

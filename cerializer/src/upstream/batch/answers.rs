@@ -110,10 +110,8 @@ impl Answers {
 
     /// Placeholders for `count` unanswered requests.
     pub(crate) fn all_unanswered(count: usize) -> Self {
-        Self {
-            by_request: (0..count).map(|_| StoredAnswer::Missing).collect(),
-            short_values_buffer: Vec::new(),
-        }
+        let by_request = (0..count).map(|_| StoredAnswer::Missing).collect();
+        Self { by_request, ..Self::default() }
     }
 }
 
