@@ -243,11 +243,8 @@ mod tests {
                 };
                 tally.record(&request, Answer::Done, millis * MILLISECOND);
             }
-            (
-                tally.sends_delayed_by_full_pipelines,
-                tally.unsent_requests,
-                tally.open_connections,
-            ) = (crowded, unsent, 1);
+            (tally.sends_delayed_by_full_pipelines, tally.errors.unsent, tally.open_connections) =
+                (crowded, unsent, 1);
             let measured = Measurements {
                 tally,
                 window,

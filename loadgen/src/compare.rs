@@ -7,10 +7,9 @@ use serde::Serialize;
 
 use crate::bench::report::{Report, miss_percentage};
 use crate::bench::{self, plan::Plan};
-use crate::cli::{CompareFlags, OutputFormat};
+use crate::cli::CompareFlags;
 use crate::error::LoadgenError;
 use crate::html::Subject;
-use crate::print_json;
 
 /// Runs everything and prints medians with their spread, and ratios to the first target.
 ///
@@ -26,10 +25,7 @@ pub(crate) fn run(flags: &CompareFlags, out: &mut dyn Write) -> Result<(), Loadg
     }
     let names = flags.targets().map(|(name, _)| name);
     let comparison = Comparison::of(names.zip(runs).collect(), flags.interleave);
-    let printed = match flags.format {
-        OutputFormat::Text => comparison.print(out),
-        OutputFormat::Json => print_json(&comparison, out),
-    };
+    let printed = flags.format.print(&comparison, Comparison::print, out);
     let outcome = comparison.targets.iter().zip(&plans).try_for_each(|(row, plan)| {
         row.runs.iter().try_for_each(|run| run.check_run_succeeded(plan))
     });
@@ -119,7 +115,7 @@ impl Comparison {
         Self { interleaved, targets: runs.into_iter().map(row).collect() }
     }
 
-    fn print(&self, out: &mut dyn Write) -> Result<(), LoadgenError> {
+    fn print(&self, out: &mut dyn Write) -> std::io::Result<()> {
         let order_text =
             if self.interleaved { "interleaved" } else { "one target after the other" };
         let count = self.targets.first().map_or(0, |row| row.runs.len());

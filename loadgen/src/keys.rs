@@ -151,8 +151,13 @@ fn ycsb_ranks(items: u64) -> Zipf<f64> {
 
 /// YCSB's hash of a number: the magnitude of its 64-bit FNV-1a.
 pub(crate) fn scramble(number: u64) -> u64 {
-    let add = |hash: u64, byte| (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3);
-    (number.to_le_bytes().into_iter().fold(0xcbf2_9ce4_8422_2325, add) as i64).unsigned_abs()
+    (fnv1a(&number.to_le_bytes()) as i64).unsigned_abs()
+}
+
+/// The 64-bit FNV-1a hash (source: draft-eastlake-fnv).
+pub(crate) fn fnv1a(bytes: &[u8]) -> u64 {
+    let add = |hash: u64, byte: &u8| (hash ^ u64::from(*byte)).wrapping_mul(0x100_0000_01b3);
+    bytes.iter().fold(0xcbf2_9ce4_8422_2325, add)
 }
 
 /// A factor near `keys` divided by the golden ratio, and coprime to `keys`. Multiplying by it

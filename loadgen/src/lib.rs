@@ -39,6 +39,7 @@ use piccolo_program::exit::{USAGE, fail, print_stderr};
 use serde::Serialize;
 
 use bench::plan::Plan;
+use bench::report::Report;
 use cli::{Cli, Command, OutputFormat};
 use error::LoadgenError;
 use html::{ReportFile, Subject};
@@ -105,16 +106,23 @@ fn bench_once(
 ) -> Result<(), LoadgenError> {
     file.check_writable_page()?;
     let report = bench::run(plan)?;
-    let printed = match format {
-        OutputFormat::Text => report.print(out).map_err(LoadgenError::Output),
-        OutputFormat::Json => print_json(&report, out),
-    };
+    let printed = format.print(&report, Report::print, out);
     // A closed pipe must not hide a run that failed.
     file.write(Subject::Run(&report), report.check_run_succeeded(plan)).and(printed)
 }
 
-fn print_json(value: &impl Serialize, out: &mut dyn Write) -> Result<(), LoadgenError> {
-    serde_json::to_writer_pretty(&mut *out, value).map_err(std::io::Error::from)?;
-    writeln!(out)?;
-    Ok(())
+impl OutputFormat {
+    /// Prints `value` as JSON, or with `print_text`.
+    fn print<T: Serialize>(
+        self,
+        value: &T,
+        print_text: fn(&T, &mut dyn Write) -> std::io::Result<()>,
+        out: &mut dyn Write,
+    ) -> Result<(), LoadgenError> {
+        if self == Self::Text {
+            return Ok(print_text(value, out)?);
+        }
+        serde_json::to_writer_pretty(&mut *out, value).map_err(std::io::Error::from)?;
+        Ok(writeln!(out)?)
+    }
 }

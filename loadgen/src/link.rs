@@ -92,14 +92,9 @@ impl<P: Protocol, F> Link<P, F> {
         self.stream.is_some()
     }
 
-    /// Requests without an answer.
-    pub(crate) fn in_flight_count(&self) -> usize {
-        self.in_flight.len()
-    }
-
-    /// The oldest request without an answer.
-    pub(crate) fn oldest_in_flight(&self) -> Option<&F> {
-        self.in_flight.front()
+    /// The contexts of the requests that await an answer, the oldest first.
+    pub(crate) fn in_flight(&self) -> &VecDeque<F> {
+        &self.in_flight
     }
 
     /// Queues the one request that `encode` writes.

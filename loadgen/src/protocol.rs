@@ -110,7 +110,7 @@ pub(crate) trait Protocol {
     fn new(setup: &HandshakeSettings) -> Self;
 
     /// Writes the handshake, which precedes the first request.
-    fn write_handshake(&mut self, out: &mut Vec<u8>);
+    fn write_handshake(&mut self, _out: &mut Vec<u8>) {}
 
     /// Appends one request to `out`, or buffers it until [`Self::flush_requests`].
     fn encode(&mut self, request: &Request<'_>, out: &mut Vec<u8>);

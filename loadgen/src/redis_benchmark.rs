@@ -27,14 +27,8 @@ impl HostAndPort {
         let Self { host, port, .. } = self;
         let is_bare_ipv6 = host.contains(':') && !host.starts_with('[');
         let host = if is_bare_ipv6 { &format!("[{host}]") } else { host };
-        Target {
-            protocol: ProtocolKind::Resp,
-            authority: format!("{host}:{port}"),
-            is_tls: false,
-            user: None,
-            password: None,
-            database: None,
-        }
+        let authority = format!("{host}:{port}");
+        Target { protocol: ProtocolKind::Resp, authority, ..Target::default() }
     }
 }
 

@@ -10,7 +10,6 @@ use crate::cli::{OutputFormat, SweepFlags};
 use crate::clock::SECOND;
 use crate::error::LoadgenError;
 use crate::html::Subject;
-use crate::print_json;
 pub(crate) use rates::Rates;
 use result::{Limit, Step, Sweep};
 
@@ -41,10 +40,8 @@ pub(crate) fn run(flags: &SweepFlags, out: &mut dyn Write) -> Result<(), Loadgen
             break;
         }
     }
-    let printed = match flags.run.format {
-        OutputFormat::Text => writeln!(out, "{}", sweep.conclusion).map_err(LoadgenError::Output),
-        OutputFormat::Json => print_json(&sweep, out),
-    };
+    let print_text = |sweep: &Sweep, out: &mut dyn Write| writeln!(out, "{}", sweep.conclusion);
+    let printed = flags.run.format.print(&sweep, print_text, out);
     let outcome = plan.series.check_written().and(sweep.check_succeeded());
     flags.run.report.write(Subject::Sweep(&sweep), outcome).and(printed)
 }

@@ -9,7 +9,7 @@ use std::time::Duration;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A target as given on the command line, e.g. `resp://127.0.0.1:7379`.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Target {
     pub(crate) protocol: ProtocolKind,
     /// `host:port` as given.
@@ -23,9 +23,10 @@ pub(crate) struct Target {
 }
 
 /// The protocol of a target.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum ProtocolKind {
     /// Redis' protocol, to this one address.
+    #[default]
     Resp,
     /// Redis' protocol, each key to the node that CLUSTER SLOTS names.
     RespCluster,
@@ -93,14 +94,7 @@ impl FromStr for Target {
         if host.is_empty() || port.parse::<u16>().is_err() {
             return Err(shape());
         }
-        Ok(Self {
-            protocol,
-            authority: authority.to_owned(),
-            is_tls,
-            user: None,
-            password: None,
-            database,
-        })
+        Ok(Self { protocol, authority: authority.to_owned(), is_tls, database, ..Self::default() })
     }
 }
 

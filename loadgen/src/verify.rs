@@ -20,11 +20,10 @@ use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::flag;
 
 use crate::bench::plan::check_in_flight_limits;
-use crate::cli::{OutputFormat, VerifyFlags};
+use crate::cli::VerifyFlags;
 use crate::clock;
 use crate::error::LoadgenError;
 use crate::html::Subject;
-use crate::print_json;
 use crate::protocol::HandshakeSettings;
 use crate::slot_map::SlotMap;
 use crate::target::ProtocolKind;
@@ -54,10 +53,7 @@ fn report_verdict(
     flags: &VerifyFlags,
     out: &mut dyn Write,
 ) -> Result<(), LoadgenError> {
-    let printed = match flags.format {
-        OutputFormat::Text => verdict.print(out).map_err(LoadgenError::Output),
-        OutputFormat::Json => print_json(verdict, out),
-    };
+    let printed = flags.format.print(verdict, Verdict::print, out);
     let outcome = verdict.check_passed().and(flags.series.check_written());
     flags.report.write(Subject::Verdict(verdict), outcome).and(printed)
 }

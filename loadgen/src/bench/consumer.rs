@@ -57,7 +57,7 @@ impl<'a> Consumers<'a> {
         while consumers.ready_count() < consumers.numbers.len() {
             consumers.turn(&mut events)?;
             let timeout = (clock::monotonic_nanos() > deadline).then_some("no answer within 10 s");
-            if let Some(why) = consumers.tally.first_error.as_deref().or(timeout) {
+            if let Some(why) = consumers.tally.errors.first.as_deref().or(timeout) {
                 return Err(format!(
                     "cannot start a consumer: {why}; is the target running there?"
                 ));

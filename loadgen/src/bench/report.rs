@@ -4,6 +4,7 @@ use std::io::{self, Write};
 
 use hdrhistogram::Histogram;
 use piccolo_resp::client::ServerError;
+use piccolo_text::plural::count_phrase;
 use serde::Serialize;
 
 use super::plan::{Plan, RunLength};
@@ -61,7 +62,7 @@ pub(crate) struct Report {
 }
 
 /// Requests that failed.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, Default, Serialize)]
 pub(crate) struct ErrorCounts {
     /// All failed requests: refused, unknown, lost, unanswered, unsent and undelivered.
     pub(crate) total: u64,
@@ -256,13 +257,9 @@ impl Report {
     pub(crate) fn print(&self, out: &mut dyn Write) -> io::Result<()> {
         let Self { target, ratio, connections, pipeline, threads, keys, .. } = self;
         writeln!(out, "target       {target}, {ratio}, {keys} keys {}", self.dist)?;
-        writeln!(
-            out,
-            "load         {connections} connection{}, pipeline {pipeline}, {threads} thread{}, {}",
-            plural_suffix(*connections),
-            plural_suffix(*threads),
-            self.describe_load()
-        )?;
+        let connections = count_phrase(*connections, "connection", "connections");
+        let (threads, load) = (count_phrase(*threads, "thread", "threads"), self.describe_load());
+        writeln!(out, "load         {connections}, pipeline {pipeline}, {threads}, {load}")?;
         writeln!(
             out,
             "throughput   {:.0} operations/s ({} in {:.2} s)",
@@ -351,11 +348,6 @@ pub(crate) fn miss_percentage<'a>(runs: impl IntoIterator<Item = &'a Report>) ->
 
 const LATENCY_COLUMN_HEADINGS: [&str; 7] = ["mean", "p50", "p90", "p99", "p99.9", "p99.99", "max"];
 
-/// The plural suffix of a noun after `count`.
-fn plural_suffix(count: usize) -> &'static str {
-    if count == 1 { "" } else { "s" }
-}
-
 fn print_latency_row(out: &mut dyn Write, name: &str, p: &LatencyPercentiles) -> io::Result<()> {
     let cells = [p.p50, p.p90, p.p99, p.p99_9, p.p99_99, p.max];
     write!(out, "{name:12} {:>9.1}", p.mean)?;
@@ -385,22 +377,14 @@ fn error_counts(plan: &Plan, tally: &Tally) -> ErrorCounts {
     let undelivered = undelivered(plan, tally);
     let missing = (undelivered > 0).then(|| "an acknowledged message was not delivered".to_owned());
     let unanswered = tally.unanswered_by_op.iter().sum();
+    let ErrorCounts { refused, unknown, lost, unsent, .. } = tally.errors;
     ErrorCounts {
-        total: tally.error_replies
-            + tally.unknown_outcomes
-            + tally.lost_to_disconnect
-            + unanswered
-            + undelivered
-            + tally.unsent_requests,
-        refused: tally.error_replies,
-        unknown: tally.unknown_outcomes,
-        lost: tally.lost_to_disconnect,
+        total: refused + unknown + lost + unanswered + undelivered + unsent,
         unanswered,
         undelivered,
-        unsent: tally.unsent_requests,
-        disconnects: tally.disconnects,
         target_gone: tally.open_connections == 0,
-        first: tally.first_error.clone().or(missing),
+        first: tally.errors.first.clone().or(missing),
+        ..tally.errors
     }
 }
 

@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use hdrhistogram::Histogram;
 
 use super::plan::Plan;
+use super::report::ErrorCounts;
 use crate::link::LinkError;
 use crate::protocol::Answer;
 use crate::series::{Recorder, latency_histogram};
@@ -41,7 +42,7 @@ impl MeasurementWindow {
 /// Counts and latencies of one worker, or merged over all workers.
 #[derive(Debug)]
 pub(super) struct Tally {
-    window: MeasurementWindow,
+    pub(super) window: MeasurementWindow,
     /// Whether requests follow a fixed schedule, so that service time is recorded besides latency.
     open_loop: bool,
     /// Whether the time series shows deliveries of messages instead of replies.
@@ -59,25 +60,16 @@ pub(super) struct Tally {
     /// Requests that found no key. They count as successful.
     pub(super) misses: u64,
     pub(super) moved_redirects: u64,
-    pub(super) error_replies: u64,
-    /// Writes for which the target replied that it does not know whether they took effect.
-    pub(super) unknown_outcomes: u64,
-    pub(super) lost_to_disconnect: u64,
+    /// The failures that are counted as they occur; the report derives the others.
+    pub(super) errors: ErrorCounts,
     /// Requests without an answer; their age at the end is among the latencies.
     pub(super) unanswered_by_op: [u64; OPERATIONS_MAX],
     /// Requests that were sent and failed in any way.
     pub(super) errors_by_op: [u64; OPERATIONS_MAX],
     /// When waiting for the unanswered requests timed out.
     pub(super) timed_out_at: u64,
-    /// In an open loop, requests never sent because every pipeline was full until long after the
-    /// end. In a `--requests` run, the requests left after a stall.
-    pub(super) unsent_requests: u64,
-    /// How many times a connection broke or a reconnect failed, even outside the window.
-    pub(super) disconnects: u64,
     /// Connections that were open at the end; 0 unless all requests were answered by then.
     pub(super) open_connections: u64,
-    /// The first error message.
-    pub(super) first_error: Option<String>,
     /// When the last counted answer came.
     pub(super) last_answer_at: u64,
     /// Answers so far, to detect a stall; includes those outside the window.
@@ -114,16 +106,11 @@ impl Tally {
             sends_delayed_by_full_pipelines: 0,
             misses: 0,
             moved_redirects: 0,
-            error_replies: 0,
-            unknown_outcomes: 0,
-            lost_to_disconnect: 0,
+            errors: ErrorCounts::default(),
             unanswered_by_op: [0; OPERATIONS_MAX],
             errors_by_op: [0; OPERATIONS_MAX],
             timed_out_at: 0,
-            unsent_requests: 0,
-            disconnects: 0,
             open_connections: 0,
-            first_error: None,
             last_answer_at: 0,
             answer_count: 0,
             series: None,
@@ -193,7 +180,7 @@ impl Tally {
         error: &LinkError,
     ) -> Result<(), String> {
         let text = format!("{address}: {error}");
-        self.disconnects += 1;
+        self.errors.disconnects += 1;
         self.keep_first_error(&text);
         if error.is_permanent() { Err(text) } else { Ok(()) }
     }
@@ -239,15 +226,15 @@ impl Tally {
         self.in_series(|series| series.record_error(now));
         let text = match answer {
             Answer::Unknown(text) => {
-                self.unknown_outcomes += 1;
+                self.errors.unknown += 1;
                 text
             }
             Answer::Refused(text) => {
-                self.error_replies += 1;
+                self.errors.refused += 1;
                 text
             }
             _ => {
-                self.lost_to_disconnect += 1;
+                self.errors.lost += 1;
                 b"the connection closed before the reply"
             }
         };
@@ -256,7 +243,7 @@ impl Tally {
 
     /// Stores `error` if it is the first.
     pub(super) fn keep_first_error(&mut self, error: &str) {
-        self.first_error.get_or_insert_with(|| error.to_owned());
+        self.errors.first.get_or_insert_with(|| error.to_owned());
     }
 
     /// Requests that succeeded.
@@ -280,18 +267,18 @@ impl Tally {
         self.sends_delayed_by_full_pipelines += other.sends_delayed_by_full_pipelines;
         self.misses += other.misses;
         self.moved_redirects += other.moved_redirects;
-        self.error_replies += other.error_replies;
-        self.unknown_outcomes += other.unknown_outcomes;
-        self.lost_to_disconnect += other.lost_to_disconnect;
+        self.errors.refused += other.errors.refused;
+        self.errors.unknown += other.errors.unknown;
+        self.errors.lost += other.errors.lost;
         for op in 0..OPERATIONS_MAX {
             self.unanswered_by_op[op] += other.unanswered_by_op[op];
             self.errors_by_op[op] += other.errors_by_op[op];
         }
         self.timed_out_at = self.timed_out_at.max(other.timed_out_at);
-        self.unsent_requests += other.unsent_requests;
-        self.disconnects += other.disconnects;
+        self.errors.unsent += other.errors.unsent;
+        self.errors.disconnects += other.errors.disconnects;
         self.open_connections += other.open_connections;
-        self.first_error = self.first_error.take().or_else(|| other.first_error.clone());
+        self.errors.first = self.errors.first.take().or_else(|| other.errors.first.clone());
         self.last_answer_at = self.last_answer_at.max(other.last_answer_at);
     }
 }
@@ -349,11 +336,11 @@ mod tests {
         }
         let counts = (
             tally.successful_requests(),
-            tally.error_replies,
-            tally.unknown_outcomes,
-            tally.lost_to_disconnect,
+            tally.errors.refused,
+            tally.errors.unknown,
+            tally.errors.lost,
         );
         assert_eq!(counts, (0, 1, 1, 1));
-        assert_eq!(tally.first_error.as_deref(), Some("ERR one"));
+        assert_eq!(tally.errors.first.as_deref(), Some("ERR one"));
     }
 }

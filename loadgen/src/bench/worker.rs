@@ -35,7 +35,6 @@ pub(super) struct Worker<'a, G: Generator> {
     /// An error reply that shows a wrong workload, and ends the run.
     mistake: Option<String>,
     tally: Tally,
-    window: MeasurementWindow,
     /// When this thread's requests are due in an open loop; `None` in a closed loop.
     schedule: Option<OpenLoopSchedule>,
     /// Requests that may still be sent in the measurement window.
@@ -71,7 +70,7 @@ impl<'a, G: Generator> Worker<'a, G> {
         let share = (plan.client_count + thread_index) / plan.thread_count;
         let pool = LinkPool::new(share, slots, plan.handshake.clone())?;
         let timer = Timer::new(pool.registry(), TIMER_TOKEN).map_err(|error| error.to_string())?;
-        let window = MeasurementWindow::NEVER;
+
         let mut worker = Self {
             plan,
             thread_index,
@@ -81,8 +80,7 @@ impl<'a, G: Generator> Worker<'a, G> {
             generator,
             follow_ups: Vec::new(),
             mistake: None,
-            tally: Tally::of(plan, window),
-            window,
+            tally: Tally::of(plan, MeasurementWindow::NEVER),
             schedule: None,
             requests_left: 0,
             in_flight: 0,
@@ -109,7 +107,7 @@ impl<'a, G: Generator> Worker<'a, G> {
                 |what: &str| format!("cannot connect to {what}; is the target running there?");
             if !self.pending_reconnects.is_empty() {
                 // The recorded error includes the link's address.
-                return Err(failed(self.tally.first_error.as_deref().unwrap_or("it")));
+                return Err(failed(self.tally.errors.first.as_deref().unwrap_or("it")));
             }
             if clock::monotonic_nanos() > until {
                 let address = self.pool.links[0].address;
@@ -125,7 +123,7 @@ impl<'a, G: Generator> Worker<'a, G> {
     /// Sets up the measurement, and sends the first requests.
     fn begin(&mut self, Start { at: start, window, recorder }: Start) {
         let workers = self.plan.thread_count as u64;
-        self.window = window;
+
         self.tally = Tally::of(self.plan, window);
         self.tally.series = Some(recorder);
         let schedule = |rate| OpenLoopSchedule::new(rate, start, self.thread_index as u64, workers);
@@ -159,7 +157,7 @@ impl<'a, G: Generator> Worker<'a, G> {
             self.reconnect(now)?;
             self.pool.wait(
                 &mut events,
-                self.window.end.saturating_sub(now).clamp(1, 20 * MILLISECOND),
+                self.tally.window.end.saturating_sub(now).clamp(1, 20 * MILLISECOND),
             )?;
             let before = self.tally.answer_count;
             self.handle_events(link_events(&events))?;
@@ -176,7 +174,7 @@ impl<'a, G: Generator> Worker<'a, G> {
     /// end time, so it would wait forever.
     fn has_timed_out(&self, now: u64, last_answer_at: u64) -> bool {
         let from = match self.plan.run_length {
-            RunLength::Time(_) => last_answer_at.max(self.window.end),
+            RunLength::Time(_) => last_answer_at.max(self.tally.window.end),
             RunLength::Requests(_) => last_answer_at,
         };
         self.in_flight > 0 && now > from.saturating_add(self.plan.answer_timeout_nanos)
@@ -234,12 +232,14 @@ impl<'a, G: Generator> Worker<'a, G> {
     /// after the window, but for no longer than the window lasted.
     fn has_more_to_send(&self, now: u64) -> bool {
         let end = match &self.schedule {
-            Some(schedule) if schedule.next_send_at_nanos() >= self.window.end => return false,
+            Some(schedule) if schedule.next_send_at_nanos() >= self.tally.window.end => {
+                return false;
+            }
             Some(_) => {
-                let MeasurementWindow { start, end } = self.window;
+                let MeasurementWindow { start, end } = self.tally.window;
                 end.saturating_add((end - start).min(self.plan.answer_timeout_nanos))
             }
-            None => self.window.end,
+            None => self.tally.window.end,
         };
         now < end && self.requests_left > 0
     }
@@ -248,14 +248,14 @@ impl<'a, G: Generator> Worker<'a, G> {
     /// window while requests are left.
     #[inline]
     fn is_within_run_limits(&self, due: u64) -> bool {
-        due < self.window.end && (self.requests_left > 0 || due < self.window.start)
+        due < self.tally.window.end && (self.requests_left > 0 || due < self.tally.window.start)
     }
 
     /// Generates a request, counts it as in flight, and queues it for its key's leader. Unless it
     /// is part of the warm-up, it uses up one of `requests_left`.
     #[inline]
     fn queue_next_request(&mut self, client: usize, scheduled_at: u64, sent_at: u64) {
-        if scheduled_at >= self.window.start {
+        if scheduled_at >= self.tally.window.start {
             self.requests_left -= 1;
         }
         let (op, key) = self.generator.next_operation();
@@ -384,11 +384,11 @@ impl<'a, G: Generator> Worker<'a, G> {
             self.pool.close(link, |request, _| self.tally.record_timeout(&request, now));
         }
         if matches!(self.plan.run_length, RunLength::Requests(_)) {
-            self.tally.unsent_requests = self.requests_left;
+            self.tally.errors.unsent = self.requests_left;
         }
         if let (Some(schedule), RunLength::Time(_)) = (&self.schedule, &self.plan.run_length) {
-            let MeasurementWindow { start, end } = self.window;
-            self.tally.unsent_requests =
+            let MeasurementWindow { start, end } = self.tally.window;
+            self.tally.errors.unsent =
                 schedule.count_scheduled_before(end) - schedule.count_scheduled_before(start);
         }
     }

@@ -28,8 +28,6 @@ impl Protocol for Http {
         Self { common_headers: common_headers.into_bytes() }
     }
 
-    fn write_handshake(&mut self, _out: &mut Vec<u8>) {}
-
     fn encode(&mut self, request: &Request<'_>, out: &mut Vec<u8>) {
         let (verb, query) = match request.action {
             Action::Get => ("GET", String::new()),

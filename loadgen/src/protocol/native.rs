@@ -27,9 +27,6 @@ impl Protocol for NativeProtocol {
         Self { greeting, user, conversation, encode_error: None }
     }
 
-    /// A new `Conversation` has already queued its handshake.
-    fn write_handshake(&mut self, _out: &mut Vec<u8>) {}
-
     /// Buffers the request in the conversation. If that fails, the next `decode` returns the error.
     fn encode(&mut self, request: &Request<'_>, _out: &mut Vec<u8>) {
         let op = match request.action {

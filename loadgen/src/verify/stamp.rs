@@ -1,5 +1,7 @@
 //! Self-describing test values: each holds its run, key and write number, and a checksum.
 
+use crate::keys::fnv1a;
+
 /// The start of a test value, which identifies the run, the key and the write that it came from.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ValueHeader {
@@ -31,7 +33,7 @@ impl ValueHeader {
         // The padding differs from write to write, so that a torn write is detected.
         let letter = b'a' + (self.write_number % 26) as u8;
         out.resize(length.saturating_sub(CHECKSUM_BYTES).max(HEAD_BYTES), letter);
-        let sum = checksum(out);
+        let sum = fnv1a(out);
         out.extend_from_slice(format!("{sum:016x}").as_bytes());
     }
 
@@ -40,8 +42,7 @@ impl ValueHeader {
         let (body, sum) = value.split_at_checked(value.len().checked_sub(CHECKSUM_BYTES)?)?;
         let head = body.get(VALUE_PREFIX.len()..HEAD_BYTES)?;
         let mut parts = head.split(|byte| *byte == b':').map(parse_hex);
-        let is_intact =
-            body.starts_with(VALUE_PREFIX.as_bytes()) && parse_hex(sum)? == checksum(body);
+        let is_intact = body.starts_with(VALUE_PREFIX.as_bytes()) && parse_hex(sum)? == fnv1a(body);
         let ours = parts.next()?? == run_id && parts.next()?? == key;
         (is_intact && ours).then(|| parts.next())??
     }
@@ -56,12 +57,6 @@ const CHECKSUM_BYTES: usize = 16;
 
 fn parse_hex(text: &[u8]) -> Option<u64> {
     u64::from_str_radix(str::from_utf8(text).ok()?, 16).ok()
-}
-
-/// FNV-1a (source: draft-eastlake-fnv).
-fn checksum(bytes: &[u8]) -> u64 {
-    let mix = |sum: u64, byte: &u8| (sum ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3);
-    bytes.iter().fold(0xcbf2_9ce4_8422_2325, mix)
 }
 
 #[cfg(test)]

@@ -181,7 +181,7 @@ impl<P: Protocol, W: Encode<P>> Worker<P, W> {
     /// clients' pipelines.
     fn check_timeouts_and_refill(&mut self, now: u64) -> Result<(), String> {
         for link in 0..self.pool.links.len() {
-            let oldest = self.pool.links[link].oldest_in_flight();
+            let oldest = self.pool.links[link].in_flight().front();
             if oldest.is_some_and(|request| now > request.sent_at + self.plan.answer_timeout_nanos)
             {
                 let late = std::io::Error::from(std::io::ErrorKind::TimedOut);
@@ -334,7 +334,7 @@ impl<P: Protocol, W: Encode<P>> LinkEventHandler for Worker<P, W> {
         }
         let now = clock::monotonic_nanos();
         let (was_open, in_flight) =
-            (self.pool.links[link].is_open(), self.pool.links[link].in_flight_count());
+            (self.pool.links[link].is_open(), self.pool.links[link].in_flight().len());
         let findings = self.checker.findings();
         match (was_open, in_flight) {
             (true, 0) => findings.closed += 1,
