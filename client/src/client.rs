@@ -455,7 +455,7 @@ impl NodeCalls {
         link: &mut Link,
         results: &mut [Option<Result<Outcome, Error>>],
     ) -> Result<(), LinkError> {
-        while link.in_flight_request_count() > 0 {
+        while link.conversation.unanswered() > 0 {
             link.receive(|event| {
                 if let Event::Answer { id, answer } = event
                     && let Some(index) = self.call_index_by_request_id.remove(&id)
@@ -476,8 +476,8 @@ impl NodeCalls {
         calls: &[Call<'_>],
         results: &mut [Option<Result<Outcome, Error>>],
     ) -> Error {
-        let error = link_error.into_error(link.address());
-        for (id, executed) in link.unanswered_after_failure() {
+        let error = link_error.into_error(&link.address);
+        for (id, executed) in link.conversation.lost() {
             if let Some(index) = self.call_index_by_request_id.remove(&id)
                 && executed
                 && calls[index].is_write()

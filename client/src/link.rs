@@ -42,9 +42,9 @@ impl LinkError {
 /// A blocking connection to one node.
 #[derive(Debug)]
 pub(crate) struct Link {
-    address: String,
+    pub(crate) address: String,
     stream: Stream,
-    conversation: Conversation,
+    pub(crate) conversation: Conversation,
     /// Scratch space that the socket is read into.
     buffer: Vec<u8>,
     /// Bytes of the requests queued since the link last had none in flight.
@@ -82,16 +82,6 @@ impl Link {
         Err(Error::only_first_database(&self.address))
     }
 
-    /// The node's address, as it was given.
-    pub(crate) fn address(&self) -> &str {
-        &self.address
-    }
-
-    /// Requests that wait for their answers.
-    pub(crate) fn in_flight_request_count(&self) -> usize {
-        self.conversation.unanswered()
-    }
-
     /// Makes the next [`Self::is_open`] check the socket again.
     pub(crate) fn invalidate_open_check(&mut self) {
         self.is_known_open = false;
@@ -101,7 +91,7 @@ impl Link {
     /// connections between requests. A write on such a link would have an unknown outcome, though
     /// it never arrives.
     pub(crate) fn is_open(&mut self) -> bool {
-        if !self.is_known_open && self.in_flight_request_count() == 0 {
+        if !self.is_known_open && self.conversation.unanswered() == 0 {
             self.is_known_open = is_idle_and_open(&mut self.stream);
         }
         self.is_known_open
@@ -151,10 +141,5 @@ impl Link {
             }
         };
         Ok(self.conversation.received(&self.buffer[..bytes], take)?)
-    }
-
-    /// Requests without an answer, with whether they may have been executed.
-    pub(crate) fn unanswered_after_failure(&self) -> impl Iterator<Item = (u64, bool)> + '_ {
-        self.conversation.lost()
     }
 }

@@ -16,7 +16,7 @@ const RING_REFRESH_CALLS: u64 = 10_000;
 const RING_REFRESH_CALLS_AFTER_FAILURE: u64 = 1000;
 
 /// What a client knows about the nodes.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Routing {
     seeds: Vec<String>,
     ring: Ring,
@@ -28,13 +28,7 @@ pub(crate) struct Routing {
 
 impl Routing {
     pub(crate) fn new(seeds: Vec<String>) -> Self {
-        Self {
-            seeds,
-            ring: Ring::default(),
-            unreachable_addresses: BTreeSet::new(),
-            calls_until_ring_refresh: RING_REFRESH_CALLS,
-            rotation: 0,
-        }
+        Self { seeds, calls_until_ring_refresh: RING_REFRESH_CALLS, ..Self::default() }
     }
 
     pub(crate) fn ring(&self) -> &Ring {

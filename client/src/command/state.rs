@@ -12,6 +12,7 @@ use crate::error::{Error, error_from_reply};
 type Replies = Vec<Result<Value, Error>>;
 
 /// Makes sure that no command gets the reply to another.
+#[derive(Default)]
 pub(crate) struct ConnectionState {
     address: String,
     /// Only a shared connection relies on this, and there the caller cannot send `SELECT`.
@@ -35,16 +36,7 @@ impl std::fmt::Debug for ConnectionState {
 
 impl ConnectionState {
     pub(crate) fn new(address: &str) -> Self {
-        Self {
-            address: address.to_owned(),
-            database: Database::FIRST,
-            session: Session::default(),
-            decoder: Decoder::default(),
-            replies: Vec::new(),
-            is_exchanging: false,
-            has_unpaired_replies: false,
-            has_connection_error: false,
-        }
+        Self { address: address.to_owned(), ..Self::default() }
     }
 
     pub(crate) fn address(&self) -> &str {
@@ -59,7 +51,8 @@ impl ConnectionState {
     /// Fails if an exchange has not ended.
     pub(crate) fn check_usable(&self) -> Result<(), Error> {
         let why = "an earlier call failed or was canceled: open another connection";
-        if self.is_exchanging { Err(self.unreachable(&io::Error::other(why))) } else { Ok(()) }
+        let unreachable = || Error::unreachable(&self.address, &io::Error::other(why));
+        if self.is_exchanging { Err(unreachable()) } else { Ok(()) }
     }
 
     /// Must succeed before the first byte of `pipeline` is written.
@@ -149,10 +142,6 @@ impl ConnectionState {
         replies: Result<Replies, Error>,
     ) -> Result<(), Error> {
         check_setup(replies).map(|()| self.database = database)
-    }
-
-    fn unreachable(&self, error: &io::Error) -> Error {
-        Error::unreachable(&self.address, error)
     }
 }
 

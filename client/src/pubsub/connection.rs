@@ -14,7 +14,7 @@ use crate::transport::{Stream, is_idle_and_open, read_with_timeout};
 /// An authenticated, blocking RESP connection to one node, for publishing or subscribing.
 #[derive(Debug)]
 pub(super) struct Connection {
-    address: String,
+    pub(super) address: String,
     stream: Stream,
     reply_timeout: Duration,
     session: Session,
@@ -29,10 +29,6 @@ impl Connection {
             reply_timeout: settings.options.timeout,
             session: Session::default(),
         })
-    }
-
-    pub(super) fn address(&self) -> &str {
-        &self.address
     }
 
     /// Whether the node has neither closed the connection nor sent anything.

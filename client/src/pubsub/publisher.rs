@@ -38,7 +38,7 @@ impl Publisher {
             .map_err(|error| Error::Unknown { detail: error.to_string() })??
             .and_then(|receivers| u64::try_from(receivers).ok())
             .ok_or_else(|| Error::Unknown {
-                detail: format!("{}: the reply is not a count", connection.address()),
+                detail: format!("{}: the reply is not a count", connection.address),
             })?;
         self.connection = Some(connection);
         Ok(receivers)

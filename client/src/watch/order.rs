@@ -26,7 +26,7 @@ const OUT_OF_ORDER_BYTES_MAX: usize = 32 << 20;
 const UNKNOWN_POSITION: (Era, Version) = (Era(0), Version::ZERO);
 
 /// The position of each slot for one watcher, and the steps that arrived early.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct ReorderBuffer {
     database: Database,
     /// For each slot, the era and version up to which its changes were delivered or skipped.
@@ -56,11 +56,9 @@ impl ReorderBuffer {
         Self {
             database,
             applied_position_by_slot: vec![UNKNOWN_POSITION; usize::from(Slot::COUNT)],
-            out_of_order_steps: BTreeMap::new(),
-            out_of_order_bytes: 0,
-            elapsed_ticks: 0,
+
             resync: Some(Resync { cause: None, started_at_tick: 0, last_missed_change_at_tick: 0 }),
-            notices: VecDeque::new(),
+            ..Self::default()
         }
     }
 
