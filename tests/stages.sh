@@ -292,7 +292,7 @@ stage_crates() {
   need redis-server openssl "$PICCOLO_VALKEY" "$PICCOLO_REDIS_8"
   local name folder program which failed=0
   while IFS=$'\t' read -r -u 3 name folder program; do
-    case $name in system | simulated | replicated | operating) continue ;; esac
+    case $name in system | membership | simulated | replicated | operating) continue ;; esac
     # `cargo test` has run the others. Only these two crates have more seeds here, and the model
     # checker has no seeds.
     case $full:$name:$folder in
@@ -333,8 +333,8 @@ group sim
 stage simulator wide cpu "whole clusters under virtual time, with 256 slots"
 stage_simulator() {
   # Cargo builds the `sim` program along with any test of its package.
-  cargo test --locked --config tests/sim/optimized.toml \
-    --features few-slots --test simulated --test replicated --test operating -- --include-ignored
+  cargo test --locked --config tests/sim/optimized.toml --features few-slots \
+    --test membership --test simulated --test replicated --test operating -- --include-ignored
   "$target/debug/sim" slots --seeds 48
   "$target/debug/sim" messaging --seeds 32
   # A node that has stopped cannot deliver a message.
