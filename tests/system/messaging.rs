@@ -99,6 +99,14 @@ fn worker_with_unread_jobs(cluster: &Cluster) -> Client {
     worker
 }
 
+/// On an overloaded machine a pop can time out. Its error carries no element, and is printed.
+fn count_elements(replies: impl Iterator<Item = Reply>) -> i64 {
+    let (elements, others): (Vec<_>, Vec<_>) =
+        replies.partition(|reply| matches!(reply, Reply::Array(_)));
+    println!("replies without an element: {others:?}");
+    elements.len() as i64
+}
+
 /// Stops the first node, and returns its log.
 fn stop_first_node(cluster: &mut Cluster) -> String {
     let mut process = cluster.nodes[0].process.take().unwrap();
@@ -114,7 +122,7 @@ fn a_stopping_node_puts_back_the_elements_that_its_client_has_not_read() {
     // The socket must not be closed with this input unread.
     worker.send(&b"PING\r\n".repeat(1000)).unwrap();
     let log = stop_first_node(&mut cluster);
-    let received = std::iter::from_fn(|| worker.receive().ok()).count() as i64;
+    let received = count_elements(std::iter::from_fn(|| worker.receive().ok()));
     assert!(received < JOBS, "the socket held all replies");
     let left = cluster.nodes[1].connect().call_retrying(&["LLEN", "jobs"]);
     assert_eq!(left, Reply::Integer(JOBS - received), "{log}");
@@ -139,7 +147,7 @@ fn a_client_that_sends_after_its_node_has_closed_it_gets_its_elements_or_the_nod
         drop(worker.send(&command(&["INCR", "done"])));
         worker.receive().ok()
     };
-    let received = std::iter::from_fn(acknowledge_and_receive).count() as i64;
+    let received = count_elements(std::iter::from_fn(acknowledge_and_receive));
     assert!(process.wait(HANG_TIMEOUT).success());
     let (Reply::Integer(left), log) = (length(), process.printed()) else { panic!("no length") };
     println!("{received} received, {left} left\n{log}");
