@@ -100,6 +100,7 @@ fn worker_with_unread_jobs(cluster: &Cluster) -> Client {
 }
 
 /// On an overloaded machine a pop can time out. Its error carries no element, and is printed.
+#[expect(clippy::print_stdout, reason = "explains a failure")]
 fn count_elements(replies: impl Iterator<Item = Reply>) -> i64 {
     let (elements, others): (Vec<_>, Vec<_>) =
         replies.partition(|reply| matches!(reply, Reply::Array(_)));
