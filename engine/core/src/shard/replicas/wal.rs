@@ -212,7 +212,13 @@ impl WalState {
     /// Whether the state of the disk allows a command to take the fast path.
     #[inline]
     pub(super) fn allows_fast_path(&self, slot: Slot, writes: bool) -> bool {
-        !self.commands_must_check_disk || !writes && !self.is_unsynced(slot)
+        !self.commands_must_check_disk || self.is_synced_read(slot, writes)
+    }
+
+    /// Not inlined, or the compiler tests `writes` for every command.
+    #[inline(never)]
+    fn is_synced_read(&self, slot: Slot, writes: bool) -> bool {
+        !writes && !self.is_unsynced(slot)
     }
 
     /// The disk fault for which a request is refused, if any. A read is refused too if it would
