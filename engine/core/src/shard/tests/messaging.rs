@@ -316,6 +316,24 @@ fn messages_arrive_once_and_in_order_if_the_link_breaks_at_any_step() {
 }
 
 #[test]
+fn a_subscribe_registers_again_if_its_entry_may_be_lost_while_pushes_are_held() {
+    let mut cluster = cluster();
+    let (subscriber, shard) = (cluster.client(B), cluster.shard(B));
+    shard.clients.messaging.pushes_held_until = Some(shard.env.context.now.moment + 600 * TICK);
+    assert_eq!(call(&mut cluster, subscriber, "SUBSCRIBE news"), "");
+    cluster.wait(2 * TICK);
+    // A shard that was paused this long may have been removed from the directory.
+    cluster.wait(Duration::from_secs(21));
+    cluster.pause(requests(B, A));
+    cluster.shard(B).clients.messaging.pushes_held_until = None;
+    (0..5).for_each(|_| cluster.wait(TICK));
+    assert_eq!(read(&mut cluster, subscriber), "");
+    cluster.resume(requests(B, A));
+    cluster.run();
+    assert_eq!(read(&mut cluster, subscriber), "*3 $9 subscribe $4 news :1");
+}
+
+#[test]
 fn a_subscriber_that_was_skipped_is_closed_before_it_gets_a_later_message() {
     let mut cluster = cluster();
     let (subscriber, publisher) = (cluster.client(B), cluster.client(C));

@@ -96,9 +96,6 @@ impl Subscriptions {
         let to = io.reserve_reply_and_pause(client);
         io.tasks().spawn(move |io| async move {
             let error = register(&io, client).await.err();
-            while with_messaging(|messaging, _| messaging.pushes_held_until.is_some()) {
-                wait::until_retry().await;
-            }
             with_messaging(|it, shard| {
                 it.subscriptions.finish_subscribe(shard, to, error.as_deref());
             });
@@ -299,6 +296,10 @@ async fn register(io: &Io, client: ConnectionId) -> Result<(), Vec<u8>> {
             with_messaging(|it, shard| it.subscriptions.additions(shard.own_address(), client));
         let slots: Vec<Slot> = requests.iter().map(|request| request.slot).collect();
         let mut answers = slots.into_iter().zip(io.call_all(requests).await);
+        // The directory may also lose entries during this wait.
+        while with_messaging(|messaging, _| messaging.pushes_held_until.is_some()) {
+            wait::until_retry().await;
+        }
         match answers.find_map(|(slot, it)| Some((ReplyErrorKind::of(&it)?, slot, it))) {
             None if loss_count() == losses_before => return Ok(()),
             None => {}
