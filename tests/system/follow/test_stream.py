@@ -79,6 +79,15 @@ def test_databases_and_newer_commands_need_no_resync(source, target, follow):
     assert assert_equal([source], target) == 2
 
 
+@pytest.mark.parametrize("options", ["IDMP p i", "IDMPAUTO p MAXLEN ~ 9"])
+def test_a_repeated_idempotent_addition_adds_no_entry(source, target, follow, options):
+    follow(command(source, target))
+    send(source, ";".join([f"XADD x {options} * a 1"] * 3))
+    catch_up(source, target)
+    assert send(target, "XRANGE x - +") == send(source, "XRANGE x - +")
+    assert info(source, "sync_full") == "1"
+
+
 def test_streams_that_the_source_replicates_inexactly_are_copied_again(source, target, follow):
     follower = follow(command(source, target))
     send(source, "CONFIG SET stream-node-max-entries 2")

@@ -159,7 +159,7 @@ fn rewrite(mut words: Words, now: i64) -> Result<Vec<Words>, FollowError> {
             words[0] = if name[0] == b'H' { "HPEXPIREAT" } else { "PEXPIREAT" }.into();
         }
         (b"RESTORE" | b"RESTORE-ASKING", _) if words.len() >= 4 => return restore(words, now),
-        (b"XADD" | b"XTRIM", _) => remove_replica_options(&mut words),
+        (b"XADD" | b"XTRIM", _) => return Ok(Vec::from_iter(without_replica_options(words))),
         _ => {}
     }
     Ok(vec![words])
@@ -183,17 +183,22 @@ fn defer_options(words: &mut Words, mut at: usize, now: i64) -> Result<(), Follo
 
 /// A master replaces `~` with `=` and the exact threshold, but keeps `LIMIT`, which needs `~`.
 /// It also keeps an idempotent id, which needs `*`; those ids are copied at the cut-over.
-fn remove_replica_options(words: &mut Words) {
-    let mut at = 2;
+///
+/// `None` for a repeated idempotent `XADD`. It has added nothing, so its entry id is still `*`.
+fn without_replica_options(mut words: Words) -> Option<Words> {
+    let (mut at, mut is_idempotent) = (2, false);
     while let Some([option, operand]) = words.get(at..at + 2) {
+        is_idempotent |= is(option, "IDMP") || is(option, "IDMPAUTO");
         match &option.to_ascii_uppercase()[..] {
             b"MAXLEN" | b"MINID" => at += 2 + usize::from(matches!(&operand[..], b"=" | b"~")),
             b"NOMKSTREAM" | b"KEEPREF" | b"DELREF" | b"ACKED" => at += 1,
             b"IDMP" if at + 3 <= words.len() => drop(words.drain(at..at + 3)),
             b"LIMIT" | b"IDMPAUTO" => drop(words.drain(at..at + 2)),
-            _ => return,
+            b"*" if is_idempotent => return None,
+            _ => break,
         }
     }
+    Some(words)
 }
 
 /// A hash with expiring fields is written field by field, since their times are in the payload.
@@ -290,5 +295,13 @@ mod tests {
         for line in ["SET ex px IFEQ ex", "XADD limit 1-1 limit 5"] {
             assert_eq!(rewritten(line), line);
         }
+    }
+
+    #[test]
+    fn an_idempotent_addition_is_applied_only_with_its_final_id() {
+        for options in ["IDMP p *", "idmpauto p", "NOMKSTREAM IDMP p i MAXLEN ~ 5 LIMIT 9"] {
+            assert_eq!(rewritten(&format!("XADD x {options} * a 1")), "");
+        }
+        assert_eq!(rewritten("XADD x IDMP * * 1-1 * 1"), "XADD x 1-1 * 1");
     }
 }
