@@ -133,6 +133,17 @@ def test_one_database_is_followed_and_others_are_left_alone(source, target, foll
 
 
 def test_wait_does_not_count_the_follower(source, target, follow):
-    follow(command(source, target))
+    follow(command(source, target)).awaits("use --acknowledge")
     assert send(source, "SET a 1; WAIT 1 300") == b"0"
     assert ",port=0," in info(source, "slave0")
+
+
+def test_wait_counts_a_follower_that_acknowledges(source, target, follow):
+    follower = follow(command(source, target, "--acknowledge"))
+    assert send(source, "INCR a; WAIT 1 0") == b"1"
+    with follower.paused():
+        assert send(source, "INCR a; WAIT 1 100") == b"0"
+        send(source, "CLIENT KILL TYPE replica")
+    assert send(source, "INCR a; WAIT 1 0") == b"1"
+    assert "use --acknowledge" not in follower.log.read_text()
+    follower.cut_over()

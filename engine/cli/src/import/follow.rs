@@ -29,6 +29,7 @@ use std::time::{Duration, Instant};
 
 use self::applier::Applier;
 use self::history::History;
+pub(super) use self::link::LinkFlags;
 use self::replica::Replica;
 pub(super) use self::restore::restore_expiry;
 use self::session::Session;
@@ -51,10 +52,23 @@ pub(super) struct Options {
 }
 
 /// Follows the source until the cut-over. After a failure, too, it restores the expiry times.
-pub(super) fn run(sides: &Sides, options: Options, out: &mut dyn Write) -> Result<(), FollowError> {
+pub(super) fn run(
+    sides: &Sides,
+    link: &LinkFlags,
+    options: Options,
+    out: &mut dyn Write,
+) -> Result<(), FollowError> {
     spool::temporary_file().map_err(FollowError::TemporaryFile)?;
     let mut applier = Applier::open(sides)?;
-    let Err(cause) = run_sessions(sides.clone(), &mut applier, options, out) else { return Ok(()) };
+    if !link.acknowledge {
+        print_line(
+            "warning: the source lists this command as a replica, but WAIT does not count it: if \
+             clients wait for all replicas, as Redisson's locks do, use --acknowledge",
+        );
+    }
+    let Err(cause) = run_sessions(sides.clone(), link, &mut applier, options, out) else {
+        return Ok(());
+    };
     let state = if !applier.has_written {
         "no key was imported"
     } else if restore_expiry(sides, applier.has_field_expiry).is_ok() {
@@ -68,13 +82,14 @@ pub(super) fn run(sides: &Sides, options: Options, out: &mut dyn Write) -> Resul
 
 fn run_sessions(
     mut sides: Sides,
+    link: &LinkFlags,
     applier: &mut Applier,
     options: Options,
     out: &mut dyn Write,
 ) -> Result<(), FollowError> {
     let (signals, mut history, mut restarts) = (Signals::register(), History::new(), 0);
     loop {
-        let replica = Replica::start(&sides, applier, &signals, history)?;
+        let replica = Replica::start(&sides, link, applier, &signals, history)?;
         let mut session = Session::new(replica, &signals, options);
         let cause = match session.follow() {
             Ok(()) => return session.cut_over(out),

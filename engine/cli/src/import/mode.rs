@@ -22,6 +22,8 @@ pub struct ImportModeFlags {
     /// Shorten the cut-over: compare only the numbers of keys
     #[arg(long, requires = "follow", conflicts_with = "verify")]
     no_verify: bool,
+    #[command(flatten)]
+    link: follow::LinkFlags,
     /// Only let the target's keys expire again, after --follow was killed; needs no source
     #[arg(long, conflicts_with_all = ["follow", "verify"])]
     restore_ttls: bool,
@@ -75,7 +77,7 @@ impl ImportModeFlags {
         if self.follow {
             let verifies = !self.no_verify && !flags.allow_stale;
             let options = follow::Options { allows_stale: flags.allow_stale, verifies };
-            follow::run(&sides, options, out)
+            follow::run(&sides, &self.link, options, out)
         } else {
             verify::run(&sides, out, &|| false)
         }

@@ -4,6 +4,7 @@ use std::fs::File;
 use std::io::{self, ErrorKind, Write};
 use std::time::Duration;
 
+use clap::Args;
 use piccolo_resp::client::ServerError;
 
 use super::spool::temporary_file;
@@ -17,6 +18,16 @@ use crate::import::remote::socket::{RespSocket, encode_command, is_error, status
 const EOF_MARK_BYTES: usize = 40;
 const LINE_BYTES_MAX: usize = 4096;
 const POLL_TIMEOUT: Duration = Duration::from_millis(50);
+/// The subcommand of `REPLCONF` that a master sends when a client blocks in `WAIT`.
+const ACKNOWLEDGMENT_REQUEST: &[u8] = b"GETACK";
+
+/// The flags that affect the replication protocol.
+#[derive(Args, Debug, Clone, Default)]
+pub(in crate::import) struct LinkFlags {
+    /// Acknowledge received writes, so that WAIT at the source counts this command as a replica
+    #[arg(long, requires = "follow")]
+    pub(super) acknowledge: bool,
+}
 
 /// A position in the history of a master.
 #[derive(Clone, PartialEq, Eq)]
@@ -68,6 +79,9 @@ impl LinkError {
 pub(super) struct Link {
     socket: RespSocket,
     name: String,
+    flags: LinkFlags,
+    received_offset: u64,
+    is_acknowledgment_due: bool,
 }
 
 impl Link {
@@ -75,7 +89,11 @@ impl Link {
     ///
     /// Ends the session if the master has not reached `copied`. The next session's
     /// [history](super::history) then tells whether it lacks data, or only pings and the like.
-    pub(super) fn connect(address: &Address, copied: Option<&Position>) -> Result<Self, LinkError> {
+    pub(super) fn connect(
+        address: &Address,
+        flags: &LinkFlags,
+        copied: Option<&Position>,
+    ) -> Result<Self, LinkError> {
         let mut connection = RetryingConnection::to_known_server(address.clone(), Duration::ZERO);
         let info = Info::fetch(&mut connection)?;
         if copied.is_some_and(|it| !it.is_reached_by(&info)) {
@@ -85,7 +103,13 @@ impl Link {
         // Without this, Valkey picks an RDB version without the TTLs of fields. Redis refuses it.
         connection.call(&[b"REPLCONF", b"version", b"9.1.0"])?;
         let reply = connection.call(&[b"REPLCONF", b"capa", b"eof", b"capa", b"psync2"])?;
-        let link = Self { socket: connection.into_socket()?, name: address.to_string() };
+        let link = Self {
+            socket: connection.into_socket()?,
+            name: address.to_string(),
+            flags: flags.clone(),
+            received_offset: 0,
+            is_acknowledgment_due: false,
+        };
         if is_error(&reply) { Err(link.refusal(&reply)) } else { Ok(link) }
     }
 
@@ -110,21 +134,32 @@ impl Link {
             _ => return Err(self.refusal(line.as_bytes())),
         };
         self.socket.set_timeout(POLL_TIMEOUT)?;
+        self.received_offset = offset;
         Ok((Position { replication_id: id.into(), offset }, snapshot))
     }
 
-    /// The next bytes of the stream; none if nothing arrives for a moment.
+    /// The next bytes of the stream; none if nothing arrives for a moment. First acknowledges the
+    /// previous bytes if they ask for that.
     pub(super) fn poll(&mut self) -> io::Result<&[u8]> {
-        match self.socket.receive_raw(usize::MAX) {
-            Err(error) if error.kind() == ErrorKind::WouldBlock => Ok(&[]),
-            outcome => outcome,
+        if self.is_acknowledgment_due {
+            self.acknowledge()?;
         }
+        let bytes = match self.socket.receive_raw(usize::MAX) {
+            Err(error) if error.kind() == ErrorKind::WouldBlock => &[],
+            outcome => outcome?,
+        };
+        self.received_offset += bytes.len() as u64;
+        // A match in a value is harmless, and a split request gets the periodic acknowledgment.
+        self.is_acknowledgment_due = self.flags.acknowledge
+            && bytes.windows(ACKNOWLEDGMENT_REQUEST.len()).any(|it| it == ACKNOWLEDGMENT_REQUEST);
+        Ok(bytes)
     }
 
-    /// Keeps the link alive. The offset is always 0, so that `WAIT` and `FAILOVER` do not count on
-    /// a replica that cannot take over.
+    /// Keeps the link alive. By default the offset is 0, so that `WAIT` and `FAILOVER` do not count
+    /// on a replica that cannot take over.
     pub(super) fn acknowledge(&mut self) -> io::Result<()> {
-        self.socket.send([&encode_command(&[b"REPLCONF", b"ACK", b"0"])])
+        let offset = if self.flags.acknowledge { self.received_offset } else { 0 }.to_string();
+        self.socket.send([&encode_command(&[b"REPLCONF", b"ACK", offset.as_bytes()])])
     }
 
     fn download(&mut self, is_stopped: impl Fn() -> bool) -> Result<File, LinkError> {

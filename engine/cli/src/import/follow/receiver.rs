@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use piccolo_resp::client::ServerError;
 
-use super::link::{Link, LinkError, Position};
+use super::link::{Link, LinkError, LinkFlags, Position};
 use super::now;
 use super::spool::Spool;
 use super::topology::SourceShard;
@@ -64,6 +64,7 @@ struct Worker {
     shared: Arc<Mutex<Shared>>,
     shard: SourceShard,
     sides: Sides,
+    link_flags: LinkFlags,
     has_snapshot: bool,
     /// When to give up; `None` unless the link is down.
     deadline: Option<Deadline>,
@@ -71,7 +72,12 @@ struct Worker {
 
 impl Receiver {
     /// Starts with a snapshot, which must include the previous session's `position`.
-    pub(super) fn start(shard: SourceShard, sides: &Sides, position: Option<Position>) -> Self {
+    pub(super) fn start(
+        shard: SourceShard,
+        sides: &Sides,
+        link_flags: &LinkFlags,
+        position: Option<Position>,
+    ) -> Self {
         let (snapshot, stream, samples, replicas, failure) = Default::default();
         let master = shard.master.clone();
         let shared = Shared { master, snapshot, stream, samples, position, replicas, failure };
@@ -80,6 +86,7 @@ impl Receiver {
             shared: Arc::clone(&shared),
             shard,
             sides: sides.clone(),
+            link_flags: link_flags.clone(),
             has_snapshot: false,
             deadline: None,
         };
@@ -155,7 +162,7 @@ impl Worker {
         self.check(&mut self.shard.connect())?;
         lock(&self.shared).master = self.shard.master.clone();
         let copied = lock(&self.shared).position.clone();
-        let mut link = Link::connect(&self.shard.master, copied.as_ref())?;
+        let mut link = Link::connect(&self.shard.master, &self.link_flags, copied.as_ref())?;
         let (position, snapshot) =
             link.synchronize(copied.as_ref().filter(|_| self.has_snapshot), || self.is_stopped())?;
         self.begin_stream(position, snapshot);

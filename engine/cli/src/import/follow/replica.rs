@@ -7,7 +7,7 @@ use super::activity::Activity;
 use super::applier::Applier;
 use super::decoder::Decoder;
 use super::history::History;
-use super::link::Position;
+use super::link::{LinkFlags, Position};
 use super::now;
 use super::receiver::{Received, Receiver, Sample};
 use super::signals::Signals;
@@ -71,6 +71,7 @@ struct Master {
 impl<'a> Replica<'a> {
     pub(super) fn start(
         sides: &Sides,
+        link: &LinkFlags,
         applier: &'a mut Applier,
         signals: &'a Signals,
         earlier: History,
@@ -81,7 +82,7 @@ impl<'a> Replica<'a> {
             Master {
                 slots: shard.slots(),
                 data_offset: known.map(|it| it.offset),
-                receiver: Receiver::start(shard, sides, copied),
+                receiver: Receiver::start(shard, sides, link, copied),
                 decoder: Decoder::default(),
                 translator: Translator::new(sides.databases()),
                 activity: Activity::default(),
