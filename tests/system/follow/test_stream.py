@@ -6,7 +6,7 @@ import pytest
 
 from tests.harness.waiting import PATIENCE, until
 from tests.system.follow.keyspace import assert_equal, info, now_millis, send
-from tests.system.follow.program import catch_up, command, slow
+from tests.system.follow.program import catch_up, command, run, slow
 
 
 def load_library(server, name):
@@ -147,3 +147,9 @@ def test_wait_counts_a_follower_that_acknowledges(source, target, follow):
     assert send(source, "INCR a; WAIT 1 0") == b"1"
     assert "use --acknowledge" not in follower.log.read_text()
     follower.cut_over()
+
+
+def test_psync_is_sent_under_the_given_name(source, target):
+    # Redis itself takes a renamed PSYNC for SYNC, so only its refusal can show the name.
+    words = command(source, target, "--follow", "--psync-command=other")
+    run(words, 1, "unknown command 'other', with args beginning with: '?' '-1'")

@@ -27,6 +27,9 @@ pub(in crate::import) struct LinkFlags {
     /// Acknowledge received writes, so that WAIT at the source counts this command as a replica
     #[arg(long, requires = "follow")]
     pub(super) acknowledge: bool,
+    /// The source's name for PSYNC, if its provider has renamed the command
+    #[arg(long, requires = "follow", value_name = "NAME")]
+    psync_command: Option<String>,
 }
 
 /// A position in the history of a master.
@@ -122,7 +125,8 @@ impl Link {
     ) -> Result<(Position, Option<File>), LinkError> {
         let id = position.map_or("?", |position| &position.replication_id);
         let next = position.map_or(-1, |position| position.offset as i64 + 1).to_string();
-        self.socket.send([&encode_command(&[b"PSYNC", id.as_bytes(), next.as_bytes()])])?;
+        let psync = self.flags.psync_command.as_deref().unwrap_or("PSYNC");
+        self.socket.send([&encode_command(&[psync.as_bytes(), id.as_bytes(), next.as_bytes()])])?;
         let line = self.read_line()?;
         let (id, offset, snapshot) = match (&line.split(' ').collect::<Vec<_>>()[..], position) {
             (["+CONTINUE"], Some(position)) => (id, position.offset, None),

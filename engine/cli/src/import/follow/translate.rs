@@ -77,7 +77,12 @@ impl Translator {
                 self.is_in_transaction = name == b"MULTI";
                 Action::None
             }
-            (b"PING" | b"REPLCONF" | b"PUBLISH" | b"SPUBLISH" | b"SCRIPT" | b"SWAPDB", _)
+            // Alibaba Cloud adds `OPINFO`, which changes no data.
+            (
+                b"PING" | b"REPLCONF" | b"OPINFO" | b"PUBLISH" | b"SPUBLISH" | b"SCRIPT"
+                | b"SWAPDB",
+                _,
+            )
             | (_, None) => Action::None,
             (_, Some(database)) => {
                 let commands = rewrite(words, now)?.into_iter();
@@ -303,5 +308,11 @@ mod tests {
             assert_eq!(rewritten(&format!("XADD x {options} * a 1")), "");
         }
         assert_eq!(rewritten("XADD x IDMP * * 1-1 * 1"), "XADD x 1-1 * 1");
+    }
+
+    #[test]
+    fn the_annotations_of_a_provider_are_skipped() {
+        let action = Translator::new(Databases::All).translate(owned(&[b"opinfo", b"1"]), 0);
+        assert!(matches!(action, Ok(Action::None)));
     }
 }
