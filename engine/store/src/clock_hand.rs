@@ -1,11 +1,12 @@
 //! Selects entries for eviction with the CLOCK algorithm, an approximation of LRU.
 //!
 //! The clock hand passes over the entries in hash order, table after table. It decrements each
-//! non-zero use count, and selects the entries whose count is zero. So eviction needs no separate
-//! data structure, and a use costs at most one write.
+//! non-zero use count, and selects the entries whose count is zero, unless they were just written.
+//! So eviction needs no list of entries, and a use costs at most one write.
 
 use std::ops::Range;
 
+use piccolo_schema::ids::Version;
 use piccolo_schema::time::UnixMillis;
 
 use super::raw::EntryHandle;
@@ -25,6 +26,10 @@ pub struct ClockHand {
     sampled_entries: u32,
     /// A reused buffer for the bucket indices of one step of the scan.
     bucket_scratch: Vec<usize>,
+    /// Entries with a later version are *recent*.
+    recent_after: Option<Version>,
+    /// Of the evictable entries passed in this round: the recent ones minus the others.
+    recent_surplus: isize,
 }
 
 /// A sampled entry with a TTL, which is evicted unless another of the sample expires sooner.
@@ -114,6 +119,16 @@ impl ClockHand {
         next.is_none()
     }
 
+    /// Makes LRU and LFU spare the entries that were written after this version of their slot.
+    pub fn spare_written_after(&mut self, version: Option<Version>) {
+        self.recent_after = version;
+    }
+
+    /// Ends a round. Returns whether [`Self::spare_written_after`] covered most evictable entries.
+    pub fn finish_round(&mut self) -> bool {
+        std::mem::take(&mut self.recent_surplus) > 0
+    }
+
     /// Skips the rest of the current table.
     pub fn skip(&mut self) {
         self.cursor = 0;
@@ -131,7 +146,8 @@ impl ClockHand {
     }
 
     /// Adds the entry to `victims`, or under `volatile-ttl` to the sample. LRU and LFU instead
-    /// decrement a non-zero use count; a volatile policy spares entries without a TTL.
+    /// decrement a non-zero use count, and spare a recent entry. A volatile policy spares entries
+    /// without a TTL.
     fn consider_for_eviction(
         &mut self,
         policy: Policy,
@@ -140,8 +156,14 @@ impl ClockHand {
         handle: &mut EntryHandle,
         victims: &mut Victims,
     ) {
-        if policy.counts_uses() && handle.use_count() > 0 {
-            return handle.set_use_count(handle.use_count() - 1);
+        if policy.counts_uses() {
+            let is_recent = self.recent_after.is_some_and(|it| handle.entry().version > it);
+            if handle.has_ttl() || !policy.is_volatile() {
+                self.recent_surplus += if is_recent { 1 } else { -1 };
+            }
+            if is_recent || handle.use_count() > 0 {
+                return handle.set_use_count(handle.use_count().saturating_sub(1));
+            }
         }
         let (entry, bytes) = (handle.entry(), handle.bytes_with_out_of_line());
         match entry.expires {
@@ -168,7 +190,7 @@ impl ClockHand {
 
 #[cfg(test)]
 mod tests {
-    use piccolo_schema::ids::{ClusterId, Version};
+    use piccolo_schema::ids::ClusterId;
 
     use super::*;
     use crate::Entry;

@@ -38,6 +38,12 @@ impl ShardTotals {
         self.led.entries
     }
 
+    /// The bytes of the slots that are led here.
+    #[inline]
+    pub fn led_bytes(&self) -> usize {
+        self.led.bytes
+    }
+
     /// The size of the first database in slots that are led here: the rest of the total. Its bytes
     /// include those of the system database.
     pub fn led_in_first_database(&self) -> Size {

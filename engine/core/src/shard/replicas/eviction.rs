@@ -10,6 +10,7 @@
 mod balance;
 mod clock;
 mod out_of_memory;
+mod recent;
 
 use std::time::Duration;
 
@@ -81,6 +82,7 @@ impl<O: Observer> Replicas<O> {
     /// Runs background eviction for up to about a millisecond. Also publishes the clock hand's
     /// progress, and wakes the siblings if they must evict.
     pub(crate) fn run_eviction(&mut self, env: &mut ShardEnv) {
+        self.eviction.clock.recent.update(&env.context, &self.local_slots);
         let bytes = self.eviction.bytes_to_evict(&env.context);
         self.eviction.retry_if_grown(&env.context);
         self.eviction.retry_at.take_if(|retry_at| *retry_at <= env.context.now.moment);
@@ -104,6 +106,7 @@ impl<O: Observer> Replicas<O> {
             visits,
             &mut victims,
         );
+        let led_before = env.context.counters.entry_and_byte_totals.led_bytes();
         for (number, found) in victims.by_table() {
             let (slot_index, database) = decode_slot_index_and_database(number);
             let local_slot = &self.local_slots[slot_index];
@@ -119,6 +122,8 @@ impl<O: Observer> Replicas<O> {
                 env.context.counters.evicted_keys += evicted as u64;
             }
         }
+        let led = env.context.counters.entry_and_byte_totals.led_bytes();
+        self.eviction.clock.recent.on_evicted(led_before.saturating_sub(led));
         let freed = victims.bytes;
         victims.clear();
         self.eviction.victims = victims;

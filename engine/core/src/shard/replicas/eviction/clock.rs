@@ -4,6 +4,7 @@
 use piccolo_schema::database::Database;
 use piccolo_store::{ClockHand, Policy, Victims};
 
+use super::recent::RecentWrites;
 use crate::shard::context::Context;
 use crate::shard::replicas::local_slot::LocalSlot;
 
@@ -19,6 +20,7 @@ const ROUNDS_WITHOUT_VICTIM_MAX: usize = 4;
 pub(super) struct ClockScan {
     /// The position within the table that is being scanned, and its current sample.
     hand: ClockHand,
+    pub(super) recent: RecentWrites,
     /// The index of the slot that the hand is at.
     slot_index: usize,
     /// The lowest database in that slot that the hand has not passed.
@@ -61,6 +63,7 @@ impl ClockScan {
         self.passed_since_victim.has_entries |= frees_needed_memory;
         self.passed_since_victim.has_evictable |= candidates;
         let passed = if candidates {
+            self.hand.spare_written_after(self.recent.start_of(slot_index));
             let ignores_uses =
                 self.slots_since_victim >= ROUNDS_WITHOUT_VICTIM_MAX * local_slots.len();
             let policy = if ignores_uses { policy.ignoring_uses() } else { policy };
@@ -75,6 +78,10 @@ impl ClockScan {
             self.slot_index = if slot_index + 1 < local_slots.len() { slot_index + 1 } else { 0 };
             self.database = 0;
             self.slots_since_victim += 1;
+            // Overwrites can make most entries recent. Sparing those would evict the ones in use.
+            if self.slot_index == 0 && self.hand.finish_round() {
+                self.recent.clear();
+            }
         }
         if passed && self.slots_since_victim.is_multiple_of(local_slots.len()) {
             self.hand.finish_sample(victims);

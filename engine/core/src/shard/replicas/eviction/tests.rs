@@ -67,6 +67,40 @@ fn keys_that_are_read_are_not_evicted() {
     }
 }
 
+/// From the first eviction on, and even if all older keys were read.
+#[test]
+fn keys_that_were_just_written_are_not_evicted() {
+    for (policy, prefix, read) in [
+        (Policy::AllLru, "", "EXISTS"),
+        (Policy::AllLru, "{one slot}", "EXISTS"),
+        (Policy::VolatileLfu, "", "STRLEN"),
+    ] {
+        let (mut shard, client) = shard(policy);
+        let key = |number: usize| format!("{prefix}{number}").into_bytes();
+        let capacity = LIMIT / 2000;
+        for number in 0..3 * capacity {
+            send_command(&mut shard, client, &[b"SET", &key(number), &[b'x'; 2000], b"EX", b"99"]);
+            let earlier = key(number.saturating_sub(capacity / 12));
+            let reply = send_command(&mut shard, client, &[read.as_bytes(), &earlier]);
+            assert_ne!(reply, b":0\r\n", "{policy}: after {prefix}{number}");
+        }
+        assert!(shard.env.context.counters.evicted_keys > capacity as u64);
+    }
+}
+
+#[test]
+fn keys_that_are_read_outlast_a_majority_of_keys_that_were_just_written() {
+    let (mut shard, client) = shard(Policy::VolatileLru);
+    send_command(&mut shard, client, &[b"SET", b"lasting", &vec![b'x'; LIMIT / 16 * 15]]);
+    send_command(&mut shard, client, &[b"SET", b"read", b"v", b"EX", b"99"]);
+    for number in 0..1000_u32 {
+        let set = [b"SET", &number.to_be_bytes()[..], &[b'x'; 1000], b"EX", b"99"];
+        assert_eq!(send_command(&mut shard, client, &set), b"+OK\r\n");
+        assert_eq!(send_command(&mut shard, client, &[b"GET", b"read"]), b"$1\r\nv\r\n");
+    }
+    assert!(shard.env.context.counters.evicted_keys > 500);
+}
+
 /// Evicting all at once would stall a cache of a million keys for a second.
 #[test]
 fn a_lowered_limit_is_reached_in_short_steps_and_refuses_nothing() {
