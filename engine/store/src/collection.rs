@@ -6,6 +6,7 @@
 //! operations for replication.
 
 mod block;
+mod defrag;
 mod editor;
 mod element;
 mod expiring;
@@ -24,6 +25,7 @@ pub mod testing;
 mod tests;
 mod view;
 
+pub(crate) use defrag::PageCursor;
 pub use editor::Editor;
 pub use element::{Element, PackedElements};
 pub(crate) use inverse::InverseOperations;

@@ -3,9 +3,14 @@
 //! The allocator has separate pages for each size class. When value sizes shift, the few remaining
 //! entries of the old size pin pages that no other size can use.
 
-use super::SlotTable;
+use piccolo_schema::long_value::StoredValue;
 
-/// The cost of examining an entry, as the number of bytes that could be moved in that time.
+use super::collection::PageCursor;
+use super::out_of_line::OutOfLine;
+use super::raw::EntryHandle;
+use super::{SlotTable, allocator};
+
+/// The cost of examining an entry or a page, as the bytes that could be moved in that time.
 const VISIT_COST_BYTES: usize = 256;
 
 /// Walks a table in steps, and moves its entries out of sparse allocator pages.
@@ -13,6 +18,10 @@ const VISIT_COST_BYTES: usize = 256;
 pub struct Defragmenter {
     /// The key hash at which the scan of the current table resumes; 0 at its start.
     hash_cursor: u64,
+    /// The finished entries in the run of buckets at `hash_cursor`. A scan resumes only at a run.
+    finished_in_run: usize,
+    /// The position in the next entry, if that is a large collection.
+    page_cursor: PageCursor,
     /// A reused buffer for the bucket indices of one step of the scan.
     bucket_scratch: Vec<usize>,
     /// Bytes moved since the caller last reset this field.
@@ -23,17 +32,56 @@ impl Defragmenter {
     /// Continues over a table until the `work` budget, in bytes moved, is used up, and subtracts
     /// what it uses. Returns whether it has reached the end of the table.
     pub fn advance(&mut self, table: &mut SlotTable, work: &mut usize) -> bool {
-        let mut bucket_scratch = std::mem::take(&mut self.bucket_scratch);
-        let next = table.scan_mut(self.hash_cursor, &mut bucket_scratch, |handle| {
-            let bytes = handle.reallocate_if_sparse();
+        loop {
+            let (mut bucket_scratch, mut seen) = (std::mem::take(&mut self.bucket_scratch), 0);
+            let next = table.scan_mut(self.hash_cursor, &mut bucket_scratch, |handle| {
+                if seen == self.finished_in_run && self.advance_in_entry(handle, work) {
+                    self.finished_in_run += 1;
+                    self.page_cursor = PageCursor::default();
+                }
+                seen += 1;
+                false
+            });
+            self.bucket_scratch = bucket_scratch;
+            if self.finished_in_run < seen {
+                return false;
+            }
+            (self.hash_cursor, self.finished_in_run) = (next.unwrap_or(0), 0);
+            self.page_cursor = PageCursor::default();
+            if next.is_none() || *work == 0 {
+                return next.is_none();
+            }
+        }
+    }
+
+    /// Returns whether the entry is finished.
+    fn advance_in_entry(&mut self, handle: &mut EntryHandle, work: &mut usize) -> bool {
+        let mut charge = |bytes| {
             self.moved += bytes;
             *work = work.saturating_sub(VISIT_COST_BYTES + bytes);
             *work > 0
-        });
-        self.bucket_scratch = bucket_scratch;
-        self.hash_cursor = next.unwrap_or(0);
-        next.is_none()
+        };
+        charge(handle.reallocate_if_sparse());
+        match handle.out_of_line_mut() {
+            Some(OutOfLine::Collection(_, Some(large))) => {
+                return large.defragment(&mut self.page_cursor, charge);
+            }
+            Some(OutOfLine::String(stored)) => _ = charge(reallocate_string_if_sparse(stored)),
+            Some(OutOfLine::Collection(_, None)) | None => {}
+        }
+        true
     }
+}
+
+/// Keeps the capacity, which the table has counted. Returns the bytes moved.
+fn reallocate_string_if_sparse(stored: &mut StoredValue) -> usize {
+    if !allocator::is_sparse(stored.value().as_ptr()) {
+        return 0;
+    }
+    let mut moved = Vec::with_capacity(stored.capacity());
+    moved.extend_from_slice(stored.value());
+    *stored = moved.into();
+    stored.value().len()
 }
 
 #[cfg(test)]
@@ -43,6 +91,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+    use crate::record::Patch;
     use crate::{Entry, KeyHasher, LONG_VALUE_BYTES_MIN};
 
     const HASHER: KeyHasher = KeyHasher::new(ClusterId(7));
@@ -109,6 +158,26 @@ mod tests {
         pass(&mut table);
         for key in (0..8).map(|at| (500 * at as u32).to_be_bytes()) {
             assert_eq!(table.get(HASHER.hash(&key), &key), Some(entry(1, &key, &value)));
+        }
+    }
+
+    #[test]
+    fn growing_strings_are_moved_with_their_capacity() {
+        let (mut table, bytes) = (SlotTable::new(), &[7; 5000]);
+        let keys = || (0_u32..2000).map(u32::to_le_bytes);
+        for key in keys() {
+            let patch =
+                Patch { key: &key, offset: 0, bytes, expires: None, version: Version::ZERO };
+            table.patch(HASHER.hash(&key), &patch);
+        }
+        for key in keys().filter(|key| key[0] % 8 != 0) {
+            table.remove(HASHER.hash(&key), &key);
+        }
+        let size = table.entry_bytes_of(HASHER.hash(&[0; 4]), &[0; 4]);
+        assert!(pass(&mut table) > table.bytes() / 4);
+        for key in keys().step_by(8) {
+            assert_eq!(table.get(HASHER.hash(&key), &key).unwrap().value, bytes);
+            assert_eq!(table.entry_bytes_of(HASHER.hash(&key), &key), size);
         }
     }
 }
