@@ -3,7 +3,7 @@
 use super::error::RdbError;
 
 pub(super) const HEADER_BYTES: usize = 9;
-const REDIS_VERSION_MAX: u16 = 14;
+const REDIS_VERSION_MAX: u16 = 15;
 pub(super) const VALKEY_VERSION: u16 = 80;
 
 /// The magic bytes of compression formats that are common for backups.
@@ -20,7 +20,7 @@ const COMPRESSION_MAGICS: [(&[u8], &str); 6] = [
 /// Redis and Valkey diverged after RDB version 11, and give later type codes different meanings.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum RdbDialect {
-    /// The format of Redis, with its RDB version. Redis 8.8 writes version 14.
+    /// The format of Redis, with its RDB version. Redis 8.10 writes version 15.
     Redis(u16),
     /// Version 80, which Valkey 9 writes.
     Valkey,

@@ -132,6 +132,16 @@ fn a_file_without_a_checksum_is_unverified() {
 }
 
 #[test]
+fn version_15_is_read_except_for_its_new_types() {
+    let string = without_expiry(Content::String("k".into(), "v".into()));
+    assert_eq!(read(b"REDIS0015\0\x01k\x01v\xff\0\0\0\0\0\0\0\0").unwrap()[0], string);
+    for code in [29, 30, 31, 32, 242] {
+        let result = read(&[&b"REDIS0015"[..], &[code]].concat());
+        assert!(matches!(result, Err(RdbError::UnknownType { at: 9, .. })), "{code}");
+    }
+}
+
+#[test]
 fn the_eof_mark_of_a_transfer_is_accepted() {
     assert_eq!(read(&[file(b""), b"5f".repeat(20)].concat()).unwrap(), [END]);
 }
