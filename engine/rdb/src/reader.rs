@@ -15,6 +15,9 @@ use super::stream::Part;
 use super::stream::read::StreamCursor;
 
 pub(super) const TYPE_STRING: u8 = 0;
+/// Redis Enterprise: the LRU position and the slot of the next key (source: librdb).
+const OPCODE_ENTERPRISE_LRU: u8 = 107;
+const OPCODE_ENTERPRISE_SLOT: u8 = 121;
 const OPCODE_VALKEY_SLOT_IMPORT: u8 = 243;
 /// Redis 8.6: metadata that modules have attached to the next key.
 const OPCODE_KEY_METADATA: u8 = 243;
@@ -144,7 +147,9 @@ impl<R: BufRead> Reader<R> {
                 }
                 OPCODE_SELECT_DB => self.database = self.input.read_length_encoded()?,
                 OPCODE_LFU_FREQUENCY => self.input.skip(1)?,
-                OPCODE_LRU_IDLE_TIME => self.skip(&[Numbers(1)])?,
+                OPCODE_LRU_IDLE_TIME | OPCODE_ENTERPRISE_LRU | OPCODE_ENTERPRISE_SLOT => {
+                    self.skip(&[Numbers(1)])?;
+                }
                 OPCODE_RESIZE_DB => self.skip(&[Numbers(2)])?,
                 OPCODE_MODULE_DATA => self.skip(&[Numbers(1), Module])?,
                 OPCODE_VALKEY_SLOT_IMPORT if self.format == RdbDialect::Valkey => {

@@ -8,6 +8,7 @@ use super::crc64;
 use super::elements::Element;
 use super::error::RdbError;
 use super::reader::{Content, Entry, Reader, Record};
+use super::stream::Part;
 
 const STRING_BYTES_MAX: usize = 100;
 const END: Record = Record::End { verified: true };
@@ -114,6 +115,22 @@ fn old_streams_and_module_types_are_skipped() {
     ] {
         assert_eq!(read(&file(body)).unwrap(), [without_expiry(Content::Other(name)), END]);
     }
+}
+
+#[test]
+fn the_opcodes_of_redis_enterprise_are_skipped() {
+    let records = read(&file(b"\x79\x7f\xff\x6b\x05\0\x01k\x01v")).unwrap();
+    assert_eq!(records, [without_expiry(Content::String("k".into(), "v".into())), END]);
+}
+
+#[test]
+fn a_stream_with_a_wrong_length_is_recounted() {
+    let file = file(b"\x0f\x01k\0\x02\x07\0\0");
+    let mut reader = Reader::new(&file[..], STRING_BYTES_MAX).unwrap().with_streams();
+    reader.record().unwrap();
+    let last = std::iter::from_fn(|| reader.stream_part().unwrap()).last();
+    assert!(matches!(last, Some(Part::State(state)) if state.entries_added == 0));
+    assert_eq!(reader.record().unwrap(), END);
 }
 
 #[test]

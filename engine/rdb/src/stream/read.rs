@@ -78,7 +78,8 @@ pub(crate) struct StreamCursor {
     entry_count: i64,
     first_entry_id: Option<u128>,
     last_entry_id: u128,
-    has_skipped_entries: bool,
+    /// The stored length need not equal `entry_count`.
+    ignores_stored_length: bool,
     has_ended: bool,
 }
 
@@ -98,6 +99,8 @@ impl StreamCursor {
         &mut self,
         input: &mut Input<impl BufRead>,
     ) -> Result<Option<Part>, RdbError> {
+        // Some files of old servers have a wrong length, and Redis 7.0 and Valkey load them.
+        self.ignores_stored_length = true;
         let mut remaining = if self.nodes_left == Some(0) { NO_LIMITS } else { FILE_NODE_LIMITS };
         let part = Decoder { input, remaining: &mut remaining, cursor: self }.part();
         part.map_err(|failure| match failure {
@@ -153,7 +156,7 @@ impl<R: BufRead> Decoder<'_, R> {
                 self.cursor.nodes_left = Some(count - 1);
                 match self.node() {
                     Err(TooLarge) => {
-                        self.cursor.has_skipped_entries = true;
+                        self.cursor.ignores_stored_length = true;
                         Part::TooLong
                     }
                     entries => Part::Entries(entries?),
@@ -164,7 +167,7 @@ impl<R: BufRead> Decoder<'_, R> {
 
     fn state(&mut self) -> Result<State> {
         let first_id = self.cursor.first_entry_id.unwrap_or(u128::MAX);
-        ensure(self.count()? == self.cursor.entry_count || self.cursor.has_skipped_entries)?;
+        ensure(self.count()? == self.cursor.entry_count || self.cursor.ignores_stored_length)?;
         let mut state = State {
             last_id: self.id()?,
             entries_added: self.cursor.entry_count,
