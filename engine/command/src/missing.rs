@@ -129,10 +129,10 @@ pub fn absent() -> impl Iterator<Item = (&'static str, &'static str)> {
 }
 
 /// Whether a lowercase name, which may be `command|subcommand`, is one that only Piccolo lacks.
-/// The commands of modules do not count, because their names cannot be checked.
+/// Any name with the prefix of a known module counts.
 pub(super) fn is_unsupported(name: &[u8]) -> bool {
     let command = name.split(|byte| *byte == b'|').next().unwrap_or_default();
-    [command, name].into_iter().filter_map(find).any(|(listed, _)| !listed.ends_with('*'))
+    [command, name].into_iter().any(|name| find(name).is_some())
 }
 
 /// The hint for an unsupported Redis command; `None` for any other name.

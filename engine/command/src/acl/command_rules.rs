@@ -12,6 +12,10 @@ pub(super) const CATEGORIES: &str = "keyspace read write set sortedset list hash
     hyperloglog geo stream pubsub admin fast slow blocking dangerous connection transaction \
     scripting";
 
+/// The categories of Redis 8 and its modules of which Piccolo has no command.
+const EMPTY_CATEGORIES: &str =
+    "@array @bloom @cms @cuckoo @json @search @tdigest @timeseries @topk";
+
 /// A set of commands, as one bit for each command number.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(super) struct CommandSet([u64; COMMAND_NUMBER_COUNT.div_ceil(64)]);
@@ -131,7 +135,7 @@ impl CommandRules {
 enum Target<'a> {
     Commands(CommandSet),
     FirstArgument(&'static Command, &'a [u8]),
-    /// A command of Redis that Piccolo lacks. Rules that were written for Redis may name it.
+    /// A command or category that Piccolo lacks. Rules that were written for Redis may name it.
     Unsupported,
 }
 
@@ -146,7 +150,8 @@ fn resolve(name: &[u8], allows: bool) -> Result<Target<'_>, RuleError> {
         let commands = std::iter::once(command).chain(command.subcommands());
         return Ok(Target::Commands(CommandSet::of(commands)));
     }
-    if missing::is_unsupported(name) {
+    if missing::is_unsupported(name) || EMPTY_CATEGORIES.split(' ').any(|it| it.as_bytes() == name)
+    {
         return Ok(Target::Unsupported);
     }
     let bar = name.iter().rposition(|byte| *byte == b'|').filter(|_| allows);

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use super::user::{explain, restricts_databases};
 use super::{RuleDefaults, RuleError, Sha256, User, UserError, quote, words};
 
 /// A mistake in an ACL file. The message quotes no word that could be a password.
@@ -65,12 +66,12 @@ fn describe(error: &UserError) -> String {
             format!("{error}: {}", rule.escape_debug())
         }
         UserError::Rule { rule, .. } if rule == "#" => "a comment needs its own line".to_owned(),
-        UserError::Rule { error: RuleError::Syntax, .. } => {
+        UserError::Rule { rule, error: RuleError::Syntax } if !restricts_databases(rule) => {
             "Syntax error: a rule is a keyword such as `on`, or starts with > (password), \
              ~ (keys), & (channels), + or - (commands)"
                 .to_owned()
         }
-        UserError::Rule { error, .. } => error.to_string(),
+        UserError::Rule { rule, error } => explain(rule, *error),
         UserError::UnmatchedParenthesis(_) => "Unmatched parenthesis in a selector".to_owned(),
         UserError::InvalidName | UserError::TooLong => error.to_string(),
     }

@@ -88,6 +88,27 @@ fn rules_may_name_the_commands_that_only_redis_or_a_later_version_has() {
 }
 
 #[test]
+fn the_categories_and_commands_of_modules_are_kept_and_allow_nothing() {
+    let rules = "-@array -@search +@json +json.get +ft.config|get";
+    let named = user(rules).unwrap();
+    assert!(named.encode().ends_with(rules.as_bytes()));
+    assert!(
+        lookup::all_with_subcommands().all(|it| !named.selectors[0].commands.allowed.contains(it))
+    );
+    assert!(user("-@jsn").is_err() && user("-jsn.get").is_err());
+}
+
+#[test]
+fn rules_for_databases_are_refused_with_an_alternative() {
+    for rule in ["db=0,1", "RESETDBS", "(+get db=1)"] {
+        let in_file = file::parse(format!("user u {rule}").as_bytes(), &RuleDefaults::default());
+        for message in [user(rule).unwrap_err().to_string(), in_file.unwrap_err().to_string()] {
+            assert!(message.contains("+select|N"), "{message}");
+        }
+    }
+}
+
+#[test]
 fn long_rules_are_refused() {
     let half = |letter: &str| format!("~{}", letter.repeat(40 << 10));
     let (first, second) = (user(&half("a")).unwrap(), half("b"));

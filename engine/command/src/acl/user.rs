@@ -35,7 +35,7 @@ pub struct RuleDefaults {
 pub enum UserError {
     #[error("Usernames can't contain spaces or null characters, or be empty")]
     InvalidName,
-    #[error("Error in ACL SETUSER modifier '{rule}': {error}")]
+    #[error("Error in ACL SETUSER modifier '{rule}': {}", explain(.rule, *.error))]
     Rule { rule: String, error: RuleError },
     #[error("Unmatched parenthesis in acl selector starting at '{0}'.")]
     UnmatchedParenthesis(String),
@@ -283,6 +283,22 @@ pub fn redact_rule(rule: &[u8]) -> &[u8] {
         Some(b'<' | b'!') => b"<(redacted)",
         _ => rule,
     }
+}
+
+/// Whether a rule or selector has one of Valkey's restrictions to certain databases.
+pub(super) fn restricts_databases(rule: &str) -> bool {
+    let rule = rule.trim_matches(['(', ')']).to_ascii_lowercase();
+    words(rule.as_bytes()).any(|word| word == b"resetdbs" || word.starts_with(b"db="))
+}
+
+/// Why `rule` is refused, without quoting it.
+pub(super) fn explain(rule: &str, error: RuleError) -> String {
+    if error == RuleError::Syntax && restricts_databases(rule) {
+        return "The rules db= and resetdbs are not supported: use -select +select|N, which also \
+                leaves database 0 accessible"
+            .to_owned();
+    }
+    error.to_string()
 }
 
 /// Joins each selector that is spread over several arguments into one rule.
