@@ -41,6 +41,14 @@ impl LinkConfigs {
             Some(ca) if !has_public_authority(ca) => NodeNames::Any,
             _ => NodeNames::Exact(own.names.clone()),
         };
+        // Requiring a shared name instead would split a cluster that has a private authority.
+        if matches!(names, NodeNames::Any) && SYSTEM.roots.is_empty() {
+            tracing::warn!(
+                "the system has no certificate store, so --tls-ca counts as private and any of its \
+                 server certificates is accepted as a node's; set --tls-peer-name, or install \
+                 ca-certificates"
+            );
+        }
         let verifier = Arc::new(NodeVerifier { trust: credentials.server_trust(), names });
         let chain = credentials.identity.iter().flat_map(|identity| &identity.chain);
         let intermediates: Vec<_> = chain.skip(1).map(|issuer| issuer.der.clone()).collect();
