@@ -61,8 +61,8 @@ impl NodeTls {
             let is_trusted = configs.links.accepts_own_certificate;
             match (was_trusted.fetch_or(is_trusted, Relaxed), is_trusted) {
                 (_, true) => {}
-                (true, false) => return Err(Error::UntrustedByPeers),
-                (false, false) => tracing::warn!("{}", Error::UntrustedByPeers),
+                (true, false) => return Err(LinkConfigs::refusal_of(credentials)),
+                (false, false) => tracing::warn!("{}", LinkConfigs::refusal_of(credentials)),
             }
             credentials.warn_if_unnamed();
             Ok(configs)

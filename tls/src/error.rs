@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use crate::certificate::date;
+use crate::handshake::UNSUPPORTED_SIGNATURE;
 
 /// Why the TLS settings cannot be used.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -33,6 +34,9 @@ pub enum Error {
     /// No thread could be started to reload the files.
     #[error("cannot start the thread that reloads certificates: {0}")]
     Thread(String),
+    /// No node can verify a signature in the chain of a node's certificate.
+    #[error("nodes would refuse --tls-cert, which {UNSUPPORTED_SIGNATURE}")]
+    UnsupportedSignature,
 }
 
 /// What is wrong with a PEM file.

@@ -17,6 +17,9 @@ const NAMES_CHARACTERS_MAX: usize = 200;
 const UNKNOWN_AUTHORITY: &str = "is from an unknown authority; give that authority with --tls-ca, \
      and check that the peer sends its intermediate certificates";
 
+pub(crate) const UNSUPPORTED_SIGNATURE: &str = "is signed with an unsupported algorithm such as \
+     SHA-1 or P-521; issue it with SHA-256, from an authority with an RSA, P-256 or P-384 key";
+
 /// Whether a connection that starts with `first_byte` is TLS.
 pub fn starts_tls(first_byte: u8) -> bool {
     ContentType::from(first_byte) == ContentType::Handshake
@@ -81,6 +84,14 @@ pub(crate) fn quote_names(names: &[String]) -> String {
     names.join(", ").escape_default().take(NAMES_CHARACTERS_MAX).collect()
 }
 
+pub(crate) fn has_unsupported_signature(error: &CertificateError) -> bool {
+    matches!(
+        error,
+        CertificateError::UnsupportedSignatureAlgorithmContext { .. }
+            | CertificateError::UnsupportedSignatureAlgorithmForPublicKeyContext { .. }
+    )
+}
+
 fn explain_certificate(error: &CertificateError) -> String {
     match error {
         CertificateError::ExpiredContext { not_after, .. } => {
@@ -114,9 +125,7 @@ fn explain_certificate(error: &CertificateError) -> String {
             }
             other => format!("is invalid: {other}"),
         },
-        CertificateError::UnsupportedSignatureAlgorithmContext { .. } => {
-            "is signed with an unsupported algorithm such as SHA-1; issue it with SHA-256".into()
-        }
+        other if has_unsupported_signature(other) => UNSUPPORTED_SIGNATURE.into(),
         other => format!("is invalid: {other}"),
     }
 }
@@ -124,7 +133,8 @@ fn explain_certificate(error: &CertificateError) -> String {
 fn explain_alert(alert: AlertDescription) -> String {
     let explanation = match alert {
         AlertDescription::CertificateRequired => {
-            "requires a client certificate; give one with --tls-cert and --tls-key"
+            "requires a client certificate; give one with --tls-cert and --tls-key (a certificate \
+             whose extendedKeyUsage lacks clientAuth is not sent)"
         }
         AlertDescription::UnknownCA | AlertDescription::DecryptError => {
             "does not trust the authority of --tls-cert; add it to the peer's CA file"

@@ -11,7 +11,7 @@ use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{CertificateError, ClientConfig, DistinguishedName, OtherError, ServerConfig};
 
-use crate::handshake::quote_names;
+use crate::handshake::{has_unsupported_signature, quote_names};
 use crate::trust::{SYSTEM, Trust, signature_checks};
 use crate::{Certificate, Credentials, Error};
 
@@ -50,11 +50,9 @@ impl LinkConfigs {
             );
         }
         let verifier = Arc::new(NodeVerifier { trust: credentials.server_trust(), names });
-        let chain = credentials.identity.iter().flat_map(|identity| &identity.chain);
-        let intermediates: Vec<_> = chain.skip(1).map(|issuer| issuer.der.clone()).collect();
         Ok(Self {
             accepts_own_certificate: verifier
-                .verify(&own.der, &intermediates, UnixTime::now())
+                .verify(&own.der, &intermediates(credentials), UnixTime::now())
                 .is_ok(),
             inbound: Arc::new(credentials.server_config_with(verifier.clone())?),
             outbound: Arc::new(Credentials::client_config_as(
@@ -62,6 +60,18 @@ impl LinkConfigs {
                 verifier,
             )),
         })
+    }
+
+    /// The error to report for `credentials` if [`Self::accepts_own_certificate`] is false.
+    pub fn refusal_of(credentials: &Credentials) -> Error {
+        let Some(own) = credentials.certificate() else { return Error::NoCertificate };
+        let trust = credentials.server_trust();
+        match trust.verify_server_chain(&own.der, &intermediates(credentials), UnixTime::now()) {
+            Err(rustls::Error::InvalidCertificate(error)) if has_unsupported_signature(&error) => {
+                Error::UnsupportedSignature
+            }
+            _ => Error::UntrustedByPeers,
+        }
     }
 }
 
@@ -141,6 +151,11 @@ impl ClientCertVerifier for NodeVerifier {
     }
 
     signature_checks!();
+}
+
+fn intermediates(credentials: &Credentials) -> Vec<CertificateDer<'static>> {
+    let chain = credentials.identity.iter().flat_map(|identity| &identity.chain);
+    chain.skip(1).map(|issuer| issuer.der.clone()).collect()
 }
 
 /// Whether the CA file has one of the system's authorities, or a certificate issued by one.

@@ -59,6 +59,7 @@ fn a_chain_without_client_auth_works_in_any_order() {
         directory.run(&format!("cat {order} >crt"));
         let both = directory.load(["crt", "key", "root"]).unwrap();
         connect_as_client_and_as_node(&both, AuthClients::Optional);
+        assert_fails_with(Pair::of(&both, &both, AuthClients::Yes), &["lacks clientAuth"]);
         assert_eq!(both.identity.unwrap().chain[1].common_name().unwrap(), "middle");
     }
 }
@@ -104,6 +105,22 @@ fn unsupported_files_are_explained() {
         directory.run(&format!("(openssl {command}) >bad"));
         let result = directory.load(files).and_then(|both| Pair::of(&both, &both, AuthClients::No));
         assert_fails_with(result, &[cause]);
+    }
+}
+
+#[test]
+#[ignore = "needs openssl"]
+fn an_authority_with_an_unsupported_key_is_explained() {
+    let directory = Directory::new();
+    for digest in ["sha256", "sha512"] {
+        directory.run(&format!(
+            "{NEW} -pkeyopt ec_paramgen_curve:P-521 -subj /CN=root -keyout root.key >root
+             {NEW} {NAMED} -{digest} -keyout key -CA root -CAkey root.key \
+               -addext basicConstraints=CA:FALSE >crt"
+        ));
+        let both = directory.load(["crt", "key", "root"]).unwrap();
+        assert_fails_with(Pair::of(&both, &both, AuthClients::No), &["P-521"]);
+        assert_eq!(LinkConfigs::refusal_of(&both), crate::Error::UnsupportedSignature);
     }
 }
 
