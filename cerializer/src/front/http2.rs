@@ -12,6 +12,7 @@ use std::task::Poll;
 use std::time::Duration;
 
 use hyper::body::Incoming;
+use hyper::header::COOKIE;
 use hyper::server::conn::http2::Builder;
 use hyper::service::service_fn;
 use hyper::{Method, Request};
@@ -118,9 +119,16 @@ async fn serve_streams(
 }
 
 /// Frees a refused request before hyper decodes the next: HPACK expands one byte to a whole field.
-fn admit(request: Request<Incoming>, is_full: bool) -> Result<Request<Incoming>, Problem> {
+fn admit(mut request: Request<Incoming>, is_full: bool) -> Result<Request<Incoming>, Problem> {
     if is_full {
         return Err(Problem::new(Kind::Busy, "too many HTTP/2 streams"));
+    }
+    if request.headers().len() > HEADERS_MAX {
+        // Each cookie may be a field (RFC 9113, 8.2.3), and none is used. A new map frees them.
+        let others = request.headers().iter().filter(|(name, _)| **name != COOKIE);
+        let others =
+            others.take(HEADERS_MAX + 1).map(|(name, value)| (name.clone(), value.clone()));
+        *request.headers_mut() = others.collect();
     }
     if request.headers().len() > HEADERS_MAX {
         let detail = format!("the request headers exceed {HEADERS_MAX} fields");

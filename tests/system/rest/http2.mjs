@@ -52,6 +52,7 @@ const cases = {
     assert.equal((await get("/v1/kv/k", { ":authority": "rebound.example" })).status, 403);
     assert.equal((await get("/v1/kv/k", { ":authority": "localhost", host: "other" })).status, 400);
     assert.equal((await get("/livez", { x: Array(101).fill("y") })).status, 431);
+    assert.equal((await get("/livez", { cookie: Array(120).fill("a=b") })).status, 200);
   },
 
   async uploadsThatWaitForAPermit() {
