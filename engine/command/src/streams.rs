@@ -66,7 +66,7 @@ pub(super) const ROWS: &[Row] = commands! {
         "Remove the oldest entries",
         key_flags: &["RW delete"], tips: &[tip::NONDETERMINISTIC],
         has_extended_option: trim::xtrim_has_extended_option,
-        note: "`~` trims exactly, up to its `LIMIT`.";
+        note: "`~` may keep another number of entries.";
     "xsetid" -3 [WRITE DENYOOM FAST] (1 1 1) Stream "5.0.0" slot!(entries::xsetid),
         "Set the last id of a stream",
         key_flags: &["RW update"];

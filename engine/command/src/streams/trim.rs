@@ -3,7 +3,7 @@
 use piccolo_resp::Args;
 
 use super::id::Id;
-use super::layout::{StreamEditor, edit_stream};
+use super::layout::{Stream, StreamEditor, edit_stream};
 use super::references::{self, ReferencePolicy};
 use crate::arguments::is_keyword;
 use crate::bad_argument::streams::BadStreamArgument;
@@ -12,6 +12,11 @@ use crate::call::{Call, HandlerResult};
 
 /// The default LIMIT of approximate (`~`) trimming, in entries (source: redis).
 const APPROXIMATE_LIMIT: usize = 10_000;
+
+/// Approximate trimming removes whole batches with the limits of a node of Redis' radix tree
+/// (`stream-node-max-entries` and `stream-node-max-bytes`).
+const BATCH_ENTRIES_MAX: usize = 100;
+const BATCH_BYTES_MAX: usize = 4096;
 
 /// Which entries a trim keeps: the newest `MAXLEN`, or those from `MINID` on.
 #[derive(Clone, Copy, Debug)]
@@ -25,7 +30,7 @@ enum Threshold {
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Trim {
     threshold: Option<Threshold>,
-    /// `~` was given. It only allows LIMIT and gives it a default; the threshold stays exact.
+    /// `~` was given. Less than a batch may stay beyond the threshold, and LIMIT has a default.
     is_approximate: bool,
     /// LIMIT: the most entries that one command removes; 0 means no limit.
     limit: Option<usize>,
@@ -85,11 +90,15 @@ impl Trim {
 
     /// Trims the stream. Returns the number of entries removed.
     pub(super) fn apply(self, stream: &mut StreamEditor<'_, '_>) -> usize {
-        let surplus = match self.threshold {
-            Some(Threshold::MaxLen(len)) => stream.as_stream().len().saturating_sub(len),
-            Some(Threshold::MinId(id)) => stream.as_stream().count_entries_before(id),
-            None => return 0,
+        let Some(threshold) = self.threshold else { return 0 };
+        let len = stream.as_stream().len();
+        let mut surplus = match threshold {
+            Threshold::MaxLen(kept) => len.saturating_sub(kept),
+            Threshold::MinId(id) => stream.as_stream().count_entries_before(id),
         };
+        if self.is_approximate && surplus < len {
+            surplus -= surplus % entries_per_batch(stream.as_stream(), len);
+        }
         let count = match self.limit.or(self.is_approximate.then_some(APPROXIMATE_LIMIT)) {
             Some(limit @ 1..) => surplus.min(limit),
             _ => surplus,
@@ -114,6 +123,11 @@ impl Trim {
         stream.remove_entries(ids.iter().copied());
         ids.len()
     }
+}
+
+/// Goes by the average size of the stream's `len` entries, so that no entry has to be read.
+fn entries_per_batch(stream: Stream<'_>, len: usize) -> usize {
+    (BATCH_BYTES_MAX * len / stream.0.bytes()).clamp(1, BATCH_ENTRIES_MAX)
 }
 
 /// As in Redis, the references to entries that were removed earlier stay.

@@ -147,3 +147,15 @@ fn hexpire_without_a_condition_saves_the_lookup_of_the_old_time() {
     });
     assert!(plain[0] < conditional[0] && plain[1] < conditional[1], "{plain:?} {conditional:?}");
 }
+
+#[test]
+fn approximate_trimming_keeps_less_than_a_batch_beyond_the_threshold() {
+    for (value_bytes, additions, length) in [(1, 2, 2), (1, 100, 100), (1, 101, 1), (5000, 3, 1)] {
+        let mut slot = Slot { value_bytes_max: 1 << 20, ..slot() };
+        for _ in 0..additions {
+            slot.run(&format!("XADD s MAXLEN ~ 1 * f {}", "v".repeat(value_bytes)));
+        }
+        assert_eq!(slot.run("XLEN s"), format!(":{length}"));
+        assert_eq!(slot.run("XTRIM s MAXLEN ~ 0"), format!(":{length}"));
+    }
+}
