@@ -25,6 +25,7 @@ pub use machine::{
 pub use preprocess::calls::{DeclaredKeyCall, declared_key_calls};
 pub use preprocess::extensions::{luau_extension_line, server_global_line};
 pub use preprocess::functions::FunctionLiterals;
+pub use preprocess::results::may_use_reply_of;
 pub use run::Host;
 
 /// A script's SHA-1 in lowercase hexadecimal, as `EVALSHA` takes it.

@@ -7,3 +7,4 @@ pub(crate) mod extensions;
 pub(crate) mod functions;
 mod lexer;
 pub(crate) mod nesting;
+pub(crate) mod results;

@@ -1,6 +1,7 @@
 //! The Pub/Sub commands: their rows, and PUBLISH inside a script or a transaction. The client's
 //! shard executes all others, with the help of the [directory].
 
+pub mod counts;
 pub mod directory;
 
 use piccolo_resp::{Args, Reply};
@@ -30,7 +31,7 @@ pub(crate) const ROWS: &[Row] = commands! {
     requires MESSAGING;
     "publish" 3 [PUBSUB STALE FAST MAY_WRITE] (0 0 0) PubSub "2.0.0" Messaging(Publish(Channel)),
         "Send a message to the subscribers of a channel",
-        note: "Counts receivers on all nodes; 0 inside a script. See [messaging](messaging.md).";
+        note: "Counts receivers on all nodes. See [messaging](messaging.md).";
     "subscribe" -2 [PUBSUB NOSCRIPT STALE NOQUEUE] (0 0 0) PubSub "2.0.0"
         Messaging(Subscribe(Channel)),
         "Listen for messages to channels";
@@ -152,6 +153,12 @@ pub fn check_publish(args: &Args<'_>, earlier_bytes: usize) -> Result<(), &'stat
     }
 }
 
+/// The error for PUBSUB CHANNELS or SHARDCHANNELS with more than one pattern.
+pub fn subcommand_arity_error(args: &Args<'_>) -> String {
+    let name = args.get(1).escape_ascii();
+    format!("ERR unknown subcommand or wrong number of arguments for '{name}'. Try PUBSUB HELP.")
+}
+
 /// The messages of one execution on a slot. They are published once its change is committed.
 #[derive(Debug, Default)]
 pub struct UncommittedMessages {
@@ -176,13 +183,14 @@ impl UncommittedMessages {
         std::mem::take(&mut self.messages)
     }
 
-    /// Queues the message of `PUBLISH channel message` until the commit. Replies 0, since the
-    /// receivers are not known yet.
+    /// Queues the message of `PUBLISH channel message` until the commit, and replies
+    /// `receiver_count`.
     pub(crate) fn publish(
         &mut self,
         kind: TopicKind,
         args: &Args<'_>,
         reply_index: Option<usize>,
+        receiver_count: usize,
         reply: &mut Reply<'_>,
     ) {
         if let Err(text) = check_publish(args, self.bytes) {
@@ -191,6 +199,6 @@ impl UncommittedMessages {
         let (channel, payload) = (args.get(1).to_vec(), args.get(2).to_vec());
         self.bytes += size_of::<Message>() + channel.len() + payload.len();
         self.messages.push(Message { kind, channel, payload, reply_index });
-        reply.integer(0);
+        reply.count(receiver_count);
     }
 }

@@ -234,7 +234,7 @@ impl Execution<'_> {
             (Some(command), _) if command.flags.contains(Flags::PUBSUB) => {
                 match command.messaging() {
                     Some(MessagingCommand::Publish(kind)) => {
-                        scripts.published.publish(kind, &args, Some(0), reply);
+                        scripts.published.publish(kind, &args, Some(0), 0, reply);
                     }
                     _ => reply.error("ERR malformed request"),
                 }

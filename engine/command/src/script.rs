@@ -6,6 +6,7 @@
 pub mod cache;
 mod caller;
 mod calls;
+mod count_use;
 mod cross_slot;
 mod execution;
 pub mod gauges;
@@ -13,6 +14,7 @@ pub(crate) mod info;
 mod locality;
 pub mod timer;
 
+use std::cell::LazyCell;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,11 +31,13 @@ use super::acl::audit::Audit;
 use super::durability::Durability;
 use super::function::{FUNCTION_NOT_FOUND_ERROR, Function, NO_LEASE_ERROR, NoLease, SharedCatalog};
 use super::pubsub::UncommittedMessages;
+use super::pubsub::counts::SubscriberCounts;
 use super::spec::{Command, Place, ScriptGivenBy};
 use super::time::TimeSource;
 use cache::{ScriptCache, ScriptSha};
 use caller::{CallerCache, split_key_count};
 use calls::{BUFFER_BYTES_KEPT, CallBuffers, ScriptHost, ScriptRun};
+use count_use::CountUses;
 use execution::{Restart, ScriptExecution};
 use gauges::{ScriptGauges, ScriptKind, ScriptMemory};
 use timer::Timer;
@@ -68,6 +72,10 @@ pub struct ScriptingState {
     pub durability: Durability,
     /// What the scripts or the transaction of the current execution have published.
     pub published: UncommittedMessages,
+    /// What the current execution knows about subscribers. If that was not enough, the execution
+    /// [must restart](Self::must_restart), and the caller makes or cancels the lookup.
+    pub subscribers: SubscriberCounts,
+    count_uses: CountUses,
     /// Records the refused calls and the flushes of scripts.
     audit: Arc<Audit>,
     /// The caller of the next script, if that runs at its client's shard. The run takes it.
@@ -214,7 +222,8 @@ impl ScriptingState {
     /// Whether a script was aborted since [`Self::allow_restart`] because it needs another slot.
     /// Its execution has changed nothing, and must run again as a transaction across slots.
     ///
-    /// Also true, even if no restart was allowed, if a function must wait for the shard's lease.
+    /// Also true, even if no restart was allowed, if a function must wait for the shard's lease,
+    /// or a script for a lookup of subscribers.
     #[inline]
     pub fn must_restart(&mut self) -> bool {
         std::mem::take(&mut self.execution.restart) == Restart::Needed
@@ -328,6 +337,7 @@ impl ScriptingState {
         let has_key_in_slot = !keys.is_empty();
         let input =
             Input { arguments: (keys.end..args.len()).map(word), keys: keys.map(word), resp3 };
+        let uses_receiver_count = LazyCell::new(|| self.count_uses.may_use_receiver_count(code));
         let mut script_run = ScriptRun {
             keyspace,
             caller: &caller,
@@ -341,6 +351,8 @@ impl ScriptingState {
             next_random_seed,
             gauges,
             published: &mut self.published,
+            subscribers: &mut self.subscribers,
+            uses_receiver_count: &|| *uses_receiver_count,
             slot_bytes_before_writes: &mut execution.slot_bytes_before_writes,
             restart: &mut execution.restart,
             has_written: false,
@@ -355,7 +367,22 @@ impl ScriptingState {
             reply_buffer,
         );
         execution.is_aborted = was_stopped || script_run.has_failed_at_limit(reply_buffer);
-        let ScriptRun { has_written, first_key_slot, .. } = script_run;
+        let ScriptRun { has_written, mut first_key_slot, .. } = script_run;
+        if self.subscribers.needs_lookup() {
+            if gauges.is_killed() {
+                self.subscribers.cancel_lookup();
+                execution.is_aborted = true;
+                return Err(ScriptKind::of(args).killed_error().to_owned());
+            } else if limits.slot.is_some() {
+                (execution.is_aborted, execution.restart) = (true, Restart::Needed);
+            } else {
+                // Only a leader looks up subscribers, so a script without keys needs some slot.
+                self.subscribers.cancel_lookup();
+                if execution.is_aborted || self.published.is_empty() {
+                    first_key_slot.get_or_insert_default();
+                }
+            }
+        }
         buffers.end_run(&self.audit, || {
             let needs_leader = first_key_slot.is_some() || !self.published.is_empty();
             limits.slot.is_none() && needs_leader || execution.restart == Restart::Needed

@@ -20,7 +20,8 @@ use crate::bad_argument::BadArgument;
 use crate::durability::Durability;
 use crate::in_slot;
 use crate::monitor::{Lines, Origin};
-use crate::pubsub::{MessagingCommand, UncommittedMessages};
+use crate::pubsub::counts::SubscriberCounts;
+use crate::pubsub::{MessagingCommand, TopicKind, UncommittedMessages};
 use crate::script::gauges::{ScriptGauges, ScriptKind};
 use crate::spec::{Command, Flags, Group, Merge, Place, ResolveError, SessionCommand};
 use crate::time::TimeSource;
@@ -144,6 +145,9 @@ pub(super) struct ScriptRun<'a, 'k> {
     pub(super) gauges: &'a ScriptGauges,
     /// The Pub/Sub messages that the script has published so far.
     pub(super) published: &'a mut UncommittedMessages,
+    pub(super) subscribers: &'a mut SubscriberCounts,
+    /// Whether the script may use the reply of PUBLISH.
+    pub(super) uses_receiver_count: &'a dyn Fn() -> bool,
     /// The slot's size before the first write of this script, or of any script in its transaction.
     pub(super) slot_bytes_before_writes: &'a mut Option<usize>,
     /// Whether the request starts again as a transaction if the script needs another slot.
@@ -299,13 +303,13 @@ impl ScriptRun<'_, '_> {
                     .select(databases::parse_in_same_slot(self.keyspace.database(), args.get(1))?);
                 reply.ok();
             }
-            _ => self.publish(command, args, reply)?,
+            _ => self.run_messaging_command(command, args, reply)?,
         }
         Ok(())
     }
 
-    /// Runs PUBLISH or SPUBLISH, and refuses any other command.
-    fn publish(
+    /// Runs PUBLISH, SPUBLISH or PUBSUB, and refuses any other command.
+    fn run_messaging_command(
         &mut self,
         command: &Command,
         args: &Args<'_>,
@@ -313,15 +317,38 @@ impl ScriptRun<'_, '_> {
     ) -> Result<(), &'static str> {
         match command.messaging() {
             Some(MessagingCommand::Publish(_)) if self.limits.only_reads => Err(READ_ONLY_ERROR),
-            Some(MessagingCommand::Publish(_)) if self.published.is_refused => {
+            Some(_) if self.published.is_refused && !command.flags.contains(Flags::NOSCRIPT) => {
                 Err(MEMBER_TOO_OLD_ERROR)
             }
             Some(MessagingCommand::Publish(kind)) => {
-                self.published.publish(kind, args, None, reply);
+                let count = self.receiver_count(kind, args);
+                self.published.publish(kind, args, None, count, reply);
                 Ok(())
             }
+            Some(which) if self.subscribers.run_pubsub(which, args, reply) => Ok(()),
             _ => Err("ERR This Redis command is not allowed from script"),
         }
+    }
+
+    /// The reply to PUBLISH, or 0 if the script ignores it.
+    fn receiver_count(&mut self, kind: TopicKind, args: &Args<'_>) -> usize {
+        if (self.uses_receiver_count)() {
+            self.subscribers.receiver_count(kind, args.get(1))
+        } else {
+            0
+        }
+    }
+
+    /// Whether the reply to a command needs numbers of subscribers that are not known yet.
+    pub(super) fn needs_subscriber_lookup(&mut self, command: &Command, args: &Args<'_>) -> bool {
+        match command.messaging() {
+            Some(MessagingCommand::Publish(kind)) => _ = self.receiver_count(kind, args),
+            Some(which) => {
+                self.subscribers.run_pubsub(which, args, &mut Reply::new(&mut Vec::new(), false));
+            }
+            None => return false,
+        }
+        self.subscribers.needs_lookup()
     }
 
     /// Fails if a key is outside the script's slot. A trial run has no slot: it records the slot of

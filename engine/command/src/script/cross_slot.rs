@@ -15,6 +15,7 @@ use piccolo_store::{KeyHasher, Tables};
 
 use super::caller::Caller;
 use super::calls::{CallBuffers, ScriptHost, ScriptRun};
+use super::count_use::CountUses;
 use super::execution::Restart;
 use super::gauges::{Killable, ScriptGauges, ScriptKind};
 use super::timer::{ScriptTime, Timer};
@@ -22,6 +23,7 @@ use super::{SCRIPTS_DISABLED, ScriptLimits, ScriptingState, forwarded_keys};
 use crate::acl::audit::Audit;
 use crate::durability::Durability;
 use crate::function::{FUNCTION_NOT_FOUND_ERROR, SharedCatalog};
+use crate::pubsub::counts::SubscriberCounts;
 use crate::pubsub::{Message, UncommittedMessages};
 use crate::time::TimeSource;
 use crate::{Command, Place, lookup};
@@ -60,6 +62,7 @@ pub struct CrossSlotScripts {
     caller: Caller,
     audit: Arc<Audit>,
     spare_machines: SpareMachines,
+    count_uses: CountUses,
     gauges: Arc<ScriptGauges>,
     time_limit: ScriptTime,
     /// Reads the Unix time for TIME; without it, the caller's `now` is used.
@@ -107,6 +110,7 @@ impl ScriptingState {
             caller,
             audit: self.audit.clone(),
             spare_machines: self.spare_machines.clone(),
+            count_uses: self.count_uses.clone(),
             gauges: self.gauges.clone(),
             time_limit: self.timer.time_limit,
             wall_clock: self.time.clock,
@@ -119,7 +123,8 @@ impl ScriptingState {
     }
 }
 
-/// A command that a script has called, and that needs keys.
+/// A command that a script has called, and that needs keys or a
+/// [lookup of subscribers](CrossSlotScript::subscribers_to_look_up).
 #[derive(Debug)]
 pub struct ScriptCall {
     /// The command.
@@ -167,6 +172,9 @@ pub struct CrossSlotScript {
     time: TimeSource,
     /// The Pub/Sub messages that the script has published so far.
     published: UncommittedMessages,
+    subscribers: SubscriberCounts,
+    /// Whether the script may use the reply of PUBLISH.
+    uses_receiver_count: bool,
     buffers: CallBuffers,
 }
 
@@ -201,6 +209,8 @@ impl CrossSlotScript {
         time.clock = settings.wall_clock;
         Ok(Self {
             settings: settings.clone(),
+            uses_receiver_count: settings.count_uses.may_use_receiver_count(code),
+            subscribers: SubscriberCounts::default(),
             limits: limits.with_header(run.header)?,
             ignores_memory: run.header.ignores_memory,
             killable: None,
@@ -252,6 +262,8 @@ impl CrossSlotScript {
             next_random_seed: &mut settings.seed,
             gauges: &settings.gauges,
             published,
+            subscribers: &mut self.subscribers,
+            uses_receiver_count: &|| self.uses_receiver_count,
             slot_bytes_before_writes: &mut None,
             restart: &mut Restart::Impossible,
             has_written: false,
@@ -276,12 +288,18 @@ impl CrossSlotScript {
         match (is_aborted, call) {
             (None, Some(mut call)) => {
                 call.ignores_memory = *ignores_memory;
-                *ignores_memory |= call.command.is_write();
+                *ignores_memory |= call.command.is_write() && call.command.messaging().is_none();
                 ScriptProgress::Called(call)
             }
             (Some(false), _) => ScriptProgress::Finished(out, published.take()),
             _ => ScriptProgress::Aborted(out),
         }
+    }
+
+    /// After a call of PUBLISH or PUBSUB: the numbers to complete. The script then resumes without
+    /// a reply.
+    pub fn subscribers_to_look_up(&mut self) -> &mut SubscriberCounts {
+        &mut self.subscribers
     }
 
     /// From now on SCRIPT KILL stops the script, also while it is suspended.
@@ -321,20 +339,20 @@ impl Host for SuspendingHost<'_, '_, '_, '_> {
             bytes.extend_from_slice(word);
         }
         let (args, run) = (Args::new(&bytes, &spans), &mut *self.local.script_run);
-        let Ok(command @ Command { place: Slot(_) | Split(..) | Across(_) | Sweep(_), .. }) =
-            lookup::resolve(&args)
-        else {
+        let Ok(command) = lookup::resolve(&args) else { return true };
+        if matches!(command.place, Slot(_) | Split(..) | Across(_) | Sweep(_)) {
+            let mut checked = run.caller.check(command, &args, run.audit, run.keyspace.now());
+            if checked.is_ok() && command.is_write() {
+                checked = run.check_write(command, &args);
+            }
+            if let Err(text) = checked {
+                Reply::new(&mut self.refusal, resp3).error(&text);
+                return true;
+            }
+            run.show_to_monitors(&args, &mut self.local.buffers.monitor_lines);
+        } else if !run.needs_subscriber_lookup(command, &args) {
             return true;
-        };
-        let mut checked = run.caller.check(command, &args, run.audit, run.keyspace.now());
-        if checked.is_ok() && command.is_write() {
-            checked = run.check_write(command, &args);
         }
-        if let Err(text) = checked {
-            Reply::new(&mut self.refusal, resp3).error(&text);
-            return true;
-        }
-        run.show_to_monitors(&args, &mut self.local.buffers.monitor_lines);
         let (args, database) = (args.owned(&Lender::default()), run.keyspace.database());
         self.call = Some(ScriptCall { command, args, database, resp3, ignores_memory: false });
         false

@@ -7,6 +7,7 @@ mod dispatch;
 mod resume;
 mod serve;
 pub(crate) mod siblings;
+mod subscriber_lookups;
 
 use std::collections::VecDeque;
 use std::ops::{Deref, DerefMut};
@@ -21,6 +22,7 @@ use crate::shard::features::leader::Replicas;
 use crate::shard::features::messaging::leader::ClientsRequest;
 use crate::shard::features::scripts::leader::LibraryLeases;
 use crate::shard::features::transactions::leader::{Participants, Unresolved};
+use subscriber_lookups::SubscriberLookups;
 
 /// The slots of one shard. It dereferences to its replicas.
 #[derive(Debug)]
@@ -34,6 +36,7 @@ pub(crate) struct Slots {
     /// The direct requests about users, which the clients layer answers.
     pub(crate) user_requests: Vec<ClientsRequest>,
     pub(crate) library_leases: Box<LibraryLeases>,
+    pub(crate) subscriber_lookups: Box<SubscriberLookups>,
     /// This shard's state as a participant in transactions across slots.
     participants: Participants,
     backups: Backups,
@@ -54,6 +57,7 @@ impl Slots {
             clients_requests: VecDeque::new(),
             user_requests: Vec::new(),
             library_leases: Box::default(),
+            subscriber_lookups: Box::default(),
             participants: Participants::default(),
             backups: Backups::default(),
         }

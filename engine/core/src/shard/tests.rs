@@ -17,6 +17,7 @@ mod overdue;
 mod rename;
 mod script_errors;
 mod split;
+mod subscriber_counts;
 mod sweeps;
 mod transactions;
 mod wal;

@@ -57,7 +57,7 @@ fn the_messages_of_a_connection_stay_in_order_around_scripts() {
     node.call(subscriber, "SUBSCRIBE c");
     let script = "EVAL \"return redis.call('publish', 'c', ARGV[1])\"";
     let lines = format!("{script} 1 k 1\nPUBLISH c 2\n{script} 1 k 3\nPUBLISH c 4\n{script} 0 5");
-    assert_eq!(node.call(node.client, &lines), ":0 :1 :0 :1 :0");
+    assert_eq!(node.call(node.client, &lines), ":1 :1 :1 :1 :1");
     let expected: Vec<_> = (1..=5).map(|n| format!("*3 $7 message $1 c $1 {n}")).collect();
     assert_eq!(node.call(subscriber, ""), expected.join(" "));
 }

@@ -18,6 +18,7 @@ use piccolo_schema::ids::Era;
 use piccolo_schema::time::Moment;
 
 use super::blocking::{BlockedClients, EndOfWait};
+use super::pubsub::counting::start_due_lookups;
 use super::pubsub::deliveries::Deliveries;
 use super::pubsub::event_setting::EventSetting;
 use super::pubsub::fan_out::FanOut;
@@ -117,6 +118,7 @@ impl Messaging {
         {
             self.on_request(io, &request);
         }
+        start_due_lookups(io);
         self.run_publisher(io);
         self.tracking.evict(io);
         self.tracking.invalidations.send(io, &mut self.fan_out);
@@ -128,6 +130,7 @@ impl Messaging {
         !slots.clients_requests.is_empty()
             || !slots.observers.publications.committed.is_empty()
             || has_standing_work(slots)
+            || slots.subscriber_lookups.has_due()
             || !self.closed.is_empty()
             || self.publisher.has_work()
             || self.tracking.has_work()
@@ -245,6 +248,7 @@ impl Messaging {
         io.forwarder.direct.tick(io.slots, io.env, &mut io.connections.task_queue);
         self.blocked.tick(io);
         self.publisher.tick(io);
+        io.slots.free_subscriber_counts();
         self.tracking.prefixes.tick(io, &mut self.tracking.invalidations, !is_cut_off);
         self.tracking.invalidations.tick(io);
         self.fan_out.tick(io.connections, now, |node| members.over.contains(&node));

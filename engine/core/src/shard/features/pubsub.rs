@@ -5,8 +5,10 @@
 //! | [`subscriptions`], [`fan_out`] | subscribers, and the messages for them |
 //! | [`publisher`], [`deliveries`] | messages on their way to the subscribers' shards |
 //! | [`leader`] | the messages that a slot's changes produce |
+//! | [`counting`] | the numbers of subscribers that scripts need |
 //! | [`event_setting`] | spreads `notify-keyspace-events` |
 
+pub(crate) mod counting;
 pub(crate) mod deliveries;
 pub(crate) mod event_setting;
 pub(crate) mod fan_out;

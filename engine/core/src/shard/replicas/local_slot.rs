@@ -180,6 +180,23 @@ impl LocalSlot {
         self.transition_state().held_requests.push(work, requester)
     }
 
+    /// Queues a request that must run again, ahead of all others.
+    pub(crate) fn hold_request_first(
+        &mut self,
+        work: &SlotWorkRequest<'_>,
+        requester: Requester,
+        is_marked: bool,
+    ) {
+        self.transition_state().held_requests.push_first(work, requester, is_marked);
+    }
+
+    /// Tells the requests that are held now from later ones.
+    pub(crate) fn mark_held_requests(&mut self) {
+        if let Some(transition) = &mut self.transition_state {
+            transition.held_requests.mark_all();
+        }
+    }
+
     /// Bytes of held requests whose deadline has passed.
     pub(crate) fn overdue_held_bytes(&self, now: Moment) -> usize {
         self.transition_state

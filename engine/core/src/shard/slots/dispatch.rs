@@ -82,7 +82,7 @@ impl Slots {
             return env.reply(requester, MALFORMED_REQUEST);
         }
         scripts.allow_restart();
-        self.execute(env, slot_index, &SlotWorkRequest { head, body }, requester);
+        self.execute_part(env, slot_index, work, &SlotWorkRequest { head, body }, requester);
     }
 
     /// Executes a request of a backup or a restore.

@@ -78,6 +78,9 @@ impl Slots {
         let Some(held) = self.local_slots[slot_index].take_held_request() else { return false };
         if held.is_overdue(env.context.now.moment) {
             env.refuse(held.requester, ClusterError::NotServed(self.slot_at(slot_index)));
+        } else if serves && held.is_marked {
+            let work = held.as_slot_work_request();
+            self.execute_with_subscriber_counts(env, slot_index, &work, held.requester);
         } else if serves {
             self.execute(env, slot_index, &held.as_slot_work_request(), held.requester);
         } else {
@@ -86,8 +89,8 @@ impl Slots {
         true
     }
 
-    /// Whether the oldest held request of a slot must keep waiting, for a lock, the disk or a
-    /// second voter. In the last case it also requests that voter.
+    /// Whether the oldest held request of a slot must keep waiting, for a lock, messaging, the disk
+    /// or a second voter. In the last case it also requests that voter.
     fn must_oldest_wait(&mut self, env: &ShardEnv, slot_index: usize) -> bool {
         let (local_slot, now) = (&self.local_slots[slot_index], env.context.now.moment);
         let Some(work) = local_slot.oldest_held_request().filter(|work| work.head.deadline > now)
@@ -95,6 +98,7 @@ impl Slots {
             return false;
         };
         local_slot.admission(&work) == Admission::Blocked
+            || self.subscriber_lookups.is_unfinished(work.head.slot)
             || self.feed.must_wait_for_disk(&work)
             || local_slot.needs_second_voter_for(&work)
                 && self.request_second_voter(env, slot_index)

@@ -92,10 +92,23 @@ impl Slots {
 
     /// Executes a request as the serving leader. Replies at once, or queues the reply until the
     /// changes that it depends on are committed, and durable if required.
+    #[inline]
     pub(crate) fn execute(
         &mut self,
         env: &mut ShardEnv,
         slot_index: usize,
+        work: &SlotWorkRequest<'_>,
+        requester: Requester,
+    ) {
+        self.execute_part(env, slot_index, work, work, requester);
+    }
+
+    /// Executes `work`, which is all of `request`, or the commands of a `Try` step.
+    pub(super) fn execute_part(
+        &mut self,
+        env: &mut ShardEnv,
+        slot_index: usize,
+        request: &SlotWorkRequest<'_>,
         work: &SlotWorkRequest<'_>,
         requester: Requester,
     ) {
@@ -115,11 +128,15 @@ impl Slots {
         let mut reply = std::mem::take(&mut self.scratch.reply);
         let mut chunks = std::mem::take(&mut self.scratch.long_reply_value_chunks);
         let writer = &mut Reply::new(&mut reply, resp3).with_chunks(&mut chunks);
-        let request = (kind, source, work.body);
-        let awaited = self.run_request_commands(env, slot_index, database, request, writer);
+        let commands = (kind, source, work.body);
+        let awaited = self.run_request_commands(env, slot_index, database, commands, writer);
         self.set_writer(None);
         if self.scripts.must_restart() {
-            self.answer_restart(env, slot_index, work, requester);
+            if self.scripts.subscribers.needs_lookup() {
+                self.hold_for_subscriber_lookup(env, slot_index, request, requester);
+            } else {
+                self.answer_restart(env, slot_index, work, requester);
+            }
         } else if is_error(&reply) && lacks_lease_for(&self.scripts, work) {
             env.answer(requester, Answer::Failure(&reply));
         } else if let (Some(chunk), None) = (chunks.first(), awaited) {

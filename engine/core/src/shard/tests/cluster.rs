@@ -276,6 +276,14 @@ impl Cluster {
         assert!((0..100).any(|_| !self.run_round()), "the nodes keep sending");
     }
 
+    /// As [`Self::run`], and also takes the turns that resume held requests.
+    pub(super) fn run_held_requests(&mut self) {
+        assert!((0..100).any(|_| {
+            self.run();
+            !self.shards.iter().any(|shard| shard.slots.has_more_work())
+        }));
+    }
+
     /// Has each node take one turn, and delivers the packets. Returns whether there were any.
     pub(super) fn run_round(&mut self) -> bool {
         self.shards.iter_mut().for_each(Shard::turn);

@@ -411,7 +411,7 @@ fn a_leader_transfer_waits_for_the_slots_messages_but_not_for_long() {
         let subscriber = cluster.client(C);
         call(&mut cluster, subscriber, "SUBSCRIBE news");
         cluster.pause(requests(A, C));
-        call_at(&mut cluster, A, "EVAL return(redis.call('publish','news',1)) 1 k");
+        call_at(&mut cluster, A, "EVAL redis.call('publish','news',1) 1 k");
         cluster.step(A, Step::Transfer(B));
         assert!(!cluster.group(B).serves());
         if is_delivered {
@@ -429,10 +429,10 @@ fn a_subscriber_is_closed_if_a_former_leaders_message_follows_its_successors() {
     let subscriber = cluster.client(C);
     call(&mut cluster, subscriber, "SUBSCRIBE news");
     cluster.pause(requests(A, C));
-    call_at(&mut cluster, A, "EVAL return(redis.call('publish','news',1)) 1 k");
+    call_at(&mut cluster, A, "EVAL redis.call('publish','news',1) 1 k");
     cluster.step(A, Step::Transfer(B));
     (0..2).for_each(|_| cluster.wait(TICK));
-    call_at(&mut cluster, B, "EVAL return(redis.call('publish','news',2)) 1 k");
+    call_at(&mut cluster, B, "EVAL redis.call('publish','news',2) 1 k");
     assert_eq!(read(&mut cluster, subscriber), "*3 $7 message $4 news $1 2");
     cluster.resume(requests(A, C));
     assert!(!cluster.is_open(subscriber));

@@ -222,11 +222,7 @@ impl Messaging {
                 });
             }
             MessagingCommand::Channels(_) if given.len() > 1 => {
-                return Err(format!(
-                    "ERR unknown subcommand or wrong number of arguments for '{}'. \
-                     Try PUBSUB HELP.",
-                    args.get(1).escape_ascii()
-                ));
+                return Err(pubsub::subcommand_arity_error(args));
             }
             MessagingCommand::Channels(kind) => {
                 query(io, client, shards, &names(kind), |answers, reply| {

@@ -119,7 +119,9 @@ impl Clients {
             held_reply = is_held.then(|| reply.split_off(start));
         });
         if must_restart {
-            slots.scripts.on_left_slot(&env.context.hasher, text, &call.args);
+            if !slots.scripts.subscribers.cancel_lookup() {
+                slots.scripts.on_left_slot(&env.context.hasher, text, &call.args);
+            }
             return None;
         }
         if let Some(reply) = held_reply {

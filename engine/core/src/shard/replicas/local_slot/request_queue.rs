@@ -16,6 +16,8 @@ pub(crate) struct HeldRequest {
     header: SlotRequestHeader,
     body: Vec<u8>,
     pub(crate) requester: Requester,
+    /// It was held at the last [`RequestQueue::mark_all`].
+    pub(crate) is_marked: bool,
 }
 
 impl HeldRequest {
@@ -49,9 +51,32 @@ impl RequestQueue {
             return false;
         }
         self.bytes += work.body.len();
-        let request = HeldRequest { header: work.head, body: work.body.to_vec(), requester };
+        let request = HeldRequest {
+            header: work.head,
+            body: work.body.to_vec(),
+            requester,
+            is_marked: false,
+        };
         self.requests.push_back(request);
         true
+    }
+
+    /// Puts back a request whose turn it was, even if the queue is full.
+    pub(super) fn push_first(
+        &mut self,
+        work: &SlotWorkRequest<'_>,
+        requester: Requester,
+        is_marked: bool,
+    ) {
+        self.bytes += work.body.len();
+        let (header, body) = (work.head, work.body.to_vec());
+        self.requests.push_front(HeldRequest { header, body, requester, is_marked });
+    }
+
+    pub(super) fn mark_all(&mut self) {
+        for request in &mut self.requests {
+            request.is_marked = true;
+        }
     }
 
     pub(super) fn first(&self) -> Option<&HeldRequest> {

@@ -26,6 +26,7 @@ use super::{Coordinator, error_reply, run_task, values, write_reply};
 use crate::shard::features::keyspace::cross_slot::cross_slot_task;
 use crate::shard::features::keyspace::split::Split;
 use crate::shard::features::keyspace::sweep::Sweep;
+use crate::shard::features::pubsub::counting::count_subscribers;
 use crate::shard::protocol::internal::Internal;
 use crate::shard::protocol::slot_request::{SlotRequest, encode_command, is_error};
 use crate::shard::protocol::step::{ReplyFormat, RunMode};
@@ -91,6 +92,12 @@ impl Call<'_, '_> {
                 duration if duration > SCRIPT_DURATION_MAX => break,
                 duration if duration > KILLABLE_AFTER => script.allow_kill(),
                 _ => {}
+            }
+            if command.messaging().is_some() {
+                self.attempt.begin_round().await?;
+                count_subscribers(script.subscribers_to_look_up()).await;
+                reply = None;
+                continue;
             }
             let (args, format) = (args.args(), ReplyFormat { resp3, is_for_script: true });
             if coordinator.tracks_reads && command.flags.contains(Flags::READONLY) {

@@ -155,6 +155,7 @@ impl Participant<'_> {
         self.replicas.charge_turn(reply.len());
         // Only the coordinator can publish after the commit, so it runs such a script too.
         let must_restart = self.scripts.must_restart() | !self.scripts.published.take().is_empty();
+        self.scripts.subscribers.cancel_lookup();
         let is_aborted = self.scripts.end_tentative_execution();
         if reply.len() > BODY_BYTES_MAX && requester.is_remote() {
             reply = too_long::fit_into_frame(Kind::of(kind, body), &reply, format.resp3);

@@ -1,0 +1,94 @@
+//! Holds a script at the front of its slot's queue until its shard has counted the subscribers that
+//! the script needs. So no later command overtakes the script.
+//!
+//! The numbers also serve the requests that were in the queue when the first lookup began. A later
+//! request may follow a SUBSCRIBE that they lack.
+
+use std::collections::BTreeMap;
+
+use piccolo_command::pubsub::counts::SubscriberCounts;
+use piccolo_schema::ids::Slot;
+
+use super::Slots;
+use crate::shard::env::ShardEnv;
+use crate::shard::mesh::work::{Requester, SlotWorkRequest};
+
+/// The lookups of one shard: at most one for each slot.
+#[derive(Debug, Default)]
+pub(crate) struct SubscriberLookups {
+    /// `None` until the slot's lookup has finished.
+    results: BTreeMap<Slot, Option<SubscriberCounts>>,
+    due: Vec<(Slot, SubscriberCounts)>,
+}
+
+impl SubscriberLookups {
+    pub(crate) fn has_due(&self) -> bool {
+        !self.due.is_empty()
+    }
+
+    pub(super) fn is_unfinished(&self, slot: Slot) -> bool {
+        matches!(self.results.get(&slot), Some(None))
+    }
+}
+
+impl Slots {
+    /// Holds a request that was just rolled back because its script needs a lookup.
+    pub(super) fn hold_for_subscriber_lookup(
+        &mut self,
+        env: &mut ShardEnv,
+        slot_index: usize,
+        work: &SlotWorkRequest<'_>,
+        requester: Requester,
+    ) {
+        let (slot, counts) = (work.head.slot, std::mem::take(&mut self.scripts.subscribers));
+        env.context.uses_messaging = true;
+        self.local_slots[slot_index].hold_request_first(work, requester, !counts.is_new());
+        self.held_requests.schedule_resume(slot);
+        if !self.subscriber_lookups.is_unfinished(slot) {
+            self.subscriber_lookups.results.insert(slot, None);
+            self.subscriber_lookups.due.push((slot, counts));
+        }
+    }
+
+    /// The next lookup to start. Marks the held requests that may use its result.
+    pub(crate) fn next_subscriber_lookup(&mut self) -> Option<(Slot, SubscriberCounts)> {
+        let (slot, counts) = self.subscriber_lookups.due.pop()?;
+        if counts.is_new() {
+            let slot_index = self.slot_index(slot);
+            self.local_slots[slot_index].mark_held_requests();
+        }
+        Some((slot, counts))
+    }
+
+    pub(crate) fn finish_subscriber_lookup(&mut self, slot: Slot, counts: SubscriberCounts) {
+        self.subscriber_lookups.results.insert(slot, Some(counts));
+        self.replicas.on_unlocked(self.replicas.slot_index(slot));
+    }
+
+    /// Executes a marked request with the result of its slot's lookup.
+    #[cold]
+    pub(super) fn execute_with_subscriber_counts(
+        &mut self,
+        env: &mut ShardEnv,
+        slot_index: usize,
+        work: &SlotWorkRequest<'_>,
+        requester: Requester,
+    ) {
+        let slot = work.head.slot;
+        let counts = self.subscriber_lookups.results.remove(&slot).flatten();
+        self.scripts.subscribers = counts.unwrap_or_default();
+        self.execute(env, slot_index, work, requester);
+        let counts = std::mem::take(&mut self.scripts.subscribers);
+        if self.local_slots[slot_index].has_held_requests() {
+            self.subscriber_lookups.results.entry(slot).or_insert(Some(counts));
+        }
+    }
+
+    /// Frees the results for which no request waits any more.
+    pub(crate) fn free_subscriber_counts(&mut self) {
+        let Self { replicas, subscriber_lookups, .. } = self;
+        subscriber_lookups.results.retain(|slot, result| {
+            result.is_none() || replicas.local_slots[replicas.slot_index(*slot)].has_held_requests()
+        });
+    }
+}
