@@ -20,5 +20,6 @@ mod split;
 mod subscriber_counts;
 mod sweeps;
 mod transactions;
+mod waiters;
 mod wal;
 mod watch;

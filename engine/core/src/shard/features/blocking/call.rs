@@ -61,11 +61,11 @@ pub(super) enum WaitState {
 }
 
 impl KeyRun {
-    /// Prepares a take. Returns the id of the WAIT that has woken the client; 0 for none.
-    pub(super) fn take_wake_up(&mut self) -> u64 {
+    /// Prepares a take. Returns the id of the WAIT that the take ends; 0 for none.
+    pub(super) fn end_wait(&mut self) -> u64 {
         match std::mem::replace(&mut self.wait, WaitState::NotSent(Moment(0))) {
-            WaitState::Woken(id) => id,
-            _ => 0,
+            WaitState::Sent(id) | WaitState::Woken(id) => id,
+            WaitState::NotSent(_) => 0,
         }
     }
 }
@@ -224,8 +224,14 @@ impl BlockingCall {
         }
     }
 
-    pub(super) fn woken_run(&self) -> Option<usize> {
-        self.runs.iter().position(|run| matches!(run.wait, WaitState::Woken(_)))
+    /// The runs to try if any is woken. One transaction may have filled the keys of several, whose
+    /// leaders report that in any order. So a pop first tries the earlier runs, and a read of
+    /// streams tries all. A run that has lost its WAIT may have no leader, and is left out.
+    pub(super) fn runs_after_wake_up(&self) -> Option<Vec<usize>> {
+        let woken = self.runs.iter().position(|run| matches!(run.wait, WaitState::Woken(_)))?;
+        let end = if self.blocking.reads_streams() { self.runs.len() } else { woken + 1 };
+        let is_lost = |run: &usize| matches!(self.runs[*run].wait, WaitState::NotSent(Moment(1..)));
+        Some((0..end).filter(|run| !is_lost(run)).collect())
     }
 
     /// Records the ids that a first take of XREAD has found. After the last one they replace each

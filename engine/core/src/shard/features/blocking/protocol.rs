@@ -48,13 +48,7 @@ pub(super) fn task(mut call: BlockingCall, runs_tried: usize) -> Task {
 /// Runs the command until its client has a reply or has gone. The futures of takes are boxed, so
 /// that a client that only waits needs no memory for them.
 async fn block(io: &Io, call: &mut BlockingCall, runs_tried: usize) {
-    // The keys are tried in their order, one run of keys in the same slot at a time.
-    for run in runs_tried..call.runs.len() {
-        if client(call).is_none() || with_shard(|shard| is_paused(shard, call)) {
-            break;
-        }
-        Box::pin(take(io, call, run)).await;
-    }
+    Box::pin(take_in_order(io, call, runs_tried..call.runs.len())).await;
     // A `$` that is resolved later would skip the entries in between.
     call.last_stream_ids = None;
     // All were empty. A WAIT at each slot's leader reports when a key has elements.
@@ -66,9 +60,9 @@ async fn block(io: &Io, call: &mut BlockingCall, runs_tried: usize) {
         }
         // A WAIT is lost with its leader. After a failover it is sent to the new one.
         call.on_wait_answers(wait_answers.take(), io.now().moment);
-        if let Some(run) = call.woken_run() {
-            // The take may still find nothing, and then the run needs a new WAIT.
-            Box::pin(take(io, call, run)).await;
+        if let Some(runs) = call.runs_after_wake_up() {
+            // A take may still find nothing, and then its run needs a new WAIT.
+            Box::pin(take_in_order(io, call, runs.into_iter())).await;
         } else {
             send_waits(call, &wait_answers);
             io.free_event_queue();
@@ -77,9 +71,19 @@ async fn block(io: &Io, call: &mut BlockingCall, runs_tried: usize) {
     }
 }
 
+/// Tries one run of keys at a time, until the command has ended.
+async fn take_in_order(io: &Io, call: &mut BlockingCall, runs: impl Iterator<Item = usize>) {
+    for run in runs {
+        if client(call).is_none() || with_shard(|shard| is_paused(shard, call)) {
+            break;
+        }
+        take(io, call, run).await;
+    }
+}
+
 /// Tries to pop or read the keys of one run, and replies if that ends the command.
 async fn take(io: &Io, call: &mut BlockingCall, run: usize) {
-    let (slot, wait) = (call.runs[run].slot, call.runs[run].take_wake_up());
+    let (slot, wait) = (call.runs[run].slot, call.runs[run].end_wait());
     if call.moves_across_slots() {
         return move_across_slots(io, call, wait).await;
     }
