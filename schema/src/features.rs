@@ -116,6 +116,9 @@ pub const USER_VOTERS: u64 = 1 << 34;
 /// The node keeps the receipts of pops and returns until they are acknowledged.
 pub const KEPT_RECEIPTS: u64 = 1 << 36;
 
+/// The node reads the WAIT that holds later commands until its client is served.
+pub const HELD_KEYS: u64 = 1 << 40;
+
 /// The feature bits that every node of this build has, whatever its settings and history.
 pub const SUPPORTED: u64 = DATABASES
     | SCRIPT_TEXTS
@@ -142,5 +145,6 @@ pub const SUPPORTED: u64 = DATABASES
     | FUNCTIONS
     | KEPT_RECEIPTS
     | MESSAGING
+    | HELD_KEYS
     | PACKED_BATCHES
     | TRANSACTIONS;

@@ -169,6 +169,7 @@ impl Shard {
     /// Sets how long a command waits for the leader of its slot. The default is [`DEADLINE`].
     pub fn set_leader_wait(&mut self, wait: std::time::Duration) {
         self.clients.forwarder.set_leader_wait(wait);
+        self.slots.leader_wait = wait;
         self.env.context.users.wait_max = Some(wait);
     }
 

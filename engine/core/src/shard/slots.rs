@@ -3,6 +3,7 @@
 //! A request that cannot take the fast path enters through [`Slots::serve`], which holds or
 //! redirects it, or passes it to its feature. This module calls no higher part: it queues answers.
 
+mod admission;
 mod dispatch;
 mod resume;
 mod serve;
@@ -11,6 +12,7 @@ mod subscriber_lookups;
 
 use std::collections::VecDeque;
 use std::ops::{Deref, DerefMut};
+use std::time::Duration;
 
 use piccolo_command::script::ScriptingState;
 use piccolo_wal::message::DiskStatus;
@@ -22,6 +24,7 @@ use crate::shard::features::leader::Replicas;
 use crate::shard::features::messaging::leader::ClientsRequest;
 use crate::shard::features::scripts::leader::LibraryLeases;
 use crate::shard::features::transactions::leader::{Participants, Unresolved};
+use crate::shard::mesh::work::DEADLINE;
 use subscriber_lookups::SubscriberLookups;
 
 /// The slots of one shard. It dereferences to its replicas.
@@ -40,6 +43,8 @@ pub(crate) struct Slots {
     /// This shard's state as a participant in transactions across slots.
     participants: Participants,
     backups: Backups,
+    /// The timeout of requests: `--leader-wait`.
+    pub(crate) leader_wait: Duration,
 }
 
 impl Slots {
@@ -60,6 +65,7 @@ impl Slots {
             subscriber_lookups: Box::default(),
             participants: Participants::default(),
             backups: Backups::default(),
+            leader_wait: DEADLINE,
         }
     }
 

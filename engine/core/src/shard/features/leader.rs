@@ -5,6 +5,7 @@ use piccolo_schema::time::Moment;
 use piccolo_store::Tables;
 
 use super::backup::leader::capture::Capture;
+use super::blocking::leader::holds::leave_fast_path_if_awaited;
 use super::messaging::leader::StandingRequests;
 use super::pubsub::leader::{Publications, publish_events};
 use super::transactions::leader::stored::load_locks;
@@ -73,6 +74,9 @@ impl Observer for Observers {
     fn on_commit(replicas: &mut Replicas, slot_index: usize) {
         if replicas.observers.history.is_some() {
             release_to_watchers(replicas, slot_index);
+        }
+        if replicas.observers.standing.is_some() {
+            leave_fast_path_if_awaited(replicas, slot_index);
         }
     }
 

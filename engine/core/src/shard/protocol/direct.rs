@@ -12,11 +12,11 @@ use piccolo_command::blocking::Awaited;
 use piccolo_command::pubsub::TopicKind;
 use piccolo_command::pubsub::directory::ShardAddress;
 #[cfg(test)]
-use piccolo_schema::features::{ACTIVITY_REPORTS, FUNCTIONS, MESSAGING, USERS};
+use piccolo_schema::features::{ACTIVITY_REPORTS, FUNCTIONS, HELD_KEYS, MESSAGING, USERS};
 use piccolo_store::keyspace::EventClasses;
 
 use super::codec::requests;
-use super::fields::{Encoded, Leadership, List, Word};
+use super::fields::{Encoded, Leadership, List, NonEmpty, Word};
 
 /// Set in the id of a direct request.
 pub(crate) const DIRECT_REQUEST_BIT: u64 = 1 << 31;
@@ -34,6 +34,11 @@ requests! {
         Wait "WAIT" {
             waited_micros: u64, awaited: Awaited, count: usize, keys: List<(Word<'a>, Word<'a>)>
         } => "client's shard", Direct, MESSAGING, Idempotent;
+        /// As above, for a command in one slot. Once it is answered, commands on its keys wait.
+        WaitAndHold "WAIT" {
+            waited_micros: u64, awaited: Awaited, count: usize, destination: Word<'a>,
+            keys: NonEmpty<(Word<'a>, Word<'a>)>
+        } => "client's shard", Direct, HELD_KEYS, Idempotent;
         /// Stands until the key changes, and answers with the writer or `FLUSHED`.
         Track "TRACK" { key: Word<'a> }
             => "client's shard", Direct, MESSAGING, Idempotent;

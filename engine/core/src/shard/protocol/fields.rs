@@ -16,6 +16,10 @@ pub(crate) type Word<'a> = &'a [u8];
 /// The last field of a request, which has all remaining words.
 pub(crate) type List<T> = SmallVec<[T; 4]>;
 
+/// A [`List`] with at least one item.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct NonEmpty<T>(pub(crate) List<T>);
+
 /// The last field of a request, whose items are RESP already.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Encoded<'a> {
@@ -144,6 +148,16 @@ impl<'a, T: Field<'a>> Field<'a> for List<T> {
 
     fn read(words: &mut Reader<'a>) -> Option<Self> {
         std::iter::from_fn(|| (!words.is_empty()).then(|| T::read(words))).collect()
+    }
+}
+
+impl<'a, T: Field<'a>> Field<'a> for NonEmpty<T> {
+    fn write(&self, words: &mut Writer<'_>) {
+        self.0.write(words);
+    }
+
+    fn read(words: &mut Reader<'a>) -> Option<Self> {
+        List::read(words).filter(|items| !items.is_empty()).map(Self)
     }
 }
 

@@ -47,16 +47,19 @@ pub(crate) struct TransitionState {
     pub(crate) locks: Option<Box<dyn SlotLocks>>,
     /// Writes wait for [a second voter](super::second_voter).
     pub(super) lacks_second_voter: bool,
+    /// Commands may have to wait for a woken client, so none takes the fast path.
+    may_have_held_keys: bool,
 }
 
 impl TransitionState {
-    /// Whether it has no held requests, fences, locks or staged entries. Ignores
+    /// Whether it has no held requests or keys, fences, locks or staged entries. Ignores
     /// `lacks_second_voter`.
     fn is_idle(&self) -> bool {
         self.held_requests.is_empty()
             && self.fences.is_empty()
             && self.locks.as_ref().is_none_or(|locks| locks.is_empty())
             && self.staged_snapshot.is_empty()
+            && !self.may_have_held_keys
     }
 }
 
@@ -251,6 +254,26 @@ impl LocalSlot {
     #[inline]
     pub(crate) fn admission(&self, work: &SlotWorkRequest<'_>) -> Admission {
         self.locks().map_or(Admission::InOrder, |locks| locks.admission(work))
+    }
+
+    #[inline]
+    pub(crate) fn may_have_held_keys(&self) -> bool {
+        self.transition_state.as_ref().is_some_and(|transition| transition.may_have_held_keys)
+    }
+
+    pub(crate) fn set_may_have_held_keys(&mut self, may_have: bool) {
+        if may_have != self.may_have_held_keys() {
+            self.transition_state().may_have_held_keys = may_have;
+            self.free_idle_transition();
+        }
+    }
+
+    /// Whether this node is the only replica, and writes wait only for woken clients.
+    pub(crate) fn is_alone_with_held_keys(&self) -> bool {
+        self.may_have_held_keys()
+            && self.group.as_ref().is_some_and(|group| group.is_alone())
+            && !self.has_locked_keys()
+            && !self.lacks_second_voter()
     }
 
     /// Removes fences so old that every request sent before them has timed out.

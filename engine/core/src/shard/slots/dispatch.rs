@@ -48,7 +48,10 @@ impl Slots {
                     standing.remove((source.node, source.shard, id));
                 }
             }
-            Direct::Wait { .. } | Direct::Track { .. } | Direct::Prefix { .. } => {
+            Direct::Wait { .. }
+            | Direct::WaitAndHold { .. }
+            | Direct::Track { .. }
+            | Direct::Prefix { .. } => {
                 add_standing_request(self, env, &work.head, direct, requester);
             }
             _ => self.clients_requests.push_back(for_clients()),

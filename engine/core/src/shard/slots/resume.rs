@@ -6,6 +6,7 @@ use piccolo_schema::ids::Slot;
 
 use super::Slots;
 use crate::shard::env::ShardEnv;
+use crate::shard::features::messaging::leader::wake_waiters;
 use crate::shard::mesh::error::ClusterError;
 use crate::shard::replicas::locks::Admission;
 
@@ -73,7 +74,7 @@ impl Slots {
         }
         if serves && self.must_oldest_wait(env, slot_index) {
             self.replicas.held_requests.schedule_resume(self.replicas.slot_at(slot_index));
-            return self.resume_overtaking_step(env, slot_index);
+            return self.resume_overtaking_request(env, slot_index);
         }
         let Some(held) = self.local_slots[slot_index].take_held_request() else { return false };
         if held.is_overdue(env.context.now.moment) {
@@ -92,13 +93,16 @@ impl Slots {
     /// Whether the oldest held request of a slot must keep waiting, for a lock, messaging, the disk
     /// or a second voter. In the last case it also requests that voter.
     fn must_oldest_wait(&mut self, env: &ShardEnv, slot_index: usize) -> bool {
+        wake_waiters(self, env);
         let (local_slot, now) = (&self.local_slots[slot_index], env.context.now.moment);
         let Some(work) = local_slot.oldest_held_request().filter(|work| work.head.deadline > now)
         else {
             return false;
         };
-        local_slot.admission(&work) == Admission::Blocked
+        let admission = local_slot.admission(&work);
+        admission == Admission::Blocked
             || self.subscriber_lookups.is_unfinished(work.head.slot)
+            || admission == Admission::InOrder && self.awaits_woken_client(env, slot_index, &work)
             || self.feed.must_wait_for_disk(&work)
             || local_slot.needs_second_voter_for(&work)
                 && self.request_second_voter(env, slot_index)
@@ -117,12 +121,15 @@ impl Slots {
         refused.map(|held| env.refuse(held.requester, ClusterError::Locked(slot))).is_some()
     }
 
-    /// Executes the first held step that may overtake the others. Returns false if there is none.
-    fn resume_overtaking_step(&mut self, env: &mut ShardEnv, slot_index: usize) -> bool {
+    /// Executes the first held request that may overtake others. Returns false if there is none.
+    fn resume_overtaking_request(&mut self, env: &mut ShardEnv, slot_index: usize) -> bool {
         let local_slot = &self.local_slots[slot_index];
         let position = local_slot.held_requests().position(|work| {
             work.head.deadline > env.context.now.moment
-                && local_slot.admission(&work) == Admission::Overtakes
+                && match local_slot.admission(&work) {
+                    Admission::InOrder => self.overtakes_for_messaging(slot_index, &work),
+                    admission => admission == Admission::Overtakes,
+                }
                 && !self.feed.must_wait_for_disk(&work)
                 && !local_slot.needs_second_voter_for(&work)
         });

@@ -53,7 +53,8 @@ impl Slots {
             return self.redirect(env, slot_index, work, requester);
         }
         let admission = local_slot.admission(work);
-        let is_next = match admission {
+        let needs_voter = local_slot.needs_second_voter_for(work);
+        let mut is_next = match admission {
             Admission::InOrder => !local_slot.has_held_requests(),
             Admission::Overtakes => true,
             Admission::Blocked => {
@@ -61,10 +62,13 @@ impl Slots {
                 false
             }
         };
+        if (!is_next || self.observers.standing.is_some()) && admission == Admission::InOrder {
+            is_next = self.is_next_for_messaging(env, slot_index, work);
+        }
         let can_run_now = is_next
             && !self.replicas.held_requests.budget.is_exhausted()
             && !self.replicas.feed.must_wait_for_disk(work);
-        let needs_voter = local_slot.needs_second_voter_for(work);
+
         let serves = self.may_serve(&env.context, slot_index);
         let awaits_voter = serves && needs_voter && self.request_second_voter(env, slot_index);
         if serves && can_run_now && !awaits_voter {

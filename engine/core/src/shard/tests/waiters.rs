@@ -1,8 +1,11 @@
 //! Which element a blocked client gets, if other commands compete for its keys.
 
-use super::cluster::{A, B, C, Cluster, Connection};
-use super::messaging::{call, read, submit};
+use std::time::Duration;
+
+use super::cluster::{A, B, C, Cluster, Connection, replies, requests};
+use super::messaging::{call, call_at, read, submit};
 use super::transactions::cluster;
+use crate::shard::replicas::local_slot::LocalSlot;
 
 /// Sends commands that are separated by semicolons at once, and returns their replies.
 fn pipeline(cluster: &mut Cluster, client: Connection, lines: &str) -> String {
@@ -34,4 +37,75 @@ fn a_reader_gets_all_streams_to_which_a_transaction_has_added() {
     pipeline(&mut cluster, producer, "MULTI; XADD k 1 f v; XADD a 1 f v; EXEC");
     let entry = "*1 *2 $3 1-0 *2 $1 f $1 v";
     assert_eq!(read(&mut cluster, reader), format!("*2 *2 $1 k {entry} *2 $1 a {entry}"));
+}
+
+#[test]
+fn a_waiter_is_served_before_the_next_command() {
+    for (wait, lines, last_reply, element) in [
+        ("BLPOP # 0", "RPUSH # x; LPOP #", "$-1", "x"),
+        ("BLPOP # 0", "LPUSH # x; LPUSH # y; LLEN #", ":1", "x"),
+        ("BLPOP {#}1 # 0", "RPUSH # x; RPUSH {#}1 y", ":1", "x"),
+        ("BLPOP # 0", "RPUSH # x; MULTI; DEL b; DEL #; EXEC", ":0", "x"),
+        ("BZPOPMIN # 0", "ZADD # 7 x; EVAL return(redis.call('del',KEYS[1])) 1 #", ":0", "7"),
+        ("BLMOVE # {#}1 LEFT LEFT 0", "RPUSH # x; LLEN {#}1", ":1", "x"),
+        ("XREAD BLOCK 0 STREAMS # 0", "XADD # 1 f x; DEL #", ":1", "x"),
+    ] {
+        // The slot of `a` has no follower, and so allows the fast path.
+        for (key, nodes) in [("k", [A, A]), ("k", [C, B]), ("a", [C, C]), ("a", [A, C])] {
+            let mut cluster = cluster();
+            let [waiter, producer] = nodes.map(|node| cluster.client(node));
+            call(&mut cluster, waiter, &wait.replace('#', key));
+            let replies = pipeline(&mut cluster, producer, &lines.replace('#', key));
+            assert!(replies.ends_with(last_reply), "{lines} at {nodes:?}: {replies}");
+            assert!(read(&mut cluster, waiter).ends_with(element), "{lines} at {nodes:?}");
+            for node in [A, C] {
+                let slots = &cluster.shard(node).slots.local_slots;
+                assert!(!slots.iter().any(LocalSlot::may_have_held_keys));
+            }
+        }
+    }
+}
+
+#[test]
+fn a_woken_waiter_that_does_not_come_delays_only_its_key_and_only_briefly() {
+    let mut cluster = cluster();
+    let producer = cluster.client(B);
+    call_at(&mut cluster, C, "BLPOP k 0");
+    cluster.pause(replies(A, C));
+    assert_eq!(pipeline(&mut cluster, producer, "RPUSH k x; INCR {k}1; LPOP k"), ":1 :1");
+    cluster.wait(Duration::from_millis(100));
+    assert_eq!(read(&mut cluster, producer), "$1 x");
+}
+
+#[test]
+fn no_number_of_waiters_that_do_not_come_makes_a_command_time_out() {
+    let mut cluster = cluster();
+    let producer = cluster.client(B);
+    (0..60).for_each(|_| _ = call_at(&mut cluster, C, "BLPOP k 0"));
+    cluster.pause(replies(A, C));
+    cluster.pause(requests(C, A));
+    assert_eq!(pipeline(&mut cluster, producer, "RPUSH k x; LPOP k"), ":1");
+    (0..26).for_each(|_| cluster.wait(Duration::from_millis(100)));
+    assert_eq!(read(&mut cluster, producer), "$1 x");
+}
+
+#[test]
+fn an_element_with_a_held_command_exists_once_after_a_fault_at_any_step() {
+    let faults: [fn(&mut Cluster, Connection); 3] = [
+        Cluster::disconnect,
+        |cluster, _| cluster.break_link(C, A),
+        |cluster, _| cluster.transfer(A, B),
+    ];
+    for (fault, rounds) in faults.into_iter().flat_map(|it| (0..10).map(move |n| (it, n))) {
+        let mut cluster = cluster();
+        let [waiter, producer] = [C, B].map(|node| cluster.client(node));
+        call(&mut cluster, waiter, "BLPOP k 0");
+        submit(&mut cluster, producer, "RPUSH k x");
+        submit(&mut cluster, producer, "LPOP k");
+        (0..rounds).for_each(|_| _ = cluster.run_round());
+        fault(&mut cluster, waiter);
+        (0..6).for_each(|_| cluster.wait(Duration::from_millis(50)));
+        let replies = call(&mut cluster, producer, "LPOP k") + &read(&mut cluster, waiter);
+        assert_eq!(replies.matches("$1 x").count(), 1, "{rounds} rounds: {replies}");
+    }
 }

@@ -7,6 +7,7 @@ use piccolo_command::blocking::{Awaited, Blocking, Timeout, encode_with_keys};
 use piccolo_command::cross_slot::CrossSlotPlan;
 use piccolo_resp::{Args, OwnedArgs, Reply, number, value};
 use piccolo_schema::database::Database;
+use piccolo_schema::features::HELD_KEYS;
 use piccolo_schema::ids::Slot;
 use piccolo_schema::lender::Lender;
 use piccolo_schema::time::Moment;
@@ -14,10 +15,11 @@ use smallvec::SmallVec;
 
 use super::receipts::ReceiptId;
 use crate::shard::clients::dispatch::Invocation;
+use crate::shard::context::Context;
 use crate::shard::features::transactions::queue::QueuedCommand;
 use crate::shard::mesh::error::ClusterError;
 use crate::shard::protocol::direct::Direct;
-use crate::shard::protocol::fields::TakeMode;
+use crate::shard::protocol::fields::{NonEmpty, TakeMode};
 use crate::shard::protocol::internal::Internal;
 use crate::shard::protocol::{SlotRequest, encode_command, with_args};
 use crate::shard::runtime::inbox::DirectAnswer;
@@ -196,7 +198,8 @@ impl BlockingCall {
 
     /// The WAIT of a run that needs one now. It says how long the client has waited, so that the
     /// client keeps its place in the queue at a new leader.
-    pub(super) fn due_wait_request(&self, run: usize, now: Moment) -> Option<Vec<u8>> {
+    pub(super) fn due_wait_request(&self, run: usize, context: &Context) -> Option<Vec<u8>> {
+        let now = context.now.moment;
         let KeyRun { keys, wait, .. } = &self.runs[run];
         if !matches!(*wait, WaitState::NotSent(due_at) if due_at <= now) {
             return None;
@@ -206,7 +209,17 @@ impl BlockingCall {
             keys.clone().map(|key| self.blocking.operand(&args, key)).collect();
         let keys = keys.clone().zip(&operands).map(|(key, it)| (args.get(key), &it[..]));
         let waited_micros = now.since(self.started_at).as_micros() as u64;
-        Some(Direct::Wait { waited_micros, awaited, count, keys: keys.collect() }.encode())
+        // A command that needs other slots would keep this one waiting for them.
+        let is_in_one_slot = self.runs.len() == 1 && !self.moves_across_slots();
+        let wait = if is_in_one_slot && context.members.lacking_features() & HELD_KEYS == 0 {
+            let moves = self.command.cross_slot() == Some(CrossSlotPlan::MoveElement);
+            let destination = args.get(if moves { 2 } else { self.blocking.keys.start });
+            let keys = NonEmpty(keys.collect());
+            Direct::WaitAndHold { waited_micros, awaited, count, destination, keys }
+        } else {
+            Direct::Wait { waited_micros, awaited, count, keys: keys.collect() }
+        };
+        Some(wait.encode())
     }
 
     /// Records which runs their leaders have woken, and which have lost their WAIT.

@@ -1,6 +1,7 @@
 //! Executes [takes](piccolo_command::blocking::take), and keeps a client that has just arrived from
 //! taking the elements for which others were woken.
 
+pub(crate) mod holds;
 pub(crate) mod waiters;
 
 use piccolo_command::blocking::take::{Receipt, Take};

@@ -15,6 +15,7 @@ use piccolo_schema::time::Moment;
 use super::call::{BlockingCall, EndOfWait, WaitState};
 use super::receipts::AnsweredReceipt;
 use super::returns::{Popped, Returns};
+use crate::shard::features::blocking::leader::holds::slot_index_if_only_held;
 use crate::shard::features::blocking::leader::run_take;
 use crate::shard::features::transactions::dispatch::coordinator;
 use crate::shard::features::users::checks::deny;
@@ -165,8 +166,9 @@ pub(super) fn take_on_fast_path(
     if command.needs_memory() && context.is_full() {
         return None;
     }
-    let slot_index =
-        io.slots.slot_index_if_fast_path(context, slot, database, command.is_write())?;
+    let slot_index = io.slots.slot_index_if_fast_path(context, slot, database, command.is_write());
+    let slot_index = slot_index
+        .or_else(|| slot_index_if_only_held(io.slots, context, slot).filter(|_| wait != 0))?;
     let wait = (wait != 0).then_some((context.me, context.index, wait));
     let take =
         Take { command, args, blocking, resp3, receipt: None, oom_error: None, yields: false };
@@ -225,7 +227,7 @@ fn send_waits(call: &mut BlockingCall, answers: &Inbox) {
         let has_waited = &mut messaging.blocked.waiters[call.index].has_waited;
         messaging.blocked.waiting_count += usize::from(!std::mem::replace(has_waited, true));
         for run in 0..call.runs.len() {
-            if let Some(body) = call.due_wait_request(run, shard.now()) {
+            if let Some(body) = call.due_wait_request(run, &shard.env.context) {
                 let to = Target::Leader(call.runs[run].slot, call.database);
                 call.runs[run].wait = WaitState::Sent(shard.send(answers, run as u64, to, &body));
             }

@@ -19,11 +19,13 @@ use piccolo_store::{KeyHasher, record};
 
 use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
+use crate::shard::features::blocking::leader::holds;
 use crate::shard::features::blocking::leader::waiters::AwaitedKey;
 use crate::shard::features::leader::Replicas;
 use crate::shard::mesh::work::{Requester, RequestingShard, ReturnAddress, SlotRequestHeader};
 use crate::shard::protocol::answer::{Answer, MALFORMED_REQUEST};
 use crate::shard::protocol::direct::{Direct, FLUSHED, READY};
+use crate::shard::protocol::fields::NonEmpty;
 use crate::shard::protocol::internal::Internal;
 use crate::shard::replicas::change_feed::{Delta, SlotChange};
 use crate::shard::transport::ConnectionId;
@@ -124,6 +126,11 @@ impl StandingRequests {
         !self.prefixes.is_empty()
             || self.trackers_in(keys_of_slot(slot)).next().is_some()
             || self.waiters.has_key_in(keys_of_slot(slot))
+    }
+
+    /// Whether the next [`wake_waiters`] may wake a client that waits in this slot.
+    pub(crate) fn may_wake_in(&self, slot: Slot) -> bool {
+        self.waiters.has_changed_keys() && self.waiters.has_key_in(keys_of_slot(slot))
     }
 
     /// Handles a change that this shard has made as the slot's leader.
@@ -236,8 +243,15 @@ impl StandingRequests {
         let request = (source.node, source.shard, requester.address.request_id());
         let Entry::Vacant(entry) = self.requests.entry(request) else { return };
         let id_of = |key| (slot, database, self.hasher.hash(key));
+        let destination = match direct {
+            Direct::WaitAndHold { destination, .. } => Some((slot, self.hasher.hash(destination))),
+            _ => None,
+        };
         let subject = match direct {
-            Direct::Wait { waited_micros, awaited, count, keys } if !keys.is_empty() => {
+            Direct::Wait { waited_micros, awaited, count, keys }
+            | Direct::WaitAndHold { waited_micros, awaited, count, keys: NonEmpty(keys), .. }
+                if !keys.is_empty() =>
+            {
                 let since = now.0.cast_signed().saturating_sub_unsigned(waited_micros);
                 let keys = keys.iter().map(|&(key, operand)| AwaitedKey {
                     id: id_of(key),
@@ -245,7 +259,7 @@ impl StandingRequests {
                     awaited,
                     operand,
                 });
-                Subject::Elements(self.waiters.insert(request, since, count, keys))
+                Subject::Elements(self.waiters.insert(request, since, count, keys, destination))
             }
             Direct::Track { key } => {
                 self.trackers.insert((id_of(key), request));
@@ -283,13 +297,20 @@ pub(crate) fn add_standing_request(
     replicas.update_has_consumers();
 }
 
-/// Wakes the waiters of the keys that have changed, and sends the queued answers.
-pub(crate) fn answer_standing_requests(replicas: &mut Replicas, env: &mut ShardEnv) {
+/// Wakes the waiters of the keys that have changed, and queues their answers.
+pub(crate) fn wake_waiters(replicas: &mut Replicas, env: &ShardEnv) {
     let Some(standing) = &mut replicas.observers.standing else { return };
     let tables_of = |slot| &*replicas.local_slots[replicas.partition.slot_index(slot)].table;
     standing.waiters.wake((env.context.now.moment, env.context.now.wall), tables_of, |woken| {
         standing.answers.push((standing.requests[&woken].requester, Some(READY.into())));
     });
+    holds::update_slots(replicas);
+}
+
+/// Wakes waiters, and sends the queued answers.
+pub(crate) fn answer_standing_requests(replicas: &mut Replicas, env: &mut ShardEnv) {
+    wake_waiters(replicas, env);
+    let Some(standing) = &mut replicas.observers.standing else { return };
     if std::mem::take(&mut standing.is_flush_due) {
         for tracker in standing.prefixes.keys() {
             env.reply(standing.requests[tracker].requester, FLUSHED);
@@ -339,6 +360,7 @@ pub(crate) fn tick_standing_requests(replicas: &mut Replicas, env: &ShardEnv, si
         standing.remove(request);
     }
     if standing.requests.is_empty() && standing.answers.is_empty() {
+        holds::update_slots(replicas);
         replicas.observers.standing = None;
         replicas.update_has_consumers();
     }

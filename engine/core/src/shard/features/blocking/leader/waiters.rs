@@ -16,6 +16,7 @@ use piccolo_store::keyspace::Key;
 use slab::Slab;
 use smallvec::SmallVec;
 
+use super::holds::{HeldKey, HeldKeys};
 use crate::shard::features::messaging::leader::{KeyId, RequestKey};
 
 /// How long elements stay reserved for a woken waiter. Then the next waiter is woken too.
@@ -45,6 +46,9 @@ struct Waiter {
     queues: SmallVec<[usize; 2]>,
     /// Set once the waiter is woken: until when elements are reserved for it.
     reserved_until: Option<Moment>,
+    /// The keys that it holds once it is woken; until then only its destination. Empty if its
+    /// command needs several slots.
+    held_keys: SmallVec<[HeldKey; 1]>,
 }
 
 /// The waiters that await the same thing in one key.
@@ -84,6 +88,7 @@ pub(crate) struct Waiters {
     timers: BTreeSet<(UnixMillis, usize)>,
     /// When each reservation ends, in order.
     reservations: VecDeque<(Moment, usize)>,
+    pub(super) held_keys: HeldKeys,
 }
 
 impl Waiters {
@@ -114,13 +119,15 @@ impl Waiters {
         !self.changed.is_empty()
     }
 
-    /// Adds a waiter that takes up to `count` elements, and returns its index.
+    /// Adds a waiter that takes up to `count` elements, and returns its index. Only a waiter with a
+    /// `destination` [holds](super::holds) keys.
     pub(crate) fn insert<'a>(
         &mut self,
         request: RequestKey,
         since: i64,
         count: usize,
         keys: impl Iterator<Item = AwaitedKey<'a>>,
+        destination: Option<HeldKey>,
     ) -> usize {
         let (index, mut queues) = (self.all.vacant_key(), SmallVec::new());
         for key in keys {
@@ -134,7 +141,8 @@ impl Waiters {
                 self.mark_queue_changed(queue);
             }
         }
-        self.all.insert(Waiter { request, since, count, queues, reserved_until: None })
+        let held_keys = destination.into_iter().collect();
+        self.all.insert(Waiter { request, since, count, queues, reserved_until: None, held_keys })
     }
 
     fn find_queue(&self, wanted: AwaitedKey<'_>) -> Option<usize> {
@@ -174,7 +182,10 @@ impl Waiters {
 
     /// Removes a waiter. Elements that were reserved for it go to the next waiter.
     pub(crate) fn remove(&mut self, index: usize) {
-        let Waiter { since, count, queues, reserved_until, .. } = self.all.remove(index);
+        let Waiter { since, count, queues, reserved_until, held_keys, .. } = self.all.remove(index);
+        if reserved_until.is_some() {
+            self.held_keys.release(&held_keys);
+        }
         for queue in queues {
             if reserved_until.is_some() {
                 let Queue { reserved, woken_count, .. } = &mut self.queues[queue];
@@ -268,6 +279,7 @@ impl Waiters {
             while available > self.queues[index].reserved
                 && let Some((_, waiter)) = self.queues[index].waiting.pop_front()
             {
+                self.hold_keys(waiter, index);
                 wake(self.reserve(waiter, index, available, now));
             }
             let queue = &mut self.queues[index];
@@ -277,6 +289,25 @@ impl Waiters {
             }
         }
         self.changed.clear();
+    }
+
+    /// Holds the keys on which the reply depends for a waiter that `queue` wakes. A pop does not
+    /// reach the keys after that one.
+    fn hold_keys(&mut self, index: usize, queue: usize) {
+        let Waiter { queues, held_keys, .. } = &mut self.all[index];
+        if held_keys.is_empty() {
+            return;
+        }
+        for &other in &*queues {
+            let Queue { id: (slot, _, hash), awaited, .. } = self.queues[other];
+            if held_keys[0] != (slot, hash) {
+                held_keys.push((slot, hash));
+            }
+            if other == queue && matches!(awaited, Awaited::List | Awaited::SortedSet) {
+                break;
+            }
+        }
+        self.held_keys.hold(held_keys);
     }
 
     /// Reserves elements for a waiter that has left `queue`, and takes it out of its other queues.

@@ -21,6 +21,8 @@ use super::Participant;
 use super::locks::{LockHolder, Locks, locks_mut};
 use crate::shard::context::Context;
 use crate::shard::context::memory::MemoryLimit;
+use crate::shard::features::blocking::leader::holds::is_held;
+use crate::shard::features::messaging::leader::wake_waiters;
 use crate::shard::mesh::too_long;
 use crate::shard::mesh::work::Requester;
 use crate::shard::protocol::Kind;
@@ -90,9 +92,11 @@ impl Participant<'_> {
         (id, number): (AttemptId, u32),
         footprint: &Footprint<'_>,
     ) -> Result<(), &'static [u8]> {
-        let has_waiters = self.local_slot().has_held_requests();
+        wake_waiters(self.replicas, self.env);
+        let has_waiters =
+            self.local_slot().has_held_requests() || is_held(self.replicas, self.slot, footprint);
         let locks = locks_mut(self.replicas, self.slot_index);
-        // New locks must not keep a request waiting that needs the whole slot.
+        // New locks must not keep a request waiting that needs the whole slot, as a take does.
         let jumps_queue = has_waiters && !locks.holders.is_empty() && locks.holder(id).is_none();
         if jumps_queue || locks.conflicts(footprint, Some(id)) {
             if let Footprint::Keys(keys) = footprint

@@ -1,0 +1,47 @@
+//! How messaging changes the order of a slot's requests, where locks have no objection.
+
+use super::Slots;
+use crate::shard::env::ShardEnv;
+use crate::shard::features::blocking::leader::holds;
+use crate::shard::features::messaging::leader::wake_waiters;
+use crate::shard::mesh::work::SlotWorkRequest;
+
+impl Slots {
+    /// Whether a request that has just arrived, and needs no locked key, may run now.
+    #[inline(never)]
+    pub(super) fn is_next_for_messaging(
+        &mut self,
+        env: &ShardEnv,
+        slot_index: usize,
+        work: &SlotWorkRequest<'_>,
+    ) -> bool {
+        wake_waiters(self, env);
+        if self.local_slots[slot_index].has_held_requests() {
+            self.overtakes_for_messaging(slot_index, work)
+        } else {
+            !self.awaits_woken_client(env, slot_index, work)
+        }
+    }
+
+    /// Whether held requests may be waiting for this one.
+    pub(super) fn overtakes_for_messaging(
+        &self,
+        slot_index: usize,
+        work: &SlotWorkRequest<'_>,
+    ) -> bool {
+        self.local_slots[slot_index].may_have_held_keys() && holds::is_take_of_waiter(work)
+    }
+
+    /// Whether a request touches a [held key](holds). It stops waiting after half of its time,
+    /// because each of thousands of pushes before it may wake a client.
+    pub(super) fn awaits_woken_client(
+        &self,
+        env: &ShardEnv,
+        slot_index: usize,
+        work: &SlotWorkRequest<'_>,
+    ) -> bool {
+        self.local_slots[slot_index].may_have_held_keys()
+            && work.head.deadline > env.context.now.moment + self.leader_wait / 2
+            && holds::footprint_of(work).is_some_and(|it| holds::is_held(self, work.head.slot, &it))
+    }
+}
