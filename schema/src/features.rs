@@ -119,6 +119,9 @@ pub const KEPT_RECEIPTS: u64 = 1 << 36;
 /// The node reads the WAIT that holds later commands until its client is served.
 pub const HELD_KEYS: u64 = 1 << 40;
 
+/// The node runs the steps of a transaction at the time that its coordinator has chosen.
+pub const TRANSACTION_TIME: u64 = 1 << 41;
+
 /// The feature bits that every node of this build has, whatever its settings and history.
 pub const SUPPORTED: u64 = DATABASES
     | SCRIPT_TEXTS
@@ -146,5 +149,6 @@ pub const SUPPORTED: u64 = DATABASES
     | KEPT_RECEIPTS
     | MESSAGING
     | HELD_KEYS
+    | TRANSACTION_TIME
     | PACKED_BATCHES
     | TRANSACTIONS;

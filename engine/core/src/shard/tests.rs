@@ -19,6 +19,7 @@ mod script_errors;
 mod split;
 mod subscriber_counts;
 mod sweeps;
+mod transaction_time;
 mod transactions;
 mod waiters;
 mod wal;

@@ -12,6 +12,7 @@ use piccolo_resp::{Reply, value};
 use piccolo_schema::database::Database;
 use piccolo_schema::ids::{NodeId, Slot};
 use piccolo_schema::link::RequestKind;
+use piccolo_schema::time::UnixMillis;
 use smallvec::{SmallVec, smallvec};
 
 use super::slot_request::SlotRequest;
@@ -100,7 +101,38 @@ pub(crate) struct Run<'a> {
     pub(crate) mode: RunMode,
     /// They run even if memory is full, as those of a script do once it has written.
     pub(crate) ignores_memory: bool,
+    /// The attempt's time. With it, a [`TimeReport`] follows the reply. Without it, the slot uses
+    /// the time of the attempt's first step there.
+    pub(crate) time: Option<UnixMillis>,
     pub(crate) commands: Commands<'a>,
+}
+
+/// What a slot tells a coordinator that has chosen the time of a [`Run`].
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct TimeReport {
+    /// The leader's clock, up to which it may have deleted expired keys.
+    pub(crate) clock: UnixMillis,
+    /// Nothing that the step has found alive expires earlier.
+    pub(crate) next_expiry: UnixMillis,
+}
+
+impl TimeReport {
+    pub(crate) const NO_EXPIRY: UnixMillis = UnixMillis(u64::MAX);
+
+    pub(crate) fn append_to(self, answer: &mut Vec<u8>) {
+        answer.extend_from_slice(
+            [self.clock.0, self.next_expiry.0].map(u64::to_le_bytes).as_flattened(),
+        );
+    }
+
+    /// Removes the report from the end of an answer.
+    pub(crate) fn take_from(answer: &mut Vec<u8>) -> Option<Self> {
+        let (rest, next_expiry) = answer.split_last_chunk()?;
+        let (rest, clock) = rest.split_last_chunk()?;
+        let [clock, next_expiry] = [*clock, *next_expiry].map(u64::from_le_bytes).map(UnixMillis);
+        answer.truncate(rest.len());
+        Some(Self { clock, next_expiry })
+    }
 }
 
 /// A request from a coordinator to a slot's leader.
@@ -163,7 +195,7 @@ const KINDS_BY_WIRE_INDEX: [RequestKind; 3] =
 const MODES_BY_WIRE_INDEX: [RunMode; 3] = [RunMode::Keep, RunMode::DryRun, RunMode::Unlocked];
 
 /// The numbers of a step. Only those of a `Commit` may need an allocation.
-type Numbers = SmallVec<[u32; 6]>;
+type Numbers = SmallVec<[u32; 8]>;
 
 impl<'a> Step<'a> {
     /// Whether an internal request is a step.
@@ -198,9 +230,10 @@ impl<'a> Step<'a> {
             Self::Try(commands) => {
                 (b"try", &AttemptId([0; 26]), of(commands).into_iter().collect())
             }
-            Self::Run(Run { id, number, mode, ignores_memory, commands }) => {
+            Self::Run(Run { id, number, mode, ignores_memory, time, commands }) => {
+                let time = time.iter().flat_map(|time| [time.0 as u32, (time.0 >> 32) as u32]);
                 let own = [*number, *mode as u32, (*ignores_memory).into()];
-                (b"run", id, of(commands).into_iter().chain(own).collect())
+                (b"run", id, of(commands).into_iter().chain(own).chain(time).collect())
             }
             Self::Lock(id) => (b"lock", id, Numbers::new()),
             Self::Renew(id) => (b"renew", id, Numbers::new()),
@@ -220,7 +253,7 @@ impl<'a> Step<'a> {
             Self::Status(id) => (b"status", id, Numbers::new()),
             Self::Forget(id) => (b"forget", id, Numbers::new()),
         };
-        let numbers: SmallVec<[u8; 24]> = numbers.into_iter().flat_map(u32::to_le_bytes).collect();
+        let numbers: SmallVec<[u8; 32]> = numbers.into_iter().flat_map(u32::to_le_bytes).collect();
         let adds_data = matches!(self, Self::Try(_) | Self::Prepare { .. } | Self::Commit { .. });
         let commands = match self {
             Self::Try(commands) | Self::Run(Run { commands, .. }) => commands.body,
@@ -256,10 +289,15 @@ impl<'a> Step<'a> {
         };
         Some(match (name, &numbers[..]) {
             (b"try", &[kind, resp3, script]) => Self::Try(commands(kind, resp3, script)?),
-            (b"run", &[kind, resp3, script, number, mode, memory]) => {
+            (b"run", &[kind, resp3, script, number, mode, memory, ref time @ ..]) => {
+                let time = match *time {
+                    [] => None,
+                    [low, high] => Some(UnixMillis(u64::from(high) << 32 | u64::from(low))),
+                    _ => return None,
+                };
                 let (mode, commands) =
                     (*MODES_BY_WIRE_INDEX.get(mode as usize)?, commands(kind, resp3, script)?);
-                Self::Run(Run { id, number, mode, ignores_memory: memory == 1, commands })
+                Self::Run(Run { id, number, mode, ignores_memory: memory == 1, time, commands })
             }
             (b"lock", []) => Self::Lock(id),
             (b"renew", []) => Self::Renew(id),
@@ -293,9 +331,18 @@ mod tests {
         let format = ReplyFormat { resp3: false, is_for_script: true };
         let commands = Commands { kind: RequestKind::Unit, format, body: b"*1\r\n$1\r\nx\r\n" };
         assert_eq!(id.node(), NodeId(7));
+        let run = Run {
+            id,
+            number: 3,
+            mode: RunMode::DryRun,
+            ignores_memory: true,
+            time: None,
+            commands,
+        };
         for step in [
             Step::Try(commands),
-            Step::Run(Run { id, number: 3, mode: RunMode::DryRun, ignores_memory: true, commands }),
+            Step::Run(run),
+            Step::Run(Run { time: Some(UnixMillis(1_700_000_000_000)), ..run }),
             Step::Lock(id),
             Step::Renew(id),
             Step::Prepare { id, step_count: 4, decision_slot: slot },

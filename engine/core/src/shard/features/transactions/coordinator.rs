@@ -7,6 +7,7 @@
 //! | [`commands`] | splits a command or a script into commands on single slots |
 //! | [`executed`] | the replies and the Pub/Sub messages of an attempt |
 //! | [`on_copies`] | runs many commands on few keys at the coordinator |
+//! | [`time`] | the time at which all slots run an attempt |
 //! | [`values`] | fetches whole values |
 //! | [`resolution`] | finishes an attempt after its commit point, also without its coordinator |
 
@@ -15,6 +16,7 @@ mod commands;
 mod executed;
 mod on_copies;
 pub(crate) mod resolution;
+mod time;
 mod values;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -29,6 +31,7 @@ use piccolo_command::spec::Flags;
 use piccolo_command::{Place, ReplyErrorKind, cross_slot};
 use piccolo_resp::{Reply, value};
 use piccolo_schema::database::Database;
+use piccolo_schema::features::TRANSACTION_TIME;
 use piccolo_schema::ids::Slot;
 use piccolo_schema::lender::Lender;
 use piccolo_schema::link::{ReplySource, RequestKind};
@@ -43,11 +46,12 @@ use crate::shard::features::scripts::libraries::with_libraries;
 use crate::shard::protocol::SlotRequest;
 use crate::shard::protocol::step::{AttemptIds, NEEDS_OTHER_SLOTS, ReplyFormat, RunMode, Step};
 use crate::shard::runtime::task::{Event, Io, OnDisconnect, Task};
-use crate::shard::runtime::task_runner::with_messaging;
+use crate::shard::runtime::task_runner::{with_messaging, with_shard};
 use crate::stats::transactions::TransactionGauges;
 use attempt::{Attempt, Failure};
 use commands::Call;
 use executed::Executed;
+use time::TimeChoice;
 
 /// How long a transaction is repeated while a slot has no leader. A failover takes less.
 const UNREACHABLE_RETRY_TIME_MAX: Duration = Duration::from_secs(5);
@@ -176,9 +180,11 @@ impl Coordinator {
     /// the next attempt first waits for the slots in which it has found locks.
     async fn execute(&self, io: &Io, program: &Program<'_>) -> Result<Vec<Vec<u8>>, Vec<u8>> {
         let (started_at, mut contended_slots) = (io.now().moment, BTreeSet::new());
+        let mut time = TimeChoice::NOW;
         loop {
             let mut attempt = Attempt::new(io, self.ids.next());
-            let failure = match self.make_attempt(&mut attempt, &contended_slots, program).await {
+            let outcome = self.make_attempt(&mut attempt, &contended_slots, time, program).await;
+            let failure = match outcome {
                 Ok(executed) => {
                     self.gauges.committed.add(1);
                     return executed.publish(io).await;
@@ -194,6 +200,11 @@ impl Coordinator {
                 Failure::Conflict(slots) if elapsed < RETRY_TIME_MAX => {
                     self.gauges.conflict_retries.add(1);
                     contended_slots.extend(slots);
+                    attempt.abort().await;
+                    continue;
+                }
+                Failure::Time(next) if elapsed < RETRY_TIME_MAX || time == TimeChoice::NOW => {
+                    time = next;
                     attempt.abort().await;
                     continue;
                 }
@@ -220,11 +231,14 @@ impl Coordinator {
         &self,
         attempt: &mut Attempt<'_>,
         contended_slots: &BTreeSet<Slot>,
+        time: TimeChoice,
         program: &Program<'_>,
     ) -> Result<Executed, Failure> {
         let libraries = self.version_of_libraries(attempt.io, program).await?;
         attempt.wait_for_slots(contended_slots).await?;
+        attempt.choose_time(if all_support(TRANSACTION_TIME) { time } else { TimeChoice::PerSlot });
         let mut executed = self.run_program(attempt, program).await?;
+        attempt.confirm_time().await?;
         // The transaction takes effect while it has all its locks, so its code must be current now.
         if self.version_of_libraries(attempt.io, program).await? != libraries {
             return Err(Failure::Lost);
@@ -357,6 +371,10 @@ async fn run_task(
                 .collect()
         };
     }
+}
+
+fn all_support(feature: u64) -> bool {
+    with_shard(|shard| shard.env.context.members.lacking_features() & feature == 0)
 }
 
 /// Whether a queued command has the Pub/Sub flag, as PUBLISH and SPUBLISH do.

@@ -6,16 +6,18 @@ use std::time::Duration;
 use piccolo_command::ReplyErrorKind;
 use piccolo_schema::database::Database;
 use piccolo_schema::ids::Slot;
-use piccolo_schema::time::Moment;
+use piccolo_schema::time::{Moment, UnixMillis};
 
 use super::resolution;
+use super::time::{AttemptTime, TimeChoice};
 use crate::shard::protocol::slot_request::{SlotRequest, is_error};
 use crate::shard::protocol::step::{
     AttemptId, CONFLICT, Commands, DONE, LOST, READ_PREFIX, RUNNING, ReplyFormat, Run, RunMode,
-    Step, WROTE_PREFIX,
+    Step, TimeReport, WROTE_PREFIX,
 };
 use crate::shard::runtime::task::{Io, OnDisconnect, Task};
 use crate::shard::runtime::task_runner::with_shard;
+use crate::shard::runtime::wait;
 
 /// The time between two renewals of the locks of a long attempt.
 const RENEW_INTERVAL: Duration = Duration::from_secs(1);
@@ -36,6 +38,8 @@ pub(super) enum Failure {
     Lost,
     /// A slot's leader has not answered.
     Unreachable,
+    /// The slots have not shown their keys as of one time. The next attempt uses this choice.
+    Time(TimeChoice),
     /// Another attempt would fail too. The client gets this reply.
     Refused(Vec<u8>),
     /// The attempt may have committed. The client gets this reply.
@@ -74,12 +78,14 @@ pub(super) struct Attempt<'a> {
     round_count: usize,
     /// Its next commands run even if memory is full.
     pub(super) ignores_memory: bool,
+    /// `None` if each slot uses its own clock.
+    time: Option<AttemptTime>,
 }
 
 impl<'a> Attempt<'a> {
     pub(super) fn new(io: &'a Io, id: AttemptId) -> Self {
         let (participants, renewed_at) = (BTreeMap::new(), io.now().moment);
-        Self { io, id, participants, renewed_at, round_count: 0, ignores_memory: false }
+        Self { io, id, participants, renewed_at, round_count: 0, ignores_memory: false, time: None }
     }
 
     /// Locks whole slots, before any other step. Attempts wait only here, and in ascending order of
@@ -93,6 +99,29 @@ impl<'a> Attempt<'a> {
         Ok(())
     }
 
+    /// Fixes the time of all later commands.
+    pub(super) fn choose_time(&mut self, choice: TimeChoice) {
+        self.time = AttemptTime::new(choice, self.io.now());
+    }
+
+    /// The time for commands that the coordinator runs itself.
+    pub(super) fn time(&self) -> UnixMillis {
+        self.time.as_ref().map_or_else(|| self.io.now().wall, |it| it.time)
+    }
+
+    /// After the last command: checks the attempt's time, and waits until it has come.
+    pub(super) async fn confirm_time(&mut self) -> Result<(), Failure> {
+        let Some(time @ &AttemptTime { commits_from, .. }) = self.time.as_ref() else {
+            return Ok(());
+        };
+        time.check(self.io.now().moment).map_err(Failure::Time)?;
+        while self.io.now().moment < commits_from {
+            wait::until_woken(commits_from.min(self.renewed_at + RENEW_INTERVAL)).await;
+            self.renew_locks_if_due().await?;
+        }
+        Ok(())
+    }
+
     /// Runs requests in their slots, and returns their replies.
     pub(super) async fn run(
         &mut self,
@@ -101,6 +130,7 @@ impl<'a> Attempt<'a> {
         format: ReplyFormat,
     ) -> Result<Vec<Vec<u8>>, Failure> {
         self.begin_round().await?;
+        let time = self.time.as_ref().filter(|_| mode != RunMode::Unlocked).map(|it| it.time);
         let (slots, mut steps) =
             (requests.iter().map(|it| it.slot).collect::<Vec<_>>(), Vec::new());
         for SlotRequest { slot, database, kind, body, .. } in requests {
@@ -112,10 +142,11 @@ impl<'a> Attempt<'a> {
             }
             let commands = Commands { kind, format, body: &body };
             let Self { id, ignores_memory, .. } = *self;
-            let run = Run { id, number, mode, ignores_memory, commands };
+            let run = Run { id, number, mode, ignores_memory, time, commands };
             steps.push(Step::Run(run).to(slot, database));
         }
         let (mut replies, mut conflicts, mut failure) = (Vec::new(), Vec::new(), None);
+        let sent_at = self.io.now().wall;
         for (slot, mut answer) in slots.into_iter().zip(self.io.call_all(steps).await) {
             if answer.starts_with(WROTE_PREFIX) {
                 self.participants.entry(slot).or_default().has_writes = true;
@@ -128,6 +159,12 @@ impl<'a> Attempt<'a> {
                 conflicts.push(slot);
             } else {
                 failure.get_or_insert(Failure::of(answer));
+            }
+        }
+        if let Some(own) = self.time.as_mut().filter(|_| time.is_some()) {
+            let answered_at = self.io.now().wall;
+            for reply in &mut replies {
+                own.add(TimeReport::take_from(reply).ok_or(Failure::Lost)?, sent_at, answered_at);
             }
         }
         let conflict = (!conflicts.is_empty()).then_some(Failure::Conflict(conflicts));

@@ -269,7 +269,7 @@ impl Call<'_, '_> {
     /// Runs MSETEX across slots.
     async fn set_many(&mut self) -> Outcome {
         let args = self.args;
-        let set = match MultiSet::parse_across_slots(&args, self.attempt.io.now().wall) {
+        let set = match MultiSet::parse_across_slots(&args, self.attempt.time()) {
             Ok(set) => set,
             Err(text) => return Ok(error_reply(&text)),
         };

@@ -63,7 +63,7 @@ impl<'a> Plan<'a> {
         for (key, dump) in &dumps {
             copies.insert(key, dump);
         }
-        copies.begin_transaction(attempt.io.now().wall, coordinator.value_bytes_max);
+        copies.begin_transaction(attempt.time(), coordinator.value_bytes_max);
         if coordinator.event_classes.publishes() {
             copies.collect_events(coordinator.event_classes);
         }

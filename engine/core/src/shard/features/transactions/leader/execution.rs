@@ -28,7 +28,7 @@ use crate::shard::mesh::work::Requester;
 use crate::shard::protocol::Kind;
 use crate::shard::protocol::step::{
     AttemptId, CONFLICT, Commands, DONE, LOST, NEEDS_OTHER_SLOTS, READ_PREFIX, Run, RunMode,
-    WROTE_PREFIX,
+    TimeReport, WROTE_PREFIX,
 };
 use crate::shard::replicas::local_slot::LocalSlot;
 
@@ -125,7 +125,7 @@ impl Participant<'_> {
     pub(super) fn run_step(
         &mut self,
         database: Database,
-        run @ &Run { id, number, mode, ignores_memory, commands }: &Run<'_>,
+        run @ &Run { id, number, mode, ignores_memory, time, commands }: &Run<'_>,
         requester: Requester,
     ) -> Vec<u8> {
         let Commands { kind, format, body } = commands;
@@ -146,6 +146,7 @@ impl Participant<'_> {
         {
             return answer.into();
         }
+        let report = time.map(|time| self.time_report(&footprint, time));
         let mut reply = std::mem::take(&mut self.replicas.scratch.reply);
         self.scripts.allow_restart();
         self.scripts.now = self.env.context.now.moment;
@@ -166,16 +167,46 @@ impl Participant<'_> {
         }
         let prefix = match change {
             None => Err(LOST),
-            Some(_) if must_restart => return [READ_PREFIX, NEEDS_OTHER_SLOTS].concat(),
+            Some(_) if must_restart => {
+                reply = NEEDS_OTHER_SLOTS.to_vec();
+                Ok(READ_PREFIX)
+            }
             Some(_) if is_aborted => return reply,
             Some(change) if mode == RunMode::Keep => self.keep(run, change),
             Some(_) => Ok(READ_PREFIX),
         };
         match prefix {
-            Ok(prefix) => _ = reply.splice(..0, prefix.iter().copied()),
+            Ok(prefix) => {
+                reply.splice(..0, prefix.iter().copied());
+                report.inspect(|report| report.append_to(&mut reply));
+            }
             Err(error) => reply = error.to_vec(),
         }
         reply
+    }
+
+    /// The report for a step at `time`. For whole slots and for hash fields, it has a lower bound.
+    fn time_report(&self, footprint: &Footprint<'_>, time: UnixMillis) -> TimeReport {
+        let (context, mut next_expiry) = (&self.env.context, TimeReport::NO_EXPIRY);
+        let tables = self.replicas.local_slots[self.slot_index].table.iter();
+        for (_, table) in tables.filter(|(database, _)| *database != Database::SYSTEM) {
+            let Some(first) = table.first_expiry() else { continue };
+            let bound = first.max(UnixMillis(time.0.saturating_add(1)));
+            let expiry_of = |key: &&[u8]| {
+                let hash = context.hasher.hash(key);
+                match table.collection(hash, key) {
+                    Ok(Some(fields)) if fields.has_expiring_fields() => Some(bound),
+                    _ => table.get(hash, key)?.expires.filter(|at| *at > time),
+                }
+            };
+            next_expiry = match footprint {
+                Footprint::WholeSlot => next_expiry.min(bound),
+                Footprint::Keys(keys) => {
+                    keys.iter().filter_map(expiry_of).fold(next_expiry, Ord::min)
+                }
+            };
+        }
+        TimeReport { clock: context.now.wall, next_expiry }
     }
 
     /// Adds a change to an attempt's writes. Returns the prefix of the answer, or a whole error.
@@ -218,7 +249,7 @@ impl Participant<'_> {
         let hot_keys = &counters.key_sampler.hot_keys;
         let view = KeyspaceSettings {
             hasher: *hasher,
-            wall: *wall,
+            wall: run.time.unwrap_or(*wall),
             version,
             database,
             memory,

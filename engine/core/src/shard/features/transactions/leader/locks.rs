@@ -35,7 +35,7 @@ pub(crate) struct LockHolder {
     pub(crate) writes: PendingWrites,
     /// The events of those writes; `None` if an earlier leader had them.
     pub(crate) events: Option<Vec<KeyEvent>>,
-    /// The time at which all its commands run, so that no key expires between them.
+    /// The time at which all its commands run, unless its coordinator has chosen one.
     pub(crate) wall: UnixMillis,
     /// When it last had a step, or last asked for its outcome.
     pub(crate) active_at: Moment,
