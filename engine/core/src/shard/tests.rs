@@ -9,6 +9,7 @@ mod keyspace;
 mod leader_change;
 mod long_partitions;
 mod memory;
+mod message_order;
 mod messaging;
 mod monitor;
 mod node;

@@ -18,6 +18,8 @@ pub struct MessagingGauges {
     pub(crate) awaited_keys: Gauge,
     /// Those of `awaited_keys` for which a client waits in XREADGROUP.
     pub(crate) keys_awaited_by_groups: Gauge,
+    /// SUBSCRIBE commands that wait for the directory. The publishers of all shards read it.
+    pub(crate) unconfirmed_subscribes: Gauge,
     /// Clients with at least one subscription.
     pub subscribers: Gauge,
     /// Channels with subscribers.

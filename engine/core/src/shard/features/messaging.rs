@@ -188,10 +188,7 @@ impl Messaging {
                 names.for_each(|name| reply.bulk(name));
             }
             Some(Direct::CountSubscribers { kind, channels }) => {
-                reply.array(channels.len());
-                for channel in channels {
-                    reply.count(topics_of(kind).get(channel).map_or(0, |it| it.subscribers.len()));
-                }
+                return self.subscriptions.answer_count(io, request, kind, &channels);
             }
             Some(Direct::Unblock { client, reason }) => {
                 let end = reason.map_or(EndOfWait::Timeout, |_| EndOfWait::Unblocked);

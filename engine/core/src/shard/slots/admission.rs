@@ -1,10 +1,14 @@
 //! How messaging changes the order of a slot's requests, where locks have no objection.
 
+use piccolo_schema::database::Database;
+
 use super::Slots;
 use crate::shard::env::ShardEnv;
 use crate::shard::features::blocking::leader::holds;
 use crate::shard::features::messaging::leader::wake_waiters;
 use crate::shard::mesh::work::SlotWorkRequest;
+use crate::shard::protocol::Kind;
+use crate::shard::protocol::internal::Internal;
 
 impl Slots {
     /// Whether a request that has just arrived, and needs no locked key, may run now.
@@ -30,6 +34,7 @@ impl Slots {
         work: &SlotWorkRequest<'_>,
     ) -> bool {
         self.local_slots[slot_index].may_have_held_keys() && holds::is_take_of_waiter(work)
+            || is_for_directory(work)
     }
 
     /// Whether a request touches a [held key](holds). It stops waiting after half of its time,
@@ -44,4 +49,11 @@ impl Slots {
             && work.head.deadline > env.context.now.moment + self.leader_wait / 2
             && holds::footprint_of(work).is_some_and(|it| holds::is_held(self, work.head.slot, &it))
     }
+}
+
+/// Whether a request adds or finds subscribers. A script or a lock in its slot may wait for that.
+fn is_for_directory(work: &SlotWorkRequest<'_>) -> bool {
+    use Internal::{FindSubscribers, Subscribe};
+    (work.head.kind, work.head.database) == (Kind::Internal, Database::SYSTEM)
+        && matches!(Internal::decode(work.body), Some(Subscribe { .. } | FindSubscribers { .. }))
 }

@@ -15,6 +15,7 @@ use crate::shard::clients::dispatch::{DispatchResult, Invocation};
 use crate::shard::clients::session::ListenerKind;
 use crate::shard::features::pubsub::leader::{ReplyTarget, charge_pattern_matching};
 use crate::shard::features::pubsub::publisher::Origin;
+use crate::shard::features::pubsub::subscriptions::subscribing_shards;
 use crate::shard::features::tracking::options::TrackingOptions;
 use crate::shard::features::transactions::dispatch as transactions;
 use crate::shard::protocol::direct::Direct;
@@ -171,7 +172,11 @@ impl Messaging {
             return DispatchResult::MustWait;
         }
         let (channel, payload, own) = (args.get(1), args.get(2), io.own_address());
-        let receivers = find_receivers_on_fast_path(io, kind, channel);
+        let receivers = if self.publisher.awaits_siblings(io) {
+            None
+        } else {
+            find_receivers_on_fast_path(io, kind, channel)
+        };
         // A subscriber gets its reply before its own message.
         if pending == 0
             && !is_subscribed
@@ -309,7 +314,8 @@ fn all_support_messaging(io: &ShardIo<'_>) -> bool {
     io.env.context.members.all_support_messaging()
 }
 
-/// Reads the directory at once, if this shard leads the channel's directory slot.
+/// Reads the directory at once, if this shard leads the channel's directory slot, and no
+/// subscription of this node is on its way there.
 fn find_receivers_on_fast_path(
     io: &mut ShardIo<'_>,
     kind: TopicKind,
@@ -317,6 +323,9 @@ fn find_receivers_on_fast_path(
 ) -> Option<directory::Receivers> {
     let (context, slot) = (&io.env.context, directory::slot_of_channel(channel));
     let slot_index = io.slots.slot_index_if_fast_path(context, slot, Database::SYSTEM, false)?;
+    if subscribing_shards(context).next().is_some() {
+        return None;
+    }
     charge_pattern_matching(io.slots, context, slot_index, channel.len());
     let tables = &io.slots.local_slots[slot_index].table;
     Some(directory::find_receivers(kind, channel, |bytes| {

@@ -1,4 +1,4 @@
-//! Asks all reachable shards for the numbers of subscribers that a script needs.
+//! Asks shards for their numbers of subscribers, on behalf of a script or a publisher.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -43,6 +43,18 @@ pub(crate) async fn count_subscribers(counts: &mut SubscriberCounts) {
         }
     }
     questions.collect(|kind, name, count| counts.add(kind, name, count)).await;
+}
+
+/// Waits until `shards` of this node have confirmed the subscriptions to these channels that they
+/// have read. Only then do they count the subscribers.
+pub(super) async fn until_subscribed(shards: &[ShardAddress], channels: &[Vec<Vec<u8>>; 3]) {
+    let mut questions = Questions::new();
+    for (kind, names) in TopicKind::ALL.into_iter().zip(channels) {
+        for &shard in shards {
+            questions.ask_for_counts(shard, kind, names);
+        }
+    }
+    questions.collect(|_, _, _| {}).await;
 }
 
 enum Question {

@@ -16,8 +16,10 @@ use piccolo_schema::link::ReplySource;
 use piccolo_schema::time::Moment;
 use slab::Slab;
 
+use super::counting::until_subscribed;
 use super::deliveries::Deliveries;
 use super::leader::ReplyTarget;
+use super::subscriptions::subscribing_shards;
 use crate::shard::clients::reply_order::ReplyTo;
 use crate::shard::features::pubsub::leader::on_publication_finished;
 use crate::shard::mesh::error::ClusterError;
@@ -38,6 +40,10 @@ const PIPELINED_BYTES_MAX: usize = 64 << 20;
 const NOTIFICATION_BYTES_MAX: usize = 256 << 20;
 /// How long a slot's messages wait for a directory slot that has no leader.
 const LOOKUP_TIME_MAX: Duration = Duration::from_secs(30);
+
+/// The most requests between two ticks by which PUBLISH lets siblings read their connections first.
+/// Each may wake a thread.
+const SIBLING_REQUESTS_PER_TICK_MAX: usize = 128;
 
 /// The source of published messages. The messages of one origin are delivered in order.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -120,6 +126,8 @@ pub(crate) struct Publisher {
     queued_lookups: BTreeMap<Slot, Vec<MessageId>>,
     /// The messages on their way to other shards.
     pub(crate) deliveries: Deliveries,
+    /// Counts toward [`SIBLING_REQUESTS_PER_TICK_MAX`].
+    sibling_request_count: usize,
 }
 
 impl Publisher {
@@ -244,6 +252,32 @@ impl Publisher {
         true
     }
 
+    /// Whether a PUBLISH waits for a turn of each sibling, which may have an earlier SUBSCRIBE in a
+    /// socket.
+    pub(crate) fn awaits_siblings(&self, io: &ShardIo<'_>) -> bool {
+        io.env.context.shards > 1 && self.sibling_request_count < SIBLING_REQUESTS_PER_TICK_MAX
+    }
+
+    /// The shards of this node whose subscriptions must precede the lookup of these messages.
+    fn shards_to_await(&mut self, io: &ShardIo<'_>, ids: &[MessageId]) -> Vec<ShardAddress> {
+        let is_of_client = |id: &MessageId| matches!(self.batches[id.0].origin, Origin::Client(_));
+        if self.awaits_siblings(io) && ids.iter().any(is_of_client) {
+            self.sibling_request_count += usize::from(io.env.context.shards) - 1;
+            io.own_shards()
+        } else {
+            subscribing_shards(&io.env.context).collect()
+        }
+    }
+
+    fn channels_by_kind(&self, ids: &[MessageId]) -> [Vec<Vec<u8>>; 3] {
+        let mut channels = [const { Vec::new() }; 3];
+        for &(batch, position) in ids {
+            let Message { kind, channel, .. } = &self.batches[batch].messages[position].message;
+            channels[*kind as usize].push(channel.clone());
+        }
+        channels
+    }
+
     /// Handles the directory's answer. After an error a PUBLISH fails; a slot's messages are
     /// returned to be looked up again, because their change is committed.
     fn on_lookup_answer(
@@ -325,14 +359,21 @@ impl Publisher {
     /// Repeats lost deliveries, and skips receivers that are unreachable.
     pub(crate) fn tick(&mut self, io: &mut ShardIo<'_>) {
         self.deliveries.tick(io);
+        self.sibling_request_count = 0;
         if self.batches.capacity() > 4 * self.batches.len().max(1024) {
             self.batches.shrink_to_fit();
         }
     }
 }
 
-/// Finds the receivers of messages in one slot of the directory.
+/// Finds the receivers of messages in one slot of the directory, after the subscriptions that this
+/// node has read. Many clients publish without awaiting the confirmation on another connection.
 async fn look_up(io: Io, slot: Slot, ids: Vec<MessageId>) {
+    let shards = with_messaging(|it, shard| it.publisher.shards_to_await(shard, &ids));
+    if !shards.is_empty() {
+        let channels = with_messaging(|messaging, _| messaging.publisher.channels_by_kind(&ids));
+        Box::pin(until_subscribed(&shards, &channels)).await;
+    }
     let request = with_messaging(|messaging, _| {
         let batches = &messaging.publisher.batches;
         let messages = ids.iter().map(|(batch, at)| &batches[*batch].messages[*at].message);

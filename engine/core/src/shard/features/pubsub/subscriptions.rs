@@ -7,18 +7,20 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use piccolo_command::ReplyErrorKind;
 use piccolo_command::pubsub::directory::ShardAddress;
 use piccolo_command::pubsub::{
     NAME_BYTES_MAX, NAME_TOO_LONG_ERROR, PATTERN_BYTES_MAX, TopicKind, directory,
 };
+use piccolo_command::{ReplyErrorKind, glob};
 use piccolo_resp::Reply;
 use piccolo_schema::database::Database;
 use piccolo_schema::ids::Slot;
 
 use crate::shard::clients::reply_order::ReplyTo;
+use crate::shard::context::Context;
+use crate::shard::features::messaging::leader::ClientsRequest;
 use crate::shard::mesh::error::ClusterError;
-use crate::shard::mesh::work::DEADLINE;
+use crate::shard::mesh::work::{DEADLINE, Requester};
 use crate::shard::protocol::SlotRequest;
 use crate::shard::protocol::fields::{List, Word};
 use crate::shard::protocol::internal::Internal;
@@ -36,6 +38,8 @@ const NAMES_MAX: [usize; 3] = [250_000, 10_000, 250_000];
 const NAME_BYTES_TOTAL_MAX: usize = 32 << 20;
 /// The most names in one request to the directory.
 const NAMES_PER_REQUEST: usize = 256;
+/// With this many delayed NUMSUB requests, further ones are answered at once.
+const DELAYED_COUNTS_MAX: usize = 4096;
 
 /// What `__keyspace@` and `__keyevent@` have in common.
 const EVENT_CHANNEL_PREFIX: &[u8] = b"__key";
@@ -56,6 +60,15 @@ pub(crate) struct Topic {
     is_registered: bool,
 }
 
+/// A NUMSUB request that waits for the SUBSCRIBE commands of `clients`.
+#[derive(Debug)]
+struct DelayedCount {
+    clients: BTreeSet<ConnectionId>,
+    requester: Requester,
+    kind: TopicKind,
+    channels: Vec<Bytes>,
+}
+
 /// The subscriptions of one shard.
 #[derive(Debug, Default)]
 pub(crate) struct Subscriptions {
@@ -65,6 +78,7 @@ pub(crate) struct Subscriptions {
     name_bytes: usize,
     /// The SUBSCRIBE commands that wait for the directory to commit their entries.
     pending: BTreeMap<ConnectionId, (TopicKind, Vec<Bytes>)>,
+    delayed_counts: Vec<DelayedCount>,
     /// Rises whenever the directory may have lost entries.
     directory_loss_count: u64,
     /// Rises with each request to the subscription directory, which ignores a delayed older
@@ -93,6 +107,7 @@ impl Subscriptions {
         let names: Vec<Bytes> =
             names.into_iter().map(|name| self.retain_topic(kind, name)).collect();
         self.pending.insert(client, (kind, names));
+        self.publish_unconfirmed_count(io);
         let to = io.reserve_reply_and_pause(client);
         io.tasks().spawn(move |io| async move {
             let error = register(&io, client).await.err();
@@ -105,6 +120,66 @@ impl Subscriptions {
     /// The client and the topics of each SUBSCRIBE that waits for the directory.
     pub(crate) fn unconfirmed(&self) -> impl Iterator<Item = (ConnectionId, TopicKind, &[Bytes])> {
         self.pending.iter().map(|(client, (kind, names))| (*client, *kind, &names[..]))
+    }
+
+    fn publish_unconfirmed_count(&self, io: &ShardIo<'_>) {
+        let gauges = &io.env.context.own_shared_counters().messaging;
+        gauges.unconfirmed_subscribes.set(self.pending.len() as u64);
+    }
+
+    /// Answers NUMSUB. A request from this node first waits for the unconfirmed subscriptions that
+    /// cover its channels.
+    pub(crate) fn answer_count(
+        &mut self,
+        io: &mut ShardIo<'_>,
+        &ClientsRequest { source, requester, .. }: &ClientsRequest,
+        kind: TopicKind,
+        channels: &[&[u8]],
+    ) {
+        if source.node == io.env.context.me
+            && self.delayed_counts.len() < DELAYED_COUNTS_MAX
+            && let clients = self.clients_subscribing_to(kind, channels)
+            && !clients.is_empty()
+        {
+            let channels = channels.iter().copied().map(Bytes::copy_from_slice).collect();
+            self.delayed_counts.push(DelayedCount { clients, requester, kind, channels });
+        } else {
+            io.env.reply(requester, &self.counts(kind, channels));
+        }
+    }
+
+    /// The clients whose unconfirmed SUBSCRIBE covers one of these channels.
+    fn clients_subscribing_to(
+        &self,
+        kind: TopicKind,
+        channels: &[&[u8]],
+    ) -> BTreeSet<ConnectionId> {
+        let topics = &self.topics[kind as usize];
+        let is_pending = |name: &&[u8]| topics.get(*name).is_some_and(|it| it.pending_count > 0);
+        let pending: BTreeSet<&[u8]> = channels.iter().copied().filter(is_pending).collect();
+        let covering = self.unconfirmed().filter(|(_, of, names)| {
+            if (*of, kind) == (TopicKind::Pattern, TopicKind::Channel) {
+                names.iter().any(|pattern| channels.iter().any(|it| glob::matches(pattern, it)))
+            } else {
+                *of == kind
+                    && !pending.is_empty()
+                    && names.iter().any(|it| pending.contains(&it[..]))
+            }
+        });
+        covering.map(|(client, ..)| client).collect()
+    }
+
+    /// The encoded numbers of subscribers.
+    fn counts(&self, kind: TopicKind, channels: &[&[u8]]) -> Vec<u8> {
+        let mut answer = Vec::new();
+        let mut reply = Reply::new(&mut answer, false);
+        reply.array(channels.len());
+        for channel in channels {
+            reply.count(
+                self.topics[kind as usize].get(*channel).map_or(0, |it| it.subscribers.len()),
+            );
+        }
+        answer
     }
 
     /// Fails if a name is too long, or the new names would exceed this shard's count or byte limit.
@@ -159,6 +234,7 @@ impl Subscriptions {
     /// Ends a pending SUBSCRIBE: subscribes the client and confirms each name, or sends the error.
     fn finish_subscribe(&mut self, io: &mut ShardIo<'_>, client: ReplyTo, error: Option<&[u8]>) {
         let Some((kind, names)) = self.pending.remove(&client.connection_id) else { return };
+        self.publish_unconfirmed_count(io);
         io.reply(client, error.unwrap_or_default());
         let client = client.connection_id;
         for name in names {
@@ -172,6 +248,10 @@ impl Subscriptions {
                 push_confirmation(io, client, kind, true, Some(&name));
             }
             self.drop_if_unused(io.tasks(), kind, &name);
+        }
+        let is_due = |it: &mut DelayedCount| it.clients.remove(&client) && it.clients.is_empty();
+        for due in self.delayed_counts.extract_if(.., is_due).collect::<Vec<_>>() {
+            io.env.reply(due.requester, &self.counts(due.kind, &words(&due.channels)));
         }
     }
 
@@ -284,6 +364,13 @@ impl Subscriptions {
         self.serial += 1;
         Some((names, self.serial))
     }
+}
+
+/// The shards of this node that have an unconfirmed SUBSCRIBE.
+pub(crate) fn subscribing_shards(context: &Context) -> impl Iterator<Item = ShardAddress> {
+    let shards = (0..).zip(context.shared.iter());
+    let shards = shards.filter(|(_, it)| it.messaging.unconfirmed_subscribes.get() > 0);
+    shards.map(|(shard, _)| ShardAddress { node: context.me, shard })
 }
 
 /// Adds the names of a client's pending SUBSCRIBE to the directory. Fails with the error reply.
