@@ -122,6 +122,9 @@ pub const HELD_KEYS: u64 = 1 << 40;
 /// The node runs the steps of a transaction at the time that its coordinator has chosen.
 pub const TRANSACTION_TIME: u64 = 1 << 41;
 
+/// The node can keep a transaction's locks until its messages are published.
+pub const ORDERED_MESSAGES: u64 = 1 << 42;
+
 /// The feature bits that every node of this build has, whatever its settings and history.
 pub const SUPPORTED: u64 = DATABASES
     | SCRIPT_TEXTS
@@ -150,5 +153,6 @@ pub const SUPPORTED: u64 = DATABASES
     | MESSAGING
     | HELD_KEYS
     | TRANSACTION_TIME
+    | ORDERED_MESSAGES
     | PACKED_BATCHES
     | TRANSACTIONS;

@@ -149,6 +149,9 @@ pub(crate) enum Step<'a> {
     Lock(AttemptId),
     /// Keeps the locks from timing out.
     Renew(AttemptId),
+    /// A renewal that also outlasts `Validate` and `Commit`, until `Abort`. It is answered once the
+    /// slot's earlier messages are delivered.
+    RenewUntilPublished(AttemptId),
     /// Stores the writes as an intent.
     Prepare { id: AttemptId, step_count: u32, decision_slot: Slot },
     /// Gets the answer to a `Prepare` or `Validate` that was answered with [`RUNNING`]. Unlike a
@@ -237,6 +240,7 @@ impl<'a> Step<'a> {
             }
             Self::Lock(id) => (b"lock", id, Numbers::new()),
             Self::Renew(id) => (b"renew", id, Numbers::new()),
+            Self::RenewUntilPublished(id) => (b"renew", id, smallvec![1]),
             Self::Prepare { id, step_count, decision_slot } => {
                 (b"prepare", id, smallvec![*step_count, decision_slot.number().into()])
             }
@@ -301,6 +305,7 @@ impl<'a> Step<'a> {
             }
             (b"lock", []) => Self::Lock(id),
             (b"renew", []) => Self::Renew(id),
+            (b"renew", [1]) => Self::RenewUntilPublished(id),
             (b"prepare", [count, decision_slot]) => {
                 Self::Prepare { id, step_count: *count, decision_slot: slot(decision_slot)? }
             }
@@ -345,6 +350,7 @@ mod tests {
             Step::Run(Run { time: Some(UnixMillis(1_700_000_000_000)), ..run }),
             Step::Lock(id),
             Step::Renew(id),
+            Step::RenewUntilPublished(id),
             Step::Prepare { id, step_count: 4, decision_slot: slot },
             Step::Validate { id, step_count: 4, syncs: true },
             Step::Commit { id, step_count: 4, prepared: vec![slot, Slot::default()] },

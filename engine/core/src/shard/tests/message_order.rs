@@ -1,10 +1,12 @@
 //! The order of messages with the commands of other connections.
 
+use std::time::Duration;
+
 use piccolo_command::pubsub::directory;
 use piccolo_schema::key_slot::slot_of;
 use piccolo_schema::time::Now;
 
-use super::cluster::{A, B, C, Cluster, replies};
+use super::cluster::{A, B, C, Cluster, replies, requests};
 use super::messaging::{call, call_at, read};
 use crate::shard::testing::{connect, exchange, pair};
 
@@ -48,4 +50,51 @@ fn a_subscription_that_has_reached_one_shard_covers_the_publishers_of_another() 
         (0..10).for_each(|_| exchange(&mut shards));
         assert_eq!(shards[second].output(clients[second]), b":1\r\n");
     }
+}
+
+/// Sends a transaction that ends with a message to `news`.
+fn publish_after(cluster: &mut Cluster, commands: &[&str], message: u8) {
+    let client = cluster.client(A);
+    for line in [&["MULTI"], commands, &[&format!("PUBLISH news {message}"), "EXEC"]].concat() {
+        call(cluster, client, line);
+    }
+}
+
+#[test]
+fn the_messages_of_conflicting_transactions_arrive_in_commit_order() {
+    // The slot of `k` decides, is prepared, or is only read.
+    for across in [["INCR k", "INCR a"], ["INCR k", "INCR b"], ["GET k", "INCR a"]] {
+        let mut cluster = cluster();
+        let subscriber = cluster.client(C);
+        call(&mut cluster, subscriber, "SUBSCRIBE news");
+        cluster.pause(requests(B, C));
+        publish_after(&mut cluster, &across, 1);
+        publish_after(&mut cluster, &["INCR k"], 2);
+        cluster.resume(requests(B, C));
+        cluster.run_held_requests();
+        let messages = read(&mut cluster, subscriber).replace("*3 $7 message $4 news $1 ", "");
+        assert_eq!(messages, "1 2", "{across:?}");
+    }
+}
+
+#[test]
+fn a_transaction_across_slots_publishes_after_the_earlier_messages_of_its_slots() {
+    let mut cluster = cluster();
+    let subscriber = cluster.client(B);
+    call(&mut cluster, subscriber, "SUBSCRIBE news");
+    cluster.pause(requests(C, B));
+    publish_after(&mut cluster, &["INCR a"], 1);
+    publish_after(&mut cluster, &["INCR a", "INCR k"], 2);
+    cluster.resume(requests(C, B));
+    assert_eq!(read(&mut cluster, subscriber).replace("*3 $7 message $4 news $1 ", ""), "1 2");
+}
+
+#[test]
+fn a_message_that_is_not_delivered_locks_keys_for_half_a_second() {
+    let mut cluster = cluster();
+    call_at(&mut cluster, C, "SUBSCRIBE news");
+    cluster.pause(requests(B, C));
+    publish_after(&mut cluster, &["INCR k", "INCR a", "GET b"], 1);
+    (0..11).for_each(|_| cluster.wait(Duration::from_millis(50)));
+    assert_eq!(call_at(&mut cluster, A, "MGET k a b"), "*3 $1 1 $1 1 $-1");
 }

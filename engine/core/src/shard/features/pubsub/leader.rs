@@ -142,6 +142,22 @@ pub(crate) fn publish_when_committed(
     }
 }
 
+/// Replies once the messages of the slot's earlier changes are delivered.
+pub(crate) fn reply_after_earlier_messages(
+    replicas: &mut Replicas,
+    env: &mut ShardEnv,
+    slot: Slot,
+    requester: Requester,
+    reply: &[u8],
+) {
+    if !replicas.observers.publications.unfinished.contains_key(&slot) {
+        return env.reply(requester, reply);
+    }
+    let awaited = replicas.mutate_and_replicate(env, replicas.slot_index(slot), |_| {});
+    let target = ReplyTarget::Requester(requester);
+    publish_when_committed(replicas, env, (slot, awaited), Vec::new(), target, reply.to_vec());
+}
+
 /// Handles the outcome of a publication's change. If that is unknown, nothing is published.
 #[cold]
 pub(crate) fn on_publication_outcome(

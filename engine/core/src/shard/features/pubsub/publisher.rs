@@ -77,7 +77,8 @@ struct OutgoingMessage {
     received_count: usize,
 }
 
-/// The messages that one command publishes.
+/// The messages that one command publishes. A batch without any ends after all earlier batches of
+/// its origin.
 #[derive(Debug)]
 struct Batch {
     origin: Origin,
@@ -228,6 +229,7 @@ impl Publisher {
             && let Some(&index) = state.waiting.front()
             && let batch = &mut self.batches[index]
             && batch.unresolved_count == 0
+            && (!batch.messages.is_empty() || state.unfinished_count == state.waiting.len())
         {
             let mut has_copied = false;
             if let Some(outgoing) = batch.messages.get_mut(batch.started_count) {
@@ -339,6 +341,9 @@ impl Publisher {
             state.unfinished_count -= 1;
             if state.unfinished_count == 0 {
                 self.origins.remove(&origin);
+            } else if state.waiting.front().is_some_and(|it| self.batches[*it].messages.is_empty())
+            {
+                self.resolved_origins.push(origin);
             }
         }
         let reply = || with_receiver_counts(reply, &messages);

@@ -31,7 +31,7 @@ use piccolo_command::spec::Flags;
 use piccolo_command::{Place, ReplyErrorKind, cross_slot};
 use piccolo_resp::{Reply, value};
 use piccolo_schema::database::Database;
-use piccolo_schema::features::TRANSACTION_TIME;
+use piccolo_schema::features::{ORDERED_MESSAGES, TRANSACTION_TIME};
 use piccolo_schema::ids::Slot;
 use piccolo_schema::lender::Lender;
 use piccolo_schema::link::{ReplySource, RequestKind};
@@ -187,7 +187,7 @@ impl Coordinator {
             let failure = match outcome {
                 Ok(executed) => {
                     self.gauges.committed.add(1);
-                    return executed.publish(io).await;
+                    return self.publish_and_finish(attempt, executed).await;
                 }
                 Err(failure) => failure,
             };
@@ -226,6 +226,25 @@ impl Coordinator {
         }
     }
 
+    /// Publishes the messages of a committed attempt under its locks, so that those of a
+    /// conflicting transaction come later. An attempt that has locked all slots unlocks first.
+    async fn publish_and_finish(
+        &self,
+        attempt: Attempt<'_>,
+        executed: Executed,
+    ) -> Result<Vec<Vec<u8>>, Vec<u8>> {
+        let (io, preferred) = (attempt.io, executed.channel_slot());
+        let slot = preferred.and_then(|slot| attempt.slot_without_locks(slot));
+        if slot.is_some() && all_support(ORDERED_MESSAGES) {
+            let replies = executed.publish(io, slot).await;
+            attempt.finish(self.awaits_apply).await;
+            replies
+        } else {
+            attempt.finish(self.awaits_apply).await;
+            executed.publish(io, preferred).await
+        }
+    }
+
     /// Executes and commits the program.
     async fn make_attempt(
         &self,
@@ -239,6 +258,9 @@ impl Coordinator {
         attempt.choose_time(if all_support(TRANSACTION_TIME) { time } else { TimeChoice::PerSlot });
         let mut executed = self.run_program(attempt, program).await?;
         attempt.confirm_time().await?;
+        if !executed.messages.is_empty() && all_support(ORDERED_MESSAGES) {
+            attempt.keep_locks_until_published().await?;
+        }
         // The transaction takes effect while it has all its locks, so its code must be current now.
         if self.version_of_libraries(attempt.io, program).await? != libraries {
             return Err(Failure::Lost);
@@ -248,7 +270,7 @@ impl Coordinator {
             let keys = std::mem::take(&mut executed.read_keys);
             with_messaging(|messaging, shard| messaging.tracking.track_reads_of_task(shard, keys));
         }
-        attempt.commit(self.awaits_apply).await?;
+        attempt.commit().await?;
         Ok(executed)
     }
 

@@ -28,6 +28,7 @@ use piccolo_wal::message::DiskFault;
 
 use crate::shard::env::ShardEnv;
 use crate::shard::features::leader::Replicas;
+use crate::shard::features::pubsub::leader::reply_after_earlier_messages;
 use crate::shard::mesh::error::ClusterError;
 use crate::shard::mesh::work::{Requester, SlotRequestHeader};
 use crate::shard::protocol::step::{AttemptId, DONE, LOST, RUNNING, Step};
@@ -35,7 +36,7 @@ use crate::shard::replicas::local_slot::LocalSlot;
 use crate::shard::replicas::locks::SlotLocks;
 use crate::shard::replicas::scratch::RETAINED_REPLY_BYTES_MAX;
 use execution::HotKeyWarning;
-use locks::{Decision, LockHolder, Locks, locks_mut, unlock};
+use locks::{Decision, LockHolder, Locks, Release, locks_mut, unlock};
 use votes::{Durability, PendingVotes};
 
 /// Locks without an intent are released after this time without a step: their coordinator may be
@@ -100,6 +101,18 @@ impl Participant<'_> {
             (Step::AwaitVote(_), Some(fault)) if fault != DiskFault::Full => {
                 return self.env.reply(requester, format!("-{}\r\n", fault.text()).as_bytes());
             }
+            (Step::RenewUntilPublished(id), _) => {
+                if self.renew_until_published(id) {
+                    return reply_after_earlier_messages(
+                        self.replicas,
+                        self.env,
+                        self.slot,
+                        requester,
+                        DONE,
+                    );
+                }
+                (LOST, Durability::None)
+            }
             (Step::AwaitVote(id), _) => {
                 return self.participants.votes.await_vote(self.env, head, requester, id);
             }
@@ -135,14 +148,14 @@ impl Participant<'_> {
                 let is_prepared = self.prepare((id, step_count), decision_slot);
                 if is_prepared { (DONE, Durability::Synced) } else { LOST_ANSWER }
             }
-            Step::Validate { id, step_count, syncs } => match self.unlock(id) {
+            Step::Validate { id, step_count, syncs } => match self.end_attempt(id) {
                 Some(holder) if holder.steps.len() == step_count as usize => {
                     self.apply_writes(holder, |_| {});
                     (DONE, if syncs { Durability::Synced } else { Durability::Committed })
                 }
                 _ => LOST_ANSWER,
             },
-            Step::Commit { id, step_count, prepared } => match self.unlock(id) {
+            Step::Commit { id, step_count, prepared } => match self.end_attempt(id) {
                 Some(holder) if holder.steps.len() == step_count as usize => {
                     (DONE, self.commit(holder, prepared))
                 }
@@ -179,8 +192,30 @@ impl Participant<'_> {
                 self.mutate(|it| stored::remove_decision(it, id));
                 (DONE, Durability::None)
             }
-            Step::Try(_) | Step::Run(_) | Step::AwaitVote(_) => LOST_ANSWER,
+            Step::Try(_) | Step::Run(_) | Step::AwaitVote(_) | Step::RenewUntilPublished(_) => {
+                LOST_ANSWER
+            }
         }
+    }
+
+    /// Returns false if the slot has lost the locks.
+    fn renew_until_published(&mut self, id: AttemptId) -> bool {
+        let now = self.env.context.now.moment;
+        let Some(holder) = self.locks().holder(id) else { return false };
+        if holder.release == Release::AtLastStep {
+            (holder.release, holder.active_at) = (Release::AfterMessages, now);
+        }
+        true
+    }
+
+    /// Removes an attempt at its last step. Its locks stay if it has messages to publish.
+    fn end_attempt(&mut self, id: AttemptId) -> Option<LockHolder> {
+        let mut holder = self.unlock(id)?;
+        if holder.release == Release::AfterMessages {
+            let kept = holder.take_locks(self.env.context.now.moment);
+            self.locks().holders.push(kept);
+        }
+        Some(holder)
     }
 
     /// Stores an attempt's writes as an intent. Returns false if the slot has lost any of its
@@ -285,7 +320,9 @@ impl Participants {
             };
             locked_count += u64::from(!locks.holders.is_empty());
             let mut abandoned = Vec::new();
-            for LockHolder { id, active_at, decision_slot, writes, .. } in &mut locks.holders {
+            for LockHolder { id, active_at, decision_slot, writes, release, .. } in
+                &mut locks.holders
+            {
                 self.record_bytes += writes.records.len();
                 let (id, idle_time) = (*id, now.since(*active_at));
                 match *decision_slot {
@@ -294,6 +331,9 @@ impl Participants {
                         unresolved.push(Unresolved::Intent { id, slot, decision_slot });
                     }
                     None if idle_time >= IDLE_LOCK_TIMEOUT => abandoned.push(id),
+                    None if *release == Release::Pending && idle_time >= RESOLUTION_INTERVAL => {
+                        abandoned.push(id);
+                    }
                     None if is_coordinator_gone(env, id) => abandoned.push(id),
                     _ => {}
                 }

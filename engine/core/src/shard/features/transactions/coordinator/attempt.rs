@@ -80,12 +80,23 @@ pub(super) struct Attempt<'a> {
     pub(super) ignores_memory: bool,
     /// `None` if each slot uses its own clock.
     time: Option<AttemptTime>,
+    /// Its slots stay locked after the commit.
+    keeps_locks: bool,
 }
 
 impl<'a> Attempt<'a> {
     pub(super) fn new(io: &'a Io, id: AttemptId) -> Self {
         let (participants, renewed_at) = (BTreeMap::new(), io.now().moment);
-        Self { io, id, participants, renewed_at, round_count: 0, ignores_memory: false, time: None }
+        Self {
+            io,
+            id,
+            participants,
+            renewed_at,
+            round_count: 0,
+            ignores_memory: false,
+            time: None,
+            keeps_locks: false,
+        }
     }
 
     /// Locks whole slots, before any other step. Attempts wait only here, and in ascending order of
@@ -200,14 +211,30 @@ impl<'a> Attempt<'a> {
         self.send_steps_or_fail(steps).await
     }
 
-    /// Commits the writes. The lowest slot with writes holds the decision; the other slots with
-    /// writes are prepared first, and those without are validated. Unless it `awaits_apply`, the
-    /// prepared slots apply their writes after this has returned.
-    pub(super) async fn commit(&mut self, awaits_apply: bool) -> Result<(), Failure> {
-        let id = self.id;
+    /// Waits for the earlier messages of its slots, and keeps all locks until [`Self::finish`].
+    pub(super) async fn keep_locks_until_published(&mut self) -> Result<(), Failure> {
+        self.keeps_locks = true;
+        let step = |slot: &Slot| (*slot, Step::RenewUntilPublished(self.id));
+        self.send_steps_or_fail(self.participants.keys().map(step).collect()).await
+    }
+
+    /// The first slot from `preferred` on in which no request can be waiting for this attempt.
+    pub(super) fn slot_without_locks(&self, preferred: Slot) -> Option<Slot> {
+        let offsets = 0..=self.participants.len() as u16;
+        let mut slots = offsets.map(|offset| Slot::of_hash(preferred.number() + offset));
+        slots.find(|slot| !self.participants.contains_key(slot))
+    }
+
+    fn decision_and_prepared_slots(&self) -> (Option<Slot>, Vec<Slot>) {
         let written = self.participants.iter().filter(|(_, participant)| participant.has_writes);
-        let mut prepared: Vec<Slot> = written.map(|(slot, _)| *slot).collect();
-        let decision_slot = (!prepared.is_empty()).then(|| prepared.remove(0));
+        let mut slots = written.map(|(slot, _)| *slot);
+        (slots.next(), slots.collect())
+    }
+
+    /// Commits the writes. The lowest slot with writes holds the decision; the other slots with
+    /// writes are prepared first, and those without are validated. [`Self::finish`] must follow.
+    pub(super) async fn commit(&mut self) -> Result<(), Failure> {
+        let (id, (decision_slot, prepared)) = (self.id, self.decision_and_prepared_slots());
         let mut votes = Vec::new();
         for (&slot, &Participant { step_count, has_writes }) in &self.participants {
             match decision_slot.filter(|_| has_writes) {
@@ -224,15 +251,9 @@ impl<'a> Attempt<'a> {
         self.collect_votes(votes, decision_slot).await?;
         let Some(slot) = decision_slot else { return Ok(()) };
         let step_count = self.participants[&slot].step_count;
-        let commit = Step::Commit { id, step_count, prepared: prepared.clone() };
+        let commit = Step::Commit { id, step_count, prepared };
         let answer = self.io.call(commit.to(slot, Database::FIRST)).await;
         if answer == DONE {
-            if !prepared.is_empty() && awaits_apply {
-                resolution::apply_intents_and_forget(self.io, id, slot, &prepared).await;
-            } else if !prepared.is_empty() {
-                let completion = resolution::complete(id, slot, prepared);
-                with_shard(|shard| shard.tasks().spawn_task(completion, false));
-            }
             Ok(())
         } else if answer == LOST
             || ReplyErrorKind::of(&answer).is_some_and(ReplyErrorKind::is_refusal)
@@ -240,6 +261,25 @@ impl<'a> Attempt<'a> {
             Err(Failure::of(answer))
         } else {
             Err(Failure::Unknown(answer))
+        }
+    }
+
+    /// Releases the remaining locks after the commit. Unless it `awaits_apply`, the prepared slots
+    /// apply their writes after this has returned.
+    pub(super) async fn finish(mut self, awaits_apply: bool) {
+        let Self { io, id, .. } = self;
+        let (decision_slot, prepared) = self.decision_and_prepared_slots();
+        if self.keeps_locks {
+            // These slots have no writes left that an abort could discard.
+            self.participants.retain(|slot, it| !it.has_writes || Some(*slot) == decision_slot);
+            self.abort_in_background();
+        }
+        let Some(slot) = decision_slot.filter(|_| !prepared.is_empty()) else { return };
+        if awaits_apply {
+            resolution::apply_intents_and_forget(io, id, slot, &prepared).await;
+        } else {
+            let completion = resolution::complete(id, slot, prepared);
+            with_shard(|shard| shard.tasks().spawn_task(completion, false));
         }
     }
 

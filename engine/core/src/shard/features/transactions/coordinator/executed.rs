@@ -4,6 +4,7 @@
 use piccolo_command::pubsub::{Message, MessagingCommand, TopicKind};
 use piccolo_resp::value;
 use piccolo_schema::database::Database;
+use piccolo_schema::ids::Slot;
 use piccolo_schema::key_slot::slot_of;
 use piccolo_schema::link::RequestKind;
 
@@ -53,16 +54,25 @@ impl Executed {
         }
     }
 
-    /// Publishes the messages in order, and returns the replies; or an error for the client.
-    pub(super) async fn publish(mut self, io: &Io) -> Result<Vec<Vec<u8>>, Vec<u8>> {
-        let Some(first) = self.messages.first() else { return Ok(self.replies) };
+    /// The slot of the first message's channel.
+    pub(super) fn channel_slot(&self) -> Option<Slot> {
+        self.messages.first().map(|first| slot_of(&first.channel))
+    }
+
+    /// Has `slot` publish the messages in order. Returns the replies, or an error for the client.
+    pub(super) async fn publish(
+        mut self,
+        io: &Io,
+        slot: Option<Slot>,
+    ) -> Result<Vec<Vec<u8>>, Vec<u8>> {
+        let Some(slot) = slot else { return Ok(self.replies) };
         let encode = |Message { kind, channel, payload, .. }: &Message| {
             let name: &[u8] =
                 if *kind == TopicKind::ShardChannel { b"SPUBLISH" } else { b"PUBLISH" };
             encode_command(&[name, channel, payload])
         };
         let body = self.messages.iter().flat_map(encode).collect::<Vec<u8>>().into();
-        let (slot, database, kind) = (slot_of(&first.channel), Database::FIRST, RequestKind::Unit);
+        let (database, kind) = (Database::FIRST, RequestKind::Unit);
         let request = SlotRequest { task_part_id: 0, slot, database, kind, is_write: true, body };
         let answer = io.call(request).await;
         let counts = value::array_items(&answer).ok_or_else(|| error_reply(UNPUBLISHED_ERROR))?;

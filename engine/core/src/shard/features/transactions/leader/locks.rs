@@ -41,6 +41,18 @@ pub(crate) struct LockHolder {
     pub(crate) active_at: Moment,
     /// Set once its writes are stored as an intent. Only that slot can end it then.
     pub(crate) decision_slot: Option<Slot>,
+    pub(crate) release: Release,
+}
+
+/// When the locks of an attempt without an intent are released.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Release {
+    /// At its `Validate` or `Commit`.
+    AtLastStep,
+    /// When its coordinator has published its messages.
+    AfterMessages,
+    /// The same, and its last step is done. The locks now only order messages.
+    Pending,
 }
 
 /// An attempt that has committed, while other slots may still have its intents.
@@ -95,6 +107,7 @@ impl LockHolder {
             wall,
             active_at,
             decision_slot: None,
+            release: Release::AtLastStep,
         }
     }
 
@@ -102,6 +115,16 @@ impl LockHolder {
         match footprint {
             Footprint::WholeSlot => self.locks_whole_slot = true,
             Footprint::Keys(keys) => self.keys.extend(keys.iter().map(|key| key.to_vec())),
+        }
+    }
+
+    /// Moves its locks to a holder without writes, which waits for the attempt's messages.
+    pub(super) fn take_locks(&mut self, now: Moment) -> Self {
+        Self {
+            keys: std::mem::take(&mut self.keys),
+            locks_whole_slot: self.locks_whole_slot,
+            release: Release::Pending,
+            ..Self::new(self.id, self.wall, now)
         }
     }
 
