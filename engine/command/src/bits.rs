@@ -10,6 +10,7 @@ use super::bad_argument::{BadArgument, parse_integer};
 use super::call::{Call, HandlerResult, slot};
 use super::events::{self, Event};
 use super::key_at;
+use super::order::Order;
 use super::row::{Row, commands};
 use crate::cross_slot::CrossSlotPlan;
 use Operator::{And, AndOr, Diff, Diff1, Not, One, Or, Xor};
@@ -22,7 +23,8 @@ pub(super) const ROWS: &[Row] = commands! {
         "Get one bit of a string";
     "setbit" 4 [WRITE DENYOOM] (1 1 1) Bitmap "2.2.0" slot!(setbit),
         "Set or clear one bit of a string",
-        note: "The offset must be below 2^29.";
+        note: "The offset must be below 2^29.",
+        order: Order::WRITE;
     "bitcount" -2 [READONLY] (1 1 1) Bitmap "2.6.0" slot!(bitcount),
         "Count the bits that are set",
         has_extended_option: |args| args.len() == 3, note: "As in Valkey, the end is optional.";

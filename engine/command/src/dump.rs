@@ -16,6 +16,7 @@ use crate::call::{Call, HandlerResult, slot};
 use crate::collections::reply_format::count_if_all_fit_reply;
 use crate::collections::score;
 use crate::events::{self, Event};
+use crate::order::Order;
 use crate::row::{Row, commands, tip};
 use crate::streams;
 
@@ -39,7 +40,8 @@ pub(super) const ROWS: &[Row] = commands! {
         requires: EXTENDED_COMMANDS | FIELD_EXPIRY,
         key_flags: &["OW update"], event: Event::ByHandler,
         note: "`IDLETIME` and `FREQ` set the key's use count for eviction. `MERGE` \
-            [adds to a stream](moving-to-redis.md#restoring-a-stream-in-parts).";
+            [adds to a stream](moving-to-redis.md#restoring-a-stream-in-parts).",
+        order: Order::WRITE;
     "restore-asking" -4 [WRITE DENYOOM ASKING DANGEROUS MAY_TAKE_LONG] (1 1 1) Generic "3.0.0"
         slot!(restore),
         "RESTORE, as the MIGRATE of a Redis Cluster node sends it",

@@ -21,6 +21,7 @@ use crate::collections::zadd::ZaddOptions;
 use crate::combine::{combiner, run_in_slot};
 use crate::events::Event;
 use crate::executor::Executor::Slot;
+use crate::order::Order;
 use crate::row::{Row, commands};
 use point::Point;
 use query::Syntax::{Radius, RadiusByMember, Search};
@@ -29,7 +30,7 @@ pub(super) const ROWS: &[Row] = commands! {
     requires EXTENDED_COMMANDS;
     "geoadd" -5 [WRITE DENYOOM] (1 1 1) Geo "3.2.0" slot!(geoadd),
         "Add members with their positions to a geo index",
-        key_flags: &["RW update"], event: Event::Edit("zadd");
+        key_flags: &["RW update"], event: Event::Edit("zadd"), order: Order::ADDITION;
     "geopos" -2 [READONLY] (1 1 1) Geo "3.2.0" slot!(geopos),
         "Get the longitudes and latitudes of members";
     "geohash" -2 [READONLY] (1 1 1) Geo "3.2.0" slot!(geohash),

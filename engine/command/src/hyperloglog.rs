@@ -15,6 +15,7 @@ use crate::call::{Call, HandlerResult, slot};
 use crate::cross_slot::CrossSlotPlan;
 use crate::events::{self, Event};
 use crate::key_at;
+use crate::order::Order;
 use crate::row::{Row, commands};
 use register::Register;
 pub use sketch::hyperloglog_registers;
@@ -27,7 +28,7 @@ pub(super) const ROWS: &[Row] = commands! {
     requires EXTENDED_COMMANDS;
     "pfadd" -2 [WRITE DENYOOM FAST] (1 1 1) HyperLogLog "2.8.9" slot!(pfadd),
         "Add elements to a HyperLogLog",
-        key_flags: &["RW insert"];
+        key_flags: &["RW insert"], order: Order::WRITE;
     "pfcount" -2 [READONLY MAY_WRITE MAY_TAKE_LONG] (1 -1 1) HyperLogLog "2.8.9" slot!(pfcount),
         "Estimate the number of distinct elements in HyperLogLogs",
         key_flags: &["RW access"],

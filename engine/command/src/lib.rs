@@ -46,6 +46,7 @@ mod missing;
 mod multi_key;
 mod object;
 mod options;
+mod order;
 mod rename;
 mod row;
 pub mod run;
@@ -66,6 +67,7 @@ pub use lookup::{
     all, check_key_length, find, find_full, find_internal, is_resolved_by_name, resolve,
 };
 pub use missing::{absent, missing};
+pub use order::{OrderClass, Pipelining};
 pub use piccolo_script::{luau_extension_line, server_global_line};
 pub use spec::{
     Command, Handler, Merge, Place, ResolveError, ScriptCommand, ScriptGivenBy, SessionCommand,

@@ -9,6 +9,7 @@ use super::cross_slot::CrossSlotPlan;
 use super::events::Event;
 use super::executor::Executor;
 use super::group::CommandGroup;
+use super::order::Order;
 use super::spec::{Command, Flags, Place};
 
 /// Everything about a command: its row in the command table. The named columns are not fields of
@@ -33,6 +34,8 @@ pub(super) struct Row {
     pub(super) combiner: Option<Combiner>,
     /// How the command runs in a transaction if its keys are in several slots.
     pub(super) cross_slot: Option<CrossSlotPlan>,
+    /// Its order in a pipeline. By default a script is a barrier, and any other command is plain.
+    pub(super) order: Order,
     /// The syntax of a command that may block.
     pub(super) blocks: Option<Syntax>,
     /// The keyspace events of a change. For the default, see [`Event::default_for`].
@@ -77,6 +80,7 @@ impl Row {
             help: &[],
             combiner: None,
             cross_slot: None,
+            order: Order::default_for(&command),
             blocks: None,
             event: Event::default_for(&command),
             keymiss: command.flags.contains(Flags::READONLY),

@@ -33,6 +33,7 @@ use super::call::slot;
 use super::events::Event;
 use super::executor::Executor::{Container, Session};
 use super::help;
+use super::order::Order;
 use super::row::{Row, commands, tip};
 use super::spec::SessionCommand::Help;
 use crate::cross_slot::CrossSlotPlan;
@@ -43,7 +44,8 @@ pub(super) const ROWS: &[Row] = commands! {
         "Add an entry to a stream",
         key_flags: &["RW update"], tips: &[tip::NONDETERMINISTIC],
         event: Event::NewKey, has_extended_option: entries::xadd_has_extended_option,
-        note: "See [streams](streams.md).";
+        note: "See [streams](streams.md).",
+        order: Order::ADDITION;
     "xlen" 2 [READONLY FAST] (1 1 1) Stream "5.0.0" slot!(entries::xlen),
         "Count the entries of a stream",
         key_flags: &["RO"];
@@ -53,11 +55,11 @@ pub(super) const ROWS: &[Row] = commands! {
         "Get the entries between two ids, the newest first";
     "xdel" -3 [WRITE FAST] (1 1 1) Stream "5.0.0" slot!(entries::xdel),
         "Remove entries by their ids",
-        key_flags: &["RW delete"];
+        key_flags: &["RW delete"], order: Order::REMOVAL;
     "xdelex" -5 [WRITE FAST] (1 1 1) Stream "8.2.0" slot!(delete::xdelex),
         "Remove entries, optionally with their pending entries or only if they are acknowledged",
         requires: COLLECTIONS | EXTENDED_COMMANDS, key_flags: &["RW delete"],
-        event: Event::ByHandler;
+        event: Event::ByHandler, order: Order::REMOVAL;
     "xcfgset" -2 [WRITE FAST] (1 1 1) Stream "8.6.0" slot!(idempotence::xcfgset),
         "Set how many idempotent ids a stream keeps, and for how long",
         requires: COLLECTIONS | EXTENDED_COMMANDS, key_flags: &["RW update"],
@@ -66,7 +68,8 @@ pub(super) const ROWS: &[Row] = commands! {
         "Remove the oldest entries",
         key_flags: &["RW delete"], tips: &[tip::NONDETERMINISTIC],
         has_extended_option: trim::xtrim_has_extended_option,
-        note: "`~` may keep another number of entries.";
+        note: "`~` may keep another number of entries.",
+        order: Order::TRIM;
     "xsetid" -3 [WRITE DENYOOM FAST] (1 1 1) Stream "5.0.0" slot!(entries::xsetid),
         "Set the last id of a stream",
         key_flags: &["RW update"];
@@ -84,11 +87,11 @@ pub(super) const ROWS: &[Row] = commands! {
         cross_slot: Some(CrossSlotPlan::ReadStreams);
     "xack" -4 [WRITE FAST] (1 1 1) Stream "5.0.0" slot!(pending::xack),
         "Acknowledge pending entries",
-        key_flags: &["RW update"], event: Event::ByHandler, keymiss: true;
+        key_flags: &["RW update"], event: Event::ByHandler, keymiss: true, order: Order::REMOVAL;
     "xackdel" -6 [WRITE FAST] (1 1 1) Stream "8.2.0" slot!(delete::xackdel),
         "Acknowledge pending entries and remove them from the stream",
         requires: COLLECTIONS | EXTENDED_COMMANDS, key_flags: &["RW update delete"],
-        event: Event::ByHandler, keymiss: true;
+        event: Event::ByHandler, keymiss: true, order: Order::REMOVAL;
     "xnack" -7 [WRITE FAST] (1 1 1) Stream "8.8.0" slot!(nack::xnack),
         "Release pending entries, so that any consumer can claim them at once",
         requires: COLLECTIONS | EXTENDED_COMMANDS, key_flags: &["RW update"],

@@ -18,6 +18,7 @@ use super::databases::SCRIPT_FEATURES;
 use super::events::Event;
 use super::executor::Executor::{self, Across, Container, Script, Session, Slot, Split, Sweep};
 use super::function::{self, stored::compare_and_swap};
+use super::order::Order;
 use super::pubsub::{self, MessagingCommand, directory};
 use super::row::{self, Row, commands, tip};
 use super::sentinel::{self, SentinelCommand};
@@ -191,22 +192,23 @@ const BASIC: &[Row] = commands! {
         key_flags: &["RW access update variable_flags"],
         event: Event::SetWithOptions,
         has_extended_option: |args| options::has_digest_condition(args, 3),
-        note: "With all options of Redis 8.8.";
+        note: "With all options of Redis 8.8.",
+        order: Order::SET;
     "setnx" 3 [WRITE DENYOOM FAST] (1 1 1) String "1.0.0" Slot(strings::setnx),
         "Set the value of a key, only if the key does not exist",
-        key_flags: &["OW insert"], event: Event::Set;
+        key_flags: &["OW insert"], event: Event::Set, order: Order::ACQUIRE;
     "setex" 4 [WRITE DENYOOM] (1 1 1) String "2.0.0" Slot(strings::setex),
         "Set the value and expiration of a key",
-        key_flags: &["OW update"], event: Event::Set;
+        key_flags: &["OW update"], event: Event::Set, order: Order::SETEX;
     "psetex" 4 [WRITE DENYOOM] (1 1 1) String "2.6.0" Slot(strings::psetex),
         "Set the value and expiration in milliseconds of a key",
-        key_flags: &["OW update"], event: Event::Set;
+        key_flags: &["OW update"], event: Event::Set, order: Order::SETEX;
     "getset" 3 [WRITE DENYOOM FAST] (1 1 1) String "1.0.0" Slot(strings::getset),
         "Set the string value of a key and return its old value",
-        event: Event::Set, keymiss: true;
+        event: Event::Set, keymiss: true, order: Order::ACQUIRE.returning_data();
     "getdel" 2 [WRITE FAST ONLY_DELETES] (1 1 1) String "6.2.0" Slot(strings::getdel),
         "Get the value of a key and delete the key",
-        key_flags: &["RW access delete"], keymiss: true;
+        key_flags: &["RW access delete"], keymiss: true, order: Order::DELETION.returning_data();
     "getex" -2 [WRITE FAST] (1 1 1) String "6.2.0" Slot(strings::getex),
         "Get the value of a key and optionally set its expiration",
         event: Event::Expiry, keymiss: true;
@@ -215,25 +217,26 @@ const BASIC: &[Row] = commands! {
         key_flags: &["RO"];
     "append" 3 [WRITE DENYOOM FAST] (1 1 1) String "2.0.0" Slot(strings::append),
         "Append a value to a key",
-        key_flags: &["RW insert"];
+        key_flags: &["RW insert"], order: Order::WRITE;
     "getrange" 4 [READONLY] (1 1 1) String "2.4.0" Slot(strings::getrange),
         "Get a substring of the string stored at a key";
     "substr" 4 [READONLY] (1 1 1) String "1.0.0" Slot(strings::substr),
         "Get a substring of the string stored at a key";
     "setrange" 4 [WRITE DENYOOM] (1 1 1) String "2.2.0" Slot(strings::setrange),
         "Overwrite part of a string at key starting at the specified offset",
-        key_flags: &["RW update"];
+        key_flags: &["RW update"], order: Order::WRITE;
     "incr" 2 [WRITE DENYOOM FAST] (1 1 1) String "1.0.0" Slot(strings::incr),
         "Increment the integer value of a key by one",
-        event: Event::Edit("incrby");
+        event: Event::Edit("incrby"), order: Order::WRITE;
     "decr" 2 [WRITE DENYOOM FAST] (1 1 1) String "1.0.0" Slot(strings::decr),
         "Decrement the integer value of a key by one",
-        event: Event::Edit("incrby");
+        event: Event::Edit("incrby"), order: Order::WRITE;
     "incrby" 3 [WRITE DENYOOM FAST] (1 1 1) String "1.0.0" Slot(strings::incrby),
-        "Increment the integer value of a key by the given amount";
+        "Increment the integer value of a key by the given amount",
+        order: Order::WRITE;
     "decrby" 3 [WRITE DENYOOM FAST] (1 1 1) String "1.0.0" Slot(strings::decrby),
         "Decrement the integer value of a key by the given number",
-        event: Event::Edit("incrby");
+        event: Event::Edit("incrby"), order: Order::WRITE;
     "incrbyfloat" 3 [WRITE DENYOOM FAST] (1 1 1) String "2.6.0" Slot(strings::incrbyfloat),
         "Increment the float value of a key by the given amount";
     "increx" -2 [WRITE DENYOOM FAST] (1 1 1) String "8.8.0" slot!(increx::increx),
@@ -243,19 +246,22 @@ const BASIC: &[Row] = commands! {
         "Get the values of all the given keys";
     "mset" -3 [WRITE DENYOOM] (1 -1 2) String "1.0.1" Split(multi_key::mset, Ok),
         "Set multiple keys to multiple values",
-        key_flags: &["OW update"], event: Event::Set;
+        key_flags: &["OW update"], event: Event::Set, order: Order::WRITE;
     "msetnx" -3 [WRITE DENYOOM] (1 -1 2) String "1.0.1" Slot(multi_key::msetnx),
         "Set multiple keys to multiple values, only if none of the keys exist",
         key_flags: &["OW insert"], event: Event::Set,
-        cross_slot: Some(CrossSlotPlan::SetIfNoneExist);
+        cross_slot: Some(CrossSlotPlan::SetIfNoneExist),
+        order: Order::ACQUIRE;
     "msetex" -4 [WRITE DENYOOM MOVABLEKEYS] (COUNTED_PAIRS) String "8.4.0" slot!(msetex::msetex),
         "Set multiple keys with one expiration, optionally only if all or none of them exist",
         requires: EXTENDED_COMMANDS, key_flags: &["OW update"], event: Event::SetMany,
-        cross_slot: Some(CrossSlotPlan::SetMany);
+        cross_slot: Some(CrossSlotPlan::SetMany),
+        order: Order::ACQUIRE_IF_NX;
     "delex" -2 [WRITE FAST ONLY_DELETES] (1 1 1) String "8.4.0" Slot(strings::delex),
         "Delete a key if its value equals, or differs from, the given value",
         key_flags: &["RW delete variable_flags"],
-        has_extended_option: |args| options::has_digest_condition(args, 2);
+        has_extended_option: |args| options::has_digest_condition(args, 2),
+        order: Order::DELETION;
     "digest" 2 [READONLY FAST MAY_TAKE_LONG] (1 1 1) String "8.4.0" slot!(strings::digest),
         "Get the XXH3 hash of a value, for IFDEQ and IFDNE",
         requires: EXTENDED_COMMANDS;
@@ -266,13 +272,14 @@ const BASIC: &[Row] = commands! {
     "delifeq" 3 [WRITE FAST ONLY_DELETES] (1 1 1) String "9.0.0" Slot(strings::delifeq),
         "Delete a key if its value equals the given value",
         key_flags: &["RM delete"],
-        note: "A Valkey command.";
+        note: "A Valkey command.",
+        order: Order::DELETION;
     "del" -2 [WRITE ONLY_DELETES] (1 -1 1) Generic "1.0.0" Split(multi_key::del, Sum),
         "Delete a key",
-        key_flags: &["RM delete"];
+        key_flags: &["RM delete"], order: Order::DELETION;
     "unlink" -2 [WRITE FAST ONLY_DELETES] (1 -1 1) Generic "4.0.0" Split(multi_key::unlink, Sum),
         "Delete a key",
-        key_flags: &["RM delete"];
+        key_flags: &["RM delete"], order: Order::DELETION;
     "exists" -2 [READONLY FAST] (1 -1 1) Generic "1.0.0" Split(multi_key::exists, Sum),
         "Determine if a key exists",
         key_flags: &["RO"];
@@ -281,16 +288,16 @@ const BASIC: &[Row] = commands! {
         key_flags: &["RO"];
     "expire" -3 [WRITE FAST] (1 1 1) Generic "1.0.0" Slot(expiry::expire),
         "Set a key's time to live in seconds",
-        key_flags: &["RW update"], event: Event::Expiry;
+        key_flags: &["RW update"], event: Event::Expiry, order: Order::EXPIRE;
     "pexpire" -3 [WRITE FAST] (1 1 1) Generic "2.6.0" Slot(expiry::pexpire),
         "Set a key's time to live in milliseconds",
-        key_flags: &["RW update"], event: Event::Expiry;
+        key_flags: &["RW update"], event: Event::Expiry, order: Order::EXPIRE;
     "expireat" -3 [WRITE FAST] (1 1 1) Generic "1.2.0" Slot(expiry::expireat),
         "Set the expiration for a key as a UNIX timestamp",
-        key_flags: &["RW update"], event: Event::Expiry;
+        key_flags: &["RW update"], event: Event::Expiry, order: Order::EXPIRE;
     "pexpireat" -3 [WRITE FAST] (1 1 1) Generic "2.6.0" Slot(expiry::pexpireat),
         "Set the expiration for a key as a UNIX timestamp specified in milliseconds",
-        key_flags: &["RW update"], event: Event::Expiry;
+        key_flags: &["RW update"], event: Event::Expiry, order: Order::EXPIRE;
     "ttl" 2 [READONLY FAST] (1 1 1) Generic "1.0.0" Slot(expiry::ttl),
         "Get the time to live for a key in seconds",
         tips: &[tip::NONDETERMINISTIC];
@@ -303,15 +310,17 @@ const BASIC: &[Row] = commands! {
         "Get the expiration Unix timestamp for a key in milliseconds";
     "persist" 2 [WRITE FAST] (1 1 1) Generic "2.2.0" Slot(expiry::persist),
         "Remove the expiration from a key",
-        key_flags: &["RW update"], event: Event::Expiry;
+        key_flags: &["RW update"], event: Event::Expiry, order: Order::WRITE;
     "rename" 3 [WRITE MAY_TAKE_LONG] (1 2 1) Generic "1.0.0" Slot(rename::rename),
         "Rename a key",
         key_flags: &["RW access delete", "OW update"], event: Event::Rename,
-        cross_slot: Some(CrossSlotPlan::Rename { replaces: true });
+        cross_slot: Some(CrossSlotPlan::Rename { replaces: true }),
+        order: Order::REMOVAL;
     "renamenx" 3 [WRITE FAST] (1 2 1) Generic "1.0.0" Slot(rename::renamenx),
         "Rename a key, only if the new key does not exist",
         key_flags: &["RW access delete", "OW insert"], event: Event::Rename,
-        cross_slot: Some(CrossSlotPlan::Rename { replaces: false });
+        cross_slot: Some(CrossSlotPlan::Rename { replaces: false }),
+        order: Order::BARRIER;
     "copy" -3 [WRITE DENYOOM MAY_TAKE_LONG] (1 2 1) Generic "6.2.0" Across(rename::copy),
         "Copy a key",
         key_flags: &["RO access", "OW update"],
@@ -321,7 +330,8 @@ const BASIC: &[Row] = commands! {
     "move" 3 [WRITE FAST] (1 1 1) Generic "1.0.0" Across(rename::move_key),
         "Move a key to another database",
         event: Event::ByHandler,
-        note: "Only among databases 0 to 15.";
+        note: "Only among databases 0 to 15.",
+        order: Order::REMOVAL;
     "object" -2 [] (0 0 0) Generic "2.2.3" Container,
         "A container for object introspection commands",
         subcommands: containers::OBJECT, help: help::OBJECT;

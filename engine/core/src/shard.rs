@@ -51,7 +51,9 @@ pub use crate::stats::gauge::Gauge;
 pub use clients::session::{ListenerKind, NewClient};
 pub use context::control::{Action, Control, ShardConfig};
 pub use context::members::{Members, NodeView, PeerView, PollMembers, PollMode, TargetPlacement};
-pub use context::settings::{Acks, Atomicity, DEFAULT_SENTINEL_NAME, ListenerSettings};
+pub use context::settings::{
+    Acks, Atomicity, DEFAULT_SENTINEL_NAME, ListenerSettings, PipelineOrder,
+};
 pub use features::keyspace::migrate::target::{TARGET_CONNECTIONS_MAX, TargetRequest};
 pub use maintenance::migration::budget::MigrationBudget;
 pub use maintenance::scrub::DEFAULT_SCRUB_BYTES_PER_SECOND;
@@ -152,6 +154,11 @@ impl Shard {
     /// Sets which commands run as transactions across slots. The default is [`Atomicity::Multi`].
     pub fn set_atomicity(&mut self, atomicity: Atomicity) {
         self.env.context.settings.atomicity = atomicity;
+    }
+
+    /// Sets the order of pipelines for clients that connect from now on.
+    pub fn set_pipeline_order(&mut self, order: PipelineOrder) {
+        self.env.context.settings.pipeline_order = order;
     }
 
     /// Sets the master names for Sentinel clients. The default is [`DEFAULT_SENTINEL_NAME`].

@@ -4,7 +4,9 @@
 use std::path::PathBuf;
 
 use clap::{Arg, ArgMatches, Args, Command, FromArgMatches};
-use piccolo_core::shard::{Atomicity, DEFAULT_SCRUB_BYTES_PER_SECOND, DEFAULT_SENTINEL_NAME};
+use piccolo_core::shard::{
+    Atomicity, DEFAULT_SCRUB_BYTES_PER_SECOND, DEFAULT_SENTINEL_NAME, PipelineOrder,
+};
 use piccolo_program::byte_count::ByteCount;
 use piccolo_program::logger::LogFormat;
 use piccolo_store::keyspace::EventClasses;
@@ -37,6 +39,11 @@ pub struct AddedSettings {
     #[arg(long, help_heading = CLIENTS, value_name = "SCOPE",
           env = env_unless_empty("PICCOLO_ATOMICITY"))]
     pub atomicity: Option<Atomicity>,
+    /// Order of a pipeline across slots: acquire-release (around locks, pushes and scripts), strict
+    /// (all commands) or slot (none) [default: acquire-release]
+    #[arg(id = "pipeline-order", long, help_heading = CLIENTS, value_name = "ORDER",
+          env = env_unless_empty("PICCOLO_PIPELINE_ORDER"))]
+    pub pipeline_order: Option<PipelineOrder>,
     /// Users for the whole cluster, in the format of Redis' ACL file
     #[arg(id = "aclfile", long, help_heading = ACCESS, value_name = "FILE",
           env = env_unless_empty("PICCOLO_ACLFILE"))]
@@ -69,7 +76,8 @@ impl AddedSettings {
     /// Merges two layers of settings: `self` wins, and `lower` fills in what is unset.
     pub(super) fn over(self, lower: Self) -> Self {
         merge! { self over lower:
-            log_format, sentinel_names, event_classes, atomicity, acl_file, scrub_bytes_per_second;
+            log_format, sentinel_names, event_classes, atomicity, acl_file, scrub_bytes_per_second,
+            pipeline_order;
             group tls
         }
     }
@@ -82,12 +90,18 @@ impl AddedSettings {
         let events = self.event_classes.map(|classes| classes.to_string().into());
         let acl_file = self.acl_file.as_ref().map(|path| path.display().to_string().into());
         let word = |atomicity: Atomicity| Value::from(atomicity.to_string());
+        let order = |order: PipelineOrder| Value::from(order.to_string());
         let bytes = |bytes| Value::from(ByteCount(bytes).to_string());
         let scrub_rate = self.scrub_bytes_per_second.map(bytes);
         self.log_format.unwrap_or_default().to_toml()
             + &line("sentinel-name", names, vec![DEFAULT_SENTINEL_NAME].into())
             + &line("notify-keyspace-events", events, "".into())
             + &line("atomicity", self.atomicity.map(word), word(Atomicity::default()))
+            + &line(
+                "pipeline-order",
+                self.pipeline_order.map(order),
+                order(PipelineOrder::default()),
+            )
             + &line("aclfile", acl_file, "".into())
             + &line("scrub-bytes-per-second", scrub_rate, bytes(DEFAULT_SCRUB_BYTES_PER_SECOND))
             + &self.tls.to_toml()

@@ -355,8 +355,9 @@ fn added_settings_survive_printing_and_flags_override_the_file() {
     };
     let given = added(
         "--create --sentinel-name a,b --sentinel-name c --notify-keyspace-events Ex \
-         --atomicity all",
+         --atomicity all --pipeline-order strict",
     );
+    assert_eq!(given.pipeline_order.unwrap().to_string(), "strict");
     assert_eq!(given.atomicity.unwrap().to_string(), "all");
     assert_eq!(given.sentinel_names.as_deref().unwrap(), ["a", "b", "c"]);
     assert_eq!(given.event_classes.unwrap().to_string(), "xE");

@@ -84,6 +84,7 @@ impl ShardFactory<'_> {
             shard.set_scrub_rate(bytes_per_second);
         }
         shard.set_atomicity(added.atomicity.unwrap_or_default());
+        shard.set_pipeline_order(added.pipeline_order.unwrap_or_default());
         if let Some(names) = &added.sentinel_names {
             shard.set_sentinel_names(names);
         }

@@ -31,6 +31,10 @@ def ordering(test: str) -> Check:
     return unit("core", f"shard::tests::ordering::{test}")
 
 
+def pipelines(test: str) -> Check:
+    return unit("core", f"shard::tests::pipelines::{test}")
+
+
 def safety_rule(test: str) -> Check:
     return model(f"safety_rules::{test}")
 
@@ -312,6 +316,12 @@ ORDERING = [
     Mutant("a small command overtakes a large one", SHARD + "clients/reply_order.rs",
            "return self.slots_on_bulk_link.contains(&sent.slot);", "return false;",
            ordering("a_small_command_waits_for_a_large_one")),
+    Mutant("a command overtakes a deferred one", SHARD + "clients/reply_order/dependencies.rs",
+           "it.latest_seq_by_slot.contains_key(&slot)", "it.latest_seq_by_slot.is_empty()",
+           pipelines("later_commands_of_a_slot_follow_its_deferred_command")),
+    Mutant("a push follows a lost write", SHARD + "clients/reply_order/dependencies.rs",
+           "if source == ReplySource::Cluster", "if source != ReplySource::Cluster",
+           pipelines("a_push_is_refused_if_the_write_that_it_waits_for_is_lost")),
     Mutant("a command overtakes a parked one", SHARD + "runtime/forwarding.rs",
            "= self.requests.has_parked(slot)",
            "= paths.is_some() && self.requests.has_parked(slot)",

@@ -14,6 +14,7 @@ use crate::call::{Call, HandlerResult, slot};
 use crate::events::{self, Event};
 use crate::expiry::{Conditions, to_seconds};
 use crate::options::{Expiry, ExpiryUnit};
+use crate::order::Order;
 use crate::row::{Row, commands};
 use arguments::{Fields, Options, parse_time};
 
@@ -52,10 +53,11 @@ pub(crate) const ROWS: &[Row] = commands! {
         note: "Needs write permission for the key, as in Redis.";
     "hsetex" -6 [WRITE DENYOOM FAST] (1 1 1) Hash "8.0.0" slot!(hsetex),
         "Set the values of fields with their expiry",
-        key_flags: &["RW insert"], event: Event::ByHandler;
+        key_flags: &["RW insert"], event: Event::ByHandler, order: Order::ACQUIRE_IF_NX;
     "hgetdel" -5 [WRITE FAST] (1 1 1) Hash "8.0.0" slot!(hgetdel),
         "Get the values of fields, and remove the fields",
-        key_flags: &["RW access delete"], event: Event::Edit("hdel");
+        key_flags: &["RW access delete"], event: Event::Edit("hdel"),
+        order: Order::REMOVAL.returning_data();
 };
 
 // The replies for one field.

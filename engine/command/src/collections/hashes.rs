@@ -13,19 +13,20 @@ use crate::bad_argument::{BadArgument, parse_integer};
 use crate::call::{Call, HandlerResult, slot};
 use crate::events::Event;
 use crate::long_double::LongDouble;
+use crate::order::Order;
 use crate::row::{Row, commands, tip};
 
 pub(crate) const ROWS: &[Row] = commands! {
     requires COLLECTIONS;
     "hset" -4 [WRITE DENYOOM FAST] (1 1 1) Hash "2.0.0" slot!(hset),
         "Set fields of a hash",
-        key_flags: &["RW update"];
+        key_flags: &["RW update"], order: Order::HSET;
     "hmset" -4 [WRITE DENYOOM FAST] (1 1 1) Hash "2.0.0" slot!(hmset),
         "Set fields of a hash, and reply OK",
-        key_flags: &["RW update"], event: Event::Edit("hset");
+        key_flags: &["RW update"], event: Event::Edit("hset"), order: Order::HSET;
     "hsetnx" 4 [WRITE DENYOOM FAST] (1 1 1) Hash "2.0.0" slot!(hsetnx),
         "Set a field that does not exist yet",
-        key_flags: &["RW insert"], event: Event::Edit("hset");
+        key_flags: &["RW insert"], event: Event::Edit("hset"), order: Order::ACQUIRE;
     "hget" 3 [READONLY FAST] (1 1 1) Hash "2.0.0" slot!(hget),
         "Get the value of a field";
     "hmget" -3 [READONLY FAST] (1 1 1) Hash "2.0.0" slot!(hmget),
@@ -50,9 +51,10 @@ pub(crate) const ROWS: &[Row] = commands! {
         key_flags: &["RO"];
     "hdel" -3 [WRITE FAST] (1 1 1) Hash "2.0.0" slot!(remove, Hash),
         "Remove fields from a hash",
-        key_flags: &["RW delete"];
+        key_flags: &["RW delete"], order: Order::REMOVAL;
     "hincrby" 4 [WRITE DENYOOM FAST] (1 1 1) Hash "2.0.0" slot!(hincrby),
-        "Add an integer to the value of a field";
+        "Add an integer to the value of a field",
+        order: Order::WRITE;
     "hincrbyfloat" 4 [WRITE DENYOOM FAST] (1 1 1) Hash "2.6.0" slot!(hincrbyfloat),
         "Add a floating-point number to the value of a field";
     "hrandfield" -2 [READONLY] (1 1 1) Hash "6.2.0" slot!(random_elements, Hash),

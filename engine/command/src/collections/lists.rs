@@ -17,22 +17,23 @@ use crate::call::{Call, HandlerResult, slot};
 use crate::cross_slot::CrossSlotPlan;
 use crate::events::Event;
 use crate::key_at;
+use crate::order::Order;
 use crate::row::{Row, commands};
 
 pub(crate) const ROWS: &[Row] = commands! {
     requires COLLECTIONS;
     "lpush" -3 [WRITE DENYOOM FAST] (1 1 1) List "1.0.0" slot!(push, Head),
         "Prepend elements to a list",
-        key_flags: &["RW insert"];
+        key_flags: &["RW insert"], order: Order::PUSH;
     "rpush" -3 [WRITE DENYOOM FAST] (1 1 1) List "1.0.0" slot!(push, Tail),
         "Append elements to a list",
-        key_flags: &["RW insert"];
+        key_flags: &["RW insert"], order: Order::PUSH;
     "lpushx" -3 [WRITE DENYOOM FAST] (1 1 1) List "2.2.0" slot!(push_if_exists, Head),
         "Prepend elements to a list, only if it exists",
-        key_flags: &["RW insert"], event: Event::Edit("lpush");
+        key_flags: &["RW insert"], event: Event::Edit("lpush"), order: Order::ADDITION;
     "rpushx" -3 [WRITE DENYOOM FAST] (1 1 1) List "2.2.0" slot!(push_if_exists, Tail),
         "Append elements to a list, only if it exists",
-        key_flags: &["RW insert"], event: Event::Edit("rpush");
+        key_flags: &["RW insert"], event: Event::Edit("rpush"), order: Order::ADDITION;
     "lpop" -2 [WRITE FAST] (1 1 1) List "1.0.0" slot!(pop_elements, Head, "lpop"),
         "Pop elements from the head of a list",
         key_flags: &["RW access delete"];
@@ -53,21 +54,23 @@ pub(crate) const ROWS: &[Row] = commands! {
         key_flags: &["RW update"];
     "linsert" 5 [WRITE DENYOOM] (1 1 1) List "2.2.0" slot!(linsert),
         "Insert an element before or after another",
-        key_flags: &["RW insert"];
+        key_flags: &["RW insert"], order: Order::ADDITION;
     "lrem" 4 [WRITE] (1 1 1) List "1.0.0" slot!(lrem),
         "Remove occurrences of an element",
-        key_flags: &["RW delete"];
+        key_flags: &["RW delete"], order: Order::REMOVAL;
     "ltrim" 4 [WRITE] (1 1 1) List "1.0.0" slot!(ltrim),
         "Keep only the elements between two indices",
-        key_flags: &["RW delete"];
+        key_flags: &["RW delete"], order: Order::TRIM;
     "lmove" 5 [WRITE DENYOOM] (1 2 1) List "6.2.0" slot!(lmove),
         "Pop an element from one list and push it to another",
         key_flags: &["RW access delete", "RW insert"], event: Event::MoveElement,
-        cross_slot: Some(CrossSlotPlan::MoveElement);
+        cross_slot: Some(CrossSlotPlan::MoveElement),
+        order: Order::ADDITION.returning_data();
     "rpoplpush" 3 [WRITE DENYOOM] (1 2 1) List "1.2.0" slot!(move_element, Tail, Head),
         "Move an element from the tail of one list to the head of another",
         key_flags: &["RW access delete", "RW insert"], event: Event::MoveElement,
-        cross_slot: Some(CrossSlotPlan::MoveElement);
+        cross_slot: Some(CrossSlotPlan::MoveElement),
+        order: Order::ADDITION.returning_data();
 };
 
 /// LPUSH and RPUSH: pushes each element at `end`, and replies with the list's new length.

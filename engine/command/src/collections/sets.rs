@@ -11,6 +11,7 @@ use crate::call::{Call, HandlerResult, slot};
 use crate::cross_slot::CrossSlotPlan;
 use crate::events::{self, Event};
 use crate::key_at;
+use crate::order::Order;
 use crate::row::{Row, commands, tip};
 
 /// Redis returns a set of up to this many integers sorted (its intset encoding,
@@ -21,10 +22,10 @@ pub(crate) const ROWS: &[Row] = commands! {
     requires COLLECTIONS;
     "sadd" -3 [WRITE DENYOOM FAST] (1 1 1) Set "1.0.0" slot!(sadd),
         "Add members to a set",
-        key_flags: &["RW insert"];
+        key_flags: &["RW insert"], order: Order::PUSH;
     "srem" -3 [WRITE FAST] (1 1 1) Set "1.0.0" slot!(remove, Set),
         "Remove members from a set",
-        key_flags: &["RW delete"];
+        key_flags: &["RW delete"], order: Order::REMOVAL;
     "scard" 2 [READONLY FAST] (1 1 1) Set "1.0.0" slot!(len, Set),
         "Count the members of a set",
         key_flags: &["RO"];
@@ -46,7 +47,8 @@ pub(crate) const ROWS: &[Row] = commands! {
     "smove" 4 [WRITE FAST] (1 2 1) Set "1.0.0" slot!(smove),
         "Move a member from one set to another",
         key_flags: &["RW access delete", "RW insert"], event: Event::MoveMember,
-        cross_slot: Some(CrossSlotPlan::MoveMember);
+        cross_slot: Some(CrossSlotPlan::MoveMember),
+        order: Order::ADDITION;
     "sscan" -3 [READONLY] (1 1 1) Set "2.8.0" slot!(scan, Set, ReplyFormat::NAMES),
         "Iterate over the members of a set",
         tips: &[tip::NONDETERMINISTIC];

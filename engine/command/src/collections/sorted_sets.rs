@@ -15,19 +15,20 @@ use crate::arguments::{has_trailing_option, parse_optional_count};
 use crate::bad_argument::BadArgument;
 use crate::call::{Call, HandlerResult, slot};
 use crate::events::Event;
+use crate::order::Order;
 use crate::row::{Row, commands, tip};
 
 pub(crate) const ROWS: &[Row] = commands! {
     requires COLLECTIONS;
     "zadd" -4 [WRITE DENYOOM FAST] (1 1 1) SortedSet "1.2.0" slot!(zadd),
         "Add members to a sorted set, or change their scores",
-        key_flags: &["RW update"], event: Event::EditNamedBy(zadd_event_name);
+        key_flags: &["RW update"], event: Event::EditNamedBy(zadd_event_name), order: Order::ZADD;
     "zincrby" 4 [WRITE DENYOOM FAST] (1 1 1) SortedSet "1.2.0" slot!(zincrby),
         "Add a number to the score of a member",
-        event: Event::Edit("zincr");
+        event: Event::Edit("zincr"), order: Order::ADDITION;
     "zrem" -3 [WRITE FAST] (1 1 1) SortedSet "1.2.0" slot!(remove, SortedSet),
         "Remove members from a sorted set",
-        key_flags: &["RW delete"];
+        key_flags: &["RW delete"], order: Order::REMOVAL;
     "zcard" 2 [READONLY FAST] (1 1 1) SortedSet "1.2.0" slot!(len, SortedSet),
         "Count the members of a sorted set",
         key_flags: &["RO"];
@@ -57,13 +58,13 @@ pub(crate) const ROWS: &[Row] = commands! {
         "Get the members in a lexicographic range, in reverse order";
     "zremrangebyrank" 4 [WRITE] (1 1 1) SortedSet "2.0.0" slot!(remove_range, Rank),
         "Remove the members between two ranks",
-        key_flags: &["RW delete"];
+        key_flags: &["RW delete"], order: Order::TRIM;
     "zremrangebyscore" 4 [WRITE] (1 1 1) SortedSet "1.2.0" slot!(remove_range, Score),
         "Remove the members between two scores",
-        key_flags: &["RW delete"];
+        key_flags: &["RW delete"], order: Order::TRIM;
     "zremrangebylex" 4 [WRITE] (1 1 1) SortedSet "2.8.9" slot!(remove_range, Lex),
         "Remove the members in a lexicographic range",
-        key_flags: &["RW delete"];
+        key_flags: &["RW delete"], order: Order::TRIM;
     "zpopmin" -2 [WRITE FAST] (1 1 1) SortedSet "5.0.0" slot!(pop_members, Head),
         "Pop the members with the lowest scores",
         key_flags: &["RW access delete"];

@@ -280,6 +280,14 @@ impl Clients {
         self.forwarder.tick_requests(&mut self.connections, slots, env);
     }
 
+    /// Sends the deferred commands whose dependencies have been answered.
+    #[inline]
+    pub(crate) fn send_deferred(&mut self, slots: &mut Slots, env: &mut ShardEnv) {
+        if !self.connections.deferred_commands_due.is_empty() {
+            self.forwarder.send_deferred(&mut self.connections, slots, env);
+        }
+    }
+
     /// Starts a task for each intent or decision that has waited too long for its coordinator.
     pub(crate) fn resolve_transactions(&mut self, unresolved: Vec<Unresolved>) {
         for it in unresolved {
@@ -336,7 +344,10 @@ impl Clients {
     /// When the next turn is due even if no input arrives.
     pub(crate) fn deadline(&self, now: Moment) -> Moment {
         let Self { connections, backpressure, forwarder, corked_connections, .. } = self;
-        if connections.has_ready() || !connections.long_reply_fetches_due.is_empty() {
+        if connections.has_ready()
+            || !connections.long_reply_fetches_due.is_empty()
+            || !connections.deferred_commands_due.is_empty()
+        {
             return now;
         }
         let deadline = backpressure.deadline().min(self.users.deadline());

@@ -31,7 +31,9 @@ use control::{Action, ShardConfig};
 use disks::MemberDisks;
 use members::{Members, TargetPlacement};
 use memory::MemoryLimit;
-use settings::{Acks, Atomicity, DEFAULT_SENTINEL_NAME, ListenerSettings, Setting, Settings};
+use settings::{
+    Acks, Atomicity, DEFAULT_SENTINEL_NAME, ListenerSettings, PipelineOrder, Setting, Settings,
+};
 use slowlog::Slowlog;
 use users::UserView;
 
@@ -114,6 +116,7 @@ impl Context {
                 listeners: ListenerSettings::default(),
                 acks,
                 atomicity: Atomicity::default(),
+                pipeline_order: PipelineOrder::default(),
                 disk: None,
                 event_classes: EventClasses::default(),
                 sentinel_names: [DEFAULT_SENTINEL_NAME.to_owned()].into(),

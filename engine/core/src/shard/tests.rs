@@ -15,6 +15,7 @@ mod monitor;
 mod node;
 mod ordering;
 mod overdue;
+mod pipelines;
 mod rename;
 mod script_errors;
 mod split;

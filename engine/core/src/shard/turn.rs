@@ -51,6 +51,7 @@ impl Shard {
         self.slots.resume_held_requests(&mut self.env);
         self.slots.send_durable_votes(&mut self.env);
         self.dispatch_events();
+        self.clients.send_deferred(&mut self.slots, &mut self.env);
         self.clients.run_tasks(&mut self.slots, &mut self.env);
         if self.env.context.uses_messaging {
             self.clients.run_messaging(&mut self.slots, &mut self.env);

@@ -151,6 +151,8 @@ pub(crate) struct Connections {
     ready: VecDeque<ConnectionId>,
     /// Connections whose next long reply may be due to be fetched.
     pub(crate) long_reply_fetches_due: Vec<ConnectionId>,
+    /// Connections whose deferred commands may be ready to be sent.
+    pub(crate) deferred_commands_due: VecDeque<ConnectionId>,
     /// Native connections with batched replies that are not written yet.
     pub(super) with_unwritten_native_replies: Vec<ConnectionId>,
     /// The answers for the tasks in the connections' reply orders.
@@ -168,6 +170,7 @@ impl Connections {
             budget,
             ready: VecDeque::new(),
             long_reply_fetches_due: Vec::new(),
+            deferred_commands_due: VecDeque::new(),
             with_unwritten_native_replies: Vec::new(),
             task_queue: TaskQueue::default(),
             noloop: Noloop::default(),

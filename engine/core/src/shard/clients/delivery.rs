@@ -4,17 +4,39 @@
 //! All other replies copy their values.
 
 use bytes::Bytes;
-use piccolo_resp::Reply;
+use piccolo_command::run::execabort_reason;
+use piccolo_resp::{Reply, value};
 use piccolo_schema::link::ReplySource;
 use piccolo_schema::long_value::LongValue;
 
 use super::connection::{Connection, Connections};
 use super::reply_order::{QueuedReply, ReplyState, ReplyTo, SentCommand};
-use super::session::{Pause, ReplyMode};
+use super::session::{Pause, ReplyMode, Session};
 use crate::shard::context::Context;
 use crate::shard::transport::ConnectionId;
 use crate::shard::transport::outbox::Outbox;
 use crate::stats::calls::CallResult;
+
+impl Session {
+    /// As [`Connections::reserve_reply`].
+    #[inline]
+    pub(crate) fn reserve_reply(
+        &mut self,
+        context: &mut Context,
+        state: ReplyState,
+        sent_command: Option<SentCommand>,
+    ) -> u64 {
+        let mute = self.reply_mode != ReplyMode::On;
+        let reply_seq = self.replies.push(state, sent_command, mute);
+        if let Some(number) = self.running_command.take()
+            && let Some(pending) = self.replies.pending(reply_seq)
+        {
+            pending.uncounted_call = Some((number, context.now.moment));
+            context.counters.deferred_commands += 1;
+        }
+        reply_seq
+    }
+}
 
 impl Connections {
     /// Reserves the next position in a connection's reply order, and returns its sequence number.
@@ -28,15 +50,7 @@ impl Connections {
         sent_command: Option<SentCommand>,
     ) -> u64 {
         let Some(session) = self.session(connection_id) else { return 0 };
-        let mute = session.reply_mode != ReplyMode::On;
-        let reply_seq = session.replies.push(state, sent_command, mute);
-        if let Some(number) = session.running_command.take()
-            && let Some(pending) = session.replies.pending(reply_seq)
-        {
-            pending.uncounted_call = Some((number, context.now.moment));
-            context.counters.deferred_commands += 1;
-        }
-        reply_seq
+        session.reserve_reply(context, state, sent_command)
     }
 
     /// Sends a reply that is known now, after any pending replies. Records its result in the
@@ -137,11 +151,16 @@ impl Connections {
         };
         let Some(pending) = session.replies.pending(to.reply_seq) else { return };
         match pending.state {
-            ReplyState::Waiting | ReplyState::Offered { .. } => {
-                pending.record_call(
-                    context,
-                    self.error_counts.record_reply(answer).written_by(source),
-                );
+            _ if pending.answers_previous_command => {
+                pending.answers_previous_command = false;
+                self.deliver_pair(source, context, to, answer);
+            }
+            ReplyState::Deferred | ReplyState::Waiting | ReplyState::Offered { .. } => {
+                let result = self.error_counts.record_reply(answer).written_by(source);
+                pending.record_call(context, result);
+                if result != CallResult::Ok {
+                    session.replies.on_error(to.reply_seq, source, answer);
+                }
                 if !session.can_send_reply_directly(to.reply_seq) {
                     session.replies.make_ready(to.reply_seq, answer.to_vec());
                 } else if session.replies.pop_next_reply_is_wanted(answer.len()) {
@@ -151,6 +170,24 @@ impl Connections {
             }
             ReplyState::Task(_) => self.task_queue.push_answer(source, to, answer),
             ReplyState::Ready(_) => {}
+        }
+    }
+
+    /// Delivers the answer to a transaction of two commands, of which `to` is the second. If the
+    /// transaction has failed, both get its error.
+    #[inline(never)]
+    fn deliver_pair(
+        &mut self,
+        source: ReplySource,
+        context: &mut Context,
+        to: ReplyTo,
+        answer: &[u8],
+    ) {
+        let reason = execabort_reason(answer);
+        let mut replies = value::array_items(answer).into_iter().flatten();
+        for reply_seq in [to.reply_seq - 1, to.reply_seq] {
+            let reply = replies.next().or(reason.as_deref()).unwrap_or(answer);
+            self.deliver_from(source, context, ReplyTo { reply_seq, ..to }, reply);
         }
     }
 
@@ -210,6 +247,9 @@ impl Connections {
         let Connection { session, inbox, .. } = connection;
         if session.replies.next_unfetched_offer_id().is_some() {
             self.long_reply_fetches_due.push(connection_id);
+        }
+        if session.replies.mark_deferred_due() {
+            self.deferred_commands_due.push_back(connection_id);
         }
         let resumes = session.pause != Pause::No && session.try_resume() && inbox.len() > 0;
         self.mark_dirty(connection_id);

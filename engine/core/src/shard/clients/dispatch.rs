@@ -375,11 +375,11 @@ impl Clients {
                 let (kind, is_write) = (RequestKind::Command, command.is_write());
                 let body = Cow::Borrowed(resp_bytes);
                 let request = SlotRequest { task_part_id: 0, slot, database, kind, is_write, body };
-                DispatchResult::accepted_if(forwarder.forward_in_order(
+                DispatchResult::accepted_if(forwarder.forward_command(
                     connections,
                     slots,
                     env,
-                    connection_id,
+                    call,
                     request,
                 ))
             }

@@ -4,8 +4,8 @@
 //! or a pending reply. [`replicas`](crate::shard::replicas::fast_path) decides whether the
 //! slot allows it. Any other command is [dispatched](super::dispatch).
 
-use piccolo_command::Place;
 use piccolo_command::number::CommandNumber;
+use piccolo_command::{OrderClass, Place};
 use piccolo_resp::{Args, Reply, Span};
 
 use super::Clients;
@@ -133,6 +133,13 @@ impl Clients {
             return false;
         }
         let args = Args::new(unread, spans).with_hash(u16::from(command.keys.first), hash);
+        match session.pipelining(command, &args).class {
+            OrderClass::Plain if session.replies.has_only_plain_commands() => {}
+            // The slow path remembers its key for an EXPIRE that may follow.
+            OrderClass::Acquire => return false,
+            class if session.replies.must_defer(class, slot) => return false,
+            _ => {}
+        }
         let database = session.database;
         let call = FastPathCommand { command, args, slot, database, shared_command_buffers };
         let bytes = &mut self.reply_buffer;

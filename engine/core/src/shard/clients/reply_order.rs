@@ -1,8 +1,11 @@
 //! Keeps a connection's replies in the order of its commands. A reply that is not known at once
 //! reserves a position here, and all later replies wait for it.
 
+pub(crate) mod dependencies;
+
 use std::collections::VecDeque;
 
+use piccolo_command::OrderClass;
 use piccolo_command::number::CommandNumber;
 use piccolo_schema::ids::Slot;
 use piccolo_schema::link::Offer;
@@ -16,12 +19,13 @@ use crate::shard::transport::ConnectionId;
 use crate::shard::transport::outbox::{OUTPUT_BYTES_MAX, Outbox};
 use crate::stats::calls::CallResult;
 use crate::stats::durations::Path;
+use dependencies::Dependencies;
 
 /// Maximum pending replies per connection. Further commands wait in the inbox.
 pub(super) const PENDING_REPLIES_MAX: usize = 4096;
 
 /// Initial and minimum estimate for the size of a pending reply. A new connection may have 64
-/// commands in flight, and one with short replies [`PENDING_REPLIES_MAX`].
+/// commands in flight that return data, and one with short replies [`PENDING_REPLIES_MAX`].
 const REPLY_ESTIMATE_BYTES_INITIAL: usize = 1 << 20;
 const REPLY_ESTIMATE_BYTES_MIN: usize = OUTPUT_BYTES_MAX / PENDING_REPLIES_MAX;
 
@@ -44,6 +48,9 @@ pub(crate) struct ReplyOrder {
     slots_on_bulk_link: Vec<Slot>,
     /// The size estimate for a pending reply: a decaying maximum of recent replies.
     reply_bytes_estimate: usize,
+    /// The pending replies that are known to be short, and need no estimate.
+    short_reply_count: usize,
+    dependencies: Dependencies,
     /// The count of destination changes and finished redirect rounds when the queue was last empty.
     /// While it is unchanged, a command can overtake another on its slot only if one of the two
     /// uses a bulk link.
@@ -67,6 +74,11 @@ pub(crate) struct QueuedReply {
     pub(crate) sent: Option<SentCommand>,
     /// The command was parked, and then sent to another destination than `sent` names.
     is_rerouted: bool,
+    /// The class of the command, if later commands may have to wait for it.
+    class: Option<OrderClass>,
+    has_short_reply: bool,
+    /// The request is a transaction of the previous command and this one.
+    pub(crate) answers_previous_command: bool,
     /// The client does not want this reply (CLIENT REPLY).
     pub(crate) is_muted_by_client: bool,
     /// The command's number and start time, until the call is counted.
@@ -81,7 +93,10 @@ impl QueuedReply {
 
     /// Whether the reply is awaited or still held by a peer. False for one that a task builds.
     pub(super) fn is_unanswered(&self) -> bool {
-        matches!(self.state, ReplyState::Waiting | ReplyState::Offered { .. })
+        matches!(
+            self.state,
+            ReplyState::Deferred | ReplyState::Waiting | ReplyState::Offered { .. }
+        )
     }
 
     /// Counts the command's result and duration, now that its reply is known.
@@ -117,6 +132,8 @@ pub(crate) struct SentCommand {
 /// How far the reply at a reserved position is from being ready to send.
 #[derive(Debug)]
 pub(crate) enum ReplyState {
+    /// The command is not sent until its [`dependencies`] are answered.
+    Deferred,
     Waiting,
     /// The reply is long, and a peer holds it under the request's id.
     Offered {
@@ -137,6 +154,8 @@ impl ReplyOrder {
             in_flight_bytes: 0,
             slots_on_bulk_link: Vec::new(),
             reply_bytes_estimate: REPLY_ESTIMATE_BYTES_INITIAL,
+            short_reply_count: 0,
+            dependencies: Dependencies::default(),
             reroute_count_when_queue_empty: 0,
         }
     }
@@ -184,15 +203,23 @@ impl ReplyOrder {
         sent: Option<SentCommand>,
         is_muted_by_client: bool,
     ) -> u64 {
-        self.in_flight_bytes += sent.map_or(0, |sent| sent.bytes);
-        self.slots_on_bulk_link.extend(sent.filter(|sent| sent.to.is_bulk()).map(|sent| sent.slot));
+        let is_message = sent.is_none() && matches!(state, ReplyState::Waiting);
+        if let Some(sent) = sent {
+            self.add_in_flight(sent);
+        }
         self.pending.push_back(QueuedReply {
             state,
             sent,
             is_rerouted: false,
+            class: None,
+            has_short_reply: false,
+            answers_previous_command: false,
             is_muted_by_client,
             uncounted_call: None,
         });
+        if is_message {
+            self.set_class_of_last(OrderClass::Addition, None);
+        }
         self.first_seq + self.pending.len() as u64 - 1
     }
 
@@ -220,8 +247,9 @@ impl ReplyOrder {
     /// cannot be refused. `shard_is_full`: the shard's limit on requests in flight is reached.
     pub(super) fn has_capacity(&self, unsent: usize, shard_is_full: bool) -> bool {
         let in_flight = self.pending.len();
-        let expected =
-            unsent + self.ready_bytes + in_flight.saturating_mul(self.reply_bytes_estimate);
+        let estimated =
+            (in_flight - self.short_reply_count).saturating_mul(self.reply_bytes_estimate);
+        let expected = unsent + self.ready_bytes + estimated;
         let small = self.in_flight_bytes <= IN_FLIGHT_BYTES_MAX && expected <= OUTPUT_BYTES_MAX;
         in_flight == 0 || (in_flight < PENDING_REPLIES_MAX && small && !shard_is_full)
     }
@@ -240,10 +268,13 @@ impl ReplyOrder {
     /// Pops the next reply, which has arrived with `bytes`. Returns whether the client wants it.
     pub(super) fn pop_next_reply_is_wanted(&mut self, bytes: usize) -> bool {
         self.update_estimate(bytes);
-        let Some(QueuedReply { sent, is_muted_by_client, .. }) = self.pending.pop_front() else {
+        let Some(QueuedReply { sent, is_muted_by_client, has_short_reply, .. }) =
+            self.pending.pop_front()
+        else {
             return false;
         };
         self.first_seq += 1;
+        self.short_reply_count -= usize::from(has_short_reply);
         self.remove_in_flight(sent);
         !is_muted_by_client
     }
@@ -313,6 +344,14 @@ impl ReplyOrder {
         self.reply_bytes_estimate = decayed.max(bytes).max(REPLY_ESTIMATE_BYTES_MIN);
     }
 
+    #[inline]
+    fn add_in_flight(&mut self, sent: SentCommand) {
+        self.in_flight_bytes += sent.bytes;
+        if sent.to.is_bulk() {
+            self.slots_on_bulk_link.push(sent.slot);
+        }
+    }
+
     /// Removes an answered command from the in-flight accounting.
     fn remove_in_flight(&mut self, sent: Option<SentCommand>) {
         self.in_flight_bytes -= sent.map_or(0, |sent| sent.bytes);
@@ -356,12 +395,17 @@ impl ReplyOrder {
     /// Pops the next reply if it is ready, with whether it is muted.
     pub(crate) fn pop_ready(&mut self) -> Option<(Vec<u8>, bool)> {
         self.pending.front().filter(|pending| matches!(pending.state, ReplyState::Ready(_)))?;
-        let QueuedReply { state: ReplyState::Ready(bytes), is_muted_by_client, .. } =
-            self.pending.pop_front()?
+        let QueuedReply {
+            state: ReplyState::Ready(bytes),
+            is_muted_by_client,
+            has_short_reply,
+            ..
+        } = self.pending.pop_front()?
         else {
             return None;
         };
         self.ready_bytes -= bytes.len();
+        self.short_reply_count -= usize::from(has_short_reply);
         self.first_seq += 1;
         Some((bytes, is_muted_by_client))
     }

@@ -5,7 +5,8 @@ use std::net::SocketAddr;
 
 use piccolo_command::number::CommandNumber;
 use piccolo_command::run::execabort_error;
-use piccolo_command::{Command, Place, ResolveError, SessionCommand};
+use piccolo_command::{Command, OrderClass, Pipelining, Place, ResolveError, SessionCommand};
+use piccolo_resp::Args;
 use piccolo_resp::parse::Parser;
 use piccolo_schema::database::Database;
 use piccolo_schema::kv::PREFACE;
@@ -15,7 +16,7 @@ use super::batch::{BATCH_COMMANDS_MAX, Rejection};
 use super::monitors::Shown;
 use super::native::session::NativeSession;
 use super::reply_order::ReplyOrder;
-use crate::shard::context::settings::Settings;
+use crate::shard::context::settings::{PipelineOrder, Settings};
 use crate::shard::features::blocking::returns::UnsentPops;
 use crate::shard::features::messaging::PushState;
 use crate::shard::features::tracking::options::TrackingOptions;
@@ -100,6 +101,7 @@ pub(crate) struct ClientInfo {
 pub(crate) struct Session {
     pub(crate) info: ClientInfo,
     pub(crate) listener_kind: ListenerKind,
+    pipeline_order: PipelineOrder,
     pub(crate) resp3: bool,
     pub(crate) database: Database,
     /// The cluster was already asked for the source of the script that the next EVALSHA names.
@@ -155,9 +157,15 @@ impl Session {
             mode_flags: BTreeSet::new(),
             capabilities: "",
         };
+        let pipeline_order = match (settings.pipeline_order, listener_kind) {
+            // A cluster client splits its pipelines among the nodes, and so expects no more.
+            (PipelineOrder::AcquireRelease, ListenerKind::Cluster) => PipelineOrder::Slot,
+            (order, _) => order,
+        };
         Self {
             info,
             listener_kind,
+            pipeline_order,
             resp3: false,
             database: Database::FIRST,
             has_looked_up_script: false,
@@ -181,6 +189,18 @@ impl Session {
             not_reading_since: None,
             replies: ReplyOrder::new(),
         }
+    }
+
+    /// How a command of this client is pipelined.
+    #[inline]
+    pub(crate) fn pipelining(&self, command: &Command, args: &Args<'_>) -> Pipelining {
+        let mut pipelining = command.pipelining(args);
+        match self.pipeline_order {
+            PipelineOrder::AcquireRelease => {}
+            PipelineOrder::Slot => pipelining.class = OrderClass::Plain,
+            PipelineOrder::Strict => pipelining.class = OrderClass::Barrier,
+        }
+        pipelining
     }
 
     /// Doubles the read-ahead after a command that did not have to wait.

@@ -25,6 +25,7 @@ pub(crate) struct Settings {
     pub(crate) acks: Acks,
     /// Which commands with keys in several slots run as one transaction.
     pub(crate) atomicity: Atomicity,
+    pub(crate) pipeline_order: PipelineOrder,
     /// The data directory and fsync policy; `None` if the node keeps its keys only in memory.
     pub(crate) disk: Option<DiskSettings>,
     /// Which keyspace notifications are published (`notify-keyspace-events`).
@@ -108,6 +109,42 @@ impl fmt::Display for Acks {
         f.write_str(match self {
             Self::Majority => "majority",
             Self::Leader => "leader",
+        })
+    }
+}
+
+/// Which commands of a pipeline take effect in order although they are in different slots.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+#[non_exhaustive]
+pub enum PipelineOrder {
+    /// No commands on single slots, as in Redis Cluster.
+    Slot,
+    /// Those that may take a lock, release one, or publish a result.
+    #[default]
+    AcquireRelease,
+    /// All commands.
+    Strict,
+}
+
+impl FromStr for PipelineOrder {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        match text.to_ascii_lowercase().as_str() {
+            "slot" => Ok(Self::Slot),
+            "acquire-release" => Ok(Self::AcquireRelease),
+            "strict" => Ok(Self::Strict),
+            _ => Err("write acquire-release, strict or slot, such as strict"),
+        }
+    }
+}
+
+impl fmt::Display for PipelineOrder {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Slot => "slot",
+            Self::AcquireRelease => "acquire-release",
+            Self::Strict => "strict",
         })
     }
 }

@@ -30,6 +30,12 @@ pub(crate) enum ClusterError {
          Nothing was changed; try again."
     )]
     ReadLost,
+    /// The command had to take effect after another one, which was not served.
+    #[error(
+        "CLUSTERDOWN this command had to follow an earlier one of its connection, which has \
+         failed. Nothing was changed; try again."
+    )]
+    EarlierCommandFailed,
     /// The link to the requesting node is full.
     #[error(
         "UNKNOWN the reply was dropped: 1 GiB of replies is already queued for the forwarding \

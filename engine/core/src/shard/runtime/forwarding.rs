@@ -4,6 +4,7 @@
 pub(crate) mod direct;
 mod long_replies;
 mod mixed_versions;
+mod pipeline;
 pub(super) mod requests;
 pub(crate) mod table;
 
@@ -11,6 +12,7 @@ use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use piccolo_command::Pipelining;
 use piccolo_ring::group::Lane;
 use piccolo_schema::database::Database;
 use piccolo_schema::ids::{NodeId, Slot};
@@ -103,21 +105,26 @@ impl Forwarder {
         connection_id: ConnectionId,
         request: SlotRequest<'_>,
     ) -> bool {
-        let SlotRequest { slot, is_write, .. } = request;
-        let to = slots.destination(&env.context, slot, request.body.len());
-        // A write waits for replicas on other nodes, if the target placement has any.
-        let is_unreplicated = || env.context.target.placement.owners(Slot::default()).len() <= 1;
-        let is_answered_soon = matches!(to, Destination::Sibling(_) | Destination::Peer(..))
-            && (!is_write || is_unreplicated());
-        let redirect_round = self.requests.redirect_rounds.current_round_of(slot);
-        let sent_command = SentCommand {
-            slot,
-            to,
-            redirect_round,
-            bytes: request.body.len(),
-            is_answered_soon,
-            write: is_write,
-        };
+        if let Some(session) =
+            connections.session(connection_id).filter(|it| it.replies.has_deferred())
+        {
+            session.pause = Pause::UntilAnswered;
+            return false;
+        }
+        self.forward_now(connections, slots, env, connection_id, request, Pipelining::default())
+    }
+
+    /// As [`Self::forward_in_order`], for a command that depends on no deferred command.
+    fn forward_now(
+        &mut self,
+        connections: &mut Connections,
+        slots: &mut Slots,
+        env: &mut ShardEnv,
+        connection_id: ConnectionId,
+        request: SlotRequest<'_>,
+        pipelining: Pipelining,
+    ) -> bool {
+        let sent_command = self.path_of(slots, &env.context, &request);
         let reroutings = self.reroute_count(slots);
         let Some(session) = connections.session(connection_id) else { return true };
         if session.replies.overtakes(&sent_command, reroutings) {
@@ -129,11 +136,31 @@ impl Forwarder {
         }
         let resp3 = session.resp3;
         let (context, state) = (&mut env.context, ReplyState::Waiting);
-        let reply_seq =
-            connections.reserve_reply(context, connection_id, state, Some(sent_command));
+        let reply_seq = session.reserve_reply(context, state, Some(sent_command));
+        session.replies.classify_last(pipelining, request.slot);
         let reply_to = ReplyTo { connection_id, reply_seq, task_part_index: 0 };
         self.forward(connections, slots, env, request, resp3, reply_to);
         true
+    }
+
+    /// Where a request would be sent now.
+    #[inline]
+    fn path_of(&self, slots: &Slots, context: &Context, request: &SlotRequest<'_>) -> SentCommand {
+        let SlotRequest { slot, is_write, .. } = *request;
+        let to = slots.destination(context, slot, request.body.len());
+        // A write waits for replicas on other nodes, if the target placement has any.
+        let is_unreplicated = || context.target.placement.owners(Slot::default()).len() <= 1;
+        let is_answered_soon = matches!(to, Destination::Sibling(_) | Destination::Peer(..))
+            && (!is_write || is_unreplicated());
+        let redirect_round = self.requests.redirect_rounds.current_round_of(slot);
+        SentCommand {
+            slot,
+            to,
+            redirect_round,
+            bytes: request.body.len(),
+            is_answered_soon,
+            write: is_write,
+        }
     }
 
     /// Whether a command that this shard executes now could overtake an earlier command of its

@@ -283,8 +283,7 @@ impl Clients {
                     (RequestKind::Command, command.is_write(), resp_bytes.into());
                 let script = SlotRequest { task_part_id: 0, slot, database, kind, is_write, body };
                 let request = Step::try_in_slot(&script, resp3);
-                let is_sent =
-                    forwarder.forward_in_order(connections, slots, env, connection_id, request);
+                let is_sent = forwarder.forward_command(connections, slots, env, call, request);
                 DispatchResult::accepted_if(is_sent)
             }
             _ => transactions::begin(connections, slots, &mut env.context, call),

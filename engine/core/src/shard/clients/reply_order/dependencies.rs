@@ -1,0 +1,279 @@
+//! The order of a connection's commands across slots: finds the earlier commands that a command
+//! [waits for](OrderClass::waits_for), and keeps it deferred until they are answered.
+//!
+//! Parsing continues behind a deferred command, so that a pipeline takes a round for each step in
+//! its longest chain of dependencies, not for each command that waits.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use bytes::Bytes;
+use piccolo_command::{OrderClass, Pipelining, ReplyErrorKind};
+use piccolo_schema::database::Database;
+use piccolo_schema::ids::Slot;
+use piccolo_schema::link::ReplySource;
+
+use super::{QueuedReply, ReplyOrder, ReplyState, SentCommand};
+use crate::shard::mesh::error::ClusterError;
+use crate::shard::protocol::SlotRequest;
+
+/// Maximum bytes of one connection's deferred commands. Further commands wait in the inbox.
+const DEFERRED_BYTES_MAX: usize = 4 << 20;
+
+/// For each class, the sequence number below which its commands must be answered.
+type AwaitedEnds = [u64; OrderClass::COUNT];
+
+/// What a connection's next commands may have to wait for.
+#[derive(Debug, Default)]
+pub(super) struct Dependencies {
+    classes: [ClassProgress; OrderClass::COUNT],
+    /// One past the latest command that is not plain, or was deferred.
+    ordered_end: u64,
+    /// The latest such command, and one past its sequence number.
+    latest: Option<(KeyedCommand, u64)>,
+    deferred: Option<Box<DeferredCommands>>,
+}
+
+/// The commands of one class, by the sequence numbers of their replies.
+#[derive(Clone, Copy, Debug, Default)]
+struct ClassProgress {
+    /// The slot of the latest command; `None` for a message.
+    slot: Option<Slot>,
+    /// One past the latest command.
+    end: u64,
+    /// One past the latest command outside `slot`.
+    end_in_other_slots: u64,
+    /// All commands below this are answered. It advances only on demand.
+    answered_end: u64,
+}
+
+/// A command that the next command on the same key may complete.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct KeyedCommand {
+    /// The place and the hash of its key.
+    pub(crate) key: (Database, Slot, u64),
+    pub(crate) class: OrderClass,
+    /// It is DEL or UNLINK of only that key.
+    pub(crate) only_deletes: bool,
+}
+
+#[derive(Debug, Default)]
+struct DeferredCommands {
+    /// A queue for each class, so that a command with fewer dependencies can go first.
+    queues: [VecDeque<DeferredCommand>; OrderClass::COUNT],
+    latest_seq_by_slot: BTreeMap<Slot, u64>,
+    bytes: usize,
+    /// An answer has arrived since the queues were last examined.
+    is_due: bool,
+}
+
+/// A command that has a position in the reply order, but is not sent yet.
+#[derive(Debug)]
+pub(crate) struct DeferredCommand {
+    pub(crate) reply_seq: u64,
+    pub(crate) request: SlotRequest<'static>,
+    pub(crate) resp3: bool,
+    /// The reply that it gets instead of being sent, because an awaited command has failed.
+    pub(crate) refusal: Option<Bytes>,
+    awaited_ends: AwaitedEnds,
+    /// The deferred command before it in its slot.
+    previous_seq_in_slot: Option<u64>,
+}
+
+/// Finding dependencies.
+impl ReplyOrder {
+    /// Whether all pending commands are plain and sent, so that a plain one waits for nothing.
+    #[inline]
+    pub(crate) fn has_only_plain_commands(&self) -> bool {
+        self.dependencies.ordered_end <= self.first_seq
+    }
+
+    /// Whether the connection's next command must wait for an earlier one.
+    pub(crate) fn must_defer(&mut self, class: OrderClass, slot: Slot) -> bool {
+        let deferred = self.dependencies.deferred.as_ref();
+        deferred.is_some_and(|it| it.latest_seq_by_slot.contains_key(&slot))
+            || !self.are_answered(class, &self.awaited_ends(class, slot))
+    }
+
+    /// Records how the command of the last pending reply is pipelined.
+    #[inline]
+    pub(crate) fn classify_last(&mut self, pipelining: Pipelining, slot: Slot) {
+        if let Some(last) = self.pending.back_mut() {
+            last.has_short_reply = pipelining.has_short_reply;
+            self.short_reply_count += usize::from(pipelining.has_short_reply);
+        }
+        self.set_class_of_last(pipelining.class, Some(slot));
+    }
+
+    #[inline]
+    pub(super) fn set_class_of_last(&mut self, class: OrderClass, slot: Option<Slot>) {
+        let end = self.next_seq();
+        let Some(last) = self.pending.back_mut() else { return };
+        last.class = Some(class);
+        let progress = &mut self.dependencies.classes[class as usize];
+        if progress.slot != slot {
+            (progress.slot, progress.end_in_other_slots) = (slot, progress.end);
+        }
+        progress.end = end;
+        if class != OrderClass::Plain {
+            self.dependencies.ordered_end = end;
+        }
+    }
+
+    /// Remembers the key of the command that has just been accepted.
+    pub(crate) fn set_previous_command(&mut self, command: KeyedCommand) {
+        self.dependencies.latest = Some((command, self.next_seq()));
+    }
+
+    /// The command of the last pending reply, if its key was remembered.
+    pub(crate) fn previous_command(&self) -> Option<KeyedCommand> {
+        let (command, end) = self.dependencies.latest?;
+        (end == self.next_seq()).then_some(command)
+    }
+
+    /// The commands in `slot` itself need no wait, since a slot keeps their order.
+    fn awaited_ends(&self, class: OrderClass, slot: Slot) -> AwaitedEnds {
+        let mut ends = AwaitedEnds::default();
+        for awaited in class.waits_for() {
+            let it = &self.dependencies.classes[*awaited as usize];
+            ends[*awaited as usize] =
+                if it.slot == Some(slot) { it.end_in_other_slots } else { it.end };
+        }
+        ends
+    }
+
+    /// A read whose long reply is only offered does not count: it may be executed again.
+    fn are_answered(&mut self, class: OrderClass, ends: &AwaitedEnds) -> bool {
+        class.waits_for().iter().all(|awaited| {
+            let is_awaited = |it: &QueuedReply| it.class == Some(*awaited) && it.is_unanswered();
+            let seq = &mut self.dependencies.classes[*awaited as usize].answered_end;
+            *seq = self.first_seq.max(*seq);
+            while *seq < ends[*awaited as usize] {
+                if is_awaited(&self.pending[(*seq - self.first_seq) as usize]) {
+                    return false;
+                }
+                *seq += 1;
+            }
+            true
+        })
+    }
+}
+
+/// Deferred commands.
+impl ReplyOrder {
+    pub(crate) fn has_deferred(&self) -> bool {
+        self.dependencies.deferred.is_some()
+    }
+
+    /// Whether there is space to defer a command of `bytes`.
+    pub(crate) fn can_defer(&self, bytes: usize) -> bool {
+        self.dependencies.deferred.as_ref().map_or(0, |it| it.bytes) + bytes <= DEFERRED_BYTES_MAX
+    }
+
+    /// Defers the command of the last pending reply.
+    pub(crate) fn defer_last(
+        &mut self,
+        pipelining: Pipelining,
+        request: SlotRequest<'static>,
+        resp3: bool,
+    ) {
+        let (reply_seq, slot) = (self.next_seq() - 1, request.slot);
+        let awaited_ends = self.awaited_ends(pipelining.class, slot);
+        self.classify_last(pipelining, slot);
+        self.dependencies.ordered_end = reply_seq + 1;
+        let deferred = self.dependencies.deferred.get_or_insert_default();
+        deferred.bytes += request.body.len();
+        deferred.queues[pipelining.class as usize].push_back(DeferredCommand {
+            reply_seq,
+            request,
+            resp3,
+            refusal: None,
+            awaited_ends,
+            previous_seq_in_slot: deferred.latest_seq_by_slot.insert(slot, reply_seq),
+        });
+    }
+
+    /// Takes the request of the last pending reply, if that is a deferred deletion. The caller must
+    /// send it together with the next command.
+    pub(crate) fn take_last_deletion(&mut self) -> Option<SlotRequest<'static>> {
+        let end = self.next_seq();
+        let deferred = self.dependencies.deferred.as_mut()?;
+        let queue = &mut deferred.queues[OrderClass::Deletion as usize];
+        queue.back().filter(|it| it.reply_seq + 1 == end && it.refusal.is_none())?;
+        let DeferredCommand { request, previous_seq_in_slot, .. } = queue.pop_back()?;
+        deferred.bytes -= request.body.len();
+        match previous_seq_in_slot {
+            Some(seq) => deferred.latest_seq_by_slot.insert(request.slot, seq),
+            None => deferred.latest_seq_by_slot.remove(&request.slot),
+        };
+        self.pending.back_mut()?.class = None;
+        Some(request)
+    }
+
+    /// Notes that deferred commands may be ready. Returns false if there are none, or if that is
+    /// noted already.
+    #[inline]
+    pub(crate) fn mark_deferred_due(&mut self) -> bool {
+        let deferred = self.dependencies.deferred.as_mut();
+        deferred.is_some_and(|it| !std::mem::replace(&mut it.is_due, true))
+    }
+
+    /// Takes a deferred command that waits for nothing more, and counts it as sent on its `path`.
+    pub(crate) fn take_ready_command(
+        &mut self,
+        path: impl Fn(&SlotRequest<'_>) -> SentCommand,
+        reroutings: u64,
+    ) -> Option<DeferredCommand> {
+        let mut deferred = self.dependencies.deferred.take()?;
+        let ready = deferred.queues.iter_mut().find_map(|queue| {
+            let first = queue.front().filter(|first| self.is_ready(first))?;
+            let sent = Some(path(&first.request)).filter(|it| !self.overtakes(it, reroutings))?;
+            let pending = self.pending(first.reply_seq)?;
+            (pending.state, pending.sent) = (ReplyState::Waiting, Some(sent));
+            self.add_in_flight(sent);
+            queue.pop_front()
+        });
+        if let Some(DeferredCommand { reply_seq, request, .. }) = &ready {
+            deferred.bytes -= request.body.len();
+            if deferred.latest_seq_by_slot.get(&request.slot) == Some(reply_seq) {
+                deferred.latest_seq_by_slot.remove(&request.slot);
+            }
+        }
+        deferred.is_due = ready.is_some();
+        self.dependencies.deferred = Some(deferred).filter(|it| it.bytes > 0);
+        ready
+    }
+
+    fn is_ready(&mut self, command: &DeferredCommand) -> bool {
+        let previous = command.previous_seq_in_slot.and_then(|seq| self.pending(seq));
+        if previous.is_some_and(|it| matches!(it.state, ReplyState::Deferred)) {
+            return false;
+        }
+        let class = self.pending(command.reply_seq).and_then(|it| it.class);
+        class.is_some_and(|class| self.are_answered(class, &command.awaited_ends))
+    }
+
+    /// Refuses the additions and barriers that wait for a command that was not served. Otherwise a
+    /// failover could lose a job's data and still queue the job. A deletion still releases its
+    /// lock, and a script may still free space.
+    #[cold]
+    pub(crate) fn on_error(&mut self, reply_seq: u64, source: ReplySource, error: &[u8]) {
+        use ReplyErrorKind::{Busy, ClusterDown, Disk, OutOfMemory, OutcomeUnknown};
+        let Some(class) = self.pending(reply_seq).and_then(|it| it.class) else { return };
+        let Some(deferred) = &mut self.dependencies.deferred else { return };
+        let (refused, refusal): (&[OrderClass], _) = match ReplyErrorKind::of(error) {
+            Some(OutcomeUnknown | ClusterDown | Busy) if source == ReplySource::Cluster => (
+                &[OrderClass::Addition, OrderClass::Barrier],
+                ClusterError::EarlierCommandFailed.reply(),
+            ),
+            Some(OutOfMemory | Disk) => (&[OrderClass::Addition], error.to_vec()),
+            _ => return,
+        };
+        let refusal = Bytes::from(refusal);
+        for refused in refused {
+            let queue = deferred.queues[*refused as usize].iter_mut();
+            for command in queue.filter(|it| reply_seq < it.awaited_ends[class as usize]) {
+                command.refusal.get_or_insert_with(|| refusal.clone());
+            }
+        }
+    }
+}

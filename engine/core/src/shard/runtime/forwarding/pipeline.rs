@@ -1,0 +1,124 @@
+//! Forwards the commands of a pipeline in the order that their [classes](OrderClass) require: at
+//! once, or when the commands that they wait for are answered.
+
+use piccolo_command::{OrderClass, Pipelining};
+use piccolo_schema::link::RequestKind;
+
+use super::Forwarder;
+use crate::shard::clients::connection::Connections;
+use crate::shard::clients::dispatch::Invocation;
+use crate::shard::clients::reply_order::dependencies::{DeferredCommand, KeyedCommand};
+use crate::shard::clients::reply_order::{ReplyState, ReplyTo};
+use crate::shard::clients::session::Pause;
+use crate::shard::context::Context;
+use crate::shard::env::ShardEnv;
+use crate::shard::protocol::SlotRequest;
+use crate::shard::slots::Slots;
+use crate::shard::transport::ConnectionId;
+
+impl Forwarder {
+    /// Forwards or defers the `request` for a RESP command. Returns false, and pauses the client,
+    /// if the command must be dispatched again later.
+    #[inline]
+    pub(crate) fn forward_command(
+        &mut self,
+        connections: &mut Connections,
+        slots: &mut Slots,
+        env: &mut ShardEnv,
+        call: &Invocation<'_>,
+        request: SlotRequest<'_>,
+    ) -> bool {
+        let Invocation { connection_id, command, ref args, .. } = *call;
+        let Some(session) = connections.session(connection_id) else { return true };
+        let mut pipelining = session.pipelining(command, args);
+        if pipelining.class == OrderClass::Plain && session.replies.has_only_plain_commands() {
+            return self.forward_now(connections, slots, env, connection_id, request, pipelining);
+        }
+        let hash = || env.context.hasher.hash(args.get(1));
+        let key = (command.keys.first == 1).then(|| (request.database, request.slot, hash()));
+        let previous = session.replies.previous_command().filter(|it| Some(it.key) == key);
+        // As a plain command, each EXPIRE of a bulk load would delay the next key by a round.
+        if let Some(KeyedCommand { class, .. }) = previous
+            && matches!(class, OrderClass::Acquire | OrderClass::Addition)
+            && pipelining.class == OrderClass::Plain
+            && command.limits_key()
+        {
+            pipelining.class = class;
+        }
+        let Pipelining { class, has_short_reply, .. } = pipelining;
+        if !session.replies.must_defer(class, request.slot) {
+            if !self.forward_now(connections, slots, env, connection_id, request, pipelining) {
+                return false;
+            }
+        } else if !session.replies.can_defer(request.body.len())
+            // A tracked read must directly follow its TRACK, which any change in between would end.
+            || session.tracks_reads() && !has_short_reply
+        {
+            session.pause = Pause::UntilAnswered;
+            return false;
+        } else {
+            let replaces = previous.is_some_and(|it| it.only_deletes) && command.creates_key(args);
+            defer(connections, &mut env.context, connection_id, request, pipelining, replaces);
+        }
+        if let Some((key, session)) = key.zip(connections.session(connection_id)) {
+            let only_deletes = class == OrderClass::Deletion && has_short_reply && args.len() == 2;
+            session.replies.set_previous_command(KeyedCommand { key, class, only_deletes });
+        }
+        true
+    }
+
+    /// Sends or refuses the deferred commands that wait for nothing more.
+    #[inline(never)]
+    pub(crate) fn send_deferred(
+        &mut self,
+        connections: &mut Connections,
+        slots: &mut Slots,
+        env: &mut ShardEnv,
+    ) {
+        while let Some(connection_id) = connections.deferred_commands_due.pop_front() {
+            while let Some(session) = connections.session(connection_id)
+                && let Some(command) = session.replies.take_ready_command(
+                    |request| self.path_of(slots, &env.context, request),
+                    self.reroute_count(slots),
+                )
+            {
+                let DeferredCommand { reply_seq, request, resp3, refusal, .. } = command;
+                let reply_to = ReplyTo { connection_id, reply_seq, task_part_index: 0 };
+                match refusal {
+                    Some(error) => connections.deliver(&mut env.context, reply_to, &error),
+                    None => self.forward(connections, slots, env, request, resp3, reply_to),
+                }
+            }
+        }
+    }
+}
+
+/// Reserves a reply for a command, and defers it. If it `replaces` the key of a deferred DEL, both
+/// become one transaction. No client then finds the key absent, so the DEL releases no lock, and
+/// need not wait.
+fn defer(
+    connections: &mut Connections,
+    context: &mut Context,
+    connection_id: ConnectionId,
+    request: SlotRequest<'_>,
+    pipelining: Pipelining,
+    replaces: bool,
+) {
+    let session = connections.session(connection_id).filter(|_| replaces);
+    let deletion = session.and_then(|it| it.replies.take_last_deletion());
+    let reply_seq = connections.reserve_reply(context, connection_id, ReplyState::Deferred, None);
+    let Some(session) = connections.session(connection_id) else { return };
+    let SlotRequest { task_part_id, slot, database, kind, is_write, body } = request;
+    let (kind, body) = match &deletion {
+        Some(deletion) => (RequestKind::Unit, [&deletion.body[..], &body].concat().into()),
+        None => (kind, body.into_owned().into()),
+    };
+    let request = SlotRequest { task_part_id, slot, database, kind, is_write, body };
+    session.replies.defer_last(pipelining, request, session.resp3);
+    if let Some(pending) = session.replies.pending(reply_seq).filter(|_| deletion.is_some()) {
+        pending.answers_previous_command = true;
+        if session.replies.mark_deferred_due() {
+            connections.deferred_commands_due.push_back(connection_id);
+        }
+    }
+}

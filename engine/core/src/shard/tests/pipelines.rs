@@ -1,0 +1,207 @@
+//! The order of a pipeline across slots, and the rounds that it takes.
+
+use std::collections::BTreeSet;
+
+use piccolo_ring::group::Step;
+use piccolo_schema::ids::{NodeId, Slot};
+use piccolo_schema::key_slot::slot_of;
+
+use super::cluster::{A, B, C, Cluster, Connection, replies, requests};
+use super::messaging::{call, call_at, read, submit};
+use super::transactions::cluster;
+use crate::shard::PipelineOrder;
+
+const INCREMENT: &str = "EVAL return(redis.call('incr',KEYS[1])) 1";
+
+/// Sends commands, separated by `; `, in one packet, and runs.
+fn send_all(cluster: &mut Cluster, client: Connection, lines: &str) {
+    lines.split("; ").for_each(|line| submit(cluster, client, line));
+    cluster.run();
+}
+
+/// Sends a pipeline to `node`, whose commands on `k` get no answer until the cluster is finished.
+fn begin(cluster: &mut Cluster, node: NodeId, lines: &str) -> Connection {
+    cluster.pause(replies(A, node));
+    let client = cluster.client(node);
+    send_all(cluster, client, lines);
+    client
+}
+
+/// Whether a pipeline changes `a` only after its commands on `k` are answered. That must not depend
+/// on whether the client's own node leads `a`.
+fn waits(order: PipelineOrder, setup: &str, lines: &str) -> bool {
+    let [forwarded, local] = [B, C].map(|node| {
+        let mut cluster = cluster();
+        cluster.shard(node).set_pipeline_order(order);
+        call_at(&mut cluster, C, setup);
+        let before = call_at(&mut cluster, C, "EXISTS a");
+        begin(&mut cluster, node, lines);
+        let has_waited = call_at(&mut cluster, C, "EXISTS a") == before;
+        cluster.resume(replies(A, node));
+        assert_ne!(call_at(&mut cluster, C, "EXISTS a"), before, "{lines}");
+        has_waited
+    });
+    assert_eq!(forwarded, local, "{lines}");
+    local
+}
+
+#[test]
+fn a_release_waits_for_earlier_commands_and_later_ones_wait_for_an_acquire() {
+    for (setup, lines) in [
+        ("PING", "SET k 1; RPUSH a 1"),
+        ("PING", "GET k; XADD a * f 1"),
+        ("PING", "HSET {k}x f 1; GET {a}x; ZADD a 1 m"),
+        ("PING", "DEL k; SADD a 1"),
+        ("SET a 1", "SET k 1; DEL a"),
+        ("SET a 1", "RPUSH k 1; UNLINK a"),
+        ("SET a 1", "HDEL k f; GETDEL a"),
+        ("SET a 1", "SET k 1; PEXPIRE a 0"),
+        ("RPUSH a 1", "RPUSH k 1; LREM a 1 1"),
+        ("PING", "SET k 1 px 9000 nx; SET a 1"),
+        ("PING", "HSETNX k f 1; EXPIRE k 9; INCR a"),
+        ("PING", &format!("SET k 1; {INCREMENT} a")),
+        ("PING", &format!("{INCREMENT} k; SETNX a 1")),
+        ("PING", &format!("{INCREMENT} k; {INCREMENT} a")),
+    ] {
+        assert!(waits(PipelineOrder::default(), setup, lines), "{lines}");
+        assert!(!waits(PipelineOrder::Slot, setup, lines), "{lines}");
+    }
+}
+
+#[test]
+fn two_commands_of_one_class_are_ordered_only_in_strict_mode() {
+    for (setup, lines) in [
+        ("PING", "SET k 1; SET a 1"),
+        ("PING", "RPUSH k 1; SADD a 1"),
+        ("PING", "SETNX k 1; SETNX a 1"),
+        ("SET a 1", "DEL k; DEL a"),
+    ] {
+        assert!(!waits(PipelineOrder::default(), setup, lines), "{lines}");
+        assert!(waits(PipelineOrder::Strict, setup, lines), "{lines}");
+    }
+}
+
+#[test]
+fn later_commands_of_a_slot_follow_its_deferred_command() {
+    for node in [B, C] {
+        let mut cluster = cluster();
+        let lines = "SET k 1; RPUSH a x; LLEN a; SETNX a 1; PING; DEL a; LLEN a";
+        let client = begin(&mut cluster, node, lines);
+        cluster.resume(replies(A, node));
+        assert_eq!(read(&mut cluster, client), "+OK :1 :1 :0 +PONG :1 :0");
+    }
+}
+
+#[test]
+fn a_deferred_command_waits_for_an_earlier_one_at_the_old_leader() {
+    let mut cluster = cluster();
+    cluster.create_slot(B, slot_of(b"c"));
+    cluster.run();
+    cluster.pause(requests(C, A));
+    cluster.pause(replies(B, C));
+    let client = cluster.client(C);
+    send_all(&mut cluster, client, "RPUSH k 1; SET c 1; RPUSH k 2");
+    cluster.step(A, Step::Transfer(B));
+    cluster.resume(replies(B, C));
+    assert_eq!(cluster.finish(client), b":1\r\n+OK\r\n:2\r\n");
+}
+
+#[test]
+fn a_push_is_refused_if_the_write_that_it_waits_for_is_lost() {
+    let mut cluster = cluster();
+    let client = begin(&mut cluster, C, "SET k 1; RPUSH a 1");
+    cluster.break_link(C, A);
+    let reply = read(&mut cluster, client);
+    assert!(reply.starts_with("-UNKNOWN") && reply.contains("-CLUSTERDOWN this comm"), "{reply}");
+    assert_eq!(call(&mut cluster, client, "RPUSH a 1"), ":1");
+}
+
+#[test]
+fn an_error_of_the_application_refuses_nothing() {
+    for first in ["INCRBY k x", "EVAL return{err='UNKNOWN'} 1 k"] {
+        let mut cluster = cluster();
+        let client = begin(&mut cluster, C, &format!("{first}; RPUSH a 1"));
+        cluster.resume(replies(A, C));
+        let reply = read(&mut cluster, client);
+        assert!(reply.starts_with('-') && reply.ends_with(" :1"), "{reply}");
+    }
+}
+
+#[test]
+fn a_deletion_goes_early_only_with_a_command_that_is_certain_to_replace_its_key() {
+    for (next, early_type, reply) in [
+        ("HSET a f 1 g 2", "+hash", ":2"),
+        ("HSET a f 1 g", "+set", "-ERR"),
+        ("HSET {a}x f 1", "+set", ":1"),
+        ("SET a 1 EX 9", "+string", "+OK"),
+        ("SET a 1 EX 0", "+set", "-ERR"),
+        ("SET a 1 XX", "+set", "$-1"),
+        ("RPUSH a 1 2 3", "+set", ":3"),
+    ] {
+        let mut cluster = cluster();
+        call_at(&mut cluster, C, "SADD a 1");
+        let client = begin(&mut cluster, B, &format!("SET k 1; DEL a; {next}"));
+        assert_eq!(call_at(&mut cluster, C, "TYPE a"), early_type, "{next}");
+        cluster.resume(replies(A, B));
+        assert!(read(&mut cluster, client).starts_with(&format!("+OK :1 {reply}")), "{next}");
+    }
+}
+
+/// 1,000 commands that repeat `pattern`. Each repetition has new random keys for `$1` and `$2`.
+fn pipeline(pattern: &str) -> Vec<String> {
+    let key = |number: u64| format!("{:x}", number.wrapping_mul(0x9e37_79b9_7f4a_7c15));
+    let lines = (1..).flat_map(|at| {
+        let (first, second) = (key(2 * at), key(2 * at + 1));
+        pattern.split("; ").map(move |line| line.replace("$1", &first).replace("$2", &second))
+    });
+    lines.take(1000).collect()
+}
+
+fn slot_of_line(line: &str) -> Slot {
+    slot_of(line.split(' ').nth(1).unwrap().as_bytes())
+}
+
+/// The sequential round trips of a new connection's pipeline, if other nodes lead all slots.
+fn rounds(lines: &[String]) -> usize {
+    let mut cluster = Cluster::new();
+    let slots: BTreeSet<Slot> = lines.iter().map(|line| slot_of_line(line)).collect();
+    for slot in slots.into_iter().filter(|slot| *slot != super::cluster::slot()) {
+        cluster.create_slot([A, B][slot.index() % 2], slot);
+    }
+    cluster.run();
+    let client = cluster.client(C);
+    for line in lines {
+        submit(&mut cluster, client, line);
+    }
+    let hops = (0..5000_usize).take_while(|_| cluster.run_round()).count();
+    let output = read(&mut cluster, client);
+    assert_eq!(output.split(' ').count(), lines.len(), "{output}");
+    hops.div_ceil(2)
+}
+
+#[test]
+fn bulk_loads_take_at_most_three_rounds() {
+    let expected = [
+        ("SET $1 v", 1),
+        ("GET $1; SET $2 v", 2),
+        ("SET $1 v; LPUSH queue $1", 2),
+        ("DEL $1; HSET $1 f v", 1),
+        ("SETNX $1 v; EXPIRE $1 60", 1),
+        ("INCR $1; EXPIRE $1 60", 1),
+        ("DEL $1; RPUSH $1 v; EXPIRE $1 60", 3),
+        ("SADD $1 v; EXPIRE $1 60", 1),
+    ];
+    assert_eq!(expected.map(|(pattern, _)| (pattern, rounds(&pipeline(pattern)))), expected);
+}
+
+/// A SET follows an earlier push that happens to be in its slot, and later pushes follow that SET.
+#[test]
+fn pushes_to_random_lists_take_only_the_rounds_that_their_order_requires() {
+    let lines = pipeline("SET $1 v; LPUSH $2 $1");
+    let (mut round_by_slot, mut round_of_sets) = (vec![1; usize::from(Slot::COUNT)], 1);
+    for pair in lines.chunks(2) {
+        round_of_sets = round_by_slot[slot_of_line(&pair[0]).index()].max(round_of_sets);
+        round_by_slot[slot_of_line(&pair[1]).index()] = round_of_sets + 1;
+    }
+    assert_eq!(rounds(&lines), round_of_sets + 1);
+}
