@@ -460,10 +460,11 @@ impl Shard {
         self.clients.is_gone_at_eof(connection_id)
     }
 
-    /// Reports that a connection is closed, by either side.
+    /// Reports that a connection is closed, by either side. The complete commands that a client has
+    /// sent are still executed.
     pub fn closed(&mut self, connection_id: ConnectionId) {
         match connection_id.remote_kind() {
-            ClientOrPeer::Client => self.clients.on_closed(&mut self.env, connection_id),
+            ClientOrPeer::Client => self.clients.on_socket_closed(&mut self.env, connection_id),
             ClientOrPeer::Peer => self.env.peers.on_closed(connection_id),
         }
         self.dispatch_events();

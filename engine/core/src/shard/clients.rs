@@ -14,6 +14,7 @@ pub(crate) mod connection;
 mod cork;
 mod delivery;
 pub(crate) mod dispatch;
+mod draining;
 pub(crate) mod fast_path;
 mod memory_release;
 mod monitors;
@@ -24,6 +25,7 @@ pub(crate) mod reply_order;
 pub(crate) mod session;
 pub(crate) mod topology;
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use piccolo_schema::ids::NodeId;
@@ -73,6 +75,8 @@ pub(crate) struct Clients {
     reply_buffer: Vec<u8>,
     /// The connections whose output waits briefly, so that the next reply shares its write.
     corked_connections: Corks,
+    /// The clients whose socket is closed, but whose commands are not all executed.
+    draining: BTreeSet<ConnectionId>,
     /// When unused capacity was last freed.
     buffers_shrunk_at: Moment,
 }
@@ -93,6 +97,7 @@ impl Clients {
             fast_path_parts: Box::default(),
             reply_buffer: Vec::new(),
             corked_connections: Corks::default(),
+            draining: BTreeSet::new(),
             buffers_shrunk_at: context.now.moment,
         }
     }
@@ -336,6 +341,9 @@ impl Clients {
     pub(crate) fn end_turn(&mut self, slots: &Slots, env: &mut ShardEnv) {
         if !self.connections.with_unwritten_native_replies.is_empty() {
             self.connections.write_native_replies();
+        }
+        if !self.draining.is_empty() {
+            self.drain_closed_clients(env);
         }
         self.enforce_budget_if_overdrawn(slots, env);
         env.context.own_shared_counters().asking.set(self.forwarder.pending_count() as u64);

@@ -20,6 +20,7 @@ use piccolo_schema::link::RequestKind;
 use super::Clients;
 use super::batch::{ParsedCommand, Rejection};
 use super::connection::{Connection, Connections};
+use super::draining::only_replies;
 use super::monitors::Shown;
 use super::session::ListenerKind;
 use crate::shard::context::Context;
@@ -115,7 +116,7 @@ impl Clients {
         connection_id: ConnectionId,
         item: &ParsedCommand,
     ) -> ControlFlow<bool, (&'static Command, Inbox)> {
-        let Some(Connection { inbox, outbox, session, .. }) =
+        let Some(Connection { inbox, outbox, session, eof_received, .. }) =
             self.connections.get_mut(connection_id)
         else {
             return ControlFlow::Break(true);
@@ -127,6 +128,13 @@ impl Clients {
         session.info.last_active_at = context.now.moment;
         session.read_ahead_commands = session.read_ahead_commands.saturating_mul(2);
         match &item.command {
+            Ok(command)
+                if *eof_received
+                    && self.draining.contains(&connection_id)
+                    && only_replies(command) =>
+            {
+                ControlFlow::Break(true)
+            }
             Ok(command) => {
                 session.info.last_command = command.name;
                 (session.running_command, session.last_result) =

@@ -10,6 +10,7 @@ use super::cluster::{A, B, C, Cluster, Connection, replies, requests};
 use super::messaging::{call, call_at, read, submit};
 use super::transactions::cluster;
 use crate::shard::PipelineOrder;
+use crate::shard::testing::lookups;
 
 const INCREMENT: &str = "EVAL return(redis.call('incr',KEYS[1])) 1";
 
@@ -145,6 +146,40 @@ fn a_deletion_goes_early_only_with_a_command_that_is_certain_to_replace_its_key(
         cluster.resume(replies(A, B));
         assert!(read(&mut cluster, client).starts_with(&format!("+OK :1 {reply}")), "{next}");
     }
+}
+
+#[test]
+fn received_commands_are_executed_after_their_client_has_closed() {
+    for (lines, count) in [
+        ("SET k 1; SADD a 1", ":1"),
+        ("SET k 1; DEL k b; SADD a 1", ":1"),
+        ("SET k 1; MULTI; SADD a 1; SET k 2; EXEC; SADD a 2; MULTI; SADD a 3", ":2"),
+        ("SET k 1; SADD a 1; QUIT; SADD a 2", ":1"),
+        ("SET k 1; SADD a 1; BLPOP b 0; SADD a 2", ":1"),
+        ("BLPOP b 0; SADD a 1", ":0"),
+    ] {
+        let mut cluster = cluster();
+        let client = begin(&mut cluster, B, lines);
+        cluster.receive(client, b"*3\r\n$4\r\nSADD\r\n$1\r\na\r\n$1\r\n");
+        cluster.disconnect(client);
+        assert_eq!(cluster.finish(client), b"");
+        assert_eq!(call_at(&mut cluster, C, "SCARD a"), count, "{lines}");
+        assert!(!cluster.is_open(client), "{lines}");
+    }
+}
+
+#[test]
+fn the_reads_of_a_closed_client_are_skipped() {
+    let mut cluster = cluster();
+    let client = cluster.client(C);
+    call(&mut cluster, client, "SETRANGE b 1000000 x");
+    send_all(&mut cluster, client, &("GET b; ".repeat(150) + "SET a 1"));
+    assert_eq!(call_at(&mut cluster, C, "EXISTS a"), ":0");
+    let lookups_before = lookups(cluster.shard(C));
+    cluster.disconnect(client);
+    cluster.finish(client);
+    assert_eq!(lookups(cluster.shard(C)), lookups_before);
+    assert_eq!(call_at(&mut cluster, C, "EXISTS a"), ":1");
 }
 
 /// 1,000 commands that repeat `pattern`. Each repetition has new random keys for `$1` and `$2`.
