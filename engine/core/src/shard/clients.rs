@@ -133,6 +133,11 @@ impl Clients {
             return;
         }
         connection.inbox.extend(bytes);
+        if connection.session.not_reading_since.is_some() && connection.excess_input_bytes() > 0 {
+            // A client that is still writing a long pipeline has not stalled.
+            connection.session.not_reading_since = Some(context.now.moment);
+            self.connections.update_charge(connection_id);
+        }
         self.connections.mark_ready(connection_id);
     }
 

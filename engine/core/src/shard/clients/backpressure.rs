@@ -16,7 +16,7 @@ pub(super) mod slow_clients;
 
 use piccolo_schema::time::Moment;
 
-use super::connection::Connections;
+use super::connection::{Connection, Connections};
 use super::session::Pause;
 use crate::shard::context::Context;
 use crate::shard::transport::ConnectionId;
@@ -24,7 +24,11 @@ use input_limiter::InputLimiter;
 use pause::ClientPause;
 
 /// Bytes of input that are buffered for a waiting client, unless a single command is longer.
-const WAITING_CLIENT_INPUT_BYTES_MAX: usize = 1 << 20;
+pub(super) const WAITING_CLIENT_INPUT_BYTES_MAX: usize = 1 << 20;
+
+/// The same for a client that leaves its replies unread. It may not read before it has written its
+/// whole pipeline, and the commands take less memory than their replies would.
+const UNREAD_PIPELINE_BYTES_MAX: usize = 256 << 20;
 
 /// Decides which clients are read, and which commands are paused.
 #[derive(Debug)]
@@ -42,7 +46,7 @@ impl Backpressure {
     }
 
     /// Bytes that the next read from a connection may add. Zero after EOF, for a waiting client
-    /// with 1 MiB buffered, and for a long command that must wait its turn. Unlimited once cut off.
+    /// with a full inbox, and for a long command that must wait its turn. Unlimited once cut off.
     pub(crate) fn read_limit(
         &mut self,
         connections: &Connections,
@@ -59,7 +63,8 @@ impl Backpressure {
         }
         let wanted = connection.inbox.next_read_bytes_max();
         let waits = connection.inbox.len() >= WAITING_CLIENT_INPUT_BYTES_MAX
-            && (connection.is_in_ready_queue || !connection.accepts_commands());
+            && (connection.is_in_ready_queue || !connection.accepts_commands())
+            && !may_buffer_pipeline(connections, connection);
         if waits
             || connection.inbox.has_long_command()
                 && !self.may_read_long_command(connections, context, connection_id)
@@ -126,6 +131,18 @@ impl Backpressure {
     pub(super) fn deadline(&self) -> Moment {
         self.pause.map_or(Moment::NEVER, ClientPause::until)
     }
+}
+
+/// Whether to read on from a client whose commands wait until it reads its replies.
+#[cold]
+fn may_buffer_pipeline(connections: &Connections, connection: &Connection) -> bool {
+    let Connection { inbox, session, .. } = connection;
+    let delays_fetch = session.replies.next_unfetched_offer_id().is_some()
+        && !connection.should_fetch_long_reply();
+    (session.not_reading_since.is_some() || delays_fetch)
+        && session.authenticated
+        && inbox.len() < UNREAD_PIPELINE_BYTES_MAX
+        && connections.budget.bytes() < connections.budget.bytes_max() / 2
 }
 
 /// Has every paused client try its next command again.

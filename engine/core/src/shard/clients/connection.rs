@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use piccolo_schema::time::Moment;
 
+use super::backpressure::WAITING_CLIENT_INPUT_BYTES_MAX;
 use super::backpressure::budget::{BudgetCharge, CHARGED_CLIENT_BYTES_MIN, ClientMemoryBudget};
 use super::session::{Pause, Session};
 use crate::shard::context::slowlog::LoggedCommand;
@@ -118,6 +119,12 @@ impl Connection {
             && self.session.native.as_ref().is_none_or(|native| native.is_idle())
     }
 
+    /// Bytes of input beyond the usual limit, which were read because the client does not read.
+    pub(super) fn excess_input_bytes(&self) -> usize {
+        let bytes = self.inbox.len().saturating_sub(WAITING_CLIENT_INPUT_BYTES_MAX);
+        if self.inbox.has_long_command() { 0 } else { bytes }
+    }
+
     /// Bytes of replies that its client has not read.
     pub(super) fn unread_reply_bytes(&self) -> usize {
         self.outbox.attributed_memory_bytes()
@@ -129,7 +136,10 @@ impl Connection {
     fn memory_bytes(&self) -> usize {
         let session = &self.session;
         let queued = session.transaction.as_ref().map_or(0, Transaction::memory_bytes);
-        let bytes = self.unread_reply_bytes() + queued + session.watched.memory_bytes();
+        let bytes = self.unread_reply_bytes()
+            + self.excess_input_bytes()
+            + queued
+            + session.watched.memory_bytes();
         if bytes < CHARGED_CLIENT_BYTES_MIN { 0 } else { bytes }
     }
 

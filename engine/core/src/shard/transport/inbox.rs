@@ -167,7 +167,14 @@ impl Inbox {
 
     /// Replaces the first `bytes` unread bytes by `with`.
     pub(crate) fn replace_unread_prefix(&mut self, bytes: usize, with: &[u8]) {
-        self.bytes.splice(self.unread_offset..self.unread_offset + bytes, with.iter().copied());
+        let end = self.unread_offset + bytes;
+        // Overwrite consumed bytes rather than move a long pipeline once for each command.
+        if let Some(start) = end.checked_sub(with.len()) {
+            self.bytes[start..end].copy_from_slice(with);
+            (self.unread_offset, self.last_command_range) = (start, (0, 0));
+        } else {
+            self.bytes.splice(self.unread_offset..end, with.iter().copied());
+        }
     }
 
     /// All buffered bytes, consumed ones included, whether the buffer is lent or not.

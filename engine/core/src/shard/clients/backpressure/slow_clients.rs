@@ -155,6 +155,42 @@ mod tests {
         unread.len()
     }
 
+    /// A client whose outbox is full, and a GET of 1 KB with a reply of 8 KB.
+    fn client_with_full_outbox(shard: &mut Shard) -> (ConnectionId, Vec<u8>) {
+        let (client, key) = (connect(shard), [b'k'; 1000]);
+        let get = protocol::encode_command(&[b"GET", &key]);
+        write_all(shard, client, &protocol::encode_command(&[b"SET", &key, &[b'x'; 8000]]));
+        assert_eq!(write_all(shard, client, &get.repeat(8500)), 0);
+        wait(shard, TICK_INTERVAL);
+        (client, get)
+    }
+
+    #[test]
+    fn a_client_that_writes_a_long_pipeline_before_reading_gets_every_reply() {
+        let mut shard = leader(Now::default());
+        let (client, get) = client_with_full_outbox(&mut shard);
+        for _ in 0..3 {
+            assert_eq!(write_all(&mut shard, client, &get.repeat(1500)), 0);
+            wait(&mut shard, STALL_TIMEOUT / 2);
+        }
+        let mut received = 0;
+        while let bytes @ 1.. = shard.output(client).len() {
+            assert!(!shard.sent(client, bytes));
+            received += bytes;
+            shard.turn();
+        }
+        assert_eq!(received, "+OK\r\n".len() + 13_000 * ("$8000\r\n\r\n".len() + 8000));
+    }
+
+    #[test]
+    fn an_unread_pipeline_is_buffered_only_within_half_of_the_budget() {
+        let mut shard = leader(Now::default());
+        shard.clients.connections.budget.bytes_max_override = Some(2 * (66 << 20));
+        let (client, get) = client_with_full_outbox(&mut shard);
+        assert_eq!(write_all(&mut shard, client, &get.repeat(2000)), 0);
+        assert!(write_all(&mut shard, client, &get.repeat(2000)) > 0);
+    }
+
     #[test]
     fn a_client_that_writes_too_much_before_reading_gets_an_error() {
         let mut shard = leader(Now::default());
