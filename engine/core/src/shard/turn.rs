@@ -330,8 +330,8 @@ impl Shard {
         let resp_bytes =
             &inbox.unread()[item.input_start_offset as usize..item.input_end_offset as usize];
         let slot = item.key_location.map(|keyed| keyed.slot);
-        let has_next_command = (item.input_end_offset as usize) < inbox.unread().len();
-        let call = Invocation { connection_id, command, args, slot, resp_bytes, has_next_command };
+        let following_input = &inbox.unread()[item.input_end_offset as usize..];
+        let call = Invocation { connection_id, command, args, slot, resp_bytes, following_input };
         let taken = match dispatch::dispatch(server_commands, clients, slots, env, &call) {
             DispatchResult::Accepted => true,
             DispatchResult::MustWait => false,

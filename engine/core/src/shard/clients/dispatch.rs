@@ -52,8 +52,8 @@ pub(crate) struct Invocation<'a> {
     pub(crate) slot: Option<Slot>,
     /// The whole command in RESP.
     pub(crate) resp_bytes: &'a [u8],
-    /// More input of the same client is buffered behind this command.
-    pub(crate) has_next_command: bool,
+    /// The input of the same client that is buffered behind this command.
+    pub(crate) following_input: &'a [u8],
 }
 
 /// The circumstances of a command that has passed [`Clients::admit`].

@@ -101,7 +101,7 @@ pub(crate) struct ClientInfo {
 pub(crate) struct Session {
     pub(crate) info: ClientInfo,
     pub(crate) listener_kind: ListenerKind,
-    pipeline_order: PipelineOrder,
+    pub(crate) pipeline_order: PipelineOrder,
     pub(crate) resp3: bool,
     pub(crate) database: Database,
     /// The cluster was already asked for the source of the script that the next EVALSHA names.

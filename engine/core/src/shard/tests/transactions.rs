@@ -325,9 +325,20 @@ fn a_pipelined_script_with_a_hashtag_gets_tryagain_only_when_it_first_leaves_its
     let eval = "EVAL return{redis.call('incr',KEYS[1]),redis.call('incr','a')} 1 {k}x";
     for expected in ["-TRYAGAIN", "*2 :1 :1"] {
         submit(&mut cluster, client, eval);
-        let reply = call(&mut cluster, client, "PING");
+        let reply = call(&mut cluster, client, "GET {k}y");
         assert!(reply.starts_with(expected), "{reply}");
     }
+}
+
+#[test]
+fn a_script_with_a_hashtag_may_leave_its_slot_if_its_pipeline_continues_in_another() {
+    let mut cluster = cluster();
+    let client = cluster.client(B);
+    let eval = "EVAL redis.call('incr',KEYS[1])return(redis.call('incr','a')) 1";
+    submit(&mut cluster, client, "SET b 1");
+    submit(&mut cluster, client, &format!("{eval} {{k}}x"));
+    submit(&mut cluster, client, &format!("{eval} {{b}}x"));
+    assert_eq!(cluster.finish(client), b"+OK\r\n:1\r\n:2\r\n");
 }
 
 #[test]

@@ -94,6 +94,11 @@ impl ReplyOrder {
             || !self.are_answered(class, &self.awaited_ends(class, slot))
     }
 
+    /// Whether the latest command of some class is in `slot`, and its reply is pending.
+    pub(crate) fn has_recent_command_in(&self, slot: Slot) -> bool {
+        self.dependencies.classes.iter().any(|it| it.slot == Some(slot) && it.end > self.first_seq)
+    }
+
     /// Records how the command of the last pending reply is pipelined.
     #[inline]
     pub(crate) fn classify_last(&mut self, pipelining: Pipelining, slot: Slot) {

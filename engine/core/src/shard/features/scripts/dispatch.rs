@@ -13,7 +13,8 @@ use piccolo_command::script::gauges::ScriptKind;
 use piccolo_command::script::{Locality, ScriptLimits, ScriptReads, declared_keys};
 use piccolo_command::sweep::check_flush_mode;
 use piccolo_command::{Place, ScriptCommand, ScriptGivenBy};
-use piccolo_resp::Reply;
+use piccolo_resp::parse::{Limits, Parsed, Parser};
+use piccolo_resp::{Args, Reply};
 use piccolo_schema::database::Database;
 use piccolo_schema::key_slot::hashtag;
 use piccolo_schema::link::RequestKind;
@@ -25,6 +26,7 @@ use crate::shard::clients::dispatch::{DispatchResult, Invocation, refuse_and_fai
 use crate::shard::clients::reply_order::ReplyState;
 use crate::shard::clients::session::{ListenerKind, Session};
 use crate::shard::context::Context;
+use crate::shard::context::settings::PipelineOrder;
 use crate::shard::env::ShardEnv;
 use crate::shard::features::keyspace::sweep::{Sweep, SweepKind};
 use crate::shard::features::pubsub::leader::ReplyTarget;
@@ -253,7 +255,8 @@ impl Clients {
 
     /// Later commands wait for a script that may have to start again as a transaction, or they
     /// could overtake it. That would slow down the pipelines of applications that use hashtags, so
-    /// their scripts are trusted until one leaves its slot.
+    /// their scripts are trusted until one leaves its slot. Only commands of the same slot gain by
+    /// that, since the others wait for any script.
     fn route_script_that_may_span_slots(
         &mut self,
         slots: &mut Slots,
@@ -264,9 +267,17 @@ impl Clients {
     ) -> DispatchResult {
         let Invocation { connection_id, command, args, resp_bytes, .. } = *call;
         let Self { connections, forwarder, .. } = self;
-        let session = connections.session(connection_id);
-        let (has_pending_replies, resp3) =
-            session.map(|it| (!it.replies.is_empty(), it.resp3)).unwrap_or_default();
+        let Some(session) = connections.session(connection_id) else {
+            return DispatchResult::Accepted;
+        };
+        let resp3 = session.resp3;
+        let gains_by_trust = |slot| match session.pipeline_order {
+            PipelineOrder::Slot => !call.following_input.is_empty() || !session.replies.is_empty(),
+            _ => {
+                session.replies.has_recent_command_in(slot)
+                    || next_command_has_hashtag(call.following_input, hashtag(args.get(3)))
+            }
+        };
         let has_hashtags = || {
             let keys = declared_keys(args.get(2), args.len()).unwrap_or_default();
             !keys.is_empty()
@@ -276,9 +287,7 @@ impl Clients {
             (Some(_), Locality::DeclaredKeysOnly) => {
                 self.route(slots, env, call, ListenerKind::Client, database)
             }
-            (Some(slot), Locality::Unknown)
-                if (call.has_next_command || has_pending_replies) && has_hashtags() =>
-            {
+            (Some(slot), Locality::Unknown) if has_hashtags() && gains_by_trust(slot) => {
                 let (kind, is_write, body) =
                     (RequestKind::Command, command.is_write(), resp_bytes.into());
                 let script = SlotRequest { task_part_id: 0, slot, database, kind, is_write, body };
@@ -398,6 +407,13 @@ impl Clients {
 #[inline]
 fn may_span_slots(context: &Context, listener_kind: ListenerKind, database: Database) -> bool {
     database.slot().is_none() && transactions::are_available(context, listener_kind)
+}
+
+/// Whether `input` starts with a complete command that has an argument with this hashtag.
+fn next_command_has_hashtag(input: &[u8], tag: &[u8]) -> bool {
+    let mut spans = Vec::new();
+    matches!(Parser::new(Limits::default()).next(input, 0, &mut spans), Ok(Parsed::Command { .. }))
+        && Args::new(input, &spans).iter().any(|word| hashtag(word) == tag)
 }
 
 /// Caches a script on all shards of this node, if it compiles.

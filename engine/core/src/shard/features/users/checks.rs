@@ -56,7 +56,7 @@ pub(crate) fn check_command(
     let Invocation { command, ref args, .. } = *call;
     let is_exec = matches!(command.place, Place::Session(SessionCommand::Exec));
     let text = if !context.users.is_confirmed && needs_lease(context, session, command) {
-        match hold_for_lease(context, session, call.has_next_command) {
+        match hold_for_lease(context, session, !call.following_input.is_empty()) {
             Hold::Waiting => return Err(Obstacle::MustWait),
             Hold::TimedOut(text) => text.to_owned(),
         }
