@@ -50,7 +50,11 @@ impl Writer {
             self.0.clear();
         }
         while self.0.len() < count {
-            let socket = sides.connect_target().into_socket()?;
+            let mut target = sides.connect_target();
+            // Order across slots would cost mixed writes a round trip each. A target that refuses
+            // the command is only slower.
+            target.call(&[b"CLIENT", b"CAPA", b"slot-order"])?;
+            let socket = target.into_socket()?;
             self.0.push(Connection {
                 socket,
                 database: None,

@@ -10,6 +10,7 @@ use crate::shard::clients::backpressure::pause::PAUSE_MILLIS_MAX;
 use crate::shard::clients::client_list::own_client_list_line;
 use crate::shard::clients::session::{ReplyMode, is_valid_name};
 use crate::shard::context::Context;
+use crate::shard::context::settings::PipelineOrder;
 use crate::shard::mesh::client_filter::{ClientFilter, FilterUse};
 use crate::shard::mesh::shard_request::ShardRequest;
 use crate::shard::runtime::broadcast::AnswerMergeFormat;
@@ -44,6 +45,7 @@ enum ThisConnection {
     /// CLIENT CAPA. Unknown capabilities are ignored, as in Valkey.
     Capabilities {
         follows_redirects: bool,
+        needs_only_slot_order: bool,
     },
 }
 
@@ -86,7 +88,10 @@ impl ServerCommandCall<'_> {
                 session.set_mode_flag(flag, is_on);
                 self.send_ok();
             }
-            ThisConnection::Capabilities { follows_redirects } => {
+            ThisConnection::Capabilities { follows_redirects, needs_only_slot_order } => {
+                if needs_only_slot_order {
+                    session.pipeline_order = PipelineOrder::Slot;
+                }
                 if follows_redirects {
                     session.info.capabilities = "r";
                 }
@@ -171,6 +176,7 @@ fn parse(args: &Args<'_>, context: &Context, caller_id: u64) -> Result<ClientCom
         ),
         (b"capa", _) => ClientCommand::ThisConnection(ThisConnection::Capabilities {
             follows_redirects: args.iter().skip(2).any(|it| it.eq_ignore_ascii_case(b"redirect")),
+            needs_only_slot_order: args.iter().any(|it| it.eq_ignore_ascii_case(b"slot-order")),
         }),
         (b"no-evict" | b"no-touch", _) => {
             let is_on = args.get(2).eq_ignore_ascii_case(b"on");

@@ -83,6 +83,11 @@ fn two_commands_of_one_class_are_ordered_only_in_strict_mode() {
 }
 
 #[test]
+fn a_client_can_waive_the_order_across_slots() {
+    assert!(!waits(PipelineOrder::Strict, "PING", "CLIENT CAPA slot-order; SET k 1; RPUSH a 1"));
+}
+
+#[test]
 fn later_commands_of_a_slot_follow_its_deferred_command() {
     for node in [B, C] {
         let mut cluster = cluster();
