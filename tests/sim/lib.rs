@@ -21,6 +21,7 @@ mod operator;
 pub mod replicas;
 pub mod reply;
 pub mod seeds;
+pub mod sequential;
 pub mod shared_keys;
 pub mod slots;
 pub mod status_check;
