@@ -28,6 +28,8 @@ pub enum Operation {
     Pop(usize),
     /// BLPOP with a timeout.
     BlockingPop(usize),
+    /// BLPOP by a client that is blocked before any other call is sent.
+    WaitingPop(usize),
     /// A script that returns every string and the length of every list.
     ReadAll,
 }
@@ -40,7 +42,7 @@ impl Operation {
             O::Get(at) | O::Set(at, _) | O::Acquire(at, _) | O::Delete(at) | O::Swap(at, _) => {
                 Some(at)
             }
-            O::Push(at, _) | O::Pop(at) | O::BlockingPop(at) => Some(KEYS + at),
+            O::Push(at, _) | O::Pop(at) | O::BlockingPop(at) | O::WaitingPop(at) => Some(KEYS + at),
             O::ReadAll => None,
         }
     }
@@ -113,8 +115,16 @@ pub fn is_explained(contract: Contract, calls: &[Call], refused: u64) -> bool {
         if required & !done == 0 {
             return true;
         }
+        // A blocked client is served before the next command.
+        let woken = calls
+            .iter()
+            .enumerate()
+            .position(|(at, call)| done & (1 << at) == 0 && server.wakes(call.operation));
         for (at, call) in calls.iter().enumerate() {
-            if done & (1 << at) != 0 || predecessors[at] & !done != 0 {
+            if done & (1 << at) != 0
+                || predecessors[at] & !done != 0
+                || woken.is_some_and(|it| it != at)
+            {
                 continue;
             }
             let mut next = (done | (1 << at), server.clone());
@@ -138,6 +148,10 @@ struct Server {
 }
 
 impl Server {
+    fn wakes(&self, operation: Operation) -> bool {
+        matches!(operation, Operation::WaitingPop(at) if !self.lists[at].is_empty())
+    }
+
     fn execute(&mut self, operation: Operation) -> Vec<i64> {
         let Self { strings, lists } = self;
         let number = match operation {
@@ -154,6 +168,8 @@ impl Server {
                 lists[at].len() as i64
             }
             Operation::Pop(at) | Operation::BlockingPop(at) => lists[at].pop_front().unwrap_or(0),
+            // No reply is -1: a push always comes before the timeout.
+            Operation::WaitingPop(at) => lists[at].pop_front().unwrap_or(-1),
             Operation::ReadAll => {
                 return [*strings, lists.each_ref().map(|list| list.len() as i64)].concat();
             }

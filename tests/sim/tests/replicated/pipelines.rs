@@ -53,6 +53,7 @@ fn send(world: &mut World, client: usize, history: usize, operation: Operation) 
         Operation::Push(_, value) => format!("RPUSH {key} {value}"),
         Operation::Pop(_) => format!("LPOP {key}"),
         Operation::BlockingPop(_) => format!("BLPOP {key} 0.05"),
+        Operation::WaitingPop(_) => format!("BLPOP {key} 2"),
         Operation::ReadAll => format!("EVAL {READ_ALL} 4 {key}"),
     };
     world.clients[client].script.push_back((line(&text), Expected::Recorded));
@@ -73,7 +74,8 @@ fn receive(world: &mut World, calls: &mut [Call], first: usize, has_fault: bool)
             if replies.is_empty() {
                 return true;
             }
-            let is_pop = matches!(call.operation, Operation::BlockingPop(_));
+            let is_pop =
+                matches!(call.operation, Operation::BlockingPop(_) | Operation::WaitingPop(_));
             let values = match replies.remove(0) {
                 Value::Error(text) => {
                     let is_refusal = text.contains("Nothing was changed");
@@ -103,13 +105,21 @@ fn record(
     clients: &[usize],
     history: usize,
     victim: Option<usize>,
+    has_waiter: bool,
 ) -> (Vec<Call>, u64) {
     let mut calls = Vec::new();
+    if has_waiter {
+        calls.push(send(world, clients[0], history, Operation::WaitingPop(0)));
+        world.run(SECOND / 10);
+    }
     for client in clients {
         for _ in 0..PIPELINE_COMMANDS {
             let operation = random_operation(world, calls.len() as i64 + 1);
             calls.push(send(world, *client, history, operation));
         }
+    }
+    if has_waiter {
+        calls.push(send(world, clients[CLIENTS - 1], history, Operation::Push(0, 99)));
     }
     if let Some(victim) = victim {
         let delay = world.time.random_micros(1..=10_000);
@@ -160,7 +170,8 @@ fn find_violation(
         for at in 1..=HISTORIES_PER_FAILOVER {
             let history = failover * HISTORIES_PER_FAILOVER + at;
             let victim = (at == HISTORIES_PER_FAILOVER).then_some(victim);
-            let (calls, refused) = record(&mut world, &clients, history, victim);
+            let has_waiter = leader.is_some() && victim.is_none() && at % 2 == 0;
+            let (calls, refused) = record(&mut world, &clients, history, victim, has_waiter);
             if !is_explained(contract, &calls, refused) {
                 return Some(calls);
             }
