@@ -125,6 +125,9 @@ pub const TRANSACTION_TIME: u64 = 1 << 41;
 /// The node can keep a transaction's locks until its messages are published.
 pub const ORDERED_MESSAGES: u64 = 1 << 42;
 
+/// The node reads `ANNOUNCE`, by which nodes agree on what they tell Sentinel clients.
+pub const ANNOUNCEMENTS: u64 = 1 << 43;
+
 /// The feature bits that every node of this build has, whatever its settings and history.
 pub const SUPPORTED: u64 = DATABASES
     | SCRIPT_TEXTS
@@ -134,6 +137,7 @@ pub const SUPPORTED: u64 = DATABASES
     | COLLECTIONS
     | COMPARISONS
     | ACTIVITY_REPORTS
+    | ANNOUNCEMENTS
     | SHORT_HEARTBEATS
     | SHORT_CURSORS
     | EVICTS_FOR_FOLLOWERS

@@ -198,7 +198,7 @@ pub(super) const SENTINEL: &[&str] = &[
     "CKQUORUM <master-name>",
     "    Check whether this node reaches a quorum of the members.",
     "GET-MASTER-ADDR-BY-NAME <master-name>",
-    "    Return the IP address and port of a live node: this node, unless it is leaving.",
+    "    Return the host and port of the live node that all nodes name as the master.",
     "MASTER <master-name>",
     "    Describe that node.",
     "MASTERS",

@@ -254,7 +254,7 @@ impl Shard {
                 slots.update_rename_support(&env.context);
                 slots.scripts.published.is_refused = !env.context.members.all_support_messaging();
                 slots.update_safeguards(&env.context);
-                server_commands.on_members_changed();
+                server_commands.on_members_changed(env);
                 clients.pause_or_resume_pops(slots, env);
             }
             Control::Supported { by, epoch } => slots.on_lease_epoch_changed(env, by, epoch),
@@ -534,6 +534,9 @@ impl Shard {
             ..
         } = self;
         handle(&mut InboundHandler { server_commands, clients, maintenance, slots, env, buffers });
+        if !slots.server_requests.is_empty() {
+            server_commands.run_peer_requests(slots, env);
+        }
         self.dispatch_events();
     }
 }

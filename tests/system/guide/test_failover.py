@@ -40,8 +40,22 @@ for await (const _ of createInterface({{ input: process.stdin }})) {{
 
 @pytest.fixture
 def nodes(reader: Reader) -> Iterator[list[Node]]:
+    """The master comes first."""
     with cluster(PICCOLO, 3, FLAGS) as started:
-        yield started
+        port = agreed_master_port(started)
+        yield sorted(started, key=lambda node: node.port != port)
+
+
+def master_port(node: Node) -> int | None:
+    with contextlib.closing(node.connect()) as client:
+        address = client.call("SENTINEL", "get-master-addr-by-name", "mymaster")
+    return int(address[1]) if address else None
+
+
+def agreed_master_port(nodes: list[Node]) -> int | None:
+    agreements = [{node.port} for node in nodes]
+    assert until(PATIENCE, lambda: set(map(master_port, nodes)) in agreements)
+    return master_port(nodes[0])
 
 
 def examples(language: str, nodes: list[Node]) -> list[str]:
@@ -116,19 +130,18 @@ def test_a_blocked_sentinel_client_survives_its_node(reader: Reader, nodes: list
     assert program.communicate()[0] == "job\n"
 
 
-def test_a_node_reports_a_lost_member_and_names_no_master_alone(
+def test_a_node_reports_a_new_master_and_names_no_master_alone(
     reader: Reader, nodes: list[Node]
 ) -> None:
-    subscriber, client = connect(reader, nodes[1].port), connect(reader, nodes[1].port)
+    subscriber = connect(reader, nodes[1].port)
     subscriber.call_patiently("SUBSCRIBE", "+switch-master")
     nodes[0].kill()
-    text = f"mymaster 127.0.0.1 {nodes[0].port} 127.0.0.1 {nodes[1].port}"
-    while subscriber.reply() != [b"message", b"+switch-master", text.encode()]:
-        pass  # On a busy machine, a live member may be reported too.
+    # On a busy machine, two nodes may choose different successors at first.
+    texts = [f"mymaster 127.0.0.1 {nodes[0].port} 127.0.0.1 {it.port}" for it in nodes[1:]]
+    assert subscriber.reply() in [[b"message", b"+switch-master", it.encode()] for it in texts]
+    assert agreed_master_port(nodes[1:])
     nodes[2].kill()
-    assert until(
-        PATIENCE, lambda: not client.call("SENTINEL", "get-master-addr-by-name", "mymaster")
-    )
+    assert until(PATIENCE, lambda: master_port(nodes[1]) is None)
 
 
 @pytest.mark.parametrize("fault", [signal.SIGKILL, signal.SIGSTOP])

@@ -23,6 +23,7 @@ use piccolo_store::KeyHasher;
 use piccolo_store::keyspace::EventClasses;
 
 use crate::shard::protocol::Kind;
+use crate::shard::protocol::announcement::Announcements;
 use crate::shard::protocol::step::AttemptIds;
 use crate::stats::activity::ActivityMeter;
 use crate::stats::counters::{Counters, Proto, SharedCounters};
@@ -58,6 +59,8 @@ pub(crate) struct Context {
     pub(crate) started_at_wall: UnixMillis,
     pub(crate) members: Arc<Members>,
     pub(crate) disks: MemberDisks,
+    /// Includes this node's own. The first shard updates them, and sends its siblings a copy.
+    pub(crate) announcements: Arc<Announcements>,
     /// Until when leaders may rely on lease grants of the instance whose replicas this one resumes.
     pub(crate) earlier_grants_end: Moment,
     /// The target placement: which nodes should hold each slot.
@@ -108,6 +111,7 @@ impl Context {
             started_at_wall: now.wall,
             members: Arc::default(),
             disks: MemberDisks::default(),
+            announcements: Arc::default(),
             earlier_grants_end: Moment(0),
             target: Arc::default(),
             settings: Settings {

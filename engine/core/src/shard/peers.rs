@@ -102,6 +102,12 @@ impl Peers {
         self.nodes.iter().any(|peer| peer.id == id && peer.features & COMPARISONS != 0)
     }
 
+    /// Whether a peer with an open link runs a release without this feature bit.
+    pub(crate) fn lacks(&self, id: NodeId, feature: u64) -> bool {
+        let peer = self.nodes.iter().find(|peer| peer.id == id);
+        peer.is_some_and(|peer| peer.ordinary_link.is_open && peer.features & feature == 0)
+    }
+
     /// Whether a peer with an open link runs a release that ignores [`DiskInfo`].
     #[inline]
     pub(crate) fn ignores_disk_info(&self, id: NodeId) -> bool {

@@ -14,6 +14,7 @@
 //! | [`answer`] | the answers to all requests |
 //! | [`codec`], [`fields`] | the encoding: a RESP array of a name and the fields |
 
+pub(crate) mod announcement;
 pub(crate) mod answer;
 pub(crate) mod backup;
 mod codec;

@@ -3,6 +3,7 @@
 //! [`command`](piccolo_command).
 
 mod acl;
+mod announcer;
 mod backup;
 mod client;
 mod cluster;
@@ -22,7 +23,9 @@ mod slowlog;
 mod stateless;
 mod transaction;
 
+use crate::shard::env::ShardEnv;
 use crate::shard::mesh::shard_request::ResettableStatsSnapshot;
+use announcer::Announcer;
 use cluster::TopologyCache;
 pub(crate) use persistence::{durability, last_save_unix_seconds};
 use sentinel::SentinelEvents;
@@ -32,7 +35,8 @@ use sentinel::SentinelEvents;
 pub(crate) struct ServerCommands {
     /// The cached replies to CLUSTER SLOTS, SHARDS and NODES.
     topology: TopologyCache,
-    /// Detects lost nodes, for the `+sdown` and `+switch-master` messages to Sentinel clients.
+    pub(crate) announcer: Announcer,
+    /// Detects a new master, for the `+sdown` and `+switch-master` messages to Sentinel clients.
     pub(crate) sentinel_events: SentinelEvents,
     /// The values that INFO subtracts from the node's counters.
     stats_baseline: ResettableStatsSnapshot,
@@ -40,8 +44,9 @@ pub(crate) struct ServerCommands {
 }
 
 impl ServerCommands {
-    /// Invalidates the cached topology replies.
-    pub(crate) fn on_members_changed(&mut self) {
+    /// Invalidates the cached topology replies, and replaces a Sentinel master that is leaving.
+    pub(crate) fn on_members_changed(&mut self, env: &mut ShardEnv) {
+        self.announcer.update(env);
         self.topology = TopologyCache::default();
     }
 }

@@ -38,6 +38,8 @@ pub(crate) struct Slots {
     pub(crate) clients_requests: VecDeque<ClientsRequest>,
     /// The direct requests about users, which the clients layer answers.
     pub(crate) user_requests: Vec<ClientsRequest>,
+    /// The direct requests for `server_commands`, until the input that has them is handled.
+    pub(crate) server_requests: Vec<ClientsRequest>,
     pub(crate) library_leases: Box<LibraryLeases>,
     pub(crate) subscriber_lookups: Box<SubscriberLookups>,
     /// This shard's state as a participant in transactions across slots.
@@ -61,6 +63,7 @@ impl Slots {
             )),
             clients_requests: VecDeque::new(),
             user_requests: Vec::new(),
+            server_requests: Vec::new(),
             library_leases: Box::default(),
             subscriber_lookups: Box::default(),
             participants: Participants::default(),

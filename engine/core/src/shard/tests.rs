@@ -18,6 +18,7 @@ mod overdue;
 mod pipelines;
 mod rename;
 mod script_errors;
+mod sentinel;
 mod split;
 mod subscriber_counts;
 mod sweeps;

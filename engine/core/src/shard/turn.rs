@@ -98,6 +98,7 @@ impl Shard {
         for node in &liveness_changes.newly_silent_or_removed {
             clients.forwarder.retry_reads_sent_to(&mut clients.connections, env, *node);
         }
+        server_commands.announcer.tick(slots, env);
         if env.context.uses_messaging {
             clients.tick_messaging(slots, env, &liveness_changes.newly_silent_or_removed);
             for (channel, text) in server_commands.sentinel_events.poll(env) {
@@ -147,7 +148,7 @@ impl Shard {
     /// Handles each peer link that has opened or closed, in the slots and in the forwarder.
     #[cold]
     fn dispatch_link_events(&mut self) {
-        let Self { clients, slots, env, .. } = self;
+        let Self { server_commands, clients, slots, env, .. } = self;
         while let Some(event) = env.peers.events.pop_front() {
             match event {
                 LinkEvent::Opened(node, lane) => slots.on_link_opened(env, node, lane),
@@ -157,6 +158,7 @@ impl Shard {
                         .broadcast(&ShardRequest::DropStandingRequests(env.context.index, link));
                 }
                 LinkEvent::Lost(node, lane) => {
+                    server_commands.announcer.on_link_lost(node);
                     clients.forwarder.on_link_lost(&mut clients.connections, env, node, lane);
                 }
             }

@@ -8,6 +8,7 @@ use piccolo_schema::watch::Poll;
 
 use super::client_filter::ClientFilter;
 use crate::shard::context::settings::Setting;
+use crate::shard::protocol::announcement::Announcements;
 use crate::shard::transport::ConnectionId;
 use crate::stats::calls::CallResult;
 use crate::stats::durations::HISTOGRAM_BUCKET_COUNT;
@@ -31,6 +32,8 @@ pub(crate) enum ShardRequest {
     },
     /// End the pause.
     UnpauseClients,
+    /// Replace the copy of the nodes' announcements.
+    SetAnnouncements(Arc<Announcements>),
     /// Change settings.
     ChangeSettings(Vec<Setting>),
     /// Measure the node's memory and evict if it is short: the sender cannot free enough alone.

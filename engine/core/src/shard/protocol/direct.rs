@@ -12,9 +12,12 @@ use piccolo_command::blocking::Awaited;
 use piccolo_command::pubsub::TopicKind;
 use piccolo_command::pubsub::directory::ShardAddress;
 #[cfg(test)]
-use piccolo_schema::features::{ACTIVITY_REPORTS, FUNCTIONS, HELD_KEYS, MESSAGING, USERS};
+use piccolo_schema::features::{
+    ACTIVITY_REPORTS, ANNOUNCEMENTS, FUNCTIONS, HELD_KEYS, MESSAGING, USERS,
+};
 use piccolo_store::keyspace::EventClasses;
 
+use super::announcement::Announcement;
 use super::codec::requests;
 use super::fields::{Encoded, Leadership, List, NonEmpty, Word};
 
@@ -92,6 +95,9 @@ requests! {
         /// Polls for, grants or revokes a lease on the function libraries. It has no answer.
         Libraries "LIBRARIES" { message: Encoded<'a> }
             => "any shard", Direct, FUNCTIONS, Idempotent;
+        /// Reports what a node tells its clients, such as the Sentinel master. It has no answer.
+        Announce "ANNOUNCE" { announcement: Announcement }
+            => "first shard", Direct, ANNOUNCEMENTS, Idempotent;
         /// Asks a node to send its activity. It has no answer.
         ActivityQuery "ACTIVITY"
             => "first shard", Direct, ACTIVITY_REPORTS, Idempotent;

@@ -1,5 +1,6 @@
 //! Pins the encoding of each request, and generates the tables of `docs/messages.md`.
 
+use std::cmp::Reverse;
 use std::fmt::Write as _;
 
 use piccolo_command::blocking::Awaited;
@@ -13,6 +14,7 @@ use piccolo_store::keyspace::EventClasses;
 use smallvec::smallvec as list;
 
 use super::Kind;
+use super::announcement::{Announcement, MasterChoice};
 use super::answer::Answer;
 use super::codec::Repeat;
 use super::direct::Direct;
@@ -46,6 +48,8 @@ fn direct_requests_have_the_encoding_of_release_0_3_0() {
     let leadership = Some(Leadership { slot: Slot::new(1).unwrap(), term: (Era(2), Term(3)) });
     let keys = list![(key, &b""[..]), (channel, payload)];
     let (one, classes) = (Encoded { count: 1, items: b"$1\r\nx\r\n" }, EventClasses::parse(b"lK"));
+    let master = MasterChoice { epoch: 2, chosen_at_millis: Reverse(5), node: SHARD.node };
+    let announcement = Announcement { seq: 7, master, is_master_down: true };
     let all = [
         (
             D::Wait { waited_micros: 7, awaited: Awaited::Entries, count: 3, keys },
@@ -74,6 +78,7 @@ fn direct_requests_have_the_encoding_of_release_0_3_0() {
         (D::SetEvents { version: (1, 2), classes: EventClasses::default() }, "EVENTS 1 2 "),
         (D::Users { report: list![key, channel] }, "USERS k c"),
         (D::Libraries { message: one }, "LIBRARIES x"),
+        (D::Announce { announcement }, "ANNOUNCE 7 2 5 0123456789abcdef 1"),
         (D::ActivityQuery, "ACTIVITY"),
         (D::ActivityReport { report: one }, "ACTIVITY x"),
     ];

@@ -1,8 +1,9 @@
 //! SENTINEL and ROLE: every node acts as a Redis Sentinel, and names a live node as the master.
 //!
-//! Any node serves any key, so nodes need not agree on the master. Each names itself if it can.
-//! That spreads the clients, and a client that has reached a node keeps using it.
+//! Any node serves any key, but all must name the same master: a client that gets another answer
+//! assumes a failover, closes its busy connections, and may repeat their writes.
 
+mod election;
 mod events;
 #[cfg(test)]
 mod tests;
@@ -16,6 +17,7 @@ use super::dispatch::ServerCommandCall;
 use crate::shard::clients::session::ListenerKind;
 use crate::shard::context::members::NodeView;
 use crate::shard::env::ShardEnv;
+pub(super) use election::Election;
 pub(crate) use events::SentinelEvents;
 use view::SentinelView;
 
@@ -71,7 +73,8 @@ fn write_reply(
         (C::Masters, _, None) | (C::Replicas, Some(_), _) => reply.array(0),
         (_, None, _) => reply.error(UNKNOWN_NAME_ERROR),
         (C::MasterAddress, _, None) => reply.null_array(),
-        (C::Master | C::CheckQuorum, _, None) => reply.error(NO_MASTER_ERROR),
+        (C::Master, _, None) => reply.error(NO_MASTER_ERROR),
+        (C::CheckQuorum, ..) if !view.is_usable => reply.error(NO_MASTER_ERROR),
         (C::MasterAddress, _, Some(master)) => {
             reply.array(2);
             reply.bulk(master.client.ip().to_string().as_bytes());
@@ -91,7 +94,7 @@ fn write_reply(
     }
 }
 
-/// Writes the fields of SENTINEL MASTER for the node that this one recommends to clients.
+/// Writes the fields of SENTINEL MASTER.
 fn write_master(view: &SentinelView<'_>, name: &str, master: &NodeView, reply: &mut Reply<'_>) {
     let fields = [
         ("role-reported", "master"),

@@ -12,9 +12,21 @@ use crate::shard::features::messaging::leader::drop_standing_requests_of_link;
 use crate::shard::features::watchers::polls::answer_watcher_poll;
 use crate::shard::mesh::client_filter::ClientFilter;
 use crate::shard::mesh::shard_request::ShardRequest;
+use crate::shard::protocol::direct::Direct;
 use crate::shard::slots::Slots;
 
 impl ServerCommands {
+    /// Handles the queued requests of other nodes.
+    #[cold]
+    pub(crate) fn run_peer_requests(&mut self, slots: &mut Slots, env: &mut ShardEnv) {
+        for request in std::mem::take(&mut slots.server_requests) {
+            if let Some(Direct::Announce { announcement }) = Direct::decode(&request.body) {
+                self.announcer.receive(request.source.node, announcement, &env.context.members);
+                self.announcer.update(env);
+            }
+        }
+    }
+
     /// Executes a shard request and returns this shard's answer.
     pub(crate) fn run_shard_request(
         &mut self,
@@ -43,6 +55,7 @@ impl ServerCommands {
                     slots.eviction.on_setting_changed(setting);
                 }
             }
+            ShardRequest::SetAnnouncements(all) => context.announcements = all.clone(),
             ShardRequest::Evict => _ = context.measure_memory(),
             ShardRequest::PurgeMemory => allocator::release_free_memory(),
             ShardRequest::UpdateMonitors => clients.update_monitors(env),

@@ -25,6 +25,9 @@ impl Slots {
             return env.reply(requester, MALFORMED_REQUEST);
         };
         let for_clients = || ClientsRequest { source, requester, body: work.body.to_vec() };
+        if matches!(direct, Direct::Announce { .. }) {
+            return self.server_requests.push(for_clients());
+        }
         env.context.uses_messaging |= !matches!(
             direct,
             Direct::ActivityQuery | Direct::ActivityReport { .. } | Direct::Users { .. }

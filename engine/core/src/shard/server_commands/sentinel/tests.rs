@@ -5,6 +5,7 @@ use piccolo_gossip::State::{self, Alive, Dead, Joining, Leaving};
 use piccolo_schema::ids::NodeId;
 use piccolo_schema::time::Now;
 
+use crate::shard::protocol::announcement::Announcement;
 use crate::shard::testing::{connect, leader, send_line, single_shard, wait};
 use crate::shard::{ConnectionId, Control, ListenerKind, Members, NodeView, Shard};
 
@@ -29,12 +30,15 @@ fn members(states: &[State], majority: bool) -> Members {
     Members { nodes: (1..).zip(states).map(node).collect(), majority, ..Members::default() }
 }
 
-/// Node 1, and a client of it.
+/// Node 1, whose peers know no master, and a client of it.
 struct Node(Shard, ConnectionId);
 
 impl Node {
     fn new(members: Members) -> Self {
         let mut shard = leader(Now::default());
+        for node in &members.nodes[1..] {
+            shard.server_commands.announcer.receive(node.id, Announcement::default(), &members);
+        }
         shard.control(Control::Members(Arc::new(members)));
         let client = connect(&mut shard);
         Self(shard, client)
@@ -61,7 +65,7 @@ impl Node {
 }
 
 #[test]
-fn a_node_names_itself_and_lists_the_other_available_nodes() {
+fn a_node_names_the_master_and_lists_the_other_available_nodes() {
     let mut node = Node::new(members(&[Alive, Dead, Alive, Leaving], true));
     assert_eq!(node.send(ADDRESS), "*2 10.0.0.1 7001");
     let master = node.send("SENTINEL MASTER mymaster");
@@ -130,20 +134,19 @@ fn the_cluster_port_has_a_role_but_is_no_sentinel() {
 }
 
 #[test]
-fn each_lost_node_is_reported_once() {
+fn only_a_new_master_is_reported() {
     let mut node = Node::subscribed(members(&[Alive, Alive, Alive], true));
     let mut after = |states: [State; 3]| node.messages_after(members(&states, true));
-    assert_eq!(after([Alive, Leaving, Alive]), "mymaster 10.0.0.1 7002 10.0.0.1 7001");
-    assert_eq!(after([Alive, Dead, Alive]), "");
-    assert_eq!(after([Alive, Alive, Alive]), "");
-    assert_eq!(after([Alive, Alive, Dead]), "mymaster 10.0.0.1 7003 10.0.0.1 7001");
+    assert_eq!(after([Alive, Leaving, Alive]), "");
+    assert_eq!(after([Alive, Alive, Dead]), "");
     assert_eq!(after([Leaving, Alive, Dead]), "mymaster 10.0.0.1 7001 10.0.0.1 7002");
+    assert_eq!(after([Leaving, Alive, Alive]), "");
 }
 
 #[test]
-fn a_loss_is_not_reported_until_there_is_a_quorum() {
+fn a_new_master_is_not_reported_until_there_is_a_quorum() {
     let mut node = Node::subscribed(members(&[Alive, Alive, Alive], true));
-    assert_eq!(node.messages_after(members(&[Alive, Dead, Dead], false)), "");
-    let back = members(&[Alive, Alive, Dead], false);
-    assert_eq!(node.messages_after(back), "mymaster 10.0.0.1 7003 10.0.0.1 7001");
+    assert_eq!(node.messages_after(members(&[Leaving, Dead, Dead], false)), "");
+    let back = members(&[Leaving, Dead, Alive], false);
+    assert_eq!(node.messages_after(back), "mymaster 10.0.0.1 7001 10.0.0.1 7003");
 }

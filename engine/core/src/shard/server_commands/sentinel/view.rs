@@ -11,7 +11,9 @@ use crate::shard::env::ShardEnv;
 pub(super) struct SentinelView<'a> {
     me: NodeId,
     /// The members that are reachable and not leaving, sorted by name.
-    pub(super) available: Vec<&'a NodeView>,
+    available: Vec<&'a NodeView>,
+    /// This node reaches a quorum, and some node is available.
+    pub(super) is_usable: bool,
     /// The node that clients should use. `None` without a quorum.
     pub(super) master: Option<&'a NodeView>,
     /// The size of a majority of the members.
@@ -21,15 +23,12 @@ pub(super) struct SentinelView<'a> {
 impl<'a> SentinelView<'a> {
     pub(super) fn new(env: &'a ShardEnv) -> Self {
         let (me, members) = (env.context.me, &*env.context.members);
-        // A lease expires seconds before gossip declares a node dead.
-        let is_reachable =
-            |node: &NodeView| node.state.is_live() && !env.peers.liveness.is_silent(node.id);
-        let is_available = |node: &&NodeView| is_reachable(node) && node.state != State::Leaving;
-        let available: Vec<_> = members.nodes.iter().filter(is_available).collect();
-        let master = available.iter().copied().find(|node| node.id == me);
-        let master = master.or_else(|| replacement(members.node(me), &available));
-        let master = master.filter(|_| has_quorum(members, is_reachable));
-        Self { me, available, master, quorum: members.nodes.len() / 2 + 1 }
+        let available: Vec<_> = members.nodes.iter().filter(|it| is_available(env, it)).collect();
+        let is_usable = !available.is_empty() && has_quorum(members, |it| is_reachable(env, it));
+        let chosen = env.context.announcements.get(&me).and_then(|it| members.node(it.master.node));
+        let only_node = members.nodes.first().filter(|_| members.nodes.len() == 1);
+        let master = chosen.or(only_node).filter(|_| is_usable);
+        Self { me, available, is_usable, master, quorum: members.nodes.len() / 2 + 1 }
     }
 
     /// The available nodes except this one.
@@ -38,16 +37,18 @@ impl<'a> SentinelView<'a> {
     }
 }
 
-/// The node for the clients of a leaving node: the next by name, so that the choice is stable and
-/// differs between leaving nodes. A joining or suspect node is the last resort.
-fn replacement<'a>(leaving: Option<&NodeView>, available: &[&'a NodeView]) -> Option<&'a NodeView> {
-    let comes_before = |node: &NodeView| leaving.is_some_and(|leaving| node.name < leaving.name);
-    available.iter().copied().min_by_key(|node| (node.state != State::Alive, comes_before(node)))
+/// A lease expires seconds before gossip declares a node dead.
+pub(super) fn is_reachable(env: &ShardEnv, node: &NodeView) -> bool {
+    node.state.is_live() && !env.peers.liveness.is_silent(node.id)
+}
+
+pub(super) fn is_available(env: &ShardEnv, node: &NodeView) -> bool {
+    is_reachable(env, node) && node.state != State::Leaving
 }
 
 /// Whether this node reaches a quorum now. [`Members::majority`] alone is too slow for clients: it
 /// waits for gossip when a quorum is lost, and for another 10 s when it returns.
-fn has_quorum(members: &Members, is_reachable: impl Fn(&NodeView) -> bool) -> bool {
+pub(super) fn has_quorum(members: &Members, is_reachable: impl Fn(&NodeView) -> bool) -> bool {
     // Only a majority may stop counting the nodes that are gone, or win a tie.
     let is_counted = |node: &&NodeView| !members.majority || !members.gone.contains(&node.id);
     let tie = if members.majority { Tie::WonByLowestName } else { Tie::Lost };

@@ -1,0 +1,46 @@
+//! What a node tells all others, so that every node gives clients the same addresses.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use piccolo_schema::ids::NodeId;
+
+use super::codec::{Field, Reader, Writer};
+
+/// The latest announcement of each node.
+pub(crate) type Announcements = BTreeMap<NodeId, Announcement>;
+
+/// The node that Sentinel clients use. The greater of two choices wins.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
+pub(crate) struct MasterChoice {
+    /// Rises with each new master; 0 until there is one.
+    pub(crate) epoch: u64,
+    /// The first choice of an epoch wins, because votes can reach a returning node late.
+    pub(crate) chosen_at_millis: Reverse<u64>,
+    pub(crate) node: NodeId,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub(crate) struct Announcement {
+    /// Orders the announcements of one node: a broken link can deliver after its replacement.
+    pub(crate) seq: u64,
+    pub(crate) master: MasterChoice,
+    /// The sender's vote to replace `master`.
+    pub(crate) is_master_down: bool,
+}
+
+impl Field<'_> for Announcement {
+    fn write(&self, words: &mut Writer<'_>) {
+        (self.seq, (self.master.epoch, self.master.chosen_at_millis.0)).write(words);
+        words.word(&self.master.node.0.to_le_bytes());
+        u64::from(self.is_master_down).write(words);
+    }
+
+    fn read(words: &mut Reader<'_>) -> Option<Self> {
+        let (seq, (epoch, millis)) = Field::read(words)?;
+        let node = NodeId(u128::from_le_bytes(words.word()?.try_into().ok()?));
+        let master = MasterChoice { epoch, chosen_at_millis: Reverse(millis), node };
+        let is_master_down = u64::read(words)? != 0;
+        Some(Self { seq, master, is_master_down })
+    }
+}

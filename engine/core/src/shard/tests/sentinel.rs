@@ -1,0 +1,123 @@
+//! What three nodes tell Sentinel clients.
+
+use piccolo_gossip::State::{self, Alive, Dead, Joining, Leaving};
+use piccolo_schema::features::{ANNOUNCEMENTS, SUPPORTED};
+
+use super::cluster::{A, B, C, Cluster, replies, requests};
+use super::messaging::call_at;
+use crate::shard::context::TICK_INTERVAL;
+
+const ADDRESS: &str = "SENTINEL GET-MASTER-ADDR-BY-NAME mymaster";
+
+/// Runs every tick of this time.
+pub(super) fn pass(cluster: &mut Cluster, millis: u128) {
+    for _ in 0..millis / TICK_INTERVAL.as_millis() {
+        cluster.advance_wall_clock(TICK_INTERVAL);
+        cluster.wait(TICK_INTERVAL);
+    }
+}
+
+/// Gives `A`, `B` and `C` their views of the members, and time to replace a master.
+pub(super) fn set_views(cluster: &mut Cluster, views: [[State; 3]; 3]) {
+    for (node, states) in [A, B, C].into_iter().zip(views) {
+        cluster.set_states(node, states);
+    }
+    pass(cluster, 1300);
+}
+
+pub(super) fn healthy_cluster() -> Cluster {
+    let mut cluster = Cluster::new();
+    set_views(&mut cluster, [[Alive; 3]; 3]);
+    cluster
+}
+
+/// The master's port at each node, which is also its id; 0 for no master.
+fn masters(cluster: &mut Cluster) -> [u16; 3] {
+    let port = |reply: String| reply.rsplit(' ').next().unwrap().parse().unwrap_or(0);
+    [A, B, C].map(|node| port(call_at(cluster, node, ADDRESS)))
+}
+
+#[test]
+fn all_nodes_name_the_same_master() {
+    assert_eq!(masters(&mut healthy_cluster()), [1; 3]);
+}
+
+#[test]
+fn a_master_that_was_cut_off_adopts_its_successor() {
+    let (mut cluster, without_a) = (healthy_cluster(), [Dead, Alive, Alive]);
+    cluster.pause(requests(B, A));
+    cluster.pause(requests(C, A));
+    set_views(&mut cluster, [[Alive, Dead, Dead], without_a, without_a]);
+    assert_eq!(masters(&mut cluster), [0, 2, 2]);
+    cluster.break_link(B, A);
+    cluster.break_link(C, A);
+    set_views(&mut cluster, [[Alive; 3]; 3]);
+    assert_eq!(masters(&mut cluster), [2; 3]);
+}
+
+#[test]
+fn a_joining_node_waits_to_learn_the_master() {
+    let mut cluster = Cluster::with_paused(&[requests(C, A)]);
+    cluster.pause(requests(B, A));
+    set_views(&mut cluster, [[Joining, Alive, Alive], [Dead, Alive, Alive], [Dead, Alive, Alive]]);
+    set_views(&mut cluster, [[Alive; 3]; 3]);
+    assert_eq!(masters(&mut cluster), [0, 2, 2]);
+    cluster.resume(requests(B, A));
+    assert_eq!(masters(&mut cluster), [2; 3]);
+}
+
+#[test]
+fn one_node_that_misses_the_master_does_not_replace_it() {
+    let mut cluster = healthy_cluster();
+    set_views(&mut cluster, [[Alive, Dead, Alive], [Dead, Alive, Alive], [Alive; 3]]);
+    assert_eq!(masters(&mut cluster), [1; 3]);
+}
+
+#[test]
+fn the_master_may_return_last_from_a_partition_of_all_nodes() {
+    let mut cluster = healthy_cluster();
+    set_views(&mut cluster, [[Alive, Dead, Dead], [Dead, Alive, Dead], [Dead, Dead, Alive]]);
+    for node in [B, C] {
+        cluster.set_states(node, [Dead, Alive, Alive]);
+    }
+    pass(&mut cluster, 500);
+    set_views(&mut cluster, [[Alive; 3]; 3]);
+    assert_eq!(masters(&mut cluster), [1; 3]);
+}
+
+#[test]
+fn a_leaving_master_names_its_successor_at_once() {
+    let mut cluster = healthy_cluster();
+    cluster.set_states(A, [Leaving, Joining, Alive]);
+    assert_eq!(masters(&mut cluster), [3, 1, 1]);
+    cluster.wait(TICK_INTERVAL);
+    assert_eq!(masters(&mut cluster), [3; 3]);
+}
+
+#[test]
+fn a_node_that_has_missed_the_successor_does_not_replace_it() {
+    let (mut cluster, leaving) = (healthy_cluster(), [Leaving, Alive, Alive]);
+    cluster.pause(requests(A, C));
+    cluster.pause(requests(B, C));
+    set_views(&mut cluster, [leaving, leaving, [Leaving, Joining, Alive]]);
+    cluster.resume(requests(B, C));
+    assert_eq!(masters(&mut cluster), [2; 3]);
+}
+
+#[test]
+fn an_older_release_gets_no_announcement_and_delays_no_choice() {
+    let pipes = [replies(C, A), replies(C, B)];
+    let mut cluster = Cluster::with_paused(&pipes);
+    for pipe in pipes {
+        cluster.resume_with_features(pipe, SUPPORTED & !ANNOUNCEMENTS);
+    }
+    for node in [A, B] {
+        cluster.set_states(node, [Alive; 3]);
+    }
+    pass(&mut cluster, 200);
+    assert_eq!(masters(&mut cluster), [1, 1, 0]);
+    cluster.set_states(B, [Dead, Alive, Alive]);
+    pass(&mut cluster, 1300);
+    cluster.set_states(C, [Alive; 3]);
+    assert_eq!(masters(&mut cluster), [2, 2, 0]);
+}
