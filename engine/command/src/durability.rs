@@ -31,8 +31,10 @@ impl Durability {
 
     /// Replies to a client's WAITAOF, or refuses it if it would have to wait for an fsync.
     pub fn wait_aof(self, args: &Args<'_>, reply: &mut Reply<'_>) {
+        let awaits_nothing = [1, 2].map(|index| number::parse_i64(args.get(index))) == [Some(0); 2];
         match self.synced_followers {
             Some(_) => self.write_synced_counts(args, reply),
+            None if awaits_nothing => self.write_synced_counts(args, reply),
             None if self.has_disk => reply.error(NEEDS_SYNC_ALWAYS_ERROR),
             None => reply.error(NEEDS_DISK_ERROR),
         }

@@ -27,6 +27,9 @@ const SENTINEL: &[Row] = commands! {
         Sentinel(MasterAddress),
         "Return the address of a live node",
         note: "Every node acts as a Sentinel at its client port. See [failover](failover.md).";
+    "sentinel|get-primary-addr-by-name" 3 [NOSCRIPT LOADING STALE NOQUEUE] (0 0 0) Server "8.0.0"
+        Sentinel(MasterAddress),
+        "Valkey's name for SENTINEL GET-MASTER-ADDR-BY-NAME";
     "sentinel|help" 2 [LOADING STALE UNLISTED] (0 0 0) Server "6.2.0" Session(Help),
         "Show helpful text about the subcommands";
     "sentinel|master" 3 [NOSCRIPT LOADING STALE NOQUEUE] (0 0 0) Server "2.8.4" Sentinel(Master),
@@ -35,6 +38,11 @@ const SENTINEL: &[Row] = commands! {
         "Describe a live node as the master of each name";
     "sentinel|myid" 2 [NOSCRIPT LOADING STALE NOQUEUE] (0 0 0) Server "6.2.0" Sentinel(MyId),
         "Return the id of this node";
+    "sentinel|primaries" 2 [NOSCRIPT LOADING STALE NOQUEUE] (0 0 0) Server "8.0.0"
+        Sentinel(Masters),
+        "Valkey's name for SENTINEL MASTERS";
+    "sentinel|primary" 3 [NOSCRIPT LOADING STALE NOQUEUE] (0 0 0) Server "8.0.0" Sentinel(Master),
+        "Valkey's name for SENTINEL MASTER";
     "sentinel|replicas" 3 [NOSCRIPT LOADING STALE NOQUEUE] (0 0 0) Server "5.0.0"
         Sentinel(Replicas),
         "List the replicas of the master",

@@ -343,7 +343,7 @@ const BASIC: &[Row] = commands! {
     "waitaof" 4 [] (0 0 0) Generic "7.2.0" Session(WaitAof),
         "Wait for all writes of the connection to be on disk",
         tips: &[tip::ALL_SHARDS, tip::AGG_MIN], categories: "@connection @slow",
-        note: "Returns immediately with `--sync always`, and is refused otherwise.";
+        note: "Returns immediately. Without `--sync always`, counts above 0 are refused.";
     "type" 2 [READONLY FAST] (1 1 1) Generic "1.0.0" Slot(object::kind),
         "Determine the type stored at key",
         key_flags: &["RO"];

@@ -74,6 +74,13 @@ fn a_node_without_a_data_directory_refuses_to_save() {
 }
 
 #[test]
+fn waitaof_for_no_copy_needs_no_disk() {
+    let mut node = Node::new(None);
+    assert_eq!(node.send("WAITAOF 0 0 0\nWAITAOF 0 0 50\n").0, "*2\n:0\n:0\n".repeat(2));
+    assert!(node.send("WAITAOF 0 1 0\n").0.starts_with("-ERR WAITAOF cannot be used"));
+}
+
+#[test]
 fn clients_are_killed_by_age_idle_time_and_ip() {
     let mut node = Node::new(None);
     let [_idle, active] = [node.connect(), node.connect()];

@@ -83,6 +83,14 @@ fn a_node_names_the_master_and_lists_the_other_available_nodes() {
 }
 
 #[test]
+fn the_subcommands_have_the_names_of_valkey_too() {
+    let mut node = Node::new(members(&[Alive], true));
+    assert_eq!(node.send("SENTINEL GET-PRIMARY-ADDR-BY-NAME mymaster"), node.send(ADDRESS));
+    assert_eq!(node.send("SENTINEL PRIMARY mymaster"), node.send("SENTINEL MASTER mymaster"));
+    assert_eq!(node.send("SENTINEL PRIMARIES"), node.send("SENTINEL MASTERS"));
+}
+
+#[test]
 fn a_leaving_node_names_a_node_that_is_ready() {
     let mut node = Node::new(members(&[Leaving, Dead, Joining, Leaving, Alive], true));
     assert_eq!(node.send(ADDRESS), "*2 10.0.0.1 7005");
