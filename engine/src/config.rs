@@ -217,7 +217,9 @@ impl Config {
         added.tls.validate()?;
         let attempt = || Self::from_settings(settings.clone(), &added, cores);
         let config = if flags.print_config { attempt() } else { resolve::retry_transient(attempt) };
-        Ok((config?, added))
+        let config = config?;
+        let advertised_hosts = addresses::AdvertisedHosts::of(&settings, &config);
+        Ok((config, AddedSettings { advertised_hosts, ..added }))
     }
 }
 

@@ -129,7 +129,7 @@ fn serve(flags: ServeFlags, added: AddedSettings, out: &mut Stdout) -> ExitCode 
     let _flush = logger::start_nonblocking(config.log_level, added.log_format.unwrap_or_default());
     variables::warn_of_misspelt::<ServeFlags>("PICCOLO_");
     if print_config {
-        let toml = config.to_toml() + &added.to_toml();
+        let toml = config.to_toml_with_added(&added);
         return to_exit_code(write!(out, "{toml}").map_err(CliError::Output));
     }
     match piccolo_engine::io::serve_with_added(&config, &added) {

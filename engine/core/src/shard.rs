@@ -166,6 +166,13 @@ impl Shard {
         self.env.context.settings.sentinel_names = names.iter().cloned().collect();
     }
 
+    /// Sets the host names of the client port and the cluster port for the RESP replies of all
+    /// nodes, which otherwise have IP addresses. Call it before the shard learns of any member.
+    pub fn set_host_names(&mut self, client: Option<String>, cluster: Option<String>) {
+        let endpoints = &mut self.env.context.settings.endpoints;
+        (endpoints.client_host, endpoints.cluster_host) = (client, cluster);
+    }
+
     /// Sets `notify-keyspace-events` until a CONFIG SET, or until a node starts later with its own
     /// value. `started_at` must be the same for all shards of the node.
     pub fn set_initial_event_classes(&mut self, classes: EventClasses, started_at: UnixMillis) {

@@ -12,6 +12,7 @@ use piccolo_program::logger::LogFormat;
 use piccolo_store::keyspace::EventClasses;
 use toml::Value;
 
+use super::addresses::AdvertisedHosts;
 use super::flags::{ACCESS, CLIENTS, REBALANCING, env_unless_empty};
 use super::tls::TlsSettings;
 
@@ -24,6 +25,9 @@ pub struct AddedSettings {
     /// `--log-format`.
     #[arg(skip)]
     pub log_format: Option<LogFormat>,
+    /// The host names that [`Config`](super::Config) has only as IP addresses.
+    #[arg(skip)]
+    pub(crate) advertised_hosts: Option<AdvertisedHosts>,
     /// Master name for Sentinel clients; may be repeated [default: mymaster]
     #[arg(id = "sentinel-name", long, help_heading = CLIENTS, value_name = "NAME",
           env = env_unless_empty("PICCOLO_SENTINEL_NAME"), value_delimiter = ',',
@@ -76,6 +80,7 @@ impl AddedSettings {
     /// Merges two layers of settings: `self` wins, and `lower` fills in what is unset.
     pub(super) fn over(self, lower: Self) -> Self {
         merge! { self over lower:
+            advertised_hosts,
             log_format, sentinel_names, event_classes, atomicity, acl_file, scrub_bytes_per_second,
             pipeline_order;
             group tls

@@ -93,6 +93,27 @@ impl Addresses {
     }
 }
 
+/// The host names in `--advertise-client` and `--advertise-cluster-client`.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct AdvertisedHosts {
+    pub(crate) client: Option<String>,
+    pub(crate) cluster_client: Option<String>,
+}
+
+impl AdvertisedHosts {
+    /// `None` if neither flag has a name. `config` was made from `settings`.
+    pub(super) fn of(settings: &Settings, config: &Config) -> Option<Self> {
+        let name = |address: Option<&Address>| match address? {
+            Address::Named(name, _) => Some(name.clone()),
+            Address::Known(_) => None,
+        };
+        let client = settings.advertise_client.as_ref();
+        let inherited = client.filter(|_| config.cluster_client.ip().is_unspecified());
+        let cluster_client = name(settings.advertise_cluster_client.as_ref().or(inherited));
+        Some(Self { client: name(client), cluster_client }).filter(|it| *it != Self::default())
+    }
+}
+
 impl Config {
     /// The advertised address of the admin port.
     pub fn advertise_admin(&self) -> SocketAddr {

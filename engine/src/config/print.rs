@@ -1,17 +1,29 @@
 //! `--print-config`: the effective settings as an equivalent configuration file.
 
 use std::fmt::Write;
+use std::net::SocketAddr;
 
 use piccolo_program::byte_count::ByteCount;
 use toml::Value;
 
-use super::{Config, Start};
+use super::addresses::AdvertisedHosts;
+use super::{AddedSettings, Config, Start};
 
 impl Config {
     /// As TOML, one key to a line. The password is not shown, only that there is one.
     pub fn to_toml(&self) -> String {
+        self.to_toml_with_hosts(AdvertisedHosts::default())
+    }
+
+    /// As [`Self::to_toml`], with the settings that are no fields of this struct.
+    pub fn to_toml_with_added(&self, added: &AddedSettings) -> String {
+        let hosts = added.advertised_hosts.clone().unwrap_or_default();
+        self.to_toml_with_hosts(hosts) + &added.to_toml()
+    }
+
+    fn to_toml_with_hosts(&self, hosts: AdvertisedHosts) -> String {
         let mut text = String::new();
-        for (key, value) in self.toml_key_values() {
+        for (key, value) in self.toml_key_values(hosts) {
             // Writing to a String cannot fail.
             writeln!(text, "{key} = {value}").unwrap_or_default();
         }
@@ -21,8 +33,11 @@ impl Config {
         text
     }
 
-    fn toml_key_values(&self) -> Vec<(&'static str, Value)> {
+    fn toml_key_values(&self, hosts: AdvertisedHosts) -> Vec<(&'static str, Value)> {
         let text = |text: &dyn ToString| Value::String(text.to_string());
+        let named = |host: Option<String>, address: SocketAddr| {
+            host.map_or_else(|| text(&address), |host| text(&format!("{host}:{}", address.port())))
+        };
         let number = |number: u64| Value::Integer(number.cast_signed());
         let mut entries = match &self.start {
             Start::Create => vec![("create", Value::Boolean(true))],
@@ -40,8 +55,11 @@ impl Config {
             ("peer", text(&self.peer)),
             ("admin", text(&self.admin)),
             ("admin-open-probes", Value::Boolean(self.admin_open_probes)),
-            ("advertise-client", text(&self.advertise_client)),
-            ("advertise-cluster-client", text(&self.advertise_cluster_client)),
+            ("advertise-client", named(hosts.client, self.advertise_client)),
+            (
+                "advertise-cluster-client",
+                named(hosts.cluster_client, self.advertise_cluster_client),
+            ),
             ("advertise-peer", text(&self.advertise_peer)),
             ("shards", number(self.shards.get().into())),
             ("pin", text(&self.pin)),

@@ -2,6 +2,7 @@
 
 pub(crate) mod control;
 mod disks;
+mod endpoints;
 pub(crate) mod members;
 pub(crate) mod memory;
 pub(crate) mod settings;
@@ -23,7 +24,7 @@ use piccolo_store::KeyHasher;
 use piccolo_store::keyspace::EventClasses;
 
 use crate::shard::protocol::Kind;
-use crate::shard::protocol::announcement::Announcements;
+use crate::shard::protocol::announcement::{Announcements, Endpoints};
 use crate::shard::protocol::step::AttemptIds;
 use crate::stats::activity::ActivityMeter;
 use crate::stats::counters::{Counters, Proto, SharedCounters};
@@ -124,6 +125,7 @@ impl Context {
                 disk: None,
                 event_classes: EventClasses::default(),
                 sentinel_names: [DEFAULT_SENTINEL_NAME.to_owned()].into(),
+                endpoints: Endpoints::default(),
                 script_time_max: ScriptTime::default().max,
                 busy_reply_threshold: None,
                 tracking_keys_max: 250_000,

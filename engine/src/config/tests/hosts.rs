@@ -1,6 +1,7 @@
 //! Tests of `--host` and of addresses that other machines can reach.
 
-use super::{config, refusal};
+use super::{config, flags, refusal};
+use crate::config::{AddedSettings, Config};
 
 /// The node's name, its client, peer and admin addresses, and its advertised cluster address.
 fn addresses(line: &str) -> String {
@@ -31,6 +32,23 @@ fn every_address_takes_a_name() {
         let with = |host| config(&format!("--create --{flag} {host}:9"));
         assert_eq!(with("localhost"), with("127.0.0.1"));
     }
+}
+
+#[test]
+fn only_advertised_host_names_are_kept() {
+    let names = |line: &str| {
+        let flags = flags(&format!("--create --requirepass p {line}"));
+        let (config, added) = Config::load_with_added(flags, AddedSettings::default(), 1).unwrap();
+        let printed = config.to_toml_with_added(&added);
+        ["client", "cluster-client"]
+            .map(|it| printed.contains(&format!("advertise-{it} = \"local")))
+    };
+    assert_eq!(names("--host localhost --client localhost:9"), [false, false]);
+    assert_eq!(names("--advertise-client localhost:9"), [true, false]);
+    assert_eq!(names("--advertise-cluster-client localhost:9"), [false, true]);
+    let wildcard = "--client 0.0.0.0:9 --advertise-client localhost:9";
+    assert_eq!(names(wildcard), [true, true]);
+    assert_eq!(names(&format!("{wildcard} --advertise-cluster-client 10.0.0.1:9")), [true, false]);
 }
 
 #[test]

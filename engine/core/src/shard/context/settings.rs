@@ -10,6 +10,8 @@ use piccolo_store::Policy;
 use piccolo_store::keyspace::EventClasses;
 use piccolo_wal::DiskSettings;
 
+use crate::shard::protocol::announcement::Endpoints;
+
 /// The name by which Sentinel clients ask for the master, as in Redis' example configuration.
 pub const DEFAULT_SENTINEL_NAME: &str = "mymaster";
 
@@ -32,6 +34,7 @@ pub(crate) struct Settings {
     pub(crate) event_classes: EventClasses,
     /// The names by which Sentinel clients ask for the master.
     pub(crate) sentinel_names: BTreeSet<String>,
+    pub(crate) endpoints: Endpoints,
     /// `tracking-table-max-keys`, for each shard; 0 for no limit.
     pub(crate) tracking_keys_max: usize,
     /// The time limit of scripts.

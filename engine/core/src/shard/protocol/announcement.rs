@@ -20,6 +20,14 @@ pub(crate) struct MasterChoice {
     pub(crate) node: NodeId,
 }
 
+/// How clients reach a node, beyond the IP addresses and ports that gossip spreads.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub(crate) struct Endpoints {
+    /// The host names of the client port and of the cluster port.
+    pub(crate) client_host: Option<String>,
+    pub(crate) cluster_host: Option<String>,
+}
+
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(crate) struct Announcement {
     /// Orders the announcements of one node: a broken link can deliver after its replacement.
@@ -27,6 +35,7 @@ pub(crate) struct Announcement {
     pub(crate) master: MasterChoice,
     /// The sender's vote to replace `master`.
     pub(crate) is_master_down: bool,
+    pub(crate) endpoints: Endpoints,
 }
 
 impl Field<'_> for Announcement {
@@ -34,6 +43,7 @@ impl Field<'_> for Announcement {
         (self.seq, (self.master.epoch, self.master.chosen_at_millis.0)).write(words);
         words.word(&self.master.node.0.to_le_bytes());
         u64::from(self.is_master_down).write(words);
+        self.endpoints.write(words);
     }
 
     fn read(words: &mut Reader<'_>) -> Option<Self> {
@@ -41,6 +51,25 @@ impl Field<'_> for Announcement {
         let node = NodeId(u128::from_le_bytes(words.word()?.try_into().ok()?));
         let master = MasterChoice { epoch, chosen_at_millis: Reverse(millis), node };
         let is_master_down = u64::read(words)? != 0;
-        Some(Self { seq, master, is_master_down })
+        let endpoints = Endpoints::read(words)?;
+        Some(Self { seq, master, is_master_down, endpoints })
+    }
+}
+
+impl Field<'_> for Endpoints {
+    fn write(&self, words: &mut Writer<'_>) {
+        for host in [&self.client_host, &self.cluster_host] {
+            words.word(host.as_deref().unwrap_or_default().as_bytes());
+        }
+    }
+
+    fn read(words: &mut Reader<'_>) -> Option<Self> {
+        let mut host = || {
+            // A name becomes one word in a line of a reply.
+            let word = words.word().filter(|it| it.iter().all(u8::is_ascii_graphic))?;
+            Some((!word.is_empty()).then(|| String::from_utf8_lossy(word).into_owned()))
+        };
+        let (client_host, cluster_host) = (host()?, host()?);
+        Some(Self { client_host, cluster_host })
     }
 }

@@ -14,7 +14,7 @@ use piccolo_store::keyspace::EventClasses;
 use smallvec::smallvec as list;
 
 use super::Kind;
-use super::announcement::{Announcement, MasterChoice};
+use super::announcement::{Announcement, Endpoints, MasterChoice};
 use super::answer::Answer;
 use super::codec::Repeat;
 use super::direct::Direct;
@@ -49,7 +49,8 @@ fn direct_requests_have_the_encoding_of_release_0_3_0() {
     let keys = list![(key, &b""[..]), (channel, payload)];
     let (one, classes) = (Encoded { count: 1, items: b"$1\r\nx\r\n" }, EventClasses::parse(b"lK"));
     let master = MasterChoice { epoch: 2, chosen_at_millis: Reverse(5), node: SHARD.node };
-    let announcement = Announcement { seq: 7, master, is_master_down: true };
+    let endpoints = Endpoints { client_host: None, cluster_host: Some("h".into()) };
+    let announcement = Announcement { seq: 7, master, is_master_down: true, endpoints };
     let all = [
         (
             D::Wait { waited_micros: 7, awaited: Awaited::Entries, count: 3, keys },
@@ -78,7 +79,7 @@ fn direct_requests_have_the_encoding_of_release_0_3_0() {
         (D::SetEvents { version: (1, 2), classes: EventClasses::default() }, "EVENTS 1 2 "),
         (D::Users { report: list![key, channel] }, "USERS k c"),
         (D::Libraries { message: one }, "LIBRARIES x"),
-        (D::Announce { announcement }, "ANNOUNCE 7 2 5 0123456789abcdef 1"),
+        (D::Announce { announcement }, "ANNOUNCE 7 2 5 0123456789abcdef 1  h"),
         (D::ActivityQuery, "ACTIVITY"),
         (D::ActivityReport { report: one }, "ACTIVITY x"),
     ];

@@ -53,7 +53,10 @@ impl Announcer {
         }
         let (master, is_master_down) = self.election.advance(env, &self.announcements);
         self.announcements.retain(|node, _| *node == me || !members.over.contains(node));
-        let own = self.announcements.entry(me).or_default();
+        let own = self.announcements.entry(me).or_insert_with(|| Announcement {
+            endpoints: env.context.settings.endpoints.clone(),
+            ..Announcement::default()
+        });
         if (own.master, own.is_master_down) != (master, is_master_down) {
             (own.seq, own.master, own.is_master_down) = (own.seq + 1, master, is_master_down);
             self.notified_nodes.clear();

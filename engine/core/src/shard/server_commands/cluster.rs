@@ -10,10 +10,10 @@ use piccolo_schema::key_slot::slot_of;
 
 use super::dispatch::ServerCommandCall;
 use super::info;
-use crate::shard::clients::dispatch::moved::redis_address;
 use crate::shard::clients::session::ListenerKind;
 use crate::shard::clients::topology::{LeaderSlotRange, leader_slot_ranges};
-use crate::shard::context::members::{Members, NodeView};
+use crate::shard::context::Context;
+use crate::shard::context::members::NodeView;
 use crate::shard::features::keyspace::slot_query::{SlotQuery, SlotQueryKind};
 use crate::shard::replicas::routes::{Destination, Routes};
 
@@ -108,16 +108,15 @@ impl ServerCommandCall<'_> {
     fn write_cluster_subcommand_reply(&mut self, args: &Args<'_>, reply: &mut Reply<'_>) {
         let sub = args.get(1).to_ascii_lowercase();
         let (me, resp3) = (self.env.context.me, reply.resp3());
-        let (members, routes) = (&*self.env.context.members, &self.slots.routes);
-        let mut cached =
-            |kind, encode: fn(&Members, &[LeaderSlotRange], NodeId, &mut Reply<'_>)| {
-                self.server_commands.topology.reply(kind, resp3, routes, || {
-                    let mut bytes = Vec::new();
-                    let ranges = leader_slot_ranges(members, routes);
-                    encode(members, &ranges, me, &mut Reply::new(&mut bytes, resp3));
-                    bytes
-                })
-            };
+        let (context, routes) = (&self.env.context, &self.slots.routes);
+        let mut cached = |kind, encode: fn(&Context, &[LeaderSlotRange], &mut Reply<'_>)| {
+            self.server_commands.topology.reply(kind, resp3, routes, || {
+                let mut bytes = Vec::new();
+                let ranges = leader_slot_ranges(&context.members, routes);
+                encode(context, &ranges, &mut Reply::new(&mut bytes, resp3));
+                bytes
+            })
+        };
         match &sub[..] {
             b"slots" => reply.raw(&cached(TopologyReplyKind::Slots, write_cluster_slots)),
             b"shards" => reply.raw(&cached(TopologyReplyKind::Shards, write_cluster_shards)),
@@ -226,40 +225,30 @@ pub(super) fn format_redis_node_id(id: NodeId) -> String {
     format!("{:032x}{:08}", id.0, 0)
 }
 
-/// The IP address of a node's cluster port.
-fn host(node: &NodeView) -> String {
-    node.cluster_client.ip().to_string()
-}
-
-fn write_cluster_slots(
-    members: &Members,
-    ranges: &[LeaderSlotRange],
-    _: NodeId,
-    reply: &mut Reply<'_>,
-) {
+fn write_cluster_slots(context: &Context, ranges: &[LeaderSlotRange], reply: &mut Reply<'_>) {
     reply.array(ranges.len());
     for range in ranges {
-        let node = &members.nodes[range.leader_index];
+        let node = &context.members.nodes[range.leader_index];
         reply.array(3);
         reply.integer(range.first_slot.into());
         reply.integer(range.last_slot.into());
         reply.array(4);
-        reply.bulk(host(node).as_bytes());
+        reply.bulk(context.cluster_host(node).as_bytes());
         reply.integer(node.cluster_client.port().into());
         reply.bulk(format_redis_node_id(node.id).as_bytes());
-        // Additional networking metadata: none.
-        reply.map(0);
+        // Additional networking metadata.
+        let has_name = context.cluster_host_name(node).is_some();
+        reply.map(has_name.into());
+        if has_name {
+            reply.bulk(b"ip");
+            reply.bulk(node.cluster_client.ip().to_string().as_bytes());
+        }
     }
 }
 
-fn write_cluster_shards(
-    members: &Members,
-    ranges: &[LeaderSlotRange],
-    _: NodeId,
-    reply: &mut Reply<'_>,
-) {
-    reply.array(members.nodes.len());
-    for (node_index, node) in members.nodes.iter().enumerate() {
+fn write_cluster_shards(context: &Context, ranges: &[LeaderSlotRange], reply: &mut Reply<'_>) {
+    reply.array(context.members.nodes.len());
+    for (node_index, node) in context.members.nodes.iter().enumerate() {
         let own: Vec<&LeaderSlotRange> =
             ranges.iter().filter(|range| range.leader_index == node_index).collect();
         reply.map(2);
@@ -271,20 +260,20 @@ fn write_cluster_shards(
         }
         reply.bulk(b"nodes");
         reply.array(1);
-        reply.map(7);
+        let host_name = context.cluster_host_name(node).map(|name| ("hostname", name));
+        reply.map(7 + usize::from(host_name.is_some()));
         let health = match node.state {
             State::Joining => "loading",
             State::Dead | State::Left => "failed",
             State::Alive | State::Leaving | State::Suspect => "online",
         };
-        let host = host(node);
+        let (ip, host) = (node.cluster_client.ip().to_string(), context.cluster_host(node));
         reply.bulk(b"id");
         reply.bulk(format_redis_node_id(node.id).as_bytes());
         reply.bulk(b"port");
         reply.integer(node.cluster_client.port().into());
-        for (name, value) in
-            [("ip", &host[..]), ("endpoint", &host), ("role", "master"), ("health", health)]
-        {
+        let hosts = [("ip", &ip[..]), ("endpoint", &host)].into_iter().chain(host_name);
+        for (name, value) in hosts.chain([("role", "master"), ("health", health)]) {
             reply.bulk(name.as_bytes());
             reply.bulk(value.as_bytes());
         }
@@ -294,15 +283,10 @@ fn write_cluster_shards(
 }
 
 /// One line per node: id, address, flags, leader, pings, epoch, link, slots.
-fn write_cluster_nodes(
-    members: &Members,
-    ranges: &[LeaderSlotRange],
-    me: NodeId,
-    reply: &mut Reply<'_>,
-) {
+fn write_cluster_nodes(context: &Context, ranges: &[LeaderSlotRange], reply: &mut Reply<'_>) {
     let mut text = String::new();
-    for (node_index, node) in members.nodes.iter().enumerate() {
-        let own = if node.id == me { "myself," } else { "" };
+    for (node_index, node) in context.members.nodes.iter().enumerate() {
+        let own = if node.id == context.me { "myself," } else { "" };
         let fault = match node.state {
             State::Suspect => ",fail?",
             State::Dead | State::Left => ",fail",
@@ -310,10 +294,12 @@ fn write_cluster_nodes(
         };
         let link = if fault == ",fail" { "disconnected" } else { "connected" };
         let (id, address, bus) =
-            (format_redis_node_id(node.id), redis_address(node.cluster_client), node.peer.port());
+            (format_redis_node_id(node.id), context.cluster_address(node), node.peer.port());
+        // Redis has the name only after the comma, which many clients ignore.
+        let name = context.cluster_host_name(node).map(|it| format!(",{it}")).unwrap_or_default();
         let mut words = vec![
             id,
-            format!("{address}@{bus}"),
+            format!("{address}@{bus}{name}"),
             format!("{own}master{fault}"),
             format!("- 0 0 {} {link}", node_index + 1),
         ];

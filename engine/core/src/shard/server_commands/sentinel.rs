@@ -77,7 +77,7 @@ fn write_reply(
         (C::CheckQuorum, ..) if !view.is_usable => reply.error(NO_MASTER_ERROR),
         (C::MasterAddress, _, Some(master)) => {
             reply.array(2);
-            reply.bulk(master.client.ip().to_string().as_bytes());
+            reply.bulk(env.context.client_host(master).as_bytes());
             reply.bulk(master.client.port().to_string().as_bytes());
         }
         (C::Master, Some(name), Some(master)) => write_master(&view, name, master, reply),
@@ -88,7 +88,7 @@ fn write_reply(
         (C::Sentinels, ..) => {
             reply.array(view.other_nodes().count());
             for node in view.other_nodes() {
-                write_node(&format_redis_node_id(node.id), node, "sentinel", &[], reply);
+                write_node(&view, &format_redis_node_id(node.id), node, "sentinel", &[], reply);
             }
         }
     }
@@ -108,12 +108,13 @@ fn write_master(view: &SentinelView<'_>, name: &str, master: &NodeView, reply: &
         ("failover-timeout", "0"),
         ("parallel-syncs", "0"),
     ];
-    write_node(name, master, "master", &fields, reply);
+    write_node(view, name, master, "master", &fields, reply);
 }
 
 /// Writes the fields that Sentinel reports for any server, and then `more`. Typed clients such as
 /// Spring Data Redis parse the timers, which have no meaning here.
 fn write_node(
+    view: &SentinelView<'_>,
     name: &str,
     node: &NodeView,
     flags: &str,
@@ -122,7 +123,7 @@ fn write_node(
 ) {
     let fields = [
         ("name", name),
-        ("ip", &node.client.ip().to_string()),
+        ("ip", &view.context.client_host(node)),
         ("port", &node.client.port().to_string()),
         ("runid", &format_redis_node_id(node.id)),
         ("flags", flags),

@@ -5,6 +5,7 @@ use piccolo_schema::time::Moment;
 use piccolo_store::allocator;
 
 use super::ServerCommands;
+use super::cluster::TopologyCache;
 use crate::shard::clients::Clients;
 use crate::shard::clients::client_list::{client_list_line, matches_filter};
 use crate::shard::env::ShardEnv;
@@ -22,7 +23,7 @@ impl ServerCommands {
         for request in std::mem::take(&mut slots.server_requests) {
             if let Some(Direct::Announce { announcement }) = Direct::decode(&request.body) {
                 self.announcer.receive(request.source.node, announcement, &env.context.members);
-                self.announcer.update(env);
+                self.on_members_changed(env);
             }
         }
     }
@@ -55,7 +56,10 @@ impl ServerCommands {
                     slots.eviction.on_setting_changed(setting);
                 }
             }
-            ShardRequest::SetAnnouncements(all) => context.announcements = all.clone(),
+            ShardRequest::SetAnnouncements(all) => {
+                context.announcements = all.clone();
+                self.topology = TopologyCache::default();
+            }
             ShardRequest::Evict => _ = context.measure_memory(),
             ShardRequest::PurgeMemory => allocator::release_free_memory(),
             ShardRequest::UpdateMonitors => clients.update_monitors(env),

@@ -5,7 +5,9 @@ use piccolo_schema::features::{ANNOUNCEMENTS, SUPPORTED};
 
 use super::cluster::{A, B, C, Cluster, replies, requests};
 use super::messaging::call_at;
+use crate::shard::ListenerKind;
 use crate::shard::context::TICK_INTERVAL;
+use crate::shard::testing::send_line;
 
 const ADDRESS: &str = "SENTINEL GET-MASTER-ADDR-BY-NAME mymaster";
 
@@ -120,4 +122,30 @@ fn an_older_release_gets_no_announcement_and_delays_no_choice() {
     pass(&mut cluster, 1300);
     cluster.set_states(C, [Alive; 3]);
     assert_eq!(masters(&mut cluster), [2, 2, 0]);
+}
+
+#[test]
+fn other_nodes_announce_the_host_names_of_a_node() {
+    let mut cluster = Cluster::new();
+    cluster.shard(A).set_host_names(Some("a.test".into()), Some("c.test".into()));
+    let client = cluster.shard(B).accept_client(([127, 0, 0, 1], 9).into(), ListenerKind::Cluster);
+    cluster.set_states(B, [Alive; 3]);
+    assert!(!send_line(cluster.shard(B), client, "CLUSTER SLOTS").contains("c.test"));
+    for node in [A, C] {
+        cluster.set_states(node, [Alive; 3]);
+    }
+    pass(&mut cluster, 200);
+    for line in [ADDRESS, "SENTINEL MASTERS", "SENTINEL SENTINELS mymaster"] {
+        assert!(call_at(&mut cluster, B, line).contains(" a.test "), "{line}");
+    }
+    for (line, expected) in [
+        ("GET k", "-MOVED 7629 c.test:1 "),
+        ("CLUSTER SLOTS", "*4 $6 c.test :1 "),
+        ("CLUSTER SHARDS", "ip $9 127.0.0.1 $8 endpoint $6 c.test $8 hostname $6 c.test "),
+        ("CLUSTER NODES", " c.test:1@1,c.test master "),
+        ("CLUSTER NODES", " 127.0.0.1:2@2 myself,"),
+    ] {
+        let reply = send_line(cluster.shard(B), client, line).replace("\r\n", " ");
+        assert!(reply.contains(expected), "{reply}");
+    }
 }

@@ -1,7 +1,5 @@
 //! The MOVED and CROSSSLOT errors of the cluster port.
 
-use std::net::SocketAddr;
-
 use piccolo_command::Command;
 use piccolo_gossip::State;
 use piccolo_resp::Args;
@@ -71,11 +69,5 @@ fn moved_error(
     let Destination::Peer(node, _) = slots.destination(context, slot, 0) else { return None };
     let node = context.members.node(node)?;
     let is_alive = !matches!(node.state, State::Dead | State::Left);
-    is_alive.then(|| format!("MOVED {slot} {}", redis_address(node.cluster_client)))
-}
-
-/// Formats an address as Redis does. Clients split it at the last colon and use the first part
-/// verbatim as the host, so IPv6 has no brackets.
-pub(crate) fn redis_address(address: SocketAddr) -> String {
-    format!("{}:{}", address.ip(), address.port())
+    is_alive.then(|| format!("MOVED {slot} {}", context.cluster_address(node)))
 }

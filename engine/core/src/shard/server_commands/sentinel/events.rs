@@ -15,7 +15,7 @@ impl SentinelEvents {
     pub(crate) fn poll(&mut self, env: &ShardEnv) -> Vec<(&'static str, String)> {
         let (view, mut messages) = (SentinelView::new(env), Vec::new());
         let Some(master) = view.master else { return messages };
-        let new = format!("{} {}", master.client.ip(), master.client.port());
+        let new = format!("{} {}", env.context.client_host(master), master.client.port());
         if let Some(old) = self.address.replace(new.clone()).filter(|old| *old != new) {
             for name in &env.context.settings.sentinel_names {
                 // node-redis reacts to `+sdown`, and not to `+switch-master`.

@@ -1,15 +1,16 @@
 //! Which nodes this node recommends to clients.
 
 use piccolo_gossip::State;
-use piccolo_schema::ids::NodeId;
+use piccolo_schema::features::ANNOUNCEMENTS;
 
 use crate::quorum::{Tie, is_quorum};
+use crate::shard::context::Context;
 use crate::shard::context::members::{Members, NodeView};
 use crate::shard::env::ShardEnv;
 
 /// The members, as a Sentinel reports them.
 pub(super) struct SentinelView<'a> {
-    me: NodeId,
+    pub(super) context: &'a Context,
     /// The members that are reachable and not leaving, sorted by name.
     available: Vec<&'a NodeView>,
     /// This node reaches a quorum, and some node is available.
@@ -26,14 +27,24 @@ impl<'a> SentinelView<'a> {
         let available: Vec<_> = members.nodes.iter().filter(|it| is_available(env, it)).collect();
         let is_usable = !available.is_empty() && has_quorum(members, |it| is_reachable(env, it));
         let chosen = env.context.announcements.get(&me).and_then(|it| members.node(it.master.node));
+        // Clients would take a change from the IP address to the host name for a failover.
+        let chosen = chosen.filter(|node| {
+            env.context.endpoints(node).is_some() || env.peers.lacks(node.id, ANNOUNCEMENTS)
+        });
         let only_node = members.nodes.first().filter(|_| members.nodes.len() == 1);
         let master = chosen.or(only_node).filter(|_| is_usable);
-        Self { me, available, is_usable, master, quorum: members.nodes.len() / 2 + 1 }
+        Self {
+            context: &env.context,
+            available,
+            is_usable,
+            master,
+            quorum: members.nodes.len() / 2 + 1,
+        }
     }
 
     /// The available nodes except this one.
     pub(super) fn other_nodes(&self) -> impl Iterator<Item = &'a NodeView> {
-        self.available.iter().copied().filter(|node| node.id != self.me)
+        self.available.iter().copied().filter(|node| node.id != self.context.me)
     }
 }
 
