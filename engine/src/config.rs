@@ -218,6 +218,7 @@ impl Config {
         let attempt = || Self::from_settings(settings.clone(), &added, cores);
         let config = if flags.print_config { attempt() } else { resolve::retry_transient(attempt) };
         let config = config?;
+        config.check_sentinel_port(&added)?;
         let advertised_hosts = addresses::AdvertisedHosts::of(&settings, &config);
         Ok((config, AddedSettings { advertised_hosts, ..added }))
     }

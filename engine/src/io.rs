@@ -80,7 +80,7 @@ pub fn serve_with_added(config: &Config, added: &AddedSettings) -> Result<(), Se
     let directory = DataDirectory::open(config)?;
     let config = &effective_config(config, fd_budget, directory.as_ref());
     let startup_message = startup_message(config, directory.as_ref());
-    let (sockets, listener) = Sockets::bind(config)?;
+    let (sockets, listener) = Sockets::bind(config, added)?;
     let me = instance_id(directory.as_ref());
     let shard_counters: Arc<[SharedCounters]> =
         (0..config.shards.get()).map(|_| SharedCounters::default()).collect();

@@ -173,6 +173,12 @@ impl Shard {
         (endpoints.client_host, endpoints.cluster_host) = (client, cluster);
     }
 
+    /// Sets the Sentinel port that all nodes report for this node. Call it before the shard learns
+    /// of any member.
+    pub fn set_sentinel_port(&mut self, port: Option<std::num::NonZeroU16>) {
+        self.env.context.settings.endpoints.sentinel_port = port;
+    }
+
     /// Sets `notify-keyspace-events` until a CONFIG SET, or until a node starts later with its own
     /// value. `started_at` must be the same for all shards of the node.
     pub fn set_initial_event_classes(&mut self, classes: EventClasses, started_at: UnixMillis) {
@@ -388,6 +394,13 @@ impl Shard {
     pub fn accept(&mut self, new_client: NewClient) -> ConnectionId {
         self.clients.update_users(&mut self.slots, &mut self.env);
         self.clients.accept(&mut self.env.context, new_client)
+    }
+
+    /// Registers a new client of the Sentinel port, which has only the commands of a Sentinel. Its
+    /// `door` must be [`ListenerKind::Client`].
+    pub fn accept_at_sentinel_port(&mut self, new_client: NewClient) -> ConnectionId {
+        self.clients.update_users(&mut self.slots, &mut self.env);
+        self.clients.accept_at_sentinel_port(&mut self.env.context, new_client)
     }
 
     /// Logs a client in as the `user` that its verified certificate names. Call it before passing

@@ -1,6 +1,7 @@
 //! Settings that are no fields of [`Settings`](super::Settings) and [`Config`](super::Config):
 //! users of the released libraries may build those with literals, which a new field would break.
 
+use std::num::NonZeroU16;
 use std::path::PathBuf;
 
 use clap::{Arg, ArgMatches, Args, Command, FromArgMatches};
@@ -33,6 +34,10 @@ pub struct AddedSettings {
           env = env_unless_empty("PICCOLO_SENTINEL_NAME"), value_delimiter = ',',
           value_parser = parse_sentinel_name)]
     pub sentinel_names: Option<Vec<String>>,
+    /// Port that acts only as a Sentinel, at the address of --client [default: none]
+    #[arg(id = "sentinel-port", long, help_heading = CLIENTS, value_name = "PORT",
+          env = env_unless_empty("PICCOLO_SENTINEL_PORT"), value_parser = parse_port)]
+    pub sentinel_port: Option<NonZeroU16>,
     /// Keyspace notifications to publish, as in Redis, such as Ex [default: none]
     #[arg(id = "notify-keyspace-events", long, help_heading = CLIENTS, value_name = "LETTERS",
           env = env_unless_empty("PICCOLO_NOTIFY_KEYSPACE_EVENTS"),
@@ -80,7 +85,7 @@ impl AddedSettings {
     /// Merges two layers of settings: `self` wins, and `lower` fills in what is unset.
     pub(super) fn over(self, lower: Self) -> Self {
         merge! { self over lower:
-            advertised_hosts,
+            advertised_hosts, sentinel_port,
             log_format, sentinel_names, event_classes, atomicity, acl_file, scrub_bytes_per_second,
             pipeline_order;
             group tls
@@ -92,6 +97,7 @@ impl AddedSettings {
     pub fn to_toml(&self) -> String {
         let line = |key, given, default: Value| toml_line(key, given, &default);
         let names = self.sentinel_names.clone().map(Value::from);
+        let sentinel_port = self.sentinel_port.map(|port| i64::from(port.get()).into());
         let events = self.event_classes.map(|classes| classes.to_string().into());
         let acl_file = self.acl_file.as_ref().map(|path| path.display().to_string().into());
         let word = |atomicity: Atomicity| Value::from(atomicity.to_string());
@@ -100,6 +106,7 @@ impl AddedSettings {
         let scrub_rate = self.scrub_bytes_per_second.map(bytes);
         self.log_format.unwrap_or_default().to_toml()
             + &line("sentinel-name", names, vec![DEFAULT_SENTINEL_NAME].into())
+            + &line("sentinel-port", sentinel_port, "".into())
             + &line("notify-keyspace-events", events, "".into())
             + &line("atomicity", self.atomicity.map(word), word(Atomicity::default()))
             + &line(
@@ -128,6 +135,10 @@ fn parse_sentinel_name(text: &str) -> Result<String, &'static str> {
     is_valid
         .then(|| text.to_owned())
         .ok_or("write 1 to 64 printable ASCII characters without spaces, such as mymaster")
+}
+
+fn parse_port(text: &str) -> Result<NonZeroU16, &'static str> {
+    text.parse().map_err(|_| "write a port from 1 to 65535, such as 26379")
 }
 
 fn parse_event_classes(text: &str) -> Result<EventClasses, &'static str> {

@@ -2,11 +2,11 @@
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
-use super::Config;
 use super::error::ConfigError;
 use super::flags::Settings;
 use super::host::{Address, Host};
 use super::resolve::{HostResolver, wildcard_ip_of_same_family};
+use super::{AddedSettings, Config};
 
 const CLIENT_PORT: u16 = 7379;
 const PEER_PORT: u16 = 7380;
@@ -115,6 +115,24 @@ impl AdvertisedHosts {
 }
 
 impl Config {
+    /// The Sentinel port shares the IP address of the client port, and so its need for a password.
+    pub(crate) fn sentinel_address(&self, added: &AddedSettings) -> Option<SocketAddr> {
+        let mut address = self.client;
+        address.set_port(added.sentinel_port?.get());
+        Some(address)
+    }
+
+    pub(super) fn check_sentinel_port(&self, added: &AddedSettings) -> Result<(), ConfigError> {
+        let Some(address) = self.sentinel_address(added) else { return Ok(()) };
+        check_distinct(&[
+            ("sentinel-port", address),
+            ("client", self.client),
+            ("cluster-client", self.cluster_client),
+            ("peer", self.peer),
+            ("admin", self.admin),
+        ])
+    }
+
     /// The advertised address of the admin port.
     pub fn advertise_admin(&self) -> SocketAddr {
         reachable_address(self.admin, self.advertise_peer.ip())

@@ -372,6 +372,21 @@ fn added_settings_survive_printing_and_flags_override_the_file() {
 }
 
 #[test]
+fn the_sentinel_port_is_a_port_of_its_own_at_the_client_address() {
+    let address = |text: &str| {
+        let file = TempFile::with_text("sentinel", text);
+        let flags = flags(&format!("--create --client 127.0.0.2:9 --config {}", file.0.display()));
+        let (config, added) = Config::load_with_added(flags, AddedSettings::default(), CORES)?;
+        assert!(added.to_toml().contains(text));
+        Ok(config.sentinel_address(&added))
+    };
+    assert_eq!(address(""), Ok(None));
+    assert_eq!(address("sentinel-port = 26379"), Ok("127.0.0.2:26379".parse().ok()));
+    assert!(matches!(address("sentinel-port = 9"), Err(ConfigError::SamePort { .. })));
+    assert!(error_text("--sentinel-port 0").ends_with("such as 26379"));
+}
+
+#[test]
 fn bad_sentinel_names_and_event_letters_are_refused() {
     for name in ["", "a,,b", "\u{e4}", &"n".repeat(65)] {
         assert!(error_text(&format!("--sentinel-name={name}")).ends_with("such as mymaster"));

@@ -29,6 +29,8 @@ const ROUTE_UPDATE_QUEUE_CAPACITY: usize = 256;
 pub(super) enum ReactorToShardMessage {
     /// A newly accepted client connection, with its address and port.
     Client(TcpStream, SocketAddr, ListenerKind),
+    /// The same for the Sentinel port.
+    SentinelClient(TcpStream, SocketAddr),
     /// A newly accepted connection from another node.
     Link(TcpStream, SocketAddr),
     /// News or an order from the node's state machine, which every shard gets.

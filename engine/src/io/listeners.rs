@@ -8,10 +8,10 @@ use piccolo_core::shard::ListenerKind;
 use socket2::{Domain, Socket, Type};
 
 use super::error::ServeError;
-use crate::config::Config;
+use crate::config::{AddedSettings, Config};
 
-/// Number of TCP listeners that the reactor accepts on: client, cluster and peer port.
-pub(super) const LISTENER_COUNT: usize = 3;
+/// The most TCP listeners that the reactor accepts on: client, cluster, peer and Sentinel port.
+pub(super) const LISTENERS_MAX: usize = 4;
 
 /// The listen backlog. It is large because all clients reconnect at once after a network outage.
 /// The kernel caps it at `net.core.somaxconn`.
@@ -22,6 +22,7 @@ const LISTEN_BACKLOG: i32 = 65_535;
 pub(super) enum ConnectionKind {
     /// A client, of the ordinary port or of the Redis Cluster port.
     Client(ListenerKind),
+    SentinelClient,
     Peer,
 }
 
@@ -35,22 +36,25 @@ pub(super) struct Listener {
 /// The sockets that the reactor listens on.
 #[derive(Debug)]
 pub(super) struct Sockets {
-    /// The listeners of the client, cluster and peer ports; not that of the admin port.
-    pub(super) listeners: [Listener; LISTENER_COUNT],
+    /// All listeners but that of the admin port.
+    pub(super) listeners: Vec<Listener>,
     pub(super) gossip: UdpSocket,
 }
 
 impl Sockets {
     /// Binds all addresses of a node, and also returns the admin port's listener. The error names
     /// the address that failed.
-    pub(super) fn bind(config: &Config) -> Result<(Self, std::net::TcpListener), ServeError> {
+    pub(super) fn bind(
+        config: &Config,
+        added: &AddedSettings,
+    ) -> Result<(Self, std::net::TcpListener), ServeError> {
         let in_use = |address, flag| move |error| ServeError::from_bind_error(error, address, flag);
         let listener = |address, flag, kind| {
             let socket = listen(address).map_err(in_use(address, flag))?;
             Ok(Listener { socket: TcpListener::from_std(socket), kind })
         };
-        let sockets = Self {
-            listeners: [
+        let mut sockets = Self {
+            listeners: vec![
                 listener(config.client, "client", ConnectionKind::Client(ListenerKind::Client))?,
                 listener(
                     config.cluster_client,
@@ -61,6 +65,13 @@ impl Sockets {
             ],
             gossip: UdpSocket::bind(config.peer).map_err(in_use(config.peer, "peer"))?,
         };
+        if let Some(address) = config.sentinel_address(added) {
+            sockets.listeners.push(listener(
+                address,
+                "sentinel-port",
+                ConnectionKind::SentinelClient,
+            )?);
+        }
         Ok((sockets, listen(config.admin).map_err(in_use(config.admin, "admin"))?))
     }
 }

@@ -22,7 +22,7 @@ use super::cluster_keys::ClusterKeys;
 use super::error::ServeError;
 use super::fd_budget::FdBudget;
 use super::handoff::ReactorQueues;
-use super::listeners::{LISTENER_COUNT, Sockets};
+use super::listeners::{LISTENERS_MAX, Sockets};
 use super::pin::AutoPinning;
 use super::signals::Signals;
 use super::thread_waker::ThreadWaker;
@@ -39,10 +39,10 @@ use status_publisher::StatusPublisher;
 use tls_refusals::TlsRefusals;
 
 /// The poll token of the gossip socket. A listener's token is its index; the others follow.
-const GOSSIP_TOKEN: Token = Token(LISTENER_COUNT);
+const GOSSIP_TOKEN: Token = Token(LISTENERS_MAX);
 /// The poll token of the socket that reports SIGTERM and SIGINT.
-const STOP_SIGNAL_TOKEN: Token = Token(LISTENER_COUNT + 1);
-const SIGHUP_TOKEN: Token = Token(LISTENER_COUNT + 2);
+const STOP_SIGNAL_TOKEN: Token = Token(LISTENERS_MAX + 1);
+const SIGHUP_TOKEN: Token = Token(LISTENERS_MAX + 2);
 
 /// Interval at which the shards' gauges are read and the admin view is published.
 const TICK_INTERVAL: Duration = Duration::from_millis(50);

@@ -87,6 +87,7 @@ impl ShardFactory<'_> {
         shard.set_pipeline_order(added.pipeline_order.unwrap_or_default());
         let hosts = added.advertised_hosts.clone().unwrap_or_default();
         shard.set_host_names(hosts.client, hosts.cluster_client);
+        shard.set_sentinel_port(added.sentinel_port);
         if let Some(names) = &added.sentinel_names {
             shard.set_sentinel_names(names);
         }

@@ -9,13 +9,14 @@ mod socket;
 mod tcp;
 mod tls_stream;
 
+use std::net::SocketAddr;
 use std::os::fd::AsRawFd as _;
 use std::sync::Arc;
 use std::time::Duration;
 
 use mio::net::TcpStream;
 use mio::{Events, Poll};
-use piccolo_core::shard::{Action, MeshBatch, NewClient};
+use piccolo_core::shard::{Action, ListenerKind, MeshBatch, NewClient};
 use piccolo_schema::slot_message::Route;
 use piccolo_schema::time::Moment;
 use piccolo_store::collection::free_dropped_pages;
@@ -177,10 +178,13 @@ impl Worker {
         while let Some(handoff) = self.queues.from_reactor.pop() {
             match handoff {
                 ReactorToShardMessage::Client(stream, address, listener_kind) => {
-                    let local = stream.local_addr().unwrap_or_else(|_| ([0; 4], 0).into());
-                    let descriptor = stream.as_raw_fd();
-                    let client = NewClient { address, local, door: listener_kind, descriptor };
+                    let client = new_client(&stream, address, listener_kind);
                     let connection_id = self.shard.lock().accept(client);
+                    self.register(Socket::new(connection_id, stream, address, false, false));
+                }
+                ReactorToShardMessage::SentinelClient(stream, address) => {
+                    let client = new_client(&stream, address, ListenerKind::Client);
+                    let connection_id = self.shard.lock().accept_at_sentinel_port(client);
                     self.register(Socket::new(connection_id, stream, address, false, false));
                 }
                 ReactorToShardMessage::Link(stream, address) => {
@@ -271,4 +275,9 @@ impl Worker {
             self.queues.sibling_wakers[to].wake();
         }
     }
+}
+
+fn new_client(stream: &TcpStream, address: SocketAddr, door: ListenerKind) -> NewClient {
+    let local = stream.local_addr().unwrap_or_else(|_| ([0; 4], 0).into());
+    NewClient { address, local, door, descriptor: stream.as_raw_fd() }
 }

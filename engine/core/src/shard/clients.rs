@@ -107,6 +107,21 @@ impl Clients {
         let port = &context.own_shared_counters().info().client_and_cluster_ports
             [new_client.door as usize];
         port.set(new_client.local.port().into());
+        self.connections.open(Self::new_session(context, new_client))
+    }
+
+    pub(crate) fn accept_at_sentinel_port(
+        &mut self,
+        context: &mut Context,
+        new_client: NewClient,
+    ) -> ConnectionId {
+        let mut session = Self::new_session(context, new_client);
+        session.is_at_sentinel_port = true;
+        self.connections.open(session)
+    }
+
+    /// Counts a new client, and gives it an id and the default user.
+    fn new_session(context: &mut Context, new_client: NewClient) -> Session {
         context.counters.connections_accepted += 1;
         context.counters.open_client_connections += 1;
         // A tag of the node keeps CLIENT UNBLOCK and REDIRECT from finding a client of another node
@@ -115,7 +130,7 @@ impl Clients {
         let id = tag + SharedCounters::next_client_id(&context.shared);
         let mut session = Session::new(id, new_client, &context.settings, context.now.moment);
         session.set_credentials(&context.users, Credentials::Implicit);
-        self.connections.open(session)
+        session
     }
 
     /// Appends received bytes to a connection's inbox and marks it ready. The input of a client

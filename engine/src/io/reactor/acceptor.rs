@@ -15,7 +15,7 @@ use super::shutdown::Shutdown;
 use super::tls_refusals::TlsRefusals;
 use crate::io::fd_budget::FdBudget;
 use crate::io::handoff::{ReactorQueues, ReactorToShardMessage};
-use crate::io::listeners::{ConnectionKind, LISTENER_COUNT, Listener};
+use crate::io::listeners::{ConnectionKind, LISTENERS_MAX, Listener};
 
 /// Maximum connections accepted per listener in one pass, so that gossip is not starved.
 const ACCEPTS_PER_PASS_MAX: usize = 256;
@@ -23,12 +23,12 @@ const ACCEPTS_PER_PASS_MAX: usize = 256;
 /// A shard whose script has run this long gets no new clients, so that they can send SCRIPT KILL.
 const BLOCKING_SCRIPT_TIME_MIN: Duration = Duration::from_millis(10);
 
-/// The listeners of the client, cluster and peer ports, and the admission of clients.
+/// The listeners of the client, cluster, peer and Sentinel ports, and the admission of clients.
 #[derive(Debug)]
 pub(super) struct Acceptor {
-    listeners: [Listener; LISTENER_COUNT],
+    listeners: Vec<Listener>,
     /// For each listener: whether connections may be waiting, or `accept` must be retried.
-    readiness: [Readiness; LISTENER_COUNT],
+    readiness: [Readiness; LISTENERS_MAX],
     fd_budget: FdBudget,
     clients_max: u64,
     shard_counters: Arc<[SharedCounters]>,
@@ -61,7 +61,7 @@ struct Readiness {
 
 impl Acceptor {
     pub(super) fn new(
-        listeners: [Listener; LISTENER_COUNT],
+        listeners: Vec<Listener>,
         fd_budget: FdBudget,
         clients_max: u32,
         shard_counters: Arc<[SharedCounters]>,
@@ -121,7 +121,7 @@ impl Acceptor {
     /// Accepts up to `ACCEPTS_PER_PASS_MAX` connections per listener, and assigns them to shards.
     /// Clients may be refused; peer links never are.
     pub(super) fn accept(&mut self, now: Moment, shutdown: &Shutdown, shards: &mut ReactorQueues) {
-        for index in 0..LISTENER_COUNT {
+        for index in 0..self.listeners.len() {
             for _ in 0..ACCEPTS_PER_PASS_MAX {
                 if !self.readiness[index].may_have_pending {
                     break;
@@ -136,6 +136,14 @@ impl Acceptor {
                             shards.skip_blocked_shards(|shard| self.is_blocked_by_script(shard));
                             shards.assign_to_next_shard(ReactorToShardMessage::Client(
                                 stream, address, kind,
+                            ));
+                        }
+                    }
+                    (Ok((stream, address)), ConnectionKind::SentinelClient) => {
+                        if let Some(stream) = self.admit(stream, ListenerKind::Client, shutdown) {
+                            shards.skip_blocked_shards(|shard| self.is_blocked_by_script(shard));
+                            shards.assign_to_next_shard(ReactorToShardMessage::SentinelClient(
+                                stream, address,
                             ));
                         }
                     }

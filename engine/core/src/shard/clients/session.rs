@@ -102,6 +102,8 @@ pub(crate) struct Session {
     pub(crate) info: ClientInfo,
     pub(crate) listener_kind: ListenerKind,
     pub(crate) pipeline_order: PipelineOrder,
+    /// The client has only the commands of a Sentinel.
+    pub(crate) is_at_sentinel_port: bool,
     pub(crate) resp3: bool,
     pub(crate) database: Database,
     /// The cluster was already asked for the source of the script that the next EVALSHA names.
@@ -166,6 +168,7 @@ impl Session {
             info,
             listener_kind,
             pipeline_order,
+            is_at_sentinel_port: false,
             resp3: false,
             database: Database::FIRST,
             has_looked_up_script: false,
@@ -217,10 +220,21 @@ impl Session {
     pub(crate) fn is_native(&mut self, unread: &[u8]) -> bool {
         if let (false, Some(first)) = (self.is_protocol_known, unread.first()) {
             self.is_protocol_known = true;
-            let native = self.listener_kind == ListenerKind::Client && *first == PREFACE[0];
+            let native = self.listener_kind == ListenerKind::Client
+                && !self.is_at_sentinel_port
+                && *first == PREFACE[0];
             self.native = native.then(Box::default);
         }
         self.native.is_some()
+    }
+
+    /// The kind of server that HELLO and INFO report.
+    pub(crate) fn server_mode(&self) -> &'static str {
+        match self.listener_kind {
+            _ if self.is_at_sentinel_port => "sentinel",
+            ListenerKind::Client => "standalone",
+            ListenerKind::Cluster => "cluster",
+        }
     }
 
     /// Whether this is a native client whose hello was accepted.
@@ -278,7 +292,7 @@ impl Session {
     /// Whether the client is logged in as a default user that may do everything.
     #[inline]
     pub(super) fn is_unrestricted(&self) -> bool {
-        self.authenticated && self.login.user.is_none()
+        self.authenticated && self.login.user.is_none() && !self.is_at_sentinel_port
     }
 
     /// Whether the command would be queued for EXEC.
@@ -298,11 +312,12 @@ impl Session {
         self.is_in_plain_mode() && self.replies.is_empty()
     }
 
-    /// Whether the client is authenticated, has no open transaction, gets no pushes, and wants
-    /// replies.
+    /// Whether the client is authenticated, may use keys at its port, has no open transaction, gets
+    /// no pushes, and wants replies.
     #[inline]
     pub(super) fn is_in_plain_mode(&self) -> bool {
         self.authenticated
+            && !self.is_at_sentinel_port
             && self.transaction.is_none()
             && self.pushes.is_none()
             && self.reply_mode == ReplyMode::On

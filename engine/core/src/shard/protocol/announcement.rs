@@ -2,6 +2,7 @@
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
+use std::num::NonZeroU16;
 
 use piccolo_schema::ids::NodeId;
 
@@ -26,6 +27,8 @@ pub(crate) struct Endpoints {
     /// The host names of the client port and of the cluster port.
     pub(crate) client_host: Option<String>,
     pub(crate) cluster_host: Option<String>,
+    /// The Sentinel port, at the host of the client port.
+    pub(crate) sentinel_port: Option<NonZeroU16>,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -61,6 +64,7 @@ impl Field<'_> for Endpoints {
         for host in [&self.client_host, &self.cluster_host] {
             words.word(host.as_deref().unwrap_or_default().as_bytes());
         }
+        u64::from(self.sentinel_port.map_or(0, NonZeroU16::get)).write(words);
     }
 
     fn read(words: &mut Reader<'_>) -> Option<Self> {
@@ -70,6 +74,7 @@ impl Field<'_> for Endpoints {
             Some((!word.is_empty()).then(|| String::from_utf8_lossy(word).into_owned()))
         };
         let (client_host, cluster_host) = (host()?, host()?);
-        Some(Self { client_host, cluster_host })
+        let sentinel_port = NonZeroU16::new(u64::read(words)?.try_into().ok()?);
+        Some(Self { client_host, cluster_host, sentinel_port })
     }
 }

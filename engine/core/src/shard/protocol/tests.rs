@@ -49,7 +49,11 @@ fn direct_requests_have_the_encoding_of_release_0_3_0() {
     let keys = list![(key, &b""[..]), (channel, payload)];
     let (one, classes) = (Encoded { count: 1, items: b"$1\r\nx\r\n" }, EventClasses::parse(b"lK"));
     let master = MasterChoice { epoch: 2, chosen_at_millis: Reverse(5), node: SHARD.node };
-    let endpoints = Endpoints { client_host: None, cluster_host: Some("h".into()) };
+    let endpoints = Endpoints {
+        client_host: None,
+        cluster_host: Some("h".into()),
+        sentinel_port: 9.try_into().ok(),
+    };
     let announcement = Announcement { seq: 7, master, is_master_down: true, endpoints };
     let all = [
         (
@@ -79,7 +83,7 @@ fn direct_requests_have_the_encoding_of_release_0_3_0() {
         (D::SetEvents { version: (1, 2), classes: EventClasses::default() }, "EVENTS 1 2 "),
         (D::Users { report: list![key, channel] }, "USERS k c"),
         (D::Libraries { message: one }, "LIBRARIES x"),
-        (D::Announce { announcement }, "ANNOUNCE 7 2 5 0123456789abcdef 1  h"),
+        (D::Announce { announcement }, "ANNOUNCE 7 2 5 0123456789abcdef 1  h 9"),
         (D::ActivityQuery, "ACTIVITY"),
         (D::ActivityReport { report: one }, "ACTIVITY x"),
     ];

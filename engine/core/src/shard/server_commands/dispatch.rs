@@ -87,7 +87,7 @@ impl ServerCommandCall<'_> {
                 }
             }
             C::Cluster => return self.cluster(args),
-            C::Info if info::requests_keyspace_section(args) => {
+            C::Info if info::requests_keyspace_section(args) && !self.is_at_sentinel_port() => {
                 return self.info_with_keyspace(args);
             }
             _ => {
@@ -188,6 +188,10 @@ impl ServerCommandCall<'_> {
     /// The caller's session; `None` if the command has closed its connection.
     pub(super) fn session(&self) -> Option<&Session> {
         Some(&self.clients.connections.get(self.connection_id)?.session)
+    }
+
+    pub(super) fn is_at_sentinel_port(&self) -> bool {
+        self.session().is_some_and(|session| session.is_at_sentinel_port)
     }
 
     /// Records in the audit log what the caller has done.

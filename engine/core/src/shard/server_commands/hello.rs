@@ -5,7 +5,7 @@ use piccolo_resp::{Args, Reply};
 
 use super::client::INVALID_CLIENT_NAME_ERROR;
 use super::dispatch::ServerCommandCall;
-use crate::shard::clients::session::{ListenerKind, is_valid_name};
+use crate::shard::clients::session::is_valid_name;
 use crate::shard::features::keyspace::migrate;
 use crate::shard::features::users::checks::Hold;
 use crate::shard::features::users::login::{Credentials, LoginError};
@@ -58,8 +58,8 @@ impl ServerCommandCall<'_> {
         if let Some(name) = options.name {
             session.info.name = name.to_vec();
         }
-        let (id, resp3, listener_kind) = (session.info.id, session.resp3, session.listener_kind);
-        self.send_reply(|reply| write_hello(id, resp3, listener_kind, reply));
+        let (id, resp3, mode) = (session.info.id, session.resp3, session.server_mode());
+        self.send_reply(|reply| write_hello(id, resp3, mode, reply));
         true
     }
 
@@ -130,8 +130,7 @@ fn hello_option_syntax_error(option: &[u8]) -> String {
     format!("ERR Syntax error in HELLO option '{option}'")
 }
 
-fn write_hello(id: u64, resp3: bool, listener_kind: ListenerKind, reply: &mut Reply<'_>) {
-    let mode = if listener_kind == ListenerKind::Cluster { "cluster" } else { "standalone" };
+fn write_hello(id: u64, resp3: bool, mode: &str, reply: &mut Reply<'_>) {
     reply.map(7);
     for (name, value) in [("server", "redis"), ("version", HELLO_VERSION)] {
         reply.bulk(name.as_bytes());

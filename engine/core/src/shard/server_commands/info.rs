@@ -39,6 +39,8 @@ struct InfoInput<'a> {
     baseline: &'a ResettableStatsSnapshot,
     /// The port on which the client connected.
     listener_kind: ListenerKind,
+    is_at_sentinel_port: bool,
+    mode: &'static str,
     /// Whether keys of the client's database may be evicted. Job queues check the policy and warn.
     is_database_evictable: bool,
 }
@@ -63,6 +65,9 @@ const SECTIONS: [(&str, bool, SectionWriter); 13] = [
     // Last, since a `KeyspaceInfo` appends its lines.
     ("Keyspace", true, |_, _| {}),
 ];
+
+/// The sections that the Sentinel port has before its own.
+const SENTINEL_PORT_SECTIONS: [&str; 4] = ["Server", "Clients", "Stats", "CPU"];
 
 /// Reads one of the counters that shards publish.
 type CounterReader = fn(&SharedCounters) -> u64;
@@ -102,10 +107,22 @@ impl ServerCommandCall<'_> {
         let (context, baseline) = (&self.env.context, &self.server_commands.stats_baseline);
         let client = self.clients.connections.get(self.connection_id);
         let is_database_evictable = client.is_none_or(|client| client.session.database.is_cache());
-        format_info_sections(
-            &InfoInput { context, baseline, listener_kind, is_database_evictable },
-            args,
-        )
+        let mode = client.map_or("", |client| client.session.server_mode());
+        let is_at_sentinel_port = self.is_at_sentinel_port();
+        let input = InfoInput {
+            context,
+            baseline,
+            listener_kind,
+            is_at_sentinel_port,
+            mode,
+            is_database_evictable,
+        };
+        let mut text = format_info_sections(&input, args);
+        if is_at_sentinel_port && is_section_requested(args, "Sentinel", true) {
+            begin_section(&mut text, "Sentinel");
+            super::sentinel::write_info_section(self.env, &mut text);
+        }
+        text
     }
 
     /// Starts the task for an INFO with the keyspace section, which asks the leaders for their key
@@ -197,15 +214,20 @@ fn format_info_sections(input: &InfoInput<'_>, args: &Args<'_>) -> String {
     input.context.own_shared_counters().publish_keyspace_counters(&input.context.counters);
     let mut text = String::new();
     for (title, is_default, write) in SECTIONS {
-        if is_section_requested(args, title, is_default) {
-            if !text.is_empty() {
-                text.push_str("\r\n");
-            }
-            line(&mut text, format_args!("# {title}"));
+        let exists = !input.is_at_sentinel_port || SENTINEL_PORT_SECTIONS.contains(&title);
+        if exists && is_section_requested(args, title, is_default) {
+            begin_section(&mut text, title);
             write(input, &mut text);
         }
     }
     text
+}
+
+fn begin_section(text: &mut String, title: &str) {
+    if !text.is_empty() {
+        text.push_str("\r\n");
+    }
+    line(text, format_args!("# {title}"));
 }
 
 /// Whether INFO with these arguments has the keyspace section.
@@ -234,10 +256,9 @@ pub(super) fn sum_over_shards(context: &Context, field: impl Fn(&SharedCounters)
 }
 
 fn write_server_section(
-    &InfoInput { context, listener_kind, .. }: &InfoInput<'_>,
+    &InfoInput { context, listener_kind, mode, is_at_sentinel_port, .. }: &InfoInput<'_>,
     text: &mut String,
 ) {
-    let mode = if listener_kind == ListenerKind::Cluster { "cluster" } else { "standalone" };
     let system = if cfg!(target_os = "linux") { "Linux" } else { "other" };
     let uptime = context.now.moment.since(context.started_at).as_secs();
     line(text, format_args!("redis_version:{REDIS_VERSION}"));
@@ -250,14 +271,10 @@ fn write_server_section(
     line(text, format_args!("arch_bits:{}", usize::BITS));
     line(text, format_args!("process_id:{}", process_gauges(context).pid.get()));
     line(text, format_args!("run_id:{:032x}{:08x}", context.me.0, context.me.0 as u32));
-    line(
-        text,
-        format_args!(
-            "tcp_port:{}",
-            context.own_shared_counters().info().client_and_cluster_ports[listener_kind as usize]
-                .get()
-        ),
-    );
+    let ports = &context.own_shared_counters().info().client_and_cluster_ports;
+    let sentinel_port = context.settings.endpoints.sentinel_port.filter(|_| is_at_sentinel_port);
+    let port = sentinel_port.map_or(ports[listener_kind as usize].get(), |it| it.get().into());
+    line(text, format_args!("tcp_port:{port}"));
     line(text, format_args!("server_time_usec:{}", context.now.wall.0 * 1000));
     line(text, format_args!("uptime_in_seconds:{uptime}"));
     line(text, format_args!("uptime_in_days:{}", uptime / SECONDS_PER_DAY));

@@ -14,6 +14,7 @@ use piccolo_resp::{Args, Reply};
 
 use super::cluster::format_redis_node_id;
 use super::dispatch::ServerCommandCall;
+use super::info::line;
 use crate::shard::clients::session::ListenerKind;
 use crate::shard::context::members::NodeView;
 use crate::shard::env::ShardEnv;
@@ -36,24 +37,47 @@ impl ServerCommandCall<'_> {
     #[cold]
     pub(crate) fn sentinel(&mut self, which: SentinelCommand, args: &Args<'_>) {
         let Some(session) = self.clients.connections.session(self.connection_id) else { return };
-        let (env, listener_kind) = (&*self.env, session.listener_kind);
+        let view = SentinelView::new(self.env, session.is_at_sentinel_port);
+        let listener_kind = session.listener_kind;
         self.clients.connections.send_reply(self.connection_id, |reply| {
-            write_reply(env, listener_kind, (which, args), reply);
+            write_reply(&view, listener_kind, (which, args), reply);
         });
+    }
+}
+
+/// Writes the lines of INFO that only the Sentinel port has.
+pub(super) fn write_info_section(env: &ShardEnv, text: &mut String) {
+    let (names, view) = (&env.context.settings.sentinel_names, SentinelView::new(env, true));
+    line(text, format_args!("sentinel_masters:{}", view.master.map_or(0, |_| names.len())));
+    line(text, format_args!("sentinel_tilt:0"));
+    let Some(master) = view.master else { return };
+    let (host, port) = (env.context.client_host(master), master.client.port());
+    let count = view.other_nodes().count() + 1;
+    let state = format!("status=ok,address={host}:{port},slaves=0,sentinels={count}");
+    for (index, name) in names.iter().enumerate() {
+        line(text, format_args!("master{index}:name={name},{state}"));
     }
 }
 
 /// Writes the reply to ROLE or to a subcommand of SENTINEL.
 fn write_reply(
-    env: &ShardEnv,
+    view: &SentinelView<'_>,
     listener_kind: ListenerKind,
     (which, args): (SentinelCommand, &Args<'_>),
     reply: &mut Reply<'_>,
 ) {
     use SentinelCommand as C;
-    let (names, view) = (&env.context.settings.sentinel_names, SentinelView::new(env));
+    let names = &view.context.settings.sentinel_names;
     let name = names.iter().find(|name| args.iter().nth(2) == Some(name.as_bytes()));
     match (which, name, view.master) {
+        (C::Role, ..) if view.is_at_sentinel_port => {
+            reply.array(2);
+            reply.bulk(b"sentinel");
+            reply.array(names.len());
+            for name in names {
+                reply.bulk(name.as_bytes());
+            }
+        }
         (C::Role, ..) => {
             reply.array(3);
             reply.bulk(b"master");
@@ -61,11 +85,11 @@ fn write_reply(
             reply.array(0);
         }
         _ if listener_kind == ListenerKind::Cluster => reply.error(CLUSTER_PORT_ERROR),
-        (C::MyId, ..) => reply.bulk(format_redis_node_id(env.context.me).as_bytes()),
+        (C::MyId, ..) => reply.bulk(format_redis_node_id(view.context.me).as_bytes()),
         (C::Masters, _, Some(master)) => {
             reply.array(names.len());
             for name in names {
-                write_master(&view, name, master, reply);
+                write_master(view, name, master, reply);
             }
         }
         // Without a master, each reply is the one after which clients ask the next Sentinel:
@@ -77,18 +101,25 @@ fn write_reply(
         (C::CheckQuorum, ..) if !view.is_usable => reply.error(NO_MASTER_ERROR),
         (C::MasterAddress, _, Some(master)) => {
             reply.array(2);
-            reply.bulk(env.context.client_host(master).as_bytes());
+            reply.bulk(view.context.client_host(master).as_bytes());
             reply.bulk(master.client.port().to_string().as_bytes());
         }
-        (C::Master, Some(name), Some(master)) => write_master(&view, name, master, reply),
+        (C::Master, Some(name), Some(master)) => write_master(view, name, master, reply),
         (C::CheckQuorum, ..) => reply.status(&format!(
             "OK {} usable Sentinels. Quorum and failover authorization can be reached",
             view.other_nodes().count() + 1
         )),
         (C::Sentinels, ..) => {
             reply.array(view.other_nodes().count());
-            for node in view.other_nodes() {
-                write_node(&view, &format_redis_node_id(node.id), node, "sentinel", &[], reply);
+            for (node, port) in view.other_nodes() {
+                write_node(
+                    view,
+                    &format_redis_node_id(node.id),
+                    (node, port),
+                    "sentinel",
+                    &[],
+                    reply,
+                );
             }
         }
     }
@@ -108,7 +139,7 @@ fn write_master(view: &SentinelView<'_>, name: &str, master: &NodeView, reply: &
         ("failover-timeout", "0"),
         ("parallel-syncs", "0"),
     ];
-    write_node(view, name, master, "master", &fields, reply);
+    write_node(view, name, (master, master.client.port()), "master", &fields, reply);
 }
 
 /// Writes the fields that Sentinel reports for any server, and then `more`. Typed clients such as
@@ -116,7 +147,7 @@ fn write_master(view: &SentinelView<'_>, name: &str, master: &NodeView, reply: &
 fn write_node(
     view: &SentinelView<'_>,
     name: &str,
-    node: &NodeView,
+    (node, port): (&NodeView, u16),
     flags: &str,
     more: &[(&str, &str)],
     reply: &mut Reply<'_>,
@@ -124,7 +155,7 @@ fn write_node(
     let fields = [
         ("name", name),
         ("ip", &view.context.client_host(node)),
-        ("port", &node.client.port().to_string()),
+        ("port", &port.to_string()),
         ("runid", &format_redis_node_id(node.id)),
         ("flags", flags),
         ("link-pending-commands", "0"),

@@ -5,9 +5,9 @@ use piccolo_schema::features::{ANNOUNCEMENTS, SUPPORTED};
 
 use super::cluster::{A, B, C, Cluster, replies, requests};
 use super::messaging::call_at;
-use crate::shard::ListenerKind;
 use crate::shard::context::TICK_INTERVAL;
 use crate::shard::testing::send_line;
+use crate::shard::{ListenerKind, NewClient};
 
 const ADDRESS: &str = "SENTINEL GET-MASTER-ADDR-BY-NAME mymaster";
 
@@ -148,4 +148,35 @@ fn other_nodes_announce_the_host_names_of_a_node() {
         let reply = send_line(cluster.shard(B), client, line).replace("\r\n", " ");
         assert!(reply.contains(expected), "{reply}");
     }
+}
+
+#[test]
+fn the_sentinel_port_acts_only_as_a_sentinel() {
+    let mut cluster = Cluster::new();
+    cluster.shard(A).set_sentinel_port(21.try_into().ok());
+    cluster.shard(B).set_sentinel_port(22.try_into().ok());
+    set_views(&mut cluster, [[Alive; 3]; 3]);
+    let (shard, address) = (cluster.shard(A), ([127, 0, 0, 1], 21).into());
+    let client = NewClient { address, local: address, door: ListenerKind::Client, descriptor: -1 };
+    let client = shard.accept_at_sentinel_port(client);
+    let mut call = |line| send_line(shard, client, line).replace("\r\n", " ");
+    for (line, expected) in [
+        ("INFO server", " redis_mode:sentinel "),
+        ("INFO server", " tcp_port:21 "),
+        ("INFO", " master0:name=mymaster,status=ok,address=127.0.0.1:1,slaves=0,sentinels=2 "),
+        ("HELLO", " mode $8 sentinel "),
+        ("ROLE", "*2 $8 sentinel *1 $8 mymaster "),
+        (ADDRESS, "*2 $9 127.0.0.1 $1 1 "),
+        ("SENTINEL SENTINELS mymaster", "*1 *22 "),
+        ("SENTINEL SENTINELS mymaster", " port $2 22 "),
+        ("RESET", "+RESET"),
+        ("GET k", "-ERR unknown command 'get' at the Sentinel port"),
+        ("MULTI", "-ERR unknown command"),
+        ("FLUSHALL", "-ERR unknown command"),
+    ] {
+        let reply = call(line);
+        assert!(reply.contains(expected), "{line}: {reply}");
+    }
+    assert!(!call("INFO all").contains("role:"));
+    assert!(call_at(&mut cluster, A, "INFO server").contains(" redis_mode:standalone "));
 }

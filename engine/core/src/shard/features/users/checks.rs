@@ -54,6 +54,12 @@ pub(crate) fn check_command(
     call: &Invocation<'_>,
 ) -> Result<(), Obstacle> {
     let Invocation { command, ref args, .. } = *call;
+    if session.is_at_sentinel_port && !is_sentinel_command(command) {
+        return Err(Obstacle::Refused(format!(
+            "ERR unknown command '{}' at the Sentinel port: use the client port",
+            command.name
+        )));
+    }
     let is_exec = matches!(command.place, Place::Session(SessionCommand::Exec));
     let text = if !context.users.is_confirmed && needs_lease(context, session, command) {
         match hold_for_lease(context, session, !call.following_input.is_empty()) {
@@ -84,6 +90,14 @@ pub(crate) fn check_command(
         (session.transaction, session.watched) = (None, WatchList::default());
     }
     Err(Obstacle::Refused(if is_exec { execabort_error(&text) } else { text }))
+}
+
+/// Whether the Sentinel port has this command.
+#[cold]
+fn is_sentinel_command(command: &Command) -> bool {
+    const NAMES: &str = "auth client command hello info ping psubscribe punsubscribe quit reset \
+        role sentinel subscribe unsubscribe";
+    NAMES.split(' ').any(|name| command.name.split('|').next() == Some(name))
 }
 
 /// The error while a script is busy. With several scripts, each can still be killed.

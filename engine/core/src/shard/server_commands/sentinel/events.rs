@@ -13,7 +13,7 @@ pub(crate) struct SentinelEvents {
 impl SentinelEvents {
     /// The channel and text of each new message for this shard's subscribers.
     pub(crate) fn poll(&mut self, env: &ShardEnv) -> Vec<(&'static str, String)> {
-        let (view, mut messages) = (SentinelView::new(env), Vec::new());
+        let (view, mut messages) = (SentinelView::new(env, false), Vec::new());
         let Some(master) = view.master else { return messages };
         let new = format!("{} {}", env.context.client_host(master), master.client.port());
         if let Some(old) = self.address.replace(new.clone()).filter(|old| *old != new) {

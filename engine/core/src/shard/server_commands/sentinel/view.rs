@@ -19,10 +19,11 @@ pub(super) struct SentinelView<'a> {
     pub(super) master: Option<&'a NodeView>,
     /// The size of a majority of the members.
     pub(super) quorum: usize,
+    pub(super) is_at_sentinel_port: bool,
 }
 
 impl<'a> SentinelView<'a> {
-    pub(super) fn new(env: &'a ShardEnv) -> Self {
+    pub(super) fn new(env: &'a ShardEnv, is_at_sentinel_port: bool) -> Self {
         let (me, members) = (env.context.me, &*env.context.members);
         let available: Vec<_> = members.nodes.iter().filter(|it| is_available(env, it)).collect();
         let is_usable = !available.is_empty() && has_quorum(members, |it| is_reachable(env, it));
@@ -39,12 +40,20 @@ impl<'a> SentinelView<'a> {
             is_usable,
             master,
             quorum: members.nodes.len() / 2 + 1,
+            is_at_sentinel_port,
         }
     }
 
-    /// The available nodes except this one.
-    pub(super) fn other_nodes(&self) -> impl Iterator<Item = &'a NodeView> {
-        self.available.iter().copied().filter(|node| node.id != self.context.me)
+    /// The other available nodes that have the client's kind of port, each with that port.
+    pub(super) fn other_nodes(&self) -> impl Iterator<Item = (&'a NodeView, u16)> {
+        let others = self.available.iter().copied().filter(|node| node.id != self.context.me);
+        others.filter_map(|node| {
+            if self.is_at_sentinel_port {
+                Some((node, self.context.endpoints(node)?.sentinel_port?.get()))
+            } else {
+                Some((node, node.client.port()))
+            }
+        })
     }
 }
 
