@@ -128,11 +128,15 @@ pub const ORDERED_MESSAGES: u64 = 1 << 42;
 /// The node reads `ANNOUNCE`, by which nodes agree on what they tell Sentinel clients.
 pub const ANNOUNCEMENTS: u64 = 1 << 43;
 
+/// The node lists and closes its clients for other nodes.
+pub const CLIENT_LISTS: u64 = 1 << 44;
+
 /// The feature bits that every node of this build has, whatever its settings and history.
 pub const SUPPORTED: u64 = DATABASES
     | SCRIPT_TEXTS
     | KEY_COUNTS
     | BACKUPS
+    | CLIENT_LISTS
     | CLUSTER_TIME
     | COLLECTIONS
     | COMPARISONS

@@ -41,11 +41,11 @@ pub(super) const CLIENT: &[Row] = commands! {
         tips: &[tip::NONDETERMINISTIC];
     "client|kill" -3 [ADMIN NOSCRIPT LOADING STALE NOQUEUE] (0 0 0) Connection "2.4.0"
         Session(Client),
-        "Close connections to this node",
+        "Close connections to this node, or by ID to any node",
         note: "With all filters of Valkey 9.1.";
     "client|list" -2 [ADMIN NOSCRIPT LOADING STALE NOQUEUE] (0 0 0) Connection "2.4.0"
         Session(Client),
-        "List the connections of this node",
+        "List the connections of the cluster",
         tips: &[tip::NONDETERMINISTIC],
         note: "With all filters of Valkey 9.1. The flags are `O`, `P`, `x`, `b`, `t`, `R`, `B`, \
             `r`, `e`, `T` and `N`.";

@@ -555,7 +555,7 @@ impl Shard {
         } = self;
         handle(&mut InboundHandler { server_commands, clients, maintenance, slots, env, buffers });
         if !slots.server_requests.is_empty() {
-            server_commands.run_peer_requests(slots, env);
+            server_commands.run_peer_requests(clients, slots, env);
         }
         self.dispatch_events();
     }

@@ -109,7 +109,8 @@ def reply(server: Server, *words: str) -> str:
 
 
 def application_connections(server: Server) -> int:
-    return reply(server, "CLIENT", "LIST").count(f" db={DATABASE} ")
+    clients = reply(server, "CLIENT", "LIST", "LADDR", f"127.0.0.1:{server.port}")
+    return clients.count(f" db={DATABASE} ")
 
 
 def knows_all_servers(sentinel: Server) -> bool:

@@ -42,7 +42,11 @@ def metric(rest: Gateway, name: str) -> int:
 
 
 def node_with_subscriber(members: list[Node]) -> Node:
-    (node,) = (one for one in members if b" psub=1 " in one.connect().call("CLIENT", "LIST"))
+    def has_subscriber(node: Node) -> bool:
+        clients = node.connect().call("CLIENT", "LIST", "LADDR", f"127.0.0.1:{node.port}")
+        return b" psub=1 " in clients
+
+    (node,) = filter(has_subscriber, members)
     return node
 
 

@@ -1,6 +1,7 @@
 //! Tests that script several shards together.
 
 mod backup;
+mod client_list;
 mod cluster;
 mod damage;
 mod failover;

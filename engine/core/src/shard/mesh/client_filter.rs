@@ -90,6 +90,11 @@ impl ClientFilter {
         Ok(Self { condition_by_option: conditions, skipped_id: skips_caller.then_some(caller_id) })
     }
 
+    /// Whether the filter selects only clients with given ids.
+    pub(crate) fn has_ids(&self) -> bool {
+        self.condition_by_option.contains_key("ID")
+    }
+
     /// Whether the filter selects the client with this id. `meets` tests that client.
     pub(crate) fn selects(&self, id: u64, meets: impl Fn(&Condition) -> bool) -> bool {
         let mut conditions = self.condition_by_option.iter();

@@ -13,7 +13,7 @@ use piccolo_command::pubsub::TopicKind;
 use piccolo_command::pubsub::directory::ShardAddress;
 #[cfg(test)]
 use piccolo_schema::features::{
-    ACTIVITY_REPORTS, ANNOUNCEMENTS, FUNCTIONS, HELD_KEYS, MESSAGING, USERS,
+    ACTIVITY_REPORTS, ANNOUNCEMENTS, CLIENT_LISTS, FUNCTIONS, HELD_KEYS, MESSAGING, USERS,
 };
 use piccolo_store::keyspace::EventClasses;
 
@@ -98,6 +98,12 @@ requests! {
         /// Reports what a node tells its clients, such as the Sentinel master. It has no answer.
         Announce "ANNOUNCE" { announcement: Announcement }
             => "first shard", Direct, ANNOUNCEMENTS, Idempotent;
+        /// Answers with the lines of CLIENT LIST for the shard's matching clients.
+        ListClients "CLIENTS.LIST" { filter: List<Word<'a>> }
+            => "client's shard", Direct, CLIENT_LISTS, Idempotent;
+        /// Closes the shard's matching clients, and counts them.
+        KillClients "CLIENTS.KILL" { filter: List<Word<'a>> }
+            => "client's shard", Direct, CLIENT_LISTS, Never;
         /// Asks a node to send its activity. It has no answer.
         ActivityQuery "ACTIVITY"
             => "first shard", Direct, ACTIVITY_REPORTS, Idempotent;

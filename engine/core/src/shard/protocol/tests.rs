@@ -84,6 +84,8 @@ fn direct_requests_have_the_encoding_of_release_0_3_0() {
         (D::Users { report: list![key, channel] }, "USERS k c"),
         (D::Libraries { message: one }, "LIBRARIES x"),
         (D::Announce { announcement }, "ANNOUNCE 7 2 5 0123456789abcdef 1  h 9"),
+        (D::ListClients { filter: list![] }, "CLIENTS.LIST"),
+        (D::KillClients { filter: list![key, channel] }, "CLIENTS.KILL k c"),
         (D::ActivityQuery, "ACTIVITY"),
         (D::ActivityReport { report: one }, "ACTIVITY x"),
     ];

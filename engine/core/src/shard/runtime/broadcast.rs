@@ -1,15 +1,33 @@
 //! Merges the answers of all shards of this node: CLIENT LIST, CONFIG SET, SLOWLOG and others.
+//! A command can also ask the shards of other nodes.
 
 use std::cmp::Reverse;
+use std::collections::BTreeMap;
 
+use piccolo_command::pubsub::directory::ShardAddress;
 use piccolo_resp::{Reply, value};
 
+use super::forwarding::direct::Target;
+use super::inbox::Inbox;
 use super::task::{Io, OnDisconnect, Task};
-use super::task_runner::try_begin_task;
+use super::task_runner::{try_begin_task, with_shard};
+use super::wait;
 use crate::shard::clients::connection::Connections;
 use crate::shard::env::ShardEnv;
 use crate::shard::mesh::shard_request::{ShardRequest, TaskId};
+use crate::shard::mesh::work::DEADLINE;
+use crate::shard::protocol::slot_request::is_error;
 use crate::shard::transport::ConnectionId;
+
+const PEER_TIMEOUT_ERROR: &[u8] = b"-TRYAGAIN a live node has not answered: see `piccolo status`, \
+    or ask each node at its cluster port\r\n";
+
+/// An encoded direct request, and the shards of other nodes that get it.
+#[derive(Debug)]
+pub(crate) struct PeerQuery {
+    pub(crate) shards: Vec<ShardAddress>,
+    pub(crate) body: Vec<u8>,
+}
 
 /// How the shards' answers become one reply.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -36,6 +54,7 @@ pub(crate) fn begin_broadcast(
     env: &mut ShardEnv,
     client: ConnectionId,
     request: &ShardRequest,
+    peers: Option<PeerQuery>,
     format: AnswerMergeFormat,
 ) -> Option<TaskId> {
     let (own, shards) = (env.context.index, env.context.shards);
@@ -45,6 +64,12 @@ pub(crate) fn begin_broadcast(
         while let Some((_, answer)) = io.next_answer().await {
             answers.push(answer);
         }
+        if let Some(peers) = peers {
+            match peers.ask(&io).await {
+                Ok(more) => answers.extend(more),
+                Err(error) => return error,
+            }
+        }
         io.reply(|reply| format.merge(&answers, reply))
     };
     let make = || Task::new(OnDisconnect::Cancel, merge);
@@ -53,6 +78,36 @@ pub(crate) fn begin_broadcast(
         env.mesh.batch_for(sibling).shard_requests.push((Some(task), request.clone()));
     }
     Some(task)
+}
+
+impl PeerQuery {
+    /// The answers of the shards that stay reachable, or an error reply.
+    async fn ask(self, io: &Io) -> Result<Vec<Vec<u8>>, Vec<u8>> {
+        let inbox = with_shard(|shard| Inbox::of_task(shard.tasks().running));
+        let send = |to| with_shard(|shard| shard.send(&inbox, 0, Target::Once(to), &self.body));
+        let mut open: BTreeMap<_, _> = self.shards.iter().map(|to| (send(*to), to.node)).collect();
+        let (deadline, mut answers) = (io.now().moment + DEADLINE, Vec::new());
+        while !open.is_empty() {
+            wait::until_woken(wait::retry_time(io.now().moment)).await;
+            for answer in inbox.take() {
+                open.remove(&answer.request);
+                answers.extend(answer.reply.map(|it| it.to_vec()));
+            }
+            let is_late = io.now().moment >= deadline;
+            with_shard(|shard| {
+                open.retain(|request, node| {
+                    match (shard.can_reach(*node), is_late) {
+                        (true, false) => return true,
+                        (true, true) => answers.push(PEER_TIMEOUT_ERROR.to_vec()),
+                        (false, _) => {}
+                    }
+                    shard.forwarder.direct.forget(*request);
+                    false
+                });
+            });
+        }
+        answers.iter().find(|it| is_error(it)).cloned().map_or(Ok(answers), Err)
+    }
 }
 
 impl AnswerMergeFormat {

@@ -3,22 +3,27 @@
 use std::time::Duration;
 
 use piccolo_resp::{Args, number};
+use piccolo_schema::features::CLIENT_LISTS;
 use piccolo_schema::time::Moment;
 
 use super::dispatch::ServerCommandCall;
 use crate::shard::clients::backpressure::pause::PAUSE_MILLIS_MAX;
 use crate::shard::clients::client_list::own_client_list_line;
-use crate::shard::clients::session::{ReplyMode, is_valid_name};
+use crate::shard::clients::session::{ListenerKind, ReplyMode, is_valid_name};
 use crate::shard::context::Context;
 use crate::shard::context::settings::PipelineOrder;
 use crate::shard::mesh::client_filter::{ClientFilter, FilterUse};
 use crate::shard::mesh::shard_request::ShardRequest;
-use crate::shard::runtime::broadcast::AnswerMergeFormat;
+use crate::shard::protocol::direct::Direct;
+use crate::shard::runtime::broadcast::{AnswerMergeFormat, PeerQuery};
 
 pub(super) const INVALID_CLIENT_NAME_ERROR: &str =
     "ERR Client names cannot contain spaces, newlines or special characters.";
 
 const INVALID_TIMEOUT_ERROR: &str = "ERR timeout is not an integer or out of range";
+
+/// The most bytes of filters that are copied to each shard of the other nodes.
+const FILTER_BYTES_MAX: usize = 1 << 20;
 
 /// A parsed CLIENT command.
 enum ClientCommand {
@@ -57,7 +62,11 @@ impl ServerCommandCall<'_> {
         match parse(args, &self.env.context, session.info.id) {
             Ok(ClientCommand::ThisConnection(own)) => self.run_connection_subcommand(own),
             Ok(ClientCommand::AllShards(request, format)) => {
-                let is_begun = self.broadcast(&request, format);
+                let peers = self.peer_query(&request, args);
+                if peers.as_ref().is_some_and(|it| it.body.len() > FILTER_BYTES_MAX) {
+                    return self.refuse("ERR the filters exceed 1 MiB: use several commands");
+                }
+                let is_begun = self.broadcast_with_peers(&request, peers, format);
                 let event = match request {
                     ShardRequest::KillClients(_) if is_begun => "client-kill",
                     ShardRequest::PauseClients { .. } if is_begun => "client-pause",
@@ -77,6 +86,23 @@ impl ServerCommandCall<'_> {
             Err(text) => self.send_error(&text),
         }
         true
+    }
+
+    /// At the client port, CLIENT LIST and CLIENT KILL ID cover the other nodes. Cluster clients
+    /// ask each node themselves.
+    fn peer_query(&mut self, request: &ShardRequest, args: &Args<'_>) -> Option<PeerQuery> {
+        if self.session()?.listener_kind != ListenerKind::Client || self.is_at_sentinel_port() {
+            return None;
+        }
+        let filter = args.iter().skip(2).collect();
+        let direct = match request {
+            ShardRequest::ListClients(_) => Direct::ListClients { filter },
+            ShardRequest::KillClients(parsed) if parsed.has_ids() => Direct::KillClients { filter },
+            _ => return None,
+        };
+        let (_, io) = self.clients.messaging_with_io(self.slots, self.env);
+        let shards = io.peer_shards(|it| io.can_reach(it) && !io.env.peers.lacks(it, CLIENT_LISTS));
+        (!shards.is_empty()).then(|| PeerQuery { shards, body: direct.encode() })
     }
 
     /// Runs the subcommand and replies; CLIENT REPLY OFF and SKIP get no reply.

@@ -13,7 +13,7 @@ use crate::shard::env::ShardEnv;
 use crate::shard::features::transactions::queue::WatchList;
 use crate::shard::features::users::login::Credentials;
 use crate::shard::mesh::shard_request::ShardRequest;
-use crate::shard::runtime::broadcast::{AnswerMergeFormat, begin_broadcast};
+use crate::shard::runtime::broadcast::{AnswerMergeFormat, PeerQuery, begin_broadcast};
 use crate::shard::runtime::task::Task;
 use crate::shard::runtime::task_runner::begin_task;
 use crate::shard::slots::Slots;
@@ -172,8 +172,19 @@ impl ServerCommandCall<'_> {
     /// Runs a request in this shard and sends it to the siblings; the caller gets their answers
     /// merged by `format`. Returns false if it must wait for earlier commands.
     pub(super) fn broadcast(&mut self, request: &ShardRequest, format: AnswerMergeFormat) -> bool {
+        self.broadcast_with_peers(request, None, format)
+    }
+
+    /// As [`Self::broadcast`], and also merges the answers of other nodes.
+    pub(super) fn broadcast_with_peers(
+        &mut self,
+        request: &ShardRequest,
+        peers: Option<PeerQuery>,
+        format: AnswerMergeFormat,
+    ) -> bool {
         let Self { connection_id, server_commands, clients, slots, env } = self;
-        let begun = begin_broadcast(&mut clients.connections, env, *connection_id, request, format);
+        let begun =
+            begin_broadcast(&mut clients.connections, env, *connection_id, request, peers, format);
         let Some(task) = begun else { return false };
         let answer = server_commands.run_shard_request(clients, slots, env, request);
         clients.connections.task_queue.push_shard_answer(task, answer);

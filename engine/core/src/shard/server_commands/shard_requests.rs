@@ -11,20 +11,56 @@ use crate::shard::clients::client_list::{client_list_line, matches_filter};
 use crate::shard::env::ShardEnv;
 use crate::shard::features::messaging::leader::drop_standing_requests_of_link;
 use crate::shard::features::watchers::polls::answer_watcher_poll;
-use crate::shard::mesh::client_filter::ClientFilter;
+use crate::shard::mesh::client_filter::{ClientFilter, FilterUse};
 use crate::shard::mesh::shard_request::ShardRequest;
+use crate::shard::protocol::answer::MALFORMED_REQUEST;
 use crate::shard::protocol::direct::Direct;
 use crate::shard::slots::Slots;
+
+/// An answer to another node is one frame. This is enough for about 100,000 clients of a shard.
+const PEER_ANSWER_BYTES_MAX: usize = 32 << 20;
+const LIST_TOO_LONG_ERROR: &[u8] = b"-ERR another node's list of clients is too long: add a \
+    filter, or ask each node at its cluster port\r\n";
 
 impl ServerCommands {
     /// Handles the queued requests of other nodes.
     #[cold]
-    pub(crate) fn run_peer_requests(&mut self, slots: &mut Slots, env: &mut ShardEnv) {
+    pub(crate) fn run_peer_requests(
+        &mut self,
+        clients: &mut Clients,
+        slots: &mut Slots,
+        env: &mut ShardEnv,
+    ) {
+        // The sender has checked the users in the filter. Its caller is no client of this node.
+        let parse = |words: &[&[u8]], purpose| {
+            ClientFilter::parse(words.iter().copied(), (purpose, 0), |_| true).ok()
+        };
+        let mut has_announcement = false;
         for request in std::mem::take(&mut slots.server_requests) {
-            if let Some(Direct::Announce { announcement }) = Direct::decode(&request.body) {
-                self.announcer.receive(request.source.node, announcement, &env.context.members);
-                self.on_members_changed(env);
+            let parsed = match Direct::decode(&request.body) {
+                Some(Direct::Announce { announcement }) => {
+                    self.announcer.receive(request.source.node, announcement, &env.context.members);
+                    has_announcement = true;
+                    continue;
+                }
+                Some(Direct::ListClients { filter }) => {
+                    parse(&filter, FilterUse::List).map(ShardRequest::ListClients)
+                }
+                Some(Direct::KillClients { filter }) => {
+                    parse(&filter, FilterUse::Kill).map(ShardRequest::KillClients)
+                }
+                _ => None,
+            };
+            match parsed.map(|it| self.run_shard_request(clients, slots, env, &it)) {
+                Some(answer) if answer.len() <= PEER_ANSWER_BYTES_MAX => {
+                    env.reply(request.requester, &answer);
+                }
+                Some(_) => env.reply(request.requester, LIST_TOO_LONG_ERROR),
+                None => env.reply(request.requester, MALFORMED_REQUEST),
             }
+        }
+        if has_announcement {
+            self.on_members_changed(env);
         }
     }
 

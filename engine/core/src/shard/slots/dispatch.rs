@@ -25,7 +25,10 @@ impl Slots {
             return env.reply(requester, MALFORMED_REQUEST);
         };
         let for_clients = || ClientsRequest { source, requester, body: work.body.to_vec() };
-        if matches!(direct, Direct::Announce { .. }) {
+        if matches!(
+            direct,
+            Direct::Announce { .. } | Direct::ListClients { .. } | Direct::KillClients { .. }
+        ) {
             return self.server_requests.push(for_clients());
         }
         env.context.uses_messaging |= !matches!(

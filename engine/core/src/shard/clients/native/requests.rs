@@ -185,7 +185,7 @@ impl NativeInputHandler<'_> {
     pub(super) fn broadcast_watcher_poll(&mut self, poll: &Poll) -> bool {
         let (request, format) = (ShardRequest::Poll(poll.clone()), AnswerMergeFormat::Frames);
         let begun =
-            begin_broadcast(self.connections, self.env, self.connection_id, &request, format);
+            begin_broadcast(self.connections, self.env, self.connection_id, &request, None, format);
         let Some(task) = begun else { return false };
         self.push_pending_reply(0, PendingReplyFormat::Frame);
         let answer = answer_watcher_poll(self.slots, &self.env.context, poll);
