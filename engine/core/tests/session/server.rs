@@ -92,3 +92,26 @@ fn clients_are_killed_by_age_idle_time_and_ip() {
     let killed = filters.map(|filter| node.call(node.client, &format!("CLIENT KILL {filter}")));
     assert_eq!(killed, [":0", ":1", ":0", ":1", ":0", ":1"]);
 }
+
+#[test]
+fn client_kill_says_that_an_id_is_invalid() {
+    let mut node = Node::new(None);
+    for id in ["x", "1.5", "0", "99999999999999999999", "x TYPE normal"] {
+        let reply = node.call(node.client, &format!("CLIENT KILL ID {id}"));
+        assert_eq!(reply, "-ERR client-id should be greater than 0", "{id}");
+    }
+}
+
+#[test]
+fn exec_without_authentication_is_aborted() {
+    assert_eq!(
+        Node::new(Some("secret")).send("EXEC\n").0,
+        "-EXECABORT Transaction discarded because of: NOAUTH Authentication required.\n"
+    );
+}
+
+#[test]
+fn info_has_the_used_share_of_the_peak_memory() {
+    let (info, _) = Node::new(None).send("INFO memory\n");
+    assert!(info.contains("\nused_memory_peak_perc:100.00%\n"), "{info}");
+}

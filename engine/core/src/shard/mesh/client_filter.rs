@@ -74,6 +74,13 @@ impl ClientFilter {
                     ids.extend(u64::try_from(id));
                     words.next();
                 }
+                if purpose == FilterUse::Kill
+                    && option == "ID"
+                    && ids.is_empty()
+                    && words.peek().is_some()
+                {
+                    return Err(INVALID_ID_ERROR.into());
+                }
                 Condition::Id(ids)
             } else if option == "SKIPME" {
                 skips_caller = match words.next().map(<[u8]>::to_ascii_lowercase).as_deref() {

@@ -324,6 +324,8 @@ fn write_memory_section(
         line(text, format_args!("{name}:{bytes}"));
         line(text, format_args!("{name}_human:{}", human_bytes(bytes)));
     }
+    let peak_percent = 100.0 * used.max(1) as f64 / peak.max(1) as f64;
+    line(text, format_args!("used_memory_peak_perc:{peak_percent:.2}%"));
     line(text, format_args!("used_memory_lua:{}", sum_over_shards(context, |s| s.scripts.bytes())));
     line(text, format_args!("used_memory_vm_eval:{eval_vms}"));
     line(text, format_args!("used_memory_vm_functions:{function_vms}"));

@@ -67,7 +67,7 @@ pub(crate) fn check_command(
             Hold::TimedOut(text) => text.to_owned(),
         }
     } else if !session.authenticated && !command.flags.contains(Flags::NO_AUTH) {
-        return Err(Obstacle::Refused("NOAUTH Authentication required.".to_owned()));
+        "NOAUTH Authentication required.".to_owned()
     } else if let Some(user) = session.login.user.as_ref().filter(|it| !it.allows(command, args))
         && let Err(denial) = user.check(command, args)
     {
