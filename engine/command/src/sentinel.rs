@@ -13,7 +13,7 @@ pub(crate) const ROWS: &[Row] = commands! {
     "role" 1 [NOSCRIPT LOADING STALE FAST NOQUEUE] (0 0 0) Server "2.8.12" Sentinel(Role),
         "Return the replication role",
         categories: "@admin @fast @dangerous",
-        note: "Always `master`, without replicas: every node accepts writes.";
+        note: "`master` without replicas, unless the node has lost its quorum.";
     "sentinel" -2 [] (0 0 0) Server "2.8.4" Container,
         "A container for Sentinel commands",
         subcommands: SENTINEL, help: help::SENTINEL;

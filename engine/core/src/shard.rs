@@ -291,6 +291,12 @@ impl Shard {
         self.env.context.pops_paused_at.is_some()
     }
 
+    /// Whether the shard closes this client because the node has lost its quorum. The client may
+    /// still be sending, which must not cost it the replies in its socket.
+    pub fn is_closing_without_quorum(&self, connection_id: ConnectionId) -> bool {
+        self.server_commands.quorum_loss.is_closing(connection_id)
+    }
+
     /// How many pops of blocking commands may lose their elements if the process exits now.
     pub fn undelivered_pop_count(&self) -> usize {
         self.clients.undelivered_pop_count()

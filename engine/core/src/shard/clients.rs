@@ -240,6 +240,26 @@ impl Clients {
         }
     }
 
+    /// Closes a RESP client once its running commands are answered: clients repeat an unanswered
+    /// write. A blocking command gets no reply, and what it has popped is put back.
+    pub(crate) fn close_after_running_commands(
+        &mut self,
+        env: &mut ShardEnv,
+        client: ConnectionId,
+    ) {
+        let Connections { table, task_queue, .. } = &mut self.connections;
+        let Some(connection) = table.get_mut(client) else { return };
+        if connection.awaits_unpause() {
+            // The command that waits is still in the inbox.
+            return self.on_eof(client);
+        }
+        let blocked = self.messaging.abandon_blocking_command(task_queue, &mut connection.session);
+        self.connections.close_after_replies(client);
+        if let Some(to) = blocked {
+            self.connections.deliver(&mut env.context, to, b"");
+        }
+    }
+
     /// Closes a connection from this side.
     pub(crate) fn disconnect(&mut self, env: &mut ShardEnv, connection_id: ConnectionId) {
         env.context.actions.push_back(Action::Close(connection_id));

@@ -28,7 +28,7 @@ use crate::shard::mesh::shard_request::ResettableStatsSnapshot;
 use announcer::Announcer;
 use cluster::TopologyCache;
 pub(crate) use persistence::{durability, last_save_unix_seconds};
-use sentinel::SentinelEvents;
+use sentinel::{QuorumLoss, SentinelEvents};
 
 /// A shard's state for these commands.
 #[derive(Debug, Default)]
@@ -36,6 +36,7 @@ pub(crate) struct ServerCommands {
     /// The cached replies to CLUSTER SLOTS, SHARDS and NODES.
     topology: TopologyCache,
     pub(crate) announcer: Announcer,
+    pub(crate) quorum_loss: QuorumLoss,
     /// Detects a new master, for the `+sdown` and `+switch-master` messages to Sentinel clients.
     pub(crate) sentinel_events: SentinelEvents,
     /// The values that INFO subtracts from the node's counters.

@@ -17,6 +17,7 @@ mod node;
 mod ordering;
 mod overdue;
 mod pipelines;
+mod quorum_loss;
 mod rename;
 mod script_errors;
 mod sentinel;

@@ -92,6 +92,8 @@ impl Shard {
         self.env.peers.tick(&mut self.env.context);
         self.dispatch_events();
         let Self { server_commands, clients, maintenance, slots, env, .. } = self;
+        // Before the clients that wait for the lease on the users are resumed.
+        server_commands.quorum_loss.tick(clients, env);
         clients.tick(slots, env);
         clients.tick_library_lease(slots, env);
         let liveness_changes = env.peers.check_liveness(&env.context);

@@ -17,6 +17,9 @@ use crate::io::clock::Clock;
 use crate::io::thread_waker::WAKER_TOKEN;
 use crate::tls::NodeTls;
 
+/// How long a client that is closed for lack of a quorum may take to read its last replies.
+const QUORUM_LOSS_LINGER_TIME: Duration = Duration::from_mins(1);
+
 /// Maximum bytes read from one connection per turn.
 const CONNECTION_READ_BYTES_MAX: usize = 64 << 10;
 
@@ -51,8 +54,10 @@ pub(super) struct Connections {
     /// The scratch buffer for TLS records in both directions.
     ciphertext: Box<[u8]>,
     handshakes: Handshakes,
-    /// The closed clients whose last replies are not sent; `None` until the node begins to stop.
+    /// The closed clients whose last replies are not sent; `None` while sockets close at once.
     lingering: Option<LingeringSockets>,
+    /// When `lingering` is dropped; never, once the node has begun to stop.
+    lingering_until: Moment,
 }
 
 impl Connections {
@@ -68,6 +73,7 @@ impl Connections {
             ciphertext: buffer(),
             handshakes: Handshakes::new(tls, clock),
             lingering: None,
+            lingering_until: Moment(0),
         }
     }
 
@@ -309,6 +315,9 @@ impl Connections {
 
     /// Closes a connection and notifies the shard.
     fn close_and_notify_shard(&mut self, shard: &mut Shard, connection_id: ConnectionId) {
+        if shard.is_closing_without_quorum(connection_id) {
+            self.linger_until(self.clock.now().moment + QUORUM_LOSS_LINGER_TIME);
+        }
         self.close(connection_id);
         shard.closed(connection_id);
     }
@@ -329,7 +338,12 @@ impl Connections {
 
     /// From now on, a client's socket stays open until its last replies are sent.
     pub(super) fn linger_on_close(&mut self) {
+        self.linger_until(Moment::NEVER);
+    }
+
+    fn linger_until(&mut self, end: Moment) {
         self.lingering.get_or_insert_default();
+        self.lingering_until = self.lingering_until.max(end);
     }
 
     /// Closes the lingering sockets whose replies are sent.
@@ -337,6 +351,9 @@ impl Connections {
     pub(super) fn close_finished(&mut self) {
         if let Some(lingering) = &mut self.lingering {
             lingering.close_finished();
+            if self.clock.now().moment >= self.lingering_until {
+                self.lingering = None;
+            }
         }
     }
 

@@ -1,4 +1,4 @@
-//! The lingering close of a stopping node's clients.
+//! The lingering close of the clients of a node that stops, or has lost its quorum.
 //!
 //! The kernel answers input on a closed socket with a reset, which drops the replies that are still
 //! in the send buffer. So a socket stays open, and discards its input, until they are transmitted.

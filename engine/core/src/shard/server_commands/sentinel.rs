@@ -5,6 +5,7 @@
 
 mod election;
 mod events;
+mod quorum_loss;
 #[cfg(test)]
 mod tests;
 mod view;
@@ -20,6 +21,7 @@ use crate::shard::context::members::NodeView;
 use crate::shard::env::ShardEnv;
 pub(super) use election::Election;
 pub(crate) use events::SentinelEvents;
+pub(super) use quorum_loss::QuorumLoss;
 use view::SentinelView;
 
 const CLUSTER_PORT_ERROR: &str = "ERR SENTINEL is not available at the cluster port: use the \
@@ -39,6 +41,13 @@ impl ServerCommandCall<'_> {
         let Some(session) = self.clients.connections.session(self.connection_id) else { return };
         let view = SentinelView::new(self.env, session.is_at_sentinel_port);
         let listener_kind = session.listener_kind;
+        if which == SentinelCommand::Role
+            && listener_kind == ListenerKind::Client
+            && !view.is_at_sentinel_port
+            && self.server_commands.quorum_loss.is_cut_off()
+        {
+            return self.send_reply(write_disconnected_role);
+        }
         self.clients.connections.send_reply(self.connection_id, |reply| {
             write_reply(&view, listener_kind, (which, args), reply);
         });
@@ -57,6 +66,17 @@ pub(super) fn write_info_section(env: &ShardEnv, text: &mut String) {
     for (index, name) in names.iter().enumerate() {
         line(text, format_args!("master{index}:name={name},{state}"));
     }
+}
+
+/// Writes the ROLE of a replica that cannot reach its master. A client that has reconnected then
+/// asks its Sentinels again, whereas an error would reach the application.
+fn write_disconnected_role(reply: &mut Reply<'_>) {
+    reply.array(5);
+    reply.bulk(b"slave");
+    reply.bulk(b"?");
+    reply.integer(0);
+    reply.bulk(b"connect");
+    reply.integer(-1);
 }
 
 /// Writes the reply to ROLE or to a subcommand of SENTINEL.

@@ -336,6 +336,11 @@ impl Cluster {
         self.shard(client.node).clients.connections.get(client.connection_id).is_some()
     }
 
+    /// Whether the node has sent the client's last reply, and would close the socket now.
+    pub(super) fn is_finished(&mut self, client: Connection) -> bool {
+        self.shard(client.node).sent(client.connection_id, 0)
+    }
+
     /// Advances the clock until parked requests are retried, and runs.
     pub(super) fn retry(&mut self) {
         self.wait(RETRY);
