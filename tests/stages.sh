@@ -273,6 +273,13 @@ stage_transactions() {
 stage sentinel-jobs full nodes "job queues with Sentinel addresses while their node is killed"
 stage_sentinel_jobs() { python3 -m tests.system.load.sentinel_jobs; }
 
+stage sentinel-proxy full nodes "Sentinel clients behind a proxy, and a partition (root)"
+stage_sentinel_proxy() {
+  need_root
+  python3 -m tests.system.load.sentinel_proxy
+  python3 -m tests.system.load.sentinel_proxy --sentinel-port --seconds 10
+}
+
 stage installing full nodes "cargo install, packed crates, Debian packages and systemd (root)"
 stage_installing() {
   need_root
