@@ -159,7 +159,9 @@ fn write_master(view: &SentinelView<'_>, name: &str, master: &NodeView, reply: &
         ("failover-timeout", "0"),
         ("parallel-syncs", "0"),
     ];
-    write_node(view, name, (master, master.client.port()), "master", &fields, reply);
+    // Without this flag, node-redis would keep connecting to a dead master, and never ask again.
+    let flags = if view.is_master_disconnected { "master,disconnected" } else { "master" };
+    write_node(view, name, (master, master.client.port()), flags, &fields, reply);
 }
 
 /// Writes the fields that Sentinel reports for any server, and then `more`. Typed clients such as

@@ -180,3 +180,11 @@ fn the_sentinel_port_acts_only_as_a_sentinel() {
     assert!(!call("INFO all").contains("role:"));
     assert!(call_at(&mut cluster, A, "INFO server").contains(" redis_mode:standalone "));
 }
+
+#[test]
+fn a_master_without_a_link_is_flagged_at_once() {
+    let mut cluster = healthy_cluster();
+    assert!(call_at(&mut cluster, B, "SENTINEL MASTER mymaster").contains(" flags $6 master "));
+    cluster.remove_peer(B, A);
+    assert!(call_at(&mut cluster, B, "SENTINEL MASTER mymaster").contains(" master,disconnected "));
+}

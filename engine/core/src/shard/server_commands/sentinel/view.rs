@@ -17,6 +17,8 @@ pub(super) struct SentinelView<'a> {
     pub(super) is_usable: bool,
     /// The node that clients should use. `None` without a quorum.
     pub(super) master: Option<&'a NodeView>,
+    /// The master may be gone, although it has no successor yet.
+    pub(super) is_master_disconnected: bool,
     /// The size of a majority of the members.
     pub(super) quorum: usize,
     pub(super) is_at_sentinel_port: bool,
@@ -34,11 +36,15 @@ impl<'a> SentinelView<'a> {
         });
         let only_node = members.nodes.first().filter(|_| members.nodes.len() == 1);
         let master = chosen.or(only_node).filter(|_| is_usable);
+        // A crash closes the links at once, a second before the lease expires.
+        let is_linked = |node: &NodeView| node.id == me || env.peers.can_send_to(node.id);
         Self {
             context: &env.context,
             available,
             is_usable,
             master,
+            is_master_disconnected: !master
+                .is_some_and(|it| is_linked(it) && is_available(env, it)),
             quorum: members.nodes.len() / 2 + 1,
             is_at_sentinel_port,
         }
