@@ -35,6 +35,8 @@ struct Datagram {
     rolledBack @22 :Void;  # the receiver's start counter conflicts with that of the first update
     confirmRollback @23 :Void; # the reply to `rolledBack`, repeated while the sender runs
   }
+  locator @24 :Data;       # with `welcome`: the cluster's key groups and single-slot databases, as
+                           # two lists with a space between them; absent for "none none"
 }
 
 # An encrypted datagram for a receiver that may lack feature bit 19. Such a receiver reads it as a
@@ -136,6 +138,11 @@ struct Join {
   cluster @4 :Id;          # the cluster id that it accepted
   proposed @5 :Id;         # the cluster id that it proposes in ballot `promised`; zero if none
   wanted @6 :Id;           # the cluster that it wants to join; zero if it has found none
+  request @7 :Data;        # the locator that it insists on, as in Datagram; a list is empty if any
+                           # will do
+  locator @8 :Data;        # the locator of `cluster` and `proposed`, as in Datagram
+  hidden @9 :Join;         # with a `locator`, it holds all fields but `answer` and `wanted`:
+                           # nodes without feature bit 37 would decide the id without its locator
 }
 
 struct Ballot {
@@ -150,6 +157,7 @@ struct Refuse {
     version @2 :Versions;  # the versions that all members support; the newcomer supports none
     full @3 :UInt32;       # the cluster has reached this member limit
     unlisted @4 :Void;     # the newcomer has stored entries, but the cluster resumed without it
+    locator @5 :Data;      # the cluster's locator, which does not satisfy the newcomer's request
   }
 }
 

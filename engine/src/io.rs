@@ -78,6 +78,11 @@ pub fn serve_with_added(config: &Config, added: &AddedSettings) -> Result<(), Se
     let tls = load_tls(added)?;
     let fd_budget = FdBudget::raise_limit(config.clients_max, config.shards.get());
     let directory = DataDirectory::open(config)?;
+    let stored_locator = directory.as_ref().and_then(|it| it.wal_loader.locator()).cloned();
+    let locator_request = added.locator_request();
+    if let Some(Err(conflict)) = stored_locator.as_ref().map(|it| locator_request.check(it)) {
+        return Err(ServeError::from_locator_conflict(&conflict));
+    }
     let config = &effective_config(config, fd_budget, directory.as_ref());
     let startup_message = startup_message(config, directory.as_ref());
     let (sockets, listener) = Sockets::bind(config, added)?;
@@ -116,6 +121,7 @@ pub fn serve_with_added(config: &Config, added: &AddedSettings) -> Result<(), Se
         factory.start(directory, &reactor_waker, &admin_requests)?;
     let exposure = Exposure::of(config, added);
     let mut node = new_node(config, &exposure, me, keys, wal.as_ref(), clock.now())?;
+    node.request_locator(&locator_request, stored_locator.as_ref(), &shard_counters);
     node.set_users(users.clone());
     let resources = ReactorResources {
         clock,

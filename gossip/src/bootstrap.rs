@@ -6,12 +6,16 @@
 //! the cluster exists. Since `expected_nodes` exceeds half of all nodes, any two ballots share a
 //! node, so the second ballot proposes whatever the first may have decided. Only the node that
 //! chose the id counts as the creator.
+//!
+//! The cluster's locator is part of the proposed value. Older nodes would drop it, so to them a
+//! node that has accepted a locator other than the plain one takes no part, nor do they to it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::Duration;
 
 use piccolo_schema::ids::{ClusterId, NodeId};
+use piccolo_schema::locator::{Locator, LocatorRequest};
 use piccolo_schema::time::Moment;
 
 use crate::member::{Member, common_versions};
@@ -29,6 +33,8 @@ pub(crate) struct Bootstrap {
     promised_ballot: Ballot,
     /// The cluster id last accepted, and in which ballot.
     accepted: Option<(Ballot, ClusterId)>,
+    /// The locator that belongs to the id in `accepted`.
+    accepted_locator: Locator,
     /// Our proposal, while `promised_ballot` is our own ballot.
     proposed_cluster: Option<ClusterId>,
     /// Backoff: do not open a ballot before this time, since another node's is in progress.
@@ -62,10 +68,11 @@ impl Bootstrap {
     }
 
     /// Builds a join with our Paxos state.
-    pub(crate) const fn build_join_message(
+    pub(crate) fn build_join_message(
         &self,
         is_reply: bool,
         wanted_cluster: ClusterId,
+        locator_request: &LocatorRequest,
     ) -> Join {
         let Self { expected_nodes, promised_ballot, accepted, proposed_cluster, .. } = *self;
         Join {
@@ -75,6 +82,8 @@ impl Bootstrap {
             accepted,
             proposed: proposed_cluster,
             wanted_cluster,
+            accepted_locator: self.accepted_locator.clone(),
+            locator_request: locator_request.clone(),
         }
     }
 
@@ -96,9 +105,15 @@ impl Bootstrap {
         self.nodes.values().map(|node| node.member.clone())
     }
 
-    /// The nodes that want to join `cluster`, or have not chosen a cluster.
-    pub(crate) fn nodes_willing_to_join(&self, cluster: ClusterId) -> Vec<Member> {
-        let nodes = self.nodes.values();
+    /// The nodes that want to join `cluster`, or have not chosen a cluster, and can use `locator`.
+    pub(crate) fn nodes_willing_to_join(
+        &self,
+        cluster: ClusterId,
+        locator: &Locator,
+    ) -> Vec<Member> {
+        let can_use =
+            |node: &&BootstrapNode| node.latest_join_message.locator_request.check(locator).is_ok();
+        let nodes = self.nodes.values().filter(can_use);
         let free = nodes.filter(|node| {
             !node.latest_join_message.wanted_cluster.is_some()
                 || node.latest_join_message.wanted_cluster == cluster
@@ -180,7 +195,12 @@ impl Bootstrap {
 
     /// Paxos phase 2: once a quorum has promised our ballot, proposes and accepts the id that was
     /// last accepted, or else `own_cluster`. Returns whether it made a new proposal.
-    pub(crate) fn propose(&mut self, me: &Member, own_cluster: ClusterId) -> bool {
+    pub(crate) fn propose(
+        &mut self,
+        me: &Member,
+        own_cluster: ClusterId,
+        request: &LocatorRequest,
+    ) -> bool {
         let ballot = self.promised_ballot;
         if ballot.node != me.id || self.proposed_cluster.is_some() {
             return false;
@@ -193,9 +213,13 @@ impl Bootstrap {
         if promised.len() + 1 < needed {
             return false;
         }
-        let accepted = promised.iter().filter_map(|node| node.latest_join_message.accepted);
-        let latest = accepted.chain(self.accepted).max_by_key(|(ballot, _)| *ballot);
-        let cluster = latest.map_or(own_cluster, |(_, cluster)| cluster);
+        let joins = promised.iter().map(|node| &node.latest_join_message);
+        let accepted = joins.filter_map(|join| Some((join.accepted?, &join.accepted_locator)));
+        let own = self.accepted.map(|it| (it, &self.accepted_locator));
+        let latest = accepted.chain(own).max_by_key(|((ballot, _), _)| *ballot);
+        let cluster = latest.map_or(own_cluster, |((_, cluster), _)| cluster);
+        self.accepted_locator =
+            latest.map_or_else(|| self.new_locator(request), |(_, locator)| locator.clone());
         self.proposed_cluster = Some(cluster);
         self.accepted = Some((ballot, cluster));
         true
@@ -225,6 +249,7 @@ impl Bootstrap {
             && self.accepted != Some((ballot, cluster))
         {
             self.accepted = Some((ballot, cluster));
+            self.accepted_locator = join.accepted_locator.clone();
             changed = true;
         }
         changed
@@ -242,11 +267,31 @@ impl Bootstrap {
         (accepted + 1 >= needed).then_some(cluster)
     }
 
+    /// The locator of the id that was last accepted, and so of a decided one.
+    pub(crate) fn accepted_locator(&self) -> &Locator {
+        &self.accepted_locator
+    }
+
+    /// Whether `member` can read this node's Paxos state.
+    pub(crate) fn is_readable_by(&self, member: &Member) -> bool {
+        member.has_locator() || self.accepted_locator.is_plain()
+    }
+
+    /// The locator for a new id: plain beside an older node, or else what any node has requested.
+    fn new_locator(&self, own: &LocatorRequest) -> Locator {
+        if !self.nodes.values().all(|node| node.member.has_locator()) {
+            return Locator::default();
+        }
+        let requests =
+            self.acceptors().0.into_iter().map(|it| &it.latest_join_message.locator_request);
+        requests.fold(own.clone(), LocatorRequest::or).with_defaults()
+    }
+
     /// The other nodes that take part, and the quorum size: the highest that any of them or we
     /// expect.
     fn acceptors(&self) -> (Vec<&BootstrapNode>, usize) {
-        let participants: Vec<_> =
-            self.nodes.values().filter(|node| node.is_participant()).collect();
+        let nodes = self.nodes.values().filter(|node| self.is_readable_by(&node.member));
+        let participants: Vec<_> = nodes.filter(|node| node.is_participant()).collect();
         let most = participants
             .iter()
             .map(|node| node.latest_join_message.expected_nodes)
@@ -263,7 +308,7 @@ mod tests {
 
     /// Delivers the join of `from` to `to`.
     fn deliver(from: &(Member, Bootstrap), to: &mut (Member, Bootstrap)) {
-        let join = from.1.build_join_message(false, ClusterId::NONE);
+        let join = from.1.build_join_message(false, ClusterId::NONE, &LocatorRequest::default());
         to.1.promise_and_accept(Moment(0), from.0.id, &join, Duration::ZERO);
         to.1.record_node_and_join(Moment(0), from.0.clone(), join);
     }
@@ -276,10 +321,13 @@ mod tests {
     ) -> Option<ClusterId> {
         deliver(acceptor, proposer);
         assert!(proposer.1.open_ballot(Moment(0), &proposer.0));
-        assert!(!proposer.1.propose(&proposer.0, own_cluster), "no quorum has promised yet");
+        assert!(
+            !proposer.1.propose(&proposer.0, own_cluster, &LocatorRequest::default()),
+            "no quorum has promised yet"
+        );
         deliver(proposer, acceptor);
         deliver(acceptor, proposer);
-        assert!(proposer.1.propose(&proposer.0, own_cluster));
+        assert!(proposer.1.propose(&proposer.0, own_cluster, &LocatorRequest::default()));
         assert_eq!(proposer.1.decided_cluster(&proposer.0), None, "no quorum has accepted yet");
         deliver(proposer, acceptor);
         deliver(acceptor, proposer);

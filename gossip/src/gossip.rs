@@ -14,6 +14,7 @@ mod failure_detection;
 mod heartbeat;
 mod join;
 mod leave;
+mod locator;
 mod merge;
 mod rejoin;
 mod takeover;
@@ -26,6 +27,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use piccolo_schema::ids::{ClusterId, NodeId};
+use piccolo_schema::locator::{Locator, LocatorConflict, LocatorRequest};
 use piccolo_schema::time::Moment;
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::seq::SliceRandom;
@@ -133,6 +135,9 @@ pub struct Gossip {
     cluster: ClusterId,
     /// The cluster id that this node chose. Entering that cluster makes this node its only creator.
     own_proposed_cluster: ClusterId,
+    locator: Locator,
+    locator_request: LocatorRequest,
+    locator_conflict: Option<LocatorConflict>,
     phase: LifecyclePhase,
     seeds: Vec<SocketAddr>,
     /// Whether the caller has seed names to resolve.
@@ -217,6 +222,9 @@ impl Gossip {
             own_peer_address,
             cluster: ClusterId::NONE,
             own_proposed_cluster,
+            locator: Locator::default(),
+            locator_request: LocatorRequest::exactly(Locator::plain()),
+            locator_conflict: None,
             phase,
             seeds: Vec::new(),
             has_seed_names: matches!(start, Start::Join { .. }),
@@ -441,8 +449,8 @@ impl Gossip {
 
     /// Enters a cluster; as its creator if this node chose the cluster's id. Starts a member's
     /// timers, emits `Event::Entered`, and loads the roster of a rejoin.
-    fn enter_cluster(&mut self, now: Moment, cluster: ClusterId) {
-        self.cluster = cluster;
+    fn enter_cluster(&mut self, now: Moment, cluster: ClusterId, locator: Locator) {
+        (self.cluster, self.locator) = (cluster, locator);
         self.phase = LifecyclePhase::Member;
         self.timers = Timers::new();
         let until_probe = self.random_duration_up_to(self.config.probe_interval);

@@ -100,6 +100,11 @@ impl State {
 }
 
 impl Member {
+    /// Whether it can use a locator other than the plain one.
+    pub(crate) fn has_locator(&self) -> bool {
+        self.features & features::LOCATOR != 0
+    }
+
     pub(crate) const fn can_decrypt(&self) -> bool {
         self.features & features::ENCRYPTED_GOSSIP != 0
     }

@@ -60,7 +60,8 @@ impl Database {
         (self.0 & 16 != 0).then(|| Slot::of_hash(512 + 1021 * u16::from(self.0 & 15)))
     }
 
-    /// The slot of `key` in this database.
+    /// The slot of `key` in this database, by the plain [locator](crate::locator). Nodes must ask
+    /// the locator of their cluster instead, also for [`Self::slot`].
     #[inline]
     pub fn home(self, key: &[u8]) -> Slot {
         self.slot().unwrap_or_else(|| slot_of(key))

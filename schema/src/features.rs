@@ -131,6 +131,10 @@ pub const ANNOUNCEMENTS: u64 = 1 << 43;
 /// The node lists and closes its clients for other nodes.
 pub const CLIENT_LISTS: u64 = 1 << 44;
 
+/// The node adopts and stores its cluster's [locator](crate::locator). Not in [`SUPPORTED`], since
+/// it needs the help of the program that drives the node.
+pub const LOCATOR: u64 = 1 << 37;
+
 /// The feature bits that every node of this build has, whatever its settings and history.
 pub const SUPPORTED: u64 = DATABASES
     | SCRIPT_TEXTS

@@ -2,7 +2,8 @@
 //!
 //! * [`ids`]: the identifiers on the wire: node, cluster, slot, era, term, version.
 //! * [`time`]: monotonic time and wall-clock time, always passed in.
-//! * [`key_slot`]: which slot a key belongs to.
+//! * [`key_slot`]: the hash slot of a key in Redis Cluster.
+//! * [`locator`]: the slot that holds a key, by the settings of a cluster.
 //! * [`key`], [`long_value`], [`lender`]: keys and values as they pass from a protocol to the store
 //!   without a copy.
 //! * [`database`]: the numbered key spaces.
@@ -35,6 +36,7 @@ pub mod kv;
 pub mod lender;
 pub mod limits;
 pub mod link;
+pub mod locator;
 pub mod long_value;
 pub mod slot_message;
 pub mod time;

@@ -15,6 +15,7 @@ use piccolo_gossip::{Config, Gossip, Keys, Me, Start};
 use piccolo_schema::features;
 use piccolo_schema::ids::{ClusterId, NodeId, Slot};
 use piccolo_schema::limits::PROTOCOL;
+use piccolo_schema::locator::LocatorRequest;
 use piccolo_schema::time::{Moment, Now, UnixMillis};
 use rand::RngExt;
 
@@ -56,6 +57,8 @@ pub struct Host {
     pub has_cluster_time: bool,
     /// Whether its next process lets the members become durable voters, which 0.3.0 does not.
     pub knows_durable_voters: bool,
+    /// The locator that its next process asks for. Without a request, it has the plain one.
+    pub locator_request: Option<LocatorRequest>,
 }
 
 impl Host {
@@ -75,6 +78,7 @@ impl Host {
             clock_ahead_millis: 0,
             has_cluster_time: true,
             knows_durable_voters: true,
+            locator_request: None,
         }
     }
 
@@ -240,7 +244,11 @@ impl Instance {
             }
         }
         let config = NodeConfig { keeps: persistence, down_grace: Duration::from_secs(30) };
-        let node = Node::new(config, gossip, moment);
+        let mut node = Node::new(config, gossip, moment);
+        if let Some(request) = &host.locator_request {
+            let stored = host.drive.as_ref().and_then(|it| it.opening().locator().cloned());
+            node.request_locator(request, stored.as_ref(), &shared);
+        }
         let id = InstanceId { host: host.index, number: host.instance_count };
         let (stopping_since, last_observed) = (None, Observed::default());
         let (node_at, misplaced) = (time.now, Cell::default());

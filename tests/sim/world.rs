@@ -355,12 +355,9 @@ impl World {
                     instance.node.set_seeds(&seeds, moment);
                 }
                 NodeAction::Write(number, roster) => {
-                    instance
-                        .wal
-                        .as_mut()
-                        .expect("it has a directory")
-                        .writer
-                        .push_roster(number, roster);
+                    let writer = &mut instance.wal.as_mut().expect("it has a directory").writer;
+                    writer.set_locator(instance.node.locator().expect("it has a cluster").clone());
+                    writer.push_roster(number, roster);
                     self.wake_wal(host);
                 }
                 NodeAction::Control(control) => self.send_control(id, &control),

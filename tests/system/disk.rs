@@ -443,7 +443,7 @@ fn format_6_loads_with_all_parts_of_a_diff() {
 #[test]
 fn a_directory_gets_format_5_with_the_first_expiry_time_of_a_field() {
     let data = folder("format-5-first").join("data");
-    let mut node = node_on(&data, "always");
+    let mut node = node_on(&data, "always").flags(["--key-groups=none"]);
     let mut client = start(&mut node);
     for (command, format) in [
         ("HSETEX h FIELDS 2 a 1 b 2", 3),

@@ -41,7 +41,8 @@ fn disk_format(directory: &str) -> u8 {
 fn libraries_survive_flushes_and_a_crash_and_are_part_of_a_backup() {
     let case = folder("functions-data");
     let [data, copy] = ["data", "copy"].map(|name| case.join(name).display().to_string());
-    let mut node = Node::start_single("functions", &["--data-dir", &data, "--sync", "always"]);
+    let flags = ["--data-dir", &data, "--sync", "always", "--key-groups=none"];
+    let mut node = Node::start_single("functions", &flags);
     assert_eq!(node.connect().call_retrying(&["SCRIPT", "FLUSH"]), Reply::ok());
     assert_eq!(disk_format(&data), 3);
     load_version(&node, 7);

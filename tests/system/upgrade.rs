@@ -26,6 +26,9 @@ const SIZES: [usize; 8] = [1, 2, 3, 4, 5, 6, 200, 10_000];
 
 const WRITES_PER_STEP: u64 = 2000;
 
+/// A released node joins only a cluster without key groups.
+const NO_GROUPS: &str = "--key-groups=none";
+
 const SET_USER: &str = "ACL SETUSER u on >secret";
 
 #[derive(Clone, Copy, Debug, PartialEq, PartialOrd)]
@@ -207,7 +210,7 @@ fn an_outage_with_all_nodes_upgraded_loses_nothing() {
 #[test]
 #[ignore = "needs a released node in PICCOLO_RELEASED"]
 fn a_released_node_that_joins_gets_the_slots_that_it_can_hold() {
-    let mut cluster = Cluster::start("upgrade-late", 3, &[]);
+    let mut cluster = Cluster::start("upgrade-late", 3, &[NO_GROUPS]);
     let (mut client, admin) = (cluster.nodes[0].connect(), cluster.nodes[0].admin);
     let mut models = write_collections(&mut client, &SIZES);
     let slots: Vec<usize> =
@@ -241,7 +244,7 @@ fn a_released_node_that_joins_gets_the_slots_that_it_can_hold() {
 #[test]
 #[ignore = "needs a released node in PICCOLO_RELEASED"]
 fn collections_survive_when_their_holder_stops_beside_a_released_node() {
-    let flags = ["--replicas", "1"];
+    let flags = ["--replicas", "1", NO_GROUPS];
     let mut cluster = Cluster::start("upgrade-passed", 2, &flags);
     let mut client = cluster.nodes[0].connect();
     let models = write_collections(&mut client, &SIZES);
@@ -273,7 +276,7 @@ fn a_released_node_gets_a_slot_once_its_expiring_fields_are_gone() {
     if release() >= Release::V0_3 {
         return;
     }
-    let mut cluster = Cluster::start("upgrade-expired", 1, &[]);
+    let mut cluster = Cluster::start("upgrade-expired", 1, &[NO_GROUPS]);
     let (mut client, admin) = (cluster.nodes[0].connect(), cluster.nodes[0].admin);
     let keys: Vec<_> = (0..40).map(|at| format!("expiring{at}")).collect();
     let slots: Vec<_> = keys.iter().map(|key| slot_of(key.as_bytes()).index()).collect();
@@ -302,7 +305,7 @@ fn a_released_node_does_not_lead_the_slot_of_the_libraries() {
     if release() >= Release::V0_3 {
         return;
     }
-    let mut cluster = Cluster::start("upgrade-libraries", 3, &[]);
+    let mut cluster = Cluster::start("upgrade-libraries", 3, &[NO_GROUPS]);
     let library = "#!lua name=l\nredis.register_function('f', function() return 7 end)";
     let loaded = cluster.nodes[0].connect().call_retrying(&["FUNCTION", "LOAD", library]);
     assert_eq!(loaded, Reply::bulk(b"l"));
@@ -341,7 +344,7 @@ fn status_warns_of_a_released_node_in_a_cluster_with_users() {
     if release() >= Release::V0_3 {
         return;
     }
-    let mut cluster = Cluster::start("upgrade-warning", 1, &[]);
+    let mut cluster = Cluster::start("upgrade-warning", 1, &[NO_GROUPS]);
     assert_eq!(call_line(&mut cluster.nodes[0].connect(), SET_USER), Reply::ok());
     join_released(&mut cluster, "old");
     let admin = format!("--admin={}", cluster.nodes[0].admin.0);

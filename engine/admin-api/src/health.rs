@@ -6,6 +6,7 @@ use piccolo_schema::ids::Slot;
 use serde::{Deserialize, Serialize};
 
 use crate::clock::WrongClock;
+use crate::locator::LocatorStatus;
 use crate::refusal::RefusedNode;
 use crate::status::{
     BootstrapStatus, DiskStatus, LinkDown, MemberState, MovesHealth, NodeHealth, Status,
@@ -89,6 +90,9 @@ pub struct ExtendedClusterReply {
     /// The members whose system clocks differ from cluster time.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub wrong_clocks: Vec<WrongClock>,
+    /// The key groups and single-slot databases, once there is a cluster.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub locator: Option<LocatorStatus>,
 }
 
 impl ExtendedClusterReply {
@@ -99,6 +103,7 @@ impl ExtendedClusterReply {
             refused_nodes: Vec::new(),
             security_warnings,
             wrong_clocks: Vec::new(),
+            locator: None,
         }
     }
 }

@@ -4,6 +4,7 @@
 //! * [`health`]: the aggregated health of the cluster.
 //! * [`activity`]: hits, evictions, errors and hot keys.
 //! * [`clock`]: wrong system clocks.
+//! * [`locator`]: the key groups and single-slot databases.
 //! * [`verdict`]: OK, DEGRADED or DOWN, with advice.
 //! * [`recovery`]: what is lost if the dead members are removed after a quorum loss.
 //! * [`refusal`]: nodes that are refused their names.
@@ -15,6 +16,7 @@ pub mod activity;
 pub mod clock;
 mod deprecated;
 pub mod health;
+pub mod locator;
 pub mod recovery;
 pub mod refusal;
 pub mod ring;

@@ -2,7 +2,8 @@
 //! describes the design.
 //!
 //! `take` reads the shards' `streams` through one `node`, and the `writer` groups their pieces by
-//! slot in a `new_file`. `restore` sends what the `reader` has verified.
+//! slot in a `new_file`. `restore` sends what the `reader` has verified. First, `relocate`
+//! regroups the keys that the target has in other slots.
 
 mod deferred;
 mod error;
@@ -10,6 +11,7 @@ pub(crate) mod new_file;
 pub(crate) mod node;
 mod progress;
 pub(crate) mod reader;
+mod relocate;
 mod restore;
 mod streams;
 pub(crate) mod take;
@@ -31,6 +33,7 @@ pub(crate) use self::error::check_interrupt;
 use self::new_file::{NewFile, check_name};
 use self::node::{Node, Role};
 use self::reader::Reader;
+use self::relocate::Relocated;
 use crate::import::progress::{print_line, unix_millis};
 use crate::tls::TlsFlags;
 use crate::{interrupt, output};
@@ -115,8 +118,11 @@ pub fn restore(flags: &RestoreFlags, out: &mut dyn Write) -> Result<(), BackupEr
     let reader = open_and_verify(&flags.file).map_err(untouched)?;
     let manifest = &reader.manifest;
     if !flags.check {
-        restore::prepare(&mut node, manifest).map_err(untouched)?;
-        restore::write_slots(&mut node, &reader).map_err(|it| {
+        restore::check_empty(&mut node).map_err(untouched)?;
+        let relocated = node.locator().and_then(|it| Relocated::new(&reader, &it, &flags.file));
+        let relocated = relocated.map_err(untouched)?;
+        restore::load_libraries(&mut node, manifest).map_err(untouched)?;
+        restore::write_slots(&mut node, manifest, &relocated).map_err(|it| {
             it.and(
                 "the target has only a part of the backup: run FLUSHALL there, and restore again",
             )

@@ -8,7 +8,7 @@ mod collection;
 mod encoder;
 mod file;
 mod list;
-mod renames;
+pub(crate) mod renames;
 mod replay;
 mod report;
 mod sorter;

@@ -1,6 +1,7 @@
 //! One node's view of the whole cluster, which `piccolo status` and `piccolo top` both display.
 
 use piccolo_admin_api::health::{ClusterReply, ExtendedClusterReply};
+use piccolo_admin_api::locator::LocatorStatus;
 use piccolo_admin_api::status::{MemberState, MemberStatus, NodeHealth};
 use piccolo_admin_api::verdict::{Grade, Verdict};
 use serde::Serialize;
@@ -18,6 +19,8 @@ pub(super) struct ClusterOverview {
     #[serde(flatten)]
     pub(super) cluster: ClusterReply,
     pub(super) security_warnings: Vec<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) locator: Option<LocatorStatus>,
     #[serde(skip)]
     members: Vec<MemberStatus>,
     /// The flags that another command needs to reach the same node.
@@ -29,13 +32,25 @@ impl ClusterOverview {
     /// Fetches the state and grades it locally, so that it works with a node of any version.
     pub(super) fn fetch(flags: &QueryFlags) -> Result<Self, CliError> {
         let ExtendedClusterReply {
-            cluster, refused_nodes, security_warnings, wrong_clocks, ..
+            cluster,
+            refused_nodes,
+            security_warnings,
+            wrong_clocks,
+            locator,
+            ..
         } = http::fetch(&flags.admin, "/v1/cluster")?;
         let members: Vec<_> = http::fetch(&flags.admin, "/v1/cluster/members")?;
         let verdict = Verdict::of(&cluster, &members)
             .with_refused_nodes(&refused_nodes)
             .with_wrong_clocks(&wrong_clocks);
-        Ok(Self { verdict, cluster, security_warnings, members, flags: flags.admin.flags() })
+        Ok(Self {
+            verdict,
+            cluster,
+            security_warnings,
+            locator,
+            members,
+            flags: flags.admin.flags(),
+        })
     }
 
     /// Each member that has not left, with its own health report if it responds.

@@ -60,6 +60,10 @@ fn draw(overview: &ClusterOverview, colored: bool, out: &mut dyn Write) -> std::
     if cluster.cluster.is_some() {
         writeln!(out, "replicas {} configured", cluster.copies)?;
     }
+    if let Some(locator) = &overview.locator {
+        let (groups, databases) = (list(&locator.key_groups), list(&locator.single_slot_databases));
+        writeln!(out, "keys     --key-groups {groups} --single-slot-databases {databases}")?;
+    }
     if let Some(disk) = &cluster.disk {
         let (log, free) = (bytes(disk.log_bytes), bytes(disk.free_bytes));
         writeln!(out, "disk     {log} of WAL in {}, {free} free", escaped(&disk.directory))?;
@@ -71,6 +75,12 @@ fn draw(overview: &ClusterOverview, colored: bool, out: &mut dyn Write) -> std::
     }
     table.write(out)?;
     draw_databases(&cluster.nodes, out)
+}
+
+/// A list as its flag takes it.
+fn list(items: &[impl ToString]) -> String {
+    let words: Vec<_> = items.iter().map(|it| escaped(&it.to_string())).collect();
+    if words.is_empty() { "none".to_owned() } else { words.join(",") }
 }
 
 /// Draws the single-slot databases, each of which has to fit into one node. Draws nothing if no

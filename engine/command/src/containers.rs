@@ -182,8 +182,8 @@ pub(super) const COMMAND: &[Row] = commands! {
 pub(super) const CONFIG: &[Row] = commands! {
     "config|get" -3 [ADMIN NOSCRIPT LOADING STALE] (0 0 0) Server "2.0.0" Session(Config),
         "Return settings of this node",
-        note: "Only `atomicity` and settings that Redis also has; see \
-            [configuration](configuration.md) for the others.";
+        note: "Only `atomicity`, `key-groups`, `single-slot-databases` and settings that Redis \
+            also has; see [configuration](configuration.md) for the others.";
     "config|help" 2 [LOADING STALE UNLISTED] (0 0 0) Server "5.0.0" Session(Help),
         "Show helpful text about the subcommands";
     "config|resetstat" 2 [ADMIN NOSCRIPT LOADING STALE NOQUEUE] (0 0 0) Server "2.0.0"

@@ -7,6 +7,7 @@ use piccolo_resp::{Args, Reply};
 use piccolo_schema::database::Database;
 use piccolo_schema::ids::Version;
 use piccolo_schema::limits::VALUE_BYTES_MAX;
+use piccolo_schema::locator::Locator;
 use piccolo_schema::time::UnixMillis;
 use piccolo_store::keyspace::{Changes, EventClasses, KeyEvent, Keyspace, Lookups};
 use piccolo_store::{KeyHasher, Tables};
@@ -51,12 +52,22 @@ pub enum CrossSlotPlan {
     Sort,
 }
 
+/// [`sorts_across_slots`] with the plain locator.
+pub fn has_pattern_in_other_slot(command: &Command, args: &Args<'_>, database: Database) -> bool {
+    sorts_across_slots(Locator::plain(), command, args, database)
+}
+
 /// Whether the command is a SORT that may read keys outside the slot of the sorted key.
 #[inline]
-pub fn has_pattern_in_other_slot(command: &Command, args: &Args<'_>, database: Database) -> bool {
+pub fn sorts_across_slots(
+    locator: &Locator,
+    command: &Command,
+    args: &Args<'_>,
+    database: Database,
+) -> bool {
     command.flags.contains(Flags::MOVABLEKEYS)
         && command.cross_slot() == Some(CrossSlotPlan::Sort)
-        && sort::has_pattern_in_other_slot(args, database)
+        && sort::has_pattern_in_other_slot(locator, args, database)
 }
 
 /// The destination database of a COPY, and whether it overwrites.
@@ -64,8 +75,21 @@ pub fn has_pattern_in_other_slot(command: &Command, args: &Args<'_>, database: D
 /// # Errors
 ///
 /// The error reply for the client.
+pub fn parse_copy_options(
+    locator: &Locator,
+    args: &Args<'_>,
+    database: Database,
+) -> Result<(Database, bool), &'static str> {
+    rename::parse_copy_options(locator, args, database)
+}
+
+/// [`parse_copy_options`] with the plain locator.
+///
+/// # Errors
+///
+/// The error reply for the client.
 pub fn copy_options(args: &Args<'_>, database: Database) -> Result<(Database, bool), &'static str> {
-    rename::parse_copy_options(args, database)
+    parse_copy_options(Locator::plain(), args, database)
 }
 
 /// Copies of keys from any slots, on which a command runs as if they shared one.

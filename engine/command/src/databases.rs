@@ -3,6 +3,7 @@
 use piccolo_resp::{Args, number};
 use piccolo_schema::database::Database;
 use piccolo_schema::features::{DATABASES, SCRIPT_TEXTS};
+use piccolo_schema::locator::Locator;
 
 use super::cross_slot::CrossSlotPlan;
 use super::spec::{Command, Place};
@@ -23,6 +24,10 @@ pub const CROSS_SLOT_ERROR: &str = "CROSSSLOT Keys in request don't hash to the 
 const CROSS_SLOT_DATABASE_ERROR: &str = "CROSSSLOT Each single-slot database (16 to 31) has its \
      own slot: MOVE, COPY and a script's SELECT work only among databases 0 to 15";
 
+/// The same between two of the databases 0 to 15.
+const UNLISTED_DATABASE_ERROR: &str = "CROSSSLOT MOVE, COPY and a script's SELECT need both \
+     databases in --single-slot-databases, or neither";
+
 /// Parses a database number.
 ///
 /// # Errors
@@ -34,10 +39,19 @@ pub fn parse(text: &[u8]) -> Result<Database, &'static str> {
 }
 
 /// Like [`parse`], but fails unless keys map to the same slots there as in `other`.
-pub(super) fn parse_in_same_slot(other: Database, text: &[u8]) -> Result<Database, &'static str> {
-    Some(parse(text)?)
-        .filter(|database| database.slot() == other.slot())
-        .ok_or(CROSS_SLOT_DATABASE_ERROR)
+pub(super) fn parse_in_same_slot(
+    locator: &Locator,
+    other: Database,
+    text: &[u8],
+) -> Result<Database, &'static str> {
+    let database = parse(text)?;
+    if locator.database_slot(database) == locator.database_slot(other) {
+        Ok(database)
+    } else if database.is_cache() && other.is_cache() {
+        Err(UNLISTED_DATABASE_ERROR)
+    } else {
+        Err(CROSS_SLOT_DATABASE_ERROR)
+    }
 }
 
 /// Whether a command requires [`SCRIPT_FEATURES`], or names a database other than 0.

@@ -1,5 +1,5 @@
 //! Runs a command that needs only one slot: a command with keys, or a whole-keyspace command such
-//! as DBSIZE in a single-slot database (16 to 31).
+//! as DBSIZE in a single-slot database.
 
 use piccolo_resp::{Args, Reply};
 use piccolo_store::keyspace::Keyspace;
@@ -62,7 +62,9 @@ fn run_in_single_slot_database(
                 "CROSSSLOT A script can access only one slot, but FLUSHALL affects all slots",
             );
         }
-        _ if keyspace.database().slot().is_none() => return Err(MULTI_SLOT_DATABASE_ERROR),
+        _ if keyspace.locator().database_slot(keyspace.database()).is_none() => {
+            return Err(MULTI_SLOT_DATABASE_ERROR);
+        }
         Sweep::DbSize => sweep::count(args, keyspace, reply),
         Sweep::Keys => sweep::keys(args, keyspace, reply),
         Sweep::Scan => {

@@ -2,6 +2,7 @@
 
 use piccolo_resp::{Args, Reply};
 use piccolo_schema::database::Database;
+use piccolo_schema::locator::Locator;
 use piccolo_store::keyspace::{Key, Keyspace};
 
 use super::bad_argument::BadArgument;
@@ -32,7 +33,7 @@ pub(super) fn renamenx(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut
 
 pub(super) fn copy(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
     let (from, to) = source_and_destination(args, keyspace);
-    match parse_copy_options(args, keyspace.database()) {
+    match parse_copy_options(keyspace.locator(), args, keyspace.database()) {
         Ok((database, replace)) => {
             move_or_copy_if_allowed(
                 from,
@@ -49,10 +50,11 @@ pub(super) fn copy(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Rep
 /// MOVE: moves a key to another database in the same slot.
 pub(super) fn move_key(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
     let key = key_at(args, keyspace, 1);
-    let database = match databases::parse_in_same_slot(keyspace.database(), args.get(2)) {
-        Ok(database) => database,
-        Err(text) => return reply.error(text),
-    };
+    let database =
+        match databases::parse_in_same_slot(keyspace.locator(), keyspace.database(), args.get(2)) {
+            Ok(database) => database,
+            Err(text) => return reply.error(text),
+        };
     move_or_copy_if_allowed(key, (database, key), MoveOrCopy::Move, keyspace, reply);
 }
 
@@ -108,6 +110,7 @@ fn source_and_destination<'a>(args: &Args<'a>, keyspace: &Keyspace<'_>) -> (Key<
 
 /// Parses `[DB number] [REPLACE]`: the destination database, and whether to overwrite.
 pub(super) fn parse_copy_options(
+    locator: &Locator,
     args: &Args<'_>,
     current: Database,
 ) -> Result<(Database, bool), &'static str> {
@@ -118,7 +121,7 @@ pub(super) fn parse_copy_options(
             replace = true;
         } else if word.eq_ignore_ascii_case(b"db") && index + 1 < args.len() {
             index += 1;
-            database = databases::parse_in_same_slot(current, args.get(index))?;
+            database = databases::parse_in_same_slot(locator, current, args.get(index))?;
         } else {
             return Err("ERR syntax error");
         }

@@ -174,7 +174,7 @@ fn collect_node_health(node: &Node) -> Vec<NodeHealth> {
     let reports: BTreeMap<NodeId, &Report> = node.reports().collect();
     let replay = Report { loading: true, ..Report::default() };
     let free_bytes = |database: Database| {
-        let owners = node.target().placement.owners(database.slot()?);
+        let owners = node.target().placement.owners(node.locator()?.database_slot(database)?);
         owners.iter().filter_map(|owner| reports.get(owner)?.free_bytes()).min()
     };
     let health_of = |member: &Member| {

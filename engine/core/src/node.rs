@@ -6,6 +6,7 @@
 mod clock;
 mod departure;
 mod links;
+mod locator;
 mod member_disks;
 mod operator_log;
 mod progress;
@@ -19,7 +20,7 @@ mod wal_replay;
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use piccolo_gossip::{
@@ -27,6 +28,7 @@ use piccolo_gossip::{
     Reject, RemoveError, Roster, State,
 };
 use piccolo_schema::ids::{ClusterId, NodeId};
+use piccolo_schema::locator::Locator;
 use piccolo_schema::time::Moment;
 
 use crate::lease_grants::{Heartbeat, Heartbeats, PeerLeases};
@@ -154,6 +156,8 @@ pub struct Node {
     leaderless_since: Option<Moment>,
     /// `None` if the shards' users are not replicated.
     users: Option<NodeUsers>,
+    /// Where the shards find the cluster's locator.
+    shared_locator: Arc<OnceLock<Locator>>,
 }
 
 impl Node {
@@ -190,6 +194,7 @@ impl Node {
             logged_replication_state: LoggedReplicationState::default(),
             leaderless_since: None,
             users: None,
+            shared_locator: Arc::default(),
         }
     }
 
@@ -448,6 +453,7 @@ impl Node {
     fn on_cluster_entered(&mut self, now: Moment, cluster: ClusterId, created: bool) {
         let how = if created && !self.roster_state.is_resuming { "created" } else { "entered" };
         self.entered_cluster_at = Some(now);
+        self.publish_locator();
         self.choose_time(now);
         self.actions.push_back(NodeAction::Say(format!("{how} {cluster:?}")));
         let is_bootstrap = created && self.gossip.expect() > 1 && self.gossip.me().copies > 1;

@@ -3,12 +3,14 @@
 use hyper::body::Body;
 use hyper::{Method, Request, StatusCode};
 use piccolo_admin_api::health::{ClusterReply, ExtendedClusterReply, MovesReply};
+use piccolo_admin_api::locator::LocatorStatus;
 use piccolo_admin_api::recovery::RecoveryReply;
 use piccolo_admin_api::status::{MemberState, Status};
 use piccolo_admin_api::verdict::Verdict;
 use piccolo_admin_api::{AWAIT_LEAVE_OUTCOME_QUERY, FORCE_REMOVAL_QUERY, ring};
 use piccolo_http::{percent, query};
-use piccolo_schema::key_slot::slot_of;
+use piccolo_schema::database::Database;
+use piccolo_schema::locator::Locator;
 use serde_json::json;
 
 use super::metrics::Metrics;
@@ -119,6 +121,7 @@ fn handle_read<B>(request: &Request<B>, view: &View, metrics: &Metrics) -> Optio
         "/metrics" => metrics.reply(),
         "/v1/cluster" => {
             let mut reply = ExtendedClusterReply::of(status, diagnostics.security_warnings);
+            reply.locator = diagnostics.locator.as_ref().map(LocatorStatus::of);
             reply.wrong_clocks = diagnostics.wrong_clocks;
             reply.refused_nodes = diagnostics.refused_nodes;
             json(ok, &reply)
@@ -144,7 +147,9 @@ fn handle_read<B>(request: &Request<B>, view: &View, metrics: &Metrics) -> Optio
             let (digest, ranges) = (status.ring_digest.clone(), status.ring.clone());
             json(ok, &ring::RingReply { digest, ranges })
         }
-        "/v1/cluster/ring/locate" => handle_locate_key(query, status),
+        "/v1/cluster/ring/locate" => {
+            handle_locate_key(query, status, &diagnostics.locator.unwrap_or_default())
+        }
         "/v1/cluster/slots" => json(ok, &status.slots),
         "/v1/node" => {
             if query == Some(AWAIT_LEAVE_OUTCOME_QUERY) {
@@ -178,14 +183,14 @@ fn node(status: &Status) -> Reply {
 }
 
 /// Replies with the slot of `?key=`, its actual leader, and the leader that the ring wants.
-fn handle_locate_key(query: Option<&str>, status: &Status) -> Reply {
+fn handle_locate_key(query: Option<&str>, status: &Status, locator: &Locator) -> Reply {
     let Some(encoded) = query::parameter_values(query, "key").next() else {
         return problem(StatusCode::BAD_REQUEST, "name the key: /v1/cluster/ring/locate?key=KEY");
     };
     let Ok(key) = percent::decode(encoded.as_bytes()) else {
         return problem(StatusCode::BAD_REQUEST, "a % in the key needs two hexadecimal digits");
     };
-    let slot = slot_of(&key).number();
+    let slot = locator.slot(Database::FIRST, &key).number();
     let desired = status.ring.iter().find(|range| (range.first..=range.last).contains(&slot));
     let leading = status.slots.iter().find(|range| (range.first..=range.last).contains(&slot));
     let leader = leading.and_then(|range| range.leader.clone());

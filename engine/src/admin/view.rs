@@ -7,6 +7,7 @@ use piccolo_admin_api::clock::WrongClock;
 use piccolo_admin_api::recovery::RecoveryReply;
 use piccolo_admin_api::refusal::RefusedNode;
 use piccolo_admin_api::status::Status;
+use piccolo_schema::locator::Locator;
 
 use super::events::{ClusterEventHistory, Event};
 
@@ -36,6 +37,8 @@ pub(crate) struct Diagnostics {
     pub(crate) refused_nodes: Vec<RefusedNode>,
     pub(crate) security_warnings: Vec<String>,
     pub(crate) wrong_clocks: Vec<WrongClock>,
+    /// `None` while the node is in no cluster.
+    pub(crate) locator: Option<Locator>,
     /// A majority of disks has just returned, and elects leaders.
     pub(crate) is_electing: bool,
 }

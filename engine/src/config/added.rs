@@ -10,6 +10,7 @@ use piccolo_core::shard::{
 };
 use piccolo_program::byte_count::ByteCount;
 use piccolo_program::logger::LogFormat;
+use piccolo_schema::locator::{KeyGroups, LocatorRequest, SingleSlotDatabases};
 use piccolo_store::keyspace::EventClasses;
 use toml::Value;
 
@@ -17,6 +18,7 @@ use super::addresses::AdvertisedHosts;
 use super::flags::{ACCESS, CLIENTS, REBALANCING, env_unless_empty};
 use super::tls::TlsSettings;
 
+const LOCATION: &str = "Location of keys (fixed when the cluster is created)";
 const SENTINEL_NAME_BYTES_MAX: usize = 64;
 
 /// The settings that were added after the first release. `None` means not given.
@@ -53,6 +55,15 @@ pub struct AddedSettings {
     #[arg(id = "pipeline-order", long, help_heading = CLIENTS, value_name = "ORDER",
           env = env_unless_empty("PICCOLO_PIPELINE_ORDER"))]
     pub pipeline_order: Option<PipelineOrder>,
+    /// Key prefixes that stay in one slot, or none [default:
+    /// {bull:*}:,{bq:*}:,{dramatiq}:,{*queues:*}:]
+    #[arg(id = "key-groups", long, help_heading = LOCATION, value_name = "PATTERNS",
+          env = env_unless_empty("PICCOLO_KEY_GROUPS"))]
+    pub key_groups: Option<KeyGroups>,
+    /// Databases that behave as one Redis, such as 0,1 [default: none]
+    #[arg(id = "single-slot-databases", long, help_heading = LOCATION, value_name = "NUMBERS",
+          env = env_unless_empty("PICCOLO_SINGLE_SLOT_DATABASES"))]
+    pub single_slot_databases: Option<SingleSlotDatabases>,
     /// Users for the whole cluster, in the format of Redis' ACL file
     #[arg(id = "aclfile", long, help_heading = ACCESS, value_name = "FILE",
           env = env_unless_empty("PICCOLO_ACLFILE"))]
@@ -82,12 +93,17 @@ impl AddedSettings {
         Self { log_format: LogFormat::from_parsed_args(matches), ..parsed.unwrap_or_default() }
     }
 
+    /// The settings that this node's cluster must have.
+    pub(crate) fn locator_request(&self) -> LocatorRequest {
+        LocatorRequest::new(self.key_groups.clone(), self.single_slot_databases)
+    }
+
     /// Merges two layers of settings: `self` wins, and `lower` fills in what is unset.
     pub(super) fn over(self, lower: Self) -> Self {
         merge! { self over lower:
             advertised_hosts, sentinel_port,
             log_format, sentinel_names, event_classes, atomicity, acl_file, scrub_bytes_per_second,
-            pipeline_order;
+            pipeline_order, key_groups, single_slot_databases;
             group tls
         }
     }
@@ -103,6 +119,8 @@ impl AddedSettings {
         let word = |atomicity: Atomicity| Value::from(atomicity.to_string());
         let order = |order: PipelineOrder| Value::from(order.to_string());
         let bytes = |bytes| Value::from(ByteCount(bytes).to_string());
+        let groups = |it: &KeyGroups| Value::from(it.to_string());
+        let databases = self.single_slot_databases.map(|it| it.to_string().into());
         let scrub_rate = self.scrub_bytes_per_second.map(bytes);
         self.log_format.unwrap_or_default().to_toml()
             + &line("sentinel-name", names, vec![DEFAULT_SENTINEL_NAME].into())
@@ -115,6 +133,12 @@ impl AddedSettings {
                 order(PipelineOrder::default()),
             )
             + &line("aclfile", acl_file, "".into())
+            + &line(
+                "key-groups",
+                self.key_groups.as_ref().map(groups),
+                groups(&KeyGroups::for_job_queues()),
+            )
+            + &line("single-slot-databases", databases, "none".into())
             + &line("scrub-bytes-per-second", scrub_rate, bytes(DEFAULT_SCRUB_BYTES_PER_SECOND))
             + &self.tls.to_toml()
     }

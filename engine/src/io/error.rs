@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 use piccolo_core::node::{Persistence, Stop};
+use piccolo_schema::locator::LocatorConflict;
 use piccolo_wal::DiskError;
 
 /// Why a node cannot start or must exit. Each message is one line that says what to do.
@@ -53,7 +54,8 @@ pub enum ServeError {
         /// What is wrong with it.
         why: String,
     },
-    /// The admin token file, a TLS file or a file of users is unreadable or invalid.
+    /// A setting cannot be used: the admin token file, a TLS file or a file of users is unreadable
+    /// or invalid, or the cluster has another locator.
     #[error("{0}")]
     TokenFile(String),
     /// The data directory cannot be used.
@@ -84,6 +86,10 @@ impl ServeError {
     pub(super) fn from_disk_error(keeps: Persistence, path: &Path, error: DiskError) -> Self {
         let flag = if keeps == Persistence::Keys { "data-dir" } else { "members-dir" };
         Self::Disk { flag, path: path.to_owned(), error }
+    }
+
+    pub(super) fn from_locator_conflict(conflict: &LocatorConflict) -> Self {
+        Self::TokenFile(conflict.to_string())
     }
 
     /// 2 if the operator has to change something. 1 if the error may be transient, so that

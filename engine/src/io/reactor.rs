@@ -165,6 +165,9 @@ impl Reactor {
             }
             self.run_node_actions(now);
             self.shards.flush();
+            if let Some(conflict) = self.node.locator_conflict() {
+                return Err(ServeError::from_locator_conflict(conflict));
+            }
             if let Some(stop) = self.poll_exit(now) {
                 return ServeError::result_for_stop_reason(stop);
             }
@@ -297,8 +300,8 @@ impl Reactor {
             match action {
                 NodeAction::Send { to, datagram } => self.gossip.send(&datagram, to),
                 NodeAction::Write(number, roster) => {
-                    if let Some(wal) = &self.wal {
-                        wal.write_roster(number, roster);
+                    if let Some((wal, locator)) = self.wal.as_ref().zip(self.node.locator()) {
+                        wal.write_roster(number, roster, locator.clone());
                     }
                 }
                 NodeAction::Resolve => self.resolver.start_lookup(),

@@ -11,6 +11,7 @@ use piccolo_core::node::Persistence;
 use piccolo_core::shard::{Shard, SharedCounters};
 use piccolo_gossip::Roster;
 use piccolo_schema::ids::NodeId;
+use piccolo_schema::locator::Locator;
 use piccolo_text::log_limiter::LogLimiter;
 use piccolo_wal::message::{Block, DiskFault, DiskStatus, ReplayBatch};
 use piccolo_wal::{DiskError, StoredVotes, Writer};
@@ -49,8 +50,8 @@ struct WalWorker {
     channels: Vec<Arc<WalChannel>>,
     shard_counters: Arc<[SharedCounters]>,
     clock: Clock,
-    /// The latest roster to write, with its number.
-    pending_roster: ArrayQueue<(u64, Roster)>,
+    /// The latest roster to write, with its number and its cluster's locator.
+    pending_roster: ArrayQueue<(u64, Roster, Locator)>,
     /// The number of the last roster that is on disk.
     written_roster_number: AtomicU64,
     stores_votes: AtomicBool,
@@ -102,8 +103,8 @@ impl WalThread {
 
     /// Hands the roster to the thread, replacing any that it has not taken yet. Does not wait:
     /// `written_roster_number` says when it is on disk.
-    pub(super) fn write_roster(&self, number: u64, roster: Roster) {
-        self.worker.pending_roster.force_push((number, roster));
+    pub(super) fn write_roster(&self, number: u64, roster: Roster, locator: Locator) {
+        self.worker.pending_roster.force_push((number, roster, locator));
         self.thread.thread().unpark();
     }
 
@@ -293,7 +294,8 @@ impl WalWorker {
                 std::iter::from_fn(|| channel.blocks_to_write.pop())
                     .for_each(|block| writer.push(block));
             }
-            if let Some((number, roster)) = self.pending_roster.pop() {
+            if let Some((number, roster, locator)) = self.pending_roster.pop() {
+                writer.set_locator(locator);
                 writer.push_roster(number, roster);
             }
             if should_stop {

@@ -16,6 +16,7 @@ use piccolo_schema::features::COLLECTIONS;
 use piccolo_schema::ids::Version;
 use piccolo_schema::lender::Lender;
 use piccolo_schema::limits::VALUE_BYTES_MAX;
+use piccolo_schema::locator::Locator;
 use piccolo_schema::long_value::LongValue;
 use piccolo_schema::time::UnixMillis;
 
@@ -45,6 +46,7 @@ pub struct Keyspace<'a> {
     /// The slot's hash tables, one per database, of which one is selected.
     tables: &'a mut Tables,
     hasher: KeyHasher,
+    locator: &'a Locator,
     now: UnixMillis,
     /// The version that every write of this execution gets.
     version: Version,
@@ -101,6 +103,7 @@ impl<'a> Keyspace<'a> {
         Self {
             tables,
             hasher,
+            locator: Locator::plain(),
             now,
             version,
             changes,
@@ -131,6 +134,19 @@ impl<'a> Keyspace<'a> {
     #[inline]
     pub fn with_size_limits(self, size_limits: SizeLimits) -> Self {
         Self { size_limits, ..self }
+    }
+
+    /// Sets the cluster's locator. The default is the plain one.
+    #[must_use]
+    #[inline]
+    pub fn with_locator(self, locator: &'a Locator) -> Self {
+        Self { locator, ..self }
+    }
+
+    /// The cluster's locator, by which a command checks that a key is in this slot.
+    #[inline]
+    pub fn locator(&self) -> &'a Locator {
+        self.locator
     }
 
     /// Sets the eviction policy. Uses of entries are counted if it is LRU or LFU.

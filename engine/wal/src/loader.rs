@@ -2,6 +2,7 @@
 
 use piccolo_gossip::Roster;
 use piccolo_schema::ids::NodeId;
+use piccolo_schema::locator::Locator;
 
 use super::directory::Directory;
 use super::error::DiskError;
@@ -41,6 +42,11 @@ impl<D: Directory> WalLoader<D> {
     /// The persisted cluster id and members; empty if the directory is new.
     pub fn roster(&self) -> &Roster {
         &self.node_file.roster
+    }
+
+    /// The locator of the persisted cluster; `None` if the directory is new.
+    pub fn locator(&self) -> Option<&Locator> {
+        self.roster().cluster.is_some().then_some(&self.node_file.locator)
     }
 
     /// The id for a process that opens this directory: `random`, with a reference to the last

@@ -9,10 +9,11 @@ use std::ops::Range;
 
 use piccolo_gossip::{Roster, RosterEntry, RosterStatus, check_name};
 use piccolo_schema::ids::{ClusterId, NodeId};
+use piccolo_schema::locator::Locator;
 
 use super::bytes::{FieldReader, checksum, write_length_prefixed};
 use super::directory::{Directory, is_unreadable};
-use super::error::{DiskError, FORMAT, VOTES_FORMAT};
+use super::error::{DiskError, FORMAT, LOCATOR_FORMAT, VOTES_FORMAT};
 use super::segment;
 
 const MAGIC: &[u8] = b"PICONODE";
@@ -43,6 +44,8 @@ pub struct NodeFile {
     pub(super) format: u16,
     /// The cluster's id and the other members, as last persisted.
     pub roster: Roster,
+    /// The locator of the roster's cluster.
+    pub(super) locator: Locator,
     /// The name of the node that owns the directory.
     pub name: String,
     /// The numbers of the live segments. Other segments await deletion or have no block yet.
@@ -68,6 +71,7 @@ impl NodeFile {
         Self {
             format,
             roster,
+            locator: Locator::default(),
             name,
             live_segment_numbers: 1..1,
             rewrite_first_segment: 0,
@@ -118,10 +122,15 @@ impl NodeFile {
         let votes = if format >= VOTES_FORMAT { fields.u8()? } else { 0 };
         let votes = *[StoredVotes::None, StoredVotes::Complete, StoredVotes::AfterCrash]
             .get(usize::from(votes))?;
+        let locator = match format {
+            LOCATOR_FORMAT.. => Locator::decode(fields.length_prefixed()?)?,
+            _ => Locator::default(),
+        };
         let roster = Roster { cluster, members: read_members(fields)? };
         Some(Self {
             format,
             roster,
+            locator,
             name,
             live_segment_numbers,
             rewrite_first_segment,
@@ -130,6 +139,14 @@ impl NodeFile {
             votes,
             first_copy_to_write,
         })
+    }
+
+    /// Sets the locator, and a format that keeps out the releases that would ignore it.
+    pub(super) fn set_locator(&mut self, locator: Locator) {
+        if !locator.is_plain() {
+            self.format = self.format.max(LOCATOR_FORMAT);
+        }
+        self.locator = locator;
     }
 
     /// The first segment of the rewrite in progress, if any.
@@ -161,6 +178,9 @@ impl NodeFile {
         let mut content = [&self.roster.cluster.0.to_le_bytes(), numbers.as_flattened()].concat();
         write_length_prefixed(self.name.as_bytes(), &mut content);
         content.extend((self.format >= VOTES_FORMAT).then_some(self.votes as u8));
+        if self.format >= LOCATOR_FORMAT {
+            write_length_prefixed(self.locator.encode().as_bytes(), &mut content);
+        }
         write_members(&self.roster.members, &mut content);
         let mut bytes = frame_with_checksum(self.format, &content);
         if let Some(last_instance) = self.last_instance {

@@ -8,6 +8,7 @@ use std::io;
 use std::time::Duration;
 
 use piccolo_gossip::Roster;
+use piccolo_schema::locator::Locator;
 use piccolo_schema::time::{Moment, Now};
 
 use super::directory::{Directory, is_out_of_space};
@@ -146,6 +147,12 @@ impl<D: Directory> Writer<D> {
             failure: None,
             stats,
         }
+    }
+
+    /// Sets the cluster's locator. Call it before the first [`Self::push_roster`], so that the
+    /// cluster's id is never on disk without it.
+    pub fn set_locator(&mut self, locator: Locator) {
+        self.chain.set_locator(locator);
     }
 
     /// Queues the roster with this number for writing, replacing any queued roster.

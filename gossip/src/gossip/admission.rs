@@ -70,7 +70,7 @@ impl Gossip {
         let Some(update) = self.grant_or_refuse_name(now, from, update) else { return Ok(()) };
         self.resumed_as_only_member = false;
         self.merge(now, id, vec![update], UpdateSource::Gossip);
-        self.send_table((from, id), &Body::Welcome);
+        self.send_table((from, id), &Body::Welcome(self.locator.clone()));
         Ok(())
     }
 

@@ -4,6 +4,7 @@
 use std::net::SocketAddr;
 
 use piccolo_schema::ids::{ClusterId, NodeId};
+use piccolo_schema::locator::Locator;
 use piccolo_schema::time::Moment;
 
 use super::join::ATTEMPTS_PER_CREATE_WAIT;
@@ -21,7 +22,8 @@ impl Gossip {
         let LifecyclePhase::Creating { until } = self.phase else { return };
         let until = until.unwrap_or(now + self.config.create_wait);
         if self.seeds.is_empty() || now >= until {
-            return self.enter_cluster(now, self.own_proposed_cluster);
+            let locator = self.locator_request.with_defaults();
+            return self.enter_cluster(now, self.own_proposed_cluster, locator);
         }
         self.phase = LifecyclePhase::Creating { until: Some(until) };
         for seed in self.seeds.clone() {
@@ -57,26 +59,26 @@ impl Gossip {
             // If a member at this address refused our name, it has lost its data too.
             self.takeovers.received.forget_address(from);
         }
-        let to = member.id;
+        let (to, is_reply) = (member.id, join.is_reply);
         let backoff =
             self.random_duration_up_to(self.config.founder_silence) + self.config.join_retry;
         let takes_part = self.bootstrap.expected_nodes > 0
             && join.expected_nodes > 0
+            && self.bootstrap.is_readable_by(&member)
             && !self.knows_cluster(now);
         let changed = takes_part && self.bootstrap.promise_and_accept(now, to, &join, backoff);
         self.bootstrap.record_node_and_join(now, member, join);
         self.contact_new_nodes(others);
         let broadcast = self.advance_bootstrap(now);
-        if self.cluster.is_some() {
+        if !matches!(self.phase, LifecyclePhase::Seeking { .. }) {
             return Ok(());
         }
         if broadcast {
             self.send_joins(now);
-        } else if changed || !join.is_reply {
-            let reply = Body::Join(
-                self.bootstrap
-                    .build_join_message(true, self.pending_join.wanted_cluster(now, &self.config)),
-            );
+        } else if changed || !is_reply {
+            let wanted = self.pending_join.wanted_cluster(now, &self.config);
+            let reply =
+                Body::Join(self.bootstrap.build_join_message(true, wanted, &self.locator_request));
             let updates = self.updates_for_join_message();
             self.send(from, to, reply, updates);
         }
@@ -113,24 +115,34 @@ impl Gossip {
         }
         let me = self.me().clone();
         let opened = self.bootstrap.open_ballot(now, &me);
-        let proposed = self.bootstrap.propose(&me, self.own_proposed_cluster);
+        let proposed =
+            self.bootstrap.propose(&me, self.own_proposed_cluster, &self.locator_request);
+        let locator = self.bootstrap.accepted_locator().clone();
+        if proposed && !self.accept_locator(&locator) {
+            return false;
+        }
         if let Some(cluster) = self.bootstrap.decided_cluster(&me) {
-            self.enter_bootstrapped_cluster(now, cluster);
+            self.enter_bootstrapped_cluster(now, cluster, locator);
         }
         opened || proposed
     }
 
     /// Enters the decided cluster, and admits the other bootstrap nodes at once.
-    pub(super) fn enter_bootstrapped_cluster(&mut self, now: Moment, cluster: ClusterId) {
-        let mut nodes = self.bootstrap.nodes_willing_to_join(cluster);
-        self.enter_cluster(now, cluster);
+    pub(super) fn enter_bootstrapped_cluster(
+        &mut self,
+        now: Moment,
+        cluster: ClusterId,
+        locator: Locator,
+    ) {
+        let mut nodes = self.bootstrap.nodes_willing_to_join(cluster, &locator);
+        self.enter_cluster(now, cluster, locator);
         nodes.retain(|node| {
             !self.refuse_rollback((node.peer, node.id), &node.name)
                 && self.grant_or_refuse_name(now, node.peer, node.clone()).is_some()
         });
         self.merge(now, self.id, nodes.clone(), UpdateSource::Gossip);
         for node in nodes {
-            self.send_table((node.peer, node.id), &Body::Welcome);
+            self.send_table((node.peer, node.id), &Body::Welcome(self.locator.clone()));
         }
     }
 }
@@ -194,6 +206,12 @@ mod tests {
         };
         let from = update.peer;
         assert_eq!(gossip.handle_bootstrap_join(Moment(1), from, update, &[], join), Ok(()));
-        assert_eq!(gossip.bootstrap.build_join_message(false, ClusterId::NONE).accepted, None);
+        assert_eq!(
+            gossip
+                .bootstrap
+                .build_join_message(false, ClusterId::NONE, &gossip.locator_request)
+                .accepted,
+            None
+        );
     }
 }

@@ -135,7 +135,7 @@ impl Gossip {
         self.check_addressee(message.to)?;
         let update = message.sender_update().ok_or(Reject::Malformed(Malformed::Update))?;
         let others = message.updates.get(1..).unwrap_or(&[]);
-        self.handle_bootstrap_join(now, from, update, others, *join)
+        self.handle_bootstrap_join(now, from, update, others, join.clone())
     }
 
     /// Handles a message from a member of a cluster while this node is in none. Acts on a welcome
@@ -148,12 +148,17 @@ impl Gossip {
     ) -> Result<(), Reject> {
         let seeking = matches!(self.phase, LifecyclePhase::Seeking { .. });
         match message.body {
-            Body::Welcome | Body::Refuse(_) if !seeking || message.to != self.id => {
+            Body::Welcome(_) | Body::Refuse(_) if !seeking || message.to != self.id => {
                 Err(Reject::NoCluster)
             }
-            Body::Welcome => {
+            Body::Welcome(locator) => {
                 if self.choose_cluster(now, (from, message.from), message.cluster, false) {
-                    self.handle_welcome(now, message.from, message.cluster, message.updates);
+                    self.handle_welcome(
+                        now,
+                        message.from,
+                        (message.cluster, locator),
+                        message.updates,
+                    );
                 }
                 Ok(())
             }
@@ -191,9 +196,13 @@ impl Gossip {
         message: &Message,
     ) -> Result<(), Reject> {
         match message.body {
-            Body::Join(join) => {
+            Body::Join(ref join) => {
                 let update = message.sender_update().ok_or(Reject::Malformed(Malformed::Update))?;
                 if join.wanted_cluster == self.cluster {
+                    if let Some(why) = self.locator_refusal(&update, &join.locator_request) {
+                        self.refuse(from, update.id, why);
+                        return Ok(());
+                    }
                     return self.admit(now, from, update);
                 }
                 // The newcomer sends another join if it chooses this cluster.
@@ -249,7 +258,7 @@ impl Gossip {
         }
         self.detect_replay_announcement(&message);
         let source = match message.body {
-            Body::Table | Body::Welcome => UpdateSource::Table,
+            Body::Table | Body::Welcome(_) => UpdateSource::Table,
             _ => UpdateSource::Gossip,
         };
         let sender = (from, message.from);
@@ -292,7 +301,7 @@ impl Gossip {
                 self.last_reply_clock = clock.map(|clock| (id, clock));
                 self.handle_heartbeat((from, id), beat);
             }
-            Body::Welcome
+            Body::Welcome(_)
             | Body::Gossip
             | Body::WrongId
             | Body::Table

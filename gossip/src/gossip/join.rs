@@ -5,6 +5,7 @@ use std::iter;
 use std::net::SocketAddr;
 
 use piccolo_schema::ids::{ClusterId, NodeId};
+use piccolo_schema::locator::Locator;
 use piccolo_schema::time::Moment;
 use rand::seq::SliceRandom;
 
@@ -40,7 +41,7 @@ impl Gossip {
         self.bootstrap.drop_silent_nodes(now, self.config.founder_silence);
         self.advance_bootstrap(now);
         self.advance_rejoin(now);
-        if self.cluster.is_some() {
+        if !matches!(self.phase, LifecyclePhase::Seeking { .. }) {
             return;
         }
         self.bootstrap.forget_contacted();
@@ -78,7 +79,7 @@ impl Gossip {
     /// Requests to join the cluster `wanted`. If that is none, queries the receiver for its
     /// cluster.
     pub(super) fn send_join(&mut self, to: SocketAddr, to_id: NodeId, wanted: ClusterId) {
-        let join = self.bootstrap.build_join_message(false, wanted);
+        let join = self.bootstrap.build_join_message(false, wanted, &self.locator_request);
         let updates = self.updates_for_join_message();
         self.send(to, to_id, Body::Join(join), updates);
     }
@@ -187,14 +188,21 @@ impl Gossip {
         &mut self,
         now: Moment,
         by: NodeId,
-        cluster: ClusterId,
+        (cluster, locator): (ClusterId, Locator),
         members: Vec<Member>,
     ) {
+        // An older member admits a newcomer whatever it has requested.
+        if !self.accept_locator(&locator) {
+            if let Some(choice) = self.pending_join.current_choice(now, &self.config) {
+                self.withdraw_join(choice);
+            }
+            return;
+        }
         let Some(members) = self.pending_join.collect_welcome(by, members, self.config.members_max)
         else {
             return self.schedule_join(now);
         };
-        self.enter_cluster(now, cluster);
+        self.enter_cluster(now, cluster, locator);
         // Our roster may show that the sender has no right to its own name.
         let sender = members.iter().find(|member| member.id == by);
         let succession = sender.and_then(|it| Some(Succession::of(it, self.table.get(&it.name)?)));
@@ -204,7 +212,7 @@ impl Gossip {
         self.requeue_own_update(now);
     }
 
-    /// Handles a refused join. A name or version refusal is fatal only if it comes from an address
+    /// Handles a refused join. One for name, version or locator is fatal only from an address
     /// that this node was asked to contact or has found during the bootstrap. Missing from the
     /// roster is always fatal. A stale generation is raised and retried at once; a full cluster is
     /// only reported.
@@ -216,13 +224,18 @@ impl Gossip {
     ) {
         let is_join_address = self.join_addresses().contains(&from);
         match why {
-            Refusal::NameTaken(_) | Refusal::Version(_) if !is_join_address => {
+            Refusal::NameTaken(_) | Refusal::Version(_) | Refusal::Locator(_)
+                if !is_join_address =>
+            {
                 self.pending_join.take_choice();
             }
             Refusal::NameTaken(by) => self.stop_with_fatal(Fatal::NameTaken { by }),
             Refusal::Version(theirs) => {
                 let ours = self.me().protocol;
                 self.stop_with_fatal(Fatal::Version { theirs, ours });
+            }
+            Refusal::Locator(locator) => {
+                self.accept_locator(&locator);
             }
             Refusal::NotInRoster => self.stop_with_fatal(Fatal::Unlisted { by: from }),
             Refusal::StaleGeneration(generation) => {
@@ -340,9 +353,19 @@ mod tests {
     #[test]
     fn a_node_enters_only_once_it_knows_the_admitting_member() {
         let mut gossip = bootstrap_node("c");
-        gossip.handle_welcome(Moment(0), NodeId(1), ClusterId(7), vec![member("b", 2)]);
+        gossip.handle_welcome(
+            Moment(0),
+            NodeId(1),
+            (ClusterId(7), Locator::default()),
+            vec![member("b", 2)],
+        );
         assert_eq!(gossip.cluster(), ClusterId::NONE);
-        gossip.handle_welcome(Moment(0), NodeId(1), ClusterId(7), vec![member("a", 1)]);
+        gossip.handle_welcome(
+            Moment(0),
+            NodeId(1),
+            (ClusterId(7), Locator::default()),
+            vec![member("a", 1)],
+        );
         assert_eq!((gossip.cluster(), gossip.members().count()), (ClusterId(7), 3));
     }
 }

@@ -125,7 +125,7 @@ impl Gossip {
         if has_waited || was_alone && !self.has_seed_names {
             self.resumed_as_only_member = was_alone;
             self.own_proposed_cluster = if was_alone { cluster } else { ClusterId::NONE };
-            self.enter_bootstrapped_cluster(now, cluster);
+            self.enter_bootstrapped_cluster(now, cluster, self.locator_request.with_defaults());
         }
         // Members reply to this even during a name conflict check. It also reaches members that
         // have just entered the cluster by themselves.

@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 
 use piccolo_schema::ids::{ClusterId, NodeId};
+use piccolo_schema::locator::{Locator, LocatorRequest};
 use piccolo_schema::time::Moment;
 
 use super::clock::ClockReading;
@@ -51,8 +52,8 @@ pub(crate) enum Body {
     PingRequest { sequence: u32, target: NodeId, address: SocketAddr },
     /// A request to join. The first update describes the sender.
     Join(Join),
-    /// The join is accepted. The updates are part of the member table.
-    Welcome,
+    /// The join is accepted by a cluster with this locator. The updates are part of its table.
+    Welcome(Locator),
     /// The join is refused.
     Refuse(Refusal),
     /// The receiver does not get the name of the durable voter in the first update.
@@ -86,7 +87,7 @@ pub(crate) enum Body {
 }
 
 /// A join request, with the sender's Paxos state for the bootstrap.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(crate) struct Join {
     /// Number of nodes needed to bootstrap a cluster; 0 if the sender does not take part.
     pub(crate) expected_nodes: u16,
@@ -100,6 +101,10 @@ pub(crate) struct Join {
     pub(crate) proposed: Option<ClusterId>,
     /// The cluster that the sender wants to join, if it has found one.
     pub(crate) wanted_cluster: ClusterId,
+    /// The locator of `accepted`, and so of `proposed`.
+    pub(crate) accepted_locator: Locator,
+    /// The settings that the sender insists on: the plain locator, if it knows no other.
+    pub(crate) locator_request: LocatorRequest,
 }
 
 /// A Paxos ballot: one node's attempt to create a cluster. A higher ballot preempts a lower one.
@@ -111,7 +116,7 @@ pub(crate) struct Ballot {
 }
 
 /// Why a join is refused.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Refusal {
     /// A live node has the name.
     NameTaken(SocketAddr),
@@ -123,6 +128,8 @@ pub(crate) enum Refusal {
     Full(u32),
     /// The newcomer returns with stored entries, but the cluster resumed from rosters without it.
     NotInRoster,
+    /// The cluster has this locator, and the newcomer has requested another.
+    Locator(Locator),
 }
 
 /// A heartbeat between two members: a request, a reply, or both.

@@ -8,6 +8,7 @@ use capnp::serialize::OwnedSegments;
 use capnp::serialize_packed;
 use piccolo_schema::gossip_capnp as wire;
 use piccolo_schema::ids::{ClusterId, NodeId};
+use piccolo_schema::locator::{Locator, LocatorRequest};
 use piccolo_schema::peer_capnp::id;
 use piccolo_schema::time::Moment;
 
@@ -124,8 +125,16 @@ fn write_body(mut to: wire::datagram::Builder<'_>, body: &Body) {
             write_id(request.reborrow().init_target(), target.0);
             write_address(request.init_address(), address);
         }
-        Body::Join(join) => write_join(to.init_join(), &join),
-        Body::Welcome => to.set_welcome(()),
+        Body::Join(ref join) => write_join(to.init_join(), join),
+        Body::Welcome(ref locator) => {
+            to.set_welcome(());
+            if !locator.is_plain() {
+                to.set_locator(locator.encode().as_bytes());
+            }
+        }
+        Body::Refuse(Refusal::Locator(ref locator)) => {
+            to.init_refuse().set_locator(locator.encode().as_bytes());
+        }
         Body::Refuse(Refusal::NameTaken(by)) => {
             write_address(to.init_refuse().init_name_taken(), by);
         }
@@ -176,8 +185,18 @@ fn write_body(mut to: wire::datagram::Builder<'_>, body: &Body) {
 }
 
 fn write_join(mut to: wire::join::Builder<'_>, join: &Join) {
-    to.set_expect(join.expected_nodes);
     to.set_answer(join.is_reply);
+    if join.wanted_cluster.is_some() {
+        write_id(to.reborrow().init_wanted(), join.wanted_cluster.0);
+    }
+    if !join.accepted_locator.is_plain() {
+        to = to.init_hidden();
+        to.set_locator(join.accepted_locator.encode().as_bytes());
+    }
+    if join.locator_request != LocatorRequest::exactly(Locator::plain()) {
+        to.set_request(join.locator_request.encode().as_bytes());
+    }
+    to.set_expect(join.expected_nodes);
     write_ballot(to.reborrow().init_promised(), join.promised);
     if let Some((ballot, cluster)) = join.accepted {
         write_ballot(to.reborrow().init_accepted(), ballot);
@@ -185,9 +204,6 @@ fn write_join(mut to: wire::join::Builder<'_>, join: &Join) {
     }
     if let Some(cluster) = join.proposed {
         write_id(to.reborrow().init_proposed(), cluster.0);
-    }
-    if join.wanted_cluster.is_some() {
-        write_id(to.init_wanted(), join.wanted_cluster.0);
     }
 }
 
@@ -323,7 +339,7 @@ fn read_body(message: wire::datagram::Reader<'_>) -> Result<Body, Malformed> {
             }
         }
         Which::Join(join) => Body::Join(read_join(join?)?),
-        Which::Welcome(()) => Body::Welcome,
+        Which::Welcome(()) => Body::Welcome(read_locator(message.get_locator()?)?),
         Which::Refuse(refuse) => Body::Refuse(match refuse?.which()? {
             wire::refuse::NameTaken(by) => Refusal::NameTaken(read_unicast_address(by?)?),
             wire::refuse::Stale(generation) => Refusal::StaleGeneration(generation),
@@ -333,6 +349,7 @@ fn read_body(message: wire::datagram::Reader<'_>) -> Result<Body, Malformed> {
             }
             wire::refuse::Full(members) => Refusal::Full(members),
             wire::refuse::Unlisted(()) => Refusal::NotInRoster,
+            wire::refuse::Locator(text) => Refusal::Locator(read_locator(text?)?),
         }),
         Which::NameReserved(()) => Body::RefuseName(NameFault::Reserved),
         Which::RolledBack(()) => Body::RefuseName(NameFault::RolledBack),
@@ -377,18 +394,31 @@ fn read_ranges(ranges: wire::ranges::Reader<'_>) -> Result<Body, Malformed> {
     Ok(Body::RangeDigests { digests, is_reply: ranges.get_answer() })
 }
 
-fn read_join(join: wire::join::Reader<'_>) -> Result<Join, Malformed> {
+fn read_join(outer: wire::join::Reader<'_>) -> Result<Join, Malformed> {
+    let join = if outer.has_hidden() { outer.get_hidden()? } else { outer };
     let accepted = read_ballot(join.get_accepted()?)?;
     let cluster = ClusterId(read_id(join.get_cluster()?));
     let proposed = ClusterId(read_id(join.get_proposed()?));
     Ok(Join {
         expected_nodes: join.get_expect(),
-        is_reply: join.get_answer(),
+        is_reply: outer.get_answer(),
         promised: read_ballot(join.get_promised()?)?,
         accepted: (accepted.round > 0 && cluster.is_some()).then_some((accepted, cluster)),
         proposed: proposed.is_some().then_some(proposed),
-        wanted_cluster: ClusterId(read_id(join.get_wanted()?)),
+        wanted_cluster: ClusterId(read_id(outer.get_wanted()?)),
+        accepted_locator: read_locator(join.get_locator()?)?,
+        locator_request: match join.get_request()? {
+            [] => LocatorRequest::exactly(Locator::plain()),
+            text => LocatorRequest::decode(text).ok_or(Malformed::Encoding)?,
+        },
     })
+}
+
+fn read_locator(text: &[u8]) -> Result<Locator, Malformed> {
+    match text {
+        [] => Ok(Locator::default()),
+        text => Locator::decode(text).ok_or(Malformed::Encoding),
+    }
 }
 
 fn read_ballot(ballot: wire::ballot::Reader<'_>) -> Result<Ballot, Malformed> {

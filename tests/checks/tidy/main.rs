@@ -166,6 +166,18 @@ fn methods_of_shard_are_defined_in_two_files() {
 }
 
 #[test]
+fn nodes_locate_keys_only_by_the_locator_of_their_cluster() {
+    let mut files = product_files();
+    files.retain(|file| file.path.starts_with("engine/") && !file.is_test());
+    report(&files, |_, text| {
+        non_test_lines(text)
+            .filter(|(_, line)| line.contains(".home(") || line.contains("database.slot()"))
+            .map(|(at, _)| (at, "ignores the cluster's settings: ask its Locator".to_owned()))
+            .collect()
+    });
+}
+
+#[test]
 fn text_is_ascii() {
     report(&tracked_files(), |path, text| {
         let is_license = path.contains("LICENSE-");

@@ -10,6 +10,7 @@ use piccolo_gossip::{Action, Config, Event, Gossip, Keys, Me, Member, Roster, St
 use piccolo_schema::features;
 use piccolo_schema::ids::{ClusterId, NodeId};
 use piccolo_schema::limits::PROTOCOL;
+use piccolo_schema::locator::LocatorRequest;
 use piccolo_schema::time::Moment;
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt, SeedableRng};
@@ -46,6 +47,8 @@ pub struct Node {
     pub protocol: (u16, u16),
     /// Its feature bits.
     pub features: u64,
+    /// The locator that it asks for. Without a request, it acts as release 0.3.0 does.
+    pub locator_request: Option<LocatorRequest>,
     /// The address that it advertises: its real one, unless a test sets a wrong one.
     pub advertised: SocketAddr,
     /// The number of reachable members, if a test overrides it. Zero means fewer than half.
@@ -148,6 +151,7 @@ impl World {
             keys: self.keys.clone(),
             protocol: PROTOCOL,
             features: features::SUPPORTED,
+            locator_request: None,
             advertised: address(index as u16 + 1),
             reachable_override: None,
             last_replies: BTreeMap::new(),
@@ -203,6 +207,9 @@ impl World {
         let gossip = Gossip::new(me, start, self.config.clone(), self.now, seed);
         let gossip = node.gossip.insert(gossip.expect("the case's configuration is valid"));
         gossip.set_keys(node.keys.clone());
+        if let Some(request) = &node.locator_request {
+            gossip.request_locator(request.clone());
+        }
         if let Some(roster) = roster {
             gossip.resume(roster, true, self.now);
         }

@@ -5,7 +5,7 @@ use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::process::Command;
 use std::thread;
 
-use piccolo_wal::cluster_backup::message::Request;
+use piccolo_wal::cluster_backup::message::{LOCATOR_QUERY, Request};
 
 use crate::harness::process::folder;
 use crate::harness::resp::command;
@@ -59,6 +59,7 @@ fn relay(
     let mut input = BufReader::new(client);
     while let Some(words) = read_command(&mut input) {
         let request = words.get(2).filter(|_| words[0].starts_with(b"PICCOLO."));
+        let request = request.filter(|_| words[1..] != LOCATOR_QUERY);
         match request.map_or(Fate::Delivered, |it| before(&Request::decode(it).unwrap())) {
             Fate::Delivered => server.write_all(&command(&words))?,
             Fate::Unanswered => {

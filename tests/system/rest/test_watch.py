@@ -180,7 +180,9 @@ def test_a_released_node_that_joins_is_watched_or_named():
     # The program cannot tell us: release 0.2.0 reports itself as 0.1.0.
     version = os.environ.get("PICCOLO_RELEASED_VERSION")
     assert version in expectations, f"set PICCOLO_RELEASED_VERSION to one of {list(expectations)}"
-    with cluster(1) as (node,), Gateway(node) as rest, watching(rest) as events:
+    no_groups = "--key-groups=none"
+    with cluster(1, no_groups) as (node,), Gateway(node) as rest, watching(rest) as events:
         node.program = [os.environ["PICCOLO_RELEASED"], *node.program[1:]]
+        node.program.remove(no_groups)
         with nodes.joining(node) as newcomer:
             expectations[version](node, newcomer, rest, events)

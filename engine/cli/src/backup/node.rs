@@ -7,9 +7,10 @@ use std::time::Duration;
 use piccolo_resp::client::ServerError;
 use piccolo_resp::value;
 use piccolo_schema::ids::Slot;
+use piccolo_schema::locator::Locator;
 use piccolo_schema::time::UnixMillis;
 use piccolo_tls::{Credentials, host_of};
-use piccolo_wal::cluster_backup::message::{Operation, Request};
+use piccolo_wal::cluster_backup::message::{LOCATOR_QUERY, Operation, Request};
 
 use super::{BackupError, ConnectionFlags, check_interrupt};
 use crate::import::ImportError;
@@ -123,6 +124,20 @@ impl Node {
     pub(super) fn dump_libraries(&mut self) -> Result<Vec<u8>, BackupError> {
         let reply = self.call(&[b"FUNCTION", b"DUMP"])?;
         value::bulk(&reply).map(Vec::from).ok_or_else(|| BackupError::Malformed(self.name()))
+    }
+
+    /// The locator of the target.
+    pub(super) fn locator(&mut self) -> Result<Locator, BackupError> {
+        let query = encode_command(&[b"PICCOLO.RESTORE", LOCATOR_QUERY[0], LOCATOR_QUERY[1]]);
+        let reply = self.connection.call_all(&[query]);
+        let reply = reply.or_else(|error| check_interrupt().and(Err(error.into())))?.concat();
+        match ServerError::of_reply(&reply) {
+            Some(ServerError::Generic(_)) => Ok(Locator::default()),
+            Some(_) => Err(self.refusal(&reply)),
+            None => value::bulk(&reply)
+                .and_then(Locator::decode)
+                .ok_or_else(|| BackupError::Malformed(self.name())),
+        }
     }
 
     pub(super) fn record_time(&mut self, time: UnixMillis) -> Result<(), BackupError> {

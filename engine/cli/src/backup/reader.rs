@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use piccolo_schema::ids::Slot;
 use piccolo_store::record;
 use piccolo_wal::cluster_backup::file::{Extent, FORMAT, MAGIC, Manifest, TRAILER_BYTES};
-use piccolo_wal::cluster_backup::piece::{Piece, belongs_to};
+use piccolo_wal::cluster_backup::piece::{Piece, may_belong_to};
 
 use super::progress::PieceProgress;
 use super::{BackupError, check_interrupt};
@@ -129,7 +129,7 @@ fn check_block(slot: Slot, mut block: &[u8]) -> Option<()> {
     while !block.is_empty() {
         let mut records = Piece::take_next(&mut block).ok()??.records;
         while let Some((database, record)) = record::take_next(&mut records).ok()? {
-            belongs_to(slot, database, &record).then_some(())?;
+            may_belong_to(slot, database, &record).then_some(())?;
         }
     }
     Some(())
@@ -148,10 +148,10 @@ mod tests {
     use super::*;
     use crate::backup::writer::Writer;
 
-    /// A backup with a change of the key `k`, which it says is in `slot`.
+    /// A backup with a change of the key `{k}`, which it says is in `slot`.
     fn backup(slot: Slot) -> Vec<u8> {
         let (mut bytes, mut records) = (Vec::new(), Vec::new());
-        Record::Delete(b"k").write(&mut records);
+        Record::Delete(b"{k}").write(&mut records);
         let mut writer = Writer::new(&mut bytes).unwrap();
         writer.add(1, &Piece { kind: PieceKind::Change, slot, records: &records }).unwrap();
         let (time, libraries) = (UnixMillis(5), b"code".to_vec());

@@ -9,7 +9,7 @@ use piccolo_wal::cluster_backup::message::{DONE, MISSING, OCCUPIED, Operation};
 use super::BackupError;
 use super::node::Node;
 use super::progress::PieceProgress;
-use super::reader::Reader;
+use super::relocate::Relocated;
 use crate::import::remote::socket::Request;
 
 const PART_BYTES_MAX: usize = 128 << 10;
@@ -17,15 +17,15 @@ const BATCH_BYTES_TARGET: usize = 1 << 20;
 const BATCH_REQUESTS_MAX: usize = 1024;
 const PASSES_MAX: usize = 20;
 
-/// Checks that the target is empty, and loads the function libraries.
-pub(super) fn prepare(node: &mut Node, manifest: &Manifest) -> Result<(), BackupError> {
+/// Checks that the target is empty.
+pub(super) fn check_empty(node: &mut Node) -> Result<(), BackupError> {
     if find_missing(node, &Slot::all().collect::<Vec<_>>())?.is_none() {
         return Err(BackupError::NotEmpty(node.name(), "keys, which FLUSHALL would delete"));
     }
-    load_libraries(node, manifest)
+    Ok(())
 }
 
-fn load_libraries(node: &mut Node, manifest: &Manifest) -> Result<(), BackupError> {
+pub(super) fn load_libraries(node: &mut Node, manifest: &Manifest) -> Result<(), BackupError> {
     if node.dump_libraries()? == manifest.libraries {
         return Ok(());
     }
@@ -41,18 +41,21 @@ fn load_libraries(node: &mut Node, manifest: &Manifest) -> Result<(), BackupErro
 }
 
 /// Writes all slots, and again those that a failover has interrupted or a node has lost.
-pub(super) fn write_slots(node: &mut Node, reader: &Reader) -> Result<(), BackupError> {
-    let blocks = &reader.manifest.blocks;
-    let all: Vec<_> = blocks.keys().copied().collect();
+pub(super) fn write_slots(
+    node: &mut Node,
+    manifest: &Manifest,
+    backup: &Relocated<'_>,
+) -> Result<(), BackupError> {
+    let all: Vec<_> = Slot::all().filter(|slot| backup.bytes(*slot) > 0).collect();
     let mut missing = all.clone();
     for _ in 0..PASSES_MAX {
-        let bytes = missing.iter().flat_map(|slot| &blocks[slot]).map(|it| it.bytes).sum();
+        let bytes = missing.iter().map(|slot| backup.bytes(*slot)).sum();
         let mut progress = PieceProgress::start("restoring", bytes);
         let mut sender = Sender::new(node)?;
-        let sent = missing.iter().try_for_each(|it| sender.send_slot(reader, *it, &mut progress));
+        let sent = missing.iter().try_for_each(|it| sender.send_slot(backup, *it, &mut progress));
         sent.and_then(|()| sender.flush()).inspect_err(|_| sender.abort())?;
         // A node may have lost them too.
-        load_libraries(node, &reader.manifest)?;
+        load_libraries(node, manifest)?;
         missing = find_missing(node, &all)?.ok_or_else(|| BackupError::Written(node.name()))?;
         if missing.is_empty() {
             return Ok(());
@@ -98,12 +101,12 @@ impl<'a> Sender<'a> {
 
     fn send_slot(
         &mut self,
-        reader: &Reader,
+        backup: &Relocated<'_>,
         slot: Slot,
         progress: &mut PieceProgress,
     ) -> Result<(), BackupError> {
         let (mut unsent, mut number) = (Vec::new(), 0);
-        for block in reader.blocks(slot) {
+        for block in backup.blocks(slot) {
             for piece in block?.pieces() {
                 unsent.extend_from_slice(piece.records);
                 progress.advance(&piece);

@@ -9,6 +9,7 @@ use piccolo_resp::{Args, Reply};
 use piccolo_schema::database::Database;
 use piccolo_schema::ids::Slot;
 use piccolo_schema::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
+use piccolo_schema::locator::Locator;
 use piccolo_store::collection::{Collection, Element, Kind};
 use piccolo_store::keyspace::Keyspace;
 
@@ -55,7 +56,7 @@ pub(super) fn sort(
     reply: &mut Reply<'_>,
 ) -> HandlerResult {
     let mut options = Options::parse(&operands.args, may_store)?;
-    let slot = operands.keyspace.database().home(operands.args.get(1));
+    let slot = operands.keyspace.locator().slot(operands.keyspace.database(), operands.args.get(1));
     let stored_max = options.destination.map_or(usize::MAX, |_| operands.stored_elements_max());
     let (source, _) = operands.local_source(1, &[Kind::List, Kind::Set, Kind::SortedSet])?;
     if options.limit_range(source.len()).len().saturating_mul(options.output_patterns().len())
@@ -94,11 +95,15 @@ pub(super) fn sort(
 }
 
 /// Whether a BY or GET pattern can name a key outside the slot of the sorted key.
-pub(crate) fn has_pattern_in_other_slot(args: &Args<'_>, database: Database) -> bool {
-    let slot = database.home(args.get(1));
+pub(crate) fn has_pattern_in_other_slot(
+    locator: &Locator,
+    args: &Args<'_>,
+    database: Database,
+) -> bool {
+    let slot = locator.slot(database, args.get(1));
     // Only a hash tag without the `*` gives several elements the same slot.
     let keys = pattern_keys(args, [&b"*"[..], b"a", b"{b}", b"}"].into_iter());
-    keys.iter().any(|key| database.home(key) != slot)
+    keys.iter().any(|key| locator.slot(database, key) != slot)
 }
 
 /// The keys that the BY and GET patterns name for these elements.
@@ -266,9 +271,9 @@ impl<'a> Pattern<'a> {
         slot: Slot,
         keyspace: &mut Keyspace<'_>,
     ) -> Result<(), BadArgument> {
-        let database = keyspace.database();
+        let (locator, database) = (keyspace.locator(), keyspace.database());
         let check = |key: &[u8]| {
-            (database.home(key) == slot).then_some(()).ok_or(BadArgument::CrossSlotPattern)
+            (locator.slot(database, key) == slot).then_some(()).ok_or(BadArgument::CrossSlotPattern)
         };
         // Reject a pattern without the hash tag even if there are no elements.
         self.key_for_element(b"*").map_or(Ok(()), |key| check(&key))?;

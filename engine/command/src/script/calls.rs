@@ -299,8 +299,8 @@ impl ScriptRun<'_, '_> {
             (Place::Session(C::Command) | Place::Container(_), _) => docs::command(args, reply),
             (Place::Session(C::Help), _) => help::write(args, reply),
             (Place::Session(C::Select), _) => {
-                self.keyspace
-                    .select(databases::parse_in_same_slot(self.keyspace.database(), args.get(1))?);
+                let (locator, current) = (self.keyspace.locator(), self.keyspace.database());
+                self.keyspace.select(databases::parse_in_same_slot(locator, current, args.get(1))?);
                 reply.ok();
             }
             _ => self.run_messaging_command(command, args, reply)?,
@@ -354,8 +354,8 @@ impl ScriptRun<'_, '_> {
     /// Fails if a key is outside the script's slot. A trial run has no slot: it records the slot of
     /// the first key, and fails.
     fn check_keys(&mut self, command: &Command, args: &Args<'_>) -> Result<(), &'static str> {
-        let database = self.keyspace.database();
-        for key_slot in command.keys(args).map(|index| database.home(args.get(index))) {
+        let (locator, database) = (self.keyspace.locator(), self.keyspace.database());
+        for key_slot in command.keys(args).map(|index| locator.slot(database, args.get(index))) {
             if Some(key_slot) != self.limits.slot {
                 self.first_key_slot = self.limits.slot.is_none().then_some(key_slot);
                 return Err(if self.has_key_in_slot {
@@ -409,7 +409,8 @@ impl ScriptRun<'_, '_> {
         let database = self.keyspace.database();
         // A flush of many slots makes the script start again at a coordinator, which records it.
         if matches!(command.place, Place::Sweep(_))
-            && (database.slot().is_some() || *self.restart != Restart::Allowed)
+            && (self.keyspace.locator().database_slot(database).is_some()
+                || *self.restart != Restart::Allowed)
         {
             self.audit.record_if_flush(command, database, self.caller.actor());
         }

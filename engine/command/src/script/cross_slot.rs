@@ -8,6 +8,7 @@ use piccolo_resp::{Args, OwnedArgs, Reply, Span};
 use piccolo_schema::database::Database;
 use piccolo_schema::ids::Version;
 use piccolo_schema::lender::Lender;
+use piccolo_schema::locator::Locator;
 use piccolo_schema::time::UnixMillis;
 use piccolo_script::{Code, Host, Input, Machine, Registration, ResumableRun};
 use piccolo_store::keyspace::Keyspace;
@@ -73,10 +74,17 @@ pub struct CrossSlotScripts {
     /// Seeds `math.random` and commands such as SRANDMEMBER.
     seed: u64,
     hasher: KeyHasher,
+    locator: Locator,
     value_bytes_max: usize,
 }
 
 impl CrossSlotScripts {
+    /// Sets the cluster's locator. The default is the plain one.
+    #[must_use]
+    pub fn with_locator(self, locator: Locator) -> Self {
+        Self { locator, ..self }
+    }
+
     /// Runs the top level of a library, and returns what it registers.
     pub(crate) fn inspect_library(&self, code: &[u8]) -> Result<Vec<Registration>, String> {
         let mut machine = self.take_machine()?;
@@ -118,6 +126,7 @@ impl ScriptingState {
             durability: self.durability,
             seed: hasher.hash(&self.next_random_seed.to_le_bytes()),
             hasher,
+            locator: Locator::default(),
             value_bytes_max,
         }
     }
@@ -247,6 +256,7 @@ impl CrossSlotScript {
         // Scripts that run in one turn must not get the same TIME.
         let now = time.clock.map_or(now, |clock| UnixMillis(clock().as_millis() as u64));
         let keyspace = &mut Keyspace::new(tables, settings.hasher, now, Version::ZERO, None)
+            .with_locator(&settings.locator)
             .with_value_bytes_max(settings.value_bytes_max);
         let function_call = self.function_call.as_ref().map(OwnedArgs::args);
         let mut script_run = ScriptRun {

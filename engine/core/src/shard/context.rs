@@ -19,6 +19,7 @@ use piccolo_command::script::timer::ScriptTime;
 use piccolo_resp::Args;
 use piccolo_schema::database::Database;
 use piccolo_schema::ids::{ClusterId, NodeId, Slot};
+use piccolo_schema::locator::Locator;
 use piccolo_schema::time::{Moment, Now, UnixMillis};
 use piccolo_store::KeyHasher;
 use piccolo_store::keyspace::EventClasses;
@@ -54,6 +55,8 @@ pub(crate) struct Context {
     pub(crate) cluster: ClusterId,
     /// Hashes keys for the tables. Seeded by the cluster id, so all members get the same hashes.
     pub(crate) hasher: KeyHasher,
+    /// Maps keys to slots, as on all members.
+    pub(crate) locator: Locator,
     /// The monotonic and wall-clock time that the shard was last given.
     pub(crate) now: Now,
     pub(crate) started_at: Moment,
@@ -107,6 +110,7 @@ impl Context {
             shards,
             cluster: ClusterId::NONE,
             hasher: KeyHasher::new(ClusterId::NONE),
+            locator: Locator::default(),
             now,
             started_at: now.moment,
             started_at_wall: now.wall,
@@ -157,6 +161,14 @@ impl Context {
     /// Enters `cluster`, whose id also seeds the key hasher.
     pub(crate) fn enter_cluster(&mut self, cluster: ClusterId) {
         (self.cluster, self.hasher) = (cluster, KeyHasher::new(cluster));
+        self.adopt_locator();
+    }
+
+    /// Takes the locator that the node has published on entering its cluster.
+    pub(crate) fn adopt_locator(&mut self) {
+        if let Some(locator) = self.shared[0].locator.get() {
+            self.locator.clone_from(locator);
+        }
     }
 
     /// Whether the node has not entered a cluster yet. This corresponds to Redis' LOADING state.

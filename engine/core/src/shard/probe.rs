@@ -1,7 +1,6 @@
 //! A read-only view of a shard's slots, for tests and invariant checks.
 
 use piccolo_schema::ids::{Era, NodeId, Slot, Term, Version};
-use piccolo_schema::key_slot::slot_of;
 use piccolo_schema::slot_message::Config;
 use piccolo_schema::time::Moment;
 
@@ -90,7 +89,8 @@ impl<'a> Probe<'a> {
 
     /// Whether the cursor of a snapshot or checkpoint is inside the collection at `key`.
     pub fn is_half_sent(&self, key: &[u8]) -> bool {
-        let (slot, hash) = (slot_of(key), self.env.context.hasher.hash(key));
+        let (slot, hash) =
+            (self.env.context.locator.spread_slot(key), self.env.context.hasher.hash(key));
         let group = self.slots.local_slots[self.slots.slot_index(slot)].group.iter();
         let snapshots = group.flat_map(|group| group.snapshots()).map(|(.., cursor)| cursor);
         let checkpoint =

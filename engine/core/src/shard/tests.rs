@@ -8,6 +8,7 @@ mod failover;
 mod functions;
 mod keyspace;
 mod leader_change;
+mod locator;
 mod long_partitions;
 mod memory;
 mod message_order;

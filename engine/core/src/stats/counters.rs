@@ -1,10 +1,11 @@
 //! A shard's counters: updated by the thread that runs the shard, and published to all threads.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use piccolo_command::script::gauges::ScriptGauges;
 use piccolo_schema::database::Database;
 use piccolo_schema::ids::NodeId;
+use piccolo_schema::locator::Locator;
 use piccolo_store::keyspace::{Keyspace, Lookups};
 use piccolo_store::sizes::{DatabaseSizes, Size};
 use piccolo_store::tally::ShardTotals;
@@ -239,6 +240,8 @@ pub struct SharedCounters {
     pub scripts: Arc<ScriptGauges>,
     /// The node's users. Only the first shard's are used.
     users: Arc<SharedUsers>,
+    /// The cluster's locator, once the node has entered it. Only the first shard's is used.
+    pub(crate) locator: Arc<OnceLock<Locator>>,
     clock: ClockGauges,
     /// Hot keys, hits, evictions and errors, also of other nodes.
     pub(crate) activity: SharedActivity,

@@ -24,6 +24,7 @@ interface Problem {
 
 interface ClusterReply {
   security_warnings: string[];
+  locator?: { key_groups: string[]; single_slot_databases: number[] };
   cluster: string | null;
   seen_by: string;
   ring_digest: string;

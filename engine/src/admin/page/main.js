@@ -89,7 +89,7 @@ function draw() {
   drawRing(seen, chosen, located);
   drawLocated(seen, located);
   drawMoves(seen.cluster.moves);
-  drawDatabases(seen.cluster.nodes);
+  drawDatabases(seen.cluster);
   drawDisk(seen.cluster.disk);
   drawHistory(seen);
 }

@@ -173,16 +173,18 @@ function drawList(id, heads, rows) {
   show(id, table(rows.slice(0, LIST_ROWS_SHOWN)), rest.length && more);
 }
 
-// Nodes report only the databases that live in a single slot. All other keys span the slots.
-/** @type {(nodes: NodeHealth[]) => void} */
-function drawDatabases(nodes) {
+// Nodes report only the databases 16 to 31 separately.
+/** @type {(cluster: ClusterReply) => void} */
+function drawDatabases({ nodes, locator }) {
   /** @param {NodeHealth} node */
   const led = ({ name, databases = [] }) => databases.map((database) => ({ ...database, name }));
   const whole = nodes.flatMap(led).sort((one, other) => one.number - other.number);
   const spread = Math.max(0, sum(nodes, (of) => of.keys) - sum(whole, (of) => of.keys));
   const rows = whole.map((of) => [`${of.number}`, count(of.keys), bytes(of.bytes), of.name]);
   const heads = ["Number", "Keys", "Size", "Led by"];
-  drawList("databases", heads, [["0 to 15", count(spread), "-", "all"], ...rows]);
+  const listed = locator?.single_slot_databases.join(", ");
+  const leaders = listed ? `all; one node for ${listed}` : "all";
+  drawList("databases", heads, [["0 to 15", count(spread), "-", leaders], ...rows]);
 }
 
 /** @type {(seen: Survey) => void} */

@@ -152,10 +152,11 @@ fn relay_output(output: impl Read, name: &str, is_muted: &AtomicBool) -> bool {
 }
 
 /// Whether to hide a variable from the children. Settings would conflict with the planned flags;
-/// only the CORS origins are passed on.
+/// only those that `dev` never sets, and that applications depend on, are passed on.
 fn is_env_var_hidden_from_children(variable: &str) -> bool {
     let is_setting = variable.starts_with("PICCOLO_") || variable.starts_with("CERIALIZER_");
-    is_setting && variable != "CERIALIZER_CORS_ORIGINS"
+    let passed = ["CERIALIZER_CORS_ORIGINS", "PICCOLO_KEY_GROUPS", "PICCOLO_SINGLE_SLOT_DATABASES"];
+    is_setting && !passed.contains(&variable)
 }
 
 #[cfg(test)]

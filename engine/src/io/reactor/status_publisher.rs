@@ -88,6 +88,7 @@ impl StatusPublisher {
             refused_nodes: node.refused_nodes(),
             security_warnings: self.security_warnings(node, &status.name),
             wrong_clocks: node.wrong_clocks(),
+            locator: node.locator().cloned(),
             is_electing: node.is_electing(),
         });
         self.view.publish(status);

@@ -11,6 +11,10 @@ use crate::bytes::FieldReader;
 /// How long a shard holds commits for one attempt at a cut. Idle locks last longer.
 pub const HOLD_LEASE: Duration = Duration::from_secs(2);
 
+/// The arguments with which `PICCOLO.RESTORE` returns the cluster's encoded locator. Release 0.3.0
+/// replies with `ERR`, and is only in clusters with the plain one.
+pub const LOCATOR_QUERY: [&[u8]; 2] = [b"GET", b"LOCATOR"];
+
 /// The request has succeeded. To a check: the slot is restored.
 pub const DONE: &[u8] = b"+DONE\r\n";
 /// The slot has no keys but those of this restore, which must send it from its first part.

@@ -2,6 +2,7 @@
 
 use piccolo_schema::database::Database;
 use piccolo_schema::ids::Slot;
+use piccolo_schema::locator::Locator;
 use piccolo_store::record::{NotARecord, Record};
 
 /// The origin of a piece's records.
@@ -54,10 +55,33 @@ impl<'a> Piece<'a> {
     }
 }
 
-/// Whether a record changes nothing but clients' keys in `slot`.
+/// Whether a record changes nothing but clients' keys in `slot`, by the plain locator.
 pub fn belongs_to(slot: Slot, database: Database, record: &Record<'_>) -> bool {
+    is_located_in(Locator::plain(), slot, database, record)
+}
+
+/// Whether a record changes nothing but clients' keys that `locator` puts in `slot`.
+pub fn is_located_in(
+    locator: &Locator,
+    slot: Slot,
+    database: Database,
+    record: &Record<'_>,
+) -> bool {
+    has_only_keys(database, record, |database, key| locator.slot(database, key) == slot)
+}
+
+/// As [`is_located_in`], for a cluster whose locator is unknown.
+pub fn may_belong_to(slot: Slot, database: Database, record: &Record<'_>) -> bool {
+    has_only_keys(database, record, |database, key| Locator::is_possible_slot(database, key, slot))
+}
+
+fn has_only_keys(
+    database: Database,
+    record: &Record<'_>,
+    fits: impl Fn(Database, &[u8]) -> bool,
+) -> bool {
     let is_inside = |database: Database, key: Option<&[u8]>| {
-        database != Database::SYSTEM && key.is_none_or(|key| database.home(key) == slot)
+        database != Database::SYSTEM && key.is_none_or(|key| fits(database, key))
     };
     is_inside(database, record.key())
         && !matches!(record, Record::Rename(it) if !is_inside(it.database, Some(it.target)))

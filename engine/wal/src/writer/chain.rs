@@ -6,6 +6,7 @@ use std::io;
 
 use piccolo_gossip::Roster;
 use piccolo_schema::ids::NodeId;
+use piccolo_schema::locator::Locator;
 
 use crate::directory::{Directory, is_out_of_space};
 use crate::message::Block;
@@ -106,6 +107,10 @@ impl<D: Directory> SegmentChain<D> {
     pub(super) fn write_roster(&mut self, roster: &Roster) -> io::Result<()> {
         self.node_file.roster.clone_from(roster);
         self.node_file.write(&mut self.directory)
+    }
+
+    pub(super) fn set_locator(&mut self, locator: Locator) {
+        self.node_file.set_locator(locator);
     }
 
     pub(super) fn stores_votes(&self) -> bool {

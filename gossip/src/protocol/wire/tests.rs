@@ -50,6 +50,7 @@ fn bodies() -> Vec<Body> {
         accepted: Some((ballot, ClusterId(8))),
         proposed: Some(ClusterId(4)),
         wanted_cluster: ClusterId(5),
+        ..Join::default()
     };
     vec![
         Body::Ping(u32::MAX),
@@ -57,7 +58,7 @@ fn bodies() -> Vec<Body> {
         Body::PingRequest { sequence: 2, target: NodeId(1), address },
         Body::Join(Join::default()),
         Body::Join(join),
-        Body::Welcome,
+        Body::Welcome(Locator::default()),
         Body::Refuse(Refusal::NameTaken(address)),
         Body::Refuse(Refusal::StaleGeneration(u64::MAX)),
         Body::Gossip,
@@ -104,6 +105,49 @@ fn as_many_updates_as_fit_are_sent_and_the_largest_always_fits() {
         let (_, count) = encode_fitting(&sent, DATAGRAM_BYTES_MIN - OVERHEAD_BYTES_MAX);
         assert_eq!(count, 1, "{:?} has no room for one update", sent.body);
     }
+}
+
+fn longest_locator() -> Locator {
+    let tag = "a".repeat(piccolo_schema::locator::KEY_GROUPS_BYTES_MAX - 2);
+    Locator::decode(format!("{{{tag}}} 0,1,2,3,4,5,6,7,8,9,10,11,12,13,14,15").as_bytes()).unwrap()
+}
+
+fn join_with_longest_locator() -> Join {
+    let (promised, cluster) = (Ballot { round: 9, node: NodeId(u128::MAX) }, ClusterId(u128::MAX));
+    Join {
+        expected_nodes: 3,
+        is_reply: true,
+        promised,
+        accepted: Some((promised, cluster)),
+        proposed: Some(cluster),
+        wanted_cluster: cluster,
+        accepted_locator: longest_locator(),
+        locator_request: LocatorRequest::exactly(&longest_locator()),
+    }
+}
+
+#[test]
+fn the_longest_locator_leaves_room_for_the_updates_that_its_message_needs() {
+    let update = Member { state: State::Leaving, accusers: Vec::new(), ..largest_update(1) };
+    for (body, updates) in [
+        (Body::Join(join_with_longest_locator()), 1),
+        (Body::Welcome(longest_locator()), 2),
+        (Body::Refuse(Refusal::Locator(longest_locator())), 0),
+    ] {
+        let mut sent = message(body, vec![update.clone(); updates]);
+        sent.from_name = "n".repeat(NAME_BYTES_MAX);
+        let (datagram, _) = encode_fitting(&sent, DATAGRAM_BYTES_MIN - OVERHEAD_BYTES_MAX);
+        assert_eq!(decode(&datagram), Ok(sent));
+    }
+}
+
+#[test]
+fn the_released_fields_of_a_join_hide_a_proposal_with_a_locator() {
+    let mut builder = Builder::new_default();
+    write_join(builder.init_root(), &join_with_longest_locator());
+    let join = builder.get_root_as_reader::<wire::join::Reader<'_>>().unwrap();
+    assert_eq!(join.get_expect(), 0);
+    assert!(!join.has_promised() && !join.has_cluster() && !join.has_proposed());
 }
 
 /// The bytes of a message before they are packed.

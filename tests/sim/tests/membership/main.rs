@@ -11,6 +11,7 @@ mod failure;
 mod figures;
 mod foreign;
 mod keys_and_versions;
+mod locators;
 mod malformed;
 mod naming;
 mod replay;

@@ -12,8 +12,11 @@ use piccolo_resp::prefix::CommandPrefix;
 use piccolo_resp::{Args, Span};
 use piccolo_schema::database::Database;
 use piccolo_schema::ids::Slot;
+use piccolo_schema::locator::Locator;
 use piccolo_store::LONG_VALUE_BYTES_MIN;
 
+use super::dispatch::moved::{differ, hash_slots};
+use super::session::{ListenerKind, Session};
 use crate::shard::transport::ConnectionId;
 
 /// Maximum commands that are prefetched and executed together: their entries fit the L1 cache.
@@ -137,33 +140,42 @@ pub(super) fn resolve(
 /// that never takes the fast path, such as WATCH.
 #[inline]
 pub(super) fn shared_slot(
+    locator: &Locator,
     command: &Command,
-    database: Database,
+    session: &Session,
     args: &Args<'_>,
 ) -> Option<(Slot, usize)> {
     let first = usize::from(command.keys.first);
     let may_use_fast_path =
         first != 0 && matches!(command.place, Place::Slot(_) | Place::Split(..));
     if may_use_fast_path && command.keys.is_single_key() {
-        return Some((database.home(args.get(first)), first));
+        return Some((locator.slot(session.database, args.get(first)), first));
     }
-    shared_slot_of_several_keys(command, database, args)
+    shared_slot_of_several_keys(locator, command, session, args)
 }
 
 #[inline(never)]
 fn shared_slot_of_several_keys(
+    locator: &Locator,
     command: &Command,
-    database: Database,
+    session: &Session,
     args: &Args<'_>,
 ) -> Option<(Slot, usize)> {
     let waits = || Blocking::parse(command, args).is_some_and(|it| it.timeout != Timeout::NoWait);
+    let database = session.database;
     match command.place {
+        // Keys that only the locator puts together must get CROSSSLOT.
+        _ if session.listener_kind == ListenerKind::Cluster
+            && differ(hash_slots(command, args)) =>
+        {
+            None
+        }
         _ if command.flags.contains(Flags::BLOCKING) && waits() => None,
         Place::Slot(_) | Place::Split(..) if command.keys.first != 0 => {
-            slot_of_all(command.keys(args), database, args)
+            slot_of_all(locator, command.keys(args), database, args)
         }
         Place::Script(_) => {
-            slot_of_all(declared_keys(args.get(2), args.len()).ok()?, database, args)
+            slot_of_all(locator, declared_keys(args.get(2), args.len()).ok()?, database, args)
         }
         _ => None,
     }
@@ -171,13 +183,14 @@ fn shared_slot_of_several_keys(
 
 /// The slot that the keys at these indices share, with the first index.
 pub(super) fn slot_of_all(
+    locator: &Locator,
     mut keys: impl Iterator<Item = usize>,
     database: Database,
     args: &Args<'_>,
 ) -> Option<(Slot, usize)> {
     let first = keys.next()?;
-    let slot = database.home(args.get(first));
-    keys.all(|index| database.home(args.get(index)) == slot).then_some((slot, first))
+    let slot = locator.slot(database, args.get(first));
+    keys.all(|index| locator.slot(database, args.get(index)) == slot).then_some((slot, first))
 }
 
 impl ParsedCommand {

@@ -16,6 +16,7 @@ use piccolo_resp::Args;
 use piccolo_schema::database::Database;
 use piccolo_schema::ids::Slot;
 use piccolo_schema::link::RequestKind;
+use piccolo_schema::locator::Locator;
 
 use super::Clients;
 use super::batch::{ParsedCommand, Rejection};
@@ -86,12 +87,15 @@ impl DispatchResult {
 
 impl Invocation<'_> {
     /// The single slot that answers the command in `database`, if there is one.
-    fn slot_in(&self, database: Database) -> Option<Slot> {
+    fn slot_in(&self, locator: &Locator, database: Database, port: ListenerKind) -> Option<Slot> {
         match self.command.place {
             Place::Slot(_) | Place::Split(..) | Place::Across(_) => {
-                self.slot_of(self.command.keys(&self.args), database)
+                self.slot_of(locator, self.command.keys(&self.args), database)
             }
-            Place::Sweep(sweep) if sweep != Sweep::FlushAll => database.slot(),
+            // On the cluster port, a sweep covers only the slots of this node.
+            Place::Sweep(sweep) if sweep != Sweep::FlushAll && port != ListenerKind::Cluster => {
+                locator.database_slot(database)
+            }
             _ => None,
         }
     }
@@ -99,10 +103,11 @@ impl Invocation<'_> {
     /// The slot that the keys at these indices share.
     pub(crate) fn slot_of(
         &self,
+        locator: &Locator,
         keys: impl Iterator<Item = usize>,
         database: Database,
     ) -> Option<Slot> {
-        super::batch::slot_of_all(keys, database, &self.args).map(|(slot, _)| slot)
+        super::batch::slot_of_all(locator, keys, database, &self.args).map(|(slot, _)| slot)
     }
 }
 
@@ -250,8 +255,10 @@ impl Clients {
                 &error,
             ));
         }
-        let slot =
-            call.slot.filter(|_| database == session.database).or_else(|| call.slot_in(database));
+        let slot = call
+            .slot
+            .filter(|_| database == session.database)
+            .or_else(|| call.slot_in(&env.context.locator, database, listener_kind));
         if session.pushes.is_some() {
             let (messaging, mut io) = self.messaging_with_io(slots, env);
             if let Some(result) = messaging.before_command(&mut io, &Invocation { slot, ..*call }) {
@@ -332,9 +339,8 @@ impl Clients {
         listener_kind: ListenerKind,
         database: Database,
     ) -> DispatchResult {
-        let Invocation { command, slot, ref args, .. } = *call;
-        if command_routing_error(slots, &env.context, listener_kind, slot, command, args).is_none()
-        {
+        let Invocation { command, ref args, .. } = *call;
+        if command_routing_error(slots, &env.context, listener_kind, command, args).is_none() {
             let (messaging, mut io) = self.messaging_with_io(slots, env);
             if let Some(result) = messaging.run_blocking(&mut io, call) {
                 return result;
@@ -356,9 +362,7 @@ impl Clients {
         let (Invocation { connection_id, command, ref args, slot, resp_bytes, .. }, context) =
             (*call, &env.context);
         let Self { connections, forwarder, .. } = self;
-        if let Some(text) =
-            command_routing_error(slots, context, listener_kind, slot, command, args)
-        {
+        if let Some(text) = command_routing_error(slots, context, listener_kind, command, args) {
             return refuse_and_fail_transaction(connections, connection_id, &text);
         }
         if command_needs_coordinator(context, (command, args), database, slot.is_some())
@@ -409,7 +413,7 @@ impl Clients {
         let is_begun = match command.place {
             Place::Sweep(sweep) => sweep_kind(context, sweep, args).map(|kind| {
                 let swept = swept_slots(slots, context, listener_kind);
-                let sweep = sweep::Sweep::new(kind, database, swept)
+                let sweep = sweep::Sweep::new(kind, &context.locator, database, swept)
                     .skipping_empty_slots(context.members.all_report_empty_slots());
                 begin_task(connections, context, connection_id, || sweep.into_task())
             }),
@@ -420,7 +424,8 @@ impl Clients {
                 }
             }
             _ => CrossSlotStrategy::of(command).ok_or(CROSS_SLOT_ERROR).map(|how| {
-                let cross_slot = || cross_slot_task(command, how, database, args);
+                let locator = context.locator.clone();
+                let cross_slot = || cross_slot_task(command, how, locator, database, args);
                 begin_task(connections, context, connection_id, cross_slot)
             }),
         };

@@ -4,7 +4,6 @@ use piccolo_command as command;
 use piccolo_command::Command;
 use piccolo_resp::Args;
 use piccolo_resp::parse::{Limits, Parsed, Parser};
-use piccolo_schema::database::Database;
 use piccolo_schema::ids::Slot;
 use piccolo_store::prefetch;
 
@@ -13,7 +12,7 @@ use super::batch::{
     BATCH_COMMANDS_MAX, Batch, KeyLocation, ParsedCommand, Rejection, resolve, shared_slot,
 };
 use super::connection::Connection;
-use super::session::Pause;
+use super::session::{Pause, Session};
 use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
 use crate::shard::slots::Slots;
@@ -85,7 +84,7 @@ impl Clients {
                     let key_location = command
                         .as_ref()
                         .ok()
-                        .and_then(|row| locate_keys(slots, context, row, session.database, &args));
+                        .and_then(|row| locate_keys(slots, context, row, session, &args));
                     let item = ParsedCommand::new(command, first..first + arguments, at..end);
                     batch.commands.push(ParsedCommand { key_location, ..item });
                     at = end;
@@ -205,10 +204,10 @@ fn locate_keys(
     slots: &Slots,
     context: &Context,
     command: &Command,
-    database: Database,
+    session: &Session,
     args: &Args<'_>,
 ) -> Option<KeyLocation> {
-    let (slot, first) = shared_slot(command, database, args)?;
+    let (slot, first) = shared_slot(&context.locator, command, session, args)?;
     Some(locate_key(slots, context, slot, args.get(first)))
 }
 

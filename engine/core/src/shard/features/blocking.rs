@@ -112,7 +112,7 @@ impl BlockedClients {
             }
             _ => {}
         }
-        let runs = key_runs(&args, it.keys.clone(), database);
+        let runs = key_runs(&io.env.context.locator, &args, it.keys.clone(), database);
         if runs.len() > RUNS_MAX {
             return io.connections.send_error(connection_id, TOO_MANY_SLOTS_ERROR);
         }

@@ -119,7 +119,7 @@ impl Tracking {
         }
         (self.last_key_number, self.key_bytes) =
             (self.last_key_number + 1, self.key_bytes + key.len());
-        let to = Target::Leader(at.home(key), at);
+        let to = Target::Leader(io.env.context.locator.slot(at, key), at);
         let request =
             io.send(&self.answers, self.last_key_number, to, &Direct::Track { key }.encode());
         let (key, readers) = (Bytes::copy_from_slice(key), [client].into());

@@ -55,7 +55,7 @@ impl<O: Observer> Replicas<O> {
         let LocalSlot { table, group: Some(group), .. } = local_slot else { return false };
         let version = group.next_version();
         let full = context.may_be_full() && call.command.needs_memory() && context.is_full();
-        let Context { hasher, memory, counters, members, .. } = context;
+        let Context { hasher, locator, memory, counters, members, .. } = context;
         if full || members.lacks_feature_for(call.command, &call.args) {
             // Only the slow path can evict or refuse the command.
             return false;
@@ -69,6 +69,7 @@ impl<O: Observer> Replicas<O> {
             #[inline(always)]
             |table| {
                 let mut keyspace = Keyspace::new(table, *hasher, now.wall, version, changes)
+                    .with_locator(locator)
                     .with_size_limits(memory.size_limits.get())
                     .with_policy(memory.policy)
                     .with_lender(call.shared_command_buffers)

@@ -38,12 +38,13 @@ impl<O: Observer> Replicas<O> {
         let LocalSlot { table, group: Some(group), .. } = &mut self.local_slots[slot_index] else {
             return None;
         };
-        let Context { hasher, now, memory, counters, members, .. } = &mut env.context;
+        let Context { hasher, locator, now, memory, counters, members, .. } = &mut env.context;
         let (version, alone) = (group.next_version(), group.is_alone());
         let changes = (!alone || self.feed.has_consumers()).then_some(&mut self.scratch.changes);
         let dirty =
             table.modify_and_update_totals(&mut counters.entry_and_byte_totals, slot, |table| {
                 let mut keyspace = Keyspace::new(table, *hasher, now.wall, version, changes)
+                    .with_locator(locator)
                     .with_size_limits(memory.size_limits.get())
                     .with_policy(memory.policy)
                     .with_lacking_features(members.lacking_features())

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use piccolo_resp::Args;
 use piccolo_schema::ids::Slot;
-use piccolo_wal::cluster_backup::message::{Operation, Request};
+use piccolo_wal::cluster_backup::message::{LOCATOR_QUERY, Operation, Request};
 
 use super::dispatch::ServerCommandCall;
 use crate::shard::clients::Clients;
@@ -21,6 +21,11 @@ pub(super) type AuditedRuns = VecDeque<(ConnectionId, &'static str, u64)>;
 impl ServerCommandCall<'_> {
     /// Returns false if it must wait for earlier commands.
     pub(super) fn backup_or_restore(&mut self, args: &Args<'_>, restores: bool) -> bool {
+        if restores && [args.get(1), args.get(2)] == LOCATOR_QUERY {
+            let locator = self.env.context.locator.encode();
+            self.send_reply(|reply| reply.bulk(locator.as_bytes()));
+            return true;
+        }
         let slot = str::from_utf8(args.get(1)).ok().and_then(|it| Slot::new(it.parse().ok()?));
         let request = Request::decode(args.get(2)).filter(|it| match it.operation {
             Operation::RecordTime => slot == Some(Slot::default()),

@@ -22,8 +22,9 @@ impl ServerCommandCall<'_> {
         match parse(&self.env.context, args) {
             Ok((page, slot)) => {
                 let only_slots = slot.map(|slot| std::iter::once(slot).collect());
-                let sweep = Sweep::new(page, session.database, only_slots)
-                    .skipping_empty_slots(self.env.context.members.all_report_empty_slots());
+                let sweep =
+                    Sweep::new(page, &self.env.context.locator, session.database, only_slots)
+                        .skipping_empty_slots(self.env.context.members.all_report_empty_slots());
                 self.begin_task(|| sweep.into_task())
             }
             Err(text) => self.refuse(text),

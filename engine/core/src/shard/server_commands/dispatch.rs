@@ -79,7 +79,12 @@ impl ServerCommandCall<'_> {
             C::Auth => return self.auth(args),
             C::Select => self.select(args.get(1)),
             C::Reset => {
-                select_database(&mut self.clients.connections, self.connection_id, Database::FIRST);
+                select_database(
+                    &mut self.clients.connections,
+                    &self.env.context.locator,
+                    self.connection_id,
+                    Database::FIRST,
+                );
                 self.send_reply(|reply| reply.status("RESET"));
                 if let Some(session) = self.clients.connections.session(self.connection_id) {
                     session.reset();
@@ -162,7 +167,12 @@ impl ServerCommandCall<'_> {
         let Some(session) = self.clients.connections.session(self.connection_id) else { return };
         match selectable_database(&self.env.context, session.listener_kind, word) {
             Ok(database) => {
-                select_database(&mut self.clients.connections, self.connection_id, database);
+                select_database(
+                    &mut self.clients.connections,
+                    &self.env.context.locator,
+                    self.connection_id,
+                    database,
+                );
                 self.send_ok();
             }
             Err(text) => self.send_error(&text),

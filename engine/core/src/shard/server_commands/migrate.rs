@@ -28,7 +28,8 @@ impl ServerCommandCall<'_> {
         let target = options.host_and_port.as_deref().unwrap_or("invalid");
         let detail = format!("target {target}, database {database}, keys {}", options.keys.len());
         let (owned, me) = (args.owned(&self.env.shared_command_buffers), context.me);
-        let is_begun = self.begin_task(|| migrate::task(owned, options, database, me));
+        let locator = context.locator.clone();
+        let is_begun = self.begin_task(|| migrate::task(owned, options, locator, database, me));
         if is_begun {
             self.audit("migrate", detail.as_bytes());
             let bytes = args.iter().map(|word| bulk_bytes(word.len())).sum();

@@ -14,7 +14,7 @@ use piccolo_schema::key_slot::slot_of;
 use super::dispatch::ServerCommandCall;
 use super::info;
 use crate::shard::clients::backpressure::budget::MULTI_QUEUE_OOM_ERROR;
-use crate::shard::clients::dispatch::moved::{CROSS_SLOT, routing_error};
+use crate::shard::clients::dispatch::moved::{CROSS_SLOT, differ, hash_slots, routing_error};
 use crate::shard::clients::session::{ListenerKind, Pause};
 use crate::shard::features::keyspace::sweep::Sweep;
 use crate::shard::features::keyspace::sweep::dispatch::{sweep_kind, swept_slots};
@@ -90,10 +90,7 @@ impl ServerCommandCall<'_> {
         if let Some(error) = self.execabort_error_for(&queue) {
             return self.refuse_exec(&error);
         }
-        let mut slots = queue.iter().filter_map(|queued| queued.slot);
-        if listener_kind == ListenerKind::Cluster
-            && slots.next().is_some_and(|one| slots.any(|slot| slot != one))
-        {
+        if listener_kind == ListenerKind::Cluster && spans_slots(&queue) {
             self.send_error(CROSS_SLOT);
             return true;
         }
@@ -216,12 +213,16 @@ impl ServerCommandCall<'_> {
     /// The task of a queued command that covers several slots.
     fn multi_slot_task(&self, queued: &QueuedCommand, listener_kind: ListenerKind) -> Option<Task> {
         let Place::Sweep(sweep) = queued.command.place else {
-            return multi_key_task(queued, self.clients.connections.budget.bytes_max());
+            return multi_key_task(
+                self.env.context.locator.clone(),
+                queued,
+                self.clients.connections.budget.bytes_max(),
+            );
         };
         let context = &self.env.context;
         let kind = queued.with_args(|args| sweep_kind(context, sweep, args)).ok()?;
         let only_slots = swept_slots(self.slots, context, listener_kind);
-        Some(Sweep::new(kind, queued.database, only_slots).into_task())
+        Some(Sweep::new(kind, &context.locator, queued.database, only_slots).into_task())
     }
 
     /// Discards the transaction and the watched keys, and replies with an error. Always returns
@@ -320,8 +321,13 @@ impl ServerCommandCall<'_> {
             self.send_error(&text);
             return true;
         }
-        let watched =
-            |key: &[u8]| WatchedKey { key: key.to_vec(), database, version: Version::ZERO };
+        let locator = self.env.context.locator.clone();
+        let watched = |key: &[u8]| WatchedKey {
+            key: key.to_vec(),
+            database,
+            slot: locator.slot(database, key),
+            version: Version::ZERO,
+        };
         let watch = || watch_task(args.iter().skip(1).map(watched).collect());
         let begun = self.begin_task(watch);
         if begun {
@@ -329,4 +335,13 @@ impl ServerCommandCall<'_> {
         }
         begun
     }
+}
+
+/// Whether the commands differ in their slots, or in the hash slots that cluster clients compute.
+fn spans_slots(queue: &[QueuedCommand]) -> bool {
+    let hash_slot = |it: &QueuedCommand| {
+        it.slot?;
+        it.with_args(|args| hash_slots(it.command, args).next())
+    };
+    differ(queue.iter().filter_map(|it| it.slot)) || differ(queue.iter().filter_map(hash_slot))
 }

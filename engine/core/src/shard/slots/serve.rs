@@ -338,7 +338,8 @@ impl Slots {
         let (mut empty_tables, limits) =
             (Tables::new(), ScriptLimits { slot: None, only_reads, oom_error: None });
         let mut keyspace =
-            Keyspace::new(&mut empty_tables, context.hasher, context.now.wall, Version::ZERO, None);
+            Keyspace::new(&mut empty_tables, context.hasher, context.now.wall, Version::ZERO, None)
+                .with_locator(&context.locator);
         keyspace.select(database);
         let slot = self.scripts.run(text, args, limits, &mut keyspace, reply);
         // Only a leader publishes for a script, so a script without keys runs again in some slot.

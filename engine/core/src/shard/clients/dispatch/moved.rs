@@ -1,6 +1,8 @@
-//! The MOVED and CROSSSLOT errors of the cluster port.
+//! The MOVED and CROSSSLOT errors of the cluster port. They follow the hash slots that clients
+//! compute. If the locator puts a key elsewhere, the node forwards the command.
 
-use piccolo_command::Command;
+use piccolo_command::script::declared_keys;
+use piccolo_command::{Command, Place};
 use piccolo_gossip::State;
 use piccolo_resp::Args;
 use piccolo_schema::ids::Slot;
@@ -14,24 +16,33 @@ use crate::shard::slots::Slots;
 /// The error for a command with keys in several slots, on the cluster port.
 pub(crate) const CROSS_SLOT: &str = "CROSSSLOT Keys in request don't hash to the same slot";
 
-/// The [`routing_error`] for a command. `slot` is the slot of all its keys, if known.
+/// The [`routing_error`] for a command.
+#[inline]
 pub(crate) fn command_routing_error(
     slots: &Slots,
     context: &Context,
     listener_kind: ListenerKind,
-    slot: Option<Slot>,
     command: &Command,
     args: &Args<'_>,
 ) -> Option<String> {
-    if let Some(slot) = slot {
-        return moved_error(slots, context, listener_kind, slot);
+    if listener_kind != ListenerKind::Cluster {
+        return None;
     }
-    routing_error(
-        slots,
-        context,
-        listener_kind,
-        command.keys(args).map(|index| slot_of(args.get(index))),
-    )
+    routing_error(slots, context, listener_kind, hash_slots(command, args))
+}
+
+/// The hash slots of the keys that a command names, or that a script declares.
+pub(crate) fn hash_slots(command: &Command, args: &Args<'_>) -> impl Iterator<Item = Slot> {
+    let declared = match command.place {
+        Place::Script(_) => declared_keys(args.get(2), args.len()).unwrap_or_default(),
+        _ => 0..0,
+    };
+    command.keys(args).chain(declared).map(|index| slot_of(args.get(index)))
+}
+
+/// Whether there are two different slots.
+pub(crate) fn differ(mut slots: impl Iterator<Item = Slot>) -> bool {
+    slots.next().is_some_and(|one| slots.any(|slot| slot != one))
 }
 
 /// The CROSSSLOT or MOVED error that a client on the cluster port gets for keys in these slots, if
@@ -49,7 +60,7 @@ pub(crate) fn routing_error(
     if key_slots.any(|slot| slot != first) {
         return Some(CROSS_SLOT.into());
     }
-    moved_error(slots, context, listener_kind, first)
+    moved_error(slots, context, first)
 }
 
 /// The MOVED error for a client on the cluster port, if another node leads the slot.
@@ -57,15 +68,7 @@ pub(crate) fn routing_error(
 /// The target always comes from a route, whose term only rises. The named node led in that term, so
 /// the client is never sent in circles. A node that has stepped down and does not know the next
 /// leader keeps the command.
-fn moved_error(
-    slots: &Slots,
-    context: &Context,
-    listener_kind: ListenerKind,
-    slot: Slot,
-) -> Option<String> {
-    if listener_kind != ListenerKind::Cluster {
-        return None;
-    }
+fn moved_error(slots: &Slots, context: &Context, slot: Slot) -> Option<String> {
     let Destination::Peer(node, _) = slots.destination(context, slot, 0) else { return None };
     let node = context.members.node(node)?;
     let is_alive = !matches!(node.state, State::Dead | State::Left);

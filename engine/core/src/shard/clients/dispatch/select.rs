@@ -2,6 +2,7 @@
 
 use piccolo_command::databases;
 use piccolo_schema::database::Database;
+use piccolo_schema::locator::Locator;
 
 use crate::shard::clients::connection::Connections;
 use crate::shard::clients::session::{ListenerKind, Pause};
@@ -16,7 +17,7 @@ pub(crate) fn selectable_database(
     word: &[u8],
 ) -> Result<Database, String> {
     let database = databases::parse(word)?;
-    if listener_kind == ListenerKind::Cluster && database.slot().is_some() {
+    if listener_kind == ListenerKind::Cluster && Database::whole().any(|it| it == database) {
         let own = context.members.node(context.me);
         let address = own.map(|node| format!(", {}", node.client)).unwrap_or_default();
         let why = "single-slot databases (16 to 31) need the client port";
@@ -32,11 +33,13 @@ pub(crate) fn selectable_database(
 /// were read ahead are parsed again.
 pub(crate) fn select_database(
     connections: &mut Connections,
+    locator: &Locator,
     connection_id: ConnectionId,
     database: Database,
 ) {
     let Some(session) = connections.session(connection_id) else { return };
-    if std::mem::replace(&mut session.database, database).slot() != database.slot() {
+    let previous = std::mem::replace(&mut session.database, database);
+    if locator.database_slot(previous) != locator.database_slot(database) {
         // Commands that were read ahead now map to other slots. This pause ends at once, but
         // makes them be parsed again.
         session.pause = Pause::UntilPendingAtMost(usize::MAX);

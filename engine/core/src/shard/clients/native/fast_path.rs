@@ -5,7 +5,6 @@ use std::sync::LazyLock;
 use piccolo_schema::database::Database;
 use piccolo_schema::ids::Slot;
 use piccolo_schema::key::Key;
-use piccolo_schema::key_slot::slot_of;
 use piccolo_schema::kv;
 use piccolo_schema::kv::{Answer, Entry, GetKind, Item, Malformed, Op, Reply, Request, Value};
 use piccolo_store as store;
@@ -39,7 +38,7 @@ struct SlotAndHash {
 impl SlotAndHash {
     #[inline]
     fn of(context: &Context, key: &[u8]) -> Self {
-        Self { slot: slot_of(key), hash: context.hasher.hash(key) }
+        Self { slot: context.locator.spread_slot(key), hash: context.hasher.hash(key) }
     }
 }
 
@@ -139,8 +138,8 @@ fn look_up_for_fast_get<'a>(
     (key, SlotAndHash { slot, hash }): (&[u8], SlotAndHash),
     kind: GetKind,
 ) -> Option<Answer<'a>> {
-    let slot_index =
-        slots.slot_index_if_fast_path(context, database.slot().unwrap_or(slot), database, false)?;
+    let slot = context.locator.database_slot(database).unwrap_or(slot);
+    let slot_index = slots.slot_index_if_fast_path(context, slot, database, false)?;
     let local_slot = &mut slots.local_slots[slot_index];
     if context.memory.policy.counts_uses() {
         local_slot.table.modify_without_totals(database, |table| table.count_use(hash, key));

@@ -120,7 +120,7 @@ impl NativeInputHandler<'_> {
         };
         let Some(session) = self.connections.session(self.connection_id) else { return false };
         let database = session.database;
-        let slot = database.home(request.key);
+        let slot = self.env.context.locator.slot(database, request.key);
         (session.info.last_command, session.running_command) =
             (name, Some(command_number_of(name)));
         if session.replies.is_empty()
@@ -170,7 +170,7 @@ impl NativeInputHandler<'_> {
         );
         let Some(session) = self.connections.session(self.connection_id) else { return false };
         session.info.last_command = "scan";
-        let sweep = Sweep::new(kind, session.database, None)
+        let sweep = Sweep::new(kind, &self.env.context.locator, session.database, None)
             .skipping_empty_slots(self.env.context.members.all_report_empty_slots());
         let begun = begin_task(self.connections, &mut self.env.context, self.connection_id, || {
             sweep.into_task()

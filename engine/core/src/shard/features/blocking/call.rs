@@ -10,6 +10,7 @@ use piccolo_schema::database::Database;
 use piccolo_schema::features::HELD_KEYS;
 use piccolo_schema::ids::Slot;
 use piccolo_schema::lender::Lender;
+use piccolo_schema::locator::Locator;
 use piccolo_schema::time::Moment;
 use smallvec::SmallVec;
 
@@ -146,9 +147,9 @@ impl BlockingCall {
     }
 
     /// Whether it is a BLMOVE to another slot, whose take is a transaction.
-    pub(super) fn moves_across_slots(&self) -> bool {
+    pub(super) fn moves_across_slots(&self, locator: &Locator) -> bool {
         self.command.cross_slot() == Some(CrossSlotPlan::MoveElement)
-            && self.database.home(self.args().get(2)) != self.runs[0].slot
+            && locator.slot(self.database, self.args().get(2)) != self.runs[0].slot
     }
 
     pub(super) fn as_queued_command(&self) -> QueuedCommand {
@@ -210,7 +211,7 @@ impl BlockingCall {
         let keys = keys.clone().zip(&operands).map(|(key, it)| (args.get(key), &it[..]));
         let waited_micros = now.since(self.started_at).as_micros() as u64;
         // A command that needs other slots would keep this one waiting for them.
-        let is_in_one_slot = self.runs.len() == 1 && !self.moves_across_slots();
+        let is_in_one_slot = self.runs.len() == 1 && !self.moves_across_slots(&context.locator);
         let wait = if is_in_one_slot && context.members.lacking_features() & HELD_KEYS == 0 {
             let moves = self.command.cross_slot() == Some(CrossSlotPlan::MoveElement);
             let destination = args.get(if moves { 2 } else { self.blocking.keys.start });
@@ -302,13 +303,14 @@ impl BlockingCall {
 
 /// Splits the keys at these argument indices wherever the slot changes.
 pub(super) fn key_runs(
+    locator: &Locator,
     args: &Args<'_>,
     keys: Range<usize>,
     database: Database,
 ) -> SmallVec<[KeyRun; 1]> {
     let (mut runs, wait) = (SmallVec::<[KeyRun; 1]>::new(), WaitState::NotSent(Moment(0)));
     for key in keys {
-        let slot = database.home(args.get(key));
+        let slot = locator.slot(database, args.get(key));
         match runs.last_mut().filter(|run| run.slot == slot) {
             Some(run) => run.keys.end = key + 1,
             None => runs.push(KeyRun { slot, keys: key..key + 1, wait }),

@@ -85,7 +85,7 @@ async fn take_in_order(io: &Io, call: &mut BlockingCall, runs: impl Iterator<Ite
 /// Tries to pop or read the keys of one run, and replies if that ends the command.
 async fn take(io: &Io, call: &mut BlockingCall, run: usize) {
     let (slot, wait) = (call.runs[run].slot, call.runs[run].end_wait());
-    if call.moves_across_slots() {
+    if with_shard(|shard| call.moves_across_slots(&shard.env.context.locator)) {
         return move_across_slots(io, call, wait).await;
     }
     let answer = with_shard(|shard| {

@@ -8,6 +8,7 @@ use piccolo_resp::{Args, value};
 use piccolo_schema::database::Database;
 use piccolo_schema::lender::Lender;
 use piccolo_schema::link::RequestKind;
+use piccolo_schema::locator::Locator;
 
 use super::gather::Gather;
 use crate::shard::protocol::slot_request::{SlotRequest, is_error};
@@ -17,6 +18,7 @@ use crate::shard::runtime::task::{Io, OnDisconnect, Task};
 pub(crate) fn cross_slot_task(
     command: &'static Command,
     how: CrossSlotStrategy,
+    locator: Locator,
     database: Database,
     args: &Args<'_>,
 ) -> Task {
@@ -30,13 +32,13 @@ pub(crate) fn cross_slot_task(
         CrossSlotStrategy::Gathered => {
             let writes = gathering::destination(command, args).is_some();
             Task::new(OnDisconnect::continue_if(writes), |io| async move {
-                let gather = Gather::new(&io, command, database, kept.args(), budget);
+                let gather = Gather::new(&io, command, &locator, database, kept.args(), budget);
                 gather.run().await.unwrap_or_else(|error| error)
             })
         }
         // Without a client, the popped elements would be lost.
         CrossSlotStrategy::KeyByKey => Task::new(OnDisconnect::Cancel, |io| async move {
-            pop_from_first_key(&io, command, database, kept.args()).await
+            pop_from_first_key(&io, command, &locator, database, kept.args()).await
         }),
     }
 }
@@ -46,6 +48,7 @@ pub(crate) fn cross_slot_task(
 async fn pop_from_first_key(
     io: &Io,
     command: &Command,
+    locator: &Locator,
     database: Database,
     args: Args<'_>,
 ) -> Vec<u8> {
@@ -53,7 +56,7 @@ async fn pop_from_first_key(
     let keys = indices().next().unwrap_or(0)..indices().last().map_or(0, |last| last + 1);
     let mut answer = Vec::new();
     for key in keys.clone() {
-        let (slot, kind) = (database.home(args.get(key)), RequestKind::Command);
+        let (slot, kind) = (locator.slot(database, args.get(key)), RequestKind::Command);
         let body = encode_with_keys(command, &args, keys.clone(), &[key]).into();
         let pop = SlotRequest { task_part_id: 0, slot, database, kind, is_write: true, body };
         answer = io.call(pop).await;

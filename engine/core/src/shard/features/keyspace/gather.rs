@@ -13,6 +13,7 @@ use piccolo_command::combine::packed::TransferSize;
 use piccolo_resp::{Args, value};
 use piccolo_schema::database::Database;
 use piccolo_schema::ids::Slot;
+use piccolo_schema::locator::Locator;
 
 use crate::shard::protocol::SlotRequest;
 use crate::shard::protocol::fields::{Encoded, Sources};
@@ -58,6 +59,7 @@ impl<'a> Gather<'a> {
     pub(super) fn new(
         io: &'a Io,
         command: &Command,
+        locator: &Locator,
         database: Database,
         args: Args<'a>,
         transfer_budget: TransferSize,
@@ -66,10 +68,10 @@ impl<'a> Gather<'a> {
         let (mut sources, mut slots) = (BTreeSet::new(), BTreeMap::<_, Vec<_>>::new());
         for index in command.keys(&args) {
             if Some(index) != written && sources.insert(args.get(index)) {
-                slots.entry(database.home(args.get(index))).or_default().push(index);
+                slots.entry(locator.slot(database, args.get(index))).or_default().push(index);
             }
         }
-        let destination = written.map(|index| (database.home(args.get(index)), index));
+        let destination = written.map(|index| (locator.slot(database, args.get(index)), index));
         let home = destination.and_then(|(own, _)| slots.keys().position(|slot| *slot == own));
         Self {
             io,

@@ -8,6 +8,7 @@ use piccolo_command::migrate::{FALLBACK_FORMATS, MigrateOptions};
 use piccolo_resp::{Args, OwnedArgs, value};
 use piccolo_schema::database::Database;
 use piccolo_schema::ids::NodeId;
+use piccolo_schema::locator::Locator;
 
 use crate::shard::features::transactions::coordinator::error_reply;
 use crate::shard::protocol::internal::Internal;
@@ -41,6 +42,7 @@ const DELETED_ERROR: &str =
 pub(crate) fn task(
     args: OwnedArgs,
     options: MigrateOptions,
+    locator: Locator,
     database: Database,
     me: NodeId,
 ) -> Task {
@@ -48,8 +50,16 @@ pub(crate) fn task(
         call_target(&io, TargetCall::Acquire).await;
         io.drop_answers();
         let (io, args) = (&io, args.args());
-        let mut transfer =
-            Transfer { io, args, options, database, me, is_connected: false, first_error: None };
+        let mut transfer = Transfer {
+            io,
+            args,
+            options,
+            locator,
+            database,
+            me,
+            is_connected: false,
+            first_error: None,
+        };
         let fatal_error = transfer.run().await.err();
         call_target(io, TargetCall::Release).await;
         let success = if transfer.is_connected { OK } else { b"+NOKEY\r\n" };
@@ -68,6 +78,7 @@ struct Transfer<'a> {
     io: &'a Io,
     args: Args<'a>,
     options: MigrateOptions,
+    locator: Locator,
     database: Database,
     me: NodeId,
     is_connected: bool,
@@ -242,7 +253,7 @@ impl<'a> Transfer<'a> {
     }
 
     fn to_slot_of(&self, key: &Key<'_>, request: &Internal<'_>) -> SlotRequest<'static> {
-        request.to(self.database.home(key.name), self.database)
+        request.to(self.locator.slot(self.database, key.name), self.database)
     }
 }
 

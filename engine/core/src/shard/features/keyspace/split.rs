@@ -11,9 +11,9 @@ use piccolo_command::{Command, Merge, ReplyErrorKind};
 use piccolo_resp::{Args, OwnedArgs, Reply, value};
 use piccolo_schema::database::Database;
 use piccolo_schema::ids::Slot;
-use piccolo_schema::key_slot::slot_of;
 use piccolo_schema::lender::Lender;
 use piccolo_schema::link::RequestKind;
+use piccolo_schema::locator::Locator;
 
 use crate::shard::protocol::slot_request::{SlotRequest, is_error, to_partial_write_error};
 use crate::shard::runtime::task::{Event, Io, OnDisconnect, Task};
@@ -30,6 +30,7 @@ pub(crate) struct Split {
     command: &'static Command,
     /// How the slots' answers become one reply: OK, their sum, or their values in key order.
     merge: Merge,
+    locator: Locator,
     database: Database,
     /// Kept until every key is assigned to a part.
     args: Option<OwnedArgs>,
@@ -70,6 +71,7 @@ impl Split {
     pub(crate) fn new(
         command: &'static Command,
         merge: Merge,
+        locator: Locator,
         database: Database,
         args: &Args<'_>,
         lender: &Lender,
@@ -78,6 +80,7 @@ impl Split {
         Self {
             command,
             merge,
+            locator,
             database,
             args: Some(args.owned(lender)),
             key_count: command.keys(args).count(),
@@ -133,7 +136,7 @@ impl Split {
         );
         for key_index in from..to {
             let index = usize::from(self.command.keys.first) + key_index * step;
-            let slot = slot_of(args.get(index));
+            let slot = self.locator.slot(self.database, args.get(index));
             let next = self.parts.len() as u16;
             let part = *self.part_index_by_slot.entry(slot).or_insert(next);
             if part == next {
@@ -300,7 +303,8 @@ mod tests {
         let args = Args::new(&body, &spans);
         let (command, lender) = (command::resolve(&args).unwrap(), Lender::default());
         let mut split =
-            Split::new(command, Merge::Sum, Database::FIRST, &args, &lender, 0).into_task();
+            Split::new(command, Merge::Sum, Locator::default(), Database::FIRST, &args, &lender, 0)
+                .into_task();
         let (mut requests, mut events, mut part_count) = (Vec::new(), Vec::new(), 0);
         for turn in 1.. {
             let progress = split.resume(events.drain(..), Now::default(), false);
@@ -331,7 +335,8 @@ mod tests {
         let args = Args::new(&body, &spans);
         let (command, lender) = (command::resolve(&args).unwrap(), Lender::default());
         let mut split =
-            Split::new(command, Merge::Sum, Database::FIRST, &args, &lender, 0).into_task();
+            Split::new(command, Merge::Sum, Locator::default(), Database::FIRST, &args, &lender, 0)
+                .into_task();
         assert_eq!(split.resume(None, Now::default(), false).requests.len(), 2);
         let error = b"-CLUSTERDOWN no leader. Nothing was changed; try again.\r\n";
         let answers = [
@@ -358,8 +363,9 @@ mod tests {
             Parser::new(Limits::default()).next(&body, 0, &mut spans).unwrap();
             let args = Args::new(&body, &spans);
             let command = command::resolve(&args).unwrap();
-            let (first, lender) = (Database::FIRST, Lender::default());
-            let split = Split::new(command, Merge::Values, first, &args, &lender, usize::MAX);
+            let (plain, first, lender) = (Locator::default(), Database::FIRST, Lender::default());
+            let split =
+                Split::new(command, Merge::Values, plain, first, &args, &lender, usize::MAX);
             let (mut split, mut event) = (split.into_task(), None);
             let (mut requests, mut random, mut is_due) = (Vec::new(), seed, false);
             let actual = loop {

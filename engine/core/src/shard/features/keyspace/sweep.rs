@@ -12,6 +12,7 @@ use piccolo_resp::{Args, value};
 use piccolo_schema::database::Database;
 use piccolo_schema::ids::Slot;
 use piccolo_schema::limits::FRAME_BYTES_TARGET;
+use piccolo_schema::locator::Locator;
 use piccolo_store::slot_set::SlotSet;
 
 use super::cursor::Cursor;
@@ -132,6 +133,7 @@ pub(crate) struct Sweep {
     database: Database,
     /// The slots to query; `None` means all.
     only_slots: Option<SlotSet>,
+    is_spread: bool,
     /// Whether a search for empty slots may still begin.
     may_search: bool,
     /// The next slot to query; `Slot::COUNT` after the last.
@@ -142,16 +144,26 @@ pub(crate) struct Sweep {
 }
 
 impl Sweep {
-    /// `only_slots` restricts the sweep. A single-slot database overrides it with its own slot,
-    /// except for FLUSHALL.
-    pub(crate) fn new(kind: SweepKind, database: Database, only_slots: Option<SlotSet>) -> Self {
-        let database = if matches!(kind, SweepKind::FlushAll) { Database::FIRST } else { database };
+    /// `only_slots` restricts the sweep. So does a single-slot database, except for FLUSHALL.
+    pub(crate) fn new(
+        kind: SweepKind,
+        locator: &Locator,
+        database: Database,
+        only_slots: Option<SlotSet>,
+    ) -> Self {
+        let (database, single_slot) = match kind {
+            SweepKind::FlushAll => (Database::FIRST, None),
+            _ => (database, locator.database_slot(database)),
+        };
+        let is_allowed = |slot: &Slot| only_slots.as_ref().is_none_or(|it| it.contains(*slot));
+        let of_database = single_slot.map(|it| std::iter::once(it).filter(is_allowed).collect());
         let next_slot_number =
             if let SweepKind::Scan(scan) = &kind { scan.start_cursor.slot } else { 0 };
         Self {
             kind,
             database,
-            only_slots: database.slot().map(|slot| std::iter::once(slot).collect()).or(only_slots),
+            only_slots: of_database.or(only_slots),
+            is_spread: single_slot.is_none(),
             may_search: false,
             next_slot_number,
             slots_queried: 0,
@@ -162,7 +174,7 @@ impl Sweep {
     /// Lets the sweep skip empty slots, if all members support that. Not for a sweep in a
     /// transaction, whose own writes are not in the slots yet.
     pub(crate) fn skipping_empty_slots(self, is_supported: bool) -> Self {
-        let may_search = is_supported && self.database.slot().is_none();
+        let may_search = is_supported && self.is_spread;
         Self { may_search, ..self }
     }
 

@@ -18,6 +18,7 @@ use piccolo_resp::{Args, Reply};
 use piccolo_schema::database::Database;
 use piccolo_schema::key_slot::hashtag;
 use piccolo_schema::link::RequestKind;
+use piccolo_schema::locator::Locator;
 
 use super::texts::{ScriptSourceOperation, fetch_script_task};
 use crate::shard::clients::Clients;
@@ -197,10 +198,10 @@ impl Clients {
         let (mut listener_kind, database) =
             (session.listener_kind, session.database_for_next_command());
         let keys = declared_keys(call.args.get(2), call.args.len())?;
-        let (mut slot, mut answer) = (database.slot(), Vec::new());
+        let (mut slot, mut answer) = (env.context.locator.database_slot(database), Vec::new());
         let may_span_slots = may_span_slots(&env.context, listener_kind, database);
         if !keys.is_empty() {
-            slot = call.slot_of(keys, database);
+            slot = call.slot_of(&env.context.locator, keys, database);
             if slot.is_none() && !may_span_slots {
                 let is_cluster_port = listener_kind == ListenerKind::Cluster;
                 return Err(if is_cluster_port { CROSS_SLOT } else { CROSS_SLOT_ERROR }.to_owned());
@@ -393,7 +394,9 @@ impl Clients {
         }
         slots.scripts.flush_cache();
         env.mesh.broadcast(&ShardRequest::ClearScripts);
-        let sweep = || Sweep::new(SweepKind::FlushDb, Database::SCRIPTS, None).into_task();
+        let sweep = || {
+            Sweep::new(SweepKind::FlushDb, Locator::plain(), Database::SCRIPTS, None).into_task()
+        };
         let is_begun =
             begin_task(&mut self.connections, &mut env.context, call.connection_id, sweep);
         if let Some(session) = self.connections.session(call.connection_id).filter(|_| is_begun) {
@@ -406,7 +409,8 @@ impl Clients {
 /// Whether a script that needs several slots becomes a transaction, rather than failing.
 #[inline]
 fn may_span_slots(context: &Context, listener_kind: ListenerKind, database: Database) -> bool {
-    database.slot().is_none() && transactions::are_available(context, listener_kind)
+    context.locator.database_slot(database).is_none()
+        && transactions::are_available(context, listener_kind)
 }
 
 /// Whether `input` starts with a complete command that has an argument with this hashtag.

@@ -8,6 +8,7 @@ use piccolo_command::script::cache::ScriptSha;
 use piccolo_resp::{Reply, value};
 use piccolo_schema::database::Database;
 use piccolo_schema::link::RequestKind;
+use piccolo_schema::locator::Locator;
 
 use crate::shard::protocol::{SlotRequest, encode_command};
 use crate::shard::runtime::task::{Io, OnDisconnect, Task};
@@ -89,6 +90,6 @@ async fn look_up(io: &Io, scripts: &mut [(bool, Option<ScriptSha>)]) {
 /// The request for a command whose first argument is the name of a script.
 fn request(task_part_id: u32, words: &[&[u8]]) -> SlotRequest<'static> {
     let (database, kind) = (Database::SCRIPTS, RequestKind::Command);
-    let (slot, body) = (database.home(words[1]), encode_command(words).into());
+    let (slot, body) = (Locator::plain().slot(database, words[1]), encode_command(words).into());
     SlotRequest { task_part_id, slot, database, kind, is_write: false, body }
 }

@@ -35,6 +35,7 @@ use piccolo_schema::features::{ORDERED_MESSAGES, TRANSACTION_TIME};
 use piccolo_schema::ids::Slot;
 use piccolo_schema::lender::Lender;
 use piccolo_schema::link::{ReplySource, RequestKind};
+use piccolo_schema::locator::Locator;
 use piccolo_store::KeyHasher;
 use piccolo_store::keyspace::EventClasses;
 
@@ -73,6 +74,7 @@ pub(crate) struct Coordinator {
     /// The settings for commands on all slots, such as KEYS and FLUSHDB.
     pub(crate) sweeps: SweepSettings,
     pub(crate) hasher: KeyHasher,
+    pub(crate) locator: Locator,
     /// The limit for the reply to one command.
     pub(crate) reply_bytes_max: usize,
     pub(crate) value_bytes_max: usize,
@@ -110,7 +112,7 @@ impl Coordinator {
 
     /// The work of [`Self::run_command`], for a caller that is a task already.
     pub(crate) async fn execute_command(&self, io: &Io, queued: QueuedCommand) -> Vec<u8> {
-        if let Some(slot) = only_slot(&queued) {
+        if let Some(slot) = only_slot(&self.locator, &queued) {
             let request = Step::try_in_slot(&command_request(&queued, slot), self.resp3);
             let (answer, source) = io.call_with_source(request).await;
             if answer != NEEDS_OTHER_SLOTS {
@@ -160,7 +162,7 @@ impl Coordinator {
     /// The reply of each command, or the reply to an EXEC that has executed none.
     async fn execute_queue(&self, io: &Io, program: &Program<'_>) -> Result<Vec<Vec<u8>>, Vec<u8>> {
         let with_keys = program.commands.iter().copied().filter(|it| !is_publish(it));
-        if let Some(slot) = shared_slot(with_keys, program.watched) {
+        if let Some(slot) = shared_slot(&self.locator, with_keys, program.watched) {
             let request =
                 unit_request(slot, program.watched.iter(), program.commands.iter().copied());
             let answer = io.call(Step::try_in_slot(&request, self.resp3)).await;
@@ -303,7 +305,9 @@ impl Coordinator {
         loop {
             let round;
             (round, rest) = rest.split_at(
-                rest.iter().take_while(|it| is_single_slot_command(it) || is_publish(it)).count(),
+                rest.iter()
+                    .take_while(|it| is_single_slot_command(&self.locator, it) || is_publish(it))
+                    .count(),
             );
             let simple: Vec<_> = round.iter().copied().filter(|it| !is_publish(it)).collect();
             let per_slot = PerSlot::new(std::mem::take(&mut watched), &simple);
@@ -315,7 +319,7 @@ impl Coordinator {
             }
             let Some(queued) = rest.split_off_first() else { break };
             // A script that is alone has been tried in its slot already.
-            let slot = only_slot(queued).filter(|_| program.has_several_parts());
+            let slot = only_slot(&self.locator, queued).filter(|_| program.has_several_parts());
             let reply = self.run_script_or_multi_slot(attempt, queued, slot, &mut executed).await?;
             executed.add(reply);
         }
@@ -405,26 +409,29 @@ fn is_publish(queued: &QueuedCommand) -> bool {
 }
 
 /// The slot of a command's keys, unless it is known to need others too.
-pub(crate) fn only_slot(queued: &QueuedCommand) -> Option<Slot> {
+pub(crate) fn only_slot(locator: &Locator, queued: &QueuedCommand) -> Option<Slot> {
     let QueuedCommand { command, database, slot, .. } = *queued;
     slot.filter(|_| {
         command.cross_slot() != Some(CrossSlotPlan::Sort)
-            || !queued.with_args(|it| cross_slot::has_pattern_in_other_slot(command, it, database))
+            || !queued
+                .with_args(|it| cross_slot::sorts_across_slots(locator, command, it, database))
     })
 }
 
 /// The one slot of all these commands and watched keys; `None` if they have none, or several.
 pub(crate) fn shared_slot<'a>(
+    locator: &Locator,
     commands: impl Iterator<Item = &'a QueuedCommand>,
     watched: &[WatchedKey],
 ) -> Option<Slot> {
-    let mut slots = commands.map(only_slot).chain(watched.iter().map(|key| Some(key.slot())));
+    let mut slots =
+        commands.map(|it| only_slot(locator, it)).chain(watched.iter().map(|key| Some(key.slot)));
     slots.next()?.filter(|slot| slots.all(|other| other == Some(*slot)))
 }
 
 /// Whether a command runs in one slot, and is no script.
-pub(crate) fn is_single_slot_command(queued: &QueuedCommand) -> bool {
-    only_slot(queued).is_some() && !matches!(queued.command.place, Place::Script(_))
+pub(crate) fn is_single_slot_command(locator: &Locator, queued: &QueuedCommand) -> bool {
+    only_slot(locator, queued).is_some() && !matches!(queued.command.place, Place::Script(_))
 }
 
 /// The request that runs one queued command in `slot`.

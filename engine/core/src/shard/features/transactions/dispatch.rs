@@ -39,7 +39,7 @@ pub(crate) fn command_needs_coordinator(
     is_in_one_slot: bool,
 ) -> bool {
     if is_in_one_slot {
-        return cross_slot::has_pattern_in_other_slot(command, args, database);
+        return cross_slot::sorts_across_slots(&context.locator, command, args, database);
     }
     let has_keys = matches!(command.place, Place::Slot(_) | Place::Split(..) | Place::Across(_));
     command.cross_slot().is_some() || has_keys && context.settings.atomicity == Atomicity::All
@@ -52,8 +52,9 @@ pub(crate) fn exec_needs_coordinator(
     queue: &[QueuedCommand],
     watched: &[WatchedKey],
 ) -> bool {
+    let locator = &context.locator;
     let mut may_leave_slot = |script: &QueuedCommand| {
-        script.database.slot().is_none()
+        locator.database_slot(script.database).is_none()
             && script.with_args(|args| scripts.locality(&context.hasher, args.get(1), args))
                 != Locality::DeclaredKeysOnly
     };
@@ -65,13 +66,13 @@ pub(crate) fn exec_needs_coordinator(
             )
     });
     let always_needs_coordinator = |queued: &QueuedCommand| match queued.command.place {
-        Place::Script(_) => only_slot(queued).is_none() || may_leave_slot(queued),
-        _ => queued.command.cross_slot().is_some() && only_slot(queued).is_none(),
+        Place::Script(_) => only_slot(locator, queued).is_none() || may_leave_slot(queued),
+        _ => queued.command.cross_slot().is_some() && only_slot(locator, queued).is_none(),
     };
     if with_keys.clone().any(always_needs_coordinator) {
         return true;
     }
-    let has_several_slots = shared_slot(with_keys.clone(), watched).is_none()
+    let has_several_slots = shared_slot(locator, with_keys.clone(), watched).is_none()
         && (with_keys.next().is_some() || !watched.is_empty());
     has_several_slots && (!watched.is_empty() || context.settings.atomicity != Atomicity::Watch)
 }
@@ -88,8 +89,9 @@ pub(crate) fn can_exec_at_once(
     }
     let mut commands = commands_for_slots(queue, known);
     let used = commands.clone().map(|queued| (queued.slot.unwrap_or_default(), queued.database));
-    let used = used.chain(watched.iter().map(|key| (key.slot(), key.database)));
-    commands.all(is_single_slot_command) && can_run_at_once(slots, env, used)
+    let used = used.chain(watched.iter().map(|key| (key.slot, key.database)));
+    commands.all(|it| is_single_slot_command(&env.context.locator, it))
+        && can_run_at_once(slots, env, used)
 }
 
 /// Executes a transaction that [can run at once](can_exec_at_once), and returns the reply to EXEC.
@@ -144,13 +146,13 @@ pub(crate) fn coordinator(
     Coordinator {
         ids: context.attempt_ids.clone(),
         gauges: context.own_shared_counters().transactions.clone(),
-        scripts: slots.scripts.for_transaction(
-            caller,
-            context.hasher,
-            context.memory.value_bytes_max,
-        ),
+        scripts: slots
+            .scripts
+            .for_transaction(caller, context.hasher, context.memory.value_bytes_max)
+            .with_locator(context.locator.clone()),
         sweeps: sweep_settings(context),
         hasher: context.hasher,
+        locator: context.locator.clone(),
         reply_bytes_max: connections.budget.bytes_max(),
         value_bytes_max: context.memory.value_bytes_max,
         event_classes: context.settings.event_classes,

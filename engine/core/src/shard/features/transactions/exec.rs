@@ -17,6 +17,7 @@ use piccolo_schema::ids::Slot;
 use piccolo_schema::key_slot::slot_of;
 use piccolo_schema::lender::Lender;
 use piccolo_schema::link::RequestKind;
+use piccolo_schema::locator::Locator;
 
 use super::coordinator::error_reply;
 use super::queue::{QueuedCommand, WatchedKey, exec_task, version_requests};
@@ -105,7 +106,7 @@ impl Exec {
             add_publishes(
                 &mut steps,
                 publishes,
-                watched.first().map_or_else(any_slot, WatchedKey::slot),
+                watched.first().map_or_else(any_slot, |it| it.slot),
             );
         }
         let part_count = steps.iter().map(|step| {
@@ -286,7 +287,7 @@ pub(super) fn unit_request<'a>(
         }
         body.extend_from_slice(bytes);
     };
-    for WatchedKey { key, database, version } in watched {
+    for WatchedKey { key, database, version, .. } in watched {
         add(*database, &Internal::Expect { key, version: version.packed() }.encode());
     }
     let (kind, is_write) = (RequestKind::Unit, commands.clone().any(|it| it.command.is_write()));
@@ -296,14 +297,19 @@ pub(super) fn unit_request<'a>(
 
 /// The task for a queued command with keys in several slots. If it is split per slot, its reply is
 /// limited to `bytes_max`.
-pub(crate) fn multi_key_task(queued: &QueuedCommand, bytes_max: usize) -> Option<Task> {
+pub(crate) fn multi_key_task(
+    locator: Locator,
+    queued: &QueuedCommand,
+    bytes_max: usize,
+) -> Option<Task> {
     let QueuedCommand { command, database, .. } = *queued;
     queued.with_args(|args| {
         Some(if let Place::Split(_, merge) = command.place {
-            Split::new(command, merge, database, args, &Lender::default(), bytes_max).into_task()
+            Split::new(command, merge, locator, database, args, &Lender::default(), bytes_max)
+                .into_task()
         } else {
             let strategy = CrossSlotStrategy::of(command)?;
-            cross_slot_task(command, strategy, database, args)
+            cross_slot_task(command, strategy, locator, database, args)
         })
     })
 }
@@ -327,7 +333,7 @@ fn single_slot(steps: &VecDeque<TransactionStep>, watched: &[WatchedKey]) -> Opt
         return None;
     };
     let (&slot, 1) = (per_slot.keys().next()?, per_slot.len()) else { return None };
-    watched.iter().all(|watched| watched.slot() == slot).then_some(slot)
+    watched.iter().all(|watched| watched.slot == slot).then_some(slot)
 }
 
 #[cfg(test)]
@@ -371,7 +377,9 @@ mod tests {
     #[test]
     fn after_a_disconnect_exec_skips_multi_slot_reads_and_still_writes() {
         let queue = vec![incr(b"a"), queued(&[b"MGET", b"x", b"y"], None), incr(b"b")];
-        let exec = Exec::new(queue, vec![], vec![], BTreeMap::new(), |it| multi_key_task(it, 99));
+        let exec = Exec::new(queue, vec![], vec![], BTreeMap::new(), |it| {
+            multi_key_task(Locator::default(), it, 99)
+        });
         let mut task = exec.into_task(None);
         assert_eq!(task.on_disconnect(), OnDisconnect::Continue);
         let mut next_slots = |event| {
@@ -388,8 +396,12 @@ mod tests {
 
     #[test]
     fn a_watched_key_that_cannot_be_checked_fails_exec_with_the_error() {
-        let key =
-            WatchedKey { key: b"k".into(), database: Database::FIRST, version: Version::ZERO };
+        let key = WatchedKey {
+            key: b"k".into(),
+            slot: slot_of(b"k"),
+            database: Database::FIRST,
+            version: Version::ZERO,
+        };
         assert_eq!(reply(vec![key], &[UNAVAILABLE]), UNAVAILABLE);
     }
 

@@ -85,9 +85,9 @@ fn refusal_to_queue(
     let session = connections.session(connection_id)?;
     let (listener_kind, bytes) =
         (session.listener_kind, session.transaction.as_ref()?.queued_bytes);
-    let bytes_max = session
-        .database_for_next_command()
-        .slot()
+    let bytes_max = context
+        .locator
+        .database_slot(session.database_for_next_command())
         .map_or(TRANSACTION_BYTES_MAX, |_| SINGLE_SLOT_DB_MULTI_BYTES_MAX);
     if bytes + resp_bytes.len() > bytes_max {
         Some(format!("ERR transaction of more than {} MiB", bytes_max >> 20))
@@ -98,7 +98,6 @@ fn refusal_to_queue(
     } else {
         let refusal =
             slots.predicted_leader_refusal(context, command, slot, args).map(str::to_owned);
-        refusal
-            .or_else(|| command_routing_error(slots, context, listener_kind, slot, command, args))
+        refusal.or_else(|| command_routing_error(slots, context, listener_kind, command, args))
     }
 }

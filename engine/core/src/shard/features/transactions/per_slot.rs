@@ -22,7 +22,7 @@ impl<'a> PerSlot<'a> {
     pub(crate) fn new(watched: &'a [WatchedKey], commands: &'a [&'a QueuedCommand]) -> Self {
         let mut parts = BTreeMap::<Slot, (Vec<_>, Vec<_>)>::new();
         for key in watched {
-            parts.entry(key.slot()).or_default().0.push(key);
+            parts.entry(key.slot).or_default().0.push(key);
         }
         for (at, queued) in commands.iter().enumerate() {
             parts.entry(queued.slot.unwrap_or_default()).or_default().1.push(at);

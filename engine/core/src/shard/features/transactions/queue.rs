@@ -71,20 +71,15 @@ impl Transaction {
 pub(crate) struct WatchedKey {
     pub(crate) key: Vec<u8>,
     pub(crate) database: Database,
+    pub(crate) slot: Slot,
     /// The token for the key's state at the time of WATCH. EXEC aborts if it has changed.
     pub(crate) version: Version,
-}
-
-impl WatchedKey {
-    pub(crate) fn slot(&self) -> Slot {
-        self.database.home(&self.key)
-    }
 }
 
 /// The keys under WATCH, without duplicates.
 #[derive(Debug, Default)]
 pub(crate) struct WatchList {
-    keys: BTreeMap<(Database, Vec<u8>), Version>,
+    keys: BTreeMap<(Database, Vec<u8>), (Slot, Version)>,
     /// The total length of the names of all watched keys.
     key_bytes: usize,
 }
@@ -92,10 +87,10 @@ pub(crate) struct WatchList {
 impl WatchList {
     /// Adds keys. A key that is already watched keeps its first version.
     pub(crate) fn add(&mut self, keys: Vec<WatchedKey>) {
-        for WatchedKey { key, database, version } in keys {
+        for WatchedKey { key, database, slot, version } in keys {
             let bytes = key.len();
             if let Entry::Vacant(vacant) = self.keys.entry((database, key)) {
-                vacant.insert(version);
+                vacant.insert((slot, version));
                 self.key_bytes += bytes;
             }
         }
@@ -113,7 +108,8 @@ impl WatchList {
 
     /// All watched keys, sorted.
     pub(crate) fn into_keys(self) -> Vec<WatchedKey> {
-        let watched = |((database, key), version)| WatchedKey { key, database, version };
+        let watched =
+            |((database, key), (slot, version))| WatchedKey { key, database, slot, version };
         self.keys.into_iter().map(watched).collect()
     }
 }
@@ -144,7 +140,7 @@ pub(crate) fn exec_task<F: Future<Output = Vec<u8>> + Send>(
 pub(super) fn version_requests(keys: &[WatchedKey]) -> Vec<SlotRequest<'static>> {
     let request = |(part, watched): (usize, &WatchedKey)| SlotRequest {
         task_part_id: part as u32,
-        ..Internal::Version { key: &watched.key }.to(watched.slot(), watched.database)
+        ..Internal::Version { key: &watched.key }.to(watched.slot, watched.database)
     };
     keys.iter().enumerate().map(request).collect()
 }
@@ -185,6 +181,7 @@ mod tests {
         let at = |key: &[u8], seq| WatchedKey {
             key: key.to_vec(),
             database: Database::FIRST,
+            slot: Slot::default(),
             version: Version::unpacked(seq),
         };
         list.add(vec![at(b"b", 1), at(b"a", 2), at(b"b", 1)]);

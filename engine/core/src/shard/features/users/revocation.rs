@@ -42,6 +42,8 @@ impl Clients {
         generation: u64,
         is_confirmed: bool,
     ) {
+        // The lease admits clients, and may arrive before this shard has entered the cluster.
+        env.context.adopt_locator();
         let was_password_unused = is_node_password_unused(&env.context);
         let view = &mut env.context.users;
         (view.table, view.has_members) =

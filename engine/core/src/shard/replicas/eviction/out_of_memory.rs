@@ -8,7 +8,6 @@ use piccolo_command::run::{OUT_OF_MEMORY, WRITE_NEVER_FITS_ERROR};
 use piccolo_resp::Args;
 use piccolo_schema::database::Database;
 use piccolo_schema::ids::Slot;
-use piccolo_schema::key_slot::slot_of;
 use piccolo_store::Policy;
 
 use super::{STEP_VISITS_MAX, balance};
@@ -171,7 +170,7 @@ impl<O: Observer> Replicas<O> {
         if !command.needs_memory() || self.can_free_memory(context) || !is_any_node_full(context) {
             return false;
         }
-        let mut keys = command.keys(args).map(|index| slot_of(args.get(index)));
+        let mut keys = command.keys(args).map(|index| context.locator.spread_slot(args.get(index)));
         slot.map_or_else(
             || keys.any(|slot| self.lacks_memory_at_leader(context, slot)),
             |slot| self.lacks_memory_at_leader(context, slot),

@@ -8,11 +8,12 @@ use std::time::Duration;
 use piccolo_command::footprint::Footprint;
 use piccolo_schema::ids::Slot;
 use piccolo_schema::limits::CHANGE_BYTES_MAX;
+use piccolo_schema::locator::Locator;
 use piccolo_schema::time::UnixMillis;
 use piccolo_store::keyspace::Keyspace;
 use piccolo_store::record;
 use piccolo_wal::cluster_backup::message::{DONE, MISSING, OCCUPIED, Operation, Request};
-use piccolo_wal::cluster_backup::piece::belongs_to;
+use piccolo_wal::cluster_backup::piece::is_located_in;
 
 use super::system_value;
 use crate::shard::context::Context;
@@ -94,9 +95,10 @@ fn restore_part(
     let buffer = &mut holder.writes.records;
     buffer.extend_from_slice(request.payload);
     let rest_bytes_max = if is_last { 0 } else { RECORD_BYTES_MAX };
-    let whole_bytes = whole_record_bytes(replicas.slot_at(slot_index), buffer)
-        .filter(|bytes| buffer.len() - bytes <= rest_bytes_max)
-        .ok_or(MALFORMED_ERROR)?;
+    let whole_bytes =
+        whole_record_bytes(&env.context.locator, replicas.slot_at(slot_index), buffer)
+            .filter(|bytes| buffer.len() - bytes <= rest_bytes_max)
+            .ok_or(MALFORMED_ERROR)?;
     let (expires, mut applied) = (after(&env.context, MARKER_TTL), Ok(()));
     replicas.mutate_and_replicate(env, slot_index, |keyspace| {
         if is_first {
@@ -145,10 +147,10 @@ pub(super) fn lock_id(context: &Context, restore_id: u64) -> AttemptId {
 }
 
 /// The length of the whole records at the start of `bytes`; `None` if one is not for `slot`.
-fn whole_record_bytes(slot: Slot, bytes: &[u8]) -> Option<usize> {
+fn whole_record_bytes(locator: &Locator, slot: Slot, bytes: &[u8]) -> Option<usize> {
     let mut rest = bytes;
     while let Ok(Some((database, record))) = record::take_next(&mut rest) {
-        belongs_to(slot, database, &record).then_some(())?;
+        is_located_in(locator, slot, database, &record).then_some(())?;
     }
     Some(bytes.len() - rest.len())
 }

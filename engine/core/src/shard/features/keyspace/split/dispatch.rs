@@ -9,7 +9,6 @@ use piccolo_command::Merge;
 use piccolo_resp::{Reply, Span, value};
 use piccolo_schema::database::Database;
 use piccolo_schema::ids::Slot;
-use piccolo_schema::key_slot::slot_of;
 use piccolo_store::LONG_VALUE_BYTES_MIN;
 
 use super::Split;
@@ -89,9 +88,9 @@ impl Clients {
             }
             connections.add_partial_result_bytes(connection_id, parts.answers.len());
         }
-        let buffers = &env.shared_command_buffers;
+        let (buffers, locator) = (&env.shared_command_buffers, env.context.locator.clone());
         let is_begun = begin_task(connections, &mut env.context, connection_id, || {
-            let split = Split::new(command, merge, database, args, buffers, bytes_max);
+            let split = Split::new(command, merge, locator, database, args, buffers, bytes_max);
             split.with_answers(parts.executed()).into_task()
         });
         debug_assert!(is_begun || parts.answers.is_empty(), "a part would be executed twice");
@@ -104,7 +103,7 @@ impl FastPathParts {
     fn group_keys(&mut self, slots: &Slots, context: &Context, call: &Invocation<'_>) {
         for (position, index) in (0..).zip(call.command.keys(&call.args)) {
             let key = call.args.get(index);
-            let slot = slot_of(key);
+            let slot = context.locator.spread_slot(key);
             let found = self.part_slots.iter().position(|other| *other == slot);
             self.part_index_by_key.push(found.unwrap_or(self.parts.len()) as u16);
             if let Some(part_index) = found {

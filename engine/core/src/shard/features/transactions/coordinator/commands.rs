@@ -115,9 +115,10 @@ impl Call<'_, '_> {
     /// Runs any other command.
     pub(super) async fn run(&mut self) -> Outcome {
         let Self { coordinator, command, args, database, .. } = *self;
-        let mut slots = command.keys(&args).map(|index| database.home(args.get(index)));
+        let mut slots =
+            command.keys(&args).map(|index| coordinator.locator.slot(database, args.get(index)));
         let has_pattern_in_other_slot =
-            cross_slot::has_pattern_in_other_slot(command, &args, database);
+            cross_slot::sorts_across_slots(&coordinator.locator, command, &args, database);
         if let Some(slot) = slots.next()
             && slots.all(|other| other == slot)
             && !has_pattern_in_other_slot
@@ -129,7 +130,7 @@ impl Call<'_, '_> {
         match (command.place, command.cross_slot()) {
             (Place::Sweep(sweep), _) => match coordinator.sweeps.kind(sweep, &args) {
                 Ok(kind) => {
-                    let sweep = Sweep::new(kind, database, None);
+                    let sweep = Sweep::new(kind, &coordinator.locator, database, None);
                     let mode = if sweep.writes() { RunMode::Keep } else { RunMode::Unlocked };
                     self.run_task(sweep.into_task(), mode).await
                 }
@@ -153,7 +154,9 @@ impl Call<'_, '_> {
                 let Some(how) = CrossSlotStrategy::of(command) else {
                     return Ok(error_reply(CROSS_SLOT_ERROR));
                 };
-                self.run_task(cross_slot_task(command, how, database, &args), RunMode::Keep).await
+                let task =
+                    cross_slot_task(command, how, coordinator.locator.clone(), database, &args);
+                self.run_task(task, RunMode::Keep).await
             }
         }
     }
@@ -166,7 +169,9 @@ impl Call<'_, '_> {
     /// Runs `command` with the arguments of this call.
     async fn run_split(&mut self, command: &'static Command, merge: Merge) -> Outcome {
         let (lender, bytes_max) = (Lender::default(), self.coordinator.reply_bytes_max);
-        let split = Split::new(command, merge, self.database, &self.args, &lender, bytes_max);
+        let locator = self.coordinator.locator.clone();
+        let split =
+            Split::new(command, merge, locator, self.database, &self.args, &lender, bytes_max);
         self.run_task(split.into_task(), RunMode::Keep).await
     }
 
@@ -194,7 +199,9 @@ impl Call<'_, '_> {
     /// Runs COPY across slots: fetches the source's value and stores it at the destination.
     async fn copy(&mut self) -> Outcome {
         let (from, to) = (self.args.get(1), self.args.get(2));
-        let (database, replaces) = match cross_slot::copy_options(&self.args, self.database) {
+        let options =
+            cross_slot::parse_copy_options(&self.coordinator.locator, &self.args, self.database);
+        let (database, replaces) = match options {
             Ok(options) => options,
             Err(text) => return Ok(error_reply(text)),
         };
@@ -258,7 +265,10 @@ impl Call<'_, '_> {
     async fn count_existing_keys(&mut self) -> Result<usize, Failure> {
         let keys = self.command.keys(&self.args).map(|index| self.args.get(index));
         let exists = |keys: Vec<&[u8]>| self.command(&[&[&b"EXISTS"[..]], &keys[..]].concat());
-        let requests = values::group_by_slot(self.database, keys).into_iter().map(exists).collect();
+        let requests = values::group_by_slot(&self.coordinator.locator, self.database, keys)
+            .into_iter()
+            .map(exists)
+            .collect();
         let replies = self.run_all(requests).await?;
         let count = |reply: Vec<u8>| {
             value::integer(&reply).map(|it| it as usize).ok_or(Failure::Refused(reply))
@@ -280,7 +290,7 @@ impl Call<'_, '_> {
         }
         let mut by_slot = BTreeMap::<Slot, Vec<&[u8]>>::new();
         for at in self.command.keys(&args) {
-            let pairs = by_slot.entry(self.database.home(args.get(at))).or_default();
+            let pairs = by_slot.entry(self.slot_of(args.get(at))).or_default();
             pairs.extend([args.get(at), args.get(at + 1)]);
         }
         let expiry = set.expiry_option();
@@ -314,13 +324,12 @@ impl Call<'_, '_> {
 
     /// Runs XREAD or XREADGROUP in each slot without blocking, and merges the replies.
     async fn read_streams(&mut self) -> Outcome {
-        let Self { command, args, database, format, .. } = *self;
+        let Self { command, args, format, .. } = *self;
         let Some(Blocking { keys, .. }) = Blocking::parse(command, &args) else {
             return Ok(self.run_on_copies(&mut self.empty_copies()));
         };
         let mut by_slot = BTreeMap::<Slot, Vec<usize>>::new();
-        keys.clone()
-            .for_each(|at| by_slot.entry(database.home(args.get(at))).or_default().push(at));
+        keys.clone().for_each(|at| by_slot.entry(self.slot_of(args.get(at))).or_default().push(at));
         let requests = |call: &Self| {
             let request = |(slot, own): (&Slot, &Vec<usize>)| {
                 let body = encode_with_keys(command, &args, keys.clone(), own);
@@ -407,7 +416,9 @@ impl Call<'_, '_> {
 
     /// Each key with its dump, which is empty if the key is absent.
     async fn fetch<'k>(&mut self, keys: &[&'k [u8]]) -> Result<Vec<(&'k [u8], Vec<u8>)>, Failure> {
-        values::fetch(self.attempt, self.database, keys).await?.ok_or_else(too_large)
+        values::fetch(self.attempt, &self.coordinator.locator, self.database, keys)
+            .await?
+            .ok_or_else(too_large)
     }
 
     /// Runs commands whose first argument is their only key, in one round.
@@ -431,15 +442,19 @@ impl Call<'_, '_> {
 
     /// The request for a command, in the slot of its first argument.
     fn command(&self, words: &[&[u8]]) -> SlotRequest<'static> {
-        self.request(self.database.home(words[1]), RequestKind::Command, encode_command(words))
+        self.request(self.slot_of(words[1]), RequestKind::Command, encode_command(words))
     }
 
     async fn put(&mut self, key: &[u8], dump: &[u8], event: &[u8]) -> Result<(), Failure> {
         self.write_all(vec![self.to_slot_of(key, &Internal::PutValue { key, dump, event })]).await
     }
 
+    fn slot_of(&self, key: &[u8]) -> Slot {
+        self.coordinator.locator.slot(self.database, key)
+    }
+
     fn to_slot_of(&self, key: &[u8], request: &Internal<'_>) -> SlotRequest<'static> {
-        request.to(self.database.home(key), self.database)
+        request.to(self.slot_of(key), self.database)
     }
 
     fn request(&self, slot: Slot, kind: RequestKind, body: Vec<u8>) -> SlotRequest<'static> {

@@ -7,6 +7,7 @@ use piccolo_command::Place;
 use piccolo_command::cross_slot::{Copies, CrossSlotPlan};
 use piccolo_command::spec::{Flags, Group};
 use piccolo_schema::database::Database;
+use piccolo_schema::locator::Locator;
 use piccolo_store::keyspace::KeyEvent;
 
 use super::attempt::{Attempt, Failure};
@@ -56,7 +57,9 @@ impl<'a> Plan<'a> {
         attempt: &mut Attempt<'_>,
     ) -> Result<Option<Executed>, Failure> {
         let keys: Vec<&[u8]> = self.keys.iter().map(Vec::as_slice).collect();
-        let Some(dumps) = values::fetch(attempt, self.database, &keys).await? else {
+        let Some(dumps) =
+            values::fetch(attempt, &coordinator.locator, self.database, &keys).await?
+        else {
             return Ok(None);
         };
         let mut copies = Copies::new(coordinator.hasher);
@@ -96,20 +99,27 @@ impl<'a> Plan<'a> {
                 } else {
                     Internal::MoveValue { key, dump, event: b"" }
                 };
-                writes.push(write.to(self.database.home(key), self.database));
+                writes.push(write.to(coordinator.locator.slot(self.database, key), self.database));
             }
         }
         let Some(events) = copies.take_events() else { return Ok(None) };
-        writes.extend(self.requests_to_report(&events));
+        writes.extend(self.requests_to_report(&coordinator.locator, &events));
         attempt.write_all(writes, FORMAT).await?;
         Ok(Some(executed))
     }
 
     /// One request for each slot with events, which publishes them in order when it commits.
-    fn requests_to_report(&self, events: &[KeyEvent]) -> Vec<SlotRequest<'static>> {
+    fn requests_to_report(
+        &self,
+        locator: &Locator,
+        events: &[KeyEvent],
+    ) -> Vec<SlotRequest<'static>> {
         let mut by_slot = BTreeMap::<_, List<_>>::new();
         for KeyEvent { name, key, .. } in events {
-            by_slot.entry(self.database.home(key)).or_default().push((&key[..], name.as_bytes()));
+            by_slot
+                .entry(locator.slot(self.database, key))
+                .or_default()
+                .push((&key[..], name.as_bytes()));
         }
         let request = |(slot, events)| Internal::Notify { events }.to(slot, self.database);
         by_slot.into_iter().map(request).collect()

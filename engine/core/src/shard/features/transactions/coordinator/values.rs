@@ -6,6 +6,7 @@ use piccolo_command::combine::packed::TransferSize;
 use piccolo_resp::value;
 use piccolo_schema::database::Database;
 use piccolo_schema::ids::Slot;
+use piccolo_schema::locator::Locator;
 
 use super::attempt::{Attempt, Failure};
 use crate::shard::protocol::internal::Internal;
@@ -20,13 +21,15 @@ const SLOTS_AT_ONCE: usize = 32;
 /// Each key with its dump, which is empty if the key is absent. `None` if they are too large.
 pub(super) async fn fetch<'k>(
     attempt: &mut Attempt<'_>,
+    locator: &Locator,
     database: Database,
     keys: &[&'k [u8]],
 ) -> Result<Option<Vec<(&'k [u8], Vec<u8>)>>, Failure> {
     let (mut dumps, mut bytes) = (Vec::new(), 0);
-    for groups in group_by_slot(database, keys.iter().copied()).chunks(SLOTS_AT_ONCE) {
+    for groups in group_by_slot(locator, database, keys.iter().copied()).chunks(SLOTS_AT_ONCE) {
         let request = |keys: &Vec<&[u8]>| {
-            Internal::GetValues { keys: keys[..].into() }.to(database.home(keys[0]), database)
+            Internal::GetValues { keys: keys[..].into() }
+                .to(locator.slot(database, keys[0]), database)
         };
         let answers =
             attempt.run(groups.iter().map(request).collect(), RunMode::Keep, FORMAT).await?;
@@ -46,10 +49,11 @@ pub(super) async fn fetch<'k>(
 
 /// The keys of each slot that has any.
 pub(super) fn group_by_slot<'k>(
+    locator: &Locator,
     database: Database,
     keys: impl Iterator<Item = &'k [u8]>,
 ) -> Vec<Vec<&'k [u8]>> {
     let mut by_slot = BTreeMap::<Slot, Vec<&[u8]>>::new();
-    keys.for_each(|key| by_slot.entry(database.home(key)).or_default().push(key));
+    keys.for_each(|key| by_slot.entry(locator.slot(database, key)).or_default().push(key));
     by_slot.into_values().collect()
 }

@@ -11,6 +11,7 @@ use piccolo_resp::Span;
 use piccolo_schema::database::Database;
 use piccolo_schema::ids::{Slot, Version};
 use piccolo_schema::limits::BODY_BYTES_MAX;
+use piccolo_schema::locator::Locator;
 use piccolo_schema::time::{Moment, UnixMillis};
 use piccolo_store::hot_keys::HotKeys;
 use piccolo_store::keyspace::{Changes, Keyspace, Lookups, TentativeChange};
@@ -241,7 +242,7 @@ impl Participant<'_> {
         let (slot, Commands { kind, format, body }) = (self.slot, run.commands);
         let LocalSlot { table, group, transition_state, .. } =
             &mut self.replicas.local_slots[self.slot_index];
-        let Context { hasher, memory, counters, now, members, .. } = &mut self.env.context;
+        let Context { hasher, locator, memory, counters, now, members, .. } = &mut self.env.context;
         let mut no_locks = LockHolder::new(run.id, now.wall, now.moment);
         let holder = Locks::of_mut(transition_state).and_then(|locks| locks.holder(run.id));
         let LockHolder { writes, wall, .. } = holder.unwrap_or(&mut no_locks);
@@ -249,6 +250,7 @@ impl Participant<'_> {
         let hot_keys = &counters.key_sampler.hot_keys;
         let view = KeyspaceSettings {
             hasher: *hasher,
+            locator,
             wall: run.time.unwrap_or(*wall),
             version,
             database,
@@ -331,6 +333,7 @@ fn check_shard_limit(
 /// What a step's commands need to open a keyspace on some tables.
 struct KeyspaceSettings<'a> {
     hasher: KeyHasher,
+    locator: &'a Locator,
     wall: UnixMillis,
     version: Version,
     database: Database,
@@ -349,6 +352,7 @@ impl KeyspaceSettings<'_> {
     ) -> Keyspace<'k> {
         tables.select(self.database);
         Keyspace::new(tables, self.hasher, self.wall, self.version, changes)
+            .with_locator(self.locator)
             .with_size_limits(self.memory.size_limits.get())
             .with_policy(self.memory.policy)
             .with_lookups(lookups)

@@ -1,0 +1,26 @@
+//! The settings by which a cluster maps keys to slots.
+
+use piccolo_schema::database::Database;
+use piccolo_schema::locator::Locator;
+use serde::{Deserialize, Serialize};
+
+/// The settings that were fixed when the cluster was created.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct LocatorStatus {
+    /// The patterns of `--key-groups`.
+    pub key_groups: Vec<String>,
+    /// The numbers of `--single-slot-databases`.
+    pub single_slot_databases: Vec<u8>,
+}
+
+impl LocatorStatus {
+    /// The settings of `locator`.
+    pub fn of(locator: &Locator) -> Self {
+        let databases = locator.single_slot_databases().databases();
+        Self {
+            key_groups: locator.key_groups().patterns().map(str::to_owned).collect(),
+            single_slot_databases: databases.map(Database::number).collect(),
+        }
+    }
+}
