@@ -36,6 +36,7 @@ mod import;
 mod keys;
 mod kubernetes;
 mod loadgen;
+mod locator;
 mod logging;
 mod long_values;
 mod membership;

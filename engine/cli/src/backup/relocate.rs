@@ -145,3 +145,6 @@ fn visit_records(
     }
     Ok(())
 }
+
+#[cfg(test)]
+mod tests;

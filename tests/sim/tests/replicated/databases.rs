@@ -2,8 +2,10 @@
 
 use std::time::Duration;
 
+use piccolo_core::node::Persistence;
 use piccolo_schema::database::Database;
 use piccolo_schema::ids::{Slot, Version};
+use piccolo_schema::locator::LocatorRequest;
 use piccolo_sim::client::Expected;
 use piccolo_sim::cluster::StartMode;
 use piccolo_sim::for_seeds;
@@ -11,6 +13,7 @@ use piccolo_sim::history::LARGE_PADDING;
 use piccolo_sim::linearizable::{self, Action, Answer, Call};
 use piccolo_sim::reply::{Value, command};
 use piccolo_sim::world::{World, start_all};
+use piccolo_wal::SyncPolicy;
 
 use crate::SECOND;
 
@@ -233,5 +236,31 @@ fn a_slot_of_100_000_keys_arrives_whole_through_a_crash_and_a_pause() {
         assert_eq!(held, [held[0]; 3]);
         world.kill(leader);
         assert_eq!(request(&mut world, learner, "SELECT 16;DBSIZE"), Value::Integer(100_000));
+    });
+}
+
+#[test]
+#[ignore = "needs minutes, or the few-slots feature"]
+fn every_node_keeps_the_locator_of_the_creator_across_a_power_cut() {
+    for_seeds("every_node_keeps_the_locator_of_the_creator_across_a_power_cut", 0..2, |seed| {
+        let mut world = World::with_replicas(seed, &[1, 2, 1], 3);
+        for (host, flags) in ["{q:*}: 1", " ", " "].into_iter().enumerate() {
+            world.give_drive(host, Persistence::Keys, SyncPolicy::Always);
+            world.hosts[host].locator_request = LocatorRequest::decode(flags.as_bytes());
+        }
+        start_all(&mut world, 3);
+        world.settle(60 * SECOND);
+        request(&mut world, 0, "MSET q:a:1 v q:b:1 v;SELECT 1;MSET q:a:1 v q:b:1 v");
+        (0..3).for_each(|host| world.cut_power(host));
+        world.hosts[0].locator_request = Some(LocatorRequest::default());
+        (0..3).for_each(|host| world.start(host, &StartMode::Join(vec![0])));
+        world.settle(60 * SECOND);
+        for host in 0..3 {
+            assert_eq!(world.instance(host).node.locator().unwrap().encode(), "{q:*}: 1");
+            for database in 0..2 {
+                let lines = format!("SELECT {database};EXISTS q:a:1 q:b:1");
+                assert_eq!(request(&mut world, host, &lines), Value::Integer(2));
+            }
+        }
     });
 }
