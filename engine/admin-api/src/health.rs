@@ -93,6 +93,9 @@ pub struct ExtendedClusterReply {
     /// The key groups and single-slot databases, once there is a cluster.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub locator: Option<LocatorStatus>,
+    /// The settings that would speed up the current load. They do not affect the grade.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub hints: Vec<String>,
 }
 
 impl ExtendedClusterReply {
@@ -104,6 +107,7 @@ impl ExtendedClusterReply {
             security_warnings,
             wrong_clocks: Vec::new(),
             locator: None,
+            hints: Vec::new(),
         }
     }
 }

@@ -21,6 +21,8 @@ pub(super) struct ClusterOverview {
     pub(super) security_warnings: Vec<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) locator: Option<LocatorStatus>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(super) hints: Vec<String>,
     #[serde(skip)]
     members: Vec<MemberStatus>,
     /// The flags that another command needs to reach the same node.
@@ -37,6 +39,7 @@ impl ClusterOverview {
             security_warnings,
             wrong_clocks,
             locator,
+            hints,
             ..
         } = http::fetch(&flags.admin, "/v1/cluster")?;
         let members: Vec<_> = http::fetch(&flags.admin, "/v1/cluster/members")?;
@@ -48,6 +51,7 @@ impl ClusterOverview {
             cluster,
             security_warnings,
             locator,
+            hints,
             members,
             flags: flags.admin.flags(),
         })

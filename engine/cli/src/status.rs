@@ -52,6 +52,9 @@ fn draw(overview: &ClusterOverview, colored: bool, out: &mut dyn Write) -> std::
     for warning in &overview.security_warnings {
         writeln!(out, "unprotected: {}", escaped(warning))?;
     }
+    for hint in &overview.hints {
+        writeln!(out, "hint: {}", escaped(hint))?;
+    }
     writeln!(out)?;
     let id = cluster.cluster.as_deref().unwrap_or("none yet");
     writeln!(out, "cluster  {id}, as {} sees it", cluster.seen_by)?;

@@ -79,6 +79,11 @@ impl Metrics {
         reply
     }
 
+    /// The settings that would speed up the cluster's current load.
+    pub(super) fn hints(&self) -> Vec<String> {
+        activity::hints(&self.shard_counters)
+    }
+
     /// All metrics in Prometheus' text format.
     pub(super) fn reply(&self) -> Reply {
         match TextEncoder::new().encode_to_string(&self.registry.gather()) {

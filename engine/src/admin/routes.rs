@@ -124,6 +124,7 @@ fn handle_read<B>(request: &Request<B>, view: &View, metrics: &Metrics) -> Optio
             reply.locator = diagnostics.locator.as_ref().map(LocatorStatus::of);
             reply.wrong_clocks = diagnostics.wrong_clocks;
             reply.refused_nodes = diagnostics.refused_nodes;
+            reply.hints = metrics.hints();
             json(ok, &reply)
         }
         "/v1/cluster/activity" => {

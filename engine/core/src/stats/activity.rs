@@ -1,7 +1,8 @@
 //! The hot keys, hits, evictions and errors of the whole cluster, for the admin API.
 //!
 //! Each shard publishes its own once a second. Nodes exchange theirs only while the admin API is
-//! asked for them, and over links: gossip has no room for key names, and may be unencrypted.
+//! asked for them or transactions conflict, and over links: gossip has no room for key names, and
+//! may be unencrypted.
 
 pub(crate) mod report;
 
@@ -24,6 +25,8 @@ const WINDOW: Duration = Duration::from_secs(1);
 const REQUEST_INTERVAL_MIN: Duration = Duration::from_millis(500);
 /// An older report is dropped, and its node is listed as missing.
 const REPORT_AGE_MAX: Duration = Duration::from_secs(3);
+/// From this rate at one node on, its transactions count as waiting for hot keys.
+const HOT_CONFLICTS_PER_SECOND: u64 = 10;
 
 /// What one shard publishes. Each lock is held only to copy a report.
 #[derive(Debug, Default)]
@@ -39,7 +42,9 @@ pub(crate) struct SharedActivity {
 #[derive(Debug, Default)]
 pub(crate) struct ActivityMeter {
     window_start: Moment,
+    conflicts_at_window_start: u64,
     last_request_at: Moment,
+    last_conflict_check_at: Moment,
     /// The members that have asked for this node's report since the last tick.
     requesters: BTreeSet<NodeId>,
     unpublished_reports: BTreeMap<String, (Moment, Report)>,
@@ -60,7 +65,9 @@ impl ActivityMeter {
             self.window_start = now;
             counters.calls.successes.end_window();
             counters.key_sampler.end_window(window);
-            *own = measure(counters, own.total, window);
+            let total = shared.transactions.conflict_retries.get();
+            let before = std::mem::replace(&mut self.conflicts_at_window_start, total);
+            *own = measure(counters, own.total, total.saturating_sub(before), window);
         }
     }
 
@@ -75,6 +82,24 @@ impl ActivityMeter {
             self.requesters.insert(sender);
         } else if let Some(report) = report.and_then(Report::decode) {
             self.unpublished_reports.insert(name.to_owned(), (now, report));
+        }
+    }
+
+    /// While transactions wait for hot keys, has this node's report sent to `peers` unasked. One
+    /// `piccolo status` then shows the [`hints`] at any node.
+    pub(crate) fn announce_conflicts(
+        &mut self,
+        now: Moment,
+        shards: &[SharedCounters],
+        peers: impl Iterator<Item = NodeId>,
+    ) {
+        if now.since(self.last_conflict_check_at) < WINDOW {
+            return;
+        }
+        self.last_conflict_check_at = now;
+        let reports = shards.iter().filter_map(|it| it.activity.own.try_lock().ok());
+        if reports.map(|it| it.conflicts_per_second).sum::<u64>() >= HOT_CONFLICTS_PER_SECOND {
+            self.requesters.extend(peers);
         }
     }
 
@@ -143,8 +168,25 @@ pub fn of_cluster(status: &Status, shards: &[SharedCounters]) -> ActivityReply {
     }
 }
 
+/// The settings that would speed up the current load. They name no key, so any client may see them.
+pub fn hints(shards: &[SharedCounters]) -> Vec<String> {
+    let mut rates = vec![shards.iter().map(|it| lock(&it.activity.own).conflicts_per_second).sum()];
+    if let Some(first) = shards.first() {
+        rates.extend(lock(&first.activity.peers).values().map(|(_, it)| it.conflicts_per_second));
+    }
+    let hot = rates.into_iter().filter(|rate| *rate >= HOT_CONFLICTS_PER_SECOND);
+    let hint = |rate| {
+        format!(
+            "transactions across slots wait for hot keys ({rate} retries a second): give their \
+             keys one {{hashtag}}, or restore a backup into a cluster that has their prefix in \
+             --key-groups or their database in --single-slot-databases"
+        )
+    };
+    hot.reduce(u64::saturating_add).map(hint).into_iter().collect()
+}
+
 /// A shard's report at the end of a window that began with the counts `before`.
-fn measure(counters: &Counters, before: Counts, window: Duration) -> Report {
+fn measure(counters: &Counters, before: Counts, conflicts: u64, window: Duration) -> Report {
     let (lookups, hot_keys) = (counters.key_hits_and_misses, &counters.key_sampler.hot_keys);
     let total = [lookups.hits, lookups.misses, counters.evicted_keys, counters.calls.failure_total];
     let rate = |at: usize| total[at].saturating_sub(before[at]) as f64 / window.as_secs_f64();
@@ -152,10 +194,37 @@ fn measure(counters: &Counters, before: Counts, window: Duration) -> Report {
         per_second: from_fn(|at| rate(at).round() as u64),
         total,
         accesses: hot_keys.accesses_of_all_keys(),
+        conflicts_per_second: (conflicts as f64 / window.as_secs_f64()).round() as u64,
         hot_keys: hot_keys.hottest(HOT_KEYS_MAX),
     }
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_node_has_a_hint_only_while_the_transactions_of_one_conflict() {
+        let nodes: [[SharedCounters; 1]; 2] = Default::default();
+        let [mut busy, mut idle]: [ActivityMeter; 2] = Default::default();
+        let (mut counters, mut now) = (Counters::default(), Moment(0));
+        for (conflicts, expected) in
+            [(9, [0, 0]), (50, [1, 1]), (0, [0, 1]), (0, [0, 1]), (0, [0, 0])]
+        {
+            now = now + WINDOW;
+            nodes[0][0].transactions.conflict_retries.add(conflicts);
+            busy.tick(now, &mut counters, &nodes[0][0]);
+            busy.announce_conflicts(now, &nodes[0], [NodeId(2)].into_iter());
+            for (_, message) in busy.take_requested_reports(&nodes[0]) {
+                let items = piccolo_resp::value::array_items(&message).unwrap().skip(1);
+                idle.on_message(now, (NodeId(1), "a"), Some(&items.collect::<Vec<_>>().concat()));
+            }
+            idle.tick(now, &mut counters, &nodes[1][0]);
+            assert_eq!(nodes.each_ref().map(|it| hints(it).len()), expected, "at {now:?}");
+        }
+    }
 }

@@ -23,6 +23,7 @@ interface Problem {
 }
 
 interface ClusterReply {
+  hints?: string[];
   security_warnings: string[];
   locator?: { key_groups: string[]; single_slot_databases: number[] };
   cluster: string | null;

@@ -31,6 +31,7 @@ function drawVerdict(state, texts) {
 function drawHealth({ cluster, health }) {
   const texts = health.findings.map((finding) => finding.text);
   texts.push(...cluster.security_warnings.map((warning) => `Unprotected: ${warning}`));
+  texts.push(...(cluster.hints ?? []).map((hint) => `Hint: ${hint}`));
   drawVerdict(health.state, health.state === "OK" ? ["All is well.", ...texts] : texts);
   const id = cluster.cluster?.slice(0, 8) ?? "not found yet";
   show("origin", `Cluster ${id}, as ${cluster.seen_by} sees it`);

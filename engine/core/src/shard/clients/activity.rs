@@ -17,6 +17,9 @@ pub(crate) fn tick(slots: &mut Slots, env: &mut ShardEnv) {
     if *index != 0 {
         return;
     }
+    if members.features & ACTIVITY_REPORTS != 0 {
+        activity.announce_conflicts(now.moment, shared, members.peers.iter().map(|it| it.id));
+    }
     let mut messages = activity.take_requested_reports(shared);
     if members.features & ACTIVITY_REPORTS != 0 && activity.take_demand(now.moment, shared) {
         messages.extend(members.peers.iter().map(|peer| (peer.id, Direct::ActivityQuery.encode())));

@@ -26,6 +26,8 @@ pub(super) struct Report {
     pub(super) total: Counts,
     /// The estimated recent accesses of all keys.
     pub(super) accesses: u64,
+    /// Attempts of transactions that were repeated because another had locked a key.
+    pub(super) conflicts_per_second: u64,
     pub(super) hot_keys: Vec<HotKey>,
 }
 
@@ -33,7 +35,9 @@ impl Report {
     pub(super) fn encode(&self) -> Vec<u8> {
         let mut items = Vec::new();
         let mut out = Reply::new(&mut items, false);
-        let numbers = [&self.per_second[..], &self.total, &[self.accesses]].concat();
+        let numbers =
+            [&self.per_second[..], &self.total, &[self.accesses, self.conflicts_per_second]]
+                .concat();
         out.array(numbers.len());
         for number in numbers {
             out.integer(number as i64);
@@ -57,6 +61,8 @@ impl Report {
             per_second: [next()?, next()?, next()?, next()?],
             total: [next()?, next()?, next()?, next()?],
             accesses: next()?,
+            // Release 0.3.0 does not report it.
+            conflicts_per_second: next().unwrap_or(0),
             hot_keys: keys.take(HOT_KEYS_MAX).map(decode_key).collect::<Option<_>>()?,
         })
     }
@@ -70,6 +76,8 @@ impl Sum for Report {
             sum.per_second = add(sum.per_second, report.per_second);
             sum.total = add(sum.total, report.total);
             sum.accesses = sum.accesses.saturating_add(report.accesses);
+            sum.conflicts_per_second =
+                sum.conflicts_per_second.saturating_add(report.conflicts_per_second);
             sum.hot_keys.extend(report.hot_keys);
         }
         sum.hot_keys.sort_by_key(|key| Reverse(key.accesses));

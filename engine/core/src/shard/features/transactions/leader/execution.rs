@@ -74,7 +74,8 @@ impl HotKeyWarning {
         if self.count == HOT_KEY_CONFLICTS && self.limiter.allow(now) {
             context.warn(format!(
                 "transactions or scripts across slots wait for each other at the key \"{}\": give \
-                 their keys the same {{hashtag}}, or use a single-slot database (16 to 31)",
+                 their keys the same {{hashtag}}, use a single-slot database (16 to 31), or see \
+                 --key-groups",
                 key.escape_ascii()
             ));
         }
