@@ -24,6 +24,8 @@ TURNS = 4000
 DISK_BARS = {"a GET": 12, "a turn": 150}
 # The most that a user with one key pattern may cost, relative to the default user.
 USER_RATIO_MAX = 1.05
+# The most that a key outside the default key groups may cost, relative to a cluster without groups.
+GROUPS_RATIO_MAX = 1.03
 
 
 def counts(command, cases):
@@ -70,6 +72,9 @@ def main():
         commands = TURNS * pipeline
         bar = round(plain[op, pipeline] * USER_RATIO_MAX / commands)
         failed |= exceeds(f"{op} at pipeline {pipeline} as a user", count / commands, bar, slack=1)
+    (count,) = counts([program, "groups"], [("get", 16)])
+    bar = round(plain["get", 16] * GROUPS_RATIO_MAX / (TURNS * 16))
+    failed |= exceeds("get at pipeline 16 with key groups", count / (TURNS * 16), bar, slack=1)
     sys.exit(1 if failed else 0)
 
 

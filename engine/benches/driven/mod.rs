@@ -12,7 +12,7 @@ use piccolo_wal::{DiskSettings, DiskStatus, SyncPolicy};
 /// costs the same instructions.
 #[derive(Debug)]
 pub(crate) struct BenchShard {
-    shard: Shard,
+    pub(crate) shard: Shard,
     client: ConnectionId,
     microseconds: u64,
 }

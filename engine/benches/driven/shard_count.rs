@@ -1,8 +1,8 @@
 //! A sans-IO shard from bytes in to bytes out, for counting instructions.
 //!
-//! `shard_count [disk|user] TURNS [get|set|mget PIPELINE]...`: fills a shard with keys, then runs
-//! that many turns of each pipeline in order. With `pair`, a node of two shards runs that many
-//! commands, one at a time.
+//! `shard_count [disk|user|groups] TURNS [get|set|mget PIPELINE]...`: fills a shard with keys,
+//! then runs that many turns of each pipeline in order. With `pair`, a node of two shards runs that
+//! many commands, one at a time.
 //!
 //! The hash seed and all input are fixed, so that the count is reproducible. Callgrind counts
 //! only inside [`take_turns`], and `tests/bench/instructions.py` compares the count with its limit.
@@ -14,6 +14,7 @@ mod pair;
 use driven::{BenchShard, write_command};
 use pair::BenchPair;
 use piccolo_schema::ids::Slot;
+use piccolo_schema::locator::LocatorRequest;
 use piccolo_store::allocator::Allocator;
 use piccolo_wal::SyncPolicy;
 
@@ -25,15 +26,20 @@ const KEYS: u64 = 50_000;
 const KEYS_PER_MGET: u64 = 10;
 
 fn main() {
-    const USAGE: &str = "usage: shard_count [disk|user|pair] TURNS [get|set|mget PIPELINE]...";
+    const USAGE: &str =
+        "usage: shard_count [disk|user|groups|pair] TURNS [get|set|mget PIPELINE]...";
     let mut args = std::env::args().skip(1).peekable();
     let disk = args.next_if_eq("disk").map(|_| SyncPolicy::EverySecond);
     let has_user = args.next_if_eq("user").is_some();
+    let has_groups = args.next_if_eq("groups").is_some();
     let mut pair = args.next_if_eq("pair").map(|_| BenchPair::new());
     let args: Vec<String> = args.collect();
     let (turns, cases) = args.split_first().expect(USAGE);
     let turns: u64 = turns.parse().expect(USAGE);
     let mut node = BenchShard::new(disk);
+    if has_groups {
+        node.shard.set_locator(LocatorRequest::default().with_defaults());
+    }
     if has_user {
         node.turn(b"PING\r\nACL SETUSER u on nopass +@all ~key:*\r\nAUTH u any\r\n");
     }

@@ -69,6 +69,7 @@ pub use transport::ConnectionId;
 use std::net::SocketAddr;
 
 use piccolo_schema::ids::ClusterId;
+use piccolo_schema::locator::Locator;
 use piccolo_schema::slot_message::Route;
 use piccolo_schema::time::{Moment, Now, UnixMillis};
 use piccolo_store::KeyHasher;
@@ -239,6 +240,11 @@ impl Shard {
         process.resident_bytes.set(stats.resident_bytes);
         process.user_micros.set(stats.user_micros);
         process.system_micros.set(stats.system_micros);
+    }
+
+    /// Sets the locator of an empty shard that has no [node](crate::node) to get it from.
+    pub fn set_locator(&mut self, locator: Locator) {
+        self.env.context.locator = locator;
     }
 
     /// Handles a control message from the node.
