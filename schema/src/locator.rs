@@ -16,7 +16,6 @@ pub use single_slot::SingleSlotDatabases;
 
 use crate::database::Database;
 use crate::ids::Slot;
-use crate::key_slot::hashtag;
 
 /// The text of a setting whose list is empty.
 const NONE: &str = "none";
@@ -98,8 +97,7 @@ impl Locator {
 
     /// Whether some settings may put `key` in `slot`. A group can give it any slot.
     pub fn is_possible_slot(database: Database, key: &[u8], slot: Slot) -> bool {
-        slot == database.home(key)
-            || database.is_cache() && (slot == single_slot::shared_slot() || hashtag(key) == key)
+        database.is_cache() || slot == database.home(key)
     }
 
     /// Both settings as one text, for messages and files.

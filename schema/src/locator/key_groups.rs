@@ -23,7 +23,7 @@ const FILTERED_BYTES: usize = 3;
 /// One bit for each pattern.
 type PatternSet = u16;
 
-/// Patterns that give keys without a hashtag one. The first match wins. The default is none.
+/// Patterns that shorten the hashed part of a key. The first match wins. The default is none.
 #[derive(Clone, PartialEq, Eq, Default)]
 pub struct KeyGroups(Option<Arc<Matcher>>);
 
@@ -123,8 +123,8 @@ fn hash_any_length(key: &[u8], matcher: &Matcher, database: Database) -> u16 {
 
 #[inline(never)]
 fn hash_any_bytes(key: &[u8], matcher: &Matcher, database: Database) -> u16 {
-    let tag = hashtag(key);
-    if tag.len() < key.len() { crc16(tag) } else { hash_without_hashtag(key, matcher, database) }
+    // Applications name a key `{k}:x` to keep it with `k`, so it must follow `k` into a group.
+    hash_without_hashtag(hashtag(key), matcher, database)
 }
 
 #[inline(never)]

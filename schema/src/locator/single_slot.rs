@@ -33,7 +33,7 @@ impl SingleSlotDatabases {
 
 /// The next in the series of [`Database::slot`].
 #[inline]
-pub(super) fn shared_slot() -> Slot {
+fn shared_slot() -> Slot {
     Slot::of_hash(464)
 }
 

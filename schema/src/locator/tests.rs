@@ -4,7 +4,7 @@ use proptest::prelude::*;
 
 use super::pattern::Pattern;
 use super::*;
-use crate::key_slot::slot_of;
+use crate::key_slot::{hashtag, slot_of};
 
 fn locator(text: &str) -> Locator {
     Locator::decode(text.as_bytes()).unwrap()
@@ -18,6 +18,8 @@ fn the_default_groups_hash_the_name_of_a_queue() {
         ("bull:mail:17:lock", "bull:mail"),
         ("bull:mail:{x}", "x"),
         ("bull:mail:{}", "bull:mail"),
+        ("{bull:mail:17}:x", "bull:mail"),
+        ("{bull}:mail:17", "bull"),
         ("bq:a:id", "bq:a"),
         ("dramatiq:default.msgs", "dramatiq"),
         ("queues:default:notify", "queues:default"),
@@ -95,7 +97,7 @@ proptest! {
         let groups: KeyGroups = patterns.join(",").parse().unwrap();
         let patterns: Vec<_> = patterns.iter().map(|it| Pattern::parse(it).unwrap()).collect();
         for key in keys.iter().map(String::as_bytes) {
-            let tag = patterns.iter().find_map(|it| it.tag_of(key)).filter(|_| hashtag(key) == key);
+            let tag = patterns.iter().find_map(|it| it.tag_of(hashtag(key)));
             prop_assert_eq!(groups.slot_of(Database::FIRST, key), slot_of(tag.unwrap_or(key)));
         }
     }

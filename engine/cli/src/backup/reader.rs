@@ -139,7 +139,7 @@ fn check_block(slot: Slot, mut block: &[u8]) -> Option<()> {
 mod tests {
     use std::io::Write;
 
-    use piccolo_schema::key_slot::slot_of;
+    use piccolo_schema::database::Database;
     use piccolo_schema::time::UnixMillis;
     use piccolo_store::record::Record;
     use piccolo_wal::cluster_backup::piece::PieceKind;
@@ -148,10 +148,10 @@ mod tests {
     use super::*;
     use crate::backup::writer::Writer;
 
-    /// A backup with a change of the key `{k}`, which it says is in `slot`.
+    /// A backup with a change of a key of database 16, which it says is in `slot`.
     fn backup(slot: Slot) -> Vec<u8> {
         let (mut bytes, mut records) = (Vec::new(), Vec::new());
-        Record::Delete(b"{k}").write(&mut records);
+        Record::Delete(b"k").write_in(Database::new(16).unwrap(), &mut records);
         let mut writer = Writer::new(&mut bytes).unwrap();
         writer.add(1, &Piece { kind: PieceKind::Change, slot, records: &records }).unwrap();
         let (time, libraries) = (UnixMillis(5), b"code".to_vec());
@@ -170,7 +170,7 @@ mod tests {
 
     #[test]
     fn every_truncation_and_every_flipped_bit_is_refused() {
-        let bytes = backup(slot_of(b"k"));
+        let bytes = backup(Slot::of_hash(512));
         assert_eq!(verify(&bytes), Ok(()));
         for bit in 0..8 * bytes.len() {
             assert_eq!(verify(&bytes[..bit / 8]), Err(format!("f {TRUNCATED}")));
@@ -182,6 +182,6 @@ mod tests {
 
     #[test]
     fn a_key_in_the_wrong_slot_is_refused() {
-        assert!(verify(&backup(slot_of(b"other"))).unwrap_err().contains("is damaged"));
+        assert!(verify(&backup(Slot::of_hash(513))).unwrap_err().contains("is damaged"));
     }
 }

@@ -123,6 +123,9 @@ fn the_cluster_port_follows_the_hash_slots_of_redis_cluster() {
         "EVAL return(1) 2 q:a:1 q:a:2",
         "MULTI;GET q:a:1;GET q:a:2;EXEC",
         "MULTI;GET q:a:1;EVAL return(1) 1 q:a:1;EXEC",
+        "RENAME q:a:1 {q:a:1}x;RENAME {q:a:1}x q:a:1",
+        "MULTI;GET q:a:1;GET {q:a:1}x;EXEC",
+        "EVAL \"return(redis.call('get','{q:a:1}x'))\" 1 q:a:1",
         "DBSIZE;KEYS *;RANDOMKEY;SELECT 1;DBSIZE",
     ] {
         for at in 0..2 {
