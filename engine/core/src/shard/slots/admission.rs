@@ -1,5 +1,6 @@
 //! How messaging changes the order of a slot's requests, where locks have no objection.
 
+use piccolo_command::footprint::Footprint;
 use piccolo_schema::database::Database;
 
 use super::Slots;
@@ -35,6 +36,7 @@ impl Slots {
     ) -> bool {
         self.local_slots[slot_index].may_have_held_keys() && holds::is_take_of_waiter(work)
             || is_for_directory(work)
+            || only_publishes(work)
     }
 
     /// Whether a request touches a [held key](holds). It stops waiting after half of its time,
@@ -56,4 +58,11 @@ fn is_for_directory(work: &SlotWorkRequest<'_>) -> bool {
     use Internal::{FindSubscribers, Subscribe};
     (work.head.kind, work.head.database) == (Kind::Internal, Database::SYSTEM)
         && matches!(Internal::decode(work.body), Some(Subscribe { .. } | FindSubscribers { .. }))
+}
+
+/// Whether a request is a transaction without keys. A coordinator publishes with one while it keeps
+/// its locks, for which the holder of this slot's locks may be waiting.
+fn only_publishes(work: &SlotWorkRequest<'_>) -> bool {
+    work.head.kind == Kind::Transaction
+        && Footprint::of(work.head.kind.into(), work.body) == Footprint::Keys(Vec::new())
 }

@@ -98,3 +98,17 @@ fn a_message_that_is_not_delivered_locks_keys_for_half_a_second() {
     (0..11).for_each(|_| cluster.wait(Duration::from_millis(50)));
     assert_eq!(call_at(&mut cluster, A, "MGET k a b"), "*3 $1 1 $1 1 $-1");
 }
+
+#[test]
+fn a_message_does_not_wait_for_the_locks_of_another_transaction() {
+    let mut cluster = cluster();
+    let [subscriber, other] = [A, B].map(|node| cluster.client(node));
+    call(&mut cluster, subscriber, "SUBSCRIBE news");
+    cluster.pause(requests(B, C));
+    for line in ["MULTI", "INCR news", "INCR b", "EXEC"] {
+        call(&mut cluster, other, line);
+    }
+    assert_eq!(call_at(&mut cluster, B, "GET news"), "");
+    publish_after(&mut cluster, &["INCR k", "INCR a"], 1);
+    assert_eq!(read(&mut cluster, subscriber), "*3 $7 message $4 news $1 1");
+}
