@@ -123,6 +123,18 @@ fn a_push_is_refused_if_the_write_that_it_waits_for_is_lost() {
 }
 
 #[test]
+fn a_job_is_not_acknowledged_if_the_push_before_it_fails() {
+    for first in ["RPUSH k 1", "SET k 1; RPUSH b 1", "DEL k; RPUSH {a}next 1"] {
+        let mut cluster = cluster();
+        call_at(&mut cluster, C, "RPUSH a 1");
+        let client = begin(&mut cluster, C, &format!("{first}; LREM a 1 1"));
+        cluster.break_link(C, A);
+        assert!(read(&mut cluster, client).ends_with("try again."), "{first}");
+        assert_eq!(call(&mut cluster, client, "LLEN a"), ":1", "{first}");
+    }
+}
+
+#[test]
 fn an_error_of_the_application_refuses_nothing() {
     for first in ["INCRBY k x", "EVAL return{err='UNKNOWN'} 1 k"] {
         let mut cluster = cluster();

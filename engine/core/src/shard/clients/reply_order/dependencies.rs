@@ -257,9 +257,9 @@ impl ReplyOrder {
         class.is_some_and(|class| self.are_answered(class, &command.awaited_ends))
     }
 
-    /// Refuses the additions and barriers that wait for a command that was not served. Otherwise a
-    /// failover could lose a job's data and still queue the job. A deletion still releases its
-    /// lock, and a script may still free space.
+    /// Refuses the deferred commands that must follow one that was not served. Otherwise a failover
+    /// could queue a job without its data, or acknowledge one without its result. A deletion still
+    /// releases its lock, and a removal or a script may still free space.
     #[cold]
     pub(crate) fn on_error(&mut self, reply_seq: u64, source: ReplySource, error: &[u8]) {
         use ReplyErrorKind::{Busy, ClusterDown, Disk, OutOfMemory, OutcomeUnknown};
@@ -267,16 +267,16 @@ impl ReplyOrder {
         let Some(deferred) = &mut self.dependencies.deferred else { return };
         let (refused, refusal): (&[OrderClass], _) = match ReplyErrorKind::of(error) {
             Some(OutcomeUnknown | ClusterDown | Busy) if source == ReplySource::Cluster => (
-                &[OrderClass::Addition, OrderClass::Barrier],
+                &[OrderClass::Addition, OrderClass::Removal, OrderClass::Barrier],
                 ClusterError::EarlierCommandFailed.reply(),
             ),
             Some(OutOfMemory | Disk) => (&[OrderClass::Addition], error.to_vec()),
             _ => return,
         };
         let refusal = Bytes::from(refusal);
-        for refused in refused {
+        for refused in refused.iter().filter(|it| it.waits_for().contains(&class)) {
             let queue = deferred.queues[*refused as usize].iter_mut();
-            for command in queue.filter(|it| reply_seq < it.awaited_ends[class as usize]) {
+            for command in queue.filter(|it| reply_seq < it.reply_seq) {
                 command.refusal.get_or_insert_with(|| refusal.clone());
             }
         }
