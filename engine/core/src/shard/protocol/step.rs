@@ -114,6 +114,8 @@ pub(crate) struct TimeReport {
     pub(crate) clock: UnixMillis,
     /// Nothing that the step has found alive expires earlier.
     pub(crate) next_expiry: UnixMillis,
+    /// Nothing that the step has found expired expires later.
+    pub(crate) last_expiry: UnixMillis,
 }
 
 impl TimeReport {
@@ -121,17 +123,21 @@ impl TimeReport {
 
     pub(crate) fn append_to(self, answer: &mut Vec<u8>) {
         answer.extend_from_slice(
-            [self.clock.0, self.next_expiry.0].map(u64::to_le_bytes).as_flattened(),
+            [self.clock.0, self.next_expiry.0, self.last_expiry.0]
+                .map(u64::to_le_bytes)
+                .as_flattened(),
         );
     }
 
     /// Removes the report from the end of an answer.
     pub(crate) fn take_from(answer: &mut Vec<u8>) -> Option<Self> {
-        let (rest, next_expiry) = answer.split_last_chunk()?;
+        let (rest, last_expiry) = answer.split_last_chunk()?;
+        let (rest, next_expiry) = rest.split_last_chunk()?;
         let (rest, clock) = rest.split_last_chunk()?;
-        let [clock, next_expiry] = [*clock, *next_expiry].map(u64::from_le_bytes).map(UnixMillis);
+        let [clock, next_expiry, last_expiry] =
+            [*clock, *next_expiry, *last_expiry].map(u64::from_le_bytes).map(UnixMillis);
         answer.truncate(rest.len());
-        Some(Self { clock, next_expiry })
+        Some(Self { clock, next_expiry, last_expiry })
     }
 }
 

@@ -44,3 +44,17 @@ fn equal_lifetimes_give_equal_expiry_times() {
     let lines = ["MULTI", "SET a 1 EX 9", "SET k 1 EX 9", "PEXPIRETIME a", "PEXPIRETIME k", "EXEC"];
     assert_eq!(with_a_late_step(&[], &lines), "*4 +OK +OK :9000 :9000");
 }
+
+#[test]
+fn a_coordinator_whose_clock_is_ahead_does_not_take_a_lock_before_it_expires() {
+    let mut cluster = cluster();
+    let client = cluster.client(C);
+    call_at(&mut cluster, A, "SET k 1 PX 300");
+    cluster.shard(C).env.context.now.wall.0 += 900;
+    assert_eq!(call(&mut cluster, client, "MSETNX k 2 a 2"), "");
+    for (millis, reply) in [(299, ""), (1, ":1")] {
+        cluster.advance_wall_clock(Duration::from_millis(millis));
+        cluster.wait(Duration::from_millis(millis));
+        assert_eq!(read(&mut cluster, client), reply);
+    }
+}

@@ -173,7 +173,7 @@ impl<'a> Attempt<'a> {
             }
         }
         if let Some(own) = self.time.as_mut().filter(|_| time.is_some()) {
-            let answered_at = self.io.now().wall;
+            let answered_at = self.io.now();
             for reply in &mut replies {
                 own.add(TimeReport::take_from(reply).ok_or(Failure::Lost)?, sent_at, answered_at);
             }

@@ -54,10 +54,13 @@ impl AttemptTime {
     }
 
     /// Adds the report for a step that was sent and answered at these times of the coordinator.
-    pub(super) fn add(&mut self, report: TimeReport, sent_at: UnixMillis, answered_at: UnixMillis) {
+    pub(super) fn add(&mut self, report: TimeReport, sent_at: UnixMillis, answered_at: Now) {
+        // Until a leader's own clock reaches an expiry, its other clients find that key alive.
+        let early = Duration::from_millis(report.last_expiry.0.saturating_sub(report.clock.0));
+        self.commits_from = self.commits_from.max(answered_at.moment + early);
         self.latest_clock = self.latest_clock.max(report.clock);
         self.next_expiry = self.next_expiry.min(report.next_expiry);
-        self.skew_millis = self.skew_millis.max(report.clock.0.saturating_sub(answered_at.0));
+        self.skew_millis = self.skew_millis.max(report.clock.0.saturating_sub(answered_at.wall.0));
         let behind_millis = sent_at.0.saturating_sub(report.clock.0);
         self.has_wrong_clock |= self.skew_millis.max(behind_millis) > SKEW_MILLIS_MAX;
     }
@@ -84,8 +87,12 @@ mod tests {
     fn check(clock: u64, next_expiry: u64) -> Result<(), TimeChoice> {
         let start = Now { moment: Moment(0), wall: UnixMillis(10_000) };
         let mut time = AttemptTime::new(TimeChoice::NOW, start).unwrap();
-        let report = TimeReport { clock: UnixMillis(clock), next_expiry: UnixMillis(next_expiry) };
-        time.add(report, start.wall, UnixMillis(10_010));
+        let report = TimeReport {
+            clock: UnixMillis(clock),
+            next_expiry: UnixMillis(next_expiry),
+            last_expiry: UnixMillis(0),
+        };
+        time.add(report, start.wall, Now { moment: Moment(10_000), wall: UnixMillis(10_010) });
         time.check(Moment(10_000))
     }
 

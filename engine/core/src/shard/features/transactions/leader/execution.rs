@@ -187,28 +187,36 @@ impl Participant<'_> {
         reply
     }
 
-    /// The report for a step at `time`. For whole slots and for hash fields, it has a lower bound.
+    /// The report for a step at `time`. For whole slots and for hash fields, it has only bounds.
     fn time_report(&self, footprint: &Footprint<'_>, time: UnixMillis) -> TimeReport {
-        let (context, mut next_expiry) = (&self.env.context, TimeReport::NO_EXPIRY);
+        let context = &self.env.context;
+        let (mut last_expiry, mut next_expiry) = (UnixMillis(0), TimeReport::NO_EXPIRY);
+        let mut add = |expiries: &[UnixMillis]| {
+            for &at in expiries {
+                if at > time {
+                    next_expiry = next_expiry.min(at);
+                } else {
+                    last_expiry = last_expiry.max(at);
+                }
+            }
+        };
         let tables = self.replicas.local_slots[self.slot_index].table.iter();
         for (_, table) in tables.filter(|(database, _)| *database != Database::SYSTEM) {
             let Some(first) = table.first_expiry() else { continue };
-            let bound = first.max(UnixMillis(time.0.saturating_add(1)));
-            let expiry_of = |key: &&[u8]| {
+            let bounds = [time, UnixMillis(time.0.saturating_add(1))].map(|at| at.max(first));
+            let Footprint::Keys(keys) = footprint else {
+                add(&bounds);
+                continue;
+            };
+            for key in keys {
                 let hash = context.hasher.hash(key);
                 match table.collection(hash, key) {
-                    Ok(Some(fields)) if fields.has_expiring_fields() => Some(bound),
-                    _ => table.get(hash, key)?.expires.filter(|at| *at > time),
+                    Ok(Some(fields)) if fields.has_expiring_fields() => add(&bounds),
+                    _ => add(table.get(hash, key).and_then(|it| it.expires).as_slice()),
                 }
-            };
-            next_expiry = match footprint {
-                Footprint::WholeSlot => next_expiry.min(bound),
-                Footprint::Keys(keys) => {
-                    keys.iter().filter_map(expiry_of).fold(next_expiry, Ord::min)
-                }
-            };
+            }
         }
-        TimeReport { clock: context.now.wall, next_expiry }
+        TimeReport { clock: context.now.wall, next_expiry, last_expiry }
     }
 
     /// Adds a change to an attempt's writes. Returns the prefix of the answer, or a whole error.
