@@ -329,7 +329,12 @@ impl Clients {
     #[inline]
     pub(crate) fn send_deferred(&mut self, slots: &mut Slots, env: &mut ShardEnv) {
         if !self.connections.deferred_commands_due.is_empty() {
-            self.forwarder.send_deferred(&mut self.connections, slots, env);
+            self.forwarder.send_deferred(
+                &mut self.connections,
+                slots,
+                env,
+                self.backpressure.pause,
+            );
         }
     }
 

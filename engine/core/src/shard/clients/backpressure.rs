@@ -116,6 +116,8 @@ impl Backpressure {
         if self.pause.take().is_some() {
             context.own_shared_counters().info().paused_clients.set(0);
             resume_paused_clients(connections);
+            let waiting = connections.iter().filter(|it| it.session.replies.has_deferred());
+            connections.deferred_commands_due = waiting.map(|it| it.id).collect();
         }
     }
 

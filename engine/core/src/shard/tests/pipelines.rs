@@ -135,6 +135,17 @@ fn a_job_is_not_acknowledged_if_the_push_before_it_fails() {
 }
 
 #[test]
+fn a_pause_of_writes_covers_deferred_writes() {
+    let mut cluster = cluster();
+    let client = begin(&mut cluster, C, "SETNX k 1; GET b; RPUSH a 1");
+    assert_eq!(call_at(&mut cluster, C, "CLIENT PAUSE 9000 WRITE"), "+OK");
+    cluster.resume(replies(A, C));
+    assert_eq!(read(&mut cluster, client), ":1 $-1");
+    call_at(&mut cluster, C, "CLIENT UNPAUSE");
+    assert_eq!(read(&mut cluster, client), ":1");
+}
+
+#[test]
 fn an_error_of_the_application_refuses_nothing() {
     for first in ["INCRBY k x", "EVAL return{err='UNKNOWN'} 1 k"] {
         let mut cluster = cluster();

@@ -50,9 +50,13 @@ impl ClientPause {
         waits
     }
 
+    pub(crate) fn covers(self, is_write: bool) -> bool {
+        self.includes_reads || is_write
+    }
+
     /// Whether a native client's request must wait. If so, the session is paused.
     pub(crate) fn blocks_request(self, write: bool, session: &mut Session) -> bool {
-        let waits = self.includes_reads || write;
+        let waits = self.covers(write);
         if waits {
             session.pause = Pause::UntilUnpaused;
         }

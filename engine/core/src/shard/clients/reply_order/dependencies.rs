@@ -223,15 +223,16 @@ impl ReplyOrder {
     }
 
     /// Takes a deferred command that waits for nothing more, and counts it as sent on its `path`.
+    /// A command without a path stays deferred.
     pub(crate) fn take_ready_command(
         &mut self,
-        path: impl Fn(&SlotRequest<'_>) -> SentCommand,
+        path: impl Fn(&SlotRequest<'_>) -> Option<SentCommand>,
         reroutings: u64,
     ) -> Option<DeferredCommand> {
         let mut deferred = self.dependencies.deferred.take()?;
         let ready = deferred.queues.iter_mut().find_map(|queue| {
             let first = queue.front().filter(|first| self.is_ready(first))?;
-            let sent = Some(path(&first.request)).filter(|it| !self.overtakes(it, reroutings))?;
+            let sent = path(&first.request).filter(|it| !self.overtakes(it, reroutings))?;
             let pending = self.pending(first.reply_seq)?;
             (pending.state, pending.sent) = (ReplyState::Waiting, Some(sent));
             self.add_in_flight(sent);

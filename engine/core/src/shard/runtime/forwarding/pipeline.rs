@@ -5,6 +5,7 @@ use piccolo_command::{OrderClass, Pipelining};
 use piccolo_schema::link::RequestKind;
 
 use super::Forwarder;
+use crate::shard::clients::backpressure::pause::ClientPause;
 use crate::shard::clients::connection::Connections;
 use crate::shard::clients::dispatch::Invocation;
 use crate::shard::clients::reply_order::dependencies::{DeferredCommand, KeyedCommand};
@@ -74,11 +75,13 @@ impl Forwarder {
         connections: &mut Connections,
         slots: &mut Slots,
         env: &mut ShardEnv,
+        pause: Option<ClientPause>,
     ) {
+        let may_send = |is_write| !pause.is_some_and(|it| it.covers(is_write));
         while let Some(connection_id) = connections.deferred_commands_due.pop_front() {
             while let Some(session) = connections.session(connection_id)
                 && let Some(command) = session.replies.take_ready_command(
-                    |request| self.path_of(slots, &env.context, request),
+                    |it| may_send(it.is_write).then(|| self.path_of(slots, &env.context, it)),
                     self.reroute_count(slots),
                 )
             {
