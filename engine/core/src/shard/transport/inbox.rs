@@ -122,14 +122,15 @@ impl Inbox {
         Some(self.shared_buffer.clone())
     }
 
-    /// Ends the loan, if any, and keeps only the unread bytes. Borrowers that keep a value have
-    /// taken their own references by now.
+    /// Ends the loan, if any, and keeps the unread bytes. Borrowers that keep a value have taken
+    /// their own references by now.
     pub(crate) fn unshare_buffer(&mut self) {
         let shared_buffer = std::mem::take(&mut self.shared_buffer);
         if shared_buffer.is_empty() {
             return;
         }
-        if self.unread_offset == 0 {
+        // A long pipeline must not be copied again after each of its commands.
+        if self.unread_offset <= shared_buffer.len() / 2 {
             self.bytes = Vec::from(shared_buffer);
         } else {
             self.bytes = shared_buffer[self.unread_offset..].to_vec();
@@ -238,6 +239,21 @@ mod tests {
             inbox.consume(whole);
             assert_eq!(inbox.next_read_bytes_max(), usize::MAX);
         }
+    }
+
+    #[test]
+    fn a_pipeline_of_long_commands_is_copied_at_most_once_in_all() {
+        let (mut inbox, mut copied) = (Inbox::new(8 << 10), 0);
+        inbox.extend(&vec![0; 32 * LONG_VALUE_BYTES_MIN]);
+        for left in (0..32).rev() {
+            assert!(inbox.share_buffer().is_some());
+            inbox.consume(LONG_VALUE_BYTES_MIN);
+            let before = inbox.unread().as_ptr();
+            inbox.unshare_buffer();
+            assert_eq!(inbox.len(), left * LONG_VALUE_BYTES_MIN);
+            copied += if inbox.unread().as_ptr() == before { 0 } else { left };
+        }
+        assert!(copied <= 32, "{copied} commands");
     }
 
     #[test]
