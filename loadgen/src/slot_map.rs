@@ -1,6 +1,7 @@
 //! The slot map: the leader of each slot, learned from CLUSTER SLOTS and MOVED.
 
-use std::net::{SocketAddr, ToSocketAddrs as _};
+use std::collections::BTreeMap;
+use std::net::{IpAddr, SocketAddr, ToSocketAddrs as _};
 use std::time::Duration;
 
 use piccolo_resp::value::{array_items, bulk, integer};
@@ -16,12 +17,18 @@ pub(crate) struct SlotMap {
     nodes: Vec<SocketAddr>,
     /// For each slot, the index of its leader.
     leader_index_by_slot: Vec<u16>,
+    /// Each `HOST:PORT` that was resolved since the last refresh. A node has thousands of ranges.
+    address_by_endpoint: BTreeMap<String, SocketAddr>,
 }
 
 impl SlotMap {
     /// A map in which the first node leads every slot, for targets that need no client routing.
     pub(crate) fn with_first_node_as_leader(nodes: Vec<SocketAddr>) -> Self {
-        Self { nodes, leader_index_by_slot: vec![0; SLOT_COUNT] }
+        Self {
+            nodes,
+            leader_index_by_slot: vec![0; SLOT_COUNT],
+            address_by_endpoint: BTreeMap::new(),
+        }
     }
 
     /// Fetches the map from the node at `address`.
@@ -30,7 +37,7 @@ impl SlotMap {
     ///
     /// Describes the unexpected reply, and what to do.
     pub(crate) fn query(address: SocketAddr, setup: &HandshakeSettings) -> Result<Self, String> {
-        let mut slots = Self { nodes: Vec::new(), leader_index_by_slot: vec![0; SLOT_COUNT] };
+        let mut slots = Self::with_first_node_as_leader(Vec::new());
         slots.refresh(address, setup)?;
         Ok(slots)
     }
@@ -61,10 +68,21 @@ impl SlotMap {
     pub(crate) fn apply_moved(&mut self, text: &[u8]) -> Option<usize> {
         let (slot, to) = str::from_utf8(text).ok()?.split_once(' ')?;
         let slot = slot.parse::<usize>().ok().filter(|slot| *slot < SLOT_COUNT)?;
-        let address = to.trim().to_socket_addrs().ok()?.next()?;
+        let address = self.resolve(to.trim(), None)?;
         let index = self.find_or_add_node(address);
         self.leader_index_by_slot[slot] = index;
         Some(usize::from(index))
+    }
+
+    /// Prefers the `announced` address among those of a `HOST:PORT`: the node may have no other.
+    fn resolve(&mut self, endpoint: &str, announced: Option<SocketAddr>) -> Option<SocketAddr> {
+        if let Some(known) = self.address_by_endpoint.get(endpoint) {
+            return Some(*known);
+        }
+        let found = endpoint.to_socket_addrs().into_iter().flatten();
+        let address = found.min_by_key(|it| Some(*it) != announced).or(announced)?;
+        self.address_by_endpoint.insert(endpoint.to_owned(), address);
+        Some(address)
     }
 
     fn find_or_add_node(&mut self, address: SocketAddr) -> u16 {
@@ -90,10 +108,11 @@ impl SlotMap {
             ),
             None => format!("answered {:.60}", reply.escape_ascii().to_string()),
         })?;
+        self.address_by_endpoint.clear();
         let mut covered = 0;
         for range in ranges {
             let (first, last, leader) =
-                parse_slot_range(range, queried).ok_or("a range is malformed")?;
+                self.parse_slot_range(range, queried).ok_or("a range is malformed")?;
             let index = self.find_or_add_node(leader);
             self.leader_index_by_slot[first..=last].fill(index);
             covered += last + 1 - first;
@@ -105,27 +124,38 @@ impl SlotMap {
         }
         Ok(())
     }
+
+    /// First slot, last slot and leader of one range. `None` if it is invalid. An empty host stands
+    /// for the `queried` node's.
+    fn parse_slot_range(
+        &mut self,
+        range: &[u8],
+        queried: SocketAddr,
+    ) -> Option<(usize, usize, SocketAddr)> {
+        let mut parts = array_items(range)?;
+        let mut slot = || usize::try_from(integer(parts.next()?)?).ok();
+        let (first, last) = (slot()?, slot()?);
+        let mut node = array_items(parts.next()?)?;
+        let host = str::from_utf8(bulk(node.next()?)?).ok()?;
+        let port = u16::try_from(integer(node.next()?)?).ok()?;
+        // An empty host means the node that was queried.
+        let leader = if host.is_empty() {
+            SocketAddr::new(queried.ip(), port)
+        } else {
+            let announced = node.nth(1).and_then(announced_ip).map(|ip| SocketAddr::new(ip, port));
+            self.resolve(&format!("{host}:{port}"), announced)?
+        };
+        (first <= last && last < SLOT_COUNT).then_some((first, last, leader))
+    }
 }
 
 /// Slots of a cluster (source: Redis Cluster specification).
 const SLOT_COUNT: usize = 16384;
 
-/// First slot, last slot and leader of one range. `None` if it is invalid. An empty host stands for
-/// the `queried` node's.
-fn parse_slot_range(range: &[u8], queried: SocketAddr) -> Option<(usize, usize, SocketAddr)> {
-    let mut parts = array_items(range)?;
-    let mut slot = || usize::try_from(integer(parts.next()?)?).ok();
-    let (first, last) = (slot()?, slot()?);
-    let mut node = array_items(parts.next()?)?;
-    let host = str::from_utf8(bulk(node.next()?)?).ok()?;
-    let port = u16::try_from(integer(node.next()?)?).ok()?;
-    // An empty host means the node that was queried.
-    let leader = if host.is_empty() {
-        SocketAddr::new(queried.ip(), port)
-    } else {
-        (host, port).to_socket_addrs().ok()?.next()?
-    };
-    (first <= last && last < SLOT_COUNT).then_some((first, last, leader))
+/// The IP address in the metadata of a node that is listed by its host name.
+fn announced_ip(metadata: &[u8]) -> Option<IpAddr> {
+    let value = array_items(metadata)?.skip_while(|it| bulk(it) != Some(b"ip")).nth(1)?;
+    str::from_utf8(bulk(value)?).ok()?.parse().ok()
 }
 
 /// How long a node may take to answer.
@@ -140,7 +170,7 @@ mod tests {
 
     fn slot_map_from(text: &str) -> Result<SlotMap, String> {
         let bytes = text.replace(' ', "\r\n");
-        let mut slots = SlotMap { nodes: Vec::new(), leader_index_by_slot: vec![0; SLOT_COUNT] };
+        let mut slots = SlotMap::with_first_node_as_leader(Vec::new());
         slots
             .apply_cluster_slots_reply(bytes.as_bytes(), "127.0.0.1:1".parse().unwrap())
             .map(|()| slots)
@@ -157,6 +187,21 @@ mod tests {
         assert_eq!((slots.leader_of(b"foo"), slots.nodes()[2]), (2, address(7003)));
         assert_eq!(slots.apply_moved(b"99999 127.0.0.1:7003"), None);
         assert_eq!(slots.apply_moved(b"1"), None);
+    }
+
+    #[test]
+    fn a_host_name_that_does_not_resolve_stands_for_the_announced_address() {
+        // The null byte fails the lookup without a query.
+        let reply = "*1 *3 :0 :16383 *4 $2 a\0 :7 $1 a *2 $2 ip $9 127.0.0.2 ";
+        let mut slots = slot_map_from(reply).unwrap();
+        assert_eq!(slots.apply_moved(b"1 a\0:7"), Some(0));
+        assert_eq!(slots.nodes(), [SocketAddr::from(([127, 0, 0, 2], 7))]);
+    }
+
+    #[test]
+    fn an_ipv6_address_needs_no_brackets() {
+        let slots = slot_map_from("*1 *3 :0 :16383 *2 $3 ::1 :7 ").unwrap();
+        assert_eq!(slots.nodes(), ["[::1]:7".parse().unwrap()]);
     }
 
     #[test]
