@@ -249,6 +249,7 @@ impl Clients {
     ) {
         let Connections { table, task_queue, .. } = &mut self.connections;
         let Some(connection) = table.get_mut(client) else { return };
+        connection.session.replies.on_quorum_lost();
         if connection.awaits_unpause() {
             // The command that waits is still in the inbox.
             return self.on_eof(client);

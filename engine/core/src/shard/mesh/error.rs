@@ -36,6 +36,9 @@ pub(crate) enum ClusterError {
          failed. Nothing was changed; try again."
     )]
     EarlierCommandFailed,
+    /// The command was still deferred when its node closed the connection for lack of a quorum.
+    #[error("CLUSTERDOWN this node has lost its quorum. Nothing was changed; try again.")]
+    QuorumLost,
     /// The link to the requesting node is full.
     #[error(
         "UNKNOWN the reply was dropped: 1 GiB of replies is already queued for the forwarding \

@@ -3,7 +3,7 @@
 use piccolo_gossip::State::{Alive, Dead};
 
 use super::cluster::{A, C, Cluster, replies};
-use super::messaging::{call, call_at, read};
+use super::messaging::{call, call_at, read, submit};
 use super::sentinel::{healthy_cluster, pass};
 
 fn lose_quorum_at_c(cluster: &mut Cluster, millis: u128) {
@@ -59,6 +59,21 @@ fn a_running_write_is_answered_and_no_later_one_runs() {
     assert_eq!(read(&mut cluster, client), ":1");
     assert!(cluster.is_finished(client));
     assert_eq!(call_at(&mut cluster, A, "GET k"), "$1 1");
+}
+
+#[test]
+fn a_chain_of_deferred_commands_does_not_delay_the_close() {
+    let mut cluster = healthy_cluster();
+    let client = cluster.client(C);
+    // The slots of these keys have no leader.
+    for line in ["SET lock 1 NX", "GET data", "DEL lock"].repeat(3) {
+        submit(&mut cluster, client, line);
+    }
+    cluster.run();
+    lose_quorum_at_c(&mut cluster, 5500);
+    let replies = read(&mut cluster, client);
+    assert_eq!(replies.matches("-CLUSTERDOWN this node has lost").count(), 8, "{replies}");
+    assert!(cluster.is_finished(client));
 }
 
 #[test]

@@ -258,6 +258,15 @@ impl ReplyOrder {
         class.is_some_and(|class| self.are_answered(class, &command.awaited_ends))
     }
 
+    /// Refuses all deferred commands, because each step of a chain would time out on its own.
+    pub(crate) fn on_quorum_lost(&mut self) {
+        let Some(deferred) = &mut self.dependencies.deferred else { return };
+        let refusal = Bytes::from(ClusterError::QuorumLost.reply());
+        for command in deferred.queues.iter_mut().flatten() {
+            command.refusal.get_or_insert_with(|| refusal.clone());
+        }
+    }
+
     /// Refuses the deferred commands that must follow one that was not served. Otherwise a failover
     /// could queue a job without its data, or acknowledge one without its result. A deletion still
     /// releases its lock, and a removal or a script may still free space.
