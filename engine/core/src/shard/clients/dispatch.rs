@@ -136,6 +136,7 @@ impl Clients {
             Ok(command)
                 if *eof_received
                     && self.draining.contains(&connection_id)
+                    && session.transaction.is_none()
                     && only_replies(command) =>
             {
                 ControlFlow::Break(true)

@@ -10,6 +10,7 @@ use super::cluster::{A, B, C, Cluster, Connection, replies, requests};
 use super::messaging::{call, call_at, read, submit};
 use super::transactions::cluster;
 use crate::shard::PipelineOrder;
+use crate::shard::features::transactions::queue::TRANSACTION_BYTES_MAX;
 use crate::shard::testing::lookups;
 
 const INCREMENT: &str = "EVAL return(redis.call('incr',KEYS[1])) 1";
@@ -194,6 +195,17 @@ fn received_commands_are_executed_after_their_client_has_closed() {
         assert_eq!(call_at(&mut cluster, C, "SCARD a"), count, "{lines}");
         assert!(!cluster.is_open(client), "{lines}");
     }
+}
+
+#[test]
+fn a_refused_read_aborts_the_transaction_of_a_closed_client() {
+    let mut cluster = cluster();
+    let client = begin(&mut cluster, B, "DEL k b; MULTI; SADD a 1");
+    cluster.send(client, &["SISMEMBER", "a", &"x".repeat(TRANSACTION_BYTES_MAX)]);
+    send_all(&mut cluster, client, "EXEC; SADD a 2");
+    cluster.disconnect(client);
+    cluster.finish(client);
+    assert_eq!(call_at(&mut cluster, C, "SMEMBERS a"), "*1 $1 2");
 }
 
 #[test]
