@@ -126,7 +126,8 @@ fn the_largest_value_passes_and_a_larger_one_is_refused() {
     // Keys in three slots, so that some of the values are forwarded between nodes.
     for name in ["large:1", "large:2", "large:3"] {
         store(&cluster.nodes[0], name, &value);
-        let found = cluster.nodes[1].connect().call(&["GET", name]);
+        let found = cluster.nodes[1].connect().call_retrying(&["GET", name]);
+        assert_eq!(found.error(), None, "{name}");
         assert!(found == Reply::Bulk(value.clone()), "{name} came back changed");
     }
     value.push(b'v');
