@@ -112,7 +112,11 @@ fn readiness_advises_recover_only_without_a_majority_of_disks() {
             world.run(2 * SECOND);
             world.instance(0).node.not_ready_because().expect("no slot has a leader")
         };
+        // With `everysec`, a power cut of all nodes may lose the last 2 s of writes.
+        world.drain_clients();
+        world.run(2 * SECOND);
         cut_power(&mut world, &[0, 1, 2]);
+        world.resume_clients();
         let reasons = [0, 1].map(|host| reason_after(&mut world, host));
         assert!(reasons[0].contains("piccolo recover"), "{reasons:?}");
         assert!(reasons[1].contains("elects leaders"), "{reasons:?}");
