@@ -69,8 +69,13 @@ impl Connection {
     /// The messages that this subscriber has got since the last call.
     pub(crate) fn messages(&mut self) -> Vec<u8> {
         const PONG: &[u8] = b"*2\r\n$4\r\npong\r\n$0\r\n\r\n";
-        let output = self.send_and_read(&words(["PING"]), |output| output.ends_with(PONG));
-        output[..output.len() - PONG.len()].to_vec()
+        // The event of a key that expires in the background can follow the PONG.
+        let output = self.send_and_read(&words(["PING"]), |output| {
+            split_replies(output).is_some_and(|replies| replies.contains(&PONG))
+        });
+        let mut replies = split_replies(&output).expect("whole replies");
+        replies.retain(|reply| *reply != PONG);
+        replies.concat()
     }
 
     pub(crate) fn send_and_read(
@@ -99,6 +104,17 @@ impl Connection {
         let text = String::from_utf8_lossy(seconds.expect("TIME starts with seconds")).into_owned();
         UnixMillis(text.parse::<u64>().expect("a number") * 1000)
     }
+}
+
+/// `None` if the last reply is incomplete.
+fn split_replies(mut output: &[u8]) -> Option<Vec<&[u8]>> {
+    let mut replies = Vec::new();
+    while !output.is_empty() {
+        let (reply, rest) = output.split_at(value::skip(output).expect("redis-server replies")?);
+        replies.push(reply);
+        output = rest;
+    }
+    Some(replies)
 }
 
 /// Builds a command in the form that both sides accept.
