@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use piccolo_command::pubsub::directory;
 use piccolo_ring::group::Step;
 use piccolo_schema::ids::{NodeId, Slot};
 use piccolo_schema::key_slot::slot_of;
@@ -206,6 +207,25 @@ fn a_refused_read_aborts_the_transaction_of_a_closed_client() {
     cluster.disconnect(client);
     cluster.finish(client);
     assert_eq!(call_at(&mut cluster, C, "SMEMBERS a"), "*1 $1 2");
+}
+
+#[test]
+fn the_message_of_a_closed_client_waits_for_its_earlier_write() {
+    for lines in ["RPUSH k 1; SPUBLISH news 1", "DEL a b; RPUSH k 1; SPUBLISH news 1"] {
+        let mut cluster = cluster();
+        cluster.create_slot(C, directory::slot_of_channel(b"news"));
+        cluster.run();
+        let [subscriber, client] = [C, B].map(|node| cluster.client(node));
+        call(&mut cluster, subscriber, "SSUBSCRIBE news");
+        cluster.pause(replies(A, B));
+        lines.split("; ").for_each(|line| submit(&mut cluster, client, line));
+        cluster.run_round();
+        cluster.disconnect(client);
+        cluster.run();
+        assert_eq!(read(&mut cluster, subscriber), "", "{lines}");
+        cluster.finish(client);
+        assert_eq!(read(&mut cluster, subscriber), "*3 $8 smessage $4 news $1 1", "{lines}");
+    }
 }
 
 #[test]
