@@ -50,7 +50,8 @@ impl KeyGroups {
     }
 
     /// The slot of `key` in a spread database.
-    #[inline]
+    #[expect(clippy::inline_always, reason = "a call would cost every command")]
+    #[inline(always)]
     pub(super) fn slot_of(&self, database: Database, key: &[u8]) -> Slot {
         match &self.0 {
             Some(matcher) => Slot::of_hash(hash(key, matcher, database)),
@@ -95,9 +96,11 @@ impl Matcher {
 /// is a tail call, and the usual one needs to save no registers.
 #[inline(never)]
 fn hash(key: &[u8], matcher: &Matcher, database: Database) -> u16 {
-    let (Some(&first), Some(&last), ..=16) = (key.first_chunk(), key.last_chunk(), key.len())
-    else {
-        return hash_any_length(key, matcher, database);
+    if key.len() > 16 {
+        return hash_long(key, matcher, database);
+    }
+    let (Some(&first), Some(&last)) = (key.first_chunk(), key.last_chunk()) else {
+        return hash_short(key, matcher, database);
     };
     if may_have_brace(first) || may_have_brace(last) {
         return hash_any_bytes(key, matcher, database);
@@ -107,28 +110,55 @@ fn hash(key: &[u8], matcher: &Matcher, database: Database) -> u16 {
 }
 
 #[inline(never)]
-fn hash_any_length(key: &[u8], matcher: &Matcher, database: Database) -> u16 {
-    let may_have_hashtag = match key.last_chunk() {
-        Some(last) => {
-            may_have_brace(*last) || key.as_chunks().0.iter().any(|it| may_have_brace(*it))
-        }
-        None => key.contains(&b'{'),
-    };
-    if may_have_hashtag {
-        hash_any_bytes(key, matcher, database)
-    } else {
-        hash_without_hashtag(key, matcher, database)
+fn hash_short(key: &[u8], matcher: &Matcher, database: Database) -> u16 {
+    let word = zero_padded(key);
+    if may_have_brace(word) {
+        return hash_any_bytes(key, matcher, database);
     }
+    let colon = colon_in(word);
+    if matcher.may_match(key, colon) { hash_group(key, matcher, database) } else { crc16(key) }
+}
+
+#[inline(never)]
+fn hash_long(key: &[u8], matcher: &Matcher, database: Database) -> u16 {
+    let Some(&last) = key.last_chunk().filter(|last| !may_have_brace(**last)) else {
+        return hash_any_bytes(key, matcher, database);
+    };
+    // One pass looks for both bytes.
+    let mut rest = key;
+    let colon = loop {
+        let Some((&word, after)) = rest.split_first_chunk() else {
+            break colon_in(last).map(|index| key.len() - 8 + index);
+        };
+        if may_have_brace(word) {
+            return hash_any_bytes(key, matcher, database);
+        }
+        if let Some(index) = colon_in(word) {
+            if after.as_chunks().0.iter().any(|word| may_have_brace(*word)) {
+                return hash_any_bytes(key, matcher, database);
+            }
+            break Some(key.len() - rest.len() + index);
+        }
+        rest = after;
+    };
+    if matcher.may_match(key, colon) { hash_group(key, matcher, database) } else { crc16(key) }
+}
+
+/// A key of fewer than eight bytes as one word. Two overlapping loads cost less than a copy.
+#[inline]
+fn zero_padded(key: &[u8]) -> [u8; 8] {
+    let load = |half: &[u8; 4]| u64::from(u32::from_le_bytes(*half));
+    let word = match (key.first_chunk(), key.last_chunk()) {
+        (Some(first), Some(last)) => load(first) | load(last) << (8 * (key.len() - 4)),
+        _ => key.iter().rfold(0, |word, byte| word << 8 | u64::from(*byte)),
+    };
+    word.to_le_bytes()
 }
 
 #[inline(never)]
 fn hash_any_bytes(key: &[u8], matcher: &Matcher, database: Database) -> u16 {
     // Applications name a key `{k}:x` to keep it with `k`, so it must follow `k` into a group.
-    hash_without_hashtag(hashtag(key), matcher, database)
-}
-
-#[inline(never)]
-fn hash_without_hashtag(key: &[u8], matcher: &Matcher, database: Database) -> u16 {
+    let key = hashtag(key);
     let colon = first_colon(key);
     if matcher.may_match(key, colon) { hash_group(key, matcher, database) } else { crc16(key) }
 }
