@@ -72,7 +72,7 @@ pub struct Keyspace<'a> {
     lacking_features: u64,
     /// Has the command's input buffer, so that long values are shared with it and not copied.
     lender: Option<&'a Lender>,
-    /// The undo log. Nearly always `None`, which costs nothing to drop.
+    /// The undo log. Nearly always `None`.
     undo: Option<Box<UndoLog>>,
 }
 

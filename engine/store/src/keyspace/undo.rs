@@ -172,6 +172,14 @@ impl Keyspace<'_> {
         self.undo.take_if(|log| log.cleared_tables.is_empty())
     }
 
+    /// Drops the keyspace. The implicit drop is a call of 17 instructions even without an undo log.
+    #[inline]
+    pub fn drop_inline(self) {
+        if let Some(log) = self.undo {
+            drop(log);
+        }
+    }
+
     /// Whether writes are recorded.
     pub fn has_undo_log(&self) -> bool {
         log_if_recording(&self.undo).is_some()

@@ -80,6 +80,7 @@ impl<O: Observer> Replicas<O> {
                 if dirty {
                     counters.expired.add(&keyspace);
                 }
+                keyspace.drop_inline();
                 dirty
             },
         );
