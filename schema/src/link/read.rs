@@ -168,16 +168,7 @@ fn read_batch(
         }));
     }
     for reply in batch.get_replies()? {
-        let outcome = match reply.which() {
-            Ok(wire::reply::Done(body)) => Outcome::Done(body?),
-            Ok(wire::reply::Bounced(route)) => Outcome::Bounced(read_route(route?)?),
-            Ok(wire::reply::Unknown(())) | Err(_) => Outcome::Unknown,
-        };
-        let reply_source = match reply.get_source() {
-            Ok(wire::reply::Source::Command) => ReplySource::Command,
-            Ok(wire::reply::Source::Cluster) => ReplySource::Cluster,
-            Ok(wire::reply::Source::Unstated) | Err(_) => ReplySource::Unstated,
-        };
+        let (outcome, reply_source) = read_reply(reply)?;
         take_with_additions(
             Item::Reply(reply.get_id(), outcome),
             Additions { reply_source, ..none },
@@ -201,6 +192,21 @@ fn read_batch(
         take(Item::RouteDigests(all));
     }
     Ok(())
+}
+
+#[inline]
+fn read_reply(reply: wire::reply::Reader<'_>) -> Result<(Outcome<'_>, ReplySource), Malformed> {
+    let outcome = match reply.which() {
+        Ok(wire::reply::Done(body)) => Outcome::Done(body?),
+        Ok(wire::reply::Bounced(route)) => Outcome::Bounced(read_route(route?)?),
+        Ok(wire::reply::Unknown(())) | Err(_) => Outcome::Unknown,
+    };
+    let reply_source = match reply.get_source() {
+        Ok(wire::reply::Source::Command) => ReplySource::Command,
+        Ok(wire::reply::Source::Cluster) => ReplySource::Cluster,
+        Ok(wire::reply::Source::Unstated) | Err(_) => ReplySource::Unstated,
+    };
+    Ok((outcome, reply_source))
 }
 
 fn read_slot_message(
