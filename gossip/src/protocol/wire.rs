@@ -132,22 +132,7 @@ fn write_body(mut to: wire::datagram::Builder<'_>, body: &Body) {
                 to.set_locator(locator.encode().as_bytes());
             }
         }
-        Body::Refuse(Refusal::Locator(ref locator)) => {
-            to.init_refuse().set_locator(locator.encode().as_bytes());
-        }
-        Body::Refuse(Refusal::NameTaken(by)) => {
-            write_address(to.init_refuse().init_name_taken(), by);
-        }
-        Body::Refuse(Refusal::StaleGeneration(generation)) => {
-            to.init_refuse().set_stale(generation);
-        }
-        Body::Refuse(Refusal::Version((oldest, newest))) => {
-            let mut versions = to.init_refuse().init_version();
-            versions.set_oldest(oldest);
-            versions.set_newest(newest);
-        }
-        Body::Refuse(Refusal::Full(members)) => to.init_refuse().set_full(members),
-        Body::Refuse(Refusal::NotInRoster) => to.init_refuse().set_unlisted(()),
+        Body::Refuse(ref refusal) => write_refusal(to, refusal),
         Body::RefuseName(NameFault::Reserved) => to.set_name_reserved(()),
         Body::RefuseName(NameFault::RolledBack) => to.set_rolled_back(()),
         Body::ConfirmRollback => to.set_confirm_rollback(()),
@@ -181,6 +166,22 @@ fn write_body(mut to: wire::datagram::Builder<'_>, body: &Body) {
         Body::ShortHeartbeat { pair_tag, ref beat, clock } => {
             write_short_heartbeat(to.init_beat(), pair_tag, beat, clock);
         }
+    }
+}
+
+fn write_refusal(to: wire::datagram::Builder<'_>, refusal: &Refusal) {
+    let mut to = to.init_refuse();
+    match *refusal {
+        Refusal::Locator(ref locator) => to.set_locator(locator.encode().as_bytes()),
+        Refusal::NameTaken(by) => write_address(to.init_name_taken(), by),
+        Refusal::StaleGeneration(generation) => to.set_stale(generation),
+        Refusal::Version((oldest, newest)) => {
+            let mut versions = to.init_version();
+            versions.set_oldest(oldest);
+            versions.set_newest(newest);
+        }
+        Refusal::Full(members) => to.set_full(members),
+        Refusal::NotInRoster => to.set_unlisted(()),
     }
 }
 
