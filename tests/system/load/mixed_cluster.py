@@ -4,12 +4,16 @@ keys          loadgen's registers and counters
 transactions  loadgen's transfers across slots
 messaging     numbered jobs for BRPOP workers, and numbered messages for subscribers, on every node
 
+Keys of a default key group must be found after each step of the upgrade, and in a new cluster that
+is restored from the release's backup.
+
   python3 -m tests.system.load.mixed_cluster RELEASED_PICCOLO [--seconds 20]
 """
 
 import argparse
 import contextlib
 import subprocess
+import tempfile
 import time
 from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
@@ -22,6 +26,7 @@ from tests.harness.resp import Client, Reply
 QUEUES = [f"jobs:{number}" for number in range(12)]
 CHANNELS = [f"news:{number}" for number in range(12)]
 END = -1
+GROUPED_KEYS = [f"bull:queue{number % 7}:{number}" for number in range(2000)]
 
 
 def number_in(reply: Reply) -> int:
@@ -73,18 +78,41 @@ def run_loads(nodes: Sequence[Node], seconds: int, title: str, checks: Checks) -
         checks.holds(f"{title}: messages arrive in order", all(it == numbers for it in messages))
 
 
+def check_grouped_keys(nodes: Sequence[Node], title: str, checks: Checks) -> None:
+    replies: list[Reply] = []
+    for node in nodes:
+        with contextlib.closing(Client(node.port)) as client:
+            replies += client.call_all([("GET", key) for key in GROUPED_KEYS])
+    expected = [key.encode() for key in GROUPED_KEYS] * len(nodes)
+    checks.holds(f"{title}: every node finds every bull: key", replies == expected)
+
+
+def check_backup(released: str, source: Node, checks: Checks) -> None:
+    with tempfile.TemporaryDirectory() as folder, cluster(PICCOLO, 3) as nodes:
+        file = f"{folder}/backup"
+        subprocess.run([released, "backup", file, f"--from=127.0.0.1:{source.port}"], check=True)
+        subprocess.run([PICCOLO, "restore", file, f"--to=127.0.0.1:{nodes[0].port}"], check=True)
+        check_grouped_keys(nodes, "restored", checks)
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__.split("\n")[0])
     parser.add_argument("released")
     parser.add_argument("--seconds", type=int, default=20)
     args, checks = parser.parse_args(), Checks()
     with cluster(args.released, 3, has_disks=True) as nodes:
-        for upgraded, node in enumerate(nodes[:2], start=1):
+        with contextlib.closing(Client(nodes[0].port)) as client:
+            client.call_all([("SET", key, key) for key in GROUPED_KEYS])
+        check_backup(args.released, nodes[0], checks)
+        for upgraded, node in enumerate(nodes, start=1):
             node.stop()
             node.command[0] = PICCOLO
-            node.start(nodes[2])
+            node.start(nodes[upgraded % 3])
             settle(nodes)
-            run_loads(nodes, args.seconds, f"{upgraded} of 3 upgraded", checks)
+            title = f"{upgraded} of 3 upgraded"
+            check_grouped_keys(nodes, title, checks)
+            if upgraded < 3:
+                run_loads(nodes, args.seconds, title, checks)
     checks.end()
 
 
