@@ -108,7 +108,7 @@ impl World {
         let (messages, findings) = (&mut self.messaging.messages, &mut self.messaging.findings);
         let is_done = fate == Fate::Acknowledged;
         match request {
-            // As in Redis, a pipeline continues after a failed write.
+            // A message that reaches its node after the write has failed is still published.
             ChannelRequest::Log(number) if !is_done => messages.sent[number].log = None,
             ChannelRequest::Publish(number) => {
                 findings.count("messages acknowledged", is_done.into());

@@ -15,6 +15,7 @@ mod cork;
 mod delivery;
 pub(crate) mod dispatch;
 mod draining;
+mod failure;
 pub(crate) mod fast_path;
 mod memory_release;
 mod monitors;
@@ -148,6 +149,7 @@ impl Clients {
             return;
         }
         connection.inbox.extend(bytes);
+        connection.session.received_bytes += bytes.len() as u64;
         if connection.session.not_reading_since.is_some() && connection.excess_input_bytes() > 0 {
             // A client that is still writing a long pipeline has not stalled.
             connection.session.not_reading_since = Some(context.now.moment);

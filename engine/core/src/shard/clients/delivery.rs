@@ -159,7 +159,7 @@ impl Connections {
                 let result = self.error_counts.record_reply(answer).written_by(source);
                 pending.record_call(context, result);
                 if result != CallResult::Ok {
-                    session.replies.on_error(to.reply_seq, source, answer);
+                    session.on_error(context, to.reply_seq, source, answer);
                 }
                 if !session.can_send_reply_directly(to.reply_seq) {
                     session.replies.make_ready(to.reply_seq, answer.to_vec());

@@ -216,7 +216,9 @@ impl Clients {
         let Invocation { connection_id, command, .. } = *call;
         let Connection { outbox, session, .. } = match self.connections.get_mut(connection_id) {
             Some(connection)
-                if connection.session.is_unrestricted() && env.context.skips_checks =>
+                if connection.session.is_unrestricted()
+                    && connection.session.failure.is_none()
+                    && env.context.skips_checks =>
             {
                 connection
             }
@@ -279,8 +281,8 @@ impl Clients {
         multi::queue(&mut self.connections, slots, &env.context, call, Vec::new())
     }
 
-    /// Checks the lease on the users and the permissions, and shows the command to MONITOR. Returns
-    /// a result if the command does not run now.
+    /// Checks the lease on the users, the permissions and earlier failures, and shows the command
+    /// to MONITOR. Returns a result if the command does not run now.
     #[inline(never)]
     fn check_and_show(
         &mut self,
@@ -291,6 +293,13 @@ impl Clients {
         let session = self.connections.session(call.connection_id)?;
         match check_command(&env.context, session, call) {
             Ok(()) => {
+                if session.failure.is_some()
+                    && let Some(error) = session.refuse_after_failure(call)
+                {
+                    session.shown = Shown::No;
+                    self.connections.send_reply(call.connection_id, |reply| reply.raw(&error));
+                    return Some(DispatchResult::Accepted);
+                }
                 if env.context.is_monitored {
                     self.show_to_monitors(slots, env, call);
                 }

@@ -13,6 +13,7 @@ use piccolo_schema::kv::PREFACE;
 use piccolo_schema::time::Moment;
 
 use super::batch::{BATCH_COMMANDS_MAX, Rejection};
+use super::failure::Failure;
 use super::monitors::Shown;
 use super::native::session::NativeSession;
 use super::reply_order::ReplyOrder;
@@ -140,6 +141,10 @@ pub(crate) struct Session {
     pub(crate) not_reading_since: Option<Moment>,
     /// The replies that cannot go to the outbox yet, in the order of their commands.
     pub(crate) replies: ReplyOrder,
+    /// Bytes of all input so far.
+    pub(super) received_bytes: u64,
+    /// The latest failure, while it may cover commands in the inbox.
+    pub(super) failure: Option<Box<Failure>>,
 }
 
 impl Session {
@@ -191,6 +196,8 @@ impl Session {
             last_result: CallResult::Ok,
             not_reading_since: None,
             replies: ReplyOrder::new(),
+            received_bytes: 0,
+            failure: None,
         }
     }
 
@@ -313,7 +320,7 @@ impl Session {
     }
 
     /// Whether the client is authenticated, may use keys at its port, has no open transaction, gets
-    /// no pushes, and wants replies.
+    /// no pushes, wants replies, and has no commands to be refused.
     #[inline]
     pub(super) fn is_in_plain_mode(&self) -> bool {
         self.authenticated
@@ -321,6 +328,7 @@ impl Session {
             && self.transaction.is_none()
             && self.pushes.is_none()
             && self.reply_mode == ReplyMode::On
+            && self.failure.is_none()
     }
 
     /// Whether no reply is pending. In either case, pauses the commands after the current one until

@@ -16,6 +16,7 @@ use crate::shard::features::messaging::Messaging;
 use crate::shard::mesh::shard_request::TaskId;
 use crate::shard::slots::Slots;
 use crate::shard::transport::ConnectionId;
+use crate::stats::calls::CallResult;
 
 // A future cannot keep a `&mut` across an `await` while other tasks run. So the shard lends itself
 // for each poll.
@@ -124,7 +125,11 @@ fn finish_task(
     };
     let session = &mut connection.session;
     let Some(pending) = session.replies.pending(reply_seq) else { return };
-    pending.record_call(context, connections.error_counts.record_reply(&bytes).written_by(source));
+    let result = connections.error_counts.record_reply(&bytes).written_by(source);
+    pending.record_call(context, result);
+    if result != CallResult::Ok {
+        session.on_error(context, reply_seq, source, &bytes);
+    }
     session.replies.make_ready(reply_seq, bytes);
     connections.flush_ready_replies(connection_id);
 }

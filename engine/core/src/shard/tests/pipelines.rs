@@ -12,6 +12,7 @@ use super::messaging::{call, call_at, read, submit};
 use super::transactions::cluster;
 use crate::shard::PipelineOrder;
 use crate::shard::features::transactions::queue::TRANSACTION_BYTES_MAX;
+use crate::shard::mesh::error::ClusterError::EarlierCommandFailed;
 use crate::shard::testing::lookups;
 
 const INCREMENT: &str = "EVAL return(redis.call('incr',KEYS[1])) 1";
@@ -124,6 +125,71 @@ fn a_push_is_refused_if_the_write_that_it_waits_for_is_lost() {
     assert_eq!(call(&mut cluster, client, "RPUSH a 1"), ":1");
 }
 
+/// A cluster with a subscriber of the channel and the shard channel `news`.
+fn cluster_with_subscriber() -> (Cluster, Connection) {
+    let mut cluster = cluster();
+    cluster.create_slot(C, directory::slot_of_channel(b"news"));
+    cluster.run();
+    let subscriber = cluster.client(C);
+    call(&mut cluster, subscriber, "SUBSCRIBE news");
+    call(&mut cluster, subscriber, "SSUBSCRIBE news");
+    (cluster, subscriber)
+}
+
+#[test]
+fn no_release_follows_a_lost_write() {
+    for lines in [
+        "RPUSH k 1; SPUBLISH news 1",
+        "SET k 1; PUBLISH news 1; GET b; PUBLISH news 2; RPUSH a 1",
+        "SET k 1; MULTI; SET a 1; PUBLISH news 1; EXEC",
+        "SET k 1; EVAL return(redis.call('incr','a')) 0",
+        "SET k 1; EVAL return(redis.call('incr',KEYS[1])) 2 a b",
+        "SET k 1; MGET a b; RPUSH a 1",
+        "MSET k 1 b 1; RPUSH a 1",
+        "MULTI; SET k 1; EXEC; PUBLISH news 1",
+    ] {
+        for closes in [false, true] {
+            let (mut cluster, subscriber) = cluster_with_subscriber();
+            let client = begin(&mut cluster, C, lines);
+            if closes {
+                cluster.disconnect(client);
+            }
+            cluster.break_link(C, A);
+            assert_eq!(read(&mut cluster, subscriber), "", "{lines}");
+            assert_eq!(call_at(&mut cluster, C, "EXISTS a"), ":0", "{lines}");
+            if !closes {
+                let reply = read(&mut cluster, client);
+                assert!(reply.ends_with(&EarlierCommandFailed.to_string()), "{lines}: {reply}");
+                assert_eq!(call(&mut cluster, client, "PUBLISH news 3"), ":1", "{lines}");
+            }
+        }
+    }
+}
+
+#[test]
+fn a_failure_spares_deletions_and_the_commands_that_arrive_after_it() {
+    let mut cluster = cluster();
+    call_at(&mut cluster, C, "SET b 1");
+    cluster.pause(replies(C, B));
+    let client = begin(&mut cluster, B, "SET k 1; GET a; RPUSH a 1; PUBLISH news 1; DEL b");
+    cluster.break_link(B, A);
+    send_all(&mut cluster, client, "RPUSH a 2");
+    cluster.resume(replies(C, B));
+    let reply = read(&mut cluster, client);
+    assert!(reply.ends_with("try again. :1 :1"), "{reply}");
+}
+
+#[test]
+fn a_message_is_refused_if_its_write_finds_no_memory() {
+    let (mut cluster, subscriber) = cluster_with_subscriber();
+    call_at(&mut cluster, A, "SET k 1");
+    call_at(&mut cluster, A, "CONFIG SET maxmemory 1 maxmemory-policy noeviction");
+    let client = cluster.client(C);
+    send_all(&mut cluster, client, "RPUSH {k}x 1; PUBLISH news 1; DEL k; PUBLISH news 2");
+    assert_eq!(read(&mut cluster, client).matches("-OOM").count(), 2);
+    assert_eq!(read(&mut cluster, subscriber), "*3 $7 message $4 news $1 2");
+}
+
 #[test]
 fn a_job_is_not_acknowledged_if_the_push_before_it_fails() {
     for first in ["RPUSH k 1", "SET k 1; RPUSH b 1", "DEL k; RPUSH {a}next 1"] {
@@ -212,11 +278,8 @@ fn a_refused_read_aborts_the_transaction_of_a_closed_client() {
 #[test]
 fn the_message_of_a_closed_client_waits_for_its_earlier_write() {
     for lines in ["RPUSH k 1; SPUBLISH news 1", "DEL a b; RPUSH k 1; SPUBLISH news 1"] {
-        let mut cluster = cluster();
-        cluster.create_slot(C, directory::slot_of_channel(b"news"));
-        cluster.run();
-        let [subscriber, client] = [C, B].map(|node| cluster.client(node));
-        call(&mut cluster, subscriber, "SSUBSCRIBE news");
+        let (mut cluster, subscriber) = cluster_with_subscriber();
+        let client = cluster.client(B);
         cluster.pause(replies(A, B));
         lines.split("; ").for_each(|line| submit(&mut cluster, client, line));
         cluster.run_round();

@@ -7,10 +7,9 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
-use piccolo_command::{OrderClass, Pipelining, ReplyErrorKind};
+use piccolo_command::{OrderClass, Pipelining};
 use piccolo_schema::database::Database;
 use piccolo_schema::ids::Slot;
-use piccolo_schema::link::ReplySource;
 
 use super::{QueuedReply, ReplyOrder, ReplyState, SentCommand};
 use crate::shard::mesh::error::ClusterError;
@@ -97,6 +96,13 @@ impl ReplyOrder {
     /// Whether the latest command of some class is in `slot`, and its reply is pending.
     pub(crate) fn has_recent_command_in(&self, slot: Slot) -> bool {
         self.dependencies.classes.iter().any(|it| it.slot == Some(slot) && it.end > self.first_seq)
+    }
+
+    /// The class of a pending command; `None` if it is being refused, or nothing depends on it.
+    pub(crate) fn class_of(&mut self, reply_seq: u64) -> Option<OrderClass> {
+        let pending = self.pending(reply_seq)?;
+        let is_task = matches!(pending.state, ReplyState::Task(_));
+        if is_task { Some(OrderClass::Barrier) } else { pending.class }
     }
 
     /// Records how the command of the last pending reply is pipelined.
@@ -235,6 +241,7 @@ impl ReplyOrder {
             let sent = path(&first.request).filter(|it| !self.overtakes(it, reroutings))?;
             let pending = self.pending(first.reply_seq)?;
             (pending.state, pending.sent) = (ReplyState::Waiting, Some(sent));
+            pending.class = pending.class.filter(|_| first.refusal.is_none());
             self.add_in_flight(sent);
             queue.pop_front()
         });
@@ -267,25 +274,16 @@ impl ReplyOrder {
         }
     }
 
-    /// Refuses the deferred commands that must follow one that was not served. Otherwise a failover
-    /// could queue a job without its data, or acknowledge one without its result. A deletion still
-    /// releases its lock, and a removal or a script may still free space.
-    #[cold]
-    pub(crate) fn on_error(&mut self, reply_seq: u64, source: ReplySource, error: &[u8]) {
-        use ReplyErrorKind::{Busy, ClusterDown, Disk, OutOfMemory, OutcomeUnknown};
-        let Some(class) = self.pending(reply_seq).and_then(|it| it.class) else { return };
+    /// Refuses the deferred commands of these classes that follow the reply with this number.
+    pub(crate) fn refuse_deferred_after(
+        &mut self,
+        reply_seq: u64,
+        classes: &[OrderClass],
+        refusal: &Bytes,
+    ) {
         let Some(deferred) = &mut self.dependencies.deferred else { return };
-        let (refused, refusal): (&[OrderClass], _) = match ReplyErrorKind::of(error) {
-            Some(OutcomeUnknown | ClusterDown | Busy) if source == ReplySource::Cluster => (
-                &[OrderClass::Addition, OrderClass::Removal, OrderClass::Barrier],
-                ClusterError::EarlierCommandFailed.reply(),
-            ),
-            Some(OutOfMemory | Disk) => (&[OrderClass::Addition], error.to_vec()),
-            _ => return,
-        };
-        let refusal = Bytes::from(refusal);
-        for refused in refused.iter().filter(|it| it.waits_for().contains(&class)) {
-            let queue = deferred.queues[*refused as usize].iter_mut();
+        for class in classes {
+            let queue = deferred.queues[*class as usize].iter_mut();
             for command in queue.filter(|it| reply_seq < it.reply_seq) {
                 command.refusal.get_or_insert_with(|| refusal.clone());
             }
