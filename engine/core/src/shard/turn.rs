@@ -323,19 +323,32 @@ impl Shard {
         siblings: &mut dyn Siblings,
     ) -> bool {
         let Self { server_commands, clients, slots, env, .. } = self;
-        if clients.run_behind_pending_replies(slots, env, connection_id, item, spans) {
+        let ControlFlow::Continue(pipelining) =
+            clients.run_behind_pending_replies(slots, env, connection_id, item, spans)
+        else {
             return true;
-        }
+        };
         let (command, inbox) = match clients.begin_command(&mut env.context, connection_id, item) {
             ControlFlow::Continue(begun) => begun,
             ControlFlow::Break(done) => return done,
         };
-        let args = Args::new(inbox.unread(), item.spans_of(spans));
+        let mut args = Args::new(inbox.unread(), item.spans_of(spans));
+        if let Some(location) = item.key_location.filter(|_| command.keys.first == 1) {
+            args = args.with_hash(1, location.hash);
+        }
         let resp_bytes =
             &inbox.unread()[item.input_start_offset as usize..item.input_end_offset as usize];
         let slot = item.key_location.map(|keyed| keyed.slot);
         let following_input = &inbox.unread()[item.input_end_offset as usize..];
-        let call = Invocation { connection_id, command, args, slot, resp_bytes, following_input };
+        let call = Invocation {
+            connection_id,
+            command,
+            args,
+            slot,
+            pipelining,
+            resp_bytes,
+            following_input,
+        };
         let taken = match dispatch::dispatch(server_commands, clients, slots, env, &call) {
             DispatchResult::Accepted => true,
             DispatchResult::MustWait => false,

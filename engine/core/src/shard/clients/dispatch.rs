@@ -11,7 +11,7 @@ use piccolo_command::combine::gathering::CrossSlotStrategy;
 use piccolo_command::databases::{self, CROSS_SLOT_ERROR};
 use piccolo_command::number::OTHER;
 use piccolo_command::spec::Flags;
-use piccolo_command::{Command, Merge, Place, Sweep};
+use piccolo_command::{Command, Merge, Pipelining, Place, Sweep};
 use piccolo_resp::Args;
 use piccolo_schema::database::Database;
 use piccolo_schema::ids::Slot;
@@ -51,6 +51,8 @@ pub(crate) struct Invocation<'a> {
     pub(crate) args: Args<'a>,
     /// The slot of all its keys, if they are known to share one.
     pub(crate) slot: Option<Slot>,
+    /// How it is pipelined, if that is known already.
+    pub(crate) pipelining: Option<Pipelining>,
     /// The whole command in RESP.
     pub(crate) resp_bytes: &'a [u8],
     /// The input of the same client that is buffered behind this command.

@@ -4,8 +4,10 @@
 //! or a pending reply. [`replicas`](crate::shard::replicas::fast_path) decides whether the
 //! slot allows it. Any other command is [dispatched](super::dispatch).
 
+use std::ops::ControlFlow::{self, Break, Continue};
+
 use piccolo_command::number::CommandNumber;
-use piccolo_command::{OrderClass, Place};
+use piccolo_command::{OrderClass, Pipelining, Place};
 use piccolo_resp::{Args, Reply, Span};
 
 use super::Clients;
@@ -95,7 +97,8 @@ pub(crate) fn run_fast_path(
 
 impl Clients {
     /// Executes a command in a slot that this shard leads, while earlier replies of its client are
-    /// pending, and queues its reply behind them. Returns whether the fast path applied.
+    /// pending, and queues its reply behind them. If the fast path does not apply, continues with
+    /// the command's pipelining, if that is known by then.
     #[inline]
     pub(crate) fn run_behind_pending_replies(
         &mut self,
@@ -104,16 +107,16 @@ impl Clients {
         connection_id: ConnectionId,
         item: &ParsedCommand,
         spans: &[Span],
-    ) -> bool {
+    ) -> ControlFlow<(), Option<Pipelining>> {
         let (Some(KeyLocation { slot, slot_index: slot_index @ Some(_), hash }), Ok(command)) =
             (item.key_location, &item.command)
         else {
-            return false;
+            return Continue(None);
         };
         let Some(Connection { inbox, outbox, session, .. }) =
             self.connections.get_mut(connection_id)
         else {
-            return false;
+            return Continue(None);
         };
         let ShardEnv { context, shared_command_buffers, .. } = env;
         let (unread, spans) = (inbox.unread(), item.spans_of(spans));
@@ -130,14 +133,16 @@ impl Clients {
                 .as_ref()
                 .is_some_and(|it| !checks::allows(it, command, unread, spans))
         {
-            return false;
+            return Continue(None);
         }
         let args = Args::new(unread, spans).with_hash(u16::from(command.keys.first), hash);
-        match session.pipelining(command, &args).class {
+        let pipelining = session.pipelining(command, &args);
+        let declined = Continue(Some(pipelining));
+        match pipelining.class {
             OrderClass::Plain if session.replies.has_only_plain_commands() => {}
             // The slow path remembers its key for an EXPIRE that may follow.
-            OrderClass::Acquire => return false,
-            class if session.replies.must_defer(class, slot) => return false,
+            OrderClass::Acquire => return declined,
+            class if session.replies.must_defer(class, slot) => return declined,
             _ => {}
         }
         let database = session.database;
@@ -145,7 +150,7 @@ impl Clients {
         let bytes = &mut self.reply_buffer;
         let reply = &mut Reply::new(bytes, session.resp3);
         if !slots.run_here_or_at_sibling(context, &mut NoSiblings, slot_index, &call, reply) {
-            return false;
+            return declined;
         }
         session.replies.update_estimate(bytes.len());
         session.replies.push_ready(bytes);
@@ -157,7 +162,7 @@ impl Clients {
         context.counters.commands += 1;
         bytes.clear();
         bytes.shrink_to(QUEUED_REPLY_BYTES_MAX);
-        true
+        Break(())
     }
 }
 

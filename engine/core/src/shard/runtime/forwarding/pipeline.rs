@@ -31,11 +31,11 @@ impl Forwarder {
     ) -> bool {
         let Invocation { connection_id, command, ref args, .. } = *call;
         let Some(session) = connections.session(connection_id) else { return true };
-        let mut pipelining = session.pipelining(command, args);
+        let mut pipelining = call.pipelining.unwrap_or_else(|| session.pipelining(command, args));
         if pipelining.class == OrderClass::Plain && session.replies.has_only_plain_commands() {
             return self.forward_now(connections, slots, env, connection_id, request, pipelining);
         }
-        let hash = || env.context.hasher.hash(args.get(1));
+        let hash = || args.key(1, |key| env.context.hasher.hash(key)).hash;
         let key = (command.keys.first == 1).then(|| (request.database, request.slot, hash()));
         let previous = session.replies.previous_command().filter(|it| Some(it.key) == key);
         // As a plain command, each EXPIRE of a bulk load would delay the next key by a round.
