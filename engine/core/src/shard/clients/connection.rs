@@ -139,6 +139,7 @@ impl Connection {
         let bytes = self.unread_reply_bytes()
             + self.excess_input_bytes()
             + queued
+            + session.replies.deferred_bytes()
             + session.watched.memory_bytes();
         if bytes < CHARGED_CLIENT_BYTES_MIN { 0 } else { bytes }
     }

@@ -203,6 +203,21 @@ fn a_job_is_not_acknowledged_if_the_push_before_it_fails() {
 }
 
 #[test]
+fn deferred_commands_use_at_most_half_of_the_client_memory_budget() {
+    let mut cluster = cluster();
+    cluster.shard(C).clients.connections.budget.bytes_max_override = Some(400_000);
+    let charged = |cluster: &mut Cluster| cluster.shard(C).clients.connections.budget.bytes();
+    let pushes = format!("; RPUSH a {}", "x".repeat(10_000)).repeat(15);
+    for _ in 0..3 {
+        begin(&mut cluster, C, &format!("SET k 1{pushes}"));
+        assert!((150_000..=200_000).contains(&charged(&mut cluster)));
+    }
+    cluster.resume(replies(A, C));
+    assert_eq!(call_at(&mut cluster, C, "LLEN a"), ":45");
+    assert_eq!(charged(&mut cluster), 0);
+}
+
+#[test]
 fn a_pause_of_writes_covers_deferred_writes() {
     let mut cluster = cluster();
     let client = begin(&mut cluster, C, "SETNX k 1; GET b; RPUSH a 1");

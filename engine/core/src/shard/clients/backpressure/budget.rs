@@ -1,5 +1,5 @@
 //! The memory budget that all clients of a node share: unread replies, commands queued by MULTI,
-//! and watched keys.
+//! deferred commands, and watched keys.
 
 use std::sync::Arc;
 

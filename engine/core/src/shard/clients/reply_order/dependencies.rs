@@ -12,6 +12,7 @@ use piccolo_schema::database::Database;
 use piccolo_schema::ids::Slot;
 
 use super::{QueuedReply, ReplyOrder, ReplyState, SentCommand};
+use crate::shard::clients::backpressure::budget::ClientMemoryBudget;
 use crate::shard::mesh::error::ClusterError;
 use crate::shard::protocol::SlotRequest;
 
@@ -175,9 +176,15 @@ impl ReplyOrder {
         self.dependencies.deferred.is_some()
     }
 
-    /// Whether there is space to defer a command of `bytes`.
-    pub(crate) fn can_defer(&self, bytes: usize) -> bool {
-        self.dependencies.deferred.as_ref().map_or(0, |it| it.bytes) + bytes <= DEFERRED_BYTES_MAX
+    /// Bytes of memory that the deferred commands use.
+    pub(crate) fn deferred_bytes(&self) -> usize {
+        self.dependencies.deferred.as_ref().map_or(0, |it| it.bytes)
+    }
+
+    /// Whether the connection and the `budget` of all clients have space to defer a request.
+    pub(crate) fn can_defer(&self, budget: &ClientMemoryBudget, request: &SlotRequest<'_>) -> bool {
+        let (before, more) = (self.deferred_bytes(), memory_bytes(request));
+        before + more <= DEFERRED_BYTES_MAX && budget.can_queue_in_transaction(before, more)
     }
 
     /// Defers the command of the last pending reply.
@@ -192,7 +199,7 @@ impl ReplyOrder {
         self.classify_last(pipelining, slot);
         self.dependencies.ordered_end = reply_seq + 1;
         let deferred = self.dependencies.deferred.get_or_insert_default();
-        deferred.bytes += request.body.len();
+        deferred.bytes += memory_bytes(&request);
         deferred.queues[pipelining.class as usize].push_back(DeferredCommand {
             reply_seq,
             request,
@@ -211,7 +218,7 @@ impl ReplyOrder {
         let queue = &mut deferred.queues[OrderClass::Deletion as usize];
         queue.back().filter(|it| it.reply_seq + 1 == end && it.refusal.is_none())?;
         let DeferredCommand { request, previous_seq_in_slot, .. } = queue.pop_back()?;
-        deferred.bytes -= request.body.len();
+        deferred.bytes -= memory_bytes(&request);
         match previous_seq_in_slot {
             Some(seq) => deferred.latest_seq_by_slot.insert(request.slot, seq),
             None => deferred.latest_seq_by_slot.remove(&request.slot),
@@ -246,7 +253,7 @@ impl ReplyOrder {
             queue.pop_front()
         });
         if let Some(DeferredCommand { reply_seq, request, .. }) = &ready {
-            deferred.bytes -= request.body.len();
+            deferred.bytes -= memory_bytes(request);
             if deferred.latest_seq_by_slot.get(&request.slot) == Some(reply_seq) {
                 deferred.latest_seq_by_slot.remove(&request.slot);
             }
@@ -289,4 +296,8 @@ impl ReplyOrder {
             }
         }
     }
+}
+
+fn memory_bytes(request: &SlotRequest<'_>) -> usize {
+    size_of::<DeferredCommand>() + request.body.len()
 }

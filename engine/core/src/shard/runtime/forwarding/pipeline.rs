@@ -30,7 +30,8 @@ impl Forwarder {
         request: SlotRequest<'_>,
     ) -> bool {
         let Invocation { connection_id, command, ref args, .. } = *call;
-        let Some(session) = connections.session(connection_id) else { return true };
+        let Some(connection) = connections.table.get_mut(connection_id) else { return true };
+        let session = &mut connection.session;
         let mut pipelining = call.pipelining.unwrap_or_else(|| session.pipelining(command, args));
         if pipelining.class == OrderClass::Plain && session.replies.has_only_plain_commands() {
             return self.forward_now(connections, slots, env, connection_id, request, pipelining);
@@ -51,7 +52,7 @@ impl Forwarder {
             if !self.forward_now(connections, slots, env, connection_id, request, pipelining) {
                 return false;
             }
-        } else if !session.replies.can_defer(request.body.len())
+        } else if !session.replies.can_defer(&connections.budget, &request)
             // A tracked read must directly follow its TRACK, which any change in between would end.
             || session.tracks_reads() && !has_short_reply
         {
@@ -124,4 +125,5 @@ fn defer(
             connections.deferred_commands_due.push_back(connection_id);
         }
     }
+    connections.update_charge(connection_id);
 }
