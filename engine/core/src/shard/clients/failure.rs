@@ -69,6 +69,9 @@ impl Session {
         if cause == Cause::Unserved || OrderClass::Addition.waits_for().contains(&class) {
             self.replies.refuse_deferred_after(reply_seq, cause.refused_classes(), &refusal);
         }
+        if cause == Cause::Unserved {
+            self.replies.refuse_overdue_after(reply_seq, context.now.moment, &refusal);
+        }
         // One Redis continues after OOM, and so does a single-slot database.
         let covers_inbox = cause == Cause::Unserved
             || self.pause == Pause::UntilAnswered

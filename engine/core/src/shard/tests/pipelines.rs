@@ -9,6 +9,7 @@ use piccolo_schema::key_slot::slot_of;
 
 use super::cluster::{A, B, C, Cluster, Connection, replies, requests};
 use super::messaging::{call, call_at, read, submit};
+use super::sentinel::{healthy_cluster, pass};
 use super::transactions::cluster;
 use crate::shard::PipelineOrder;
 use crate::shard::features::transactions::queue::TRANSACTION_BYTES_MAX;
@@ -215,6 +216,25 @@ fn deferred_commands_use_at_most_half_of_the_client_memory_budget() {
     cluster.resume(replies(A, C));
     assert_eq!(call_at(&mut cluster, C, "LLEN a"), ":45");
     assert_eq!(charged(&mut cluster), 0);
+}
+
+/// Only `k` has a leader.
+#[test]
+fn a_chain_on_leaderless_slots_ends_after_two_timeouts() {
+    let chain: Vec<_> =
+        (0..5).map(|at| format!("SETNX x{at} 1; GET y{at}; DEL x{}", at + 1)).collect();
+    for (lines, millis, served) in [
+        (chain.join("; "), 11_000, 0),
+        (["SETNX x 1; GET k; DEL x"; 5].join("; ") + "; DEL k", 5500, 6),
+    ] {
+        let mut cluster = healthy_cluster();
+        let client = cluster.client(C);
+        send_all(&mut cluster, client, &lines);
+        pass(&mut cluster, millis);
+        let reply = read(&mut cluster, client);
+        assert_eq!(reply.matches("-CLUSTERDOWN").count() + served, lines.split("; ").count());
+        assert_eq!(reply.ends_with(" :0"), served > 0, "{reply}");
+    }
 }
 
 #[test]

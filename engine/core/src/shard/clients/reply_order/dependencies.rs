@@ -5,11 +5,13 @@
 //! its longest chain of dependencies, not for each command that waits.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
 
 use bytes::Bytes;
 use piccolo_command::{OrderClass, Pipelining};
 use piccolo_schema::database::Database;
 use piccolo_schema::ids::Slot;
+use piccolo_schema::time::Moment;
 
 use super::{QueuedReply, ReplyOrder, ReplyState, SentCommand};
 use crate::shard::clients::backpressure::budget::ClientMemoryBudget;
@@ -74,9 +76,27 @@ pub(crate) struct DeferredCommand {
     pub(crate) resp3: bool,
     /// The reply that it gets instead of being sent, because an awaited command has failed.
     pub(crate) refusal: Option<Bytes>,
+    deadlines: Deadlines,
     awaited_ends: AwaitedEnds,
     /// The deferred command before it in its slot.
     previous_seq_in_slot: Option<u64>,
+}
+
+/// From when an unserved command also fails a deferred one of any class, since each step of a chain
+/// would otherwise time out on its own. A long chain without errors has no time limit.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Deadlines {
+    in_same_slot: Moment,
+    in_any_slot: Moment,
+}
+
+impl Deadlines {
+    /// The first timeout of a pipeline passes one deadline, and the second both. They lie between
+    /// the timeouts, because a pipeline does not arrive all at once.
+    pub(crate) fn new(now: Moment, timeout: Duration) -> Self {
+        let in_same_slot = now + timeout / 2;
+        Self { in_same_slot, in_any_slot: in_same_slot + timeout }
+    }
 }
 
 /// Finding dependencies.
@@ -193,6 +213,7 @@ impl ReplyOrder {
         pipelining: Pipelining,
         request: SlotRequest<'static>,
         resp3: bool,
+        deadlines: Deadlines,
     ) {
         let (reply_seq, slot) = (self.next_seq() - 1, request.slot);
         let awaited_ends = self.awaited_ends(pipelining.class, slot);
@@ -205,6 +226,7 @@ impl ReplyOrder {
             request,
             resp3,
             refusal: None,
+            deadlines,
             awaited_ends,
             previous_seq_in_slot: deferred.latest_seq_by_slot.insert(slot, reply_seq),
         });
@@ -278,6 +300,18 @@ impl ReplyOrder {
         let refusal = Bytes::from(ClusterError::QuorumLost.reply());
         for command in deferred.queues.iter_mut().flatten() {
             command.refusal.get_or_insert_with(|| refusal.clone());
+        }
+    }
+
+    /// Refuses the deferred commands that follow an unserved one and are past their [`Deadlines`].
+    pub(crate) fn refuse_overdue_after(&mut self, reply_seq: u64, now: Moment, refusal: &Bytes) {
+        let slot = self.pending(reply_seq).and_then(|it| it.sent).map(|it| it.slot);
+        let Some(deferred) = &mut self.dependencies.deferred else { return };
+        for command in deferred.queues.iter_mut().flatten().filter(|it| reply_seq < it.reply_seq) {
+            let Deadlines { in_same_slot, in_any_slot } = command.deadlines;
+            if now >= if slot == Some(command.request.slot) { in_same_slot } else { in_any_slot } {
+                command.refusal.get_or_insert_with(|| refusal.clone());
+            }
         }
     }
 

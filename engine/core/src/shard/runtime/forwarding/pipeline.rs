@@ -8,7 +8,7 @@ use super::Forwarder;
 use crate::shard::clients::backpressure::pause::ClientPause;
 use crate::shard::clients::connection::Connections;
 use crate::shard::clients::dispatch::Invocation;
-use crate::shard::clients::reply_order::dependencies::{DeferredCommand, KeyedCommand};
+use crate::shard::clients::reply_order::dependencies::{Deadlines, DeferredCommand, KeyedCommand};
 use crate::shard::clients::reply_order::{ReplyState, ReplyTo};
 use crate::shard::clients::session::Pause;
 use crate::shard::context::Context;
@@ -60,7 +60,9 @@ impl Forwarder {
             return false;
         } else {
             let replaces = previous.is_some_and(|it| it.only_deletes) && command.creates_key(args);
-            defer(connections, &mut env.context, connection_id, request, pipelining, replaces);
+            let context = &mut env.context;
+            let deadlines = Deadlines::new(context.now.moment, self.requests.request_timeout.0);
+            defer(connections, context, connection_id, request, pipelining, deadlines, replaces);
         }
         if let Some((key, session)) = key.zip(connections.session(connection_id)) {
             let only_deletes = class == OrderClass::Deletion && has_short_reply && args.len() == 2;
@@ -106,6 +108,7 @@ fn defer(
     connection_id: ConnectionId,
     request: SlotRequest<'_>,
     pipelining: Pipelining,
+    deadlines: Deadlines,
     replaces: bool,
 ) {
     let session = connections.session(connection_id).filter(|_| replaces);
@@ -118,7 +121,7 @@ fn defer(
         None => (kind, body.into_owned().into()),
     };
     let request = SlotRequest { task_part_id, slot, database, kind, is_write, body };
-    session.replies.defer_last(pipelining, request, session.resp3);
+    session.replies.defer_last(pipelining, request, session.resp3, deadlines);
     if let Some(pending) = session.replies.pending(reply_seq).filter(|_| deletion.is_some()) {
         pending.answers_previous_command = true;
         if session.replies.mark_deferred_due() {
