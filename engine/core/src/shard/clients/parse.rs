@@ -1,5 +1,7 @@
 //! Parses RESP commands in place in the inbox, and consumes them once they are executed.
 
+use std::ops::Range;
+
 use piccolo_command as command;
 use piccolo_command::Command;
 use piccolo_resp::Args;
@@ -50,12 +52,8 @@ impl Clients {
     ) -> bool {
         let (limits, paused) = (context.settings.limits, self.backpressure.pause);
         let Some(connection) = self.connections.get_mut(connection_id) else { return true };
-        let Connection { inbox, outbox, session, is_closing, .. } = connection;
-        if *is_closing || !session.try_resume() || outbox.is_full() {
-            return true;
-        }
-        let limits = if session.authenticated { limits } else { Limits::BEFORE_AUTH };
-        session.parser.set_limits(limits);
+        let Some(limits) = begin_parsing(connection, limits) else { return true };
+        let Connection { inbox, session, .. } = connection;
         let (mut at, len_limit) = (0, batch.command_count_limit(session.read_ahead_commands));
         while batch.commands.len() < len_limit {
             let (first, unread) = (batch.argument_spans.len(), inbox.unread());
@@ -81,20 +79,15 @@ impl Clients {
                         batch.argument_spans.truncate(first);
                         return at == 0;
                     }
-                    let key_location = command
-                        .as_ref()
-                        .ok()
-                        .and_then(|row| locate_keys(slots, context, row, session, &args));
+                    let row = command.as_ref().ok();
+                    let key_location =
+                        row.and_then(|row| locate_keys(slots, context, row, session, &args));
                     let item = ParsedCommand::new(command, first..first + arguments, at..end);
                     batch.commands.push(ParsedCommand { key_location, ..item });
                     at = end;
                 }
                 Ok(Parsed::Nothing { end }) => {
-                    batch.commands.push(ParsedCommand::new(
-                        Err(Rejection::Blank.into()),
-                        0..0,
-                        end..end,
-                    ));
+                    push_rejection(batch, Rejection::Blank, end..end);
                     at = end;
                 }
                 Ok(Parsed::Incomplete { .. }) if at > 0 => return true,
@@ -104,8 +97,7 @@ impl Clients {
                     return true;
                 }
                 Ok(Parsed::Rewritten { .. }) | Err(_) if at > 0 => {
-                    // Execute the earlier commands first: one may be AUTH, which changes the
-                    // limits.
+                    // The earlier commands run first, since an AUTH changes the limits.
                     session.parser = Parser::new(limits);
                     return false;
                 }
@@ -114,11 +106,7 @@ impl Clients {
                 }
                 Err(error) => {
                     let fatal = Rejection::Protocol { error, authenticated: session.authenticated };
-                    batch.commands.push(ParsedCommand::new(
-                        Err(fatal.into()),
-                        0..0,
-                        at..inbox.len(),
-                    ));
+                    push_rejection(batch, fatal, at..inbox.len());
                     return true;
                 }
             }
@@ -196,6 +184,24 @@ impl Clients {
         let session = &connection.session;
         connection.is_closing || session.pause != Pause::No
     }
+}
+
+/// Sets and returns the limits of a connection's parser; `None` if its commands cannot run now.
+#[inline]
+fn begin_parsing(connection: &mut Connection, limits: Limits) -> Option<Limits> {
+    let Connection { outbox, session, is_closing, .. } = connection;
+    if *is_closing || !session.try_resume() || outbox.is_full() {
+        return None;
+    }
+    let limits = if session.authenticated { limits } else { Limits::BEFORE_AUTH };
+    session.parser.set_limits(limits);
+    Some(limits)
+}
+
+/// Adds an item for the input at `bytes`, which is no command.
+#[inline]
+fn push_rejection(batch: &mut Batch, rejection: Rejection, bytes: Range<usize>) {
+    batch.commands.push(ParsedCommand::new(Err(rejection.into()), 0..0, bytes));
 }
 
 /// Locates a command's keys. `None` unless they share one slot and it may take the fast path.
