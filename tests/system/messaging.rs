@@ -158,6 +158,23 @@ fn a_client_that_sends_after_its_node_has_closed_it_gets_its_elements_or_the_nod
 }
 
 #[test]
+fn a_client_that_sends_after_a_close_for_lack_of_a_quorum_gets_its_last_reply() {
+    let mut cluster = Cluster::start("messaging-quorum", 3, &["--shards", "1"]);
+    let (mut client, mut idle) = (cluster.nodes[0].connect(), cluster.nodes[0].connect());
+    // More than the client's socket holds, so that the rest stays in the node's.
+    let text = "x".repeat(400_000);
+    client.send(&command(&["ECHO", &text])).unwrap();
+    client.stream().peek(&mut [0]).unwrap();
+    cluster.nodes[1..].iter_mut().for_each(Node::kill);
+    assert!(idle.closes_within(HANG_TIMEOUT));
+    // Any reply shows that the turn which has closed the clients is over.
+    cluster.nodes[0].connect().call(&["PING"]);
+    client.send(&command(&["PING"])).unwrap();
+    assert_eq!(client.receive().unwrap().text().len(), text.len());
+    assert!(client.closes_within(HANG_TIMEOUT));
+}
+
+#[test]
 fn a_node_that_stops_at_once_warns_of_unread_elements_but_not_of_waiting_clients() {
     let mut cluster = Cluster::start("messaging-no-drain", 2, &["--drain", "0"]);
     let _worker = worker_with_unread_jobs(&cluster);
