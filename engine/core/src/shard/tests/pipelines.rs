@@ -341,9 +341,9 @@ fn the_reads_of_a_closed_client_are_skipped() {
 }
 
 /// 1,000 commands that repeat `pattern`. Each repetition has new random keys for `$1` and `$2`.
-fn pipeline(pattern: &str) -> Vec<String> {
+fn pipeline(pattern: &str, seed: u64) -> Vec<String> {
     let key = |number: u64| format!("{:x}", number.wrapping_mul(0x9e37_79b9_7f4a_7c15));
-    let lines = (1..).flat_map(|at| {
+    let lines = (1000 * seed + 1..).flat_map(|at| {
         let (first, second) = (key(2 * at), key(2 * at + 1));
         pattern.split("; ").map(move |line| line.replace("$1", &first).replace("$2", &second))
     });
@@ -384,13 +384,31 @@ fn bulk_loads_take_at_most_three_rounds() {
         ("DEL $1; RPUSH $1 v; EXPIRE $1 60", 3),
         ("SADD $1 v; EXPIRE $1 60", 1),
     ];
-    assert_eq!(expected.map(|(pattern, _)| (pattern, rounds(&pipeline(pattern)))), expected);
+    assert_eq!(expected.map(|(pattern, _)| (pattern, rounds(&pipeline(pattern, 0)))), expected);
+    for (pattern, _) in &expected[..6] {
+        for seed in 1..8 {
+            assert!(rounds(&pipeline(pattern, seed)) <= 3, "{pattern}, seed {seed}");
+        }
+    }
+}
+
+#[test]
+fn writes_in_the_slot_of_a_list_add_no_rounds_to_its_pushes() {
+    assert_eq!(rounds(&pipeline("SET {queue}$2 v; SET $1 v; LPUSH queue $1", 0)), 2);
+}
+
+/// Releases promise this order, also for keys that share their slot only by chance.
+#[test]
+fn a_write_follows_a_deferred_push_to_an_unrelated_key_of_its_slot() {
+    let mut keys = (0..u32::MAX).map(|number| number.to_string());
+    let list = keys.find(|key| slot_of(key.as_bytes()) == slot_of(b"a")).unwrap();
+    assert!(waits(PipelineOrder::default(), "PING", &format!("SET k 1; RPUSH {list} 1; SET a 1")));
 }
 
 /// A SET follows an earlier push that happens to be in its slot, and later pushes follow that SET.
 #[test]
 fn pushes_to_random_lists_take_only_the_rounds_that_their_order_requires() {
-    let lines = pipeline("SET $1 v; LPUSH $2 $1");
+    let lines = pipeline("SET $1 v; LPUSH $2 $1", 0);
     let (mut round_by_slot, mut round_of_sets) = (vec![1; usize::from(Slot::COUNT)], 1);
     for pair in lines.chunks(2) {
         round_of_sets = round_by_slot[slot_of_line(&pair[0]).index()].max(round_of_sets);

@@ -46,6 +46,8 @@ struct ClassProgress {
     end_in_other_slots: u64,
     /// All commands below this are answered. It advances only on demand.
     answered_end: u64,
+    /// The same for the commands outside one slot.
+    answered_end_outside: (Slot, u64),
 }
 
 /// A command that the next command on the same key may complete.
@@ -111,7 +113,7 @@ impl ReplyOrder {
     pub(crate) fn must_defer(&mut self, class: OrderClass, slot: Slot) -> bool {
         let deferred = self.dependencies.deferred.as_ref();
         deferred.is_some_and(|it| it.latest_seq_by_slot.contains_key(&slot))
-            || !self.are_answered(class, &self.awaited_ends(class, slot))
+            || !self.are_answered(class, slot, &self.awaited_ends(class, slot))
     }
 
     /// Whether the latest command of some class is in `slot`, and its reply is pending.
@@ -173,19 +175,31 @@ impl ReplyOrder {
         ends
     }
 
-    /// A read whose long reply is only offered does not count: it may be executed again.
-    fn are_answered(&mut self, class: OrderClass, ends: &AwaitedEnds) -> bool {
+    /// Whether the awaited commands outside `slot` are answered. A read whose long reply is only
+    /// offered does not count: it may be executed again.
+    fn are_answered(&mut self, class: OrderClass, slot: Slot, ends: &AwaitedEnds) -> bool {
+        let Self { dependencies, pending, first_seq, .. } = self;
         class.waits_for().iter().all(|awaited| {
-            let is_awaited = |it: &QueuedReply| it.class == Some(*awaited) && it.is_unanswered();
-            let seq = &mut self.dependencies.classes[*awaited as usize].answered_end;
-            *seq = self.first_seq.max(*seq);
-            while *seq < ends[*awaited as usize] {
-                if is_awaited(&self.pending[(*seq - self.first_seq) as usize]) {
-                    return false;
-                }
-                *seq += 1;
+            let (progress, end) =
+                (&mut dependencies.classes[*awaited as usize], ends[*awaited as usize]);
+            let unanswered = |seq: u64| {
+                Some(&pending[(seq - *first_seq) as usize])
+                    .filter(|it| it.class == Some(*awaited) && it.is_unanswered())
+            };
+            let mut seq = progress.answered_end.max(*first_seq);
+            while seq < end && unanswered(seq).is_none() {
+                seq += 1;
             }
-            true
+            progress.answered_end = seq;
+            let is_in_slot = |it: &QueuedReply| it.sent.is_some_and(|sent| sent.slot == slot);
+            if progress.answered_end_outside.0 == slot {
+                seq = seq.max(progress.answered_end_outside.1);
+            }
+            while seq < end && unanswered(seq).is_none_or(is_in_slot) {
+                seq += 1;
+                progress.answered_end_outside = (slot, seq);
+            }
+            seq >= end
         })
     }
 }
@@ -291,7 +305,7 @@ impl ReplyOrder {
             return false;
         }
         let class = self.pending(command.reply_seq).and_then(|it| it.class);
-        class.is_some_and(|class| self.are_answered(class, &command.awaited_ends))
+        class.is_some_and(|it| self.are_answered(it, command.request.slot, &command.awaited_ends))
     }
 
     /// Refuses all deferred commands, because each step of a chain would time out on its own.
