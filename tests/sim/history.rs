@@ -156,7 +156,7 @@ impl Register {
 /// Whether this error is valid after the loss of the serving node or of the link to it. A write may
 /// have an unknown outcome. A read may be refused, because a retry might see a later write of the
 /// same client.
-pub fn is_allowed_after_failure(error: &str) -> bool {
+fn is_allowed_after_failure(error: &str) -> bool {
     let overtaken = "CLUSTERDOWN the leader of the slot changed, or the link to it broke,";
     // A recorded error ends with the `Debug` text of the reply that the client expected.
     let writes = ["(to Wrote(", "(to Overwrote(", "(to WrotePair("];
@@ -178,6 +178,16 @@ pub struct History {
 }
 
 impl History {
+    /// Whether the loss of a node or link explains a client's error. The commands behind a failed
+    /// one may be refused, but that is never a client's first error.
+    pub fn is_failover_error(&self, client: usize, error: &str) -> bool {
+        if !error.starts_with("CLUSTERDOWN this command had to follow an earlier one") {
+            return is_allowed_after_failure(error);
+        }
+        let first = self.errors.iter().find(|(other, ..)| *other == client);
+        first.is_some_and(|(.., error)| is_allowed_after_failure(error))
+    }
+
     /// Records that the outcome of a write will never be known.
     pub fn mark_in_doubt(&mut self, register: usize) {
         self.registers[register].is_in_doubt = true;

@@ -9,7 +9,6 @@ use piccolo_schema::ids::Slot;
 use piccolo_sim::cluster::StartMode;
 use piccolo_sim::conditions::NetworkConditions;
 use piccolo_sim::for_seeds;
-use piccolo_sim::history::is_allowed_after_failure;
 use piccolo_sim::world::{World, start_all};
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -153,9 +152,9 @@ fn large_and_small_values_of_a_key_keep_their_order_in_one_pipeline() {
         world.drain_clients();
         world.settle(60 * SECOND);
         world.audit();
-        for (_, _, error) in &world.history.errors {
+        for (client, _, error) in &world.history.errors {
             assert!(
-                resets_links && is_allowed_after_failure(error),
+                resets_links && world.history.is_failover_error(*client, error),
                 "{error}\n{}",
                 world.describe()
             );
@@ -223,8 +222,12 @@ fn link_resets_during_joins_and_restarts_lose_nothing() {
         world.settle(120 * SECOND);
         world.drain_clients();
         world.audit();
-        for (_, _, error) in &world.history.errors {
-            assert!(is_allowed_after_failure(error), "{error}\n{}", world.describe());
+        for (client, _, error) in &world.history.errors {
+            assert!(
+                world.history.is_failover_error(*client, error),
+                "{error}\n{}",
+                world.describe()
+            );
         }
     });
 }

@@ -19,7 +19,6 @@ use piccolo_core::shard::MigrationBudget;
 use piccolo_schema::ids::Slot;
 use piccolo_sim::cluster::{Host, Instance, StartMode};
 use piccolo_sim::for_seeds;
-use piccolo_sim::history::is_allowed_after_failure;
 use piccolo_sim::slots;
 use piccolo_sim::world::{World, start_all};
 
@@ -34,8 +33,8 @@ fn assert_no_errors(world: &World) {
 
 /// Asserts that clients got only the errors that the loss of a node or link allows.
 fn assert_only_failover_errors(world: &World) {
-    for (_, _, error) in &world.history.errors {
-        assert!(is_allowed_after_failure(error), "{error}\n{}", world.describe());
+    for (client, _, error) in &world.history.errors {
+        assert!(world.history.is_failover_error(*client, error), "{error}\n{}", world.describe());
     }
 }
 
