@@ -5,11 +5,13 @@
 //! | [`protocol`] | the task of one command, from its first attempt to its reply: start here |
 //! | this file | the table of a shard's blocked clients, through which others end a wait |
 //! | [`call`] | the arguments and progress of one command |
+//! | [`peeks`] | which slots of a pop have elements |
 //! | [`receipts`], [`returns`] | what a pop leaves behind |
 //! | [`leader`] | the queues and the pops at a slot's leader |
 
 mod call;
 pub(crate) mod leader;
+mod peeks;
 mod protocol;
 mod receipts;
 pub(crate) mod returns;

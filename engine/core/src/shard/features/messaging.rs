@@ -109,6 +109,7 @@ impl Messaging {
             self.release(io, client, pushes);
         }
         io.slots.charge_turn(BUDGET_BYTES_PER_ROUND);
+        io.slots.serve_due_takes(io.env);
         answer_standing_requests(io.slots, io.env);
         io.forwarder.deliver_same_shard_answers(io.connections, io.slots, io.env);
         self.publisher.deliveries.read_answers(io);

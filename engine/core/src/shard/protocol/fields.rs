@@ -47,6 +47,8 @@ pub(crate) enum TakeMode {
     Repeat = 1,
     /// A repeat without a client. It gets the stored answer, or else keeps the take from popping.
     Fence = 2,
+    /// Only asks whether one of the keys exists. All members must have `HELD_KEYS`.
+    Peek = 3,
 }
 
 /// What a command on all keys would do in each slot.
@@ -93,7 +95,7 @@ one_word! {
     ShardAddress: |it| it.encode(), |word| Some(ShardAddress::decode(word)?.0);
     Awaited: |it| [b'0' + it as u8], |word| by_number(&Awaited::ALL, word);
     TakeMode: |it| [b'0' + it as u8],
-        |word| by_number(&[Self::First, Self::Repeat, Self::Fence], word);
+        |word| by_number(&[Self::First, Self::Repeat, Self::Fence, Self::Peek], word);
     SweepAccess: |it| it.name(), |word| Self::ALL.into_iter().find(|it| it.name() == word);
     Option<Leadership>: |it| it.map(Leadership::encode).unwrap_or_default(),
         |word| Some(Leadership::decode(word));

@@ -88,7 +88,7 @@ requests! {
         Take "BLOCKED.TAKE" {
             receipt: Word<'a>, number: u64, mode: TakeMode, wait: u64, command: List<Word<'a>>
         } => "client's shard", Take, MESSAGING, Idempotent;
-        /// Attempts a blocking XREAD. The first three fields are unused.
+        /// Attempts a blocking XREAD. Mode 3 (bit 40) only checks if a command's keys exist.
         Read "BLOCKED.READ" {
             receipt: Word<'a>, number: u64, mode: TakeMode, wait: u64, command: List<Word<'a>>
         } => "client's shard", Take, MESSAGING, Read;

@@ -28,6 +28,15 @@ impl Slots {
         }
     }
 
+    /// Serves the takes that have waited for those of older clients.
+    pub(crate) fn serve_due_takes(&mut self, env: &mut ShardEnv) {
+        while let Some(standing) = &mut self.observers.standing
+            && let Some(take) = standing.waiters.due_takes.pop_front()
+        {
+            self.serve(env, &SlotWorkRequest { head: take.head, body: &take.body }, take.requester);
+        }
+    }
+
     /// Whether held requests may be waiting for this one.
     pub(super) fn overtakes_for_messaging(
         &self,

@@ -14,7 +14,7 @@ use piccolo_store::keyspace::Keyspace;
 use super::Slots;
 use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
-use crate::shard::features::blocking::leader::run_take_request;
+use crate::shard::features::blocking::leader::{defer_take, run_take_request};
 use crate::shard::features::keyspace::leader::answer_shard_query;
 use crate::shard::features::messaging::leader::RequestKey;
 use crate::shard::features::pubsub::leader::{
@@ -118,11 +118,13 @@ impl Slots {
     ) {
         let SlotRequestHeader { database, kind, resp3, source, .. } = work.head;
         self.set_writer(Some((source.node, source.shard, requester.address.request_id())));
-        if matches!(kind, Kind::Step | Kind::Backup) {
-            if kind == Kind::Step {
-                self.execute_step(env, slot_index, work, requester);
-            } else {
-                self.execute_backup_request(env, slot_index, work, requester);
+        if matches!(kind, Kind::Step | Kind::Backup | Kind::Take)
+            && (kind != Kind::Take || defer_take(self, work, requester))
+        {
+            match kind {
+                Kind::Step => self.execute_step(env, slot_index, work, requester),
+                Kind::Backup => self.execute_backup_request(env, slot_index, work, requester),
+                _ => {}
             }
             return self.set_writer(None);
         }

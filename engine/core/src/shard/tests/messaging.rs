@@ -476,8 +476,9 @@ fn a_waiter_with_a_count_leaves_the_element_that_is_reserved_for_an_earlier_one(
     }
     cluster.pause(replies(A, C));
     call_at(&mut cluster, A, "RPUSH k a b c");
-    assert_eq!(read(&mut cluster, second), "*2 $1 k *2 $1 c $1 b");
+    assert_eq!(read(&mut cluster, second), "");
     cluster.resume(replies(A, C));
+    assert_eq!(read(&mut cluster, second), "*2 $1 k *2 $1 c $1 b");
     assert_eq!(read(&mut cluster, first), "*2 $1 k $1 a");
 }
 

@@ -109,3 +109,76 @@ fn an_element_with_a_held_command_exists_once_after_a_fault_at_any_step() {
         assert_eq!(replies.matches("$1 x").count(), 1, "{rounds} rounds: {replies}");
     }
 }
+
+#[test]
+fn the_oldest_waiter_gets_the_first_element_of_a_push() {
+    for (wait, push, elements) in [
+        ("BLPOP # 0", "RPUSH # 1 2 3", ["1", "2", "3"]),
+        ("BRPOP b # 0", "RPUSH # 1 2 3", ["3", "2", "1"]),
+        ("BLMOVE # {#}1 LEFT LEFT 0", "RPUSH # 1 2 3", ["1", "2", "3"]),
+        ("BZPOPMIN # 0", "ZADD # 1 x 2 y 3 z", ["1", "2", "3"]),
+    ] {
+        for (key, nodes) in [("k", [C, B, A]), ("k", [B, A, B]), ("a", [B, C, A])] {
+            let mut cluster = cluster();
+            let waiters = nodes.map(|node| cluster.client(node));
+            for waiter in waiters {
+                call(&mut cluster, waiter, &wait.replace('#', key));
+            }
+            call_at(&mut cluster, B, &push.replace('#', key));
+            cluster.run_held_requests();
+            for (waiter, element) in waiters.into_iter().zip(elements) {
+                let reply = read(&mut cluster, waiter);
+                assert!(reply.ends_with(element), "{wait} at {nodes:?}: {reply}");
+            }
+        }
+    }
+}
+
+/// One Redis gives these replies if the slow client's command arrives last.
+#[test]
+fn a_slow_waiter_is_served_as_if_it_had_blocked_later() {
+    let mut cluster = cluster();
+    let [slow, fast, producer] = [C, A, B].map(|node| cluster.client(node));
+    for waiter in [slow, fast] {
+        call(&mut cluster, waiter, "BLPOP k 0");
+    }
+    cluster.pause(replies(A, C));
+    assert_eq!(pipeline(&mut cluster, producer, "RPUSH k x y z; LPOP k"), ":3");
+    cluster.wait(Duration::from_millis(100));
+    cluster.run_held_requests();
+    cluster.resume(replies(A, C));
+    let replies = [fast, producer, slow].map(|client| read(&mut cluster, client));
+    assert_eq!(replies, ["*2 $1 k $1 x", "$1 y", "*2 $1 k $1 z"]);
+}
+
+#[test]
+fn a_starting_pop_gets_the_earlier_key_if_that_was_pushed_first() {
+    for (node, keys) in [(B, "a k"), (C, "a k"), (B, "b a k"), (C, "b a k")] {
+        let mut cluster = cluster();
+        let waiter = cluster.client(node);
+        cluster.pause(requests(node, A));
+        call(&mut cluster, waiter, &format!("BLPOP {keys} 0"));
+        call_at(&mut cluster, C, "RPUSH a 1");
+        call_at(&mut cluster, A, "RPUSH k 2");
+        cluster.resume(requests(node, A));
+        assert_eq!(read(&mut cluster, waiter), "*2 $1 a $1 1", "{keys} at {node:?}");
+    }
+}
+
+#[test]
+fn a_pop_across_slots_reports_a_later_key_of_another_type() {
+    let mut cluster = cluster();
+    call_at(&mut cluster, B, "SET k 1");
+    assert!(call_at(&mut cluster, B, "BLPOP a b k 0").starts_with("-WRONGTYPE "));
+}
+
+#[test]
+fn a_woken_pop_skips_an_earlier_key_once_its_leader_is_found_unreachable() {
+    let mut cluster = cluster();
+    let waiter = cluster.client(B);
+    call(&mut cluster, waiter, "BLPOP a k 0");
+    cluster.pause(requests(B, C));
+    call_at(&mut cluster, A, "RPUSH k x");
+    (0..27).for_each(|_| cluster.wait(Duration::from_millis(50)));
+    assert_eq!(read(&mut cluster, waiter), "*2 $1 k $1 x");
+}

@@ -64,6 +64,15 @@ pub(super) enum WaitState {
 }
 
 impl KeyRun {
+    pub(super) fn is_woken(&self) -> bool {
+        matches!(self.wait, WaitState::Woken(_))
+    }
+
+    /// Whether its last request has not reached a leader.
+    pub(super) fn is_unreachable(&self) -> bool {
+        matches!(self.wait, WaitState::NotSent(Moment(1..)))
+    }
+
     /// Prepares a take. Returns the id of the WAIT that the take ends; 0 for none.
     pub(super) fn end_wait(&mut self) -> u64 {
         match std::mem::replace(&mut self.wait, WaitState::NotSent(Moment(0))) {
@@ -188,7 +197,7 @@ impl BlockingCall {
     ) -> SlotRequest<'static> {
         self.with_args_of_run(run, |args, _| {
             let command = args.iter().collect();
-            let take = if self.command.is_write() {
+            let take = if self.command.is_write() && mode != TakeMode::Peek {
                 Internal::Take { receipt, number, mode, wait, command }
             } else {
                 Internal::Read { receipt, number, mode, wait, command }
@@ -242,10 +251,9 @@ impl BlockingCall {
     /// leaders report that in any order. So a pop first tries the earlier runs, and a read of
     /// streams tries all. A run that has lost its WAIT may have no leader, and is left out.
     pub(super) fn runs_after_wake_up(&self) -> Option<Vec<usize>> {
-        let woken = self.runs.iter().position(|run| matches!(run.wait, WaitState::Woken(_)))?;
+        let woken = self.runs.iter().position(KeyRun::is_woken)?;
         let end = if self.blocking.reads_streams() { self.runs.len() } else { woken + 1 };
-        let is_lost = |run: &usize| matches!(self.runs[*run].wait, WaitState::NotSent(Moment(1..)));
-        Some((0..end).filter(|run| !is_lost(run)).collect())
+        Some((0..end).filter(|run| !self.runs[*run].is_unreachable()).collect())
     }
 
     /// Records the ids that a first take of XREAD has found. After the last one they replace each

@@ -15,11 +15,30 @@ use crate::shard::env::ShardEnv;
 use crate::shard::features::leader::Replicas;
 use crate::shard::features::messaging::leader::{RequestKey, answer_standing_requests};
 use crate::shard::mesh::error::ClusterError;
-use crate::shard::mesh::work::RequestingShard;
+use crate::shard::mesh::work::{Requester, RequestingShard, SlotWorkRequest};
 use crate::shard::protocol::answer::MALFORMED_REQUEST;
 use crate::shard::protocol::fields::TakeMode;
 use crate::shard::protocol::internal::Internal;
 use crate::shard::protocol::{encode_command, spans_in, with_args};
+
+/// Whether the client of this WAIT must let an older woken client pop first.
+pub(crate) fn is_behind_another(replicas: &Replicas, wait: RequestKey) -> bool {
+    let Some(standing) = &replicas.observers.standing else { return false };
+    standing.waiter_of(wait).is_some_and(|index| standing.waiters.is_behind_another(index))
+}
+
+/// Keeps a take until the older woken clients have popped. Returns false if it runs now.
+#[inline(never)]
+pub(crate) fn defer_take(
+    replicas: &mut Replicas,
+    work: &SlotWorkRequest<'_>,
+    requester: Requester,
+) -> bool {
+    let Some(standing) = &mut replicas.observers.standing else { return false };
+    let Some(Internal::Take { wait, .. }) = Internal::decode(work.body) else { return false };
+    let waiter = standing.waiter_of((work.head.source.node, work.head.source.shard, wait));
+    waiter.is_some_and(|index| standing.waiters.defer_take(index, work, requester))
+}
 
 /// Executes an encoded take. Returns the version that its answer must wait for, if any.
 #[inline(never)]
@@ -41,6 +60,10 @@ pub(crate) fn run_take_request(
         let args = (!spans.is_empty()).then(|| Args::new(body, &spans))?;
         let command = piccolo_command::resolve(&args).ok()?;
         let blocking = &Blocking::parse(command, &args)?;
+        if mode == TakeMode::Peek {
+            let keys = blocking.keys.clone().map(|index| args.get(index));
+            return Some(peek(replicas, env, (slot_index, database), keys));
+        }
         let (is_repeat, yields) = (mode != TakeMode::First, mode == TakeMode::Fence);
         let receipt = command.is_write().then_some(Receipt { key, number, is_repeat });
         if let Some(receipt) = receipt
@@ -59,6 +82,22 @@ pub(crate) fn run_take_request(
     };
     reply.raw(&answer);
     awaited
+}
+
+/// Answers 1 if one of the keys exists, and else 0. Unlike EXISTS, it counts no hit or miss.
+fn peek<'a>(
+    replicas: &mut Replicas,
+    env: &mut ShardEnv,
+    (slot_index, database): (usize, Database),
+    mut keys: impl Iterator<Item = &'a [u8]>,
+) -> (Vec<u8>, Option<Version>) {
+    let (tables, context) = (&replicas.local_slots[slot_index].table, &env.context);
+    let exists = keys.any(|bytes| {
+        let key = Key { bytes, hash: context.hasher.hash(bytes) };
+        !matches!(tables.live_collection(database, key, context.now.wall), Ok(None))
+    });
+    let answer = if exists { b":1\r\n" } else { b":0\r\n" };
+    (answer.into(), replicas.mutate_and_replicate(env, slot_index, |_| {}))
 }
 
 /// Answers a take from a node that has stopped, without popping: the take may have waited here

@@ -9,14 +9,16 @@ use piccolo_command::blocking::take::{Take, TakeAnswer};
 use piccolo_command::{Command, ReplyErrorKind};
 use piccolo_resp::{Args, value};
 use piccolo_schema::database::Database;
+use piccolo_schema::features::HELD_KEYS;
 use piccolo_schema::ids::Slot;
 use piccolo_schema::time::Moment;
 
 use super::call::{BlockingCall, EndOfWait, WaitState};
+use super::peeks::send_peeks;
 use super::receipts::AnsweredReceipt;
 use super::returns::{Popped, Returns};
 use crate::shard::features::blocking::leader::holds::slot_index_if_only_held;
-use crate::shard::features::blocking::leader::run_take;
+use crate::shard::features::blocking::leader::{is_behind_another, run_take};
 use crate::shard::features::transactions::dispatch::coordinator;
 use crate::shard::features::users::checks::deny;
 use crate::shard::mesh::error::ClusterError;
@@ -49,11 +51,11 @@ pub(super) fn task(mut call: BlockingCall, runs_tried: usize) -> Task {
 /// Runs the command until its client has a reply or has gone. The futures of takes are boxed, so
 /// that a client that only waits needs no memory for them.
 async fn block(io: &Io, call: &mut BlockingCall, runs_tried: usize) {
-    Box::pin(take_in_order(io, call, runs_tried..call.runs.len())).await;
+    let wait_answers = with_shard(|shard| Inbox::of_task(shard.tasks().running));
+    Box::pin(take_in_order(io, call, (runs_tried..call.runs.len()).collect(), &wait_answers)).await;
     // A `$` that is resolved later would skip the entries in between.
     call.last_stream_ids = None;
     // All were empty. A WAIT at each slot's leader reports when a key has elements.
-    let wait_answers = with_shard(|shard| Inbox::of_task(shard.tasks().running));
     loop {
         until_user_is_confirmed(call).await;
         if reply_if_ended(call) {
@@ -63,7 +65,7 @@ async fn block(io: &Io, call: &mut BlockingCall, runs_tried: usize) {
         call.on_wait_answers(wait_answers.take(), io.now().moment);
         if let Some(runs) = call.runs_after_wake_up() {
             // A take may still find nothing, and then its run needs a new WAIT.
-            Box::pin(take_in_order(io, call, runs.into_iter())).await;
+            Box::pin(take_in_order(io, call, runs, &wait_answers)).await;
         } else {
             send_waits(call, &wait_answers);
             io.free_event_queue();
@@ -72,14 +74,87 @@ async fn block(io: &Io, call: &mut BlockingCall, runs_tried: usize) {
     }
 }
 
-/// Tries one run of keys at a time, until the command has ended.
-async fn take_in_order(io: &Io, call: &mut BlockingCall, runs: impl Iterator<Item = usize>) {
+/// Tries `runs`, until the command has ended.
+async fn take_in_order(io: &Io, call: &mut BlockingCall, runs: Vec<usize>, waits: &Inbox) {
+    if runs.len() > 1 && with_shard(|shard| needs_peeks(shard, call)) {
+        return Box::pin(pop_by_priority(io, call, runs, waits)).await;
+    }
     for run in runs {
-        if client(call).is_none() || with_shard(|shard| is_paused(shard, call)) {
+        if !may_take(call) {
             break;
         }
         take(io, call, run).await;
     }
+}
+
+fn may_take(call: &BlockingCall) -> bool {
+    client(call).is_some() && !with_shard(|shard| is_paused(shard, call))
+}
+
+/// Whether pushes could get between the takes of a pop, and all members can answer peeks.
+fn needs_peeks(io: &mut ShardIo<'_>, call: &BlockingCall) -> bool {
+    let context = &io.env.context;
+    let is_slow =
+        |slot| io.slots.slot_index_if_fast_path(context, slot, call.database, true).is_none();
+    call.pops()
+        && context.members.lacking_features() & HELD_KEYS == 0
+        && call.runs.iter().map(|run| run.slot).any(is_slow)
+}
+
+/// Pops from a run only if the earlier ones were found empty after that run had elements. Otherwise
+/// it could return the later of two pushes, although the first was to an earlier key.
+async fn pop_by_priority(io: &Io, call: &mut BlockingCall, mut runs: Vec<usize>, waits: &Inbox) {
+    let woken = runs.last().copied().filter(|run| call.runs[*run].is_woken());
+    if woken.is_none() && may_take(call) {
+        take(io, call, runs[0]).await;
+    }
+    let mut filled = woken;
+    while may_take(call) {
+        let earlier = &runs[..runs.partition_point(|run| filled.is_none_or(|it| *run < it))];
+        if let found @ Some(_) = first_filled_run(io, call, earlier, waits).await {
+            filled = found;
+            continue;
+        }
+        let Some(run) = filled.filter(|_| may_take(call)) else { return };
+        take(io, call, run).await;
+        if filled == woken {
+            return;
+        }
+        // Its elements have gone to other clients.
+        runs.retain(|other| *other != run);
+        filled = woken;
+    }
+}
+
+/// The first of `runs` in which a key exists. Skips those whose leaders turn out unreachable.
+async fn first_filled_run(
+    io: &Io,
+    call: &mut BlockingCall,
+    runs: &[usize],
+    waits: &Inbox,
+) -> Option<usize> {
+    if runs.is_empty() {
+        return None;
+    }
+    let answers = send_peeks(call, runs);
+    for (&run, answer) in runs.iter().zip(&*answers) {
+        while may_take(call) {
+            call.on_wait_answers(waits.take(), io.now().moment);
+            match answer.get().map(|it| value::integer(it).ok_or(it)) {
+                // The peek may be waiting for a younger client, whose take waits for this one.
+                _ if call.runs[run].is_woken() => return Some(run),
+                Some(Ok(0)) => break,
+                Some(Ok(_)) => return Some(run),
+                _ if call.runs[run].is_unreachable() => break,
+                Some(Err(error)) => {
+                    on_take_answer(call, run, error);
+                    break;
+                }
+                None => wait::until_woken(Moment::NEVER).await,
+            }
+        }
+    }
+    None
 }
 
 /// Tries to pop or read the keys of one run, and replies if that ends the command.
@@ -97,7 +172,7 @@ async fn take(io: &Io, call: &mut BlockingCall, run: usize) {
         })
     });
     if let Some(answer) = answer {
-        return on_take_answer(call, slot, &answer);
+        return on_take_answer(call, run, &answer);
     }
     let set_pops_in =
         |slot| with_messaging(|messaging, _| messaging.blocked.waiters[call.index].pops_in = slot);
@@ -105,7 +180,7 @@ async fn take(io: &Io, call: &mut BlockingCall, run: usize) {
     let answer = take_at_leader(io, call, run, wait).await;
     until_user_is_confirmed(call).await;
     set_pops_in(None);
-    answer.inspect(|answer| on_take_answer(call, slot, answer));
+    answer.inspect(|answer| on_take_answer(call, run, answer));
 }
 
 /// Forwards a take, and repeats it until its outcome is known. The leader keeps a receipt with the
@@ -170,6 +245,9 @@ pub(super) fn take_on_fast_path(
     let slot_index = slot_index
         .or_else(|| slot_index_if_only_held(io.slots, context, slot).filter(|_| wait != 0))?;
     let wait = (wait != 0).then_some((context.me, context.index, wait));
+    if wait.is_some_and(|wait| is_behind_another(io.slots, wait)) {
+        return None;
+    }
     let take =
         Take { command, args, blocking, resp3, receipt: None, oom_error: None, yields: false };
     Some(run_take(io.slots, io.env, slot_index, database, &take, wait).0)
@@ -190,7 +268,8 @@ async fn move_across_slots(io: &Io, call: &BlockingCall, wait: u64) {
 }
 
 /// Handles the known outcome of a take, and replies if that ends the command.
-fn on_take_answer(call: &mut BlockingCall, slot: Slot, answer: &[u8]) {
+fn on_take_answer(call: &mut BlockingCall, run: usize, answer: &[u8]) {
+    let slot = call.runs[run].slot;
     let (has_others, reads_streams) = (call.runs.len() > 1, call.blocking.reads_streams());
     let is_down = ReplyErrorKind::of(answer) == Some(ReplyErrorKind::ClusterDown);
     match TakeAnswer::parse(answer) {
@@ -216,7 +295,12 @@ fn on_take_answer(call: &mut BlockingCall, slot: Slot, answer: &[u8]) {
             call.must_close = true;
         }
         // A slot without a leader does not stop the client's other queues.
-        TakeAnswer::Error(_) if is_down && has_others && !reads_streams => {}
+        TakeAnswer::Error(_) if is_down && has_others && !reads_streams => with_shard(|shard| {
+            if let wait @ 1.. = call.runs[run].end_wait() {
+                shard.cancel(wait);
+            }
+            call.runs[run].wait = WaitState::NotSent(wait::retry_time(shard.now()));
+        }),
         TakeAnswer::Error(error) => reply(call, error),
     }
 }

@@ -133,6 +133,12 @@ impl StandingRequests {
         self.waiters.has_changed_keys() && self.waiters.has_key_in(keys_of_slot(slot))
     }
 
+    /// The index among the [`Waiters`] of a WAIT request.
+    pub(crate) fn waiter_of(&self, request: RequestKey) -> Option<usize> {
+        let Subject::Elements(index) = self.requests.get(&request)?.subject else { return None };
+        Some(index)
+    }
+
     /// Handles a change that this shard has made as the slot's leader.
     #[inline(never)]
     pub(crate) fn on_change(&mut self, change: &SlotChange<'_>) {
@@ -224,6 +230,7 @@ impl StandingRequests {
 
     /// Drops the requests for a slot whose changes this shard may not see any more.
     pub(crate) fn drop_slot(&mut self, slot: Slot) {
+        self.waiters.release_takes_in(slot);
         let mut dropped = self.waiters.requests_in(keys_of_slot(slot));
         dropped.extend(self.trackers_in(keys_of_slot(slot)));
         for request in dropped {
@@ -326,11 +333,14 @@ pub(super) fn awaited_key_counts(replicas: &Replicas) -> (usize, usize) {
     replicas.observers.standing.as_ref().map_or((0, 0), |standing| standing.waiters.key_counts())
 }
 
-/// Whether [`answer_standing_requests`] has something to do.
+/// Whether [`answer_standing_requests`] has something to do, or a deferred take is due.
 pub(super) fn has_standing_work(replicas: &Replicas) -> bool {
     let standing = replicas.observers.standing.as_ref();
     standing.is_some_and(|it| {
-        it.is_flush_due || !it.answers.is_empty() || it.waiters.has_changed_keys()
+        it.is_flush_due
+            || !it.answers.is_empty()
+            || it.waiters.has_changed_keys()
+            || !it.waiters.due_takes.is_empty()
     })
 }
 
@@ -359,7 +369,10 @@ pub(crate) fn tick_standing_requests(replicas: &mut Replicas, env: &ShardEnv, si
     while let Some(request) = standing.waiters.overdue_reservation(now) {
         standing.remove(request);
     }
-    if standing.requests.is_empty() && standing.answers.is_empty() {
+    if standing.requests.is_empty()
+        && standing.answers.is_empty()
+        && standing.waiters.due_takes.is_empty()
+    {
         holds::update_slots(replicas);
         replicas.observers.standing = None;
         replicas.update_has_consumers();

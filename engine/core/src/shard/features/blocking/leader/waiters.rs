@@ -3,6 +3,9 @@
 //! A leader never pops for a waiter. It wakes as many waiters as the key has elements, the oldest
 //! first, and reserves the elements until their shards send a take. So a wake needs no commit, and
 //! an idle waiter has no write in flight when its leader fails.
+//!
+//! A take that arrives before those of older woken waiters is deferred, so that the oldest waiter
+//! gets the first element.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::RangeInclusive;
@@ -18,6 +21,7 @@ use smallvec::SmallVec;
 
 use super::holds::{HeldKey, HeldKeys};
 use crate::shard::features::messaging::leader::{KeyId, RequestKey};
+use crate::shard::mesh::work::{Requester, SlotRequestHeader, SlotWorkRequest};
 
 /// How long elements stay reserved for a woken waiter. Then the next waiter is woken too.
 const RESERVATION_TIME: Duration = Duration::from_millis(100);
@@ -30,6 +34,14 @@ pub(crate) struct AwaitedKey<'a> {
     pub(crate) awaited: Awaited,
     /// The stream id of XREAD, or the consumer group of XREADGROUP; empty for a pop.
     pub(crate) operand: &'a [u8],
+}
+
+/// The request of a take that has waited for the takes of older waiters.
+#[derive(Debug)]
+pub(crate) struct DeferredTake {
+    pub(crate) head: SlotRequestHeader,
+    pub(crate) body: Vec<u8>,
+    pub(crate) requester: Requester,
 }
 
 /// A blocked client, as the leader of its keys sees it.
@@ -49,6 +61,8 @@ struct Waiter {
     /// The keys that it holds once it is woken; until then only its destination. Empty if its
     /// command needs several slots.
     held_keys: SmallVec<[HeldKey; 1]>,
+    /// Its take was deferred, so its reservation is renewed once to outlast the older ones.
+    needs_renewal: bool,
 }
 
 /// The waiters that await the same thing in one key.
@@ -65,8 +79,8 @@ struct Queue {
     waiting: VecDeque<(i64, usize)>,
     /// The number of the key's elements that are reserved for woken waiters.
     reserved: usize,
-    /// The number of woken waiters that have not popped yet.
-    woken_count: usize,
+    /// The woken waiters that have not popped yet, in the order of waking.
+    woken: VecDeque<usize>,
     /// The queue is listed in [`Waiters::changed`].
     is_changed: bool,
     /// When the key may have more elements without a change, as listed in [`Waiters::timers`].
@@ -89,6 +103,10 @@ pub(crate) struct Waiters {
     /// When each reservation ends, in order.
     reservations: VecDeque<(Moment, usize)>,
     pub(super) held_keys: HeldKeys,
+    /// At most one for each woken waiter, by its index.
+    deferred_takes: BTreeMap<usize, DeferredTake>,
+    /// The deferred takes that are to be served now.
+    pub(crate) due_takes: VecDeque<DeferredTake>,
 }
 
 impl Waiters {
@@ -142,7 +160,15 @@ impl Waiters {
             }
         }
         let held_keys = destination.into_iter().collect();
-        self.all.insert(Waiter { request, since, count, queues, reserved_until: None, held_keys })
+        self.all.insert(Waiter {
+            request,
+            since,
+            count,
+            queues,
+            reserved_until: None,
+            held_keys,
+            needs_renewal: false,
+        })
     }
 
     fn find_queue(&self, wanted: AwaitedKey<'_>) -> Option<usize> {
@@ -161,7 +187,7 @@ impl Waiters {
             operand: operand.into(),
             waiting: VecDeque::new(),
             reserved: 0,
-            woken_count: 0,
+            woken: VecDeque::new(),
             is_changed: false,
             due_at: None,
         });
@@ -185,16 +211,49 @@ impl Waiters {
         let Waiter { since, count, queues, reserved_until, held_keys, .. } = self.all.remove(index);
         if reserved_until.is_some() {
             self.held_keys.release(&held_keys);
+            self.due_takes.extend(self.deferred_takes.remove(&index));
         }
         for queue in queues {
             if reserved_until.is_some() {
-                let Queue { reserved, woken_count, .. } = &mut self.queues[queue];
-                (*reserved, *woken_count) = (*reserved - count, *woken_count - 1);
+                let Queue { reserved, woken, .. } = &mut self.queues[queue];
+                *reserved -= count;
+                if let Some(at) = woken.iter().position(|other| *other == index) {
+                    woken.remove(at);
+                }
+                self.due_takes.extend(woken.front().and_then(|it| self.deferred_takes.remove(it)));
                 self.mark_queue_changed(queue);
             } else {
                 self.leave_queue(queue, since, index);
             }
         }
+    }
+
+    /// Whether the elements that are reserved for a waiter follow those of another.
+    pub(super) fn is_behind_another(&self, index: usize) -> bool {
+        let Waiter { reserved_until, count, queues, .. } = &self.all[index];
+        reserved_until.is_some() && *count > 0 && self.queues[queues[0]].woken[0] != index
+    }
+
+    /// Keeps a waiter's take until the older waiters have popped. Returns false if it runs now.
+    pub(super) fn defer_take(
+        &mut self,
+        index: usize,
+        work: &SlotWorkRequest<'_>,
+        requester: Requester,
+    ) -> bool {
+        let must_wait = self.is_behind_another(index) && !self.deferred_takes.contains_key(&index);
+        if must_wait {
+            let take = DeferredTake { head: work.head, body: work.body.to_vec(), requester };
+            self.deferred_takes.insert(index, take);
+            self.all[index].needs_renewal = true;
+        }
+        must_wait
+    }
+
+    /// Lets the deferred takes of a slot follow the older ones to its next leader.
+    pub(crate) fn release_takes_in(&mut self, slot: Slot) {
+        let takes = self.deferred_takes.extract_if(.., |_, take| take.head.slot == slot);
+        self.due_takes.extend(takes.map(|(_, take)| take));
     }
 
     /// Takes a waiter out of a queue. An unused queue is removed when it is next examined.
@@ -249,10 +308,13 @@ impl Waiters {
     pub(crate) fn overdue_reservation(&mut self, now: Moment) -> Option<RequestKey> {
         while let Some((until, index)) = self.reservations.pop_front_if(|(until, _)| *until <= now)
         {
-            if let Some(waiter) = self.all.get(index).filter(|it| it.reserved_until == Some(until))
-            {
+            let waiter = self.all.get_mut(index).filter(|it| it.reserved_until == Some(until));
+            let Some(waiter) = waiter else { continue };
+            if !std::mem::take(&mut waiter.needs_renewal) {
                 return Some(waiter.request);
             }
+            waiter.reserved_until = Some(now + RESERVATION_TIME);
+            self.reservations.push_back((now + RESERVATION_TIME, index));
         }
         None
     }
@@ -284,7 +346,7 @@ impl Waiters {
             }
             let queue = &mut self.queues[index];
             queue.is_changed = false;
-            if queue.waiting.is_empty() && queue.woken_count == 0 {
+            if queue.waiting.is_empty() && queue.woken.is_empty() {
                 self.remove_queue(index);
             }
         }
@@ -312,12 +374,13 @@ impl Waiters {
 
     /// Reserves elements for a waiter that has left `queue`, and takes it out of its other queues.
     fn reserve(&mut self, index: usize, queue: usize, available: usize, now: Moment) -> RequestKey {
-        let (waiter, Queue { reserved, woken_count, .. }) =
+        let (waiter, Queue { reserved, woken, .. }) =
             (&mut self.all[index], &mut self.queues[queue]);
         let left = if available == usize::MAX { 0 } else { available - *reserved };
         (waiter.count, waiter.reserved_until) =
             (waiter.count.min(left), Some(now + RESERVATION_TIME));
-        (*reserved, *woken_count) = (*reserved + waiter.count, *woken_count + 1);
+        *reserved += waiter.count;
+        woken.push_back(index);
         self.reservations.push_back((now + RESERVATION_TIME, index));
         let (request, since) = (waiter.request, waiter.since);
         for other in std::mem::replace(&mut waiter.queues, SmallVec::from_slice(&[queue])) {
