@@ -58,6 +58,16 @@ impl ShardIo<'_> {
         node == self.env.context.me || self.env.peers.can_send_to(node)
     }
 
+    /// Whether `node` may be serving clients, even if its link is closed at the moment.
+    pub(crate) fn is_live(&self, node: NodeId) -> bool {
+        let (peers, members) = (&self.env.peers, &self.env.context.members);
+        self.can_reach(node)
+            || peers.contains(node)
+                && !peers.liveness.is_silent(node)
+                && !members.over.contains(&node)
+                && members.node(node).is_some_and(|it| it.state.is_live())
+    }
+
     /// The shards of this node.
     pub(crate) fn own_shards(&self) -> Vec<ShardAddress> {
         let node = self.env.context.me;

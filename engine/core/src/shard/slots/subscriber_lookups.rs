@@ -11,13 +11,23 @@ use piccolo_schema::ids::Slot;
 
 use super::Slots;
 use crate::shard::env::ShardEnv;
+use crate::shard::features::pubsub::counting::NOT_COUNTED_ERROR;
 use crate::shard::mesh::work::{Requester, SlotWorkRequest};
+use crate::shard::protocol::answer::Answer;
+
+#[derive(Debug)]
+enum Lookup {
+    Unfinished,
+    Counted(SubscriberCounts),
+    Failed,
+}
 
 /// The lookups of one shard: at most one for each slot.
 #[derive(Debug, Default)]
 pub(crate) struct SubscriberLookups {
-    /// `None` until the slot's lookup has finished.
-    results: BTreeMap<Slot, Option<SubscriberCounts>>,
+    results: BTreeMap<Slot, Lookup>,
+    /// The request that is being executed has waited for a lookup that has failed.
+    has_failed_for_request: bool,
     due: Vec<(Slot, SubscriberCounts)>,
 }
 
@@ -27,7 +37,7 @@ impl SubscriberLookups {
     }
 
     pub(super) fn is_unfinished(&self, slot: Slot) -> bool {
-        matches!(self.results.get(&slot), Some(None))
+        matches!(self.results.get(&slot), Some(Lookup::Unfinished))
     }
 }
 
@@ -41,11 +51,14 @@ impl Slots {
         requester: Requester,
     ) {
         let (slot, counts) = (work.head.slot, std::mem::take(&mut self.scripts.subscribers));
+        if self.subscriber_lookups.has_failed_for_request {
+            return env.answer(requester, Answer::Failure(NOT_COUNTED_ERROR));
+        }
         env.context.uses_messaging = true;
         self.local_slots[slot_index].hold_request_first(work, requester, !counts.is_new());
         self.held_requests.schedule_resume(slot);
         if !self.subscriber_lookups.is_unfinished(slot) {
-            self.subscriber_lookups.results.insert(slot, None);
+            self.subscriber_lookups.results.insert(slot, Lookup::Unfinished);
             self.subscriber_lookups.due.push((slot, counts));
         }
     }
@@ -60,8 +73,15 @@ impl Slots {
         Some((slot, counts))
     }
 
-    pub(crate) fn finish_subscriber_lookup(&mut self, slot: Slot, counts: SubscriberCounts) {
-        self.subscriber_lookups.results.insert(slot, Some(counts));
+    /// Without `counts`, the marked requests that need them are refused.
+    pub(crate) fn finish_subscriber_lookup(
+        &mut self,
+        slot: Slot,
+        counts: Option<SubscriberCounts>,
+    ) {
+        self.subscriber_lookups
+            .results
+            .insert(slot, counts.map_or(Lookup::Failed, Lookup::Counted));
         self.replicas.on_unlocked(self.replicas.slot_index(slot));
     }
 
@@ -75,12 +95,17 @@ impl Slots {
         requester: Requester,
     ) {
         let slot = work.head.slot;
-        let counts = self.subscriber_lookups.results.remove(&slot).flatten();
-        self.scripts.subscribers = counts.unwrap_or_default();
+        match self.subscriber_lookups.results.remove(&slot) {
+            Some(Lookup::Counted(counts)) => self.scripts.subscribers = counts,
+            Some(Lookup::Failed) => self.subscriber_lookups.has_failed_for_request = true,
+            Some(Lookup::Unfinished) | None => {}
+        }
         self.execute(env, slot_index, work, requester);
         let counts = std::mem::take(&mut self.scripts.subscribers);
+        let has_failed = std::mem::take(&mut self.subscriber_lookups.has_failed_for_request);
         if self.local_slots[slot_index].has_held_requests() {
-            self.subscriber_lookups.results.entry(slot).or_insert(Some(counts));
+            let result = if has_failed { Lookup::Failed } else { Lookup::Counted(counts) };
+            self.subscriber_lookups.results.entry(slot).or_insert(result);
         }
     }
 
@@ -88,7 +113,8 @@ impl Slots {
     pub(crate) fn free_subscriber_counts(&mut self) {
         let Self { replicas, subscriber_lookups, .. } = self;
         subscriber_lookups.results.retain(|slot, result| {
-            result.is_none() || replicas.local_slots[replicas.slot_index(*slot)].has_held_requests()
+            matches!(result, Lookup::Unfinished)
+                || replicas.local_slots[replicas.slot_index(*slot)].has_held_requests()
         });
     }
 }

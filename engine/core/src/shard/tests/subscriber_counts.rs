@@ -79,15 +79,36 @@ fn a_script_that_ignores_the_number_waits_for_no_other_node() {
 }
 
 #[test]
-fn a_node_that_does_not_answer_delays_a_script_by_a_second() {
-    let mut cluster = cluster();
-    let client = cluster.client(B);
-    cluster.pause(requests(A, C));
-    cluster.send(client, &["EVAL", "return redis.call('pubsub', 'numsub', 'news')[2]", "1", "k"]);
-    for (millis, reply) in [(999, ""), (1, ":1")] {
-        cluster.wait(Duration::from_millis(millis));
+fn a_script_fails_without_effect_if_a_live_node_does_not_count() {
+    for keys in ["1 k", "2 k news"] {
+        let mut cluster = cluster();
+        let client = cluster.client(A);
+        cluster.pause(requests(A, C));
+        submit(&mut cluster, client, &format!("{COUNT} {keys}"));
+        submit(&mut cluster, client, "INCR k");
+        cluster.run();
+        cluster.wait(Duration::from_secs(2));
         cluster.run_held_requests();
-        assert_eq!(read(&mut cluster, client), reply);
+        let replies = read(&mut cluster, client);
+        assert!(replies.starts_with("-CLUSTERDOWN ") && replies.ends_with(" :1"), "{replies}");
+    }
+}
+
+#[test]
+fn a_script_counts_a_node_whose_link_has_broken_but_none_that_has_left() {
+    for (has_left, count) in [(false, ":2"), (true, ":1")] {
+        let mut cluster = cluster();
+        let client = cluster.client(B);
+        cluster.pause(requests(A, C));
+        cluster.send(client, &["EVAL", "return redis.call('pubsub','numsub','news')[2]", "1", "k"]);
+        if has_left {
+            cluster.remove_peer(A, C);
+        } else {
+            cluster.break_link(A, C);
+        }
+        cluster.wait(Duration::from_millis(50));
+        cluster.run_held_requests();
+        assert_eq!(read(&mut cluster, client), count);
     }
 }
 

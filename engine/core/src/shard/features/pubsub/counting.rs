@@ -15,34 +15,41 @@ use crate::shard::runtime::io::ShardIo;
 use crate::shard::runtime::task_runner::with_shard;
 use crate::shard::runtime::wait;
 
-/// A shard that takes longer counts as unreachable, because a slot or its locks wait meanwhile.
-const ANSWER_TIME_MAX: Duration = Duration::from_secs(1);
+/// A slot or its locks wait for a count. In this time a node that has crashed is found silent.
+const COUNT_TIME_MAX: Duration = Duration::from_secs(2);
+/// A subscription that takes longer to confirm begins after the message that has waited for it.
+const SUBSCRIBE_TIME_MAX: Duration = Duration::from_secs(1);
 const NAMES_PER_REQUEST: usize = 256;
+
+pub(crate) const NOT_COUNTED_ERROR: &[u8] = b"-CLUSTERDOWN a live node has not counted its \
+    subscribers for the script. Nothing was changed; try again, or see `piccolo status`.\r\n";
 
 /// Starts a task for each slot whose script has begun to wait.
 pub(crate) fn start_due_lookups(io: &mut ShardIo<'_>) {
     while let Some((slot, mut counts)) = io.slots.next_subscriber_lookup() {
         io.tasks().spawn(move |_| async move {
-            count_subscribers(&mut counts).await;
+            let counts = count_subscribers(&mut counts).await.then_some(counts);
             with_shard(|shard| shard.slots.finish_subscriber_lookup(slot, counts));
         });
     }
 }
 
-/// Looks up the numbers that are missing in `counts`.
-pub(crate) async fn count_subscribers(counts: &mut SubscriberCounts) {
-    let (mut questions, shards) = (Questions::new(), with_shard(|it| it.reachable_shards()));
+/// Looks up the numbers that are missing in `counts`. Returns false if a live node has not
+/// answered. The subscribers of other nodes get no messages.
+pub(crate) async fn count_subscribers(counts: &mut SubscriberCounts) -> bool {
+    let shards = with_shard(|io| [io.own_shards(), io.peer_shards(|it| io.is_live(it))].concat());
+    let mut questions = Questions::new();
     for (kind, missing) in TopicKind::ALL.into_iter().zip(counts.begin_lookup()) {
         let names = Vec::from_iter(missing.names);
         for &shard in &shards {
             if missing.needs_all_names {
-                questions.ask_for_names(shard, kind);
+                questions.ask(Question { shard, kind, names: None });
             } else {
                 questions.ask_for_counts(shard, kind, &names);
             }
         }
     }
-    questions.collect(|kind, name, count| counts.add(kind, name, count)).await;
+    questions.collect(COUNT_TIME_MAX, |kind, name, count| counts.add(kind, name, count)).await
 }
 
 /// Waits until `shards` of this node have confirmed the subscriptions to these channels that they
@@ -54,12 +61,14 @@ pub(super) async fn until_subscribed(shards: &[ShardAddress], channels: &[Vec<Ve
             questions.ask_for_counts(shard, kind, names);
         }
     }
-    questions.collect(|_, _, _| {}).await;
+    questions.collect(SUBSCRIBE_TIME_MAX, |_, _, _| {}).await;
 }
 
-enum Question {
-    Names(ShardAddress, TopicKind),
-    Counts(TopicKind, Vec<Vec<u8>>),
+struct Question {
+    shard: ShardAddress,
+    kind: TopicKind,
+    /// The names whose subscribers the shard is to count; `None` to have it list its names.
+    names: Option<Vec<Vec<u8>>>,
 }
 
 /// The running task's unanswered requests, by their ids.
@@ -77,45 +86,60 @@ impl Questions {
         Self { inbox, open: BTreeMap::new() }
     }
 
-    fn ask_for_names(&mut self, shard: ShardAddress, kind: TopicKind) {
-        self.send(shard, &Direct::Names { kind, pattern: b"*" }, Question::Names(shard, kind));
-    }
-
     fn ask_for_counts(&mut self, shard: ShardAddress, kind: TopicKind, names: &[Vec<u8>]) {
         for names in names.chunks(NAMES_PER_REQUEST) {
-            let channels = names.iter().map(Vec::as_slice).collect();
-            let request = Direct::CountSubscribers { kind, channels };
-            self.send(shard, &request, Question::Counts(kind, names.to_vec()));
+            self.ask(Question { shard, kind, names: Some(names.to_vec()) });
         }
     }
 
-    fn send(&mut self, to: ShardAddress, request: &Direct<'_>, question: Question) {
-        let id = with_shard(|it| it.send(&self.inbox, 0, Target::Once(to), &request.encode()));
+    fn ask(&mut self, question: Question) {
+        let Question { shard, kind, ref names } = question;
+        let body = match names.as_ref().map(|it| it.iter().map(Vec::as_slice).collect()) {
+            Some(channels) => Direct::CountSubscribers { kind, channels }.encode(),
+            None => Direct::Names { kind, pattern: b"*" }.encode(),
+        };
+        let id = with_shard(|io| io.send(&self.inbox, 0, Target::Once(shard), &body));
         self.open.insert(id, question);
     }
 
-    /// Passes on each number that arrives in time, and asks for the numbers of listed names.
-    async fn collect(mut self, mut on_count: impl FnMut(TopicKind, Vec<u8>, usize)) {
+    /// Passes on each number, asks for the numbers of listed names, and repeats lost requests.
+    /// Returns whether all live nodes have answered in time.
+    async fn collect(
+        mut self,
+        time_max: Duration,
+        mut on_count: impl FnMut(TopicKind, Vec<u8>, usize),
+    ) -> bool {
         let now = || with_shard(|shard| shard.now());
-        let deadline = now() + ANSWER_TIME_MAX;
+        let deadline = now() + time_max;
         while !self.open.is_empty() && now() < deadline {
-            wait::until_woken(deadline).await;
+            if !self.inbox.has_answers() {
+                wait::until_woken(deadline).await;
+            }
+            let mut lost = Vec::new();
             for answer in self.inbox.take() {
                 let items = answer.reply.as_deref().and_then(value::array_items);
-                match self.open.remove(&answer.request).zip(items) {
-                    Some((Question::Names(shard, kind), items)) => {
+                match (self.open.remove(&answer.request), items) {
+                    (Some(Question { shard, kind, names: None }), Some(items)) => {
                         let names = items.filter_map(value::bulk).map(<[u8]>::to_vec);
                         self.ask_for_counts(shard, kind, &names.collect::<Vec<_>>());
                     }
-                    Some((Question::Counts(kind, names), items)) => {
+                    (Some(Question { kind, names: Some(names), .. }), Some(items)) => {
                         for (name, count) in names.into_iter().zip(items) {
                             on_count(kind, name, value::integer(count).unwrap_or(0) as usize);
                         }
                     }
-                    None => {}
+                    (question, _) => lost.extend(question),
                 }
+            }
+            lost.retain(|question| with_shard(|io| io.is_live(question.shard.node)));
+            if !lost.is_empty() {
+                wait::until_retry().await;
+            }
+            for question in lost {
+                self.ask(question);
             }
         }
         with_shard(|shard| self.open.keys().for_each(|id| shard.forwarder.direct.forget(*id)));
+        self.open.is_empty()
     }
 }

@@ -26,7 +26,7 @@ use super::{Coordinator, error_reply, run_task, values, write_reply};
 use crate::shard::features::keyspace::cross_slot::cross_slot_task;
 use crate::shard::features::keyspace::split::Split;
 use crate::shard::features::keyspace::sweep::Sweep;
-use crate::shard::features::pubsub::counting::count_subscribers;
+use crate::shard::features::pubsub::counting::{NOT_COUNTED_ERROR, count_subscribers};
 use crate::shard::protocol::internal::Internal;
 use crate::shard::protocol::slot_request::{SlotRequest, encode_command, is_error};
 use crate::shard::protocol::step::{ReplyFormat, RunMode};
@@ -95,7 +95,9 @@ impl Call<'_, '_> {
             }
             if command.messaging().is_some() {
                 self.attempt.begin_round().await?;
-                count_subscribers(script.subscribers_to_look_up()).await;
+                if !count_subscribers(script.subscribers_to_look_up()).await {
+                    return Err(Failure::Refused(NOT_COUNTED_ERROR.into()));
+                }
                 reply = None;
                 continue;
             }
