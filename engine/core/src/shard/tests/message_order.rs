@@ -1,13 +1,14 @@
 //! The order of messages with the commands of other connections.
 
-use std::time::Duration;
-
 use piccolo_command::pubsub::directory;
+use piccolo_gossip::State::Alive;
+use piccolo_ring::group::Step;
 use piccolo_schema::key_slot::slot_of;
 use piccolo_schema::time::Now;
 
 use super::cluster::{A, B, C, Cluster, replies, requests};
 use super::messaging::{call, call_at, read};
+use super::sentinel::pass;
 use crate::shard::testing::{connect, exchange, pair};
 
 /// `B` leads the slot and the directory slot of `news`, and `A` the rest of the directory.
@@ -17,6 +18,9 @@ fn cluster() -> Cluster {
         cluster.create_slot(if slot == directory::slot_of_channel(b"news") { B } else { A }, slot);
     }
     cluster.create_slot(B, slot_of(b"news"));
+    for node in [A, B, C] {
+        cluster.set_states(node, [Alive; 3]);
+    }
     cluster.run();
     cluster
 }
@@ -70,10 +74,13 @@ fn the_messages_of_conflicting_transactions_arrive_in_commit_order() {
         cluster.pause(requests(B, C));
         publish_after(&mut cluster, &across, 1);
         publish_after(&mut cluster, &["INCR k"], 2);
+        pass(&mut cluster, 2000);
         cluster.resume(requests(B, C));
         cluster.run_held_requests();
         let messages = read(&mut cluster, subscriber).replace("*3 $7 message $4 news $1 ", "");
         assert_eq!(messages, "1 2", "{across:?}");
+        pass(&mut cluster, 100);
+        assert!(cluster.is_open(subscriber));
     }
 }
 
@@ -90,12 +97,12 @@ fn a_transaction_across_slots_publishes_after_the_earlier_messages_of_its_slots(
 }
 
 #[test]
-fn a_message_that_is_not_delivered_locks_keys_for_half_a_second() {
+fn a_message_that_is_not_delivered_locks_keys_for_a_limited_time() {
     let mut cluster = cluster();
     call_at(&mut cluster, C, "SUBSCRIBE news");
     cluster.pause(requests(B, C));
     publish_after(&mut cluster, &["INCR k", "INCR a", "GET b"], 1);
-    (0..11).for_each(|_| cluster.wait(Duration::from_millis(50)));
+    pass(&mut cluster, 3100);
     assert_eq!(call_at(&mut cluster, A, "MGET k a b"), "*3 $1 1 $1 1 $-1");
 }
 
@@ -111,4 +118,26 @@ fn a_message_does_not_wait_for_the_locks_of_another_transaction() {
     assert_eq!(call_at(&mut cluster, B, "GET news"), "");
     publish_after(&mut cluster, &["INCR k", "INCR a"], 1);
     assert_eq!(read(&mut cluster, subscriber), "*3 $7 message $4 news $1 1");
+}
+
+#[test]
+fn a_leader_transfer_keeps_the_order_of_messages_or_closes_their_subscribers() {
+    for delay_millis in [50, 200] {
+        let mut cluster = cluster();
+        let subscriber = cluster.client(C);
+        call(&mut cluster, subscriber, "SUBSCRIBE news");
+        cluster.transfer(A, B);
+        cluster.pause(requests(B, C));
+        publish_after(&mut cluster, &["INCR k", "INCR a"], 1);
+        cluster.step(B, Step::Transfer(A));
+        publish_after(&mut cluster, &["INCR k"], 2);
+        pass(&mut cluster, delay_millis);
+        cluster.resume(requests(B, C));
+        pass(&mut cluster, 200);
+        assert_eq!(cluster.is_open(subscriber), delay_millis == 50);
+        if cluster.is_open(subscriber) {
+            let messages = read(&mut cluster, subscriber);
+            assert_eq!(messages.replace("*3 $7 message $4 news $1 ", ""), "1 2");
+        }
+    }
 }

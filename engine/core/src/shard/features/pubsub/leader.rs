@@ -24,7 +24,7 @@ use crate::shard::transport::ConnectionId;
 
 /// The longest that a leader transfer waits for the slot's Pub/Sub messages to be delivered. The
 /// slot serves no commands meanwhile.
-const TRANSFER_DELAY_MAX: Duration = Duration::from_millis(100);
+pub(crate) const TRANSFER_DELAY_MAX: Duration = Duration::from_millis(100);
 
 /// Where a reply goes once the messages of its command are delivered.
 #[derive(Clone, Copy, Debug)]
@@ -62,15 +62,20 @@ pub(crate) struct Publications {
     unfinished: BTreeMap<Slot, usize>,
     /// Each `TimeoutNow` that waits for the slot's publications, with its receiver and deadline.
     delayed_transfers: BTreeMap<Slot, (Transfer, Moment)>,
+    /// Until when a coordinator that publishes relies on each slot not to change its leader.
+    no_transfer_until: BTreeMap<Slot, Moment>,
 }
 
 impl Publications {
     /// Keeps the message that completes a leader transfer while the slot has undelivered messages.
-    /// Returns it otherwise. A directory slot does not wait: its messages may need its leader.
+    /// Returns it otherwise. A directory slot waits only for those of a coordinator: its own may
+    /// need its leader.
     #[cold]
     pub(crate) fn delay_transfer(&mut self, now: Moment, transfer: Transfer) -> Option<Transfer> {
         let slot = transfer.2.slot;
-        if !self.unfinished.contains_key(&slot) || directory::slots().any(|it| it == slot) {
+        if (!self.unfinished.contains_key(&slot) || directory::slots().any(|it| it == slot))
+            && !self.no_transfer_until.contains_key(&slot)
+        {
             return Some(transfer);
         }
         let until = self.delayed_transfers.get(&slot).map_or(now + TRANSFER_DELAY_MAX, |it| it.1);
@@ -142,7 +147,8 @@ pub(crate) fn publish_when_committed(
     }
 }
 
-/// Replies once the messages of the slot's earlier changes are delivered.
+/// Replies once the messages of the slot's earlier changes are delivered. No leader transfer
+/// completes in the next [`TRANSFER_DELAY_MAX`], in which the requester usually publishes its own.
 pub(crate) fn reply_after_earlier_messages(
     replicas: &mut Replicas,
     env: &mut ShardEnv,
@@ -150,6 +156,9 @@ pub(crate) fn reply_after_earlier_messages(
     requester: Requester,
     reply: &[u8],
 ) {
+    let until = env.context.now.moment + TRANSFER_DELAY_MAX;
+    env.context.uses_messaging = true;
+    replicas.observers.publications.no_transfer_until.insert(slot, until);
     if !replicas.observers.publications.unfinished.contains_key(&slot) {
         return env.reply(requester, reply);
     }
@@ -178,12 +187,15 @@ pub(crate) fn on_publication_outcome(
 
 /// Counts a publication as delivered or dropped. The slot's last one resumes a leader transfer.
 pub(super) fn on_publication_finished(replicas: &mut Replicas, env: &mut ShardEnv, slot: Slot) {
-    let Publications { unfinished, delayed_transfers, .. } = &mut replicas.observers.publications;
+    let Publications { unfinished, delayed_transfers, no_transfer_until, .. } =
+        &mut replicas.observers.publications;
     let Some(count) = unfinished.get_mut(&slot) else { return };
     *count -= 1;
     if *count == 0 {
         unfinished.remove(&slot);
-        if let Some(((to, lane, message), _)) = delayed_transfers.remove(&slot) {
+        if !no_transfer_until.contains_key(&slot)
+            && let Some(((to, lane, message), _)) = delayed_transfers.remove(&slot)
+        {
             replicas.send_when_durable(env, to, lane, message);
         }
     }
@@ -191,6 +203,7 @@ pub(super) fn on_publication_finished(replicas: &mut Replicas, env: &mut ShardEn
 
 /// Completes the leader transfers that have waited long enough.
 pub(crate) fn send_overdue_transfers(replicas: &mut Replicas, env: &mut ShardEnv) {
+    replicas.observers.publications.no_transfer_until.retain(|_, it| *it > env.context.now.moment);
     let (now, delayed) =
         (env.context.now.moment, &mut replicas.observers.publications.delayed_transfers);
     for (_, ((to, lane, message), _)) in

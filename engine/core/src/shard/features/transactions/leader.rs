@@ -177,8 +177,8 @@ impl Participant<'_> {
                 (DONE, Durability::None)
             }
             Step::Status(id) => {
-                let locks = self.locks();
-                if locks.decisions.iter().any(|decision| decision.id == id) {
+                let (is_publishing, locks) = (self.is_publishing(id), self.locks());
+                if locks.decisions.iter().any(|decision| decision.id == id) && !is_publishing {
                     (DONE, Durability::Synced)
                 } else if locks.holder(id).is_some() {
                     (RUNNING, Durability::None)
@@ -206,6 +206,11 @@ impl Participant<'_> {
             (holder.release, holder.active_at) = (Release::AfterMessages, now);
         }
         true
+    }
+
+    /// Whether an attempt waits for its messages. Applying its intents would unlock their keys.
+    fn is_publishing(&mut self, id: AttemptId) -> bool {
+        self.locks().holder(id).is_some_and(|holder| holder.release == Release::Pending)
     }
 
     /// Removes an attempt at its last step. Its locks stay if it has messages to publish.
@@ -320,9 +325,7 @@ impl Participants {
             };
             locked_count += u64::from(!locks.holders.is_empty());
             let mut abandoned = Vec::new();
-            for LockHolder { id, active_at, decision_slot, writes, release, .. } in
-                &mut locks.holders
-            {
+            for LockHolder { id, active_at, decision_slot, writes, .. } in &mut locks.holders {
                 self.record_bytes += writes.records.len();
                 let (id, idle_time) = (*id, now.since(*active_at));
                 match *decision_slot {
@@ -331,9 +334,6 @@ impl Participants {
                         unresolved.push(Unresolved::Intent { id, slot, decision_slot });
                     }
                     None if idle_time >= IDLE_LOCK_TIMEOUT => abandoned.push(id),
-                    None if *release == Release::Pending && idle_time >= RESOLUTION_INTERVAL => {
-                        abandoned.push(id);
-                    }
                     None if is_coordinator_gone(env, id) => abandoned.push(id),
                     _ => {}
                 }

@@ -10,6 +10,7 @@ use piccolo_schema::time::{Moment, UnixMillis};
 
 use super::resolution;
 use super::time::{AttemptTime, TimeChoice};
+use crate::shard::features::pubsub::leader::TRANSFER_DELAY_MAX;
 use crate::shard::protocol::slot_request::{SlotRequest, is_error};
 use crate::shard::protocol::step::{
     AttemptId, CONFLICT, Commands, DONE, LOST, READ_PREFIX, RUNNING, ReplyFormat, Run, RunMode,
@@ -80,8 +81,8 @@ pub(super) struct Attempt<'a> {
     pub(super) ignores_memory: bool,
     /// `None` if each slot uses its own clock.
     time: Option<AttemptTime>,
-    /// Its slots stay locked after the commit.
-    keeps_locks: bool,
+    /// When it asked its slots to stay locked after the commit.
+    keeps_locks_since: Option<Moment>,
 }
 
 impl<'a> Attempt<'a> {
@@ -95,7 +96,7 @@ impl<'a> Attempt<'a> {
             round_count: 0,
             ignores_memory: false,
             time: None,
-            keeps_locks: false,
+            keeps_locks_since: None,
         }
     }
 
@@ -213,9 +214,18 @@ impl<'a> Attempt<'a> {
 
     /// Waits for the earlier messages of its slots, and keeps all locks until [`Self::finish`].
     pub(super) async fn keep_locks_until_published(&mut self) -> Result<(), Failure> {
-        self.keeps_locks = true;
+        self.keeps_locks_since = Some(self.io.now().moment);
         let step = |slot: &Slot| (*slot, Step::RenewUntilPublished(self.id));
         self.send_steps_or_fail(self.participants.keys().map(step).collect()).await
+    }
+
+    /// Whether a slot has released the locks before the messages were published. None does so
+    /// within [`TRANSFER_DELAY_MAX`] of its own clock, whose rate may differ by 10 %.
+    pub(super) async fn has_lost_kept_locks(&self) -> bool {
+        let is_late = |since| self.io.now().moment.since(since) >= TRANSFER_DELAY_MAX * 9 / 10;
+        let steps = || self.participants.keys().map(|it| (*it, Step::Renew(self.id))).collect();
+        self.keeps_locks_since.is_some_and(is_late)
+            && self.send_steps_or_fail(steps()).await.is_err()
     }
 
     /// The first slot from `preferred` on in which no request can be waiting for this attempt.
@@ -269,7 +279,7 @@ impl<'a> Attempt<'a> {
     pub(super) async fn finish(mut self, awaits_apply: bool) {
         let Self { io, id, .. } = self;
         let (decision_slot, prepared) = self.decision_and_prepared_slots();
-        if self.keeps_locks {
+        if self.keeps_locks_since.is_some() {
             // These slots have no writes left that an abort could discard.
             self.participants.retain(|slot, it| !it.has_writes || Some(*slot) == decision_slot);
             self.abort_in_background();
