@@ -58,3 +58,15 @@ fn a_coordinator_whose_clock_is_ahead_does_not_take_a_lock_before_it_expires() {
         assert_eq!(read(&mut cluster, client), reply);
     }
 }
+
+#[test]
+fn a_coordinator_whose_clock_is_behind_does_not_shorten_a_lifetime() {
+    let mut cluster = cluster();
+    let client = cluster.client(C);
+    cluster.shard(A).env.context.now.wall.0 += 900;
+    for line in ["MULTI", "SET k 1 PX 1000", "INCR a", "EXEC"] {
+        call(&mut cluster, client, line);
+    }
+    cluster.run();
+    assert_eq!(call_at(&mut cluster, A, "PTTL k"), ":1000");
+}

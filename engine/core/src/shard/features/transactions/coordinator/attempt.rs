@@ -127,6 +127,13 @@ impl<'a> Attempt<'a> {
             return Ok(());
         };
         time.check(self.io.now().moment).map_err(Failure::Time)?;
+        if time.check_lag(self.io.now().wall).is_err()
+            && self.participants.values().any(|participant| participant.has_writes)
+        {
+            // This shard reads its clock once per turn, so a long turn looks like a lag.
+            self.io.yield_turn().await;
+            time.check_lag(self.io.now().wall).map_err(Failure::Time)?;
+        }
         while self.io.now().moment < commits_from {
             wait::until_woken(commits_from.min(self.renewed_at + RENEW_INTERVAL)).await;
             self.renew_locks_if_due().await?;

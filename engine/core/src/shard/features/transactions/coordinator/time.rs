@@ -12,6 +12,8 @@ use crate::shard::protocol::step::TimeReport;
 
 /// Clocks that differ by more do not both show cluster time, which allows each an error of 1 s.
 const SKEW_MILLIS_MAX: u64 = 2000;
+/// How much an attempt may shorten the TTLs that it sets. Clocks under NTP differ by less.
+const LAG_MILLIS_MAX: u64 = 5;
 
 /// How an attempt gets its time.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -36,6 +38,8 @@ pub(super) struct AttemptTime {
     latest_clock: UnixMillis,
     next_expiry: UnixMillis,
     skew_millis: u64,
+    /// How far `time` was ahead of the coordinator's clock at the start.
+    ahead_millis: u64,
     has_wrong_clock: bool,
 }
 
@@ -49,6 +53,7 @@ impl AttemptTime {
             latest_clock: UnixMillis(0),
             next_expiry: TimeReport::NO_EXPIRY,
             skew_millis,
+            ahead_millis: skew_millis + lead_millis,
             has_wrong_clock: false,
         })
     }
@@ -63,6 +68,16 @@ impl AttemptTime {
         self.skew_millis = self.skew_millis.max(report.clock.0.saturating_sub(answered_at.wall.0));
         let behind_millis = sent_at.0.saturating_sub(report.clock.0);
         self.has_wrong_clock |= self.skew_millis.max(behind_millis) > SKEW_MILLIS_MAX;
+    }
+
+    /// Fails with the choice for the next attempt if the time was behind a leader's clock from the
+    /// start. TTLs would end early there.
+    pub(super) fn check_lag(&self, now: UnixMillis) -> Result<(), TimeChoice> {
+        let skew_millis = self.latest_clock.0.saturating_sub(now.0);
+        if skew_millis > self.ahead_millis + LAG_MILLIS_MAX {
+            return Err(TimeChoice::Shared { skew_millis, lead_millis: 0 });
+        }
+        Ok(())
     }
 
     /// Fails with the choice for the next attempt, unless the slots have shown one instant.
