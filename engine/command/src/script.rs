@@ -45,8 +45,8 @@ use timer::Timer;
 pub use caller::Caller;
 pub use calls::ScriptLimits;
 pub use cross_slot::{CrossSlotScript, CrossSlotScripts, ScriptCall, ScriptProgress};
-pub(crate) use locality::uses_only_declared_keys;
 pub use locality::{Localities, Locality, ScriptReads};
+pub(crate) use locality::{names_flush_all, uses_only_declared_keys};
 
 const SCRIPTS_DISABLED: &str =
     "ERR scripts are turned off: a node was started with --script-time-max 0";

@@ -13,7 +13,7 @@ use piccolo_script::{
 };
 
 use super::excerpt;
-use crate::script::{Locality, uses_only_declared_keys};
+use crate::script::{Locality, names_flush_all, uses_only_declared_keys};
 
 /// The longest shebang line. The library's name in it becomes part of a key.
 const SHEBANG_BYTES_MAX: usize = 1024;
@@ -27,6 +27,8 @@ pub struct Function {
     pub(super) description: Option<Vec<u8>>,
     pub(super) flags: FunctionFlags,
     uses_only_declared_keys: bool,
+    /// Its library has that word.
+    pub(crate) names_flush_all: bool,
     has_left_slot: AtomicBool,
     /// See [`FunctionCode::library_id`].
     library_id: u64,
@@ -117,12 +119,14 @@ impl Library {
         let source: Arc<[u8]> = value::bulk(items.next()?)?.into();
         let shebang_bytes = source.iter().position(|byte| *byte == b'\n')?;
         let (mut functions, bytecode) = (Vec::new(), Arc::default());
+        let names_flush_all = names_flush_all(&source);
         while let Some(name) = items.next() {
             functions.push(Arc::new(Function {
                 name: value::bulk(name)?.to_vec(),
                 description: value::bulk(items.next()?).map(<[u8]>::to_vec),
                 flags: FunctionFlags(value::integer(items.next()?)? as u8),
                 uses_only_declared_keys: value::integer(items.next()?)? == 1,
+                names_flush_all,
                 has_left_slot: AtomicBool::new(false),
                 library_id: id,
                 library_source: source.clone(),

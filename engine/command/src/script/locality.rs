@@ -15,6 +15,8 @@ use crate::{Command, Place, SessionCommand, lookup};
 /// Beyond this many scripts, all are forgotten.
 const SCRIPTS_MAX: usize = 10_000;
 
+const FLUSH_ALL: &[u8] = b"flushall";
+
 /// What is known about the slots that a script uses.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Locality {
@@ -37,33 +39,45 @@ pub enum ScriptReads {
     AnyKeys,
 }
 
+/// What is known about one script.
+#[derive(Debug)]
+struct Entry {
+    locality: Locality,
+    reads: ScriptReads,
+    names_flush_all: bool,
+}
+
 /// The [`Locality`] and the [`ScriptReads`] of a shard's scripts, by the hash of their source.
 #[derive(Debug, Default)]
-pub struct Localities(BTreeMap<u64, (Locality, ScriptReads)>);
+pub struct Localities(BTreeMap<u64, Entry>);
 
 impl Localities {
     /// What is known about a script's slots.
     pub fn of(&mut self, hasher: &KeyHasher, text: &[u8]) -> Locality {
-        self.entry(hasher, text).0
+        self.entry(hasher, text).locality
     }
 
     /// Which keys a script can read.
     pub fn reads_of(&mut self, hasher: &KeyHasher, text: &[u8]) -> ScriptReads {
-        self.entry(hasher, text).1
+        self.entry(hasher, text).reads
     }
 
     /// Records that a script has needed another slot.
     pub fn on_left_slot(&mut self, hasher: &KeyHasher, text: &[u8]) {
-        *self.entry(hasher, text) = (Locality::HasLeftSlot, ScriptReads::AnyKeys);
+        let entry = self.entry(hasher, text);
+        (entry.locality, entry.reads) = (Locality::HasLeftSlot, ScriptReads::AnyKeys);
     }
 
     /// What is known about a script; its source is checked the first time. Forgets all scripts once
     /// there are `SCRIPTS_MAX`.
-    fn entry(&mut self, hasher: &KeyHasher, text: &[u8]) -> &mut (Locality, ScriptReads) {
+    fn entry(&mut self, hasher: &KeyHasher, text: &[u8]) -> &mut Entry {
         if self.0.len() >= SCRIPTS_MAX {
             self.0.clear();
         }
-        self.0.entry(hasher.hash(text)).or_insert_with(|| check_source(text))
+        self.0.entry(hasher.hash(text)).or_insert_with(|| {
+            let (locality, reads) = check_source(text);
+            Entry { locality, reads, names_flush_all: names_flush_all(text) }
+        })
     }
 }
 
@@ -90,6 +104,16 @@ impl ScriptingState {
         }
     }
 
+    /// Whether the source or an argument of a script or function names FLUSHALL.
+    pub fn names_flush_all(&mut self, hasher: &KeyHasher, text: &[u8], args: &Args<'_>) -> bool {
+        let is_in_source = if ScriptKind::of(args) == ScriptKind::Eval {
+            self.localities.entry(hasher, text).names_flush_all
+        } else {
+            self.libraries.lock().last_known().function(text).is_some_and(|it| it.names_flush_all)
+        };
+        is_in_source || args.iter().any(|word| word.eq_ignore_ascii_case(FLUSH_ALL))
+    }
+
     /// Records that a script or function has needed another slot.
     pub fn on_left_slot(&mut self, hasher: &KeyHasher, text: &[u8], args: &Args<'_>) {
         if ScriptKind::of(args) == ScriptKind::Eval {
@@ -98,6 +122,10 @@ impl ScriptingState {
             function.on_left_slot();
         }
     }
+}
+
+pub(crate) fn names_flush_all(source: &[u8]) -> bool {
+    source.windows(FLUSH_ALL.len()).any(|word| word.eq_ignore_ascii_case(FLUSH_ALL))
 }
 
 /// Derives from a script's source whether it keeps to its declared keys, and what it reads.

@@ -146,3 +146,21 @@ fn a_listed_database_obeys_the_eviction_policy() {
     let kept: usize = node.call("DBSIZE")[1..].parse().unwrap();
     assert!((100..220).contains(&kept), "{kept}");
 }
+
+#[test]
+fn a_script_in_a_listed_database_flushes_all_databases() {
+    let mut node = Node::new("none 0");
+    let library = "#!lua name=l\\nredis.register_function('f',function()redis.call('FLUSHALL')end)";
+    assert_eq!(node.call(&format!("FUNCTION LOAD \"{library}\"")), "$1 l");
+    for (at, flush) in [
+        (0, "EVAL \"redis.call('flushall')\" 1 k"),
+        (1, "EVAL \"redis.call('flushall')\" 1 k"),
+        (0, "MULTI;EVAL redis.call(ARGV[1]) 0 FlushAll;EXEC"),
+        (1, "FCALL f 0"),
+    ] {
+        node.call("SET k 1;SELECT 1;SET a 1");
+        let lines = format!("{flush};INCR k;SELECT 1;GET a");
+        let replies = node.call_at(at, ListenerKind::Client, &lines);
+        assert!(replies.ends_with("$-1 :1 +OK $-1"), "{flush}: {replies}");
+    }
+}

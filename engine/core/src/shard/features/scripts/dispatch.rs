@@ -104,7 +104,7 @@ impl Clients {
         }
         session.has_looked_up_script = false;
         slots.scripts.local_caller = Some(session.script_caller());
-        if may_span_slots(context, session.listener_kind, database) {
+        if may_span_slots(context, slots, session.listener_kind, (database, text, &call.args)) {
             slots.scripts.allow_restart();
         }
         let terms = ScriptLimits {
@@ -199,7 +199,8 @@ impl Clients {
             (session.listener_kind, session.database_for_next_command());
         let keys = declared_keys(call.args.get(2), call.args.len())?;
         let (mut slot, mut answer) = (env.context.locator.database_slot(database), Vec::new());
-        let may_span_slots = may_span_slots(&env.context, listener_kind, database);
+        let may_span_slots =
+            may_span_slots(&env.context, slots, listener_kind, (database, text, &call.args));
         if !keys.is_empty() {
             slot = call.slot_of(&env.context.locator, keys, database);
             if slot.is_none() && !may_span_slots {
@@ -408,8 +409,13 @@ impl Clients {
 
 /// Whether a script that needs several slots becomes a transaction, rather than failing.
 #[inline]
-fn may_span_slots(context: &Context, listener_kind: ListenerKind, database: Database) -> bool {
-    context.locator.database_slot(database).is_none()
+fn may_span_slots(
+    context: &Context,
+    slots: &mut Slots,
+    listener_kind: ListenerKind,
+    script: (Database, &[u8], &Args<'_>),
+) -> bool {
+    transactions::may_reach_other_slots(context, &mut slots.scripts, script)
         && transactions::are_available(context, listener_kind)
 }
 

@@ -45,6 +45,18 @@ pub(crate) fn command_needs_coordinator(
     command.cross_slot().is_some() || has_keys && context.settings.atomicity == Atomicity::All
 }
 
+/// Whether a script's database lets it use other slots. In one of `--single-slot-databases`, only
+/// FLUSHALL does so, and pipelines must not wait for the scripts without it.
+#[inline]
+pub(crate) fn may_reach_other_slots(
+    context: &Context,
+    scripts: &mut ScriptingState,
+    (database, text, args): (Database, &[u8], &Args<'_>),
+) -> bool {
+    context.locator.database_slot(database).is_none()
+        || database.is_cache() && scripts.names_flush_all(&context.hasher, text, args)
+}
+
 /// Whether an EXEC needs a coordinator.
 pub(crate) fn exec_needs_coordinator(
     context: &Context,
@@ -54,9 +66,12 @@ pub(crate) fn exec_needs_coordinator(
 ) -> bool {
     let locator = &context.locator;
     let mut may_leave_slot = |script: &QueuedCommand| {
-        locator.database_slot(script.database).is_none()
-            && script.with_args(|args| scripts.locality(&context.hasher, args.get(1), args))
-                != Locality::DeclaredKeysOnly
+        script.database.is_cache()
+            && script.with_args(|args| {
+                may_reach_other_slots(context, scripts, (script.database, args.get(1), args))
+                    && scripts.locality(&context.hasher, args.get(1), args)
+                        != Locality::DeclaredKeysOnly
+            })
     };
     let mut with_keys = queue.iter().filter(|queued| {
         queued.precomputed_reply.is_empty()
