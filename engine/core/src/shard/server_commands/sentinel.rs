@@ -44,7 +44,7 @@ impl ServerCommandCall<'_> {
         if which == SentinelCommand::Role
             && listener_kind == ListenerKind::Client
             && !view.is_at_sentinel_port
-            && self.server_commands.quorum_loss.is_cut_off()
+            && self.server_commands.quorum_loss.is_cut_off(self.env)
         {
             return self.send_reply(write_disconnected_role);
         }

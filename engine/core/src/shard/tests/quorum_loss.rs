@@ -98,3 +98,12 @@ fn blocked_clients_are_closed_and_lose_no_element() {
         assert_eq!(call_at(&mut cluster, A, "LRANGE k 0 -1"), "*2 $1 a $1 b");
     }
 }
+
+#[test]
+fn a_node_is_no_master_before_its_first_quorum() {
+    let mut cluster = Cluster::new();
+    lose_quorum_at_c(&mut cluster, 50);
+    assert!(call_at(&mut cluster, C, "ROLE").starts_with("*5 $5 slave "));
+    cluster.set_states(C, [Alive; 3]);
+    assert!(call_at(&mut cluster, C, "ROLE").starts_with("*3 $6 master "));
+}

@@ -42,9 +42,10 @@ impl QuorumLoss {
         }
     }
 
-    /// Whether the clients were closed, and the quorum has not returned since.
-    pub(super) fn is_cut_off(&self) -> bool {
-        self.ticks_without_quorum >= Some(CLOSE_AFTER_TICKS)
+    /// Whether the node has had no quorum since it started, or since it closed its clients.
+    pub(super) fn is_cut_off(&self, env: &ShardEnv) -> bool {
+        self.ticks_without_quorum.is_none_or(|ticks| ticks >= CLOSE_AFTER_TICKS)
+            && !has_quorum(&env.context.members, |node| is_reachable(env, node))
     }
 
     pub(crate) fn is_closing(&self, client: ConnectionId) -> bool {
