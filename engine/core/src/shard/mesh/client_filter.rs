@@ -97,9 +97,10 @@ impl ClientFilter {
         Ok(Self { condition_by_option: conditions, skipped_id: skips_caller.then_some(caller_id) })
     }
 
-    /// Whether the filter selects only clients with given ids.
-    pub(crate) fn has_ids(&self) -> bool {
-        self.condition_by_option.contains_key("ID")
+    /// The number of ids, if the filter selects only clients with given ids.
+    pub(crate) fn id_count(&self) -> Option<usize> {
+        let Condition::Id(ids) = self.condition_by_option.get("ID")? else { return None };
+        Some(ids.len())
     }
 
     /// Whether the filter selects the client with this id. `meets` tests that client.

@@ -2,16 +2,13 @@
 //! A command can also ask the shards of other nodes.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
 
 use piccolo_command::pubsub::directory::ShardAddress;
 use piccolo_resp::{Reply, value};
 
-use super::forwarding::direct::Target;
-use super::inbox::Inbox;
 use super::task::{Io, OnDisconnect, Task};
 use super::task_runner::{try_begin_task, with_shard};
-use super::wait;
+use super::wait::{call_shards, until_retry};
 use crate::shard::clients::connection::Connections;
 use crate::shard::env::ShardEnv;
 use crate::shard::mesh::shard_request::{ShardRequest, TaskId};
@@ -19,14 +16,18 @@ use crate::shard::mesh::work::DEADLINE;
 use crate::shard::protocol::slot_request::is_error;
 use crate::shard::transport::ConnectionId;
 
-const PEER_TIMEOUT_ERROR: &[u8] = b"-TRYAGAIN a live node has not answered: see `piccolo status`, \
+const NOT_LISTED_ERROR: &[u8] = b"-TRYAGAIN a live node has not answered: see `piccolo status`, \
     or ask each node at its cluster port\r\n";
+const KILL_UNKNOWN_ERROR: &[u8] = b"-UNKNOWN a live node has not answered, so the clients may or \
+    may not be closed: repeat the command, or see `piccolo status`\r\n";
 
 /// An encoded direct request, and the shards of other nodes that get it.
 #[derive(Debug)]
 pub(crate) struct PeerQuery {
     pub(crate) shards: Vec<ShardAddress>,
     pub(crate) body: Vec<u8>,
+    /// For CLIENT KILL: the number of ids. With that many closed, no further answer matters.
+    pub(crate) kills_max: Option<usize>,
 }
 
 /// How the shards' answers become one reply.
@@ -64,11 +65,10 @@ pub(crate) fn begin_broadcast(
         while let Some((_, answer)) = io.next_answer().await {
             answers.push(answer);
         }
-        if let Some(peers) = peers {
-            match peers.ask(&io).await {
-                Ok(more) => answers.extend(more),
-                Err(error) => return error,
-            }
+        if let Some(peers) = peers
+            && let Err(error) = peers.ask(&io, &mut answers).await
+        {
+            return error;
         }
         io.reply(|reply| format.merge(&answers, reply))
     };
@@ -81,32 +81,35 @@ pub(crate) fn begin_broadcast(
 }
 
 impl PeerQuery {
-    /// The answers of the shards that stay reachable, or an error reply.
-    async fn ask(self, io: &Io) -> Result<Vec<Vec<u8>>, Vec<u8>> {
-        let inbox = with_shard(|shard| Inbox::of_task(shard.tasks().running));
-        let send = |to| with_shard(|shard| shard.send(&inbox, 0, Target::Once(to), &self.body));
-        let mut open: BTreeMap<_, _> = self.shards.iter().map(|to| (send(*to), to.node)).collect();
-        let (deadline, mut answers) = (io.now().moment + DEADLINE, Vec::new());
-        while !open.is_empty() {
-            wait::until_woken(wait::retry_time(io.now().moment)).await;
-            for answer in inbox.take() {
-                open.remove(&answer.request);
-                answers.extend(answer.reply.map(|it| it.to_vec()));
-            }
-            let is_late = io.now().moment >= deadline;
-            with_shard(|shard| {
-                open.retain(|request, node| {
-                    match (shard.can_reach(*node), is_late) {
-                        (true, false) => return true,
-                        (true, true) => answers.push(PEER_TIMEOUT_ERROR.to_vec()),
-                        (false, _) => {}
-                    }
-                    shard.forwarder.direct.forget(*request);
-                    false
-                });
-            });
+    /// Adds the answers of all live nodes to those of this one, or fails with an error reply.
+    async fn ask(mut self, io: &Io, answers: &mut Vec<Vec<u8>>) -> Result<(), Vec<u8>> {
+        if self.has_killed_all(answers) {
+            return Ok(());
         }
-        answers.iter().find(|it| is_error(it)).cloned().map_or(Ok(answers), Err)
+        let deadline = io.now().moment + DEADLINE;
+        loop {
+            let shards = std::mem::take(&mut self.shards);
+            call_shards(&shards, &self.body, deadline, |shard, answer| match answer {
+                Some(answer) => answers.push(answer.to_vec()),
+                None => self.shards.push(shard),
+            })
+            .await;
+            with_shard(|shard| self.shards.retain(|it| shard.is_live(it.node)));
+            if self.shards.is_empty() || self.has_killed_all(answers) {
+                return answers.iter().find(|it| is_error(it)).cloned().map_or(Ok(()), Err);
+            } else if self.kills_max.is_some() {
+                // A repeat would not count the clients that the lost request has closed.
+                return Err(KILL_UNKNOWN_ERROR.into());
+            } else if io.now().moment >= deadline {
+                return Err(NOT_LISTED_ERROR.into());
+            }
+            until_retry().await;
+        }
+    }
+
+    fn has_killed_all(&self, answers: &[Vec<u8>]) -> bool {
+        let counts = answers.iter().filter_map(|answer| value::integer(answer));
+        self.kills_max.is_some_and(|max| counts.sum::<i64>() as usize >= max)
     }
 }
 

@@ -1,6 +1,7 @@
 //! How a task waits for anything but a slot: for a time, for the answers of particular shards, or
 //! until another part of the shard wakes it.
 
+use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::task::Poll;
 
@@ -43,25 +44,26 @@ pub(crate) async fn until_retry() {
 }
 
 /// Sends a direct request to each of `shards`, and passes each answer to `on_answer` as it arrives.
-/// A lost request has the answer `None`.
+/// A request that is lost, or unanswered at `deadline`, has the answer `None`.
 pub(crate) async fn call_shards(
     shards: &[ShardAddress],
     body: &[u8],
-    mut on_answer: impl FnMut(Option<&[u8]>),
+    deadline: Moment,
+    mut on_answer: impl FnMut(ShardAddress, Option<&[u8]>),
 ) {
-    let inbox = with_shard(|shard| {
-        let inbox = Inbox::of_task(shard.tasks().running);
-        for to in shards {
-            shard.send(&inbox, 0, Target::Once(*to), body);
-        }
-        inbox
-    });
-    let mut unanswered_count = shards.len();
-    while unanswered_count > 0 {
-        until_woken(Moment::NEVER).await;
+    let inbox = with_shard(|shard| Inbox::of_task(shard.tasks().running));
+    let send = |to| with_shard(|shard| shard.send(&inbox, 0, Target::Once(to), body));
+    let mut open: BTreeMap<_, _> = shards.iter().map(|to| (send(*to), *to)).collect();
+    while !open.is_empty() {
+        // Only a shard that uses messaging reports the requests to a silent node as lost.
+        until_woken(with_shard(|shard| retry_time(shard.now()))).await;
         for answer in inbox.take() {
-            on_answer(answer.reply.as_deref());
-            unanswered_count -= 1;
+            open.remove(&answer.request).inspect(|to| on_answer(*to, answer.reply.as_deref()));
+        }
+        let is_over = |node| with_shard(|shard| shard.now() >= deadline || !shard.can_reach(node));
+        for (request, to) in open.extract_if(.., |_, to| is_over(to.node)) {
+            with_shard(|shard| shard.forwarder.direct.forget(request));
+            on_answer(to, None);
         }
     }
 }
@@ -69,6 +71,6 @@ pub(crate) async fn call_shards(
 /// Sends a direct request to one shard, and returns its answer; `None` if the request was lost.
 pub(crate) async fn call_shard(shard: ShardAddress, body: &[u8]) -> Option<Vec<u8>> {
     let mut answer = None;
-    call_shards(&[shard], body, |it| answer = it.map(<[u8]>::to_vec)).await;
+    call_shards(&[shard], body, Moment::NEVER, |_, it| answer = it.map(<[u8]>::to_vec)).await;
     answer
 }

@@ -95,14 +95,16 @@ impl ServerCommandCall<'_> {
             return None;
         }
         let filter = args.iter().skip(2).collect();
-        let direct = match request {
-            ShardRequest::ListClients(_) => Direct::ListClients { filter },
-            ShardRequest::KillClients(parsed) if parsed.has_ids() => Direct::KillClients { filter },
+        let (direct, kills_max) = match request {
+            ShardRequest::ListClients(_) => (Direct::ListClients { filter }, None),
+            ShardRequest::KillClients(parsed) => {
+                (Direct::KillClients { filter }, Some(parsed.id_count()?))
+            }
             _ => return None,
         };
         let (_, io) = self.clients.messaging_with_io(self.slots, self.env);
-        let shards = io.peer_shards(|it| io.can_reach(it) && !io.env.peers.lacks(it, CLIENT_LISTS));
-        (!shards.is_empty()).then(|| PeerQuery { shards, body: direct.encode() })
+        let shards = io.peer_shards(|it| io.is_live(it) && !io.env.peers.lacks(it, CLIENT_LISTS));
+        (!shards.is_empty()).then(|| PeerQuery { shards, body: direct.encode(), kills_max })
     }
 
     /// Runs the subcommand and replies; CLIENT REPLY OFF and SKIP get no reply.

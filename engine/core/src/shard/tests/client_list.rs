@@ -65,3 +65,26 @@ fn an_older_release_is_not_asked() {
     cluster.resume_with_features(replies(C, A), SUPPORTED & !CLIENT_LISTS);
     assert_eq!(worker_count(&call_at(&mut with_workers(cluster).0, A, "CLIENT LIST")), 2);
 }
+
+#[test]
+fn a_live_node_whose_link_breaks_is_not_omitted() {
+    let (mut cluster, [client, ..]) = with_workers(Cluster::new());
+    cluster.pause(replies(C, A));
+    assert_eq!(call(&mut cluster, client, "CLIENT LIST"), "");
+    cluster.break_link(A, C);
+    assert_eq!(worker_count(&read(&mut cluster, client)), 3);
+}
+
+#[test]
+fn a_kill_is_counted_or_unknown_if_a_node_stalls() {
+    for (victim, expected) in [(0, ":1"), (1, ":1"), (2, "-UNKNOWN ")] {
+        let (mut cluster, workers) = with_workers(Cluster::new());
+        let kill = call(&mut cluster, workers[victim], "CLIENT ID").replace(':', "CLIENT KILL ID ");
+        let client = cluster.client(A);
+        cluster.pause(replies(C, A));
+        let mut reply = call(&mut cluster, client, &kill);
+        cluster.wait(DEADLINE);
+        reply += &read(&mut cluster, client);
+        assert!(reply.starts_with(expected) && !cluster.is_open(workers[victim]), "{reply}");
+    }
+}

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use piccolo_command::pubsub::directory::ShardAddress;
 use piccolo_resp::{Reply, value};
+use piccolo_schema::time::Moment;
 
 use super::Messaging;
 use crate::shard::clients::reply_order::ReplyTo;
@@ -72,7 +73,7 @@ pub(crate) fn query_then(
     let (to, body) = (io.reserve_reply_and_pause(client), request.encode());
     io.tasks().spawn(move |_| async move {
         let mut answers = Answers::default();
-        call_shards(&shards, &body, |answer| answers.add(answer)).await;
+        call_shards(&shards, &body, Moment::NEVER, |_, answer| answers.add(answer)).await;
         with_messaging(|messaging, shard| finish(messaging, shard, to, &answers));
     });
 }
