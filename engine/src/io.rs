@@ -40,6 +40,7 @@ use piccolo_gossip::{Config as GossipConfig, Gossip, Keys, Me, Start as GossipSt
 use piccolo_schema::features;
 use piccolo_schema::ids::{ClusterId, NodeId};
 use piccolo_schema::limits::PROTOCOL;
+use piccolo_schema::locator::Locator;
 use piccolo_schema::time::Now;
 
 use crate::admin::{self, Metrics, Requests, Status, View};
@@ -78,11 +79,7 @@ pub fn serve_with_added(config: &Config, added: &AddedSettings) -> Result<(), Se
     let tls = load_tls(added)?;
     let fd_budget = FdBudget::raise_limit(config.clients_max, config.shards.get());
     let directory = DataDirectory::open(config)?;
-    let stored_locator = directory.as_ref().and_then(|it| it.wal_loader.locator()).cloned();
-    let locator_request = added.locator_request();
-    if let Some(Err(conflict)) = stored_locator.as_ref().map(|it| locator_request.check(it)) {
-        return Err(ServeError::from_locator_conflict(&conflict));
-    }
+    let stored_locator = stored_locator(directory.as_ref(), added)?;
     let config = &effective_config(config, fd_budget, directory.as_ref());
     let startup_message = startup_message(config, directory.as_ref());
     let (sockets, listener) = Sockets::bind(config, added)?;
@@ -121,7 +118,7 @@ pub fn serve_with_added(config: &Config, added: &AddedSettings) -> Result<(), Se
         factory.start(directory, &reactor_waker, &admin_requests)?;
     let exposure = Exposure::of(config, added);
     let mut node = new_node(config, &exposure, me, keys, wal.as_ref(), clock.now())?;
-    node.request_locator(&locator_request, stored_locator.as_ref(), &shard_counters);
+    node.request_locator(&added.locator_request(), stored_locator.as_ref(), &shard_counters);
     node.set_users(users.clone());
     let resources = ReactorResources {
         clock,
@@ -144,6 +141,16 @@ pub fn serve_with_added(config: &Config, added: &AddedSettings) -> Result<(), Se
     let result = run_until_exit(&mut reactor, workers);
     drop(admin);
     result
+}
+
+/// The locator that the directory records. Fails if the settings ask for another.
+fn stored_locator(
+    directory: Option<&DataDirectory>,
+    added: &AddedSettings,
+) -> Result<Option<Locator>, ServeError> {
+    let Some(stored) = directory.and_then(|it| it.wal_loader.locator()) else { return Ok(None) };
+    added.locator_request().check(stored).map_err(|it| ServeError::from_locator_conflict(&it))?;
+    Ok(Some(stored.clone()))
 }
 
 /// `config` with the name that the directory records, and only as many clients as can be opened.

@@ -367,7 +367,22 @@ impl ScriptingState {
             reply_buffer,
         );
         execution.is_aborted = was_stopped || script_run.has_failed_at_limit(reply_buffer);
-        let ScriptRun { has_written, mut first_key_slot, .. } = script_run;
+        let ScriptRun { has_written, first_key_slot, .. } = script_run;
+        self.finish_run((code, args), limits, keyspace.database(), has_written, first_key_slot)
+    }
+
+    /// Decides whether a script that has run commits, is aborted or starts again. Returns the slot
+    /// that a trial run found.
+    #[inline]
+    fn finish_run(
+        &mut self,
+        (code, args): (Code<'_>, &Args<'_>),
+        limits: ScriptLimits,
+        database: Database,
+        has_written: bool,
+        mut first_key_slot: Option<Slot>,
+    ) -> Result<Option<Slot>, String> {
+        let Self { gauges, buffers, execution, .. } = self;
         if self.subscribers.needs_lookup() {
             if gauges.is_killed() {
                 self.subscribers.cancel_lookup();
@@ -393,7 +408,7 @@ impl ScriptingState {
         }
         let restarts = execution.restart == Restart::Needed;
         if has_written && execution.is_aborted && !gauges.is_killed() && !restarts {
-            self.abort_warning = Some(abort_warning_text(code, keyspace.database()));
+            self.abort_warning = Some(abort_warning_text(code, database));
         }
         Ok(first_key_slot)
     }

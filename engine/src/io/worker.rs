@@ -277,7 +277,7 @@ impl Worker {
     }
 }
 
-fn new_client(stream: &TcpStream, address: SocketAddr, door: ListenerKind) -> NewClient {
+fn new_client(stream: &TcpStream, address: SocketAddr, port: ListenerKind) -> NewClient {
     let local = stream.local_addr().unwrap_or_else(|_| ([0; 4], 0).into());
-    NewClient { address, local, door, descriptor: stream.as_raw_fd() }
+    NewClient { address, local, door: port, descriptor: stream.as_raw_fd() }
 }
