@@ -4,8 +4,10 @@ mod every_command;
 
 use std::fs;
 use std::process::Command;
+use std::time::Duration;
 
 use piccolo_schema::key_slot::slot_of;
+use piccolo_schema::kv::{self, Hello, PREFACE, PROTOCOL};
 
 use crate::collections::models::call_line;
 use crate::harness::process::{folder, piccolo, run, run_ok, show};
@@ -23,6 +25,16 @@ fn call_ok(client: &mut Client, line: &str) {
 fn connect_as(node: &Node, user: &str) -> Client {
     let mut client = node.connect();
     call_ok(&mut client, &format!("AUTH {user} secret"));
+    client
+}
+
+/// As [`connect_as`], with the native protocol. The loss of a quorum does not close such a client.
+fn connect_native_as(node: &Node, user: &str) -> Client {
+    let (mut client, mut bytes) = (node.connect(), PREFACE.to_vec());
+    let hello = Hello { protocol: PROTOCOL, features: 0, password: b"secret", name: "" };
+    kv::write_hello_as(user.as_bytes(), &hello, &mut bytes);
+    client.send(&bytes).unwrap();
+    assert_eq!(client.stream().peek(&mut [0]).unwrap(), 1, "the node answers the hello");
     client
 }
 
@@ -52,6 +64,8 @@ fn a_removed_user_is_refused_by_all_nodes_and_by_one_that_is_cut_off() {
     }
 
     call_ok(&mut admin, "ACL SETUSER u on >secret +@all ~* &*");
+    call_ok(&mut admin, "ACL SETUSER kept on >secret +@all ~* &*");
+    let [mut removed, mut kept] = ["u", "kept"].map(|user| connect_native_as(c, user));
     let [mut writer, mut subscriber, mut blocked] = [(); 3].map(|()| connect_as(c, "u"));
     blocked.send(&command(&["BLPOP", key, "0"])).unwrap();
     assert_eq!(call_line(&mut subscriber, "SUBSCRIBE news").error(), None);
@@ -72,10 +86,13 @@ fn a_removed_user_is_refused_by_all_nodes_and_by_one_that_is_cut_off() {
     assert_error(&writer.call(&["RPUSH", key, "1"]), "cannot confirm its users");
     assert_error(&call_line(&mut c.connect(), "AUTH u secret"), "cannot confirm its users");
     assert!(subscriber.closes_within(HANG_TIMEOUT) && blocked.closes_within(HANG_TIMEOUT));
+    assert!(writer.closes_within(HANG_TIMEOUT));
     for node in [a, b] {
         node.running().signal("CONT");
     }
-    assert!(writer.closes_within(HANG_TIMEOUT));
+    assert!(removed.closes_within(HANG_TIMEOUT));
+    assert_error(&c.connect().call_retrying(&["AUTH", "u", "secret"]), "WRONGPASS");
+    assert!(!kept.closes_within(Duration::from_millis(1)), "only the revocation closes a client");
     assert_eq!(c.connect().call_retrying(&["EXISTS", key]), Reply::Integer(0));
 }
 
