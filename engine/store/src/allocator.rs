@@ -34,16 +34,22 @@ const HUGE_PAGE_BYTES: usize = 2 << 20;
 /// Mappings are rounded up to a multiple of this: the largest base page size.
 const OS_PAGE_BYTES_MAX: usize = 64 << 10;
 
+/// Every block of mimalloc has this alignment. Its functions for aligned blocks are slower, and pad
+/// the size: they put 768 bytes of buckets into the class of 896.
+const MIMALLOC_ALIGNMENT_BYTES: usize = 8;
+
 /// The allocator that a program declares as its `#[global_allocator]`.
 #[derive(Clone, Copy, Default, Debug)]
 pub struct Allocator;
 
 unsafe extern "C" {
-    /// Part of mimalloc, but not exposed by its crate.
+    // Part of mimalloc, but not exposed by its crate.
+    safe fn mi_malloc(bytes: usize) -> *mut c_void;
+    safe fn mi_zalloc(bytes: usize) -> *mut c_void;
     safe fn mi_collect(force: bool);
 
-    /// Also part of mimalloc. Reads how many blocks of a page are in use, which another thread may
-    /// be changing. A null heap means any heap.
+    /// Reads how many blocks of a page are in use, which another thread may be changing. A null
+    /// heap means any heap.
     fn mi_unsafe_heap_page_is_under_utilized(
         heap: *const c_void,
         start: *const c_void,
@@ -151,6 +157,9 @@ unsafe impl GlobalAlloc for Allocator {
         if needs_own_mmap(layout.size(), layout) {
             return reuse_or_map(layout.size());
         }
+        if layout.align() <= MIMALLOC_ALIGNMENT_BYTES {
+            return mi_malloc(layout.size()).cast();
+        }
         // SAFETY: same contract.
         unsafe { MiMalloc.alloc(layout) }
     }
@@ -159,6 +168,9 @@ unsafe impl GlobalAlloc for Allocator {
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
         if needs_own_mmap(layout.size(), layout) {
             return map(layout.size());
+        }
+        if layout.align() <= MIMALLOC_ALIGNMENT_BYTES {
+            return mi_zalloc(layout.size()).cast();
         }
         // SAFETY: as above.
         unsafe { MiMalloc.alloc_zeroed(layout) }
@@ -377,6 +389,18 @@ mod tests {
         fn drop(&mut self) {
             // SAFETY: the allocation came from this allocator with this layout.
             unsafe { Allocator.dealloc(self.start, self.layout) };
+        }
+    }
+
+    #[test]
+    fn an_array_of_words_that_fills_a_size_class_is_not_padded() {
+        unsafe extern "C" {
+            fn mi_usable_size(start: *const c_void) -> usize;
+        }
+        for (bytes, zeroed) in [(768, true), (1536, false), (32 << 10, true)] {
+            let allocation = Allocation::new(bytes, 1, zeroed);
+            // SAFETY: the allocation is live, and mimalloc's.
+            assert_eq!(unsafe { mi_usable_size(allocation.start.cast()) }, bytes);
         }
     }
 
