@@ -10,6 +10,7 @@ use piccolo_schema::ids::Version;
 use piccolo_schema::time::UnixMillis;
 
 use super::raw::EntryHandle;
+use super::use_count::USES_MAX;
 use super::{KeyHasher, Policy, SlotTable};
 
 /// `volatile-ttl` samples this many entries with a TTL, and evicts the one that expires first.
@@ -30,6 +31,9 @@ pub struct ClockHand {
     recent_after: Option<Version>,
     /// Of the evictable entries passed in this round: the recent ones minus the others.
     recent_surplus: isize,
+    /// Whether this round leaves the highest use count as it is, as every second round does.
+    /// Sparing recent entries speeds the hand up, so a scan would evict popular entries sooner.
+    keeps_highest_count: bool,
 }
 
 /// A sampled entry with a TTL, which is evicted unless another of the sample expires sooner.
@@ -126,6 +130,7 @@ impl ClockHand {
 
     /// Ends a round. Returns whether [`Self::spare_written_after`] covered most evictable entries.
     pub fn finish_round(&mut self) -> bool {
+        self.keeps_highest_count = !self.keeps_highest_count;
         std::mem::take(&mut self.recent_surplus) > 0
     }
 
@@ -160,6 +165,9 @@ impl ClockHand {
             let is_recent = self.recent_after.is_some_and(|it| handle.entry().version > it);
             if handle.has_ttl() || !policy.is_volatile() {
                 self.recent_surplus += if is_recent { 1 } else { -1 };
+            }
+            if self.keeps_highest_count && handle.use_count() == USES_MAX {
+                return;
             }
             if is_recent || handle.use_count() > 0 {
                 return handle.set_use_count(handle.use_count().saturating_sub(1));
@@ -253,6 +261,19 @@ mod tests {
         let mut round = || round(Policy::AllLru, &mut clock_hand, &mut tables);
         assert_eq!(round(), [&[0][..], &(5..20_000).collect::<Vec<_>>()].concat());
         assert_eq!([round(), round(), round(), round()], [vec![1], vec![2], vec![3, 4], vec![]]);
+    }
+
+    #[test]
+    fn every_second_round_keeps_the_highest_use_count() {
+        let (mut tables, mut clock_hand) = (tables(4, |_| None), ClockHand::default());
+        for number in 0..4 {
+            (0..number).for_each(|_| touch(&mut tables, number));
+        }
+        let victims = [(); 5].map(|()| {
+            clock_hand.finish_round();
+            round(Policy::AllLru, &mut clock_hand, &mut tables)
+        });
+        assert_eq!(victims, [vec![0], vec![1], vec![2], vec![], vec![3]]);
     }
 
     #[test]

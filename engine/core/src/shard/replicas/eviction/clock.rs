@@ -11,9 +11,9 @@ use crate::shard::replicas::local_slot::LocalSlot;
 /// Skipping this many slots without candidates costs as much as visiting one entry.
 const SKIPPED_SLOTS_PER_VISIT: usize = 8;
 
-/// Rounds of the clock hand without a victim after which one round ignores use counts. A round
-/// takes one of at most three uses, so by then every remaining entry is used in every round.
-const ROUNDS_WITHOUT_VICTIM_MAX: usize = 4;
+/// Rounds of the clock hand without a victim after which one round ignores use counts. An unused
+/// entry survives at most four rounds, so by then every remaining entry is still in use.
+const ROUNDS_WITHOUT_VICTIM_MAX: usize = 5;
 
 /// The position of a shard's clock hand, and what the hand has passed since its last victim.
 #[derive(Debug, Default)]
