@@ -5,8 +5,14 @@
 //! still empty. mimalloc would reuse memory that is already resident: 1.2 GiB more than needed. A
 //! new mapping costs only the pages written to, and is returned to the kernel soon after it is
 //! freed.
+//!
+//! Entries that would fill a size class of mimalloc badly are in slabs instead.
 #![expect(unsafe_code, reason = "`GlobalAlloc` is an unsafe trait")]
 
+mod entries;
+mod size_class;
+mod slab_pool;
+mod slabs;
 mod spares;
 
 use std::alloc::{GlobalAlloc, Layout};
@@ -19,6 +25,7 @@ use rustix::mm::{
     Advice, MapFlags, MremapFlags, ProtFlags, madvise, mmap_anonymous, mremap, munmap,
 };
 
+pub(crate) use entries::EntryLayout;
 use spares::{Mapping, SpareMappings};
 
 /// Allocations of at least this size get their own mapping: from four huge pages on, they are
@@ -38,6 +45,9 @@ const OS_PAGE_BYTES_MAX: usize = 64 << 10;
 /// the size: they put 768 bytes of buckets into the class of 896.
 const MIMALLOC_ALIGNMENT_BYTES: usize = 8;
 
+/// The empty slabs that one call of [`age_spares`] returns to the kernel: 16 MiB.
+const RELEASED_SLABS_PER_CALL_MAX: usize = 256;
+
 /// The allocator that a program declares as its `#[global_allocator]`.
 #[derive(Clone, Copy, Default, Debug)]
 pub struct Allocator;
@@ -47,6 +57,8 @@ unsafe extern "C" {
     safe fn mi_malloc(bytes: usize) -> *mut c_void;
     safe fn mi_zalloc(bytes: usize) -> *mut c_void;
     safe fn mi_collect(force: bool);
+    #[cfg(test)]
+    safe fn mi_good_size(bytes: usize) -> usize;
 
     /// Reads how many blocks of a page are in use, which another thread may be changing. A null
     /// heap means any heap.
@@ -57,17 +69,21 @@ unsafe extern "C" {
     ) -> bool;
 }
 
-/// A mimalloc page is sparse if less than this percentage of its blocks is in use.
+/// A mimalloc page or a slab is sparse if less than this percentage of its blocks is in use.
 const SPARSE_PAGE_USED_PERCENT_LIMIT: usize = 80;
 
 /// Returns this thread's freed memory to the kernel. On its own, mimalloc does so only during later
 /// allocations and frees, which may never come.
 pub fn release_free_memory() {
+    slabs::return_empty_slabs();
+    slab_pool::release(usize::MAX);
     mi_collect(true);
 }
 
-/// Unmaps spare mappings that were not reused in time. Call several times a second.
+/// Unmaps spare mappings that were not reused in time, and returns some empty slabs to the kernel.
+/// Call several times a second.
 pub fn age_spares() {
+    slab_pool::release(RELEASED_SLABS_PER_CALL_MAX);
     let old = lock_spare_mappings().age();
     for Mapping { address, bytes } in old.into_iter().flatten() {
         // SAFETY: a spare is a mapping of that length, and removing it gives exclusive ownership.

@@ -118,10 +118,12 @@ mod tests {
             keys in 1_u32..30_000, left in 1_u32..20, bytes in 0_usize..3000,
         ) {
             let mut table = SlotTable::new();
-            let value = |number: u32| vec![number as u8; bytes + number as usize % 4];
+            // Each size class must span several pages, and lose the same share of its entries.
+            let (has_many_pages, keys) = (keys > 20_000, if bytes < 200 { 8 * keys } else { keys });
+            let value = |number: u32| vec![number as u8; bytes + (number / left) as usize % 4];
             for number in 0..keys {
                 let key = number.to_be_bytes();
-                table.put(HASHER.hash(&key), &entry(number, &key, &value(number)));
+                table.put(HASHER.hash(&key), &entry(number / left, &key, &value(number)));
             }
             let kept = |number: &u32| number.is_multiple_of(left);
             for key in (0..keys).filter(|number| !kept(number)).map(u32::to_be_bytes) {
@@ -129,7 +131,7 @@ mod tests {
             }
             let held = table.bytes();
             let moved = pass(&mut table);
-            if left > 3 && keys > 20_000 {
+            if left > 3 && has_many_pages {
                 prop_assert!(moved > held / 4, "{moved} of {held} bytes");
             }
             let again = pass(&mut table);
@@ -138,7 +140,7 @@ mod tests {
             for number in (0..keys).filter(kept) {
                 let (key, value) = (number.to_be_bytes(), value(number));
                 let found = table.get(HASHER.hash(&key), &key);
-                prop_assert_eq!(found, Some(entry(number, &key, &value)));
+                prop_assert_eq!(found, Some(entry(number / left, &key, &value)));
             }
         }
     }

@@ -3,7 +3,7 @@
 //! A bucket is a pointer to an entry with a tag, 16 bits of hash, in its upper bits.
 #![expect(unsafe_code, reason = "entries of any length, and 8 bytes per bucket")]
 
-use std::alloc::{Layout, alloc, dealloc, handle_alloc_error};
+use std::alloc::{Layout, handle_alloc_error};
 use std::ptr::NonNull;
 use std::slice;
 
@@ -16,7 +16,7 @@ use super::content::{Content, Meta, Value};
 use super::out_of_line::OutOfLine;
 use super::prefetch::prefetch_line;
 use super::shape::Shape;
-use crate::allocator;
+use crate::allocator::EntryLayout;
 
 /// The significant bits of an address. x86-64 and aarch64 give a process more only on request.
 const ADDRESS_BITS: u32 = 48;
@@ -55,10 +55,11 @@ impl EntryHandle {
         } else {
             (value, None)
         };
-        let layout = layout_of(shape.value_end() + if shape.has_meta { 1 + meta.len() } else { 0 });
+        let bytes = shape.value_end() + if shape.has_meta { 1 + meta.len() } else { 0 };
+        let layout = layout_of(shape, bytes);
         // SAFETY: the layout is never of size zero: there is a header.
-        let start = unsafe { alloc(layout) };
-        let Some(start) = NonNull::new(start) else { handle_alloc_error(layout) };
+        let start = unsafe { layout.allocate() };
+        let Some(start) = NonNull::new(start) else { handle_alloc_error(layout.layout) };
         assert!(start.addr().get() >> ADDRESS_BITS == 0, "an address of more than 48 bits");
         // SAFETY: the allocation is new, so key, value and metadata do not overlap it. It has at
         // least 12 bytes, so a `u64` fits at its start (the version overwrites its spare upper
@@ -301,19 +302,21 @@ impl EntryHandle {
 
     /// Reallocates the entry if it is in a sparse allocator page. Returns the bytes moved.
     pub(super) fn reallocate_if_sparse(&mut self) -> usize {
-        if !allocator::is_sparse(self.untagged_pointer()) {
+        let (bytes, tag) = (self.allocation_bytes(), tag_as_pointer_bits(self.tag()));
+        let layout = layout_of(self.shape(), bytes);
+        // SAFETY: the entry was allocated with this layout.
+        if !unsafe { layout.is_sparse(self.untagged_pointer()) } {
             return 0;
         }
-        let (bytes, tag) = (self.allocation_bytes(), tag_as_pointer_bits(self.tag()));
         // SAFETY: an entry has at least 12 bytes.
-        let Some(new) = NonNull::new(unsafe { alloc(layout_of(bytes)) }) else { return 0 };
+        let Some(new) = NonNull::new(unsafe { layout.allocate() }) else { return 0 };
         assert!(new.addr().get() >> ADDRESS_BITS == 0, "an address of more than 48 bits");
         // SAFETY: both allocations have this many bytes, and the new one is not aliased. The old
         // one, which `new` made with this layout, is not used again: the copy now owns any
         // out-of-line value.
         unsafe {
             new.as_ptr().copy_from_nonoverlapping(self.untagged_pointer(), bytes);
-            dealloc(self.untagged_pointer(), layout_of(bytes));
+            layout.free(self.untagged_pointer());
         }
         self.0 = new.map_addr(|address| address | tag);
         bytes
@@ -420,15 +423,17 @@ impl Drop for EntryHandle {
         }
         // SAFETY: `new` allocated it with the layout of these lengths, which never change. It is
         // uniquely owned, so it is not freed twice.
-        unsafe { dealloc(self.untagged_pointer(), layout_of(self.allocation_bytes())) }
+        unsafe { layout_of(shape, self.allocation_bytes()).free(self.untagged_pointer()) }
     }
 }
 
 /// The allocation layout of an entry of this size, with an alignment of 1.
-fn layout_of(entry_bytes: usize) -> Layout {
+#[inline]
+fn layout_of(shape: Shape, entry_bytes: usize) -> EntryLayout {
     // SAFETY: 1 is a power of two, and `Shape::new` bounds the size far below `isize::MAX`: to a
     // header, a key below 2^17, a value below 2^27 and 256 bytes.
-    unsafe { Layout::from_size_align_unchecked(entry_bytes, 1) }
+    let layout = unsafe { Layout::from_size_align_unchecked(entry_bytes, 1) };
+    EntryLayout { layout, is_collection: shape.is_collection }
 }
 
 #[inline]
@@ -441,6 +446,7 @@ mod tests {
     use piccolo_schema::limits::KEY_BYTES_MAX;
 
     use super::*;
+    use crate::allocator;
 
     fn content<'a>(value: &'a [u8], meta: &'a [u8], expires: Option<UnixMillis>) -> Content<'a> {
         let (version, meta) = (Version::unpacked(7 << 40 | 9), Meta::Set(meta));

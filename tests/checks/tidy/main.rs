@@ -54,6 +54,9 @@ const ALLOWED_DEPENDENCIES: &[(&str, &str)] = &[
 /// The only files that may contain `unsafe`. Each has a single purpose.
 const UNSAFE_FILES: &[&str] = &[
     "engine/store/src/allocator.rs",
+    "engine/store/src/allocator/entries.rs",
+    "engine/store/src/allocator/slab_pool.rs",
+    "engine/store/src/allocator/slabs.rs",
     "engine/store/src/buckets.rs",
     "engine/store/src/prefetch.rs",
     "engine/store/src/raw.rs",
