@@ -68,7 +68,7 @@ BENCHMARKS = {
         python("bench.latency"),
         (NODE, LOADGEN, REDIS_SERVER),
     ),
-    "memory": Benchmark("memory per key", python("bench.memory"), (NODE, REDIS_SERVER)),
+    "memory": Benchmark("memory per key", python("bench.memory"), (NODE, LOADGEN, REDIS_SERVER)),
     "scripts": Benchmark("CPU of EVALSHA", python("bench.scripts"), (NODE, LOADGEN, *REDIS)),
     "tls": Benchmark(
         "CPU and memory over TLS", python("bench.tls"), (NODE, LOADGEN, "openssl", *REDIS)
