@@ -83,6 +83,9 @@ BENCHMARKS = {
         "CPU and memory of collections", python("bench.collections"), (NODE, *REDIS)
     ),
     "sizes": Benchmark("CPU of a replicated SET of 1 and 10 MiB", python("bench.sizes"), (NODE,)),
+    "large-values": Benchmark(
+        "CPU of GET and SET of 70 and 600 KB", python("bench.large_values"), (NODE, *REDIS)
+    ),
     "large": Benchmark("memory and latency with values of 64 MiB", python("bench.large"), (NODE,)),
     "many": Benchmark("latency beside an MGET of a million keys", python("bench.many"), (NODE,)),
     "idle": Benchmark("memory of an idle connection", python("bench.idle"), (NODE,)),

@@ -4,10 +4,11 @@ The Redis Cluster has three primaries with two replicas each. It and Piccolo's c
 `redis-benchmark --cluster`, which puts the keys of each primary into one slot. Without `--cluster`
 the client uses all slots, through the client port of one node. CPU time covers all processes.
 
-  python3 -m tests.bench.replicated [--only GET] [--rounds 7]
+  python3 -m tests.bench.replicated [--only GET] [--rounds 7] [--baseline OTHER_PICCOLO]
 """
 
 import argparse
+import contextlib
 import dataclasses
 from collections.abc import Sequence
 
@@ -25,13 +26,15 @@ SET = Workload(f"SET key:{TAG}{RANDOM} {VALUE}")
 LPUSH = Workload(f"LPUSH list:{TAG}{RANDOM} {VALUE}", key_share=0.03)
 # The workload, the pipeline depth, and the goals for the cluster port and the client port.
 ROWS = {
-    "SET, pipeline 16": (SET, 16, (0.6, 0.8)),
-    "GET, pipeline 16": (Workload(f"GET key:{TAG}{RANDOM}", call_share=2), 16, (0.5, 1.2)),
-    "LPUSH, pipeline 16": (LPUSH, 16, (0.8, 0.9)),
+    "SET, pipeline 16": (SET, 16, (0.5, 0.7)),
+    "GET, pipeline 16": (Workload(f"GET key:{TAG}{RANDOM}", call_share=2), 16, (0.5, 1.0)),
+    "LPUSH, pipeline 16": (LPUSH, 16, (0.6, 0.8)),
     "SET, pipeline 1": (dataclasses.replace(SET, call_share=0.15), 1, (0.85, 1.3)),
 }
 # Random writes for each key before the first round. Then 95 % of the keys exist.
 WRITES_PER_KEY = 3
+# The most CPU time relative to --baseline.
+BASELINE_RATIO_MAX = 1.05
 
 
 @dataclasses.dataclass(frozen=True)
@@ -51,18 +54,22 @@ class Subject:
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__.split("\n")[0])
     parser.add_argument("--piccolo", default=PICCOLO)
-    parser.add_argument("--only", default="", help="the start of the rows' names")
+    parser.add_argument("--baseline", help="a second Piccolo program, measured in the same rounds")
+    parser.add_argument("--only", default="", help="a part of the rows' names")
     parser.add_argument("--rounds", type=int, default=7)
     parser.add_argument("--keys", type=int, default=300_000)
     parser.add_argument("--calls", type=int, default=200_000, help="of one measurement")
     args = parser.parse_args()
-    rows, rounds = [row for row in ROWS if row.startswith(args.only)], Rounds("cpu_us")
-    with cluster(args.piccolo, 3, ONE_SHARD) as nodes, redis_cluster(PRIMARIES, 2) as redis:
-        subjects = {
-            "redis": Subject(redis, redis[0].port, True),
-            "cluster port": Subject(nodes, nodes[0].ports["cluster-client"], True),
-            "client port": Subject(nodes, nodes[0].port, False),
-        }
+    rows, rounds = [row for row in ROWS if args.only in row], Rounds("cpu_us")
+    with contextlib.ExitStack() as stack:
+        redis = stack.enter_context(redis_cluster(PRIMARIES, 2))
+        subjects = {"redis": Subject(redis, redis[0].port, True)}
+        for prefix, program in (("", args.piccolo), ("baseline ", args.baseline)):
+            if program:
+                nodes = stack.enter_context(cluster(program, 3, ONE_SHARD))
+                ports = nodes[0].ports
+                subjects[f"{prefix}cluster port"] = Subject(nodes, ports["cluster-client"], True)
+                subjects[f"{prefix}client port"] = Subject(nodes, ports["client"], False)
         for subject in subjects.values():
             subject.cpu_us(SET, args.keys, args.keys * WRITES_PER_KEY, 64)
         for _ in range(args.rounds):
@@ -74,6 +81,9 @@ def main() -> None:
         print(rounds.describe(row))
         for port, goal in zip(("cluster port", "client port"), ROWS[row][2], strict=True):
             goals.at_most(f"{row}, {port}", rounds.ratio(row, port, "redis"), goal)
+            if args.baseline:
+                ratio = rounds.ratio(row, port, f"baseline {port}")
+                goals.at_most(f"{row}, {port}, over the baseline", ratio, BASELINE_RATIO_MAX)
 
 
 if __name__ == "__main__":
