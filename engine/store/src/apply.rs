@@ -79,8 +79,10 @@ fn apply_collection_edit(
     if tables.selected.get(hash, key).is_some_and(|entry| entry.kind() != Some(kind)) {
         return Err(record::NotARecord);
     }
-    let mut collection =
-        tables.selected.take_collection(hash, key).unwrap_or_else(|| OwnedCollection::new(kind));
+    let mut collection = tables
+        .selected
+        .take_collection_to_edit(hash, key)
+        .unwrap_or_else(|| OwnedCollection::new(kind));
     let read = Editor::new(&mut collection, &hasher, None).replay(operations);
     tables.put_collection(hash, key, collection, expires, version);
     read.ok_or(record::NotARecord)

@@ -1,7 +1,7 @@
 //! Hashes, lists, sets, sorted sets and streams.
 //!
 //! All five are sequences of packed [`Element`]s, and differ in their order. A small collection is
-//! stored inside its entry. A large one is a sequence of pages, or two sequences for a sorted set.
+//! one run of bytes. A large one is a sequence of pages, or two sequences for a sorted set.
 //! They are read through a [`Collection`] and changed through an [`Editor`], which records the
 //! operations for replication.
 
@@ -17,8 +17,11 @@ mod lazy_free;
 mod operation;
 mod owned;
 mod page;
+mod prefetch;
 mod sequence;
 mod small;
+mod small_buffer;
+mod spare;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
 #[cfg(test)]
@@ -36,6 +39,8 @@ pub use operation::{Operation, STREAM_ENTRY_TAG};
 pub(super) use operation::{edits_stream_but_no_entry, sets_field_expiry};
 pub use owned::OwnedCollection;
 pub(super) use owned::SmallOrLarge;
+pub use prefetch::prefetch_collections;
 pub(super) use small::{EXPIRING_FIELDS_FLAG, kind_from_first_byte};
 pub use small::{PACKED_BYTES_MAX, PACKED_FIELDS_MAX};
+pub(super) use small_buffer::SmallBuffer;
 pub use view::Collection;

@@ -6,7 +6,7 @@ use piccolo_schema::limits::{LONG_VALUE_BYTES_MIN, VALUE_BYTES_MAX};
 use piccolo_schema::long_value::{LongValue, StoredValue};
 use piccolo_schema::time::UnixMillis;
 
-use super::collection::LargeCollection;
+use super::collection::SmallOrLarge;
 use super::out_of_line::OutOfLine;
 
 /// The value length in the shape of a string that grows in place. No real value has this length, so
@@ -23,8 +23,8 @@ pub(super) enum Value<'a> {
     Growing(Box<StoredValue>),
     /// A small collection, packed.
     Small(&'a [u8]),
-    /// A large collection, in pages.
-    Large(Box<LargeCollection>),
+    /// A collection that is too large to be edited by copying it, and is stored out of line.
+    Large(Box<SmallOrLarge>),
 }
 
 impl Value<'_> {
@@ -60,7 +60,7 @@ impl Value<'_> {
             Self::Copy(bytes) | Self::Small(bytes) => Bytes::copy_from_slice(bytes).into(),
             Self::Share(string) => string,
             Self::Growing(stored) => return OutOfLine::String(*stored),
-            Self::Large(large) => return OutOfLine::from_large_collection(large),
+            Self::Large(large) => return OutOfLine::from_collection(*large),
         };
         OutOfLine::String(StoredValue::from(string))
     }

@@ -5,7 +5,7 @@
 
 use piccolo_schema::long_value::StoredValue;
 
-use super::collection::PageCursor;
+use super::collection::{PageCursor, SmallOrLarge};
 use super::out_of_line::OutOfLine;
 use super::raw::EntryHandle;
 use super::{SlotTable, allocator};
@@ -63,8 +63,11 @@ impl Defragmenter {
         };
         charge(handle.reallocate_if_sparse());
         match handle.out_of_line_mut() {
-            Some(OutOfLine::Collection(_, Some(large))) => {
+            Some(OutOfLine::Collection(_, Some(SmallOrLarge::Large(large)))) => {
                 return large.defragment(&mut self.page_cursor, charge);
+            }
+            Some(OutOfLine::Collection(_, Some(SmallOrLarge::Small(small)))) => {
+                charge(small.reallocate_if_sparse());
             }
             Some(OutOfLine::String(stored)) => _ = charge(reallocate_string_if_sparse(stored)),
             Some(OutOfLine::Collection(_, None)) | None => {}

@@ -104,6 +104,12 @@ impl Part {
         }
     }
 
+    /// The first entry that a probe will compare.
+    #[inline]
+    pub(super) fn likely_handle(&self, hash: u64) -> Option<&EntryHandle> {
+        self.buckets[self.probe(self.tag_of_hash(hash), |_| true).ok()?].as_ref()
+    }
+
     /// Prefetches the entries in this range of buckets, clamped to the part.
     pub(super) fn prefetch_entries(&self, buckets: std::ops::Range<usize>) {
         self.buckets

@@ -207,7 +207,7 @@ impl SlotTable {
         expires: Option<UnixMillis>,
         version: Version,
     ) -> bool {
-        if let Some(collection) = self.take_collection(hash, key) {
+        if let Some(collection) = self.take_collection_to_edit(hash, key) {
             self.put_collection(hash, key, collection, expires, version);
             return true;
         }

@@ -24,7 +24,7 @@ impl LargeCollection {
         let sequences = [&mut self.elements].into_iter().chain(&mut self.by_score).chain(expiring);
         for block in sequences.flat_map(|it| &mut it.blocks).skip(cursor.block_index) {
             while let Some(page) = block.pages.get_mut(cursor.page_index) {
-                let mut moved = reallocate_if_sparse(&mut page.packed);
+                let mut moved = reallocate_if_sparse(&mut page.buffer);
                 if cursor.page_index == 0 {
                     moved += reallocate_if_sparse(&mut block.pages);
                 }

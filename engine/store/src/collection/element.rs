@@ -60,12 +60,18 @@ impl<'a> Element<'a> {
             run.copy_within(replaced.end..old_len, end);
             run.truncate(new_len);
         }
-        let mut at = replaced.start;
+        self.fill(&mut run[replaced.start..end]);
+    }
+
+    /// Writes the packed element over exactly as many bytes.
+    #[inline]
+    pub(super) fn fill(self, run: &mut [u8]) {
+        let mut at = 0;
         self.encode_lengths(|byte| {
             run[at] = byte;
             at += 1;
         });
-        let (name, value) = run[at..end].split_at_mut(self.name.len());
+        let (name, value) = run[at..].split_at_mut(self.name.len());
         name.copy_from_slice(self.name);
         value.copy_from_slice(self.value);
     }

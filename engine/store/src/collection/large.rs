@@ -9,6 +9,7 @@ use super::operation::Operation;
 use super::page::Order;
 use super::sequence::Sequence;
 use super::small::EXPIRING_FIELDS_FLAG;
+use super::spare::End;
 use crate::hash::KeyHasher;
 
 /// How many top bits of a name's hash form its place, or scan cursor. A cursor of this size
@@ -211,8 +212,16 @@ impl LargeCollection {
                 self.expiring.iter_mut().for_each(|it| it.watermark = at);
             }
             Operation::Remove(name) => self.put_or_remove(name, None),
+            Operation::Insert(0, name) => {
+                self.list_head_cursor -= 1;
+                elements.push(End::Front, Element::without_value(name));
+            }
+            Operation::Insert(index, name) | Operation::Replace(index, name)
+                if index == elements.len() =>
+            {
+                elements.push(End::Back, Element::without_value(name));
+            }
             Operation::Insert(index, name) => {
-                self.list_head_cursor -= u64::from(index == 0);
                 elements.insert_or_replace(
                     elements.location_of_index(index),
                     false,
@@ -222,7 +231,7 @@ impl LargeCollection {
             Operation::Replace(index, name) => {
                 elements.insert_or_replace(
                     elements.location_of_index(index),
-                    index < elements.len(),
+                    true,
                     Element::without_value(name),
                 );
             }

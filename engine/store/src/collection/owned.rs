@@ -3,7 +3,8 @@
 use super::kind::Kind;
 use super::large::LargeCollection;
 use super::operation::Operation;
-use super::small;
+use super::small_buffer::SmallBuffer;
+use super::spare::End;
 use super::view::Collection;
 use crate::hash::KeyHasher;
 
@@ -14,22 +15,41 @@ pub struct OwnedCollection(pub(crate) SmallOrLarge);
 /// The representation of a collection. A large collection never becomes small again.
 #[derive(Clone, Debug)]
 pub(crate) enum SmallOrLarge {
-    /// A header and all elements, packed into one buffer.
-    Small(Vec<u8>),
+    Small(SmallBuffer),
     Large(Box<LargeCollection>),
+}
+
+impl SmallOrLarge {
+    /// The bytes requested from the allocator.
+    #[inline]
+    pub(crate) fn allocated_bytes(&self) -> usize {
+        match self {
+            Self::Small(small) => small.capacity(),
+            Self::Large(large) => large.bytes(),
+        }
+    }
+
+    /// The first byte of its entry's value, which has the kind.
+    #[inline]
+    pub(crate) fn first_value_byte(&self) -> u8 {
+        match self {
+            Self::Small(small) => small.packed()[0],
+            Self::Large(large) => large.first_value_byte(),
+        }
+    }
 }
 
 impl OwnedCollection {
     /// An empty collection.
     pub fn new(kind: Kind) -> Self {
-        Self(SmallOrLarge::Small(small::empty_packed(kind)))
+        Self(SmallOrLarge::Small(SmallBuffer::new(kind)))
     }
 
     /// A view of the elements.
     #[inline]
     pub fn read(&self) -> Collection<'_> {
         match &self.0 {
-            SmallOrLarge::Small(packed) => Collection::small(packed),
+            SmallOrLarge::Small(small) => Collection::small(small.packed()),
             SmallOrLarge::Large(large) => Collection::large(large),
         }
     }
@@ -39,8 +59,8 @@ impl OwnedCollection {
     pub(super) fn apply(&mut self, hasher: &KeyHasher, operation: Operation<'_>) {
         match &mut self.0 {
             SmallOrLarge::Large(large) => large.apply(operation),
-            SmallOrLarge::Small(packed) => {
-                if !small::apply_if_stays_small(packed, operation) {
+            SmallOrLarge::Small(small) => {
+                if !small.apply_if_stays_small(operation) {
                     self.convert_to_large(hasher);
                     self.apply(hasher, operation);
                 }
@@ -56,6 +76,7 @@ impl OwnedCollection {
             large.apply(operation);
             true
         });
+        large.elements.drop_spare_at(End::Back);
         self.0 = SmallOrLarge::Large(large);
     }
 }

@@ -3,7 +3,9 @@
 use std::ops::Range;
 
 use super::element::{Element, PackedElements, leading_u64};
+use super::spare::{End, Spare};
 use crate::hash::KeyHasher;
+use crate::prefetch::prefetch_slice;
 
 /// The maximum number of elements in a page. A search reads half of them on average.
 #[inline]
@@ -57,15 +59,28 @@ impl Order {
 pub(super) struct Page {
     /// The sort key of the first element. A search across pages reads a page only on a tie.
     pub(super) sort_key: u64,
-    /// The number of elements.
-    pub(super) len: usize,
-    pub(super) packed: Box<[u8]>,
+    pub(super) element_count: u32,
+    /// Only the first and the last page of a list have any. It must be dropped before any change
+    /// but [`Self::push`] and [`Self::remove_in_place`].
+    pub(super) spare: Spare,
+    pub(super) buffer: Box<[u8]>,
 }
 
 impl Page {
+    /// The number of elements.
+    #[inline]
+    pub(super) fn len(&self) -> usize {
+        self.element_count as usize
+    }
+
+    #[inline]
+    pub(super) fn packed(&self) -> &[u8] {
+        self.spare.contents(&self.buffer)
+    }
+
     #[inline]
     pub(super) fn elements(&self) -> PackedElements<'_> {
-        PackedElements(&self.packed)
+        PackedElements(self.packed())
     }
 
     #[inline]
@@ -82,52 +97,101 @@ impl Page {
     /// Whether `element` fits when it replaces this many bytes, which are one element or none. An
     /// element of any size fits if it would be alone in the page.
     pub(super) fn has_room(&self, replaced_bytes: usize, element: Element<'_>) -> bool {
-        let kept_bytes = self.packed.len() - replaced_bytes;
+        let kept_bytes = self.packed().len() - replaced_bytes;
         kept_bytes == 0
-            || (self.len < elements_max() || replaced_bytes > 0)
+            || (self.len() < elements_max() || replaced_bytes > 0)
                 && kept_bytes + element.packed_bytes() <= PAGE_BYTES_MAX
     }
 
     /// Whether both pages together fill at most `1 / parts` of a page.
     pub(super) fn can_merge_with(&self, next: &Self, parts: usize) -> bool {
-        self.len + next.len <= elements_max() / parts
-            && self.packed.len() + next.packed.len() <= PAGE_BYTES_MAX / parts
+        self.len() + next.len() <= elements_max() / parts
+            && self.packed().len() + next.packed().len() <= PAGE_BYTES_MAX / parts
+    }
+
+    /// Adds an element, for which there is [room](Self::has_room), at an end of a list's page. If
+    /// the page must grow, it grows by as many such elements as it can hold.
+    #[inline]
+    pub(super) fn push(&mut self, end: End, element: Element<'_>) {
+        let (bytes, used) = (element.packed_bytes(), self.packed().len());
+        if bytes > PAGE_BYTES_MAX {
+            return self.write(&Order::Insertion, 0..0, element);
+        }
+        if self.spare.at(end) < bytes {
+            let count = ((PAGE_BYTES_MAX - used) / bytes).min(elements_max() - self.len());
+            self.reallocate(Spare::new(end, count * bytes, 0));
+        }
+        let at = if end == End::Front { 0 } else { used };
+        element.fill(self.spare.resize(&mut self.buffer, end, at..at, bytes));
+        self.element_count += 1;
+    }
+
+    /// As [`Self::remove_range`], for some but not all elements of a list's page. Their bytes
+    /// become spare capacity.
+    pub(super) fn remove_in_place(&mut self, removed: Range<usize>, count: usize) {
+        let end = End::nearest(&removed, self.packed().len());
+        self.spare.resize(&mut self.buffer, end, removed, 0);
+        self.element_count -= count as u32;
+    }
+
+    /// Frees the spare capacity, and returns its size.
+    #[inline]
+    pub(super) fn drop_spare(&mut self) -> usize {
+        let bytes = self.spare.bytes();
+        if bytes > 0 {
+            self.reallocate(Spare::default());
+        }
+        bytes
+    }
+
+    fn reallocate(&mut self, spare: Spare) {
+        (self.buffer, self.spare) = (spare.allocate(self.packed()).into(), spare);
+    }
+
+    /// Prefetches an end that has spare capacity, which shows that it gets pushes or pops.
+    #[inline]
+    pub(super) fn prefetch_if_in_use(&self, end: End) {
+        if self.spare.at(end) > 0 {
+            prefetch_slice(self.spare.around(&self.buffer, end));
+        }
     }
 
     /// Writes an element over this byte range, which is one element or empty.
     pub(super) fn write(&mut self, order: &Order, removed: Range<usize>, element: Element<'_>) {
-        self.len += usize::from(removed.is_empty());
+        self.element_count += u32::from(removed.is_empty());
         self.edit_packed_bytes(order, removed.start, |packed| element.splice_into(removed, packed));
     }
 
     /// Removes this byte range, which holds `count` elements.
     pub(super) fn remove_range(&mut self, order: &Order, removed: Range<usize>, count: usize) {
-        self.len -= count;
+        self.element_count -= count as u32;
         self.edit_packed_bytes(order, removed.start, |packed| drop(packed.drain(removed)));
     }
 
     /// Moves the elements from `offset` on into a new page.
     pub(super) fn split_off(&mut self, order: &Order, offset: usize) -> Self {
-        let tail = &self.packed[offset..];
-        let mut next = Self { sort_key: 0, len: PackedElements(tail).count(), packed: tail.into() };
+        let tail = &self.packed()[offset..];
+        let element_count = PackedElements(tail).count() as u32;
+        let mut next = Self { element_count, buffer: tail.into(), ..Self::default() };
         next.sort_key = order.sort_key(next.first());
-        self.remove_range(order, offset..self.packed.len(), next.len);
+        self.remove_range(order, offset..self.packed().len(), next.len());
         next
     }
 
     /// Copies all elements of the following page to the end of this one.
     pub(super) fn append(&mut self, next: &Self) {
-        self.len += next.len;
-        self.packed = [&self.packed[..], &next.packed].concat().into();
+        self.element_count += next.element_count;
+        self.buffer = [self.packed(), next.packed()].concat().into();
     }
 
     /// Runs `change` on the bytes. `from` is the first offset that it changes: if that is 0, the
-    /// sort key is recomputed. The caller updates `len`.
+    /// sort key is recomputed. The caller updates the count.
     fn edit_packed_bytes(&mut self, order: &Order, from: usize, change: impl FnOnce(&mut Vec<u8>)) {
-        let mut packed = Vec::from(std::mem::take(&mut self.packed));
+        debug_assert_eq!(self.spare.bytes(), 0);
+        let mut packed = Vec::from(std::mem::take(&mut self.buffer));
         change(&mut packed);
-        self.packed = packed.into();
-        if from == 0 && self.len > 0 {
+        self.buffer = packed.into();
+        if from == 0 && self.len() > 0 {
             self.sort_key = order.sort_key(self.first());
         }
     }

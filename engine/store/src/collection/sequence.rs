@@ -7,6 +7,7 @@
 use super::block::{Block, Elements};
 use super::element::{Element, PackedElements};
 use super::page::{Order, Page};
+use super::spare::End;
 use crate::prefetch::prefetch_slice;
 
 /// The maximum number of pages in a block: 8 KiB of page headers.
@@ -30,7 +31,7 @@ pub(super) struct Sequence {
     pub(super) blocks: Vec<Block>,
     /// The number of elements in all blocks.
     len: usize,
-    /// The size of the elements and of the page headers.
+    /// The size of the pages, with their headers and spare capacity.
     stored_bytes: usize,
 }
 
@@ -87,7 +88,7 @@ impl Sequence {
             let at = self.blocks.get(1..)?.partition_point(|block| begins_before(&block.pages[0]));
             let pages = &self.blocks[at].pages;
             let page_index = pages[1..].partition_point(begins_before);
-            prefetch_slice(&pages[page_index].packed);
+            prefetch_slice(pages[page_index].packed());
             Some((at, page_index))
         });
         self.find_in_page(page, |element| !is_before(element)).0
@@ -123,7 +124,7 @@ impl Sequence {
             let block = &self.blocks[at];
             let page_index =
                 block.search(block.likely_pages(sort_key, later.get(at)), begins_before);
-            prefetch_slice(&block.pages[page_index].packed);
+            prefetch_slice(block.pages[page_index].packed());
             Some((at, page_index))
         })
     }
@@ -164,12 +165,12 @@ impl Sequence {
             find_part_and_inner_index(&self.blocks, |block| block.element_count, self.len, index);
         let Block { element_count, pages, .. } = &self.blocks[block_index];
         let (page_index, index) =
-            find_part_and_inner_index(pages, |page| page.len, *element_count, index);
-        let Page { len, packed, .. } = &pages[page_index];
+            find_part_and_inner_index(pages, Page::len, *element_count, index);
+        let (len, packed) = (pages[page_index].len(), pages[page_index].packed());
         Location {
             block_index,
             page_index,
-            offset_in_page: if index < *len {
+            offset_in_page: if index < len {
                 PackedElements(packed).bytes_of_first(index)
             } else {
                 packed.len()
@@ -185,14 +186,14 @@ impl Sequence {
         let Some(Block { pages, element_count, .. }) = self.blocks.get(block_index) else {
             return 0;
         };
-        let Page { len, packed, .. } = &pages[page_index];
+        let (len, packed) = (pages[page_index].len(), pages[page_index].packed());
         let in_page = if offset_in_page == packed.len() {
-            *len
+            len
         } else {
             PackedElements(&packed[..offset_in_page]).count()
         };
         count_before_part(&self.blocks, |block| block.element_count, self.len, block_index)
-            + count_before_part(pages, |page| page.len, *element_count, page_index)
+            + count_before_part(pages, Page::len, *element_count, page_index)
             + in_page
     }
 
@@ -203,7 +204,7 @@ impl Sequence {
         Location { block_index, page_index, offset_in_page }: Location,
     ) -> Elements<'_> {
         let [block, blocks @ ..] = &self.blocks[block_index..] else { return Elements::default() };
-        let packed = PackedElements(&block.pages[page_index].packed[offset_in_page..]);
+        let packed = PackedElements(&block.pages[page_index].packed()[offset_in_page..]);
         Elements { packed, pages: &block.pages[page_index + 1..], blocks, expiring: None }
     }
 
@@ -217,18 +218,18 @@ impl Sequence {
                 at = Location { block_index: at.block_index + 1, ..Location::default() };
                 continue;
             };
-            let mut rest = PackedElements(&page.packed[at.offset_in_page..]);
+            let mut rest = PackedElements(&page.packed()[at.offset_in_page..]);
             if let Some(element) = rest.next() {
-                at.offset_in_page = page.packed.len() - rest.0.len();
+                at.offset_in_page = page.packed().len() - rest.0.len();
                 return Some((element, at));
             }
             (at.page_index, at.offset_in_page) = (at.page_index + 1, 0);
         }
     }
 
-    /// The value of the element at a location. The order must not depend on it.
+    /// The value of the element at a location. The order must not depend on it. Not for lists.
     pub(super) fn value_mut(&mut self, at: Location) -> &mut [u8] {
-        let packed = &mut self.blocks[at.block_index].pages[at.page_index].packed;
+        let packed = &mut self.blocks[at.block_index].pages[at.page_index].buffer;
         let mut rest = PackedElements(&packed[at.offset_in_page..]);
         let value_bytes = rest.next().map_or(0, |element| element.value.len());
         let end = packed.len() - rest.0.len();
@@ -257,8 +258,44 @@ impl Sequence {
             .flat_map(|block| &block.pages)
             .chain(&pages[..page_index]);
         let nearest =
-            pages.get(page_index).map(|page| PackedElements(&page.packed[..offset_in_page]));
+            pages.get(page_index).map(|page| PackedElements(&page.packed()[..offset_in_page]));
         earlier.map(Page::elements).chain(nearest).rev().flat_map(PackedElements::backwards)
+    }
+
+    /// Adds an element at an end of a list.
+    pub(super) fn push(&mut self, end: End, element: Element<'_>) {
+        let Some((block_index, mut page_index)) = self.page_at(end) else {
+            return self.insert_or_replace(Location::default(), false, element);
+        };
+        #[cfg(any(test, feature = "testing"))]
+        super::testing::count_step();
+        if !self.blocks[block_index].pages[page_index].has_room(0, element) {
+            self.drop_spare_at(end);
+            page_index += usize::from(end == End::Back);
+            self.add_page(block_index, page_index, Page::default());
+        }
+        let block = &mut self.blocks[block_index];
+        let page = &mut block.pages[page_index];
+        self.stored_bytes -= page.buffer.len();
+        page.push(end, element);
+        self.stored_bytes += page.buffer.len();
+        block.element_count += 1;
+        self.len += 1;
+        self.split_block_if_overfull(block_index);
+    }
+
+    /// Frees the spare capacity of the first or the last page.
+    pub(super) fn drop_spare_at(&mut self, end: End) {
+        if let Some((block, page)) = self.page_at(end) {
+            self.stored_bytes -= self.blocks[block].pages[page].drop_spare();
+        }
+    }
+
+    /// The indices of the block and the page at an end.
+    #[inline]
+    fn page_at(&self, end: End) -> Option<(usize, usize)> {
+        let last = self.blocks.last()?;
+        Some(if end == End::Front { (0, 0) } else { (self.blocks.len() - 1, last.pages.len() - 1) })
     }
 
     /// Inserts an element at a location, or overwrites the element there if `replaces` is set.
@@ -275,9 +312,10 @@ impl Sequence {
             self.add_page(0, 0, Page::default());
         }
         let block = &mut self.blocks[location.block_index];
-        let page = &block.pages[location.page_index];
-        let replaced_bytes =
-            PackedElements(&page.packed[location.offset_in_page..]).bytes_of_first(replaces.into());
+        let page = &mut block.pages[location.page_index];
+        self.stored_bytes -= page.drop_spare();
+        let replaced_bytes = PackedElements(&page.packed()[location.offset_in_page..])
+            .bytes_of_first(replaces.into());
         let removed = location.offset_in_page..location.offset_in_page + replaced_bytes;
         block.element_count += usize::from(!replaces);
         self.len += usize::from(!replaces);
@@ -303,7 +341,7 @@ impl Sequence {
         element: Element<'_>,
     ) {
         let full = &mut self.blocks[block_index].pages[page_index];
-        if (1..full.packed.len()).contains(&offset_in_page) {
+        if (1..full.packed().len()).contains(&offset_in_page) {
             let after = full.split_off(&self.order, offset_in_page);
             self.add_page(block_index, page_index + 1, after);
         }
@@ -311,10 +349,15 @@ impl Sequence {
         new_page.write(&self.order, 0..0, element);
         self.add_page(block_index, at, new_page);
         self.merge_pages(block_index, at, 1);
+        self.split_block_if_overfull(block_index);
+    }
+
+    #[inline]
+    fn split_block_if_overfull(&mut self, block_index: usize) {
         let block = &mut self.blocks[block_index];
         if block.pages.len() > pages_per_block_max() {
             let after = block.edit_pages(|pages| pages.split_off(pages.len() / 2));
-            let element_count = after.iter().map(|page| page.len).sum();
+            let element_count = after.iter().map(Page::len).sum();
             let next = Block { sort_key: after[0].sort_key, element_count, pages: after.into() };
             block.element_count -= element_count;
             self.blocks.insert(block_index + 1, next);
@@ -326,20 +369,28 @@ impl Sequence {
     pub(super) fn remove_within_page(&mut self, location: Location, count_max: usize) -> usize {
         #[cfg(any(test, feature = "testing"))]
         super::testing::count_step();
+        let is_at = |end| self.page_at(end) == Some((location.block_index, location.page_index));
+        let is_end_of_list =
+            matches!(self.order, Order::Insertion) && (is_at(End::Front) || is_at(End::Back));
         let block = &mut self.blocks[location.block_index];
-        let page = &block.pages[location.page_index];
-        let mut kept = PackedElements(&page.packed[location.offset_in_page..]);
+        let page = &mut block.pages[location.page_index];
+        let mut kept = PackedElements(&page.packed()[location.offset_in_page..]);
         let count = kept.by_ref().take(count_max).count();
-        let removed = location.offset_in_page..page.packed.len() - kept.0.len();
+        let removed = location.offset_in_page..page.packed().len() - kept.0.len();
         block.element_count -= count;
         self.len -= count;
-        self.stored_bytes -= removed.len();
-        if count == page.len {
+        if count == page.len() {
+            self.stored_bytes -= page.buffer.len();
             self.take_page(location.block_index, location.page_index);
         } else {
-            block.edit_page(location.page_index, |page| {
-                page.remove_range(&self.order, removed, count);
-            });
+            if is_end_of_list {
+                page.remove_in_place(removed, count);
+            } else {
+                self.stored_bytes -= removed.len();
+                block.edit_page(location.page_index, |page| {
+                    page.remove_range(&self.order, removed, count);
+                });
+            }
             self.merge_pages(location.block_index, location.page_index, MERGE_FILL_DIVISOR);
         }
         self.merge_blocks(location.block_index);
@@ -359,7 +410,9 @@ impl Sequence {
             one.can_merge_with(next, parts)
         }) {
             let next = self.take_page(block, first + 1);
-            self.blocks[block].pages[first].append(&next);
+            let page = &mut self.blocks[block].pages[first];
+            self.stored_bytes -= page.drop_spare() + next.spare.bytes();
+            page.append(&next);
         }
     }
 
@@ -443,20 +496,22 @@ mod tests {
             let pages = || self.blocks.iter().flat_map(|block| &block.pages);
             for page in pages() {
                 assert_eq!(
-                    (page.len, page.sort_key),
+                    (page.len(), page.sort_key),
                     (page.elements().count(), self.order.sort_key(page.first()))
                 );
-                assert!(page.len == 1 || page.can_merge_with(&Page::default(), 1));
+                assert!(page.len() == 1 || page.can_merge_with(&Page::default(), 1));
             }
+            let mut inner = pages().skip(1).take(pages().count().saturating_sub(2));
+            assert!(inner.all(|page| page.spare.bytes() == 0));
             for Block { sort_key, element_count, pages } in &self.blocks {
                 assert_eq!(*sort_key, pages[0].sort_key);
                 assert!((1..=pages_per_block_max()).contains(&pages.len()));
-                assert_eq!(*element_count, pages.iter().map(|page| page.len).sum::<usize>());
+                assert_eq!(*element_count, pages.iter().map(Page::len).sum::<usize>());
             }
-            assert_eq!(self.len, pages().map(|page| page.len).sum::<usize>());
+            assert_eq!(self.len, pages().map(Page::len).sum::<usize>());
             assert_eq!(
                 self.stored_bytes,
-                pages().map(|page| size_of::<Page>() + page.packed.len()).sum::<usize>()
+                pages().map(|page| size_of::<Page>() + page.buffer.len()).sum::<usize>()
             );
         }
     }

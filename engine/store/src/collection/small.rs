@@ -1,4 +1,4 @@
-//! A small collection, stored inside its entry: its kind, its length, and its packed elements.
+//! The encoding of a small collection: its kind, its length, and its packed elements.
 //!
 //! The order is that of a small collection in Redis, on which applications rely: insertion order,
 //! except that the integers in a set are sorted by value and a sorted set by score. A stream is
@@ -13,7 +13,7 @@ use super::element::{Element, PackedElements};
 use super::kind::Kind;
 use super::operation::Operation;
 
-/// The maximum size of a small collection other than a hash. Each change copies all of it.
+/// The maximum size of a small collection other than a hash.
 pub const PACKED_BYTES_MAX: usize = 4 << 10;
 
 /// A hash stays small beyond both limits, up to this many fields, as long as no new field or value
@@ -23,7 +23,7 @@ pub const PACKED_FIELDS_MAX: usize = 4 * PACKED_ELEMENTS_MAX;
 const FIELD_BYTES_MAX: usize = 64;
 
 /// The header is a little-endian `u16`: the kind in the low bits, and the length above it.
-const HEADER_BYTES: usize = 2;
+pub(super) const HEADER_BYTES: usize = 2;
 /// The low bits of the header that hold the collection's type, and the flag.
 const KIND_BITS: u32 = 4;
 /// Set in the first value byte of a hash's entry, small or large, while a field has an expiry time.
@@ -110,6 +110,10 @@ pub(super) fn apply_if_stays_small(packed: &mut Vec<u8>, operation: Operation<'_
         return false;
     }
     write_header(packed, kind, len);
+    if let (Kind::Hash | Kind::List, Some(new)) = (kind, new) {
+        new.splice_into(removed, packed);
+        return true;
+    }
     packed.drain(removed);
     if let Some(new) = new {
         let start = HEADER_BYTES
@@ -123,7 +127,7 @@ pub(super) fn apply_if_stays_small(packed: &mut Vec<u8>, operation: Operation<'_
 /// Whether a collection stays small with this length and size, which include the element `new` but
 /// no expiry times.
 #[inline]
-fn is_small(kind: Kind, len: usize, bytes: usize, new: Option<Element<'_>>) -> bool {
+pub(super) fn is_small(kind: Kind, len: usize, bytes: usize, new: Option<Element<'_>>) -> bool {
     let is_short = |new: Element<'_>| new.name.len().max(new.value.len()) <= FIELD_BYTES_MAX;
     len <= PACKED_ELEMENTS_MAX && bytes <= PACKED_BYTES_MAX
         || kind == Kind::Hash && len <= PACKED_FIELDS_MAX && new.is_none_or(is_short)
@@ -131,7 +135,7 @@ fn is_small(kind: Kind, len: usize, bytes: usize, new: Option<Element<'_>>) -> b
 
 /// Clears [`EXPIRING_FIELDS_FLAG`].
 #[inline]
-fn write_header(packed: &mut [u8], kind: Kind, len: usize) {
+pub(super) fn write_header(packed: &mut [u8], kind: Kind, len: usize) {
     let header = (len as u16) << KIND_BITS | kind as u16;
     packed[..HEADER_BYTES].copy_from_slice(&header.to_le_bytes());
 }

@@ -125,7 +125,7 @@ impl<'a> Collection<'a> {
         let found = searches.iter().filter_map(|(pages, sort_key)| {
             pages[..pages.partition_point(|page| page.sort_key <= *sort_key)].last()
         });
-        prefetch_slices(found.collect::<SmallVec<[_; 32]>>().iter().map(|page| &page.packed[..]));
+        prefetch_slices(found.collect::<SmallVec<[_; 32]>>().iter().map(|page| page.packed()));
     }
 
     /// The index of a member of a sorted set.

@@ -96,10 +96,14 @@ impl Keyspace<'_> {
         edit: impl FnOnce(&mut Editor<'_>) -> R,
     ) -> Option<R> {
         let step = self.find_or_open_undo_step(key);
-        let mut collection = self.tables.selected.take_collection(key.hash, key.bytes)?;
+        let must_save = self.has_undo_log() && step.is_none() && version != self.version;
+        let mut collection = if must_save {
+            self.tables.selected.take_collection(key.hash, key.bytes)?
+        } else {
+            self.tables.selected.take_collection_to_edit(key.hash, key.bytes)?
+        };
         let bytes_max = self.changes.as_ref().map_or(CHANGE_BYTES_MAX, |it| it.bytes_max());
         let operations = self.changes.as_mut().map(|changes| &mut changes.collection_operations);
-        let was_small = !collection.read().is_large();
         let inverse = step.and_then(|step| self.undo.as_mut()?.inverse_operations_mut(step));
         let inverse_bytes = inverse.as_ref().map_or(0, |inverse| inverse.bytes());
         let mut editor = Editor::new(&mut collection, &self.hasher, operations)
@@ -110,7 +114,7 @@ impl Keyspace<'_> {
         let has_changed = editor.has_changed();
         if let Some(step) = step {
             self.account_for_recorded_edit(step, inverse_bytes, collection.read());
-        } else if has_changed && was_small {
+        } else if has_changed && must_save {
             // The editor has worked on a copy, so the entry still has the old contents.
             self.save_for_undo(key);
         }
@@ -235,5 +239,7 @@ impl Keyspace<'_> {
     }
 }
 
+#[cfg(test)]
+mod in_place_tests;
 #[cfg(test)]
 mod tests;

@@ -1,19 +1,17 @@
 //! Access to whole values: collections, and strings that move from one key to another.
 //!
-//! A collection is edited by taking it out and putting it back. Taking copies a small collection,
-//! and leaves the entry of a large one empty. A long string moves without a copy.
+//! A collection is edited by taking it out and putting it back. Taking copies one that is inside
+//! its entry, and otherwise leaves the entry empty. A long string moves without a copy.
 
 use piccolo_schema::ids::Version;
 use piccolo_schema::long_value::StoredValue;
 use piccolo_schema::time::UnixMillis;
 
 use super::{GROWABLE_STRING_BYTES_MIN, SlotTable};
-use crate::collection::{Collection, CollectionError, OwnedCollection, SmallOrLarge};
+use crate::collection::{Collection, CollectionError, OwnedCollection, SmallBuffer, SmallOrLarge};
 use crate::content::{Content, Meta, Value};
 use crate::out_of_line::OutOfLine;
-
-/// Extra capacity for a small collection that is taken out, enough for most edits.
-const EDIT_HEADROOM_BYTES: usize = 128;
+use crate::raw::EntryHandle;
 
 /// A string's value and metadata, held while it moves to another key. A long value is not copied.
 pub(crate) struct SharedString {
@@ -41,19 +39,38 @@ impl SlotTable {
         }
     }
 
+    /// The entry that probably has this hash, for prefetching.
+    #[inline]
+    pub(crate) fn likely_handle(&self, hash: u64) -> Option<&EntryHandle> {
+        self.parts.part(hash).likely_handle(hash)
+    }
+
+    /// As [`Self::take_collection_to_edit`], but a small collection is always copied, and so
+    /// remains readable.
+    pub(crate) fn take_collection(&mut self, hash: u64, key: &[u8]) -> Option<OwnedCollection> {
+        match self.parts.part(hash).handle(hash, key)?.out_of_line() {
+            Some(OutOfLine::Collection(_, Some(small @ SmallOrLarge::Small(_)))) => {
+                Some(OwnedCollection(small.clone()))
+            }
+            _ => self.take_collection_to_edit(hash, key),
+        }
+    }
+
     /// Takes out the collection under `key`, if there is one. Its entry must then be written or
     /// removed before any other access.
-    pub(crate) fn take_collection(&mut self, hash: u64, key: &[u8]) -> Option<OwnedCollection> {
+    pub(crate) fn take_collection_to_edit(
+        &mut self,
+        hash: u64,
+        key: &[u8],
+    ) -> Option<OwnedCollection> {
         let handle = self.parts.part_mut(hash).find(hash, key).ok()?;
-        if let Some(OutOfLine::Collection(_, large)) = handle.out_of_line_mut() {
-            let large = large.take()?;
-            self.entry_bytes -= large.bytes();
-            return Some(OwnedCollection(SmallOrLarge::Large(large)));
+        if let Some(OutOfLine::Collection(_, stored)) = handle.out_of_line_mut() {
+            let collection = stored.take()?;
+            self.entry_bytes -= collection.allocated_bytes();
+            return Some(OwnedCollection(collection));
         }
         let entry = Some(handle.entry()).filter(|entry| entry.is_collection)?;
-        let mut packed = Vec::with_capacity(entry.value.len() + EDIT_HEADROOM_BYTES);
-        packed.extend_from_slice(entry.value);
-        Some(OwnedCollection(SmallOrLarge::Small(packed)))
+        Some(OwnedCollection(SmallOrLarge::Small(SmallBuffer::copy_of(entry.value))))
     }
 
     /// Stores a collection under `key`, or deletes the key if the collection is empty.
@@ -85,26 +102,43 @@ impl SlotTable {
         expires: Option<UnixMillis>,
         version: Version,
     ) {
-        let content = |value| Content { expires, version, meta: Meta::Set(b""), value };
-        match collection.0 {
-            _ if collection.read().is_empty() => _ = self.remove(hash, key),
-            SmallOrLarge::Small(ref packed) => {
-                self.insert_or_overwrite(hash, key, content(Value::Small(packed)));
-            }
-            SmallOrLarge::Large(large) => {
-                // The entry from which it was taken is reused, which saves two allocations.
-                if let Ok(handle) = self.parts.part_mut(hash).find(hash, key)
-                    && handle.entry().expires == expires
-                    && let Some(OutOfLine::Collection(kind, taken @ None)) =
-                        handle.out_of_line_mut()
-                {
-                    self.entry_bytes += large.bytes();
-                    (*kind, *taken) = ([large.first_value_byte()], Some(large));
-                    return handle.set_expiry_and_version(expires, version);
-                }
-                self.insert_or_overwrite(hash, key, content(Value::Large(large)));
-            }
+        if collection.read().is_empty() {
+            self.remove(hash, key);
+            return;
         }
+        let (OwnedCollection(mut collection), meta) = (collection, Meta::Set(b""));
+        if let SmallOrLarge::Small(small) = &mut collection {
+            if !self.should_keep_buffer(hash, key, small) {
+                let value = Value::Small(small.packed());
+                self.insert_or_overwrite(hash, key, Content { expires, version, meta, value });
+                return;
+            }
+            small.shrink();
+        }
+        // The entry from which it was taken is reused, which saves two allocations.
+        if let Ok(handle) = self.parts.part_mut(hash).find(hash, key)
+            && handle.entry().expires == expires
+            && let Some(OutOfLine::Collection(kind, stored)) = handle.out_of_line_mut()
+        {
+            self.entry_bytes -= stored.as_ref().map_or(0, SmallOrLarge::allocated_bytes);
+            self.entry_bytes += collection.allocated_bytes();
+            (*kind, *stored) = ([collection.first_value_byte()], Some(collection));
+            return handle.set_expiry_and_version(expires, version);
+        }
+        let value = Value::Large(Box::new(collection));
+        self.insert_or_overwrite(hash, key, Content { expires, version, meta, value });
+    }
+
+    /// Whether to store a small collection out of line. One that has kept the size with which it
+    /// was created stays inside its entry, where it is smaller and faster to read.
+    #[inline]
+    fn should_keep_buffer(&self, hash: u64, key: &[u8], small: &SmallBuffer) -> bool {
+        small.is_worth_keeping(true)
+            && self.parts.part(hash).handle(hash, key).is_some_and(|old| {
+                old.out_of_line().is_some()
+                    || small.is_worth_keeping(false)
+                        && old.entry().value.len() != small.packed().len()
+            })
     }
 
     /// The string under `key` with its metadata, expired or not. An out-of-line value is shared,

@@ -1,4 +1,4 @@
-//! Prefetches the elements of hashes, sets and sorted sets for the commands of a pipeline.
+//! Prefetches the elements of hashes, lists, sets and sorted sets for the commands of a pipeline.
 
 use piccolo_command::spec::{Flags, Group};
 use piccolo_resp::{Args, Span};
@@ -21,7 +21,7 @@ impl Clients {
         spans: &[Span],
     ) {
         if let [ParsedCommand { command: Ok(first), .. }, _, ..] = items
-            && has_named_elements(first.group)
+            && matches!(first.group, Group::Hash | Group::List | Group::Set | Group::SortedSet)
             && let Some(connection) = self.connections.get(connection_id)
         {
             prefetch_for_commands(slots, connection.inbox.unread(), items, spans);
@@ -36,6 +36,10 @@ fn has_named_elements(group: Group) -> bool {
 /// Guesses which arguments are the key and the element. A wrong guess only wastes a prefetch.
 #[inline(never)]
 fn prefetch_for_commands(slots: &Slots, input: &[u8], items: &[ParsedCommand], spans: &[Span]) {
+    let lists =
+        items.iter().filter(|it| it.command.as_ref().is_ok_and(|it| it.group == Group::List));
+    let keys = lists.filter_map(|item| item.key_location);
+    slots.prefetch_collections(keys.filter_map(|it| Some((it.slot_index? as usize, it.hash))));
     Collection::prefetch_all(items.iter().filter_map(|item| {
         let command = item.command.as_ref().ok().filter(|it| has_named_elements(it.group))?;
         let (key, args) = (item.key_location?, Args::new(input, item.spans_of(spans)));

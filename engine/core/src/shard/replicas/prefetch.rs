@@ -1,11 +1,13 @@
 //! Prefetches the memory for a batch of commands or messages before the first one runs, because
 //! replicas and entries do not fit in any CPU cache.
 
-use piccolo_command::{self as command, Command};
+use piccolo_command::{self as command, Command, spec};
 use piccolo_ring::group::Group;
 use piccolo_schema::ids::{NodeId, Slot};
 use piccolo_schema::slot_message::{Body, ChangeKind, DiskInfo, SlotMessage};
-use piccolo_store::{prefetch_slice, record};
+use piccolo_store::collection::prefetch_collections;
+use piccolo_store::prefetch_slice;
+use piccolo_store::record::{self, Record};
 
 use super::Replicas;
 use super::observer::Observer;
@@ -35,9 +37,16 @@ impl<O: Observer> Replicas<O> {
         let slot_index = self.slot_index(slot);
         self.local_slots[slot_index].prefetch_self();
         let Some((name, key)) = name_and_first_argument(body) else { return };
-        self.scratch.to_prefetch.push((slot_index, context.hasher.hash(key)));
-        if !context.members.peers.is_empty() && command::find(name).is_none_or(Command::is_write) {
+        let key = (slot_index, context.hasher.hash(key));
+        self.scratch.to_prefetch.push(key);
+        if !context.members.peers.is_empty()
+            && let command = command::find(name)
+            && command.is_none_or(Command::is_write)
+        {
             self.scratch.replicas_to_prefetch.push(slot_index);
+            if command.is_some_and(|it| is_for_collections(it.group)) {
+                self.scratch.collections_to_prefetch.push(key);
+            }
         }
     }
 
@@ -74,9 +83,14 @@ impl<O: Observer> Replicas<O> {
             let Body::Append { changes, .. } = &message.body else { continue };
             for change in changes {
                 if let ChangeKind::Data(records) = &change.kind
-                    && let Some(key) = record::first_key(records)
+                    && let Ok(Some((_, first))) = record::take_next(&mut &records[..])
+                    && let Some(key) = first.key()
                 {
-                    self.scratch.to_prefetch.push((slot_index, context.hasher.hash(key)));
+                    let key = (slot_index, context.hasher.hash(key));
+                    self.scratch.to_prefetch.push(key);
+                    if matches!(first, Record::Alter(_)) {
+                        self.scratch.collections_to_prefetch.push(key);
+                    }
                 }
             }
         }
@@ -96,12 +110,27 @@ impl<O: Observer> Replicas<O> {
         std::hint::black_box(groups.fold(0, |all, group| all ^ group.prefetch()));
     }
 
+    /// Prefetches the collections of entries that [`Self::prefetch`] was called for.
+    #[inline(never)]
+    pub(crate) fn prefetch_collections(&self, keys: impl Iterator<Item = (usize, u64)>) {
+        prefetch_collections(keys.map(|(at, hash)| (&self.local_slots[at].table.selected, hash)));
+    }
+
     fn prefetch_queued(&mut self) {
         self.prefetch(self.scratch.to_prefetch.iter().copied());
         self.prefetch_replicas(self.scratch.replicas_to_prefetch.iter().copied());
+        if !self.scratch.collections_to_prefetch.is_empty() {
+            self.prefetch_collections(self.scratch.collections_to_prefetch.iter().copied());
+            self.scratch.collections_to_prefetch.clear();
+        }
         self.scratch.to_prefetch.clear();
         self.scratch.replicas_to_prefetch.clear();
     }
+}
+
+fn is_for_collections(group: spec::Group) -> bool {
+    use spec::Group::{Hash, List, Set, SortedSet, Stream};
+    matches!(group, Hash | List | Set | SortedSet | Stream)
 }
 
 /// The first two words of a command in RESP. Much cheaper than parsing, since it checks nothing: a

@@ -28,6 +28,8 @@ pub(crate) struct Scratch {
     pub(super) effects: Vec<Effect>,
     /// The slot index and key hash of each upcoming request, for prefetching.
     pub(super) to_prefetch: Vec<(usize, u64)>,
+    /// Those of `to_prefetch` that name a collection.
+    pub(super) collections_to_prefetch: Vec<(usize, u64)>,
     /// The slot index of each upcoming write or replication message, for prefetching.
     pub(super) replicas_to_prefetch: Vec<usize>,
 }
