@@ -1,6 +1,6 @@
 """CPU per GET and SET of large values on one node, without pipelining, beside redis-server.
 
-  python3 -m tests.bench.large_values [--rounds 5] [--baseline OTHER_PICCOLO]
+python3 -m tests.bench.large_values [--rounds 5] [--baseline OTHER_PICCOLO]
 """
 
 import argparse

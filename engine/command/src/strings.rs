@@ -8,7 +8,7 @@ use piccolo_resp::{Args, Reply};
 use piccolo_schema::time::UnixMillis;
 use piccolo_store::collection::CollectionError;
 use piccolo_store::keyspace::{Key, Keyspace};
-use piccolo_store::{Entry, LONG_VALUE_BYTES_MIN};
+use piccolo_store::{Entry, LONG_VALUE_BYTES_MIN, OUT_OF_LINE_BYTES_MIN};
 
 use super::bad_argument::{BadArgument, parse_integer, write_integer, write_wrong_type};
 use super::call::{Call, HandlerResult};
@@ -179,11 +179,22 @@ fn write_value(keyspace: &mut Keyspace<'_>, key: Key<'_>, reply: &mut Reply<'_>)
             write_wrong_type(reply);
             return false;
         }
-        Some(entry) if entry.value.len() < LONG_VALUE_BYTES_MIN => reply.bulk(entry.value),
-        Some(_) => keyspace.long_value(key).into_iter().for_each(|value| reply.shared(value)),
+        Some(entry) if entry.value.len() < OUT_OF_LINE_BYTES_MIN => reply.bulk(entry.value),
+        Some(_) => write_out_of_line_value(keyspace, key, reply),
         None => reply.null(),
     }
     true
+}
+
+/// Below the size of a long value, a copy costs less than further writes to the socket.
+#[cold]
+fn write_out_of_line_value(keyspace: &Keyspace<'_>, key: Key<'_>, reply: &mut Reply<'_>) {
+    let value = keyspace.long_value(key).expect("a string of this size is stored out of line");
+    if value.len() >= LONG_VALUE_BYTES_MIN || reply.shares_without_extra_write() {
+        reply.shared(value);
+    } else {
+        reply.bulk(value);
+    }
 }
 
 /// Deletes the key if it exists and the condition holds. Returns 1 if it was deleted, else 0.

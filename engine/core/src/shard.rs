@@ -476,6 +476,17 @@ impl Shard {
         }
     }
 
+    /// Saves the copy of [`Self::received`] while a client sends large commands: `read` appends to
+    /// the connection's own buffer, within its spare capacity. Otherwise returns `None` without
+    /// calling `read`. [`Self::read_capacity`] must not be zero.
+    pub fn receive_directly<R>(
+        &mut self,
+        connection_id: ConnectionId,
+        read: impl FnOnce(&mut Vec<u8>) -> R,
+    ) -> Option<R> {
+        self.clients.receive_directly(&mut self.env.context, connection_id, read)
+    }
+
     /// Reports EOF on a connection. Returns true if the caller should close it now; otherwise the
     /// shard first answers the commands that it has received.
     pub fn received_eof(&mut self, connection_id: ConnectionId) -> bool {
@@ -521,6 +532,24 @@ impl Shard {
                 .get(connection_id)
                 .map_or(&[], |client| client.outbox.next_unsent_slice()),
             ClientOrPeer::Peer => self.env.peers.output(connection_id),
+        }
+    }
+
+    /// Promises that the caller sends a client's [`Self::output_slices`] in one write. Shorter
+    /// values are then worth sending without a copy.
+    pub fn use_vectored_writes(&mut self, connection_id: ConnectionId) {
+        if let Some(client) = self.clients.connections.table.get_mut(connection_id) {
+            client.outbox.has_vectored_writes = true;
+        }
+    }
+
+    /// [`Self::output`], and up to two slices that follow it. Empty slices come last. Each slice
+    /// needs its own call of [`Self::sent`].
+    #[inline]
+    pub fn output_slices(&self, connection_id: ConnectionId) -> [&[u8]; 3] {
+        match self.clients.connections.get(connection_id) {
+            Some(client) => client.outbox.next_unsent_slices(),
+            None => [self.output(connection_id), &[], &[]],
         }
     }
 

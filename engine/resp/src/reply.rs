@@ -24,6 +24,8 @@ pub struct Reply<'a> {
     out: &'a mut Vec<u8>,
     resp3: bool,
     is_for_script: bool,
+    /// A shared value and the bytes around it are sent in one write.
+    has_vectored_writes: bool,
     /// The size of earlier replies that are sent together with this one.
     earlier_reply_bytes: u32,
     /// Collects the long values that are sent by reference; with `None` they are copied to `out`.
@@ -43,7 +45,14 @@ impl<'a> Reply<'a> {
     /// A writer that appends to `out`.
     #[inline]
     pub fn new(out: &'a mut Vec<u8>, resp3: bool) -> Self {
-        Self { out, resp3, is_for_script: false, earlier_reply_bytes: 0, chunks: None }
+        Self {
+            out,
+            resp3,
+            is_for_script: false,
+            has_vectored_writes: false,
+            earlier_reply_bytes: 0,
+            chunks: None,
+        }
     }
 
     /// Collects long values in the given list instead of copying them.
@@ -51,6 +60,18 @@ impl<'a> Reply<'a> {
     #[inline]
     pub fn with_chunks(self, chunks: &'a mut Vec<ValueChunk>) -> Self {
         Self { chunks: Some(chunks), ..self }
+    }
+
+    /// Says whether a shared value and the bytes around it are sent in one write.
+    #[must_use]
+    #[inline]
+    pub fn with_vectored_writes(self, has_vectored_writes: bool) -> Self {
+        Self { has_vectored_writes, ..self }
+    }
+
+    /// Whether [`Self::shared`] would cost no further write.
+    pub fn shares_without_extra_write(&self) -> bool {
+        self.has_vectored_writes && self.chunks.as_ref().is_some_and(|chunks| chunks.is_empty())
     }
 
     /// Marks the reply as read by a script, which caps its [budget](Self::budget) at the script's

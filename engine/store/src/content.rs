@@ -53,7 +53,7 @@ impl Value<'_> {
         matches!(self, Self::Small(_) | Self::Large(_))
     }
 
-    /// Converts to an out-of-line value. No small collection is long enough for that.
+    /// Converts to an out-of-line value. No [`Self::Small`] is long enough for that.
     #[cold]
     pub(super) fn into_out_of_line(self) -> OutOfLine {
         let string = match self {

@@ -45,6 +45,7 @@ pub use hash::KeyHasher;
 pub use piccolo_schema::limits::LONG_VALUE_BYTES_MIN;
 pub use policy::Policy;
 pub use prefetch::{prefetch, prefetch_slice};
+pub use shape::OUT_OF_LINE_BYTES_MIN;
 pub use table::{SlotTable, WALK_BITS};
 pub use tables::{Checksum, Listing, Tables};
 

@@ -20,13 +20,15 @@
 //! bytes. Metadata comes last, so that no other offset depends on it, and reading the key and the
 //! value does not need its length.
 //!
-//! A value of [`LONG_VALUE_BYTES_MIN`] or more is stored out of line, with a pointer in its place.
+//! A value of [`OUT_OF_LINE_BYTES_MIN`] or more is stored out of line, with a pointer in its place.
 //! So is a string that grows in place, whose length is then stored only with the string.
 //!
 //! The top bit of the widest lengths marks a collection. A large collection is stored out of line.
 
-use piccolo_schema::limits::LONG_VALUE_BYTES_MIN;
 use piccolo_schema::limits::{KEY_BYTES_MAX, META_BYTES_MAX, VALUE_BYTES_MAX};
+
+/// A value of at least this size has its own allocation, which replies can share.
+pub const OUT_OF_LINE_BYTES_MIN: usize = 32 << 10;
 
 const VERSION_BYTES: usize = 8;
 const EXPIRES_BYTES: usize = 8;
@@ -156,7 +158,7 @@ impl Shape {
     /// Whether the value is stored out of line, with a pointer in its place.
     #[inline]
     pub(super) fn is_out_of_line(self) -> bool {
-        self.value_bytes >= LONG_VALUE_BYTES_MIN
+        self.value_bytes >= OUT_OF_LINE_BYTES_MIN
     }
 
     /// The end of the entry or, if there is metadata, the offset of its length.

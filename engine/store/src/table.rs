@@ -140,7 +140,7 @@ impl SlotTable {
     }
 
     /// The string under `key`, if it is stored out of line, as it always is from
-    /// [`LONG_VALUE_BYTES_MIN`](super::LONG_VALUE_BYTES_MIN) on.
+    /// [`OUT_OF_LINE_BYTES_MIN`](super::OUT_OF_LINE_BYTES_MIN) on.
     pub fn long_value(&self, hash: u64, key: &[u8]) -> Option<&LongValue> {
         self.parts.part(hash).handle(hash, key)?.out_of_line()?.as_long_string()
     }

@@ -158,6 +158,27 @@ impl Clients {
         self.connections.mark_ready(connection_id);
     }
 
+    /// As [`Self::on_received`] for what `read` appends to the inbox, if that takes a direct read.
+    pub(crate) fn receive_directly<R>(
+        &mut self,
+        context: &mut Context,
+        connection_id: ConnectionId,
+        read: impl FnOnce(&mut Vec<u8>) -> R,
+    ) -> Option<R> {
+        let connection = self.connections.get_mut(connection_id)?;
+        if connection.cut_off_at.is_some() || connection.session.not_reading_since.is_some() {
+            return None;
+        }
+        let before = connection.inbox.len();
+        let result = read(connection.inbox.direct_read_buffer()?);
+        connection.inbox.end_direct_read();
+        let bytes = connection.inbox.len() - before;
+        context.counters.received_bytes[connection.proto() as usize] += bytes as u64;
+        // Even without new bytes: the parser tells the inbox again what to expect.
+        self.connections.mark_ready(connection_id);
+        Some(result)
+    }
+
     /// The next connection with output that is not corked. Each connection is returned once.
     #[inline]
     pub(crate) fn next_with_output(&mut self, now: Moment) -> Option<ConnectionId> {

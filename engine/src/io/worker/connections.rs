@@ -20,8 +20,11 @@ use crate::tls::NodeTls;
 /// How long a client that is closed for lack of a quorum may take to read its last replies.
 const QUORUM_LOSS_LINGER_TIME: Duration = Duration::from_mins(1);
 
-/// Maximum bytes read from one connection per turn.
+/// Maximum bytes read from one connection per turn, except straight into its buffer.
 const CONNECTION_READ_BYTES_MAX: usize = 64 << 10;
+
+/// After a read of this size, the shard is asked whether to read straight into its buffer.
+const LARGE_READ_BYTES_MIN: usize = 4 << 10;
 
 /// Read budget of all connections per turn: eight full reads may each need a new huge page, which
 /// takes some 0.5 ms.
@@ -31,7 +34,12 @@ const TOTAL_READ_BYTES_PER_TURN_MAX: usize = 512 << 10;
 /// ms.
 const CONNECTION_WRITE_BYTES_MAX: usize = 256 << 10;
 
-/// Write budget of all clients per turn, some 0.2 ms. [`CONNECTION_WRITE_BYTES_MIN`] may exceed it.
+/// A shared value and the bytes around it are sent in one write up to this size, because each write
+/// also costs an acknowledgment and a wakeup of the client.
+const VECTORED_WRITE_BYTES_MAX: usize = 1 << 20;
+
+/// Write budget of all clients per turn, some 0.2 ms. [`CONNECTION_WRITE_BYTES_MIN`] and one
+/// vectored write may exceed it.
 const TOTAL_WRITE_BYTES_PER_TURN_MAX: usize = 1 << 20;
 
 /// Bytes that each client is sent even after the budget is used up: enough for typical replies.
@@ -143,6 +151,9 @@ impl Connections {
             self.sockets.resize_with(index + 1, || None);
         }
         self.handshakes.on_opened(&mut socket);
+        if socket.is_clear_text() {
+            shard.use_vectored_writes(connection_id);
+        }
         self.sockets[index] = Some(socket);
     }
 
@@ -175,10 +186,19 @@ impl Connections {
             return false;
         }
         let wanted = shard.read_capacity(connection_id).min(CONNECTION_READ_BYTES_MAX);
-        let result = match wanted {
-            0 if socket.tcp.read_closed && shard.wants_early_eof(connection_id) => ReadResult::Eof,
-            0 => return true,
-            _ => match socket.read(&mut self.buffer[..wanted], &mut self.ciphertext) {
+        let direct =
+            if socket.has_large_input && wanted > 0 { socket.read_directly(shard) } else { None };
+        let result = match (direct, wanted) {
+            (Some(ReadResult::Bytes(bytes)), _) => {
+                *budget = budget.saturating_sub(bytes);
+                return socket.tcp.readable;
+            }
+            (Some(result), _) => result,
+            (None, 0) if socket.tcp.read_closed && shard.wants_early_eof(connection_id) => {
+                ReadResult::Eof
+            }
+            (None, 0) => return true,
+            (None, _) => match socket.read(&mut self.buffer[..wanted], &mut self.ciphertext) {
                 Some(result) => result,
                 None => return self.advance_handshake(shard, connection_id, budget),
             },
@@ -187,6 +207,7 @@ impl Connections {
             ReadResult::Bytes(bytes) => {
                 let (more, is_link) = (socket.tcp.readable, socket.is_peer_link);
                 *budget = budget.saturating_sub(bytes);
+                socket.has_large_input = bytes >= LARGE_READ_BYTES_MIN;
                 // Requests from peers are executed at once, so they need a time read after they
                 // arrived. Those of clients are executed later in the turn.
                 if is_link {
@@ -231,6 +252,9 @@ impl Connections {
             Progress::Done { user } => {
                 if matches!(socket.layer, Layer::Tls(_)) && !socket.is_peer_link {
                     shard.keep_small_buffers(connection_id);
+                }
+                if socket.is_clear_text() {
+                    shard.use_vectored_writes(connection_id);
                 }
                 if let Some(user) = user {
                     shard.authenticate_by_certificate(socket.id, user.as_bytes());
@@ -294,7 +318,14 @@ impl Connections {
         let bytes_max = if socket.is_peer_link { usize::MAX } else { bytes_max };
         let mut written = 0;
         loop {
-            let output = shard.output(connection_id);
+            let [output, second, third] = shard.output_slices(connection_id);
+            if !second.is_empty()
+                && socket.is_clear_text()
+                && output.len() + second.len() + third.len() <= VECTORED_WRITE_BYTES_MAX
+            {
+                let has_budget = bytes_max - written > CONNECTION_WRITE_BYTES_MIN;
+                return written + self.write_vectored(shard, connection_id, has_budget);
+            }
             let chunk_len = output.len().min(bytes_max - written);
             let taken = socket.write(&output[..chunk_len], &mut self.ciphertext);
             let Some(bytes) = taken.filter(|bytes| !shard.sent(connection_id, *bytes)) else {
@@ -311,6 +342,34 @@ impl Connections {
                 return written;
             }
         }
+    }
+
+    /// As [`Self::write`], for a shared value and the bytes around it. Without a budget, they all
+    /// wait for the next turn.
+    #[cold]
+    fn write_vectored(
+        &mut self,
+        shard: &mut Shard,
+        connection_id: ConnectionId,
+        has_budget: bool,
+    ) -> usize {
+        let Some(socket) = &mut self.sockets[connection_id.index as usize] else { return 0 };
+        let slices = shard.output_slices(connection_id);
+        let taken = if has_budget { socket.tcp.write_vectored(slices) } else { Some(0) };
+        let (mut left, mut must_close) = (taken.unwrap_or(0), taken.is_none());
+        for len in slices.map(<[u8]>::len) {
+            if let bytes @ 1.. = len.min(left) {
+                must_close |= shard.sent(connection_id, bytes);
+                left -= bytes;
+            }
+        }
+        if must_close {
+            self.close_and_notify_shard(shard, connection_id);
+        } else if socket.tcp.writable && !shard.output(connection_id).is_empty() {
+            socket.is_write_queued = true;
+            self.write_queue.push(connection_id);
+        }
+        taken.unwrap_or(0)
     }
 
     /// Closes a connection and notifies the shard.

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 
 use mio::net::TcpStream;
-use piccolo_core::shard::ConnectionId;
+use piccolo_core::shard::{ConnectionId, Shard};
 use piccolo_schema::time::Moment;
 
 use super::tcp::{ReadResult, Tcp};
@@ -23,6 +23,8 @@ pub(super) struct Socket {
     pub(super) is_peer_link: bool,
     /// It is queued for a write at the end of this turn or the next.
     pub(super) is_write_queued: bool,
+    /// Its last read suggests that it sends large commands.
+    pub(super) has_large_input: bool,
     /// The `connect` is still in progress.
     pub(super) connecting: bool,
 }
@@ -55,12 +57,17 @@ impl Socket {
             handshake_deadline: Moment::NEVER,
             is_peer_link,
             is_write_queued: false,
+            has_large_input: false,
             connecting,
         }
     }
 
     pub(super) fn port(&self) -> Port {
         if self.is_peer_link { Port::Peer } else { Port::Client }
+    }
+
+    pub(super) fn is_clear_text(&self) -> bool {
+        matches!(self.layer, Layer::Clear { .. })
     }
 
     pub(super) fn finish_handshake(&mut self) {
@@ -79,6 +86,16 @@ impl Socket {
             Layer::Tls(stream) => Some(stream.read(&mut self.tcp, buffer, scratch)),
             Layer::Handshaking(_) | Layer::Undecided => None,
         }
+    }
+
+    /// Reads straight into the shard's buffer for this connection, if it offers one. Not once the
+    /// other side has closed, when EOF must follow the input at once.
+    #[cold]
+    pub(super) fn read_directly(&mut self, shard: &mut Shard) -> Option<ReadResult> {
+        if self.tcp.read_closed || !self.is_clear_text() {
+            return None;
+        }
+        shard.receive_directly(self.id, |buffer| self.tcp.read_appending(buffer))
     }
 
     /// Whether only EOF is left to read, after a read that did or did not fill its buffer.

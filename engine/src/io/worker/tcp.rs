@@ -1,12 +1,13 @@
 //! The non-blocking TCP sockets of a shard's thread. Reads and writes bypass libc, which makes each
 //! call a cancellation point in a multithreaded program.
 
-use std::io;
+use std::io::{self, IoSlice};
 use std::time::Duration;
 
 use mio::net::TcpStream;
+use rustix::buffer::spare_capacity;
 use rustix::io::Errno;
-use rustix::net::{RecvFlags, SendFlags, recv, send};
+use rustix::net::{RecvFlags, SendAncillaryBuffer, SendFlags, recv, send, sendmsg};
 use socket2::SockRef;
 
 /// Idle time before TCP keepalive probes start.
@@ -76,14 +77,30 @@ impl Tcp {
     /// Reads available bytes into `buffer`. A short read means that the socket is drained. Updates
     /// `readable` and `at_eof`.
     pub(super) fn read(&mut self, buffer: &mut [u8]) -> ReadResult {
+        self.read_with(buffer.len(), |stream| Ok(recv(stream, &mut *buffer, RecvFlags::empty())?.0))
+    }
+
+    /// As [`Self::read`], into the spare capacity of `buffer`, which must have some.
+    pub(super) fn read_appending(&mut self, buffer: &mut Vec<u8>) -> ReadResult {
+        self.read_with(buffer.capacity() - buffer.len(), |stream| {
+            Ok(recv(stream, spare_capacity(buffer), RecvFlags::empty())?.0)
+        })
+    }
+
+    #[inline]
+    fn read_with(
+        &mut self,
+        wanted: usize,
+        mut receive: impl FnMut(&TcpStream) -> Result<usize, Errno>,
+    ) -> ReadResult {
         loop {
-            match recv(&self.stream, &mut *buffer, RecvFlags::empty()).map(|(bytes, _)| bytes) {
+            match receive(&self.stream) {
                 Ok(0) => {
                     (self.readable, self.at_eof) = (false, true);
                     return ReadResult::Eof;
                 }
                 Ok(bytes) => {
-                    self.readable = bytes == buffer.len() || self.read_closed;
+                    self.readable = bytes == wanted || self.read_closed;
                     return ReadResult::Bytes(bytes);
                 }
                 Err(Errno::INTR) => {}
@@ -104,6 +121,29 @@ impl Tcp {
             match send(&self.stream, &bytes[written..], SendFlags::NOSIGNAL) {
                 Ok(0) => return None,
                 Ok(more) => written += more,
+                Err(Errno::INTR) => {}
+                Err(Errno::AGAIN) => self.writable = false,
+                Err(_) => return None,
+            }
+        }
+        Some(written)
+    }
+
+    /// As [`Self::write`], for several slices in one system call.
+    pub(super) fn write_vectored(&mut self, slices: [&[u8]; 3]) -> Option<usize> {
+        let (mut rest, mut written) = (&mut slices.map(IoSlice::new)[..], 0);
+        while self.writable && !rest.is_empty() {
+            match sendmsg(
+                &self.stream,
+                rest,
+                &mut SendAncillaryBuffer::default(),
+                SendFlags::NOSIGNAL,
+            ) {
+                Ok(0) => return None,
+                Ok(more) => {
+                    written += more;
+                    IoSlice::advance_slices(&mut rest, more);
+                }
                 Err(Errno::INTR) => {}
                 Err(Errno::AGAIN) => self.writable = false,
                 Err(_) => return None,

@@ -12,6 +12,7 @@ use crate::collection::{Collection, CollectionError, OwnedCollection, SmallBuffe
 use crate::content::{Content, Meta, Value};
 use crate::out_of_line::OutOfLine;
 use crate::raw::EntryHandle;
+use crate::shape::OUT_OF_LINE_BYTES_MIN;
 
 /// A string's value and metadata, held while it moves to another key. A long value is not copied.
 pub(crate) struct SharedString {
@@ -133,6 +134,9 @@ impl SlotTable {
     /// was created stays inside its entry, where it is smaller and faster to read.
     #[inline]
     fn should_keep_buffer(&self, hash: u64, key: &[u8], small: &SmallBuffer) -> bool {
+        if small.packed().len() >= OUT_OF_LINE_BYTES_MIN {
+            return true;
+        }
         small.is_worth_keeping(true)
             && self.parts.part(hash).handle(hash, key).is_some_and(|old| {
                 old.out_of_line().is_some()

@@ -17,6 +17,13 @@ const UPFRONT_RESERVE_BYTES_MAX: usize = 1 << 20;
 /// The capacity reserved for a long command is at most this multiple of the bytes received.
 const GROWTH_FACTOR: usize = 8;
 
+/// A command of at least this size is read straight into the buffer.
+const DIRECT_COMMAND_BYTES_MIN: usize = 16 << 10;
+/// The most that one such read adds, which takes some 0.2 ms.
+const DIRECT_READ_BYTES_MAX: usize = UPFRONT_RESERVE_BYTES_MAX + TRAILING_OPTIONS_RESERVE_BYTES;
+/// The most that it adds beyond the announced bytes. These may be many commands, all to be parsed.
+const DIRECT_READ_AHEAD_BYTES_MAX: usize = 64 << 10;
+
 /// Bytes that were received and are not consumed yet.
 #[derive(Debug, Default)]
 pub(crate) struct Inbox {
@@ -27,6 +34,9 @@ pub(crate) struct Inbox {
     unread_offset: usize,
     /// The first unread command is long and not consumed yet, and capacity is reserved for it.
     has_long_command: bool,
+    /// The least size of the incomplete command or, while the buffer is empty, the size of the last
+    /// command. Only a hint for [`Self::direct_read_buffer`]; zero if unknown.
+    expected_command_bytes: u32,
     /// Capacity that stays allocated while the buffer is empty.
     capacity_kept_when_empty: usize,
     /// Range of the last executed command while it is still in the buffer, for the slow log.
@@ -67,6 +77,36 @@ impl Inbox {
         self.bytes.extend_from_slice(bytes);
     }
 
+    /// The buffer, if a large command is arriving or likely to. The next read should then fill its
+    /// spare capacity, and be followed by [`Self::end_direct_read`].
+    pub(crate) fn direct_read_buffer(&mut self) -> Option<&mut Vec<u8>> {
+        let expected = std::mem::take(&mut self.expected_command_bytes) as usize;
+        if expected < DIRECT_COMMAND_BYTES_MIN {
+            return None;
+        }
+        if self.len() == 0 {
+            self.clear();
+            // A long command needs its exact capacity, so only its start is read at first.
+            self.bytes = Vec::with_capacity(match expected {
+                ..LONG_VALUE_BYTES_MIN => expected + expected / 16,
+                _ => DIRECT_COMMAND_BYTES_MIN,
+            });
+            return Some(&mut self.bytes);
+        }
+        let missing = expected.checked_sub(self.len())?;
+        let spare = self.bytes.capacity() - self.bytes.len();
+        let spare_min = if self.has_long_command { 1 } else { missing.max(1) };
+        let spare_max = DIRECT_READ_BYTES_MAX.min(missing + DIRECT_READ_AHEAD_BYTES_MAX);
+        (spare_min..=spare_max).contains(&spare).then_some(&mut self.bytes)
+    }
+
+    /// Frees the capacity for a large command that has not come.
+    pub(crate) fn end_direct_read(&mut self) {
+        if self.bytes.len() < self.capacity_kept_when_empty && !self.has_long_command {
+            self.bytes.shrink_to(self.capacity_kept_when_empty);
+        }
+    }
+
     /// Whether the first unread command is long.
     pub(crate) fn has_long_command(&self) -> bool {
         self.has_long_command
@@ -87,6 +127,7 @@ impl Inbox {
         }
         self.compact();
         self.has_long_command = bytes >= LONG_VALUE_BYTES_MIN;
+        self.expected_command_bytes = bytes as u32;
         let (received, capacity) = (self.bytes.len(), self.bytes.capacity());
         if received == capacity {
             let allowed = bytes.min(UPFRONT_RESERVE_BYTES_MAX.max(GROWTH_FACTOR * received));
@@ -134,6 +175,7 @@ impl Inbox {
             self.bytes = Vec::from(shared_buffer);
         } else {
             self.bytes = shared_buffer[self.unread_offset..].to_vec();
+            self.expect_size_of_last_command();
             (self.unread_offset, self.last_command_range) = (0, (0, 0));
         }
     }
@@ -147,9 +189,21 @@ impl Inbox {
         if self.unread_offset == self.bytes.len()
             && self.bytes.capacity() > self.capacity_kept_when_empty
         {
-            self.clear();
-            self.bytes.shrink_to(self.capacity_kept_when_empty);
+            self.free_extra_capacity();
         }
+    }
+
+    #[cold]
+    fn free_extra_capacity(&mut self) {
+        self.expect_size_of_last_command();
+        self.clear();
+        // Shrinking would copy the consumed bytes.
+        self.bytes = Vec::with_capacity(self.capacity_kept_when_empty);
+    }
+
+    fn expect_size_of_last_command(&mut self) {
+        self.expected_command_bytes =
+            (self.last_command_range.1 - self.last_command_range.0) as u32;
     }
 
     /// Consumes everything up to the end of the command at `last_range` in the unread bytes.

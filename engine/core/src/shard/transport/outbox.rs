@@ -16,6 +16,8 @@ pub(crate) struct Outbox {
     unsent_offset: usize,
     /// Shared values to send between the owned bytes, in order.
     shared_values: Vec<ValueChunk>,
+    /// Its reader sends [`Self::next_unsent_slices`] in one write.
+    pub(crate) has_vectored_writes: bool,
     /// Capacity that stays allocated while the buffer is empty.
     capacity_kept_when_empty: usize,
 }
@@ -29,7 +31,9 @@ impl Outbox {
     /// A writer that appends a reply without copying long values.
     #[inline]
     pub(crate) fn reply_writer(&mut self, resp3: bool) -> Reply<'_> {
-        Reply::new(&mut self.bytes, resp3).with_chunks(&mut self.shared_values)
+        Reply::new(&mut self.bytes, resp3)
+            .with_chunks(&mut self.shared_values)
+            .with_vectored_writes(self.has_vectored_writes)
     }
 
     /// Appends bytes without copying them.
@@ -75,6 +79,20 @@ impl Outbox {
             None => &self.bytes[self.unsent_offset..],
             Some(chunk) if chunk.at == self.unsent_offset => &chunk.value,
             Some(chunk) => &self.bytes[self.unsent_offset..chunk.at],
+        }
+    }
+
+    /// [`Self::next_unsent_slice`], and what it returns next, up to the second shared value. Empty
+    /// slices come last.
+    #[inline]
+    pub(crate) fn next_unsent_slices(&self) -> [&[u8]; 3] {
+        let [chunk, later @ ..] = &self.shared_values[..] else {
+            return [&self.bytes[self.unsent_offset..], &[], &[]];
+        };
+        let after = &self.bytes[chunk.at..later.first().map_or(self.bytes.len(), |next| next.at)];
+        match &self.bytes[self.unsent_offset..chunk.at] {
+            [] => [&chunk.value, after, &[]],
+            before => [before, &chunk.value, after],
         }
     }
 
@@ -132,6 +150,9 @@ mod tests {
             assert!(outbox.bytes.len() < 100, "nothing is copied");
             while outbox.unsent_bytes() > 0 {
                 let unsent = outbox.next_unsent_slice();
+                let slices = outbox.next_unsent_slices();
+                assert_eq!(slices[0].as_ptr_range(), unsent.as_ptr_range());
+                assert!(part == 1 || expected[sent.len()..].starts_with(&slices.concat()));
                 let bytes = unsent.len().min(part);
                 assert!(bytes > 0);
                 sent.extend_from_slice(&unsent[..bytes]);

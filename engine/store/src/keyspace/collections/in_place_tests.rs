@@ -67,7 +67,8 @@ fn a_growing_small_list_is_copied_only_a_few_times() {
     let ends: [fn(usize) -> usize; 3] = [|_| 0, |len| len, |len| len % 2 * len];
     for (end, copies_max) in ends.into_iter().zip([7, 7, 14]) {
         let mut replicas = Replicas::with_list(20, 30);
-        let push = |len: &usize| replicas.edit(|list| list.insert(end(*len), &[*len as u8; 30])) > 0;
+        let push =
+            |len: &usize| replicas.edit(|list| list.insert(end(*len), &[*len as u8; 30])) > 0;
         let copies = (20..128).filter(push).count();
         assert!(copies <= copies_max && !replicas.read()[0].is_large(), "{copies} copies");
     }
