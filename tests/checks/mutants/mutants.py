@@ -290,7 +290,7 @@ ORDERING = [
            "Admission::InOrder => !local_slot.has_held_requests(),", "Admission::InOrder => true,",
            ordering("a_new_leader_executes_held_requests_before_a_later_one")),
     Mutant("serve held requests in reverse order", SHARD + "replicas/local_slot/request_queue.rs",
-           "self.requests.push_back(", "self.requests.push_front(",
+           "self.requests.push_back(request)", "self.requests.push_front(request)",
            ordering("a_new_leader_executes_held_requests_before_a_later_one")),
     Mutant("a request overtakes a full queue of held requests", SHARD + "slots/serve.rs",
            "while serves && self.resume_oldest_held_request(env, slot_index, true) {}\n"
@@ -414,6 +414,9 @@ TRANSACTIONS = [
     Mutant("a step that takes locks is repeated", SHARD + "protocol/step.rs",
            "=> run.mode != RunMode::Unlocked,", "=> run.mode != run.mode,",
            COMMIT_TESTS),
+    Mutant("an aborted attempt stays in the lock queue", PARTICIPANT + ".rs",
+           "self.cancel_lock_wait(id);", "",
+           unit("core", "aborted_attempts_leave_the_lock_queue")),
     Mutant("abandoned locks stay", PARTICIPANT + ".rs",
            "None if idle_time >= IDLE_LOCK_TIMEOUT => abandoned.push(id),", "",
            COMMIT_TESTS),

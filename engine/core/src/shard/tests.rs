@@ -18,6 +18,7 @@ mod monitor;
 mod node;
 mod ordering;
 mod overdue;
+mod overload;
 mod pipelines;
 mod quorum_loss;
 mod rename;

@@ -45,7 +45,7 @@ pub(crate) enum ClusterError {
          node. The command was executed, including any writes."
     )]
     ReplyDropped,
-    /// The slot has queued the maximum amount of work during a leader transfer.
+    /// The slot's queue of requests, or of attempts that wait for its lock, is full.
     #[error("BUSY too much work is waiting for this slot. Nothing was changed; try again.")]
     Busy,
     /// A transaction has held a lock for as long as the command could wait.

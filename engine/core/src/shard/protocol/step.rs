@@ -18,7 +18,7 @@ use smallvec::{SmallVec, smallvec};
 use super::slot_request::SlotRequest;
 
 /// Identifies one attempt of a transaction in the whole cluster, for all time.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) struct AttemptId(pub(crate) [u8; 26]);
 
 impl AttemptId {

@@ -1,6 +1,7 @@
 //! A shard's state of one slot: its entries, its replica, and the requests and replies that wait.
 
 mod fences;
+mod lock_queue;
 mod request_queue;
 
 use piccolo_ring::group::Group;
@@ -16,7 +17,9 @@ use super::change_feed::ChangeFeed;
 use super::locks::{Admission, SlotLocks};
 use crate::shard::context::members::Members;
 use crate::shard::mesh::work::{Requester, SlotWorkRequest};
+use crate::shard::protocol::step::AttemptId;
 use fences::Fences;
+pub(crate) use request_queue::Queueing;
 use request_queue::{HeldRequest, RequestQueue};
 
 /// A shard's state of one slot. It is small because a shard has thousands, and the fields that
@@ -179,8 +182,9 @@ impl LocalSlot {
         &mut self,
         work: &SlotWorkRequest<'_>,
         requester: Requester,
+        queueing: Queueing,
     ) -> bool {
-        self.transition_state().held_requests.push(work, requester)
+        self.transition_state().held_requests.push(work, requester, queueing)
     }
 
     /// Queues a request that must run again, ahead of all others.
@@ -228,10 +232,25 @@ impl LocalSlot {
         self.take_held_request_at(0)
     }
 
-    /// The held requests, the oldest first.
-    pub(crate) fn held_requests(&self) -> impl Iterator<Item = SlotWorkRequest<'_>> {
-        let held = self.transition_state.iter().flat_map(|it| it.held_requests.iter());
-        held.map(HeldRequest::as_slot_work_request)
+    /// The held requests that [may overtake](Queueing::MayOvertake), with their positions.
+    pub(crate) fn overtaking_requests(&self) -> impl Iterator<Item = (usize, SlotWorkRequest<'_>)> {
+        let held = self.transition_state.iter().flat_map(|it| it.held_requests.overtaking());
+        held.map(|(position, request)| (position, request.as_slot_work_request()))
+    }
+
+    /// Removes and returns a held `Lock` step of this attempt.
+    pub(crate) fn take_lock_step(&mut self, id: AttemptId) -> Option<HeldRequest> {
+        self.transition_state.as_mut()?.held_requests.remove_lock_step(id)
+    }
+
+    /// Removes and returns the newest `Lock` step, if it would have to wait too long.
+    pub(crate) fn take_excess_lock_step(&mut self, now: Moment) -> Option<HeldRequest> {
+        self.transition_state.as_mut()?.held_requests.remove_excess_lock_step(now)
+    }
+
+    /// Whether a further `Lock` step would be refused.
+    pub(crate) fn is_lock_queue_full(&self) -> bool {
+        self.transition_state.as_ref().is_some_and(|it| it.held_requests.is_lock_queue_full())
     }
 
     /// Removes and returns the held request at this position.

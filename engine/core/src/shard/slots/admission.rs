@@ -1,4 +1,5 @@
-//! How messaging changes the order of a slot's requests, where locks have no objection.
+//! Which of a slot's requests may overtake others, and how messaging changes their order where
+//! locks have no objection.
 
 use piccolo_command::footprint::Footprint;
 use piccolo_schema::database::Database;
@@ -7,11 +8,34 @@ use super::Slots;
 use crate::shard::env::ShardEnv;
 use crate::shard::features::blocking::leader::holds;
 use crate::shard::features::messaging::leader::wake_waiters;
-use crate::shard::mesh::work::SlotWorkRequest;
+use crate::shard::mesh::work::{Requester, SlotWorkRequest};
 use crate::shard::protocol::Kind;
 use crate::shard::protocol::internal::Internal;
+use crate::shard::protocol::step::Step;
+use crate::shard::replicas::local_slot::Queueing;
 
 impl Slots {
+    /// Queues a request that cannot run yet. Returns false if its slot's queue is full.
+    #[inline(never)]
+    pub(super) fn hold(
+        &mut self,
+        slot_index: usize,
+        work: &SlotWorkRequest<'_>,
+        requester: Requester,
+    ) -> bool {
+        let queueing = match work.head.kind {
+            Kind::Step => match Step::decode(work.body) {
+                Some(Step::Lock(id)) => Queueing::ForSlotLock(id),
+                Some(Step::Try(_)) => Queueing::InOrder,
+                _ => Queueing::MayOvertake,
+            },
+            Kind::Backup | Kind::Take => Queueing::MayOvertake,
+            _ if self.overtakes_for_messaging(slot_index, work) => Queueing::MayOvertake,
+            _ => Queueing::InOrder,
+        };
+        self.local_slots[slot_index].hold_request(work, requester, queueing)
+    }
+
     /// Whether a request that has just arrived, and needs no locked key, may run now.
     #[inline(never)]
     pub(super) fn is_next_for_messaging(

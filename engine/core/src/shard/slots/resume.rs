@@ -53,6 +53,12 @@ impl Slots {
             }
             return;
         }
+        while serves
+            && let Some(held) =
+                self.local_slots[slot_index].take_excess_lock_step(env.context.now.moment)
+        {
+            env.refuse(held.requester, ClusterError::Busy);
+        }
         while self.resume_oldest_held_request(env, slot_index, serves) {
             if self.is_turn_budget_exhausted() {
                 return self.held_requests.schedule_resume(slot);
@@ -124,14 +130,15 @@ impl Slots {
     /// Executes the first held request that may overtake others. Returns false if there is none.
     fn resume_overtaking_request(&mut self, env: &mut ShardEnv, slot_index: usize) -> bool {
         let local_slot = &self.local_slots[slot_index];
-        let position = local_slot.held_requests().position(|work| {
-            work.head.deadline > env.context.now.moment
+        let position = local_slot.overtaking_requests().find_map(|(position, work)| {
+            let overtakes = work.head.deadline > env.context.now.moment
                 && match local_slot.admission(&work) {
                     Admission::InOrder => self.overtakes_for_messaging(slot_index, &work),
                     admission => admission == Admission::Overtakes,
                 }
                 && !self.feed.must_wait_for_disk(&work)
-                && !local_slot.needs_second_voter_for(&work)
+                && !local_slot.needs_second_voter_for(&work);
+            overtakes.then_some(position)
         });
         let held = position.and_then(|at| self.local_slots[slot_index].take_held_request_at(at));
         held.map(|it| self.execute(env, slot_index, &it.as_slot_work_request(), it.requester))

@@ -75,7 +75,7 @@ impl Slots {
             self.execute(env, slot_index, work, requester);
         } else if self.local_slots[slot_index].accepts_requests() {
             self.held_requests.schedule_resume(work.head.slot);
-            if self.local_slots[slot_index].hold_request(work, requester) {
+            if self.hold(slot_index, work, requester) {
                 return;
             }
             // The queue is full. Drain it rather than refuse a request only to keep the turn short.

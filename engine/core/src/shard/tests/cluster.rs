@@ -243,8 +243,13 @@ impl Cluster {
         self.paused.push(pipe);
     }
 
-    pub(super) fn resume(&mut self, pipe: Pipe) {
+    /// As [`Self::resume`], but the nodes take no turn yet.
+    pub(super) fn unpause(&mut self, pipe: Pipe) {
         self.paused.retain(|paused| *paused != pipe);
+    }
+
+    pub(super) fn resume(&mut self, pipe: Pipe) {
+        self.unpause(pipe);
         self.run();
     }
 

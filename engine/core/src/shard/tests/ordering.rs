@@ -19,6 +19,7 @@ use piccolo_schema::time::{Moment, Now};
 use super::cluster::{A, B, C, Cluster, Connection, KEY, replies, requests, slot};
 use crate::shard::mesh::error::ClusterError;
 use crate::shard::mesh::work::Requester;
+use crate::shard::replicas::local_slot::Queueing;
 use crate::shard::testing::{NO_REQUEST, connect, leader, send_line, serve, work};
 use crate::shard::{LEADER_WAIT_MAX, protocol};
 
@@ -119,10 +120,11 @@ fn a_full_queue_is_executed_before_the_request_that_does_not_fit() {
         [b'1', b'2'].map(|byte| protocol::encode_command(&[b"SET", b"k", &vec![byte; 33 << 20]]));
     let (slot_index, requester) =
         (shard.slots.slot_index(slot()), Requester { shard: 0, address: NO_REQUEST });
-    assert!(
-        shard.slots.local_slots[slot_index]
-            .hold_request(&work(b"k", RequestKind::Command, &first), requester)
-    );
+    assert!(shard.slots.local_slots[slot_index].hold_request(
+        &work(b"k", RequestKind::Command, &first),
+        requester,
+        Queueing::InOrder
+    ));
     serve(&mut shard, NO_REQUEST, &work(b"k", RequestKind::Command, &second));
     shard.turn();
     let client = connect(&mut shard);

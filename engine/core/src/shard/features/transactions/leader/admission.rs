@@ -11,7 +11,6 @@ use super::locks::Locks;
 use crate::shard::mesh::work::SlotWorkRequest;
 use crate::shard::protocol::Kind;
 use crate::shard::protocol::step::{AttemptId, LOST, Run, RunMode, Step};
-use crate::shard::replicas::local_slot::LocalSlot;
 use crate::shard::replicas::locks::{Admission, SlotLocks};
 
 impl SlotLocks for Locks {
@@ -57,12 +56,7 @@ impl Participant<'_> {
     /// Refuses the held `Lock` steps of an attempt that has ended. Nobody would release their
     /// locks.
     pub(super) fn cancel_lock_wait(&mut self, id: AttemptId) {
-        let local_slot = &mut self.replicas.local_slots[self.slot_index];
-        let is_own = |work: SlotWorkRequest<'_>| {
-            work.head.kind == Kind::Step && Step::decode(work.body) == Some(Step::Lock(id))
-        };
-        let find = |local_slot: &LocalSlot| local_slot.held_requests().position(is_own);
-        while let Some(held) = find(local_slot).and_then(|at| local_slot.take_held_request_at(at)) {
+        while let Some(held) = self.local_slot().take_lock_step(id) {
             self.env.reply(held.requester, LOST);
         }
     }

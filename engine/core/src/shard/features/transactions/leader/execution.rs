@@ -24,6 +24,7 @@ use crate::shard::context::Context;
 use crate::shard::context::memory::MemoryLimit;
 use crate::shard::features::blocking::leader::holds::is_held;
 use crate::shard::features::messaging::leader::wake_waiters;
+use crate::shard::mesh::error::ClusterError;
 use crate::shard::mesh::too_long;
 use crate::shard::mesh::work::Requester;
 use crate::shard::protocol::Kind;
@@ -146,7 +147,9 @@ impl Participant<'_> {
         if mode != RunMode::Unlocked
             && let Err(answer) = self.lock((id, number), &footprint)
         {
-            return answer.into();
+            // Spares the coordinator an abort and a `Lock` step, which would be refused.
+            let is_busy = answer == CONFLICT && self.local_slot().is_lock_queue_full();
+            return if is_busy { ClusterError::Busy.reply() } else { answer.into() };
         }
         let report = time.map(|time| self.time_report(&footprint, time));
         let mut reply = std::mem::take(&mut self.replicas.scratch.reply);
