@@ -1,5 +1,7 @@
 //! Applies change records to a slot's tables, on a follower or during WAL replay.
 
+mod staged;
+
 use bytes::Bytes;
 use piccolo_schema::database::Database;
 use piccolo_schema::lender::Lender;
@@ -7,6 +9,7 @@ use piccolo_schema::lender::Lender;
 use super::collection::{Editor, OwnedCollection};
 use super::record::{self, Alter, Patch, Record, Rename};
 use super::{KeyHasher, LONG_VALUE_BYTES_MIN, SlotTable, Tables};
+pub use staged::StagedChange;
 
 /// Applies records to a slot. Cleared tables are added to `cleared`, to be freed lazily. A value
 /// that makes up nearly all of the buffer is not copied. Returns whether any record is a rename.

@@ -31,7 +31,7 @@ pub struct Tables {
     /// Set when a collection is stored, and not cleared when it is deleted.
     had_collections: bool,
     /// Likewise for a hash in which a field has an expiry time.
-    had_field_expiry: bool,
+    pub(crate) had_field_expiry: bool,
     /// The table of the selected database.
     pub selected: SlotTable,
     /// The WATCH records of this slot's absent keys and streams.

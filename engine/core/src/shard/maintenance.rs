@@ -217,6 +217,9 @@ impl Maintenance {
         if now >= slots.diff_applications.next_step_at {
             slots.continue_diffs(env);
         }
+        if !slots.large_changes.is_empty() {
+            slots.continue_large_changes(env);
+        }
         if now >= self.defrag.next_step_at {
             self.defrag.step(slots, &env.context);
         }
@@ -274,6 +277,7 @@ impl Maintenance {
         if has_more_work
             || !slots.pending_checks.needs_recount.is_empty()
             || slots.has_dropped_tables()
+            || !slots.large_changes.is_empty()
         {
             return now;
         }

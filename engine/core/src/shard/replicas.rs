@@ -23,6 +23,7 @@ pub(crate) mod eviction;
 pub(crate) mod fast_path;
 mod groups;
 mod held_requests;
+mod large_changes;
 mod late_voters;
 mod lazy_free;
 pub(crate) mod local_slot;
@@ -55,6 +56,7 @@ use diffs::{DiffApplications, IncomingDiffs};
 use eviction::Eviction;
 use groups::DroppedReplicas;
 use held_requests::HeldRequests;
+use large_changes::LargeChanges;
 use late_voters::LateVoters;
 use lazy_free::LazyFree;
 use local_slot::LocalSlot;
@@ -102,6 +104,8 @@ pub(crate) struct Replicas<O> {
     diffs: IncomingDiffs,
     /// The complete diffs that are being applied.
     pub(crate) diff_applications: DiffApplications,
+    /// The appends that wait while a large change is staged.
+    pub(crate) large_changes: LargeChanges,
     /// The slots whose replica here is [damaged](damage).
     pub(crate) damaged: SlotSet,
     /// The slots that differed from their leader after a diff, until the scrub has queried them.
@@ -141,6 +145,7 @@ impl<O: Observer> Replicas<O> {
             refuses_snapshots_until: BTreeMap::new(),
             diffs: IncomingDiffs::default(),
             diff_applications: DiffApplications::default(),
+            large_changes: LargeChanges::default(),
             damaged: SlotSet::default(),
             awaiting_scrub: SlotSet::default(),
             unverified: SlotSet::default(),

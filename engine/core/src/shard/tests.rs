@@ -7,6 +7,7 @@ mod damage;
 mod failover;
 mod functions;
 mod keyspace;
+mod large_changes;
 mod large_values;
 mod leader_change;
 mod locator;

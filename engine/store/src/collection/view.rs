@@ -33,7 +33,7 @@ pub struct Collection<'a> {
     /// The fields of a large hash that have expired by this time are hidden.
     now: UnixMillis,
     /// The paged representation; `None` if the collection is small.
-    pub(super) large: Option<&'a LargeCollection>,
+    pub(crate) large: Option<&'a LargeCollection>,
 }
 
 impl<'a> Collection<'a> {

@@ -76,11 +76,16 @@ impl<O: Observer> Replicas<O> {
             _ if self.diff_applications.contains(slot) => {
                 self.diff_applications.defer(from, message);
             }
+            Body::Append { ref changes, .. } if self.large_changes.may_delay(changes) => {
+                self.delay_or_deliver_append(env, from, message, info);
+            }
             Body::Open { snapshot, .. } => {
+                self.large_changes.discard(slot);
                 self.deliver_message(env, from, message, info);
                 self.on_snapshot_opened(env, slot, snapshot);
             }
             Body::Piece { .. } | Body::Close { .. } => {
+                self.large_changes.discard(slot);
                 self.refuse_unusable_diff(env, slot);
                 self.deliver_message(env, from, message, info);
                 self.continue_diff(env, slot);

@@ -160,7 +160,10 @@ impl<O: Observer> Replicas<O> {
         let has_rename = local_slot.table.modify_and_update_totals(
             &mut context.counters.entry_and_byte_totals,
             slot,
-            |table| apply(table, context.hasher, records, &mut self.lazy_free.tables),
+            |table| match self.large_changes.ready.take() {
+                Some(staged) => staged.apply(table, context.hasher, &mut self.lazy_free.tables),
+                None => apply(table, context.hasher, records, &mut self.lazy_free.tables),
+            },
         )?;
         local_slot.update_group_size();
         if let Some(disk) = &mut self.feed.disk {
