@@ -8,6 +8,7 @@ mod databases;
 mod disks;
 mod durable_voters;
 mod followers;
+mod overload;
 mod pipelines;
 mod quorum;
 mod timing;
