@@ -11,6 +11,7 @@ mod followers;
 mod overload;
 mod pipelines;
 mod quorum;
+mod round_trips;
 mod timing;
 
 use std::ops::Range;
