@@ -122,6 +122,9 @@ pub const HELD_KEYS: u64 = 1 << 40;
 /// The node runs the steps of a transaction at the time that its coordinator has chosen.
 pub const TRANSACTION_TIME: u64 = 1 << 41;
 
+/// The node runs batches of transactions: it knows `Submit`, and the conditions of `Try` and `Run`.
+pub const TRANSACTION_BATCHES: u64 = 1 << 45;
+
 /// The node can keep a transaction's locks until its messages are published.
 pub const ORDERED_MESSAGES: u64 = 1 << 42;
 
@@ -165,6 +168,7 @@ pub const SUPPORTED: u64 = DATABASES
     | MESSAGING
     | HELD_KEYS
     | TRANSACTION_TIME
+    | TRANSACTION_BATCHES
     | ORDERED_MESSAGES
     | PACKED_BATCHES
     | TRANSACTIONS;

@@ -23,6 +23,8 @@ use crate::shard::features::backup::leader::{Backups, tick_backups};
 use crate::shard::features::leader::Replicas;
 use crate::shard::features::messaging::leader::ClientsRequest;
 use crate::shard::features::scripts::leader::LibraryLeases;
+use crate::shard::features::transactions::leader::sequences::Sequences;
+use crate::shard::features::transactions::leader::submissions::Submissions;
 use crate::shard::features::transactions::leader::{Participants, Unresolved};
 use crate::shard::mesh::work::DEADLINE;
 use subscriber_lookups::SubscriberLookups;
@@ -44,6 +46,8 @@ pub(crate) struct Slots {
     pub(crate) subscriber_lookups: Box<SubscriberLookups>,
     /// This shard's state as a participant in transactions across slots.
     participants: Participants,
+    pub(crate) submissions: Box<Submissions>,
+    sequences: Box<Sequences>,
     backups: Backups,
     /// The timeout of requests: `--leader-wait`.
     pub(crate) leader_wait: Duration,
@@ -67,6 +71,8 @@ impl Slots {
             library_leases: Box::default(),
             subscriber_lookups: Box::default(),
             participants: Participants::default(),
+            submissions: Box::default(),
+            sequences: Box::default(),
             backups: Backups::default(),
             leader_wait: DEADLINE,
         }
@@ -80,6 +86,8 @@ impl Slots {
 
     /// Releases abandoned locks, and returns the intents and decisions that need resolving.
     pub(crate) fn tick_transactions(&mut self, env: &mut ShardEnv) -> Vec<Unresolved> {
+        self.submissions.return_expired(env);
+        self.sequences.remove_expired(env.context.now.moment);
         self.participants.tick(&mut self.replicas, env)
     }
 

@@ -1,6 +1,7 @@
 //! Tests that script several shards together.
 
 mod backup;
+mod batches;
 mod client_list;
 mod cluster;
 mod damage;

@@ -326,9 +326,11 @@ impl SharedCounters {
         [of(&self.received), of(&self.sent)]
     }
 
-    /// The clients and the unfinished pops, for which a stopping node waits before it exits.
+    /// The clients, unfinished pops and group commits, for which a stopping node waits.
     pub fn unfinished_work(&self) -> u64 {
-        self.connections.get() + self.messaging.unfinished_pops.get()
+        self.connections.get()
+            + self.messaging.unfinished_pops.get()
+            + self.transactions.hot_slots.get()
     }
 
     /// The node's users, if these are the counters of its first shard.

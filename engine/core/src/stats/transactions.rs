@@ -12,6 +12,14 @@ pub struct TransactionGauges {
     pub aborted: Gauge,
     /// Transactions whose outcome this shard, their coordinator, has not learned.
     pub unknown: Gauge,
+    /// Slots for which this shard runs a group commit now.
+    pub hot_slots: Gauge,
+    /// Batches of transactions that have waited for a hot slot of this shard.
+    pub hot_slot_batches: BatchGauges,
+    /// Batches of one connection's transactions in several slots.
+    pub pipeline_batches: BatchGauges,
+    /// Batches of one connection's scripts and transactions in one slot.
+    pub sequences: BatchGauges,
     /// Attempts that were repeated because another transaction had locked a key.
     pub conflict_retries: Gauge,
     /// Attempts that were repeated because a lock was lost.
@@ -20,4 +28,23 @@ pub struct TransactionGauges {
     pub lock_waits: Gauge,
     /// Slots of this shard in which a transaction holds locks now.
     pub locked_slots: Gauge,
+}
+
+/// The executed batches of one kind that had at least two members.
+#[derive(Debug, Default)]
+#[non_exhaustive]
+pub struct BatchGauges {
+    /// The number of batches.
+    pub batches: Gauge,
+    /// The number of transactions and scripts in them.
+    pub members: Gauge,
+}
+
+impl BatchGauges {
+    pub(crate) fn count(&self, member_count: usize) {
+        if member_count > 1 {
+            self.batches.add(1);
+            self.members.add(member_count as u64);
+        }
+    }
 }

@@ -441,6 +441,23 @@ fn add_transaction_metrics(shards: &[SharedCounters], out: &mut Families) {
     let unknown = sum(shards, |it| &it.transactions.unknown);
     out.counter("piccolo_transactions_total", "Transactions across slots that this node has run.")
         .set_by("outcome", [("committed", committed), ("aborted", aborted), ("unknown", unknown)]);
+    out.counter("piccolo_transaction_batches_total", "Batches of transactions or scripts.").set_by(
+        "kind",
+        [
+            ("hot_slot", sum(shards, |it| &it.transactions.hot_slot_batches.batches)),
+            ("pipeline", sum(shards, |it| &it.transactions.pipeline_batches.batches)),
+            ("sequence", sum(shards, |it| &it.transactions.sequences.batches)),
+        ],
+    );
+    out.counter("piccolo_transaction_batch_members_total", "Transactions and scripts in batches.")
+        .set_by(
+            "kind",
+            [
+                ("hot_slot", sum(shards, |it| &it.transactions.hot_slot_batches.members)),
+                ("pipeline", sum(shards, |it| &it.transactions.pipeline_batches.members)),
+                ("sequence", sum(shards, |it| &it.transactions.sequences.members)),
+            ],
+        );
     let conflict = sum(shards, |it| &it.transactions.conflict_retries);
     let lost_lock = sum(shards, |it| &it.transactions.lost_lock_retries);
     out.counter("piccolo_transaction_retries_total", "Attempts that were repeated.")

@@ -36,7 +36,7 @@ pub(crate) struct Backpressure {
     /// Limits the memory of long commands that are still being received.
     pub(super) input_limiter: InputLimiter,
     /// The active pause of commands: by CLIENT PAUSE, or while the disk is behind.
-    pub(super) pause: Option<ClientPause>,
+    pub(crate) pause: Option<ClientPause>,
 }
 
 impl Backpressure {

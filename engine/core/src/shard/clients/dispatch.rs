@@ -242,6 +242,10 @@ impl Clients {
         let (listener_kind, database) =
             (session.listener_kind, session.database_for_next_command());
         let is_queued = session.queues(command);
+        if session.batch.as_ref().is_some_and(|batch| !batch.admits(call, is_queued)) {
+            session.pause_until_answered();
+            return Break(DispatchResult::MustWait);
+        }
         if !env.context.members.all_support_databases()
             && databases::needs_databases_feature(command, &call.args)
         {

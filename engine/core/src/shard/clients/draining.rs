@@ -68,7 +68,7 @@ fn has_commands_to_execute(connection: &Connection) -> bool {
     // Otherwise the input is only the start of a command.
     let may_be_complete = *is_in_ready_queue || !connection.accepts_commands();
     let has_input = inbox.len() > 0 && may_be_complete && !is_closing;
-    (has_input || session.replies.has_deferred())
+    (has_input || session.replies.has_deferred() || session.batch.is_some())
         && session.blocked.is_none()
         && session.unsent_pops.is_none()
 }

@@ -122,6 +122,7 @@ impl Clients {
         let (unread, spans) = (inbox.unread(), item.spans_of(spans));
         if session.replies.is_empty()
             || !session.is_in_plain_mode()
+            || session.batch.is_some()
             || session.replies.ready_bytes() + outbox.unsent_bytes() > QUEUED_REPLY_BYTES_MAX
             || matches!(command.place, Place::Script(_))
             || ParsedCommand::has_long_command(std::slice::from_ref(item))

@@ -21,6 +21,7 @@ use crate::shard::context::settings::{PipelineOrder, Settings};
 use crate::shard::features::blocking::returns::UnsentPops;
 use crate::shard::features::messaging::PushState;
 use crate::shard::features::tracking::options::TrackingOptions;
+use crate::shard::features::transactions::pipeline::PipelineBatch;
 use crate::shard::features::transactions::queue::{Transaction, WatchList};
 use crate::shard::features::users::login::Login;
 use crate::stats::calls::CallResult;
@@ -123,6 +124,8 @@ pub(crate) struct Session {
     /// The commands queued since MULTI; `None` outside MULTI.
     pub(crate) transaction: Option<Transaction>,
     pub(crate) watched: WatchList,
+    /// Set while pipelined transactions or scripts run in batches.
+    pub(crate) batch: Option<Box<PipelineBatch>>,
     /// The client's subscriptions and tracking options; `None` while it has neither.
     pub(crate) pushes: Option<Box<PushState>>,
     /// While the client is in a blocking command: the index of its waiter.
@@ -186,6 +189,7 @@ impl Session {
             reply_mode: ReplyMode::On,
             transaction: None,
             watched: WatchList::default(),
+            batch: None,
             pushes: None,
             blocked: None,
             unsent_pops: None,

@@ -5,6 +5,7 @@
 //! | [`multi`], [`queue`] | collect the commands and the watched keys of a connection |
 //! | [`dispatch`] | decides whether they need a coordinator |
 //! | [`coordinator`] | the task that locks the slots and commits in two phases: start here |
+//! | [`member`], [`pipeline`] | what can run in a batch; the members that a connection has sent |
 //! | [`leader`] | a participant: the locks, intents and votes at a slot's leader |
 //! | [`exec`], [`per_slot`], [`local`] | EXEC without a coordinator |
 
@@ -13,6 +14,8 @@ pub(crate) mod dispatch;
 pub(crate) mod exec;
 pub(crate) mod leader;
 pub(crate) mod local;
+pub(crate) mod member;
 pub(crate) mod multi;
 pub(crate) mod per_slot;
+pub(crate) mod pipeline;
 pub(crate) mod queue;

@@ -126,15 +126,17 @@ pub(crate) enum ReturnAddress {
     Link(ConnectionId, u64),
     /// To the Pub/Sub messages that wait for a commit before they are delivered, under this key.
     Publication(usize),
+    /// To a new task, which commits the transactions that were submitted to this slot.
+    GroupCommit(Slot),
 }
 
 impl ReturnAddress {
-    /// The requester's id for the request; 0 for a publication.
+    /// The requester's id for the request; 0 if it has none.
     #[inline]
     pub(crate) fn request_id(self) -> u64 {
         match self {
             Self::Own(id) | Self::Link(_, id) => id,
-            Self::Publication(_) => 0,
+            Self::Publication(_) | Self::GroupCommit(_) => 0,
         }
     }
 }

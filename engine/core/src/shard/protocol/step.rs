@@ -63,6 +63,25 @@ pub(crate) struct Commands<'a> {
     pub(crate) format: ReplyFormat,
     /// The commands, encoded in RESP.
     pub(crate) body: &'a [u8],
+    pub(crate) condition: Condition,
+}
+
+/// When a leader executes [`Commands`]. Otherwise it answers [`SKIPPED`].
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Condition {
+    Always,
+    /// For a `Run`: no client is blocked on keys of only this slot.
+    NoBlockedClient,
+    /// For a `Try`: this leader has executed all earlier steps of the sequence.
+    InSequence(SequencePosition),
+}
+
+/// The place of a `Try` among several that are sent at once, and must take effect in order.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct SequencePosition {
+    pub(crate) id: AttemptId,
+    pub(crate) index: u32,
+    pub(crate) count: u32,
 }
 
 /// How a reply is encoded: in which RESP version, and whether for a script or a client.
@@ -149,6 +168,9 @@ impl TimeReport {
 pub(crate) enum Step<'a> {
     /// Executes commands as usual, but answers [`NEEDS_OTHER_SLOTS`] if a script leaves the slot.
     Try(Commands<'a>),
+    /// Has the leader coordinate a whole transaction, in a batch with others that need its slot.
+    /// The answer is a [`Submitted`], [`SKIPPED`] or an error.
+    Submit(Commands<'a>),
     /// Executes commands without changing the slot. Never waits for a lock.
     Run(Run<'a>),
     /// Waits until the whole slot can be locked. Always has the number 0.
@@ -192,6 +214,34 @@ pub(crate) const WROTE_PREFIX: &[u8] = b"+WROTE\r\n";
 /// The answer to a [`Step::Try`] that has changed nothing. No script can return a reply of its
 /// type.
 pub(crate) const NEEDS_OTHER_SLOTS: &[u8] = b"!5\r\nSLOTS\r\n";
+/// The commands were not executed, and never will be. No script can return this reply either.
+pub(crate) const SKIPPED: &[u8] = b"!7\r\nSKIPPED\r\n";
+
+/// The answer to a [`Step::Submit`] whose batch has committed.
+#[derive(Debug)]
+pub(crate) struct Submitted<'a> {
+    /// The slots for which transactions compete.
+    pub(crate) hot_slots: Vec<Slot>,
+    /// The reply to EXEC.
+    pub(crate) reply: &'a [u8],
+}
+
+impl<'a> Submitted<'a> {
+    pub(crate) fn encode(hot_slots: &[Slot], reply: &[u8]) -> Vec<u8> {
+        let numbers: Vec<u8> = hot_slots.iter().flat_map(|it| it.number().to_le_bytes()).collect();
+        let mut answer = Vec::new();
+        Reply::new(&mut answer, false).bulk(&numbers);
+        answer.extend_from_slice(reply);
+        answer
+    }
+
+    pub(crate) fn decode(answer: &'a [u8]) -> Option<Self> {
+        let (numbers, reply) = answer.split_at(value::skip(answer).ok()??);
+        let numbers = value::bulk(numbers)?.as_chunks().0.iter();
+        let hot_slots = numbers.filter_map(|it| Slot::new(u16::from_le_bytes(*it))).collect();
+        Some(Self { hot_slots, reply })
+    }
+}
 
 /// The encoded starts of `TXN.STEP` and of `TXN.WRITE`, which marks a step that may add data.
 pub(super) const REQUEST_PREFIXES: [&[u8]; 2] =
@@ -199,6 +249,7 @@ pub(super) const REQUEST_PREFIXES: [&[u8]; 2] =
 /// Extra capacity for an encoded step, so that writing its last word does not reallocate.
 /// [`Reply::bulk`] reserves more than it writes.
 const SPARE_BYTES: usize = 32;
+const NO_ID: AttemptId = AttemptId([0; 26]);
 const KINDS_BY_WIRE_INDEX: [RequestKind; 3] =
     [RequestKind::Command, RequestKind::Unit, RequestKind::Sweep];
 const MODES_BY_WIRE_INDEX: [RunMode; 3] = [RunMode::Keep, RunMode::DryRun, RunMode::Unlocked];
@@ -224,8 +275,18 @@ impl<'a> Step<'a> {
 
     /// The [`Self::Try`] for a request.
     pub(crate) fn try_in_slot(request: &SlotRequest<'_>, resp3: bool) -> SlotRequest<'static> {
+        Self::try_if(Condition::Always, request, resp3)
+    }
+
+    /// As [`Self::try_in_slot`], under a condition.
+    pub(crate) fn try_if(
+        condition: Condition,
+        request: &SlotRequest<'_>,
+        resp3: bool,
+    ) -> SlotRequest<'static> {
         let format = ReplyFormat { resp3, is_for_script: false };
-        let step = Step::Try(Commands { kind: request.kind, format, body: &request.body });
+        let step =
+            Step::Try(Commands { kind: request.kind, format, body: &request.body, condition });
         SlotRequest { is_write: request.is_write, ..step.to(request.slot, request.database) }
     }
 
@@ -236,13 +297,17 @@ impl<'a> Step<'a> {
             [kind as u32, format.resp3.into(), format.is_for_script.into()]
         };
         let (name, id, numbers): (&[u8], _, Numbers) = match self {
-            Self::Try(commands) => {
-                (b"try", &AttemptId([0; 26]), of(commands).into_iter().collect())
+            Self::Try(commands @ Commands { condition: Condition::InSequence(at), .. }) => {
+                (b"try", &at.id, of(commands).into_iter().chain([at.index, at.count]).collect())
             }
+            Self::Try(commands) => (b"try", &NO_ID, of(commands).into_iter().collect()),
+            Self::Submit(commands) => (b"submit", &NO_ID, of(commands).into_iter().collect()),
             Self::Run(Run { id, number, mode, ignores_memory, time, commands }) => {
                 let time = time.iter().flat_map(|time| [time.0 as u32, (time.0 >> 32) as u32]);
                 let own = [*number, *mode as u32, (*ignores_memory).into()];
-                (b"run", id, of(commands).into_iter().chain(own).chain(time).collect())
+                let is_batch = commands.condition == Condition::NoBlockedClient;
+                let name: &[u8] = if is_batch { b"run-batch" } else { b"run" };
+                (name, id, of(commands).into_iter().chain(own).chain(time).collect())
             }
             Self::Lock(id) => (b"lock", id, Numbers::new()),
             Self::Renew(id) => (b"renew", id, Numbers::new()),
@@ -266,7 +331,9 @@ impl<'a> Step<'a> {
         let numbers: SmallVec<[u8; 32]> = numbers.into_iter().flat_map(u32::to_le_bytes).collect();
         let adds_data = matches!(self, Self::Try(_) | Self::Prepare { .. } | Self::Commit { .. });
         let commands = match self {
-            Self::Try(commands) | Self::Run(Run { commands, .. }) => commands.body,
+            Self::Try(commands) | Self::Submit(commands) | Self::Run(Run { commands, .. }) => {
+                commands.body
+            }
             _ => &[],
         };
         let (prefix, words) = (REQUEST_PREFIXES[usize::from(adds_data)], [name, &id.0, &numbers]);
@@ -279,7 +346,7 @@ impl<'a> Step<'a> {
         }
         body.extend_from_slice(commands);
         // The forwarder repeats any other step whose answer is lost, unless it takes locks.
-        let is_write = matches!(self, Self::Try(_) | Self::Commit { .. });
+        let is_write = matches!(self, Self::Try(_) | Self::Submit(_) | Self::Commit { .. });
         let (kind, body) = (RequestKind::Sweep, body.into());
         SlotRequest { task_part_id: 0, slot, database, kind, is_write, body }
     }
@@ -295,11 +362,22 @@ impl<'a> Step<'a> {
         let slot = |number: &u32| Slot::new((*number).try_into().ok()?);
         let commands = |kind: u32, resp3, is_for_script| {
             let format = ReplyFormat { resp3: resp3 == 1, is_for_script: is_for_script == 1 };
-            Some(Commands { kind: *KINDS_BY_WIRE_INDEX.get(kind as usize)?, format, body: rest })
+            let kind = *KINDS_BY_WIRE_INDEX.get(kind as usize)?;
+            let condition =
+                if name == b"run-batch" { Condition::NoBlockedClient } else { Condition::Always };
+            Some(Commands { kind, format, body: rest, condition })
         };
         Some(match (name, &numbers[..]) {
             (b"try", &[kind, resp3, script]) => Self::Try(commands(kind, resp3, script)?),
-            (b"run", &[kind, resp3, script, number, mode, memory, ref time @ ..]) => {
+            (b"try", &[kind, resp3, script, index, count]) if index < count => {
+                let condition = Condition::InSequence(SequencePosition { id, index, count });
+                Self::Try(Commands { condition, ..commands(kind, resp3, script)? })
+            }
+            (b"submit", &[kind, resp3, script]) => Self::Submit(commands(kind, resp3, script)?),
+            (
+                b"run" | b"run-batch",
+                &[kind, resp3, script, number, mode, memory, ref time @ ..],
+            ) => {
                 let time = match *time {
                     [] => None,
                     [low, high] => Some(UnixMillis(u64::from(high) << 32 | u64::from(low))),
@@ -340,7 +418,13 @@ mod tests {
     fn each_step_decodes_to_what_was_encoded() {
         let (id, slot) = (AttemptId::new(NodeId(7), 2, 9), Slot::new(5).unwrap());
         let format = ReplyFormat { resp3: false, is_for_script: true };
-        let commands = Commands { kind: RequestKind::Unit, format, body: b"*1\r\n$1\r\nx\r\n" };
+        let commands = Commands {
+            kind: RequestKind::Unit,
+            format,
+            body: b"*1\r\n$1\r\nx\r\n",
+            condition: Condition::Always,
+        };
+        let with = |condition| Commands { condition, ..commands };
         assert_eq!(id.node(), NodeId(7));
         let run = Run {
             id,
@@ -352,7 +436,10 @@ mod tests {
         };
         for step in [
             Step::Try(commands),
+            Step::Try(with(Condition::InSequence(SequencePosition { id, index: 1, count: 2 }))),
+            Step::Submit(commands),
             Step::Run(run),
+            Step::Run(Run { commands: with(Condition::NoBlockedClient), ..run }),
             Step::Run(Run { time: Some(UnixMillis(1_700_000_000_000)), ..run }),
             Step::Lock(id),
             Step::Renew(id),

@@ -29,6 +29,7 @@ use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
 use crate::shard::features::keyspace::info::KEY_COUNT_LEADER_TIMEOUT;
 use crate::shard::features::pubsub::leader::on_publication_outcome;
+use crate::shard::features::transactions::coordinator::group_commit;
 use crate::shard::mesh::answers::AnswerBuffer;
 use crate::shard::mesh::error::ClusterError;
 use crate::shard::mesh::work::{
@@ -64,6 +65,14 @@ impl Forwarder {
     /// Sets the timeout of forwarded requests, which includes the wait for a leader.
     pub(crate) fn set_leader_wait(&mut self, wait: Duration) {
         self.requests.request_timeout = RequestTimeout(wait);
+    }
+
+    /// Calls `send`, whose requests time out after `timeout` at the latest.
+    pub(super) fn with_timeout(&mut self, timeout: Option<Duration>, send: impl FnOnce(&mut Self)) {
+        let RequestTimeout(usual) = self.requests.request_timeout;
+        self.set_leader_wait(timeout.map_or(usual, |it| it.min(usual)));
+        send(self);
+        self.set_leader_wait(usual);
     }
 
     /// Number of unanswered requests.
@@ -318,6 +327,7 @@ impl Forwarder {
                 ReturnAddress::Own(id) => self.on_answer(connections, slots, env, id, answer),
                 ReturnAddress::Link(link, id) => env.peers.answer(link, id, answer),
                 ReturnAddress::Publication(key) => on_publication_outcome(slots, env, key, answer),
+                ReturnAddress::GroupCommit(slot) => group_commit::start(connections, slot),
             }
         }
     }

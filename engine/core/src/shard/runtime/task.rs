@@ -12,7 +12,7 @@ use std::task::{Context, Poll, Waker};
 
 use piccolo_resp::Reply;
 use piccolo_schema::link::ReplySource;
-use piccolo_schema::time::Now;
+use piccolo_schema::time::{Moment, Now};
 
 use crate::shard::protocol::SlotRequest;
 
@@ -50,6 +50,8 @@ impl OnDisconnect {
 #[derive(Debug, Default)]
 pub(crate) struct Progress {
     pub(crate) requests: Vec<SlotRequest<'static>>,
+    /// When the requests time out at the latest.
+    pub(crate) deadline: Option<Moment>,
     /// The task must get [`Event::Turn`] in the shard's next turn.
     pub(crate) needs_next_turn: bool,
     /// The task does not keep its answers, so they do not count as the client's memory.
@@ -122,7 +124,8 @@ impl Io {
         (answer, source)
     }
 
-    async fn take_answer(&self) -> Option<(u32, Vec<u8>, ReplySource)> {
+    /// As [`Self::next_answer`], and says who has written the answer.
+    pub(crate) async fn take_answer(&self) -> Option<(u32, Vec<u8>, ReplySource)> {
         match poll_fn(|_| self.mailbox().take_event(|it| matches!(it, Event::Answer(..)))).await {
             Some(Event::Answer(part, answer, source)) => Some((part, answer, source)),
             _ => None,
@@ -210,6 +213,11 @@ impl Io {
         self.mailbox().awaited_answer_count += count;
     }
 
+    /// Sets when the task's next requests time out at the latest. No leader executes them later.
+    pub(crate) fn set_deadline(&self, deadline: Option<Moment>) {
+        self.mailbox().progress.deadline = deadline;
+    }
+
     /// From now on the answers do not count as memory of the client.
     pub(crate) fn drop_answers(&self) {
         self.mailbox().progress.drops_answers = true;
@@ -270,7 +278,8 @@ impl Task {
             Poll::Pending => None,
         };
         let progress = &mut io.mailbox().progress;
-        let next = Progress { drops_answers: progress.drops_answers, ..Progress::default() };
+        let Progress { drops_answers, deadline, .. } = *progress;
+        let next = Progress { deadline, drops_answers, ..Progress::default() };
         Progress { reply, ..std::mem::replace(progress, next) }
     }
 }

@@ -8,6 +8,7 @@ use scoped_tls_hkt::scoped_thread_local;
 use super::io::ShardIo;
 use super::task::{Event, Progress, Task};
 use crate::shard::clients::Clients;
+use crate::shard::clients::backpressure::pause::ClientPause;
 use crate::shard::clients::connection::Connections;
 use crate::shard::clients::reply_order::{ReplyState, ReplyTo};
 use crate::shard::context::Context;
@@ -36,6 +37,11 @@ pub(crate) fn with_messaging<R>(access: impl FnOnce(&mut Messaging, &mut ShardIo
     })
 }
 
+/// The pause of the shard's clients, for a task that starts further commands of one.
+pub(crate) fn client_pause() -> Option<ClientPause> {
+    SHARD.with(|(clients, ..)| clients.backpressure.pause)
+}
+
 impl Clients {
     /// Passes events to tasks and sends their next requests, until no task can progress.
     #[inline]
@@ -58,7 +64,8 @@ impl Clients {
         let (mut task, now) = (stored.take(), env.context.now);
         self.connections.task_queue.running = id;
         let progress = SHARD.set((self, slots, env), || task.resume(event, now, resp3));
-        let Progress { requests, needs_next_turn, drops_answers, reply, reply_source } = progress;
+        let Progress { requests, deadline, needs_next_turn, drops_answers, reply, reply_source } =
+            progress;
         let Self { connections, forwarder, .. } = self;
         if (drops_answers || reply.is_some())
             && let Some(connection) = connections.get_mut(connection_id)
@@ -74,11 +81,13 @@ impl Clients {
         if needs_next_turn {
             connections.task_queue.next_turn.push(id);
         }
-        for request in requests {
-            let reply_to =
-                ReplyTo { connection_id, reply_seq, task_part_index: request.task_part_id };
-            forwarder.forward(connections, slots, env, request, resp3, reply_to);
-        }
+        forwarder.with_timeout(deadline.map(|it| it.since(now.moment)), |forwarder| {
+            for request in requests {
+                let reply_to =
+                    ReplyTo { connection_id, reply_seq, task_part_index: request.task_part_id };
+                forwarder.forward(connections, slots, env, request, resp3, reply_to);
+            }
+        });
     }
 }
 

@@ -28,6 +28,15 @@ pub(crate) async fn until_woken(deadline: Moment) {
     }
 }
 
+/// Lets the tasks that were spawned so far send their first requests, within this turn.
+pub(crate) async fn for_spawned_tasks() {
+    with_shard(|shard| {
+        let running = shard.tasks().running;
+        shard.tasks().wake(running);
+    });
+    until_woken(Moment::NEVER).await;
+}
+
 /// When a request that has failed at `now` is sent again. Requests that fail at about the same time
 /// get the same moment, and so share a turn and a packet.
 pub(crate) fn retry_time(now: Moment) -> Moment {

@@ -1,5 +1,7 @@
 //! Passes the requests that are no commands to their features.
 
+use piccolo_schema::ids::Slot;
+
 use super::Slots;
 use crate::shard::env::ShardEnv;
 use crate::shard::features::messaging::leader::{ClientsRequest, add_standing_request};
@@ -7,7 +9,7 @@ use crate::shard::features::transactions::leader::Participant;
 use crate::shard::mesh::work::{Requester, SlotRequestHeader, SlotWorkRequest};
 use crate::shard::protocol::answer::MALFORMED_REQUEST;
 use crate::shard::protocol::direct::{Direct, READY};
-use crate::shard::protocol::step::{Commands, Step};
+use crate::shard::protocol::step::{Commands, Condition, Run, SKIPPED, Step};
 use crate::shard::protocol::{Kind, backup};
 
 impl Slots {
@@ -73,15 +75,26 @@ impl Slots {
         work: &SlotWorkRequest<'_>,
         requester: Requester,
     ) {
-        let Self { replicas, scripts, participants, backups, .. } = self;
         let Some(step) = Step::decode(work.body) else {
             return env.reply(requester, MALFORMED_REQUEST);
         };
+        match step {
+            Step::Submit(commands) => {
+                return self.submissions.add(env, &work.head, &commands, requester);
+            }
+            Step::Try(commands) | Step::Run(Run { commands, .. })
+                if !self.is_met(commands.condition, work.head.slot) =>
+            {
+                return env.reply(requester, SKIPPED);
+            }
+            _ => {}
+        }
+        let Self { replicas, scripts, participants, backups, .. } = self;
         if matches!(step, Step::Commit { .. }) && backups.hold_commit(replicas, work, requester) {
             return;
         }
         replicas.checkpoint_if_unlogged(slot_index);
-        let Step::Try(Commands { kind, body, .. }) = step else {
+        let Step::Try(Commands { kind, body, condition, .. }) = step else {
             let slot = work.head.slot;
             return Participant { participants, replicas, scripts, env, slot, slot_index }
                 .execute_step(&work.head, step, requester);
@@ -91,7 +104,21 @@ impl Slots {
             return env.reply(requester, MALFORMED_REQUEST);
         }
         scripts.allow_restart();
-        self.execute_part(env, slot_index, work, &SlotWorkRequest { head, body }, requester);
+        let commands = &SlotWorkRequest { head, body };
+        let is_executed = self.execute_part(env, slot_index, work, commands, requester);
+        if is_executed && let Condition::InSequence(position) = condition {
+            self.sequences.on_executed(position, head.deadline);
+        }
+    }
+
+    fn is_met(&self, condition: Condition, slot: Slot) -> bool {
+        match condition {
+            Condition::Always => true,
+            Condition::NoBlockedClient => {
+                !self.observers.standing.as_ref().is_some_and(|it| it.has_waiter_in(slot))
+            }
+            Condition::InSequence(position) => self.sequences.is_next(position),
+        }
     }
 
     /// Executes a request of a backup or a restore.

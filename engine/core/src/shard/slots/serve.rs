@@ -107,7 +107,8 @@ impl Slots {
         self.execute_part(env, slot_index, work, work, requester);
     }
 
-    /// Executes `work`, which is all of `request`, or the commands of a `Try` step.
+    /// Executes `work`, which is all of `request`, or the commands of a `Try` step. Returns false
+    /// if it was rolled back in order to start again.
     pub(super) fn execute_part(
         &mut self,
         env: &mut ShardEnv,
@@ -115,7 +116,7 @@ impl Slots {
         request: &SlotWorkRequest<'_>,
         work: &SlotWorkRequest<'_>,
         requester: Requester,
-    ) {
+    ) -> bool {
         let SlotRequestHeader { database, kind, resp3, source, .. } = work.head;
         self.set_writer(Some((source.node, source.shard, requester.address.request_id())));
         if matches!(kind, Kind::Step | Kind::Backup | Kind::Take)
@@ -126,7 +127,8 @@ impl Slots {
                 Kind::Backup => self.execute_backup_request(env, slot_index, work, requester),
                 _ => {}
             }
-            return self.set_writer(None);
+            self.set_writer(None);
+            return true;
         }
         if source != env.request_source() {
             env.context.slowlog.served(work.body);
@@ -137,7 +139,8 @@ impl Slots {
         let commands = (kind, source, work.body);
         let awaited = self.run_request_commands(env, slot_index, database, commands, writer);
         self.set_writer(None);
-        if self.scripts.must_restart() {
+        let must_restart = self.scripts.must_restart();
+        if must_restart {
             if self.scripts.subscribers.needs_lookup() {
                 self.hold_for_subscriber_lookup(env, slot_index, request, requester);
             } else {
@@ -170,6 +173,7 @@ impl Slots {
         chunks.clear();
         self.scratch.long_reply_value_chunks = chunks;
         self.scratch.recycle_reply(reply);
+        !must_restart
     }
 
     /// Answers a request that was rolled back in order to start again: as a transaction, or once

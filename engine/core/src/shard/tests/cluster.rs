@@ -142,6 +142,15 @@ impl Cluster {
         self.shard(node).control(Control::Members(Arc::new(members)));
     }
 
+    /// Tells all nodes that some member lacks a feature.
+    pub(super) fn disable_feature(&mut self, feature: u64) {
+        for shard in &mut self.shards {
+            let mut members = Members::clone(&shard.env.context.members);
+            members.features &= !feature;
+            shard.control(Control::Members(Arc::new(members)));
+        }
+    }
+
     pub(super) fn pause_pops(&mut self, node: NodeId, paused: bool) {
         let mut members = Members::clone(&self.shard(node).env.context.members);
         members.is_about_to_depart = paused;
@@ -173,7 +182,7 @@ impl Cluster {
         shard.slots.create_slot(&mut shard.env, slot, None);
     }
 
-    fn connect_links(&mut self, client: NodeId) {
+    pub(super) fn connect_links(&mut self, client: NodeId) {
         while let Some(action) = self.shard(client).next_action() {
             let Action::Connect { stream: connection_id, address } = action else {
                 panic!("{action:?}")
@@ -311,15 +320,20 @@ impl Cluster {
     /// Closes the ordinary link that `client` opened to `server`, with its packets in flight, and
     /// lets `client` open a new one.
     pub(super) fn break_link(&mut self, client: NodeId, server: NodeId) {
+        self.close_link(client, server);
+        self.wait(Duration::from_millis(100));
+        self.connect_links(client);
+        self.run();
+        self.wait(Duration::from_millis(100));
+    }
+
+    /// As [`Self::break_link`], without a new link.
+    pub(super) fn close_link(&mut self, client: NodeId, server: NodeId) {
         let pipes = [requests(client, server), replies(server, client)];
         for wire in self.wires.extract_if(.., |it| pipes.contains(&it.pipe)).collect::<Vec<_>>() {
             self.disconnect(wire.sender);
         }
         self.paused.retain(|pipe| !pipes.contains(pipe));
-        self.wait(Duration::from_millis(100));
-        self.connect_links(client);
-        self.run();
-        self.wait(Duration::from_millis(100));
     }
 
     /// As [`Self::break_link`], but only `client` notices. Returns the server's end of the link,

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use piccolo_schema::database::Database;
+use piccolo_schema::features::TRANSACTION_BATCHES;
 use piccolo_schema::ids::{ClusterId, NodeId};
 use piccolo_schema::key_slot::slot_of;
 use piccolo_wal::message::DiskStatus;
@@ -270,6 +271,7 @@ fn a_locked_key_does_not_expire_under_its_transaction() {
 #[test]
 fn the_waiting_transactions_of_a_node_that_has_left_lock_nothing() {
     let mut cluster = cluster();
+    cluster.disable_feature(TRANSACTION_BATCHES);
     cluster.pause(replies(C, A));
     begin_increments(&mut cluster, A, "a", ROUNDS);
     for _ in 0..5 {

@@ -8,6 +8,7 @@ use piccolo_command::{Executor, ScriptGivenBy, SessionCommand, Sweep};
 use crate::shard::clients::Clients;
 use crate::shard::clients::dispatch::{Admitted, DispatchResult, Invocation};
 use crate::shard::env::ShardEnv;
+use crate::shard::features::transactions::pipeline;
 use crate::shard::server_commands::ServerCommands;
 use crate::shard::server_commands::dispatch::ServerCommandCall;
 use crate::shard::slots::Slots;
@@ -42,6 +43,16 @@ pub(super) fn dispatch(
         E::Messaging(which) => {
             let (messaging, mut io) = clients.messaging_with_io(slots, env);
             messaging.run_command(&mut io, call, which)
+        }
+        E::Session(SessionCommand::Exec)
+            if pipeline::add_transaction(
+                &mut server.clients.connections,
+                server.slots,
+                &mut server.env.context,
+                call,
+            ) =>
+        {
+            DispatchResult::Accepted
         }
         E::Session(which) => accepted_if(server.answer(which, args, resp_bytes.len())),
         E::Container => accepted_if(server.answer(SessionCommand::Command, args, resp_bytes.len())),

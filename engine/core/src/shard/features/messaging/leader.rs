@@ -139,6 +139,11 @@ impl StandingRequests {
         Some(index)
     }
 
+    /// Whether a client is blocked in the slot, and must be served before later commands.
+    pub(crate) fn has_waiter_in(&self, slot: Slot) -> bool {
+        self.waiters.has_holding_waiter_in(keys_of_slot(slot))
+    }
+
     /// Handles a change that this shard has made as the slot's leader.
     #[inline(never)]
     pub(crate) fn on_change(&mut self, change: &SlotChange<'_>) {

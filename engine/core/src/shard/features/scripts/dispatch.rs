@@ -248,6 +248,8 @@ impl Clients {
             // Only a coordinator sees which keys to track.
             let call = &Invocation { slot: None, ..*call };
             transactions::begin(&mut self.connections, slots, &mut env.context, call)
+        } else if session.batch.is_some() {
+            transactions::begin_script(&mut self.connections, slots, &mut env.context, call)
         } else if may_span_slots {
             self.route_script_that_may_span_slots(slots, env, call, text, database)
         } else {
@@ -297,7 +299,7 @@ impl Clients {
                 let is_sent = forwarder.forward_command(connections, slots, env, call, request);
                 DispatchResult::accepted_if(is_sent)
             }
-            _ => transactions::begin(connections, slots, &mut env.context, call),
+            _ => transactions::begin_script(connections, slots, &mut env.context, call),
         }
     }
 

@@ -4,6 +4,9 @@
 //! | part | what it does |
 //! |---|---|
 //! | [`attempt`] | the locks and the commit of one attempt |
+//! | [`batch`] | commits several transactions as one |
+//! | [`submit`], [`group_commit`] | the batches of a hot slot: at the sender, and at its leader |
+//! | [`pipelined`] | the batches of one connection |
 //! | [`commands`] | splits a command or a script into commands on single slots |
 //! | [`executed`] | the replies and the Pub/Sub messages of an attempt |
 //! | [`on_copies`] | runs many commands on few keys at the coordinator |
@@ -12,10 +15,14 @@
 //! | [`resolution`] | finishes an attempt after its commit point, also without its coordinator |
 
 mod attempt;
+mod batch;
 mod commands;
 mod executed;
+pub(crate) mod group_commit;
 mod on_copies;
+pub(super) mod pipelined;
 pub(crate) mod resolution;
+pub(crate) mod submit;
 mod time;
 mod values;
 
@@ -119,10 +126,20 @@ impl Coordinator {
                 return io.reply_from(source, answer);
             }
         }
-        let program = Program { commands: vec![&queued], watched: &[] };
+        let (reply, source) = self.execute_across_slots(io, &queued).await;
+        io.reply_from(source, reply)
+    }
+
+    /// The reply to a command or script that needs several slots, and who has written it.
+    async fn execute_across_slots(
+        &self,
+        io: &Io,
+        queued: &QueuedCommand,
+    ) -> (Vec<u8>, ReplySource) {
+        let program = Program { commands: vec![queued], watched: &[] };
         match self.execute(io, &program).await {
-            Ok(mut replies) => io.reply_from(ReplySource::Command, replies.swap_remove(0)),
-            Err(reply) => reply,
+            Ok(mut replies) => (replies.swap_remove(0), ReplySource::Command),
+            Err(reply) => (reply, ReplySource::default()),
         }
     }
 
@@ -150,12 +167,7 @@ impl Coordinator {
                 let reply = run_task(&io, task, self.resp3, None).await;
                 replies.insert(position, reply.unwrap_or_default());
             }
-            write_reply(self.resp3, |reply| {
-                reply.array(replies.len());
-                for one in replies.into_values() {
-                    reply.raw(&one);
-                }
-            })
+            batch::exec_reply(replies.into_values())
         })
     }
 
@@ -179,11 +191,18 @@ impl Coordinator {
     }
 
     /// Makes attempts until one commits, and returns the reply of each command. After a conflict,
-    /// the next attempt first waits for the slots in which it has found locks.
+    /// the program is submitted for group commit, or else the next attempt first waits for the
+    /// slots in which it has found locks.
     async fn execute(&self, io: &Io, program: &Program<'_>) -> Result<Vec<Vec<u8>>, Vec<u8>> {
         let (started_at, mut contended_slots) = (io.now().moment, BTreeSet::new());
-        let mut time = TimeChoice::NOW;
+        let (mut time, mut may_submit) = (TimeChoice::NOW, true);
         loop {
+            if may_submit && let Some(slot) = self.slot_to_submit_to(program, &contended_slots) {
+                if let Some(outcome) = self.submit(io, slot, program).await {
+                    return outcome;
+                }
+                may_submit = false;
+            }
             let mut attempt = Attempt::new(io, self.ids.next());
             let outcome = self.make_attempt(&mut attempt, &contended_slots, time, program).await;
             let failure = match outcome {

@@ -7,6 +7,7 @@ use piccolo_schema::database::Database;
 
 use super::coordinator::{Coordinator, is_single_slot_command, only_slot, shared_slot};
 use super::exec::QueueIndexAndReply;
+use super::pipeline;
 use super::queue::{QueuedCommand, WatchedKey};
 use crate::shard::clients::connection::Connections;
 use crate::shard::clients::dispatch::{DispatchResult, Invocation};
@@ -175,6 +176,19 @@ pub(crate) fn coordinator(
         tracks_reads: session.is_some_and(|session| session.tracks_reads()),
         awaits_apply: session.is_some_and(|session| session.pushes.is_some()),
     }
+}
+
+/// Adds a script to its connection's batch, or else [begins](begin) it alone.
+pub(crate) fn begin_script(
+    connections: &mut Connections,
+    slots: &mut Slots,
+    context: &mut Context,
+    call: &Invocation<'_>,
+) -> DispatchResult {
+    if pipeline::add_script(connections, context, call) {
+        return DispatchResult::Accepted;
+    }
+    begin(connections, slots, context, call)
 }
 
 /// Starts a transaction for one command, once the client's earlier commands are answered.

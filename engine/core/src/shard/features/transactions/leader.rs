@@ -8,13 +8,16 @@
 //! | [`locks`], [`pending_writes`] | an attempt's locks and uncommitted writes in a slot |
 //! | [`stored`] | intents and decisions in the system database, and what a new leader does with
 //! them |
+//! | [`sequences`], [`submissions`] | the order of pipelined scripts; the queues of group commit |
 //! | [`votes`] | answers that wait for a commit and an fsync |
 
 mod admission;
 pub(super) mod execution;
 pub(crate) mod locks;
 mod pending_writes;
+pub(crate) mod sequences;
 pub(crate) mod stored;
+pub(crate) mod submissions;
 pub(crate) mod votes;
 pub(crate) mod watched_keys;
 
@@ -192,9 +195,11 @@ impl Participant<'_> {
                 self.mutate(|it| stored::remove_decision(it, id));
                 (DONE, Durability::None)
             }
-            Step::Try(_) | Step::Run(_) | Step::AwaitVote(_) | Step::RenewUntilPublished(_) => {
-                LOST_ANSWER
-            }
+            Step::Try(_)
+            | Step::Submit(_)
+            | Step::Run(_)
+            | Step::AwaitVote(_)
+            | Step::RenewUntilPublished(_) => LOST_ANSWER,
         }
     }
 

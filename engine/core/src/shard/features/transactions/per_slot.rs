@@ -39,6 +39,11 @@ impl<'a> PerSlot<'a> {
         self.parts.iter().map(request).collect()
     }
 
+    /// The slot of each request.
+    pub(crate) fn slots(&self) -> impl Iterator<Item = Slot> {
+        self.parts.keys().copied()
+    }
+
     /// The reply of each command, from the answers to the requests. Fails with an answer that has
     /// no replies: it is null if a watched key has changed.
     pub(crate) fn replies<'r>(&self, answers: &'r [Vec<u8>]) -> Result<Vec<&'r [u8]>, &'r [u8]> {

@@ -7,6 +7,7 @@ use piccolo_schema::time::Moment;
 
 use crate::shard::clients::reply_order::{ReplyOrder, ReplyState, ReplyTo};
 use crate::shard::features::keyspace::migrate::connections::TargetConnections;
+use crate::shard::features::transactions::coordinator::submit::HotSlots;
 use crate::shard::mesh::shard_request::TaskId;
 use crate::shard::runtime::forwarding::table::RETAINED_CAPACITY_ITEMS;
 use crate::shard::runtime::task::{Event, Io, OnDisconnect, Task};
@@ -31,6 +32,8 @@ pub(crate) struct TaskQueue {
     pub(crate) library_waiters: Vec<TaskId>,
     /// The connections of MIGRATE.
     pub(crate) targets: Box<TargetConnections>,
+    /// The slots to whose leaders coordinators submit their transactions.
+    pub(crate) hot_slots: Box<HotSlots>,
 }
 
 impl Default for TaskQueue {
@@ -44,6 +47,7 @@ impl Default for TaskQueue {
             spawned_count: 0,
             library_waiters: Vec::new(),
             targets: Box::default(),
+            hot_slots: Box::default(),
         }
     }
 }

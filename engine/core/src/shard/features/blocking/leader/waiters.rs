@@ -121,6 +121,13 @@ impl Waiters {
         self.queues_by_key.range(keys).next().is_some()
     }
 
+    /// Whether a waiter for a key in this range would [hold](super::holds) keys once it is woken.
+    pub(crate) fn has_holding_waiter_in(&self, keys: RangeInclusive<KeyId>) -> bool {
+        let queues = self.queues_by_key.range(keys).flat_map(|(_, queues)| queues);
+        let mut waiting = queues.flat_map(|queue| &self.queues[*queue].waiting);
+        waiting.any(|(_, waiter)| !self.all[*waiter].held_keys.is_empty())
+    }
+
     /// The number of keys with waiters, and of those among them with waiters in XREADGROUP.
     pub(crate) fn key_counts(&self) -> (usize, usize) {
         (self.queues_by_key.len(), self.group_key_count)

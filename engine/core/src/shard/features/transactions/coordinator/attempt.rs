@@ -13,8 +13,8 @@ use super::time::{AttemptTime, TimeChoice};
 use crate::shard::features::pubsub::leader::TRANSFER_DELAY_MAX;
 use crate::shard::protocol::slot_request::{SlotRequest, is_error};
 use crate::shard::protocol::step::{
-    AttemptId, CONFLICT, Commands, DONE, LOST, READ_PREFIX, RUNNING, ReplyFormat, Run, RunMode,
-    Step, TimeReport, WROTE_PREFIX,
+    AttemptId, CONFLICT, Commands, Condition, DONE, LOST, READ_PREFIX, RUNNING, ReplyFormat, Run,
+    RunMode, Step, TimeReport, WROTE_PREFIX,
 };
 use crate::shard::runtime::task::{Io, OnDisconnect, Task};
 use crate::shard::runtime::task_runner::with_shard;
@@ -83,6 +83,12 @@ pub(super) struct Attempt<'a> {
     time: Option<AttemptTime>,
     /// When it asked its slots to stay locked after the commit.
     keeps_locks_since: Option<Moment>,
+    /// The slots that refuse its commands while a client is blocked in them.
+    pub(super) slots_without_waiters: BTreeSet<Slot>,
+    /// The slots that have not run its commands.
+    pub(super) failed_slots: BTreeSet<Slot>,
+    /// It must not commit later.
+    pub(super) commit_deadline: Option<Moment>,
 }
 
 impl<'a> Attempt<'a> {
@@ -97,6 +103,9 @@ impl<'a> Attempt<'a> {
             ignores_memory: false,
             time: None,
             keeps_locks_since: None,
+            slots_without_waiters: BTreeSet::new(),
+            failed_slots: BTreeSet::new(),
+            commit_deadline: None,
         }
     }
 
@@ -159,7 +168,12 @@ impl<'a> Attempt<'a> {
                 (number, participant.step_count) =
                     (participant.step_count, participant.step_count + 1);
             }
-            let commands = Commands { kind, format, body: &body };
+            let condition = if self.slots_without_waiters.contains(&slot) {
+                Condition::NoBlockedClient
+            } else {
+                Condition::Always
+            };
+            let commands = Commands { kind, format, body: &body, condition };
             let Self { id, ignores_memory, .. } = *self;
             let run = Run { id, number, mode, ignores_memory, time, commands };
             steps.push(Step::Run(run).to(slot, database));
@@ -177,6 +191,7 @@ impl<'a> Attempt<'a> {
             } else if answer == CONFLICT {
                 conflicts.push(slot);
             } else {
+                self.failed_slots.insert(slot);
                 failure.get_or_insert(Failure::of(answer));
             }
         }
@@ -269,6 +284,7 @@ impl<'a> Attempt<'a> {
         let Some(slot) = decision_slot else { return Ok(()) };
         let step_count = self.participants[&slot].step_count;
         let commit = Step::Commit { id, step_count, prepared };
+        self.io.set_deadline(self.commit_deadline);
         let answer = self.io.call(commit.to(slot, Database::FIRST)).await;
         if answer == DONE {
             Ok(())

@@ -131,7 +131,7 @@ impl Participant<'_> {
         run @ &Run { id, number, mode, ignores_memory, time, commands }: &Run<'_>,
         requester: Requester,
     ) -> Vec<u8> {
-        let Commands { kind, format, body } = commands;
+        let Commands { kind, format, body, .. } = commands;
         self.env.context.sample_request(database, Kind::of(kind, body), body);
         if id.node() != self.env.context.me {
             self.env.context.slowlog.served(body);
@@ -251,7 +251,7 @@ impl Participant<'_> {
         (run, footprint): (&Run<'_>, &Footprint<'_>),
         reply: &mut Vec<u8>,
     ) -> Option<TentativeChange> {
-        let (slot, Commands { kind, format, body }) = (self.slot, run.commands);
+        let (slot, Commands { kind, format, body, .. }) = (self.slot, run.commands);
         let LocalSlot { table, group, transition_state, .. } =
             &mut self.replicas.local_slots[self.slot_index];
         let Context { hasher, locator, memory, counters, now, members, .. } = &mut self.env.context;

@@ -1,0 +1,231 @@
+//! Runs the members that a connection has [pipelined](super::super::pipeline), in their order.
+//!
+//! Transactions in several slots commit as one [batch](super::batch). Members in one slot are sent
+//! at once as a *sequence* of separate requests, which needs no locks.
+
+use std::collections::{BTreeSet, VecDeque};
+
+use piccolo_command::ReplyErrorKind;
+use piccolo_schema::ids::Slot;
+use piccolo_schema::link::ReplySource;
+
+use super::batch::{Batch, Outcome, exec_reply};
+use super::{Coordinator, Program, command_request};
+use crate::shard::clients::connection::Connection;
+use crate::shard::clients::session::Pause;
+use crate::shard::context::settings::{Atomicity, PipelineOrder};
+use crate::shard::features::transactions::dispatch::coordinator;
+use crate::shard::features::transactions::exec::unit_request;
+use crate::shard::features::transactions::member::{BATCH_MEMBERS_MAX, Member};
+use crate::shard::features::transactions::pipeline::PipelinedMember;
+use crate::shard::mesh::error::ClusterError;
+use crate::shard::protocol::SlotRequest;
+use crate::shard::protocol::step::{Condition, NEEDS_OTHER_SLOTS, SKIPPED, SequencePosition, Step};
+use crate::shard::runtime::io::ShardIo;
+use crate::shard::runtime::task::{Io, OnDisconnect, Task};
+use crate::shard::runtime::task_runner::{client_pause, with_shard};
+use crate::shard::runtime::wait;
+use crate::shard::transport::ConnectionId;
+
+/// `Run`, `Prepare` and `Commit`.
+const ROUNDS_ACROSS_SLOTS: usize = 3;
+
+/// The task that runs a connection's members until none is left.
+pub(in crate::shard::features::transactions) fn task(client: ConnectionId) -> Task {
+    Task::new(OnDisconnect::Continue, |io| async move {
+        let mut runner = Runner {
+            io,
+            client,
+            members: VecDeque::new(),
+            failed_slots: BTreeSet::new(),
+            sequence_members_max: BATCH_MEMBERS_MAX,
+            has_unserved_member: false,
+        };
+        while runner.run_next().await.is_some() {}
+        Vec::new()
+    })
+}
+
+struct Runner {
+    io: Io,
+    client: ConnectionId,
+    /// The members that were taken from the connection, and are not answered.
+    members: VecDeque<PipelinedMember>,
+    /// A batch of these members has failed in these slots.
+    failed_slots: BTreeSet<Slot>,
+    /// Shrinks when a sequence ends early, so that members are not sent many times.
+    sequence_members_max: usize,
+    has_unserved_member: bool,
+}
+
+impl Runner {
+    /// Runs some of the first members. `None` if none is left, or the client was killed.
+    async fn run_next(&mut self) -> Option<()> {
+        if self.members.is_empty()
+            && self.connection_is(|it| it.session.pause == Pause::No && it.inbox.len() > 0)
+        {
+            // The rest of the input may have more members.
+            self.io.yield_turn().await;
+        }
+        let coordinator = with_shard(|shard| self.refill(shard))?;
+        let writes = || self.members.iter().any(|it| it.member.writes());
+        if let Some(pause) = client_pause().filter(|it| it.covers(writes())) {
+            wait::until_woken(pause.until().min(wait::retry_time(self.io.now().moment))).await;
+        } else if self.connection_is(|it| it.outbox.is_full()) {
+            wait::until_retry().await;
+        } else if let Some(count) = with_shard(|shard| self.batch_length(shard)) {
+            self.run_batch(&coordinator, count).await;
+        } else if let Some(slot) = self.members.front()?.member.slot() {
+            self.run_sequence(&coordinator, slot).await;
+        } else {
+            let first = self.members.pop_front()?;
+            self.run_across_slots(&coordinator, &first).await;
+        }
+        if std::mem::take(&mut self.has_unserved_member) {
+            self.refuse_unsent_members();
+        }
+        // The last reply has resumed the connection, so its batch must end before the next await.
+        with_shard(|shard| {
+            let batch = &mut shard.connections.session(self.client)?.batch;
+            batch.take_if(|it| it.is_empty() && self.members.is_empty()).is_none().then_some(())
+        })
+    }
+
+    /// Takes the connection's members once the earlier ones are answered. Returns a coordinator
+    /// with the client's current permissions.
+    fn refill(&mut self, shard: &mut ShardIo<'_>) -> Option<Coordinator> {
+        let connection = shard.connections.get_mut(self.client)?;
+        if self.members.is_empty() {
+            self.members = connection.session.batch.as_mut()?.take().into();
+            self.failed_slots.clear();
+        }
+        Some(coordinator(shard.connections, shard.slots, &shard.env.context, self.client))
+    }
+
+    /// They may announce the result of the member that has failed, and could each time out in turn.
+    fn refuse_unsent_members(&mut self) {
+        if self
+            .connection_is(|it| it.session.pipeline_order == PipelineOrder::Slot && !it.is_closing)
+        {
+            return;
+        }
+        let refusal = ClusterError::EarlierCommandFailed.reply();
+        with_shard(|ShardIo { connections, env, .. }| {
+            let batch = connections.session(self.client).and_then(|it| it.batch.as_mut());
+            self.members.extend(batch.map(|it| it.take()).unwrap_or_default());
+            for member in self.members.drain(..) {
+                connections.deliver(&mut env.context, member.reply_to, &refusal);
+            }
+        });
+    }
+
+    fn connection_is(&self, check: impl FnOnce(&Connection) -> bool) -> bool {
+        with_shard(|shard| shard.connections.get(self.client).is_some_and(check))
+    }
+
+    /// How many of the first members can commit together, if that saves rounds. A member on a hot
+    /// slot runs alone: it then needs no lock, or joins that slot's group commit.
+    fn batch_length(&self, shard: &ShardIo<'_>) -> Option<usize> {
+        let (now, hot_slots) = (shard.now(), &shard.connections.task_queue.hot_slots);
+        let is_excluded = |slot| self.failed_slots.contains(&slot) || hot_slots.contains(slot, now);
+        let can_join = |it: &&Member| it.script().is_none() && !it.slots().any(is_excluded);
+        let (mut count, mut rounds, mut previous) = (0, 0, None);
+        for slot in self.members.iter().map(|it| &it.member).take_while(can_join).map(Member::slot)
+        {
+            rounds += slot.map_or(ROUNDS_ACROSS_SLOTS, |_| usize::from(slot != previous));
+            (count, previous) = (count + 1, slot);
+        }
+        let may_lock = shard.env.context.settings.atomicity != Atomicity::Watch;
+        (may_lock && rounds > ROUNDS_ACROSS_SLOTS).then_some(count)
+    }
+
+    async fn run_batch(&mut self, coordinator: &Coordinator, count: usize) {
+        let members: Vec<_> = self.members.iter().take(count).map(|it| &it.member).collect();
+        let count_across_slots = members.iter().filter(|it| it.slot().is_none()).count() as u64;
+        let mut batch = Batch { members, contended_slots: BTreeSet::new(), deadline: None };
+        let replies = match coordinator.execute_batch(&self.io, &mut batch).await {
+            Outcome::Failed(slots) => return self.failed_slots.extend(slots),
+            Outcome::Committed(replies) => {
+                coordinator.gauges.committed.add(count_across_slots);
+                coordinator.gauges.pipeline_batches.count(count);
+                replies
+            }
+            Outcome::Unknown(error) => {
+                coordinator.gauges.unknown.add(count_across_slots);
+                // A repeated read could see the writes of later members.
+                let reply = |it: &&Member| {
+                    if it.writes() { error.clone() } else { ClusterError::ReadLost.reply() }
+                };
+                batch.members.iter().map(reply).collect()
+            }
+        };
+        for (member, reply) in self.take_first(count).iter().zip(replies) {
+            self.reply(member, ReplySource::Cluster, &reply);
+        }
+    }
+
+    /// Sends the first members in `slot` at once, and keeps those that its leader has skipped. A
+    /// member that only reads ends a sequence, since the forwarder may repeat it.
+    async fn run_sequence(&mut self, coordinator: &Coordinator, slot: Slot) {
+        let members = self.members.iter().map(|it| &it.member).take(self.sequence_members_max);
+        let mut in_slot = members.take_while(|it| it.slot() == Some(slot));
+        let count = in_slot.clone().count();
+        let count = in_slot.position(|it| !it.writes()).map_or(count, |at| at + 1);
+        let (sent, id) = (self.take_first(count), coordinator.ids.next());
+        self.io.send_all((0..).zip(&sent).map(|(index, PipelinedMember { member, .. })| {
+            let request = match member.script() {
+                Some(script) => command_request(script, slot),
+                None => unit_request(slot, member.watched.iter(), member.commands.iter()),
+            };
+            let position = SequencePosition { id, index, count: count as u32 };
+            let step = Step::try_if(Condition::InSequence(position), &request, coordinator.resp3);
+            SlotRequest { task_part_id: index, ..step }
+        }));
+        let (mut unanswered, mut restarted) =
+            (sent.into_iter().map(Some).collect::<Vec<_>>(), None);
+        let mut answered_count = 0;
+        while let Some((index, answer, source)) = self.io.take_answer().await {
+            let member = unanswered[index as usize].take_if(|_| answer != SKIPPED);
+            if answer == NEEDS_OTHER_SLOTS {
+                restarted = member;
+            } else if let Some(member) = member {
+                self.reply(&member, source, &answer);
+                answered_count += 1;
+            }
+        }
+        coordinator.gauges.sequences.count(answered_count);
+        let base = if answered_count < count { answered_count } else { self.sequence_members_max };
+        self.sequence_members_max = (2 * base).clamp(1, BATCH_MEMBERS_MAX);
+        unanswered.into_iter().flatten().rev().for_each(|it| self.members.push_front(it));
+        if let Some(member) = restarted {
+            self.run_across_slots(coordinator, &member).await;
+        }
+    }
+
+    async fn run_across_slots(&mut self, coordinator: &Coordinator, one: &PipelinedMember) {
+        let (reply, source) = if let Some(script) = one.member.script() {
+            coordinator.execute_across_slots(&self.io, script).await
+        } else {
+            let program = Program { commands: one.member.commands.iter().collect(), watched: &[] };
+            match coordinator.execute_queue(&self.io, &program).await {
+                Ok(replies) => (exec_reply(replies.iter()), ReplySource::Command),
+                Err(error) => (error, ReplySource::Cluster),
+            }
+        };
+        wait::for_spawned_tasks().await;
+        self.reply(one, source, &reply);
+    }
+
+    fn take_first(&mut self, count: usize) -> Vec<PipelinedMember> {
+        self.members.drain(..count).collect()
+    }
+
+    fn reply(&mut self, member: &PipelinedMember, source: ReplySource, reply: &[u8]) {
+        use ReplyErrorKind::{Busy, ClusterDown, OutcomeUnknown};
+        self.has_unserved_member |= source != ReplySource::Command
+            && matches!(ReplyErrorKind::of(reply), Some(Busy | ClusterDown | OutcomeUnknown));
+        with_shard(|ShardIo { connections, env, .. }| {
+            connections.deliver_from(source, &mut env.context, member.reply_to, reply);
+        });
+    }
+}

@@ -1,0 +1,149 @@
+//! Collects a connection's consecutive transactions and scripts, which one
+//! [task](super::coordinator::pipelined) then runs in batches. Any other command waits until all of
+//! them are answered, as it would for each alone.
+
+use piccolo_command::{Command, Place, SessionCommand};
+use piccolo_schema::features::TRANSACTION_BATCHES;
+use piccolo_schema::ids::Slot;
+
+use super::coordinator::{pipelined, shared_slot};
+use super::dispatch::are_available;
+use super::member::{BATCH_BYTES_MAX, BATCH_MEMBERS_MAX, MEMBER_BYTES_MAX, Member, qualifies};
+use super::queue::QueuedCommand;
+use crate::shard::clients::connection::Connections;
+use crate::shard::clients::dispatch::Invocation;
+use crate::shard::clients::reply_order::{ReplyState, ReplyTo};
+use crate::shard::clients::session::Session;
+use crate::shard::context::Context;
+use crate::shard::context::settings::Atomicity;
+use crate::shard::protocol::with_args;
+use crate::shard::slots::Slots;
+
+/// A member, and the position of its reply.
+#[derive(Debug)]
+pub(super) struct PipelinedMember {
+    pub(super) member: Member,
+    pub(super) reply_to: ReplyTo,
+}
+
+/// The members that wait for a connection's task. It exists until all members are answered.
+#[derive(Debug, Default)]
+pub(crate) struct PipelineBatch {
+    members: Vec<PipelinedMember>,
+    bytes: usize,
+    /// The only slot of the latest member.
+    last_slot: Option<Slot>,
+}
+
+impl PipelineBatch {
+    /// Whether a command may be dispatched now: it has no effect yet, or it becomes a member or
+    /// waits by itself.
+    #[inline(never)]
+    pub(crate) fn admits(&self, call: &Invocation<'_>, is_queued: bool) -> bool {
+        match call.command.place {
+            Place::Session(SessionCommand::Multi | SessionCommand::Exec) => true,
+            Place::Slot(_) | Place::Split(..) => is_queued,
+            Place::Script(_) => !is_queued && call.slot.is_some() && call.slot == self.last_slot,
+            _ => false,
+        }
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.members.is_empty()
+    }
+
+    pub(super) fn take(&mut self) -> Vec<PipelinedMember> {
+        self.bytes = 0;
+        std::mem::take(&mut self.members)
+    }
+}
+
+/// Makes the transaction of an EXEC a member. Returns false, and changes nothing, if it cannot be.
+#[inline(never)]
+pub(crate) fn add_transaction(
+    connections: &mut Connections,
+    slots: &mut Slots,
+    context: &mut Context,
+    call: &Invocation<'_>,
+) -> bool {
+    let Some(session) = connections.session(call.connection_id) else { return false };
+    let Some(transaction) = &session.transaction else { return false };
+    let is_multi = |next: &Command| matches!(next.place, Place::Session(SessionCommand::Multi));
+    let commands = transaction.commands.iter();
+    let encoded = commands.clone().map(|it| (it.command, it.slot, &it.encoded_resp[..]));
+    let is_member = can_add(context, session, call, transaction.queued_bytes, is_multi)
+        && !transaction.has_queueing_error
+        && session.watched.len() == 0
+        && qualifies(&context.locator, commands.clone(), &[])
+        && (context.settings.atomicity != Atomicity::Watch
+            || shared_slot(&context.locator, commands, &[]).is_some())
+        && slots.predicted_refusal_of_any(context, encoded).is_none();
+    if let Some(transaction) = session.transaction.take_if(|_| is_member) {
+        add(connections, context, call, transaction.commands);
+        connections.update_charge(call.connection_id);
+    }
+    is_member
+}
+
+/// As [`add_transaction`], for a script that has its text and its caller.
+pub(crate) fn add_script(
+    connections: &mut Connections,
+    context: &mut Context,
+    call: &Invocation<'_>,
+) -> bool {
+    let Invocation { connection_id, command, slot, resp_bytes, .. } = *call;
+    let Some(session) = connections.session(connection_id) else { return false };
+    let is_script = |next: &Command| matches!(next.place, Place::Script(_));
+    if slot.is_none() || !can_add(context, session, call, resp_bytes.len(), is_script) {
+        return false;
+    }
+    let (database, encoded_resp) = (session.database, resp_bytes.to_vec());
+    let script =
+        QueuedCommand { command, slot, encoded_resp, database, precomputed_reply: Vec::new() };
+    add(connections, context, call, vec![script]);
+    true
+}
+
+/// Whether the connection's batch has space for `bytes`, or a batch should begin because the next
+/// command `may_join` it. A node alone has no round trips to save. A full node refuses commands
+/// when they are queued, so an earlier member must first have its chance to free memory.
+fn can_add(
+    context: &Context,
+    session: &Session,
+    call: &Invocation<'_>,
+    bytes: usize,
+    may_join: impl Fn(&Command) -> bool,
+) -> bool {
+    let has_successor = || {
+        with_args(call.following_input, |next| piccolo_command::resolve(next).is_ok_and(may_join))
+    };
+    !context.members.peers.is_empty()
+        && context.members.lacking_features() & TRANSACTION_BATCHES == 0
+        && are_available(context, session.listener_kind)
+        && !context.is_full()
+        && session.pushes.is_none()
+        && bytes <= MEMBER_BYTES_MAX
+        && match &session.batch {
+            Some(it) => it.members.len() < BATCH_MEMBERS_MAX && it.bytes + bytes <= BATCH_BYTES_MAX,
+            None => session.replies.is_empty() && has_successor() == Some(true),
+        }
+}
+
+fn add(
+    connections: &mut Connections,
+    context: &mut Context,
+    &Invocation { connection_id, .. }: &Invocation<'_>,
+    commands: Vec<QueuedCommand>,
+) {
+    let Connections { table, task_queue, .. } = connections;
+    let Some(session) = table.get_mut(connection_id).map(|it| &mut *it.session) else { return };
+    let reply_seq = session.reserve_reply(context, ReplyState::Waiting, None);
+    let batch = session.batch.get_or_insert_with(|| {
+        task_queue.spawn_task(pipelined::task(connection_id), session.resp3);
+        Box::default()
+    });
+    let member = Member { commands, watched: Vec::new() };
+    (batch.bytes, batch.last_slot) = (batch.bytes + member.bytes(), member.slot());
+    let reply_to = ReplyTo { connection_id, reply_seq, task_part_index: 0 };
+    batch.members.push(PipelinedMember { member, reply_to });
+}
