@@ -20,6 +20,10 @@ pub(crate) use workload::{Pending, Workload};
 
 pub use crate::slots::simulation::transactions::run_seed;
 
+/// The names under which the findings count the kinds of batches.
+pub const BATCH_KINDS: [&str; 3] =
+    ["batches at hot slots", "batches of pipelines", "sequences in one slot"];
+
 /// A kind of operation. All but `Move` are mixed with RPUSH and LRANGE on single keys.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, clap::ValueEnum)]
 pub enum Kind {
@@ -31,6 +35,8 @@ pub enum Kind {
     Move,
     /// EVAL with RPUSH and LRANGE, on declared and undeclared keys.
     Script,
+    /// Several of `Multi` and `Script` in one packet, which must take effect in their order.
+    Pipeline,
 }
 
 /// What the clients of every seed do.

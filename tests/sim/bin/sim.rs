@@ -6,6 +6,7 @@ use std::fmt::Display;
 use std::ops::RangeInclusive;
 use std::process::ExitCode;
 use std::str::FromStr;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use clap::{Parser, Subcommand, ValueEnum};
@@ -17,11 +18,14 @@ use piccolo_sim::messaging::{self, Findings};
 use piccolo_sim::seeds::cores;
 use piccolo_sim::slots;
 use piccolo_sim::table::Row;
-use piccolo_sim::transactions::{self, Kind};
+use piccolo_sim::transactions::{self, BATCH_KINDS, Kind};
 
 /// The allocator of the real node. A simulated cluster allocates constantly.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
+/// From this many seeds, `sim transactions` fails unless each kind of batch has formed.
+const BATCH_SEEDS_MIN: u64 = 20;
 
 /// Plays the simulator and prints a table of what came out.
 #[derive(Parser)]
@@ -53,7 +57,7 @@ struct Transactions {
     #[arg(long, default_value = "0", value_parser = database)]
     database: Database,
     /// The kinds of operations.
-    #[arg(long, value_delimiter = ',', default_value = "multi,watch,move,script")]
+    #[arg(long, value_delimiter = ',', default_value = "multi,watch,move,script,pipeline")]
     kinds: Vec<Kind>,
 }
 
@@ -181,7 +185,25 @@ fn run_transactions(Transactions { seeds, database, kinds }: Transactions) -> (V
     let names = names.collect::<Vec<_>>().join(",");
     let scenario = format!("transactions --database {database} --kinds {names}");
     let options = transactions::Options { database, kinds };
-    run_checked(&scenario, &seeds, |seed| transactions::run_seed(seed, &options))
+    let formed = BATCH_KINDS.map(|name| (name, AtomicBool::new(false)));
+    let (rows, mut failures) = run_checked(&scenario, &seeds, |seed| {
+        let findings = transactions::run_seed(seed, &options);
+        for (name, has_formed) in &formed {
+            has_formed
+                .fetch_or(findings.counts.get(*name).is_some_and(|it| *it > 0), Ordering::Relaxed);
+        }
+        findings
+    });
+    let expects_batches = seeds.seeds >= BATCH_SEEDS_MIN
+        && database.slot().is_none()
+        && options.kinds.contains(&Kind::Pipeline);
+    for (name, has_formed) in formed {
+        if expects_batches && !has_formed.into_inner() {
+            eprintln!("no seed has formed {name}");
+            failures += 1;
+        }
+    }
+    (rows, failures)
 }
 
 /// Prints the violations of each seed, and continues with the next.

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use super::BATCH_KINDS;
 use super::history::{self, Lists, Step};
 use super::tokens::Group;
 use super::workload::STRING_NAME;
@@ -29,6 +30,16 @@ impl World {
         }
         for transaction in history {
             findings.count(&format!("{}: {:?}", transaction.command, transaction.fate), 1);
+        }
+        // The counts of crashed instances are missing.
+        let running = self.hosts.iter().filter_map(|host| host.instance.as_ref());
+        for it in running.flat_map(|it| it.shared.iter()).map(|it| &it.transactions) {
+            for (name, gauges) in
+                BATCH_KINDS.iter().zip([&it.hot_slot_batches, &it.pipeline_batches, &it.sequences])
+            {
+                findings.count(name, gauges.batches.get());
+            }
+            findings.require(it.hot_slots.get() == 0, || "left over: a group commit".to_owned());
         }
         let mut seen = BTreeSet::new();
         for violation in std::mem::take(&mut findings.violations) {

@@ -48,12 +48,14 @@ pub(super) struct Transaction {
     pub(super) fate: Fate,
     /// A power cut may have removed it as a whole, or the elements that it read.
     pub(super) may_be_lost: bool,
+    /// Equal for the transactions that a client has sent at once.
+    pub(super) pipeline: Option<usize>,
 }
 
 impl Transaction {
     pub(super) fn new(command: &'static str, steps: Vec<Step>, invoked: Moment) -> Self {
         let (answered, fate) = (Moment::NEVER, Fate::Unknown);
-        Self { command, steps, invoked, answered, fate, may_be_lost: false }
+        Self { command, steps, invoked, answered, fate, may_be_lost: false, pipeline: None }
     }
 
     fn appends(&self) -> impl Iterator<Item = (&str, usize)> {
@@ -140,6 +142,7 @@ pub(super) fn check(history: &[Transaction], lists: &Lists, findings: &mut Findi
     check_winners(&committed, findings);
     let mut graph = data_dependencies(&committed, lists, &writers);
     add_real_time_order(&committed, &mut graph);
+    add_pipeline_order(&committed, &mut graph);
     if let Some(cycle) = graph.cycle() {
         let lines = cycle.iter().map(|(node, edge)| format!("  {}\n    {edge}", committed[*node]));
         let lines = lines.collect::<Vec<_>>().join(" edge to\n");
@@ -204,6 +207,17 @@ fn add_real_time_order(committed: &[&Transaction], graph: &mut Graph) {
             }
             last_invoked = last_invoked.max(earlier.invoked);
             graph.add(*from, to, "real-time");
+        }
+    }
+}
+
+/// Orders each acknowledged transaction before the later ones of its pipeline.
+fn add_pipeline_order(committed: &[&Transaction], graph: &mut Graph) {
+    for (from, earlier) in committed.iter().enumerate() {
+        if earlier.pipeline.is_some() && earlier.fate == Fate::Acknowledged {
+            let later = (from + 1..committed.len())
+                .take_while(|to| committed[*to].pipeline == earlier.pipeline);
+            later.for_each(|to| graph.add(from, to, "pipeline"));
         }
     }
 }

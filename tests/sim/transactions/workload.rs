@@ -126,21 +126,31 @@ impl World {
             }
             Kind::Multi => {
                 let steps = self.random_steps();
-                self.queue(client, steps.iter().map(command));
-                self.send_recorded(client, "MULTI", "EXEC", steps);
+                self.send_multi(client, steps);
             }
+            Kind::Pipeline => self.send_pipeline(client),
             Kind::Watch => {
                 // Mostly the same two keys, so that clients compete.
                 let among = self.pick(&[2, LIST_COUNT]);
                 let key = self.transactions.list(self.time.random_below(among));
                 self.send_awaited(client, &format!("WATCH {key}"), Awaited::Watch(key));
             }
-            Kind::Script => self.send_script(client),
+            Kind::Script => {
+                let steps = self.random_steps();
+                // Declares all keys, only the first, or none.
+                let declared = self.pick(&[steps.len(), steps.len(), 1, 0]);
+                let keys: Vec<_> = steps[..declared].iter().map(|it| it.key().to_owned()).collect();
+                self.send_script(client, &keys, steps);
+            }
         }
     }
 
     fn random_step(&mut self, append_chance: f64) -> Step {
         let at = self.time.random_below(LIST_COUNT);
+        self.step_on(at, append_chance)
+    }
+
+    fn step_on(&mut self, at: usize, append_chance: f64) -> Step {
         let key = self.transactions.list(at);
         if !self.time.chance(append_chance) {
             return Step::Read { key, elements: None };
@@ -154,13 +164,35 @@ impl World {
         (0..2 + self.time.random_below(4)).map(|_| self.random_step(append_chance)).collect()
     }
 
-    /// Declares all keys, only the first, or none.
-    fn send_script(&mut self, client: usize) {
-        let steps = self.random_steps();
-        let declared = self.pick(&[steps.len(), steps.len(), 1, 0]);
+    fn send_multi(&mut self, client: usize, steps: Vec<Step>) {
+        self.queue(client, steps.iter().map(command));
+        self.send_recorded(client, "MULTI", "EXEC", steps);
+    }
+
+    /// Sends transactions on any slots, or members of one slot, of which some leave it.
+    fn send_pipeline(&mut self, client: usize) {
+        let (first, home) = (self.transactions.history.len(), self.time.random_below(LIST_COUNT));
+        let has_home = self.time.chance(0.5);
+        for _ in 0..2 + self.time.random_below(4) {
+            let mut steps =
+                vec![if has_home { self.step_on(home, 0.7) } else { self.random_step(0.7) }];
+            if self.time.chance(0.3) {
+                steps.push(self.random_step(0.5));
+            }
+            if has_home && self.time.chance(0.8) {
+                // A key without braces, in the slot of the hashtag.
+                self.send_script(client, &[self.transactions.tags[home].clone()], steps);
+            } else {
+                self.send_multi(client, steps);
+            }
+        }
+        self.transactions.history[first..].iter_mut().for_each(|it| it.pipeline = Some(first));
+    }
+
+    fn send_script(&mut self, client: usize, declared: &[String], steps: Vec<Step>) {
         // Spaces separate the arguments of a command.
-        let mut words = vec![format!("EVAL {} {declared}", SCRIPT.replace(' ', "\t"))];
-        words.extend(steps[..declared].iter().map(|step| step.key().to_owned()));
+        let mut words = vec![format!("EVAL {} {}", SCRIPT.replace(' ', "\t"), declared.len())];
+        words.extend_from_slice(declared);
         words.extend(steps.iter().map(|step| match step {
             Step::Append { key, element, .. } => format!("{key} #{element}"),
             Step::Read { key, .. } => format!("{key} read"),
