@@ -395,6 +395,12 @@ stage_instructions() {
   python3 -m tests.bench.instructions "$target/$profile/shard_count"
 }
 
+stage deployed full alone "rates with 1 ms between hosts, against their floors (root)"
+stage_deployed() {
+  need_root
+  python3 -m tests.bench.deployed --valkey "$PICCOLO_VALKEY"
+}
+
 stage microbenchmarks full cpu "each criterion benchmark runs once; no time is judged"
 stage_microbenchmarks() {
   cargo bench --locked --profile "$profile" -p piccolo-bench --bench '*' -- --test

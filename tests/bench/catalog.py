@@ -103,10 +103,10 @@ BENCHMARKS = {
     "transactions": Benchmark(
         "CPU and latency of MULTI across slots", python("bench.transactions"), (NODE, REDIS_SERVER)
     ),
-    "jobs": Benchmark(
-        "jobs a second of Celery and Sidekiq in database 0 and 16",
-        python("bench.jobs"),
-        (NODE, "ruby", "sidekiq"),
+    "deployed": Benchmark(
+        "rates, job queues and overload with 1 ms between hosts; needs root",
+        python("bench.deployed", "--exit-zero"),
+        (NODE, REDIS_SERVER, "cc", "ip"),
     ),
     "crowds": Benchmark(
         "latency beside idle and greedy clients", python("load.crowds"), (NODE, "prlimit")

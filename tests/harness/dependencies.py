@@ -45,6 +45,12 @@ MESSAGING = Environment(
     ),
     sources=_MESSAGING_SUITES,
 )
+# Celery does not declare packaging.
+JOB_QUEUES = Environment(
+    "job-queues",
+    python=("celery==5.7.0", "redis==8.1.0", "rq==3.1.0", "packaging"),
+    node=("bullmq@6.9.0", "ioredis@5.11.1"),
+)
 # SAQ does not accept redis-py 8, and does not declare typing-extensions.
 SAQ = Environment("saq", python=("saq[redis]==0.26.4", "typing-extensions"), node=())
 _DATABASE_ZERO_SUITES = ("dramatiq==2.2.1", "walrus==0.9.8")
@@ -84,6 +90,6 @@ REDIS = DebianSource("redis", "7.0.15")
 CARGO_DEB = CargoTool("cargo-deb", "3.8.0")
 
 ALL: tuple[Dependency, ...] = (
-    *(APPLICATIONS, CACHE_LIBRARIES, MESSAGING, SAQ, DATABASE_ZERO, ARQ, CONTAINERS),
+    *(APPLICATIONS, CACHE_LIBRARIES, MESSAGING, JOB_QUEUES, SAQ, DATABASE_ZERO, ARQ, CONTAINERS),
     *(REDIS, CARGO_DEB),
 )

@@ -88,17 +88,28 @@ class Node(Server):
     """One `piccolo serve`. `program` is its command without name and addresses."""
 
     def __init__(
-        self, name: str, program: Sequence[Word], ports: Sequence[int], folder: Path
+        self,
+        name: str,
+        program: Sequence[Word],
+        ports: Sequence[int],
+        folder: Path,
+        ip: str = "127.0.0.1",
     ) -> None:
         self.program, self.ports = list(program), dict(zip(PORT_FLAGS, ports, strict=True))
-        addresses = [f"--{flag}=127.0.0.1:{port}" for flag, port in self.ports.items()]
+        self.ip = ip
+        # At any other address, the admin port would need a token.
+        ips = dict.fromkeys(PORT_FLAGS, ip) | {"admin": "127.0.0.1"}
+        addresses = [f"--{flag}={ips[flag]}:{port}" for flag, port in self.ports.items()]
         command = [*program, f"--name={name}", *addresses]
         super().__init__(name, command, self.ports["client"], folder)
 
     def start(self, seed: "Node | None" = None) -> None:
         """Joins the cluster of `seed`, or creates one."""
-        entry = f"--join=127.0.0.1:{seed.ports['peer']}" if seed else "--create"
+        entry = f"--join={seed.ip}:{seed.ports['peer']}" if seed else "--create"
         self._spawn([*self.command, entry])
+
+    def connect(self) -> Client:
+        return Client(self.port, self.ip)
 
     def admin(self, path: str) -> tuple[int, str]:
         """Status and body of a GET at the admin port."""

@@ -18,10 +18,10 @@ class Refused(Exception):
 
 
 class Client:
-    """One connection to a port of this machine."""
+    """One connection, by default to a port of this machine."""
 
-    def __init__(self, port: int) -> None:
-        self.socket = socket.create_connection(("127.0.0.1", port), timeout=PATIENCE)
+    def __init__(self, port: int, ip: str = "127.0.0.1") -> None:
+        self.socket = socket.create_connection((ip, port), timeout=PATIENCE)
         self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         self.file = self.socket.makefile("rb")
 

@@ -25,13 +25,16 @@ class Table:
     heading: str
     columns: Sequence[Column]
 
-    def render(self, samples: Sequence[Sample]) -> str:
+    def rows(self, samples: Sequence[Sample]) -> list[list[str]]:
         rows = [
             [workload, *(column.cell(samples, workload) for column in self.columns)]
             for workload in workloads(samples)
         ]
+        return [row for row in rows if any(row[1:])]
+
+    def render(self, samples: Sequence[Sample]) -> str:
         headings = [self.heading, *(column.heading for column in self.columns)]
-        return markdown(headings, [row for row in rows if any(row[1:])])
+        return markdown(headings, self.rows(samples))
 
 
 def figure(

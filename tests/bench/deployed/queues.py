@@ -1,0 +1,130 @@
+"""Jobs a second of unmodified job queues in database 0, beside the single-slot database 16.
+
+Each job enqueues the next, so the workers are also the producers, and the queue stays short.
+
+A program in workers/ gets the number of chains and one URL for each worker, and enqueues each
+number that it reads. A job continues its chain while the file `running` exists, and then appends
+a line to the file `runs`.
+"""
+
+import contextlib
+import subprocess
+import tempfile
+import time
+from collections.abc import Callable, Iterator, Sequence
+from pathlib import Path
+
+from tests.bench.deployed import runs
+from tests.bench.deployed.runs import CHAINS, WORKERS
+from tests.bench.deployed.servers import PASSWORD, Deployment
+from tests.bench.samples import Sample
+from tests.harness.dependencies import JOB_QUEUES
+from tests.harness.nodes import Server, Word, supervised
+from tests.harness.packages import require_programs
+from tests.harness.waiting import PATIENCE, until
+
+DATABASES = (0, 16)
+PROGRAMS = {
+    "Sidekiq": "with_sidekiq.rb",
+    "Celery": "with_celery.py",
+    "RQ": "with_rq.py",
+    "BullMQ": "with_bullmq.js",
+}
+# Ends the forked workers together with their parent.
+CONTAINED = ("unshare", "--pid", "--fork", "--kill-child")
+
+
+def command(library: str, target: Path) -> list[Word]:
+    """Exits if the libraries are not installed."""
+    require_programs("node", "ruby", "sidekiq", "unshare")
+    program = Path(__file__).with_name("workers") / PROGRAMS[library]
+    interpreters = {".py": str(JOB_QUEUES.activate(target)), ".rb": "ruby", ".js": "node"}
+    return [interpreters[program.suffix], program]
+
+
+def measure(
+    library: str, program: Sequence[Word], cluster: Deployment, rounds: int, seconds: float
+) -> Iterator[Sample]:
+    with contextlib.ExitStack() as stack:
+        pools = {n: stack.enter_context(_started(library, program, cluster, n)) for n in DATABASES}
+        for workers in pools.values():
+            workers.warm_up()
+        for number in range(rounds):
+            for database in sorted(DATABASES, reverse=bool(number % 2)):
+                figures = {"per_second": pools[database].jobs_per_second(seconds)}
+                yield Sample(workload=library, server=f"database {database}", figures=figures)
+        for workers in pools.values():
+            workers.require_each_job_ran_once()
+
+
+class _Workers(Server):
+    def __init__(self, name: str, command: Sequence[Word], folder: Path) -> None:
+        super().__init__(name, command, 0, folder)
+        self._first_jobs: list[int] = []
+        self._runs: list[runs.Run] = []
+        self._read_bytes = 0
+
+    def start(self) -> None:
+        (self.folder / "runs").touch()
+        with self.log.open("a") as log:
+            self.process = subprocess.Popen(
+                self.command, 0, cwd=self.folder, stdin=subprocess.PIPE, stdout=log, stderr=log
+            )
+
+    def warm_up(self) -> None:
+        with self._busy():
+            self._await("a worker is idle", lambda: len({r.worker for r in self._runs}) >= WORKERS)
+
+    def jobs_per_second(self, seconds: float) -> float:
+        with self._busy():
+            began, before = time.monotonic(), self._read_runs()
+            time.sleep(seconds)
+            elapsed = time.monotonic() - began
+            return (self._read_runs() - before) / elapsed
+
+    def require_each_job_ran_once(self) -> None:
+        self._await("jobs are lost", lambda: not runs.missing(self._first_jobs, self._runs))
+        if surplus := runs.surplus(self._first_jobs, self._runs):
+            raise RuntimeError(f"{self.name}: {len(surplus)} jobs have run more than once")
+
+    @contextlib.contextmanager
+    def _busy(self) -> Iterator[None]:
+        """All chains run during the block, and have ended after it."""
+        assert self.process.stdin
+        earlier, first = len(self._runs), 1 + max((run.number for run in self._runs), default=0)
+        jobs = set(range(first, first + CHAINS))
+        self._first_jobs += jobs
+        (self.folder / "running").touch()
+        self.process.stdin.write(b"".join(b"%d\n" % number for number in jobs))
+        self._await("jobs are lost", lambda: jobs <= {run.number for run in self._runs[earlier:]})
+        yield
+        (self.folder / "running").unlink()
+        self.require_each_job_ran_once()
+
+    def _await(self, failure: str, condition: Callable[[], bool]) -> None:
+        if not until(PATIENCE, lambda: self.is_ready() and condition()):
+            raise TimeoutError(f"{self.name}: {failure} after {PATIENCE} s")
+
+    def _probe(self) -> bool:
+        return self._read_runs() > 0
+
+    def _read_runs(self) -> int:
+        """Returns how many jobs have run in all."""
+        text = (self.folder / "runs").read_text()
+        self._runs += runs.parse(text[self._read_bytes :])
+        self._read_bytes = text.rfind("\n") + 1
+        return len(self._runs)
+
+
+@contextlib.contextmanager
+def _started(
+    library: str, program: Sequence[Word], cluster: Deployment, database: int
+) -> Iterator[_Workers]:
+    addresses = cluster.addresses_for(WORKERS)
+    urls = [f"redis://:{PASSWORD}@{ip}:{port}/{database}" for ip, port in addresses]
+    with tempfile.TemporaryDirectory() as folder:
+        words = [*CONTAINED, *program, str(CHAINS), *urls]
+        workers = _Workers(f"{library} in database {database}", words, Path(folder))
+        workers.start()
+        with supervised(workers):
+            yield workers

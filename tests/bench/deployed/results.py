@@ -1,0 +1,116 @@
+"""The tables of the samples, and the floors that they must reach. No I/O."""
+
+from collections.abc import Iterator, Sequence
+
+from tests.bench.deployed.operations import WORKLOADS
+from tests.bench.report.tables import Column, Table, figure, ratio
+from tests.bench.samples import Sample
+
+CLIENTS = (1, 16)
+OVERLOAD_CLIENTS = (16, 400)
+SHARDS = {1: "one shard", 2: "two shards"}
+VALKEY, VALKEY_WAIT = "one Valkey", "Valkey with WAIT"
+
+# The least rate relative to one Valkey, for each number of CLIENTS.
+WORKLOAD_FLOORS = {
+    "get": (0.5, 0.5),
+    "set": (0.3, 0.3),
+    "multi-2": (0.15, 0.09),
+    "multi-hot": (0.16, 0.1),
+    "multi-one-hot": (0.13, 0.06),
+    "20-multis": (0.13, 0.11),
+    "job": (0.28, 0.3),
+}
+# Their floors also apply with two shards.
+HOT_WORKLOADS = ("multi-hot", "multi-one-hot", "job")
+# The least rate relative to database 16.
+QUEUE_FLOORS = {"Sidekiq": 0.2, "Celery": 0.2, "RQ": 0.2, "BullMQ": 0.8}
+OVERLOAD_FLOOR = 0.8
+UNRELATED_MS_MAX = 250
+
+
+def subject(server: str, clients: int) -> str:
+    """The `server` of a workload's sample."""
+    return f"{server}, {_counted(clients)}"
+
+
+def rate(heading: str, server: str, clients: int) -> Column:
+    return figure(heading, subject(server, clients), "per_second", 0)
+
+
+def rate_ratio(heading: str, server: str, baseline: str, clients: int) -> Column:
+    return ratio(heading, subject(server, clients), "per_second", subject(baseline, clients))
+
+
+def floors(samples: Sequence[Sample]) -> Iterator[tuple[str, bool]]:
+    """Describes each floor that the samples cover, with whether it is met."""
+    measured = {(sample["workload"], sample["server"]) for sample in samples}
+    for workload, server, column, floor in _ratio_floors():
+        if (workload, server) in measured:
+            # A baseline without successes gives no ratio.
+            value = column.value([one for one in samples if one["workload"] == workload]) or 0
+            yield f"{workload} ({server}): {value:.3f}, floor {floor}", value >= floor
+    if (wait := _UNRELATED.value(samples)) is not None:
+        text = f"longest wait of other keys: {wait:.0f} ms, limit {UNRELATED_MS_MAX}"
+        yield text, wait < UNRELATED_MS_MAX
+    if failures := sum(sample["figures"].get("failures", 0) for sample in samples):
+        yield f"{failures} wrong replies, or errors other than BUSY", False
+
+
+def _ratio_floors() -> Iterator[tuple[str, str, Column, float]]:
+    for name, least in WORKLOAD_FLOORS.items():
+        for server in SHARDS.values() if name in HOT_WORKLOADS else [SHARDS[1]]:
+            for clients, floor in zip(CLIENTS, least, strict=True):
+                column = rate_ratio("", server, VALKEY, clients)
+                yield WORKLOADS[name].title, subject(server, clients), column, floor
+    for library, floor in QUEUE_FLOORS.items():
+        yield library, "database 0", _QUEUE_RATIO, floor
+    yield _counted(OVERLOAD_CLIENTS[1]), "overload", _OVERLOAD_RATIO, OVERLOAD_FLOOR
+
+
+def _counted(clients: int) -> str:
+    return "1 client" if clients == 1 else f"{clients} clients"
+
+
+def _rates(clients: int) -> Table:
+    columns = [rate(server, server, clients) for server in (*SHARDS.values(), VALKEY, VALKEY_WAIT)]
+    pairs = ((SHARDS[1], VALKEY), (SHARDS[2], VALKEY), (SHARDS[1], VALKEY_WAIT))
+    columns += [rate_ratio(f"{ours} / {theirs}", ours, theirs, clients) for ours, theirs in pairs]
+    return Table(f"ops/s with {_counted(clients)}", columns)
+
+
+def _latencies(clients: int) -> Table:
+    columns = [
+        figure(f"{server}, {percentile}", subject(server, clients), f"{percentile}_ms", 1)
+        for server in (*SHARDS.values(), VALKEY_WAIT)
+        for percentile in ("p50", "p99")
+    ]
+    return Table(f"ms with {_counted(clients)}", columns)
+
+
+_QUEUE_RATIO = ratio("ratio", "database 0", "per_second", "database 16")
+_OVERLOAD_RATIO = figure("ratio", "overload", "ratio")
+_UNRELATED = figure("other keys, maximum, ms", "overload", "unrelated_ms", 0, summary=max)
+_DISK = Table("disk", [figure("p50, ms", "disk", "fsync_ms")])
+
+WORKLOAD_TABLES = [*map(_rates, CLIENTS), *map(_latencies, CLIENTS), _DISK]
+QUEUE_TABLE = Table(
+    "library",
+    [
+        figure("database 0, jobs/s", "database 0", "per_second", 0),
+        figure("database 16, jobs/s", "database 16", "per_second", 0),
+        _QUEUE_RATIO,
+    ],
+)
+OVERLOAD_TABLE = Table(
+    "load",
+    [
+        figure("successes/s", "overload", "per_second", 0),
+        _OVERLOAD_RATIO,
+        figure("p50, ms", "overload", "p50_ms", 0),
+        figure("p99, ms", "overload", "p99_ms", 0),
+        figure("BUSY/s", "overload", "busy_per_second", 0),
+        figure("timeouts in all rounds", "overload", "timeouts", 0, summary=sum),
+        _UNRELATED,
+    ],
+)

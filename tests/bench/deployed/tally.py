@@ -1,0 +1,36 @@
+"""The figures of one measurement. No I/O."""
+
+import math
+from collections import Counter
+
+from tests.bench.deployed.operations import Outcome
+
+
+class Tally:
+    """Counts the operations that end between `start` and `end`, and failures at any time."""
+
+    def __init__(self, start: float, end: float) -> None:
+        self.start, self.end = start, end
+        self._counts: Counter[Outcome] = Counter()
+        self._latencies: list[float] = []
+
+    def add(self, outcome: Outcome, sent: float, now: float) -> None:
+        if outcome is Outcome.FAILURE or self.start <= now < self.end:
+            self._counts[outcome] += 1
+            if outcome is Outcome.SUCCESS:
+                self._latencies.append(now - sent)
+
+    def figures(self) -> dict[str, float]:
+        """The percentiles are those of the successes, and are absent if there were none."""
+        seconds = self.end - self.start
+        figures = {
+            "per_second": self._counts[Outcome.SUCCESS] / seconds,
+            "busy_per_second": self._counts[Outcome.BUSY] / seconds,
+            "timeouts": self._counts[Outcome.TIMEOUT],
+            "failures": self._counts[Outcome.FAILURE],
+        }
+        if ordered := sorted(self._latencies):
+            for percent in (50, 99):
+                rank = math.ceil(len(ordered) * percent / 100)
+                figures[f"p{percent}_ms"] = ordered[rank - 1] * 1000
+        return figures
