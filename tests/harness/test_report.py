@@ -6,6 +6,7 @@ import pytest
 
 from tests.bench import samples
 from tests.bench.catalog import BENCHMARKS
+from tests.bench.deployed.results import SHARDS, VALKEY_WAIT, subject
 from tests.bench.report import pages
 from tests.bench.report.cli import TEMPLATE
 from tests.bench.report.results import Result, Setup
@@ -69,17 +70,22 @@ def test_every_section_runs_a_listed_benchmark() -> None:
 
 def test_the_readme_changes_only_between_its_markers() -> None:
     old = (ROOT / "README.md").read_text()
-    results = whole_run() | {"three-replicas": result(piccolo_us=10)}
-    new = pages.readme(old, results)
-    assert "| GET | 0.25 | 2.50 |" in new
+    rates = {(SHARDS[1], 16): 50, (VALKEY_WAIT, 16): 40, (SHARDS[1], 1): 1, (VALKEY_WAIT, 1): 4}
+    deployed = result()
+    deployed["samples"] = [
+        Sample(workload="SET", server=subject(*who), figures={"per_second": rate})
+        for who, rate in rates.items()
+    ]
+    new = pages.readme(old, deployed)
+    assert "| SET | 50 | 40 | 1.25 | **0.25** |" in new
     assert new.split(pages.BEGIN)[0] == old.split(pages.BEGIN)[0]
     assert new.split(pages.END)[1] == old.split(pages.END)[1]
-    assert pages.readme(new, results) == new
+    assert pages.readme(new, deployed) == new
 
 
 def test_a_readme_without_markers_is_refused() -> None:
     with pytest.raises(pages.RenderError, match="needs the lines"):
-        pages.readme("# Piccolo\n", whole_run())
+        pages.readme("# Piccolo\n", result())
 
 
 def test_a_run_that_lacks_a_section_is_refused() -> None:
@@ -93,6 +99,22 @@ def test_sections_of_different_builds_are_refused() -> None:
     results = whole_run() | {"rest": result(began="2026-01-01T03:00", build="b")}
     with pytest.raises(pages.RenderError, match=r"another build or machine: rest$"):
         pages.performance("", results)
+
+
+def test_an_update_replaces_only_its_section_and_names_its_run() -> None:
+    template = TEMPLATE.read_text()
+    old = pages.performance(template, whole_run())
+    new = pages.updated_performance(template, old, {"rest": result(8, began="2026-05-06T07:00")})
+    pairs = zip(old.split("\n## "), new.split("\n## "), strict=True)
+    [changed] = [after for before, after in pairs if after != before]
+    assert changed.startswith("REST") and "| GET | 8.00 |" in changed and "2026-05-06" in changed
+
+
+def test_an_update_that_would_leave_out_a_section_is_refused() -> None:
+    results = whole_run()
+    del results["rest"]
+    with pytest.raises(pages.RenderError, match=r"measure it too: rest$"):
+        pages.updated_performance(TEMPLATE.read_text(), "# Performance\n", results)
 
 
 def test_recorded_samples_are_read_back_in_order(

@@ -1,6 +1,6 @@
 """Runs a fixed set of benchmarks, and rewrites docs/performance.md and the README's table.
 
-Takes about 20 minutes on two cores, which must be otherwise idle. It needs Valkey and Redis:
+Takes about 25 minutes on two cores, which must be otherwise idle. It needs root, Valkey and Redis:
 
   micromamba create -p DIR -c conda-forge valkey-server=9.1
   micromamba create -p OTHER -c conda-forge redis-server=8.8
@@ -8,6 +8,7 @@ Takes about 20 minutes on two cores, which must be otherwise idle. It needs Valk
 
 Each section's results are saved when it finishes, and a failed section does not stop the others.
 The pages are written only if all sections have results from the same build and machine.
+With --keep, only the named sections are replaced, and each says which run it is from.
 """
 
 import argparse
@@ -34,6 +35,7 @@ from tests.harness.project import REDIS_SERVER, ROOT, TARGET
 from tests.harness.usage import stolen_s
 
 TEMPLATE = Path(__file__).with_name("performance.template")
+PAGE, README = "docs/performance.md", "README.md"
 # Only a guard against a hang.
 BENCHMARK_SECONDS_MAX = 600
 CLEANUP_SECONDS = 5
@@ -46,7 +48,7 @@ def main(words: list[str]) -> None:
     if not args.render:
         _run_sections(args, folder)
     try:
-        _write_pages(folder)
+        _write_pages(folder, args.sections if args.keep else [])
     except pages.RenderError as error:
         raise SystemExit(f"no page was written; {error}") from None
 
@@ -62,18 +64,21 @@ def _parse(words: list[str]) -> argparse.Namespace:
     add("--valkey", default="valkey-server", metavar="PROGRAM", help="default: on the PATH")
     add("--redis", default="redis-server", metavar="PROGRAM", help="default: on the PATH")
     add("--render", action="store_true", help="run nothing, and use the saved results")
+    add("--keep", action="store_true", help="leave the other sections of the page as they are")
     add("--quick", action="store_true", help="tiny sizes; writes the pages beside the results")
     add("--results", type=Path, metavar="DIR", help="default: target/bench/report or quick")
     args = parser.parse_args(words)
     if unknown := [name for name in args.sections if name not in SECTIONS]:
         parser.error(f"no section is called {unknown[0]}: see --help")
-    if args.render and args.sections:
-        parser.error("--render takes no SECTION")
+    if args.keep and not args.sections:
+        parser.error("--keep needs a SECTION to replace")
+    if args.render and args.sections and not args.keep:
+        parser.error("--render takes a SECTION only with --keep")
     return args
 
 
 def _run_sections(args: argparse.Namespace, folder: Path) -> None:
-    valkey = _prepare(args.valkey)
+    valkey = _prepare(args.valkey, args.sections if args.keep else [*SECTIONS])
     setup = current_setup(valkey, args.redis, args.quick)
     servers = {"PICCOLO_REDIS_SERVER": valkey, "PICCOLO_SECOND_REDIS_SERVER": args.redis}
     if not args.sections:
@@ -91,12 +96,12 @@ def _run_sections(args: argparse.Namespace, folder: Path) -> None:
         raise SystemExit(f"no page was written; repeat the failed sections: {' '.join(failed)}")
 
 
-def _prepare(valkey: str) -> str:
+def _prepare(valkey: str, sections: list[str]) -> str:
     """Exits at once if any section would lack a program. Returns the path of Valkey."""
     path = shutil.which(valkey)
     if not path or not output(path, "--version").startswith("Valkey"):
         raise SystemExit(f"{valkey} is missing or is not Valkey: see tests/bench/run report --help")
-    runs = (run for section in SECTIONS.values() for run in section.runs)
+    runs = (run for name in sections for run in SECTIONS[name].runs)
     benchmarks = [BENCHMARKS[run.benchmark] for run in runs]
     needs = {need for benchmark in benchmarks for need in benchmark.needs}
     require_programs(*sorted(needs - {*BUILDS, REDIS_SERVER}))
@@ -126,7 +131,7 @@ def _measure(name: str, setup: Setup, servers: dict[str, str]) -> Result | None:
 
 def _succeeds(command: list[str], variables: dict[str, str]) -> bool:
     """Runs a benchmark in its own process group, so that none of its servers outlives it."""
-    process = subprocess.Popen(command, cwd=ROOT, env=variables, start_new_session=True)
+    process = subprocess.Popen(command, cwd=ROOT, env=variables, process_group=0)
     try:
         return process.wait(BENCHMARK_SECONDS_MAX) == 0
     except subprocess.TimeoutExpired as error:
@@ -141,16 +146,22 @@ def _succeeds(command: list[str], variables: dict[str, str]) -> bool:
         process.wait()
 
 
-def _write_pages(folder: Path) -> None:
-    files = {name: folder / f"{name}.json" for name in SECTIONS}
+def _write_pages(folder: Path, only: list[str]) -> None:
+    """Writes all sections if `only` is empty."""
+    files = {name: folder / f"{name}.json" for name in only or SECTIONS}
     results: dict[str, Result] = {
         name: json.loads(file.read_text()) for name, file in files.items() if file.exists()
     }
-    texts = {
-        "docs/performance.md": pages.performance(TEMPLATE.read_text(), results),
-        "README.md": pages.readme((ROOT / "README.md").read_text(), results),
-    }
-    is_quick = results["one-node"]["setup"]["is_quick"]
+    if missing := [name for name in only if name not in results]:
+        raise pages.RenderError(f"sections without results: {' '.join(missing)}")
+    template = TEMPLATE.read_text()
+    if only:
+        texts = {PAGE: pages.updated_performance(template, (ROOT / PAGE).read_text(), results)}
+    else:
+        texts = {PAGE: pages.performance(template, results)}
+    if headline := results.get(pages.HEADLINE_SECTION):
+        texts[README] = pages.readme((ROOT / README).read_text(), headline)
+    is_quick = any(result["setup"]["is_quick"] for result in results.values())
     for name, text in texts.items():
         path = folder / Path(name).name if is_quick else ROOT / name
         path.write_text(text)

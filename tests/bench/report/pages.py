@@ -1,21 +1,27 @@
 """Renders the pages from saved results, without any I/O."""
 
+import re
 import string
 import textwrap
 from collections.abc import Mapping
 
+from tests.bench.deployed.results import CLIENTS, SHARDS, VALKEY_WAIT, rate, rate_ratio
 from tests.bench.report.results import Result
-from tests.bench.report.sections import CPU_RATIO, PORT_RATIOS, SECTIONS
-from tests.bench.report.tables import Table, markdown, workloads
+from tests.bench.report.sections import SECTIONS
+from tests.bench.report.tables import Table, markdown
 
 BEGIN, END = "<!-- begin: tests/bench/run report -->", "<!-- end: tests/bench/run report -->"
 LINE_COLUMNS_MAX = 100
-# The sections in the README's table, with their headings.
-HEADLINE = {
-    "one-node": "one node, one replica",
-    "three-replicas": "three nodes, three replicas (default)",
-}
-REPLICATED_CAPTION = "Three nodes, relative to a Valkey Cluster that also keeps three replicas:"
+HEADLINE_SECTION = "deployed"
+HEADLINE = Table(
+    "workload",
+    [
+        rate("Piccolo, ops/s", SHARDS[1], CLIENTS[1]),
+        rate("Valkey, ops/s", VALKEY_WAIT, CLIENTS[1]),
+        rate_ratio("ratio", SHARDS[1], VALKEY_WAIT, CLIENTS[1]),
+        rate_ratio("ratio with one client", SHARDS[1], VALKEY_WAIT, CLIENTS[0]),
+    ],
+)
 
 
 class RenderError(Exception):
@@ -33,29 +39,64 @@ def performance(template: str, results: Mapping[str, Result]) -> str:
     return _Template(template).substitute(sections, run=_run(results))
 
 
-def readme(text: str, results: Mapping[str, Result]) -> str:
+def updated_performance(template: str, page: str, results: Mapping[str, Result]) -> str:
+    """`page` with these sections replaced. The others keep the text that fits their figures."""
+    old, parts = _by_heading(page), []
+    sections = {
+        name: f"{_section(name, one)}\n\n{_separate_run(one)}" for name, one in results.items()
+    }
+    for heading, text in _by_heading(template).items():
+        [name] = _Template(text).get_identifiers()
+        if name in sections:
+            parts.append(_Template(text).substitute(sections))
+        elif heading in old:
+            parts.append(old[heading])
+        else:
+            raise RenderError(f"the page has no such section yet, so measure it too: {name}")
+    return "\n\n".join(parts) + "\n"
+
+
+def readme(text: str, deployed: Result) -> str:
     """The README with a new table between its markers."""
-    _require_one_run(results)
     before, _, rest = text.partition(BEGIN)
     _, has_end, after = rest.partition(END)
     if not has_end:
         raise RenderError(f"the README needs the lines {BEGIN} and {END}")
-    first = results["one-node"]
-    setup = first["setup"]
+    setup = deployed["setup"]
     caption = (
-        "Server CPU time per operation, relative to one unreplicated Valkey"
-        f" {setup['versions']['Valkey']} (lower is better), on {setup['cores']} cores of"
-        f" {setup['cpu']}. Each figure is the median of the ratios of interleaved rounds."
+        f"Three nodes with data directories serve {CLIENTS[1]} clients, with a round trip of 1 ms"
+        f" between all hosts. The baseline is Valkey {setup['versions']['Valkey']} with two"
+        " replicas and `WAIT 1`, so that both confirm a write once two hosts have it. All share"
+        f" {setup['cores']} cores of {setup['cpu']}."
     )
-    rows = [
-        [workload, *(CPU_RATIO.cell(results[name]["samples"], workload) for name in HEADLINE)]
-        for workload in workloads(first["samples"])
-    ]
-    table = markdown(["workload", *HEADLINE.values()], rows)
-    caption = textwrap.fill(caption, LINE_COLUMNS_MAX)
-    replicated = Table("workload", PORT_RATIOS).render(results["replicated"]["samples"])
-    parts = [BEGIN, caption, table, REPLICATED_CAPTION, replicated, END]
-    return before + "\n\n".join(parts) + after
+    verdict = (
+        "**Piccolo is slower where the ratio is bold.** A node forwards two of three commands to"
+        " another node, and a transaction across slots waits for locks and fsyncs."
+    )
+    rows = [[*row[:3], *map(_marked, row[3:])] for row in HEADLINE.rows(deployed["samples"])]
+    table = markdown(HEADLINE.headings(), rows)
+    return before + "\n\n".join([BEGIN, _filled(caption), table, _filled(verdict), END]) + after
+
+
+def _marked(ratio: str) -> str:
+    return f"**{ratio}**" if ratio.startswith("0.") else ratio
+
+
+def _filled(text: str) -> str:
+    return textwrap.fill(text, LINE_COLUMNS_MAX, break_on_hyphens=False)
+
+
+def _by_heading(page: str) -> dict[str, str]:
+    return {part.partition("\n")[0]: part.strip() for part in re.split(r"\n(?=## )", page)}
+
+
+def _separate_run(result: Result) -> str:
+    setup = result["setup"]
+    return _filled(
+        f"This section is from a separate run on {result['began'][:10]}: commit {result['commit']},"
+        f" Valkey {setup['versions']['Valkey']}, {setup['cores']} cores of {setup['cpu']},"
+        f" {result['seconds']:.0f} s with {result['stolen_seconds']:.1f} s of CPU steal."
+    )
 
 
 def _require_one_run(results: Mapping[str, Result]) -> None:

@@ -4,6 +4,7 @@ import dataclasses
 import shlex
 from collections.abc import Sequence
 
+from tests.bench.deployed.results import OVERLOAD_TABLE, QUEUE_TABLE, WORKLOAD_TABLES
 from tests.bench.report.tables import Table, figure, ratio
 
 
@@ -26,11 +27,10 @@ class Section:
     tables: Sequence[Table]
 
 
-CPU_RATIO = ratio("CPU ratio", "piccolo", "cpu_us")
 CPU = [
     figure("Piccolo, us", "piccolo", "cpu_us"),
     figure("Valkey, us", "redis", "cpu_us"),
-    CPU_RATIO,
+    ratio("CPU ratio", "piccolo", "cpu_us"),
 ]
 THROUGHPUT = [
     figure("Piccolo, ops/s", "piccolo", "per_second", 0),
@@ -58,11 +58,10 @@ SHARDS = [
     ratio("ratio", "two shards", "cpu_us", baseline="one shard"),
 ]
 PORTS = ("cluster port", "client port")
-PORT_RATIOS = [ratio(f"{port}, ratio", port, "cpu_us") for port in PORTS]
 REPLICATED = [
     figure("Valkey Cluster, us", "redis", "cpu_us"),
     *(figure(f"{port}, us", port, "cpu_us") for port in PORTS),
-    *PORT_RATIOS,
+    *(ratio(f"{port}, ratio", port, "cpu_us") for port in PORTS),
 ]
 RESIDENT = [
     figure("Piccolo, bytes", "piccolo", "resident_bytes", 0),
@@ -100,9 +99,17 @@ REBALANCING = [
     figure("CPU steal, ms", "piccolo", "stolen_ms", 0),
 ]
 TINY = "--rounds 1 --keys 10000 --calls 20000"
+BRIEF = "--rounds 1 --seconds 0.1"
 
 # Each name is a placeholder in performance.template.
 SECTIONS = {
+    "deployed": Section(
+        [Run("deployed", "workloads --rounds 5 --seconds 0.4", BRIEF)], WORKLOAD_TABLES
+    ),
+    "job-queues": Section([Run("deployed", "queues --rounds 5 --seconds 1", BRIEF)], [QUEUE_TABLE]),
+    "overload": Section(
+        [Run("deployed", "overload --rounds 5 --seconds 2", BRIEF)], [OVERLOAD_TABLE]
+    ),
     "one-node": Section(
         [Run("cluster", "--nodes 1 --replicas 1 --keys 1000000 --calls 600000 --rounds 5", TINY)],
         [Table("workload", CPU + THROUGHPUT)],

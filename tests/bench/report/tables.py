@@ -25,6 +25,9 @@ class Table:
     heading: str
     columns: Sequence[Column]
 
+    def headings(self) -> list[str]:
+        return [self.heading, *(column.heading for column in self.columns)]
+
     def rows(self, samples: Sequence[Sample]) -> list[list[str]]:
         rows = [
             [workload, *(column.cell(samples, workload) for column in self.columns)]
@@ -33,8 +36,7 @@ class Table:
         return [row for row in rows if any(row[1:])]
 
     def render(self, samples: Sequence[Sample]) -> str:
-        headings = [self.heading, *(column.heading for column in self.columns)]
-        return markdown(headings, self.rows(samples))
+        return markdown(self.headings(), self.rows(samples))
 
 
 def figure(
