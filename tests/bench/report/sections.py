@@ -68,10 +68,6 @@ RESIDENT = [
     figure("Valkey, bytes", "redis", "resident_bytes", 0),
     ratio("ratio", "piccolo", "resident_bytes"),
 ]
-OVERHEAD = [
-    figure("Piccolo, overhead", "piccolo", "overhead_bytes", 0),
-    figure("Valkey, overhead", "redis", "overhead_bytes", 0),
-]
 WITHOUT_DISK = [
     figure("Piccolo without disk, us", "no disk", "cpu_us"),
     ratio("ratio to that", "piccolo", "cpu_us", baseline="no disk"),
@@ -172,8 +168,8 @@ SECTIONS = {
         [Table("command, percentile", LATENCY)],
     ),
     "memory": Section(
-        [Run("memory", "--keys 1000000", "--keys 20000")],
-        [Table("value size", RESIDENT + OVERHEAD)],
+        [Run("memory", "--rounds 5", "--keys 20000 --sizes 100")],
+        [Table("value size", RESIDENT)],
     ),
     "tls": Section(
         [Run("tls", "--keys 1000000 --calls 600000 --rounds 5", f"{TINY} --connections 50")],
