@@ -128,6 +128,9 @@ SECTIONS = {
         [Run("tail-latency", "--keys 1000000 --rate 20000 --rounds 7", "--keys 10000 --rounds 1")],
         [Table("p99 of", TAIL_LATENCY)],
     ),
+    "large-values": Section(
+        [Run("large-values", "--rounds 5", "--rounds 1 --mb 50")], [Table("workload", CPU)]
+    ),
     "empty-store": Section(
         [Run("empty-store", "--rounds 7", "--rounds 1")], [Table("command", EMPTY_STORE)]
     ),
