@@ -82,8 +82,11 @@ fn a_batch_does_not_conflict_with_the_one_before() {
 
 #[test]
 fn no_command_overtakes_a_member_and_no_member_a_command() {
-    for lines in ["<INCR k>; <INCR c>; INCR a", "<INCR k>; <INCR a>", "INCR k; <INCR a>; <INCR b>"]
-    {
+    for lines in [
+        "GET b; GET c; <INCR k>; <INCR c>; INCR a",
+        "<INCR k>; <INCR a>",
+        "INCR k; <INCR a>; <INCR b>",
+    ] {
         for node in [B, C] {
             let mut cluster = cluster();
             cluster.pause(replies(A, node));
