@@ -6,7 +6,7 @@ use piccolo_schema::time::Moment;
 
 use super::{Scenario, Simulation};
 use crate::messaging::Findings;
-use crate::transactions::Options;
+use crate::transactions::{Kind, Options};
 
 const FAULT_COUNT: usize = 3;
 
@@ -20,7 +20,12 @@ const UNSYNCED_TIME_MAX: Duration = Duration::from_secs(2);
 /// If an invariant of replication is violated, or the cluster does not heal.
 pub fn run_seed(seed: u64, options: &Options) -> Findings {
     let mut simulation = Simulation::new(seed, Scenario::Transactions);
-    simulation.world.add_transaction_clients(options);
+    let mut options = options.clone();
+    // Among slower operations, two transactions rarely wait for the same group commit.
+    if seed % 4 == 3 && options.kinds.contains(&Kind::Multi) {
+        options.kinds = vec![Kind::Multi];
+    }
+    simulation.world.add_transaction_clients(&options);
     simulation.world.create_tokens();
     simulation.world.run(UNSYNCED_TIME_MAX);
     simulation.world.messaging.is_paused = false;
