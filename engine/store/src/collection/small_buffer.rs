@@ -59,8 +59,10 @@ impl SmallBuffer {
     pub(crate) fn shrink(&mut self) {
         if self.spare.bytes() > self.packed().len() {
             self.reallocate(Spare::default());
+        } else if self.buffer.capacity() > self.buffer.len() {
+            // `shrink_to_fit` would keep a block of up to twice the size, which nothing counts.
+            self.reallocate(self.spare);
         }
-        self.buffer.shrink_to_fit();
     }
 
     /// Keeps the capacity of a shrunk buffer, which the table has counted. Returns the bytes moved.

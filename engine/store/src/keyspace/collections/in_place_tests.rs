@@ -116,6 +116,17 @@ fn a_hash_that_has_grown_is_edited_where_it_is() {
     assert_eq!(moved, 0);
 }
 
+/// The memory limit would not count the rest of its old block.
+#[test]
+fn a_hash_that_has_shrunk_moves_to_a_smaller_allocation() {
+    let mut replicas = Replicas::new(Kind::Hash);
+    for field in 0..50 {
+        replicas.edit(|hash| assert!(hash.set(&[field], &[0; 40])));
+    }
+    let moved = replicas.edit(|hash| (35..50).for_each(|field| assert!(hash.remove(&[field]))));
+    assert_eq!(moved, 35);
+}
+
 #[test]
 fn a_shrinking_small_list_frees_its_capacity() {
     let mut replicas = Replicas::with_list(120, 30);
