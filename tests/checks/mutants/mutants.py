@@ -467,7 +467,7 @@ DIFFS = [
            DIFF_TESTS),
     Mutant("a follower reports its position while it stages a change",
            SHARD + "replicas/effects.rs",
-           "Body::Ack { .. } if self.has_delayed_appends(slot) => return,", "",
+           "Body::Ack { .. } if self.stages_first_change(slot) => return,", "",
            unit("core", "shard::tests::large_changes::")),
     Mutant("a diff is acknowledged before it is applied", SHARD + "replicas/effects.rs",
            "Body::Ack { .. } if self.diff_applications.contains(slot) => return,", "",

@@ -244,7 +244,7 @@ impl<O: Observer> Replicas<O> {
         match message.body {
             Body::Ack { .. } if self.diff_applications.contains(slot) => return,
             // The leader would take the delayed changes for lost, and send a snapshot.
-            Body::Ack { .. } if self.has_delayed_appends(slot) => return,
+            Body::Ack { .. } if self.stages_first_change(slot) => return,
             Body::Vote { .. } => self.pending_checks.events.push((slot, ReplicaEvent::Voted)),
             Body::Stand(_) => {
                 let (now, transfer) = (env.context.now.moment, (to, lane, message));

@@ -38,6 +38,8 @@ struct DelayedAppends {
     /// The appends are dropped if anything else changes this.
     follower: FollowerState,
     appends: VecDeque<DelayedAppend>,
+    /// The replica has received one of their large changes.
+    has_advanced: bool,
 }
 
 /// An append with at most one change.
@@ -100,9 +102,16 @@ impl LargeChanges {
 }
 
 impl<O: Observer> Replicas<O> {
+    /// Whether the slot's first large change is still being staged. After it, acknowledgements must
+    /// pass: those that follow an fsync would otherwise wait until the leader stops sending.
+    #[inline]
+    pub(super) fn stages_first_change(&self, slot: Slot) -> bool {
+        self.has_delayed_appends(slot) && !self.large_changes.by_slot[&slot].has_advanced
+    }
+
     /// Whether the slot's replica has yet to receive appends that have arrived.
     #[inline]
-    pub(super) fn has_delayed_appends(&self, slot: Slot) -> bool {
+    fn has_delayed_appends(&self, slot: Slot) -> bool {
         !self.large_changes.is_empty()
             && self.large_changes.by_slot.get(&slot).is_some_and(|delayed| {
                 self.group(slot).map(FollowerState::of) == Some(delayed.follower)
@@ -139,7 +148,7 @@ impl<O: Observer> Replicas<O> {
         }
         let LargeChanges { by_slot, delayed_bytes, .. } = &mut self.large_changes;
         *delayed_bytes += appends.iter().map(|append| append.bytes).sum::<usize>();
-        let empty = DelayedAppends { follower, appends: VecDeque::new() };
+        let empty = DelayedAppends { follower, appends: VecDeque::new(), has_advanced: false };
         by_slot.entry(slot).or_insert(empty).appends.extend(appends);
         while self.large_changes.delayed_bytes > DELAYED_BYTES_MAX {
             self.continue_large_changes(env);
@@ -158,7 +167,7 @@ impl<O: Observer> Replicas<O> {
         }
         // While it is removed, the replica's acknowledgements are sent.
         let Some(mut delayed) = self.large_changes.by_slot.remove(&slot) else { return };
-        let DelayedAppends { follower, appends } = &mut delayed;
+        let DelayedAppends { follower, appends, has_advanced } = &mut delayed;
         self.large_changes.next_slot = slot;
         for delivered in 0..APPENDS_PER_STEP_MAX {
             let (tables, hasher) =
@@ -171,6 +180,7 @@ impl<O: Observer> Replicas<O> {
             let Some(append) = appends.pop_front_if(is_ready) else { break };
             self.large_changes.delayed_bytes -= append.bytes;
             self.large_changes.next_slot = Slot::of_hash(slot.number() + 1);
+            *has_advanced |= append.staged.is_some() && append.continues(follower.last);
             self.large_changes.ready = append.staged;
             self.deliver_message(env, follower.leadership.0, append.message, append.info);
             self.large_changes.ready = None;

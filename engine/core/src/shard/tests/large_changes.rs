@@ -89,6 +89,17 @@ fn a_follower_does_not_report_its_position_while_it_stages_a_change() {
     assert!(!cluster.run_round());
 }
 
+/// Under `--sync always`, the only acknowledgement is sent in a later turn, after the fsync.
+#[test]
+fn a_follower_acknowledges_a_large_change_while_it_stages_the_next() {
+    let (mut cluster, writer) = cluster_while_staging();
+    let before = cluster.group(B).last();
+    submit(&mut cluster, writer, &large_push());
+    assert!((0..100).any(|_| !cluster.run_round() && cluster.group(B).last() > before));
+    cluster.act(B, |group, grants, out| group.report_position_to(A, grants, out));
+    assert!(cluster.run_round() && is_staging(&mut cluster));
+}
+
 #[test]
 fn the_staged_change_of_a_leader_that_is_no_member_any_more_is_discarded() {
     let (mut cluster, _) = cluster_while_staging();
