@@ -174,6 +174,7 @@ impl Clients {
         connection.inbox.end_direct_read();
         let bytes = connection.inbox.len() - before;
         context.counters.received_bytes[connection.proto() as usize] += bytes as u64;
+        connection.session.received_bytes += bytes as u64;
         // Even without new bytes: the parser tells the inbox again what to expect.
         self.connections.mark_ready(connection_id);
         Some(result)

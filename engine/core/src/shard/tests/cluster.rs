@@ -62,7 +62,7 @@ impl Pipe {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Connection {
     node: NodeId,
-    connection_id: ConnectionId,
+    pub(super) connection_id: ConnectionId,
 }
 
 /// The bytes in flight on a pipe: one packet for each turn of the sender.

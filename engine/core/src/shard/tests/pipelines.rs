@@ -14,6 +14,7 @@ use super::transactions::cluster;
 use crate::shard::PipelineOrder;
 use crate::shard::features::transactions::queue::TRANSACTION_BYTES_MAX;
 use crate::shard::mesh::error::ClusterError::EarlierCommandFailed;
+use crate::shard::protocol::encode_command;
 use crate::shard::testing::lookups;
 
 const INCREMENT: &str = "EVAL return(redis.call('incr',KEYS[1])) 1";
@@ -148,6 +149,7 @@ fn no_release_follows_a_lost_write() {
         "SET k 1; MGET a b; RPUSH a 1",
         "MSET k 1 b 1; RPUSH a 1",
         "MULTI; SET k 1; EXEC; PUBLISH news 1",
+        "MULTI; SET k 1; EXEC; MULTI; SET k 2; EXEC; PUBLISH news 1",
     ] {
         for closes in [false, true] {
             let (mut cluster, subscriber) = cluster_with_subscriber();
@@ -178,6 +180,22 @@ fn a_failure_spares_deletions_and_the_commands_that_arrive_after_it() {
     cluster.resume(replies(C, B));
     let reply = read(&mut cluster, client);
     assert!(reply.ends_with("try again. :1 :1"), "{reply}");
+}
+
+#[test]
+fn a_failure_spares_a_retry_that_is_read_directly() {
+    let mut cluster = cluster();
+    let push = encode_command(&[b"RPUSH", b"a", &vec![b'x'; 100_000]]);
+    let client = begin(&mut cluster, C, "SET k 1");
+    for part in push.chunks(60_000) {
+        cluster.shard(C).received(client.connection_id, part);
+        cluster.run();
+    }
+    cluster.break_link(C, A);
+    assert!(read(&mut cluster, client).starts_with("-UNKNOWN "));
+    cluster.shard(C).receive_directly(client.connection_id, |buffer| buffer.extend(&push)).unwrap();
+    cluster.run();
+    assert_eq!(read(&mut cluster, client), ":1");
 }
 
 #[test]
