@@ -121,7 +121,7 @@ fn a_message_does_not_wait_for_the_locks_of_another_transaction() {
 }
 
 #[test]
-fn a_leader_transfer_keeps_the_order_of_messages_or_closes_their_subscribers() {
+fn a_leader_transfer_loses_no_message_and_keeps_the_order_of_prompt_ones() {
     for delay_millis in [50, 200] {
         let mut cluster = cluster();
         let subscriber = cluster.client(C);
@@ -134,10 +134,8 @@ fn a_leader_transfer_keeps_the_order_of_messages_or_closes_their_subscribers() {
         pass(&mut cluster, delay_millis);
         cluster.resume(requests(B, C));
         pass(&mut cluster, 200);
-        assert_eq!(cluster.is_open(subscriber), delay_millis == 50);
-        if cluster.is_open(subscriber) {
-            let messages = read(&mut cluster, subscriber);
-            assert_eq!(messages.replace("*3 $7 message $4 news $1 ", ""), "1 2");
-        }
+        assert!(cluster.is_open(subscriber));
+        let messages = read(&mut cluster, subscriber).replace("*3 $7 message $4 news $1 ", "");
+        assert!(messages == "1 2" || delay_millis > 100 && messages == "2 1", "{messages}");
     }
 }

@@ -124,8 +124,8 @@ impl Deliveries {
     }
 
     /// Marks every shard to be told that it has missed messages: one was dropped whose receivers
-    /// are unknown, or may have been overtaken.
-    pub(crate) fn report_missed_everywhere(&mut self, io: &mut ShardIo<'_>) {
+    /// are unknown.
+    pub(super) fn report_missed_everywhere(&mut self, io: &mut ShardIo<'_>) {
         for shard in [io.own_shards(), io.peer_shards(|_| true)].concat() {
             self.report_missed(io.now(), shard);
         }

@@ -24,7 +24,7 @@ use crate::shard::transport::ConnectionId;
 
 /// The longest that a leader transfer waits for the slot's Pub/Sub messages to be delivered. The
 /// slot serves no commands meanwhile.
-pub(crate) const TRANSFER_DELAY_MAX: Duration = Duration::from_millis(100);
+const TRANSFER_DELAY_MAX: Duration = Duration::from_millis(100);
 
 /// Where a reply goes once the messages of its command are delivered.
 #[derive(Clone, Copy, Debug)]

@@ -248,7 +248,7 @@ impl Coordinator {
     }
 
     /// Publishes the messages of a committed attempt under its locks, so that those of a
-    /// conflicting transaction come later. If it loses a lock, subscribers are disconnected.
+    /// conflicting transaction come later.
     async fn publish_and_finish(
         &self,
         attempt: Attempt<'_>,
@@ -258,12 +258,6 @@ impl Coordinator {
         let slot = preferred.map(|slot| attempt.slot_without_locks(slot).unwrap_or(slot));
         if slot.is_some() && all_support(ORDERED_MESSAGES) {
             let replies = executed.publish(io, slot).await;
-            if attempt.has_lost_kept_locks().await {
-                with_messaging(|messaging, shard| {
-                    shard.env.context.uses_messaging = true;
-                    messaging.publisher.deliveries.report_missed_everywhere(shard);
-                });
-            }
             attempt.finish(self.awaits_apply).await;
             replies
         } else {

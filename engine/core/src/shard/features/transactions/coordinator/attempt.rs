@@ -10,7 +10,6 @@ use piccolo_schema::time::{Moment, UnixMillis};
 
 use super::resolution;
 use super::time::{AttemptTime, TimeChoice};
-use crate::shard::features::pubsub::leader::TRANSFER_DELAY_MAX;
 use crate::shard::protocol::slot_request::{SlotRequest, is_error};
 use crate::shard::protocol::step::{
     AttemptId, CONFLICT, Commands, Condition, DONE, LOST, READ_PREFIX, RUNNING, ReplyFormat, Run,
@@ -81,8 +80,8 @@ pub(super) struct Attempt<'a> {
     pub(super) ignores_memory: bool,
     /// `None` if each slot uses its own clock.
     time: Option<AttemptTime>,
-    /// When it asked its slots to stay locked after the commit.
-    keeps_locks_since: Option<Moment>,
+    /// Its slots stay locked after the commit.
+    keeps_locks: bool,
     /// The slots that refuse its commands while a client is blocked in them.
     pub(super) slots_without_waiters: BTreeSet<Slot>,
     /// The slots that have not run its commands.
@@ -102,7 +101,7 @@ impl<'a> Attempt<'a> {
             round_count: 0,
             ignores_memory: false,
             time: None,
-            keeps_locks_since: None,
+            keeps_locks: false,
             slots_without_waiters: BTreeSet::new(),
             failed_slots: BTreeSet::new(),
             commit_deadline: None,
@@ -236,18 +235,9 @@ impl<'a> Attempt<'a> {
 
     /// Waits for the earlier messages of its slots, and keeps all locks until [`Self::finish`].
     pub(super) async fn keep_locks_until_published(&mut self) -> Result<(), Failure> {
-        self.keeps_locks_since = Some(self.io.now().moment);
+        self.keeps_locks = true;
         let step = |slot: &Slot| (*slot, Step::RenewUntilPublished(self.id));
         self.send_steps_or_fail(self.participants.keys().map(step).collect()).await
-    }
-
-    /// Whether a slot has released the locks before the messages were published. None does so
-    /// within [`TRANSFER_DELAY_MAX`] of its own clock, whose rate may differ by 10 %.
-    pub(super) async fn has_lost_kept_locks(&self) -> bool {
-        let is_late = |since| self.io.now().moment.since(since) >= TRANSFER_DELAY_MAX * 9 / 10;
-        let steps = || self.participants.keys().map(|it| (*it, Step::Renew(self.id))).collect();
-        self.keeps_locks_since.is_some_and(is_late)
-            && self.send_steps_or_fail(steps()).await.is_err()
     }
 
     /// The first slot from `preferred` on in which no request can be waiting for this attempt.
@@ -302,7 +292,7 @@ impl<'a> Attempt<'a> {
     pub(super) async fn finish(mut self, awaits_apply: bool) {
         let Self { io, id, .. } = self;
         let (decision_slot, prepared) = self.decision_and_prepared_slots();
-        if self.keeps_locks_since.is_some() {
+        if self.keeps_locks {
             // These slots have no writes left that an abort could discard.
             self.participants.retain(|slot, it| !it.has_writes || Some(*slot) == decision_slot);
             self.abort_in_background();
