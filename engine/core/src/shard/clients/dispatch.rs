@@ -41,7 +41,7 @@ use crate::shard::slots::Slots;
 use crate::shard::transport::ConnectionId;
 use crate::shard::transport::inbox::Inbox;
 use crate::stats::calls::CallResult;
-use moved::command_routing_error;
+use moved::{command_routing_error, is_split_by_locator};
 
 /// A command that cannot take the fast path.
 #[derive(Clone, Copy)]
@@ -383,6 +383,7 @@ impl Clients {
         }
         if command_needs_coordinator(context, (command, args), database, slot.is_some())
             && transactions::are_available(context, listener_kind)
+            || is_split_by_locator(listener_kind, call)
         {
             return transactions::begin(connections, slots, &mut env.context, call);
         }

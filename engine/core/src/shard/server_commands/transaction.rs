@@ -8,7 +8,7 @@ use piccolo_command::run::execabort_error;
 use piccolo_command::spec::Flags;
 use piccolo_command::{Executor, Place, SessionCommand};
 use piccolo_resp::{Args, Reply};
-use piccolo_schema::ids::Version;
+use piccolo_schema::ids::{Slot, Version};
 use piccolo_schema::key_slot::slot_of;
 
 use super::dispatch::ServerCommandCall;
@@ -90,11 +90,11 @@ impl ServerCommandCall<'_> {
         if let Some(error) = self.execabort_error_for(&queue) {
             return self.refuse_exec(&error);
         }
-        if listener_kind == ListenerKind::Cluster && spans_slots(&queue) {
+        let (watched, selected) = (watched.into_keys(), transaction.selected_database);
+        if listener_kind == ListenerKind::Cluster && is_cross_slot(&queue, &watched) {
             self.send_error(CROSS_SLOT);
             return true;
         }
-        let (watched, selected) = (watched.into_keys(), transaction.selected_database);
         // Only a task changes the database, and tells tracking which client has written.
         let needs_task = selected.is_some() || has_pushes;
         let (plan, known) =
@@ -158,7 +158,8 @@ impl ServerCommandCall<'_> {
         self.attribute_to_caller(queue);
         let (context, scripts) = (&self.env.context, &mut self.slots.scripts);
         let is_atomic = transactions::are_available(context, listener_kind)
-            && transactions::exec_needs_coordinator(context, scripts, queue, watched);
+            && transactions::exec_needs_coordinator(context, scripts, queue, watched)
+            || listener_kind == ListenerKind::Cluster && spans_slots(queue, watched);
         let known = self.replies_to_slotless_commands(queue, resp3, listener_kind, is_atomic);
         let plan = if !is_atomic {
             ExecPlan::PerSlot
@@ -337,11 +338,26 @@ impl ServerCommandCall<'_> {
     }
 }
 
-/// Whether the commands differ in their slots, or in the hash slots that cluster clients compute.
-fn spans_slots(queue: &[QueuedCommand]) -> bool {
-    let hash_slot = |it: &QueuedCommand| {
-        it.slot?;
-        it.with_args(|args| hash_slots(it.command, args).next())
-    };
-    differ(queue.iter().filter_map(|it| it.slot)) || differ(queue.iter().filter_map(hash_slot))
+/// Whether the cluster port refuses a transaction. A coordinator would let its scripts and sweeps
+/// reach the keys of all nodes.
+fn is_cross_slot(queue: &[QueuedCommand], watched: &[WatchedKey]) -> bool {
+    differ(queue.iter().filter_map(hash_slot))
+        || queue.iter().any(|it| matches!(it.command.place, Place::Script(_) | Place::Sweep(_)))
+            && spans_slots(queue, watched)
+}
+
+/// Whether commands of one hash slot, and the watched keys of that hash slot, need several slots.
+fn spans_slots(queue: &[QueuedCommand], watched: &[WatchedKey]) -> bool {
+    let shared = watched.first().and_then(|_| queue.iter().find_map(hash_slot));
+    let watched = watched.iter().filter(|it| Some(slot_of(&it.key)) == shared);
+    differ(queue.iter().filter_map(|it| it.slot).chain(watched.map(|it| it.slot)))
+        || queue.iter().any(|it| it.slot.is_none() && hash_slot(it).is_some())
+}
+
+/// The hash slot that cluster clients compute for a command, if it is to run on keys.
+fn hash_slot(queued: &QueuedCommand) -> Option<Slot> {
+    if !matches!(queued.command.place, Place::Slot(_) | Place::Split(..) | Place::Across(_)) {
+        queued.slot?;
+    }
+    queued.with_args(|args| hash_slots(queued.command, args).next())
 }

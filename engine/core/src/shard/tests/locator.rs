@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use piccolo_schema::ids::{ClusterId, NodeId};
+use piccolo_schema::key_slot::slot_of;
 use piccolo_schema::locator::Locator;
 use piccolo_schema::time::Now;
 
@@ -134,6 +135,56 @@ fn the_cluster_port_follows_the_hash_slots_of_redis_cluster() {
             assert_eq!([&grouped, &single], [&plain; 2], "{step}");
         }
     }
+}
+
+/// Cluster clients combine any keys of one hash slot, such as `q:a:1` and this one.
+fn colliding_key() -> String {
+    let mut keys = (0..u32::MAX).map(|number| number.to_string());
+    keys.find(|key| slot_of(key.as_bytes()) == slot_of(b"q:a:1")).unwrap()
+}
+
+fn call_with_colliding_key(node: &mut Node, lines: &str) -> String {
+    node.call_at(0, ListenerKind::Cluster, &lines.replace('#', &colliding_key()))
+}
+
+#[test]
+fn keys_of_one_hash_slot_are_atomic_on_the_cluster_port() {
+    let mut nodes = ["none none", "{q:*}: none"].map(Node::new);
+    for (count, step) in (1..).zip([
+        "MSET q:a:1 1 # 2",
+        "MGET q:a:1 #",
+        "MULTI;INCR #;INCR q:a:1;EXEC",
+        "MULTI;INCR #;MGET # q:a:1;EXEC",
+        "WATCH #;MULTI;INCR q:a:1;EXEC",
+        "RENAME # q:a:1",
+        "DEL # q:a:1",
+        "RPUSH # 1 2;BLPOP q:a:1 # 0;BLMOVE # q:a:1 LEFT LEFT 0",
+    ]) {
+        let [plain, grouped] = nodes.each_mut().map(|it| call_with_colliding_key(it, step));
+        assert_eq!(grouped, plain, "{step}");
+        assert_eq!(nodes.each_ref().map(Node::transactions_across_slots), [0, count], "{step}");
+    }
+    for step in [
+        "MULTI;MSET q:a:1 1 # 2;GET x;EXEC",
+        "WATCH #;MULTI;EVAL return(1) 1 q:a:1;EXEC",
+        "MULTI;DEL q:a:1 #;FLUSHDB;EXEC",
+        "EVAL return(1) 2 q:a:1 #",
+    ] {
+        assert!(call_with_colliding_key(&mut nodes[1], step).contains("-CROSSSLOT "), "{step}");
+    }
+}
+
+#[test]
+fn a_move_within_a_hash_slot_blocks_on_the_cluster_port() {
+    let mut node = Node::new("{q:*}: none");
+    let line = format!("BLMOVE q:a:1 {} LEFT LEFT 0", colliding_key());
+    let client = node.0[0].accept_client(([127, 0, 0, 1], 2).into(), ListenerKind::Cluster);
+    let mut reply = send_line(&mut node.0[0], client, &line);
+    (0..10).for_each(|_| exchange(&mut node.0));
+    node.call("RPUSH q:a:1 x");
+    (0..10).for_each(|_| exchange(&mut node.0));
+    reply += &send_line(&mut node.0[0], client, "");
+    assert_eq!(reply, "$1\r\nx\r\n");
 }
 
 #[test]

@@ -8,6 +8,7 @@ use piccolo_resp::Args;
 use piccolo_schema::ids::Slot;
 use piccolo_schema::key_slot::slot_of;
 
+use super::Invocation;
 use crate::shard::clients::session::ListenerKind;
 use crate::shard::context::Context;
 use crate::shard::replicas::routes::Destination;
@@ -38,6 +39,15 @@ pub(crate) fn hash_slots(command: &Command, args: &Args<'_>) -> impl Iterator<It
         _ => 0..0,
     };
     command.keys(args).chain(declared).map(|index| slot_of(args.get(index)))
+}
+
+/// Whether a command of the cluster port that has no routing error needs several slots all the
+/// same. Its keys then share a hash slot by chance, for which the client expects atomicity.
+#[inline]
+pub(crate) fn is_split_by_locator(listener_kind: ListenerKind, call: &Invocation<'_>) -> bool {
+    call.slot.is_none()
+        && listener_kind == ListenerKind::Cluster
+        && call.command.keys(&call.args).next().is_some()
 }
 
 /// Whether there are two different slots.

@@ -11,6 +11,7 @@ use piccolo_store::keyspace::{EventClasses, Key};
 
 use super::Messaging;
 use super::queries::{query, query_then};
+use crate::shard::clients::dispatch::moved::is_split_by_locator;
 use crate::shard::clients::dispatch::{DispatchResult, Invocation};
 use crate::shard::clients::session::ListenerKind;
 use crate::shard::features::pubsub::leader::{ReplyTarget, charge_pattern_matching};
@@ -78,7 +79,8 @@ impl Messaging {
         let (waits, all_support_messaging) =
             (blocking.timeout != Timeout::NoWait, all_support_messaging(io));
         let listener_kind = io.connections.session(client)?.listener_kind;
-        let has_transactions = transactions::are_available(&io.env.context, listener_kind);
+        let has_transactions = transactions::are_available(&io.env.context, listener_kind)
+            || is_split_by_locator(listener_kind, call);
         let may_span_slots = if has_transactions {
             waits
         } else {
