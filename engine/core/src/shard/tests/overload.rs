@@ -135,3 +135,18 @@ fn aborted_attempts_leave_the_lock_queue() {
     cluster.unpause(replies(A, B));
     assert_eq!(count_commits(&mut cluster, &clients, FAST), 5);
 }
+
+#[test]
+fn a_blocking_move_that_finds_the_lock_queue_full_keeps_waiting() {
+    let mut cluster = cluster();
+    let workers: Vec<_> = (0..150).map(|_| cluster.client(C)).collect();
+    for worker in &workers {
+        submit(&mut cluster, *worker, "BRPOPLPUSH k a 0");
+    }
+    run_rounds(&mut cluster, 200, SLOW);
+    let producer = cluster.client(B);
+    submit(&mut cluster, producer, &format!("RPUSH k{}", " job".repeat(workers.len())));
+    for worker in workers {
+        assert_eq!(await_reply(&mut cluster, worker, SLOW).0, "$3 job");
+    }
+}

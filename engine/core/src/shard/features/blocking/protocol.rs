@@ -260,9 +260,14 @@ async fn move_across_slots(io: &Io, call: &BlockingCall, wait: u64) {
     let coordinator =
         with_shard(|shard| coordinator(shard.connections, shard.slots, &shard.env.context, client));
     let answer = Box::pin(coordinator.execute_command(io, call.as_queued_command())).await;
+    // The idle workers of one list can fill its lock queue, and do not expect an error.
+    let waits_again = answer == ClusterError::Busy.reply() && {
+        wait::until_retry().await;
+        io.now().moment < call.timeout_at()
+    };
     with_shard(|shard| shard.cancel(wait));
     until_user_is_confirmed(call).await;
-    if value::bulk(&answer).is_some() || ReplyErrorKind::of(&answer).is_some() {
+    if value::bulk(&answer).is_some() || ReplyErrorKind::of(&answer).is_some() && !waits_again {
         reply(call, &answer);
     }
 }
