@@ -107,7 +107,7 @@ impl Slots {
         let commands = &SlotWorkRequest { head, body };
         let is_executed = self.execute_part(env, slot_index, work, commands, requester);
         if is_executed && let Condition::InSequence(position) = condition {
-            self.sequences.on_executed(position, head.deadline);
+            self.sequences.on_executed(position, env.context.now.moment, head.deadline);
         }
     }
 

@@ -1,5 +1,7 @@
 //! Batches of one connection's transactions and scripts.
 
+use std::time::Duration;
+
 use piccolo_schema::features::TRANSACTION_BATCHES;
 use piccolo_schema::key_slot::slot_of;
 
@@ -185,4 +187,19 @@ fn the_members_behind_one_that_was_not_served_are_refused() {
     assert!(replies.starts_with("*1 :1 -CLUSTERDOWN slot"), "{replies}");
     assert_eq!(replies.matches("-CLUSTERDOWN this command had to follow").count(), 2);
     assert_eq!(run(&mut cluster, C, "MGET a b c"), "*3 $1 1 $-1 $-1");
+}
+
+#[test]
+fn slow_scripts_do_not_share_one_timeout() {
+    let mut cluster = cluster();
+    cluster.shard(C).clients.forwarder.set_leader_wait(Duration::from_secs(1));
+    // Each uses up a turn of the leader.
+    let slow = "EVAL for\ti=1,8000\tdo\tend;return(redis.call(unpack(ARGV))) 1 k INCR k; ";
+    let client = begin(&mut cluster, C, &slow.repeat(30));
+    for _ in 0..100 {
+        cluster.advance_clock(Duration::from_millis(50));
+        cluster.run_round();
+    }
+    let expected: Vec<_> = (1..=30).map(|count| format!(":{count}")).collect();
+    assert_eq!(results(&mut cluster, client), expected.join(" "));
 }

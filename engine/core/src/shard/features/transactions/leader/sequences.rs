@@ -10,7 +10,7 @@ use crate::shard::protocol::step::{AttemptId, SequencePosition};
 /// Forgetting a sequence is safe: its sender repeats the steps that were skipped.
 const SEQUENCES_MAX: usize = 16 << 10;
 
-/// The index of the next step, and the deadline, of each unfinished sequence in a shard.
+/// The index of the next step, and the expiry, of each unfinished sequence in a shard.
 #[derive(Debug, Default)]
 pub(crate) struct Sequences(BTreeMap<AttemptId, (u32, Moment)>);
 
@@ -19,16 +19,23 @@ impl Sequences {
         position.index == self.0.get(&position.id).map_or(0, |(next, _)| *next)
     }
 
-    pub(crate) fn on_executed(&mut self, position: SequencePosition, deadline: Moment) {
+    /// All steps have the same `deadline`. Halfway to it the sequence expires, so that the steps
+    /// behind slow ones are skipped, and come again with a new deadline.
+    pub(crate) fn on_executed(
+        &mut self,
+        position: SequencePosition,
+        now: Moment,
+        deadline: Moment,
+    ) {
         let SequencePosition { id, index, count } = position;
         if index + 1 < count && self.0.len() < SEQUENCES_MAX {
-            self.0.insert(id, (index + 1, deadline));
+            self.0.entry(id).or_insert((0, now + deadline.since(now) / 2)).0 = index + 1;
         } else {
             self.0.remove(&id);
         }
     }
 
     pub(crate) fn remove_expired(&mut self, now: Moment) {
-        self.0.retain(|_, (_, deadline)| now < *deadline);
+        self.0.retain(|_, (_, expires_at)| now < *expires_at);
     }
 }
