@@ -72,6 +72,10 @@ impl Member {
     pub(super) fn bytes(&self) -> usize {
         self.commands.iter().map(|it| it.encoded_resp.len()).sum()
     }
+
+    pub(super) fn memory_bytes(&self) -> usize {
+        self.bytes() + self.commands.len() * size_of::<QueuedCommand>()
+    }
 }
 
 /// Whether a transaction can be a member: it is small, uses one database, publishes nothing, and

@@ -5,11 +5,13 @@
 use piccolo_command::{Command, Place, SessionCommand};
 use piccolo_schema::features::TRANSACTION_BATCHES;
 use piccolo_schema::ids::Slot;
+use piccolo_schema::link::ReplySource;
 
 use super::coordinator::{pipelined, shared_slot};
 use super::dispatch::are_available;
 use super::member::{BATCH_BYTES_MAX, BATCH_MEMBERS_MAX, MEMBER_BYTES_MAX, Member, qualifies};
 use super::queue::QueuedCommand;
+use crate::shard::clients::backpressure::budget::ClientMemoryBudget;
 use crate::shard::clients::connection::Connections;
 use crate::shard::clients::dispatch::Invocation;
 use crate::shard::clients::reply_order::{ReplyState, ReplyTo};
@@ -23,7 +25,24 @@ use crate::shard::slots::Slots;
 #[derive(Debug)]
 pub(super) struct PipelinedMember {
     pub(super) member: Member,
-    pub(super) reply_to: ReplyTo,
+    reply_to: ReplyTo,
+}
+
+impl PipelinedMember {
+    /// Delivers its reply, and stops counting it as memory of the client.
+    pub(super) fn answer(
+        &self,
+        connections: &mut Connections,
+        context: &mut Context,
+        source: ReplySource,
+        reply: &[u8],
+    ) {
+        if let Some(connection) = connections.get_mut(self.reply_to.connection_id) {
+            let charged = &mut connection.partial_result_bytes;
+            *charged = charged.saturating_sub(self.member.memory_bytes());
+        }
+        connections.deliver_from(source, context, self.reply_to, reply);
+    }
 }
 
 /// The members that wait for a connection's task. It exists until all members are answered.
@@ -66,12 +85,16 @@ pub(crate) fn add_transaction(
     context: &mut Context,
     call: &Invocation<'_>,
 ) -> bool {
-    let Some(session) = connections.session(call.connection_id) else { return false };
+    let Connections { table, budget, .. } = connections;
+    let Some(session) = table.get_mut(call.connection_id).map(|it| &mut *it.session) else {
+        return false;
+    };
     let Some(transaction) = &session.transaction else { return false };
     let is_multi = |next: &Command| matches!(next.place, Place::Session(SessionCommand::Multi));
     let commands = transaction.commands.iter();
     let encoded = commands.clone().map(|it| (it.command, it.slot, &it.encoded_resp[..]));
     let is_member = can_add(context, session, call, transaction.queued_bytes, is_multi)
+        && has_space(budget)
         && !transaction.has_queueing_error
         && session.watched.len() == 0
         && qualifies(&context.locator, commands.clone(), &[])
@@ -92,9 +115,12 @@ pub(crate) fn add_script(
     call: &Invocation<'_>,
 ) -> bool {
     let Invocation { connection_id, command, slot, resp_bytes, .. } = *call;
-    let Some(session) = connections.session(connection_id) else { return false };
+    let Some(session) = connections.get(connection_id).map(|it| &it.session) else { return false };
     let is_script = |next: &Command| matches!(next.place, Place::Script(_));
-    if slot.is_none() || !can_add(context, session, call, resp_bytes.len(), is_script) {
+    if slot.is_none()
+        || !can_add(context, session, call, resp_bytes.len(), is_script)
+        || !has_space(&connections.budget)
+    {
         return false;
     }
     let (database, encoded_resp) = (session.database, resp_bytes.to_vec());
@@ -129,6 +155,11 @@ fn can_add(
         }
 }
 
+/// Batches stop well below half of the budget, where MULTI begins to refuse commands.
+fn has_space(budget: &ClientMemoryBudget) -> bool {
+    budget.bytes() <= budget.bytes_max() / 4
+}
+
 fn add(
     connections: &mut Connections,
     context: &mut Context,
@@ -145,5 +176,7 @@ fn add(
     let member = Member { commands, watched: Vec::new() };
     (batch.bytes, batch.last_slot) = (batch.bytes + member.bytes(), member.slot());
     let reply_to = ReplyTo { connection_id, reply_seq, task_part_index: 0 };
+    let memory_bytes = member.memory_bytes();
     batch.members.push(PipelinedMember { member, reply_to });
+    connections.add_partial_result_bytes(connection_id, memory_bytes);
 }

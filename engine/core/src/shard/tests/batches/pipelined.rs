@@ -203,3 +203,22 @@ fn slow_scripts_do_not_share_one_timeout() {
     let expected: Vec<_> = (1..=30).map(|count| format!(":{count}")).collect();
     assert_eq!(results(&mut cluster, client), expected.join(" "));
 }
+
+#[test]
+fn members_use_about_a_quarter_of_the_client_memory_budget() {
+    let push = format!("RPUSH k {}", "x".repeat(10_000));
+    for member in [format!("<{push}>"), script(&push)] {
+        let mut cluster = cluster();
+        cluster.shard(C).clients.connections.budget.bytes_max_override = Some(800_000);
+        let charged = |cluster: &mut Cluster| cluster.shard(C).clients.connections.budget.bytes();
+        cluster.pause(requests(C, A));
+        for _ in 0..3 {
+            run(&mut cluster, C, &[&member[..]; 15].join("; "));
+            assert!((150_000..=240_000).contains(&charged(&mut cluster)));
+        }
+        cluster.unpause(requests(C, A));
+        settle(&mut cluster);
+        assert_eq!(run(&mut cluster, C, "LLEN k"), ":45");
+        assert_eq!(charged(&mut cluster), 0);
+    }
+}

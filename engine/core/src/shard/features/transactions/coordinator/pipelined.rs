@@ -114,7 +114,7 @@ impl Runner {
             let batch = connections.session(self.client).and_then(|it| it.batch.as_mut());
             self.members.extend(batch.map(|it| it.take()).unwrap_or_default());
             for member in self.members.drain(..) {
-                connections.deliver(&mut env.context, member.reply_to, &refusal);
+                member.answer(connections, &mut env.context, ReplySource::Cluster, &refusal);
             }
         });
     }
@@ -225,7 +225,7 @@ impl Runner {
         self.has_unserved_member |= source != ReplySource::Command
             && matches!(ReplyErrorKind::of(reply), Some(Busy | ClusterDown | OutcomeUnknown));
         with_shard(|ShardIo { connections, env, .. }| {
-            connections.deliver_from(source, &mut env.context, member.reply_to, reply);
+            member.answer(connections, &mut env.context, source, reply);
         });
     }
 }
