@@ -9,6 +9,7 @@ use super::{
     batches_and_members, begin, cluster, gauges, results, round_trips, run, send, settle,
     wait_millis,
 };
+use crate::shard::protocol::encode_command;
 use crate::shard::tests::cluster::{A, B, C, Cluster, replies, requests};
 
 const FOUR_SLOTS: &str = "<INCR k>; <INCR a>; <INCR b>; <INCR c>";
@@ -221,4 +222,16 @@ fn members_use_about_a_quarter_of_the_client_memory_budget() {
         assert_eq!(run(&mut cluster, C, "LLEN k"), ":45");
         assert_eq!(charged(&mut cluster), 0);
     }
+}
+
+#[test]
+fn a_pause_of_writes_spares_scripts_that_declare_no_writes() {
+    let mut cluster = cluster();
+    run(&mut cluster, C, "CLIENT PAUSE 1000 WRITE");
+    let (client, text) =
+        (cluster.client(C), "#!lua flags=no-writes\nreturn redis.call(unpack(ARGV))");
+    let words = ["EVAL", text, "1", "k", "EXISTS", "k"].map(str::as_bytes);
+    cluster.receive(client, &encode_command(&words).repeat(2));
+    settle(&mut cluster);
+    assert_eq!(results(&mut cluster, client), ":0 :0");
 }

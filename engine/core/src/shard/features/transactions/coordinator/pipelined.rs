@@ -46,6 +46,15 @@ pub(in crate::shard::features::transactions) fn task(client: ConnectionId) -> Ta
     })
 }
 
+/// A pause of writes spares the scripts that declare `no-writes`.
+fn is_write_for_pause(member: &Member) -> bool {
+    let Some(script) = member.script().filter(|_| member.writes()) else { return member.writes() };
+    with_shard(|shard| {
+        let (scripts, now) = (&shard.slots.scripts, shard.now());
+        script.with_args(|args| scripts.declares_no_writes(script.command, args.get(1), true, now))
+    }) != Ok(true)
+}
+
 struct Runner {
     io: Io,
     client: ConnectionId,
@@ -68,7 +77,7 @@ impl Runner {
             self.io.yield_turn().await;
         }
         let coordinator = with_shard(|shard| self.refill(shard))?;
-        let writes = || self.members.iter().any(|it| it.member.writes());
+        let writes = || self.members.iter().any(|it| is_write_for_pause(&it.member));
         if let Some(pause) = client_pause().filter(|it| it.covers(writes())) {
             wait::until_woken(pause.until().min(wait::retry_time(self.io.now().moment))).await;
         } else if self.connection_is(|it| it.outbox.is_full()) {
