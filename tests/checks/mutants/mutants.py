@@ -490,6 +490,11 @@ BATCHES = [
            "_ => Admission::Overtakes,",
            "Some(Step::Submit(_)) => Admission::InOrder, _ => Admission::Overtakes,",
            unit("core", "a_submission_overtakes")),
+    Mutant("a batch reads the clock before its Lock", COORDINATOR + "/batch.rs",
+           "attempt.wait_for_slots(&batch.contended_slots).await?;\n"
+           "        attempt.choose_time(time);",
+           "attempt.choose_time(time); attempt.wait_for_slots(&batch.contended_slots).await?;",
+           unit("core", "no_member_runs_at_a_time_before")),
     Mutant("an expired member stays queued", PARTICIPANT + "/submissions.rs",
            "now + deadline.since(now) / 2;", "now + deadline.since(now) * 9;",
            unit("core", "an_expired_member")),

@@ -310,3 +310,19 @@ fn a_batch_has_at_most_one_mebibyte() {
     settle(&mut cluster);
     assert_eq!(counts(&mut cluster), (1 + 2, 2 + 30));
 }
+
+/// An attempt with an old time starts again if it meets an expired key, so only a TTL shows it.
+#[test]
+fn no_member_runs_at_a_time_before_its_batch_has_the_lock() {
+    let mut cluster = cluster();
+    cluster.pause(replies(A, B));
+    run(&mut cluster, B, "<GET k; GET c>");
+    run_all(&mut cluster, ["<SET k 1 PX 1000; INCR a>"]);
+    cluster.advance_wall_clock(Duration::from_millis(200));
+    cluster.advance_clock(Duration::ZERO);
+    run_all(&mut cluster, ["<INCR k; SET d 1 PX 1000>"]);
+    assert_eq!(cluster.shard(A).slots.submissions.count(slot_of(b"k")), 1);
+    cluster.unpause(replies(A, B));
+    settle(&mut cluster);
+    assert_eq!(run(&mut cluster, C, "PTTL k; PTTL d"), ":1000 :1000");
+}

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use piccolo_command::acl::User;
 use piccolo_schema::features::TRANSACTION_BATCHES;
 use piccolo_schema::key_slot::slot_of;
 
@@ -234,4 +235,52 @@ fn a_pause_of_writes_spares_scripts_that_declare_no_writes() {
     cluster.receive(client, &encode_command(&words).repeat(2));
     settle(&mut cluster);
     assert_eq!(results(&mut cluster, client), ":0 :0");
+}
+
+#[test]
+fn no_release_follows_a_member_whose_answer_is_lost() {
+    for members in ["<INCR k>; <INCR k>".into(), scripts(&["INCR k"; 2])] {
+        let mut cluster = cluster();
+        cluster.pause(replies(A, C));
+        let client = begin(&mut cluster, C, &format!("{members}; <INCR a>; RPUSH b 1; <INCR a>"));
+        settle(&mut cluster);
+        cluster.break_link(C, A);
+        let replies = results(&mut cluster, client);
+        assert_eq!(replies.matches("had to follow").count(), 3, "{replies}");
+        send(&mut cluster, client, "<INCR a>; <RPUSH b 1>");
+        settle(&mut cluster);
+        assert_eq!(results(&mut cluster, client), "*1 :1 *1 :1");
+    }
+}
+
+#[test]
+fn a_batch_whose_clock_is_behind_runs_once_and_shortens_no_lifetime() {
+    let mut cluster = cluster();
+    cluster.shard(A).env.context.now.wall.0 += 900;
+    let replies = run(&mut cluster, C, &format!("{FOUR_SLOTS}; <PEXPIRE k 1000>"));
+    assert_eq!((replies, counts(&mut cluster)), (["*1 :1"; 5].join(" "), (1, 5)));
+    assert_eq!(run(&mut cluster, A, "PTTL k"), ":1000");
+}
+
+#[test]
+fn each_member_has_the_permissions_of_its_client() {
+    let commands = ["INCR k", "INCR {k}2", "INCR a", "INCR d", "DEL k"];
+    let late = "EVAL redis.call('incr','a');redis.call('incr','d') 1 k";
+    let lines = format!("{FOUR_SLOTS}; <INCR a; INCR d>; <INCR k>; {}; {late}", scripts(&commands));
+    let [batched, alone] = [0, TRANSACTION_BATCHES].map(|lacking| {
+        let mut cluster = cluster();
+        cluster.disable_feature(lacking);
+        let client = cluster.client(C);
+        let connections = &mut cluster.shard(C).clients.connections;
+        let only_client = connections.table.iter().next().unwrap().id;
+        let session = connections.session(only_client).unwrap();
+        session.login.user = Some(User::decode(b"app on ~[kabc] +@all -del").unwrap().into());
+        send(&mut cluster, client, &lines);
+        settle(&mut cluster);
+        let sequence_count = gauges(&mut cluster, C).sequences.batches.get();
+        assert_eq!([counts(&mut cluster).0 > 0, sequence_count > 0], [lacking == 0; 2]);
+        assert_eq!(run(&mut cluster, C, "MGET k {k}2 d"), "*3 $1 3 $-1 $-1");
+        results(&mut cluster, client)
+    });
+    assert_eq!(batched, alone);
 }
