@@ -56,6 +56,12 @@ impl Group {
         aborted
     }
 
+    /// Whether this replica has just ended `term` by a leader transfer. All changes of that term
+    /// are then committed, and durable on a majority as far as fsyncs were requested.
+    pub fn has_resigned(&self, term: Term) -> bool {
+        self.resigned.is_some_and(|it| it.term == term)
+    }
+
     /// In a leader transfer, once the target holds every change and all are committed: becomes a
     /// follower in the next term, votes for the target, and sends it `TimeoutNow`.
     pub(super) fn send_timeout_now_if_ready(&mut self, out: &mut Vec<Effect>) {

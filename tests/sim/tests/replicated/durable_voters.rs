@@ -187,6 +187,30 @@ fn two_of_five_nodes_stop_without_a_client_error() {
 
 #[test]
 #[ignore = "needs minutes, or the few-slots feature"]
+fn a_stop_fails_no_transaction_across_slots() {
+    for_seeds("a_stop_fails_no_transaction_across_slots", SEEDS, |seed| {
+        const SCRIPT: &str = "redis.call('incr',KEYS[1]);return(redis.call('incr',KEYS[2]))";
+        let mut world = cluster(seed, 3, EverySecond);
+        let clients: Vec<_> = (0..40).map(|it| world.add_scripted_client(it % 2)).collect();
+        for &client in &clients {
+            let command = format!("EVAL {SCRIPT} 2 from:{client} to:{client}");
+            let commands = (0..50).map(|_| (line(&command), Expected::Recorded));
+            world.clients[client].script.extend(commands);
+            world.schedule_client(client, 0);
+        }
+        world.run(SECOND / 50);
+        stop(&mut world, 2);
+        world.run_until("all are answered", 30 * SECOND, |world| {
+            clients.iter().all(|it| world.clients[*it].replies.len() == 50)
+        });
+        for reply in clients.iter().flat_map(|it| &world.clients[*it].replies) {
+            assert!(!matches!(reply, Value::Error(_)), "{reply:?}");
+        }
+    });
+}
+
+#[test]
+#[ignore = "needs minutes, or the few-slots feature"]
 fn an_empty_or_restored_directory_does_not_outvote_an_intact_one() {
     for_seeds("an_empty_or_restored_directory_does_not_outvote_an_intact_one", SEEDS, |seed| {
         for is_restored in [false, true] {

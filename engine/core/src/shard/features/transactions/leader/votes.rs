@@ -159,7 +159,11 @@ fn try_to_send(replicas: &mut Replicas, env: &mut ShardEnv, vote: &mut PendingVo
     let PendingVote { slot, leadership, version, deadline, requester, answer, .. } = *vote;
     let now = env.context.now.moment;
     let Some(requester) = requester else { return deadline <= now };
-    let group = replicas.group(slot).filter(|it| (it.era(), it.term()) == leadership);
+    let (era, term) = leadership;
+    let group = replicas.group(slot).filter(|it| it.era() == era);
+    // The acknowledgement that commits the change can also complete a leader transfer.
+    let has_resigned = group.is_some_and(|it| it.has_resigned(term));
+    let group = group.filter(|it| it.term() == term);
     let commit = if vote.needs_durable_commit { Group::durable_commit } else { Group::committed };
     let is_committed = group.is_some_and(|it| it.is_alone() || commit(it) >= version);
     let is_leader = group.is_some_and(Group::is_leader);
@@ -174,8 +178,7 @@ fn try_to_send(replicas: &mut Replicas, env: &mut ShardEnv, vote: &mut PendingVo
         }
     }
     let is_durable = matches!(vote.sync, FsyncState::NotNeeded);
-    // A leader transfer ends the term only after all changes are committed.
-    if is_committed {
+    if is_committed || has_resigned {
         vote.version = Version::ZERO;
     }
     if vote.version == Version::ZERO && is_durable {
