@@ -28,6 +28,7 @@ def result(piccolo_us: float = 1, began: str = "2026-01-02T03:00", build: str = 
         kernel="Linux 6.1",
         versions={"piccolo": "0.3.0", "Valkey": "9.1.0"},
         piccolo_sha256=build,
+        profile="release",
         is_quick=False,
     )
     return Result(

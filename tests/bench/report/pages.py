@@ -94,6 +94,7 @@ def _separate_run(result: Result) -> str:
     setup = result["setup"]
     return _filled(
         f"This section is from a separate run on {result['began'][:10]}: commit {result['commit']},"
+        f" Cargo profile `{setup['profile']}`,"
         f" Valkey {setup['versions']['Valkey']}, {setup['cores']} cores of {setup['cpu']},"
         f" {result['seconds']:.0f} s with {result['stolen_seconds']:.1f} s of CPU steal."
     )

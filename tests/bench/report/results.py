@@ -22,6 +22,7 @@ class Setup(TypedDict):
     versions: dict[str, str]
     # Identifies the build, which the checkout's commit cannot do with PICCOLO_BIN.
     piccolo_sha256: str
+    profile: str
     is_quick: bool
 
 
@@ -50,6 +51,7 @@ def current_setup(valkey: str, redis: str, is_quick: bool) -> Setup:
         kernel=f"{platform.system()} {platform.release()}",
         versions=versions,
         piccolo_sha256=hashlib.sha256(PICCOLO.read_bytes()).hexdigest(),
+        profile=PICCOLO.parent.name,
         is_quick=is_quick,
     )
 
