@@ -23,7 +23,7 @@ use crate::shard::runtime::forwarding::direct::{Target, send_unanswered};
 use crate::shard::runtime::inbox::{DirectAnswer, Inbox};
 use crate::shard::runtime::io::ShardIo;
 use crate::shard::runtime::task_runner::with_messaging;
-use crate::shard::runtime::wait::call_shard;
+use crate::shard::runtime::wait::{call_shard, call_shards};
 
 /// A shard that has not acknowledged this many bytes of Pub/Sub messages is sent no more.
 const UNANSWERED_BYTES_MAX: usize = 256 << 20;
@@ -81,6 +81,8 @@ pub(crate) struct Deliveries {
     last_seq: u64,
     /// The answers to DELIVER and MISSED, each tagged with the index of its receiver.
     answers: Inbox,
+    /// The messages that were dropped in this turn, by the shard that has missed them.
+    skipped: BTreeMap<ShardAddress, Vec<MessageId>>,
     /// The deliveries that have ended, each with its number of subscribers. `None` if subscribers
     /// may have missed the message without being told.
     pub(super) ended: VecDeque<(MessageId, Option<usize>)>,
@@ -104,7 +106,7 @@ impl Deliveries {
             receiver.flush(io, &self.answers, index);
             if receiver.has_missed || receiver.bytes > UNANSWERED_BYTES_MAX || is_down(io, *shard) {
                 (receiver.has_missed, receiver.needs_relay) = (true, true);
-                self.ended.push_back((id, subscriber_count_of_skipped(io, *shard)));
+                self.skipped.entry(*shard).or_default().push(id);
                 count += 1;
                 continue;
             }
@@ -148,7 +150,33 @@ impl Deliveries {
     }
 
     pub(super) fn has_work(&self) -> bool {
-        self.answers.has_answers()
+        self.answers.has_answers() || !self.skipped.is_empty() || !self.ended.is_empty()
+    }
+
+    /// Ends the deliveries of dropped messages. If their shard is unreachable, a relay must first
+    /// confirm the notice: this node may be the one that is cut off, and may never return.
+    pub(super) fn end_skipped(&mut self, io: &mut ShardIo<'_>) {
+        while let Some((shard, ids)) = self.skipped.pop_first() {
+            // The directory can name a node of an earlier run of the cluster.
+            let is_member = io.env.context.members.node(shard.node).is_some();
+            let is_running = is_member && !has_exited(io, shard.node);
+            let has_stopped = has_exited(io, io.env.context.me);
+            if !is_running || has_stopped || io.can_reach(shard.node) {
+                let count = (!is_running || !has_stopped).then_some(0);
+                self.ended.extend(ids.into_iter().map(|id| (id, count)));
+                continue;
+            }
+            if let Some(index) = self.index_by_address.get(&shard) {
+                self.receivers[*index].needs_relay = false;
+            }
+            let (relays, deadline) = (relays_to(io, shard), io.now() + ANSWER_TIMEOUT);
+            io.tasks().spawn(move |_| async move {
+                let (body, mut is_confirmed) = (Direct::RelayMissed { shard }.encode(), false);
+                call_shards(&relays, &body, deadline, |_, it| is_confirmed |= it.is_some()).await;
+                let ended = ids.into_iter().map(|id| (id, is_confirmed.then_some(0)));
+                with_messaging(|messaging, _| messaging.publisher.deliveries.ended.extend(ended));
+            });
+        }
     }
 
     /// Handles the answers that have arrived, and the losses of requests.
@@ -156,7 +184,7 @@ impl Deliveries {
         for DirectAnswer { tag, request, reply } in self.answers.take() {
             // Each handler ignores the requests of the other.
             self.on_answer(io.now(), tag as usize, request, reply.as_deref());
-            self.on_missed_answer(io, tag as usize, request, reply.is_none());
+            self.on_missed_answer(tag as usize, request, reply.is_none());
         }
     }
 
@@ -199,15 +227,16 @@ impl Deliveries {
 
     /// Handles the answer to a notice of missed messages (MISSED), which is repeated if it was
     /// lost.
-    fn on_missed_answer(&mut self, io: &ShardIo<'_>, index: usize, id: u64, is_lost: bool) {
+    fn on_missed_answer(&mut self, index: usize, id: u64, is_lost: bool) {
         if let Some(receiver) = self.receivers.get_mut(index)
             && receiver.missed_request.take_if(|sent| *sent == id).is_some()
         {
             receiver.has_missed |= is_lost;
             if is_lost {
                 // These follow the gap, and would be sent again before the next MISSED.
-                let count = subscriber_count_of_skipped(io, receiver.address);
-                self.ended.extend(receiver.unanswered.drain(..).map(|it| (it.message, count)));
+                for Delivery { message, .. } in receiver.unanswered.drain(..) {
+                    self.skipped.entry(receiver.address).or_default().push(message);
+                }
                 (receiver.sent_count, receiver.bytes) = (0, 0);
             }
         }
@@ -224,8 +253,7 @@ impl Deliveries {
             if !receiver.unanswered.is_empty() && (is_late || is_down(io, receiver.address)) {
                 for Delivery { message, request, .. } in receiver.unanswered.drain(..) {
                     io.forwarder.direct.forget(request);
-                    self.ended
-                        .push_back((message, subscriber_count_of_skipped(io, receiver.address)));
+                    self.skipped.entry(receiver.address).or_default().push(message);
                 }
                 (receiver.sent_count, receiver.bytes) = (0, 0);
                 (receiver.has_missed, receiver.needs_relay) = (true, true);
@@ -270,16 +298,6 @@ impl Receiver {
     }
 }
 
-/// The number of subscribers to report for a shard whose message was dropped. `None` if the shard
-/// may never learn of that, because this node has stopped or is cut off.
-fn subscriber_count_of_skipped(io: &ShardIo<'_>, shard: ShardAddress) -> Option<usize> {
-    // The directory can name a node of an earlier run of the cluster.
-    let is_member = io.env.context.members.node(shard.node).is_some();
-    let is_running = is_member && !has_exited(io, shard.node);
-    let can_tell = io.can_reach(shard.node) || relays_to(io, shard).next().is_some();
-    (!is_running || can_tell && !has_exited(io, io.env.context.me)).then_some(0)
-}
-
 /// Whether a node is known to be dead, stopped or removed.
 fn has_exited(io: &ShardIo<'_>, node: NodeId) -> bool {
     let members = &io.env.context.members;
@@ -288,9 +306,10 @@ fn has_exited(io: &ShardIo<'_>, node: NodeId) -> bool {
         || members.over.contains(&node)
 }
 
-/// The nodes that can be asked to tell `shard` that it has missed messages.
-fn relays_to(io: &ShardIo<'_>, shard: ShardAddress) -> impl Iterator<Item = NodeId> {
-    io.env.peers.ids().filter(move |node| *node != shard.node && io.can_reach(*node))
+/// The shards of a few nodes that can be asked to tell `shard` that it has missed messages.
+fn relays_to(io: &ShardIo<'_>, shard: ShardAddress) -> Vec<ShardAddress> {
+    let nodes = io.env.peers.ids().filter(|node| *node != shard.node && io.can_reach(*node));
+    nodes.take(RELAYS_MAX).map(|node| ShardAddress { node, shard: 0 }).collect()
 }
 
 /// Asks a few other nodes to tell `shard` that it has missed messages, unless its node has exited.
@@ -299,8 +318,8 @@ fn relay_missed(io: &mut ShardIo<'_>, shard: ShardAddress) {
         return;
     }
     let body = Direct::RelayMissed { shard }.encode();
-    for node in relays_to(io, shard).take(RELAYS_MAX).collect::<Vec<_>>() {
-        send_unanswered(io.slots, io.env, ShardAddress { node, shard: 0 }, &body);
+    for relay in relays_to(io, shard) {
+        send_unanswered(io.slots, io.env, relay, &body);
     }
 }
 

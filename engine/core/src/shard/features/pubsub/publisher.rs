@@ -315,6 +315,7 @@ impl Publisher {
     /// Counts the deliveries that have ended, and replies to the commands whose messages are all
     /// delivered.
     pub(crate) fn collect_deliveries(&mut self, io: &mut ShardIo<'_>) {
+        self.deliveries.end_skipped(io);
         while let Some(((index, position), count)) = self.deliveries.ended.pop_front() {
             let batch = &mut self.batches[index];
             match count {
