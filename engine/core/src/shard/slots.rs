@@ -8,7 +8,7 @@ mod dispatch;
 mod resume;
 mod serve;
 pub(crate) mod siblings;
-mod subscriber_lookups;
+pub(crate) mod subscriber_lookups;
 
 use std::collections::VecDeque;
 use std::ops::{Deref, DerefMut};

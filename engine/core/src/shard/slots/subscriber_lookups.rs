@@ -11,9 +11,11 @@ use piccolo_schema::ids::Slot;
 
 use super::Slots;
 use crate::shard::env::ShardEnv;
-use crate::shard::features::pubsub::counting::NOT_COUNTED_ERROR;
 use crate::shard::mesh::work::{Requester, SlotWorkRequest};
 use crate::shard::protocol::answer::Answer;
+
+pub(crate) const NOT_COUNTED_ERROR: &[u8] = b"-CLUSTERDOWN a live node has not counted its \
+    subscribers for the script. Nothing was changed; try again, or see `piccolo status`.\r\n";
 
 #[derive(Debug)]
 enum Lookup {

@@ -21,9 +21,6 @@ const COUNT_TIME_MAX: Duration = Duration::from_secs(2);
 const SUBSCRIBE_TIME_MAX: Duration = Duration::from_secs(1);
 const NAMES_PER_REQUEST: usize = 256;
 
-pub(crate) const NOT_COUNTED_ERROR: &[u8] = b"-CLUSTERDOWN a live node has not counted its \
-    subscribers for the script. Nothing was changed; try again, or see `piccolo status`.\r\n";
-
 /// Starts a task for each slot whose script has begun to wait.
 pub(crate) fn start_due_lookups(io: &mut ShardIo<'_>) {
     while let Some((slot, mut counts)) = io.slots.next_subscriber_lookup() {

@@ -26,11 +26,12 @@ use super::{Coordinator, error_reply, run_task, values, write_reply};
 use crate::shard::features::keyspace::cross_slot::cross_slot_task;
 use crate::shard::features::keyspace::split::Split;
 use crate::shard::features::keyspace::sweep::Sweep;
-use crate::shard::features::pubsub::counting::{NOT_COUNTED_ERROR, count_subscribers};
+use crate::shard::features::pubsub::counting::count_subscribers;
 use crate::shard::protocol::internal::Internal;
 use crate::shard::protocol::slot_request::{SlotRequest, encode_command, is_error};
 use crate::shard::protocol::step::{ReplyFormat, RunMode};
 use crate::shard::runtime::task::Task;
+use crate::shard::slots::subscriber_lookups::NOT_COUNTED_ERROR;
 
 /// How long a script may hold locks. Its CPU time has a limit of its own.
 const SCRIPT_DURATION_MAX: Duration = Duration::from_mins(1);
