@@ -42,6 +42,15 @@ impl Group {
             Body::Released(term) if era == self.era => {
                 return self.receive_lease_release(from, term);
             }
+            // The config that added this learner can have a higher version than the leader's, if
+            // its term ended before it was committed.
+            Body::Dismiss(_)
+                if era == self.era
+                    && term > self.term
+                    && self.config.learners.contains(&self.me) =>
+            {
+                return out.push(Effect::Drop);
+            }
             _ => {}
         }
         if (era, term) < (self.era, self.term) {

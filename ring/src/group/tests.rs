@@ -172,6 +172,23 @@ fn a_stale_snapshot_is_refused_and_dropped() {
     assert_eq!((&out[0], follower.last()), (&Effect::DropAside, last));
 }
 
+#[test]
+fn only_a_later_term_dismisses_a_learner_with_an_earlier_config() {
+    let mut world = World::new(0);
+    while world.replicas[1].group.as_ref().is_none_or(|it| it.config().learners != [id(1)]) {
+        world.rebalance(1);
+        world.advance_snapshots();
+        world.deliver_all();
+    }
+    let learner = world.group(1);
+    let (slot, era, term) = (learner.slot(), learner.era(), learner.term());
+    let body = Body::Dismiss(learner.config().version - 1);
+    for (term, stays) in [(term, true), (term.next(), false)] {
+        world.receive(2, 1, SlotMessage { slot, era, term, body: body.clone() });
+        assert_eq!(world.replicas[1].group.is_some(), stays);
+    }
+}
+
 /// A leader transfer holds commands, so it must not start before the target has caught up.
 #[test]
 fn leadership_is_transferred_only_to_a_synced_follower() {
