@@ -141,12 +141,12 @@ impl Messaging {
     fn run_publisher(&mut self, io: &mut ShardIo<'_>) {
         let Self { publisher, subscriptions, fan_out, missed, .. } = self;
         while let Some(publication) = io.slots.observers.publications.committed.pop_front() {
-            let Publication { leadership, messages, target, reply } = publication;
-            let origin = (Origin::Slot(leadership.slot), Some(leadership));
+            let Publication { slot, leaderships, messages, target, reply } = publication;
+            let origin = (Origin::Slot(slot), leaderships);
             publisher.publish(io, origin, (messages, None), target, reply);
         }
-        publisher.run(io, |io, message, leadership| {
-            if leadership.is_some_and(|it| fan_out.is_overtaken(it)) {
+        publisher.run(io, |io, message, leaderships| {
+            if fan_out.is_overtaken(leaderships) {
                 cut_off(io, subscriptions.subscribers.iter().copied(), missed);
             }
             let topic = (message.kind, &message.channel[..]);
@@ -161,9 +161,9 @@ impl Messaging {
         let mut reply = Reply::new(&mut answer, false);
         let topics_of = |kind: TopicKind| &self.subscriptions.topics[kind as usize];
         match Direct::decode(&request.body) {
-            Some(Direct::Deliver { seq, kind, channel, payload, leadership }) => {
+            Some(Direct::Deliver { seq, kind, channel, payload, leaderships }) => {
                 let is_new = self.fan_out.is_new(request.source, seq);
-                if is_new && leadership.is_some_and(|it| self.fan_out.is_overtaken(it)) {
+                if is_new && self.fan_out.is_overtaken(&leaderships) {
                     self.close_subscribers(io);
                 }
                 let (topic, payload) = ((kind, channel), is_new.then_some(payload));

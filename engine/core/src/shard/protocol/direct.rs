@@ -19,7 +19,7 @@ use piccolo_store::keyspace::EventClasses;
 
 use super::announcement::Announcement;
 use super::codec::requests;
-use super::fields::{Encoded, Leadership, List, NonEmpty, Word};
+use super::fields::{Encoded, Leaderships, List, NonEmpty, Word};
 
 /// Set in the id of a direct request.
 pub(crate) const DIRECT_REQUEST_BIT: u64 = 1 << 31;
@@ -60,7 +60,7 @@ requests! {
         /// Pushes a message to the shard's subscribers, and counts them.
         Deliver "DELIVER" {
             seq: u64, kind: TopicKind, channel: Word<'a>, payload: Word<'a>,
-            leadership: Option<Leadership>
+            leaderships: Leaderships
         } => "publisher", Direct, MESSAGING, Idempotent;
         /// Closes the shard's subscribers, which may have missed a message.
         Missed "MISSED"

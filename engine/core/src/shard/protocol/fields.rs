@@ -39,6 +39,9 @@ pub(crate) struct Leadership {
     pub(crate) term: (Era, Term),
 }
 
+/// That of the slot that publishes a message, then those of the slots that its transaction locked.
+pub(crate) type Leaderships = SmallVec<[Leadership; 1]>;
+
 /// Whether a take was sent before. Release 0.3.0 treats a fence as a repeat.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum TakeMode {
@@ -97,8 +100,6 @@ one_word! {
     TakeMode: |it| [b'0' + it as u8],
         |word| by_number(&[Self::First, Self::Repeat, Self::Fence, Self::Peek], word);
     SweepAccess: |it| it.name(), |word| Self::ALL.into_iter().find(|it| it.name() == word);
-    Option<Leadership>: |it| it.map(Leadership::encode).unwrap_or_default(),
-        |word| Some(Leadership::decode(word));
 }
 
 fn by_number<T: Copy>(all: &[T], word: &[u8]) -> Option<T> {
@@ -106,16 +107,29 @@ fn by_number<T: Copy>(all: &[T], word: &[u8]) -> Option<T> {
 }
 
 impl Leadership {
-    fn encode(self) -> Vec<u8> {
+    const BYTES: usize = 14;
+
+    pub(crate) fn encode(self) -> Vec<u8> {
         let Self { slot, term: (era, term) } = self;
         [&slot.number().to_le_bytes()[..], &era.0.to_le_bytes(), &term.0.to_le_bytes()].concat()
     }
 
-    fn decode(bytes: &[u8]) -> Option<Self> {
+    pub(crate) fn decode(bytes: &[u8]) -> Option<Self> {
         let (slot, rest) = bytes.split_first_chunk()?;
         let (era, term) = rest.split_first_chunk()?;
         let term = (Era(u64::from_le_bytes(*era)), Term(u32::from_le_bytes(term.try_into().ok()?)));
         Some(Self { slot: Slot::new(u16::from_le_bytes(*slot))?, term })
+    }
+}
+
+/// One word. Several items need `ORDERED_MESSAGES`.
+impl<'a> Field<'a> for Leaderships {
+    fn write(&self, words: &mut Writer<'_>) {
+        words.word(&self.iter().copied().flat_map(Leadership::encode).collect::<Vec<u8>>());
+    }
+
+    fn read(words: &mut Reader<'a>) -> Option<Self> {
+        words.word()?.chunks(Leadership::BYTES).map(Leadership::decode).collect()
     }
 }
 

@@ -10,11 +10,12 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use piccolo_resp::reply::bulk_bytes;
 use piccolo_resp::{Reply, value};
 use piccolo_schema::database::Database;
-use piccolo_schema::ids::{NodeId, Slot};
+use piccolo_schema::ids::{Era, NodeId, Slot, Term};
 use piccolo_schema::link::RequestKind;
 use piccolo_schema::time::UnixMillis;
 use smallvec::{SmallVec, smallvec};
 
+use super::fields::Leadership;
 use super::slot_request::SlotRequest;
 
 /// Identifies one attempt of a transaction in the whole cluster, for all time.
@@ -177,9 +178,13 @@ pub(crate) enum Step<'a> {
     Lock(AttemptId),
     /// Keeps the locks from timing out.
     Renew(AttemptId),
-    /// A renewal that also outlasts `Validate` and `Commit`, until `Abort`. It is answered once the
-    /// slot's earlier messages are delivered.
+    /// A renewal that outlasts `Validate`, `Commit` and `Apply`, until `Release`. The answer,
+    /// [`DONE`] and a [`Leadership`], comes once the slot's earlier messages are delivered.
     RenewUntilPublished(AttemptId),
+    /// Executes the PUBLISH commands of an attempt that has committed under `leaderships`.
+    Publish { leaderships: Vec<Leadership>, body: &'a [u8] },
+    /// Ends `RenewUntilPublished`. An intent keeps its locks until `Apply`.
+    Release(AttemptId),
     /// Stores the writes as an intent.
     Prepare { id: AttemptId, step_count: u32, decision_slot: Slot },
     /// Gets the answer to a `Prepare` or `Validate` that was answered with [`RUNNING`]. Unlike a
@@ -254,8 +259,18 @@ const KINDS_BY_WIRE_INDEX: [RequestKind; 3] =
     [RequestKind::Command, RequestKind::Unit, RequestKind::Sweep];
 const MODES_BY_WIRE_INDEX: [RunMode; 3] = [RunMode::Keep, RunMode::DryRun, RunMode::Unlocked];
 
-/// The numbers of a step. Only those of a `Commit` may need an allocation.
+/// The numbers of a step. Only those of a `Commit` or `Publish` may need an allocation.
 type Numbers = SmallVec<[u32; 8]>;
+
+fn numbers_of(Leadership { slot, term: (era, term) }: Leadership) -> [u32; 4] {
+    [slot.number().into(), era.0 as u32, (era.0 >> 32) as u32, term.0]
+}
+
+fn leadership_of(numbers: &[u32]) -> Option<Leadership> {
+    let &[slot, low, high, term] = numbers else { return None };
+    let term = (Era(u64::from(high) << 32 | u64::from(low)), Term(term));
+    Some(Leadership { slot: Slot::new(slot.try_into().ok()?)?, term })
+}
 
 impl<'a> Step<'a> {
     /// Whether an internal request is a step.
@@ -312,6 +327,10 @@ impl<'a> Step<'a> {
             Self::Lock(id) => (b"lock", id, Numbers::new()),
             Self::Renew(id) => (b"renew", id, Numbers::new()),
             Self::RenewUntilPublished(id) => (b"renew", id, smallvec![1]),
+            Self::Publish { leaderships, .. } => {
+                (b"publish", &NO_ID, leaderships.iter().copied().flat_map(numbers_of).collect())
+            }
+            Self::Release(id) => (b"release", id, Numbers::new()),
             Self::Prepare { id, step_count, decision_slot } => {
                 (b"prepare", id, smallvec![*step_count, decision_slot.number().into()])
             }
@@ -334,6 +353,7 @@ impl<'a> Step<'a> {
             Self::Try(commands) | Self::Submit(commands) | Self::Run(Run { commands, .. }) => {
                 commands.body
             }
+            Self::Publish { body, .. } => body,
             _ => &[],
         };
         let (prefix, words) = (REQUEST_PREFIXES[usize::from(adds_data)], [name, &id.0, &numbers]);
@@ -346,7 +366,10 @@ impl<'a> Step<'a> {
         }
         body.extend_from_slice(commands);
         // The forwarder repeats any other step whose answer is lost, unless it takes locks.
-        let is_write = matches!(self, Self::Try(_) | Self::Submit(_) | Self::Commit { .. });
+        let is_write = matches!(
+            self,
+            Self::Try(_) | Self::Submit(_) | Self::Commit { .. } | Self::Publish { .. }
+        );
         let (kind, body) = (RequestKind::Sweep, body.into());
         SlotRequest { task_part_id: 0, slot, database, kind, is_write, body }
     }
@@ -390,6 +413,11 @@ impl<'a> Step<'a> {
             (b"lock", []) => Self::Lock(id),
             (b"renew", []) => Self::Renew(id),
             (b"renew", [1]) => Self::RenewUntilPublished(id),
+            (b"publish", numbers) => {
+                let leaderships = numbers.chunks(4).map(leadership_of).collect::<Option<_>>()?;
+                Self::Publish { leaderships, body: rest }
+            }
+            (b"release", []) => Self::Release(id),
             (b"prepare", [count, decision_slot]) => {
                 Self::Prepare { id, step_count: *count, decision_slot: slot(decision_slot)? }
             }
@@ -444,6 +472,11 @@ mod tests {
             Step::Lock(id),
             Step::Renew(id),
             Step::RenewUntilPublished(id),
+            Step::Publish {
+                leaderships: vec![Leadership { slot, term: (Era(u64::MAX - 1), Term(3)) }; 2],
+                body: commands.body,
+            },
+            Step::Release(id),
             Step::Prepare { id, step_count: 4, decision_slot: slot },
             Step::Validate { id, step_count: 4, syncs: true },
             Step::Commit { id, step_count: 4, prepared: vec![slot, Slot::default()] },

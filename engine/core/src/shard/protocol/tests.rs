@@ -45,7 +45,7 @@ fn encoded(line: &str) -> Vec<u8> {
 fn direct_requests_have_the_encoding_of_release_0_3_0() {
     use Direct as D;
     let (key, kind, channel, payload) = (&b"k"[..], Channel, &b"c"[..], &b"p"[..]);
-    let leadership = Some(Leadership { slot: Slot::new(1).unwrap(), term: (Era(2), Term(3)) });
+    let leaderships = list![Leadership { slot: Slot::new(1).unwrap(), term: (Era(2), Term(3)) }];
     let keys = list![(key, &b""[..]), (channel, payload)];
     let (one, classes) = (Encoded { count: 1, items: b"$1\r\nx\r\n" }, EventClasses::parse(b"lK"));
     let master = MasterChoice { epoch: 2, chosen_at_millis: Reverse(5), node: SHARD.node };
@@ -65,9 +65,9 @@ fn direct_requests_have_the_encoding_of_release_0_3_0() {
         (D::Cancel { id: u64::MAX }, "CANCEL 18446744073709551615"),
         (D::Ping, "PING"),
         (D::Fsync, "FSYNC"),
-        (D::Deliver { seq: 9, kind, channel, payload, leadership: None }, "DELIVER 9 c: c p "),
+        (D::Deliver { seq: 9, kind, channel, payload, leaderships: list![] }, "DELIVER 9 c: c p "),
         (
-            D::Deliver { seq: 9, kind, channel, payload, leadership },
+            D::Deliver { seq: 9, kind, channel, payload, leaderships },
             "DELIVER 9 c: c p \x01\0\x02\0\0\0\0\0\0\0\x03\0\0\0",
         ),
         (D::Missed, "MISSED"),

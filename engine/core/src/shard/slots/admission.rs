@@ -1,7 +1,6 @@
 //! Which of a slot's requests may overtake others, and how messaging changes their order where
 //! locks have no objection.
 
-use piccolo_command::footprint::Footprint;
 use piccolo_schema::database::Database;
 
 use super::Slots;
@@ -93,9 +92,7 @@ fn is_for_directory(work: &SlotWorkRequest<'_>) -> bool {
         && matches!(Internal::decode(work.body), Some(Subscribe { .. } | FindSubscribers { .. }))
 }
 
-/// Whether a request is a transaction without keys. A coordinator publishes with one while it keeps
-/// its locks, for which the holder of this slot's locks may be waiting.
+/// Whether a request publishes for a coordinator, for whose locks held requests may be waiting.
 fn only_publishes(work: &SlotWorkRequest<'_>) -> bool {
-    work.head.kind == Kind::Transaction
-        && Footprint::of(work.head.kind.into(), work.body) == Footprint::Keys(Vec::new())
+    work.head.kind == Kind::Step && matches!(Step::decode(work.body), Some(Step::Publish { .. }))
 }

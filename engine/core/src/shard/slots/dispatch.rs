@@ -82,6 +82,18 @@ impl Slots {
             Step::Submit(commands) => {
                 return self.submissions.add(env, &work.head, &commands, requester);
             }
+            Step::Publish { leaderships, body } => {
+                let head = SlotRequestHeader { kind: Kind::Transaction, ..work.head };
+                self.observers.publications.leaderships_of_step = leaderships;
+                self.execute_part(
+                    env,
+                    slot_index,
+                    work,
+                    &SlotWorkRequest { head, body },
+                    requester,
+                );
+                return self.observers.publications.leaderships_of_step.clear();
+            }
             Step::Try(commands) | Step::Run(Run { commands, .. })
                 if !self.is_met(commands.condition, work.head.slot) =>
             {

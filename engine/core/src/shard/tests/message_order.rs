@@ -3,6 +3,7 @@
 use piccolo_command::pubsub::directory;
 use piccolo_gossip::State::Alive;
 use piccolo_ring::group::Step;
+use piccolo_schema::ids::NodeId;
 use piccolo_schema::key_slot::slot_of;
 use piccolo_schema::time::Now;
 
@@ -58,7 +59,11 @@ fn a_subscription_that_has_reached_one_shard_covers_the_publishers_of_another() 
 
 /// Sends a transaction that ends with a message to `news`.
 fn publish_after(cluster: &mut Cluster, commands: &[&str], message: u8) {
-    let client = cluster.client(A);
+    publish_at(cluster, A, commands, message);
+}
+
+fn publish_at(cluster: &mut Cluster, node: NodeId, commands: &[&str], message: u8) {
+    let client = cluster.client(node);
     for line in [&["MULTI"], commands, &[&format!("PUBLISH news {message}"), "EXEC"]].concat() {
         call(cluster, client, line);
     }
@@ -120,22 +125,70 @@ fn a_message_does_not_wait_for_the_locks_of_another_transaction() {
     assert_eq!(read(&mut cluster, subscriber), "*3 $7 message $4 news $1 1");
 }
 
+/// Commits `first` while `B` leads `k` and its deliveries are delayed, then `second` after a
+/// transfer to `A`. Returns the messages of a subscriber, or `None` if it is disconnected.
+fn across_transfer(first: &[&str], second: &[&str], delay_millis: u128) -> Option<String> {
+    let mut cluster = cluster();
+    cluster.create_slot(A, slot_of(b"other"));
+    let subscriber = cluster.client(C);
+    call(&mut cluster, subscriber, "SUBSCRIBE news");
+    cluster.transfer(A, B);
+    cluster.pause(requests(B, C));
+    publish_at(&mut cluster, C, first, 1);
+    cluster.step(B, Step::Transfer(A));
+    publish_after(&mut cluster, second, 2);
+    pass(&mut cluster, delay_millis);
+    let early = read(&mut cluster, subscriber);
+    cluster.resume(requests(B, C));
+    pass(&mut cluster, 200);
+    cluster.is_open(subscriber).then(|| {
+        let messages = format!("{early} {}", read(&mut cluster, subscriber));
+        messages.trim().replace("*3 $7 message $4 news $1 ", "")
+    })
+}
+
 #[test]
-fn a_leader_transfer_loses_no_message_and_keeps_the_order_of_prompt_ones() {
-    for delay_millis in [50, 200] {
-        let mut cluster = cluster();
-        let subscriber = cluster.client(C);
-        call(&mut cluster, subscriber, "SUBSCRIBE news");
-        cluster.transfer(A, B);
-        cluster.pause(requests(B, C));
-        publish_after(&mut cluster, &["INCR k", "INCR a"], 1);
-        cluster.step(B, Step::Transfer(A));
-        publish_after(&mut cluster, &["INCR k"], 2);
-        pass(&mut cluster, delay_millis);
-        cluster.resume(requests(B, C));
-        pass(&mut cluster, 200);
-        assert!(cluster.is_open(subscriber));
-        let messages = read(&mut cluster, subscriber).replace("*3 $7 message $4 news $1 ", "");
-        assert!(messages == "1 2" || delay_millis > 100 && messages == "2 1", "{messages}");
+fn a_late_message_across_slots_closes_subscribers_only_if_it_is_overtaken() {
+    for across in [["INCR k", "INCR a"], ["GET k", "INCR a"]] {
+        assert_eq!(across_transfer(&across, &["INCR k"], 50).as_deref(), Some("1 2"));
+        assert_eq!(across_transfer(&across, &["INCR k"], 200), None);
     }
+    assert_eq!(across_transfer(&["INCR k", "INCR b"], &["INCR k"], 1500), None);
+}
+
+#[test]
+fn a_late_message_of_a_large_transaction_closes_subscribers() {
+    let unheard = vec!["PUBLISH {news} 0"; 2100];
+    let across = [&["INCR k", "INCR a"][..], &unheard].concat();
+    assert_eq!(across_transfer(&across, &["INCR k"], 200), None);
+}
+
+#[test]
+fn a_late_message_of_a_former_leader_closes_subscribers_after_one_across_slots() {
+    // The first channel makes `A` publish.
+    let across = ["INCR k", "INCR a", "PUBLISH other 0"];
+    assert_eq!(across_transfer(&["INCR k"], &across, 50).as_deref(), Some("1 2"));
+    assert_eq!(across_transfer(&["INCR k"], &across, 1000), None);
+}
+
+#[test]
+fn a_prepared_slot_stays_locked_for_messages_after_a_transfer_of_the_decision_slot() {
+    assert_eq!(across_transfer(&["INCR k", "INCR a"], &["INCR a"], 1500).as_deref(), Some("1 2"));
+}
+
+#[test]
+fn locks_that_time_out_before_a_message_is_sent_close_subscribers() {
+    let mut cluster = cluster();
+    cluster.create_slot(C, slot_of(b"other"));
+    let subscriber = cluster.client(A);
+    call(&mut cluster, subscriber, "SUBSCRIBE news");
+    // Delays the lookup of the subscribers.
+    cluster.pause(requests(C, B));
+    publish_after(&mut cluster, &["INCR k", "INCR a", "PUBLISH other 0"], 1);
+    pass(&mut cluster, 3200);
+    publish_after(&mut cluster, &["INCR k"], 2);
+    assert_eq!(read(&mut cluster, subscriber), "*3 $7 message $4 news $1 2");
+    cluster.resume(requests(C, B));
+    pass(&mut cluster, 200);
+    assert!(!cluster.is_open(subscriber));
 }

@@ -20,6 +20,7 @@ use crate::shard::features::pubsub::subscriptions::subscribing_shards;
 use crate::shard::features::tracking::options::TrackingOptions;
 use crate::shard::features::transactions::dispatch as transactions;
 use crate::shard::protocol::direct::Direct;
+use crate::shard::protocol::fields::Leaderships;
 use crate::shard::runtime::io::ShardIo;
 use crate::shard::transport::ConnectionId;
 
@@ -194,7 +195,7 @@ impl Messaging {
             let target = ReplyTarget::Client(client, io.reserve_reply(client).reply_seq);
             self.publisher.publish(
                 io,
-                (Origin::Client(client), None),
+                (Origin::Client(client), Leaderships::new()),
                 (messages, receivers),
                 target,
                 Vec::new(),

@@ -95,7 +95,7 @@ impl Deliveries {
         &mut self,
         io: &mut ShardIo<'_>,
         id: MessageId,
-        (message, leadership): (&Message, Option<Leadership>),
+        (message, leaderships): (&Message, &[Leadership]),
         shards: &[ShardAddress],
     ) -> usize {
         let (own, mut body, mut count) = (io.own_address(), None, 0);
@@ -112,7 +112,8 @@ impl Deliveries {
             }
             let body: &Bytes = body.get_or_insert_with(|| {
                 let Message { kind, ref channel, ref payload, .. } = *message;
-                Direct::Deliver { seq, kind, channel, payload, leadership }.encode().into()
+                let leaderships = leaderships.into();
+                Direct::Deliver { seq, kind, channel, payload, leaderships }.encode().into()
             });
             if receiver.unanswered.is_empty() {
                 receiver.progress_at = io.now();
@@ -126,8 +127,8 @@ impl Deliveries {
     }
 
     /// Marks every shard to be told that it has missed messages: one was dropped whose receivers
-    /// are unknown.
-    pub(super) fn report_missed_everywhere(&mut self, io: &mut ShardIo<'_>) {
+    /// are unknown, or may have been overtaken.
+    pub(crate) fn report_missed_everywhere(&mut self, io: &mut ShardIo<'_>) {
         for shard in [io.own_shards(), io.peer_shards(|_| true)].concat() {
             self.report_missed(io.now(), shard);
         }

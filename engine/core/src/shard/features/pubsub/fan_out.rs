@@ -51,12 +51,16 @@ impl FanOut {
         is_new
     }
 
-    /// Records the term in which a slot's leader sent a message. Returns true if a message of a
-    /// later term has arrived before.
-    pub(crate) fn is_overtaken(&mut self, Leadership { slot, term }: Leadership) -> bool {
-        let last = self.last_term_by_slot.entry(slot).or_insert(term);
-        *last = term.max(*last);
-        term < *last
+    /// Records the terms of a message's slots. Returns true if a message of a later term of any of
+    /// them has arrived before.
+    pub(crate) fn is_overtaken(&mut self, leaderships: &[Leadership]) -> bool {
+        let mut is_overtaken = false;
+        for &Leadership { slot, term } in leaderships {
+            let last = self.last_term_by_slot.entry(slot).or_insert(term);
+            *last = term.max(*last);
+            is_overtaken |= term < *last;
+        }
+        is_overtaken
     }
 
     /// Pushes a message to each subscriber, and returns their number. Without a payload it only

@@ -18,7 +18,7 @@ use crate::shard::env::ShardEnv;
 use crate::shard::features::leader::Replicas;
 use crate::shard::mesh::work::{Requester, ReturnAddress};
 use crate::shard::protocol::answer::Answer;
-use crate::shard::protocol::fields::Leadership;
+use crate::shard::protocol::fields::{Leadership, Leaderships};
 use crate::shard::replicas::observer::Transfer;
 use crate::shard::transport::ConnectionId;
 
@@ -40,7 +40,8 @@ pub(crate) enum ReplyTarget {
 /// The Pub/Sub messages of one command, script or transaction on a slot, and its reply.
 #[derive(Debug)]
 pub(crate) struct Publication {
-    pub(crate) leadership: Leadership,
+    pub(crate) slot: Slot,
+    pub(crate) leaderships: Leaderships,
     pub(crate) messages: Vec<Message>,
     /// Who gets `reply` once the messages are delivered.
     pub(crate) target: ReplyTarget,
@@ -58,6 +59,8 @@ pub(crate) struct Publications {
     /// Keyspace notifications may be lost: an execution had too many, or this shard replaced a
     /// failed leader.
     pub(crate) may_lack_events: bool,
+    /// Those of the `Publish` step that is being executed.
+    pub(crate) leaderships_of_step: Vec<Leadership>,
     /// The number of each slot's publications that are not delivered yet.
     unfinished: BTreeMap<Slot, usize>,
     /// Each `TimeoutNow` that waits for the slot's publications, with its receiver and deadline.
@@ -122,6 +125,12 @@ pub(crate) fn publish_events(
     );
 }
 
+/// The term in which this shard leads `slot`.
+pub(crate) fn leadership(replicas: &Replicas, slot: Slot) -> Leadership {
+    let term = replicas.group(slot).map(|group| (group.era(), group.term())).unwrap_or_default();
+    Leadership { slot, term }
+}
+
 /// Queues Pub/Sub messages and their reply until the slot has committed version `awaited`.
 pub(crate) fn publish_when_committed(
     replicas: &mut Replicas,
@@ -134,9 +143,9 @@ pub(crate) fn publish_when_committed(
     env.context.uses_messaging = true;
     *replicas.observers.publications.unfinished.entry(slot).or_default() += 1;
     let slot_index = replicas.slot_index(slot);
-    let term = replicas.group(slot).map(|group| (group.era(), group.term())).unwrap_or_default();
-    let leadership = Leadership { slot, term };
-    let publication = Publication { leadership, messages, target, reply };
+    let mut leaderships = Leaderships::from_buf([leadership(replicas, slot)]);
+    leaderships.extend_from_slice(&replicas.observers.publications.leaderships_of_step);
+    let publication = Publication { slot, leaderships, messages, target, reply };
     let key = replicas.observers.publications.uncommitted.insert(publication);
     let requester =
         Requester { shard: env.context.index, address: ReturnAddress::Publication(key) };
@@ -182,7 +191,7 @@ pub(crate) fn on_publication_outcome(
     if let ReplyTarget::Requester(to) = publication.target {
         env.answer(to, it);
     }
-    on_publication_finished(replicas, env, publication.leadership.slot);
+    on_publication_finished(replicas, env, publication.slot);
 }
 
 /// Counts a publication as delivered or dropped. The slot's last one resumes a leader transfer.

@@ -24,7 +24,7 @@ use crate::shard::clients::reply_order::ReplyTo;
 use crate::shard::features::pubsub::leader::on_publication_finished;
 use crate::shard::mesh::error::ClusterError;
 use crate::shard::protocol::answer::Answer;
-use crate::shard::protocol::fields::Leadership;
+use crate::shard::protocol::fields::{Leadership, Leaderships};
 use crate::shard::protocol::internal::Internal;
 use crate::shard::runtime::io::ShardIo;
 use crate::shard::runtime::task::Io;
@@ -34,6 +34,8 @@ use crate::shard::transport::ConnectionId;
 
 /// The most channels in one request to the subscription directory.
 const CHANNELS_PER_LOOKUP: usize = 64;
+/// Up to this product of a transaction's slots and messages, each message names all slots.
+const LEADERSHIPS_MAX: usize = 4096;
 /// Bytes of unfinished messages above which a client's pipeline waits (backpressure).
 const PIPELINED_BYTES_MAX: usize = 64 << 20;
 /// Bytes of unfinished messages above which keyspace notifications are dropped.
@@ -75,6 +77,8 @@ struct OutgoingMessage {
     receivers: Receivers,
     /// The number of subscribers that have got the message so far.
     received_count: usize,
+    /// It carries only the first leadership of its batch.
+    omits_locked_slots: bool,
 }
 
 /// The messages that one command publishes. A batch without any ends after all earlier batches of
@@ -82,8 +86,8 @@ struct OutgoingMessage {
 #[derive(Debug)]
 struct Batch {
     origin: Origin,
-    /// The slot and term in which the messages were produced; `None` for PUBLISH.
-    leadership: Option<Leadership>,
+    /// The slots and terms in which the messages were produced; empty for PUBLISH.
+    leaderships: Leaderships,
     /// The messages in the order of publishing, each with its receivers.
     messages: Vec<OutgoingMessage>,
     /// The memory that the batch and its reply are charged, for backpressure.
@@ -101,6 +105,26 @@ struct Batch {
     reply: Vec<u8>,
     /// The error that replaces the reply.
     failure: Option<Vec<u8>>,
+}
+
+impl Batch {
+    /// Keeps the cost of a large transaction linear: only the first and the last message to each
+    /// shard carry all leaderships.
+    fn limit_leaderships(&mut self) {
+        if self.leaderships.len().saturating_sub(1) * self.messages.len() <= LEADERSHIPS_MAX {
+            return;
+        }
+        let mut ends = BTreeMap::new();
+        for (at, message) in self.messages.iter_mut().enumerate() {
+            message.omits_locked_slots = true;
+            for shard in &message.receivers {
+                ends.entry(*shard).or_insert([at; 2])[1] = at;
+            }
+        }
+        for at in ends.into_values().flatten() {
+            self.messages[at].omits_locked_slots = false;
+        }
+    }
 }
 
 /// The unfinished batches of one [`Origin`].
@@ -152,7 +176,7 @@ impl Publisher {
     pub(crate) fn publish(
         &mut self,
         io: &mut ShardIo<'_>,
-        (origin, leadership): (Origin, Option<Leadership>),
+        (origin, leaderships): (Origin, Leaderships),
         (messages, receivers): (Vec<Message>, Option<Receivers>),
         target: ReplyTarget,
         reply: Vec<u8>,
@@ -162,7 +186,7 @@ impl Publisher {
             return self.deliveries.report_missed_everywhere(io);
         }
         let (index, is_resolved) = (self.batches.vacant_key(), receivers.is_some());
-        let mut bytes = size_of::<Batch>() + reply.len();
+        let mut bytes = size_of::<Batch>() + size_of_val(leaderships.as_slice()) + reply.len();
         let outgoing = |(position, message): (usize, Message)| {
             bytes += size_of::<OutgoingMessage>() + message.channel.len() + message.payload.len();
             if !is_resolved {
@@ -173,13 +197,14 @@ impl Publisher {
                 message,
                 receivers: receivers.clone().unwrap_or_default(),
                 received_count: 0,
+                omits_locked_slots: false,
             }
         };
         let messages: Vec<OutgoingMessage> =
             messages.into_iter().enumerate().map(outgoing).collect();
         self.batches.insert(Batch {
             origin,
-            leadership,
+            leaderships,
             unresolved_count: if is_resolved { 0 } else { messages.len() },
             messages,
             bytes,
@@ -202,7 +227,7 @@ impl Publisher {
     pub(crate) fn run(
         &mut self,
         io: &mut ShardIo<'_>,
-        mut deliver_here: impl FnMut(&mut ShardIo<'_>, &Message, Option<Leadership>) -> usize,
+        mut deliver_here: impl FnMut(&mut ShardIo<'_>, &Message, &[Leadership]) -> usize,
     ) {
         while let Some((slot, ids)) = self.queued_lookups.pop_first() {
             for ids in ids.chunks(CHANNELS_PER_LOOKUP) {
@@ -223,7 +248,7 @@ impl Publisher {
         &mut self,
         io: &mut ShardIo<'_>,
         origin: Origin,
-        deliver_here: &mut impl FnMut(&mut ShardIo<'_>, &Message, Option<Leadership>) -> usize,
+        deliver_here: &mut impl FnMut(&mut ShardIo<'_>, &Message, &[Leadership]) -> usize,
     ) -> bool {
         while let Some(state) = self.origins.get_mut(&origin)
             && let Some(&index) = state.waiting.front()
@@ -231,16 +256,22 @@ impl Publisher {
             && batch.unresolved_count == 0
             && (!batch.messages.is_empty() || state.unfinished_count == state.waiting.len())
         {
+            if batch.started_count == 0 {
+                batch.limit_leaderships();
+            }
             let mut has_copied = false;
             if let Some(outgoing) = batch.messages.get_mut(batch.started_count) {
-                let OutgoingMessage { message, receivers, received_count } = outgoing;
+                let OutgoingMessage { message, receivers, received_count, omits_locked_slots } =
+                    outgoing;
+                let count = if *omits_locked_slots { 1 } else { batch.leaderships.len() };
+                let leaderships = &batch.leaderships[..count];
                 has_copied = receivers.contains(&io.own_address());
                 if has_copied {
-                    *received_count += deliver_here(io, message, batch.leadership);
+                    *received_count += deliver_here(io, message, leaderships);
                 }
                 let id = (index, batch.started_count);
                 batch.undelivered_count +=
-                    self.deliveries.send(io, id, (message, batch.leadership), receivers);
+                    self.deliveries.send(io, id, (message, leaderships), receivers);
                 batch.started_count += 1;
             }
             if batch.started_count == batch.messages.len() {

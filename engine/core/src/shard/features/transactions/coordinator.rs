@@ -254,15 +254,20 @@ impl Coordinator {
         attempt: Attempt<'_>,
         executed: Executed,
     ) -> Result<Vec<Vec<u8>>, Vec<u8>> {
-        let (io, preferred) = (attempt.io, executed.channel_slot());
-        let slot = preferred.map(|slot| attempt.slot_without_locks(slot).unwrap_or(slot));
-        if slot.is_some() && all_support(ORDERED_MESSAGES) {
-            let replies = executed.publish(io, slot).await;
+        let io = attempt.io;
+        if executed.leaderships.is_some() {
+            let replies = executed.publish(io).await;
+            if attempt.have_kept_locks_expired().await {
+                with_messaging(|messaging, shard| {
+                    shard.env.context.uses_messaging = true;
+                    messaging.publisher.deliveries.report_missed_everywhere(shard);
+                });
+            }
             attempt.finish(self.awaits_apply).await;
             replies
         } else {
             attempt.finish(self.awaits_apply).await;
-            executed.publish(io, preferred).await
+            executed.publish(io).await
         }
     }
 
@@ -280,7 +285,7 @@ impl Coordinator {
         let mut executed = self.run_program(attempt, program).await?;
         attempt.confirm_time().await?;
         if !executed.messages.is_empty() && all_support(ORDERED_MESSAGES) {
-            attempt.keep_locks_until_published().await?;
+            executed.leaderships = Some(attempt.keep_locks_until_published().await?);
         }
         // The transaction takes effect while it has all its locks, so its code must be current now.
         if self.version_of_libraries(attempt.io, program).await? != libraries {

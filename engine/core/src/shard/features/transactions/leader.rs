@@ -31,7 +31,7 @@ use piccolo_wal::message::DiskFault;
 
 use crate::shard::env::ShardEnv;
 use crate::shard::features::leader::Replicas;
-use crate::shard::features::pubsub::leader::reply_after_earlier_messages;
+use crate::shard::features::pubsub::leader::{leadership, reply_after_earlier_messages};
 use crate::shard::mesh::error::ClusterError;
 use crate::shard::mesh::work::{Requester, SlotRequestHeader};
 use crate::shard::protocol::step::{AttemptId, DONE, LOST, RUNNING, Step};
@@ -44,7 +44,7 @@ use votes::{Durability, PendingVotes};
 
 /// Locks without an intent are released after this time without a step: their coordinator may be
 /// unreachable. Commands that wait for them time out later.
-const IDLE_LOCK_TIMEOUT: Duration = Duration::from_secs(3);
+pub(super) const IDLE_LOCK_TIMEOUT: Duration = Duration::from_secs(3);
 /// The time between two tries to resolve an intent or a decision without its coordinator.
 const RESOLUTION_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -106,12 +106,13 @@ impl Participant<'_> {
             }
             (Step::RenewUntilPublished(id), _) => {
                 if self.renew_until_published(id) {
+                    let answer = [DONE, &leadership(self.replicas, self.slot).encode()].concat();
                     return reply_after_earlier_messages(
                         self.replicas,
                         self.env,
                         self.slot,
                         requester,
-                        DONE,
+                        &answer,
                     );
                 }
                 (LOST, Durability::None)
@@ -164,14 +165,10 @@ impl Participant<'_> {
                 }
                 _ => LOST_ANSWER,
             },
-            Step::Apply(id) => {
-                // Locks without an intent come from a late step.
-                let holder = self.unlock(id).filter(|it| it.decision_slot.is_some());
-                if let Some(holder) = holder {
-                    self.apply_writes(holder, |it| stored::remove_intent(it, id));
-                }
-                (DONE, Durability::Synced)
-            }
+            Step::Apply(id) => (self.apply_intent(id), Durability::Synced),
+            Step::Release(id) => (self.release_kept_locks(id), Durability::None),
+            // A resolution can find the decision deleted after the intent was applied.
+            Step::Abort(id) if self.is_publishing(id) => (DONE, Durability::None),
             Step::Abort(id) => {
                 self.cancel_lock_wait(id);
                 if self.unlock(id).is_some_and(|it| it.decision_slot.is_some()) {
@@ -180,8 +177,8 @@ impl Participant<'_> {
                 (DONE, Durability::None)
             }
             Step::Status(id) => {
-                let (is_publishing, locks) = (self.is_publishing(id), self.locks());
-                if locks.decisions.iter().any(|decision| decision.id == id) && !is_publishing {
+                let locks = self.locks();
+                if locks.decisions.iter().any(|decision| decision.id == id) {
                     (DONE, Durability::Synced)
                 } else if locks.holder(id).is_some() {
                     (RUNNING, Durability::None)
@@ -198,6 +195,7 @@ impl Participant<'_> {
             Step::Try(_)
             | Step::Submit(_)
             | Step::Run(_)
+            | Step::Publish { .. }
             | Step::AwaitVote(_)
             | Step::RenewUntilPublished(_) => LOST_ANSWER,
         }
@@ -213,7 +211,26 @@ impl Participant<'_> {
         true
     }
 
-    /// Whether an attempt waits for its messages. Applying its intents would unlock their keys.
+    fn apply_intent(&mut self, id: AttemptId) -> &'static [u8] {
+        // Other locks without an intent come from a late step.
+        if !self.is_publishing(id)
+            && let Some(holder) = self.end_attempt(id).filter(|it| it.decision_slot.is_some())
+        {
+            self.apply_writes(holder, |it| stored::remove_intent(it, id));
+        }
+        DONE
+    }
+
+    fn release_kept_locks(&mut self, id: AttemptId) -> &'static [u8] {
+        if self.is_publishing(id) {
+            self.unlock(id);
+        } else if let Some(holder) = self.locks().holder(id) {
+            holder.release = Release::AtLastStep;
+        }
+        DONE
+    }
+
+    /// Whether an attempt has ended here, and only waits for its messages.
     fn is_publishing(&mut self, id: AttemptId) -> bool {
         self.locks().holder(id).is_some_and(|holder| holder.release == Release::Pending)
     }
@@ -330,7 +347,9 @@ impl Participants {
             };
             locked_count += u64::from(!locks.holders.is_empty());
             let mut abandoned = Vec::new();
-            for LockHolder { id, active_at, decision_slot, writes, .. } in &mut locks.holders {
+            for LockHolder { id, active_at, decision_slot, writes, release, .. } in
+                &mut locks.holders
+            {
                 self.record_bytes += writes.records.len();
                 let (id, idle_time) = (*id, now.since(*active_at));
                 match *decision_slot {
@@ -339,7 +358,10 @@ impl Participants {
                         unresolved.push(Unresolved::Intent { id, slot, decision_slot });
                     }
                     None if idle_time >= IDLE_LOCK_TIMEOUT => abandoned.push(id),
-                    None if is_coordinator_gone(env, id) => abandoned.push(id),
+                    // Messages can be on their way without their coordinator.
+                    None if *release != Release::Pending && is_coordinator_gone(env, id) => {
+                        abandoned.push(id);
+                    }
                     _ => {}
                 }
             }

@@ -10,6 +10,8 @@ use piccolo_schema::time::{Moment, UnixMillis};
 
 use super::resolution;
 use super::time::{AttemptTime, TimeChoice};
+use crate::shard::features::transactions::leader::IDLE_LOCK_TIMEOUT;
+use crate::shard::protocol::fields::Leadership;
 use crate::shard::protocol::slot_request::{SlotRequest, is_error};
 use crate::shard::protocol::step::{
     AttemptId, CONFLICT, Commands, Condition, DONE, LOST, READ_PREFIX, RUNNING, ReplyFormat, Run,
@@ -80,8 +82,8 @@ pub(super) struct Attempt<'a> {
     pub(super) ignores_memory: bool,
     /// `None` if each slot uses its own clock.
     time: Option<AttemptTime>,
-    /// Its slots stay locked after the commit.
-    keeps_locks: bool,
+    /// When it asked its slots to stay locked after the commit.
+    keeps_locks_since: Option<Moment>,
     /// The slots that refuse its commands while a client is blocked in them.
     pub(super) slots_without_waiters: BTreeSet<Slot>,
     /// The slots that have not run its commands.
@@ -101,7 +103,7 @@ impl<'a> Attempt<'a> {
             round_count: 0,
             ignores_memory: false,
             time: None,
-            keeps_locks: false,
+            keeps_locks_since: None,
             slots_without_waiters: BTreeSet::new(),
             failed_slots: BTreeSet::new(),
             commit_deadline: None,
@@ -234,17 +236,32 @@ impl<'a> Attempt<'a> {
     }
 
     /// Waits for the earlier messages of its slots, and keeps all locks until [`Self::finish`].
-    pub(super) async fn keep_locks_until_published(&mut self) -> Result<(), Failure> {
-        self.keeps_locks = true;
-        let step = |slot: &Slot| (*slot, Step::RenewUntilPublished(self.id));
-        self.send_steps_or_fail(self.participants.keys().map(step).collect()).await
+    /// Returns the terms in which it holds them.
+    pub(super) async fn keep_locks_until_published(&mut self) -> Result<Vec<Leadership>, Failure> {
+        self.keeps_locks_since = Some(self.io.now().moment);
+        let answers = self.io.call_all(self.requests(&Step::RenewUntilPublished(self.id))).await;
+        let decode = |it: Vec<u8>| {
+            it.strip_prefix(DONE).and_then(Leadership::decode).ok_or_else(|| Failure::of(it))
+        };
+        answers.into_iter().map(decode).collect()
     }
 
-    /// The first slot from `preferred` on in which no request can be waiting for this attempt.
-    pub(super) fn slot_without_locks(&self, preferred: Slot) -> Option<Slot> {
-        let offsets = 0..=self.participants.len() as u16;
-        let mut slots = offsets.map(|offset| Slot::of_hash(preferred.number() + offset));
-        slots.find(|slot| !self.participants.contains_key(slot))
+    /// Whether the kept locks of a slot may have timed out. Its clock may be 10 % faster.
+    pub(super) async fn have_kept_locks_expired(&self) -> bool {
+        let is_late = |since| self.io.now().moment.since(since) >= IDLE_LOCK_TIMEOUT * 9 / 10;
+        self.keeps_locks_since.is_some_and(is_late)
+            && self
+                .io
+                .call_all(self.requests(&Step::Renew(self.id)))
+                .await
+                .iter()
+                .any(|it| it != DONE)
+    }
+
+    fn release_kept_locks(&self) {
+        if self.keeps_locks_since.is_some() {
+            self.send_in_background(&Step::Release(self.id));
+        }
     }
 
     fn decision_and_prepared_slots(&self) -> (Option<Slot>, Vec<Slot>) {
@@ -289,14 +306,10 @@ impl<'a> Attempt<'a> {
 
     /// Releases the remaining locks after the commit. Unless it `awaits_apply`, the prepared slots
     /// apply their writes after this has returned.
-    pub(super) async fn finish(mut self, awaits_apply: bool) {
+    pub(super) async fn finish(self, awaits_apply: bool) {
         let Self { io, id, .. } = self;
         let (decision_slot, prepared) = self.decision_and_prepared_slots();
-        if self.keeps_locks {
-            // These slots have no writes left that an abort could discard.
-            self.participants.retain(|slot, it| !it.has_writes || Some(*slot) == decision_slot);
-            self.abort_in_background();
-        }
+        self.release_kept_locks();
         let Some(slot) = decision_slot.filter(|_| !prepared.is_empty()) else { return };
         if awaits_apply {
             resolution::apply_intents_and_forget(io, id, slot, &prepared).await;
@@ -347,21 +360,27 @@ impl<'a> Attempt<'a> {
 
     /// Releases all locks. The attempt must be known not to have committed.
     pub(super) async fn abort(self) {
-        self.io.call_all(self.abort_requests()).await;
+        self.release_kept_locks();
+        self.io.call_all(self.requests(&Step::Abort(self.id))).await;
     }
 
     /// As [`Self::abort`], without waiting for slots that may be unreachable.
     pub(super) fn abort_in_background(self) {
-        let requests = self.abort_requests();
-        let abort = Task::new(OnDisconnect::Continue, |io| async move {
+        self.release_kept_locks();
+        self.send_in_background(&Step::Abort(self.id));
+    }
+
+    fn send_in_background(&self, step: &Step<'_>) {
+        let requests = self.requests(step);
+        let task = Task::new(OnDisconnect::Continue, |io| async move {
             io.call_all(requests).await;
             Vec::new()
         });
-        with_shard(|shard| shard.tasks().spawn_task(abort, false));
+        with_shard(|shard| shard.tasks().spawn_task(task, false));
     }
 
-    fn abort_requests(&self) -> Vec<SlotRequest<'static>> {
-        let abort = |slot: &Slot| Step::Abort(self.id).to(*slot, Database::FIRST);
-        self.participants.keys().map(abort).collect()
+    /// The requests that send `step` to all of its slots.
+    fn requests(&self, step: &Step<'_>) -> Vec<SlotRequest<'static>> {
+        self.participants.keys().map(|slot| step.to(*slot, Database::FIRST)).collect()
     }
 }

@@ -4,13 +4,14 @@
 use piccolo_command::pubsub::{Message, MessagingCommand, TopicKind};
 use piccolo_resp::value;
 use piccolo_schema::database::Database;
-use piccolo_schema::ids::Slot;
 use piccolo_schema::key_slot::slot_of;
 use piccolo_schema::link::RequestKind;
 
 use super::error_reply;
 use crate::shard::features::tracking::reads::ReadKeys;
 use crate::shard::features::transactions::queue::QueuedCommand;
+use crate::shard::protocol::fields::Leadership;
+use crate::shard::protocol::step::Step;
 use crate::shard::protocol::{SlotRequest, encode_command};
 use crate::shard::runtime::task::Io;
 
@@ -26,6 +27,8 @@ pub(super) struct Executed {
     pub(super) reply_bytes: usize,
     /// The Pub/Sub messages to publish after the commit.
     pub(super) messages: Vec<Message>,
+    /// The terms of the slots that stay locked for the messages. Needs `ORDERED_MESSAGES`.
+    pub(super) leaderships: Option<Vec<Leadership>>,
     /// The keys that scripts have read, for client tracking.
     /// Empty unless the client tracks its reads.
     pub(super) read_keys: ReadKeys,
@@ -54,26 +57,24 @@ impl Executed {
         }
     }
 
-    /// The slot of the first message's channel.
-    pub(super) fn channel_slot(&self) -> Option<Slot> {
-        self.messages.first().map(|first| slot_of(&first.channel))
-    }
-
-    /// Has `slot` publish the messages in order. Returns the replies, or an error for the client.
-    pub(super) async fn publish(
-        mut self,
-        io: &Io,
-        slot: Option<Slot>,
-    ) -> Result<Vec<Vec<u8>>, Vec<u8>> {
-        let Some(slot) = slot else { return Ok(self.replies) };
+    /// Has the first channel's slot publish the messages in order. Returns the replies, or an error
+    /// for the client.
+    pub(super) async fn publish(mut self, io: &Io) -> Result<Vec<Vec<u8>>, Vec<u8>> {
+        let Some(slot) = self.messages.first().map(|it| slot_of(&it.channel)) else {
+            return Ok(self.replies);
+        };
         let encode = |Message { kind, channel, payload, .. }: &Message| {
             let name: &[u8] =
                 if *kind == TopicKind::ShardChannel { b"SPUBLISH" } else { b"PUBLISH" };
             encode_command(&[name, channel, payload])
         };
-        let body = self.messages.iter().flat_map(encode).collect::<Vec<u8>>().into();
+        let body = self.messages.iter().flat_map(encode).collect::<Vec<u8>>();
         let (database, kind) = (Database::FIRST, RequestKind::Unit);
-        let request = SlotRequest { task_part_id: 0, slot, database, kind, is_write: true, body };
+        let request = if let Some(leaderships) = self.leaderships {
+            Step::Publish { leaderships, body: &body }.to(slot, database)
+        } else {
+            SlotRequest { task_part_id: 0, slot, database, kind, is_write: true, body: body.into() }
+        };
         let answer = io.call(request).await;
         let counts = value::array_items(&answer).ok_or_else(|| error_reply(UNPUBLISHED_ERROR))?;
         for (message, count) in self.messages.iter().zip(counts) {

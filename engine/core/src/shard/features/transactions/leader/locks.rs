@@ -44,10 +44,10 @@ pub(crate) struct LockHolder {
     pub(crate) release: Release,
 }
 
-/// When the locks of an attempt without an intent are released.
+/// When the locks of an attempt are released.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Release {
-    /// At its `Validate` or `Commit`.
+    /// At its `Validate`, `Commit` or `Apply`.
     AtLastStep,
     /// When its coordinator has published its messages.
     AfterMessages,
