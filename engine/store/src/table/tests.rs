@@ -21,6 +21,8 @@ struct ModelEntry {
     meta: Vec<u8>,
     expires: Option<UnixMillis>,
     version: Version,
+    /// An out-of-line value that has gained or lost its TTL has the shape of a growing string.
+    is_growing: bool,
 }
 
 /// How a write treats the metadata.
@@ -51,7 +53,8 @@ fn expiry() -> impl Strategy<Value = Option<u64>> {
 }
 
 fn value_bytes() -> impl Strategy<Value = usize> {
-    prop_oneof![8 => 0..20usize, 4 => 120..136usize, 1 => 0..5000usize, 1 => 262_140..262_150usize]
+    let large = prop_oneof![32_764..32_774usize, 262_140..262_150usize];
+    prop_oneof![8 => 0..20usize, 4 => 120..136usize, 1 => 0..5000usize, 1 => large]
 }
 
 fn meta_op() -> impl Strategy<Value = MetaOp> {
@@ -128,7 +131,7 @@ impl TableAndModel {
             MetaOp::Set(meta) | MetaOp::Share(meta) => meta.clone(),
             MetaOp::Keep => self.model.get(key).map_or(Vec::new(), |modeled| modeled.meta.clone()),
         };
-        let modeled = ModelEntry { value, meta, expires, version };
+        let modeled = ModelEntry { value, meta, expires, version, is_growing: false };
         assert_eq!(existed, self.model.insert(key.to_vec(), modeled).is_some());
     }
 
@@ -180,6 +183,8 @@ impl TableAndModel {
         let modeled = self.model.get_mut(key);
         assert_eq!(existed, modeled.is_some());
         if let Some(modeled) = modeled {
+            modeled.is_growing |=
+                modeled.value.len() >= 32_768 && modeled.expires.is_some() != expires.is_some();
             (modeled.expires, modeled.version) = (expires, self.version);
         }
     }
@@ -243,7 +248,7 @@ impl TableAndModel {
             let hash = self.hasher.hash(key);
             self.table.prefetch_bucket(hash);
             self.table.prefetch_entry(hash);
-            let ModelEntry { value, meta, expires, version } = modeled;
+            let ModelEntry { value, meta, expires, version, .. } = modeled;
             let (expires, version) = (*expires, *version);
             let entry = Entry { key, value, is_collection: false, meta, expires, version };
             assert_eq!(self.table.get(hash, key), Some(entry));
@@ -257,13 +262,13 @@ impl TableAndModel {
             let (value_bytes, meta_bytes) = (modeled.value.len(), modeled.meta.len());
             let lengths = match (key.len(), value_bytes, meta_bytes) {
                 (..64, ..128, 0) => 2,
-                (..2048, ..262_144, 0) => 4,
+                (..2048, ..262_144, 0) if !modeled.is_growing => 4,
                 (_, _, 0) => 6,
                 _ => 7,
             };
             let expiry = if modeled.expires.is_some() { 8 } else { 0 };
             // The pointer to an out-of-line value, and that value's header.
-            let out_of_line = if value_bytes < 262_144 { 0 } else { 8 + 72 };
+            let out_of_line = if value_bytes < 32_768 { 0 } else { 8 + 72 };
             lengths + 2 + 8 + expiry + key.len() + value_bytes + out_of_line + meta_bytes
         });
         let (mut table, mut at) = (0, 0);
