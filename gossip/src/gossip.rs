@@ -47,8 +47,8 @@ use crate::protocol::auth::{Authenticator, Keys};
 use crate::protocol::cipher::Salt;
 use crate::protocol::clock::ClockReading;
 use crate::protocol::message::{Body, Message};
+use crate::protocol::node_report::NodeReport;
 use crate::protocol::reject::Reject;
-use crate::protocol::report::Report;
 use crate::retransmit_queue::RetransmitQueue;
 use crate::stats::Stats;
 use crate::table::Table;
@@ -175,7 +175,9 @@ pub struct Gossip {
     /// The counters, except those that the outbox and the failure detector keep.
     stats: Stats,
     /// This node's status, sent with heartbeats.
-    own_status_report: Report,
+    own_status_report: NodeReport,
+    /// The sender and the report of the latest heartbeat request, if it had a report.
+    last_request_report: Option<(NodeId, NodeReport)>,
     /// The sender and the clock reading of the latest heartbeat reply, if it had a reading.
     last_reply_clock: Option<(NodeId, ClockReading)>,
 }
@@ -245,7 +247,8 @@ impl Gossip {
             older_nodes: OlderNodes::new(id),
             outbox: Outbox::default(),
             stats: Stats::default(),
-            own_status_report: Report::default(),
+            own_status_report: NodeReport::default(),
+            last_request_report: None,
             last_reply_clock: None,
         })
     }

@@ -41,6 +41,7 @@ pub use member::{Member, State, TextFault, check_name, check_zone};
 pub use protocol::auth::{AUTH_BYTES, AuthFault, KeyFault, Keys};
 pub use protocol::clock::ClockReading;
 pub use protocol::message::{HeartbeatMessage, HeartbeatQuery, HeartbeatReply};
+pub use protocol::node_report::NodeReport;
 pub use protocol::reject::{Malformed, Reject};
 pub use protocol::report::{Load, Report, ShortIds};
 pub use roster::{Roster, RosterEntry, RosterStatus};

@@ -5,6 +5,7 @@ pub(crate) mod cipher;
 pub(crate) mod clock;
 pub(crate) mod envelope;
 pub(crate) mod message;
+pub(crate) mod node_report;
 pub(crate) mod reject;
 pub(crate) mod report;
 pub(crate) mod wire;

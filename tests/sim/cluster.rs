@@ -316,7 +316,7 @@ impl Instance {
         }
         if is_due || self.shared[0].memory_bytes_max.get() > 0 {
             let are_others_migrating = self.node.are_others_migrating();
-            self.node.report(admin_status::report(
+            self.node.set_report(admin_status::node_report(
                 &self.shared,
                 are_others_migrating,
                 &mut self.progress,

@@ -9,7 +9,7 @@ use piccolo_admin_api::status::{
     BootstrapStatus, DiskState, LinkDown, MemberState, MemberStatus, MovesHealth, NodeHealth,
     RangeStatus, ReactorCounts, ShardStatus, SlotRangeStatus, Status, WholeDatabase,
 };
-use piccolo_gossip::{Member, Report, State};
+use piccolo_gossip::{Member, NodeReport, Report, State};
 use piccolo_schema::database::Database;
 use piccolo_schema::ids::{NodeId, Slot};
 use piccolo_schema::slot_message::Route;
@@ -80,6 +80,16 @@ fn displayed_member_state(node: &Node, member: &Member) -> MemberState {
 
 /// The health report that this node sends to its peers. `elsewhere` is whether another node is
 /// migrating slots. Also updates `progress`, which estimates the time left for migrations.
+pub fn node_report(
+    shared: &[SharedCounters],
+    elsewhere: bool,
+    progress: &mut Progress,
+    now: Moment,
+) -> NodeReport {
+    NodeReport::from(report(shared, elsewhere, progress, now))
+}
+
+/// As [`node_report`], with the fields of release 0.3.0 only.
 pub fn report(
     shared: &[SharedCounters],
     elsewhere: bool,
@@ -132,7 +142,7 @@ pub fn report(
 /// Converts a member's report for the admin API, omitting single-slot databases without keys.
 fn node_health(
     member: &Member,
-    report: &Report,
+    report: &NodeReport,
     free_bytes: impl Fn(Database) -> Option<u64>,
 ) -> NodeHealth {
     let led = Database::whole().zip(report.databases).filter(|(_, (keys, _))| *keys > 0);
@@ -171,8 +181,8 @@ fn node_health(
 
 /// The health of each live member that has reported, and of each member that replays its WAL.
 fn collect_node_health(node: &Node) -> Vec<NodeHealth> {
-    let reports: BTreeMap<NodeId, &Report> = node.reports().collect();
-    let replay = Report { loading: true, ..Report::default() };
+    let reports: BTreeMap<NodeId, &NodeReport> = node.node_reports().collect();
+    let replay = NodeReport::from(Report { loading: true, ..Report::default() });
     let free_bytes = |database: Database| {
         let owners = node.target().placement.owners(node.locator()?.database_slot(database)?);
         owners.iter().filter_map(|owner| reports.get(owner)?.free_bytes()).min()

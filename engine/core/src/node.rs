@@ -396,7 +396,7 @@ impl Node {
             Event::Changed { member, was } => self.on_member_changed(&member, was),
             Event::Heartbeat { from, address, question } => {
                 if let Some(epoch) = self.heartbeats.receive_heartbeat(from, question.asks, now) {
-                    if let Some(report) = question.report {
+                    if let Some(report) = self.gossip.take_request_report(from) {
                         self.on_peer_report(from, report);
                     }
                     let answer = Some(HeartbeatReply { sent: question.sent, epoch });

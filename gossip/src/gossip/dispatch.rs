@@ -287,9 +287,10 @@ impl Gossip {
             Body::RangeDigests { ref digests, is_reply } => {
                 self.handle_range_digests(now, (from, id), digests, is_reply);
             }
-            Body::LongHeartbeat { sent, requests_lease, report } => {
+            Body::LongHeartbeat { sent, requests_lease, ref report } => {
+                self.last_request_report = Some((id, **report));
                 let question =
-                    Some(HeartbeatQuery { sent, asks: requests_lease, report: Some(report) });
+                    Some(HeartbeatQuery { sent, asks: requests_lease, report: Some(report.base) });
                 self.handle_heartbeat((from, id), HeartbeatMessage { question, answer: None });
             }
             Body::LongHeartbeatReply { sent, epoch, clock } => {
@@ -297,9 +298,10 @@ impl Gossip {
                 let answer = Some(HeartbeatReply { sent, epoch });
                 self.handle_heartbeat((from, id), HeartbeatMessage { question: None, answer });
             }
-            Body::ShortHeartbeat { beat, clock, .. } => {
+            Body::ShortHeartbeat { ref beat, clock, ref report, .. } => {
+                self.last_request_report = report.as_ref().map(|report| (id, **report));
                 self.last_reply_clock = clock.map(|clock| (id, clock));
-                self.handle_heartbeat((from, id), beat);
+                self.handle_heartbeat((from, id), **beat);
             }
             Body::Welcome(_)
             | Body::Gossip

@@ -15,6 +15,7 @@ use super::Gossip;
 use crate::action::Event;
 use crate::protocol::clock::ClockReading;
 use crate::protocol::message::{Body, HeartbeatMessage, HeartbeatQuery, HeartbeatReply, Message};
+use crate::protocol::node_report::NodeReport;
 use crate::protocol::reject::Reject;
 use crate::protocol::report::Report;
 
@@ -37,7 +38,13 @@ impl Gossip {
         let reads_short = known.is_some_and(|member| member.features & SHORT_HEARTBEATS != 0);
         if reads_short && beat.question.is_none_or(|question| question.asks) {
             let pair_tag = sender_receiver_cluster_tag(self.id, id, self.cluster);
-            self.send(to, id, Body::ShortHeartbeat { pair_tag, beat, clock }, Vec::new());
+            let report = beat.question.and_then(|question| question.report).map(|base| {
+                let mut report = Box::new(self.own_status_report);
+                report.base = base;
+                report
+            });
+            let beat = Box::new(beat);
+            self.send(to, id, Body::ShortHeartbeat { pair_tag, beat, clock, report }, Vec::new());
             return;
         }
         if let Some(HeartbeatReply { sent, epoch }) = beat.answer {
@@ -47,7 +54,11 @@ impl Gossip {
             self.send(
                 to,
                 id,
-                Body::LongHeartbeat { sent, requests_lease, report: self.own_status_report },
+                Body::LongHeartbeat {
+                    sent,
+                    requests_lease,
+                    report: Box::new(self.own_status_report),
+                },
                 Vec::new(),
             );
         }
@@ -61,7 +72,18 @@ impl Gossip {
 
     /// Sets this node's status, which every long-form heartbeat request carries.
     pub fn set_report(&mut self, report: Report) {
-        self.own_status_report = report;
+        self.set_node_report(&report.into());
+    }
+
+    /// As [`Self::set_report`]. The added fields accompany every report that is sent.
+    pub fn set_node_report(&mut self, report: &NodeReport) {
+        self.own_status_report = *report;
+    }
+
+    /// Takes the complete report that came with an [`Event::Heartbeat`] from this member. Call it
+    /// before the next [`Self::receive`].
+    pub fn take_request_report(&mut self, from: NodeId) -> Option<NodeReport> {
+        self.last_request_report.take_if(|(sender, _)| *sender == from).map(|(_, report)| report)
     }
 
     /// Turns a member's heartbeat into events for the caller.

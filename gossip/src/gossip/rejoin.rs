@@ -87,14 +87,15 @@ impl Gossip {
         else {
             return;
         };
-        let report = Report { loading: true, ..Report::default() };
+        let report = Box::new(Report { loading: true, ..Report::default() }.into());
         let body = Body::LongHeartbeat { sent: now, requests_lease: false, report };
         self.send_as_member_of(cluster, address, id, body, Vec::new());
     }
 
     /// Emits an event if the message is a [WAL replay announcement](Self::announce_replay).
     pub(super) fn detect_replay_announcement(&mut self, message: &Message) {
-        if let Body::LongHeartbeat { report: Report { loading: true, .. }, .. } = message.body
+        if let Body::LongHeartbeat { report, .. } = &message.body
+            && report.loading
             && let Some(known) = self.table.get(&message.from_name)
             && known.id != message.from
             && known.is_name_reserved()

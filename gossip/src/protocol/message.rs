@@ -7,6 +7,7 @@ use piccolo_schema::locator::{Locator, LocatorRequest};
 use piccolo_schema::time::Moment;
 
 use super::clock::ClockReading;
+use super::node_report::NodeReport;
 use super::report::Report;
 use crate::member::{Member, State};
 use crate::table::DIGEST_RANGES;
@@ -72,13 +73,18 @@ pub(crate) enum Body {
     Table,
     /// A heartbeat request in the long form, optionally with a lease request. `sent` is the
     /// sender's time.
-    LongHeartbeat { sent: Moment, requests_lease: bool, report: Report },
+    LongHeartbeat { sent: Moment, requests_lease: bool, report: Box<NodeReport> },
     /// The long-form reply to the heartbeat sent at `sent`. Grants a lease under `epoch`, unless
     /// that is zero.
     LongHeartbeatReply { sent: Moment, epoch: u64, clock: Option<ClockReading> },
     /// A heartbeat request, a reply or both in the short form, for members that support it.
-    /// `pair_tag` replaces the ids of sender, receiver and cluster.
-    ShortHeartbeat { pair_tag: u64, beat: HeartbeatMessage, clock: Option<ClockReading> },
+    /// `pair_tag` replaces the ids of sender, receiver and cluster. `report` completes the request's.
+    ShortHeartbeat {
+        pair_tag: u64,
+        beat: Box<HeartbeatMessage>,
+        clock: Option<ClockReading>,
+        report: Option<Box<NodeReport>>,
+    },
     /// To a member of another cluster: the sender's cluster lists the receiver too, as in the first
     /// update. To a node without a cluster: advertises the sender's cluster, and the first update
     /// describes the sender. The number is how many members the sender reaches, including itself;

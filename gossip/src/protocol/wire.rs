@@ -16,8 +16,8 @@ use super::clock::ClockReading;
 use super::message::{
     Ballot, Body, HeartbeatMessage, HeartbeatQuery, HeartbeatReply, Join, Message, Refusal,
 };
+use super::node_report::NodeReport;
 use super::reject::Malformed;
-use super::report::Report;
 use crate::member::{
     ACCUSERS_MAX, Member, State, TextFault, check_name, check_zone, is_unicast_destination,
 };
@@ -91,12 +91,13 @@ fn write_short_heartbeat(
     pair: u64,
     beat: &HeartbeatMessage,
     clock: Option<ClockReading>,
+    report: Option<&NodeReport>,
 ) {
     to.set_pair(pair);
     if let Some(clock) = clock {
         clock.write(to.reborrow().init_clock());
     }
-    if let Some(HeartbeatQuery { sent, asks, report }) = beat.question {
+    if let Some(HeartbeatQuery { sent, asks, .. }) = beat.question {
         to.set_sent(sent.0 / 1000);
         to.set_asks(asks);
         if let Some(report) = report {
@@ -148,7 +149,7 @@ fn write_body(mut to: wire::datagram::Builder<'_>, body: &Body) {
             }
         }
         Body::Table => to.set_table(()),
-        Body::LongHeartbeat { sent, requests_lease, report } => {
+        Body::LongHeartbeat { sent, requests_lease, ref report } => {
             let mut heartbeat = to.init_heartbeat();
             heartbeat.set_sent(sent.0);
             heartbeat.set_asks(requests_lease);
@@ -163,8 +164,8 @@ fn write_body(mut to: wire::datagram::Builder<'_>, body: &Body) {
             }
         }
         Body::MembershipClaim(reachable) => to.set_claimed(reachable),
-        Body::ShortHeartbeat { pair_tag, ref beat, clock } => {
-            write_short_heartbeat(to.init_beat(), pair_tag, beat, clock);
+        Body::ShortHeartbeat { pair_tag, ref beat, clock, ref report } => {
+            write_short_heartbeat(to.init_beat(), pair_tag, beat, clock, report.as_deref());
         }
     }
 }
@@ -306,15 +307,17 @@ const fn message_without_ids(body: Body) -> Message {
 
 /// Reads the short form. Times are in milliseconds; zero means that the request or reply is absent.
 fn read_short_heartbeat(beat: wire::beat::Reader<'_>) -> Result<Body, Malformed> {
-    let report = if beat.has_report() { Some(Report::read(beat.get_report()?)) } else { None };
+    let report =
+        if beat.has_report() { Some(Box::new(NodeReport::read(beat.get_report()?))) } else { None };
     let moment = |millis: u64| (millis > 0).then_some(Moment(millis.saturating_mul(1000)));
-    let asks = beat.get_asks();
-    let question = moment(beat.get_sent()).map(|sent| HeartbeatQuery { sent, asks, report });
+    let (asks, base) = (beat.get_asks(), report.as_ref().map(|report| report.base));
+    let question = moment(beat.get_sent()).map(|sent| HeartbeatQuery { sent, asks, report: base });
     let epoch = u64::from(beat.get_epoch());
     let answer = moment(beat.get_answers()).map(|sent| HeartbeatReply { sent, epoch });
     Ok(Body::ShortHeartbeat {
         pair_tag: beat.get_pair(),
-        beat: HeartbeatMessage { question, answer },
+        beat: Box::new(HeartbeatMessage { question, answer }),
+        report,
         clock: beat.has_clock().then_some(ClockReading::read(beat.get_clock()?)),
     })
 }
@@ -366,7 +369,7 @@ fn read_body(message: wire::datagram::Reader<'_>) -> Result<Body, Malformed> {
             Body::LongHeartbeat {
                 sent,
                 requests_lease,
-                report: Report::read(heartbeat.get_report()?),
+                report: Box::new(NodeReport::read(heartbeat.get_report()?)),
             }
         }
         Which::Support(support) => {

@@ -4,11 +4,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use piccolo_gossip::{HeartbeatQuery, Report};
+use piccolo_gossip::{HeartbeatQuery, NodeReport, Report};
 use piccolo_schema::ids::NodeId;
 use piccolo_schema::time::Moment;
 
-use super::links::Links;
 use super::{Node, NodeAction};
 use crate::lease_grants::HeartbeatContent;
 use crate::shard::{Control, Gauge, SharedCounters};
@@ -91,13 +90,13 @@ impl Health {
 /// The latest report of this node and of each peer.
 #[derive(Debug, Default)]
 pub(super) struct Reports {
-    own_report: Report,
-    by_peer: BTreeMap<NodeId, Report>,
+    own_report: NodeReport,
+    by_peer: BTreeMap<NodeId, NodeReport>,
 }
 
 impl Reports {
     /// A peer's latest report.
-    pub(super) fn peer_report(&self, node: NodeId) -> Option<&Report> {
+    pub(super) fn peer_report(&self, node: NodeId) -> Option<&NodeReport> {
         self.by_peer.get(&node)
     }
 
@@ -109,33 +108,35 @@ impl Reports {
 
 /// Whether other nodes act on this change, so that it must be sent at once. Informational numbers
 /// wait for the next heartbeat, since some change with every write.
-fn is_urgent_report_change(before: &Report, after: &Report) -> bool {
-    let actionable =
-        |of: &Report| (of.pauses, of.ready, of.left > 0, of.stranded > 0, of.is_full(), of.ails);
-    let faults = |of: &Report| (of.behind, of.no_tcp, of.no_udp, of.stalled, of.disk_trouble);
+fn is_urgent_report_change(before: &NodeReport, after: &NodeReport) -> bool {
+    let actionable = |of: &NodeReport| {
+        (of.pauses, of.ready, of.left > 0, of.stranded > 0, of.is_full(), of.ails)
+    };
+    let faults = |of: &NodeReport| (of.behind, of.no_tcp, of.no_udp, of.stalled, of.disk_trouble);
     // WAIT counts fewer replicas while any slot lacks one.
-    let lacks_replicas = |of: &Report| of.short > 0;
+    let lacks_replicas = |of: &NodeReport| of.short > 0;
     actionable(before) != actionable(after)
         || faults(before) != faults(after)
         || lacks_replicas(before) != lacks_replicas(after)
 }
 
 impl Node {
+    /// As [`Self::set_report`], with the fields of release 0.3.0 only.
+    pub fn report(&mut self, report: Report) {
+        self.set_report(report.into());
+    }
+
     /// Takes this node's new health report, which heartbeats carry to the peers. The node itself
     /// fills in readiness, the pause counter, and the health of its disk, links and shards. Also
     /// logs when slots become under-replicated or recover.
-    pub fn report(&mut self, report: Report) {
-        let (pauses, ready) = (self.reports.own_report.pauses, self.not_ready_because().is_none());
-        let Links { tcp_down_peers, udp_down_peers, has_stalled_shard: stalled, .. } = self.links;
-        self.set_own_report(Report {
-            pauses,
-            ready,
-            ails: self.should_others_lead(),
-            no_tcp: tcp_down_peers,
-            no_udp: udp_down_peers,
-            stalled,
-            ..report
-        });
+    pub fn set_report(&mut self, mut report: NodeReport) {
+        report.pauses = self.reports.own_report.pauses;
+        report.ready = self.not_ready_because().is_none();
+        report.ails = self.should_others_lead();
+        report.no_tcp = self.links.tcp_down_peers;
+        report.no_udp = self.links.udp_down_peers;
+        report.stalled = self.links.has_stalled_shard;
+        self.update_own_report(|own| *own = report);
         if self.was_ready && !self.leave.is_requested && !self.members.peers.is_empty() {
             let replicas = self.target.placement.replicas();
             let line =
@@ -158,19 +159,21 @@ impl Node {
                 NodeAction::Say("the disk is healthy again: this node leads its slots".into())
             });
         }
-        self.set_own_report(Report { ails: self.should_others_lead(), ..self.reports.own_report });
+        let ails = self.should_others_lead();
+        self.update_own_report(|own| own.ails = ails);
     }
 
     fn should_others_lead(&self) -> bool {
         self.disk_health.is_unhealthy || self.yields_for_clock()
     }
 
-    /// Stores this node's report and, if it has changed, passes it to gossip and the heartbeats.
-    #[expect(clippy::large_types_passed_by_value, reason = "the report is kept")]
-    fn set_own_report(&mut self, report: Report) {
-        let before = std::mem::replace(&mut self.reports.own_report, report);
+    /// Edits this node's report and, if it has changed, passes it to gossip and the heartbeats.
+    pub(super) fn update_own_report(&mut self, edit: impl FnOnce(&mut NodeReport)) {
+        let before = self.reports.own_report;
+        edit(&mut self.reports.own_report);
+        let report = self.reports.own_report;
         if report != before {
-            self.gossip.set_report(report);
+            self.gossip.set_node_report(&report);
             self.heartbeats.on_new_report(is_urgent_report_change(&before, &report));
         }
     }
@@ -183,12 +186,17 @@ impl Node {
         HeartbeatQuery {
             sent: sent_at,
             asks: requests_lease,
-            report: carries_report.then_some(self.reports.own_report),
+            report: carries_report.then_some(self.reports.own_report.base),
         }
     }
 
-    /// The latest report of this node and of each peer.
+    /// As [`Self::node_reports`], with the fields of release 0.3.0 only.
     pub fn reports(&self) -> impl Iterator<Item = (NodeId, &Report)> {
+        self.node_reports().map(|(node, report)| (node, &report.base))
+    }
+
+    /// The latest report of this node and of each peer.
+    pub fn node_reports(&self) -> impl Iterator<Item = (NodeId, &NodeReport)> {
         let others = self.reports.by_peer.iter().map(|(node, report)| (*node, report));
         std::iter::once((self.me(), &self.reports.own_report)).chain(others)
     }
@@ -215,7 +223,7 @@ impl Node {
     /// Stores a peer's report, and adopts its rebalancing pause counter if that is higher. Requests
     /// a view refresh if the peer has become full or is no longer full.
     #[expect(clippy::large_types_passed_by_value, reason = "the report is kept")]
-    pub(super) fn on_peer_report(&mut self, from: NodeId, report: Report) {
+    pub(super) fn on_peer_report(&mut self, from: NodeId, report: NodeReport) {
         let before = self.reports.by_peer.insert(from, report);
         // Refresh at once: leaders here evict for a full peer, and writes keep arriving.
         self.needs_view_refresh |=
@@ -229,7 +237,7 @@ impl Node {
     /// it, logs the change and tells the shards.
     fn set_rebalancing_pause_count(&mut self, pauses: u32) {
         let before = self.is_rebalancing_paused();
-        self.set_own_report(Report { pauses, ..self.reports.own_report });
+        self.update_own_report(|own| own.pauses = pauses);
         let paused = self.is_rebalancing_paused();
         if paused != before {
             let what = if paused { "paused" } else { "resumed" };

@@ -51,7 +51,7 @@ impl StatusPublisher {
         is_replaying_wal: bool,
     ) {
         let elsewhere = node.are_others_migrating();
-        let mut report = admin_status::report(
+        let mut report = admin_status::node_report(
             &self.shard_counters,
             elsewhere,
             &mut self.migration_progress,
@@ -59,7 +59,7 @@ impl StatusPublisher {
         );
         report.load = Some(self.load.measure(now, &self.shard_counters));
         report.loading = is_replaying_wal;
-        node.report(report);
+        node.set_report(report);
     }
 
     /// Replaces the status that the admin port serves.

@@ -6,7 +6,7 @@ use super::*;
 use crate::config::DATAGRAM_BYTES_MIN;
 use crate::member::tests::member;
 use crate::protocol::auth::OVERHEAD_BYTES_MAX;
-use crate::protocol::report::tests::full_report;
+use crate::protocol::node_report::tests::full_node_report;
 
 fn message(body: Body, updates: Vec<Member>) -> Message {
     let (cluster, from, to) = (ClusterId(u128::MAX - 1), NodeId(7 << 100), NodeId(3));
@@ -69,7 +69,6 @@ fn bodies() -> Vec<Body> {
         Body::Refuse(Refusal::Full(10_000)),
         Body::Refuse(Refusal::NotInRoster),
         Body::Table,
-        Body::LongHeartbeat { sent: Moment(u64::MAX), requests_lease: true, report: full_report() },
         Body::LongHeartbeatReply { sent: Moment(1), epoch: u64::MAX, clock: None },
         Body::MembershipClaim(u32::MAX),
     ]
@@ -84,6 +83,17 @@ fn every_message_round_trips() {
     }
     let digests = Box::new([u64::MAX / 3; DIGEST_RANGES]);
     let sent = message(Body::RangeDigests { digests, is_reply: true }, Vec::new());
+    let (datagram, _) = encode_fitting(&sent, DATAGRAM_BYTES_MIN);
+    assert!(datagram.len() <= DATAGRAM_BYTES_MIN - OVERHEAD_BYTES_MAX, "{}", datagram.len());
+    assert_eq!(decode(&datagram), Ok(sent));
+}
+
+/// Heartbeats carry no updates, so the report may fill the datagram.
+#[test]
+fn the_largest_report_round_trips_in_the_smallest_datagram() {
+    let report = Box::new(full_node_report());
+    let body = Body::LongHeartbeat { sent: Moment(u64::MAX), requests_lease: true, report };
+    let sent = Message { from_name: "n".repeat(NAME_BYTES_MAX), ..message(body, Vec::new()) };
     let (datagram, _) = encode_fitting(&sent, DATAGRAM_BYTES_MIN);
     assert!(datagram.len() <= DATAGRAM_BYTES_MIN - OVERHEAD_BYTES_MAX, "{}", datagram.len());
     assert_eq!(decode(&datagram), Ok(sent));
