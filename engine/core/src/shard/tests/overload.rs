@@ -150,3 +150,19 @@ fn a_blocking_move_that_finds_the_lock_queue_full_keeps_waiting() {
         assert_eq!(await_reply(&mut cluster, worker, SLOW).0, "$3 job");
     }
 }
+
+#[test]
+fn a_blocking_move_never_times_out_on_a_filled_list() {
+    let mut cluster = cluster();
+    let producer = cluster.client(B);
+    submit(&mut cluster, producer, &format!("RPUSH k{}", " job".repeat(1000)));
+    await_reply(&mut cluster, producer, SLOW);
+    let workers: Vec<_> = (0..300).map(|_| cluster.client(C)).collect();
+    for (millis, worker) in workers.iter().rev().enumerate().rev() {
+        submit(&mut cluster, *worker, &format!("BRPOPLPUSH k a 0.{:03}", 2 * millis + 1));
+    }
+    for worker in workers {
+        let reply = await_reply(&mut cluster, worker, SLOW).0;
+        assert!(reply == "$3 job" || reply.starts_with("-BUSY"), "{reply}");
+    }
+}

@@ -253,21 +253,24 @@ pub(super) fn take_on_fast_path(
     Some(run_take(io.slots, io.env, slot_index, database, &take, wait).0)
 }
 
-/// One attempt of a BLMOVE, as a transaction across slots. It has no receipt, so it is never
-/// repeated.
-async fn move_across_slots(io: &Io, call: &BlockingCall, wait: u64) {
+/// One attempt of a BLMOVE, as a transaction across slots. It has no receipt, so it is repeated
+/// only if it was refused.
+async fn move_across_slots(io: &Io, call: &mut BlockingCall, wait: u64) {
     let Some(client) = client(call) else { return };
     let coordinator =
         with_shard(|shard| coordinator(shard.connections, shard.slots, &shard.env.context, client));
     let answer = Box::pin(coordinator.execute_command(io, call.as_queued_command())).await;
     // The idle workers of one list can fill its lock queue, and do not expect an error.
-    let waits_again = answer == ClusterError::Busy.reply() && {
+    let is_busy = ReplyErrorKind::of(&answer) == Some(ReplyErrorKind::Busy);
+    if is_busy {
         wait::until_retry().await;
-        io.now().moment < call.timeout_at()
-    };
+    }
     with_shard(|shard| shard.cancel(wait));
     until_user_is_confirmed(call).await;
-    if value::bulk(&answer).is_some() || ReplyErrorKind::of(&answer).is_some() && !waits_again {
+    if is_busy && io.now().moment < call.timeout_at() {
+        // The list may have elements, so a WAIT could end in a wrong timeout.
+        call.runs[0].wait = WaitState::Woken(wait);
+    } else if value::bulk(&answer).is_some() || ReplyErrorKind::of(&answer).is_some() {
         reply(call, &answer);
     }
 }
