@@ -13,7 +13,7 @@ use piccolo_engine::config::{AddedSettings, Config, ServeFlags};
 use piccolo_program::exit::{USAGE, fail, one_line, print_stderr};
 use piccolo_program::logger;
 use piccolo_program::variables;
-use piccolo_store::allocator::Allocator;
+use piccolo_store::allocator::{self, Allocator};
 
 const PROGRAM: &str = "piccolo";
 
@@ -21,6 +21,7 @@ const PROGRAM: &str = "piccolo";
 static ALLOCATOR: Allocator = Allocator;
 
 fn main() -> ExitCode {
+    allocator::extend_purge_delay();
     let mut out = std::io::stdout();
     let matches = Cli::command().try_get_matches();
     match matches.as_ref().ok().and_then(|it| cli::cluster_backup::run(it, &mut out)) {

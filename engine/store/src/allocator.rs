@@ -16,7 +16,7 @@ mod slabs;
 mod spares;
 
 use std::alloc::{GlobalAlloc, Layout};
-use std::ffi::c_void;
+use std::ffi::{c_int, c_long, c_void};
 use std::ptr;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
@@ -57,6 +57,9 @@ unsafe extern "C" {
     safe fn mi_malloc(bytes: usize) -> *mut c_void;
     safe fn mi_zalloc(bytes: usize) -> *mut c_void;
     safe fn mi_collect(force: bool);
+    safe fn mi_option_set(option: c_int, value: c_long);
+    #[cfg(test)]
+    safe fn mi_option_get(option: c_int) -> c_long;
     #[cfg(test)]
     safe fn mi_good_size(bytes: usize) -> usize;
 
@@ -71,6 +74,15 @@ unsafe extern "C" {
 
 /// A mimalloc page or a slab is sparse if less than this percentage of its blocks is in use.
 const SPARSE_PAGE_USED_PERCENT_LIMIT: usize = 80;
+
+/// mimalloc's `mi_option_purge_delay`: the milliseconds for which freed pages stay resident.
+const PURGE_DELAY_OPTION: c_int = 15;
+
+/// Keeps freed pages for reuse for 10 s instead of 1 s, which spares overwrites of large values
+/// most page faults. Call it before other threads start.
+pub fn extend_purge_delay() {
+    mi_option_set(PURGE_DELAY_OPTION, 10_000);
+}
 
 /// Returns this thread's freed memory to the kernel. On its own, mimalloc does so only during later
 /// allocations and frees, which may never come.
@@ -340,6 +352,11 @@ mod tests {
 
     /// Distance between the bytes that are written and checked: one per page, at varying offsets.
     const STRIDE: usize = 4099;
+
+    #[test]
+    fn the_number_of_the_purge_delay_names_an_option_with_its_default() {
+        assert_eq!(mi_option_get(PURGE_DELAY_OPTION), 1000);
+    }
 
     /// An allocation and the pattern that it should contain.
     struct Allocation {
