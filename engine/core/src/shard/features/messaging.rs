@@ -242,6 +242,9 @@ impl Messaging {
         if std::mem::take(&mut io.slots.observers.publications.may_lack_events) {
             Deliveries::report_missed_events(io);
         }
+        if std::mem::take(&mut io.slots.observers.publications.may_lack_messages) {
+            self.publisher.deliveries.report_missed_everywhere(io);
+        }
         self.close_event_subscribers_if_due(io);
         io.forwarder.direct.tick(io.slots, io.env, &mut io.connections.task_queue);
         self.blocked.tick(io);

@@ -180,15 +180,31 @@ fn a_prepared_slot_stays_locked_for_messages_after_a_transfer_of_the_decision_sl
 fn locks_that_time_out_before_a_message_is_sent_close_subscribers() {
     let mut cluster = cluster();
     cluster.create_slot(C, slot_of(b"other"));
-    let subscriber = cluster.client(A);
-    call(&mut cluster, subscriber, "SUBSCRIBE news");
+    let (first_subscriber, subscriber) = (cluster.client(A), cluster.client(A));
+    call(&mut cluster, first_subscriber, "SUBSCRIBE news");
     // Delays the lookup of the subscribers.
     cluster.pause(requests(C, B));
     publish_after(&mut cluster, &["INCR k", "INCR a", "PUBLISH other 0"], 1);
-    pass(&mut cluster, 3200);
+    pass(&mut cluster, 3400);
+    assert!(!cluster.is_open(first_subscriber), "the slots do not wait for the coordinator");
+    call(&mut cluster, subscriber, "SUBSCRIBE news");
     publish_after(&mut cluster, &["INCR k"], 2);
     assert_eq!(read(&mut cluster, subscriber), "*3 $7 message $4 news $1 2");
     cluster.resume(requests(C, B));
     pass(&mut cluster, 200);
+    assert!(!cluster.is_open(subscriber));
+}
+
+#[test]
+fn a_committed_message_with_an_unknown_outcome_closes_subscribers() {
+    let mut cluster = cluster();
+    cluster.create_slot(C, slot_of(b"other"));
+    let subscriber = cluster.client(A);
+    call(&mut cluster, subscriber, "SUBSCRIBE news");
+    cluster.pause(requests(C, B));
+    publish_after(&mut cluster, &["INCR k", "INCR a", "PUBLISH other 0"], 1);
+    assert!(cluster.is_open(subscriber));
+    cluster.close_link(A, C);
+    pass(&mut cluster, 1000);
     assert!(!cluster.is_open(subscriber));
 }

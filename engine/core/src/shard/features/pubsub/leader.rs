@@ -59,6 +59,8 @@ pub(crate) struct Publications {
     /// Keyspace notifications may be lost: an execution had too many, or this shard replaced a
     /// failed leader.
     pub(crate) may_lack_events: bool,
+    /// The messages of a transaction may be lost, or arrive after its locks are released.
+    pub(crate) may_lack_messages: bool,
     /// Those of the `Publish` step that is being executed.
     pub(crate) leaderships_of_step: Vec<Leadership>,
     /// The number of each slot's publications that are not delivered yet.

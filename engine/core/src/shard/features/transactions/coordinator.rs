@@ -257,7 +257,7 @@ impl Coordinator {
         let io = attempt.io;
         if executed.leaderships.is_some() {
             let replies = executed.publish(io).await;
-            if attempt.have_kept_locks_expired().await {
+            if replies.is_err() || attempt.have_kept_locks_expired().await {
                 with_messaging(|messaging, shard| {
                     shard.env.context.uses_messaging = true;
                     messaging.publisher.deliveries.report_missed_everywhere(shard);

@@ -374,7 +374,11 @@ impl Participants {
             }
             replicas.locked_slots.insert(slot);
             for id in abandoned {
-                unlock(replicas, slot_index, id);
+                if unlock(replicas, slot_index, id).is_some_and(|it| it.release == Release::Pending)
+                {
+                    env.context.uses_messaging = true;
+                    replicas.observers.publications.may_lack_messages = true;
+                }
             }
             replicas.local_slots[slot_index].free_idle_transition();
         }
