@@ -1,5 +1,7 @@
 //! Settings that an operator gives at startup or changes at run time.
 
+pub(crate) mod text;
+
 use std::collections::BTreeSet;
 use std::fmt;
 use std::str::FromStr;
