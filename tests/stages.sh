@@ -217,6 +217,7 @@ stage_upgrade() {
     export PICCOLO_RELEASED PICCOLO_RELEASED_VERSION=${release%:*}
     run_test system --ignored --nocapture --test-threads=1 upgrade::
     pytest tests/system/rest -k released
+    pytest tests/system/guide/test_settings.py -k an_upgrade
     [ "$PICCOLO_RELEASED_VERSION" = 0.1.0 ] ||
       python3 -m tests.system.load.transactions --released "$PICCOLO_RELEASED" \
         --kills 0 --outages 0 --joins 0

@@ -22,6 +22,7 @@ pub mod recovery;
 pub mod reply;
 pub mod requests;
 pub mod routes;
+mod settings;
 mod timeouts;
 mod tls;
 mod view;

@@ -8,6 +8,7 @@
 
 pub mod backup;
 pub mod cluster_backup;
+pub mod config;
 pub mod dev;
 pub mod export;
 
@@ -32,7 +33,7 @@ pub use crate::deprecated::cli::*;
 /// A distributed key:value store, compatible with Redis clients
 #[derive(Parser, Debug)]
 #[command(name = "piccolo", version)]
-#[command(subcommands = [cluster_backup::restore_command(), export::command()])]
+#[command(subcommands = [cluster_backup::restore_command(), export::command(), config::command()])]
 pub struct Cli {
     /// The subcommand.
     #[command(subcommand)]

@@ -6,6 +6,7 @@ use std::process::ExitCode;
 
 use clap::error::ErrorKind;
 use clap::{ArgMatches, CommandFactory, FromArgMatches};
+use piccolo_cli::config::ConfigError;
 use piccolo_cli::import::{ImportFlags, ImportModeFlags, ImportTlsFlags};
 use piccolo_cli::{CliError, terminal};
 use piccolo_engine::cli::{self, Cli, Command, dev};
@@ -31,6 +32,12 @@ fn main() -> ExitCode {
     }
     match matches.as_ref().ok().and_then(|it| cli::export::run(it, &mut out)) {
         Some(Ok(())) => return ExitCode::SUCCESS,
+        Some(Err(error)) => return fail(PROGRAM, &error.to_string(), error.exit_code()),
+        None => {}
+    }
+    match matches.as_ref().ok().and_then(|it| cli::config::run(it, &mut out)) {
+        Some(Ok(())) => return ExitCode::SUCCESS,
+        Some(Err(ConfigError::Other(error))) => return to_exit_code(Err(error)),
         Some(Err(error)) => return fail(PROGRAM, &error.to_string(), error.exit_code()),
         None => {}
     }

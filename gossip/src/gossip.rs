@@ -404,6 +404,17 @@ impl Gossip {
             return;
         }
         let me = Member { features: self.me().features | features, ..self.me().clone() };
+        self.advertise(now, me);
+    }
+
+    /// Changes the number of replicas that this node asks for.
+    pub fn set_copies(&mut self, now: Moment, copies: u8) {
+        if self.me().copies != copies {
+            self.advertise(now, Member { copies, ..self.me().clone() });
+        }
+    }
+
+    fn advertise(&mut self, now: Moment, me: Member) {
         if self.phase == LifecyclePhase::Member {
             self.announce_update(now, me, self.me().said);
             self.timers.set_at_latest(Timer::Gossip, now);

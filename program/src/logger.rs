@@ -22,6 +22,7 @@ use tracing::field::{Field, Visit};
 use tracing::{Event, Level, Subscriber};
 use tracing_log::{AsTrace, LogTracer, NormalizeEvent};
 use tracing_subscriber::layer::{Context, Layer, SubscriberExt};
+use tracing_subscriber::{Registry, filter, reload};
 
 pub(crate) use audit_record::AuditRecord;
 pub use format::LogFormat;
@@ -32,6 +33,7 @@ const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The queue of this process, once [`start_nonblocking`] has run.
 static QUEUE: OnceLock<Arc<Queue>> = OnceLock::new();
+static LEVEL: OnceLock<reload::Handle<filter::LevelFilter, Registry>> = OnceLock::new();
 
 /// Writes the queued lines when it is dropped. `main` keeps it until it returns.
 #[derive(Debug)]
@@ -91,15 +93,24 @@ pub(crate) fn write_fatal(program: &str, message: &str, text: &str) -> bool {
     true
 }
 
+/// Changes the level of a logger that this module has started.
+pub fn set_level(level: LevelFilter) {
+    if LEVEL.get().is_some_and(|handle| handle.reload(level.as_trace()).is_ok()) {
+        log::set_max_level(level);
+    }
+}
+
 /// Installs the global subscriber, which also gets the records of crates that use `log`. Returns
 /// false if the program already has a logger or a subscriber.
 fn install_global_subscriber(
     level: LevelFilter,
     layer: LineLayer<impl Fn(String) + Send + Sync + 'static>,
 ) -> bool {
-    let subscriber = tracing_subscriber::registry().with(layer).with(level.as_trace());
+    let (filter, handle) = reload::Layer::new(level.as_trace());
+    let subscriber = tracing_subscriber::registry().with(filter).with(layer);
     LogTracer::init_with_filter(level).is_ok()
         && tracing::subscriber::set_global_default(subscriber).is_ok()
+        && LEVEL.set(handle).is_ok()
 }
 
 /// Writes a log line straight to standard error, without the queue.

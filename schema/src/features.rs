@@ -138,6 +138,10 @@ pub const CLIENT_LISTS: u64 = 1 << 44;
 /// it needs the help of the program that drives the node.
 pub const LOCATOR: u64 = 1 << 37;
 
+/// The node replicates the cluster's stored settings, and reports its settings and its version.
+/// Not in [`SUPPORTED`], for the same reason as [`LOCATOR`].
+pub const STORED_SETTINGS: u64 = 1 << 48;
+
 /// The feature bits that every node of this build has, whatever its settings and history.
 pub const SUPPORTED: u64 = DATABASES
     | SCRIPT_TEXTS

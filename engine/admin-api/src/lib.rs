@@ -9,6 +9,7 @@
 //! * [`recovery`]: what is lost if the dead members are removed after a quorum loss.
 //! * [`refusal`]: nodes that are refused their names.
 //! * [`ring`]: the target placement, and the location of a key.
+//! * [`settings`]: the settings that the cluster stores.
 //! * [`Token`]: the bearer token. Reading its file is the only I/O in this crate.
 #![forbid(unsafe_code)]
 
@@ -20,6 +21,7 @@ pub mod locator;
 pub mod recovery;
 pub mod refusal;
 pub mod ring;
+pub mod settings;
 pub mod status;
 mod token;
 pub mod verdict;

@@ -80,7 +80,15 @@ pub(crate) fn fetch<T: DeserializeOwned>(nodes: &Nodes, path: &str) -> Result<T,
 ///
 /// As [`get`].
 pub fn post(nodes: &Nodes, path: &str, timeout: Duration) -> Result<(), CliError> {
-    send_mutating_request("POST", nodes, path, timeout)
+    send_mutating_request("POST", nodes, path, timeout).map(drop)
+}
+
+/// As [`post`], and parses the JSON of the reply.
+pub(crate) fn submit<T: DeserializeOwned>(nodes: &Nodes, path: &str) -> Result<T, CliError> {
+    let body = send_mutating_request("POST", nodes, path, REQUEST_TIMEOUT)?;
+    serde_json::from_slice(&body).map_err(|error| {
+        not_an_admin_port_error(nodes.current_address(), format!("unexpected JSON: {error}"))
+    })
 }
 
 /// Sends DELETE `path`, and expects status 202.
@@ -89,7 +97,7 @@ pub fn post(nodes: &Nodes, path: &str, timeout: Duration) -> Result<(), CliError
 ///
 /// As [`get`].
 pub fn delete(nodes: &Nodes, path: &str, timeout: Duration) -> Result<(), CliError> {
-    send_mutating_request("DELETE", nodes, path, timeout)
+    send_mutating_request("DELETE", nodes, path, timeout).map(drop)
 }
 
 /// Sends the request to one node, without retry: a node that did not reply may have applied it.
@@ -99,12 +107,12 @@ fn send_mutating_request(
     nodes: &Nodes,
     path: &str,
     timeout: Duration,
-) -> Result<(), CliError> {
+) -> Result<Vec<u8>, CliError> {
     if nodes.has_multiple_addresses() {
         get::<IgnoredAny>(nodes, "/version", timeout)?;
     }
     let response = exchange_with(nodes, method, path, timeout)?;
-    expect_status(nodes.current_address(), response, 202).map(drop)
+    expect_status(nodes.current_address(), response, 202)
 }
 
 /// Sends one request without a token, and reads its reply, whatever its status.

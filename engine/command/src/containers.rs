@@ -202,8 +202,8 @@ pub(super) const CONFIG: &[Row] = commands! {
         note: "`atomicity`, `maxmemory`, `maxmemory-policy`, `requirepass` (not empty if other \
             machines can reach the node), `slowlog-log-slower-than` (-1 or more), \
             `slowlog-max-len` and `acllog-max-len` (up to 16384), `acl-pubsub-default`, \
-            [`busy-reply-threshold`](scripts.md#long-running-scripts). \
-            `notify-keyspace-events` applies to the whole cluster. \
+            [`busy-reply-threshold`](scripts.md#long-running-scripts), `pipeline-order`. \
+            `notify-keyspace-events` and [stored settings](settings.md) change on all nodes. \
             `hash-max-listpack-entries` and similar settings are accepted and ignored.";
 };
 

@@ -12,6 +12,7 @@ mod operator_log;
 mod progress;
 mod readiness;
 mod roster;
+mod settings;
 mod status;
 mod takeover;
 mod users;
@@ -40,6 +41,7 @@ use links::Links;
 use operator_log::warnings::Warnings;
 use operator_log::{Failovers, LoggedReplicationState, advice};
 use roster::RosterState;
+use settings::NodeSettings;
 use status::{Health, Reports};
 use users::NodeUsers;
 use view::instances::Instances;
@@ -156,6 +158,8 @@ pub struct Node {
     leaderless_since: Option<Moment>,
     /// `None` if the shards' users are not replicated.
     users: Option<NodeUsers>,
+    /// `None` in the same case.
+    settings: Option<NodeSettings>,
     /// Where the shards find the cluster's locator.
     shared_locator: Arc<OnceLock<Locator>>,
 }
@@ -194,6 +198,7 @@ impl Node {
             logged_replication_state: LoggedReplicationState::default(),
             leaderless_since: None,
             users: None,
+            settings: None,
             shared_locator: Arc::default(),
         }
     }

@@ -4,11 +4,15 @@
 //! [`SharedUsers`]: the reactor supplies the members, the shards exchange messages with peers,
 //! and a file thread does the disk I/O. A shard takes the lock only on its periodic tick, for a
 //! message, and after a change.
+//!
+//! A second replica, in [`SharedSettings`], has the cluster's stored settings.
 
 mod change;
 mod file_history;
 mod files;
 pub(crate) mod replica;
+mod shared_settings;
+mod stored_settings;
 mod table;
 mod vote;
 mod voter_config;
@@ -25,6 +29,8 @@ use piccolo_schema::time::Moment;
 pub(crate) use change::{Change, Origin};
 pub use files::{AclFileRequest, UserFiles};
 use replica::Replica;
+pub use shared_settings::{ChangeRefused, SharedSettings};
+pub(crate) use stored_settings::{Assignment, StoredSettings};
 pub use table::{DecodeError, TABLE_BYTES_MAX, UserTable};
 pub use vote::Vote;
 pub(crate) use voters::{MemberView, Presence, Voters};
@@ -34,6 +40,8 @@ pub(crate) use voters::{MemberView, Presence, Voters};
 pub struct SharedUsers {
     /// Refusals and changes, for ACL LOG and the audit log.
     pub audit: Arc<Audit>,
+    /// The cluster's stored settings, which share only the file thread with the users.
+    pub settings: SharedSettings,
     /// False while the cluster has no users, so that shards have nothing to check.
     is_active: AtomicBool,
     /// Counts the changes of the table and of `has_members`.
@@ -53,6 +61,7 @@ impl Default for SharedUsers {
         Self {
             replica: Replica::new(audit.clone()).into(),
             audit,
+            settings: SharedSettings::default(),
             is_active: false.into(),
             generation: 0.into(),
             confirmed_until: Moment::NEVER.0.into(),
@@ -111,7 +120,7 @@ impl SharedUsers {
             self.generation.fetch_add(1, Release);
         }
         if has_new_table || vote != replica.vote() || !replica.acl_file_requests.is_empty() {
-            self.files.get().inspect(|files| (files.wake)());
+            self.wake_file_thread();
         }
         self.confirmed_until.store(replica.confirmed_until.0, Release);
         self.is_active.store(replica.is_active(), Release);

@@ -21,6 +21,7 @@ use piccolo_admin_api::activity::ActivityReply;
 use piccolo_core::shard::SharedCounters;
 use piccolo_core::stats::activity;
 use piccolo_core::stats::slowlog::{PUBLISHED_ENTRIES_MAX, SlowEntry};
+use piccolo_core::users::SharedSettings;
 use prometheus::{Registry, TEXT_FORMAT, TextEncoder};
 
 use super::reply::{self, Reply};
@@ -77,6 +78,10 @@ impl Metrics {
             reply.hot_keys_hidden_because = Some(KEY_NAMES_HIDDEN_MESSAGE.into());
         }
         reply
+    }
+
+    pub(super) fn stored_settings(&self) -> Option<&SharedSettings> {
+        Some(&self.shard_counters.first()?.users().settings)
     }
 
     /// The settings that would speed up the cluster's current load.

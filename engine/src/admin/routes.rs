@@ -16,6 +16,7 @@ use serde_json::json;
 use super::metrics::Metrics;
 use super::reply::{Reply, accept, json, method_not_allowed, problem};
 use super::requests::{AdminRequest, Requests};
+use super::settings::{self, SET_PATH, UNSET_PATH};
 use super::tls::OverTls;
 use super::view::View;
 use super::{access, discovery, page, recovery};
@@ -36,7 +37,7 @@ pub fn answer(
     if request.body().size_hint().upper().is_none_or(|bytes| bytes > BODY_BYTES_MAX) {
         return problem(StatusCode::PAYLOAD_TOO_LARGE, "the admin API takes no request body");
     }
-    if let Some(reply) = handle_mutating_route(request, &view.status(), requests) {
+    if let Some(reply) = handle_mutating_route(request, &view.status(), requests, metrics) {
         return reply;
     }
     let Some(reply) = handle_read(request, view, metrics) else {
@@ -68,17 +69,22 @@ impl<'a> Change<'a> {
             "/v1/cluster/recover" => ("POST", "piccolo recover", "recover"),
             "/v1/cluster/moves/pause" => ("POST", "piccolo moves pause", "moves-pause"),
             "/v1/cluster/moves/resume" => ("POST", "piccolo moves resume", "moves-resume"),
+            SET_PATH => ("POST", "piccolo config set", "config-store"),
+            UNSET_PATH => ("POST", "piccolo config unset", "config-unset"),
             _ => return None,
         };
         Some(Self { method, command, event, member })
     }
 
-    /// The members that it removes and `--force`, separated by spaces.
+    /// The members that it removes and `--force`, or a setting and its value, separated by spaces.
     pub(super) fn arguments(&self, query: Option<&str>) -> Vec<u8> {
         let force = (query == Some(FORCE_REMOVAL_QUERY)).then_some("--force");
         let words: Vec<&str> = match self.member {
             Some(member) => [member].into_iter().chain(force).collect(),
-            None => query::parameter_values(query, "dead").collect(),
+            None => ["dead", "name", "value"]
+                .into_iter()
+                .flat_map(|name| query::parameter_values(query, name))
+                .collect(),
         };
         percent::decode(words.join(" ").as_bytes()).unwrap_or_default().into_owned()
     }
@@ -90,6 +96,7 @@ fn handle_mutating_route(
     request: &Request<impl Body>,
     status: &Status,
     requests: &Requests,
+    metrics: &Metrics,
 ) -> Option<Reply> {
     let (path, query) = (request.uri().path(), request.uri().query());
     let Change { method, command, member, .. } = Change::at(path)?;
@@ -104,6 +111,7 @@ fn handle_mutating_route(
         (Some(encoded), _) => handle_remove_member(encoded, query, status, requests),
         (None, "/v1/node/leave") => handle_leave(status, requests),
         (None, "/v1/cluster/recover") => recovery::recover(query, status, requests),
+        (None, SET_PATH | UNSET_PATH) => settings::change(path, query, metrics.stored_settings()?),
         (None, path) => handle_pause_rebalancing(path.ends_with("pause"), status, requests),
     })
 }
@@ -151,6 +159,7 @@ fn handle_read<B>(request: &Request<B>, view: &View, metrics: &Metrics) -> Optio
         "/v1/cluster/ring/locate" => {
             handle_locate_key(query, status, &diagnostics.locator.unwrap_or_default())
         }
+        "/v1/cluster/settings" => json(ok, &metrics.stored_settings()?.describe()),
         "/v1/cluster/slots" => json(ok, &status.slots),
         "/v1/node" => {
             if query == Some(AWAIT_LEAVE_OUTCOME_QUERY) {

@@ -30,7 +30,7 @@ pub struct BackupFlags {
     pub up_to_damage: bool,
 }
 
-/// Verifies the WAL, copies it with the users, and prints how to start a node on the copy.
+/// Verifies the WAL, copies it with the users and settings, and prints how to start a node on it.
 ///
 /// # Errors
 ///
@@ -51,10 +51,16 @@ pub fn run(flags: &BackupFlags, out: &mut dyn Write) -> Result<(), CliError> {
     if let Some(damage) = backup.damage.take_if(|_| !up_to_damage) {
         return Err(failed(data_dir, damage));
     }
-    let users = user_files::read_table(data_dir).map_err(|error| failed(data_dir, error.into()))?;
+    let mut tables = Vec::new();
+    for kind in [user_files::TableKind::Users, user_files::TableKind::Settings] {
+        let table = user_files::read_table(data_dir, kind);
+        tables.extend(table.map_err(|error| failed(data_dir, error.into()))?.map(|it| (kind, it)));
+    }
     let copied = FsDirectory::lock(target).and_then(|mut copy| {
         fill_or_clear(&mut copy, |copy| {
-            users.map_or(Ok(()), |users| user_files::write_table(target, &users))?;
+            for (kind, table) in &tables {
+                user_files::write_table(target, *kind, table)?;
+            }
             backup.copy(&mut source, copy)
         })
     });

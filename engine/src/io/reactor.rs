@@ -3,6 +3,7 @@
 
 mod acceptor;
 mod gossip_socket;
+mod log_level;
 mod resolver;
 mod shutdown;
 mod status_publisher;

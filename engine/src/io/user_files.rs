@@ -1,5 +1,6 @@
 //! The files of the ACL users: the user table in the node's directory, and `--aclfile`. A thread of
 //! their own writes them, so that neither a shard nor the reactor waits for an fsync.
+//! It also writes the settings table.
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Read, Write};
@@ -19,14 +20,36 @@ use super::error::ServeError;
 use super::signals::ignore_sigxfsz;
 use super::wal_fsync::sync_directory;
 
-/// The two copies of the user table in a node's directory.
-const TABLE_FILE_NAMES: [&str; 2] = ["users", "users.copy"];
 /// The node's vote. It has no copy: a node that loses it becomes a new voter.
 const VOTE_FILE_NAME: &str = "users.vote";
 /// The longest file that is read. A table has more than its rules.
 const FILE_BYTES_MAX: u64 = 2 * TABLE_BYTES_MAX as u64;
 /// How often the thread retries a failed write, and looks for deleted files.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
+
+/// A table in a node's directory.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum TableKind {
+    Users,
+    Settings,
+}
+
+impl TableKind {
+    /// The table's two copies.
+    fn file_names(self) -> [&'static str; 2] {
+        match self {
+            Self::Users => ["users", "users.copy"],
+            Self::Settings => ["settings", "settings.copy"],
+        }
+    }
+
+    fn initial_table(self) -> UserTable {
+        match self {
+            Self::Users => UserTable::default(),
+            Self::Settings => UserTable::for_settings(),
+        }
+    }
+}
 
 /// The file thread. When it is dropped, it stores the latest table and ends.
 #[derive(Debug)]
@@ -44,7 +67,9 @@ pub(super) fn start(
     users.audit.set_sink(log_audit_event);
     if let Some(directory) = directory {
         let failed = |error| ServeError::TokenFile(format!("{}: {error}", directory.display()));
-        users.restore(read_table(directory).map_err(failed)?.unwrap_or_default());
+        users.restore(read_table(directory, TableKind::Users).map_err(failed)?.unwrap_or_default());
+        let settings = read_table(directory, TableKind::Settings).map_err(failed)?;
+        users.settings.restore(settings.unwrap_or_else(UserTable::for_settings));
         users.restore_vote(
             read(&directory.join(VOTE_FILE_NAME)).ok().and_then(|it| Vote::decode(&it)),
         );
@@ -84,13 +109,13 @@ impl Drop for UserFileThread {
     }
 }
 
-/// The user table in a node's directory, if it has one. The second file stands in for a first one
+/// The table in a node's directory, if it has one. The second file stands in for a first one
 /// that is damaged or missing.
-pub(crate) fn read_table(directory: &Path) -> io::Result<Option<UserTable>> {
+pub(crate) fn read_table(directory: &Path, kind: TableKind) -> io::Result<Option<UserTable>> {
     let mut failure = None;
-    for name in TABLE_FILE_NAMES {
+    for name in kind.file_names() {
         let decode =
-            |it: Vec<u8>| UserTable::decode(&it, &UserTable::default()).map_err(io::Error::other);
+            |it: Vec<u8>| UserTable::decode(&it, &kind.initial_table()).map_err(io::Error::other);
         match read(&directory.join(name)).and_then(decode) {
             Ok(table) => return Ok(Some(table)),
             Err(error) if error.kind() == ErrorKind::NotFound => {}
@@ -103,9 +128,9 @@ pub(crate) fn read_table(directory: &Path) -> io::Result<Option<UserTable>> {
     )))
 }
 
-/// Durably replaces the user table in a node's directory.
-pub(crate) fn write_table(directory: &Path, table: &UserTable) -> io::Result<()> {
-    TABLE_FILE_NAMES.iter().try_for_each(|name| replace(&directory.join(name), table.encoded()))
+/// Durably replaces a table in a node's directory.
+pub(crate) fn write_table(directory: &Path, kind: TableKind, table: &UserTable) -> io::Result<()> {
+    kind.file_names().iter().try_for_each(|name| replace(&directory.join(name), table.encoded()))
 }
 
 /// The state of the thread. A path is empty if the node lacks that file, which then gets no work.
@@ -122,10 +147,14 @@ impl FileWriter {
         let (mut is_first, mut is_failing) = (true, false);
         loop {
             let is_last = self.must_stop.load(Acquire);
-            let stored = self.store_table(std::mem::take(&mut is_first));
-            let error = stored.and_then(|()| self.store_vote()).err();
-            if let Some(error) = error.as_ref().filter(|_| !is_failing) {
-                tracing::warn!("cannot store the users in {}: {error}", self.directory.display());
+            let must_rewrite = std::mem::take(&mut is_first);
+            let users =
+                self.store_table(TableKind::Users, must_rewrite).and_then(|()| self.store_vote());
+            let settings = self.store_table(TableKind::Settings, must_rewrite);
+            let error =
+                users.err().map(|it| ("users", it)).or(settings.err().map(|it| ("settings", it)));
+            if let Some((what, error)) = error.as_ref().filter(|_| !is_failing) {
+                tracing::warn!("cannot store the {what} in {}: {error}", self.directory.display());
             }
             is_failing = error.is_some();
             while let Some(request) = self.users.take_acl_file_request() {
@@ -140,12 +169,19 @@ impl FileWriter {
     }
 
     /// Writes the table if it has changed, or if a file was deleted.
-    fn store_table(&self, must_rewrite: bool) -> io::Result<()> {
+    fn store_table(&self, kind: TableKind, must_rewrite: bool) -> io::Result<()> {
         let is_lost =
-            || must_rewrite || TABLE_FILE_NAMES.iter().any(|it| !self.directory.join(it).exists());
-        let table = self.users.table_to_store().filter(|(_, is_stored)| !is_stored || is_lost());
+            || must_rewrite || kind.file_names().iter().any(|it| !self.directory.join(it).exists());
+        let table = match kind {
+            TableKind::Users => self.users.table_to_store(),
+            TableKind::Settings => self.users.settings.table_to_store(),
+        };
+        let table = table.filter(|(_, is_stored)| !is_stored || is_lost());
         let Some((table, _)) = table else { return Ok(()) };
-        write_table(&self.directory, &table).map(|()| self.users.on_stored(&table))
+        write_table(&self.directory, kind, &table).map(|()| match kind {
+            TableKind::Users => self.users.on_stored(&table),
+            TableKind::Settings => self.users.settings.on_stored(&table),
+        })
     }
 
     /// Writes the vote if it has changed, or if its file was deleted.

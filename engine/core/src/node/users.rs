@@ -25,6 +25,7 @@ impl Node {
     /// serve no keys. Call this before the first client connects.
     pub fn set_users(&mut self, shared: Arc<SharedUsers>) {
         shared.with_replica(Replica::await_members);
+        self.connect_settings(shared.clone());
         self.users = Some(NodeUsers { shared, voters: None });
         self.advertise_user_table(self.last_tick);
     }
@@ -56,6 +57,10 @@ impl Node {
         }
     }
 
+    pub(super) fn are_users_connected(&self) -> bool {
+        self.users.as_ref().is_some_and(|it| it.voters.is_some())
+    }
+
     pub(super) fn update_user_voters(&mut self, now: Moment) {
         let Some(users) = self.users.as_mut().filter(|it| it.voters.is_some()) else { return };
         let counts = |member: &Member| self.majority_tracker.counts_toward_majority(member);
@@ -85,7 +90,7 @@ impl Node {
     }
 }
 
-fn member_view(member: &Member, now: Moment, grace: Duration) -> MemberView {
+pub(super) fn member_view(member: &Member, now: Moment, grace: Duration) -> MemberView {
     let is_overdue = !member.state.is_live() && now.since(member.since) >= grace;
     let has_disk = member.has_disk();
     let presence = match member.state {

@@ -58,6 +58,7 @@ impl Node {
         members.bonds = self.heartbeats.leases().clone();
         self.exclude_dead_from_majority(&members, now);
         self.update_user_voters(now);
+        self.update_settings(now);
         self.gossip.set_reachable_until(self.peer_reachability_deadlines());
         self.allow_takeovers(now);
         if members != *self.members {

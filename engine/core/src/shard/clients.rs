@@ -41,6 +41,7 @@ use crate::shard::features::keyspace::split::dispatch::FastPathParts;
 use crate::shard::features::messaging::leader::tick_standing_requests;
 use crate::shard::features::messaging::{Disconnect, Messaging};
 use crate::shard::features::pubsub::leader::send_overdue_transfers;
+use crate::shard::features::settings::SettingsState;
 use crate::shard::features::transactions::leader::Unresolved;
 use crate::shard::features::users::UserState;
 use crate::shard::features::users::login::Credentials;
@@ -69,6 +70,7 @@ pub(crate) struct Clients {
     /// Pub/Sub, blocking commands and client tracking.
     pub(crate) messaging: Box<Messaging>,
     pub(crate) users: UserState,
+    pub(crate) settings: Box<SettingsState>,
     /// The clients that listen with MONITOR.
     monitors: Vec<ConnectionId>,
     pub(crate) fast_path_parts: Box<FastPathParts>,
@@ -94,6 +96,7 @@ impl Clients {
             forwarder: Forwarder::default(),
             messaging: Box::default(),
             users: UserState::default(),
+            settings: Box::default(),
             monitors: Vec::new(),
             fast_path_parts: Box::default(),
             reply_buffer: Vec::new(),
@@ -428,7 +431,8 @@ impl Clients {
         {
             return now;
         }
-        let deadline = backpressure.deadline().min(self.users.deadline());
+        let deadline =
+            backpressure.deadline().min(self.users.deadline()).min(self.settings.deadline());
         let deadline = deadline.min(connections.task_queue.deadline(now));
         deadline.min(corked_connections.deadline()).min(forwarder.deadline())
     }

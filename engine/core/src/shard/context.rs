@@ -211,6 +211,7 @@ impl Context {
             // Spreads with its version, in a direct request.
             Setting::EventClasses(_) => {}
             Setting::Atomicity(atomicity) => self.settings.atomicity = *atomicity,
+            Setting::PipelineOrder(order) => self.settings.pipeline_order = *order,
             Setting::BusyReplyThreshold(time) => self.settings.busy_reply_threshold = Some(*time),
             Setting::TrackingKeysMax(keys) => self.settings.tracking_keys_max = *keys,
             Setting::SlowlogEntriesMax(entries) => self.slowlog.set_entries_max(*entries),

@@ -10,6 +10,7 @@ pub(crate) mod leader;
 pub(crate) mod messaging;
 pub(crate) mod pubsub;
 pub(crate) mod scripts;
+pub(crate) mod settings;
 pub(crate) mod tracking;
 pub(crate) mod transactions;
 pub(crate) mod users;

@@ -18,6 +18,7 @@ use crate::shard::clients::{Clients, activity};
 use crate::shard::context::{Context, TICK_INTERVAL};
 use crate::shard::env::ShardEnv;
 use crate::shard::features::messaging::leader::drop_standing_requests_of_link;
+use crate::shard::features::settings;
 use crate::shard::features::watchers::polls::drop_idle_history;
 use crate::shard::mesh::shard_request::ShardRequest;
 use crate::shard::peers::LinkEvent;
@@ -87,6 +88,7 @@ impl Shard {
     /// sent to lost peers. Also updates the memory limit and publishes the periodic statistics.
     #[cold]
     fn tick(&mut self) {
+        settings::publish(&self.env);
         self.last_tick = self.env.context.now.moment;
         self.command_batch.shrink();
         self.env.peers.tick(&mut self.env.context);

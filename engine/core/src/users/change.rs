@@ -9,6 +9,7 @@ use piccolo_command::acl::{DEFAULT_USER, RuleDefaults, User, redact_rule};
 use piccolo_schema::time::Moment;
 
 use super::file_history::Source;
+use super::stored_settings::Assignment;
 use super::table::UserTable;
 
 /// The reply to a change: a count, `None` for OK, or an error.
@@ -25,7 +26,14 @@ pub(crate) struct Origin {
     pub(crate) deadline: Moment,
 }
 
-/// A change of the user table.
+impl Origin {
+    /// The origin of a change that the replica does not write to the audit log.
+    pub(crate) fn unaudited(client_id: u64, deadline: Moment) -> Self {
+        Self { client_id, user: Vec::new(), address: ([0; 4], 0).into(), deadline }
+    }
+}
+
+/// A change of a table.
 pub(crate) enum Change {
     SetUser {
         name: Vec<u8>,
@@ -42,6 +50,8 @@ pub(crate) enum Change {
     Save(Vec<u8>),
     /// Changes no user, so that the new table only updates the voters.
     Voters,
+    /// The only change of the settings table.
+    Settings(Vec<Assignment>),
 }
 
 /// Shows no password.
@@ -79,6 +89,13 @@ impl Change {
             }
             Self::Save(text) => table.files.record(file::digest(text), Source::Saved),
             Self::Voters => {}
+            Self::Settings(assignments) => {
+                let now_millis = table.version().counter;
+                let settings = table.settings.as_mut().expect("only that table gets this change");
+                for assignment in assignments {
+                    settings.assign(assignment, now_millis);
+                }
+            }
         }
         table.check_size().map(|()| None).map_err(|why| format!("ERR {why}"))
     }
@@ -90,7 +107,8 @@ impl Change {
 
     /// Writes the change to the audit log. It has no origin if the node makes it at startup.
     pub(super) fn record(&self, audit: &Audit, origin: Option<&Origin>) {
-        if matches!(self, Self::Voters) {
+        // CONFIG SET and the admin port write their own records.
+        if matches!(self, Self::Voters | Self::Settings(_)) {
             return;
         }
         let (name, detail) = self.audit_event();
@@ -110,6 +128,7 @@ impl Change {
             }
             Self::Save(_) => ("acl-save", Vec::new()),
             Self::Voters => ("voters", Vec::new()),
+            Self::Settings(_) => ("settings", Vec::new()),
         };
         (name, words.join(&b' '))
     }

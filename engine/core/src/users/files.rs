@@ -87,9 +87,7 @@ impl SharedUsers {
 impl SharedUsers {
     /// The table that belongs in the node's directory, if any, and whether it is stored already.
     pub fn table_to_store(&self) -> Option<(Arc<UserTable>, bool)> {
-        let replica = lock(&self.replica);
-        let is_stored = replica.stored_version? == replica.table.version();
-        replica.table.is_replicated().then(|| (replica.table.clone(), is_stored))
+        lock(&self.replica).table_to_store()
     }
 
     /// Reports that `table` is durable.
@@ -140,6 +138,10 @@ impl SharedUsers {
 
 /// For the shards.
 impl SharedUsers {
+    pub(crate) fn wake_file_thread(&self) {
+        self.files.get().inspect(|files| (files.wake)());
+    }
+
     pub(crate) fn acl_file(&self) -> Option<&str> {
         self.files.get()?.acl_file.as_deref()
     }

@@ -2,6 +2,9 @@
 //!
 //! The replica polls its peers, adopts any newer table, and holds a lease while a [quorum] has
 //! recently had nothing newer. The same messages carry the ballots of its [proposer].
+//!
+//! A replica of the settings table needs its lease only to propose. So it polls only during a
+//! change, and while a live peer has another version.
 
 mod message;
 mod proposer;
@@ -51,7 +54,14 @@ struct Peer {
     lists_voters: bool,
 }
 
-/// The state machine that replicates the users.
+impl Peer {
+    /// Whether the peer is live, and is not known to have `table`.
+    fn differs(&self, node: NodeId, table: &UserTable, voters: &Voters) -> bool {
+        self.progress.version != table.version() && !voters.dead.contains(&node)
+    }
+}
+
+/// The state machine that replicates the users, or the settings.
 #[derive(Debug)]
 pub(crate) struct Replica {
     pub(crate) table: Arc<UserTable>,
@@ -59,6 +69,8 @@ pub(crate) struct Replica {
     pub(super) confirmed_until: Moment,
     /// The version in the node's directory; `None` without a directory.
     pub(super) stored_version: Option<Version>,
+    /// The version of the settings that all shards of this node have applied.
+    pub(super) applied_version: Option<Version>,
     /// The vote in the node's directory.
     pub(super) stored_vote: Option<Vote>,
     /// The node has a directory for its vote.
@@ -85,6 +97,7 @@ impl Replica {
             table: Arc::default(),
             confirmed_until: Moment::NEVER,
             stored_version: None,
+            applied_version: None,
             stored_vote: None,
             stores_vote: false,
             warnings: Vec::new(),
@@ -99,9 +112,22 @@ impl Replica {
         }
     }
 
+    pub(super) fn for_settings() -> Self {
+        Self { table: UserTable::for_settings().into(), ..Self::new(Arc::default()) }
+    }
+
+    fn has_settings(&self) -> bool {
+        self.table.settings.is_some()
+    }
+
     pub(super) fn restore(&mut self, table: UserTable) {
         (self.promised, self.stored_version) = (table.version(), Some(table.version()));
         self.table = table.into();
+    }
+
+    pub(super) fn table_to_store(&self) -> Option<(Arc<UserTable>, bool)> {
+        let is_stored = self.stored_version? == self.table.version();
+        self.table.is_replicated().then(|| (self.table.clone(), is_stored))
     }
 
     /// Call this after [`Self::restore`]. Without a valid vote, the node becomes a new voter.
@@ -154,6 +180,13 @@ impl Replica {
 
     /// Whether the shards have anything to check or to send.
     pub(super) fn is_active(&self) -> bool {
+        if self.has_settings() {
+            return self.proposer.has_work()
+                || self
+                    .peers
+                    .iter()
+                    .any(|(node, peer)| peer.differs(*node, &self.table, &self.voters));
+        }
         self.awaits_members || self.has_cluster_users() || !self.proposer.is_idle()
     }
 
@@ -164,7 +197,8 @@ impl Replica {
     }
 
     pub(super) fn durable_version(&self) -> Version {
-        self.stored_version.unwrap_or(self.table.version())
+        let stored = self.stored_version.unwrap_or(self.table.version());
+        self.applied_version.map_or(stored, |applied| applied.min(stored))
     }
 
     /// The requests that are due, each with its destination. Others stay due until `can_reach`.
@@ -178,14 +212,18 @@ impl Replica {
         }
         let (from, progress) = (self.voters.me, self.own_progress());
         let voter_id = self.voter_id_of(from, now);
+        let has_settings = self.has_settings();
+        let polls_all = !has_settings || self.proposer.has_work();
         let mut requests = Vec::new();
         for (node, peer) in &mut self.peers {
-            if peer.next_poll_at <= now && can_reach(*node) {
+            let is_polled = polls_all || peer.differs(*node, &self.table, &self.voters);
+            if is_polled && peer.next_poll_at <= now && can_reach(*node) {
+                peer.needs_table |= has_settings && peer.progress.version < progress.version;
                 peer.next_poll_at = now + POLL_INTERVAL;
                 let table = std::mem::take(&mut peer.needs_table).then(|| self.table.encoded());
                 let (table, is_long) = (table.unwrap_or_default(), peer.lists_voters);
                 let message = Message { from, progress, table, voter_id, is_long };
-                requests.push((*node, message.encode()));
+                requests.push((*node, message.encode(has_settings)));
             }
         }
         requests
@@ -205,7 +243,10 @@ impl Replica {
         let is_known = self.voters.members.values().any(|it| it.id == request.from);
         let from = if is_known { self.voters.me } else { NodeId::NONE };
         let (progress, voter_id) = (self.own_progress(), self.voter_id_of(self.voters.me, now));
-        Some(Message { from, progress, table, voter_id, is_long: request.is_long }.encode())
+        Some(
+            Message { from, progress, table, voter_id, is_long: request.is_long }
+                .encode(self.has_settings()),
+        )
     }
 
     /// Handles the answer to a request that was sent at `sent_at`.
@@ -247,7 +288,7 @@ impl Replica {
             let current = self.confirmed_until.min(now + LEASE);
             current.max(match &self.table.config {
                 Some(config) => self.quorum_value(config, now, of),
-                None if self.awaits_unheard_member() => Moment(0),
+                None if !self.has_settings() && self.awaits_unheard_member() => Moment(0),
                 None => self.voters.majority_value(of).unwrap_or(Moment::NEVER),
             })
         } else if self.has_cluster_users() {

@@ -8,6 +8,7 @@ use piccolo_command::acl::{DEFAULT_USER, Sha256, User};
 use piccolo_schema::ids::NodeId;
 
 use super::file_history::{FileHistory, Source};
+use super::stored_settings::StoredSettings;
 use super::voter_config::{VoterConfig, VoterId};
 
 /// The most bytes of rules in a table. Every change sends all of them to every node.
@@ -19,6 +20,8 @@ const HISTORY_ENTRIES_MAX: usize = 256;
 const FORMAT_NAME: &[u8] = b"piccolo-users ";
 const FORMAT_LINE: &[u8] = b"piccolo-users 1\n";
 const FORMAT_LINE_WITH_VOTERS: &[u8] = b"piccolo-users 2\n";
+const SETTINGS_FORMAT_NAME: &[u8] = b"piccolo-settings ";
+const SETTINGS_FORMAT_LINE: &[u8] = b"piccolo-settings 1\n";
 /// The length of the last line: a SHA-256 of all others.
 const CHECKSUM_LINE_BYTES: usize = 65;
 
@@ -73,6 +76,8 @@ pub struct UserTable {
     pub(super) files: FileHistory,
     /// `None` while some member's version lists no voters, or the cluster never had two members.
     pub(super) config: Option<VoterConfig>,
+    /// Only in the settings table, which has these in place of users.
+    pub(crate) settings: Option<StoredSettings>,
     /// Computed when first needed, after the last edit.
     encoded: OnceLock<Vec<u8>>,
     entries: BTreeMap<Arc<[u8]>, Arc<Entry>>,
@@ -81,13 +86,19 @@ pub struct UserTable {
 impl Default for UserTable {
     fn default() -> Self {
         let (history, files, encoded, entries) = Default::default();
-        let mut table = Self { history, files, config: None, encoded, entries };
+        let mut table = Self { history, files, config: None, settings: None, encoded, entries };
         table.put(User::initial_default());
         table
     }
 }
 
 impl UserTable {
+    /// The settings table of a cluster that has stored no setting.
+    pub fn for_settings() -> Self {
+        let settings = Some(StoredSettings::default());
+        Self { settings, entries: BTreeMap::new(), ..Self::default() }
+    }
+
     /// The user of this name.
     pub fn user(&self, name: &[u8]) -> Option<&Arc<User>> {
         self.entries.get(name).map(|entry| &entry.user)
@@ -123,7 +134,8 @@ impl UserTable {
         history.retain(|earlier| earlier.proposer != version.proposer);
         push_bounded(&mut history, version, |_| true);
         let (files, entries) = (self.files.clone(), self.entries.clone());
-        Self { history, files, config: self.config.clone(), entries, encoded: OnceLock::new() }
+        let (config, settings) = (self.config.clone(), self.settings.clone());
+        Self { history, files, config, settings, entries, encoded: OnceLock::new() }
     }
 
     /// Adds or replaces a user.
@@ -151,10 +163,15 @@ impl UserTable {
     }
 
     fn encode(&self) -> Vec<u8> {
-        let mut text =
-            if self.config.is_some() { FORMAT_LINE_WITH_VOTERS } else { FORMAT_LINE }.to_vec();
-        if let Some(config) = &self.config {
+        let mut text = Vec::new();
+        if let Some(settings) = &self.settings {
+            text.extend(SETTINGS_FORMAT_LINE);
+            settings.encode(&mut text);
+        } else if let Some(config) = &self.config {
+            text.extend(FORMAT_LINE_WITH_VOTERS);
             config.encode(&mut text);
+        } else {
+            text.extend(FORMAT_LINE);
         }
         for version in &self.history {
             text.extend(format!("version {version}\n").bytes());
@@ -176,17 +193,21 @@ impl UserTable {
     }
 
     /// The inverse of [`Self::encoded`]. Users that are the same in `known` are not parsed again.
+    /// The bytes must be a settings table if and only if `known` is one.
     ///
     /// # Errors
     ///
     /// The bytes are damaged, or from a later version.
     pub fn decode(bytes: &[u8], known: &Self) -> Result<Self, DecodeError> {
-        let text = strip_checksum(bytes).filter(|text| text.starts_with(FORMAT_NAME));
+        let (name, format_line, mut table) = match known.settings {
+            Some(_) => (SETTINGS_FORMAT_NAME, SETTINGS_FORMAT_LINE, Self::for_settings()),
+            None => (FORMAT_NAME, FORMAT_LINE, Self::default()),
+        };
+        let text = strip_checksum(bytes).filter(|text| text.starts_with(name));
         let text = text.ok_or(DecodeError::Damaged)?;
         let with_voters = text.strip_prefix(FORMAT_LINE_WITH_VOTERS);
-        let lines = with_voters.or(text.strip_prefix(FORMAT_LINE)).ok_or(DecodeError::Newer)?;
-        let mut table =
-            Self { config: with_voters.map(|_| VoterConfig::default()), ..Self::default() };
+        let lines = with_voters.or(text.strip_prefix(format_line)).ok_or(DecodeError::Newer)?;
+        table.config = with_voters.map(|_| VoterConfig::default());
         for line in lines.trim_ascii_end().split(|byte| *byte == b'\n') {
             table.decode_line(line, known).ok_or(DecodeError::Newer)?;
         }
@@ -213,6 +234,10 @@ impl UserTable {
                     _ => return None,
                 };
                 self.files.0.push((Sha256::parse(first)?, source));
+            }
+            b"setting" => {
+                let text = str::from_utf8(rest).ok()?;
+                self.settings.as_mut()?.decode_entry(parse_number(first)?, text);
             }
             b"user" => {
                 let (name, _) = split_word(rest)?;

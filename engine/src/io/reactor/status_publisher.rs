@@ -11,6 +11,7 @@ use piccolo_core::stats::load::LoadMeter;
 use piccolo_schema::time::Moment;
 
 use super::acceptor::RefusedClientCounts;
+use super::log_level::LogLevel;
 use crate::admin::{Diagnostics, Status, View};
 use crate::exposure::{Exposure, Peer};
 use crate::io::clock::Clock;
@@ -30,6 +31,7 @@ pub(super) struct StatusPublisher {
     load: LoadMeter,
     exposure: Exposure,
     tls: Arc<NodeTls>,
+    log_level: LogLevel,
 }
 
 impl StatusPublisher {
@@ -40,7 +42,8 @@ impl StatusPublisher {
         tls: Arc<NodeTls>,
     ) -> Self {
         let (routes, migration_progress, load) = Default::default();
-        Self { view, routes, shard_counters, migration_progress, load, exposure, tls }
+        let log_level = LogLevel::new(&shard_counters[0].users().settings);
+        Self { view, routes, shard_counters, migration_progress, load, exposure, tls, log_level }
     }
 
     /// Gives `node` the health report that it sends to its peers.
@@ -50,6 +53,7 @@ impl StatusPublisher {
         node: &mut Node,
         is_replaying_wal: bool,
     ) {
+        self.log_level.update(&self.shard_counters[0].users().settings);
         let elsewhere = node.are_others_migrating();
         let mut report = admin_status::node_report(
             &self.shard_counters,

@@ -1,5 +1,6 @@
 //! Settings that an operator gives at startup or changes at run time.
 
+pub(crate) mod storable;
 pub(crate) mod text;
 
 use std::collections::BTreeSet;
@@ -70,6 +71,8 @@ pub(crate) enum Setting {
     BusyReplyThreshold(Duration),
     /// Which commands of this node's clients run as transactions across slots.
     Atomicity(Atomicity),
+    /// The order of pipelines, for new connections.
+    PipelineOrder(PipelineOrder),
 }
 
 /// Settings of the client listeners, which CONFIG reports and checks.

@@ -33,9 +33,9 @@ use crate::users::replica::Replica;
 use crate::users::{Origin, SharedUsers};
 
 /// How often a shard advances the replica if no message arrives.
-const ADVANCE_INTERVAL: Duration = Duration::from_millis(40);
+pub(super) const ADVANCE_INTERVAL: Duration = Duration::from_millis(40);
 /// The same while a client waits for a change, which another thread may finish.
-const ADVANCE_INTERVAL_FOR_CHANGE: Duration = Duration::from_millis(1);
+pub(super) const ADVANCE_INTERVAL_FOR_CHANGE: Duration = Duration::from_millis(1);
 
 /// One shard's work for users.
 #[derive(Debug, Default)]
@@ -57,10 +57,14 @@ impl UserState {
 impl Clients {
     /// Exchanges messages about users, and brings the shard's copy and its clients up to date.
     /// Commands that were read before this call then see every change that was acknowledged.
+    /// Does the same for the stored settings.
     #[inline]
     pub(crate) fn update_users(&mut self, slots: &mut Slots, env: &mut ShardEnv) {
         if env.context.users.needs_update() {
             self.update_active_users(slots, env);
+        }
+        if env.context.users.shared.settings.is_active() {
+            self.update_settings(slots, env);
         }
     }
 
@@ -144,6 +148,12 @@ fn exchange_messages(replica: &mut Replica, answers: &Inbox, io: &mut ShardIo<'_
         let answer = with_args(&request.body, |args| replica.on_request(args, now)).flatten();
         io.env.reply(request.requester, answer.as_deref().unwrap_or(MALFORMED_REQUEST));
     }
+    poll_peers(replica, answers, io);
+}
+
+/// Passes the peers' answers to a replica, advances it, and sends its requests.
+pub(super) fn poll_peers(replica: &mut Replica, answers: &Inbox, io: &mut ShardIo<'_>) {
+    let now = io.now();
     for DirectAnswer { tag, reply, .. } in answers.take() {
         reply.and_then(|it| with_args(&it, |args| replica.on_answer(args, Moment(tag), now)));
     }

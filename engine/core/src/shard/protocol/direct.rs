@@ -13,7 +13,8 @@ use piccolo_command::pubsub::TopicKind;
 use piccolo_command::pubsub::directory::ShardAddress;
 #[cfg(test)]
 use piccolo_schema::features::{
-    ACTIVITY_REPORTS, ANNOUNCEMENTS, CLIENT_LISTS, FUNCTIONS, HELD_KEYS, MESSAGING, USERS,
+    ACTIVITY_REPORTS, ANNOUNCEMENTS, CLIENT_LISTS, FUNCTIONS, HELD_KEYS, MESSAGING,
+    STORED_SETTINGS, USERS,
 };
 use piccolo_store::keyspace::EventClasses;
 
@@ -92,6 +93,9 @@ requests! {
         /// Reports a node's version of the users. The answer is the receiver's own report.
         Users "USERS" { report: List<Word<'a>> }
             => "any shard", Direct, USERS, Idempotent;
+        /// As `USERS`, for the stored settings.
+        Settings "SETTINGS" { report: List<Word<'a>> }
+            => "any shard", Direct, STORED_SETTINGS, Idempotent;
         /// Polls for, grants or revokes a lease on the function libraries. It has no answer.
         Libraries "LIBRARIES" { message: Encoded<'a> }
             => "any shard", Direct, FUNCTIONS, Idempotent;

@@ -82,6 +82,7 @@ fn direct_requests_have_the_encoding_of_release_0_3_0() {
         (D::SetEvents { version: (1, 2), classes: classes.unwrap() }, "EVENTS 1 2 lK"),
         (D::SetEvents { version: (1, 2), classes: EventClasses::default() }, "EVENTS 1 2 "),
         (D::Users { report: list![key, channel] }, "USERS k c"),
+        (D::Settings { report: list![key, channel] }, "SETTINGS k c"),
         (D::Libraries { message: one }, "LIBRARIES x"),
         (D::Announce { announcement }, "ANNOUNCE 7 2 5 0123456789abcdef 1  h 9"),
         (D::ListClients { filter: list![] }, "CLIENTS.LIST"),

@@ -147,6 +147,7 @@ impl Eviction {
             | Setting::SlowlogEntriesMax(_)
             | Setting::EventClasses(_)
             | Setting::Atomicity(_)
+            | Setting::PipelineOrder(_)
             | Setting::BusyReplyThreshold(_)
             | Setting::TrackingKeysMax(_) => {}
         }

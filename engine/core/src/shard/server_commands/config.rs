@@ -11,14 +11,17 @@ use super::info;
 use crate::shard::clients::session::{ListenerKind, Session};
 use crate::shard::context::Context;
 use crate::shard::context::settings::Setting;
+use crate::shard::context::settings::storable::{self, EVENTS};
 use crate::shard::context::settings::text::{
     NOT_AN_INTEGER_ERROR, parse_memory_size, parse_setting,
 };
+use crate::shard::features::pubsub::event_setting::needs_timestamps;
 use crate::shard::mesh::shard_request::ShardRequest;
 use crate::shard::runtime::broadcast::AnswerMergeFormat;
+use crate::users::Assignment;
 
 const REWRITE_UNSUPPORTED_ERROR: &str = "ERR Rewriting config file: not supported, edit the file \
-     instead. CONFIG SET lasts until the node restarts";
+     instead, or store a setting for the cluster with `piccolo config set`";
 
 /// The current and the former name of one setting.
 const BUSY_THRESHOLD_NAMES: [&str; 2] = ["busy-reply-threshold", "lua-time-limit"];
@@ -87,6 +90,7 @@ fn all(context: &Context, listener_kind: ListenerKind) -> Vec<(&'static str, Vec
         ("maxmemory", text(&memory.node_bytes_max.to_string())),
         ("maxmemory-policy", text(memory.policy.name())),
         ("notify-keyspace-events", text(&settings.event_classes.to_string())),
+        ("pipeline-order", text(&settings.pipeline_order.to_string())),
         ("proto-max-bulk-len", text(&settings.limits.bulk_bytes_max.to_string())),
         ("requirepass", settings.password.clone().unwrap_or_default()),
         ("save", Vec::new()),
@@ -96,6 +100,9 @@ fn all(context: &Context, listener_kind: ListenerKind) -> Vec<(&'static str, Vec
         ("timeout", text("0")),
         ("tracking-table-max-keys", text(&settings.tracking_keys_max.to_string())),
     ];
+    all.extend(users.shared.settings.of_node().into_iter().map(|(name, value)| {
+        (name, users.shared.settings.stored(name).unwrap_or(value).into_bytes())
+    }));
     all.extend(COMPACT_ENCODING_SETTINGS.map(|(name, limit)| (name, text(&limit.to_string()))));
     let busy_millis = settings.busy_reply_threshold.unwrap_or(settings.script_time_max).as_millis();
     all.extend(BUSY_THRESHOLD_NAMES.map(|name| (name, text(&busy_millis.to_string()))));
@@ -118,25 +125,31 @@ impl ServerCommandCall<'_> {
         else {
             return true;
         };
-        let request = match args.get(1).to_ascii_lowercase().as_slice() {
-            b"set" => {
-                settings(&self.env.context, args, listener_kind).map(ShardRequest::ChangeSettings)
-            }
+        match args.get(1).to_ascii_lowercase().as_slice() {
+            b"set" => self.config_set(args, listener_kind),
             b"resetstat" => {
                 for shared in self.env.context.shared.iter() {
                     shared.info().errors.by_code().clear();
                 }
                 self.env.context.users.shared.audit.refused.reset();
-                Ok(ShardRequest::SetBaseline(info::snapshot_resettable_stats(&self.env.context)))
+                let baseline = info::snapshot_resettable_stats(&self.env.context);
+                self.broadcast(&ShardRequest::SetBaseline(baseline), AnswerMergeFormat::Ok)
             }
-            _ => Err(REWRITE_UNSUPPORTED_ERROR.to_owned()),
-        };
-        let request = match request {
-            Ok(request) => request,
+            _ => self.refuse(REWRITE_UNSUPPORTED_ERROR),
+        }
+    }
+
+    fn config_set(&mut self, args: &Args<'_>, listener_kind: ListenerKind) -> bool {
+        let (stored, own) = match settings(&self.env.context, args, listener_kind) {
+            Ok(settings) => settings,
             Err(text) => return self.refuse(&text),
         };
-        let is_begun = self.apply_to_all_shards(&request);
-        if is_begun && matches!(request, ShardRequest::ChangeSettings(_)) {
+        let is_begun = if stored.is_empty() {
+            self.apply_to_all_shards(&ShardRequest::ChangeSettings(own))
+        } else {
+            self.clients.store_settings(self.slots, self.env, self.connection_id, stored, own)
+        };
+        if is_begun {
             for at in (2..args.len()).step_by(2) {
                 let is_secret = args.get(at).eq_ignore_ascii_case(b"requirepass");
                 let value = if is_secret { b"(redacted)" } else { args.get(at + 1) };
@@ -178,17 +191,30 @@ fn has_cluster_password(context: &Context) -> bool {
     context.users.table.user(DEFAULT_USER).is_some_and(|user| !user.uses_node_passwords())
 }
 
+/// Whether the CONFIG SET with `args` changes the cluster's value of `name`, and not this node's.
+fn is_stored(context: &Context, args: &Args<'_>, name: &str) -> bool {
+    let has_value = |name: &str| context.users.shared.settings.stored(name).is_some();
+    if name != EVENTS {
+        return has_value(name);
+    }
+    // With a timestamp, the value could not be set atomically with other stored ones.
+    let mut names =
+        args.iter().skip(2).step_by(2).map(|it| String::from_utf8_lossy(it).to_lowercase());
+    !needs_timestamps(context) || names.any(|other| other != EVENTS && has_value(&other))
+}
+
 /// Parses the name-value pairs of CONFIG SET. Either all of them apply, or none. Accepts but omits
 /// the compact-encoding settings, and an immutable setting that is given its current value.
+/// Returns the changes of the stored settings, and the others.
 fn settings(
     context: &Context,
     args: &Args<'_>,
     listener_kind: ListenerKind,
-) -> Result<Vec<Setting>, String> {
+) -> Result<(Vec<Assignment>, Vec<Setting>), String> {
     if !args.len().is_multiple_of(2) {
         return Err("ERR syntax error".into());
     }
-    let mut settings: Vec<Setting> = Vec::new();
+    let (mut stored, mut settings) = (Vec::new(), Vec::new());
     let mut seen: Vec<Vec<u8>> = Vec::new();
     for index in (2..args.len()).step_by(2) {
         let (name, value) = (args.get(index).to_ascii_lowercase(), args.get(index + 1));
@@ -213,7 +239,13 @@ fn settings(
         if name == b"notify-keyspace-events" && !context.members.all_support_messaging() {
             return Err(MEMBER_TOO_OLD_ERROR.to_owned());
         }
+        let storable = storable::NAMES.into_iter().find(|known| known.as_bytes() == name);
         match parse_setting(&name, value) {
+            _ if storable.is_some_and(|name| is_stored(context, args, name)) => {
+                let assignment =
+                    storable::assignment(&given, Some(&String::from_utf8_lossy(value)));
+                stored.push(assignment.map_err(|why| failed(&why))?);
+            }
             Some(setting) => settings.push(setting.map_err(|why| failed(&why))?),
             None if COMPACT_ENCODING_SETTINGS.iter().any(|(known, _)| known.as_bytes() == name) => {
                 if number::parse_i64(value).is_none() && parse_memory_size(value).is_none() {
@@ -224,6 +256,9 @@ fn settings(
                 match all(context, listener_kind).iter().find(|(known, _)| known.as_bytes() == name)
                 {
                     Some((_, same)) if same == value => {}
+                    Some(_) if storable.is_some() => {
+                        return Err(failed("use `piccolo config set`"));
+                    }
                     Some(_) => return Err(failed("can't set immutable config")),
                     None => {
                         let what = "Unknown option or number of arguments for CONFIG SET";
@@ -234,5 +269,5 @@ fn settings(
         }
         seen.push(name);
     }
-    Ok(settings)
+    Ok((stored, settings))
 }

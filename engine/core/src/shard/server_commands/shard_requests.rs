@@ -87,10 +87,7 @@ impl ServerCommands {
                 clients.backpressure.unpause(&mut clients.connections, context);
             }
             ShardRequest::ChangeSettings(settings) => {
-                for setting in settings {
-                    context.change_setting(setting);
-                    slots.eviction.on_setting_changed(setting);
-                }
+                clients.settings.change_own(slots, env, settings);
             }
             ShardRequest::SetAnnouncements(all) => {
                 context.announcements = all.clone();

@@ -10,7 +10,7 @@ use crate::shard::mesh::work::{Requester, SlotRequestHeader, SlotWorkRequest};
 use crate::shard::protocol::answer::MALFORMED_REQUEST;
 use crate::shard::protocol::direct::{Direct, READY};
 use crate::shard::protocol::step::{Commands, Condition, Run, SKIPPED, Step};
-use crate::shard::protocol::{Kind, backup};
+use crate::shard::protocol::{Kind, backup, with_args};
 
 impl Slots {
     /// Handles a request that is addressed to this shard itself, or queues it for the `clients`
@@ -35,7 +35,10 @@ impl Slots {
         }
         env.context.uses_messaging |= !matches!(
             direct,
-            Direct::ActivityQuery | Direct::ActivityReport { .. } | Direct::Users { .. }
+            Direct::ActivityQuery
+                | Direct::ActivityReport { .. }
+                | Direct::Users { .. }
+                | Direct::Settings { .. }
         );
         match direct {
             Direct::ActivityQuery => env.context.on_activity_message(source.node, None),
@@ -46,6 +49,7 @@ impl Slots {
                 env.context.users.is_active = true;
                 self.user_requests.push(for_clients());
             }
+            Direct::Settings { .. } => env.reply(requester, &answer_settings(env, work.body)),
             Direct::Ping => env.reply(requester, READY),
             Direct::Fsync => self.backups.fsyncs.request(&mut self.replicas, env, requester),
             Direct::Libraries { .. } => {
@@ -157,4 +161,12 @@ impl Slots {
             self.serve(env, &SlotWorkRequest { head, body: &body }, requester);
         }
     }
+}
+
+/// Passes a peer's report to the replica of the stored settings.
+fn answer_settings(env: &ShardEnv, report: &[u8]) -> Vec<u8> {
+    let answer = env.context.users.shared.settings.with_replica(|replica| {
+        with_args(report, |args| replica.on_request(args, env.context.now.moment))
+    });
+    answer.flatten().unwrap_or_else(|| MALFORMED_REQUEST.to_vec())
 }

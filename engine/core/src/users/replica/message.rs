@@ -1,6 +1,6 @@
 //! The one message by which nodes replicate users. A request and its answer have the same form:
 //! `USERS node promised version durable table`. Between nodes that list voters, `durable-promise
-//! voter-id` follows.
+//! voter-id` follows. For the settings table, the first word is `SETTINGS`.
 
 use piccolo_resp::Args;
 use piccolo_schema::ids::NodeId;
@@ -46,7 +46,7 @@ pub(super) struct Message<'a> {
 }
 
 impl<'a> Message<'a> {
-    pub(super) fn encode(&self) -> Vec<u8> {
+    pub(super) fn encode(&self, is_of_settings: bool) -> Vec<u8> {
         let Progress { promised, version, durable, durable_promise } = self.progress;
         let from = self.from.0.to_string();
         let versions = [promised, version, durable, durable_promise].map(|it| it.to_string());
@@ -54,7 +54,8 @@ impl<'a> Message<'a> {
         let voter_id = self.voter_id.map(|id| id.0.0.to_string()).unwrap_or_default();
         let words =
             [from.as_bytes(), promised, version, durable, self.table, promise, voter_id.as_bytes()];
-        Direct::Users { report: words[..if self.is_long { 7 } else { 5 }].into() }.encode()
+        let report = words[..if self.is_long { 7 } else { 5 }].into();
+        if is_of_settings { Direct::Settings { report } } else { Direct::Users { report } }.encode()
     }
 
     pub(super) fn decode(args: &Args<'a>) -> Option<Self> {

@@ -35,6 +35,9 @@ const COPIED_USERS_MAX: usize = 100;
 /// After a conflict, a proposer waits a random time of up to 2 ms. Further conflicts double that
 /// this many times.
 const BACKOFF_DOUBLINGS_MAX: u32 = 7;
+/// Cluster clients send one CONFIG SET to all nodes at once. A proposer of settings waits this much
+/// longer for each voter, so that the winner finishes, and the others have nothing left to change.
+const SETTINGS_BACKOFF_PER_VOTER: Duration = Duration::from_millis(10);
 
 const BUSY_ERROR: &str = "BUSY too many changes of users are waiting. Nothing was changed.";
 const NO_MAJORITY_ERROR: &str = "CLUSTERDOWN a change of users needs a majority of the members, \
@@ -44,6 +47,12 @@ const UNKNOWN_ERROR: &str =
     "UNKNOWN too few members have confirmed the change of users, which may still take effect";
 const NOT_DURABLE_ERROR: &str = "UNKNOWN the change of users is in force, but too few members have \
     written it to disk: see their logs";
+const SETTINGS_BUSY_ERROR: &str =
+    "BUSY too many changes of settings are waiting. Nothing was changed.";
+const SETTINGS_NO_MAJORITY_ERROR: &str = "CLUSTERDOWN a change of the cluster's settings needs a \
+    majority of the members. Nothing was changed; see `piccolo status`.";
+const SETTINGS_UNKNOWN_ERROR: &str = "UNKNOWN too few members have stored the change of settings, \
+    which may still take effect: see `piccolo status`";
 const OLD_FILE_WARNING: &str = "--aclfile is not loaded, because the cluster has loaded or saved \
     another file since this one: update the file, or send ACL LOAD to return to it";
 
@@ -99,6 +108,11 @@ impl Proposer {
 
     pub(super) fn is_idle(&self) -> bool {
         self.queue.is_empty()
+    }
+
+    /// Whether some change is unfinished, or its outcome has not been taken.
+    pub(super) fn has_work(&self) -> bool {
+        !(self.queue.is_empty() && self.chosen.is_empty() && self.outcomes.is_empty())
     }
 
     pub(super) fn has_ballot(&self) -> bool {
@@ -163,7 +177,12 @@ impl Proposer {
         }
         self.queue.retain(|proposal| {
             let Some(origin) = proposal.origin.as_ref().filter(is_overdue) else { return true };
-            let text = if proposal.attempts.is_empty() { NO_MAJORITY_ERROR } else { UNKNOWN_ERROR };
+            let text = match (&proposal.change, proposal.attempts.is_empty()) {
+                (Change::Settings(_), true) => SETTINGS_NO_MAJORITY_ERROR,
+                (Change::Settings(_), false) => SETTINGS_UNKNOWN_ERROR,
+                (_, true) => NO_MAJORITY_ERROR,
+                (_, false) => UNKNOWN_ERROR,
+            };
             self.outcomes.insert(origin.client_id, Err(text.to_owned()));
             false
         });
@@ -176,9 +195,17 @@ impl Replica {
         if self.voters.has_old_member {
             self.finish(&origin, Err(MEMBER_TOO_OLD_ERROR.to_owned()));
         } else if self.proposer.is_full_for(&change) {
-            self.finish(&origin, Err(BUSY_ERROR.to_owned()));
+            let text = if self.has_settings() { SETTINGS_BUSY_ERROR } else { BUSY_ERROR };
+            self.finish(&origin, Err(text.to_owned()));
         } else {
             self.proposer.enqueue(change, Some(origin));
+        }
+    }
+
+    /// Queues a change for which no client waits, unless another change is queued.
+    pub(crate) fn propose_if_idle(&mut self, change: Change) {
+        if self.proposer.is_idle() {
+            self.proposer.enqueue(change, None);
         }
     }
 
@@ -219,7 +246,7 @@ impl Replica {
             self.proposer.enqueue(Change::Voters, None);
         }
         // A change copies the table, so with many users a call makes only one.
-        let changes_max = 1 + COPIED_USERS_MAX / self.table.users().len();
+        let changes_max = 1 + COPIED_USERS_MAX / self.table.users().len().max(1);
         let queue_len_min = self.proposer.queue.len().saturating_sub(changes_max);
         while may_propose && self.proposer.queue.len() > queue_len_min && self.advance_round(now) {}
         for chosen in std::mem::take(&mut self.proposer.chosen) {
@@ -230,6 +257,9 @@ impl Replica {
     /// Takes one step for the first proposal. Returns false if that must wait.
     fn advance_round(&mut self, now: Now) -> bool {
         match self.proposer.round {
+            Round::Idle(_) if self.is_proposal_redundant() => {
+                return self.finish_redundant(now.moment);
+            }
             Round::Idle(start) if start <= now.moment => {
                 // With the wall clock, a later change also wins if every earlier voter is away.
                 let counter = (self.promised.counter + 1).max(now.wall.0);
@@ -238,7 +268,9 @@ impl Replica {
                 self.broadcast(false);
             }
             Round::Prepare(ballot) | Round::Accept(ballot, _) if self.promised > ballot => {
-                self.proposer.back_off(ballot, now.moment);
+                let voters = if self.has_settings() { self.voters.nodes.len() } else { 0 };
+                let delay = (SETTINGS_BACKOFF_PER_VOTER * voters as u32).min(LEASE_GRANT);
+                self.proposer.back_off(ballot, now.moment + delay);
             }
             Round::Prepare(_)
                 if self.proposer.only_changes_voters()
@@ -253,6 +285,25 @@ impl Replica {
             Round::Idle(_) => return false,
         }
         true
+    }
+
+    /// Whether the highest known ballot has written the settings of the first proposal.
+    fn is_proposal_redundant(&self) -> bool {
+        let (Change::Settings(assignments), Some(settings)) =
+            (&self.proposer.queue[0].change, &self.table.settings)
+        else {
+            return false;
+        };
+        self.table.is_replicated()
+            && self.promised == self.table.version()
+            && assignments.iter().all(|it| settings.includes(it))
+    }
+
+    /// Ends a redundant proposal if the current table is chosen, and returns whether it is.
+    fn finish_redundant(&mut self, now: Moment) -> bool {
+        let version = self.table.version();
+        self.proposer.queue[0].attempts = vec![(version, Ok(None))];
+        self.finish_accept(version, false, now)
     }
 
     /// Writes the next table if a quorum has promised `ballot`, and returns whether one has.
@@ -319,9 +370,9 @@ impl Replica {
     }
 
     /// The quorum of a table that lists no voters. A node without a table needs no lease, so the
-    /// first table must reach every voter.
+    /// first user table must reach every voter.
     fn is_unlisted_quorum(&self, is_first_table: bool, has_voted: impl Fn(NodeId) -> bool) -> bool {
-        if is_first_table {
+        if is_first_table && !self.has_settings() {
             self.voters.nodes.iter().copied().all(has_voted)
         } else {
             self.has_second_voter(&has_voted) && self.voters.is_majority(has_voted)
@@ -384,7 +435,8 @@ impl Replica {
                 _ => self.finish(&chosen.origin, chosen.outcome),
             }
         } else if has_lease_passed && now >= chosen.origin.deadline {
-            self.finish(&chosen.origin, Err(NOT_DURABLE_ERROR.to_owned()));
+            let text = if self.has_settings() { SETTINGS_UNKNOWN_ERROR } else { NOT_DURABLE_ERROR };
+            self.finish(&chosen.origin, Err(text.to_owned()));
         } else {
             self.proposer.chosen.push(chosen);
         }

@@ -2,6 +2,7 @@
 
 mod cluster;
 mod random_faults;
+mod settings;
 mod voters;
 
 use piccolo_command::acl::RuleDefaults;

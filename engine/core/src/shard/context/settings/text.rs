@@ -46,6 +46,11 @@ pub(crate) fn parse_setting(name: &[u8], value: &[u8]) -> Option<Result<Setting,
         b"notify-keyspace-events" => EventClasses::parse(value)
             .map(Setting::EventClasses)
             .ok_or_else(|| "Invalid event class character. Use 'Ag$lshzxeKEtmdn'.".to_owned()),
+        b"pipeline-order" => {
+            String::from_utf8_lossy(value).parse().map(Setting::PipelineOrder).map_err(|_| {
+                "argument(s) must be one of the following: acquire-release, strict, slot".to_owned()
+            })
+        }
         b"requirepass" => Ok(Setting::Password((!value.is_empty()).then(|| value.to_vec()))),
         b"tracking-table-max-keys" => {
             between(0, i64::MAX).map(|keys| Setting::TrackingKeysMax(keys as usize))

@@ -1,36 +1,59 @@
-//! Spreads `notify-keyspace-events` to all nodes: the leader of a key publishes its events,
-//! wherever the subscriber is.
+//! Decides a shard's `notify-keyspace-events`. All nodes need the same value: the leader of a key
+//! publishes its events, wherever the subscriber is.
 //!
-//! CONFIG SET sends the value to every reachable shard, with a version. The first shard of each
-//! node also sends it to every peer that it has not told yet, so a node that joins or returns gets
-//! it too. The latest version wins.
+//! The stored value overrides the flags, of which the latest wins. While a member lacks stored
+//! settings, CONFIG SET sends its value to every reachable shard with a timestamp, and the newer
+//! nodes then store it. The first shard of each node also sends the value to every peer that cannot
+//! get it from the settings table.
 
 use std::collections::BTreeSet;
 
+use piccolo_schema::features::STORED_SETTINGS;
 use piccolo_schema::ids::NodeId;
 use piccolo_schema::time::UnixMillis;
 use piccolo_store::keyspace::EventClasses;
 
+use crate::shard::context::Context;
+use crate::shard::context::settings::storable::EVENTS;
 use crate::shard::protocol::direct::Direct;
 use crate::shard::runtime::io::ShardIo;
 use crate::shard::runtime::task_runner::with_messaging;
 use crate::shard::runtime::wait::call_shard;
+use crate::users::{Assignment, Change, StoredSettings};
 
-/// The version of this shard's `notify-keyspace-events`, and the nodes that it was sent to.
+/// The sources of this shard's `notify-keyspace-events`, and the nodes that it was sent to.
 #[derive(Debug, Default)]
 pub(crate) struct EventSetting {
-    /// Orders the values of the setting. The wall time of the CONFIG SET, and a number from its
-    /// node's id. Zero if it was never set. A value from a flag has the time zero.
-    version: (u64, u64),
+    flag: Versioned,
+    /// A CONFIG SET that is later than the stored value.
+    unstored: Option<Versioned>,
+    stored: Option<Versioned>,
+    /// When the setting was last stored or unset.
+    stored_at_millis: u64,
     /// The nodes to which the current value was sent.
     notified_nodes: BTreeSet<NodeId>,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+struct Versioned {
+    /// The wall time of the CONFIG SET, and a number from its node's id. Zero if it was never set.
+    /// A value from a flag has the time zero.
+    version: (u64, u64),
+    classes: EventClasses,
+}
+
+/// Whether some live member lacks stored settings.
+pub(crate) fn needs_timestamps(Context { members, users, .. }: &Context) -> bool {
+    !members.peers.is_empty() && members.features & STORED_SETTINGS == 0
+        || !users.shared.settings.is_connected()
 }
 
 impl EventSetting {
     /// The request that sets `notify-keyspace-events` on another shard.
     pub(crate) fn request_for(&self, io: &ShardIo<'_>, classes: EventClasses) -> Direct<'static> {
         let context = &io.env.context;
-        let version = (context.now.wall.0.max(self.version.0 + 1), context.me.0 as u64);
+        let latest = self.current().version.0.max(self.stored_at_millis);
+        let version = (context.now.wall.0.max(latest + 1), context.me.0 as u64);
         Direct::SetEvents { version, classes }
     }
 
@@ -41,9 +64,14 @@ impl EventSetting {
         version: (u64, u64),
         classes: EventClasses,
     ) {
-        if version > self.version {
-            self.set(io, version, classes);
+        if version.0 == 0 && version > self.flag.version {
+            self.flag = Versioned { version, classes };
+        } else if version.0 > self.stored_at_millis && version > self.current().version {
+            self.unstored = Some(Versioned { version, classes });
+        } else {
+            return;
         }
+        self.apply(io);
     }
 
     /// Sets the value of `--notify-keyspace-events`. Any CONFIG SET wins over it, and so does the
@@ -54,28 +82,55 @@ impl EventSetting {
         classes: EventClasses,
         started_at: UnixMillis,
     ) {
-        io.env.context.uses_messaging = true;
         let tie_breaker = u64::from(io.env.context.me.0 as u16 | 1);
-        self.set(io, (0, started_at.0 << 16 | tie_breaker), classes);
+        self.receive(io, (0, started_at.0 << 16 | tie_breaker), classes);
     }
 
-    /// Applies `classes` on this shard under `version`, and marks all peers as not told yet.
-    fn set(&mut self, io: &mut ShardIo<'_>, version: (u64, u64), classes: EventClasses) {
-        (self.version, self.notified_nodes) = (version, BTreeSet::new());
+    /// Takes the value from a new settings table.
+    pub(crate) fn set_stored(&mut self, io: &mut ShardIo<'_>, settings: &StoredSettings) {
+        let at = settings.changed_at_millis(EVENTS);
+        if at == 0 && self.stored_at_millis == 0 {
+            return;
+        }
+        let classes = settings.value(EVENTS).and_then(|it| EventClasses::parse(it.as_bytes()));
+        // On older nodes too, it wins over another CONFIG SET of the same millisecond.
+        self.stored = classes.map(|classes| Versioned { version: (at, u64::MAX), classes });
+        self.stored_at_millis = at;
+        self.unstored.take_if(|it| it.version.0 <= at);
+        self.apply(io);
+    }
+
+    fn current(&self) -> Versioned {
+        self.unstored.or(self.stored).unwrap_or(self.flag)
+    }
+
+    /// Applies the current value on this shard, and marks all peers as not told yet.
+    fn apply(&mut self, io: &mut ShardIo<'_>) {
+        let classes = self.current().classes;
+        self.notified_nodes.clear();
+        io.env.context.uses_messaging = true;
         io.env.context.settings.event_classes = classes;
         io.slots.set_event_classes(classes);
     }
 
-    /// In the node's first shard: sends the value to the reachable nodes that lack it.
+    /// In the node's first shard: stores the value, and sends it to the nodes that lack it.
     pub(crate) fn tick(&mut self, io: &mut ShardIo<'_>) {
-        if self.version == (0, 0) || io.env.context.index > 0 {
+        let Versioned { version, classes } = self.current();
+        if version == (0, 0) || io.env.context.index > 0 {
+            return;
+        }
+        let settings = &io.env.context.users.shared.settings;
+        if self.unstored.is_some() && settings.is_connected() {
+            let (value, made_at_millis) = (Some(classes.to_string()), Some(version.0));
+            let change = Change::Settings(vec![Assignment { name: EVENTS, value, made_at_millis }]);
+            settings.with_replica(|replica| replica.propose_if_idle(change));
+        } else if self.stored.is_some() && !needs_timestamps(&io.env.context) {
             return;
         }
         self.notified_nodes.retain(|node| io.env.peers.contains(*node));
         for shard in
             io.peer_shards(|node| !self.notified_nodes.contains(&node) && io.can_reach(node))
         {
-            let (version, classes) = (self.version, io.env.context.settings.event_classes);
             let body = Direct::SetEvents { version, classes }.encode();
             self.notified_nodes.insert(shard.node);
             io.tasks().spawn(move |_| async move {

@@ -89,6 +89,15 @@ impl Cluster {
         cluster
     }
 
+    /// Replicas of the settings table.
+    pub(super) fn of_settings(count: usize, seed: u64) -> Self {
+        let mut cluster = Self::with(count, seed, |it| it.lists_voters = false);
+        cluster.disks.fill(UserTable::for_settings().into());
+        (0..count).for_each(|at| cluster.restart(at));
+        (0..count).for_each(|at| cluster.gossip(at));
+        cluster
+    }
+
     pub(super) fn join(&mut self, edit: impl Fn(&mut MemberView)) {
         let at = self.members.len();
         let (id, presence) = (NodeId(at as u128), Presence::Live);
@@ -137,7 +146,14 @@ impl Cluster {
         self.end(at, Presence::Dead);
         let (member, replica) = (&mut self.members[at], &mut self.replicas[at]);
         (member.id, member.presence) = (NodeId(member.id.0 + NODES_MAX), Presence::Live);
-        if member.has_disk {
+        if self.disks[at].settings.is_some() {
+            let table = UserTable::decode(self.disks[at].encoded(), &UserTable::for_settings());
+            replica.restore(if self.disks[at].is_replicated() {
+                table.unwrap()
+            } else {
+                UserTable::for_settings()
+            });
+        } else if member.has_disk {
             replica.restore(
                 UserTable::decode(self.disks[at].encoded(), &UserTable::default()).unwrap(),
             );

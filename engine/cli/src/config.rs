@@ -1,0 +1,150 @@
+//! `piccolo config`: shows and changes the settings that the cluster stores.
+
+use std::io::Write;
+use std::time::Duration;
+
+use clap::{Args, ValueEnum};
+use piccolo_admin_api::settings::{ChangeStatus, SettingStatus, SettingsReply};
+use piccolo_program::text::escaped;
+
+use super::deadline::{Deadline, pause};
+use super::error::CliError;
+use super::nodes::Nodes;
+use super::output::{Table, write_json};
+use super::{Output, QueryFlags, http};
+
+const PATH: &str = "/v1/cluster/settings";
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// A node ends each change within about 6 s.
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// Show or change the settings of the whole cluster
+///
+/// A stored setting applies to all nodes, overrides their flags, and is kept in their directories.
+/// `piccolo config get` lists the settings that can be stored.
+#[derive(Args, Debug, Clone)]
+pub struct ConfigFlags {
+    /// What to do
+    #[arg(value_enum)]
+    action: Action,
+    /// The setting, such as maxmemory-policy
+    name: Option<String>,
+    /// Its value, as for CONFIG SET
+    #[arg(allow_negative_numbers = true)]
+    value: Option<String>,
+    #[command(flatten)]
+    ask: QueryFlags,
+}
+
+#[derive(ValueEnum, Debug, Clone, Copy)]
+enum Action {
+    /// Show one setting, or all
+    Get,
+    /// Store a value
+    Set,
+    /// Return each node to its own value
+    Unset,
+}
+
+/// Why the command has failed.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum ConfigError {
+    /// An argument is wrong.
+    #[error("{0}")]
+    Usage(String),
+    /// The cluster has not completed the change.
+    #[error("{0}")]
+    Failed(String),
+    /// The node has not reported the outcome.
+    #[error("the outcome of the change is unknown: see `piccolo config get`")]
+    Unknown,
+    /// A request or the output has failed.
+    #[error(transparent)]
+    Other(CliError),
+}
+
+impl From<CliError> for ConfigError {
+    fn from(error: CliError) -> Self {
+        match error {
+            CliError::Refused { status: 400, detail, .. } => Self::Usage(detail),
+            CliError::Refused { status: 404, address, .. } => {
+                Self::Failed(format!("{address} has no stored settings: upgrade that node"))
+            }
+            other => Self::Other(other),
+        }
+    }
+}
+
+impl ConfigError {
+    /// 2 for a usage error, and else 1.
+    pub fn exit_code(&self) -> u8 {
+        match self {
+            Self::Usage(_) => 2,
+            Self::Failed(_) | Self::Unknown => 1,
+            Self::Other(error) => error.exit_code(),
+        }
+    }
+}
+
+/// Makes the change, if any, and prints the settings.
+///
+/// # Errors
+///
+/// If an argument is wrong, a request or the change fails, or the output cannot be written.
+pub fn run(flags: &ConfigFlags, out: &mut dyn Write) -> Result<(), ConfigError> {
+    let ConfigFlags { action, name, value, ask: QueryFlags { admin, output } } = flags;
+    let encoded =
+        [name, value].map(|it| it.as_ref().map(|it| http::percent_encoded(it.as_bytes())));
+    let SettingsReply { mut settings, .. } = match (action, encoded) {
+        (Action::Get, [_, None]) => http::fetch(admin, PATH)?,
+        (Action::Set, [Some(name), Some(value)]) => {
+            change(admin, &format!("{PATH}/set?name={name}&value={value}"))?
+        }
+        (Action::Unset, [Some(name), None]) => change(admin, &format!("{PATH}/unset?name={name}"))?,
+        _ => {
+            let usage = "write `get`, `get NAME`, `set NAME VALUE` or `unset NAME`";
+            return Err(ConfigError::Usage(usage.to_owned()));
+        }
+    };
+    if let Some(name) = name {
+        settings.retain(|setting| setting.name.eq_ignore_ascii_case(name));
+        if settings.is_empty() {
+            let text = format!("{name:?} is no setting of the cluster: see `piccolo config get`");
+            return Err(ConfigError::Usage(text));
+        }
+    }
+    Ok(match output {
+        Output::Json => write_json(out, &settings),
+        Output::Table => draw(&settings, out).map_err(CliError::Output),
+    }?)
+}
+
+/// Submits a change, and returns the settings after it.
+fn change(nodes: &Nodes, path: &str) -> Result<SettingsReply, ConfigError> {
+    let ChangeStatus { id, .. } = http::submit(nodes, path)?;
+    let (address, deadline) = (nodes.current_address(), Deadline::after(CHANGE_TIMEOUT));
+    // Only the node that has accepted the change knows its id.
+    while deadline.remaining().is_some()
+        && let Ok(reply) = http::fetch::<SettingsReply>(nodes, PATH)
+        && nodes.current_address() == address
+    {
+        match reply.changes.iter().find(|change| change.id == id && change.finished) {
+            Some(ChangeStatus { error: Some(why), .. }) => {
+                return Err(ConfigError::Failed(escaped(why)));
+            }
+            Some(_) => return Ok(reply),
+            None => pause(POLL_INTERVAL),
+        }
+    }
+    Err(ConfigError::Unknown)
+}
+
+fn draw(settings: &[SettingStatus], out: &mut dyn Write) -> std::io::Result<()> {
+    let mut table = Table::new(&["SETTING", "VALUE", "SOURCE"]);
+    for SettingStatus { name, value, stored, .. } in settings {
+        let source = if *stored { "cluster" } else { "node" };
+        table.row([name.clone(), value.clone(), source.to_owned()]);
+    }
+    table.write(out)
+}

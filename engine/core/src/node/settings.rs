@@ -1,0 +1,91 @@
+//! Connects the [stored settings](crate::users::SharedSettings) to the membership.
+
+use std::sync::Arc;
+
+use piccolo_gossip::Member;
+use piccolo_schema::features::STORED_SETTINGS;
+use piccolo_schema::time::Moment;
+
+use super::users::member_view;
+use super::{Node, NodeAction};
+use crate::shard::storable::{NAMES, REPLICAS, parse_replicas};
+use crate::users::{MemberView, SharedUsers, UserTable, Voters};
+
+/// The stored settings, and what the node has last told them and read from them.
+#[derive(Debug)]
+pub(super) struct NodeSettings {
+    pub(super) shared: Arc<SharedUsers>,
+    voters: Voters,
+    table: Arc<UserTable>,
+    /// The value of `--replicas`.
+    own_replicas: u8,
+}
+
+impl Node {
+    pub(super) fn connect_settings(&mut self, shared: Arc<SharedUsers>) {
+        shared.settings.connect();
+        self.gossip.add_features(self.last_tick, STORED_SETTINGS);
+        let (voters, table) = Default::default();
+        let own_replicas = self.gossip.me().copies;
+        shared.settings.publish(REPLICAS, own_replicas.to_string());
+        self.settings = Some(NodeSettings { shared, voters, table, own_replicas });
+        self.apply_settings_table(self.last_tick);
+    }
+
+    pub(super) fn update_settings(&mut self, now: Moment) {
+        self.apply_settings_table(now);
+        if !self.are_users_connected() {
+            return;
+        }
+        let voters = self.settings_voters(now);
+        if let Some(settings) = self.settings.as_mut().filter(|it| it.voters != voters) {
+            settings.shared.settings.set_voters(voters.clone(), now);
+            settings.voters = voters;
+        }
+    }
+
+    /// Logs the changes in a new table, and advertises its number of replicas.
+    fn apply_settings_table(&mut self, now: Moment) {
+        let Some(settings) = &mut self.settings else { return };
+        let table = settings.shared.settings.table();
+        let before = std::mem::replace(&mut settings.table, table.clone());
+        if Arc::ptr_eq(&before, &table) {
+            return;
+        }
+        for name in NAMES.into_iter().filter(|name| value(&before, name) != value(&table, name)) {
+            self.actions.push_back(NodeAction::Say(match value(&table, name) {
+                Some(it) => format!("the cluster stores {name} {it:?}, which overrides any flag"),
+                None => format!("the cluster no longer stores {name}"),
+            }));
+        }
+        let stored = value(&table, REPLICAS).and_then(parse_replicas);
+        let replicas = stored.unwrap_or(settings.own_replicas);
+        self.gossip.set_copies(now, replicas);
+    }
+
+    fn settings_voters(&self, now: Moment) -> Voters {
+        let (grace, has_three) = (self.config.down_grace, self.members.has_three);
+        let is_new = |it: &&Member| it.features & STORED_SETTINGS != 0;
+        // Members that are stopped together must not return as a majority that has missed a change.
+        let counts = |it: &&Member| {
+            self.majority_tracker.counts_toward_majority(it)
+                || has_three && it.has_stopped() && it.has_disk() && now.since(it.since) < grace
+        };
+        let view = |it: &Member| MemberView { lists_voters: false, ..member_view(it, now, grace) };
+        let members = || self.gossip.members().filter(is_new);
+        let has_old_member = self.gossip.members().any(|it| !is_new(&it) && counts(&it));
+        Voters {
+            me: self.me(),
+            has_three: has_three && !has_old_member,
+            members: members().map(|it| (it.name.clone(), view(it))).collect(),
+            nodes: members().filter(counts).map(|it| it.id).collect(),
+            dead: members().filter(|it| !it.state.is_live()).map(|it| it.id).collect(),
+            has_old_member,
+            ..Voters::default()
+        }
+    }
+}
+
+fn value<'a>(table: &'a UserTable, name: &str) -> Option<&'a str> {
+    table.settings.as_ref()?.value(name)
+}

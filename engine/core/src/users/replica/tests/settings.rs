@@ -1,0 +1,81 @@
+//! Replicas of the settings table.
+
+use super::*;
+use crate::users::Assignment;
+
+fn set(name: &'static str, value: &str) -> Change {
+    Change::Settings(vec![Assignment { name, value: Some(value.into()), made_at_millis: None }])
+}
+
+fn all_store(cluster: &Cluster, name: &str, value: &str) -> bool {
+    cluster.disks.iter().all(|it| it.settings.as_ref().unwrap().value(name) == Some(value))
+}
+
+#[test]
+fn settings_of_format_1_open_unless_truncated_and_are_never_taken_for_users() {
+    let bytes = include_bytes!("../../../../../../tests/data/settings-1");
+    let decode = |bytes: &[u8]| UserTable::decode(bytes, &UserTable::for_settings());
+    let table = decode(bytes).unwrap();
+    let names = ["atomicity", "maxmemory", "notify-keyspace-events"];
+    let values = names.map(|name| table.settings.as_ref().unwrap().value(name));
+    assert_eq!(values, [None, Some("1073741824"), Some("")]);
+    assert_eq!(table.encoded(), bytes);
+    assert!((0..bytes.len()).all(|end| decode(&bytes[..end]).is_err()));
+    assert_eq!(UserTable::decode(bytes, &UserTable::default()).err(), Some(DecodeError::Damaged));
+}
+
+#[test]
+fn settings_that_all_nodes_change_at_once_are_all_stored() {
+    for seed in seeds(18) {
+        let replay = format!("replay: PICCOLO_SEED={seed} cargo test --lib settings_that_all");
+        let count = 2 + seed as usize % 9;
+        let mut cluster = Cluster::of_settings(count, seed);
+        cluster.speed = 0.5;
+        for value in ["1", "2", "2"] {
+            let change = |at| set(if at == 0 { "a" } else { "b" }, value);
+            let ids: Vec<_> = (0..count).map(|at| cluster.propose(at, change(at))).collect();
+            cluster.run(3 * SECOND);
+            for (replica, id) in cluster.replicas.iter_mut().zip(ids) {
+                assert_eq!(replica.take_outcome(id), Some(Ok(None)), "{replay}");
+            }
+            assert!(all_store(&cluster, "a", value) && all_store(&cluster, "b", value), "{replay}");
+        }
+    }
+}
+
+#[test]
+fn the_first_setting_needs_only_a_majority_and_survives_an_outage() {
+    let mut cluster = Cluster::of_settings(3, 0);
+    cluster.end(2, Presence::Dead);
+    assert_eq!(cluster.change(0, set("a", "1")), Ok(None));
+    (0..2).for_each(|at| cluster.end(at, Presence::Dead));
+    (1..3).for_each(|at| cluster.restart(at));
+    assert_eq!(cluster.change(2, set("b", "2")), Ok(None));
+    cluster.restart(0);
+    cluster.run(2 * SECOND);
+    assert!(all_store(&cluster, "a", "1") && all_store(&cluster, "b", "2"));
+}
+
+#[test]
+fn a_minority_does_not_confirm_its_outdated_setting() {
+    let mut cluster = Cluster::of_settings(3, 0);
+    assert_eq!(cluster.change(2, set("a", "old")), Ok(None));
+    cluster.cut.insert(2);
+    assert_eq!(cluster.change(0, set("a", "new")), Ok(None));
+    assert!(cluster.change(2, set("a", "old")).unwrap_err().starts_with("CLUSTERDOWN"));
+    cluster.cut.clear();
+    cluster.run(2 * SECOND);
+    assert!(all_store(&cluster, "a", "new"));
+}
+
+#[test]
+fn nodes_with_equal_settings_send_nothing() {
+    let mut cluster = Cluster::of_settings(5, 0);
+    cluster.end(4, Presence::Dead);
+    assert_eq!(cluster.change(0, set("a", "1")), Ok(None));
+    cluster.run(3 * SECOND);
+    for replica in &mut cluster.replicas[..4] {
+        assert!(!replica.is_active());
+        assert!(replica.take_requests(cluster.now + SECOND, |_| true).is_empty());
+    }
+}

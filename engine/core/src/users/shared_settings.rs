@@ -1,0 +1,235 @@
+//! The cluster's stored settings, as the threads of one node share them (`docs/settings.md`).
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::atomic::Ordering::{Acquire, Release};
+use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::{Arc, Mutex};
+
+use piccolo_admin_api::settings::{ChangeStatus, SettingStatus, SettingsReply};
+use piccolo_schema::time::Moment;
+
+use super::replica::Replica;
+use super::table::Version;
+use super::{Assignment, Change, Origin, UserTable, Voters, lock};
+use crate::shard::Setting;
+use crate::shard::storable::{self, NAMES, ShardSettings};
+
+/// How many changes from the admin port a node remembers, finished or not.
+const ADMIN_CHANGES_MAX: usize = 64;
+
+/// Why a change from the admin port was not started.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum ChangeRefused {
+    /// The name or the value is wrong.
+    #[error("{0}")]
+    Invalid(String),
+    /// Some member would ignore the setting.
+    #[error("a member runs a release without stored settings: upgrade it, or use the flags")]
+    OldMember,
+    /// Too many changes are unfinished.
+    #[error("too many changes of settings are waiting: retry later")]
+    Busy,
+}
+
+/// One node's replica of the settings table, and the values that are in effect on that node.
+#[derive(Debug)]
+pub struct SharedSettings {
+    /// False while the shards have nothing to send or to apply.
+    is_active: AtomicBool,
+    /// Counts the changes of the table.
+    generation: AtomicU64,
+    state: Mutex<State>,
+}
+
+#[derive(Debug)]
+struct State {
+    replica: Replica,
+    /// A [`Node`](crate::node::Node) supplies the members.
+    is_connected: bool,
+    has_old_member: bool,
+    /// The version that each shard has applied.
+    applied: Vec<Version>,
+    /// Each has its assignment until a shard has proposed that.
+    admin_changes: VecDeque<(ChangeStatus, Option<Assignment>)>,
+    of_shards: Option<ShardSettings>,
+    /// The flags' values of the settings that no shard has.
+    of_node: BTreeMap<&'static str, String>,
+}
+
+impl Default for SharedSettings {
+    fn default() -> Self {
+        let mut replica = Replica::for_settings();
+        replica.applied_version = Some(Version::default());
+        let state = State {
+            replica,
+            is_connected: false,
+            has_old_member: false,
+            applied: Vec::new(),
+            admin_changes: VecDeque::new(),
+            of_shards: None,
+            of_node: BTreeMap::new(),
+        };
+        Self { is_active: false.into(), generation: 0.into(), state: state.into() }
+    }
+}
+
+impl SharedSettings {
+    /// The cluster's value of a setting, if it has stored one.
+    pub fn stored(&self, name: &str) -> Option<String> {
+        self.table().settings.as_ref()?.value(name).map(str::to_owned)
+    }
+
+    /// Records the flag's value of a setting that no shard has.
+    pub fn publish(&self, name: &'static str, value: String) {
+        lock(&self.state).of_node.insert(name, value);
+    }
+
+    pub(crate) fn of_node(&self) -> BTreeMap<&'static str, String> {
+        lock(&self.state).of_node.clone()
+    }
+
+    pub(crate) fn table(&self) -> Arc<UserTable> {
+        lock(&self.state).replica.table.clone()
+    }
+
+    pub(crate) fn connect(&self) {
+        self.update(|state| {
+            state.is_connected = true;
+            state.replica.await_members();
+        });
+    }
+
+    pub(crate) fn set_voters(&self, voters: Voters, now: Moment) {
+        self.update(|state| {
+            state.has_old_member = voters.has_old_member;
+            // The other members keep the settings during an upgrade.
+            state.replica.set_voters(Voters { has_old_member: false, ..voters }, now);
+        });
+    }
+
+    /// Changes the state, and tells the shards whether that gives them work.
+    fn update<R>(&self, change: impl FnOnce(&mut State) -> R) -> R {
+        let mut state = lock(&self.state);
+        let version = state.replica.table.version();
+        let result = change(&mut state);
+        let State { replica, admin_changes, .. } = &*state;
+        if version != replica.table.version() {
+            self.generation.fetch_add(1, Release);
+        }
+        let is_active = replica.is_active()
+            || replica.applied_version != Some(replica.table.version())
+            || admin_changes.iter().any(|(change, _)| !change.finished);
+        self.is_active.store(is_active, Release);
+        result
+    }
+}
+
+/// For the file thread.
+impl SharedSettings {
+    /// Sets the table that the node's directory has, or else [`UserTable::for_settings`].
+    pub fn restore(&self, table: UserTable) {
+        self.with_replica(|replica| replica.restore(table));
+    }
+
+    /// The table that belongs in the node's directory, if any, and whether it is stored already.
+    pub fn table_to_store(&self) -> Option<(Arc<UserTable>, bool)> {
+        lock(&self.state).replica.table_to_store()
+    }
+
+    /// Reports that `table` is durable.
+    pub fn on_stored(&self, table: &UserTable) {
+        lock(&self.state).replica.stored_version = Some(table.version());
+    }
+}
+
+/// For the admin port.
+impl SharedSettings {
+    /// Starts to store a setting, or without a value to unset it. [`Self::describe`] will have the
+    /// outcome.
+    ///
+    /// # Errors
+    ///
+    /// Why nothing was started.
+    pub fn change(&self, name: &str, value: Option<&str>) -> Result<ChangeStatus, ChangeRefused> {
+        let assignment = storable::assignment(name, value).map_err(ChangeRefused::Invalid)?;
+        self.update(|State { admin_changes, has_old_member, .. }| {
+            if *has_old_member && (value.is_some() || assignment.name == storable::EVENTS) {
+                return Err(ChangeRefused::OldMember);
+            }
+            if admin_changes.len() == ADMIN_CHANGES_MAX {
+                admin_changes.pop_front_if(|(it, _)| it.finished).ok_or(ChangeRefused::Busy)?;
+            }
+            let change = ChangeStatus::new(admin_changes.back().map_or(1, |(it, _)| it.id + 1));
+            admin_changes.push_back((change.clone(), Some(assignment)));
+            Ok(change)
+        })
+    }
+
+    /// The settings that can be stored, and the recent changes.
+    pub fn describe(&self) -> SettingsReply {
+        let state = lock(&self.state);
+        let mut own = state.of_node.clone();
+        own.extend(state.of_shards.iter().flatten().filter_map(Setting::to_stored));
+        let mut reply = SettingsReply::default();
+        for name in NAMES {
+            let stored = state.replica.table.settings.as_ref().and_then(|it| it.value(name));
+            let value = stored.or(own.get(name).map(String::as_str));
+            reply.settings.extend(value.map(|it| SettingStatus::new(name, it, stored.is_some())));
+        }
+        reply.changes.extend(state.admin_changes.iter().map(|(change, _)| change.clone()));
+        reply
+    }
+}
+
+/// For the shards.
+impl SharedSettings {
+    #[inline]
+    pub(crate) fn is_active(&self) -> bool {
+        self.is_active.load(Acquire)
+    }
+
+    pub(crate) fn generation(&self) -> u64 {
+        self.generation.load(Acquire)
+    }
+
+    pub(crate) fn is_connected(&self) -> bool {
+        lock(&self.state).is_connected
+    }
+
+    pub(crate) fn with_replica<R>(&self, call: impl FnOnce(&mut Replica) -> R) -> R {
+        self.update(|state| call(&mut state.replica))
+    }
+
+    pub(crate) fn publish_of_shards(&self, settings: ShardSettings) {
+        lock(&self.state).of_shards = Some(settings);
+    }
+
+    /// Records that a shard has applied `table`, and returns whether it is the first to do so.
+    pub(crate) fn on_applied(&self, table: &UserTable, shard: u16, shard_count: usize) -> bool {
+        self.update(|State { applied, replica, .. }| {
+            let is_first = !applied.contains(&table.version());
+            applied.resize(shard_count, Version::default());
+            applied[usize::from(shard)] = table.version();
+            replica.applied_version = applied.iter().copied().min();
+            is_first
+        })
+    }
+
+    /// Proposes the new changes from the admin port, and collects the outcomes of the others.
+    pub(crate) fn advance_admin_changes(&self, deadline: Moment) {
+        self.update(|State { admin_changes, replica, .. }| {
+            for (change, assignment) in admin_changes {
+                // No client has such an id.
+                let client_id = u64::MAX - change.id;
+                if let Some(assignment) = assignment.take() {
+                    let origin = Origin::unaudited(client_id, deadline);
+                    replica.propose(Change::Settings(vec![assignment]), origin);
+                }
+                if let Some(outcome) = replica.take_outcome(client_id) {
+                    (change.finished, change.error) = (true, outcome.err());
+                }
+            }
+        });
+    }
+}

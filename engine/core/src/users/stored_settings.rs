@@ -1,0 +1,66 @@
+//! The contents of the settings table (`docs/settings.md`).
+
+use std::collections::BTreeMap;
+
+/// The settings by name. Those of a later version are kept, although this one ignores them.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct StoredSettings(BTreeMap<String, Entry>);
+
+#[derive(Clone, Debug, Default)]
+struct Entry {
+    /// `None` once the setting is unset.
+    value: Option<String>,
+    changed_at_millis: u64,
+}
+
+/// A change of one setting.
+#[derive(Clone, Debug)]
+pub(crate) struct Assignment {
+    pub(crate) name: &'static str,
+    /// `None` unsets it.
+    pub(crate) value: Option<String>,
+    /// The timestamp of a change that has spread without the table. Later changes override it.
+    pub(crate) made_at_millis: Option<u64>,
+}
+
+impl StoredSettings {
+    pub(crate) fn value(&self, name: &str) -> Option<&str> {
+        self.0.get(name)?.value.as_deref()
+    }
+
+    /// About the wall time of the last change; 0 if there was none.
+    pub(crate) fn changed_at_millis(&self, name: &str) -> u64 {
+        self.0.get(name).map_or(0, |entry| entry.changed_at_millis)
+    }
+
+    /// Whether `assignment` would change nothing.
+    pub(super) fn includes(&self, assignment: &Assignment) -> bool {
+        match assignment.made_at_millis {
+            Some(made_at) => made_at <= self.changed_at_millis(assignment.name),
+            None => self.value(assignment.name) == assignment.value.as_deref(),
+        }
+    }
+
+    pub(super) fn assign(&mut self, assignment: &Assignment, now_millis: u64) {
+        if !self.includes(assignment) {
+            let entry = self.0.entry(assignment.name.to_owned()).or_default();
+            let now_millis = now_millis.max(entry.changed_at_millis.saturating_add(1));
+            entry.changed_at_millis = assignment.made_at_millis.unwrap_or(now_millis);
+            entry.value.clone_from(&assignment.value);
+        }
+    }
+
+    pub(super) fn encode(&self, text: &mut Vec<u8>) {
+        for (name, Entry { value, changed_at_millis }) in &self.0 {
+            let value = value.as_ref().map(|value| format!("={value}")).unwrap_or_default();
+            text.extend(format!("setting {changed_at_millis} {name}{value}\n").bytes());
+        }
+    }
+
+    /// Adds `NAME=VALUE`, or the `NAME` of a setting that was unset.
+    pub(super) fn decode_entry(&mut self, changed_at_millis: u64, text: &str) {
+        let (name, value) =
+            text.split_once('=').map_or((text, None), |(name, value)| (name, Some(value.into())));
+        self.0.insert(name.to_owned(), Entry { value, changed_at_millis });
+    }
+}

@@ -1,0 +1,151 @@
+"""What `settings.md` says."""
+
+import contextlib
+import json
+import os
+import subprocess
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+
+from tests.harness.nodes import Node, cluster, joining
+from tests.harness.project import PICCOLO
+from tests.harness.resp import Refused
+from tests.harness.waiting import PATIENCE, until
+
+EVENTS = "notify-keyspace-events"
+FLAGS = ["--shards=2", "--pin=off", "--move-steps-per-second=0"]
+VALUES = {
+    "atomicity": "all",
+    "loglevel": "warn",
+    "maxmemory": "1073741824",
+    "maxmemory-policy": "allkeys-lru",
+    EVENTS: "xE",
+    "pipeline-order": "strict",
+    "replicas": "4",
+    "slowlog-log-slower-than": "-1",
+    "slowlog-max-len": "7",
+    "tracking-table-max-keys": "9",
+}
+
+
+@pytest.fixture(scope="module")
+def nodes() -> Iterator[list[Node]]:
+    with cluster(PICCOLO, 3, FLAGS, has_disks=True) as started:
+        yield started
+
+
+def piccolo(node: Node, *words: str, code: int = 0) -> str:
+    command = [str(PICCOLO), *words, f"--admin=127.0.0.1:{node.ports['admin']}"]
+    done = subprocess.run(command, capture_output=True, text=True, check=False)
+    assert done.returncode == code, done.stdout + done.stderr
+    return done.stdout + done.stderr
+
+
+def call(node: Node, *words: str) -> object:
+    with contextlib.closing(node.connect()) as client:
+        return client.call(*words)
+
+
+def value_of(node: Node, name: str) -> str:
+    reply = call(node, "CONFIG", "GET", name)
+    assert isinstance(reply, list)
+    return str(reply[1].decode())
+
+
+def all_have(nodes: list[Node], values: dict[str, str]) -> bool:
+    return all(value_of(node, name) == values[name] for node in nodes for name in values)
+
+
+def restart_all(nodes: list[Node]) -> None:
+    for node in nodes:
+        node.kill()
+    for at, node in enumerate(nodes):
+        node.start(nodes[at - 1] if at else None)
+    for node in nodes:
+        node.await_ready()
+
+
+def test_config_set_changes_one_node_until_the_setting_is_stored(nodes: list[Node]) -> None:
+    name, local = "slowlog-max-len", "acllog-max-len"
+    call(nodes[0], "CONFIG", "SET", name, "1")
+    piccolo(nodes[1], "config", "set", name, "2")
+    assert all_have(nodes, {name: "2"})
+    call(nodes[2], "CONFIG", "SET", name, "3", local, "4")
+    assert all_have(nodes, {name: "3"})
+    assert [value_of(node, local) for node in nodes] == ["128", "128", "4"]
+    assert piccolo(nodes[0], "config", "unset", name).split()[-3:] == [name, "1", "node"]
+    assert [value_of(node, name) for node in nodes] == ["1", "128", "128"]
+    call(nodes[0], "CONFIG", "SET", name, "128")
+
+
+def test_equal_changes_at_all_nodes_all_succeed(nodes: list[Node]) -> None:
+    with ThreadPoolExecutor(9) as pool:
+        for letters in ("lK", "xE", ""):
+            calls = [pool.submit(call, it, "CONFIG", "SET", EVENTS, letters) for it in nodes * 3]
+            assert {it.result() for it in calls} == {b"OK"}
+            assert all_have(nodes, {EVENTS: letters})
+
+
+def test_a_wrong_name_or_value_is_a_usage_error(nodes: list[Node]) -> None:
+    for words, hint in {
+        "set requirepass x": "cannot be stored",
+        "set maxmemory 100": "at least 1mb",
+        "set replicas 0": "between 1 and 5",
+        "set atomicity all\nuser": "all, multi, watch",
+        "set atomicity": "set NAME VALUE",
+        "get nothing": "piccolo config get",
+    }.items():
+        assert hint in piccolo(nodes[0], "config", *words.split(" "), code=2)
+
+
+def test_stored_settings_survive_an_outage_until_they_are_unset(nodes: list[Node]) -> None:
+    before = {name: value_of(nodes[0], name) for name in VALUES}
+    for name, value in VALUES.items():
+        piccolo(nodes[0], "config", "set", name, value)
+    assert until(PATIENCE, lambda: json.loads(nodes[1].admin("/v1/cluster")[1])["copies"] == 4)
+    restart_all(nodes)
+    assert all_have(nodes, VALUES)
+    listed = json.loads(piccolo(nodes[2], "config", "get", "--output=json"))
+    assert {it["name"]: it["value"] for it in listed if it["stored"]} == VALUES
+    for name in VALUES:
+        piccolo(nodes[1], "config", "unset", name)
+    assert all_have(nodes, before)
+    assert until(PATIENCE, lambda: json.loads(nodes[1].admin("/v1/cluster")[1])["copies"] == 3)
+
+
+def test_a_new_node_gets_the_settings_and_logins_are_unchanged() -> None:
+    with cluster(PICCOLO, 1, [*FLAGS, "--requirepass=secret"], has_disks=True) as [first]:
+        piccolo(first, "config", "set", "atomicity", "all")
+        with joining(first) as second:
+            assert until(PATIENCE, lambda: "stores atomicity" in second.log.read_text())
+            for node in first, second:
+                with pytest.raises(Refused, match="NOAUTH"):
+                    call(node, "GET", "k")
+                assert call(node, "AUTH", "secret") == b"OK"
+        assert not list(first.folder.glob("data/users*"))
+
+
+@pytest.mark.skipif(os.environ.get("PICCOLO_RELEASED_VERSION") != "0.3.0", reason="needs 0.3.0")
+def test_an_upgrade_keeps_users_and_notifications() -> None:
+    def upgrade(at: int) -> None:
+        nodes[at].stop()
+        nodes[at].command[0] = PICCOLO
+        nodes[at].start(nodes[at - 1])
+        for node in nodes:
+            node.await_ready()
+
+    with cluster(os.environ["PICCOLO_RELEASED"], 3, FLAGS, has_disks=True) as nodes:
+        call(nodes[0], "ACL", "SETUSER", "app", "on", ">secret")
+        upgrade(0)
+        assert "upgrade it" in piccolo(nodes[0], "config", "set", "atomicity", "all", code=1)
+        for node, letters in (nodes[0], "lK"), (nodes[1], "xE"):
+            call(node, "CONFIG", "SET", EVENTS, letters)
+            assert all_have(nodes, {EVENTS: letters})
+        upgrade(1)
+        restart_all(nodes)
+        assert until(PATIENCE, lambda: all_have(nodes, {EVENTS: "xE"}))
+        upgrade(2)
+        assert until(PATIENCE, lambda: all_have(nodes, {EVENTS: "xE"}))
+        assert [call(node, "AUTH", "app", "secret") for node in nodes] == [b"OK"] * 3
