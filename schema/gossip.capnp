@@ -94,6 +94,8 @@ struct Report {
   noTcp @26 :List(UInt32);  # running members to which the sender cannot open a link
   noUdp @27 :List(UInt32);  # running members that reply to none of the sender's heartbeats
   stalled @28 :Bool;       # one of its shards has not run for seconds
+  version @29 :UInt64;     # 16 bits each, from the top: major, minor, patch, 1 for a prerelease
+  settings @30 :UInt64;    # a byte for each setting that should be equal on all nodes; 0 if absent
 }
 
 struct Support {

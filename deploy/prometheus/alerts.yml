@@ -117,6 +117,18 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Wrong clocks: {{ $value }}. `piccolo status` names the nodes"
+      - alert: PiccoloSettingsDiffer
+        expr: max by (job) (piccolo_cluster_differing_settings) > 0
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: "Settings differ between nodes. `piccolo status` names them"
+      - alert: PiccoloVersionsDiffer
+        expr: max by (job) (piccolo_cluster_versions) > 1
+        for: 6h
+        labels: {severity: warning}
+        annotations:
+          summary: "Nodes run {{ $value }} versions: finish the upgrade"
       - alert: PiccoloMovesPaused
         expr: piccolo_migration_paused == 1
         for: 1h

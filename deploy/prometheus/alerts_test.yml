@@ -113,6 +113,25 @@ tests:
           - exp_labels: {severity: warning, job: piccolo}
             exp_annotations:
               summary: "Wrong clocks: 1. `piccolo status` names the nodes"
+  - interval: 1m
+    input_series:
+      - {series: 'piccolo_cluster_differing_settings{job="piccolo", instance="a"}', values: 2x70}
+      - {series: 'piccolo_cluster_versions{job="piccolo", instance="a"}', values: 2x370}
+    alert_rule_test:
+      - {eval_time: 30m, alertname: PiccoloSettingsDiffer}
+      - {eval_time: 2h, alertname: PiccoloVersionsDiffer}
+      - eval_time: 65m
+        alertname: PiccoloSettingsDiffer
+        exp_alerts:
+          - exp_labels: {severity: warning, job: piccolo}
+            exp_annotations:
+              summary: "Settings differ between nodes. `piccolo status` names them"
+      - eval_time: 365m
+        alertname: PiccoloVersionsDiffer
+        exp_alerts:
+          - exp_labels: {severity: warning, job: piccolo}
+            exp_annotations:
+              summary: "Nodes run 2 versions: finish the upgrade"
 
   # b is dead from the third minute on, and stays a target since it is a discovery URL. From minute
   # 20 on Prometheus cannot reach c either, which the cluster counts as alive.

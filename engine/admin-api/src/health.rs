@@ -6,6 +6,7 @@ use piccolo_schema::ids::Slot;
 use serde::{Deserialize, Serialize};
 
 use crate::clock::WrongClock;
+use crate::differences::Difference;
 use crate::locator::LocatorStatus;
 use crate::refusal::RefusedNode;
 use crate::status::{
@@ -90,6 +91,12 @@ pub struct ExtendedClusterReply {
     /// The members whose system clocks differ from cluster time.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub wrong_clocks: Vec<WrongClock>,
+    /// The settings that differ between the live members.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub differences: Vec<Difference>,
+    /// The version of each live member, by name.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub versions: BTreeMap<String, String>,
     /// The key groups and single-slot databases, once there is a cluster.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub locator: Option<LocatorStatus>,
@@ -106,6 +113,8 @@ impl ExtendedClusterReply {
             refused_nodes: Vec::new(),
             security_warnings,
             wrong_clocks: Vec::new(),
+            differences: Vec::new(),
+            versions: BTreeMap::new(),
             locator: None,
             hints: Vec::new(),
         }

@@ -4,6 +4,7 @@
 //! * [`health`]: the aggregated health of the cluster.
 //! * [`activity`]: hits, evictions, errors and hot keys.
 //! * [`clock`]: wrong system clocks.
+//! * [`differences`]: settings and versions that differ between nodes.
 //! * [`locator`]: the key groups and single-slot databases.
 //! * [`verdict`]: OK, DEGRADED or DOWN, with advice.
 //! * [`recovery`]: what is lost if the dead members are removed after a quorum loss.
@@ -16,6 +17,7 @@
 pub mod activity;
 pub mod clock;
 mod deprecated;
+pub mod differences;
 pub mod health;
 pub mod locator;
 pub mod recovery;

@@ -14,7 +14,7 @@ use crate::status::{
 };
 
 /// Percent of `--max-memory` at which to warn; writes are refused at 100.
-const MEMORY_PERCENT_HIGH: u64 = 90;
+pub(crate) const MEMORY_PERCENT_HIGH: u64 = 90;
 
 /// Maximum slots lacking a replica that migrations can explain. A lost node affects far more.
 const SLOTS_EXCUSED_BY_MIGRATION_MAX: u32 = 128;
@@ -96,7 +96,7 @@ impl Verdict {
         Self::from_findings(self.findings)
     }
 
-    fn from_findings(mut findings: Vec<Finding>) -> Self {
+    pub(crate) fn from_findings(mut findings: Vec<Finding>) -> Self {
         findings.sort_by_key(|finding| Reverse(finding.state));
         Self { state: findings.first().map_or(Grade::Ok, |worst| worst.state), findings }
     }

@@ -1,5 +1,7 @@
 //! One node's view of the whole cluster, which `piccolo status` and `piccolo top` both display.
 
+use std::collections::BTreeMap;
+
 use piccolo_admin_api::health::{ClusterReply, ExtendedClusterReply};
 use piccolo_admin_api::locator::LocatorStatus;
 use piccolo_admin_api::status::{MemberState, MemberStatus, NodeHealth};
@@ -23,6 +25,8 @@ pub(super) struct ClusterOverview {
     pub(super) locator: Option<LocatorStatus>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(super) hints: Vec<String>,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(super) versions: BTreeMap<String, String>,
     #[serde(skip)]
     members: Vec<MemberStatus>,
     /// The flags that another command needs to reach the same node.
@@ -38,6 +42,8 @@ impl ClusterOverview {
             refused_nodes,
             security_warnings,
             wrong_clocks,
+            differences,
+            versions,
             locator,
             hints,
             ..
@@ -45,6 +51,7 @@ impl ClusterOverview {
         let members: Vec<_> = http::fetch(&flags.admin, "/v1/cluster/members")?;
         let verdict = Verdict::of(&cluster, &members)
             .with_refused_nodes(&refused_nodes)
+            .with_differences(&differences, &cluster.nodes)
             .with_wrong_clocks(&wrong_clocks);
         Ok(Self {
             verdict,
@@ -52,6 +59,7 @@ impl ClusterOverview {
             security_warnings,
             locator,
             hints,
+            versions,
             members,
             flags: flags.admin.flags(),
         })

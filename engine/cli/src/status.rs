@@ -1,5 +1,6 @@
 //! `piccolo status`: the cluster's health on one screen.
 
+use std::collections::BTreeMap;
 use std::io::Write;
 
 use clap::Args;
@@ -59,6 +60,9 @@ fn draw(overview: &ClusterOverview, colored: bool, out: &mut dyn Write) -> std::
     let id = cluster.cluster.as_deref().unwrap_or("none yet");
     writeln!(out, "cluster  {id}, as {} sees it", cluster.seen_by)?;
     writeln!(out, "members  {}", describe_state_counts(cluster))?;
+    if !overview.versions.is_empty() {
+        writeln!(out, "version  {}", describe_versions(&overview.versions))?;
+    }
     writeln!(out, "slots    {} of {} led", cluster.slots_served(), Slot::COUNT)?;
     if cluster.cluster.is_some() {
         writeln!(out, "replicas {} configured", cluster.copies)?;
@@ -78,6 +82,16 @@ fn draw(overview: &ClusterOverview, colored: bool, out: &mut dyn Write) -> std::
     }
     table.write(out)?;
     draw_databases(&cluster.nodes, out)
+}
+
+/// How many nodes run each version, such as "0.4.0 (2), 0.4.1 (1)". A finding names them.
+fn describe_versions(versions: &BTreeMap<String, String>) -> String {
+    let mut counts = BTreeMap::<String, usize>::new();
+    for version in versions.values() {
+        *counts.entry(escaped(version)).or_default() += 1;
+    }
+    let groups: Vec<_> = counts.iter().map(|(it, count)| format!("{it} ({count})")).collect();
+    groups.join(", ")
 }
 
 /// A list as its flag takes it.

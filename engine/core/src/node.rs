@@ -5,6 +5,7 @@
 
 mod clock;
 mod departure;
+mod differences;
 mod links;
 mod locator;
 mod member_disks;

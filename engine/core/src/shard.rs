@@ -54,7 +54,7 @@ pub use context::members::{Members, NodeView, PeerView, PollMembers, PollMode, T
 pub use context::settings::{
     Acks, Atomicity, DEFAULT_SENTINEL_NAME, ListenerSettings, PipelineOrder,
 };
-pub(crate) use context::settings::{Setting, storable};
+pub(crate) use context::settings::{Setting, compared, storable};
 pub use features::keyspace::migrate::target::{TARGET_CONNECTIONS_MAX, TargetRequest};
 pub use maintenance::migration::budget::MigrationBudget;
 pub use maintenance::scrub::DEFAULT_SCRUB_BYTES_PER_SECOND;

@@ -131,6 +131,7 @@ fn handle_read<B>(request: &Request<B>, view: &View, metrics: &Metrics) -> Optio
             let mut reply = ExtendedClusterReply::of(status, diagnostics.security_warnings);
             reply.locator = diagnostics.locator.as_ref().map(LocatorStatus::of);
             reply.wrong_clocks = diagnostics.wrong_clocks;
+            (reply.differences, reply.versions) = (diagnostics.differences, diagnostics.versions);
             reply.refused_nodes = diagnostics.refused_nodes;
             reply.hints = metrics.hints();
             json(ok, &reply)
@@ -143,6 +144,7 @@ fn handle_read<B>(request: &Request<B>, view: &View, metrics: &Metrics) -> Optio
         "/v1/cluster/health" => {
             let verdict = Verdict::of(&ClusterReply::of(status), &status.members);
             let verdict = verdict.with_refused_nodes(&diagnostics.refused_nodes);
+            let verdict = verdict.with_differences(&diagnostics.differences, &status.nodes);
             json(ok, &verdict.with_wrong_clocks(&diagnostics.wrong_clocks))
         }
         "/v1/cluster/members" => json(ok, &status.members),

@@ -1,9 +1,11 @@
 //! The status snapshot that the reactor publishes and the admin server reads.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
 
 use piccolo_admin_api::clock::WrongClock;
+use piccolo_admin_api::differences::Difference;
 use piccolo_admin_api::recovery::RecoveryReply;
 use piccolo_admin_api::refusal::RefusedNode;
 use piccolo_admin_api::status::Status;
@@ -37,6 +39,8 @@ pub(crate) struct Diagnostics {
     pub(crate) refused_nodes: Vec<RefusedNode>,
     pub(crate) security_warnings: Vec<String>,
     pub(crate) wrong_clocks: Vec<WrongClock>,
+    pub(crate) differences: Vec<Difference>,
+    pub(crate) versions: BTreeMap<String, String>,
     /// `None` while the node is in no cluster.
     pub(crate) locator: Option<Locator>,
     /// A majority of disks has just returned, and elects leaders.

@@ -13,16 +13,26 @@ use super::report::Report;
 pub struct NodeReport {
     /// The fields of release 0.3.0.
     pub base: Report,
+    /// The node's version, packed as `gossip.capnp` describes.
+    pub version: u64,
+    /// A code for the value of each setting that should be equal on all nodes; 0 if it is absent.
+    pub settings: [u8; 8],
 }
 
 impl NodeReport {
     /// Encodes the report into its Cap'n Proto struct.
     pub(crate) fn write(&self, mut to: report::Builder<'_>) {
         self.base.write(to.reborrow());
+        to.set_version(self.version);
+        to.set_settings(u64::from_le_bytes(self.settings));
     }
 
     pub(crate) fn read(from: report::Reader<'_>) -> Self {
-        Self { base: Report::read(from) }
+        Self {
+            base: Report::read(from),
+            version: from.get_version(),
+            settings: from.get_settings().to_le_bytes(),
+        }
     }
 }
 
@@ -55,6 +65,6 @@ pub(crate) mod tests {
 
     /// A report with the largest possible encoding.
     pub(crate) fn full_node_report() -> NodeReport {
-        NodeReport { base: full_report() }
+        NodeReport { base: full_report(), version: u64::MAX, settings: [u8::MAX; 8] }
     }
 }

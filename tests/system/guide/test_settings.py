@@ -100,6 +100,25 @@ def test_a_wrong_name_or_value_is_a_usage_error(nodes: list[Node]) -> None:
         assert hint in piccolo(nodes[0], "config", *words.split(" "), code=2)
 
 
+def test_differences_lower_the_grade_only_if_writes_fail(nodes: list[Node]) -> None:
+    def await_status(start: str, differing: int) -> None:
+        metric = "piccolo_cluster_differing_settings"
+        assert until(PATIENCE, lambda: nodes[1].metrics()[metric] == differing)
+        assert until(PATIENCE, lambda: piccolo(nodes[1], "status").startswith(start))
+
+    call(nodes[0], "SET", "large", "x" * 2_000_000)
+    call(nodes[0], "CONFIG", "SET", "maxmemory-policy", "volatile-lru")
+    await_status("OK", 1)
+    text = piccolo(nodes[1], "status", "--check")
+    assert "--evict differs (noeviction on n1, n2; volatile-lru on n0)" in text
+    assert f"version  {json.loads(nodes[0].admin('/version')[1])['version']} (3)" in text
+    call(nodes[0], "CONFIG", "SET", "maxmemory", "1mb")
+    await_status("DEGRADED", 2)
+    assert "writes fail with OOM" in piccolo(nodes[1], "status", "--check", code=3)
+    call(nodes[0], "CONFIG", "SET", "maxmemory", "0", "maxmemory-policy", "noeviction")
+    await_status("OK", 0)
+
+
 def test_stored_settings_survive_an_outage_until_they_are_unset(nodes: list[Node]) -> None:
     before = {name: value_of(nodes[0], name) for name in VALUES}
     for name, value in VALUES.items():
@@ -143,6 +162,8 @@ def test_an_upgrade_keeps_users_and_notifications() -> None:
         for node, letters in (nodes[0], "lK"), (nodes[1], "xE"):
             call(node, "CONFIG", "SET", EVENTS, letters)
             assert all_have(nodes, {EVENTS: letters})
+        assert until(PATIENCE, lambda: "versions differ" in nodes[0].log.read_text())
+        assert "0.3.0 or older on n1, n2" in piccolo(nodes[0], "status", "--check")
         upgrade(1)
         restart_all(nodes)
         assert until(PATIENCE, lambda: all_have(nodes, {EVENTS: "xE"}))

@@ -6,6 +6,7 @@ use piccolo_gossip::Member;
 use piccolo_schema::features::STORED_SETTINGS;
 use piccolo_schema::time::Moment;
 
+use super::differences::DifferenceLog;
 use super::users::member_view;
 use super::{Node, NodeAction};
 use crate::shard::storable::{NAMES, REPLICAS, parse_replicas};
@@ -19,16 +20,17 @@ pub(super) struct NodeSettings {
     table: Arc<UserTable>,
     /// The value of `--replicas`.
     own_replicas: u8,
+    pub(super) log: DifferenceLog,
 }
 
 impl Node {
     pub(super) fn connect_settings(&mut self, shared: Arc<SharedUsers>) {
         shared.settings.connect();
         self.gossip.add_features(self.last_tick, STORED_SETTINGS);
-        let (voters, table) = Default::default();
+        let (voters, table, log) = Default::default();
         let own_replicas = self.gossip.me().copies;
         shared.settings.publish(REPLICAS, own_replicas.to_string());
-        self.settings = Some(NodeSettings { shared, voters, table, own_replicas });
+        self.settings = Some(NodeSettings { shared, voters, table, own_replicas, log });
         self.apply_settings_table(self.last_tick);
     }
 
@@ -37,6 +39,7 @@ impl Node {
         if !self.are_users_connected() {
             return;
         }
+        self.log_differences(now);
         let voters = self.settings_voters(now);
         if let Some(settings) = self.settings.as_mut().filter(|it| it.voters != voters) {
             settings.shared.settings.set_voters(voters.clone(), now);

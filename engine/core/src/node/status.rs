@@ -136,6 +136,7 @@ impl Node {
         report.no_tcp = self.links.tcp_down_peers;
         report.no_udp = self.links.udp_down_peers;
         report.stalled = self.links.has_stalled_shard;
+        self.add_settings_to_report(&mut report);
         self.update_own_report(|own| *own = report);
         if self.was_ready && !self.leave.is_requested && !self.members.peers.is_empty() {
             let replicas = self.target.placement.replicas();

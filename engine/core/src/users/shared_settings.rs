@@ -12,6 +12,7 @@ use super::replica::Replica;
 use super::table::Version;
 use super::{Assignment, Change, Origin, UserTable, Voters, lock};
 use crate::shard::Setting;
+use crate::shard::compared::Codes;
 use crate::shard::storable::{self, NAMES, ShardSettings};
 
 /// How many changes from the admin port a node remembers, finished or not.
@@ -53,6 +54,7 @@ struct State {
     /// Each has its assignment until a shard has proposed that.
     admin_changes: VecDeque<(ChangeStatus, Option<Assignment>)>,
     of_shards: Option<ShardSettings>,
+    codes: Codes,
     /// The flags' values of the settings that no shard has.
     of_node: BTreeMap<&'static str, String>,
 }
@@ -68,6 +70,7 @@ impl Default for SharedSettings {
             applied: Vec::new(),
             admin_changes: VecDeque::new(),
             of_shards: None,
+            codes: Codes::default(),
             of_node: BTreeMap::new(),
         };
         Self { is_active: false.into(), generation: 0.into(), state: state.into() }
@@ -87,6 +90,10 @@ impl SharedSettings {
 
     pub(crate) fn of_node(&self) -> BTreeMap<&'static str, String> {
         lock(&self.state).of_node.clone()
+    }
+
+    pub(crate) fn codes(&self) -> Codes {
+        lock(&self.state).codes
     }
 
     pub(crate) fn table(&self) -> Arc<UserTable> {
@@ -201,8 +208,9 @@ impl SharedSettings {
         self.update(|state| call(&mut state.replica))
     }
 
-    pub(crate) fn publish_of_shards(&self, settings: ShardSettings) {
-        lock(&self.state).of_shards = Some(settings);
+    pub(crate) fn publish_of_shards(&self, settings: ShardSettings, codes: Codes) {
+        let state = &mut *lock(&self.state);
+        (state.of_shards, state.codes) = (Some(settings), codes);
     }
 
     /// Records that a shard has applied `table`, and returns whether it is the first to do so.

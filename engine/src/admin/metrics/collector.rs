@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use piccolo_admin_api::clock::WrongClock;
+use piccolo_admin_api::differences::{Difference, VERSION};
 use piccolo_admin_api::health::MovesReply;
 use piccolo_admin_api::status::{MemberState, Status};
 use piccolo_command as command;
@@ -64,6 +65,7 @@ impl NodeCollector {
         add_cluster_metrics(&status, &mut out);
         let diagnostics = self.view.diagnostics();
         add_clock_metrics(&status, &diagnostics.wrong_clocks, &mut out);
+        add_difference_metrics(&diagnostics.differences, &mut out);
         add_gossip_metrics(&status.counts.gossip, &mut out);
         let help = "Running nodes that are refused their names because of their data directories.";
         out.gauge("piccolo_gossip_refused_nodes", help).set(diagnostics.refused_nodes.len() as u64);
@@ -95,6 +97,15 @@ fn add_clock_metrics(status: &Status, clocks: &[WrongClock], out: &mut Families)
     let help = "How far the system clock is ahead of cluster time; 0 while it is in use.";
     out.gauge("piccolo_clock_offset_seconds", help)
         .set_f64(own.map_or(0.0, |clock| clock.ahead_millis as f64 / 1000.0));
+}
+
+fn add_difference_metrics(differences: &[Difference], out: &mut Families) {
+    let versions = differences.iter().find(|it| it.name == VERSION).map(|it| it.values.len());
+    let help = "Settings that should be equal on the live members, but differ.";
+    out.gauge("piccolo_cluster_differing_settings", help)
+        .set(differences.len() as u64 - u64::from(versions.is_some()));
+    let help = "Different versions among the live members.";
+    out.gauge("piccolo_cluster_versions", help).set(versions.unwrap_or(1) as u64);
 }
 
 fn add_command_metrics(shards: &[SharedCounters], out: &mut Families) {

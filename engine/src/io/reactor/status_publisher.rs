@@ -92,6 +92,8 @@ impl StatusPublisher {
             refused_nodes: node.refused_nodes(),
             security_warnings: self.security_warnings(node, &status.name),
             wrong_clocks: node.wrong_clocks(),
+            differences: node.differences(),
+            versions: node.member_versions(),
             locator: node.locator().cloned(),
             is_electing: node.is_electing(),
         });

@@ -1,5 +1,6 @@
 //! Settings that an operator gives at startup or changes at run time.
 
+pub(crate) mod compared;
 pub(crate) mod storable;
 pub(crate) mod text;
 

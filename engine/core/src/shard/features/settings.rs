@@ -10,7 +10,7 @@ use super::users::{ADVANCE_INTERVAL, ADVANCE_INTERVAL_FOR_CHANGE, poll_peers};
 use crate::shard::clients::Clients;
 use crate::shard::clients::reply_order::ReplyTo;
 use crate::shard::context::settings::text::parse_setting;
-use crate::shard::context::settings::{Setting, storable};
+use crate::shard::context::settings::{Setting, compared, storable};
 use crate::shard::env::ShardEnv;
 use crate::shard::mesh::shard_request::ShardRequest;
 use crate::shard::mesh::work::DEADLINE;
@@ -155,7 +155,8 @@ impl Clients {
 /// In the first shard: shows the current values to the node's other threads.
 pub(crate) fn publish(ShardEnv { context, .. }: &ShardEnv) {
     if context.index == 0 {
-        context.users.shared.settings.publish_of_shards(storable::of_shard(context));
+        let shared = &context.users.shared.settings;
+        shared.publish_of_shards(storable::of_shard(context), compared::encode(context));
     }
 }
 
