@@ -96,6 +96,10 @@ struct Report {
   stalled @28 :Bool;       # one of its shards has not run for seconds
   version @29 :UInt64;     # 16 bits each, from the top: major, minor, patch, 1 for a prerelease
   settings @30 :UInt64;    # a byte for each setting that should be equal on all nodes; 0 if absent
+  readOnly @31 :UInt16;    # led slots whose writes need a second voter that no node can provide
+  outOfMemory @32 :Bool;   # it refuses writes because some node is full
+  sharedSlotKeys @33 :UInt64; # of the single-slot databases below 16, if it leads their slot
+  sharedSlotBytes @34 :UInt64;
 }
 
 struct Support {

@@ -68,6 +68,19 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "Clients of {{ $labels.instance }} get CLUSTERDOWN or UNKNOWN: see its log"
+      # One oversized write does not fire.
+      - alert: PiccoloOutOfMemory
+        expr: sum by (job) (rate(piccolo_oom_errors_total[2m])) > 0
+        for: 3m
+        labels: {severity: critical}
+        annotations:
+          summary: "Writes fail with OOM: see `piccolo status`"
+      - alert: PiccoloReadOnly
+        expr: sum by (job) (piccolo_slots_read_only) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "Writes fail for lack of a second replica: start or add a node"
       - alert: PiccoloSlow
         expr: >-
           histogram_quantile(0.99,

@@ -46,6 +46,27 @@ tests:
             exp_annotations:
               summary: "b does not answer Prometheus: see `piccolo status`"
 
+  # Writes keep failing in one cluster, and fail once in another.
+  - interval: 1m
+    input_series:
+      - {series: 'piccolo_oom_errors_total{job="lasting", instance="a"}', values: 0+5x10}
+      - {series: 'piccolo_oom_errors_total{job="once", instance="b"}', values: 0 0 0 0 1x6}
+      - {series: 'piccolo_slots_read_only{job="lasting", instance="a"}', values: 9x10}
+      - {series: 'piccolo_slots_read_only{job="once", instance="b"}', values: 0x4 9 0x4}
+    alert_rule_test:
+      - eval_time: 5m
+        alertname: PiccoloOutOfMemory
+        exp_alerts:
+          - exp_labels: {severity: critical, job: lasting}
+            exp_annotations:
+              summary: "Writes fail with OOM: see `piccolo status`"
+      - eval_time: 5m
+        alertname: PiccoloReadOnly
+        exp_alerts:
+          - exp_labels: {severity: critical, job: lasting}
+            exp_annotations:
+              summary: "Writes fail for lack of a second replica: start or add a node"
+
   # No target was ever discovered, and there is no gateway.
   - interval: 1m
     input_series: []

@@ -54,6 +54,7 @@ impl Instance {
     pub fn verdict(&self) -> Verdict {
         let status = self.status();
         Verdict::of(&ClusterReply::of(&status), &status.members)
+            .with_service(&self.node.service_status())
             .with_wrong_clocks(&self.node.wrong_clocks())
     }
 

@@ -7,8 +7,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::clock::WrongClock;
 use crate::differences::Difference;
-use crate::locator::LocatorStatus;
+use crate::locator::{LocatorStatus, SharedSlot};
 use crate::refusal::RefusedNode;
+use crate::service::ServiceStatus;
 use crate::status::{
     BootstrapStatus, DiskStatus, LinkDown, MemberState, MovesHealth, NodeHealth, Status,
 };
@@ -82,6 +83,12 @@ pub struct ExtendedClusterReply {
     /// The fields that every release has.
     #[serde(flatten)]
     pub cluster: ClusterReply,
+    /// The writes that fail although their slots are led.
+    #[serde(default)]
+    pub service: ServiceStatus,
+    /// The size of the single-slot databases below 16, if they have keys.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub shared_slot: Option<SharedSlot>,
     /// The nodes that are refused their names because of their data directories.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub refused_nodes: Vec<RefusedNode>,
@@ -110,6 +117,8 @@ impl ExtendedClusterReply {
     pub fn of(status: &Status, security_warnings: Vec<String>) -> Self {
         Self {
             cluster: ClusterReply::of(status),
+            service: ServiceStatus::default(),
+            shared_slot: None,
             refused_nodes: Vec::new(),
             security_warnings,
             wrong_clocks: Vec::new(),

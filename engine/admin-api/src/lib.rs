@@ -7,6 +7,7 @@
 //! * [`differences`]: settings and versions that differ between nodes.
 //! * [`locator`]: the key groups and single-slot databases.
 //! * [`verdict`]: OK, DEGRADED or DOWN, with advice.
+//! * [`service`]: whether a node can serve clients, and which writes fail.
 //! * [`recovery`]: what is lost if the dead members are removed after a quorum loss.
 //! * [`refusal`]: nodes that are refused their names.
 //! * [`ring`]: the target placement, and the location of a key.
@@ -23,6 +24,7 @@ pub mod locator;
 pub mod recovery;
 pub mod refusal;
 pub mod ring;
+pub mod service;
 pub mod settings;
 pub mod status;
 mod token;

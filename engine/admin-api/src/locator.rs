@@ -24,3 +24,24 @@ impl LocatorStatus {
         }
     }
 }
+
+/// The total size of the databases of `--single-slot-databases`, which share one slot.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct SharedSlot {
+    /// Name of the node that leads the slot.
+    pub leader: String,
+    /// Keys in the databases.
+    pub keys: u64,
+    /// Bytes of their entries.
+    pub bytes: u64,
+    /// Bytes by which they can grow on the fullest of their nodes; `None` without a limit.
+    pub room_bytes: Option<u64>,
+}
+
+impl SharedSlot {
+    /// A size with these fields.
+    pub const fn new(leader: String, keys: u64, bytes: u64, room_bytes: Option<u64>) -> Self {
+        Self { leader, keys, bytes, room_bytes }
+    }
+}

@@ -171,11 +171,18 @@ fn describe_slots_awaiting_members(cluster: &ClusterReply, members: &[MemberStat
         return format!("{slots} not served yet: all members are up, so wait up to about 15 s");
     }
     let keys: u64 = cluster.nodes.iter().map(|node| node.keys_without_majority).sum();
+    // Nodes whose links are still opening each count their own replica of a slot.
+    let counted: u32 = cluster.nodes.iter().map(|node| node.slots_without_majority).sum();
+    let are_counts_disjoint = counted as usize <= lost;
+    let keys = if are_counts_disjoint {
+        count_phrase(keys as usize, "key", "keys")
+    } else {
+        "keys".into()
+    };
     format!(
-        "{} for {}, which may have later writes than the {} on live nodes: {}",
+        "{} for {}, which may have later writes than the {keys} on live nodes: {}",
         count_phrase(lost, "slot waits", "slots wait"),
         join_names(&absent_members),
-        count_phrase(keys as usize, "key", "keys"),
         outage_advice(cluster, members)
     )
 }
@@ -398,13 +405,14 @@ fn database_capacity_finding(database: &WholeDatabase) -> Option<Finding> {
 }
 
 /// The finding for slots with too few live replicas, with the likely cause: `Degraded`, or `Ok` if
-/// migrations explain it. A one-node cluster only gets an `Ok` note, if it has no data directory.
+/// migrations explain it. A node that neither expects nor remembers other members only gets an `Ok`
+/// note, if it has no data directory.
 fn replicas(cluster: &ClusterReply, members: &[MemberStatus]) -> Option<Finding> {
     let (count, replicas) = (cluster.slots_short_of_copies, cluster.copies);
     if count == 0 {
         return None;
     }
-    if count_members_not_left(members) == 1 && cluster.founding.is_none() {
+    if members.len() == 1 && cluster.founding.is_none() {
         let text = "a single node without --data-dir: its keys are lost when it exits";
         return cluster.disk.is_none().then(|| Grade::Ok.finding(text));
     }

@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 
 use piccolo_admin_api::health::{ClusterReply, ExtendedClusterReply};
-use piccolo_admin_api::locator::LocatorStatus;
+use piccolo_admin_api::locator::{LocatorStatus, SharedSlot};
+use piccolo_admin_api::service::ServiceStatus;
 use piccolo_admin_api::status::{MemberState, MemberStatus, NodeHealth};
 use piccolo_admin_api::verdict::{Grade, Verdict};
 use serde::Serialize;
@@ -20,6 +21,9 @@ pub(super) struct ClusterOverview {
     /// The queried node's reply to `GET /v1/cluster`.
     #[serde(flatten)]
     pub(super) cluster: ClusterReply,
+    pub(super) service: ServiceStatus,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) shared_slot: Option<SharedSlot>,
     pub(super) security_warnings: Vec<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) locator: Option<LocatorStatus>,
@@ -39,6 +43,8 @@ impl ClusterOverview {
     pub(super) fn fetch(flags: &QueryFlags) -> Result<Self, CliError> {
         let ExtendedClusterReply {
             cluster,
+            service,
+            shared_slot,
             refused_nodes,
             security_warnings,
             wrong_clocks,
@@ -50,12 +56,15 @@ impl ClusterOverview {
         } = http::fetch(&flags.admin, "/v1/cluster")?;
         let members: Vec<_> = http::fetch(&flags.admin, "/v1/cluster/members")?;
         let verdict = Verdict::of(&cluster, &members)
+            .with_service(&service)
             .with_refused_nodes(&refused_nodes)
             .with_differences(&differences, &cluster.nodes)
             .with_wrong_clocks(&wrong_clocks);
         Ok(Self {
             verdict,
             cluster,
+            service,
+            shared_slot,
             security_warnings,
             locator,
             hints,

@@ -81,7 +81,7 @@ fn draw(overview: &ClusterOverview, colored: bool, out: &mut dyn Write) -> std::
         table.row(member_table_row(member, node));
     }
     table.write(out)?;
-    draw_databases(&cluster.nodes, out)
+    draw_databases(overview, out)
 }
 
 /// How many nodes run each version, such as "0.4.0 (2), 0.4.1 (1)". A finding names them.
@@ -102,22 +102,24 @@ fn list(items: &[impl ToString]) -> String {
 
 /// Draws the single-slot databases, each of which has to fit into one node. Draws nothing if no
 /// node reports one.
-fn draw_databases(nodes: &[NodeHealth], out: &mut dyn Write) -> std::io::Result<()> {
+fn draw_databases(overview: &ClusterOverview, out: &mut dyn Write) -> std::io::Result<()> {
+    let nodes = overview.cluster.nodes.iter();
     let mut led: Vec<_> =
-        nodes.iter().flat_map(|node| node.databases.iter().map(|led| (led, &node.name))).collect();
-    if led.is_empty() {
+        nodes.flat_map(|node| node.databases.iter().map(|led| (led, &node.name))).collect();
+    if led.is_empty() && overview.shared_slot.is_none() {
         return Ok(());
     }
     led.sort_by_key(|(database, _)| database.number);
     let mut table = Table::new(&["DATABASE", "LEADER", "KEYS", "MEMORY", "ROOM LEFT"]);
-    for (database, leader) in led {
-        table.row([
-            database.number.to_string(),
-            leader.clone(),
-            database.keys.to_string(),
-            bytes(database.bytes),
-            database.room_bytes.map_or_else(|| "no limit".into(), bytes),
-        ]);
+    let mut add_row = |numbers: &[u8], leader: &str, keys: u64, size, room: Option<u64>| {
+        let room = room.map_or_else(|| "no limit".into(), bytes);
+        table.row([list(numbers), leader.into(), keys.to_string(), bytes(size), room]);
+    };
+    if let (Some(locator), Some(it)) = (&overview.locator, &overview.shared_slot) {
+        add_row(&locator.single_slot_databases, &it.leader, it.keys, it.bytes, it.room_bytes);
+    }
+    for (it, leader) in led {
+        add_row(&[it.number], leader, it.keys, it.bytes, it.room_bytes);
     }
     writeln!(out)?;
     table.write(out)

@@ -5,6 +5,7 @@ use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
+use piccolo_admin_api::locator::SharedSlot;
 use piccolo_admin_api::status::{
     BootstrapStatus, DiskState, LinkDown, MemberState, MemberStatus, MovesHealth, NodeHealth,
     RangeStatus, ReactorCounts, ShardStatus, SlotRangeStatus, Status, WholeDatabase,
@@ -86,7 +87,37 @@ pub fn node_report(
     progress: &mut Progress,
     now: Moment,
 ) -> NodeReport {
-    NodeReport::from(report(shared, elsewhere, progress, now))
+    let mut report = NodeReport::from(report(shared, elsewhere, progress, now));
+    report.read_only = shared.iter().map(|shard| shard.slots_read_only.get() as u16).sum();
+    report.is_out_of_memory = shared.iter().any(|shard| shard.is_out_of_memory.get() > 0);
+    report.shared_slot = shared_slot_size(shared);
+    report
+}
+
+/// The keys and bytes that these shards lead of the single-slot databases below 16.
+fn shared_slot_size(shared: &[SharedCounters]) -> (u64, u64) {
+    let locator = shared.first().and_then(|shard| shard.locator.get());
+    let databases = locator.into_iter().flat_map(|it| it.single_slot_databases().databases());
+    let sizes =
+        databases.map(|it| SharedCounters::size_led(shared, it)).filter(|it| it.entries > 0);
+    sizes.fold((0, 0), |(keys, bytes), it| (keys + it.entries as u64, bytes + it.bytes as u64))
+}
+
+/// The slot of the single-slot databases below 16, if it has keys and a live leader.
+pub fn shared_slot(node: &Node) -> Option<SharedSlot> {
+    let locator = node.locator()?;
+    let slot = locator.database_slot(locator.single_slot_databases().databases().next()?)?;
+    let reports: BTreeMap<NodeId, &NodeReport> = node.node_reports().collect();
+    let live = node.members().filter(|it| it.state.is_live() && !node.is_unreachable(it.id));
+    let mut sizes = live.filter_map(|it| Some((it, reports.get(&it.id)?.shared_slot)));
+    let (leader, (keys, bytes)) = sizes.find(|(_, (keys, _))| *keys > 0)?;
+    let room = |owner| {
+        let report = reports.get(owner)?;
+        // A cache counts these databases as free, because it can evict them.
+        Some(report.free_bytes()?.saturating_sub(if report.evicts { bytes } else { 0 }))
+    };
+    let room_bytes = node.target().placement.owners(slot).iter().filter_map(room).min();
+    Some(SharedSlot::new(leader.name.clone(), keys, bytes, room_bytes))
 }
 
 /// As [`node_report`], with the fields of release 0.3.0 only.

@@ -13,6 +13,7 @@ mod operator_log;
 mod progress;
 mod readiness;
 mod roster;
+mod service;
 mod settings;
 mod status;
 mod takeover;
@@ -128,6 +129,9 @@ pub struct Node {
     entered_cluster_at: Option<Moment>,
     /// This node has bootstrapped a cluster of three or more, and does not know three members yet.
     awaits_bootstrap_nodes: bool,
+    /// The value of `--expect`, which gossip forgets when it resumes a roster.
+    expected_nodes: u16,
+    service: service::Service,
     /// This node has been ready at least once since it started.
     was_ready: bool,
     /// Since when no member has been serving, though this node is in a cluster.
@@ -171,6 +175,8 @@ impl Node {
         let heartbeats = Heartbeats::new(gossip.me().id);
         Self {
             config,
+            expected_nodes: gossip.expect(),
+            service: service::Service::default(),
             gossip,
             actions: VecDeque::new(),
             member_instances: Instances::default(),

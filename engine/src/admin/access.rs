@@ -16,7 +16,7 @@ use super::reply::{Reply, problem};
 
 /// Paths that are served under any `Host`. They expose only counts, for health checks and for
 /// Prometheus behind a proxy that forwards the original host name.
-const PROBE_PATHS: [&str; 3] = ["/livez", "/readyz", "/metrics"];
+const PROBE_PATHS: [&str; 4] = ["/livez", "/readyz", "/servez", "/metrics"];
 
 /// Headers that identify a browser. A page can change some, but cannot omit `Accept-Language`.
 const BROWSER_HEADERS: [HeaderName; 4] = [ACCEPT_LANGUAGE, ORIGIN, REFERER, SEC_FETCH_SITE_HEADER];
@@ -41,7 +41,7 @@ pub(super) struct TokenRequired;
 pub struct Access {
     /// The bearer token that every client must send, even over loopback.
     pub token: Option<Token>,
-    /// Whether `/livez`, `/readyz` and `/metrics` are served to any client without a token.
+    /// Whether the probes and `/metrics` are served to any client without a token.
     pub open_probes: bool,
 }
 

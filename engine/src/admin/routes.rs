@@ -5,6 +5,7 @@ use hyper::{Method, Request, StatusCode};
 use piccolo_admin_api::health::{ClusterReply, ExtendedClusterReply, MovesReply};
 use piccolo_admin_api::locator::LocatorStatus;
 use piccolo_admin_api::recovery::RecoveryReply;
+use piccolo_admin_api::service::SERVING_PROBE_PATH;
 use piccolo_admin_api::status::{MemberState, Status};
 use piccolo_admin_api::verdict::Verdict;
 use piccolo_admin_api::{AWAIT_LEAVE_OUTCOME_QUERY, FORCE_REMOVAL_QUERY, ring};
@@ -125,10 +126,12 @@ fn handle_read<B>(request: &Request<B>, view: &View, metrics: &Metrics) -> Optio
         "/" => page::reply(),
         "/livez" => json(ok, &json!({ "live": true })),
         "/readyz" => handle_readyz(status),
+        SERVING_PROBE_PATH => handle_servez(view),
         "/version" => json(ok, &json!({ "name": "piccolo", "version": status.version })),
         "/metrics" => metrics.reply(),
         "/v1/cluster" => {
             let mut reply = ExtendedClusterReply::of(status, diagnostics.security_warnings);
+            (reply.service, reply.shared_slot) = (diagnostics.service, diagnostics.shared_slot);
             reply.locator = diagnostics.locator.as_ref().map(LocatorStatus::of);
             reply.wrong_clocks = diagnostics.wrong_clocks;
             (reply.differences, reply.versions) = (diagnostics.differences, diagnostics.versions);
@@ -142,7 +145,8 @@ fn handle_read<B>(request: &Request<B>, view: &View, metrics: &Metrics) -> Optio
         }
         "/v1/cluster/events" => json(ok, &view.events()),
         "/v1/cluster/health" => {
-            let verdict = Verdict::of(&ClusterReply::of(status), &status.members);
+            let verdict = Verdict::of(&ClusterReply::of(status), &status.members)
+                .with_service(&diagnostics.service);
             let verdict = verdict.with_refused_nodes(&diagnostics.refused_nodes);
             let verdict = verdict.with_differences(&diagnostics.differences, &status.nodes);
             json(ok, &verdict.with_wrong_clocks(&diagnostics.wrong_clocks))
@@ -172,6 +176,13 @@ fn handle_read<B>(request: &Request<B>, view: &View, metrics: &Metrics) -> Optio
         "/v1/node/slowlog" => json(ok, &metrics.slowlog()),
         _ => return None,
     })
+}
+
+fn handle_servez(view: &View) -> Reply {
+    match view.unavailable_because() {
+        None => json(StatusCode::OK, &json!({ "serving": true })),
+        Some(reason) => problem(StatusCode::SERVICE_UNAVAILABLE, reason.as_str()),
+    }
 }
 
 fn handle_readyz(status: &Status) -> Reply {

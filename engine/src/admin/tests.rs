@@ -238,6 +238,15 @@ fn a_key_is_located() {
 }
 
 #[test]
+fn the_serving_probe_is_independent_of_readiness() {
+    let admin = Admin::start(Limits::default());
+    assert_eq!(["/readyz", "/servez"].map(|it| admin.request("GET", it).status), [200, 503]);
+    admin.view.publish(Status { ready: false, ..status() });
+    admin.view.set_unavailable_because(None);
+    assert_eq!(["/readyz", "/servez"].map(|it| admin.request("GET", it).status), [503, 200]);
+}
+
+#[test]
 fn a_node_that_is_not_ready_says_why() {
     let admin = Admin::start(Limits::default());
     let reason = "3 slots are on their way here";

@@ -29,8 +29,10 @@ impl Protection {
     /// The error reply if `path` needs a certificate that the client has not presented. Kubernetes
     /// and load balancers cannot present one with their probes.
     pub(super) fn refusal(&self, path: &str, open_probes: bool) -> Option<Reply> {
-        let is_exempt =
-            matches!((path, open_probes), ("/livez" | "/readyz", _) | ("/metrics", true));
+        let is_exempt = matches!(
+            (path, open_probes),
+            ("/livez" | "/readyz" | "/servez", _) | ("/metrics", true)
+        );
         let detail = "a client certificate is needed: give --tls-cert and --tls-key";
         (matches!(self, Self::Tls { lacks_required_certificate: true }) && !is_exempt)
             .then(|| problem(StatusCode::FORBIDDEN, detail))

@@ -6,8 +6,10 @@ use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
 
 use piccolo_admin_api::clock::WrongClock;
 use piccolo_admin_api::differences::Difference;
+use piccolo_admin_api::locator::SharedSlot;
 use piccolo_admin_api::recovery::RecoveryReply;
 use piccolo_admin_api::refusal::RefusedNode;
+use piccolo_admin_api::service::{ServiceStatus, Unavailable};
 use piccolo_admin_api::status::Status;
 use piccolo_schema::locator::Locator;
 
@@ -22,6 +24,8 @@ pub struct View {
     published: RwLock<StatusAndEvents>,
     /// `piccolo leave` polls this node, and has not read the outcome yet.
     is_departure_watched: AtomicBool,
+    /// Apart from the status, so that a probe needs none.
+    unavailable_because: RwLock<Option<Unavailable>>,
 }
 
 /// The latest status, and the history of cluster events derived from successive ones. Always
@@ -43,8 +47,8 @@ pub(crate) struct Diagnostics {
     pub(crate) versions: BTreeMap<String, String>,
     /// `None` while the node is in no cluster.
     pub(crate) locator: Option<Locator>,
-    /// A majority of disks has just returned, and elects leaders.
-    pub(crate) is_electing: bool,
+    pub(crate) service: ServiceStatus,
+    pub(crate) shared_slot: Option<SharedSlot>,
 }
 
 impl View {
@@ -55,7 +59,11 @@ impl View {
             events: ClusterEventHistory::default(),
             diagnostics: Diagnostics::default(),
         });
-        Self { published, is_departure_watched: AtomicBool::new(false) }
+        Self {
+            published,
+            is_departure_watched: AtomicBool::new(false),
+            unavailable_because: RwLock::new(Some(Unavailable::NoCluster)),
+        }
     }
 
     /// Shows `status` from now on, and adds its changes from the previous one to the event history.
@@ -69,7 +77,7 @@ impl View {
     pub(super) fn recovery_preview(&self) -> RecoveryReply {
         let published = self.published();
         let mut preview = RecoveryReply::of(&published.status);
-        if published.diagnostics.is_electing {
+        if published.diagnostics.service.is_electing {
             (preview.slots_without_majority, preview.slots_without_copy) = (0, 0);
             preview.nodes.clear();
         }
@@ -87,6 +95,14 @@ impl View {
 
     pub(crate) fn diagnostics(&self) -> Diagnostics {
         self.published().diagnostics.clone()
+    }
+
+    pub(crate) fn set_unavailable_because(&self, reason: Option<Unavailable>) {
+        *self.unavailable_because.write().unwrap_or_else(PoisonError::into_inner) = reason;
+    }
+
+    pub(super) fn unavailable_because(&self) -> Option<Unavailable> {
+        *self.unavailable_because.read().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Whether a client waits for the outcome of a leave, which it can only read before the exit.

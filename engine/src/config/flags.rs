@@ -85,7 +85,7 @@ pub struct Settings {
     /// File with the token that the admin port requires; allows a non-loopback --admin
     #[arg(long, help_heading = ACCESS, env = "PICCOLO_ADMIN_TOKEN", value_name = "FILE")]
     pub admin_token: Option<PathBuf>,
-    /// Serve /livez, /readyz and /metrics to any machine without a token
+    /// Serve /livez, /readyz, /servez and /metrics to any machine without a token
     #[arg(long, env = "PICCOLO_ADMIN_OPEN_PROBES", value_name = "true|false", num_args = 0..=1,
           require_equals = true, default_missing_value = "true", hide_possible_values = true,
           help_heading = ACCESS)]

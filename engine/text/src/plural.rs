@@ -1,5 +1,8 @@
 //! Singular and plural forms in messages.
 
+/// The most items of a list that [`abridged`] returns.
+const ABRIDGED_ITEMS_MAX: usize = 6;
+
 /// The count, followed by the singular or the plural phrase.
 pub fn count_phrase(count: usize, singular: &str, plural: &str) -> String {
     match count {
@@ -25,9 +28,25 @@ pub fn join_names(names: &[String]) -> String {
     }
 }
 
+/// The names, with the end of a long list replaced by a count such as "95 more".
+pub fn abridged(names: &[String]) -> Vec<String> {
+    if names.len() <= ABRIDGED_ITEMS_MAX {
+        return names.to_vec();
+    }
+    let (named, rest) = names.split_at(ABRIDGED_ITEMS_MAX - 1);
+    [named, &[format!("{} more", rest.len())]].concat()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_long_list_is_abridged() {
+        let names = ["a", "b", "c", "d", "e", "f", "g"].map(str::to_owned);
+        assert_eq!(abridged(&names[..6]), names[..6]);
+        assert_eq!(join_names(&abridged(&names)), "a, b, c, d, e and 2 more");
+    }
 
     #[test]
     fn only_a_count_of_one_is_singular() {

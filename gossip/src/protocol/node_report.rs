@@ -17,6 +17,12 @@ pub struct NodeReport {
     pub version: u64,
     /// A code for the value of each setting that should be equal on all nodes; 0 if it is absent.
     pub settings: [u8; 8],
+    /// Led slots whose writes need a second voter that no node can provide.
+    pub read_only: u16,
+    /// Whether it refuses writes because some node is full.
+    pub is_out_of_memory: bool,
+    /// Keys and bytes of the single-slot databases below 16, if it leads the slot that they share.
+    pub shared_slot: (u64, u64),
 }
 
 impl NodeReport {
@@ -25,6 +31,10 @@ impl NodeReport {
         self.base.write(to.reborrow());
         to.set_version(self.version);
         to.set_settings(u64::from_le_bytes(self.settings));
+        to.set_read_only(self.read_only);
+        to.set_out_of_memory(self.is_out_of_memory);
+        to.set_shared_slot_keys(self.shared_slot.0);
+        to.set_shared_slot_bytes(self.shared_slot.1);
     }
 
     pub(crate) fn read(from: report::Reader<'_>) -> Self {
@@ -32,6 +42,9 @@ impl NodeReport {
             base: Report::read(from),
             version: from.get_version(),
             settings: from.get_settings().to_le_bytes(),
+            read_only: from.get_read_only(),
+            is_out_of_memory: from.get_out_of_memory(),
+            shared_slot: (from.get_shared_slot_keys(), from.get_shared_slot_bytes()),
         }
     }
 }
@@ -65,6 +78,13 @@ pub(crate) mod tests {
 
     /// A report with the largest possible encoding.
     pub(crate) fn full_node_report() -> NodeReport {
-        NodeReport { base: full_report(), version: u64::MAX, settings: [u8::MAX; 8] }
+        NodeReport {
+            base: full_report(),
+            version: u64::MAX,
+            settings: [u8::MAX; 8],
+            read_only: u16::MAX,
+            is_out_of_memory: true,
+            shared_slot: (u64::MAX, u64::MAX - 1),
+        }
     }
 }

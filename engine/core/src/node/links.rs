@@ -145,6 +145,7 @@ impl Node {
         self.needs_view_refresh |=
             self.peers_with_link_down(&self.members.peers) != self.members.unlinked;
         self.log_failovers(now);
+        self.observe_service(now, shared);
     }
 
     /// The running `peers` whose link has been down for a while, in either direction.

@@ -62,6 +62,9 @@ impl Node {
         } else if stranded > 0 {
             let slots = count_phrase(stranded as usize, "slot has", "slots have");
             Some(format!("{slots} lost the majority of replicas: `piccolo status` says what to do"))
+        } else if let read_only @ 1.. = self.own_report().read_only {
+            let slots = count_phrase(read_only.into(), "slot has", "slots have");
+            Some(format!("{slots} no second replica, which writes need"))
         } else if !self.target.settled && !self.was_ready {
             // A node that was ready stays ready during membership changes, unless it lacks slots.
             Some("the membership has just changed".into())
@@ -183,7 +186,8 @@ impl Node {
     /// If this node is one of several bootstrap nodes: how many are expected, and the others that
     /// it has found while there is no cluster.
     pub fn bootstrap_nodes(&self) -> Option<(u16, Vec<String>)> {
-        let expected = self.gossip.expect();
+        let expected =
+            if self.cluster().is_some() { self.expected_nodes } else { self.gossip.expect() };
         (expected > 1)
             .then(|| (expected, self.gossip.bootstrap_nodes().map(str::to_owned).collect()))
     }

@@ -115,7 +115,9 @@ fn is_urgent_report_change(before: &NodeReport, after: &NodeReport) -> bool {
     let faults = |of: &NodeReport| (of.behind, of.no_tcp, of.no_udp, of.stalled, of.disk_trouble);
     // WAIT counts fewer replicas while any slot lacks one.
     let lacks_replicas = |of: &NodeReport| of.short > 0;
+    let failing_writes = |of: &NodeReport| (of.read_only > 0, of.is_out_of_memory);
     actionable(before) != actionable(after)
+        || failing_writes(before) != failing_writes(after)
         || faults(before) != faults(after)
         || lacks_replicas(before) != lacks_replicas(after)
 }
@@ -135,6 +137,7 @@ impl Node {
         report.ails = self.should_others_lead();
         report.no_tcp = self.links.tcp_down_peers;
         report.no_udp = self.links.udp_down_peers;
+        report.is_out_of_memory |= self.service.has_recent_oom_error();
         report.stalled = self.links.has_stalled_shard;
         self.add_settings_to_report(&mut report);
         self.update_own_report(|own| *own = report);
@@ -200,6 +203,10 @@ impl Node {
     pub fn node_reports(&self) -> impl Iterator<Item = (NodeId, &NodeReport)> {
         let others = self.reports.by_peer.iter().map(|(node, report)| (*node, report));
         std::iter::once((self.me(), &self.reports.own_report)).chain(others)
+    }
+
+    pub(super) fn own_report(&self) -> &NodeReport {
+        &self.reports.own_report
     }
 
     /// Whether another live member last reported slots to migrate.

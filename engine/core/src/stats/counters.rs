@@ -257,6 +257,12 @@ pub struct SharedCounters {
     pub slots_under_replicated: Gauge,
     /// Slots with a quorum that are followed here, and whose leader is out of reach.
     pub(crate) slots_leaderless: Gauge,
+    /// Slots of `slots_backed` whose writes need a second voter that no node can provide.
+    pub slots_read_only: Gauge,
+    /// 1 if some node is full, and this shard cannot evict for it.
+    pub(crate) is_out_of_memory: Gauge,
+    /// 1 if most slots take no writes through this node. The node writes it.
+    pub(crate) are_most_slots_unwritable: Gauge,
     /// Nodes whose replica of a slot led here is incomplete or out of reach.
     pub followers_behind: PeerList<NodeId>,
     /// For each peer, whether this shard's link is down, and when route digests last arrived.
@@ -288,6 +294,11 @@ impl SharedCounters {
             entries: sizes().map(|size| size.entries).sum(),
             bytes: sizes().map(|size| size.bytes).sum(),
         }
+    }
+
+    /// How many `OOM` errors the clients of these shards have received.
+    pub fn oom_errors(shared: &[Self]) -> u64 {
+        shared.iter().map(|shared| shared.info.errors.out_of_memory.get()).sum()
     }
 
     /// Bytes in these shards that can never be evicted.

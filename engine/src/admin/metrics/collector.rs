@@ -49,6 +49,8 @@ impl NodeCollector {
         let (status, shards) = (self.view.status(), &*self.shard_counters);
         let mut out = Families::default();
         add_node_metrics(&status, &mut out);
+        let help = "1 if the node can serve clients (see /servez), else 0.";
+        out.gauge("piccolo_serving", help).set(self.view.unavailable_because().is_none().into());
         add_command_metrics(shards, &mut out);
         add_keyspace_metrics(shards, &mut out);
         add_connection_metrics(shards, &status, &mut out);
@@ -166,6 +168,8 @@ fn add_keyspace_metrics(shards: &[SharedCounters], out: &mut Families) {
     out.counter("piccolo_expired_keys_total", help).set(sum(shards, |it| &it.expired));
     let help = "Keys evicted from slots that this node leads.";
     out.counter("piccolo_evicted_keys_total", help).set(sum(shards, |it| &it.evicted));
+    let help = "Commands of this node's clients that were refused for lack of memory.";
+    out.counter("piccolo_oom_errors_total", help).set(SharedCounters::oom_errors(shards));
     out.gauge("piccolo_keys", "Keys in slots led here.").set(sum(shards, |it| &it.keys));
     let help = "Memory used by keys, values and hash tables.";
     out.gauge("piccolo_memory_used_bytes", help).set(sum(shards, |it| &it.bytes));
@@ -246,6 +250,8 @@ fn add_slot_metrics(shards: &[SharedCounters], out: &mut Families) {
         .set(sum(shards, |it| &it.slots_waiting));
     let help = "Slots led here that have fewer live replicas than --replicas.";
     out.gauge("piccolo_slots_short_of_copies", help).set(sum(shards, |it| &it.slots_short));
+    let help = "Slots led here whose writes fail because no node can hold a second replica.";
+    out.gauge("piccolo_slots_read_only", help).set(sum(shards, |it| &it.slots_read_only));
     let help = "Slots that have lost their majority, and are not served: see piccolo recover.";
     out.gauge("piccolo_slots_without_majority", help).set(sum(shards, |it| &it.slots_stranded));
     out.gauge(

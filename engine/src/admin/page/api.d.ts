@@ -26,6 +26,7 @@ interface ClusterReply {
   hints?: string[];
   security_warnings: string[];
   locator?: { key_groups: string[]; single_slot_databases: number[] };
+  shared_slot?: { leader: string; keys: number; bytes: number };
   cluster: string | null;
   seen_by: string;
   ring_digest: string;

@@ -174,18 +174,20 @@ function drawList(id, heads, rows) {
   show(id, table(rows.slice(0, LIST_ROWS_SHOWN)), rest.length && more);
 }
 
-// Nodes report only the databases 16 to 31 separately.
+// Nodes report only the single-slot databases separately.
 /** @type {(cluster: ClusterReply) => void} */
-function drawDatabases({ nodes, locator }) {
+function drawDatabases({ nodes, locator, shared_slot: shared }) {
   /** @param {NodeHealth} node */
   const led = ({ name, databases = [] }) => databases.map((database) => ({ ...database, name }));
   const whole = nodes.flatMap(led).sort((one, other) => one.number - other.number);
-  const spread = Math.max(0, sum(nodes, (of) => of.keys) - sum(whole, (of) => of.keys));
+  const inOneSlot = sum(whole, (of) => of.keys) + (shared?.keys ?? 0);
+  const spread = Math.max(0, sum(nodes, (of) => of.keys) - inOneSlot);
   const rows = whole.map((of) => [`${of.number}`, count(of.keys), bytes(of.bytes), of.name]);
   const heads = ["Number", "Keys", "Size", "Led by"];
   const listed = locator?.single_slot_databases.join(", ");
-  const leaders = listed ? `all; one node for ${listed}` : "all";
-  drawList("databases", heads, [["0 to 15", count(spread), "-", leaders], ...rows]);
+  if (shared) rows.unshift([`${listed}`, count(shared.keys), bytes(shared.bytes), shared.leader]);
+  const others = listed ? "Spread" : "0 to 15";
+  drawList("databases", heads, [[others, count(spread), "-", "all"], ...rows]);
 }
 
 /** @type {(seen: Survey) => void} */

@@ -288,3 +288,17 @@ fn a_link_that_is_down_is_named_and_no_restart_is_advised() {
     assert!(text.contains("a link is down between running nodes: anna to ben (TCP);"), "{text}");
     assert!(!text.contains("start ") && !text.contains("wait"), "{text}");
 }
+
+#[test]
+fn keys_that_two_nodes_count_are_not_added() {
+    let mut status = healthy();
+    let state = DiskState::Well;
+    status.disk = Some(DiskStatus { directory: "d".into(), state, log_bytes: 1, free_bytes: 1 });
+    status.members.push(status.members[1].clone());
+    (status.members[2].name, status.members[2].state) = ("cleo".into(), MemberState::Dead);
+    for node in &mut status.nodes {
+        (node.slots_led, node.slots_without_majority, node.keys_without_majority) = (0, 16384, 7);
+    }
+    let text = status_text(status);
+    assert!(text.contains("later writes than the keys on live nodes"), "{text}");
+}

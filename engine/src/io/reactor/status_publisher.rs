@@ -64,6 +64,7 @@ impl StatusPublisher {
         report.load = Some(self.load.measure(now, &self.shard_counters));
         report.loading = is_replaying_wal;
         node.set_report(report);
+        self.view.set_unavailable_because(node.unavailable_because());
     }
 
     /// Replaces the status that the admin port serves.
@@ -95,7 +96,8 @@ impl StatusPublisher {
             differences: node.differences(),
             versions: node.member_versions(),
             locator: node.locator().cloned(),
-            is_electing: node.is_electing(),
+            service: node.service_status(),
+            shared_slot: admin_status::shared_slot(node),
         });
         self.view.publish(status);
     }

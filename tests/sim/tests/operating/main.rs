@@ -6,6 +6,7 @@ mod cuts;
 mod leaving;
 mod log;
 mod members;
+mod signals;
 mod status;
 
 use std::ops::Range;

@@ -31,6 +31,10 @@ const CENSUS_INTERVAL_MIN: Duration = Duration::from_millis(250);
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 struct CensusCounts {
     led_slots_with_quorum: u64,
+    /// Slots led here whose writes wait for a second voter.
+    slots_lacking_second_voter: u64,
+    /// Those of them for which no node is available.
+    read_only_slots: u64,
     /// Slots led here with fewer up-to-date voters than the replication factor.
     slots_lacking_up_to_date_voters: u64,
     /// Slots led here with too few voters that are not behind. An unconfirmed voter still counts.
@@ -94,6 +98,8 @@ impl Census {
         stranded_inactive: &SlotSet,
         has_migrations: bool,
     ) {
+        let is_out_of_memory = slots.is_out_of_memory(&env.context);
+        env.context.own_shared_counters().is_out_of_memory.set(is_out_of_memory.into());
         let mut reachable_nodes: Vec<NodeId> = env.peers.ids().collect();
         reachable_nodes.retain(|node| env.node_availability(*node) != Presence::Away);
         reachable_nodes.push(env.context.me);
@@ -112,7 +118,7 @@ impl Census {
                 .len()
                 .min(begin + slots.local_slots.len().div_ceil(PARTS_PER_SCAN));
             for slot_index in begin..end {
-                self.count_replicas(slots, &env.context, slot_index, &reachable_nodes);
+                self.count_replicas(slots, env, slot_index, &reachable_nodes);
                 let slot = slots.slot_at(slot_index);
                 if let Some(inactive) =
                     slots.inactive_replica(slot).filter(|_| stranded_inactive.contains(slot))
@@ -141,6 +147,9 @@ impl Census {
         // A replica that catches up or finds its leader sets no mark.
         self.is_stale |=
             !is_published || counts.slots_with_follower_catching_up + counts.leaderless_slots > 0;
+        // Nor does a member that becomes available as a voter.
+        self.is_stale |= counts.slots_lacking_second_voter > 0;
+        shared.slots_read_only.set(counts.read_only_slots);
         shared.slots_under_replicated.set(counts.under_replicated_slots);
         shared.slots_leaderless.set(counts.leaderless_slots);
         shared.slots_backed.set(counts.led_slots_with_quorum);
@@ -154,10 +163,11 @@ impl Census {
     fn count_replicas(
         &mut self,
         slots: &Replicas,
-        context: &Context,
+        env: &ShardEnv,
         slot_index: usize,
         reachable_nodes: &[NodeId],
     ) {
+        let context = &env.context;
         let (slot, group) =
             (slots.slot_at(slot_index), slots.local_slots[slot_index].group.as_deref());
         let is_reachable = |node: NodeId| reachable_nodes.binary_search(&node).is_ok();
@@ -166,6 +176,10 @@ impl Census {
         if let Some(group) = group.filter(|group| has_quorum && group.is_leader()) {
             let replicas = self.followers.count_replicas(group, &is_reachable);
             counts.led_slots_with_quorum += 1;
+            if !group.takes_writes() {
+                counts.slots_lacking_second_voter += 1;
+                counts.read_only_slots += u64::from(!slots.may_get_second_voter(env, slot));
+            }
             counts.slots_lacking_up_to_date_voters +=
                 u64::from(replicas.up_to_date_voter_count < placement.replicas());
             counts.under_replicated_slots +=

@@ -60,6 +60,12 @@ pub(crate) enum ClusterError {
          Nothing was changed; try again."
     )]
     NotServed(Slot),
+    /// A write has waited for a second voter for as long as it could.
+    #[error(
+        "CLUSTERDOWN slot {0} has only one replica, and a write needs two. Nothing was changed; \
+         see `piccolo status`."
+    )]
+    NoSecondVoter(Slot),
     /// The node that has sent a blocking pop has stopped, and might never deliver the elements.
     #[error("CLUSTERDOWN this node is stopping. Nothing was changed; connect to another node.")]
     NodeStopped,

@@ -89,7 +89,7 @@ impl<O: Observer> Replicas<O> {
     /// joining node is not on the ring yet, but will be as soon as all slots have leaders. This
     /// checks gossip as well as the links: a node that froze before its first heartbeat never
     /// counts as silent.
-    fn may_get_second_voter(&self, env: &ShardEnv, slot: Slot) -> bool {
+    pub(crate) fn may_get_second_voter(&self, env: &ShardEnv, slot: Slot) -> bool {
         let owners = self.target_replica_nodes(env, slot);
         env.context.members.nodes.iter().any(|node| {
             let is_owner = node.state == State::Alive && owners.contains(&node.id);

@@ -33,6 +33,8 @@ const UNKNOWN_NAME_ERROR: &str = "ERR No such master with that name. SENTINEL MA
     names, and --sentinel-name sets them.";
 const NO_MASTER_ERROR: &str = "NOQUORUM this node reaches no quorum, or no node that stays in the \
     cluster: ask another node";
+const UNWRITABLE_ERROR: &str = "NOQUORUM most slots take no writes through this node: see \
+    `piccolo status`";
 
 impl ServerCommandCall<'_> {
     /// Answers ROLE or a subcommand of SENTINEL.
@@ -89,6 +91,7 @@ fn write_reply(
     use SentinelCommand as C;
     let names = &view.context.settings.sentinel_names;
     let name = names.iter().find(|name| args.iter().nth(2) == Some(name.as_bytes()));
+    let is_unwritable = view.context.own_shared_counters().are_most_slots_unwritable.get() > 0;
     match (which, name, view.master) {
         (C::Role, ..) if view.is_at_sentinel_port => {
             reply.array(2);
@@ -119,6 +122,7 @@ fn write_reply(
         (C::MasterAddress, _, None) => reply.null_array(),
         (C::Master, _, None) => reply.error(NO_MASTER_ERROR),
         (C::CheckQuorum, ..) if !view.is_usable => reply.error(NO_MASTER_ERROR),
+        (C::CheckQuorum, ..) if is_unwritable => reply.error(UNWRITABLE_ERROR),
         (C::MasterAddress, _, Some(master)) => {
             reply.array(2);
             reply.bulk(view.context.client_host(master).as_bytes());

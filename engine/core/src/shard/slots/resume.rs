@@ -84,7 +84,13 @@ impl Slots {
         }
         let Some(held) = self.local_slots[slot_index].take_held_request() else { return false };
         if held.is_overdue(env.context.now.moment) {
-            env.refuse(held.requester, ClusterError::NotServed(self.slot_at(slot_index)));
+            let (slot, work) = (self.slot_at(slot_index), held.as_slot_work_request());
+            let error = if serves && self.local_slots[slot_index].needs_second_voter_for(&work) {
+                ClusterError::NoSecondVoter(slot)
+            } else {
+                ClusterError::NotServed(slot)
+            };
+            env.refuse(held.requester, error);
         } else if serves && held.is_marked {
             let work = held.as_slot_work_request();
             self.execute_with_subscriber_counts(env, slot_index, &work, held.requester);

@@ -167,7 +167,7 @@ impl<O: Observer> Replicas<O> {
         args: &Args<'_>,
     ) -> bool {
         // With eviction, the leader frees memory when it executes the command.
-        if !command.needs_memory() || self.can_free_memory(context) || !is_any_node_full(context) {
+        if !command.needs_memory() || !self.is_out_of_memory(context) {
             return false;
         }
         let mut keys = command.keys(args).map(|index| context.locator.spread_slot(args.get(index)));
@@ -184,8 +184,7 @@ impl<O: Observer> Replicas<O> {
         mut commands: impl Iterator<Item = (&'a Command, Option<Slot>, &'a [u8])> + Clone,
     ) -> Option<&'static str> {
         let of_disk = commands.clone().find_map(|it| self.disk_fault_error_for(context, it.0));
-        let lacks_memory = !self.can_free_memory(context)
-            && is_any_node_full(context)
+        let lacks_memory = self.is_out_of_memory(context)
             && commands.any(|(command, slot, body)| {
                 with_args(body, |args| self.lacks_memory_for(context, command, slot, args))
                     == Some(true)
@@ -204,6 +203,11 @@ impl<O: Observer> Replicas<O> {
                 .fault_refusing_command(command)?
                 .text(),
         )
+    }
+
+    /// Whether some node is full and eviction cannot help, so that writes to its slots are refused.
+    pub(crate) fn is_out_of_memory(&self, context: &Context) -> bool {
+        !self.can_free_memory(context) && is_any_node_full(context)
     }
 
     /// Whether the policy evicts, and this shard, a sibling or other leaders may still find

@@ -1,0 +1,84 @@
+//! The service that clients get: whether a node can serve them, and which writes fail.
+
+use piccolo_text::plural::{abridged, count_phrase, join_names};
+use serde::{Deserialize, Serialize};
+
+use crate::verdict::{Finding, Grade, Verdict};
+
+/// The path of the probe that returns 200 while the node can serve clients.
+pub const SERVING_PROBE_PATH: &str = "/servez";
+
+/// Why clients should use another node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Unavailable {
+    /// The node replays its WAL.
+    Replaying,
+    /// It is in no cluster.
+    NoCluster,
+    /// It is leaving or stopping.
+    Leaving,
+    /// One of its shards does not run.
+    Stalled,
+    /// Most slots take no writes through it.
+    Slots,
+    /// Its users may be outdated, so it admits no commands.
+    Users,
+}
+
+impl Unavailable {
+    /// The reason in words.
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Replaying => "this node is replaying its WAL",
+            Self::NoCluster => "this node has found no cluster yet",
+            Self::Leaving => "this node is leaving or stopping",
+            Self::Stalled => "a shard has not run for seconds: see `SLOWLOG GET` and the load",
+            Self::Slots => "most slots take no writes through this node: see `piccolo status`",
+            Self::Users => "this node cannot confirm its users with a majority of the members",
+        }
+    }
+}
+
+/// What the counts of led slots do not show. All is zero in the reply of an older node.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct ServiceStatus {
+    /// Slots whose writes fail because no node can hold a second replica.
+    pub slots_read_only: u32,
+    /// Names of the nodes that refuse writes with `OOM`. Another node may be the full one.
+    pub out_of_memory: Vec<String>,
+    /// A majority of disks has just returned, so the counts of slots without a quorum are stale.
+    pub is_electing: bool,
+}
+
+impl Verdict {
+    /// Adds failing writes as the first `Degraded` findings. During the elections after an outage,
+    /// replaces the advice to start more nodes.
+    #[must_use]
+    pub fn with_service(mut self, service: &ServiceStatus) -> Self {
+        let outages = self.findings.partition_point(|finding| finding.state == Grade::Down);
+        if service.is_electing && outages > 0 {
+            self.findings[0].text = "some slots are not served yet: a majority of the disks is \
+                                     back, so wait up to about 15 s"
+                .into();
+        }
+        let read_only = (service.slots_read_only > 0).then(|| {
+            let slots = count_phrase(service.slots_read_only as usize, "slot", "slots");
+            format!("writes to {slots} fail for lack of a second replica: start or add a node")
+        });
+        let out_of_memory = (!service.out_of_memory.is_empty()).then(|| {
+            format!(
+                "writes fail with OOM at {}: raise --max-memory of the fullest node, delete keys, \
+                 or give every node --evict allkeys-lru",
+                join_names(&abridged(&service.out_of_memory))
+            )
+        });
+        for text in [out_of_memory, read_only].into_iter().flatten() {
+            self.findings.insert(outages, Finding { state: Grade::Degraded, text });
+            self.state = self.state.max(Grade::Degraded);
+        }
+        self
+    }
+}
