@@ -52,6 +52,7 @@ pub enum Command {
     #[command(arg = dev::tls_flag())]
     Dev(dev::DevFlags),
     /// Show the cluster's health (OK, DEGRADED or DOWN), and what to do first
+    #[command(args = piccolo_cli::status::added_arguments())]
     Status(StatusFlags),
     /// Watch the throughput, latency, memory and connections of each node
     Top(TopFlags),

@@ -1,7 +1,7 @@
 //! What a node leaves unprotected, as warnings for the log and for `piccolo status`.
 
 use piccolo_schema::features::{ACCEPTS_CLEAR_TEXT, ENCRYPTED_GOSSIP, HAS_USER_TABLE, USERS};
-use piccolo_text::plural::names_phrase;
+use piccolo_text::plural::{abridged, names_phrase};
 use piccolo_tls::{AuthClients, CertificateUser, Mode};
 
 use crate::config::{AddedSettings, Config};
@@ -74,7 +74,7 @@ impl Exposure {
             let names: Vec<_> =
                 peers.filter(|peer| applies(peer.features)).map(|peer| peer.name.into()).collect();
             (!names.is_empty())
-                .then(|| format!("{} {text}", names_phrase(&names, singular, plural)))
+                .then(|| format!("{} {text}", names_phrase(&abridged(&names), singular, plural)))
         };
         let warnings = [
             warning(

@@ -64,7 +64,12 @@ fn main() -> ExitCode {
             return run_dev_cluster(flags, matches.get_flag(dev::TLS_FLAG), &mut out);
         }
         Command::Status(flags) => {
-            match piccolo_cli::status::run(&flags, terminal::is_colored(), &mut out) {
+            match piccolo_cli::status::run_with_added(
+                &flags,
+                &matches,
+                terminal::is_colored(),
+                &mut out,
+            ) {
                 Ok(code) => return ExitCode::from(code),
                 Err(error) => Err(error),
             }

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::verdict::{Finding, Grade, Verdict};
+use crate::verdict::{Finding, Grade, Verdict, first_few};
 
 /// A node that does not get the name of a durable voter.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -35,7 +35,8 @@ impl Verdict {
             self.findings = vec![finding(Grade::Down, own)];
         } else if !nodes.is_empty() {
             let at = self.findings.partition_point(|finding| finding.state == Grade::Down);
-            self.findings.splice(at..at, nodes.iter().map(|node| finding(Grade::Degraded, node)));
+            let findings = nodes.iter().map(|node| finding(Grade::Degraded, node));
+            self.findings.splice(at..at, first_few(findings, "are refused their names"));
             self.state = self.state.max(Grade::Degraded);
         }
         self

@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 
 use piccolo_schema::ids::Slot;
-use piccolo_text::plural::{count_phrase, join_names, names_phrase};
+use piccolo_text::plural::{abridged, count_phrase, join_names, names_phrase};
 use piccolo_text::shell::quoted;
 use serde::Serialize;
 
@@ -21,6 +21,9 @@ const SLOTS_EXCUSED_BY_MIGRATION_MAX: u32 = 128;
 
 /// Maximum number of links that one finding names.
 const LINKS_PER_FINDING_MAX: usize = 8;
+
+/// Maximum number of findings of one kind, and of commands in one finding.
+const REPETITIONS_MAX: usize = 3;
 
 /// The severity of a finding.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -70,11 +73,20 @@ impl Verdict {
         let mut findings = Vec::from_iter(outage_finding);
         findings.extend(describe_down_links(cluster).map(|text| Grade::Degraded.finding(text)));
         findings.extend(seed_in_other_cluster_finding(cluster));
-        findings.extend(cluster.nodes.iter().filter_map(disk_finding));
-        findings.extend(cluster.nodes.iter().filter_map(stalled_shard_finding));
+        findings.extend(first_few(
+            cluster.nodes.iter().filter_map(disk_finding),
+            "have a disk fault or replay their WAL",
+        ));
+        findings.extend(first_few(
+            cluster.nodes.iter().filter_map(stalled_shard_finding),
+            "have a stalled shard",
+        ));
         findings.extend(mixed_persistence_finding(cluster));
         findings.extend(absent_member_findings(cluster, members));
-        findings.extend(cluster.nodes.iter().filter_map(memory_finding));
+        findings.extend(first_few(
+            cluster.nodes.iter().filter_map(memory_finding),
+            "are low on memory",
+        ));
         let caches = cluster.nodes.iter().filter(|node| node.evicts);
         findings
             .extend(caches.flat_map(|node| &node.databases).filter_map(database_capacity_finding));
@@ -92,7 +104,8 @@ impl Verdict {
     /// Adds a finding for each wrong clock.
     #[must_use]
     pub fn with_wrong_clocks(mut self, clocks: &[WrongClock]) -> Self {
-        self.findings.extend(clocks.iter().map(|clock| Grade::Degraded.finding(clock.to_string())));
+        let findings = clocks.iter().map(|clock| Grade::Degraded.finding(clock.to_string()));
+        self.findings.extend(first_few(findings, "have a wrong clock"));
         Self::from_findings(self.findings)
     }
 
@@ -100,6 +113,16 @@ impl Verdict {
         findings.sort_by_key(|finding| Reverse(finding.state));
         Self { state: findings.first().map_or(Grade::Ok, |worst| worst.state), findings }
     }
+}
+
+/// Replaces the end of a long list of `Degraded` findings, one for each node, with a count.
+pub(crate) fn first_few(findings: impl Iterator<Item = Finding>, predicate: &str) -> Vec<Finding> {
+    let mut findings: Vec<_> = findings.collect();
+    if findings.len() > REPETITIONS_MAX {
+        let omitted = findings.drain(REPETITIONS_MAX - 1..).count();
+        findings.push(Grade::Degraded.finding(format!("{omitted} more nodes {predicate}")));
+    }
+    findings
 }
 
 fn format_n_slots_have(count: u32) -> String {
@@ -150,7 +173,11 @@ fn describe_why_no_cluster_yet(cluster: &ClusterReply, members: &[MemberStatus])
     } else if cluster.disk.as_ref().is_some_and(|disk| disk.log_bytes > 0) {
         "is looking for the members listed in its data directory: wait".to_owned()
     } else if let Some(BootstrapStatus { expected, found }) = &cluster.founding {
-        let found = if found.is_empty() { "no other node".to_owned() } else { join_names(found) };
+        let found = if found.is_empty() {
+            "no other node".to_owned()
+        } else {
+            join_names(&abridged(found))
+        };
         format!(
             "has found no cluster: bootstrap needs {expected} nodes (--expect), and it sees \
              {found}; start the others, or check its log if they are running"
@@ -182,7 +209,7 @@ fn describe_slots_awaiting_members(cluster: &ClusterReply, members: &[MemberStat
     format!(
         "{} for {}, which may have later writes than the {keys} on live nodes: {}",
         count_phrase(lost, "slot waits", "slots wait"),
-        join_names(&absent_members),
+        join_names(&abridged(&absent_members)),
         outage_advice(cluster, members)
     )
 }
@@ -204,7 +231,8 @@ fn outage_advice(cluster: &ClusterReply, members: &[MemberStatus]) -> String {
         return "service resumes within about 15 s if all nodes run under their old names"
             .to_owned();
     }
-    let subject = names_phrase(&absent_members, "again under its name", "again under their names");
+    let subject =
+        names_phrase(&abridged(&absent_members), "again under its name", "again under their names");
     let is_outnumbered = 2 * absent_members.len() > count_members_not_left(members);
     let doubt = if is_outnumbered {
         " (if they are running, this node is partitioned: query them instead)"
@@ -294,18 +322,18 @@ fn absent_member_findings(cluster: &ClusterReply, members: &[MemberStatus]) -> V
     if !dead.is_empty() && is_served {
         findings.push(format!(
             "{} again under the same name, or remove it with {}",
-            names_phrase(&dead, "is dead: start it", "are dead: start each"),
+            names_phrase(&abridged(&dead), "is dead: start it", "are dead: start each"),
             format_piccolo_remove_commands(&dead)
         ));
     }
     if !silent.is_empty() {
-        let subject = names_phrase(&silent, "does not answer", "do not answer");
+        let subject = names_phrase(&abridged(&silent), "does not answer", "do not answer");
         findings.push(format!("{subject}: failure detection takes up to about 25 s"));
     }
     // If no slot lacks a replica, the stopped node has given its slots away.
     if !stopped.is_empty() && cluster.slots_short_of_copies > 0 && is_served {
         findings.push(names_phrase(
-            &stopped,
+            &abridged(&stopped),
             "is stopped: start it again",
             "are stopped: start them again",
         ));
@@ -315,6 +343,9 @@ fn absent_member_findings(cluster: &ClusterReply, members: &[MemberStatus]) -> V
 
 /// The commands that remove these members.
 fn format_piccolo_remove_commands(names: &[String]) -> String {
+    if names.len() > REPETITIONS_MAX {
+        return "`piccolo remove NAME`".into();
+    }
     let commands: Vec<_> =
         names.iter().map(|name| format!("`piccolo remove {}`", quoted(name))).collect();
     join_names(&commands)
@@ -324,8 +355,10 @@ fn format_piccolo_remove_commands(names: &[String]) -> String {
 fn long_stopped_members_finding(past_grace: &[MemberStatus]) -> Option<Finding> {
     (!past_grace.is_empty()).then(|| {
         let names = MemberState::Stopped.names_of_members_in_state(past_grace);
-        let (subject, remove_commands) =
-            (names_phrase(&names, "has", "have"), format_piccolo_remove_commands(&names));
+        let (subject, remove_commands) = (
+            names_phrase(&abridged(&names), "has", "have"),
+            format_piccolo_remove_commands(&names),
+        );
         Grade::Ok.finding(format!(
             "{subject} been stopped for longer than --down-grace: clean up the member list with \
              {remove_commands}"
@@ -338,7 +371,7 @@ fn mixed_persistence_finding(cluster: &ClusterReply) -> Option<Finding> {
     let without = cluster.nodes.iter().filter(|node| !node.has_data_dir);
     let names: Vec<String> = without.map(|node| node.name.clone()).collect();
     (1..cluster.nodes.len()).contains(&names.len()).then(|| {
-        let subject = names_phrase(&names, "has", "have");
+        let subject = names_phrase(&abridged(&names), "has", "have");
         Grade::Degraded.finding(format!(
             "{subject} no --data-dir, so an outage may lose writes: give every node one"
         ))
@@ -433,7 +466,7 @@ fn replicas(cluster: &ClusterReply, members: &[MemberStatus]) -> Option<Finding>
         nodes if nodes < replicas as usize => {
             format!(
                 "more are created once {} back, or others join",
-                names_phrase(&stopped, "is", "are")
+                names_phrase(&abridged(&stopped), "is", "are")
             )
         }
         _ if cluster.moves.total.slots_left > 0 => "more are being created".into(),
@@ -442,7 +475,7 @@ fn replicas(cluster: &ClusterReply, members: &[MemberStatus]) -> Option<Finding>
         }
         // Replicas are not recreated elsewhere during a restart.
         _ => {
-            let subject = names_phrase(&absent_members, "is", "are");
+            let subject = names_phrase(&abridged(&absent_members), "is", "are");
             format!("more are created once {subject} back, or after --down-grace (default 30 s)")
         }
     };
@@ -474,7 +507,7 @@ fn readiness_findings(cluster: &ClusterReply) -> Vec<Finding> {
     let waiting = cluster.nodes.iter().filter(|node| !node.ready && node.name != cluster.seen_by);
     let waiting: Vec<String> = waiting.map(|node| node.name.clone()).collect();
     if !waiting.is_empty() {
-        let names = names_phrase(&waiting, "is not ready", "are not ready");
+        let names = names_phrase(&abridged(&waiting), "is not ready", "are not ready");
         let moves = cluster.moves.paused || cluster.moves.total.slots_left > 0;
         let why =
             if moves { "rebalancing has not finished" } else { "see /readyz on the admin port" };

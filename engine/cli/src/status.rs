@@ -1,9 +1,11 @@
 //! `piccolo status`: the cluster's health on one screen.
 
+mod summary;
+
 use std::collections::BTreeMap;
 use std::io::Write;
 
-use clap::Args;
+use clap::{Arg, ArgAction, ArgMatches, Args};
 use piccolo_admin_api::health::ClusterReply;
 use piccolo_admin_api::status::{MemberState, MemberStatus, NodeHealth};
 use piccolo_admin_api::verdict::Grade;
@@ -16,6 +18,8 @@ use super::output::{Table, bytes, write_json};
 use super::overview::ClusterOverview;
 use super::{Output, QueryFlags};
 
+const ALL_FLAG: &str = "all";
+
 /// The flags of `piccolo status`.
 #[derive(Args, Debug, Clone)]
 pub struct StatusFlags {
@@ -27,16 +31,45 @@ pub struct StatusFlags {
     pub check: bool,
 }
 
+/// The flags beyond those of [`StatusFlags`].
+pub fn added_arguments() -> Vec<Arg> {
+    let flag = |name: &'static str| Arg::new(name).long(name).action(ArgAction::SetTrue);
+    vec![flag(ALL_FLAG).help("List every member, also of a large cluster")]
+}
+
+/// As [`run`], with the `matches` of a command that has the [`added_arguments`].
+///
+/// # Errors
+///
+/// As [`run`].
+pub fn run_with_added(
+    flags: &StatusFlags,
+    matches: &ArgMatches,
+    colored: bool,
+    out: &mut dyn Write,
+) -> Result<u8, CliError> {
+    print_status(flags, matches.get_flag(ALL_FLAG), colored, out)
+}
+
 /// Queries a node, prints the status, and returns the exit code.
 ///
 /// # Errors
 ///
 /// If a request fails, or the output cannot be written.
 pub fn run(flags: &StatusFlags, colored: bool, out: &mut dyn Write) -> Result<u8, CliError> {
+    print_status(flags, false, colored, out)
+}
+
+fn print_status(
+    flags: &StatusFlags,
+    lists_all: bool,
+    colored: bool,
+    out: &mut dyn Write,
+) -> Result<u8, CliError> {
     let overview = ClusterOverview::fetch(&flags.ask)?;
     let written = match flags.ask.output {
         Output::Json => write_json(out, &overview),
-        Output::Table => draw(&overview, colored, out).map_err(CliError::Output),
+        Output::Table => draw(&overview, lists_all, colored, out).map_err(CliError::Output),
     };
     // A closed pipe must not hide the exit code of `--check`.
     match overview.verdict.state {
@@ -47,7 +80,12 @@ pub fn run(flags: &StatusFlags, colored: bool, out: &mut dyn Write) -> Result<u8
 }
 
 /// Prints the whole status: the grade, a summary, and the tables of members and databases.
-fn draw(overview: &ClusterOverview, colored: bool, out: &mut dyn Write) -> std::io::Result<()> {
+fn draw(
+    overview: &ClusterOverview,
+    lists_all: bool,
+    colored: bool,
+    out: &mut dyn Write,
+) -> std::io::Result<()> {
     let cluster = &overview.cluster;
     writeln!(out, "{}", overview.format_grade_and_findings(colored))?;
     for warning in &overview.security_warnings {
@@ -77,10 +115,15 @@ fn draw(overview: &ClusterOverview, colored: bool, out: &mut dyn Write) -> std::
     }
     writeln!(out, "moves    {}\n", describe_progress(&cluster.moves))?;
     let mut table = Table::new(&["NODE", "STATE", "READY", "SLOTS LED", "KEYS", "MEMORY", "LIMIT"]);
-    for (member, node) in overview.members_with_health() {
+    let mut members = overview.members_with_health().collect();
+    let omitted = if lists_all { 0 } else { summary::select(&mut members) };
+    for (member, node) in members {
         table.row(member_table_row(member, node));
     }
     table.write(out)?;
+    if omitted > 0 {
+        summary::draw(omitted, &cluster.nodes, out)?;
+    }
     draw_databases(overview, out)
 }
 

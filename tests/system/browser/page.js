@@ -115,6 +115,24 @@ async function keepsColoursWhenAMemberIsAdded(page) {
   await tab.close();
 }
 
+async function listsTheProblemsOfAHundredMembersFirst(page) {
+  const tab = await page.context().newPage();
+  await tab.route("**/v1/cluster/members", async (route) => {
+    const members = await (await route.fetch()).json();
+    const dead = (_, number) => ({ ...members[0], name: `other-${number}`, state: "dead" });
+    await route.fulfill({ json: [...members, ...Array.from({ length: 97 }, dead)] });
+  });
+  await tab.goto(url(2));
+  await sees(tab, "#summary", "3 alive, 97 dead");
+  const rows = tab.locator("#members tbody tr");
+  assert.equal(await rows.count(), 10);
+  assert.match(await rows.first().innerText(), /other-0/);
+  await press(tab, "Show all 100");
+  await sees(tab, "#members", "node-3");
+  await tab.unrouteAll({ behavior: "ignoreErrors" });
+  await tab.close();
+}
+
 async function findsKeysAndShowsThemAsText(page) {
   for (const key of ["<img src=x> & 100% +\u00e9#", "user:1000"]) {
     await type(page, "Where is this key?", key);
@@ -134,7 +152,7 @@ async function showsSlowCommandsWithoutTheirWords(page) {
 // Node 2 gets the commands, so the page of node 1 depends on its report.
 async function showsHitsErrorsAndHotKeysAsText(page) {
   const repeat = (times, ...words) => run("redis-cli", "-p", port(2), "-r", times, ...words);
-  await sees(page, "#hits", "all nodes 100.0%");
+  await sees(page, "#hits", "all nodes: 100.0%");
   await sees(page, "#evictions", /started: 0$/);
   repeat(7, "incrby", "k", "no number");
   await sees(page, "#errors", /started: [1-9]/);
@@ -219,6 +237,7 @@ const STEPS = [
   showsThreeMembersAndTheirLoad,
   showsNoRateOfANodeWithoutClients,
   keepsColoursWhenAMemberIsAdded,
+  listsTheProblemsOfAHundredMembersFirst,
   findsKeysAndShowsThemAsText,
   showsSlowCommandsWithoutTheirWords,
   showsHitsErrorsAndHotKeysAsText,

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use piccolo_gossip::{Member, State};
 use piccolo_schema::time::Moment;
-use piccolo_text::plural::{count_phrase, join_names, names_phrase};
+use piccolo_text::plural::{abridged, count_phrase, join_names, names_phrase};
 
 use super::{Node, NodeAction, Observed, TICK_INTERVAL, advice};
 use crate::shard::PollMode;
@@ -116,7 +116,10 @@ impl Node {
         let leaders: Vec<String> =
             self.members().filter(leads_ahead).map(|member| member.name.clone()).collect();
         if !leaders.is_empty() {
-            return Some(format!("replicas here are still behind {}", join_names(&leaders)));
+            return Some(format!(
+                "replicas here are still behind {}",
+                join_names(&abridged(&leaders))
+            ));
         }
         self.leaderless_since
             .filter(|since| self.last_tick.since(*since) >= LEADERLESS_TIME_MAX)
@@ -152,9 +155,15 @@ impl Node {
             (missing, _) if !missing.is_empty() && self.is_electing() => {
                 Some("a majority of the disks is back, and elects leaders: wait".into())
             }
-            (missing, _) if !missing.is_empty() => Some(advice::awaited_members_warning(&missing)),
+            (missing, _) if !missing.is_empty() => {
+                Some(advice::awaited_members_warning(&abridged(&missing)))
+            }
             (_, replaying) => (!replaying.is_empty()).then(|| {
-                names_phrase(&replaying, "replays its WAL: wait", "replay their WALs: wait")
+                names_phrase(
+                    &abridged(&replaying),
+                    "replays its WAL: wait",
+                    "replay their WALs: wait",
+                )
             }),
         }
     }

@@ -65,6 +65,10 @@ interface MovesReply {
 
 interface NodeHealth {
   name: string;
+  ready: boolean;
+  loading: boolean;
+  stalled: boolean;
+  disk_trouble: DiskState | null;
   keys: number;
   memory_used_bytes: number;
   /** 0 for no limit. */

@@ -10,7 +10,7 @@ const HISTORY_MILLIS = 300_000;
 
 // The latest replies, the load history, the selected member, and the key that was looked up.
 /** @type {PageState} */
-const page = { seen: null, samples: [], chosen: null, located: null };
+const page = { seen: null, samples: [], chosen: null, listsAll: false, located: null };
 
 class HttpError extends Error {
   /**
@@ -85,7 +85,7 @@ function draw() {
   drawLoad(seen, samples);
   drawActivity(seen.activity, samples);
   drawHotKeys(seen.activity);
-  drawMembers(seen, chosen);
+  drawMembers(seen, chosen, page.listsAll);
   drawRing(seen, chosen, located);
   drawLocated(seen, located);
   drawMoves(seen.cluster.moves);
@@ -174,6 +174,11 @@ byId("pause").onclick = () => {
     : ["Pause", "Slot migrations pause in the whole cluster, except where keys could be lost."];
   const path = paused ? "cluster/moves/resume" : "cluster/moves/pause";
   confirmChange(`${verb} rebalancing`, consequence, "POST", path);
+};
+
+byId("everyone").onclick = () => {
+  page.listsAll = !page.listsAll;
+  draw();
 };
 
 byId("members").onclick = ({ target }) => {

@@ -12,6 +12,7 @@ interface Elements extends Record<PlainId, HTMLElement> {
 }
 
 type PlainId =
+  | "everyone" | "summary"
   | "asked" | "cluster" | "consequence" | "databases" | "disk" | "events" | "failure" | "findings"
   | "latency" | "located" | "members" | "moves" | "no" | "origin" | "pause" | "rate" | "refusal"
   | "slowlog" | "state" | "totals" | "verdict" | "yes" | "errors" | "evictions" | "hits" | "hot";
@@ -54,5 +55,7 @@ interface PageState {
   seen: Survey | null;
   samples: Sample[];
   chosen: string | null;
+  /** Whether a large cluster lists all its members. */
+  listsAll: boolean;
   located: Located | null;
 }

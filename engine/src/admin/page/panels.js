@@ -6,6 +6,8 @@
    drawLocated, drawMembers, drawMoves, drawRing, drawVerdict, hitRatio */
 
 const LIST_ROWS_SHOWN = 6;
+// A cluster with more members than the first number lists only as many as the second.
+const [MEMBERS_LISTED_MAX, MEMBERS_SELECTED] = [16, 10];
 // Color is never the only cue: each has a symbol and a word.
 const SIGNS = { good: "\u25cf", warn: "\u25b2", bad: "\u2715" };
 /** @type {Partial<Record<State, keyof typeof SIGNS>>} */
@@ -49,7 +51,7 @@ function drawLoad({ cluster: { nodes, copies, moves }, members }, samples) {
     "Target replicas": count(copies),
   };
   show("totals", Object.entries(totals).map((one) => html("div", { class: "card" }, fact(one))));
-  show("rate", chart(samples, { rate: "\u2014 all nodes" }, count));
+  show("rate", chart(samples, { rate: "\u2014 all nodes:" }, count));
   /** @type {(micros: number) => string} */
   const orIdle = (micros) => (micros ? latency(micros) : "idle");
   show("latency", chart(samples, { p99: "\u2014 p99", p50: "\u00b7\u00b7\u00b7 p50" }, orIdle));
@@ -60,7 +62,8 @@ const hitRatio = ({ hits, misses }) => hits / (hits + misses);
 
 /** @type {(activity: ActivityReply, samples: Sample[]) => void} */
 function drawActivity({ total, missing }, samples) {
-  const label = missing.length ? `\u2014 without ${missing.join(", ")}:` : "\u2014 all nodes";
+  const absent = missing.length > 3 ? `${missing.length} nodes` : missing.join(", ");
+  const label = absent ? `\u2014 without ${absent}:` : "\u2014 all nodes:";
   /** @type {(id: keyof Elements & Series, format: typeof count, overall: number) => void} */
   const panel = (id, format, overall) => {
     const note = html("div", { class: "soft" }, `Since the nodes started: ${format(overall)}`);
@@ -86,8 +89,35 @@ function drawHotKeys({ hot_keys, hot_keys_hidden_because: reason }) {
   drawList("hot", ["Share", "Accesses", "Key"], hot_keys.map(row));
 }
 
-/** @type {(seen: Survey, chosen: string | null) => void} */
-function drawMembers({ cluster, members, present, next }, chosen) {
+// Members of equal rank keep their order, so that rows do not move with every refresh.
+/** @type {(members: MemberStatus[], nodes: NodeHealth[]) => MemberStatus[]} */
+function problemsFirst(members, nodes) {
+  const byName = new Map(nodes.map((node) => [node.name, node]));
+  /** @type {(member: MemberStatus) => number} */
+  const rank = ({ name, state }) => {
+    const node = byName.get(name);
+    if (!node) return 0;
+    const hasFault = node.stalled || node.loading || node.disk_trouble;
+    const isFull = node.memory_used_bytes >= 0.9 * (node.memory_limit_bytes || Infinity);
+    return 1 + [hasFault, state !== "alive", !node.ready, isFull, true].findIndex(Boolean);
+  };
+  return [...members].sort((one, other) => rank(one) - rank(other));
+}
+
+/** @type {(members: MemberStatus[], nodes: NodeHealth[]) => string} */
+function summarize(members, nodes) {
+  const states = [...new Set(members.map(({ state }) => state))].sort()
+    .map((state) => `${members.filter((of) => of.state === state).length} ${state}`);
+  /** @type {(values: number[], format: typeof count) => string} */
+  const range = (values, format) =>
+    `${format(Math.min(...values))} to ${format(Math.max(...values))}`;
+  const keys = range(nodes.map((node) => node.keys), count);
+  const memory = range(nodes.map((node) => node.memory_used_bytes), bytes);
+  return `${states.join(", ")}. Per node: ${keys} keys, ${memory}. Problems come first.`;
+}
+
+/** @type {(seen: Survey, chosen: string | null, listsAll: boolean) => void} */
+function drawMembers({ cluster, members, present, next }, chosen, listsAll) {
   /** @param {MemberStatus} member */
   const row = (member) => {
     const node = cluster.nodes.find(({ name }) => name === member.name);
@@ -97,7 +127,14 @@ function drawMembers({ cluster, members, present, next }, chosen) {
     return [nameCell(member, chosen), stateCell(member), share, ...(node ? nodeCells(node) : [])];
   };
   const heads = ["Node", "State", "Share", "Keys", "Memory", "Client ops/s", "p99", "Clients"];
-  show("members", tableParts(heads, members.map(row)));
+  const isLarge = members.length > MEMBERS_LISTED_MAX;
+  /** @type {(member: MemberStatus, at: number) => boolean} */
+  const isListed = ({ name }, at) => listsAll || at < MEMBERS_SELECTED || name === chosen;
+  const listed = isLarge ? problemsFirst(members, cluster.nodes).filter(isListed) : members;
+  show("members", tableParts(heads, listed.map(row)));
+  show("summary", isLarge && summarize(members, cluster.nodes));
+  show("everyone", listsAll ? "Show fewer" : `Show all ${members.length}`);
+  byId("everyone").hidden = !isLarge;
 }
 
 /** @type {(member: MemberStatus, chosen: string | null) => Child[]} */

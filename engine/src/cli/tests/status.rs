@@ -302,3 +302,23 @@ fn keys_that_two_nodes_count_are_not_added() {
     let text = status_text(status);
     assert!(text.contains("later writes than the keys on live nodes"), "{text}");
 }
+
+#[test]
+fn a_hundred_nodes_fit_on_one_screen_with_problems_first() {
+    let mut status = healthy();
+    for number in 2..100 {
+        let (mut member, mut node) = (status.members[0].clone(), status.nodes[0].clone());
+        (member.name, node.name) = (format!("db{number}"), format!("db{number}"));
+        member.state = if number < 92 { MemberState::Alive } else { MemberState::Dead };
+        (node.ready, node.stalled, node.memory_limit_bytes) = (false, number == 50, 3 << 20);
+        status.members.push(member);
+        status.nodes.push(node);
+    }
+    let text = status_text(status);
+    assert!(text.lines().count() < 36 && text.lines().all(|line| line.len() < 170), "{text}");
+    for part in ["db96 and 3 more are dead", "88 more nodes are low on memory", "\nand 90 more"] {
+        assert!(text.contains(part), "no {part:?} in {text}");
+    }
+    let rows: Vec<_> = text.lines().skip_while(|line| !line.starts_with("NODE")).collect();
+    assert!(rows[1].starts_with("db92 ") && rows[9].starts_with("db50 "), "{text}");
+}
