@@ -14,7 +14,7 @@ x-node: &node
     PICCOLO_SHARDS: "1"
     PICCOLO_PIN: "off"
   healthcheck:
-    test: [CMD, piccolo, status, --check]
+    test: [CMD, piccolo, status, --serving]
     interval: 5s
     start_period: 2m
   # A node that exits with 0 was told to leave or shut down, and must not be restarted.

@@ -66,14 +66,18 @@ spec:
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
             - name: PICCOLO_REQUIREPASS
               valueFrom: {secretKeyRef: {name: piccolo, key: password}}
-          resources: {requests: {cpu: "1", memory: 2Gi}}
+          # Small enough for a trial on two cores. Under load, request one core for each shard.
+          resources: {requests: {cpu: 250m, memory: 2Gi}}
           # The pod is ready once this node has its replicas again, however long that takes.
           startupProbe:
             httpGet: {path: /readyz, port: 7381}
             periodSeconds: 2
             failureThreshold: 1000000
           # Not /readyz: while a node joins or leaves, all nodes may return 503 yet serve every key.
-          readinessProbe: {httpGet: {path: /livez, port: 7381}, timeoutSeconds: 5}
+          readinessProbe:
+            httpGet: {path: /servez, port: 7381}
+            periodSeconds: 2
+            timeoutSeconds: 5
           livenessProbe: {httpGet: {path: /livez, port: 7381}, timeoutSeconds: 10}
           securityContext:
             allowPrivilegeEscalation: false

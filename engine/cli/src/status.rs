@@ -7,18 +7,21 @@ use std::io::Write;
 
 use clap::{Arg, ArgAction, ArgMatches, Args};
 use piccolo_admin_api::health::ClusterReply;
+use piccolo_admin_api::service::SERVING_PROBE_PATH;
 use piccolo_admin_api::status::{MemberState, MemberStatus, NodeHealth};
 use piccolo_admin_api::verdict::Grade;
 use piccolo_program::text::escaped;
 use piccolo_schema::ids::Slot;
+use serde::de::IgnoredAny;
 
 use super::error::CliError;
 use super::moves::describe_progress;
 use super::output::{Table, bytes, write_json};
 use super::overview::ClusterOverview;
-use super::{Output, QueryFlags};
+use super::{Output, QueryFlags, http};
 
 const ALL_FLAG: &str = "all";
+const SERVING_FLAG: &str = "serving";
 
 /// The flags of `piccolo status`.
 #[derive(Args, Debug, Clone)]
@@ -34,7 +37,12 @@ pub struct StatusFlags {
 /// The flags beyond those of [`StatusFlags`].
 pub fn added_arguments() -> Vec<Arg> {
     let flag = |name: &'static str| Arg::new(name).long(name).action(ArgAction::SetTrue);
-    vec![flag(ALL_FLAG).help("List every member, also of a large cluster")]
+    vec![
+        flag(ALL_FLAG).help("List every member, also of a large cluster"),
+        flag(SERVING_FLAG)
+            .conflicts_with_all([ALL_FLAG, "check", "output"])
+            .help("Only ask whether this node can serve clients, and exit with 1 if it cannot"),
+    ]
 }
 
 /// As [`run`], with the `matches` of a command that has the [`added_arguments`].
@@ -48,6 +56,10 @@ pub fn run_with_added(
     colored: bool,
     out: &mut dyn Write,
 ) -> Result<u8, CliError> {
+    if matches.get_flag(SERVING_FLAG) {
+        http::fetch::<IgnoredAny>(&flags.ask.admin, SERVING_PROBE_PATH)?;
+        return writeln!(out, "serving").map(|()| 0).map_err(CliError::Output);
+    }
     print_status(flags, matches.get_flag(ALL_FLAG), colored, out)
 }
 

@@ -3,6 +3,7 @@
 
 const UNIT: &str = include_str!("../../../deploy/systemd/piccolo.service");
 const COMPOSE: &str = include_str!("../../../deploy/container/compose.yaml");
+const COMPOSE_HOST: &str = include_str!("../../../deploy/container/compose.host.yaml");
 const MANIFEST: &str = include_str!("../../../deploy/kubernetes/piccolo.yaml");
 const GUIDE: &str = include_str!("../../../docs/guide/installing.md");
 
@@ -23,10 +24,24 @@ fn systemd_and_compose_restart_a_node_only_after_a_failure() {
     assert_eq!(values(COMPOSE, "<<:"), ["*node"; 3]);
 }
 
-/// All nodes may return 503 at `/readyz` while one joins or leaves.
+/// All nodes may return 503 at `/readyz` while one joins or leaves, `/livez` is 200 without a
+/// quorum, and `status --check` fails on every node while one is down.
 #[test]
-fn kubernetes_keeps_a_started_node_in_the_service_during_rebalancing() {
-    assert!(matches!(values(MANIFEST, "readinessProbe:")[..], [probe] if probe.contains("/livez")));
+fn containers_are_healthy_while_their_own_node_serves() {
+    let mut probe = MANIFEST.lines().skip_while(|line| line.trim() != "readinessProbe:");
+    assert!(probe.nth(1).is_some_and(|line| line.contains("/servez")));
+    assert_eq!(values(COMPOSE, "test:"), ["[CMD, piccolo, status, --serving]"]);
+}
+
+#[test]
+fn compose_can_advertise_its_published_ports() {
+    let addresses = |file, key| -> Vec<&str> {
+        let quoted = values(file, key).into_iter().filter_map(|line| line.split('"').nth(1));
+        quoted.collect()
+    };
+    let advertised = addresses(COMPOSE_HOST, "environment:").into_iter();
+    let mappings: Vec<_> = advertised.map(|address| format!("{address}:7379")).collect();
+    assert_eq!(mappings, addresses(COMPOSE, "ports:"));
 }
 
 /// The rest of each line that begins with `key`.

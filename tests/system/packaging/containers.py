@@ -19,6 +19,7 @@ IMAGE = ROOT / "deploy/container/Containerfile"
 COMPOSE = ROOT / "deploy/container/compose.yaml"
 MANIFEST = ROOT / "deploy/kubernetes/piccolo.yaml"
 COMPOSE_TLS = ROOT / "deploy/container/compose.tls.yaml"
+COMPOSE_HOST = ROOT / "deploy/container/compose.host.yaml"
 MANIFEST_TLS = ROOT / "deploy/kubernetes/tls/patch.yaml"
 
 
@@ -38,6 +39,7 @@ def main():
             "--builtin-schema=compose-spec",
             COMPOSE,
             COMPOSE_TLS,
+            COMPOSE_HOST,
         ),
         "Kubernetes' schema": (tools / "kubernetes-validate", "--strict", MANIFEST),
         "the nodes of Compose": (*pods, "compose", COMPOSE),

@@ -84,7 +84,8 @@ def compose(documents):
             write_secrets(secrets["target"])
             write_certificate(secrets["target"])
         shell(f"install -d -o {USER} -g {USER} -m 700 /volumes/{name}")
-        probe = shlex.join(service["healthcheck"]["test"][1:])
+        health = shlex.join(service["healthcheck"]["test"][1:])
+        probe = shlex.join(["sh", "-c", f"{health} && piccolo status --check"])
         yield Pod(name, name, service["command"], variables, volume, probe)
 
 
@@ -97,10 +98,10 @@ def kubernetes(documents):
     write_secrets(mounts["secret"])
     if "tls" in mounts:
         write_certificate(mounts["tls"])
-    asked = container["startupProbe"]["httpGet"]
-    url = f"{asked.get('scheme', 'HTTP')}://{{address}}:{asked['port']}{asked['path']}"
+    asked = [container[kind]["httpGet"] for kind in ("startupProbe", "readinessProbe")]
+    urls = [f"{it.get('scheme', 'HTTP')}://{{address}}:{it['port']}{it['path']}" for it in asked]
     # The kubelet verifies no certificate.
-    probe = f"curl --fail --insecure {url}"
+    probe = f"curl --fail --fail-early --insecure {' '.join(urls)}"
     for number in range(nodes["spec"]["replicas"]):
         name = f"{nodes['metadata']['name']}-{number}"
         variables = {
