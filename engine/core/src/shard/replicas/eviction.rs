@@ -9,6 +9,7 @@
 
 mod balance;
 mod clock;
+mod named_errors;
 mod out_of_memory;
 mod recent;
 
@@ -51,6 +52,7 @@ const RETRY_DELAY: Duration = Duration::from_millis(250);
 /// A shard's eviction state.
 #[derive(Debug, Default)]
 pub(crate) struct Eviction {
+    named_errors: named_errors::NamedErrors,
     /// The clock hand (not a time source): where the search for entries to evict stands.
     clock: ClockScan,
     /// Completed rounds of the clock hand, for [`balance`].

@@ -67,7 +67,27 @@ impl<O: Observer> Replicas<O> {
             // The entry that is written now will be evictable.
             self.eviction.restart_search();
         }
-        self.evict_or_refuse(env, slot_index, bytes).then(|| oom_error(&env.context))
+        self.evict_or_refuse(env, slot_index, bytes)
+            .then(|| self.named_oom_error(&env.context, Some(self.slot_at(slot_index))))
+    }
+
+    /// The OOM error. In a cluster without eviction it names a full node, if possible one that
+    /// holds `slot`.
+    #[cold]
+    fn named_oom_error(&self, context: &Context, slot: Option<Slot>) -> &'static str {
+        let Context { members, memory, me, .. } = context;
+        if memory.policy.evicts() || members.peers.is_empty() {
+            return oom_error(context);
+        }
+        let leader = slot.map(|slot| self.routes.get(slot).leader);
+        let group =
+            slot.filter(|it| self.shard_of(*it) == context.index).and_then(|it| self.group(it));
+        let voters = group.into_iter().flat_map(|group| &group.config().voters);
+        let mut nodes = leader.iter().chain(voters).chain([me]).chain(members.full.keys());
+        let full =
+            nodes.find(|it| if *it == me { context.is_full() } else { members.is_full(**it) });
+        full.and_then(|it| members.node(*it))
+            .map_or(OUT_OF_MEMORY, |node| self.eviction.named_errors.of(&node.name))
     }
 
     /// Whether non-evictable data fills a node that holds the slot at `slot_index`. Without this
@@ -154,7 +174,8 @@ impl<O: Observer> Replicas<O> {
         {
             return Some(WRITE_NEVER_FITS_ERROR);
         }
-        self.lacks_memory_for(context, command, slot, args).then(|| oom_error(context))
+        self.lacks_memory_for(context, command, slot, args)
+            .then(|| self.named_oom_error(context, slot))
     }
 
     /// Whether the command needs memory, eviction cannot free any, and a node that holds one of its
@@ -189,7 +210,7 @@ impl<O: Observer> Replicas<O> {
                 with_args(body, |args| self.lacks_memory_for(context, command, slot, args))
                     == Some(true)
             });
-        of_disk.or(lacks_memory.then(|| oom_error(context)))
+        of_disk.or(lacks_memory.then(|| self.named_oom_error(context, None)))
     }
 
     /// The error if a fault of this node's disk refuses the command. `None` if this shard leads no
