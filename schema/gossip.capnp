@@ -100,6 +100,8 @@ struct Report {
   outOfMemory @32 :Bool;   # it refuses writes because some node is full
   sharedSlotKeys @33 :UInt64; # of the single-slot databases below 16, if it leads their slot
   sharedSlotBytes @34 :UInt64;
+  refusedSlots @35 :UInt16; # slots that the ring assigns to it, and for which it has no room
+  refusedBytes @36 :UInt64;
 }
 
 struct Support {

@@ -252,6 +252,29 @@ struct Comparison {
     checksum @13 :UInt64;
     damaged @14 :Void;       # the receiver's checksum differs from that of the other replicas
     scrubRequest @15 :Void;  # the sender's checksum was not as `expected`
+    roomRequest @16 :RoomRequest;
+    roomAnswer @17 :RoomAnswer;
+  }
+}
+
+# Asks a node to reserve memory before it gets a replica (feature bit 46; docs/moves.md).
+struct RoomRequest {
+  purpose @0 :Purpose;
+  bytes @1 :UInt64;          # the size of the leader's replica
+  unevictableBytes @2 :UInt64;
+
+  enum Purpose {
+    placement @0;            # repair or rebalancing
+    secondVoter @1;          # writes wait for this replica
+    return @2;               # the receiver held it until it restarted or was cut off
+  }
+}
+
+struct RoomAnswer {
+  union {
+    granted @0 :UInt64;      # the bytes that remain for other replicas
+    refused @1 :Void;
+    deferred @2 :Void;       # returning replicas come first: ask again
   }
 }
 

@@ -14,3 +14,4 @@ pub mod placement;
 mod share;
 pub mod stable_hash;
 pub mod token;
+pub mod zones;

@@ -2,7 +2,7 @@
 //! weights and zones.
 
 use std::cell::LazyCell;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
 use piccolo_schema::ids::{NodeId, Slot};
@@ -39,6 +39,8 @@ pub struct Placement {
     candidates: Vec<Candidate>,
     /// The requested replication factor, even if there are fewer nodes.
     replicas: usize,
+    /// The most replicas of a slot that one zone may hold.
+    zone_limit: Option<usize>,
     /// The hash of the placement's inputs, by which nodes check that their rings agree.
     digest: u64,
     /// Which range each slot lies in.
@@ -98,12 +100,7 @@ impl Placement {
                 owners.extend(fallback.owners(slot));
             }
         };
-        Self::from_owners_merging_ranges(
-            self.candidates.clone(),
-            self.replicas,
-            self.digest,
-            owners_of,
-        )
+        self.with_owners(owners_of)
     }
 
     /// The same replicas, but a node in `avoided` leads a slot only if all of its owners are in
@@ -114,12 +111,51 @@ impl Placement {
             owners.extend(self.owners(slot).iter().filter(|owner| !avoided.contains(owner)));
             owners.extend(self.owners(slot).iter().filter(|owner| avoided.contains(owner)));
         };
-        Self::from_owners_merging_ranges(
-            self.candidates.clone(),
-            self.replicas,
-            self.digest,
-            owners_of,
-        )
+        self.with_owners(owners_of)
+    }
+
+    /// This placement with at most `limit` owners of a slot in one zone. A further owner is
+    /// replaced by a node of another zone, or else left out. Nothing changes if the remaining
+    /// owners would be no majority. The digest stays the same.
+    #[must_use]
+    pub fn with_zone_limit(&self, limit: usize) -> Self {
+        let weighted = || self.candidates.iter().filter(|it| it.weight > 0);
+        let zones: BTreeMap<NodeId, &str> = weighted().map(|it| (it.id, &*it.zone)).collect();
+        let limit_range = |(index, (_, ring_owners)): (usize, (_, &[NodeId]))| {
+            let others = weighted().cycle().skip(index % zones.len().max(1)).take(zones.len());
+            let mut owners = Vec::new();
+            for node in ring_owners.iter().copied().chain(others.map(|it| it.id)) {
+                if owners.len() == ring_owners.len() {
+                    break;
+                }
+                let in_zone = owners.iter().filter(|it| zones.get(*it) == zones.get(&node));
+                if in_zone.count() < limit && !owners.contains(&node) {
+                    owners.push(node);
+                }
+            }
+            owners
+        };
+        let by_range: Vec<Vec<NodeId>> = self.ranges().enumerate().map(limit_range).collect();
+        if by_range.iter().any(|owners| owners.len() <= self.replicas / 2) {
+            return self.clone();
+        }
+        let limited = self.with_owners(|slot, owners| {
+            owners.extend(&by_range[usize::from(self.range_by_slot[slot.index()])]);
+        });
+        Self { zone_limit: Some(limit), ..limited }
+    }
+
+    /// The most replicas of a slot that one zone may hold, if there is a [limit](crate::zones).
+    pub fn zone_limit(&self) -> Option<usize> {
+        self.zone_limit
+    }
+
+    /// The same ring with other owners. `owners_of` appends the owners of a slot to a list.
+    fn with_owners(&self, owners_of: impl Fn(Slot, &mut Vec<NodeId>)) -> Self {
+        let Self { replicas, digest, zone_limit, .. } = *self;
+        let candidates = self.candidates.clone();
+        let table = Self::from_owners_merging_ranges(candidates, replicas, digest, owners_of);
+        Self { zone_limit, ..table }
     }
 
     /// Merges runs of slots with equal owners into ranges: a few hundred ranges fit in the CPU
@@ -148,6 +184,7 @@ impl Placement {
         Self {
             candidates,
             replicas,
+            zone_limit: None,
             digest,
             range_by_slot,
             range_starts,

@@ -1,4 +1,5 @@
-//! The messages with which two replicas of a slot compare their entries, for a diff or a scrub.
+//! The messages with which two replicas of a slot compare their entries, for a diff or a scrub,
+//! and [reserve memory](crate::admission) for a snapshot.
 //!
 //! Each is sent as a [`Body::Piece`] of snapshot 0, which no snapshot uses. So it stays in order
 //! with the slot's other messages.
@@ -7,6 +8,7 @@ use std::ops::RangeInclusive;
 
 use capnp::message::{Builder, HeapAllocator};
 
+use crate::admission::{RoomAnswer, RoomRequest};
 use crate::framing;
 use crate::ids::{Era, Version};
 use crate::peer_capnp::comparison as wire;
@@ -58,6 +60,10 @@ pub enum Comparison {
     Damaged,
     /// Follower to leader: its checksum was not as expected, so the slot should be scrubbed now.
     ScrubRequest,
+    /// Leader to a future follower: requests memory for the replica.
+    RoomRequest(RoomRequest),
+    /// The answer to [`Self::RoomRequest`].
+    RoomAnswer(RoomAnswer),
 }
 
 impl Comparison {
@@ -105,6 +111,8 @@ impl Comparison {
             wire::Checksum(checksum) => Self::Checksum(checksum),
             wire::Damaged(()) => Self::Damaged,
             wire::ScrubRequest(()) => Self::ScrubRequest,
+            wire::RoomRequest(request) => Self::RoomRequest(RoomRequest::read(request.ok()?)),
+            wire::RoomAnswer(answer) => Self::RoomAnswer(RoomAnswer::read(answer.ok()?)?),
         };
         Some((root.get_id(), comparison))
     }
@@ -142,6 +150,8 @@ impl Comparison {
             Self::Checksum(checksum) => to.set_checksum(*checksum),
             Self::Damaged => to.set_damaged(()),
             Self::ScrubRequest => to.set_scrub_request(()),
+            Self::RoomRequest(request) => request.write(to.init_room_request()),
+            Self::RoomAnswer(answer) => answer.write(to.init_room_answer()),
         }
     }
 }
@@ -149,6 +159,7 @@ impl Comparison {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::admission::Purpose;
     use crate::ids::Term;
 
     #[test]
@@ -166,6 +177,12 @@ mod tests {
             Comparison::Checksum(9),
             Comparison::Damaged,
             Comparison::ScrubRequest,
+            Comparison::RoomRequest(RoomRequest::new(Purpose::Placement, 11, 10)),
+            Comparison::RoomRequest(RoomRequest::new(Purpose::SecondVoter, 1, 0)),
+            Comparison::RoomRequest(RoomRequest::new(Purpose::Return, 1, 1)),
+            Comparison::RoomAnswer(RoomAnswer::Granted(12)),
+            Comparison::RoomAnswer(RoomAnswer::Refused),
+            Comparison::RoomAnswer(RoomAnswer::Deferred),
         ] {
             let Body::Piece { records, .. } = comparison.encode(42) else { panic!("no piece") };
             assert_eq!(Comparison::decode(&records), Some((42, comparison)));

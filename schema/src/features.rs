@@ -134,6 +134,9 @@ pub const ANNOUNCEMENTS: u64 = 1 << 43;
 /// The node lists and closes its clients for other nodes.
 pub const CLIENT_LISTS: u64 = 1 << 44;
 
+/// The node reserves memory for a replica before it is sent, and observes the zone limit.
+pub const ADMISSION: u64 = 1 << 46;
+
 /// The node adopts and stores its cluster's [locator](crate::locator). Not in [`SUPPORTED`], since
 /// it needs the help of the program that drives the node.
 pub const LOCATOR: u64 = 1 << 37;
@@ -152,6 +155,7 @@ pub const SUPPORTED: u64 = DATABASES
     | COLLECTIONS
     | COMPARISONS
     | ACTIVITY_REPORTS
+    | ADMISSION
     | ANNOUNCEMENTS
     | SHORT_HEARTBEATS
     | SHORT_CURSORS

@@ -21,6 +21,7 @@
 //! Nothing here does I/O, reads a clock or starts a thread.
 #![forbid(unsafe_code)]
 
+pub mod admission;
 mod aliases;
 pub mod arena;
 pub mod collection;

@@ -10,6 +10,7 @@ use crate::differences::Difference;
 use crate::locator::{LocatorStatus, SharedSlot};
 use crate::refusal::RefusedNode;
 use crate::service::ServiceStatus;
+use crate::shortage::Shortage;
 use crate::status::{
     BootstrapStatus, DiskStatus, LinkDown, MemberState, MovesHealth, NodeHealth, Status,
 };
@@ -104,6 +105,9 @@ pub struct ExtendedClusterReply {
     /// The version of each live member, by name.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub versions: BTreeMap<String, String>,
+    /// What the cluster lacks to place its replicas.
+    #[serde(default, skip_serializing_if = "Shortage::is_empty")]
+    pub shortage: Shortage,
     /// The key groups and single-slot databases, once there is a cluster.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub locator: Option<LocatorStatus>,
@@ -124,6 +128,7 @@ impl ExtendedClusterReply {
             wrong_clocks: Vec::new(),
             differences: Vec::new(),
             versions: BTreeMap::new(),
+            shortage: Shortage::default(),
             locator: None,
             hints: Vec::new(),
         }

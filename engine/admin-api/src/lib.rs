@@ -12,6 +12,7 @@
 //! * [`refusal`]: nodes that are refused their names.
 //! * [`ring`]: the target placement, and the location of a key.
 //! * [`settings`]: the settings that the cluster stores.
+//! * [`shortage`]: the memory or zone that replicas lack.
 //! * [`Token`]: the bearer token. Reading its file is the only I/O in this crate.
 #![forbid(unsafe_code)]
 
@@ -26,6 +27,7 @@ pub mod refusal;
 pub mod ring;
 pub mod service;
 pub mod settings;
+pub mod shortage;
 pub mod status;
 mod token;
 pub mod verdict;

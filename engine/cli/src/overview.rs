@@ -50,6 +50,7 @@ impl ClusterOverview {
             wrong_clocks,
             differences,
             versions,
+            shortage,
             locator,
             hints,
             ..
@@ -57,6 +58,7 @@ impl ClusterOverview {
         let members: Vec<_> = http::fetch(&flags.admin, "/v1/cluster/members")?;
         let verdict = Verdict::of(&cluster, &members)
             .with_service(&service)
+            .with_shortage(&shortage)
             .with_refused_nodes(&refused_nodes)
             .with_differences(&differences, &cluster.nodes)
             .with_wrong_clocks(&wrong_clocks);

@@ -91,6 +91,9 @@ pub fn node_report(
     report.read_only = shared.iter().map(|shard| shard.slots_read_only.get() as u16).sum();
     report.is_out_of_memory = shared.iter().any(|shard| shard.is_out_of_memory.get() > 0);
     report.shared_slot = shared_slot_size(shared);
+    report.refused_slots = shared.iter().map(|it| it.admission.refused_slots.get() as u16).sum();
+    report.refused_bytes =
+        shared.iter().map(|it| it.admission.refused_bytes.get()).fold(0, u64::saturating_add);
     report
 }
 

@@ -15,6 +15,7 @@ mod readiness;
 mod roster;
 mod service;
 mod settings;
+mod shortage;
 mod status;
 mod takeover;
 mod users;
@@ -159,6 +160,7 @@ pub struct Node {
     /// Recent leader changes, collected to log one line per failed leader.
     failovers_to_log: Failovers,
     logged_replication_state: LoggedReplicationState,
+    logged_shortages: shortage::LoggedShortages,
     /// Since when the leader of some slot that this node follows has been unreachable.
     leaderless_since: Option<Moment>,
     /// `None` if the shards' users are not replicated.
@@ -203,6 +205,7 @@ impl Node {
             wal_replay_announcements: WalReplayAnnouncements::default(),
             failovers_to_log: Failovers::default(),
             logged_replication_state: LoggedReplicationState::default(),
+            logged_shortages: shortage::LoggedShortages::default(),
             leaderless_since: None,
             users: None,
             settings: None,

@@ -135,6 +135,7 @@ fn handle_read<B>(request: &Request<B>, view: &View, metrics: &Metrics) -> Optio
             reply.locator = diagnostics.locator.as_ref().map(LocatorStatus::of);
             reply.wrong_clocks = diagnostics.wrong_clocks;
             (reply.differences, reply.versions) = (diagnostics.differences, diagnostics.versions);
+            reply.shortage = diagnostics.shortage;
             reply.refused_nodes = diagnostics.refused_nodes;
             reply.hints = metrics.hints();
             json(ok, &reply)
@@ -147,6 +148,7 @@ fn handle_read<B>(request: &Request<B>, view: &View, metrics: &Metrics) -> Optio
         "/v1/cluster/health" => {
             let verdict = Verdict::of(&ClusterReply::of(status), &status.members)
                 .with_service(&diagnostics.service);
+            let verdict = verdict.with_shortage(&diagnostics.shortage);
             let verdict = verdict.with_refused_nodes(&diagnostics.refused_nodes);
             let verdict = verdict.with_differences(&diagnostics.differences, &status.nodes);
             json(ok, &verdict.with_wrong_clocks(&diagnostics.wrong_clocks))

@@ -10,6 +10,7 @@ use piccolo_admin_api::locator::SharedSlot;
 use piccolo_admin_api::recovery::RecoveryReply;
 use piccolo_admin_api::refusal::RefusedNode;
 use piccolo_admin_api::service::{ServiceStatus, Unavailable};
+use piccolo_admin_api::shortage::Shortage;
 use piccolo_admin_api::status::Status;
 use piccolo_schema::locator::Locator;
 
@@ -42,6 +43,7 @@ struct StatusAndEvents {
 pub(crate) struct Diagnostics {
     pub(crate) refused_nodes: Vec<RefusedNode>,
     pub(crate) security_warnings: Vec<String>,
+    pub(crate) shortage: Shortage,
     pub(crate) wrong_clocks: Vec<WrongClock>,
     pub(crate) differences: Vec<Difference>,
     pub(crate) versions: BTreeMap<String, String>,

@@ -23,6 +23,10 @@ pub struct NodeReport {
     pub is_out_of_memory: bool,
     /// Keys and bytes of the single-slot databases below 16, if it leads the slot that they share.
     pub shared_slot: (u64, u64),
+    /// The slots that the ring assigns to the node, and for which it has no room.
+    pub refused_slots: u16,
+    /// Their size when the node refused them.
+    pub refused_bytes: u64,
 }
 
 impl NodeReport {
@@ -35,6 +39,8 @@ impl NodeReport {
         to.set_out_of_memory(self.is_out_of_memory);
         to.set_shared_slot_keys(self.shared_slot.0);
         to.set_shared_slot_bytes(self.shared_slot.1);
+        to.set_refused_slots(self.refused_slots);
+        to.set_refused_bytes(self.refused_bytes);
     }
 
     pub(crate) fn read(from: report::Reader<'_>) -> Self {
@@ -45,6 +51,8 @@ impl NodeReport {
             read_only: from.get_read_only(),
             is_out_of_memory: from.get_out_of_memory(),
             shared_slot: (from.get_shared_slot_keys(), from.get_shared_slot_bytes()),
+            refused_slots: from.get_refused_slots(),
+            refused_bytes: from.get_refused_bytes(),
         }
     }
 }
@@ -85,6 +93,8 @@ pub(crate) mod tests {
             read_only: u16::MAX,
             is_out_of_memory: true,
             shared_slot: (u64::MAX, u64::MAX - 1),
+            refused_slots: u16::MAX,
+            refused_bytes: u64::MAX,
         }
     }
 }

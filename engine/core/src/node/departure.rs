@@ -107,7 +107,9 @@ impl Node {
         }
         let unlinked = self.peer_names_with_link_down();
         if unlinked.is_empty() {
-            self.no_other_member_can_take_slots().then(|| NO_OTHER_MEMBER.to_owned())
+            self.no_other_member_can_take_slots()
+                .then(|| NO_OTHER_MEMBER.to_owned())
+                .or_else(|| self.lasting_memory_shortage().filter(|_| !self.leave.must_exit))
         } else {
             Some(format!("the link to {} is down: see `piccolo status`", join_names(&unlinked)))
         }

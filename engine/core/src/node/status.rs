@@ -141,6 +141,7 @@ impl Node {
         report.stalled = self.links.has_stalled_shard;
         self.add_settings_to_report(&mut report);
         self.update_own_report(|own| *own = report);
+        self.log_shortages(report.refused_slots > 0);
         if self.was_ready && !self.leave.is_requested && !self.members.peers.is_empty() {
             let replicas = self.target.placement.replicas();
             let line =

@@ -184,6 +184,8 @@ impl Maintenance {
         }
         self.continue_census(slots, env);
         self.migrations.recheck_withheld_slots(slots, env);
+        slots.tick_admissions(env);
+        slots.tick_reservations(&env.context, &self.slot_counter.refused);
         self.recovery.poll_next_slot_range(slots, env);
         self.route_digest_sender.send_if_due(slots, env);
         self.directory_sweep.tick(slots, env);

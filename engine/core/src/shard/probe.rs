@@ -66,6 +66,11 @@ impl<'a> Probe<'a> {
         })
     }
 
+    /// The bytes of the entries in a slot of this shard.
+    pub fn bytes(&self, slot: Slot) -> usize {
+        self.slots.local_slots[self.slots.slot_index(slot)].table.bytes()
+    }
+
     /// The term and the last change that the replica of a slot of this shard takes for durable.
     pub fn durable_state(&self, slot: Slot) -> Option<(Term, Version)> {
         self.slots.group(slot)?.durable_state()

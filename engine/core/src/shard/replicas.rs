@@ -13,6 +13,7 @@
 
 mod acknowledgement;
 pub(crate) mod activation;
+pub(crate) mod admission;
 pub(crate) mod change_feed;
 mod damage;
 pub(crate) mod diffs;
@@ -34,9 +35,11 @@ pub(crate) mod partition;
 pub(crate) mod pending_checks;
 mod prefetch;
 mod replica_fsyncs;
+mod reservations;
 pub(crate) mod routes;
 pub(crate) mod scratch;
 mod second_voter;
+mod substitutes;
 pub(crate) mod successor;
 pub(crate) mod system_keys;
 pub(crate) mod wal;
@@ -51,6 +54,7 @@ use piccolo_store::slot_set::SlotSet;
 
 use crate::shard::context::Context;
 use acknowledgement::PendingReplies;
+use admission::Admissions;
 use change_feed::ChangeFeed;
 use diffs::{DiffApplications, IncomingDiffs};
 use eviction::Eviction;
@@ -63,6 +67,7 @@ use local_slot::LocalSlot;
 use observer::Observer;
 use partition::SlotPartition;
 use pending_checks::PendingChecks;
+use reservations::Reservations;
 use routes::Routes;
 use scratch::Scratch;
 
@@ -100,6 +105,10 @@ pub(crate) struct Replicas<O> {
     replication_safeguards: Safeguards,
     /// Slots that refuse snapshots until the given time, because the last one could not be decoded.
     refuses_snapshots_until: BTreeMap<Slot, Moment>,
+    /// The requests for room on the nodes that are to get replicas of slots led here.
+    pub(crate) admissions: Admissions,
+    /// The room that is reserved here for incoming replicas.
+    pub(crate) reservations: Reservations,
     /// The diffs that are being received.
     diffs: IncomingDiffs,
     /// The complete diffs that are being applied.
@@ -143,6 +152,8 @@ impl<O: Observer> Replicas<O> {
             dropped_replicas: DroppedReplicas::default(),
             replication_safeguards: Safeguards::default(),
             refuses_snapshots_until: BTreeMap::new(),
+            admissions: Admissions::default(),
+            reservations: Reservations::default(),
             diffs: IncomingDiffs::default(),
             diff_applications: DiffApplications::default(),
             large_changes: LargeChanges::default(),

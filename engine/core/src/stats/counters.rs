@@ -11,6 +11,7 @@ use piccolo_store::sizes::{DatabaseSizes, Size};
 use piccolo_store::tally::ShardTotals;
 
 use super::activity::SharedActivity;
+use super::admission::AdmissionGauges;
 use super::calls::{CommandCallCounts, SharedCalls};
 use super::clock::ClockGauges;
 use super::comparisons::ComparisonGauges;
@@ -234,6 +235,8 @@ pub struct SharedCounters {
     pub backup_unix_seconds: Gauge,
     /// The time since that backup; 0 without one.
     pub backup_age_seconds: Gauge,
+    /// The memory that is reserved for incoming replicas, and the replicas that were refused.
+    pub(crate) admission: AdmissionGauges,
     /// The counters of diffs and of the scrub.
     pub comparisons: ComparisonGauges,
     /// The gauges of the shard's Lua VM.

@@ -92,6 +92,7 @@ impl StatusPublisher {
         self.view.publish_diagnostics(Diagnostics {
             refused_nodes: node.refused_nodes(),
             security_warnings: self.security_warnings(node, &status.name),
+            shortage: node.shortage(),
             wrong_clocks: node.wrong_clocks(),
             differences: node.differences(),
             versions: node.member_versions(),

@@ -6,6 +6,8 @@ use std::time::Duration;
 
 use piccolo_gossip::{Member, State};
 use piccolo_ring::placement::{Candidate, Placement};
+use piccolo_ring::zones::zone_limit;
+use piccolo_schema::features::ADMISSION;
 use piccolo_schema::ids::NodeId;
 use piccolo_schema::limits::VOTERS_MAX;
 use piccolo_schema::time::Moment;
@@ -74,12 +76,16 @@ pub(super) struct RingMembers {
     unhealthy: BTreeSet<NodeId>,
     /// The replication factor: the highest that any of the members requests.
     replication_factor: usize,
+    /// The most replicas of a slot in one zone. The zones of absent members count too.
+    zone_limit: Option<usize>,
 }
 
 impl RingMembers {
     /// Computes the placement, without restarting members and avoiding unhealthy leaders.
     pub(super) fn placement(&self) -> Placement {
         let placement = Placement::new(&self.candidates, self.replication_factor);
+        let placement =
+            self.zone_limit.map(|it| placement.with_zone_limit(it)).unwrap_or(placement);
         let placement = if self.unhealthy.is_empty() {
             placement
         } else {
@@ -92,6 +98,7 @@ impl RingMembers {
     fn has_same_layout(&self, other: &Self) -> bool {
         let layout = |of: &Candidate| (of.name.clone(), of.zone.clone(), of.weight);
         self.replication_factor == other.replication_factor
+            && self.zone_limit == other.zone_limit
             && self.candidates.iter().map(layout).eq(other.candidates.iter().map(layout))
     }
 }
@@ -125,19 +132,32 @@ impl Node {
         if ring.candidates.is_empty() {
             ring.replication_factor = usize::from(self.gossip.me().copies).clamp(1, VOTERS_MAX);
         }
+        // A leader of an older release would undo the limit.
+        if self.gossip.features() & ADMISSION != 0 {
+            // A joining node keeps a limit in force, but sets none before it can take replicas.
+            let has_limit = self.ring.members.zone_limit.is_some();
+            let holders =
+                self.slot_holders(now).filter(|it| has_limit || it.said != State::Joining);
+            let zones = holders.map(|member| member.zone.as_str());
+            ring.zone_limit = zone_limit(zones, ring.replication_factor);
+        }
         ring
     }
 
-    /// Whether three members or more can hold slots. A dead member counts until it is removed,
-    /// since this node may be the one that is cut off.
+    /// Whether three members or more can hold slots.
     pub(super) fn has_three_or_more_slot_holders(&self, now: Moment) -> bool {
-        let stays = |member: &&Member| match member.state {
+        self.awaits_bootstrap_nodes || self.slot_holders(now).count() >= 3
+    }
+
+    /// The members that can hold slots. A dead member counts until it is removed, since this node
+    /// may be the one that is cut off.
+    pub(in crate::node) fn slot_holders(&self, now: Moment) -> impl Iterator<Item = &Member> {
+        let stays = move |member: &&Member| match member.state {
             State::Left => member.may_hold_data() || self.is_restarting(member, now),
             State::Dead => true,
             _ => member.said != State::Leaving || member.returns,
         };
-        let holders = self.gossip.members().filter(|member| member.weight > 0).filter(stays);
-        self.awaits_bootstrap_nodes || holders.count() >= 3
+        self.gossip.members().filter(|member| member.weight > 0).filter(stays)
     }
 
     /// Whether a member is serving, or was until recently.

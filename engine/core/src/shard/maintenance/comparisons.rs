@@ -1,4 +1,4 @@
-//! Dispatches the messages with which replicas compare their entries.
+//! Dispatches the messages with which replicas compare their entries, and reserve memory.
 
 use piccolo_ring::group::Lane;
 use piccolo_schema::comparison::Comparison;
@@ -44,6 +44,12 @@ impl Maintenance {
             }
             Comparison::ScrubRequest => return slots.unverified.insert(slot),
             Comparison::Damaged => return slots.mark_damaged(&mut env.context, slot),
+            Comparison::RoomRequest(request) => {
+                Some(Comparison::RoomAnswer(slots.answer_room_request(&env.context, slot, request)))
+            }
+            Comparison::RoomAnswer(answer) => {
+                return slots.on_room_answer(&env.context, slot, from, answer);
+            }
             _ => None,
         };
         if let Some(answer) = answer {

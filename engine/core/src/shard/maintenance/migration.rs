@@ -242,6 +242,7 @@ impl Migrations {
                 {
                     return true;
                 }
+                Step::Learn(node) if !slots.request_admission(env, slot, node) => return true,
                 step => self.take_step(slots, env, slot, step),
             }
         }
@@ -285,6 +286,7 @@ impl Migrations {
             {
                 true
             }
+            Step::Learn(node) if slots.is_admission_deferred(env, slot, node) => true,
             Step::Learn(node) if slots.awaits_vote_transfer(env, slot, node) => true,
             Step::Learn(node) | Step::Resync(node) | Step::Promote(node) | Step::Transfer(node) => {
                 slots.presence_for_migration(env, slot, node) == Presence::Away

@@ -8,6 +8,7 @@ use piccolo_schema::time::Moment;
 use super::elections::remove_silent_voters_from_quorum;
 use crate::shard::env::ShardEnv;
 use crate::shard::features::leader::Replicas;
+use crate::shard::replicas::admission::uses_admission;
 
 /// The time between two rounds of retransmissions.
 pub(super) const RETRANSMIT_INTERVAL: Duration = Duration::from_millis(200);
@@ -15,6 +16,10 @@ pub(super) const RETRANSMIT_INTERVAL: Duration = Duration::from_millis(200);
 /// Limit on the slots that one turn visits: a few tenths of a millisecond. During membership
 /// changes every slot of a shard may have something to retransmit.
 const VISITS_PER_TURN_MAX: usize = Slot::COUNT as usize / 16;
+
+/// A follower that is no owner reports to its leader in case it has missed its dismissal. If it may
+/// be a substitute, which stays for long, it does so only once in this many rounds.
+const ROUNDS_PER_SUBSTITUTE_REPORT: usize = 16;
 
 /// The progress of a shard's retransmission rounds.
 #[derive(Debug)]
@@ -28,12 +33,19 @@ pub(crate) struct Retransmits {
     /// This is determined once, or the round's own messages would hold back the same slots every
     /// time.
     congested_nodes: Vec<NodeId>,
+    /// The number of completed rounds.
+    rounds: usize,
 }
 
 impl Retransmits {
     /// The first round starts one interval after `now`.
     pub(crate) fn new(now: Moment) -> Self {
-        Self { last_round_ended_at: now, next_slot_number: None, congested_nodes: Vec::new() }
+        Self {
+            last_round_ended_at: now,
+            next_slot_number: None,
+            congested_nodes: Vec::new(),
+            rounds: 0,
+        }
     }
 
     /// When the current round continues, or the next one starts.
@@ -69,12 +81,15 @@ impl Retransmits {
             self.next_slot_number = next_slot_number.map(|slot| slot.index() + 1);
             let Some(slot) = next_slot_number else {
                 self.last_round_ended_at = env.context.now.moment;
+                self.rounds += 1;
                 break;
             };
             let slot_index = slots.slot_index(slot);
             if slots.is_replica_idle(env, slot_index) {
                 slots.pending_checks.slots_to_check_for_retransmit.remove(slot);
-            } else {
+            } else if (self.rounds + slot_index).is_multiple_of(ROUNDS_PER_SUBSTITUTE_REPORT)
+                || !may_be_idle_substitute(slots, env, slot)
+            {
                 remove_silent_voters_from_quorum(slots, env, slot_index);
                 slots.suspend_absent_voters(env, slot_index);
                 slots.adopt_term_of_lost_leader(env, slot);
@@ -84,6 +99,16 @@ impl Retransmits {
         }
         self.congested_nodes = std::mem::take(&mut env.peers.liveness.congested);
     }
+}
+
+/// Whether a replica would be idle on an owner, and may be here because an owner has no room.
+fn may_be_idle_substitute(slots: &Replicas, env: &ShardEnv, slot: Slot) -> bool {
+    uses_admission(&env.context)
+        && env.context.target.settled
+        && !env.context.target.leaving
+        && slots
+            .group(slot)
+            .is_some_and(|it| it.is_quiet() && slots.follows_current_leader(env, it))
 }
 
 /// Retransmits the pending messages of a slot's replica, and reports its position to the routed

@@ -173,7 +173,7 @@ impl<O: Observer> Replicas<O> {
     }
 
     /// The position and entries of the slot's active replica, or else of its inactive one.
-    fn base(&self, slot: Slot) -> Option<(SlotPosition, &Tables)> {
+    pub(super) fn base(&self, slot: Slot) -> Option<(SlotPosition, &Tables)> {
         self.local_slots[self.slot_index(slot)].active_or(self.inactive_replica(slot))
     }
 }

@@ -192,6 +192,7 @@ impl<O: Observer> Replicas<O> {
             Effect::InstallAside => {
                 if !self.begin_diff(&mut env.context, slot) {
                     self.install_staged_snapshot(&mut env.context, slot_index);
+                    self.reservations.release(&env.context, slot);
                 }
             }
             Effect::Leads => {

@@ -16,6 +16,7 @@ use super::disk_quorum::must_demote_follower;
 use super::durable_voter::{keeps_vote, substitutes_needed};
 use super::observer::Observer;
 use super::pending_checks::ReplicaEvent;
+use super::substitutes::is_removed_later;
 use super::successor::needs_successor;
 use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
@@ -82,6 +83,7 @@ impl<O: Observer> Replicas<O> {
             Body::Open { snapshot, .. } => {
                 self.large_changes.discard(slot);
                 self.deliver_message(env, from, message, info);
+                self.use_reservation(slot, snapshot);
                 self.on_snapshot_opened(env, slot, snapshot);
             }
             Body::Piece { .. } | Body::Close { .. } => {
@@ -212,14 +214,18 @@ impl<O: Observer> Replicas<O> {
         let Some(group) = &self.local_slots[slot_index].group else { return true };
         let slot = self.slot_at(slot_index);
         let follows = || {
-            env.peers.contains(group.leader())
-                && !self.is_behind_route(group)
+            self.follows_current_leader(env, group)
                 && env.context.target.placement.owners(slot).contains(&env.context.me)
         };
         let leads = || {
             group.is_leader() && !needs_successor(env, group) && !must_demote_follower(env, group)
         };
         group.is_alone() || group.is_quiet() && (leads() || follows())
+    }
+
+    /// Whether a replica follows a peer, and no later leader is known.
+    pub(crate) fn follows_current_leader(&self, env: &ShardEnv, group: &Group) -> bool {
+        env.peers.contains(group.leader()) && !self.is_behind_route(group)
     }
 
     /// Whether this node should hold or lead the slot at `slot_index`, but does not.
@@ -243,11 +249,23 @@ impl<O: Observer> Replicas<O> {
     pub(crate) fn next_migration_step(&self, env: &ShardEnv, slot: Slot) -> Option<Step> {
         let local_slot = &self.local_slots[self.slot_index(slot)];
         let group = local_slot.group.as_ref().filter(|group| group.is_leader())?;
-        Some(group.next_step_keeping(
-            &self.target_replica_nodes(env, slot),
-            &|node| self.presence_for_migration(env, slot, node),
-            &|node| keeps_vote(&env.context, group, node),
-        ))
+        let (context, target) = (&env.context, self.target_replica_nodes(env, slot));
+        let presence = |node| self.presence_for_migration(env, slot, node);
+        let stays = |node| {
+            keeps_vote(context, group, node) || is_removed_later(context, group, &target, node)
+        };
+        let step = group.next_step_keeping(&target, &presence, &stays);
+        let defers =
+            |node| !group.config().has(node) && self.is_admission_deferred(env, slot, node);
+        if !matches!(step, Step::Learn(node) if defers(node)) {
+            return Some(step);
+        }
+        // Other nodes need not wait for one that defers its replica.
+        let presence = |node| if defers(node) { Presence::Away } else { presence(node) };
+        Some(match group.next_step_keeping(&target, &presence, &stays) {
+            other @ (Step::Learn(_) | Step::Resync(_) | Step::Promote(_)) => other,
+            _ => step,
+        })
     }
 
     /// A node whose disk has a fault cannot become a voter, as if it were unreachable.
@@ -327,16 +345,21 @@ impl<O: Observer> Replicas<O> {
     }
 }
 
-/// The target owners of a slot: the ring's choice, except members too old for the slot's data.
+/// The target owners of a slot: the ring's choice, except members that cannot hold it.
 impl<O: Observer> Replicas<O> {
-    /// The nodes that should hold a slot, its preferred leader first. A member that would lose
-    /// entries is replaced by another, and every node picks the same replacement. So is a stopped
-    /// owner without which the slot has no majority.
+    /// The nodes that should hold a slot, its preferred leader first.
     pub(crate) fn target_replica_nodes<'a>(
         &self,
         env: &'a ShardEnv,
         slot: Slot,
     ) -> Cow<'a, [NodeId]> {
+        self.with_substitutes(&env.context, slot, self.capable_owners(env, slot))
+    }
+
+    /// The ring's owners of a slot. A member that would lose entries is replaced by another, and
+    /// every node picks the same replacement. So is a stopped owner without which the slot has no
+    /// majority.
+    fn capable_owners<'a>(&self, env: &'a ShardEnv, slot: Slot) -> Cow<'a, [NodeId]> {
         let context = &env.context;
         let (members, target_owners) = (&context.members, context.target.placement.owners(slot));
         let substitutes = substitutes_needed(context, slot);

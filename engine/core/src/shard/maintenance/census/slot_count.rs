@@ -23,6 +23,8 @@ pub(crate) struct SlotCounter {
     with_sole_replica: SlotSet,
     /// Slots that this node should hold or lead, but does not.
     pub(crate) slots_missing_here: SlotSet,
+    /// Those of them for which it has no room, and so does not wait.
+    pub(crate) refused: SlotSet,
     slots_without_known_leader: SlotSet,
 }
 
@@ -34,6 +36,7 @@ struct SlotStatus {
     has_sole_replica: bool,
     /// This node should hold or lead the slot, but does not.
     is_replica_missing: bool,
+    is_refused: bool,
     has_no_known_leader: bool,
 }
 
@@ -53,7 +56,7 @@ impl SlotCounter {
                 .replicas_to_hand_over
                 .set((self.with_replica.len() - self.kept_at_stop.len()) as u64);
             shared.slots_sole.set(self.with_sole_replica.len() as u64);
-            shared.slots_missing.set(self.slots_missing_here.len() as u64);
+            shared.slots_missing.set((self.slots_missing_here.len() - self.refused.len()) as u64);
             shared.slots_unrouted.set(self.slots_without_known_leader.len() as u64);
         }
     }
@@ -76,6 +79,7 @@ impl SlotCounter {
             is_kept_at_stop: self.kept_at_stop.contains(slot),
             has_sole_replica: self.with_sole_replica.contains(slot),
             is_replica_missing: self.slots_missing_here.contains(slot),
+            is_refused: self.refused.contains(slot),
             has_no_known_leader: self.slots_without_known_leader.contains(slot),
         }
     }
@@ -85,6 +89,7 @@ impl SlotCounter {
         self.kept_at_stop.set(slot, status.is_kept_at_stop);
         self.with_sole_replica.set(slot, status.has_sole_replica);
         self.slots_missing_here.set(slot, status.is_replica_missing);
+        self.refused.set(slot, status.is_refused);
         self.slots_without_known_leader.set(slot, status.has_no_known_leader);
     }
 }
@@ -92,11 +97,13 @@ impl SlotCounter {
 fn compute_slot_status(slots: &Replicas, context: &Context, slot: Slot) -> SlotStatus {
     let slot_index = slots.slot_index(slot);
     let group = slots.local_slots[slot_index].group.as_ref();
+    let is_replica_missing = slots.is_replica_missing(context, slot_index);
     SlotStatus {
         has_replica: group.is_some(),
         is_kept_at_stop: group.is_some_and(|group| is_kept_at_stop(context, group)),
         has_sole_replica: group.is_some_and(|group| group.is_alone()),
-        is_replica_missing: slots.is_replica_missing(context, slot_index),
+        is_replica_missing,
+        is_refused: is_replica_missing && slots.reservations.has_refused(slot),
         has_no_known_leader: !slots.routes.get(slot).leader.is_some(),
     }
 }

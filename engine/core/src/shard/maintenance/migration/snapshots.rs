@@ -133,7 +133,9 @@ impl SnapshotSender {
         for node in lacking {
             if env.peers.has_bulk_capacity(node)
                 && !self.was_opened_recently(&env.context, slot, node)
+                && slots.request_admission(env, slot, node)
             {
+                slots.admissions.on_snapshot_opened(slot, node);
                 self.open(slots, env, slot, node, ring);
             }
         }

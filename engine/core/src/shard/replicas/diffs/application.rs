@@ -184,6 +184,7 @@ impl<O: Observer> Replicas<O> {
             local_slot.update_group_size();
             self.feed.publish_without_wal(&mut self.observers, slot, end, local_slot);
             env.context.own_shared_counters().comparisons.applied_diffs.add(1);
+            self.reservations.release(&env.context, slot);
         }
         !is_last
     }

@@ -41,7 +41,9 @@ pub(super) fn confirm_unneeded_when_durable(
     slot: Slot,
     number: u32,
 ) {
-    let target_count = env.context.target.placement.owners(slot).len();
+    let owners = env.context.target.placement.owners(slot).len();
+    // No node may have room for the remaining replicas.
+    let target_count = owners.min(slots.target_replica_nodes(env, slot).len());
     let has_enough_replicas = slots.group(slot).is_some_and(|group| {
         let replicas = group.config().voters.len() - usize::from(group.placeholder().is_some());
         group.config().has(requester) || replicas >= target_count
