@@ -256,6 +256,9 @@ stage_crowds() { python3 -m tests.system.load.crowds; }
 stage full-cache full nodes "18 million requests on a cache that evicts"
 stage_full_cache() { python3 -m tests.system.load.full_cache; }
 
+stage full-zones full nodes "six nodes in three zones, 70 % full, lose a node and then a zone"
+stage_full_zones() { python3 -m tests.system.load.full_zones; }
+
 stage restarts full nodes "traffic, time and memory of nodes that return to 1 GB of data"
 stage_restarts() {
   python3 -m tests.system.load.restarts
@@ -350,6 +353,7 @@ stage_simulator() {
   # A pop waits at its leader until the client's node has exited.
   "$target/debug/sim" messaging --seeds 1 --from 2707
   "$target/debug/sim" transactions --seeds 24
+  "$target/debug/sim" capacity --seeds 8
 }
 
 stage model full cpu "every state of the larger models of a slot group"
@@ -382,6 +386,9 @@ stage_messaging_seeds() { simulate messaging 3000; }
 
 stage transaction-seeds full cpu "1000 clusters with transactions across slots (PICCOLO_SEEDS)"
 stage_transaction_seeds() { simulate transactions 1000; }
+
+stage capacity-seeds full cpu "500 nearly full clusters with zones (PICCOLO_SEEDS)"
+stage_capacity_seeds() { simulate capacity 500; }
 
 group fuzz
 

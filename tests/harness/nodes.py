@@ -176,6 +176,7 @@ def cluster(
     flags: Sequence[str] = (),
     inside: Sequence[str] = (),
     has_disks: bool = False,
+    zones: Sequence[str] = (),
 ) -> Iterator[list[Node]]:
     """A settled cluster. `inside` is a command that wraps each node, such as prlimit."""
     program = [*inside, piccolo, "serve", *flags]
@@ -183,7 +184,9 @@ def cluster(
         nodes: list[Node] = []
         for number in range(count):
             seed = nodes[0] if nodes else None
-            nodes.append(stack.enter_context(_node(f"n{number}", program, seed, has_disks)))
+            zone = [f"--zone={zones[number % len(zones)]}"] if zones else []
+            node = _node(f"n{number}", [*program, *zone], seed, has_disks)
+            nodes.append(stack.enter_context(node))
         settle(nodes)
         yield nodes
 

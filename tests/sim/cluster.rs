@@ -17,6 +17,7 @@ use piccolo_schema::ids::{ClusterId, NodeId, Slot};
 use piccolo_schema::limits::PROTOCOL;
 use piccolo_schema::locator::LocatorRequest;
 use piccolo_schema::time::{Moment, Now, UnixMillis};
+use piccolo_store::Policy;
 use rand::RngExt;
 
 use crate::drive::{Drive, WalThread};
@@ -41,6 +42,12 @@ pub struct Host {
     pub keys: Option<Keys>,
     /// Replicas per slot.
     pub replicas: usize,
+    /// The grace period of its next process.
+    pub down_grace: Duration,
+    /// The zone of its next process.
+    pub zone: String,
+    /// The memory limit of its next process in bytes, or 0, and the eviction policy.
+    pub memory: (usize, Policy),
     /// The data directory, if the host has one.
     pub drive: Option<Drive>,
     /// The number of instances started so far.
@@ -70,6 +77,9 @@ impl Host {
             instance: None,
             keys,
             replicas,
+            down_grace: Duration::from_secs(30),
+            zone: String::new(),
+            memory: (0, Policy::default()),
             drive: None,
             instance_count: 0,
             paused_until: Moment(0),
@@ -205,7 +215,7 @@ impl Instance {
         let admin = SocketAddr::new(peer.ip(), 7381);
         let cluster_client = SocketAddr::new(peer.ip(), 7382);
         let wall = wall(time.now, host.clock_ahead_millis);
-        let zone = String::new();
+        let zone = host.zone.clone();
         let shards = host.shards;
         let persistence =
             host.drive.as_ref().map_or(Persistence::Nothing, |drive| drive.persistence);
@@ -234,8 +244,7 @@ impl Instance {
         let shared: Arc<[SharedCounters]> =
             (0..shards).map(|_| SharedCounters::default()).collect();
         let now = Now { moment, wall };
-        let shard_thread =
-            |index| ShardThread::new(index, shards, id, shared.clone(), now, time.now);
+        let shard_thread = |index| ShardThread::new(index, host, id, shared.clone(), now, time.now);
         let mut shards: Vec<ShardThread> = (0..shards).map(shard_thread).collect();
         if let Some(keys) = &host.keys {
             gossip.set_keys(Some(keys.clone()));
@@ -243,7 +252,7 @@ impl Instance {
                 shard_thread.shard.control(Control::Keys(keys.clone()));
             }
         }
-        let config = NodeConfig { keeps: persistence, down_grace: Duration::from_secs(30) };
+        let config = NodeConfig { keeps: persistence, down_grace: host.down_grace };
         let mut node = Node::new(config, gossip, moment);
         if let Some(request) = &host.locator_request {
             let stored = host.drive.as_ref().and_then(|it| it.opening().locator().cloned());
@@ -349,15 +358,16 @@ pub(crate) fn wall(now: Moment, ahead_millis: i64) -> UnixMillis {
 impl ShardThread {
     fn new(
         index: u16,
-        shards: u16,
+        host: &Host,
         me: NodeId,
         shared: Arc<[SharedCounters]>,
         now: Now,
         turn_at: Moment,
     ) -> Self {
-        let count = usize::from(shards);
+        let (count, (memory_max, policy)) = (usize::from(host.shards), host.memory);
+        let config = ShardConfig { memory_max, policy, ..ShardConfig::new(index, me, shared) };
         Self {
-            shard: Shard::new(ShardConfig::new(index, me, shared), now),
+            shard: Shard::new(config, now),
             turn_at,
             sockets: BTreeMap::new(),
             blocked_writes: BTreeSet::new(),

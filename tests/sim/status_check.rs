@@ -55,6 +55,7 @@ impl Instance {
         let status = self.status();
         Verdict::of(&ClusterReply::of(&status), &status.members)
             .with_service(&self.node.service_status())
+            .with_shortage(&self.node.shortage())
             .with_wrong_clocks(&self.node.wrong_clocks())
     }
 

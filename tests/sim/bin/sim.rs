@@ -16,9 +16,9 @@ use piccolo_sim::membership::report::{self, Plan, Scenario};
 use piccolo_sim::membership::scenarios::Setting;
 use piccolo_sim::messaging::{self, Findings};
 use piccolo_sim::seeds::cores;
-use piccolo_sim::slots;
 use piccolo_sim::table::Row;
 use piccolo_sim::transactions::{self, BATCH_KINDS, Kind};
+use piccolo_sim::{capacity, slots};
 
 /// The allocator of the real node. A simulated cluster allocates constantly.
 #[global_allocator]
@@ -47,6 +47,9 @@ enum Command {
     /// The same clusters and faults with transactions, which must be atomic and strictly
     /// serializable. With `--seeds 1` a violation also prints the log.
     Transactions(Transactions),
+    /// Nearly full clusters with zones, whose nodes crash, join and leave: no node may be
+    /// overfilled, no zone may get a majority, and no write may be lost.
+    Capacity(Slots),
 }
 
 #[derive(clap::Args)]
@@ -165,6 +168,11 @@ fn main() -> ExitCode {
         Command::Messaging(options) => {
             let rows;
             (rows, failed_seeds) = run_checked("messaging", &options, messaging::run_seed);
+            rows
+        }
+        Command::Capacity(options) => {
+            let rows;
+            (rows, failed_seeds) = run_checked("capacity", &options, capacity::run_seed);
             rows
         }
         Command::Transactions(options) => {

@@ -1,6 +1,7 @@
 //! Operator actions and what the operator sees, under virtual time: leaves, TCP-only and UDP-only
 //! partitions, `status`, `/readyz` and the server log.
 
+mod capacity;
 mod clocks;
 mod cuts;
 mod leaving;

@@ -1,0 +1,80 @@
+//! Repair and rebalancing when memory is short. `sim capacity` runs random sequences of changes.
+
+use piccolo_sim::capacity::{FullCluster, LIMIT_BYTES};
+use piccolo_sim::for_seeds;
+use piccolo_sim::reply::Value;
+use piccolo_store::Policy;
+
+use crate::{SECOND, SEEDS, status_at};
+
+#[test]
+#[ignore = "needs minutes, or the few-slots feature"]
+fn repair_stops_at_90_percent_and_resumes_when_the_limit_is_raised() {
+    for_seeds("repair_stops_at_90_percent_and_resumes_when_the_limit_is_raised", SEEDS, |seed| {
+        // No key has a TTL, so a volatile policy makes no room.
+        let policy = [Policy::Refuse, Policy::VolatileLru][seed as usize % 2];
+        let mut cluster = FullCluster::new(seed, &["a", "b", "c", "c"], 4, policy, false);
+        (0..2).for_each(|host| set_limit(&mut cluster, host, 4 * LIMIT_BYTES));
+        cluster.fill(70);
+        cluster.lose(&[3]);
+        assert_eq!(cluster.percent_used(2), 89);
+        let (_, status) = status_at(&mut cluster.world, 0);
+        assert!(status.contains("node-2 has no room for"), "{status}");
+        assert!(status.contains("add a node in zone c"), "{status}");
+        set_limit(&mut cluster, 2, 4 * LIMIT_BYTES);
+        cluster.world.settle(10 * SECOND);
+        cluster.world.audit();
+    });
+}
+
+#[test]
+#[ignore = "needs minutes, or the few-slots feature"]
+fn a_returning_node_gets_its_replicas_back_above_90_percent() {
+    for_seeds("a_returning_node_gets_its_replicas_back_above_90_percent", SEEDS, |seed| {
+        let mut cluster = FullCluster::new(seed, &[""; 3], 3, Policy::Refuse, seed % 2 == 1);
+        cluster.fill(96);
+        for (host, seconds_down) in [(1, 1), (2, 25)] {
+            cluster.world.kill(host);
+            cluster.world.run(seconds_down * SECOND);
+            cluster.start(host);
+            cluster.world.run(2 * SECOND);
+            cluster.world.settle(30 * SECOND);
+            assert!(cluster.percent_used(host) >= 95);
+        }
+    });
+}
+
+/// The ring assigns every slot to the only node of a second zone.
+#[test]
+#[ignore = "needs minutes, or the few-slots feature"]
+fn the_only_node_with_a_zone_takes_what_fits_also_after_a_restart() {
+    for_seeds("the_only_node_with_a_zone_takes_what_fits_also_after_a_restart", SEEDS, |seed| {
+        let mut cluster = FullCluster::new(seed, &["", "", "", "", "a"], 4, Policy::Refuse, false);
+        cluster.fill(85);
+        for _ in 0..2 {
+            cluster.world.kill(4);
+            cluster.start(4);
+            cluster.settle();
+            assert_eq!((cluster.percent_used(4), cluster.short_slots()), (89, Vec::new()));
+        }
+    });
+}
+
+#[test]
+#[ignore = "needs minutes, or the few-slots feature"]
+fn the_oom_error_names_the_full_node() {
+    let mut cluster = FullCluster::new(0, &[""; 3], 3, Policy::Refuse, false);
+    cluster.fill(10);
+    set_limit(&mut cluster, 2, LIMIT_BYTES / 20);
+    cluster.world.run(2 * SECOND);
+    for (host, line) in [(0, "SET a 1"), (1, "SET b 1"), (2, "SET c 1"), (0, "MSET a 1 b 2 c 3")] {
+        let Value::Error(text) = cluster.call(host, &[line]) else { panic!("{line} succeeds") };
+        assert!(text.starts_with("OOM ") && text.ends_with("The full node is node-2"), "{text}");
+    }
+}
+
+fn set_limit(cluster: &mut FullCluster, host: usize, bytes: usize) {
+    cluster.world.hosts[host].memory.0 = bytes;
+    let reply = cluster.call(host, &[&format!("CONFIG SET maxmemory {bytes}")]);
+    assert_eq!(reply, Value::Status("OK".into()));
+}
