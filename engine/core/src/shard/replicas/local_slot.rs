@@ -96,7 +96,10 @@ impl LocalSlot {
     /// Whether requests for the slot belong here: the replica either executes or holds them.
     #[inline]
     pub(crate) fn accepts_requests(&self) -> bool {
-        self.group.as_ref().is_some_and(|group| group.serves() || group.should_hold_commands())
+        // A replica that has voted without a config learns the winner only with its snapshot.
+        self.group.as_ref().is_some_and(|group| {
+            group.serves() || group.should_hold_commands() && !group.config().voters.is_empty()
+        })
     }
 
     /// Whether a command can take the fast path: this node is the slot's only replica, or the
