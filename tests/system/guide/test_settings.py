@@ -148,7 +148,7 @@ def test_a_new_node_gets_the_settings_and_logins_are_unchanged() -> None:
 
 @pytest.mark.skipif(os.environ.get("PICCOLO_RELEASED_VERSION") != "0.3.0", reason="needs 0.3.0")
 def test_an_upgrade_keeps_users_and_notifications() -> None:
-    def upgrade(at: int) -> None:
+    def upgrade(nodes: list[Node], at: int) -> None:
         nodes[at].stop()
         nodes[at].command[0] = PICCOLO
         nodes[at].start(nodes[at - 1])
@@ -157,16 +157,16 @@ def test_an_upgrade_keeps_users_and_notifications() -> None:
 
     with cluster(os.environ["PICCOLO_RELEASED"], 3, FLAGS, has_disks=True) as nodes:
         call(nodes[0], "ACL", "SETUSER", "app", "on", ">secret")
-        upgrade(0)
+        upgrade(nodes, 0)
         assert "upgrade it" in piccolo(nodes[0], "config", "set", "atomicity", "all", code=1)
         for node, letters in (nodes[0], "lK"), (nodes[1], "xE"):
             call(node, "CONFIG", "SET", EVENTS, letters)
             assert all_have(nodes, {EVENTS: letters})
         assert until(PATIENCE, lambda: "versions differ" in nodes[0].log.read_text())
         assert "0.3.0 or older on n1, n2" in piccolo(nodes[0], "status", "--check")
-        upgrade(1)
+        upgrade(nodes, 1)
         restart_all(nodes)
         assert until(PATIENCE, lambda: all_have(nodes, {EVENTS: "xE"}))
-        upgrade(2)
+        upgrade(nodes, 2)
         assert until(PATIENCE, lambda: all_have(nodes, {EVENTS: "xE"}))
         assert [call(node, "AUTH", "app", "secret") for node in nodes] == [b"OK"] * 3
