@@ -248,6 +248,43 @@ fn links_down(node: &Node) -> Vec<LinkDown> {
     links
 }
 
+/// What the admin API's events describe, except the disk: cheap to build and to compare.
+#[derive(PartialEq, Eq, Debug, Default)]
+pub struct EventSubjects {
+    members: Vec<(NodeId, MemberState)>,
+    is_migrating: bool,
+    is_paused: bool,
+}
+
+impl EventSubjects {
+    /// Their current state.
+    pub fn of(node: &Node) -> Self {
+        let own = node.reports().next();
+        Self {
+            members: node.members().map(|it| (it.id, displayed_member_state(node, it))).collect(),
+            is_migrating: own.is_some_and(|(_, own)| own.left > 0) || node.are_others_migrating(),
+            is_paused: node.is_rebalancing_paused(),
+        }
+    }
+}
+
+/// The parts of [`status`] from which events are derived.
+pub fn outline(node: &Node, uptime_seconds: u64) -> Status {
+    Status {
+        name: node.name().to_owned(),
+        uptime_seconds,
+        members: node.members().map(|member| member_status(node, member)).collect(),
+        moves_paused: node.is_rebalancing_paused(),
+        nodes: collect_node_health(node),
+        ..Status::default()
+    }
+}
+
+/// Publishes the number of rejected connections, for INFO.
+pub fn publish_rejected_connections(shared: &[SharedCounters], count: u64) {
+    SharedCounters::publish_rejected(shared, count);
+}
+
 /// The node's current status. The caller adds the cluster key fingerprints and the disk status.
 /// Also publishes the number of rejected connections to `shared`, for INFO.
 pub fn status(

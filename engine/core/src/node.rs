@@ -235,6 +235,11 @@ impl Node {
         self.gossip.me().id
     }
 
+    /// This node's name.
+    pub fn name(&self) -> &str {
+        &self.gossip.me().name
+    }
+
     /// Whether this node sees a majority of the members that count toward one. A regained majority
     /// counts only after its hold-down.
     pub fn sees_majority(&self) -> bool {

@@ -186,7 +186,8 @@ impl AdminServerState {
     }
 
     /// The refusal if the access policy denies the request, else the reply of its route.
-    fn answer(&self, request: &Request<Incoming>, from: SocketAddr) -> Reply {
+    async fn answer(&self, request: &Request<Incoming>, from: SocketAddr) -> Reply {
+        self.view.refresh(&self.requests).await;
         let refusal = self.access.refusal(request, from.ip(), &self.view.status().members);
         refusal
             .unwrap_or_else(|| routes::answer(request, &self.view, &self.requests, &self.metrics))
@@ -199,7 +200,6 @@ impl AdminServerState {
         let request_state = Arc::new(RequestState::default());
         let stream = IdleTimeoutStream::new(stream, self.limits, Arc::clone(&request_state));
         let answer = service_fn(|mut request: Request<Incoming>| {
-            request_state.on_head_complete();
             if matches!(protection, Protection::Tls { .. }) {
                 request.extensions_mut().insert(OverTls);
             }
@@ -207,9 +207,17 @@ impl AdminServerState {
                 request.extensions_mut().insert(TokenRequired);
             }
             let refusal = protection.refusal(request.uri().path(), self.access.open_probes);
-            let reply = refusal.unwrap_or_else(|| self.answer(&request, from));
-            audit::record_request(&request, from, &self.access, reply.status());
-            std::future::ready(Ok::<_, std::convert::Infallible>(reply))
+            let (server, request_state) = (&self, &request_state);
+            async move {
+                let reply = match refusal {
+                    Some(refusal) => refusal,
+                    None => server.answer(&request, from).await,
+                };
+                // Not earlier: a flush during the wait would count as the end of the reply.
+                request_state.on_head_complete();
+                audit::record_request(&request, from, &server.access, reply.status());
+                Ok::<_, std::convert::Infallible>(reply)
+            }
         });
         // `IdleTimeoutStream` has the head timeout: hyper's own would also close idle keep-alive
         // connections. A client that has half-closed its connection still gets its reply.

@@ -47,6 +47,10 @@ impl Requests {
         Ok(())
     }
 
+    pub(super) fn wake_reactor(&self) {
+        (self.wake)();
+    }
+
     /// Takes the oldest queued request.
     pub fn pop(&self) -> Option<AdminRequest> {
         self.queue.pop()

@@ -1,8 +1,9 @@
-//! The status snapshot that the reactor publishes and the admin server reads.
+//! The status snapshot that the reactor builds on demand for the admin server.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed, Ordering::SeqCst};
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
+use std::time::Duration;
 
 use piccolo_admin_api::clock::WrongClock;
 use piccolo_admin_api::differences::Difference;
@@ -13,8 +14,13 @@ use piccolo_admin_api::service::{ServiceStatus, Unavailable};
 use piccolo_admin_api::shortage::Shortage;
 use piccolo_admin_api::status::Status;
 use piccolo_schema::locator::Locator;
+use tokio::sync::Notify;
 
 use super::events::{ClusterEventHistory, Event};
+use super::requests::Requests;
+
+/// How long a request waits for a reactor that is stalled. It then gets the previous status.
+const REFRESH_WAIT_MAX: Duration = Duration::from_millis(500);
 
 /// The latest status of the node, shared between the reactor and the admin server.
 ///
@@ -27,6 +33,11 @@ pub struct View {
     is_departure_watched: AtomicBool,
     /// Apart from the status, so that a probe needs none.
     unavailable_because: RwLock<Option<Unavailable>>,
+    /// The status is too old for a request, and the reactor would build another.
+    is_stale: AtomicBool,
+    /// A request waits for that status.
+    is_in_demand: AtomicBool,
+    refreshed: Notify,
 }
 
 /// The latest status, and the history of cluster events derived from successive ones. Always
@@ -34,6 +45,8 @@ pub struct View {
 #[derive(Debug)]
 struct StatusAndEvents {
     status: Arc<Status>,
+    /// The status or outline up to which `events` has the changes.
+    events_base: Arc<Status>,
     events: ClusterEventHistory,
     diagnostics: Diagnostics,
 }
@@ -56,8 +69,10 @@ pub(crate) struct Diagnostics {
 impl View {
     /// A view that shows `status` until the next one is published.
     pub fn new(status: Status) -> Self {
+        let status = Arc::new(status);
         let published = RwLock::new(StatusAndEvents {
-            status: Arc::new(status),
+            events_base: Arc::clone(&status),
+            status,
             events: ClusterEventHistory::default(),
             diagnostics: Diagnostics::default(),
         });
@@ -65,14 +80,52 @@ impl View {
             published,
             is_departure_watched: AtomicBool::new(false),
             unavailable_because: RwLock::new(Some(Unavailable::NoCluster)),
+            is_stale: AtomicBool::new(false),
+            is_in_demand: AtomicBool::new(false),
+            refreshed: Notify::new(),
         }
     }
 
     /// Shows `status` from now on, and adds its changes from the previous one to the event history.
     pub fn publish(&self, status: Status) {
+        let status = Arc::new(status);
+        self.record_events(Arc::clone(&status));
+        self.published.write().unwrap_or_else(PoisonError::into_inner).status = status;
+        self.is_stale.store(false, SeqCst);
+        self.refreshed.notify_waiters();
+    }
+
+    /// Adds the changes up to `status` to the event history, without showing `status`.
+    pub(crate) fn record_events(&self, status: Arc<Status>) {
         let published = &mut *self.published.write().unwrap_or_else(PoisonError::into_inner);
-        published.events.record_changes(&published.status, &status);
-        published.status = Arc::new(status);
+        published.events.record_changes(&published.events_base, &status);
+        published.events_base = status;
+    }
+
+    /// Makes the next request wait for a new status.
+    pub(crate) fn mark_stale(&self) {
+        self.is_stale.store(true, SeqCst);
+    }
+
+    pub(crate) fn is_in_demand(&self) -> bool {
+        self.is_in_demand.load(SeqCst)
+    }
+
+    /// Whether a request waits. The caller must then [publish](Self::publish).
+    pub(crate) fn take_demand(&self) -> bool {
+        self.is_in_demand.swap(false, SeqCst)
+    }
+
+    /// Has the reactor replace a stale status, and waits for that.
+    pub(super) async fn refresh(&self, requests: &Requests) {
+        let refreshed = self.refreshed.notified();
+        if self.is_stale.load(SeqCst) {
+            self.is_in_demand.store(true, SeqCst);
+            requests.wake_reactor();
+            if tokio::time::timeout(REFRESH_WAIT_MAX, refreshed).await.is_err() {
+                tracing::debug!("admin: the reactor is busy, so a request gets an old status");
+            }
+        }
     }
 
     /// The effect of removing the dead members. No slot needs that while leaders are elected.
@@ -127,5 +180,30 @@ impl View {
 
     fn published(&self) -> RwLockReadGuard<'_, StatusAndEvents> {
         self.published.read().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::admin::tests::status;
+
+    #[test]
+    fn only_a_stale_status_is_rebuilt_for_a_request() {
+        let view = Arc::new(View::new(Status { uptime_seconds: 0, ..status() }));
+        let at_reactor = Arc::clone(&view);
+        let requests = Requests::new(move || {
+            assert!(at_reactor.take_demand());
+            let uptime_seconds = at_reactor.status().uptime_seconds + 1;
+            at_reactor.publish(Status { uptime_seconds, ..status() });
+        });
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
+        let request = || {
+            runtime.block_on(view.refresh(&requests));
+            view.status().uptime_seconds
+        };
+        assert_eq!(request(), 0);
+        view.mark_stale();
+        assert_eq!([request(), request()], [1, 1]);
     }
 }

@@ -16,7 +16,7 @@ use std::time::Duration;
 use mio::{Events, Poll, Token};
 use piccolo_core::node::{Node, NodeAction, Observed, Persistence, Stop};
 use piccolo_core::shard::{Control, SharedCounters};
-use piccolo_schema::time::Moment;
+use piccolo_schema::time::{Moment, Now};
 
 use super::clock::Clock;
 use super::cluster_keys::ClusterKeys;
@@ -45,7 +45,7 @@ const GOSSIP_TOKEN: Token = Token(LISTENERS_MAX);
 const STOP_SIGNAL_TOKEN: Token = Token(LISTENERS_MAX + 1);
 const SIGHUP_TOKEN: Token = Token(LISTENERS_MAX + 2);
 
-/// Interval at which the shards' gauges are read and the admin view is published.
+/// Interval at which the shards' gauges are read, and the admin view becomes stale.
 const TICK_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The reactor of a node. It runs on the main thread.
@@ -153,9 +153,14 @@ impl Reactor {
             let now = system.moment;
             self.acceptor.accept(now, &self.shutdown, &mut self.shards);
             self.receive_from_other_threads(now);
+            let is_status_wanted = self.status_publisher.view.take_demand();
             if now.since(self.last_tick) >= TICK_INTERVAL {
-                self.node.observe_clock(system, &self.shard_counters);
-                self.tick(now);
+                self.tick(system);
+            }
+            if is_status_wanted {
+                // A status must not combine new routes with old counts of slots.
+                self.observe(system);
+                self.publish_status(now);
             }
             if !is_replaying(self.wal.as_ref()) {
                 self.node.advance(now);
@@ -177,6 +182,8 @@ impl Reactor {
 
     /// Tells the shard threads to exit. Returns the WAL thread, which must be stopped after them.
     pub(super) fn stop_shards(&mut self) -> Option<WalThread> {
+        // Requests that follow get no newer status.
+        self.publish_status(self.clock.now().moment);
         self.shards.stop(self.shutdown.final_replies_deadline());
         self.wal.take()
     }
@@ -189,7 +196,10 @@ impl Reactor {
             if is_replaying(self.wal.as_ref()) { Moment::NEVER } else { self.node.deadline() };
         let due = node.min(self.last_tick + TICK_INTERVAL).since(now);
         self.waker.sleep.announce();
-        let is_idle = !self.gossip.is_readable && self.shards.is_idle() && self.acceptor.is_idle();
+        let is_idle = !self.gossip.is_readable
+            && self.shards.is_idle()
+            && self.acceptor.is_idle()
+            && !self.status_publisher.view.is_in_demand();
         let timeout = if is_idle { due } else { Duration::ZERO };
         if let Err(error) = self.poll.poll(events, Some(timeout))
             && error.kind() != io::ErrorKind::Interrupted
@@ -264,16 +274,26 @@ impl Reactor {
         }
     }
 
-    /// The periodic work: tells the node the shards' gauges and which roster is on disk, and
-    /// publishes the status. Also retries seed lookups and failed listeners, adjusts CPU pinning,
-    /// and ages the allocator's spare mappings.
-    fn tick(&mut self, now: Moment) {
+    /// The periodic work. Also retries failed listeners, adjusts CPU pinning, and ages the
+    /// allocator's spare mappings.
+    fn tick(&mut self, system: Now) {
+        let now = system.moment;
         self.last_tick = now;
+        self.pinning.tick(now);
+        piccolo_store::allocator::age_spares();
+        self.acceptor.retry_failed_listeners();
+        self.status_publisher.view.mark_stale();
+        self.observe(system);
+    }
+
+    /// Tells the node the time, the shards' gauges and which roster is on disk. Also retries seed
+    /// lookups.
+    fn observe(&mut self, system: Now) {
+        let now = system.moment;
+        self.node.observe_clock(system, &self.shard_counters);
         if self.node.seeks_former_members() {
             self.resolver.retry_if_due(now);
         }
-        self.pinning.tick(now);
-        piccolo_store::allocator::age_spares();
         let wal = self.wal.as_ref();
         if let Some(wal) = wal {
             self.node.roster_written(now, wal.written_roster_number());
@@ -287,9 +307,13 @@ impl Reactor {
         );
         self.node.observe_links(now, &self.shard_counters);
         self.status_publisher.update_health_report(now, &mut self.node, is_replaying(wal));
+        self.status_publisher.record_changes(now, &self.node, self.acceptor.refusals, wal);
+    }
+
+    fn publish_status(&self, now: Moment) {
+        let wal = self.wal.as_ref();
         let (refusals, fingerprints) = (self.acceptor.refusals, self.keys.fingerprints());
         self.status_publisher.publish(now, &self.node, refusals, fingerprints, wal);
-        self.acceptor.retry_failed_listeners();
     }
 
     /// Performs all pending actions of the node. Control messages wait for `ReactorQueues::flush`.

@@ -1,10 +1,10 @@
-//! Publishes the node's state once per tick: a health report for its peers, and the status for the
+//! Publishes the node's state: a health report for its peers, and on demand the status for the
 //! admin port.
 
 use std::sync::Arc;
 
 use piccolo_admin_api::status::{DiskState, DiskStatus, ReactorCounts};
-use piccolo_core::admin_status::{self, RouteTable};
+use piccolo_core::admin_status::{self, EventSubjects, RouteTable};
 use piccolo_core::node::{Node, Persistence, Progress};
 use piccolo_core::shard::SharedCounters;
 use piccolo_core::stats::load::LoadMeter;
@@ -18,7 +18,7 @@ use crate::io::clock::Clock;
 use crate::io::wal_thread::WalThread;
 use crate::tls::NodeTls;
 
-/// Builds the status for the admin port and the health report for the peers, on each tick.
+/// Builds the status for the admin port and the health report for the peers.
 #[derive(Debug)]
 pub(super) struct StatusPublisher {
     /// Where the admin server reads the published status.
@@ -32,6 +32,9 @@ pub(super) struct StatusPublisher {
     exposure: Exposure,
     tls: Arc<NodeTls>,
     log_level: LogLevel,
+    /// As of the last recorded events, with the fault of the disk.
+    event_subjects: (EventSubjects, u64),
+    logged_warnings: Vec<String>,
 }
 
 impl StatusPublisher {
@@ -41,9 +44,21 @@ impl StatusPublisher {
         exposure: Exposure,
         tls: Arc<NodeTls>,
     ) -> Self {
-        let (routes, migration_progress, load) = Default::default();
         let log_level = LogLevel::new(&shard_counters[0].users().settings);
-        Self { view, routes, shard_counters, migration_progress, load, exposure, tls, log_level }
+        let (routes, migration_progress, load, event_subjects, logged_warnings) =
+            Default::default();
+        Self {
+            view,
+            routes,
+            shard_counters,
+            migration_progress,
+            load,
+            exposure,
+            tls,
+            log_level,
+            event_subjects,
+            logged_warnings,
+        }
     }
 
     /// Gives `node` the health report that it sends to its peers.
@@ -65,6 +80,33 @@ impl StatusPublisher {
         report.loading = is_replaying_wal;
         node.set_report(report);
         self.view.set_unavailable_because(node.unavailable_because());
+    }
+
+    /// Does what cannot wait for a request: records events, logs new warnings, and updates INFO.
+    pub(super) fn record_changes(
+        &mut self,
+        now: Moment,
+        node: &Node,
+        refusals: RefusedClientCounts,
+        wal: Option<&WalThread>,
+    ) {
+        let rejected = refusals.refused_at_connection_limit + refusals.refused_while_leaving;
+        admin_status::publish_rejected_connections(&self.shard_counters, rejected);
+        let is_anonymous = self.shard_counters[0].users().allows_anonymous_clients();
+        let warnings = self.exposure.own_warnings(node.name(), is_anonymous);
+        for warning in warnings.iter().filter(|it| !self.logged_warnings.contains(it)) {
+            tracing::warn!("unprotected: {warning}");
+        }
+        self.logged_warnings = warnings;
+        let subjects = (EventSubjects::of(node), SharedCounters::disk_fault(&self.shard_counters));
+        if subjects != self.event_subjects {
+            self.event_subjects = subjects;
+            let mut outline = admin_status::outline(node, Clock::uptime(now).as_secs());
+            if let Some(wal) = wal.filter(|wal| wal.persistence == Persistence::Keys) {
+                self.add_disk_status(&mut outline, wal);
+            }
+            self.view.record_events(Arc::new(outline));
+        }
     }
 
     /// Replaces the status that the admin port serves.
@@ -103,14 +145,8 @@ impl StatusPublisher {
         self.view.publish(status);
     }
 
-    /// Also logs each warning about this node when it first applies.
     fn security_warnings(&self, node: &Node, name: &str) -> Vec<String> {
-        let is_anonymous = self.shard_counters[0].users().allows_anonymous_clients();
-        let mut warnings = self.exposure.own_warnings(name, is_anonymous);
-        let published = self.view.diagnostics().security_warnings;
-        for warning in warnings.iter().filter(|warning| !published.contains(warning)) {
-            tracing::warn!("unprotected: {warning}");
-        }
+        let mut warnings = self.logged_warnings.clone();
         let reload_error = self.tls.reload_error();
         warnings
             .extend(reload_error.map(|why| format!("{name} cannot reload its TLS files: {why}")));
