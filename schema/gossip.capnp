@@ -108,6 +108,7 @@ struct Support {
   sent @0 :UInt64;
   epoch @1 :UInt64;        # the epoch of the lease grant; 0 if none was requested
   clock @2 :Clock;
+  longGrant @3 :Bool;      # the grant lasts 2 s, not 1 s (feature bit 52)
 }
 
 # The sender's clocks when it replied to a heartbeat (feature bit 33). Not in every reply.
@@ -130,6 +131,7 @@ struct Beat {
   asks @4 :Bool;           # as in Heartbeat
   report @5 :Report;       # absent if the receiver already has the current report
   clock @6 :Clock;         # as in Support
+  longGrant @7 :Bool;      # as in Support
 }
 
 struct PingRequest {

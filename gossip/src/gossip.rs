@@ -180,6 +180,8 @@ pub struct Gossip {
     last_request_report: Option<(NodeId, NodeReport)>,
     /// The sender and the clock reading of the latest heartbeat reply, if it had a reading.
     last_reply_clock: Option<(NodeId, ClockReading)>,
+    /// The sender of the latest heartbeat reply, if its grant was a long one.
+    last_long_grant: Option<NodeId>,
 }
 
 impl Gossip {
@@ -250,6 +252,7 @@ impl Gossip {
             own_status_report: NodeReport::default(),
             last_request_report: None,
             last_reply_clock: None,
+            last_long_grant: None,
         })
     }
 
@@ -356,6 +359,11 @@ impl Gossip {
     /// All known members, including this node, sorted by name.
     pub fn members(&self) -> impl Iterator<Item = &Member> + Clone {
         self.table.iter()
+    }
+
+    /// The member whose latest instance has this id.
+    pub fn member(&self, id: NodeId) -> Option<&Member> {
+        self.table.with_id(id)
     }
 
     /// This node's own entry.

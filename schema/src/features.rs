@@ -137,6 +137,9 @@ pub const CLIENT_LISTS: u64 = 1 << 44;
 /// The node reserves memory for a replica before it is sent, and observes the zone limit.
 pub const ADMISSION: u64 = 1 << 46;
 
+/// The node reads long lease grants, and needs no lease from a node with which it shares no slot.
+pub const LONG_LEASES: u64 = 1 << 52;
+
 /// The node adopts and stores its cluster's [locator](crate::locator). Not in [`SUPPORTED`], since
 /// it needs the help of the program that drives the node.
 pub const LOCATOR: u64 = 1 << 37;
@@ -158,6 +161,7 @@ pub const SUPPORTED: u64 = DATABASES
     | ADMISSION
     | ANNOUNCEMENTS
     | SHORT_HEARTBEATS
+    | LONG_LEASES
     | SHORT_CURSORS
     | EVICTS_FOR_FOLLOWERS
     | RECOVERY_POLLS

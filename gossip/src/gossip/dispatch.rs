@@ -293,12 +293,14 @@ impl Gossip {
                     Some(HeartbeatQuery { sent, asks: requests_lease, report: Some(report.base) });
                 self.handle_heartbeat((from, id), HeartbeatMessage { question, answer: None });
             }
-            Body::LongHeartbeatReply { sent, epoch, clock } => {
+            Body::LongHeartbeatReply { sent, epoch, clock, is_grant_long } => {
+                self.last_long_grant = is_grant_long.then_some(id);
                 self.last_reply_clock = clock.map(|clock| (id, clock));
                 let answer = Some(HeartbeatReply { sent, epoch });
                 self.handle_heartbeat((from, id), HeartbeatMessage { question: None, answer });
             }
-            Body::ShortHeartbeat { ref beat, clock, ref report, .. } => {
+            Body::ShortHeartbeat { ref beat, clock, ref report, is_grant_long, .. } => {
+                self.last_long_grant = is_grant_long.then_some(id);
                 self.last_request_report = report.as_ref().map(|report| (id, **report));
                 self.last_reply_clock = clock.map(|clock| (id, clock));
                 self.handle_heartbeat((from, id), **beat);

@@ -34,6 +34,19 @@ impl Gossip {
         beat: HeartbeatMessage,
         clock: Option<ClockReading>,
     ) {
+        self.send_heartbeat_reply(to, id, beat, clock, false);
+    }
+
+    /// As [`Self::send_heartbeat_with_clock`], and tells the member whether the reply's grant is a
+    /// [long](piccolo_schema::features::LONG_LEASES) one.
+    pub fn send_heartbeat_reply(
+        &mut self,
+        to: SocketAddr,
+        id: NodeId,
+        beat: HeartbeatMessage,
+        clock: Option<ClockReading>,
+        is_grant_long: bool,
+    ) {
         let known = self.table.with_id(id);
         let reads_short = known.is_some_and(|member| member.features & SHORT_HEARTBEATS != 0);
         if reads_short && beat.question.is_none_or(|question| question.asks) {
@@ -44,11 +57,13 @@ impl Gossip {
                 report
             });
             let beat = Box::new(beat);
-            self.send(to, id, Body::ShortHeartbeat { pair_tag, beat, clock, report }, Vec::new());
+            let body = Body::ShortHeartbeat { pair_tag, beat, clock, report, is_grant_long };
+            self.send(to, id, body, Vec::new());
             return;
         }
         if let Some(HeartbeatReply { sent, epoch }) = beat.answer {
-            self.send(to, id, Body::LongHeartbeatReply { sent, epoch, clock }, Vec::new());
+            let body = Body::LongHeartbeatReply { sent, epoch, clock, is_grant_long };
+            self.send(to, id, body, Vec::new());
         }
         if let Some(HeartbeatQuery { sent, asks: requests_lease, .. }) = beat.question {
             self.send(
@@ -68,6 +83,12 @@ impl Gossip {
     /// before the next [`Self::receive`].
     pub fn take_reply_clock(&mut self, by: NodeId) -> Option<ClockReading> {
         self.last_reply_clock.take_if(|(sender, _)| *sender == by).map(|(_, clock)| clock)
+    }
+
+    /// Whether the grant of an [`Event::Supported`] by this member is a long one. Call it before
+    /// the next [`Self::receive`].
+    pub fn is_reply_grant_long(&self, by: NodeId) -> bool {
+        self.last_long_grant == Some(by)
     }
 
     /// Sets this node's status, which every long-form heartbeat request carries.
@@ -223,6 +244,20 @@ mod tests {
                 us.send_heartbeat_with_clock(member("us", 1).peer, OTHER, beat, clock);
                 deliver(&mut other, &datagrams(&mut us));
                 assert_eq!(other.take_reply_clock(US), clock);
+            }
+        }
+    }
+
+    #[test]
+    fn both_forms_of_a_reply_tell_the_length_of_the_grant() {
+        let answer = Some(HeartbeatReply { sent: Moment(7000), epoch: 3 });
+        let beat = HeartbeatMessage { question: None, answer };
+        for features in [SHORT_HEARTBEATS, 0] {
+            let [mut us, mut other] = two_members(features);
+            for is_long in [true, false] {
+                us.send_heartbeat_reply(member("us", 1).peer, OTHER, beat, None, is_long);
+                deliver(&mut other, &datagrams(&mut us));
+                assert_eq!(other.is_reply_grant_long(US), is_long);
             }
         }
     }

@@ -76,7 +76,12 @@ pub(crate) enum Body {
     LongHeartbeat { sent: Moment, requests_lease: bool, report: Box<NodeReport> },
     /// The long-form reply to the heartbeat sent at `sent`. Grants a lease under `epoch`, unless
     /// that is zero.
-    LongHeartbeatReply { sent: Moment, epoch: u64, clock: Option<ClockReading> },
+    LongHeartbeatReply {
+        sent: Moment,
+        epoch: u64,
+        clock: Option<ClockReading>,
+        is_grant_long: bool,
+    },
     /// A heartbeat request, a reply or both in the short form, for members that support it.
     /// `pair_tag` replaces the ids of sender, receiver and cluster. `report` completes the request's.
     ShortHeartbeat {
@@ -84,6 +89,7 @@ pub(crate) enum Body {
         beat: Box<HeartbeatMessage>,
         clock: Option<ClockReading>,
         report: Option<Box<NodeReport>>,
+        is_grant_long: bool,
     },
     /// To a member of another cluster: the sender's cluster lists the receiver too, as in the first
     /// update. To a node without a cluster: advertises the sender's cluster, and the first update

@@ -155,17 +155,20 @@ fn write_body(mut to: wire::datagram::Builder<'_>, body: &Body) {
             heartbeat.set_asks(requests_lease);
             report.write(heartbeat.init_report());
         }
-        Body::LongHeartbeatReply { sent, epoch, clock } => {
+        Body::LongHeartbeatReply { sent, epoch, clock, is_grant_long } => {
             let mut support = to.init_support();
             support.set_sent(sent.0);
             support.set_epoch(epoch);
+            support.set_long_grant(is_grant_long);
             if let Some(clock) = clock {
                 clock.write(support.init_clock());
             }
         }
         Body::MembershipClaim(reachable) => to.set_claimed(reachable),
-        Body::ShortHeartbeat { pair_tag, ref beat, clock, ref report } => {
-            write_short_heartbeat(to.init_beat(), pair_tag, beat, clock, report.as_deref());
+        Body::ShortHeartbeat { pair_tag, ref beat, clock, ref report, is_grant_long } => {
+            let mut to = to.init_beat();
+            to.set_long_grant(is_grant_long);
+            write_short_heartbeat(to, pair_tag, beat, clock, report.as_deref());
         }
     }
 }
@@ -316,6 +319,7 @@ fn read_short_heartbeat(beat: wire::beat::Reader<'_>) -> Result<Body, Malformed>
     let answer = moment(beat.get_answers()).map(|sent| HeartbeatReply { sent, epoch });
     Ok(Body::ShortHeartbeat {
         pair_tag: beat.get_pair(),
+        is_grant_long: beat.get_long_grant(),
         beat: Box::new(HeartbeatMessage { question, answer }),
         report,
         clock: beat.has_clock().then_some(ClockReading::read(beat.get_clock()?)),
@@ -377,6 +381,7 @@ fn read_body(message: wire::datagram::Reader<'_>) -> Result<Body, Malformed> {
             Body::LongHeartbeatReply {
                 sent: Moment(support.get_sent()),
                 epoch: support.get_epoch(),
+                is_grant_long: support.get_long_grant(),
                 clock: support.has_clock().then_some(ClockReading::read(support.get_clock()?)),
             }
         }

@@ -69,7 +69,12 @@ fn bodies() -> Vec<Body> {
         Body::Refuse(Refusal::Full(10_000)),
         Body::Refuse(Refusal::NotInRoster),
         Body::Table,
-        Body::LongHeartbeatReply { sent: Moment(1), epoch: u64::MAX, clock: None },
+        Body::LongHeartbeatReply {
+            sent: Moment(1),
+            epoch: u64::MAX,
+            clock: None,
+            is_grant_long: true,
+        },
         Body::MembershipClaim(u32::MAX),
     ]
 }
