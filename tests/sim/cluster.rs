@@ -64,6 +64,8 @@ pub struct Host {
     pub has_cluster_time: bool,
     /// Whether its next process lets the members become durable voters, which 0.3.0 does not.
     pub knows_durable_voters: bool,
+    /// Whether its release knows the long leases of large clusters.
+    pub knows_long_leases: bool,
     /// The locator that its next process asks for. Without a request, it has the plain one.
     pub locator_request: Option<LocatorRequest>,
 }
@@ -88,6 +90,7 @@ impl Host {
             clock_ahead_millis: 0,
             has_cluster_time: true,
             knows_durable_voters: true,
+            knows_long_leases: true,
             locator_request: None,
         }
     }
@@ -96,7 +99,11 @@ impl Host {
         // One node acts as an older version, without short heartbeats.
         let heartbeats = if self.index == 1 { features::SHORT_HEARTBEATS } else { 0 };
         let voters = if self.knows_durable_voters { 0 } else { features::DURABLE_VOTERS };
-        heartbeats | voters | if self.has_cluster_time { 0 } else { features::CLUSTER_TIME }
+        let leases = if self.knows_long_leases { 0 } else { features::LONG_LEASES };
+        heartbeats
+            | voters
+            | leases
+            | if self.has_cluster_time { 0 } else { features::CLUSTER_TIME }
     }
 
     /// The address at which other nodes reach this host.
@@ -314,11 +321,16 @@ impl Instance {
             self.node_at = now;
         }
         let moment = self.clock(now).moment;
+        let is_due = now.since(self.last_report) >= REPORT_INTERVAL;
+        if self.node.batches_datagrams() && !is_due
+            || !self.node.take_due_observation(moment, &self.shared)
+        {
+            return;
+        }
         if self.has_cluster_time {
             self.node.observe_clock(self.system_clock(now), &self.shared);
         }
         self.node.observe(moment, observed);
-        let is_due = now.since(self.last_report) >= REPORT_INTERVAL;
         if is_due {
             self.last_report = now;
             self.node.observe_links(moment, &self.shared);

@@ -12,9 +12,11 @@
 mod atomic_lease;
 mod heartbeats;
 mod peer;
+mod timing;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 use piccolo_ring::group::LeaseGrants;
@@ -24,8 +26,10 @@ use piccolo_schema::time::Moment;
 use atomic_lease::AtomicLease;
 pub(crate) use heartbeats::{Heartbeat, Heartbeats};
 pub(crate) use peer::HeartbeatContent;
+pub(crate) use timing::{SMALL_CLUSTER_PEERS_MAX, Timing, is_large_cluster};
 
-/// How long a lease grant binds the granting node, from the arrival of the heartbeat.
+/// How long a lease grant binds the granting node, from the arrival of the heartbeat. In a large
+/// cluster, grants and leases last twice as long.
 pub const LEASE_GRANT: Duration = Duration::from_secs(1);
 
 /// How long the holder relies on a grant, from sending the heartbeat. It is a tenth shorter than
@@ -39,23 +43,51 @@ pub struct PeerLease {
     granted_to_peer: AtomicLease,
     /// The peer's grant to this node.
     held_from_peer: AtomicLease,
+    /// From when the peer must hold a grant, or else is silent: never while it is passive, and zero
+    /// for "from its first grant on". Safety does not depend on it.
+    expected_from_micros: AtomicU64,
 }
 
 impl PeerLease {
     fn new() -> Self {
-        Self { granted_to_peer: AtomicLease::new(), held_from_peer: AtomicLease::new() }
+        Self {
+            granted_to_peer: AtomicLease::new(),
+            held_from_peer: AtomicLease::new(),
+            expected_from_micros: AtomicU64::new(0),
+        }
     }
 
     /// Renews the grant to the peer from `now` on, and returns its epoch.
-    fn renew_grant(&self, now: Moment) -> u64 {
+    fn renew_grant(&self, now: Moment, timing: Timing) -> u64 {
         // Round up: the grant must last as long as the peer may rely on it.
-        self.granted_to_peer.renew((now + LEASE_GRANT).0.div_ceil(1000))
+        self.granted_to_peer.renew((now + timing.grant()).0.div_ceil(1000))
     }
 
     /// Records the peer's grant from its reply to the heartbeat sent at `sent`. Returns the
     /// previous epoch.
-    fn record_grant(&self, epoch: u64, sent: Moment) -> u64 {
-        self.held_from_peer.record(epoch, (sent + LEASE).0 / 1000)
+    fn record_grant(&self, epoch: u64, sent: Moment, timing: Timing) -> u64 {
+        self.held_from_peer.record(epoch, (sent + timing.lease()).0 / 1000)
+    }
+
+    /// When the peer becomes silent unless it renews its grant. A peer that never had one is new,
+    /// not silent.
+    pub(crate) fn silent_at(&self) -> Moment {
+        match (self.granted_to_peer.get().0, self.expected_from()) {
+            (0, Moment(0)) => Moment::NEVER,
+            (_, expected_from) => self.granted_until().max(expected_from),
+        }
+    }
+
+    fn expected_from(&self) -> Moment {
+        Moment(self.expected_from_micros.load(Relaxed))
+    }
+
+    fn expect_from(&self, at: Moment) {
+        self.expected_from_micros.store(at.0, Relaxed);
+    }
+
+    fn granted_until(&self) -> Moment {
+        Moment(self.granted_to_peer.get().1 * 1000)
     }
 
     /// Whether this node holds an unexpired grant from the peer.
@@ -75,12 +107,16 @@ impl PeerLease {
 
 /// A node's [`PeerLease`]s, by peer.
 #[derive(Clone, Debug, Default)]
-pub struct PeerLeases(BTreeMap<NodeId, Arc<PeerLease>>);
+pub struct PeerLeases {
+    by_peer: BTreeMap<NodeId, Arc<PeerLease>>,
+    /// The node's previous instance may have made long grants.
+    pub(crate) has_earlier_long_grants: bool,
+}
 
 /// The grants change concurrently, so only the sets of peers are compared.
 impl PartialEq for PeerLeases {
     fn eq(&self, other: &Self) -> bool {
-        self.0.keys().eq(other.0.keys())
+        self.by_peer.keys().eq(other.by_peer.keys())
     }
 }
 
@@ -89,7 +125,7 @@ impl Eq for PeerLeases {}
 impl PeerLeases {
     /// The grants between this node and `node`.
     pub fn get(&self, node: NodeId) -> Option<&PeerLease> {
-        self.0.get(&node).map(Arc::as_ref)
+        self.by_peer.get(&node).map(Arc::as_ref)
     }
 
     /// Until when this node may rely on what `voter` acknowledged under `epoch`.
@@ -99,7 +135,7 @@ impl PeerLeases {
 
     /// How many peers currently grant this node a lease.
     pub(crate) fn count_held(&self, now: Moment) -> usize {
-        self.0.values().filter(|lease| lease.is_held(now)).count()
+        self.by_peer.values().filter(|lease| lease.is_held(now)).count()
     }
 
     /// The grants at time `now`, in the form that slot groups take.
@@ -156,21 +192,25 @@ mod tests {
     const OTHER: NodeId = NodeId(2);
 
     fn leases() -> PeerLeases {
-        PeerLeases(BTreeMap::from([(OTHER, Arc::new(PeerLease::new()))]))
+        let by_peer = BTreeMap::from([(OTHER, Arc::new(PeerLease::new()))]);
+        PeerLeases { by_peer, ..PeerLeases::default() }
     }
 
     /// A lease expires before its grant can be withdrawn, whatever the rounding.
     #[test]
     fn a_lease_expires_before_its_grant_can_be_withdrawn() {
-        for micros in [0, 1, 999, 1000, 1001, 123_456_789] {
+        let times = [0, 1, 999, 1000, 1001, 123_456_789].into_iter();
+        for (micros, timing) in times.flat_map(|at| [(at, Timing::Short), (at, Timing::Long)]) {
             let (ours, theirs) = (leases(), leases());
             let sent = Moment(micros);
-            let epoch = ours.get(OTHER).unwrap().renew_grant(sent);
-            theirs.get(OTHER).unwrap().record_grant(epoch, sent);
+            let epoch = ours.get(OTHER).unwrap().renew_grant(sent, timing);
+            theirs.get(OTHER).unwrap().record_grant(epoch, sent, timing);
             let until = theirs.get(OTHER).unwrap().valid_until(epoch);
-            assert!(until > Moment(0) && until <= sent + LEASE);
-            assert!(!ours.at(sent + LEASE_GRANT - Duration::from_micros(1)).withdraw(OTHER, epoch));
-            let later = sent + LEASE_GRANT + Duration::from_millis(1);
+            assert!(until > Moment(0) && until <= sent + timing.grant() * 9 / 10);
+            assert!(
+                !ours.at(sent + timing.grant() - Duration::from_micros(1)).withdraw(OTHER, epoch)
+            );
+            let later = sent + timing.grant() + Duration::from_millis(1);
             assert!(ours.at(later).has_lapsed(OTHER, epoch));
             assert!(ours.at(later).withdraw(OTHER, epoch));
             assert_eq!(ours.at(later).epoch(OTHER), epoch + 1);
@@ -185,9 +225,9 @@ mod tests {
         let lease = leases.get(OTHER).unwrap();
         let start = Moment(5_000_000);
         let later = start + 2 * LEASE_GRANT;
-        let epoch = lease.renew_grant(start);
+        let epoch = lease.renew_grant(start, Timing::Short);
         assert!((0..3).all(|_| leases.at(later).withdraw(OTHER, epoch)));
-        assert_eq!(lease.renew_grant(later), epoch + 1);
+        assert_eq!(lease.renew_grant(later, Timing::Short), epoch + 1);
         assert!(leases.at(later).withdraw(OTHER, epoch));
         assert!(!leases.at(later).withdraw(OTHER, epoch + 1));
         assert_eq!(leases.at(later).epoch(OTHER), epoch + 1);
@@ -199,10 +239,13 @@ mod tests {
         let lease = PeerLease::new();
         let at = Moment(1_000_000);
         assert_eq!(lease.valid_until(0), Moment(0), "nobody ever said so");
-        assert_eq!((lease.record_grant(1, at), lease.record_grant(2, at)), (0, 1));
-        assert_eq!(lease.record_grant(1, at + LEASE), 2);
+        assert_eq!(
+            (lease.record_grant(1, at, Timing::Short), lease.record_grant(2, at, Timing::Short)),
+            (0, 1)
+        );
+        assert_eq!(lease.record_grant(1, at + LEASE, Timing::Short), 2);
         assert_eq!((lease.valid_until(1), lease.valid_until(2)), (Moment(0), at + LEASE));
-        lease.record_grant(2, at - LEASE);
+        lease.record_grant(2, at - LEASE, Timing::Short);
         assert_eq!(lease.valid_until(2), at + LEASE, "an older answer takes nothing away");
     }
 

@@ -6,10 +6,12 @@
 mod clock;
 mod departure;
 mod differences;
+mod lease_peers;
 mod links;
 mod locator;
 mod member_disks;
 mod operator_log;
+mod pacing;
 mod progress;
 mod readiness;
 mod roster;
@@ -35,7 +37,7 @@ use piccolo_schema::ids::{ClusterId, NodeId};
 use piccolo_schema::locator::Locator;
 use piccolo_schema::time::Moment;
 
-use crate::lease_grants::{Heartbeat, Heartbeats, PeerLeases};
+use crate::lease_grants::{Heartbeat, Heartbeats, PeerLeases, Timing, is_large_cluster};
 use crate::shard::{Control, Members, PollMode, TargetPlacement};
 
 use clock::NodeClock;
@@ -123,6 +125,10 @@ pub struct Node {
     /// The current and the superseded node ids of each member.
     member_instances: Instances,
     heartbeats: Heartbeats,
+    slot_sharers: lease_peers::SlotSharers,
+    /// No long grant of this node lasts beyond this time.
+    long_leases_end: Moment,
+    pacing: pacing::Pacing,
     /// Decides whether this node sees a majority of the members.
     majority_tracker: Majority,
     warning_state: Warnings,
@@ -183,6 +189,9 @@ impl Node {
             actions: VecDeque::new(),
             member_instances: Instances::default(),
             heartbeats,
+            slot_sharers: lease_peers::SlotSharers::default(),
+            long_leases_end: Moment(0),
+            pacing: pacing::Pacing::default(),
             majority_tracker: Majority::default(),
             warning_state: Warnings::new(now),
             entered_cluster_at: None,
@@ -218,6 +227,10 @@ impl Node {
         if roster.cluster.is_some() {
             self.roster_state = RosterState::resume(roster.clone());
             self.gossip.resume(roster.clone(), has_entries, now);
+            // A durable voter's peers are on its roster, and stay there for a day after they leave.
+            if is_large_cluster(roster.members.len()) {
+                self.heartbeats.assume_earlier_long_grants();
+            }
             for listed in &roster.members {
                 self.member_instances.observe(&listed.name, listed.id, false);
             }
@@ -373,7 +386,7 @@ impl Node {
         if now.since(self.last_tick) >= TICK_INTERVAL {
             self.last_tick = now;
             self.warn_of_name_refusals(now);
-            self.needs_view_refresh = true;
+            self.needs_view_refresh |= self.take_due_view_refresh(now);
         }
         self.drain_gossip_actions(now);
         if !self.leave.is_finished {
@@ -386,7 +399,11 @@ impl Node {
 
     /// When [`Self::advance`] next has work.
     pub fn deadline(&self) -> Moment {
-        self.gossip.deadline().min(self.last_tick + TICK_INTERVAL).min(self.heartbeats.deadline())
+        let next_tick = self.last_tick + TICK_INTERVAL;
+        if self.batches_datagrams() {
+            return next_tick;
+        }
+        self.gossip.deadline().min(next_tick).min(self.heartbeats.deadline())
     }
 
     /// Takes the oldest pending action.
@@ -420,22 +437,20 @@ impl Node {
                         self.on_peer_report(from, report);
                     }
                     let answer = Some(HeartbeatReply { sent: question.sent, epoch });
-                    let clock = self.clock.reading_for(from, question.asks, now);
+                    let is_long = self.heartbeats.granted_timing(from) == Timing::Long;
+                    let clock = self.clock.reading_for(from, is_long || !question.asks, now);
                     let question = self
                         .heartbeats
                         .piggyback_request(from, now)
                         .map(|it| self.heartbeat_request(it));
-                    self.gossip.send_heartbeat_with_clock(
-                        address,
-                        from,
-                        HeartbeatMessage { question, answer },
-                        clock,
-                    );
+                    let beat = HeartbeatMessage { question, answer };
+                    self.gossip.send_heartbeat_reply(address, from, beat, clock, is_long);
                 }
             }
             Event::Supported { by, sent, epoch } => {
                 self.record_peer_clock(now, by, sent);
-                if self.heartbeats.receive_reply(by, sent, epoch, now) {
+                let timing = Timing::long_if(self.gossip.is_reply_grant_long(by));
+                if self.heartbeats.receive_reply(by, sent, epoch, timing, now) {
                     let control = Control::Supported { by, epoch };
                     self.actions.push_back(NodeAction::Control(control));
                 }
@@ -498,7 +513,8 @@ impl Node {
             let level = if has_died { NodeAction::Warn } else { NodeAction::Say };
             self.actions.push_back(level(text));
         }
-        self.needs_view_refresh = true;
+        self.pacing.is_view_stale = true;
+        self.needs_view_refresh |= !self.is_in_large_cluster() || member.id == self.me();
     }
 
     /// Logs the warning that `what` builds, unless the rate limit suppresses it.

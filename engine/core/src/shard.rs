@@ -123,6 +123,10 @@ pub struct Shard {
     inbound_buffers: InboundBuffers,
     /// When the last periodic tick ran.
     last_tick: Moment,
+    /// When the next one runs even without input.
+    tick_deadline: Moment,
+    /// The counts of commands and of changes to entries at the last tick.
+    activity_at_last_tick: (u64, u64),
 }
 
 /// Configuration, and control messages from the node.
@@ -139,6 +143,8 @@ impl Shard {
             command_batch: Batch::default(),
             inbound_buffers: InboundBuffers::default(),
             last_tick: now.moment,
+            tick_deadline: now.moment + context::TICK_INTERVAL,
+            activity_at_last_tick: (0, 0),
         }
     }
 
@@ -266,6 +272,7 @@ impl Shard {
             Control::Keys(keys) => env.peers.handshake.keys = Some(keys),
             Control::Members(members) => {
                 let before = env.context.replace_members(members);
+                env.context.extend_earlier_grants();
                 maintenance.on_members_changed(slots, &env.context, &before);
                 let Replicas { eviction, local_slots, .. } = &mut slots.replicas;
                 eviction.evict_for_full_peers(&env.context, local_slots, &before);

@@ -194,7 +194,9 @@ impl Reactor {
         let now = self.clock.now().moment;
         let node =
             if is_replaying(self.wal.as_ref()) { Moment::NEVER } else { self.node.deadline() };
-        let due = node.min(self.last_tick + TICK_INTERVAL).since(now);
+        let batches = self.node.batches_datagrams();
+        self.gossip.set_wakes_reactor(self.poll.registry(), !batches);
+        let due = if batches { node } else { node.min(self.last_tick + TICK_INTERVAL) }.since(now);
         self.waker.sleep.announce();
         let is_idle = !self.gossip.is_readable
             && self.shards.is_idle()
@@ -283,7 +285,9 @@ impl Reactor {
         piccolo_store::allocator::age_spares();
         self.acceptor.retry_failed_listeners();
         self.status_publisher.view.mark_stale();
-        self.observe(system);
+        if self.node.take_due_observation(now, &self.shard_counters) {
+            self.observe(system);
+        }
     }
 
     /// Tells the node the time, the shards' gauges and which roster is on disk. Also retries seed

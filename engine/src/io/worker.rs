@@ -253,8 +253,9 @@ impl Worker {
             let pending_routes = std::mem::take(&mut self.unsent_route_updates);
             if let Err(rejected) = self.queues.route_updates_to_reactor.push(pending_routes) {
                 self.unsent_route_updates = rejected;
+                // Otherwise the routes can wait for its next tick.
+                self.queues.reactor_waker.wake();
             }
-            self.queues.reactor_waker.wake();
         }
     }
 

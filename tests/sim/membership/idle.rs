@@ -1,8 +1,7 @@
 //! Measures the network traffic of an idle cluster: whole nodes with heartbeats, but without
 //! shards.
 
-use std::cmp::Reverse;
-use std::collections::BinaryHeap;
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -13,87 +12,106 @@ use super::scenarios::Setting;
 use super::world::{World, seconds};
 use crate::cluster::wall;
 
-/// The latency of a datagram.
-const DELAY: Duration = Duration::from_micros(300);
+/// The step of time, and the latency of a datagram.
+const STEP: Duration = Duration::from_millis(1);
 
-/// How often a node reads its system clock, as in the real reactor.
-const CLOCK_INTERVAL: Duration = Duration::from_millis(50);
+/// What the average node sends in a second.
+#[derive(Clone, Copy, Debug)]
+pub struct Traffic {
+    /// Gossip and heartbeats.
+    pub datagrams: u64,
+    /// Their payload.
+    pub bytes: u64,
+}
 
-/// The average bytes per second that a node sends during `time`, after a minute of warm-up.
-pub fn bytes_per_second(seed: u64, setting: &Setting, time: Duration) -> u64 {
+/// The traffic during `time`, after a minute of warm-up.
+///
+/// # Panics
+///
+/// If a node then lacks the lease of another owner of one of its slots.
+pub fn traffic(seed: u64, setting: &Setting, time: Duration) -> Traffic {
     let mut world = setting.cluster(seed);
     world.run(seconds(60));
     let mut idle = Idle::new(&mut world);
-    // Nodes send more until they have exchanged their first heartbeats.
-    idle.run(seconds(1));
+    // All pairs exchange heartbeats at first, and passive peers then pause for some seconds.
+    idle.run(seconds(7));
     let before = idle.sent();
     idle.run(time);
-    (idle.sent() - before) / setting.nodes as u64 * 1000 / time.as_millis() as u64
+    for Host { node, .. } in idle.hosts.values() {
+        let owners = node.target().placement.ranges().map(|(_, owners)| owners);
+        let mut sharers = owners.filter(|owners| owners.contains(&node.me())).flatten();
+        let is_held = |id| node.leases().get(id).is_some_and(|lease| lease.is_held(idle.now));
+        assert!(sharers.all(|id| *id == node.me() || is_held(*id)), "{}", node.name());
+    }
+    let rate = |count: u64| count * 1000 / setting.nodes as u64 / time.as_millis() as u64;
+    let (datagrams, bytes) = idle.sent();
+    Traffic { datagrams: rate(datagrams - before.0), bytes: rate(bytes - before.1) }
 }
-
-/// A datagram in flight: (arrival time, receiver, sender, bytes).
-type InFlight = (Moment, usize, SocketAddr, Vec<u8>);
 
 struct Idle {
     now: Moment,
-    next_clock_reading: Moment,
-    nodes: Vec<(SocketAddr, Node)>,
-    /// The datagrams in flight, earliest arrival first.
-    in_flight: BinaryHeap<Reverse<InFlight>>,
+    hosts: BTreeMap<SocketAddr, Host>,
+}
+
+struct Host {
+    node: Node,
+    /// When the node next runs, as the reactor would.
+    wakes_at: Moment,
+    /// The unread datagrams, with their senders.
+    socket: Vec<(SocketAddr, Vec<u8>)>,
 }
 
 impl Idle {
-    /// Builds whole nodes from the gossip state of `world`.
+    /// Builds whole nodes from the gossip state of `world`. Their ticks are not in step.
     fn new(world: &mut World) -> Self {
         let config = NodeConfig { keeps: Persistence::Nothing, down_grace: seconds(30) };
         let now = world.now;
-        let node = |node: &mut super::world::Node| {
-            let gossip = node.gossip.take().expect("every node runs");
-            (node.address, Node::new(config, gossip, now))
+        let host = |(index, host): (u32, &mut super::world::Node)| {
+            let gossip = host.gossip.take().expect("every node runs");
+            let node = Node::new(config, gossip, now - STEP * (index % 100));
+            (host.address, Host { node, wakes_at: now, socket: Vec::new() })
         };
-        let nodes = world.nodes.iter_mut().map(node).collect();
-        Self { now, next_clock_reading: now, nodes, in_flight: BinaryHeap::new() }
+        Self { now, hosts: (0..).zip(&mut world.nodes).map(host).collect() }
     }
 
-    fn sent(&self) -> u64 {
-        self.nodes.iter().map(|(_, node)| node.gossip_stats().bytes_out).sum()
+    fn sent(&self) -> (u64, u64) {
+        let stats = self.hosts.values().map(|host| host.node.gossip_stats());
+        stats.fold((0, 0), |sum, it| (sum.0 + it.datagrams_out, sum.1 + it.bytes_out))
     }
 
     fn run(&mut self, time: Duration) {
         let until = self.now + time;
         while self.now < until {
-            if self.now >= self.next_clock_reading {
-                self.next_clock_reading = self.now + CLOCK_INTERVAL;
-                let now = Now { moment: self.now, wall: wall(self.now, 0) };
-                self.nodes.iter_mut().for_each(|(_, node)| node.observe_clock(now, &[]));
+            self.now = self.now + STEP;
+            let mut sent = Vec::new();
+            for (from, host) in self.hosts.iter_mut().filter(|(_, it)| it.wakes_at <= self.now) {
+                host.run(self.now);
+                while let Some(action) = host.node.next_action() {
+                    if let NodeAction::Send { to, datagram } = action {
+                        sent.push((*from, to, datagram));
+                    }
+                }
             }
-            // Nodes are not in step: their timers fire at different fractions of a millisecond.
-            self.now = self.now + Duration::from_micros(200);
-            while let Some(Reverse((at, ..))) = self.in_flight.peek()
-                && *at <= self.now
-            {
-                let Some(Reverse((_, to, from, datagram))) = self.in_flight.pop() else { break };
-                let result = self.nodes[to].1.receive(self.now, from, &datagram);
-                assert_eq!(result, Ok(()));
-                self.take_actions(to);
-            }
-            for index in 0..self.nodes.len() {
-                if self.nodes[index].1.deadline() <= self.now {
-                    self.nodes[index].1.advance(self.now);
-                    self.take_actions(index);
+            for (from, to, datagram) in sent {
+                let Some(host) = self.hosts.get_mut(&to) else { continue };
+                host.socket.push((from, datagram));
+                if !host.node.batches_datagrams() {
+                    host.wakes_at = self.now;
                 }
             }
         }
     }
+}
 
-    fn take_actions(&mut self, index: usize) {
-        let from = self.nodes[index].0;
-        while let Some(action) = self.nodes[index].1.next_action() {
-            if let NodeAction::Send { to, datagram } = action
-                && let Some(to) = self.nodes.iter().position(|(address, _)| *address == to)
-            {
-                self.in_flight.push(Reverse((self.now + DELAY, to, from, datagram)));
-            }
+impl Host {
+    fn run(&mut self, now: Moment) {
+        for (from, datagram) in std::mem::take(&mut self.socket) {
+            assert_eq!(self.node.receive(now, from, &datagram), Ok(()));
         }
+        if self.node.take_due_observation(now, &[]) {
+            self.node.observe_clock(Now { moment: now, wall: wall(now, 0) }, &[]);
+        }
+        self.node.advance(now);
+        self.wakes_at = self.node.deadline();
     }
 }

@@ -4,12 +4,16 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use piccolo_schema::ids::NodeId;
 use piccolo_schema::time::Moment;
 
-use super::peer::{HeartbeatContent, Peer};
-use super::{PeerLease, PeerLeases};
+use super::peer::{HeartbeatContent, Peer, Schedule};
+use super::{PeerLease, PeerLeases, Timing};
+
+/// The average time between two regular heartbeats to any passive peers.
+const PASSIVE_TURN_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The heartbeat state for all peers of this node.
 ///
@@ -24,8 +28,8 @@ pub(crate) struct Heartbeats {
     next_due: Moment,
     /// The number of this node's current status report.
     status_report_seq: u64,
-    /// The number of the latest status report that peers must get at once.
-    last_urgent_report_seq: u64,
+    schedule: Schedule,
+    last_passive_turn_at: Moment,
 }
 
 /// A heartbeat to be sent.
@@ -47,7 +51,8 @@ impl Heartbeats {
             peers,
             next_due: Moment::NEVER,
             status_report_seq: 0,
-            last_urgent_report_seq: 0,
+            schedule: Schedule::default(),
+            last_passive_turn_at: Moment(0),
         }
     }
 
@@ -65,10 +70,82 @@ impl Heartbeats {
         };
         self.peers = peers.map(peer).collect();
         self.next_due = self.earliest_due_time();
-        self.leases.0.retain(|node, _| self.peers.contains_key(node) || !is_gone(*node));
+        self.leases.by_peer.retain(|node, _| self.peers.contains_key(node) || !is_gone(*node));
         for node in self.peers.keys() {
-            self.leases.0.entry(*node).or_insert_with(|| Arc::new(PeerLease::new()));
+            self.leases.by_peer.entry(*node).or_insert_with(|| Arc::new(PeerLease::new()));
         }
+    }
+
+    /// Chooses each peer's timing, and makes those passive that answer and of which this node
+    /// `needs_no_lease`. Call it at least every second or two.
+    pub(crate) fn set_modes(
+        &mut self,
+        now: Moment,
+        timing_for: impl Fn(NodeId) -> Timing,
+        needs_no_lease: impl Fn(NodeId) -> bool,
+    ) {
+        for (node, peer) in &mut self.peers {
+            peer.granted_timing = timing_for(*node);
+            let is_passive = peer.granted_timing == Timing::Long
+                && needs_no_lease(*node)
+                && peer.is_answering(now)
+                && !peer.is_link_down;
+            peer.is_passive = is_passive;
+            if let Some(lease) = self.leases.get(*node)
+                && is_passive != (lease.expected_from() == Moment::NEVER)
+            {
+                let first_request_by = now + Timing::Long.grant();
+                lease.expect_from(if is_passive { Moment::NEVER } else { first_request_by });
+            }
+        }
+        self.give_passive_turns(now);
+        self.next_due = self.earliest_due_time();
+    }
+
+    /// Schedules heartbeats, at a constant rate, to the passive peers with the oldest replies.
+    fn give_passive_turns(&mut self, now: Moment) {
+        let passed = now.since(self.last_passive_turn_at).min(Timing::Long.grant());
+        for _ in 0..passed.as_millis() / PASSIVE_TURN_INTERVAL.as_millis() {
+            self.last_passive_turn_at = now;
+            let waiting = self.peers.values_mut().filter(|it| it.is_passive && !it.has_turn);
+            let Some(peer) = waiting.min_by_key(|it| it.last_answered_send()) else { return };
+            peer.has_turn = true;
+        }
+    }
+
+    /// Notes that this node's previous instance may have made long grants.
+    pub(crate) fn assume_earlier_long_grants(&mut self) {
+        self.leases.has_earlier_long_grants = true;
+    }
+
+    pub(crate) fn contains(&self, node: NodeId) -> bool {
+        self.peers.contains_key(&node)
+    }
+
+    /// Whether this node needs no lease from `node`, and leaves its failure detection to gossip.
+    pub(crate) fn is_passive(&self, node: NodeId) -> bool {
+        self.peers.get(&node).is_some_and(|peer| peer.is_passive)
+    }
+
+    /// Whether `node` has replied within the length of a grant, which a passive peer need not do.
+    pub(crate) fn has_recent_reply(&self, node: NodeId, now: Moment) -> bool {
+        self.peers.get(&node).is_some_and(|peer| peer.has_recent_reply(now))
+    }
+
+    /// Whether `node` is passive, or was until a moment ago, and has missed no heartbeat.
+    pub(crate) fn is_exempt_from_replying(&self, node: NodeId, now: Moment) -> bool {
+        self.leases.get(node).is_some_and(|lease| now < lease.expected_from())
+            && self.peers.get(&node).is_some_and(|peer| peer.is_answering(now))
+    }
+
+    /// The timing of the heartbeats to `node`.
+    pub(crate) fn timing(&self, node: NodeId) -> Timing {
+        self.peers.get(&node).map_or(Timing::Short, Peer::timing)
+    }
+
+    /// The timing with which [`Self::receive_heartbeat`] grants `node` a lease.
+    pub(crate) fn granted_timing(&self, node: NodeId) -> Timing {
+        self.peers.get(&node).map_or(Timing::Short, |peer| peer.granted_timing)
     }
 
     /// The lease grants between this node and its peers.
@@ -89,14 +166,19 @@ impl Heartbeats {
         }
     }
 
-    /// Notes that this node has a new status report. An `urgent` report goes to all peers at the
-    /// retry interval, without waiting for the regular heartbeats.
+    /// Notes that this node has a new status report. An `urgent` report goes to all peers
+    /// without waiting for the regular heartbeats.
     pub(crate) fn on_new_report(&mut self, is_urgent: bool) {
         self.status_report_seq += 1;
         if is_urgent {
-            self.last_urgent_report_seq = self.status_report_seq;
+            self.schedule.urgent_report_seq = self.status_report_seq;
             self.next_due = self.earliest_due_time();
         }
+    }
+
+    /// Notes that the current report has new counts of slots, which every node sums up.
+    pub(crate) fn on_new_slot_counts(&mut self) {
+        self.schedule.slot_counts_report_seq = self.status_report_seq;
     }
 
     /// When [`Self::take_due_heartbeats`] next returns a heartbeat, or earlier.
@@ -105,8 +187,7 @@ impl Heartbeats {
     }
 
     fn earliest_due_time(&self) -> Moment {
-        let due =
-            self.peers.values().map(|peer| peer.next_heartbeat_at(self.last_urgent_report_seq));
+        let due = self.peers.values().map(|peer| peer.next_heartbeat_at(self.schedule));
         due.min().unwrap_or(Moment::NEVER)
     }
 
@@ -115,12 +196,8 @@ impl Heartbeats {
         if now < self.next_due {
             return Vec::new();
         }
-        let (report_number, urgent_report_number) =
-            (self.status_report_seq, self.last_urgent_report_seq);
-        let due = self
-            .peers
-            .iter_mut()
-            .filter(|(_, peer)| peer.next_heartbeat_at(urgent_report_number) <= now);
+        let (report_number, schedule) = (self.status_report_seq, self.schedule);
+        let due = self.peers.iter_mut().filter(|(_, peer)| peer.next_heartbeat_at(schedule) <= now);
         let heartbeat = |(to, peer): (&NodeId, &mut Peer)| {
             let request = peer.build_next_heartbeat(now, report_number);
             Heartbeat { to: *to, address: peer.address, request }
@@ -139,7 +216,8 @@ impl Heartbeats {
         now: Moment,
     ) -> Option<u64> {
         let (lease, peer) = self.leases.get(from).zip(self.peers.get(&from))?;
-        Some(if requests_lease && !peer.is_link_down { lease.renew_grant(now) } else { 0 })
+        let grants = requests_lease && !peer.is_link_down;
+        Some(if grants { lease.renew_grant(now, peer.granted_timing) } else { 0 })
     }
 
     /// The heartbeat to piggyback on the reply that `node` is sent now, if one is due soon. It is
@@ -149,9 +227,10 @@ impl Heartbeats {
         node: NodeId,
         now: Moment,
     ) -> Option<HeartbeatContent> {
-        let peer = self.peers.get_mut(&node).filter(|peer| peer.is_due_soon(now))?;
+        let has_grant = self.leases.get(node)?.granted_until() > now;
+        let peer = self.peers.get_mut(&node).filter(|it| it.should_piggyback(now, has_grant))?;
         let request = peer.build_next_heartbeat(now, self.status_report_seq);
-        self.next_due = self.next_due.min(peer.next_heartbeat_at(self.last_urgent_report_seq));
+        self.next_due = self.next_due.min(peer.next_heartbeat_at(self.schedule));
         Some(request)
     }
 
@@ -162,13 +241,17 @@ impl Heartbeats {
         by: NodeId,
         sent: Moment,
         epoch: u64,
+        timing: Timing,
         now: Moment,
     ) -> bool {
         // A timestamp in the future cannot have come from this node's clock.
         let Some(peer) = self.peers.get_mut(&by).filter(|_| sent <= now) else { return false };
         peer.record_reply(sent);
+        if epoch > 0 {
+            peer.held_timing = Some(timing);
+        }
         let lease = self.leases.get(by).filter(|_| epoch > 0);
-        lease.is_some_and(|lease| lease.record_grant(epoch, sent) < epoch)
+        lease.is_some_and(|lease| lease.record_grant(epoch, sent, timing) < epoch)
     }
 }
 

@@ -5,18 +5,19 @@ use std::time::Duration;
 
 use piccolo_schema::time::Moment;
 
-use super::LEASE_GRANT;
+use super::Timing;
 
-/// The time from an answered heartbeat to the next one. About half of the lease is left then.
-const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(400);
+/// The least time between two regular heartbeats to a passive peer.
+const PASSIVE_INTERVAL_MIN: Duration = Duration::from_secs(4);
 
-/// The time after which an unanswered heartbeat is retried. Five retries fit into a lease, and six
-/// into a grant.
-const RETRY_INTERVAL: Duration = Duration::from_millis(100);
-
-/// How much longer one node of a pair waits. It then receives the peer's heartbeat first and
-/// piggybacks its own on the reply, so an exchange takes three datagrams instead of four.
-const PIGGYBACK_DELAY: Duration = Duration::from_millis(50);
+/// What the schedules for all peers depend on.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Schedule {
+    /// The number of the latest status report that peers must get at once.
+    pub(super) urgent_report_seq: u64,
+    /// The same for a report that passive peers must get within `PASSIVE_INTERVAL_MIN`.
+    pub(super) slot_counts_report_seq: u64,
+}
 
 /// The content of a heartbeat.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -34,6 +35,15 @@ pub(super) struct Peer {
     pub(super) address: SocketAddr,
     /// No TCP link to the peer can be opened, so no lease is requested or granted.
     pub(super) is_link_down: bool,
+    /// This node needs no lease from the peer: it sends its report now and then, and requests a
+    /// lease only while the peer does.
+    pub(super) is_passive: bool,
+    /// It is the turn of this passive peer to get a heartbeat.
+    pub(super) has_turn: bool,
+    /// The timing of this node's grants to the peer.
+    pub(super) granted_timing: Timing,
+    /// The timing of the peer's latest grant.
+    pub(super) held_timing: Option<Timing>,
     /// The peer, not this node, starts each exchange; this node piggybacks on the reply.
     is_initiator: bool,
     /// When the latest heartbeat was sent, and whether it requested a grant.
@@ -53,6 +63,10 @@ impl Peer {
         Self {
             address,
             is_link_down: false,
+            is_passive: false,
+            has_turn: false,
+            granted_timing: Timing::Short,
+            held_timing: None,
             is_initiator,
             last_send_and_lease_request: None,
             unanswered_since,
@@ -76,29 +90,58 @@ impl Peer {
         self.last_answered_send = self.last_answered_send.max(Some(sent));
     }
 
-    /// When the next heartbeat is due. The short retry interval applies if the last one is
-    /// unanswered or requested no lease, or the peer lacks report `urgent_report` or a later one.
-    pub(super) fn next_heartbeat_at(&self, urgent_report: u64) -> Moment {
+    /// The timing of this node's heartbeats.
+    pub(super) fn timing(&self) -> Timing {
+        self.held_timing.unwrap_or(self.granted_timing)
+    }
+
+    /// Whether the peer has replied within the length of a grant.
+    pub(super) fn has_recent_reply(&self, now: Moment) -> bool {
+        self.last_answered_send.is_some_and(|sent| now.since(sent) < self.timing().grant())
+    }
+
+    /// Whether the peer replies to heartbeats, however rare they are.
+    pub(super) fn is_answering(&self, now: Moment) -> bool {
+        self.last_answered_send.is_some_and(|sent| {
+            sent >= self.unanswered_since
+                || now.since(self.unanswered_since) < self.timing().grant()
+        })
+    }
+
+    /// When the next heartbeat is due.
+    pub(super) fn next_heartbeat_at(&self, schedule: Schedule) -> Moment {
         let Some((last_sent, requests_lease)) = self.last_send_and_lease_request else {
             return Moment(0);
         };
-        match self.last_answered_send {
-            Some(sent)
-                if sent >= self.unanswered_since
-                    && requests_lease
-                    && self.acked_status_report_seq() >= urgent_report =>
-            {
-                sent + HEARTBEAT_INTERVAL
-                    + if self.is_initiator { PIGGYBACK_DELAY } else { Duration::ZERO }
-            }
-            _ => last_sent + RETRY_INTERVAL,
+        let (timing, acked_report) = (self.timing(), self.acked_status_report_seq());
+        let answered = self.last_answered_send.filter(|sent| *sent >= self.unanswered_since);
+        let Some(sent) = answered.filter(|_| requests_lease || self.is_passive) else {
+            return last_sent + timing.retry_interval();
+        };
+        if acked_report < schedule.urgent_report_seq {
+            return last_sent + timing.urgent_interval();
         }
+        let interval = if !self.is_passive {
+            timing.heartbeat_interval()
+        } else if self.has_turn || acked_report < schedule.slot_counts_report_seq {
+            PASSIVE_INTERVAL_MIN
+        } else {
+            return Moment::NEVER;
+        };
+        sent + interval + if self.is_initiator { timing.piggyback_delay() } else { Duration::ZERO }
     }
 
-    /// Whether the next heartbeat is due soon enough to piggyback it on a reply.
-    pub(super) fn is_due_soon(&self, now: Moment) -> bool {
-        self.last_send_and_lease_request
-            .is_none_or(|(last_sent, _)| now.since(last_sent) >= HEARTBEAT_INTERVAL / 2)
+    /// Whether to piggyback a heartbeat on a reply: it is due soon, or a passive peer `has_grant`
+    /// and expects a request in return.
+    pub(super) fn should_piggyback(&self, now: Moment, has_grant: bool) -> bool {
+        self.last_send_and_lease_request.is_none_or(|(last_sent, requests_lease)| {
+            now.since(last_sent) >= self.timing().heartbeat_interval() / 2
+                || self.is_passive && has_grant && !requests_lease && self.may_request_lease(now)
+        })
+    }
+
+    fn may_request_lease(&self, now: Moment) -> bool {
+        self.has_recent_reply(now) && !self.is_link_down
     }
 
     /// Builds a heartbeat and records it as sent. It requests a lease only if the peer has replied
@@ -112,10 +155,8 @@ impl Peer {
         {
             self.unanswered_since = sent_at;
         }
-        let is_responsive = self
-            .last_answered_send
-            .is_some_and(|last_answered_send| now.since(last_answered_send) < LEASE_GRANT);
-        let requests_lease = is_responsive && !self.is_link_down;
+        self.has_turn = false;
+        let requests_lease = self.may_request_lease(now);
         self.last_send_and_lease_request = Some((sent_at, requests_lease));
         let carries_report = !requests_lease || self.acked_status_report_seq() != report;
         if !requests_lease || self.sent_report_seq_and_time.0 != report {

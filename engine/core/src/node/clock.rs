@@ -53,15 +53,15 @@ impl NodeClock {
         }
     }
 
-    /// The reading for a reply to `peer`. A peer that requests no lease has had no recent reply,
-    /// and always gets one: so a node knows the time before it holds a lease.
+    /// The reading for a reply to `peer`. It `is_needed` in the rare replies with long grants, and
+    /// by a peer that requests no lease: so a node knows the time before it holds one.
     pub(super) fn reading_for(
         &mut self,
         peer: NodeId,
-        requests_lease: bool,
+        is_needed: bool,
         now: Moment,
     ) -> Option<ClockReading> {
-        self.time.as_mut()?.reading_for(peer, !requests_lease, now)
+        self.time.as_mut()?.reading_for(peer, is_needed, now)
     }
 }
 
@@ -161,6 +161,7 @@ impl Node {
         let me = self.me();
         let others = || self.members().filter(|it| it.id != me && it.features & CLUSTER_TIME != 0);
         let voters = others().filter(|it| self.majority_tracker.counts_toward_majority(it));
+        let voters = voters.filter(|it| !self.heartbeats.is_passive(it.id));
         let may_return = |it: &Member| {
             it.may_hold_data() || it.has_stopped() && !self.has_grace_expired_without_data(it)
         };

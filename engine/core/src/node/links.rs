@@ -8,7 +8,6 @@ use piccolo_schema::ids::NodeId;
 use piccolo_schema::time::Moment;
 
 use super::{Node, NodeAction};
-use crate::lease_grants::LEASE_GRANT;
 use crate::shard::{PeerView, SharedCounters};
 
 /// Time for which a link is down before it is reported. After a full partition heartbeats pass at
@@ -91,10 +90,11 @@ impl Link {
 
 impl Node {
     /// Updates link health from the shards' link states, and stops leases with peers without TCP.
-    /// Also detects stalled shards, and logs link faults and failovers. Call it at least ten times
-    /// a second.
+    /// Also detects stalled shards, and logs link faults and failovers. Call it on every tick for
+    /// which [`Self::take_due_observation`] says so.
     pub fn observe_links(&mut self, now: Moment, shared: &[SharedCounters]) {
         self.publish_member_disks(now, shared);
+        self.observe_slot_sharers(shared);
         let checked =
             shared.iter().map(|shared| shared.links_checked_at_micros.get()).filter(|at| *at > 0);
         self.links.has_stalled_shard =
@@ -108,17 +108,21 @@ impl Node {
         let digest_ttl =
             DIGEST_LIVENESS_TTL + DIGEST_LIVENESS_TTL_PER_PEER * self.members.peers.len() as u32;
         let before = std::mem::take(&mut self.links.peers);
-        let is_peer = |member: &&Member| self.members.peers.iter().any(|peer| peer.id == member.id);
-        for member in self.gossip.members().filter(is_peer).filter(|_| !self.leave.is_finished) {
+        for member in self.gossip.members().filter(|_| !self.leave.is_finished) {
+            if !self.heartbeats.contains(member.id) {
+                continue;
+            }
             let mut link = before.get(&member.id).copied().unwrap_or(Link::new(now));
             let (is_tcp_down, digests_at) = over_tcp.get(&member.id).copied().unwrap_or_default();
             self.heartbeats.set_link_down(member.id, is_tcp_down);
             let answered_at =
                 self.heartbeats.last_answered_send_time(member.id).unwrap_or(link.peer_known_since);
-            let is_udp_down = now.since(answered_at) >= LEASE_GRANT;
+            let grant = self.heartbeats.timing(member.id).grant();
+            let is_udp_down = now.since(answered_at) >= grant
+                && !self.heartbeats.is_exempt_from_replying(member.id, now);
             // Only a running peer counts as a link fault; a crashed one does not.
             let runs = !is_udp_down
-                || (digests_at > answered_at + LEASE_GRANT && now.since(digests_at) < digest_ttl)
+                || (digests_at > answered_at + grant && now.since(digests_at) < digest_ttl)
                 || (member.state < State::Suspect
                     && now.since(answered_at) >= GOSSIP_SUSPICION_DELAY_MAX);
             link.is_reachable = !is_tcp_down && !is_udp_down;
@@ -155,7 +159,7 @@ impl Node {
         peers.iter().map(|peer| peer.id).filter(is_down).collect()
     }
 
-    /// Whether a peer has answered no heartbeat for a second, or TCP to or from it is down.
+    /// Whether a peer has answered no heartbeat for a whole grant, or TCP to or from it is down.
     pub fn is_unreachable(&self, node: NodeId) -> bool {
         let link = self.links.peers.get(&node);
         link.is_some_and(|link| !link.is_reachable || self.peer_reports_tcp_down(node))
@@ -166,11 +170,10 @@ impl Node {
         self.reports.peer_report(node).is_some_and(|of| of.no_tcp.contains(self.me()))
     }
 
-    /// Whether a peer has answered a heartbeat within the last second, so its report is recent.
+    /// Whether a peer answers its heartbeats, so that its report has all urgent changes.
     pub fn has_recent_reply(&self, node: NodeId) -> bool {
-        self.heartbeats
-            .last_answered_send_time(node)
-            .is_some_and(|at| self.last_tick.since(at) < LEASE_GRANT)
+        self.heartbeats.has_recent_reply(node, self.last_tick)
+            || self.heartbeats.is_exempt_from_replying(node, self.last_tick)
     }
 
     /// Names of the running peers whose link has been down for a while.

@@ -58,7 +58,7 @@ impl Node {
     /// Drops the changes of leaders that left or kept granting a lease: those were transfers.
     pub(super) fn log_failovers(&mut self, now: Moment) {
         for (node, mut changes) in std::mem::take(&mut self.failovers_to_log) {
-            let member = self.members().find(|member| member.id == node);
+            let member = self.gossip.member(node);
             // It has transferred its slots, and a quick restart would make its id look lost.
             if !changes.has_leader_failed && member.is_some_and(|member| member.said == State::Left)
             {
@@ -66,7 +66,8 @@ impl Node {
             }
             // Leases expire in both directions, whatever has failed.
             let grants_lease = self.leases().get(node).is_some_and(|lease| lease.is_held(now));
-            changes.has_leader_failed |= !grants_lease;
+            changes.has_leader_failed |=
+                !grants_lease && !self.heartbeats.is_exempt_from_replying(node, now);
             if now < changes.log_at {
                 self.failovers_to_log.insert(node, changes);
             } else if changes.has_leader_failed {

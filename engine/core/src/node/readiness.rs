@@ -240,12 +240,12 @@ impl Node {
         }
         let me = self.gossip.me();
         let has_no_replies = me.said == State::Joining && self.lease_grant_count(now) == 0;
-        let is_missing = self.absent_members().any(|member| !self.is_replaying(member));
-        let is_waiting = !is_missing && self.absent_members().next().is_some();
+        let is_missing = || self.absent_members().any(|member| !self.is_replaying(member));
+        let is_waiting = || !is_missing() && self.absent_members().next().is_some();
         if let Some(warning) = self
             .awaited_members_reason()
             .or_else(|| has_no_replies.then(|| advice::no_replies_warning(me.peer)))
-            && !is_waiting
+            && !is_waiting()
             && self.gossip.own_refusal(now).is_none()
             && self.warning_state.should_warn_of_no_replies(now)
         {

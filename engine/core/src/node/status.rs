@@ -180,6 +180,9 @@ impl Node {
         if report != before {
             self.gossip.set_node_report(&report);
             self.heartbeats.on_new_report(is_urgent_report_change(&before, &report));
+            if (report.led, report.short) != (before.led, before.short) {
+                self.heartbeats.on_new_slot_counts();
+            }
         }
     }
 
@@ -234,6 +237,7 @@ impl Node {
     #[expect(clippy::large_types_passed_by_value, reason = "the report is kept")]
     pub(super) fn on_peer_report(&mut self, from: NodeId, report: NodeReport) {
         let before = self.reports.by_peer.insert(from, report);
+        self.pacing.is_view_stale |= before.is_none_or(|it| is_urgent_report_change(&it, &report));
         // Refresh at once: leaders here evict for a full peer, and writes keep arriving.
         self.needs_view_refresh |=
             report.is_full() != before.is_some_and(|before| before.is_full());

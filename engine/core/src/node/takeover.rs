@@ -9,9 +9,11 @@ use piccolo_schema::ids::{NodeId, Slot};
 use piccolo_schema::time::Moment;
 
 use super::{Node, NodeAction, Observed, TICK_INTERVAL, advice};
+use crate::lease_grants::Timing;
 
 /// Time after which no report counts on a member that has gone silent: its leases have expired
 /// (0.9 s), the shards have counted their slots (0.35 s), and heartbeats have followed (0.5 s).
+/// With long leases it is twice as long.
 const REPORT_DELAY_MAX: Duration = Duration::from_secs(2);
 
 /// A takeover that takes longer than this is logged.
@@ -32,9 +34,11 @@ impl Node {
     /// Allows the takeovers that nodes wait for, if the cluster serves without the names' holders.
     /// The permission expires, in case this process is paused.
     pub(super) fn allow_takeovers(&mut self, now: Moment) {
+        let is_long = self.longest_timing(now) == Timing::Long;
+        let delay = if is_long { 2 * REPORT_DELAY_MAX } else { REPORT_DELAY_MAX };
         let is_holder_silent = |refusal: &&NameRefusal| {
             let answered_at = self.heartbeats.last_answered_send_time(refusal.holder.id);
-            now.since(refusal.since.max(answered_at.unwrap_or_default())) >= REPORT_DELAY_MAX
+            now.since(refusal.since.max(answered_at.unwrap_or_default())) >= delay
         };
         let waiting = self.gossip.refused_nodes(now).filter(is_holder_silent);
         let holders = waiting.map(|refusal| refusal.holder.id);
@@ -67,7 +71,8 @@ impl Node {
     /// Whether this node sees a quorum, and the other nodes that answer it lead every slot with a
     /// majority of its voters. A slot in transfer can count twice, so none may be known to wait.
     fn are_all_slots_served_without(&self, holder: NodeId) -> bool {
-        let is_current = |id| id != holder && (id == self.me() || self.has_recent_reply(id));
+        let has_replied = |id| self.heartbeats.has_recent_reply(id, self.last_tick);
+        let is_current = |id| id != holder && (id == self.me() || has_replied(id));
         let reports = || self.reports().filter(|(id, _)| is_current(*id)).map(|(_, report)| report);
         let Observed { unrouted, leaderless, .. } = self.shard_totals;
         self.majority_tracker.sees_majority_now()

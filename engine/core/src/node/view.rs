@@ -14,9 +14,10 @@ use piccolo_schema::features::COLLECTIONS;
 use piccolo_schema::ids::NodeId;
 use piccolo_schema::time::Moment;
 
+use super::pacing::QUIET_INTERVAL;
 use super::roster::has_kept_wal;
 use super::{Node, NodeAction, Persistence, advice};
-use crate::lease_grants::{LEASE, PeerLeases};
+use crate::lease_grants::PeerLeases;
 use crate::shard::{
     Control, Members, NodeView, PeerView, PollMode, STAYS_FULL_ABOVE_PERCENT, TargetPlacement,
 };
@@ -44,28 +45,32 @@ impl Node {
         self.awaits_bootstrap_nodes &= self.gossip.members().count() < 3
             && self.gossip.members().all(|member| member.state != State::Left);
         let mut members = self.build_membership_view(now);
+        let lease = self.longest_timing(now).lease();
         self.heartbeats.set_peers(
             members.peers.iter().map(|peer| (peer.id, peer.address)),
             |node| {
-                let known = self.gossip.members().find(|member| member.id == node);
+                let known = self.gossip.member(node);
                 // A member that has left still serves its last clients under its leases.
                 known.is_none_or(|member| {
-                    member.state == State::Left && now.since(member.since) >= LEASE
+                    member.state == State::Left && now.since(member.since) >= lease
                 })
             },
         );
-        self.reports.retain(|node| members.peers.iter().any(|peer| peer.id == node));
+        self.reports.retain(|node| self.heartbeats.contains(node));
         members.bonds = self.heartbeats.leases().clone();
         self.exclude_dead_from_majority(&members, now);
         self.update_user_voters(now);
         self.update_settings(now);
-        self.gossip.set_reachable_until(self.peer_reachability_deadlines());
+        self.gossip.set_reachable_until(self.peer_reachability_deadlines(now));
         self.allow_takeovers(now);
         if members != *self.members {
             self.members = Arc::new(members);
             self.actions.push_back(NodeAction::Control(Control::Members(self.members.clone())));
         }
-        self.refresh_target_placement(now);
+        if self.take_due_placement(now) {
+            self.refresh_target_placement(now);
+        }
+        self.choose_lease_peers(now);
     }
 
     /// Sends the shards the target placement if it has changed or has become settled.
@@ -80,13 +85,20 @@ impl Node {
     }
 
     /// For each other member that counts toward the majority, until when it is known reachable.
-    fn peer_reachability_deadlines(&self) -> Vec<Moment> {
+    fn peer_reachability_deadlines(&self, now: Moment) -> Vec<Moment> {
         let me = self.gossip.me().id;
         let others = self.gossip.members().filter(|member| {
             member.id != me && self.majority_tracker.counts_toward_majority(member)
         });
-        let answered = others.map(|member| self.heartbeats.last_answered_send_time(member.id));
-        answered.map(|sent| sent.map_or(Moment(0), |sent| sent + LEASE)).collect()
+        let deadline = |node| match self.heartbeats.last_answered_send_time(node) {
+            // The deadline must outlast the next refresh.
+            _ if self.is_in_large_cluster() && self.has_recent_reply(node) => {
+                now + 2 * QUIET_INTERVAL
+            }
+            Some(sent) => sent + self.heartbeats.timing(node).lease(),
+            None => Moment(0),
+        };
+        others.map(|member| deadline(member.id)).collect()
     }
 
     /// Excludes long-dead members from the majority, and warns if the live ones are a minority.
@@ -138,7 +150,7 @@ impl Node {
         let majority = self.majority_tracker.observe(now, seen);
         gone.extend(&over);
         // Ignore the reports of dead members: they are stale when those come back.
-        let is_live = |id| nodes.iter().any(|node| node.id == id && node.state.is_live());
+        let is_live = |id| self.gossip.member(id).is_some_and(|member| member.state.is_live());
         let others = || self.reports().filter(|(node, _)| *node != me && is_live(*node));
         let own_max =
             self.reports().find(|(node, _)| *node == me).map_or(0, |(_, own)| own.memory_max);

@@ -24,6 +24,7 @@ use piccolo_schema::time::{Moment, Now, UnixMillis};
 use piccolo_store::KeyHasher;
 use piccolo_store::keyspace::EventClasses;
 
+use crate::lease_grants::Timing;
 use crate::shard::protocol::Kind;
 use crate::shard::protocol::announcement::{Announcements, Endpoints};
 use crate::shard::protocol::step::AttemptIds;
@@ -290,6 +291,14 @@ impl Context {
     pub(crate) fn on_activity_message(&mut self, sender: NodeId, report: Option<&[u8]>) {
         if let Some(node) = self.members.nodes.iter().find(|node| node.id == sender) {
             self.activity.on_message(self.now.moment, (sender, &node.name), report);
+        }
+    }
+
+    /// Makes a resumed voter wait for long grants, if its previous instance may have made any. It
+    /// has no peer to vote for before the members that tell this.
+    pub(crate) fn extend_earlier_grants(&mut self) {
+        if self.earlier_grants_end > Moment(0) && self.members.bonds.has_earlier_long_grants {
+            self.earlier_grants_end = self.started_at + Timing::Long.grant();
         }
     }
 

@@ -1,15 +1,18 @@
 //! TCP links to and from other nodes: handshake, traffic, and detection of silent peers.
 //!
 //! A shard opens two links to every peer, which carry its requests and its replication messages. An
-//! answer returns on the link that carried the request.
+//! answer returns on the link that carried the request. In a large cluster, the bulk link connects
+//! at its first use.
 
 mod handshake;
 mod lifecycle;
 pub(crate) mod link;
 pub(crate) mod offers;
+mod pacing;
 mod peer;
 mod reachability;
 pub(crate) mod silence;
+mod table;
 mod traffic;
 pub(crate) mod unauthenticated;
 
@@ -26,8 +29,10 @@ use crate::shard::context::Context;
 use crate::shard::transport::{ClientOrPeer, ConnectionId, ConnectionTable};
 use handshake::Handshake;
 use link::{BULK_QUEUED_BYTES_TARGET, Link};
+use pacing::Pacing;
 use peer::{OutboundLinkState, Peer};
 use silence::{LivenessChanges, PeerLiveness};
+use table::PeerTable;
 use unauthenticated::UnauthenticatedLinks;
 
 /// Queued bytes above which a link is congested and gets no retransmissions: about a thousand
@@ -39,7 +44,8 @@ const CONGESTED_BYTES: usize = 2 * Slot::COUNT as usize;
 #[derive(Debug)]
 pub(crate) struct Peers {
     /// The other nodes, each with the state of this shard's two outbound links to it.
-    nodes: Vec<Peer>,
+    nodes: PeerTable,
+    pacing: Pacing,
     /// Peers of release 0.2.0 or older, whose welcome lacked the feature bit for renames. They also
     /// lack transactions across slots, the expiry of hash fields, and functions.
     pub(crate) on_old_release: BTreeSet<NodeId>,
@@ -74,7 +80,8 @@ pub(crate) enum LinkEvent {
 impl Peers {
     pub(crate) fn new() -> Self {
         Self {
-            nodes: Vec::new(),
+            nodes: PeerTable::default(),
+            pacing: Pacing::default(),
             on_old_release: BTreeSet::new(),
             links: ConnectionTable::new(ClientOrPeer::Peer),
             handshake: Handshake::default(),
@@ -94,26 +101,26 @@ impl Peers {
 
     /// Whether a node is a peer, whether or not a link to it is open.
     pub(crate) fn contains(&self, id: NodeId) -> bool {
-        self.nodes.iter().any(|peer| peer.id == id)
+        self.nodes.find(id).is_some()
     }
 
     /// Whether a peer receives diffs and answers the queries of the scrub.
     pub(crate) fn compares(&self, id: NodeId) -> bool {
-        self.nodes.iter().any(|peer| peer.id == id && peer.features & COMPARISONS != 0)
+        self.nodes.find(id).is_some_and(|peer| peer.features & COMPARISONS != 0)
     }
 
     /// Whether a peer with an open link runs a release without this feature bit.
     pub(crate) fn lacks(&self, id: NodeId, feature: u64) -> bool {
-        let peer = self.nodes.iter().find(|peer| peer.id == id);
+        let peer = self.nodes.find(id);
         peer.is_some_and(|peer| peer.ordinary_link.is_open && peer.features & feature == 0)
     }
 
     /// Whether a peer with an open link runs a release that ignores [`DiskInfo`].
     #[inline]
     pub(crate) fn ignores_disk_info(&self, id: NodeId) -> bool {
-        self.nodes.iter().any(|peer| {
-            peer.features & DURABLE_VOTERS == 0 && peer.id == id && peer.ordinary_link.is_open
-        })
+        self.nodes
+            .find(id)
+            .is_some_and(|peer| peer.features & DURABLE_VOTERS == 0 && peer.ordinary_link.is_open)
     }
 
     /// The batch that is sent to a peer at the end of the turn, if the link is open.
@@ -127,7 +134,7 @@ impl Peers {
     /// The state of this shard's outbound link to a peer on `lane`; `None` if it is no peer.
     #[inline]
     fn link_state(&mut self, id: NodeId, lane: Lane) -> Option<&mut OutboundLinkState> {
-        self.nodes.iter_mut().find(|peer| peer.id == id).map(|peer| peer.link_state(lane))
+        self.nodes.find_mut(id).map(|peer| peer.link_state(lane))
     }
 
     /// Sends a replication message. Without an open link it is dropped; the replicas resynchronize
@@ -156,7 +163,8 @@ impl Peers {
 
     /// Notifies every peer with an open link of the leader of one of this shard's slots.
     pub(crate) fn broadcast_route(&mut self, route: Route) {
-        for peer in &mut self.nodes {
+        self.pacing.has_unsent_routes = true;
+        for peer in self.nodes.iter_mut() {
             if peer.ordinary_link.is_open {
                 peer.ordinary_link.batch.push_route(route);
             }
@@ -180,22 +188,28 @@ impl Peers {
 
     /// Whether a node is not silent and the ordinary link to it is open.
     pub(crate) fn can_send_to(&self, node: NodeId) -> bool {
-        let is_open = |peer: &Peer| peer.id == node && peer.ordinary_link.is_open;
-        !self.liveness.is_silent(node) && self.nodes.iter().any(is_open)
+        let is_open = |peer: &Peer| peer.ordinary_link.is_open;
+        !self.liveness.is_silent(node) && self.nodes.find(node).is_some_and(is_open)
     }
 
     /// Whether a node is not silent and both links to it are open.
     pub(crate) fn is_reachable(&self, node: NodeId) -> bool {
-        let open =
-            |peer: &Peer| peer.id == node && peer.ordinary_link.is_open && peer.bulk_link.is_open;
-        !self.liveness.is_silent(node) && self.nodes.iter().any(open)
+        let open = |peer: &Peer| peer.ordinary_link.is_open && peer.bulk_link.is_open;
+        !self.liveness.is_silent(node) && self.nodes.find(node).is_some_and(open)
     }
 
     /// Finds the peers that have become silent or have recovered since the last check.
     pub(crate) fn check_liveness(&mut self, context: &Context) -> LivenessChanges {
         let peers = self.ids().collect();
         let is_shutting_down = context.shutdown_began_at.is_some();
-        self.liveness.check(peers, &context.members.bonds, context.now.moment, is_shutting_down)
+        let changes = self.liveness.check(
+            peers,
+            &context.members.bonds,
+            context.now.moment,
+            is_shutting_down,
+        );
+        self.pacing.has_changed |= !changes.newly_silent_or_removed.is_empty();
+        changes
     }
 
     /// Nodes that are not silent and whose ordinary link is congested.
@@ -227,8 +241,11 @@ impl Peers {
 
     /// Bytes queued on a link to a peer; `None` if the link is not open.
     fn queued_bytes(&self, id: NodeId, lane: Lane) -> Option<usize> {
-        let peer = self.nodes.iter().find(|peer| peer.id == id)?;
+        let peer = self.nodes.find(id)?;
         let link_state = if lane == Lane::Bulk { &peer.bulk_link } else { &peer.ordinary_link };
+        if link_state.is_lazy {
+            return link_state.is_open.then(|| link_state.batch.bytes());
+        }
         let (batched, connection_id) =
             (link_state.batch.bytes(), link_state.connection_id.filter(|_| link_state.is_open)?);
         Some(batched + self.links.get(connection_id)?.outbox.unsent_bytes())

@@ -22,12 +22,15 @@ use crate::shard::features::settings;
 use crate::shard::features::watchers::polls::drop_idle_history;
 use crate::shard::mesh::shard_request::ShardRequest;
 use crate::shard::peers::LinkEvent;
+use crate::shard::peers::silence::LivenessChanges;
 use crate::shard::slots::siblings::{NoSiblings, Siblings};
 use crate::shard::transport::ConnectionId;
 use crate::stats::durations::Path;
 
 /// Delay before writes that wait for the disk are tried again.
 const DISK_BACKPRESSURE_RETRY_DELAY: Duration = Duration::from_millis(5);
+/// The longest time between the ticks of an idle shard in a large cluster.
+const IDLE_TICK_INTERVAL: Duration = Duration::from_millis(250);
 /// Limit on the commands of one connection in one turn, for fairness.
 const CONNECTION_COMMANDS_PER_TURN_MAX: usize = 1024;
 
@@ -91,18 +94,31 @@ impl Shard {
         settings::publish(&self.env);
         self.last_tick = self.env.context.now.moment;
         self.command_batch.shrink();
-        self.env.peers.tick(&mut self.env.context);
+        let is_migrating = self.maintenance.migrations.in_progress() > 0;
+        let checks_peers = self.env.peers.take_due_check(&self.env.context, is_migrating);
+        if checks_peers {
+            self.env.peers.tick(&mut self.env.context);
+        }
+        self.env.peers.send_routes_if_due(self.last_tick);
         self.dispatch_events();
         let Self { server_commands, clients, maintenance, slots, env, .. } = self;
         // Before the clients that wait for the lease on the users are resumed.
-        server_commands.quorum_loss.tick(clients, env);
+        if checks_peers {
+            server_commands.quorum_loss.tick(clients, env);
+        }
         clients.tick(slots, env);
         clients.tick_library_lease(slots, env);
-        let liveness_changes = env.peers.check_liveness(&env.context);
+        let liveness_changes = if checks_peers {
+            env.peers.check_liveness(&env.context)
+        } else {
+            LivenessChanges::default()
+        };
         for node in &liveness_changes.newly_silent_or_removed {
             clients.forwarder.retry_reads_sent_to(&mut clients.connections, env, *node);
         }
-        server_commands.announcer.tick(slots, env);
+        if checks_peers {
+            server_commands.announcer.tick(slots, env);
+        }
         if env.context.uses_messaging {
             clients.tick_messaging(slots, env, &liveness_changes.newly_silent_or_removed);
             for (channel, text) in server_commands.sentinel_events.poll(env) {
@@ -133,6 +149,20 @@ impl Shard {
         let Context { slowlog, shared, index, .. } = &mut env.context;
         slowlog.publish(&shared[usize::from(*index)].slowlog);
         env.context.own_shared_counters().publish_periodic_counters(&env.context.counters);
+        self.schedule_tick();
+    }
+
+    /// Lets an idle shard of a large cluster sleep through some ticks. Any turn runs a due tick.
+    fn schedule_tick(&mut self) {
+        let Context { counters, uses_messaging, users, .. } = &self.env.context;
+        let activity = (counters.commands, counters.entry_and_byte_totals.change_count());
+        let is_idle = std::mem::replace(&mut self.activity_at_last_tick, activity) == activity
+            && !uses_messaging
+            && !users.needs_update()
+            && self.slots.pending_checks.slots_to_check_for_retransmit.is_empty();
+        let idle_until = self.env.peers.idle_until().filter(|_| is_idle).unwrap_or_default();
+        self.tick_deadline =
+            idle_until.clamp(self.last_tick + TICK_INTERVAL, self.last_tick + IDLE_TICK_INTERVAL);
     }
 
     /// Dispatches the events and answers that lower parts have queued to the parts that handle
@@ -199,7 +229,7 @@ impl Shard {
         } else if context.uses_messaging {
             self.clients.messaging_deadline(&self.slots, now).min(self.last_tick + TICK_INTERVAL)
         } else {
-            self.last_tick + TICK_INTERVAL
+            self.tick_deadline
         };
         let own = self.slots.feed.disk.as_ref().map_or(own, |disk| own.min(disk.wal.deadline()));
         let own = own.min(self.slots.late_voters.deadline());

@@ -270,6 +270,8 @@ pub struct SharedCounters {
     pub followers_behind: PeerList<NodeId>,
     /// For each peer, whether this shard's link is down, and when route digests last arrived.
     pub(crate) peer_link_states: PeerList<LinkState>,
+    /// In a large cluster, the nodes that hold or should hold a slot of which it has a replica.
+    pub(crate) slot_sharers: PeerList<NodeId>,
     /// The disks of the members, sorted by id. The node writes them, and the shard reads them.
     pub(crate) member_disks: PeerList<MemberDisk>,
     /// The slots that lack a replica, by the members' reports. The node writes it too.

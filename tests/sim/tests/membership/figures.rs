@@ -84,12 +84,27 @@ fn a_quiet_cluster_costs_each_node_the_same_whatever_its_size() {
     });
 }
 
-/// Heartbeats are all-to-all, so their traffic per node grows with the cluster.
 #[test]
-fn a_hundred_idle_nodes_send_fifteen_kilobytes_a_second_each_at_most() {
+fn a_hundred_idle_nodes_send_ten_kilobytes_a_second_each_at_most() {
     let setting = Setting { nodes: 100, ..default_setting() };
-    let bytes = idle::bytes_per_second(1, &setting, seconds(1));
-    assert!((5_000..=15_000).contains(&bytes), "{bytes} bytes a second and node");
+    let bytes = idle::traffic(1, &setting, seconds(2)).bytes;
+    assert!((2_000..=10_000).contains(&bytes), "{bytes} bytes a second and node");
+}
+
+/// Up to 1,000 nodes with `tests/run --full`. `tests/bench/idle_nodes.py` reads the output.
+#[test]
+#[ignore = "needs minutes, or the few-slots feature"]
+fn more_idle_nodes_send_at_most_twice_the_datagrams_of_a_hundred() {
+    let datagrams = |nodes| {
+        let traffic = idle::traffic(1, &Setting { nodes, ..default_setting() }, seconds(4));
+        println!("{nodes} nodes: {} datagrams, {} bytes", traffic.datagrams, traffic.bytes);
+        traffic.datagrams
+    };
+    let is_full = std::env::var_os("PICCOLO_FULL").is_some();
+    let of_a_hundred = datagrams(100);
+    for nodes in if is_full { vec![300, 1000] } else { vec![220] } {
+        assert!(datagrams(nodes) <= 2 * of_a_hundred);
+    }
 }
 
 /// A tenth of the nodes repeatedly pause for up to 5 s. Healthy nodes are never declared dead, and

@@ -4,6 +4,7 @@
 mod capacity;
 mod clocks;
 mod cuts;
+mod large;
 mod leaving;
 mod log;
 mod members;

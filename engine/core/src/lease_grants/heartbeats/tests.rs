@@ -1,5 +1,6 @@
 use std::time::Duration;
 
+use super::Timing::{Long, Short};
 use super::*;
 use crate::lease_grants::{LEASE, LEASE_GRANT};
 
@@ -39,7 +40,7 @@ fn simulate(
         for (_, to, answer, request) in in_flight.extract_if(.., |(arrives, ..)| *arrives == at) {
             let from = NodeId(5 - to as u128);
             if let Some(answer) = answer {
-                nodes[to].receive_reply(from, answer, 1, now);
+                nodes[to].receive_reply(from, answer, 1, Short, now);
                 answers.push((now, answer));
             }
             if let Some(request) = request {
@@ -99,7 +100,7 @@ fn after_a_pause_each_peer_gets_one_heartbeat() {
 fn epochs_continue_for_a_peer_that_may_return() {
     let mut heartbeats = peers(&[1, 2]);
     let node = NodeId(1);
-    let lease = Arc::clone(&heartbeats.leases.0[&node]);
+    let lease = Arc::clone(&heartbeats.leases.by_peer[&node]);
     assert_eq!(heartbeats.receive_heartbeat(node, true, Moment(1000)), Some(1));
     assert!(lease.granted_to_peer.withdraw(1, 2000));
     set(&mut heartbeats, &[2], &[]);
@@ -114,11 +115,11 @@ fn epochs_continue_for_a_peer_that_may_return() {
 fn a_new_epoch_is_reported_once_and_only_from_a_valid_reply() {
     let mut heartbeats = peers(&[1]);
     let (node, sent) = (NodeId(1), Moment(1_000_000));
-    assert!(heartbeats.receive_reply(node, sent, 3, sent));
-    assert!(!heartbeats.receive_reply(node, sent, 3, sent));
-    assert!(!heartbeats.receive_reply(node, sent, 2, sent));
-    assert!(!heartbeats.receive_reply(node, sent + LEASE, 4, sent));
-    assert!(!heartbeats.receive_reply(NodeId(9), sent, 4, sent), "nobody that counts");
+    assert!(heartbeats.receive_reply(node, sent, 3, Short, sent));
+    assert!(!heartbeats.receive_reply(node, sent, 3, Short, sent));
+    assert!(!heartbeats.receive_reply(node, sent, 2, Short, sent));
+    assert!(!heartbeats.receive_reply(node, sent + LEASE, 4, Short, sent));
+    assert!(!heartbeats.receive_reply(NodeId(9), sent, 4, Short, sent), "nobody that counts");
     assert_eq!(heartbeats.leases().get(node).unwrap().valid_until(3), sent + LEASE);
 }
 
@@ -142,7 +143,7 @@ fn a_lease_is_requested_only_from_a_peer_that_replies() {
     assert_eq!(heartbeats.receive_heartbeat(node, false, first.sent_at), Some(0));
     assert_eq!(heartbeats.leases().get(node).unwrap().granted_to_peer.get(), (0, 0));
     assert!(
-        !heartbeats.receive_reply(node, first.sent_at, 0, first.sent_at),
+        !heartbeats.receive_reply(node, first.sent_at, 0, Short, first.sent_at),
         "heard is not supported"
     );
     let second = next_heartbeat(&mut heartbeats);
@@ -160,7 +161,7 @@ fn a_lease_is_requested_only_from_a_peer_that_replies() {
 fn a_report_is_resent_until_confirmed_and_again_after_an_outage() {
     let mut heartbeats = peers(&[1]);
     let answer = |heartbeats: &mut Heartbeats, request: HeartbeatContent| {
-        heartbeats.receive_reply(NodeId(1), request.sent_at, 1, request.sent_at);
+        heartbeats.receive_reply(NodeId(1), request.sent_at, 1, Short, request.sent_at);
     };
     heartbeats.on_new_report(false);
     for carries_report in [true, false, false] {
@@ -183,7 +184,7 @@ fn a_report_is_resent_until_confirmed_and_again_after_an_outage() {
 fn an_urgent_report_is_sent_at_the_retry_interval() {
     let mut heartbeats = peers(&[1]);
     let answer = |heartbeats: &mut Heartbeats, request: HeartbeatContent| {
-        heartbeats.receive_reply(NodeId(1), request.sent_at, 1, request.sent_at);
+        heartbeats.receive_reply(NodeId(1), request.sent_at, 1, Short, request.sent_at);
     };
     for _ in 0..3 {
         let heartbeat = next_heartbeat(&mut heartbeats);
@@ -202,4 +203,36 @@ fn an_urgent_report_is_sent_at_the_retry_interval() {
         next_heartbeat(&mut heartbeats).sent_at.since(urgent_heartbeat.sent_at)
             > Duration::from_millis(300)
     );
+}
+
+#[test]
+fn a_lease_is_as_long_as_its_reply_says_whatever_the_holder_grants() {
+    let (node, sent) = (NodeId(1), Moment(1_000_000));
+    for (granted, held) in [(Long, Short), (Short, Long)] {
+        let mut heartbeats = peers(&[1]);
+        heartbeats.set_modes(sent, |_| granted, |_| false);
+        heartbeats.receive_heartbeat(node, true, sent);
+        heartbeats.receive_reply(node, sent, 1, held, sent);
+        let lease = heartbeats.leases().get(node).unwrap();
+        assert_eq!(lease.valid_until(1), sent + held.lease());
+        assert_eq!(lease.granted_until(), sent + granted.grant());
+    }
+}
+
+#[test]
+fn a_passive_peer_becomes_silent_only_after_it_has_missed_heartbeats() {
+    let (mut heartbeats, node) = (peers(&[1]), NodeId(1));
+    let silent_at = |heartbeats: &mut Heartbeats, now| {
+        heartbeats.set_modes(now, |_| Long, |_| true);
+        heartbeats.leases().get(node).unwrap().silent_at()
+    };
+    let start = next_heartbeat(&mut heartbeats).sent_at;
+    heartbeats.receive_heartbeat(node, true, start);
+    heartbeats.receive_reply(node, start, 0, Short, start);
+    assert_eq!(silent_at(&mut heartbeats, start), Moment::NEVER);
+    let missed = next_heartbeat(&mut heartbeats);
+    assert!(missed.carries_report && !missed.requests_lease);
+    assert_eq!(silent_at(&mut heartbeats, missed.sent_at), Moment::NEVER);
+    let later = missed.sent_at + Long.grant();
+    assert_eq!(silent_at(&mut heartbeats, later), later + Long.grant());
 }

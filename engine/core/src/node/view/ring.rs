@@ -49,7 +49,7 @@ impl RingTracker {
         mut settled: bool,
     ) -> Option<bool> {
         let mut has_changed = members != self.members;
-        if !members.has_same_layout(&self.members) {
+        if has_changed && !members.has_same_layout(&self.members) {
             if settled {
                 self.unsettled_since = now;
             }

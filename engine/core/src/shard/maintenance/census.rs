@@ -4,9 +4,10 @@
 mod followers;
 pub(super) mod slot_count;
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
-use piccolo_ring::group::{Group, Presence};
+use piccolo_ring::group::Group;
 use piccolo_schema::ids::{NodeId, Slot, Version};
 use piccolo_schema::slot_message::Config;
 use piccolo_schema::time::Moment;
@@ -56,6 +57,8 @@ pub(crate) struct Census {
     /// The counts so far of the scan in progress.
     counts: CensusCounts,
     followers: LaggingFollowers,
+    /// The members and target owners of the replicas that were scanned so far.
+    slot_sharers: BTreeSet<NodeId>,
     /// The nodes that were reachable at the last check, including this node, sorted.
     reachable_nodes: Vec<NodeId>,
     /// Something has changed since the current census began.
@@ -100,11 +103,15 @@ impl Census {
     ) {
         let is_out_of_memory = slots.is_out_of_memory(&env.context);
         env.context.own_shared_counters().is_out_of_memory.set(is_out_of_memory.into());
-        let mut reachable_nodes: Vec<NodeId> = env.peers.ids().collect();
-        reachable_nodes.retain(|node| env.node_availability(*node) != Presence::Away);
-        reachable_nodes.push(env.context.me);
-        reachable_nodes.sort_unstable();
-        self.is_stale |= reachable_nodes != self.reachable_nodes || has_migrations;
+        let mut reachable_nodes = std::mem::take(&mut self.reachable_nodes);
+        if !env.peers.are_stable() {
+            let peers = env.peers.ids().filter(|node| env.peers.is_reachable(*node));
+            let mut nodes: Vec<NodeId> = peers.chain([env.context.me]).collect();
+            nodes.sort_unstable();
+            self.is_stale |= nodes != reachable_nodes;
+            reachable_nodes = nodes;
+        }
+        self.is_stale |= has_migrations;
         let now = env.context.now.moment;
         let begins = self.is_stale && now >= self.began_at + CENSUS_INTERVAL_MIN;
         if self.next_slot_index > 0 || begins {
@@ -113,13 +120,15 @@ impl Census {
                 (self.is_stale, self.began_at) = (false, now);
             }
             self.next_part_at = now + SCAN_PART_INTERVAL;
-            let end = slots
-                .local_slots
-                .len()
-                .min(begin + slots.local_slots.len().div_ceil(PARTS_PER_SCAN));
+            let end = end_of_part(slots, env, begin);
             for slot_index in begin..end {
                 self.count_replicas(slots, env, slot_index, &reachable_nodes);
                 let slot = slots.slot_at(slot_index);
+                if let Some(group) = slots.group(slot).filter(|_| env.peers.are_many()) {
+                    let Config { voters, learners, .. } = group.config();
+                    let owners = env.context.target.placement.owners(slot);
+                    self.slot_sharers.extend(voters.iter().chain(learners).chain(owners));
+                }
                 if let Some(inactive) =
                     slots.inactive_replica(slot).filter(|_| stranded_inactive.contains(slot))
                 {
@@ -143,7 +152,9 @@ impl Census {
         let shared = context.own_shared_counters();
         let is_peer = |node: &NodeId| context.members.peers.iter().any(|peer| peer.id == *node);
         let behind = self.followers.behind().filter(is_peer);
-        let is_published = shared.followers_behind.try_publish(behind);
+        let sharers = std::mem::take(&mut self.slot_sharers).into_iter();
+        let is_published =
+            shared.followers_behind.try_publish(behind) && shared.slot_sharers.try_publish(sharers);
         // A replica that catches up or finds its leader sets no mark.
         self.is_stale |=
             !is_published || counts.slots_with_follower_catching_up + counts.leaderless_slots > 0;
@@ -199,6 +210,14 @@ impl Census {
             counts.keys_in_slots_without_quorum += slots.local_slots[slot_index].table.len() as u64;
         }
     }
+}
+
+/// The end of the part that starts at index `begin`. In a large cluster only replicas count, since
+/// most slots have none here, and each part wakes the shard.
+fn end_of_part(slots: &Replicas, env: &ShardEnv, begin: usize) -> usize {
+    let count = slots.local_slots.len();
+    let counts = |index: &usize| !env.peers.are_many() || slots.local_slots[*index].group.is_some();
+    (begin..count).filter(counts).nth(count.div_ceil(PARTS_PER_SCAN)).unwrap_or(count)
 }
 
 /// Whether a majority of the group's voters is reachable.

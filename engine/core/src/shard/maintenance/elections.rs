@@ -109,15 +109,21 @@ impl Elections {
     pub(super) fn tick_as_durable_voter(&mut self, slots: &Replicas, env: &ShardEnv) {
         let now = env.context.now.moment;
         let votes = std::mem::take(&mut self.recent_votes);
-        let is_busy = votes > slots.local_slots.len() / SLOTS_PER_VOTE_OF_BUSY_TICK
-            || env.peers.has_queued_messages();
-        if is_busy && env.context.own_shared_counters().slots_unrouted.get() > 0 {
+        let is_busy = || {
+            votes > slots.local_slots.len() / SLOTS_PER_VOTE_OF_BUSY_TICK
+                || env.peers.has_queued_messages()
+        };
+        if env.context.own_shared_counters().slots_unrouted.get() > 0 && is_busy() {
             (self.clock, self.has_more_work) =
                 (self.clock + TICK_INTERVAL / OUTAGE_CLOCK_DIVISOR, true);
         } else {
             self.tick();
         }
-        let reachable = env.peers.ids().filter(|node| env.peers.can_send_to(*node)).count();
+        let reachable = if env.peers.are_stable() {
+            env.peers.ids().len()
+        } else {
+            env.peers.ids().filter(|node| env.peers.can_send_to(*node)).count()
+        };
         if reachable > std::mem::replace(&mut self.reachable_peers.0, reachable) {
             (self.reachable_peers.1, self.has_new_peer) = (now, true);
         }
@@ -143,6 +149,10 @@ impl Elections {
     /// Starts the campaigns that are due, as many as the turn and the links allow. Each is planned
     /// again with backoff, and dropped once its slot has a leader.
     pub(crate) fn start_due_campaigns(&mut self, slots: &mut Replicas, env: &mut ShardEnv) {
+        if self.planned_campaigns.is_empty() {
+            self.has_more_work = false;
+            return;
+        }
         let (now, congested) = (self.clock, env.peers.congested_nodes());
         let is_congested = |slot: Slot| {
             let group = slots.group(slot);

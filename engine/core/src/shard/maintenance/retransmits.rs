@@ -71,7 +71,10 @@ impl Retransmits {
         mut visit: impl FnMut(&mut Replicas, &ShardEnv, Slot),
     ) {
         if self.is_idle() {
-            (self.next_slot_number, self.congested_nodes) = (Some(0), env.peers.congested_nodes());
+            self.next_slot_number = Some(0);
+            if !slots.pending_checks.slots_to_check_for_retransmit.is_empty() {
+                self.congested_nodes = env.peers.congested_nodes();
+            }
         }
         env.peers.liveness.congested = std::mem::take(&mut self.congested_nodes);
         for _ in 0..VISITS_PER_TURN_MAX {

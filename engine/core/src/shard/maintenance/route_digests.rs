@@ -12,17 +12,24 @@ use crate::shard::features::leader::Replicas;
 /// Time between two sends of route digests.
 const SEND_INTERVAL: Duration = Duration::from_millis(500);
 
+/// In a large cluster, only one in this many rounds scans the slots for fences, or sends digests
+/// while routes keep changing. Most ranges differ then, and each answer has most of the routes.
+const ROUNDS_PER_FULL_ROUND: u64 = 10;
+
 /// When a shard last sent its digests, and to which peer.
 #[derive(Debug)]
 pub(super) struct RouteDigestSender {
     last_sent: Moment,
     /// The index of that peer.
     peer_index: usize,
+    round: u64,
+    /// The XOR of the digests in the last round.
+    last_digest: u64,
 }
 
 impl RouteDigestSender {
     pub(super) fn new(now: Moment) -> Self {
-        Self { last_sent: now, peer_index: 0 }
+        Self { last_sent: now, peer_index: 0, round: 0, last_digest: 0 }
     }
 
     /// If it is time, sends the digests to the next peer and removes expired fences.
@@ -32,8 +39,15 @@ impl RouteDigestSender {
             return;
         }
         self.last_sent = now;
-        for local_slot in &mut slots.local_slots {
-            local_slot.remove_expired_fences(now);
+        self.round += 1;
+        let digest = slots.routes.digests().iter().fold(0, |all, range| all ^ range);
+        let has_changed = std::mem::replace(&mut self.last_digest, digest) != digest;
+        if !env.peers.are_many() || self.round.is_multiple_of(ROUNDS_PER_FULL_ROUND) {
+            for local_slot in &mut slots.local_slots {
+                local_slot.remove_expired_fences(now);
+            }
+        } else if has_changed {
+            return;
         }
         self.peer_index = (self.peer_index + 1).checked_rem(env.peers.ids().len()).unwrap_or(0);
         let node = env.peers.ids().nth(self.peer_index);

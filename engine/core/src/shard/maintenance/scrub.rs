@@ -16,6 +16,7 @@ use piccolo_schema::time::Moment;
 use piccolo_store::Checksum;
 use piccolo_wal::position::SlotPosition;
 
+use crate::lease_grants::SMALL_CLUSTER_PEERS_MAX;
 use crate::shard::context::TICK_INTERVAL;
 use crate::shard::env::ShardEnv;
 use crate::shard::features::leader::Replicas;
@@ -176,7 +177,10 @@ impl Scrub {
         let next = checksum.and_then(|checksum| checksum.next);
         self.slots_passed += usize::from(next.is_none());
         self.cursor = next.unwrap_or_default();
-        checksum.map_or(SKIP_COST_BYTES, |checksum| QUERY_COST_BYTES + checksum.bytes as u64)
+        // Among many nodes, queries share no batch, and a node has fewer slots to pass.
+        let factor = env.peers.ids().len().div_ceil(SMALL_CLUSTER_PEERS_MAX) as u64;
+        checksum
+            .map_or(SKIP_COST_BYTES, |checksum| factor * QUERY_COST_BYTES + checksum.bytes as u64)
     }
 
     /// Queries the followers, and returns the leader's checksum; `None` if the slot is skipped.

@@ -14,6 +14,7 @@ use super::handshake::is_about_former_instance;
 use super::link::{Direction, InboundLink, Link, LinkRemoteEnd, OutboundLink};
 use super::peer::{LANES, OutboundLinkState, Peer};
 use super::{LinkEvent, Peers};
+use crate::lease_grants::is_large_cluster;
 use crate::shard::context::Context;
 use crate::shard::context::control::Action;
 use crate::shard::context::members::PeerView;
@@ -32,7 +33,7 @@ impl Peers {
         let views = &Arc::clone(&context.members).peers;
         let is_gone =
             |peer: &mut Peer| !views.contains(&PeerView { id: peer.id, address: peer.address });
-        let gone: Vec<Peer> = self.nodes.extract_if(.., is_gone).collect();
+        let gone: Vec<Peer> = self.nodes.edit(|peers| peers.extract_if(.., is_gone).collect());
         for connection_id in gone
             .iter()
             .flat_map(|peer| [peer.ordinary_link.connection_id, peer.bulk_link.connection_id])
@@ -41,11 +42,11 @@ impl Peers {
             self.disconnect(context, connection_id);
         }
         self.on_old_release.retain(|id| self.nodes.iter().any(|peer| peer.id == *id));
-        for view in views {
-            if !self.contains(view.id) {
-                self.nodes.push(Peer::new(view.id, view.address));
-            }
-        }
+        let new = views.iter().filter(|view| !self.contains(view.id));
+        let is_large = is_large_cluster(views.len());
+        let new: Vec<Peer> = new.map(|view| Peer::new(view.id, view.address, is_large)).collect();
+        self.nodes.edit(|peers| peers.extend(new));
+        self.pacing.has_changed = true;
         self.tick(context);
     }
 
@@ -60,11 +61,13 @@ impl Peers {
             for lane in LANES {
                 let end = self.nodes[index].link_state(lane);
                 match end.connection_id {
-                    None if end.retry_at <= now => {
+                    None if end.retry_at <= now && !end.is_lazy => {
                         end.retry_at = now + RECONNECT_DELAY;
                         self.connect(context, node, address, lane);
                     }
-                    Some(connection_id) if !end.is_open => overdue.push(connection_id),
+                    Some(connection_id) if !end.is_open || end.is_lazy => {
+                        overdue.push(connection_id);
+                    }
                     _ => {}
                 }
             }
@@ -83,11 +86,18 @@ impl Peers {
     }
 
     /// Starts connecting to a peer, and queues the hello on the new link.
-    fn connect(&mut self, context: &mut Context, node: NodeId, address: SocketAddr, lane: Lane) {
+    pub(super) fn connect(
+        &mut self,
+        context: &mut Context,
+        node: NodeId,
+        address: SocketAddr,
+        lane: Lane,
+    ) {
         let hello = self.handshake.hello(context, node, lane);
         let outlink =
             OutboundLink { node, lane, hello, is_authenticated: false, is_welcomed: false };
         let mut link = Link::new(Direction::Out(outlink), context.now.moment);
+        link = link.sized_for(self.nodes.len());
         link::write_hello(&hello, &mut link.outbox.bytes);
         let connection_id = self.links.open(|_| link);
         if let Some(end) = self.link_state(node, lane) {
@@ -101,7 +111,7 @@ impl Peers {
     /// there are too many.
     pub(crate) fn accept(&mut self, context: &mut Context) -> ConnectionId {
         let link = Link::new(Direction::In(InboundLink::default()), context.now.moment);
-        let connection_id = self.links.open(|_| link);
+        let connection_id = self.links.open(|_| link.sized_for(self.nodes.len()));
         if let Some(oldest) =
             self.unauthenticated.register_and_pick_eviction(connection_id, &self.links)
         {
@@ -122,19 +132,23 @@ impl Peers {
         let Some(link) = self.links.mark_dirty(connection_id) else { return Ok(()) };
         self.handshake.handle_message(context, link, item)?;
         if let LinkRemoteEnd::Responder(node, lane) = link.remote() {
-            if let Some(end) = self.link_state(node, lane) {
-                end.is_open = true;
+            let mut was_lazy = false;
+            if let Some(peer) = self.nodes.find_mut(node) {
+                let end = peer.link_state(lane);
+                (end.is_open, was_lazy) = (true, std::mem::take(&mut end.is_lazy));
+                peer.update_lazy_link();
             }
             if matches!(item, Item::Welcome(welcome) if welcome.features & RENAMES == 0) {
                 self.on_old_release.insert(node);
             }
             if let Item::Welcome(welcome) = item
-                && let Some(peer) = self.nodes.iter_mut().find(|peer| peer.id == node)
+                && let Some(peer) = self.nodes.find_mut(node)
             {
                 peer.features = welcome.features;
                 peer.link_state(lane).batch.allow_packing(welcome.features & PACKED_BATCHES != 0);
             }
-            self.events.push_back(LinkEvent::Opened(node, lane));
+            // A lazy link has dropped no message that would have to be repeated.
+            self.events.extend((!was_lazy).then_some(LinkEvent::Opened(node, lane)));
         }
         Ok(())
     }
@@ -199,6 +213,7 @@ impl Peers {
     /// Removes a link that either side closed. For an outbound link, also discards its batched
     /// requests and queues `LinkEvent::Lost`.
     pub(crate) fn on_closed(&mut self, connection_id: ConnectionId) {
+        self.pacing.has_changed = true;
         let link = match self.links.close(connection_id).map(|link| link.direction) {
             Some(Direction::Out(link)) => link,
             Some(Direction::In(InboundLink { source: Some(_), .. })) => {
@@ -206,12 +221,14 @@ impl Peers {
             }
             _ => return,
         };
-        if let Some(end) = self.link_state(link.node, link.lane) {
+        if let Some(peer) = self.nodes.find_mut(link.node) {
+            let end = peer.link_state(link.lane);
             *end = OutboundLinkState {
                 retry_at: end.retry_at,
                 failing_for: end.failing_for,
                 ..OutboundLinkState::default()
             };
+            peer.update_lazy_link();
         }
         self.events.push_back(LinkEvent::Lost(link.node, link.lane));
     }

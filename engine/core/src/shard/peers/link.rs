@@ -9,13 +9,14 @@ use piccolo_schema::link::{Batch, Hello, ReplySource};
 use piccolo_schema::time::Moment;
 
 use super::offers::{LongReply, PendingLongReplies};
+use crate::lease_grants::SMALL_CLUSTER_PEERS_MAX;
 use crate::shard::mesh::error::ClusterError;
 use crate::shard::mesh::work::RequestingShard;
 use crate::shard::protocol::direct::DIRECT_REQUEST_BIT;
 use crate::shard::transport::inbox::Inbox;
 use crate::shard::transport::outbox::Outbox;
 
-/// Capacity that an empty buffer keeps: links are few, and carry much in each turn.
+/// Capacity that an empty buffer keeps while links are few, and carry much in each turn.
 const LINK_BUFFER_BYTES_KEPT: usize = 256 << 10;
 
 /// Maximum bytes queued on a link.
@@ -117,6 +118,12 @@ impl Link {
             is_closing: false,
             eof_received: false,
         }
+    }
+
+    /// Gives a new link smaller buffers if the shard's traffic is spread over many peers.
+    pub(super) fn sized_for(self, peer_count: usize) -> Self {
+        let kept = LINK_BUFFER_BYTES_KEPT / peer_count.div_ceil(SMALL_CLUSTER_PEERS_MAX).max(1);
+        Self { inbox: Inbox::new(kept), outbox: Outbox::new(kept), ..self }
     }
 
     /// Who is at the other end, and whether it sends or answers requests, after the handshake.

@@ -24,17 +24,27 @@ pub(crate) struct Peer {
     pub(super) features: u64,
     /// When its route digests last arrived.
     pub(super) route_digests_received_at: Moment,
+    /// Its batches may have grown in this turn.
+    pub(super) is_written: bool,
 }
 
 impl Peer {
-    pub(crate) fn new(id: NodeId, address: SocketAddr) -> Self {
+    pub(crate) fn new(id: NodeId, address: SocketAddr, is_bulk_lazy: bool) -> Self {
         Self {
             id,
             address,
             ordinary_link: OutboundLinkState::default(),
-            bulk_link: OutboundLinkState::default(),
+            bulk_link: OutboundLinkState { is_lazy: is_bulk_lazy, ..OutboundLinkState::default() },
             features: 0,
             route_digests_received_at: Moment(0),
+            is_written: false,
+        }
+    }
+
+    /// Makes a lazy link without output follow the state of the ordinary link.
+    pub(super) fn update_lazy_link(&mut self) {
+        if self.bulk_link.is_lazy && self.bulk_link.batch.is_empty() {
+            self.bulk_link.is_open = self.ordinary_link.is_open;
         }
     }
 
@@ -53,6 +63,9 @@ pub(crate) struct OutboundLinkState {
     pub(crate) connection_id: Option<ConnectionId>,
     /// The peer has sent its welcome, which completes the handshake.
     pub(crate) is_open: bool,
+    /// This bulk link connects once it has output, which waits in the batch for the welcome. Until
+    /// then it counts as open whenever the ordinary link is.
+    pub(super) is_lazy: bool,
     /// The outgoing requests and messages, not yet encoded into the link's outbox.
     pub(crate) batch: Batch,
     /// The earliest time of the next connection attempt.

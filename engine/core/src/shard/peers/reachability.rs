@@ -59,7 +59,7 @@ impl Peers {
 
     /// Records when a peer's route digests arrived: proof that it runs and its TCP gets through.
     pub(crate) fn on_route_digests(&mut self, node: NodeId, now: Moment) {
-        if let Some(peer) = self.nodes.iter_mut().find(|peer| peer.id == node) {
+        if let Some(peer) = self.nodes.find_mut(node) {
             peer.route_digests_received_at = now;
         }
     }
@@ -71,10 +71,10 @@ impl Peers {
         let passed = now
             .since(std::mem::replace(&mut self.reachability_checked_at, now))
             .min(FAILING_TIME_PER_CHECK_MAX);
-        for peer in &mut self.nodes {
+        for peer in self.nodes.iter_mut() {
             for lane in LANES {
                 let end = peer.link_state(lane);
-                if end.is_open {
+                if end.is_open || end.is_lazy {
                     end.failing_for = Duration::ZERO;
                 } else if !end.is_tcp_connected {
                     end.failing_for += passed;

@@ -1,11 +1,11 @@
 //! Failure detection by leases: which peers are silent.
 //!
 //! A peer is silent once the lease that this node granted to it has expired. The peer no longer
-//! relies on that lease, so other nodes may take over its slots.
+//! relies on that lease, so other nodes may take over its slots. A passive peer, which needs
+//! no lease, is not silent.
 
 use std::collections::BTreeSet;
 
-use piccolo_ring::group::LeaseGrants as _;
 use piccolo_schema::ids::NodeId;
 use piccolo_schema::time::Moment;
 
@@ -25,7 +25,7 @@ pub(crate) struct PeerLiveness {
 }
 
 /// The changes since the last check.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct LivenessChanges {
     /// Nodes that have become silent or are no longer members.
     pub(crate) newly_silent_or_removed: Vec<NodeId>,
@@ -37,6 +37,10 @@ impl PeerLiveness {
     /// Whether the lease that this node granted to a peer had expired at the last check.
     pub(crate) fn is_silent(&self, node: NodeId) -> bool {
         self.silent.contains(&node)
+    }
+
+    pub(crate) fn has_silent_peer(&self) -> bool {
+        !self.silent.is_empty()
     }
 
     /// Whether slot messages to a node are dropped. They are repeated later.
@@ -58,10 +62,7 @@ impl PeerLiveness {
         let grants_lease =
             |node: &NodeId| leases.get(*node).is_some_and(|lease| lease.is_held(now));
         self.lease_grantors = peers.iter().copied().filter(grants_lease).collect();
-        let leases = leases.at(now);
-        // A peer that was never granted a lease is new, not silent.
-        let is_silent =
-            |node: &NodeId| leases.epoch(*node) > 0 && leases.has_lapsed(*node, u64::MAX);
+        let is_silent = |node: &NodeId| leases.get(*node).is_some_and(|it| it.silent_at() <= now);
         let mut silent: BTreeSet<NodeId> = peers.iter().copied().filter(is_silent).collect();
         silent.retain(|node| !is_shutting_down || self.silent.contains(node));
         let lost =

@@ -5,7 +5,7 @@ use piccolo_schema::link::{Fetch, Outcome, ReplySource};
 use super::Peers;
 use super::link::{Direction, InboundLink, Link, LinkRemoteEnd, STUCK_LINK_REASON};
 use super::offers::LongReply;
-use super::peer::LANES;
+use super::peer::{LANES, Peer};
 use crate::shard::context::Context;
 use crate::shard::protocol::answer::Answer;
 use crate::shard::transport::ConnectionId;
@@ -102,8 +102,14 @@ impl Peers {
     /// links.
     #[inline]
     pub(crate) fn encode_link_batches(&mut self, context: &mut Context) {
-        for peer_index in 0..self.nodes.len() {
-            self.encode_request_batches(context, peer_index);
+        if self.are_many() {
+            while let Some(peer_index) = self.nodes.pop_written() {
+                self.encode_request_batches(context, peer_index);
+            }
+        } else {
+            for peer_index in 0..self.nodes.len() {
+                self.encode_request_batches(context, peer_index);
+            }
         }
         if self.has_pending_output() || !self.links_with_replies.is_empty() {
             self.encode_reply_batches(context);
@@ -114,7 +120,15 @@ impl Peers {
     fn encode_request_batches(&mut self, context: &mut Context, peer_index: usize) {
         for lane in LANES {
             let end = self.nodes[peer_index].link_state(lane);
-            if let Some(connection_id) = end.connection_id.filter(|_| !end.batch.is_empty())
+            if end.batch.is_empty() {
+                continue;
+            }
+            if end.is_lazy {
+                if end.connection_id.is_none() {
+                    let Peer { id, address, .. } = self.nodes[peer_index];
+                    self.connect(context, id, address, lane);
+                }
+            } else if let Some(connection_id) = end.connection_id
                 && let Some(link) = self.links.mark_dirty(connection_id)
                 && link.encode_batch_and_check_stuck(Some(&mut end.batch), context.now.moment)
             {

@@ -135,6 +135,6 @@ fn may_lack_followers(slots: &Slots, env: &ShardEnv) -> bool {
     context.disks.has_fault
         || has_other_groups && context.own_shared_counters().cluster_slots_short.get() > 0
         || slots.own_disk_fault().is_some()
-        || env.peers.ids().any(|peer| env.peers.liveness.is_silent(peer))
+        || env.peers.liveness.has_silent_peer()
         || context.shared.iter().any(is_repairing)
 }

@@ -330,7 +330,7 @@ fn has_replication_factor_above_one(context: &Context) -> bool {
 fn may_member_return_with_replicas(env: &ShardEnv) -> bool {
     has_replication_factor_above_one(&env.context)
         && (env.context.members.gone.iter().any(|node| !env.context.members.over.contains(node))
-            || env.peers.ids().any(|node| !env.peers.is_reachable(node)))
+            || !env.peers.are_all_reachable())
 }
 
 /// Recovers a slot in a new era from the local replica, because the other replicas are permanently
