@@ -409,6 +409,15 @@ stage_deployed() {
   python3 -m tests.bench.deployed --valkey "$PICCOLO_VALKEY"
 }
 
+stage idle-nodes full alone "CPU of 100 idle nodes, at most twice that of Valkey Cluster"
+stage_idle_nodes() {
+  need redis-cli
+  python3 -m tests.bench.idle_nodes --nodes 100 --valkey "$PICCOLO_VALKEY"
+}
+
+stage elastic full alone "3 to 100 to 3 nodes with a million keys, and a kill at 100"
+stage_elastic() { python3 -m tests.bench.elastic; }
+
 stage microbenchmarks full cpu "each criterion benchmark runs once; no time is judged"
 stage_microbenchmarks() {
   cargo bench --locked --profile "$profile" -p piccolo-bench --bench '*' -- --test

@@ -127,6 +127,14 @@ BENCHMARKS = {
     "moves": Benchmark(
         "duration and cost of rebalancing under load", python("bench.moves"), (NODE, LOADGEN)
     ),
+    "idle-nodes": Benchmark(
+        "cost of an idle node among 3 to 100, beside Valkey Cluster",
+        python("bench.idle_nodes"),
+        (NODE, REDIS_SERVER, "redis-cli"),
+    ),
+    "elastic": Benchmark(
+        "3 to 100 to 3 nodes under `loadgen verify`", python("bench.elastic"), (NODE, LOADGEN)
+    ),
     "slow-leave": Benchmark(
         "`piccolo leave` on a link of 8 Mbit/s; needs root",
         python("bench.slow_leave"),

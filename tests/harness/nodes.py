@@ -191,9 +191,9 @@ def cluster(
         yield nodes
 
 
-def joining(seed: Node) -> contextlib.AbstractContextManager[Node]:
+def joining(seed: Node, name: str = "newcomer") -> contextlib.AbstractContextManager[Node]:
     """One more node with the program and flags of `seed`. It has only just been started."""
-    return _node("newcomer", seed.program, seed)
+    return _node(name, seed.program, seed)
 
 
 def settle(nodes: Sequence[Node]) -> None:

@@ -63,6 +63,25 @@ REPLICATED = [
     *(figure(f"{port}, us", port, "cpu_us") for port in PORTS),
     *(ratio(f"{port}, ratio", port, "cpu_us") for port in PORTS),
 ]
+IDLE_NODES = [
+    figure("Piccolo, % of a core", "piccolo", "core_percent"),
+    figure("Valkey, % of a core", "redis", "core_percent"),
+    ratio("CPU ratio", "piccolo", "core_percent"),
+    figure("Piccolo, MiB", "piccolo", "private_mib", 1),
+    figure("Valkey, MiB", "redis", "private_mib", 1),
+    figure("datagrams/s", "piccolo", "datagrams", 0),
+]
+SIMULATED = [
+    figure("datagrams/s", "simulated", "datagrams", 0),
+    figure("bytes/s", "simulated", "bytes", 0),
+]
+ELASTIC = [
+    figure("seconds", "piccolo", "seconds", 1),
+    figure("replicas copied / minimum", "piccolo", "over_minimum"),
+    figure("acknowledged writes", "piccolo", "acknowledged", 0),
+    figure("errors", "piccolo", "errors", 0),
+    figure("lost", "piccolo", "lost", 0),
+]
 RESIDENT = [
     figure("Piccolo, bytes", "piccolo", "resident_bytes", 0),
     figure("Valkey, bytes", "redis", "resident_bytes", 0),
@@ -202,5 +221,12 @@ SECTIONS = {
             )
         ],
         [Table("change", REBALANCING)],
+    ),
+    "cluster-size": Section(
+        [
+            Run("idle-nodes", "--simulated", "--nodes 3 --seconds 1 --no-simulated"),
+            Run("elastic", "--nodes 100 --keys 1000000", "--nodes 5 --keys 2000"),
+        ],
+        [Table("nodes", IDLE_NODES), Table("simulated nodes", SIMULATED), Table("step", ELASTIC)],
     ),
 }
