@@ -187,7 +187,9 @@ impl AdminServerState {
 
     /// The refusal if the access policy denies the request, else the reply of its route.
     async fn answer(&self, request: &Request<Incoming>, from: SocketAddr) -> Reply {
-        self.view.refresh(&self.requests).await;
+        if !matches!(request.uri().path(), "/livez" | "/servez") {
+            self.view.refresh(&self.requests).await;
+        }
         let refusal = self.access.refusal(request, from.ip(), &self.view.status().members);
         refusal
             .unwrap_or_else(|| routes::answer(request, &self.view, &self.requests, &self.metrics))
