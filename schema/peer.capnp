@@ -29,6 +29,8 @@ struct Hello {
   protocolMax @6 :UInt16;
   features @7 :UInt64;
   nonce @8 :Id;            # used once; zero from a node without a key
+  relayTo @9 :Id;          # if set, the receiver connects to this node after its welcome, and
+                           # copies all further bytes in both directions (feature bit 50)
 }
 
 # Proves that the sender has the cluster key, and requests the same proof from the receiver.

@@ -113,6 +113,9 @@ pub const CLUSTER_TIME: u64 = 1 << 33;
 /// The node reads user tables that list their voters, and stores its promises about users.
 pub const USER_VOTERS: u64 = 1 << 34;
 
+/// The node relays links between other nodes, and reports how slow it is.
+pub const PARTIAL_FAILURES: u64 = 1 << 50;
+
 /// The node keeps the receipts of pops and returns until they are acknowledged.
 pub const KEPT_RECEIPTS: u64 = 1 << 36;
 
@@ -177,6 +180,7 @@ pub const SUPPORTED: u64 = DATABASES
     | FIELD_EXPIRY
     | FUNCTIONS
     | KEPT_RECEIPTS
+    | PARTIAL_FAILURES
     | MESSAGING
     | HELD_KEYS
     | TRANSACTION_TIME

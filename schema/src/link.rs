@@ -10,7 +10,10 @@ mod read;
 mod write;
 
 pub use read::{Malformed, read, read_with_additions};
-pub use write::{Batch, write_challenge, write_hello, write_proof, write_refusal, write_welcome};
+pub use write::{
+    Batch, write_challenge, write_hello, write_proof, write_refusal, write_relay_hello,
+    write_welcome,
+};
 
 use crate::database::Database;
 use crate::ids::{ClusterId, NodeId, Slot};
@@ -128,6 +131,8 @@ pub struct Additions {
     pub disk: DiskInfo,
     /// Of an [`Item::Reply`].
     pub reply_source: ReplySource,
+    /// Of an [`Item::Hello`]: the node to which the link is to be relayed, or `NodeId::NONE`.
+    pub relay_to: NodeId,
 }
 
 /// Sent instead of a long reply, which stays on the replying node until it is fetched.

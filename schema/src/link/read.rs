@@ -81,7 +81,12 @@ pub fn read_with_additions(
     let message = framing::open(frame)?;
     let Ok(variant) = message.get_root::<wire::frame::Reader<'_>>()?.which() else { return Ok(()) };
     match variant {
-        wire::frame::Hello(hello) => take(Item::Hello(read_hello(hello?)?)),
+        wire::frame::Hello(hello) => {
+            let hello = hello?;
+            let relay_to = NodeId(read_id(hello.get_relay_to()?));
+            let additions = Additions { relay_to, ..Additions::default() };
+            take_with_additions(Item::Hello(read_hello(hello)?), additions);
+        }
         wire::frame::Challenge(challenge) => take(Item::Challenge(read_challenge(challenge?)?)),
         wire::frame::Proof(mac) => take(Item::Proof(read_id(mac?))),
         wire::frame::Welcome(welcome) => take(Item::Welcome(read_welcome(welcome?)?)),

@@ -11,7 +11,7 @@ use super::{
 };
 use crate::database::Database;
 use crate::framing;
-use crate::ids::{Slot, Term, Version};
+use crate::ids::{NodeId, Slot, Term, Version};
 use crate::limits::FRAME_BYTES_TARGET;
 use crate::peer_capnp as wire;
 use crate::slot_message::{Body, Change, ChangeKind, Config, DiskInfo, Route, SlotMessage};
@@ -457,6 +457,11 @@ fn change_bytes(change: &Change) -> usize {
 
 /// Appends the first frame from the connecting node.
 pub fn write_hello(hello: &Hello, buffer: &mut Vec<u8>) {
+    write_relay_hello(hello, NodeId::NONE, buffer);
+}
+
+/// As [`write_hello`], and asks the receiver to relay the link to `relay_to`, if that is a node.
+pub fn write_relay_hello(hello: &Hello, relay_to: NodeId, buffer: &mut Vec<u8>) {
     let mut message = Builder::new_default();
     let mut to = message.init_root::<wire::frame::Builder<'_>>().init_hello();
     write_id(to.reborrow().init_cluster(), hello.cluster.0);
@@ -467,6 +472,9 @@ pub fn write_hello(hello: &Hello, buffer: &mut Vec<u8>) {
     to.set_protocol_min(hello.protocol.0);
     to.set_protocol_max(hello.protocol.1);
     to.set_features(hello.features);
+    if relay_to.is_some() {
+        write_id(to.reborrow().init_relay_to(), relay_to.0);
+    }
     write_id(to.init_nonce(), hello.nonce);
     framing::append(&message, buffer);
 }
@@ -712,8 +720,8 @@ mod tests {
     fn a_handshake_survives_a_round_trip() {
         let hello = Hello {
             cluster: crate::ids::ClusterId(1 << 100),
-            from: crate::ids::NodeId(2),
-            to: crate::ids::NodeId(3),
+            from: NodeId(2),
+            to: NodeId(3),
             shard: 4,
             bulk: true,
             protocol: (5, 6),
@@ -772,7 +780,7 @@ mod tests {
             slot: Slot::default(),
             era: crate::ids::Era::FIRST,
             term: Term(5),
-            leader: crate::ids::NodeId(1),
+            leader: NodeId(1),
         };
         let refused = |route: Route| {
             let (mut batch, mut buffer) = (Batch::default(), Vec::new());

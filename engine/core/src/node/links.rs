@@ -42,6 +42,8 @@ struct Link {
     peer_known_since: Moment,
     /// TCP is up and the peer has answered a recent heartbeat.
     is_reachable: bool,
+    /// Requests reach the peer through a third node.
+    is_relayed: bool,
     /// The current fault, and since when there has been any fault.
     fault: Option<(Fault, Moment)>,
     /// The fault has lasted long enough to report it.
@@ -74,6 +76,7 @@ impl Link {
         Self {
             peer_known_since: now,
             is_reachable: true,
+            is_relayed: false,
             fault: None,
             is_down: false,
             is_warning_logged: false,
@@ -100,7 +103,9 @@ impl Node {
         self.links.has_stalled_shard =
             checked.min().is_some_and(|at| now.since(Moment(at)) >= SHARD_STALL_TIMEOUT);
         let mut over_tcp: BTreeMap<NodeId, (bool, Moment)> = BTreeMap::new();
+        let mut relayed = BTreeSet::new();
         for state in shared.iter().flat_map(|shared| shared.peer_link_states.items()) {
+            relayed.extend(state.is_relayed.then_some(state.node));
             let (is_down, received_at) = over_tcp.entry(state.node).or_default();
             (*is_down, *received_at) =
                 (*is_down || state.is_down, state.route_digest_received_at.max(*received_at));
@@ -120,9 +125,11 @@ impl Node {
             let grant = self.heartbeats.timing(member.id).grant();
             let is_udp_down = now.since(answered_at) >= grant
                 && !self.heartbeats.is_exempt_from_replying(member.id, now);
+            link.is_relayed = relayed.contains(&member.id);
             // Only a running peer counts as a link fault; a crashed one does not.
             let runs = !is_udp_down
                 || (digests_at > answered_at + grant && now.since(digests_at) < digest_ttl)
+                || link.is_relayed
                 || (member.state < State::Suspect
                     && now.since(answered_at) >= GOSSIP_SUSPICION_DELAY_MAX);
             link.is_reachable = !is_tcp_down && !is_udp_down;
@@ -160,8 +167,9 @@ impl Node {
     }
 
     /// Whether a peer has answered no heartbeat for a whole grant, or TCP to or from it is down.
+    /// That does not count while a third node relays requests to it.
     pub fn is_unreachable(&self, node: NodeId) -> bool {
-        let link = self.links.peers.get(&node);
+        let link = self.links.peers.get(&node).filter(|link| !link.is_relayed);
         link.is_some_and(|link| !link.is_reachable || self.peer_reports_tcp_down(node))
     }
 

@@ -111,7 +111,7 @@ impl InboundHandler<'_> {
         &mut self,
         connection_id: ConnectionId,
         item: Item<'_>,
-        Additions { disk: info, reply_source, .. }: Additions,
+        Additions { disk: info, reply_source, relay_to, .. }: Additions,
     ) -> Result<(), String> {
         let Self { clients: Clients { forwarder, connections, .. }, slots, env, .. } = self;
         let Some(remote) = env.peers.link_remote_end(connection_id) else { return Ok(()) };
@@ -162,7 +162,14 @@ impl InboundHandler<'_> {
             (LinkRemoteEnd::Responder(..), Item::Part(id, part)) => {
                 forwarder.on_reply_chunk(connections, &mut env.context, id, part);
             }
-            (_, item) => return env.peers.handle_handshake(&env.context, connection_id, &item),
+            (_, item) => {
+                return env.peers.handle_handshake(
+                    &mut env.context,
+                    connection_id,
+                    &item,
+                    relay_to,
+                );
+            }
         }
         Ok(())
     }

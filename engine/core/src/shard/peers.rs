@@ -11,12 +11,14 @@ pub(crate) mod offers;
 mod pacing;
 mod peer;
 mod reachability;
+mod relay;
+mod relayed;
 pub(crate) mod silence;
 mod table;
 mod traffic;
 pub(crate) mod unauthenticated;
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use piccolo_ring::group::Lane;
 use piccolo_schema::features::{COMPARISONS, DURABLE_VOTERS};
@@ -31,6 +33,8 @@ use handshake::Handshake;
 use link::{BULK_QUEUED_BYTES_TARGET, Link};
 use pacing::Pacing;
 use peer::{OutboundLinkState, Peer};
+use relay::Splice;
+use relayed::RelayedLinks;
 use silence::{LivenessChanges, PeerLiveness};
 use table::PeerTable;
 use unauthenticated::UnauthenticatedLinks;
@@ -51,6 +55,10 @@ pub(crate) struct Peers {
     pub(crate) on_old_release: BTreeSet<NodeId>,
     /// All of this shard's connections with other nodes, inbound and outbound.
     links: ConnectionTable<Link>,
+    /// The links through a third node to each peer that is silent, but may be running.
+    relayed: BTreeMap<NodeId, RelayedLinks>,
+    /// The links that this shard relays between other nodes.
+    splices: Vec<Splice>,
     /// The cluster keys and protocol versions that the handshakes of all links use.
     pub(crate) handshake: Handshake,
     unauthenticated: UnauthenticatedLinks,
@@ -73,6 +81,8 @@ pub(crate) enum LinkEvent {
     Opened(NodeId, Lane),
     /// An outbound link to this node has closed or failed to open. All in flight on it is lost.
     Lost(NodeId, Lane),
+    /// Requests to a silent peer now go through a relay.
+    Relayed,
     /// A link that a peer opened is closed.
     InboundClosed(ConnectionId),
 }
@@ -84,6 +94,8 @@ impl Peers {
             pacing: Pacing::default(),
             on_old_release: BTreeSet::new(),
             links: ConnectionTable::new(ClientOrPeer::Peer),
+            relayed: BTreeMap::new(),
+            splices: Vec::new(),
             handshake: Handshake::default(),
             unauthenticated: UnauthenticatedLinks::default(),
             liveness: PeerLiveness::default(),
@@ -181,7 +193,7 @@ impl Peers {
     /// Fetches or declines a reply that a peer has offered.
     pub(crate) fn send_fetch(&mut self, node: NodeId, lane: Lane, fetch: Fetch) {
         // If the link is closed, its offers are gone too.
-        if let Some(outbound_batch) = self.outbound_batch(node, lane) {
+        if let Some(outbound_batch) = self.request_batch(node, lane) {
             outbound_batch.push_fetch(fetch);
         }
     }

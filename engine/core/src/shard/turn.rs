@@ -186,6 +186,7 @@ impl Shard {
         while let Some(event) = env.peers.events.pop_front() {
             match event {
                 LinkEvent::Opened(node, lane) => slots.on_link_opened(env, node, lane),
+                LinkEvent::Relayed => slots.on_link_relayed(env),
                 LinkEvent::InboundClosed(link) => {
                     drop_standing_requests_of_link(slots, env.context.index, link);
                     env.mesh

@@ -12,6 +12,8 @@ pub(crate) struct LinkState {
     pub(crate) node: NodeId,
     /// The shard keeps failing to open a link to the peer.
     pub(crate) is_down: bool,
+    /// The shard's requests reach the peer through a third node.
+    pub(crate) is_relayed: bool,
     /// When the peer's periodic route digests last arrived.
     pub(crate) route_digest_received_at: Moment,
 }

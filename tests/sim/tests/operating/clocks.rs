@@ -74,7 +74,7 @@ impl Application {
     }
 }
 
-fn request(world: &mut World, host: usize, lines: &[String]) -> Vec<Value> {
+pub(super) fn request(world: &mut World, host: usize, lines: &[String]) -> Vec<Value> {
     let client = world.add_scripted_client(host);
     world.clients[client].script.extend(lines.iter().map(|it| (line(it), Expected::Recorded)));
     world.schedule_client(client, 0);

@@ -8,6 +8,7 @@ mod large;
 mod leaving;
 mod log;
 mod members;
+mod relays;
 mod signals;
 mod status;
 

@@ -10,7 +10,7 @@ use piccolo_schema::limits::PROTOCOL;
 use piccolo_schema::link::{Challenge, Hello, Item, Welcome};
 use piccolo_schema::{features, link};
 
-use super::link::{Direction, InboundLink, Link, OutboundLink};
+use super::link::{Direction, InboundLink, Link, OutboundLink, Path};
 use super::unauthenticated::truncate_and_escape_for_log;
 use crate::shard::context::Context;
 use crate::shard::mesh::work::RequestingShard;
@@ -81,7 +81,14 @@ impl Handshake {
                 self.on_challenge(link, challenge, out)
             }
             (Direction::Out(link), Item::Welcome(welcome)) if !link.is_welcomed => {
-                self.on_welcome(link, welcome)
+                self.on_welcome(link, welcome)?;
+                if link.path == Path::ToRelay {
+                    // That was the relay's welcome. The handshake with the peer follows.
+                    let hello = self.hello(context, link.node, link.lane);
+                    link::write_hello(&hello, out);
+                    *link = OutboundLink::new(link.node, link.lane, hello, Path::Relayed);
+                }
+                Ok(())
             }
             (Direction::Out(_), Item::Refuse(why)) => {
                 Err(format!("{REFUSAL_PREFIX}{}", truncate_and_escape_for_log(why)))

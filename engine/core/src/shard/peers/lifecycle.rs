@@ -11,7 +11,7 @@ use piccolo_schema::link;
 use piccolo_schema::link::Item;
 
 use super::handshake::is_about_former_instance;
-use super::link::{Direction, InboundLink, Link, LinkRemoteEnd, OutboundLink};
+use super::link::{Direction, InboundLink, Link, LinkRemoteEnd, OutboundLink, Path};
 use super::peer::{LANES, OutboundLinkState, Peer};
 use super::{LinkEvent, Peers};
 use crate::lease_grants::is_large_cluster;
@@ -25,7 +25,7 @@ use crate::shard::transport::ConnectionId;
 const RECONNECT_DELAY: Duration = Duration::from_millis(100);
 
 /// Time limit for an outbound link to get its welcome, and for an inbound link's handshake.
-const LINK_HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
+pub(super) const LINK_HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
 
 impl Peers {
     /// Opens links to the peers in the member list, and closes the links to all other nodes.
@@ -54,6 +54,8 @@ impl Peers {
     /// publishes the reachability of each peer.
     pub(crate) fn tick(&mut self, context: &mut Context) {
         let now = context.now.moment;
+        self.close_broken_splices(context);
+        self.tick_relayed_links(context);
         self.check_reachability(context);
         let mut overdue = Vec::new();
         for index in 0..self.nodes.len() {
@@ -94,8 +96,7 @@ impl Peers {
         lane: Lane,
     ) {
         let hello = self.handshake.hello(context, node, lane);
-        let outlink =
-            OutboundLink { node, lane, hello, is_authenticated: false, is_welcomed: false };
+        let outlink = OutboundLink::new(node, lane, hello, Path::Direct);
         let mut link = Link::new(Direction::Out(outlink), context.now.moment);
         link = link.sized_for(self.nodes.len());
         link::write_hello(&hello, &mut link.outbox.bytes);
@@ -125,12 +126,27 @@ impl Peers {
     /// completes an outbound link's handshake marks it open and queues `LinkEvent::Opened`.
     pub(crate) fn handle_handshake(
         &mut self,
-        context: &Context,
+        context: &mut Context,
         connection_id: ConnectionId,
         item: &Item<'_>,
+        relay_to: NodeId,
     ) -> Result<(), String> {
         let Some(link) = self.links.mark_dirty(connection_id) else { return Ok(()) };
         self.handshake.handle_message(context, link, item)?;
+        match &mut link.direction {
+            Direction::In(inbound) => {
+                if relay_to.is_some() {
+                    inbound.relay_to = relay_to;
+                }
+                let to = inbound.relay_to;
+                if let Some(source) = inbound.source.filter(|_| to.is_some()) {
+                    self.splice(context, (source.node, connection_id), to);
+                }
+                return Ok(());
+            }
+            Direction::Out(OutboundLink { path: Path::Direct, .. }) => {}
+            _ => return Ok(()),
+        }
         if let LinkRemoteEnd::Responder(node, lane) = link.remote() {
             let mut was_lazy = false;
             if let Some(peer) = self.nodes.find_mut(node) {
@@ -192,7 +208,7 @@ impl Peers {
             Some(LinkRemoteEnd::Unauthenticated) if !is_about_former_instance(why) => {
                 self.unauthenticated.warn(context, why);
             }
-            Some(LinkRemoteEnd::Unauthenticated) | None => {}
+            Some(LinkRemoteEnd::Unauthenticated | LinkRemoteEnd::Spliced) | None => {}
         }
     }
 
@@ -211,11 +227,11 @@ impl Peers {
     }
 
     /// Removes a link that either side closed. For an outbound link, also discards its batched
-    /// requests and queues `LinkEvent::Lost`.
+    /// requests and queues `LinkEvent::Lost`. For relayed links, the next tick does that.
     pub(crate) fn on_closed(&mut self, connection_id: ConnectionId) {
         self.pacing.has_changed = true;
         let link = match self.links.close(connection_id).map(|link| link.direction) {
-            Some(Direction::Out(link)) => link,
+            Some(Direction::Out(link)) if link.path == Path::Direct => link,
             Some(Direction::In(InboundLink { source: Some(_), .. })) => {
                 return self.events.push_back(LinkEvent::InboundClosed(connection_id));
             }
@@ -230,6 +246,8 @@ impl Peers {
             };
             peer.update_lazy_link();
         }
-        self.events.push_back(LinkEvent::Lost(link.node, link.lane));
+        if !self.is_relayed(link.node) {
+            self.events.push_back(LinkEvent::Lost(link.node, link.lane));
+        }
     }
 }

@@ -13,6 +13,7 @@ use crate::lease_grants::SMALL_CLUSTER_PEERS_MAX;
 use crate::shard::mesh::error::ClusterError;
 use crate::shard::mesh::work::RequestingShard;
 use crate::shard::protocol::direct::DIRECT_REQUEST_BIT;
+use crate::shard::transport::ConnectionId;
 use crate::shard::transport::inbox::Inbox;
 use crate::shard::transport::outbox::Outbox;
 
@@ -61,9 +62,22 @@ pub(super) struct Link {
 
 /// Which side opened a link. The link carries that side's requests and their answers.
 #[derive(Debug)]
+#[expect(clippy::large_enum_variant, reason = "half of all links are inbound")]
 pub(super) enum Direction {
     In(InboundLink),
     Out(OutboundLink),
+    /// One half of a link that this shard relays. Its input goes to this other connection.
+    Spliced(ConnectionId),
+}
+
+/// How an outbound link gets to its peer.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Path {
+    Direct,
+    /// Through a relay, with which the handshake is in progress.
+    ToRelay,
+    /// Through a relay that has accepted the link.
+    Relayed,
 }
 
 /// A link that this shard opens to a peer.
@@ -78,6 +92,7 @@ pub(crate) struct OutboundLink {
     pub(crate) is_authenticated: bool,
     /// The peer has sent its welcome.
     pub(crate) is_welcomed: bool,
+    pub(super) path: Path,
 }
 
 /// A link that a peer's shard opened to this one.
@@ -88,6 +103,8 @@ pub(crate) struct InboundLink {
     /// The peer's hello and the nonce of the challenge, kept until the peer proves that it has the
     /// key.
     pub(crate) pending_challenge: Option<Box<(Hello, u128)>>,
+    /// The node to which the peer's hello asks to be relayed, or `NodeId::NONE`.
+    pub(super) relay_to: NodeId,
     /// The replies of this turn, not yet encoded into the outbox.
     pub(crate) batch: Batch,
     /// The long replies that were offered to the peer, until they are sent in chunks or declined.
@@ -103,6 +120,8 @@ pub(crate) enum LinkRemoteEnd {
     Requester(RequestingShard),
     /// A peer to which this shard opened the link.
     Responder(NodeId, Lane),
+    /// One end of a link that this shard relays.
+    Spliced,
 }
 
 impl Link {
@@ -136,6 +155,7 @@ impl Link {
             Direction::Out(link) if link.is_welcomed => {
                 LinkRemoteEnd::Responder(link.node, link.lane)
             }
+            Direction::Spliced(_) => LinkRemoteEnd::Spliced,
             Direction::In(_) | Direction::Out(_) => LinkRemoteEnd::Unauthenticated,
         }
     }
@@ -183,6 +203,13 @@ impl Link {
             return false;
         };
         long_replies.has_chunks_due(batch.is_empty() && self.outbox.unsent_bytes() == 0)
+    }
+}
+
+impl OutboundLink {
+    /// A link on which only `hello` has been sent.
+    pub(super) fn new(node: NodeId, lane: Lane, hello: Hello, path: Path) -> Self {
+        Self { node, lane, hello, is_authenticated: false, is_welcomed: false, path }
     }
 }
 

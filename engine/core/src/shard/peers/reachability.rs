@@ -10,7 +10,7 @@ use piccolo_schema::ids::NodeId;
 use piccolo_schema::time::Moment;
 
 use super::Peers;
-use super::link::{Direction, Link};
+use super::link::{Direction, Link, Path};
 use super::peer::{LANES, OutboundLinkState};
 use crate::shard::context::Context;
 use crate::shard::transport::ConnectionId;
@@ -45,7 +45,7 @@ impl Peers {
         }
     }
 
-    /// The state that [`Peers`] keeps for an outbound link.
+    /// The state that [`Peers`] keeps for a direct outbound link.
     pub(super) fn outbound_state_by_connection(
         &mut self,
         connection_id: ConnectionId,
@@ -54,7 +54,8 @@ impl Peers {
         else {
             return None;
         };
-        self.link_state(link.node, link.lane)
+        let is_direct = link.path == Path::Direct;
+        self.link_state(link.node, link.lane).filter(|_| is_direct)
     }
 
     /// Records when a peer's route digests arrived: proof that it runs and its TCP gets through.
@@ -84,6 +85,7 @@ impl Peers {
         let states = self.nodes.iter().map(|peer| LinkState {
             node: peer.id,
             is_down: peer.ordinary_link.is_down() || peer.bulk_link.is_down(),
+            is_relayed: self.is_relayed(peer.id),
             route_digest_received_at: peer.route_digests_received_at,
         });
         context.own_shared_counters().links_checked_at_micros.set(now.0);

@@ -43,6 +43,10 @@ impl PeerLiveness {
         !self.silent.is_empty()
     }
 
+    pub(super) fn silent_nodes(&self) -> impl Iterator<Item = NodeId> {
+        self.silent.iter().copied()
+    }
+
     /// Whether slot messages to a node are dropped. They are repeated later.
     #[inline]
     pub(super) fn drops_messages_to(&self, node: NodeId) -> bool {

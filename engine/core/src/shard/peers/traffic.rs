@@ -37,6 +37,10 @@ impl Peers {
     ) -> Option<Inbox> {
         let link = self.links.get_mut(connection_id)?;
         context.counters.received_bytes[Proto::Peer as usize] += bytes.len() as u64;
+        if let Direction::Spliced(other) = link.direction {
+            self.relay_bytes(context, other, bytes);
+            return None;
+        }
         (!link.is_closing).then(|| {
             link.inbox.extend(bytes);
             std::mem::take(&mut link.inbox)
@@ -110,6 +114,9 @@ impl Peers {
             for peer_index in 0..self.nodes.len() {
                 self.encode_request_batches(context, peer_index);
             }
+        }
+        if !self.relayed.is_empty() {
+            self.encode_relayed_batches(context);
         }
         if self.has_pending_output() || !self.links_with_replies.is_empty() {
             self.encode_reply_batches(context);

@@ -190,6 +190,25 @@ impl<O: Observer> Replicas<O> {
         }
     }
 
+    /// Whether the replica at `slot_index` executes or holds requests. A candidate holds none while
+    /// a relay reaches the leader, because the other voters are unlikely to replace that leader.
+    #[inline]
+    pub(crate) fn accepts_requests(&self, env: &ShardEnv, slot_index: usize) -> bool {
+        let local_slot = &self.local_slots[slot_index];
+        local_slot.accepts_requests()
+            && local_slot.group.as_ref().is_some_and(|group| {
+                group.is_leader() || !env.peers.is_relayed(self.routes.get(group.slot()).leader)
+            })
+    }
+
+    /// Makes the candidates forward their requests to a leader that a relay now reaches.
+    pub(crate) fn on_link_relayed(&mut self, env: &ShardEnv) {
+        for slot_index in 0..self.local_slots.len() {
+            self.routes
+                .set_handled_here(self.slot_at(slot_index), self.accepts_requests(env, slot_index));
+        }
+    }
+
     /// The destination on `node`: over the bulk lane if the request is long, else the ordinary one.
     fn peer_destination(node: NodeId, bytes: usize) -> Destination {
         let lane = if bytes > ORDINARY_BYTES_MAX { Lane::Bulk } else { Lane::Ordinary };

@@ -256,9 +256,7 @@ impl Forwarder {
         let fence = self.requests.redirect_rounds.current_round_of(slot);
         let is_unreachable = match to {
             Destination::Unknown => true,
-            Destination::Peer(node, lane) => {
-                env.peers.liveness.is_silent(node) || env.peers.outbound_batch(node, lane).is_none()
-            }
+            Destination::Peer(node, lane) => !env.peers.can_forward_to(node, lane),
             Destination::Here | Destination::Sibling(_) => false,
         };
         let overtakes = self.requests.has_parked(slot)
@@ -586,7 +584,7 @@ fn transmit(slots: &mut Slots, env: &mut ShardEnv, id: u64, request: &PendingReq
             None => env.mesh.batch_for(shard).push_slot_request(address, &work),
         },
         Some(Destination::Peer(node, lane)) => {
-            if let Some(link) = env.peers.outbound_batch(node, lane) {
+            if let Some(link) = env.peers.request_batch(node, lane) {
                 link.push_request(&work.request(id, env.context.now.moment));
             }
             // A sweep over all slots is one command, not thousands.

@@ -44,7 +44,7 @@ impl Slots {
     fn resume_slot(&mut self, env: &mut ShardEnv, slot: Slot) {
         let slot_index = self.slot_index(slot);
         let serves = self.may_serve(&env.context, slot_index);
-        if !serves && self.local_slots[slot_index].accepts_requests() {
+        if !serves && self.accepts_requests(env, slot_index) {
             self.held_requests.schedule_resume(slot);
             while let Some(held) =
                 self.local_slots[slot_index].take_overdue_request(env.context.now.moment)

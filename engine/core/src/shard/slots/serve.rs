@@ -73,7 +73,7 @@ impl Slots {
         let awaits_voter = serves && needs_voter && self.request_second_voter(env, slot_index);
         if serves && can_run_now && !awaits_voter {
             self.execute(env, slot_index, work, requester);
-        } else if self.local_slots[slot_index].accepts_requests() {
+        } else if self.accepts_requests(env, slot_index) {
             self.held_requests.schedule_resume(work.head.slot);
             if self.hold(slot_index, work, requester) {
                 return;

@@ -387,8 +387,8 @@ impl Participants {
     }
 }
 
-/// Whether the node that coordinates an attempt has left, has stopped, or is silent.
+/// Whether the node that coordinates an attempt has left, has stopped, or is cut off.
 fn is_coordinator_gone(env: &ShardEnv, id: AttemptId) -> bool {
     let node = id.node();
-    node != env.context.me && (!env.peers.contains(node) || env.peers.liveness.is_silent(node))
+    node != env.context.me && (!env.peers.contains(node) || env.peers.is_cut_off(node))
 }

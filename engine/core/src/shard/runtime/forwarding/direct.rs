@@ -97,7 +97,7 @@ impl DirectRequests {
                 || PingedPeer { last_ping_at: env.context.now.moment, ..PingedPeer::default() };
             self.peers.entry(node).or_insert_with(new).standing_count += 1;
         }
-        if env.peers.liveness.is_silent(node) || !transmit(slots, env, node, target, id, body) {
+        if env.peers.is_cut_off(node) || !transmit(slots, env, node, target, id, body) {
             self.lose(tasks, id);
         }
         id
@@ -209,7 +209,7 @@ pub(crate) fn send_unanswered(
     to: ShardAddress,
     body: &[u8],
 ) {
-    if !env.peers.liveness.is_silent(to.node) {
+    if !env.peers.is_cut_off(to.node) {
         transmit(slots, env, to.node, Target::Once(to), UNANSWERED_ID, body);
     }
 }
@@ -249,7 +249,7 @@ fn transmit(
     let (work, address) = (SlotWorkRequest { head, body }, ReturnAddress::Own(id));
     if node != env.context.me {
         let request = work.request(id, env.context.now.moment);
-        let link = env.peers.outbound_batch(node, Lane::Ordinary);
+        let link = env.peers.request_batch(node, Lane::Ordinary);
         return link.map(|link| link.push_request(&request)).is_some();
     }
     match slots.partition.sibling_shard_of(slot) {

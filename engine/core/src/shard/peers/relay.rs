@@ -1,0 +1,63 @@
+//! The relay's side of [relayed links](super::relayed): copies bytes between two connections.
+//!
+//! The two ends exchange no heartbeats, so the relay detects failures for them: it closes both
+//! connections when either end becomes silent.
+
+use piccolo_schema::ids::NodeId;
+
+use super::Peers;
+use super::link::{Direction, Link};
+use crate::shard::context::Context;
+use crate::shard::context::control::Action;
+use crate::shard::transport::ConnectionId;
+
+/// Limit on the links that one shard relays: enough for two nodes of 64 shards.
+const SPLICES_MAX: usize = 256;
+
+/// Two connections between which this shard copies bytes, each with the node at its other end.
+pub(super) type Splice = [(NodeId, ConnectionId); 2];
+
+impl Peers {
+    /// Connects an authenticated inbound link to the peer `to`, or closes it if that is impossible.
+    pub(super) fn splice(
+        &mut self,
+        context: &mut Context,
+        (from, inbound): (NodeId, ConnectionId),
+        to: NodeId,
+    ) {
+        let is_possible =
+            self.splices.len() < SPLICES_MAX && self.is_heard(from) && self.is_heard(to);
+        let Some(address) = self.address_of(to).filter(|_| is_possible) else {
+            return self.disconnect(context, inbound);
+        };
+        let onward =
+            self.links.open(|_| Link::new(Direction::Spliced(inbound), context.now.moment));
+        context.actions.push_back(Action::Connect { stream: onward, address });
+        if let Some(link) = self.links.get_mut(inbound) {
+            link.direction = Direction::Spliced(onward);
+        }
+        self.splices.push([(from, inbound), (to, onward)]);
+    }
+
+    /// Queues bytes on a spliced connection, within the limits of every link.
+    #[cold]
+    pub(super) fn relay_bytes(&mut self, context: &mut Context, to: ConnectionId, bytes: &[u8]) {
+        let Some(link) = self.links.mark_dirty(to) else { return };
+        if link.encode_batch_and_check_stuck(None, context.now.moment) {
+            return self.disconnect(context, to);
+        }
+        link.outbox.bytes.extend_from_slice(bytes);
+    }
+
+    /// Closes the splices of which one connection is closed, or one node is silent.
+    pub(super) fn close_broken_splices(&mut self, context: &mut Context) {
+        for splice in std::mem::take(&mut self.splices) {
+            if splice.iter().all(|(node, id)| self.is_heard(*node) && self.links.get(*id).is_some())
+            {
+                self.splices.push(splice);
+            } else {
+                self.disconnect_all(context, splice.map(|(_, id)| id));
+            }
+        }
+    }
+}
