@@ -84,7 +84,7 @@ struct Report {
   p50Micros @18 :UInt32;
   p99Micros @19 :UInt32;
   connections @20 :UInt32;
-  ails @21 :Bool;          # others should lead its slots: its disk is unhealthy or its clock wrong
+  ails @21 :Bool;          # others should lead its slots: it is slow, or its disk or clock faulty
   databases @22 :List(UInt64); # three numbers for each non-empty single-slot database that it
                                # leads: database number minus 16, keys, bytes
   lasting @23 :UInt64;     # bytes of `memory` that are never evicted
@@ -102,6 +102,8 @@ struct Report {
   sharedSlotBytes @34 :UInt64;
   refusedSlots @35 :UInt16; # slots that the ring assigns to it, and for which it has no room
   refusedBytes @36 :UInt64;
+  slowScore @37 :UInt8;    # how slow it is (docs/partial-failures.md); 0 if it is healthy
+  slowCause @38 :UInt8;    # why it ails as the slow node: 1 network, 2 pauses, 3 stalls, 4 recovers
 }
 
 struct Support {

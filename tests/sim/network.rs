@@ -80,6 +80,8 @@ pub struct Network {
     pub tcp_cuts: BTreeSet<(usize, usize)>,
     /// No datagram gets from the first host to the second. Connections pass.
     pub udp_cuts: BTreeSet<(usize, usize)>,
+    /// For each lossy host, the fraction of the datagrams to it that are lost.
+    pub inbound_loss: BTreeMap<usize, f64>,
     connections: BTreeMap<u64, Connection>,
     last_id: u64,
     /// The bytes of large-value padding delivered so far, by (sending host, receiving host).
@@ -90,7 +92,16 @@ impl Network {
     /// A network without connections.
     pub fn new(conditions: NetworkConditions) -> Self {
         let (cuts, tcp_cuts, udp_cuts, connections, large_value_bytes) = Default::default();
-        Self { conditions, cuts, tcp_cuts, udp_cuts, connections, last_id: 0, large_value_bytes }
+        Self {
+            conditions,
+            cuts,
+            tcp_cuts,
+            udp_cuts,
+            inbound_loss: BTreeMap::new(),
+            connections,
+            last_id: 0,
+            large_value_bytes,
+        }
     }
 
     /// Ends all cuts.

@@ -56,6 +56,7 @@ impl Instance {
         Verdict::of(&ClusterReply::of(&status), &status.members)
             .with_service(&self.node.service_status())
             .with_shortage(&self.node.shortage())
+            .with_slow_nodes(&self.node.slow_nodes())
             .with_wrong_clocks(&self.node.wrong_clocks())
     }
 

@@ -305,6 +305,7 @@ impl World {
         let now = self.time.now;
         if self.network.cuts.contains(&(source, target))
             || self.network.udp_cuts.contains(&(source, target))
+            || self.network.inbound_loss.get(&target).is_some_and(|loss| self.time.chance(*loss))
         {
             return;
         }

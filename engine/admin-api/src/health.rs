@@ -11,6 +11,7 @@ use crate::locator::{LocatorStatus, SharedSlot};
 use crate::refusal::RefusedNode;
 use crate::service::ServiceStatus;
 use crate::shortage::Shortage;
+use crate::slow_node::SlowNode;
 use crate::status::{
     BootstrapStatus, DiskStatus, LinkDown, MemberState, MovesHealth, NodeHealth, Status,
 };
@@ -108,6 +109,9 @@ pub struct ExtendedClusterReply {
     /// What the cluster lacks to place its replicas.
     #[serde(default, skip_serializing_if = "Shortage::is_empty")]
     pub shortage: Shortage,
+    /// The members that let others lead because they are or were slow.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub slow_nodes: Vec<SlowNode>,
     /// The key groups and single-slot databases, once there is a cluster.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub locator: Option<LocatorStatus>,
@@ -129,6 +133,7 @@ impl ExtendedClusterReply {
             differences: Vec::new(),
             versions: BTreeMap::new(),
             shortage: Shortage::default(),
+            slow_nodes: Vec::new(),
             locator: None,
             hints: Vec::new(),
         }

@@ -28,6 +28,7 @@ pub mod ring;
 pub mod service;
 pub mod settings;
 pub mod shortage;
+pub mod slow_node;
 pub mod status;
 mod token;
 pub mod verdict;

@@ -9,6 +9,7 @@ use serde::Serialize;
 
 use crate::clock::WrongClock;
 use crate::health::ClusterReply;
+use crate::slow_node::{SlowCause, SlowNode};
 use crate::status::{
     BootstrapStatus, DiskState, LinkDown, MemberState, MemberStatus, NodeHealth, WholeDatabase,
 };
@@ -106,6 +107,17 @@ impl Verdict {
     pub fn with_wrong_clocks(mut self, clocks: &[WrongClock]) -> Self {
         let findings = clocks.iter().map(|clock| Grade::Degraded.finding(clock.to_string()));
         self.findings.extend(first_few(findings, "have a wrong clock"));
+        Self::from_findings(self.findings)
+    }
+
+    /// Adds a finding for each slow node. One that is recovering needs no action.
+    #[must_use]
+    pub fn with_slow_nodes(mut self, nodes: &[SlowNode]) -> Self {
+        for node in nodes {
+            let grade =
+                if node.cause == SlowCause::Recovering { Grade::Ok } else { Grade::Degraded };
+            self.findings.push(grade.finding(node.to_string()));
+        }
         Self::from_findings(self.findings)
     }
 

@@ -51,6 +51,7 @@ impl ClusterOverview {
             differences,
             versions,
             shortage,
+            slow_nodes,
             locator,
             hints,
             ..
@@ -61,6 +62,7 @@ impl ClusterOverview {
             .with_shortage(&shortage)
             .with_refused_nodes(&refused_nodes)
             .with_differences(&differences, &cluster.nodes)
+            .with_slow_nodes(&slow_nodes)
             .with_wrong_clocks(&wrong_clocks);
         Ok(Self {
             verdict,

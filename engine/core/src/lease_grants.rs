@@ -12,6 +12,7 @@
 mod atomic_lease;
 mod heartbeats;
 mod peer;
+mod retries;
 mod timing;
 
 use std::collections::BTreeMap;
@@ -26,6 +27,7 @@ use piccolo_schema::time::Moment;
 use atomic_lease::AtomicLease;
 pub(crate) use heartbeats::{Heartbeat, Heartbeats};
 pub(crate) use peer::HeartbeatContent;
+pub(crate) use retries::RetryHistory;
 pub(crate) use timing::{SMALL_CLUSTER_PEERS_MAX, Timing, is_large_cluster};
 
 /// How long a lease grant binds the granting node, from the arrival of the heartbeat. In a large

@@ -18,6 +18,7 @@ mod roster;
 mod service;
 mod settings;
 mod shortage;
+mod slowness;
 mod status;
 mod takeover;
 mod users;
@@ -158,6 +159,7 @@ pub struct Node {
     reports: Reports,
     roster_state: RosterState,
     disk_health: Health,
+    slowness: slowness::Slowness,
     clock: NodeClock,
     slow_disks: member_disks::SlowDisks,
     /// The TCP and UDP connectivity to each peer.
@@ -208,6 +210,7 @@ impl Node {
             reports: Reports::default(),
             roster_state: RosterState::default(),
             disk_health: Health::default(),
+            slowness: slowness::Slowness::default(),
             clock: NodeClock::default(),
             slow_disks: member_disks::SlowDisks::default(),
             links: Links::default(),
@@ -344,6 +347,7 @@ impl Node {
         self.leaderless_since =
             (observed.leaderless > 0).then(|| self.leaderless_since.unwrap_or(now));
         self.roster_state.is_resuming &= observed.unrouted > 0;
+        self.observe_slowness(now);
         self.observe_disk(now);
         self.connect_users_once_routed(now, observed.unrouted);
         let inside = self.gossip.cluster().is_some() && !self.leave.is_requested;

@@ -136,6 +136,7 @@ fn handle_read<B>(request: &Request<B>, view: &View, metrics: &Metrics) -> Optio
             reply.wrong_clocks = diagnostics.wrong_clocks;
             (reply.differences, reply.versions) = (diagnostics.differences, diagnostics.versions);
             reply.shortage = diagnostics.shortage;
+            reply.slow_nodes = diagnostics.slow_nodes;
             reply.refused_nodes = diagnostics.refused_nodes;
             reply.hints = metrics.hints();
             json(ok, &reply)
@@ -151,6 +152,7 @@ fn handle_read<B>(request: &Request<B>, view: &View, metrics: &Metrics) -> Optio
             let verdict = verdict.with_shortage(&diagnostics.shortage);
             let verdict = verdict.with_refused_nodes(&diagnostics.refused_nodes);
             let verdict = verdict.with_differences(&diagnostics.differences, &status.nodes);
+            let verdict = verdict.with_slow_nodes(&diagnostics.slow_nodes);
             json(ok, &verdict.with_wrong_clocks(&diagnostics.wrong_clocks))
         }
         "/v1/cluster/members" => json(ok, &status.members),

@@ -12,6 +12,7 @@ use piccolo_admin_api::recovery::RecoveryReply;
 use piccolo_admin_api::refusal::RefusedNode;
 use piccolo_admin_api::service::{ServiceStatus, Unavailable};
 use piccolo_admin_api::shortage::Shortage;
+use piccolo_admin_api::slow_node::SlowNode;
 use piccolo_admin_api::status::Status;
 use piccolo_schema::locator::Locator;
 use tokio::sync::Notify;
@@ -60,6 +61,7 @@ pub(crate) struct Diagnostics {
     pub(crate) wrong_clocks: Vec<WrongClock>,
     pub(crate) differences: Vec<Difference>,
     pub(crate) versions: BTreeMap<String, String>,
+    pub(crate) slow_nodes: Vec<SlowNode>,
     /// `None` while the node is in no cluster.
     pub(crate) locator: Option<Locator>,
     pub(crate) service: ServiceStatus,

@@ -13,6 +13,10 @@ use super::report::Report;
 pub struct NodeReport {
     /// The fields of release 0.3.0.
     pub base: Report,
+    /// How slow it is, from 0 to 100.
+    pub slow_score: u8,
+    /// Why it yields as the slow node: 1 network, 2 pauses, 3 stalls, 4 recovering; otherwise 0.
+    pub slow_cause: u8,
     /// The node's version, packed as `gossip.capnp` describes.
     pub version: u64,
     /// A code for the value of each setting that should be equal on all nodes; 0 if it is absent.
@@ -33,6 +37,8 @@ impl NodeReport {
     /// Encodes the report into its Cap'n Proto struct.
     pub(crate) fn write(&self, mut to: report::Builder<'_>) {
         self.base.write(to.reborrow());
+        to.set_slow_score(self.slow_score);
+        to.set_slow_cause(self.slow_cause);
         to.set_version(self.version);
         to.set_settings(u64::from_le_bytes(self.settings));
         to.set_read_only(self.read_only);
@@ -46,6 +52,8 @@ impl NodeReport {
     pub(crate) fn read(from: report::Reader<'_>) -> Self {
         Self {
             base: Report::read(from),
+            slow_score: from.get_slow_score(),
+            slow_cause: from.get_slow_cause(),
             version: from.get_version(),
             settings: from.get_settings().to_le_bytes(),
             read_only: from.get_read_only(),
@@ -88,6 +96,8 @@ pub(crate) mod tests {
     pub(crate) fn full_node_report() -> NodeReport {
         NodeReport {
             base: full_report(),
+            slow_score: 100,
+            slow_cause: 4,
             version: u64::MAX,
             settings: [u8::MAX; 8],
             read_only: u16::MAX,

@@ -45,7 +45,7 @@ pub struct Report {
     pub loading: bool,
     /// The disk's state: 0 healthy, 1 slow, 2 full, 3 failing.
     pub disk_trouble: u8,
-    /// Whether other nodes should lead its slots: its disk is unhealthy, or its clock is wrong.
+    /// Whether other nodes should lead its slots: it is slow, or its disk or clock is faulty.
     pub ails: bool,
     /// Client load; `None` from a version that does not report it.
     pub load: Option<Load>,

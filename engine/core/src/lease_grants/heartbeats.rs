@@ -10,7 +10,7 @@ use piccolo_schema::ids::NodeId;
 use piccolo_schema::time::Moment;
 
 use super::peer::{HeartbeatContent, Peer, Schedule};
-use super::{PeerLease, PeerLeases, Timing};
+use super::{PeerLease, PeerLeases, RetryHistory, Timing};
 
 /// The average time between two regular heartbeats to any passive peers.
 const PASSIVE_TURN_INTERVAL: Duration = Duration::from_millis(200);
@@ -156,6 +156,14 @@ impl Heartbeats {
     /// When the latest heartbeat that `node` answered was sent.
     pub(crate) fn last_answered_send_time(&self, node: NodeId) -> Option<Moment> {
         self.peers.get(&node)?.last_answered_send()
+    }
+
+    /// The retries of the heartbeats to each peer that has just answered, and is not passive.
+    pub(crate) fn retry_histories(&self, now: Moment) -> Vec<RetryHistory> {
+        let is_current = |at| now.since(at) < RetryHistory::AGE_MAX;
+        let peers =
+            self.peers.values().filter(|it| it.last_answered_send().is_some_and(is_current));
+        peers.filter(|peer| !peer.is_passive).map(|peer| peer.retries).collect()
     }
 
     /// Sets whether TCP to a peer is down. Changes cannot be replicated then, so the two nodes let

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use piccolo_schema::time::Moment;
 
-use super::Timing;
+use super::{RetryHistory, Timing};
 
 /// The least time between two regular heartbeats to a passive peer.
 const PASSIVE_INTERVAL_MIN: Duration = Duration::from_secs(4);
@@ -54,6 +54,7 @@ pub(super) struct Peer {
     last_answered_send: Option<Moment>,
     /// The number of the report last sent to the peer, and when it was first sent.
     sent_report_seq_and_time: (u64, Moment),
+    pub(super) retries: RetryHistory,
 }
 
 impl Peer {
@@ -72,6 +73,7 @@ impl Peer {
             unanswered_since,
             last_answered_send: None,
             sent_report_seq_and_time,
+            retries: RetryHistory::EMPTY,
         }
     }
 
@@ -87,6 +89,10 @@ impl Peer {
 
     /// Records the reply to the heartbeat that was sent at `sent`.
     pub(super) fn record_reply(&mut self, sent: Moment) {
+        let began = self.unanswered_since;
+        if sent >= began && self.last_answered_send.is_some_and(|at| at < began) {
+            self.retries.record(self.last_send_and_lease_request.is_some_and(|(at, _)| at > began));
+        }
         self.last_answered_send = self.last_answered_send.max(Some(sent));
     }
 

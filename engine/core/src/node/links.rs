@@ -119,7 +119,7 @@ impl Node {
             }
             let mut link = before.get(&member.id).copied().unwrap_or(Link::new(now));
             let (is_tcp_down, digests_at) = over_tcp.get(&member.id).copied().unwrap_or_default();
-            self.heartbeats.set_link_down(member.id, is_tcp_down);
+            self.heartbeats.set_link_down(member.id, is_tcp_down || self.slowness.gives_up_leases);
             let answered_at =
                 self.heartbeats.last_answered_send_time(member.id).unwrap_or(link.peer_known_since);
             let grant = self.heartbeats.timing(member.id).grant();

@@ -229,6 +229,7 @@ impl Node {
             return;
         }
         let late = now.since(self.last_tick + TICK_INTERVAL);
+        self.slowness.record_timer_delay(late);
         if late >= PROCESS_PAUSE_WARNING_AFTER {
             self.actions.push_back(NodeAction::Warn(advice::process_paused_warning(late)));
         }

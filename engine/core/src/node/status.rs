@@ -118,6 +118,7 @@ fn is_urgent_report_change(before: &NodeReport, after: &NodeReport) -> bool {
     let failing_writes = |of: &NodeReport| (of.read_only > 0, of.is_out_of_memory);
     actionable(before) != actionable(after)
         || failing_writes(before) != failing_writes(after)
+        || before.slow_cause != after.slow_cause
         || faults(before) != faults(after)
         || lacks_replicas(before) != lacks_replicas(after)
 }
@@ -135,6 +136,7 @@ impl Node {
         report.pauses = self.reports.own_report.pauses;
         report.ready = self.not_ready_because().is_none();
         report.ails = self.should_others_lead();
+        self.slowness.fill_report(&mut report);
         report.no_tcp = self.links.tcp_down_peers;
         report.no_udp = self.links.udp_down_peers;
         report.is_out_of_memory |= self.service.has_recent_oom_error();
@@ -169,7 +171,7 @@ impl Node {
     }
 
     fn should_others_lead(&self) -> bool {
-        self.disk_health.is_unhealthy || self.yields_for_clock()
+        self.disk_health.is_unhealthy || self.yields_for_clock() || self.slowness.cause().is_some()
     }
 
     /// Edits this node's report and, if it has changed, passes it to gossip and the heartbeats.

@@ -138,6 +138,7 @@ impl StatusPublisher {
             wrong_clocks: node.wrong_clocks(),
             differences: node.differences(),
             versions: node.member_versions(),
+            slow_nodes: node.slow_nodes(),
             locator: node.locator().cloned(),
             service: node.service_status(),
             shared_slot: admin_status::shared_slot(node),

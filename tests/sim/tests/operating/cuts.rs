@@ -98,19 +98,19 @@ fn a_cut_between_two_nodes_is_reported_by_all_and_costs_no_lease() {
 
 #[test]
 #[ignore = "needs minutes, or the few-slots feature"]
-fn an_overloaded_node_keeps_its_leases() {
-    let name = "an_overloaded_node_keeps_its_leases";
+fn a_node_that_stalls_for_15_seconds_keeps_its_leases() {
+    let name = "a_node_that_stalls_for_15_seconds_keeps_its_leases";
     for_seeds(name, SEEDS, |seed| {
         let mut world = cluster(seed, 3, 3, false);
         let before = leased_by(&mut world, &[0]);
-        world.stall_shards(0, 60 * SECOND);
+        world.stall_shards(0, 15 * SECOND);
         // Links to a shard that reads nothing time out, and cannot be opened again.
         for link in world.network.links() {
             world.network.reset(&mut world.time, link);
         }
-        for second in 1..=65 {
+        for second in 1..=25 {
             world.run(SECOND);
-            if (3..60).contains(&second) {
+            if (3..15).contains(&second) {
                 let (grade, text) = status_at(&mut world, 1);
                 assert!(grade == Grade::Degraded && text.contains("a shard of node-0"), "{text}");
             }

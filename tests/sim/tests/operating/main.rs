@@ -10,6 +10,7 @@ mod log;
 mod members;
 mod relays;
 mod signals;
+mod slow_nodes;
 mod status;
 
 use std::ops::Range;

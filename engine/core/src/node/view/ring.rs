@@ -72,7 +72,7 @@ pub(super) struct RingMembers {
     candidates: Vec<Candidate>,
     /// Members that are stopping, or have stopped, for a restart.
     restarting: BTreeSet<NodeId>,
-    /// Members whose disks are unhealthy, or whose clocks are wrong.
+    /// Members that are slow, or whose disks or clocks are faulty.
     unhealthy: BTreeSet<NodeId>,
     /// The replication factor: the highest that any of the members requests.
     replication_factor: usize,

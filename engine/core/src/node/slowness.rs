@@ -1,0 +1,210 @@
+//! Decides whether this node is so much slower than all others that they should lead its slots.
+//!
+//! Each node scores its own symptoms, and reports the score. Only an outlier yields: if several
+//! nodes are slow, moving leaders would only add to their load.
+
+use std::time::Duration;
+
+use piccolo_admin_api::slow_node::{SlowCause, SlowNode};
+use piccolo_gossip::NodeReport;
+use piccolo_schema::features::PARTIAL_FAILURES;
+use piccolo_schema::time::Moment;
+
+use super::{Node, NodeAction};
+use crate::lease_grants::RetryHistory;
+
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// A timer that fires this late counts as a pause of the process.
+const PAUSE_MIN: Duration = Duration::from_millis(100);
+
+/// The score from which a node is slow.
+const SLOW_SCORE_MIN: u32 = 8;
+
+/// As `SLOW_SCORE_MIN`, for stalls. It is higher because a failover aborts a long command.
+const STALLED_SCORE_MIN: u32 = 16;
+
+/// An outlier's score is at least this many times that of every other node.
+const OUTLIER_FACTOR: u32 = 6;
+
+/// How long a node must be the outlier, for each peer. The others' reports may be about to show
+/// that they are slow too, and take longer to arrive in a large cluster.
+const CONFIRMATION_TIME_PER_PEER: Duration = Duration::from_millis(500);
+const CONFIRMATION_TIME_MAX: Duration = Duration::from_secs(10);
+
+/// How long a node must be healthy before it leads again. It doubles with each relapse, because a
+/// node may be slow only while it leads.
+const RECOVERY_TIME_MIN: Duration = Duration::from_mins(1);
+const RECOVERY_TIME_MAX: Duration = Duration::from_mins(32);
+
+/// How long the running shards get to transfer their slots before a stalled one's must fail over.
+const TRANSFER_TIME: Duration = Duration::from_secs(3);
+
+/// This node's symptoms, and the decision that follows from them.
+#[derive(Debug, Default)]
+pub(super) struct Slowness {
+    checked_at: Moment,
+    /// A bit for each of the latest checks, set if the process was paused before it.
+    pauses: u16,
+    /// Likewise, set if a shard was stalled.
+    stalls: u32,
+    /// The score that the peers compare theirs with.
+    score: u32,
+    outlier_since: Option<Moment>,
+    /// Why and since when other nodes should lead.
+    yielding: Option<(SlowCause, Moment)>,
+    /// When this node last had a symptom while it yielded.
+    last_slow_at: Moment,
+    recovery_time: Duration,
+    /// A stalled shard cannot transfer its slots, so the node lets its leases expire.
+    pub(super) gives_up_leases: bool,
+}
+
+/// The state of the live peers.
+#[derive(Clone, Copy, Debug, Default)]
+struct Others {
+    count: u32,
+    score_max: u32,
+    /// They cannot take over, or one of them needs this node to lead.
+    need_this_node: bool,
+}
+
+impl Slowness {
+    pub(super) fn cause(&self) -> Option<SlowCause> {
+        self.yielding.map(|(cause, _)| cause)
+    }
+
+    /// Records by how much the node's timer was late.
+    pub(super) fn record_timer_delay(&mut self, late: Duration) {
+        self.pauses |= u16::from(late >= PAUSE_MIN);
+    }
+
+    pub(super) fn fill_report(&self, report: &mut NodeReport) {
+        report.slow_score = self.score as u8;
+        report.slow_cause = self.cause_number();
+    }
+
+    fn cause_number(&self) -> u8 {
+        self.cause().map_or(0, |cause| cause as u8)
+    }
+
+    /// Updates the score. Returns the worst symptom that makes this node slow, with its score.
+    fn measure(&mut self, links: &[RetryHistory], is_stalled: bool) -> Option<(SlowCause, u32)> {
+        self.stalls = self.stalls << 1 | u32::from(is_stalled);
+        let (pauses, stalls) = (self.pauses.count_ones(), self.stalls.count_ones());
+        self.pauses <<= 1;
+        // A median ignores the link to a slow peer. A mean detects this node's own fault sooner.
+        self.score = lower_median(links, RetryHistory::highest_percent).max(pauses).max(stalls);
+        let network = match lower_median(links, RetryHistory::recent_percent) {
+            0 => 0,
+            _ => links.iter().map(|it| it.recent_percent()).sum::<u32>() / links.len() as u32,
+        };
+        let symptoms = [
+            (network >= SLOW_SCORE_MIN).then_some((SlowCause::Network, network)),
+            (pauses >= SLOW_SCORE_MIN).then_some((SlowCause::Pauses, pauses)),
+            (stalls >= STALLED_SCORE_MIN).then_some((SlowCause::Stalls, stalls)),
+        ];
+        symptoms.into_iter().flatten().max_by_key(|(_, score)| *score)
+    }
+
+    /// Starts, continues or stops yielding.
+    fn decide(&mut self, now: Moment, symptom: Option<(SlowCause, u32)>, others: Others) {
+        let is_outlier = others.count >= 2
+            && !others.need_this_node
+            && symptom.is_some_and(|(_, score)| score >= OUTLIER_FACTOR * others.score_max);
+        self.outlier_since = is_outlier.then(|| self.outlier_since.unwrap_or(now));
+        let needed = (CONFIRMATION_TIME_PER_PEER * others.count).min(CONFIRMATION_TIME_MAX);
+        let is_confirmed = self.outlier_since.is_some_and(|since| now.since(since) >= needed);
+        let healthy_for = now.since(self.last_slow_at);
+        self.yielding = match (self.yielding, symptom) {
+            _ if others.need_this_node => None,
+            (None, Some((cause, _))) if is_confirmed => {
+                let is_relapse = healthy_for < 2 * RECOVERY_TIME_MAX;
+                let doubled = if is_relapse { 2 * self.recovery_time } else { Duration::ZERO };
+                self.recovery_time = doubled.clamp(RECOVERY_TIME_MIN, RECOVERY_TIME_MAX);
+                Some((cause, now))
+            }
+            (Some((_, since)), Some((cause, _))) => Some((cause, since)),
+            (Some((_, since)), None) if healthy_for < self.recovery_time => {
+                Some((SlowCause::Recovering, since))
+            }
+            _ => None,
+        };
+        if self.yielding.is_some() && symptom.is_some() {
+            self.last_slow_at = now;
+        }
+    }
+}
+
+impl Node {
+    /// The live members, including this node, that let others lead because they are or were slow.
+    pub fn slow_nodes(&self) -> Vec<SlowNode> {
+        let slow = self.node_reports().filter_map(|(id, report)| {
+            let cause = SlowCause::of(report.slow_cause)?;
+            let member = self.members().find(|it| it.id == id && it.state.is_live())?;
+            Some(SlowNode::new(member.name.clone(), cause))
+        });
+        slow.collect()
+    }
+
+    /// Checks once a second whether this node is the slow one, and logs a change.
+    pub(super) fn observe_slowness(&mut self, now: Moment) {
+        if !self.was_ready || now.since(self.slowness.checked_at) < CHECK_INTERVAL {
+            return;
+        }
+        self.slowness.checked_at = now;
+        let links = self.heartbeats.retry_histories(now);
+        let symptom = self.slowness.measure(&links, self.links.has_stalled_shard);
+        let before = self.slowness.cause();
+        self.slowness.decide(now, symptom, self.state_of_others());
+        self.slowness.gives_up_leases = self.links.has_stalled_shard
+            && self.slowness.yielding.is_some_and(|(_, since)| now.since(since) >= TRANSFER_TIME)
+            && self.can_fail_over();
+        let cause = self.slowness.cause_number();
+        self.update_own_report(|own| own.slow_cause = cause);
+        self.actions.extend(match (before, self.slowness.cause()) {
+            (None, Some(cause)) => {
+                let name = self.gossip.me().name.clone();
+                Some(NodeAction::Warn(SlowNode::new(name, cause).to_string()))
+            }
+            (Some(_), None) => {
+                Some(NodeAction::Say("this node no longer counts as slow: it leads again".into()))
+            }
+            _ => None,
+        });
+    }
+
+    fn state_of_others(&self) -> Others {
+        let need_this_node =
+            self.target.placement.replicas() < 2 || self.members.features & PARTIAL_FAILURES == 0;
+        let mut others = Others { need_this_node, ..Others::default() };
+        let live = self.members().filter(|it| it.state.is_live());
+        for report in live.filter_map(|it| self.reports.peer_report(it.id)) {
+            others.count += 1;
+            others.score_max = others.score_max.max(report.slow_score.into());
+            let is_recovering = SlowCause::of(report.slow_cause) == Some(SlowCause::Recovering);
+            others.need_this_node |= report.ails && (!is_recovering || report.disk_trouble > 0);
+        }
+        others
+    }
+
+    /// Whether this node leads slots, and the others can elect leaders for them without it.
+    fn can_fail_over(&self) -> bool {
+        self.target.placement.replicas() >= 3
+            && self.members.peers.len() >= 2
+            && self.reports().all(|(node, report)| {
+                if node == self.me() {
+                    report.led > 0
+                } else {
+                    self.has_recent_reply(node) && !report.stalled
+                }
+            })
+    }
+}
+
+/// The highest value that more than half of the links have or exceed; 0 without links.
+fn lower_median(links: &[RetryHistory], value_of: fn(RetryHistory) -> u32) -> u32 {
+    let mut values: Vec<u32> = links.iter().copied().map(value_of).collect();
+    values.sort_unstable();
+    values.get(values.len().saturating_sub(1) / 2).copied().unwrap_or(0)
+}
