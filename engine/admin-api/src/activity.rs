@@ -2,6 +2,18 @@
 
 use serde::{Deserialize, Serialize};
 
+/// The whole reply. Fields that an older node does not send are empty.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct ClusterActivity {
+    /// The fields of release 0.3.0.
+    #[serde(flatten)]
+    pub base: ActivityReply,
+    /// The most accessed slots, in descending order.
+    #[serde(default)]
+    pub hot_slots: Vec<HotSlotStatus>,
+}
+
 /// The hits, evictions, errors and hot keys of the cluster.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct ActivityReply {
@@ -45,4 +57,26 @@ pub struct HotKeyStatus {
     pub accesses: u64,
     /// Its share of the recent accesses of all keys, from 0 to 1.
     pub share: f64,
+}
+
+/// A slot that is accessed often.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct HotSlotStatus {
+    /// Its number.
+    pub slot: u16,
+    /// The node that executed the accesses.
+    pub node: String,
+    /// The estimated accesses of its keys, over five seconds.
+    pub accesses_per_second: u64,
+    /// Its share of the accesses of all slots, from 0 to 1.
+    pub share: f64,
+}
+
+impl HotSlotStatus {
+    /// A slot of a cluster that has `total` accesses per second.
+    pub fn new(slot: u16, node: &str, accesses_per_second: u64, total: u64) -> Self {
+        let share = accesses_per_second as f64 / total.max(1) as f64;
+        Self { slot, node: node.to_owned(), accesses_per_second, share }
+    }
 }

@@ -7,7 +7,7 @@ use std::io::{self, Write};
 use std::time::Duration;
 
 use clap::Args;
-use piccolo_admin_api::activity::ActivityReply;
+use piccolo_admin_api::activity::ClusterActivity;
 use piccolo_admin_api::status::{NodeHealth, NodeLoad};
 use piccolo_text::plural::count_phrase;
 use serde::Serialize;
@@ -47,7 +47,7 @@ pub struct TopFlags {
 struct Snapshot {
     #[serde(flatten)]
     overview: ClusterOverview,
-    activity: Option<ActivityReply>,
+    activity: Option<ClusterActivity>,
 }
 
 impl Snapshot {

@@ -147,6 +147,11 @@ pub(super) const CLUSTER: &[Row] = commands! {
     "cluster|slaves" 3 [ADMIN STALE NOQUEUE] (0 0 0) Cluster "3.0.0" Session(Cluster),
         "Return an empty list: replication is per slot, not per node",
         tips: &[tip::NONDETERMINISTIC];
+    "cluster|slot-stats" -4 [LOADING STALE NOQUEUE] (0 0 0) Cluster "8.0.0" Session(Cluster),
+        "Return statistics of the slots that this node leads",
+        tips: &[tip::NONDETERMINISTIC, tip::ALL_SHARDS],
+        note: "The [metrics](hot-slots.md#cluster-slot-stats) are `key-count` and \
+            `accesses-per-second`.";
     "cluster|slots" 2 [STALE NOQUEUE] (0 0 0) Cluster "3.0.0" Session(Cluster),
         "Return ranges of slots and the nodes that lead them",
         tips: &[tip::NONDETERMINISTIC];

@@ -112,6 +112,10 @@ pub(super) const CLUSTER: &[&str] = &[
     "    Return <node-id> replicas.",
     "SHARDS",
     "    Return information about slot ranges and the nodes that hold them.",
+    "SLOT-STATS SLOTSRANGE <first> <last>",
+    "    Return the number of keys in each of these slots that this node leads.",
+    "SLOT-STATS ORDERBY <KEY-COUNT|ACCESSES-PER-SECOND> [LIMIT <count>] [ASC|DESC]",
+    "    Return the slots that this node leads, sorted by a metric.",
     "SLOTS",
     "    Return information about slots range mappings.",
 ];

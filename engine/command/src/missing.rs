@@ -77,11 +77,6 @@ pub(super) const ABSENT: &[Absent] = &[
         hint: "There is no cluster bus: `piccolo status` and the metrics describe the peers",
     },
     Absent {
-        names: "cluster|slot-stats",
-        hint: "Load is not recorded per slot: use CLUSTER COUNTKEYSINSLOT, and `piccolo top` \
-            for hot keys",
-    },
-    Absent {
         names: "client|import-source",
         hint: "There is no import mode that suspends expiry: use `piccolo import`",
     },

@@ -251,7 +251,7 @@ impl Shard {
 
     /// Sets the locator of an empty shard that has no [node](crate::node) to get it from.
     pub fn set_locator(&mut self, locator: Locator) {
-        self.env.context.locator = locator;
+        self.env.context.set_locator(locator);
     }
 
     /// Handles a control message from the node.

@@ -16,5 +16,6 @@ pub(crate) mod key_sampler;
 pub mod load;
 pub mod messaging;
 pub(crate) mod peers;
+pub(crate) mod slot_load;
 pub mod slowlog;
 pub mod transactions;

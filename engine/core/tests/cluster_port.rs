@@ -90,6 +90,38 @@ fn keys_of_a_slot_are_counted_and_named() {
     assert_eq!(send_to_cluster_port("DBSIZE\n"), ":0\n");
 }
 
+#[test]
+fn slot_stats_are_selected_and_sorted_as_in_valkey() {
+    for (query, rows) in [
+        ("SLOTSRANGE 15890 15891", &[(15890, 0), (15891, 2)][..]),
+        ("ORDERBY key-count LIMIT 3", &[(15891, 2), (15495, 1), (0, 0)]),
+        ("orderby KEY-COUNT asc limit 2", &[(0, 0), (1, 0)]),
+    ] {
+        let row = |(slot, keys): &(u16, u8)| format!("*2\n:{slot}\n*2\n$9\nkey-count\n:{keys}\n");
+        let rows: Vec<String> = rows.iter().map(row).collect();
+        let lines = format!("MSET a{{t}} 1 b{{t}} 2\nSET a 3\nCLUSTER SLOT-STATS {query}\n");
+        let expected = format!("+OK\n+OK\n*{}\n{}", rows.len(), rows.concat());
+        assert_eq!(send_to_cluster_port(&lines), expected);
+    }
+}
+
+#[test]
+fn slot_stats_have_the_errors_of_valkey() {
+    for (query, error) in [
+        ("ORDERBY", "wrong number of arguments"),
+        ("SLOTSRANGE 1", "unknown subcommand or wrong number"),
+        ("SLOTSRANGE 2 1", "Start slot number 2 is greater"),
+        ("SLOTSRANGE 1 16384", "Invalid or out of range slot"),
+        ("ORDERBY cpu-usec", "Unrecognized sort metric"),
+        ("ORDERBY key-count LIMIT", "syntax error"),
+        ("ORDERBY key-count LIMIT 0", "Limit has to lie"),
+        ("ORDERBY key-count ASC DESC", "Multiple filters"),
+    ] {
+        let reply = send_to_cluster_port(&format!("CLUSTER SLOT-STATS {query}\n"));
+        assert!(reply.starts_with(&format!("-ERR {error}")), "{query}: {reply}");
+    }
+}
+
 /// GETKEYSINSLOT returns any number of keys, although one scan step is bounded.
 #[test]
 fn all_keys_of_a_slot_are_named() {

@@ -17,7 +17,7 @@ use std::sync::Arc;
 
 use hyper::StatusCode;
 use piccolo_admin_api::Status;
-use piccolo_admin_api::activity::ActivityReply;
+use piccolo_admin_api::activity::ClusterActivity;
 use piccolo_core::shard::SharedCounters;
 use piccolo_core::stats::activity;
 use piccolo_core::stats::slowlog::{PUBLISHED_ENTRIES_MAX, SlowEntry};
@@ -69,13 +69,13 @@ impl Metrics {
 
     /// The cluster's activity. Without the token, it has key names only if any client could list
     /// them.
-    pub(super) fn activity(&self, status: &Status, has_token: bool) -> ActivityReply {
-        let mut reply = activity::of_cluster(status, &self.shard_counters);
+    pub(super) fn activity(&self, status: &Status, has_token: bool) -> ClusterActivity {
+        let mut reply = activity::collect(status, &self.shard_counters);
         let is_restricted =
             self.shard_counters.first().is_some_and(|it| it.users().restricts_clients());
         if is_restricted && !has_token {
-            reply.hot_keys.clear();
-            reply.hot_keys_hidden_because = Some(KEY_NAMES_HIDDEN_MESSAGE.into());
+            reply.base.hot_keys.clear();
+            reply.base.hot_keys_hidden_because = Some(KEY_NAMES_HIDDEN_MESSAGE.into());
         }
         reply
     }

@@ -1,28 +1,31 @@
-//! The hits, evictions, errors and hot keys in `piccolo top`.
+//! The hits, evictions, errors, hot slots and hot keys in `piccolo top`.
 
 use std::io::{self, Write};
 use std::time::Duration;
 
-use piccolo_admin_api::activity::{ActivityCounts, ActivityReply};
+use piccolo_admin_api::activity::{ActivityCounts, ClusterActivity, HotSlotStatus};
 
 use crate::deadline::pause;
 use crate::error::CliError;
 use crate::output::Table;
 use crate::{QueryFlags, http};
 
-/// Few enough for a terminal of 24 lines. The JSON output has all.
+/// Few enough for a small terminal. The JSON output has all.
 const HOT_KEYS_SHOWN: usize = 8;
+const HOT_SLOTS_SHOWN: usize = 6;
 
 /// A node collects the reports of the others only when asked, so its first reply lacks them.
 const ATTEMPTS_MAX: u32 = 4;
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// The cluster's activity; `None` from a version that does not report it.
-pub(super) fn fetch(flags: &QueryFlags) -> Result<Option<ActivityReply>, CliError> {
+pub(super) fn fetch(flags: &QueryFlags) -> Result<Option<ClusterActivity>, CliError> {
     let mut attempts = 1;
     loop {
-        match http::fetch::<ActivityReply>(&flags.admin, "/v1/cluster/activity") {
-            Ok(reply) if !reply.missing.is_empty() && attempts < ATTEMPTS_MAX => pause(RETRY_DELAY),
+        match http::fetch::<ClusterActivity>(&flags.admin, "/v1/cluster/activity") {
+            Ok(reply) if !reply.base.missing.is_empty() && attempts < ATTEMPTS_MAX => {
+                pause(RETRY_DELAY);
+            }
             Err(CliError::Refused { status: 404, .. }) => return Ok(None),
             reply => return reply.map(Some),
         }
@@ -30,8 +33,9 @@ pub(super) fn fetch(flags: &QueryFlags) -> Result<Option<ActivityReply>, CliErro
     }
 }
 
-/// Prints the rates and the hot keys, each followed by an empty line.
-pub(super) fn draw(activity: &ActivityReply, out: &mut dyn Write) -> io::Result<()> {
+/// Prints the rates, the hot slots and the hot keys, each followed by an empty line.
+pub(super) fn draw(reply: &ClusterActivity, out: &mut dyn Write) -> io::Result<()> {
+    let activity = &reply.base;
     let ActivityCounts { hits, misses, evictions, errors } = activity.per_second;
     match hits.saturating_add(misses) {
         0 => write!(out, "no reads")?,
@@ -42,6 +46,7 @@ pub(super) fn draw(activity: &ActivityReply, out: &mut dyn Write) -> io::Result<
         write!(out, " (no report from {})", activity.missing.join(", "))?;
     }
     writeln!(out, "\n")?;
+    draw_hot_slots(&reply.hot_slots, out)?;
     if let Some(reason) = &activity.hot_keys_hidden_because {
         return writeln!(out, "Hot keys are hidden because {reason}\n");
     }
@@ -53,6 +58,19 @@ pub(super) fn draw(activity: &ActivityReply, out: &mut dyn Write) -> io::Result<
         let name = format!("\"{}\"{}", hot.key, if hot.truncated { "..." } else { "" });
         let (accesses, database) = (hot.accesses.to_string(), hot.database.to_string());
         table.row([percent(hot.share), accesses, hot.node.clone(), database, name]);
+    }
+    table.write(out)?;
+    writeln!(out)
+}
+
+fn draw_hot_slots(slots: &[HotSlotStatus], out: &mut dyn Write) -> io::Result<()> {
+    if slots.is_empty() {
+        return Ok(());
+    }
+    let mut table = Table::new(&["SHARE", "ACCESSES/S", "NODE", "HOT SLOT"]);
+    for hot in slots.iter().take(HOT_SLOTS_SHOWN) {
+        let rate = hot.accesses_per_second.to_string();
+        table.row([percent(hot.share), rate, hot.node.clone(), hot.slot.to_string()]);
     }
     table.write(out)?;
     writeln!(out)

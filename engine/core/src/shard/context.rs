@@ -168,8 +168,13 @@ impl Context {
     /// Takes the locator that the node has published on entering its cluster.
     pub(crate) fn adopt_locator(&mut self) {
         if let Some(locator) = self.shared[0].locator.get() {
-            self.locator.clone_from(locator);
+            self.set_locator(locator.clone());
         }
+    }
+
+    pub(crate) fn set_locator(&mut self, locator: Locator) {
+        self.counters.key_sampler.locator.clone_from(&locator);
+        self.locator = locator;
     }
 
     /// Whether the node has not entered a cluster yet. This corresponds to Redis' LOADING state.

@@ -5,6 +5,7 @@ pub(crate) mod batch;
 pub(crate) mod client_filter;
 pub(crate) mod error;
 pub(crate) mod shard_request;
+pub(crate) mod slot_stats;
 pub(crate) mod too_long;
 pub(crate) mod work;
 

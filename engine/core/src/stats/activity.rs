@@ -1,4 +1,4 @@
-//! The hot keys, hits, evictions and errors of the whole cluster, for the admin API.
+//! The hot keys and slots, hits, evictions and errors of the whole cluster, for the admin API.
 //!
 //! Each shard publishes its own once a second. Nodes exchange theirs only while the admin API is
 //! asked for them or transactions conflict, and over links: gossip has no room for key names, and
@@ -14,12 +14,14 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use piccolo_admin_api::Status;
-use piccolo_admin_api::activity::{ActivityCounts, ActivityReply, HotKeyStatus};
+use piccolo_admin_api::activity::{
+    ActivityCounts, ActivityReply, ClusterActivity, HotKeyStatus, HotSlotStatus,
+};
 use piccolo_schema::ids::NodeId;
 use piccolo_schema::time::Moment;
 
 use super::counters::{Counters, SharedCounters};
-use report::{Counts, HOT_KEYS_MAX, Report};
+use report::{Counts, HOT_KEYS_MAX, HOT_SLOTS_MAX, Report};
 
 const WINDOW: Duration = Duration::from_secs(1);
 const REQUEST_INTERVAL_MIN: Duration = Duration::from_millis(500);
@@ -128,8 +130,13 @@ impl ActivityMeter {
     }
 }
 
-/// The activity of this node and of those that have reported. Makes the node ask for new reports.
+/// As [`collect`], with the fields of release 0.3.0 only.
 pub fn of_cluster(status: &Status, shards: &[SharedCounters]) -> ActivityReply {
+    collect(status, shards).base
+}
+
+/// The activity of this node and of those that have reported. Makes the node ask for new reports.
+pub fn collect(status: &Status, shards: &[SharedCounters]) -> ClusterActivity {
     let mut reports = BTreeMap::new();
     if let Some(first) = shards.first() {
         first.activity.is_in_demand.store(true, Relaxed);
@@ -159,13 +166,16 @@ pub fn of_cluster(status: &Status, shards: &[SharedCounters]) -> ActivityReply {
         evictions,
         errors,
     };
-    ActivityReply {
+    let mut reply = ClusterActivity::default();
+    reply.hot_slots = hottest_slots(&reports, all.load.total);
+    reply.base = ActivityReply {
         per_second: named(all.per_second),
         total: named(all.total),
         hot_keys,
         hot_keys_hidden_because: None,
         missing: running.map(|it| it.name.clone()).filter(|it| !reports.contains_key(it)).collect(),
-    }
+    };
+    reply
 }
 
 /// The settings that would speed up the current load. They name no key, so any client may see them.
@@ -185,6 +195,17 @@ pub fn hints(shards: &[SharedCounters]) -> Vec<String> {
     hot.reduce(u64::saturating_add).map(hint).into_iter().collect()
 }
 
+fn hottest_slots(reports: &BTreeMap<String, Report>, total: u64) -> Vec<HotSlotStatus> {
+    let mut slots = Vec::new();
+    for (node, report) in reports {
+        let hot = report.load.hot_slots.iter();
+        slots.extend(hot.map(|(slot, rate)| HotSlotStatus::new(slot.number(), node, *rate, total)));
+    }
+    slots.sort_by_key(|slot| Reverse(slot.accesses_per_second));
+    slots.truncate(HOT_SLOTS_MAX);
+    slots
+}
+
 /// A shard's report at the end of a window that began with the counts `before`.
 fn measure(counters: &Counters, before: Counts, conflicts: u64, window: Duration) -> Report {
     let (lookups, hot_keys) = (counters.key_hits_and_misses, &counters.key_sampler.hot_keys);
@@ -196,6 +217,7 @@ fn measure(counters: &Counters, before: Counts, conflicts: u64, window: Duration
         accesses: hot_keys.accesses_of_all_keys(),
         conflicts_per_second: (conflicts as f64 / window.as_secs_f64()).round() as u64,
         hot_keys: hot_keys.hottest(HOT_KEYS_MAX),
+        load: counters.key_sampler.slots.load.clone(),
     }
 }
 

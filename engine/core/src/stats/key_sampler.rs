@@ -1,7 +1,8 @@
-//! Samples the commands that a shard executes as leader, to find its hot keys.
+//! Samples the commands that a shard executes as leader, to find its hot keys and slots.
 
 use std::time::Duration;
 
+use super::slot_load::SlotLoadMeter;
 use crate::shard::protocol::Kind;
 use crate::shard::protocol::internal::Internal;
 use piccolo_command::script::forwarded_keys;
@@ -9,7 +10,9 @@ use piccolo_command::{Command, Place, find_internal, resolve};
 use piccolo_resp::Args;
 use piccolo_resp::parse::{Limits, Parsed, Parser};
 use piccolo_schema::database::Database;
+use piccolo_schema::ids::Slot;
 use piccolo_schema::key::Key;
+use piccolo_schema::locator::Locator;
 use piccolo_store::KeyHasher;
 use piccolo_store::hot_keys::HotKeys;
 use rapidhash::v3::rapidhash_v3;
@@ -30,6 +33,13 @@ const SAMPLE_ITEMS_MAX: usize = 64;
 #[derive(Debug)]
 pub(crate) struct KeySampler {
     pub(crate) hot_keys: HotKeys,
+    pub(crate) slots: SlotLoadMeter,
+    /// A copy of the shard's, so that the fast path keeps no slot for a rare sample.
+    pub(crate) locator: Locator,
+    /// The slot of the sample that is being taken, and the number of its keys so far.
+    sampled_keys: Option<(Slot, u32)>,
+    /// The commands of this window, once `commands_left` reaches zero.
+    commands_at_next_sample: u64,
     /// Counts down to the next sample.
     commands_left: u32,
     period: u32,
@@ -41,6 +51,10 @@ impl Default for KeySampler {
     fn default() -> Self {
         Self {
             hot_keys: HotKeys::default(),
+            slots: SlotLoadMeter::default(),
+            locator: Locator::default(),
+            sampled_keys: None,
+            commands_at_next_sample: PERIOD_MIN.into(),
             commands_left: PERIOD_MIN,
             period: PERIOD_MIN,
             samples_in_window: 0,
@@ -59,7 +73,7 @@ impl KeySampler {
 
     #[cold]
     pub(crate) fn sample_key(&mut self, database: Database, key: Key<'_>) {
-        self.hot_keys.record(database, key, self.period);
+        self.record_key(database, key);
         self.end_sample();
     }
 
@@ -104,6 +118,9 @@ impl KeySampler {
     /// Decays the counts, and samples more often if the load has fallen.
     pub(crate) fn end_window(&mut self, window: Duration) {
         self.hot_keys.decay((-window.div_duration_f64(HALF_LIFE)).exp2());
+        let left = u64::from(self.commands_left);
+        let commands = std::mem::replace(&mut self.commands_at_next_sample, left) - left;
+        self.slots.advance(window, commands);
         if std::mem::take(&mut self.samples_in_window) < SAMPLES_PER_DOUBLING / 4 {
             self.period = PERIOD_MIN.max(self.period / 2);
             self.draw_gap();
@@ -123,7 +140,7 @@ impl KeySampler {
         }
         let record = |index| {
             let bytes = args.get(index);
-            self.hot_keys.record(database, Key { bytes, hash: hasher.hash(bytes) }, self.period);
+            self.record_key(database, Key { bytes, hash: hasher.hash(bytes) });
         };
         if !matches!(command.place, Place::Script(_)) {
             command.keys(args).take(SAMPLE_ITEMS_MAX).for_each(record);
@@ -132,7 +149,14 @@ impl KeySampler {
         }
     }
 
+    fn record_key(&mut self, database: Database, key: Key<'_>) {
+        self.hot_keys.record(database, key, self.period);
+        let first = || (self.locator.slot(database, key.bytes), 0);
+        self.sampled_keys.get_or_insert_with(first).1 += 1;
+    }
+
     fn end_sample(&mut self) {
+        self.slots.record(self.period, self.sampled_keys.take());
         self.samples_in_window = self.samples_in_window.wrapping_add(1);
         if self.samples_in_window.is_multiple_of(SAMPLES_PER_DOUBLING) {
             self.period = PERIOD_MAX.min(self.period * 2);
@@ -145,7 +169,9 @@ impl KeySampler {
     fn draw_gap(&mut self) {
         self.gaps_drawn += 1;
         let uniform = (rapidhash_v3(&self.gaps_drawn.to_le_bytes()) | 1) as f64 / u64::MAX as f64;
+        self.commands_at_next_sample -= u64::from(self.commands_left);
         self.commands_left = 1 + uniform.log(1.0 - 1.0 / f64::from(self.period)) as u32;
+        self.commands_at_next_sample += u64::from(self.commands_left);
     }
 }
 

@@ -40,6 +40,7 @@ interface ActivityReply {
   per_second: ActivityCounts;
   total: ActivityCounts;
   hot_keys: HotKeyStatus[];
+  hot_slots: HotSlotStatus[];
   hot_keys_hidden_because: string | null;
   missing: string[];
 }
@@ -52,6 +53,13 @@ interface HotKeyStatus {
   database: number;
   node: string;
   accesses: number;
+  share: number;
+}
+
+interface HotSlotStatus {
+  slot: number;
+  node: string;
+  accesses_per_second: number;
   share: number;
 }
 

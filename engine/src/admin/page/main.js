@@ -2,7 +2,7 @@
 
 /* global assignColours, byId, drawActivity, drawDatabases, drawDisk, drawHealth, drawHistory,
    drawHotKeys, drawLoad, drawLocated, drawMembers, drawMoves, drawRing, drawVerdict, hitRatio,
-   latestOf, prose, show, sum */
+   drawHotSlots, latestOf, prose, show, sum */
 
 const ASK_EVERY_MILLIS = 1_000;
 const PATIENCE_MILLIS = 5_000;
@@ -85,6 +85,7 @@ function draw() {
   drawLoad(seen, samples);
   drawActivity(seen.activity, samples);
   drawHotKeys(seen.activity);
+  drawHotSlots(seen.activity);
   drawMembers(seen, chosen, page.listsAll);
   drawRing(seen, chosen, located);
   drawLocated(seen, located);

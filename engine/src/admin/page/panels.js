@@ -3,7 +3,7 @@
 /* global ago, byId, bytes, chart, colourOf, count, duration, fact, facts, html, latency, latestOf,
    ledBy, percent, prose, ringPicture, shareOf, show, sum, tableParts */
 /* exported drawActivity, drawDatabases, drawDisk, drawHealth, drawHistory, drawHotKeys, drawLoad,
-   drawLocated, drawMembers, drawMoves, drawRing, drawVerdict, hitRatio */
+   drawHotSlots, drawLocated, drawMembers, drawMoves, drawRing, drawVerdict, hitRatio */
 
 const LIST_ROWS_SHOWN = 6;
 // A cluster with more members than the first number lists only as many as the second.
@@ -87,6 +87,17 @@ function drawHotKeys({ hot_keys, hot_keys_hidden_because: reason }) {
     ],
   ];
   drawList("hot", ["Share", "Accesses", "Key"], hot_keys.map(row));
+}
+
+/** @type {(activity: ActivityReply) => void} */
+function drawHotSlots({ hot_slots }) {
+  /** @type {(hot: HotSlotStatus) => Content[]} */
+  const row = ({ slot, node, accesses_per_second: rate, share }) => [
+    percent(share),
+    html("span", { class: "figure" }, count(rate)),
+    [String(slot), html("span", { class: "soft" }, ` on ${node}`)],
+  ];
+  drawList("hot-slots", ["Share", "Accesses/s", "Slot"], hot_slots.map(row));
 }
 
 // Members of equal rank keep their order, so that rows do not move with every refresh.

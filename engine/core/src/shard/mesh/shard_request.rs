@@ -7,6 +7,7 @@ use piccolo_schema::time::Moment;
 use piccolo_schema::watch::Poll;
 
 use super::client_filter::ClientFilter;
+use super::slot_stats::SlotStatsQuery;
 use crate::shard::context::settings::Setting;
 use crate::shard::protocol::announcement::Announcements;
 use crate::shard::transport::ConnectionId;
@@ -44,6 +45,8 @@ pub(crate) enum ShardRequest {
     UpdateMonitors,
     /// CONFIG RESETSTAT: INFO subtracts this baseline from its counters.
     SetBaseline(ResettableStatsSnapshot),
+    /// Return the statistics of the slots that the shard leads.
+    SlotStats(SlotStatsQuery),
     /// Return at most this many of the latest slow log entries.
     Slowlog(usize),
     /// Return the number of slow log entries.

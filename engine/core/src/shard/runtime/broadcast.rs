@@ -12,6 +12,7 @@ use super::wait::{call_shards, until_retry};
 use crate::shard::clients::connection::Connections;
 use crate::shard::env::ShardEnv;
 use crate::shard::mesh::shard_request::{ShardRequest, TaskId};
+use crate::shard::mesh::slot_stats::SlotStatsQuery;
 use crate::shard::mesh::work::DEADLINE;
 use crate::shard::protocol::slot_request::is_error;
 use crate::shard::transport::ConnectionId;
@@ -41,6 +42,8 @@ pub(crate) enum AnswerMergeFormat {
     Count,
     /// At most this many of the latest entries of all slow logs.
     LatestSlowlogEntries(usize),
+    /// The slots of all shards, in the order of the query.
+    SlotStats(SlotStatsQuery),
     /// OK once all shards have answered, whatever their answers are.
     Ok,
     /// OK if the sum is at least one, else the error "No such client".
@@ -137,6 +140,7 @@ impl AnswerMergeFormat {
                     reply.raw(entry);
                 }
             }
+            Self::SlotStats(query) => query.merge(answers, reply),
             Self::Ok => reply.ok(),
             Self::OkIfAnyClient if sum() > 0 => reply.ok(),
             Self::OkIfAnyClient => reply.error("ERR No such client"),

@@ -8,6 +8,7 @@ use piccolo_resp::{Args, Reply, number};
 use piccolo_schema::ids::{NodeId, Slot};
 use piccolo_schema::key_slot::slot_of;
 
+use super::client::wrong_arguments;
 use super::dispatch::ServerCommandCall;
 use super::info;
 use crate::shard::clients::session::ListenerKind;
@@ -15,7 +16,10 @@ use crate::shard::clients::topology::{LeaderSlotRange, leader_slot_ranges};
 use crate::shard::context::Context;
 use crate::shard::context::members::NodeView;
 use crate::shard::features::keyspace::slot_query::{SlotQuery, SlotQueryKind};
+use crate::shard::mesh::shard_request::ShardRequest;
+use crate::shard::mesh::slot_stats::SlotStatsQuery;
 use crate::shard::replicas::routes::{Destination, Routes};
+use crate::shard::runtime::broadcast::AnswerMergeFormat;
 
 pub(super) const CLUSTER_DISABLED_ERROR: &str = "ERR This instance has cluster support disabled";
 const NOT_A_NUMBER: &str = "ERR value is not an integer or out of range";
@@ -67,7 +71,7 @@ impl TopologyCache {
 }
 
 impl ServerCommandCall<'_> {
-    /// Answers CLUSTER, or starts a task for COUNTKEYSINSLOT and GETKEYSINSLOT; an error except on
+    /// Answers CLUSTER, or starts a task for a subcommand that reads slots; an error except on
     /// the cluster port. Returns false if the command must wait for earlier commands.
     pub(crate) fn cluster(&mut self, args: &Args<'_>) -> bool {
         let Some(session) = self.clients.connections.session(self.connection_id) else {
@@ -78,6 +82,9 @@ impl ServerCommandCall<'_> {
         if listener_kind != ListenerKind::Cluster {
             self.send_error(CLUSTER_DISABLED_ERROR);
             return true;
+        }
+        if args.get(1).eq_ignore_ascii_case(b"slot-stats") {
+            return self.slot_stats(args);
         }
         let query = match parse_slot_query(args) {
             Some(Ok((slot, query))) => {
@@ -104,7 +111,19 @@ impl ServerCommandCall<'_> {
         true
     }
 
-    /// Writes the reply to any CLUSTER subcommand but COUNTKEYSINSLOT and GETKEYSINSLOT.
+    fn slot_stats(&mut self, args: &Args<'_>) -> bool {
+        match SlotStatsQuery::parse(args).unwrap_or_else(|| Err(wrong_arguments(args, "CLUSTER"))) {
+            Ok(query) => {
+                self.broadcast(&ShardRequest::SlotStats(query), AnswerMergeFormat::SlotStats(query))
+            }
+            Err(text) => {
+                self.send_error(&text);
+                true
+            }
+        }
+    }
+
+    /// Writes the reply to a CLUSTER subcommand that reads no slot.
     fn write_cluster_subcommand_reply(&mut self, args: &Args<'_>, reply: &mut Reply<'_>) {
         let sub = args.get(1).to_ascii_lowercase();
         let (me, resp3) = (self.env.context.me, reply.resp3());

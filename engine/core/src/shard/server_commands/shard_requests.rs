@@ -97,6 +97,12 @@ impl ServerCommands {
             ShardRequest::PurgeMemory => allocator::release_free_memory(),
             ShardRequest::UpdateMonitors => clients.update_monitors(env),
             ShardRequest::SetBaseline(baseline) => self.stats_baseline.clone_from(baseline),
+            ShardRequest::SlotStats(query) => {
+                let keys = |slot| slots.local_slots[slots.slot_index(slot)].table.len();
+                let figures = |slot| (keys(slot), context.counters.key_sampler.slots.rate(slot));
+                let led = context.counters.entry_and_byte_totals.led_slots();
+                query.answer(led.iter(), figures, reply);
+            }
             ShardRequest::Slowlog(count) => context.slowlog.write(*count, reply),
             ShardRequest::SlowlogLength => reply.integer(context.slowlog.len() as i64),
             ShardRequest::SlowlogReset => context.slowlog.clear(),

@@ -1,7 +1,8 @@
 //! The activity of a shard or node, and its encoding between nodes.
 //!
 //! A report is two RESP arrays: `[number...]` and `[[database, accesses, length, name]...]`. A
-//! later version may append to each.
+//! later version may append to each. The numbers end with the load as leader, the count of hot
+//! slots, and each one's number and rate.
 
 use std::array::from_fn;
 use std::cmp::Reverse;
@@ -9,13 +10,16 @@ use std::iter::Sum;
 
 use piccolo_resp::Reply;
 use piccolo_resp::value::{array_items, bulk, integer, skip};
+use piccolo_schema::ids::Slot;
 use piccolo_store::hot_keys::{HotKey, NAME_BYTES_MAX};
 
 use crate::shard::protocol::direct::Direct;
 use crate::shard::protocol::fields::Encoded;
+use crate::stats::slot_load::LeaderLoad;
 
 /// As many as `redis-cli --hotkeys` lists.
 pub(super) const HOT_KEYS_MAX: usize = 16;
+pub(super) const HOT_SLOTS_MAX: usize = 16;
 
 /// Hits, misses, evictions and errors.
 pub(super) type Counts = [u64; 4];
@@ -29,15 +33,20 @@ pub(super) struct Report {
     /// Attempts of transactions that were repeated because another had locked a key.
     pub(super) conflicts_per_second: u64,
     pub(super) hot_keys: Vec<HotKey>,
+    pub(super) load: LeaderLoad,
 }
 
 impl Report {
     pub(super) fn encode(&self) -> Vec<u8> {
         let mut items = Vec::new();
         let mut out = Reply::new(&mut items, false);
-        let numbers =
+        let mut numbers =
             [&self.per_second[..], &self.total, &[self.accesses, self.conflicts_per_second]]
                 .concat();
+        let mut slots = self.load.hottest_first();
+        slots.truncate(HOT_SLOTS_MAX);
+        numbers.extend([self.load.total, slots.len() as u64]);
+        numbers.extend(slots.into_iter().flat_map(|(slot, rate)| [slot.number().into(), rate]));
         out.array(numbers.len());
         for number in numbers {
             out.integer(number as i64);
@@ -61,8 +70,9 @@ impl Report {
             per_second: [next()?, next()?, next()?, next()?],
             total: [next()?, next()?, next()?, next()?],
             accesses: next()?,
-            // Release 0.3.0 does not report it.
+            // Release 0.3.0 does not report these two.
             conflicts_per_second: next().unwrap_or(0),
+            load: decode_load(next).unwrap_or_default(),
             hot_keys: keys.take(HOT_KEYS_MAX).map(decode_key).collect::<Option<_>>()?,
         })
     }
@@ -78,12 +88,19 @@ impl Sum for Report {
             sum.accesses = sum.accesses.saturating_add(report.accesses);
             sum.conflicts_per_second =
                 sum.conflicts_per_second.saturating_add(report.conflicts_per_second);
+            sum.load.add(&report.load);
             sum.hot_keys.extend(report.hot_keys);
         }
         sum.hot_keys.sort_by_key(|key| Reverse(key.accesses));
         sum.hot_keys.truncate(HOT_KEYS_MAX);
         sum
     }
+}
+
+fn decode_load(mut next: impl FnMut() -> Option<u64>) -> Option<LeaderLoad> {
+    let (total, count) = (next()?, next()?);
+    let slots = (0..count).map(|_| Some((Slot::new(next()?.try_into().ok()?)?, next()?)));
+    Some(LeaderLoad { total, hot_slots: slots.collect::<Option<_>>()? })
 }
 
 fn decode_key(array: &[u8]) -> Option<HotKey> {
