@@ -104,6 +104,10 @@ struct Report {
   refusedBytes @36 :UInt64;
   slowScore @37 :UInt8;    # how slow it is (docs/partial-failures.md); 0 if it is healthy
   slowCause @38 :UInt8;    # why it ails as the slow node: 1 network, 2 pauses, 3 stalls, 4 recovers
+  ledAccesses @39 :UInt32; # accesses of keys per second in the slots that it leads
+  # Each item has a slot in its upper 16 bits, and a number in the lower.
+  hotSlotClaims @40 :List(UInt32); # slots that it should lead, and each claim's generation
+  hotSlotOffers @41 :List(UInt32); # slots that another should claim, and a hash of that node's id
 }
 
 struct Support {

@@ -51,6 +51,8 @@ pub struct Placement {
     owners: Vec<NodeId>,
     /// For each range, the index in `owners` at which its owners end.
     owners_end_by_range: Vec<u32>,
+    /// The slots that were given to [`Self::with_leaders_by_load`], sorted.
+    led_by_load: Vec<Slot>,
 }
 
 impl Placement {
@@ -158,6 +160,26 @@ impl Placement {
         Self { zone_limit, ..table }
     }
 
+    /// The same replicas, but each of these slots is led by its node, if that is one of its owners.
+    #[must_use]
+    pub fn with_leaders_by_load(self, leaders: &BTreeMap<Slot, NodeId>) -> Self {
+        if leaders.is_empty() {
+            return self;
+        }
+        let owners_of = |slot: Slot, owners: &mut Vec<NodeId>| {
+            owners.extend(self.owners(slot));
+            if let Some(leader) = leaders.get(&slot) {
+                owners.sort_by_key(|owner| owner != leader);
+            }
+        };
+        Self { led_by_load: leaders.keys().copied().collect(), ..self.with_owners(owners_of) }
+    }
+
+    /// Whether `slot` was given to [`Self::with_leaders_by_load`].
+    pub fn is_led_by_load(&self, slot: Slot) -> bool {
+        self.led_by_load.binary_search(&slot).is_ok()
+    }
+
     /// Merges runs of slots with equal owners into ranges: a few hundred ranges fit in the CPU
     /// cache, 16384 lists of ids would not. `owners_of` appends the owners of a slot to a list.
     fn from_owners_merging_ranges(
@@ -190,6 +212,7 @@ impl Placement {
             range_starts,
             owners,
             owners_end_by_range,
+            led_by_load: Vec::new(),
         }
     }
 

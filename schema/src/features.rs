@@ -134,6 +134,9 @@ pub const ORDERED_MESSAGES: u64 = 1 << 42;
 /// The node reads `ANNOUNCE`, by which nodes agree on what they tell Sentinel clients.
 pub const ANNOUNCEMENTS: u64 = 1 << 43;
 
+/// The node lets the member that claims a hot slot in its report lead that slot.
+pub const HOT_SLOT_CLAIMS: u64 = 1 << 51;
+
 /// The node lists and closes its clients for other nodes.
 pub const CLIENT_LISTS: u64 = 1 << 44;
 
@@ -183,6 +186,7 @@ pub const SUPPORTED: u64 = DATABASES
     | PARTIAL_FAILURES
     | MESSAGING
     | HELD_KEYS
+    | HOT_SLOT_CLAIMS
     | TRANSACTION_TIME
     | TRANSACTION_BATCHES
     | ORDERED_MESSAGES

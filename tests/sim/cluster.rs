@@ -98,7 +98,8 @@ impl Host {
     fn missing_features(&self) -> u64 {
         // One node acts as an older version, without short heartbeats.
         let heartbeats = if self.index == 1 { features::SHORT_HEARTBEATS } else { 0 };
-        let voters = if self.knows_durable_voters { 0 } else { features::DURABLE_VOTERS };
+        let newer = features::DURABLE_VOTERS | features::HOT_SLOT_CLAIMS;
+        let voters = if self.knows_durable_voters { 0 } else { newer };
         let leases = if self.knows_long_leases { 0 } else { features::LONG_LEASES };
         heartbeats
             | voters

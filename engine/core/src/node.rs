@@ -6,6 +6,7 @@
 mod clock;
 mod departure;
 mod differences;
+mod hot_slots;
 mod lease_peers;
 mod links;
 mod locator;
@@ -161,6 +162,7 @@ pub struct Node {
     disk_health: Health,
     slowness: slowness::Slowness,
     clock: NodeClock,
+    hot_slots: hot_slots::HotSlots,
     slow_disks: member_disks::SlowDisks,
     /// The TCP and UDP connectivity to each peer.
     links: Links,
@@ -212,6 +214,7 @@ impl Node {
             disk_health: Health::default(),
             slowness: slowness::Slowness::default(),
             clock: NodeClock::default(),
+            hot_slots: hot_slots::HotSlots::default(),
             slow_disks: member_disks::SlowDisks::default(),
             links: Links::default(),
             wal_replay_announcements: WalReplayAnnouncements::default(),

@@ -4,6 +4,7 @@ use std::ops::{Deref, DerefMut};
 
 use piccolo_schema::gossip_capnp::report;
 
+use super::hot_slots::HotSlotReport;
 use super::report::Report;
 
 /// A node's status: a [`Report`], to which it dereferences, and the fields that were added after
@@ -31,6 +32,8 @@ pub struct NodeReport {
     pub refused_slots: u16,
     /// Their size when the node refused them.
     pub refused_bytes: u64,
+    /// Its load as leader, and the hot slots that it takes and gives away.
+    pub hot_slots: HotSlotReport,
 }
 
 impl NodeReport {
@@ -47,6 +50,7 @@ impl NodeReport {
         to.set_shared_slot_bytes(self.shared_slot.1);
         to.set_refused_slots(self.refused_slots);
         to.set_refused_bytes(self.refused_bytes);
+        self.hot_slots.write(to.reborrow());
     }
 
     pub(crate) fn read(from: report::Reader<'_>) -> Self {
@@ -61,6 +65,7 @@ impl NodeReport {
             shared_slot: (from.get_shared_slot_keys(), from.get_shared_slot_bytes()),
             refused_slots: from.get_refused_slots(),
             refused_bytes: from.get_refused_bytes(),
+            hot_slots: HotSlotReport::read(from),
         }
     }
 }
@@ -90,6 +95,7 @@ impl DerefMut for NodeReport {
 #[cfg(test)]
 pub(crate) mod tests {
     use super::*;
+    use crate::protocol::hot_slots::tests::full_hot_slot_report;
     use crate::protocol::report::tests::full_report;
 
     /// A report with the largest possible encoding.
@@ -105,6 +111,7 @@ pub(crate) mod tests {
             shared_slot: (u64::MAX, u64::MAX - 1),
             refused_slots: u16::MAX,
             refused_bytes: u64::MAX,
+            hot_slots: full_hot_slot_report(),
         }
     }
 }

@@ -98,6 +98,7 @@ impl Node {
     pub fn observe_links(&mut self, now: Moment, shared: &[SharedCounters]) {
         self.publish_member_disks(now, shared);
         self.observe_slot_sharers(shared);
+        self.balance_hot_slots(now, shared);
         let checked =
             shared.iter().map(|shared| shared.links_checked_at_micros.get()).filter(|at| *at > 0);
         self.links.has_stalled_shard =

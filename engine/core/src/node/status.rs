@@ -120,6 +120,8 @@ fn is_urgent_report_change(before: &NodeReport, after: &NodeReport) -> bool {
         || failing_writes(before) != failing_writes(after)
         || before.slow_cause != after.slow_cause
         || faults(before) != faults(after)
+        || before.hot_slots.claims != after.hot_slots.claims
+        || before.hot_slots.offers != after.hot_slots.offers
         || lacks_replicas(before) != lacks_replicas(after)
 }
 
@@ -134,6 +136,7 @@ impl Node {
     /// logs when slots become under-replicated or recover.
     pub fn set_report(&mut self, mut report: NodeReport) {
         report.pauses = self.reports.own_report.pauses;
+        report.hot_slots = self.reports.own_report.hot_slots;
         report.ready = self.not_ready_because().is_none();
         report.ails = self.should_others_lead();
         self.slowness.fill_report(&mut report);

@@ -75,9 +75,11 @@ impl Node {
 
     /// Sends the shards the target placement if it has changed or has become settled.
     fn refresh_target_placement(&mut self, now: Moment) {
+        self.update_leaders_by_load(now);
         let ring_members = self.compute_ring_members(now);
         if let Some(settled) = self.ring.update(now, ring_members, self.target.settled) {
             let placement = self.ring.members.placement();
+            let placement = placement.with_leaders_by_load(&self.ring.members.leaders_by_load);
             self.target =
                 Arc::new(TargetPlacement { placement, settled, leaving: self.leave.is_requested });
             self.actions.push_back(NodeAction::Control(Control::Wish(self.target.clone())));

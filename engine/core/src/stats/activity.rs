@@ -21,6 +21,7 @@ use piccolo_schema::ids::NodeId;
 use piccolo_schema::time::Moment;
 
 use super::counters::{Counters, SharedCounters};
+use super::slot_load::LeaderLoad;
 use report::{Counts, HOT_KEYS_MAX, HOT_SLOTS_MAX, Report};
 
 const WINDOW: Duration = Duration::from_secs(1);
@@ -176,6 +177,15 @@ pub fn collect(status: &Status, shards: &[SharedCounters]) -> ClusterActivity {
         missing: running.map(|it| it.name.clone()).filter(|it| !reports.contains_key(it)).collect(),
     };
     reply
+}
+
+/// This node's load as leader.
+pub(crate) fn leader_load(shards: &[SharedCounters]) -> LeaderLoad {
+    let mut load = LeaderLoad::default();
+    for shard in shards {
+        load.add(&lock(&shard.activity.own).load);
+    }
+    load
 }
 
 /// The settings that would speed up the current load. They name no key, so any client may see them.

@@ -52,8 +52,10 @@ async function survey() {
     ask("node/slowlog"),
     ask("cluster/activity"),
   ]);
-  // The ring is large and rarely changes, so it is fetched only when its digest differs.
-  const known = page.seen?.ring;
+  // The ring is large and rarely changes, so it is fetched only when its digest or a leader
+  // differs: the digest does not cover leaders that follow load or health.
+  const hasSameLeaders = JSON.stringify(page.seen?.present) === JSON.stringify(present);
+  const known = hasSameLeaders ? page.seen?.ring : undefined;
   const ring = known?.digest === cluster.ring_digest ? known : await ask("cluster/ring");
   const next = ring.ranges.map((range) => ({ ...range, leader: range.owners[0] }));
   const members = all.filter(({ state }) => state !== "left");

@@ -1,14 +1,14 @@
 //! Ring membership: which members have a position on the ring, which of them are restarting, and
 //! whether the ring has settled.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use piccolo_gossip::{Member, State};
 use piccolo_ring::placement::{Candidate, Placement};
 use piccolo_ring::zones::zone_limit;
 use piccolo_schema::features::ADMISSION;
-use piccolo_schema::ids::NodeId;
+use piccolo_schema::ids::{NodeId, Slot};
 use piccolo_schema::limits::VOTERS_MAX;
 use piccolo_schema::time::Moment;
 
@@ -78,6 +78,8 @@ pub(super) struct RingMembers {
     replication_factor: usize,
     /// The most replicas of a slot in one zone. The zones of absent members count too.
     zone_limit: Option<usize>,
+    /// The members that have claimed hot slots.
+    pub(super) leaders_by_load: BTreeMap<Slot, NodeId>,
 }
 
 impl RingMembers {
@@ -129,6 +131,7 @@ impl Node {
                 weight: member.weight,
             });
         }
+        ring.leaders_by_load = self.hot_slots.leaders();
         if ring.candidates.is_empty() {
             ring.replication_factor = usize::from(self.gossip.me().copies).clamp(1, VOTERS_MAX);
         }

@@ -155,7 +155,7 @@ impl Migrations {
     /// Checks up to `CHECKS_PER_TURN_MAX` marked slots, and queues those that should migrate as
     /// urgent, non-urgent or blocked.
     #[inline(never)]
-    fn queue_marked_slots(&mut self, slots: &mut Replicas, env: &ShardEnv) {
+    fn queue_marked_slots(&mut self, slots: &mut Replicas, env: &mut ShardEnv) {
         for _ in 0..CHECKS_PER_TURN_MAX {
             let Some(slot) = slots.pending_checks.slots_to_check_for_migration.pop() else {
                 return;
@@ -167,6 +167,15 @@ impl Migrations {
             } else if is_urgent(slots, env, slot) {
                 self.queue.non_urgent.remove(slot);
                 self.queue.urgent.insert(slot);
+            } else if matches!(step, Step::Transfer(_) | Step::Wait)
+                && env.context.target.placement.is_led_by_load(slot)
+                && !self.queue.is_paused
+            {
+                // These transfers are few, and do not count as rebalancing. Check the result later.
+                if step != Step::Wait {
+                    self.take_step(slots, env, slot, step);
+                }
+                self.queue.slots_awaiting_unreachable_node.push(slot);
             } else if !self.queue.urgent.contains(slot) {
                 self.queue.non_urgent.insert(slot);
             }

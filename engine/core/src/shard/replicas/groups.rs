@@ -230,9 +230,11 @@ impl<O: Observer> Replicas<O> {
 
     /// Whether this node should hold or lead the slot at `slot_index`, but does not.
     pub(crate) fn is_replica_missing(&self, context: &Context, slot_index: usize) -> bool {
-        let owners = context.target.placement.owners(self.slot_at(slot_index));
+        let (placement, slot) = (&context.target.placement, self.slot_at(slot_index));
+        let owners = placement.owners(slot);
         let group = self.local_slots[slot_index].group.as_ref();
-        if owners.first() == Some(&context.me) {
+        // A node stays ready while the leadership of a hot slot is on its way.
+        if owners.first() == Some(&context.me) && !placement.is_led_by_load(slot) {
             // A leader of two voters needs its own disk to hand the slot over.
             let awaits_disk = |group: &Group| {
                 let voters = &group.config().voters;
