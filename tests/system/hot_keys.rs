@@ -28,6 +28,16 @@ fn every_node_shows_the_hot_keys_of_the_cluster_as_text() {
 }
 
 #[test]
+fn top_shows_utf_8_as_text_and_the_released_field_stays_ascii() {
+    let node = Node::start_single("hot-keys-text", &[]);
+    node.connect().call_all(&vec![["GET", "caf\u{e9}\u{202e}"]; 2000]);
+    until_top_shows(&node, &[], &["\"caf\u{e9}\\xe2\\x80\\xae\""]);
+    let (_, body) = node.admin.get("/v1/cluster/activity").unwrap();
+    let reply: Value = serde_json::from_str(&body).unwrap();
+    assert_eq!(reply["hot_keys"][0]["key"], r"caf\xc3\xa9\xe2\x80\xae");
+}
+
+#[test]
 fn with_a_password_or_users_key_names_need_the_admin_token() {
     let token = folder("hot-keys-token").join("token");
     fs::write(&token, "a-token-of-the-cases\n").unwrap();

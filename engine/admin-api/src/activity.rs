@@ -9,6 +9,9 @@ pub struct ClusterActivity {
     /// The fields of release 0.3.0.
     #[serde(flatten)]
     pub base: ActivityReply,
+    /// The name of each hot key, in the same order, without escapes for printable UTF-8.
+    #[serde(default)]
+    pub hot_key_texts: Vec<String>,
     /// The most accessed slots, in descending order.
     #[serde(default)]
     pub hot_slots: Vec<HotSlotStatus>,

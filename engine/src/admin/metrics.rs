@@ -75,6 +75,7 @@ impl Metrics {
             self.shard_counters.first().is_some_and(|it| it.users().restricts_clients());
         if is_restricted && !has_token {
             reply.base.hot_keys.clear();
+            reply.hot_key_texts.clear();
             reply.base.hot_keys_hidden_because = Some(KEY_NAMES_HIDDEN_MESSAGE.into());
         }
         reply

@@ -54,8 +54,9 @@ pub(super) fn draw(reply: &ClusterActivity, out: &mut dyn Write) -> io::Result<(
         return Ok(());
     }
     let mut table = Table::new(&["SHARE", "ACCESSES", "NODE", "DB", "HOT KEY"]);
-    for hot in activity.hot_keys.iter().take(HOT_KEYS_SHOWN) {
-        let name = format!("\"{}\"{}", hot.key, if hot.truncated { "..." } else { "" });
+    for (index, hot) in activity.hot_keys.iter().take(HOT_KEYS_SHOWN).enumerate() {
+        let text = reply.hot_key_texts.get(index).unwrap_or(&hot.key);
+        let name = format!("\"{text}\"{}", if hot.truncated { "..." } else { "" });
         let (accesses, database) = (hot.accesses.to_string(), hot.database.to_string());
         table.row([percent(hot.share), accesses, hot.node.clone(), database, name]);
     }

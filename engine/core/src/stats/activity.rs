@@ -19,6 +19,7 @@ use piccolo_admin_api::activity::{
 };
 use piccolo_schema::ids::NodeId;
 use piccolo_schema::time::Moment;
+use piccolo_text::escape::escape_unprintable;
 
 use super::counters::{Counters, SharedCounters};
 use super::slot_load::LeaderLoad;
@@ -147,19 +148,20 @@ pub fn collect(status: &Status, shards: &[SharedCounters]) -> ClusterActivity {
     reports
         .insert(status.name.clone(), shards.iter().map(|it| lock(&it.activity.own).clone()).sum());
     let all: Report = reports.values().cloned().sum();
-    let mut hot_keys = Vec::new();
+    let mut keys = Vec::new();
     for (node, report) in &reports {
-        hot_keys.extend(report.hot_keys.iter().map(|key| HotKeyStatus {
-            key: key.name_prefix.escape_ascii().to_string(),
-            truncated: key.name_bytes > key.name_prefix.len() as u64,
-            database: key.database,
-            node: node.clone(),
-            accesses: key.accesses,
-            share: key.accesses as f64 / all.accesses.max(1) as f64,
-        }));
+        keys.extend(report.hot_keys.iter().map(|key| (node, key)));
     }
-    hot_keys.sort_by_key(|key| Reverse(key.accesses));
-    hot_keys.truncate(HOT_KEYS_MAX);
+    keys.sort_by_key(|(_, key)| Reverse(key.accesses));
+    keys.truncate(HOT_KEYS_MAX);
+    let hot_keys = keys.iter().map(|&(node, key)| HotKeyStatus {
+        key: key.name_prefix.escape_ascii().to_string(),
+        truncated: key.name_bytes > key.name_prefix.len() as u64,
+        database: key.database,
+        node: node.clone(),
+        accesses: key.accesses,
+        share: key.accesses as f64 / all.accesses.max(1) as f64,
+    });
     let running = status.members.iter().filter(|member| !member.state.is_dead_or_gone());
     let named = |[hits, misses, evictions, errors]: Counts| ActivityCounts {
         hits,
@@ -168,11 +170,12 @@ pub fn collect(status: &Status, shards: &[SharedCounters]) -> ClusterActivity {
         errors,
     };
     let mut reply = ClusterActivity::default();
+    reply.hot_key_texts = keys.iter().map(|(_, it)| escape_unprintable(&it.name_prefix)).collect();
     reply.hot_slots = hottest_slots(&reports, all.load.total);
     reply.base = ActivityReply {
         per_second: named(all.per_second),
         total: named(all.total),
-        hot_keys,
+        hot_keys: hot_keys.collect(),
         hot_keys_hidden_because: None,
         missing: running.map(|it| it.name.clone()).filter(|it| !reports.contains_key(it)).collect(),
     };

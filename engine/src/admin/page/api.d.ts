@@ -40,6 +40,7 @@ interface ActivityReply {
   per_second: ActivityCounts;
   total: ActivityCounts;
   hot_keys: HotKeyStatus[];
+  hot_key_texts: string[];
   hot_slots: HotSlotStatus[];
   hot_keys_hidden_because: string | null;
   missing: string[];

@@ -75,14 +75,14 @@ function drawActivity({ total, missing }, samples) {
 }
 
 /** @type {(activity: ActivityReply) => void} */
-function drawHotKeys({ hot_keys, hot_keys_hidden_because: reason }) {
+function drawHotKeys({ hot_keys, hot_key_texts: texts, hot_keys_hidden_because: reason }) {
   if (reason) return show("hot", html("p", { class: "soft" }, prose(`Hidden because ${reason}.`)));
-  /** @type {(hot: HotKeyStatus) => Content[]} */
-  const row = ({ key, truncated, database, node, accesses, share }) => [
+  /** @type {(hot: HotKeyStatus, index: number) => Content[]} */
+  const row = ({ truncated, database, node, accesses, share }, index) => [
     percent(share),
     html("span", { class: "figure" }, count(accesses)),
     [
-      html("code", {}, key, truncated && "\u2026"),
+      html("code", { dir: "ltr" }, texts[index], truncated && "\u2026"),
       html("span", { class: "soft" }, database && ` in database ${database}`, ` on ${node}`),
     ],
   ];
