@@ -40,7 +40,10 @@ fn plan_per_target(flags: &CompareFlags) -> Result<Vec<Plan>, LoadgenError> {
     }
     let plan = |(name, target): (String, _)| {
         let pids = flags.pids.iter().find(|(of, _)| *of == name);
-        flags.load.plan(target, pids.map(|(_, pids)| pids.clone()).unwrap_or_default())
+        let mut plan =
+            flags.load.plan(target, pids.map(|(_, pids)| pids.clone()).unwrap_or_default())?;
+        plan.series.target_name = Some(name);
+        Ok(plan)
     };
     flags.load.clients.tls.check_used(flags.targets().map(|(_, target)| target))?;
     flags.targets().map(plan).collect()

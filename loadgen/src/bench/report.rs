@@ -150,7 +150,11 @@ impl ErrorCounts {
         } else {
             ""
         };
-        format!("{} errors, the first: {}{hint}", self.total, first.trim_end())
+        let unsent = match self.unsent {
+            0 => String::new(),
+            unsent => format!("; {unsent} of them were never sent"),
+        };
+        format!("{} errors, the first: {}{hint}{unsent}", self.total, first.trim_end())
     }
 }
 

@@ -5,7 +5,7 @@ use piccolo_text::plural::count_phrase;
 use super::environment::Environment;
 use super::text::{count, micros, quantity};
 use super::{latency, page, timeline};
-use crate::bench::report::{Report, miss_percentage};
+use crate::bench::report::{ErrorCounts, Report, miss_percentage};
 
 pub(super) fn page(run: &Report, environment: &Environment) -> String {
     let [p50, _, p99, ..] = latency::cells(run.series.latency_us.as_ref());
@@ -27,12 +27,28 @@ pub(super) fn page(run: &Report, environment: &Environment) -> String {
     let blocks = [
         if run.valid { String::new() } else { page::banner(false, "Invalid run", &run.reasons) },
         page::tiles(&figures),
+        failure_table(&run.errors),
         timeline::render(&[("all operations", &run.series.points)]),
         latency::by_percentile(operations.map(|one| (&one.operation[..], &one.spectrum[..]))),
         page::table("Operations", &head, rows),
     ];
     let title = format!("Benchmark of {}", run.target);
     page::document(&title, &describe_load(run), &blocks, environment)
+}
+
+/// Accounts for every failed request. The timeline lacks those that were never sent.
+fn failure_table(errors: &ErrorCounts) -> String {
+    let causes = [
+        ("got an error reply", errors.refused),
+        ("outcome unknown", errors.unknown),
+        ("connection closed before the reply", errors.lost),
+        ("no reply by the end of the run", errors.unanswered),
+        ("message not delivered", errors.undelivered),
+        ("never sent: every connection was busy or closed (not in the timeline)", errors.unsent),
+    ];
+    let causes = causes.into_iter().filter(|(_, requests)| *requests > 0);
+    let rows = causes.map(|(cause, requests)| vec![cause.to_owned(), count(requests)]);
+    page::table("Failed requests", &["cause", "requests"], rows)
 }
 
 /// The workload and its rate, in one line.
@@ -46,4 +62,18 @@ pub(super) fn describe_workload(run: &Report) -> String {
     let keys = count(run.keys);
     let clients = count_phrase(run.connections, "connection", "connections");
     format!("{mix}; {keys} keys, {dist}; {value_size}-byte values; {clients}; pipeline {pipeline}")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_report_explains_requests_that_were_never_sent() {
+        let errors = ErrorCounts { total: 607, lost: 2, unsent: 605, ..ErrorCounts::default() };
+        let table = failure_table(&errors);
+        assert!(table.contains("reply</td><td>2<") && table.contains("timeline)</td><td>605<"));
+        assert!(errors.summary().ends_with("605 of them were never sent"));
+        assert_eq!(failure_table(&ErrorCounts::default()), "");
+    }
 }

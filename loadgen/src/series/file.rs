@@ -13,7 +13,7 @@ use serde::Serialize;
 use super::{Point, latency_histogram};
 
 const CSV_HEADER: &str = "run,target,unix_seconds,start_seconds,seconds,operations,\
-    operations_per_second,errors,mean_us,p50_us,p90_us,p99_us,p99_9_us,p99_99_us,max_us\n";
+    operations_per_second,errors,mean_us,p50_us,p90_us,p99_us,p99_9_us,p99_99_us,max_us";
 const HDR_LOG_HEADER: &str = "#[Histogram log format version 1.3]\n\
     #Values are in microseconds, and Interval_Max is in milliseconds.\n\
     \"StartTimestamp\",\"Interval_Length\",\"Interval_Max\",\"Interval_Compressed_Histogram\"\n";
@@ -56,6 +56,9 @@ pub(super) struct Row<'a> {
     /// Counts from 1.
     pub(super) run: u32,
     pub(super) target: &'a str,
+    /// The name of the target, in a comparison only.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) name: Option<&'a str>,
     /// When the interval started.
     pub(super) unix_seconds: f64,
     #[serde(flatten)]
@@ -66,6 +69,7 @@ pub(super) struct Row<'a> {
 pub(super) struct SeriesFile {
     path: SeriesPath,
     file: File,
+    has_names: bool,
     /// Whether the file still has its earlier content.
     is_outdated: bool,
     /// Of the first row.
@@ -74,11 +78,12 @@ pub(super) struct SeriesFile {
 
 impl SeriesFile {
     /// An earlier series stays until the first row, because the run may fail to start.
-    pub(super) fn create(path: &SeriesPath) -> Result<Self, String> {
+    pub(super) fn create(path: &SeriesPath, has_names: bool) -> Result<Self, String> {
         let open = || {
             let file = File::options().write(true).create(true).truncate(false).open(&path.0)?;
             let is_outdated = file.metadata()?.len() > 0;
-            let mut new = Self { path: path.clone(), file, is_outdated, start_unix_seconds: None };
+            let mut new =
+                Self { path: path.clone(), file, has_names, is_outdated, start_unix_seconds: None };
             if !is_outdated {
                 new.write_header()?;
             }
@@ -90,7 +95,8 @@ impl SeriesFile {
     fn write_header(&mut self) -> io::Result<()> {
         match self.path.1 {
             Format::Json => write!(self.file, "[{JSON_END}"),
-            Format::Csv => self.file.write_all(CSV_HEADER.as_bytes()),
+            Format::Csv if self.has_names => writeln!(self.file, "{CSV_HEADER},name"),
+            Format::Csv => writeln!(self.file, "{CSV_HEADER}"),
             Format::HdrLog => self.file.write_all(HDR_LOG_HEADER.as_bytes()),
         }
     }
@@ -117,6 +123,9 @@ impl SeriesFile {
                 if is_first {
                     writeln!(self.file, "#[StartTime: {start:.3} (seconds since epoch)]")?;
                 }
+                if let Some(name) = row.name.filter(|_| row.point.start_seconds == 0.0) {
+                    writeln!(self.file, "#Run {}: {}", row.run, name.escape_debug())?;
+                }
                 hdr_log_line(row, start, latency)?
             }
         };
@@ -124,16 +133,18 @@ impl SeriesFile {
     }
 }
 
-fn csv_line(Row { run, target, unix_seconds, point }: &Row<'_>) -> String {
+fn csv_line(Row { run, target, name, unix_seconds, point }: &Row<'_>) -> String {
     let Point { start_seconds, seconds, operations, operations_per_second, errors, .. } = point;
     let latency = point.latency_us.as_ref().map_or(",".repeat(6), |us| {
         let percentiles = [us.p50, us.p90, us.p99, us.p99_9, us.p99_99, us.max];
         format!("{:.1},{}", us.mean, percentiles.map(|micros| micros.to_string()).join(","))
     });
+    let quoted = |text: &str| format!("\"{}\"", text.replace('"', "\"\""));
+    let name = name.map(|name| format!(",{}", quoted(name))).unwrap_or_default();
     format!(
-        "{run},\"{}\",{unix_seconds:.3},{start_seconds:.1},{seconds:.3},{operations},\
-         {operations_per_second:.1},{errors},{latency}\n",
-        target.replace('"', "\"\"")
+        "{run},{},{unix_seconds:.3},{start_seconds:.1},{seconds:.3},{operations},\
+         {operations_per_second:.1},{errors},{latency}{name}\n",
+        quoted(target)
     )
 }
 

@@ -25,6 +25,9 @@ pub(crate) struct SeriesOutput {
     /// Interval of --live and --series, a multiple of 100ms
     #[arg(long, default_value = "1s", value_name = "TIME", value_parser = parse_interval)]
     interval: u64,
+    /// The name of the target in a comparison.
+    #[arg(skip)]
+    pub(crate) target_name: Option<String>,
     #[arg(skip)]
     open: Arc<Mutex<OpenFiles>>,
 }
@@ -53,7 +56,8 @@ impl SeriesOutput {
     pub(crate) fn begin_run(&self, target: String) -> Result<SeriesWriter, LoadgenError> {
         let mut open = self.lock();
         if open.run_count == 0 {
-            let files = self.series.iter().map(SeriesFile::create);
+            let has_names = self.target_name.is_some();
+            let files = self.series.iter().map(|it| SeriesFile::create(it, has_names));
             open.files = files.collect::<Result<_, _>>().map_err(LoadgenError::Runtime)?;
         }
         open.run_count += 1;
@@ -101,8 +105,14 @@ impl SeriesWriter {
     pub(super) fn end_interval(&mut self) {
         let Some(interval) = self.current.take() else { return };
         let unix_seconds = (self.start_unix_nanos + interval.start_nanos) as f64 / SECOND as f64;
-        let row =
-            Row { run: self.run, target: &self.target, unix_seconds, point: interval.to_point() };
+        let name = self.output.target_name.as_deref();
+        let row = Row {
+            run: self.run,
+            target: &self.target,
+            name,
+            unix_seconds,
+            point: interval.to_point(),
+        };
         if self.is_live {
             if interval.start_nanos == 0 {
                 print_stderr(&format!("run {}: {}\n", self.run, self.target.escape_debug()));

@@ -74,6 +74,19 @@ fn the_runs_of_a_comparison_share_a_file() {
 
 #[test]
 #[ignore = "needs redis-server"]
+fn every_format_names_the_targets_of_a_comparison() {
+    let server = Server::start(&[]);
+    let ([path, csv, hlog], url) = (paths(&server), server.url());
+    let flags = format!("--repeat 1 -n 9 --series '{path}' --series '{csv}' --series '{hlog}'");
+    json(&words(&format!("compare --target old={url} --target new={url} {flags}")));
+    assert!(take(&path).contains(r#""name":"new""#));
+    let csv = take(&csv);
+    assert!(csv.contains(",max_us,name\n") && csv.ends_with(",\"new\"\n"), "{csv}");
+    assert!(take(&hlog).contains("\n#Run 2: new\nTag=run2,"));
+}
+
+#[test]
+#[ignore = "needs redis-server"]
 fn a_sweep_stops_at_the_capacity_of_the_target() {
     let server = Server::start(&["--enable-debug-command", "yes"]);
     // On a busy machine, even the first rate may need a longer step.
