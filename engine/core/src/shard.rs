@@ -368,6 +368,20 @@ impl Shard {
         replay.ok_or(NotARecord)?.apply_batch(items)
     }
 
+    /// Keeps replay near the node's memory limit, by leaving slots to a later pass over the WAL.
+    /// A caller that uses this after each batch must also use [`Self::end_replay_pass`].
+    pub fn limit_replay_memory(&mut self) {
+        if let Some(replay) = self.slots.feed.disk.as_mut().and_then(|it| it.replay.as_mut()) {
+            self.env.context.limit_replay_memory(replay);
+        }
+    }
+
+    /// Call at the end of the WAL. Returns whether the shard needs the whole WAL again.
+    pub fn end_replay_pass(&mut self) -> bool {
+        let replay = self.slots.feed.disk.as_mut().and_then(|disk| disk.replay.as_mut());
+        replay.is_some_and(Replay::end_pass)
+    }
+
     /// Handles a status report from the WAL writer: how much is durable, and any fault.
     pub fn on_disk_status(&mut self, status: DiskStatus) {
         self.slots.on_disk_status(&mut self.env, status);

@@ -14,7 +14,7 @@ use piccolo_schema::ids::NodeId;
 use piccolo_schema::locator::Locator;
 use piccolo_text::log_limiter::LogLimiter;
 use piccolo_wal::message::{Block, DiskFault, DiskStatus, ReplayBatch};
-use piccolo_wal::{DiskError, StoredVotes, Writer};
+use piccolo_wal::{DiskError, StoredVotes, WalLoader, Writer};
 
 use super::clock::Clock;
 use super::data_directory::DataDirectory;
@@ -27,6 +27,8 @@ const PROGRESS_LOG_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Maximum number of batches of WAL items that replay reads ahead of a shard.
 const READ_AHEAD_BATCHES_MAX: usize = 4;
+/// Replay does not read ahead of a batch of this size, which has a large value.
+const LARGE_BATCH_BYTES_MIN: usize = 4 << 20;
 
 /// The reactor's handle to the WAL thread.
 #[derive(Debug)]
@@ -145,10 +147,12 @@ impl WalThread {
 #[derive(Debug)]
 struct WalChannel {
     shard_waker: Arc<ThreadWaker>,
-    /// The batches of WAL items that the shard has to replay at startup.
-    replay_batches: ArrayQueue<ReplayBatch>,
-    /// The number of batches that the shard has replayed.
-    batches_applied: AtomicUsize,
+    /// The batches of WAL items that the shard has to replay at startup. `None` ends a pass.
+    replay_batches: ArrayQueue<Option<ReplayBatch>>,
+    /// The number of batches that are queued or being replayed.
+    batches_pending: AtomicUsize,
+    /// Whether the shard has left slots to another pass over the WAL.
+    needs_another_pass: AtomicBool,
     /// Whether the shard has rejected a batch.
     has_replay_failed: AtomicBool,
     /// The latest disk status from the WAL thread, until the shard takes it.
@@ -163,7 +167,8 @@ impl WalChannel {
         Self {
             shard_waker,
             replay_batches: ArrayQueue::new(READ_AHEAD_BATCHES_MAX),
-            batches_applied: AtomicUsize::new(0),
+            batches_pending: AtomicUsize::new(0),
+            needs_another_pass: AtomicBool::new(false),
             has_replay_failed: AtomicBool::new(false),
             disk_status: ArrayQueue::new(1),
             blocks_to_write: SegQueue::new(),
@@ -188,9 +193,14 @@ impl ShardWalChannelEnd {
     /// Passes replayed items and the disk status to the shard. Replays only one batch per turn, so
     /// that clients still get replies during replay.
     pub(super) fn deliver_replay_and_disk_status(&self, shard: &mut Shard) {
-        if let Some(items) = self.channel.replay_batches.pop() {
-            self.channel.has_replay_failed.fetch_or(shard.replay(&items).is_err(), SeqCst);
-            self.channel.batches_applied.fetch_add(1, SeqCst);
+        if let Some(batch) = self.channel.replay_batches.pop() {
+            if let Some(items) = batch {
+                self.channel.has_replay_failed.fetch_or(shard.replay(&items).is_err(), SeqCst);
+                shard.limit_replay_memory();
+            } else {
+                self.channel.needs_another_pass.store(shard.end_replay_pass(), SeqCst);
+            }
+            self.channel.batches_pending.fetch_sub(1, SeqCst);
             self.wal_thread.unpark();
         }
         if let Some(disk_status) = self.channel.disk_status.pop() {
@@ -231,32 +241,9 @@ impl WalWorker {
     fn replay(&self, directory: &mut DataDirectory) -> Result<(), DiskError> {
         let DataDirectory { settings, wal_loader, .. } = directory;
         let (gauges, began) = (&self.shard_counters[0].wal_writer, self.clock.now().moment);
-        let (mut last_logged, mut batches) = (began, 0);
-        while !self.should_stop.load(SeqCst)
-            && let Some(batch) = wal_loader.next_batch()?
-        {
-            for channel in &self.channels {
-                self.wait_until(|| channel.replay_batches.push(batch.clone()).is_ok());
-                channel.shard_waker.wake();
-            }
-            batches += 1;
-            let time = wal_loader.reader.last_block_time();
-            self.shard_counters[0].clock().wal_unix_millis.set(time.0);
-            gauges.replayed_bytes.set(wal_loader.reader.bytes() - wal_loader.reader.bytes_left());
-            let now = self.clock.now().moment;
-            if now.since(last_logged) >= PROGRESS_LOG_INTERVAL {
-                last_logged = now;
-                tracing::info!(
-                    "replaying the WAL: {:.0} %",
-                    100.0 * gauges.replay_progress_ratio()
-                );
-            }
-        }
-        self.wait_until(|| {
-            self.channels.iter().all(|channel| channel.batches_applied.load(SeqCst) == batches)
-        });
-        if self.channels.iter().any(|channel| channel.has_replay_failed.load(SeqCst)) {
-            return Err(DiskError::Senseless);
+        while self.replay_pass(wal_loader)? && !self.should_stop.load(SeqCst) {
+            tracing::info!("reading the WAL again, for the slots that exceeded the memory limit");
+            wal_loader.rewind()?;
         }
         if !self.should_stop.load(SeqCst) {
             let (bytes, seconds) =
@@ -273,6 +260,50 @@ impl WalWorker {
             }
         }
         Ok(())
+    }
+
+    /// Reads the WAL once. Returns whether a shard needs another pass.
+    fn replay_pass(&self, wal_loader: &mut WalLoader<FsDirectory>) -> Result<bool, DiskError> {
+        let gauges = &self.shard_counters[0].wal_writer;
+        let mut last_logged = self.clock.now().moment;
+        while !self.should_stop.load(SeqCst)
+            && let Some(batch) = wal_loader.next_batch()?
+        {
+            self.send_to_shards(Some(&batch));
+            if batch.items.len() >= LARGE_BATCH_BYTES_MIN {
+                self.wait_for_shards();
+            }
+            let time = wal_loader.reader.last_block_time();
+            self.shard_counters[0].clock().wal_unix_millis.set(time.0);
+            gauges.replayed_bytes.set(wal_loader.reader.bytes() - wal_loader.reader.bytes_left());
+            let now = self.clock.now().moment;
+            if now.since(last_logged) >= PROGRESS_LOG_INTERVAL {
+                last_logged = now;
+                tracing::info!(
+                    "replaying the WAL: {:.0} %",
+                    100.0 * gauges.replay_progress_ratio()
+                );
+            }
+        }
+        self.send_to_shards(None);
+        self.wait_for_shards();
+        if self.channels.iter().any(|channel| channel.has_replay_failed.load(SeqCst)) {
+            return Err(DiskError::Senseless);
+        }
+        Ok(self.channels.iter().any(|channel| channel.needs_another_pass.load(SeqCst)))
+    }
+
+    fn send_to_shards(&self, batch: Option<&ReplayBatch>) {
+        for channel in &self.channels {
+            channel.batches_pending.fetch_add(1, SeqCst);
+            self.wait_until(|| channel.replay_batches.push(batch.cloned()).is_ok());
+            channel.shard_waker.wake();
+        }
+    }
+
+    /// Waits until the shards have replayed all that was sent to them.
+    fn wait_for_shards(&self) {
+        self.wait_until(|| self.channels.iter().all(|it| it.batches_pending.load(SeqCst) == 0));
     }
 
     /// Parks the thread until `is_done`, or until it is told to stop.

@@ -88,6 +88,16 @@ impl<D: Directory> WalLoader<D> {
         self.reader.next_batch(&mut self.directory)
     }
 
+    /// Returns to the start of the WAL, for another pass of replay.
+    ///
+    /// # Errors
+    ///
+    /// The WAL is damaged, or the disk fails.
+    pub fn rewind(&mut self) -> Result<(), DiskError> {
+        self.reader = Reader::open(&mut self.directory, &self.node_file)?.require_all_segments()?;
+        Ok(())
+    }
+
     /// Records this start in the `node` file if the node has a cluster, fsyncs the segments that
     /// were read, and creates the writer that appends to them. `shards` is 0 if keys are not
     /// persisted.

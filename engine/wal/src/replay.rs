@@ -1,4 +1,9 @@
 //! WAL replay: rebuilds the slots of one shard, item by item.
+//!
+//! The WAL may have held far more data than is left at its end. Slots are independent, so a replay
+//! that runs out of memory drops some, and rebuilds them in another *pass* over the WAL.
+
+use std::ops::Range;
 
 use piccolo_schema::ids::{Era, Slot, Term};
 use piccolo_schema::lender::Lender;
@@ -21,6 +26,12 @@ pub struct Replay {
     hasher: KeyHasher,
     /// Indexed by slot; `None` for the slots of other shards.
     slots: Vec<Option<ReplayedSlot>>,
+    /// The slots of the current pass. Lower slots are complete, and higher slots are empty.
+    pass_slots: Range<usize>,
+    /// The memory of the slots of the current pass.
+    pass_bytes: usize,
+    /// The memory of the slots of earlier passes.
+    completed_bytes: usize,
 }
 
 /// The replay state of one slot.
@@ -62,6 +73,9 @@ impl Replay {
         Self {
             hasher,
             slots: Slot::all().map(|slot| own(slot).then(ReplayedSlot::default)).collect(),
+            pass_slots: 0..Slot::COUNT.into(),
+            pass_bytes: 0,
+            completed_bytes: 0,
         }
     }
 
@@ -74,19 +88,45 @@ impl Replay {
         let (mut rest, mut next) = (FieldReader(&batch.items), Vec::with_capacity(PREFETCH_ITEMS));
         while !rest.0.is_empty() {
             let (slot, item) = WalItem::read(&mut rest).ok_or(NotARecord)?;
-            next.extend(self.slots[slot.index()].is_some().then_some((slot, item)));
+            if self.pass_slots.contains(&slot.index()) && self.slots[slot.index()].is_some() {
+                next.push((slot, item));
+            }
             if next.len() == PREFETCH_ITEMS || rest.0.is_empty() {
                 self.prefetch(&next);
                 for (slot, item) in next.drain(..) {
-                    self.slots[slot.index()].get_or_insert_default().apply_item(
-                        self.hasher,
-                        item,
-                        batch.of_rewrite,
-                    )?;
+                    let slot = self.slots[slot.index()].get_or_insert_default();
+                    self.pass_bytes -= slot.bytes();
+                    let applied = slot.apply_item(self.hasher, item, batch.of_rewrite);
+                    self.pass_bytes += slot.bytes();
+                    applied?;
                 }
             }
         }
         Ok(())
+    }
+
+    /// The memory of all replayed entries.
+    pub fn bytes(&self) -> usize {
+        self.completed_bytes + self.pass_bytes
+    }
+
+    /// Frees `excess_bytes` by leaving the highest slots to a later pass. So that the passes are
+    /// few, this one keeps at least one slot, and may always use `pass_bytes_min`.
+    pub fn defer_slots(&mut self, excess_bytes: usize, pass_bytes_min: usize) {
+        let pass_bytes_max = self.pass_bytes.saturating_sub(excess_bytes).max(pass_bytes_min);
+        while self.pass_bytes > pass_bytes_max && self.pass_slots.len() > 1 {
+            self.pass_slots.end -= 1;
+            if let Some(slot) = &mut self.slots[self.pass_slots.end] {
+                self.pass_bytes -= std::mem::take(slot).bytes();
+            }
+        }
+    }
+
+    /// Call at the end of the WAL. Returns whether deferred slots need the whole WAL again.
+    pub fn end_pass(&mut self) -> bool {
+        self.completed_bytes += std::mem::take(&mut self.pass_bytes);
+        self.pass_slots = self.pass_slots.end..self.slots.len();
+        !self.pass_slots.is_empty()
     }
 
     /// Prefetches into the CPU cache the bucket and entry of each change's first key.
@@ -107,6 +147,11 @@ impl Replay {
 }
 
 impl ReplayedSlot {
+    fn bytes(&self) -> usize {
+        self.table.as_ref().map_or(0, Tables::bytes)
+            + self.partial_checkpoint.as_ref().map_or(0, |checkpoint| checkpoint.table.bytes())
+    }
+
     /// Applies one item. A change goes to the loaded table, or else to the partial checkpoint; a
     /// checkpoint replaces the table only at its end. `of_rewrite`: it is in an unfinished rewrite.
     fn apply_item(

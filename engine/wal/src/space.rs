@@ -12,6 +12,9 @@ const EXTRA_SEGMENTS_MAX: u64 = 256;
 /// leaves.
 const WAL_TO_DATA_RATIO_MAX: u64 = 3;
 
+/// Data that has shrunk by less than this is not worth a rewrite.
+const SHRUNK_BYTES_MIN: u64 = 64 << 20;
+
 /// The segment size for a WAL that may use this many bytes of disk.
 pub(crate) fn segment_bytes_for_disk(disk_bytes: u64) -> u64 {
     (disk_bytes / SEGMENTS_MIN).clamp(SEGMENT_BYTES_MIN, SEGMENT_BYTES_MAX)
@@ -28,6 +31,8 @@ pub(super) struct Space {
     pub(super) free_bytes: u64,
     /// The approximate size of a checkpoint of every slot.
     pub(super) data_bytes: u64,
+    /// The peak of `data_bytes` since the last rewrite began, which replay would reach again.
+    pub(super) data_bytes_peak: u64,
 }
 
 impl Space {
@@ -35,13 +40,14 @@ impl Space {
     /// checkpoints, and half as much again for concurrent changes, so it starts early on a tight
     /// disk.
     pub(super) fn wants_rewrite(&self, files: u64) -> bool {
-        let Self { segment_bytes, change_bytes_max, wal_bytes, free_bytes, data_bytes } = *self;
+        let Self { segment_bytes, change_bytes_max, wal_bytes, free_bytes, data_bytes, .. } = *self;
         let is_long = wal_bytes > WAL_TO_DATA_RATIO_MAX * data_bytes.max(segment_bytes)
             || files > wal_bytes / segment_bytes + EXTRA_SEGMENTS_MAX;
         let is_space_low = free_bytes
             < data_bytes + data_bytes / 2 + 6 * segment_bytes + 3 * change_bytes_max
             && wal_bytes > data_bytes + data_bytes / 4 + segment_bytes;
-        (is_long || is_space_low) && free_bytes > data_bytes + SEGMENT_BYTES_MIN / 2
+        let has_shrunk = self.data_bytes_peak > data_bytes + data_bytes.max(SHRUNK_BYTES_MIN);
+        (is_long || is_space_low || has_shrunk) && free_bytes > data_bytes + SEGMENT_BYTES_MIN / 2
     }
 
     /// Whether the disk counts as full, so that writes are refused: its free space is needed for
@@ -70,6 +76,7 @@ mod tests {
                 wal_bytes,
                 free_bytes: disk - wal_bytes,
                 data_bytes,
+                data_bytes_peak: data_bytes,
             };
             if space.is_full(checkpointed.unwrap_or(0)) {
                 return None;
@@ -83,6 +90,23 @@ mod tests {
             }
         }
         Some(longest)
+    }
+
+    #[test]
+    fn a_short_wal_is_rewritten_once_most_of_its_data_is_deleted() {
+        let wants_rewrite = |peak_mib: u64, left_mib: u64| {
+            let space = Space {
+                segment_bytes: SEGMENT_BYTES_MAX,
+                change_bytes_max: 0,
+                wal_bytes: peak_mib << 20,
+                free_bytes: 1 << 40,
+                data_bytes: left_mib << 20,
+                data_bytes_peak: peak_mib << 20,
+            };
+            space.wants_rewrite(1)
+        };
+        assert!(wants_rewrite(300, 140));
+        assert!(!wants_rewrite(300, 160) && !wants_rewrite(60, 0));
     }
 
     #[test]

@@ -1,4 +1,5 @@
 mod instance;
+mod passes;
 mod preallocation;
 mod unreadable;
 

@@ -47,6 +47,8 @@ pub struct Writer<D> {
     segment_bytes: u64,
     /// Size of the largest block so far: as much may arrive again before writes can be refused.
     largest_block_bytes: u64,
+    /// The largest size of the data since the last rewrite began.
+    data_bytes_peak: u64,
     /// Blocks not known to be durable. After a failure they are written again, to a new segment.
     unsynced_blocks: VecDeque<Block>,
     /// How many of `unsynced_blocks` are written.
@@ -132,6 +134,7 @@ impl<D: Directory> Writer<D> {
             queued_roster: None,
             roster_written: 0,
             largest_block_bytes: 0,
+            data_bytes_peak: 0,
             policy,
             segment_bytes,
             unsynced_blocks: VecDeque::new(),
@@ -454,12 +457,14 @@ impl<D: Directory> Writer<D> {
     fn check_space(&mut self, data_bytes: u64) -> io::Result<()> {
         let (wal_bytes, free_bytes) = (self.chain.bytes(), self.chain.directory.free_bytes()?);
         let change_bytes_max = self.largest_block_bytes.min(data_bytes);
+        self.data_bytes_peak = self.data_bytes_peak.max(data_bytes);
         let space = Space {
             segment_bytes: self.segment_bytes,
             change_bytes_max,
             wal_bytes,
             free_bytes,
             data_bytes,
+            data_bytes_peak: self.data_bytes_peak,
         };
         (self.stats.wal_bytes, self.stats.free_bytes) = (wal_bytes, free_bytes);
         self.stats.is_full =
@@ -474,6 +479,7 @@ impl<D: Directory> Writer<D> {
                 (self.chain.begin_rewrite()?, self.durable_block_seq_by_shard.len());
             self.rewrite = Some(Rewrite { first_segment, shards_left, checkpoint_bytes: 0 });
             self.stats.rewrite_count += 1;
+            self.data_bytes_peak = data_bytes;
         }
         Ok(())
     }

@@ -142,6 +142,8 @@ pub struct SharedCounters {
     pub keys: Gauge,
     /// Bytes requested from the allocator for entries and tables, including followed slots.
     pub bytes: Gauge,
+    /// Bytes of the entries that WAL replay has built.
+    pub(crate) replayed_entry_bytes: Gauge,
     /// Bytes buffered for clients: unread replies and queued commands.
     pub clients_bytes: Gauge,
     /// The unread reply bytes of the client that has the most.

@@ -98,10 +98,27 @@ impl SlotSource for ShardSlots<'_> {
 
 impl Instance {
     pub(super) fn start(disk: &Disk, policy: SyncPolicy, seed: u64) -> Result<Self, DiskError> {
+        Self::start_within(usize::MAX, disk, policy, seed)
+    }
+
+    /// As [`Self::start`], with a limit on the memory of replay.
+    pub(super) fn start_within(
+        bytes_max: usize,
+        disk: &Disk,
+        policy: SyncPolicy,
+        seed: u64,
+    ) -> Result<Self, DiskError> {
         let mut loader = WalLoader::new(disk.clone(), "a")?;
         let mut replay = Replay::new(HASHER, |slot| slot.index() < SLOTS);
-        while let Some(batch) = loader.next_batch()? {
-            replay.apply_batch(&batch).map_err(|_| DiskError::Senseless)?;
+        loop {
+            while let Some(batch) = loader.next_batch()? {
+                replay.apply_batch(&batch).map_err(|_| DiskError::Senseless)?;
+                replay.defer_slots(replay.bytes().saturating_sub(bytes_max), 0);
+            }
+            if !replay.end_pass() {
+                break;
+            }
+            loader.rewind()?;
         }
         loader.segment_bytes = SEGMENT_BYTES as u64;
         let mut writer = loader.into_writer(NodeId(seed.into()), policy, SHARDS as u16)?;

@@ -6,12 +6,20 @@ use std::cell::Cell;
 use piccolo_resp::parse::Limits;
 use piccolo_store::Policy;
 use piccolo_store::keyspace::SizeLimits;
+use piccolo_wal::replay::Replay;
 
 use super::Context;
 use super::members::Members;
 
 /// Between measurements, all shards together grow by at most the limit divided by this.
 const UNMEASURED_GROWTH_DIVISOR: usize = 256;
+
+/// Replay may exceed the limit by the limit divided by this, so that a full node needs one pass.
+const REPLAY_EXCESS_DIVISOR: usize = 8;
+/// A pass of replay may always use the WAL's size divided by this, which bounds their number.
+const REPLAY_PASSES_TARGET: usize = 32;
+/// The memory that a pass may use however small the WAL is.
+const REPLAY_PASS_BYTES_MIN: usize = 16 << 20;
 
 /// The node's memory limit, and the values derived from it.
 #[derive(Clone, Debug, Default)]
@@ -97,6 +105,24 @@ impl Context {
             .remeasure_at_shard_bytes
             .set(limit.saturating_sub(siblings).min(own + self.measure_interval_bytes()));
         all
+    }
+
+    /// Defers slots of this shard while the replays of all shards together exceed the limit.
+    pub(crate) fn limit_replay_memory(&self, replay: &mut Replay) {
+        let (own, limit) = (&self.own_shared_counters().replayed_entry_bytes, self.memory.limit());
+        own.set(replay.bytes() as u64);
+        let bytes_max = limit.saturating_add(limit / REPLAY_EXCESS_DIVISOR);
+        let wal_bytes = self.shared[0].wal_writer.replay_total_bytes.get() as usize;
+        let pass_bytes_min = (wal_bytes / REPLAY_PASSES_TARGET).max(REPLAY_PASS_BYTES_MIN);
+        replay.defer_slots(
+            self.replayed_node_bytes().saturating_sub(bytes_max),
+            pass_bytes_min / usize::from(self.shards),
+        );
+        own.set(replay.bytes() as u64);
+    }
+
+    fn replayed_node_bytes(&self) -> usize {
+        self.shared.iter().map(|shard| shard.replayed_entry_bytes.get() as usize).sum()
     }
 
     /// Bytes by which this shard may grow between two measurements.
