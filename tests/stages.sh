@@ -196,6 +196,15 @@ stage_power_cuts() {
   unshare --mount "$PICCOLO_PYTHON" -m pytest -rPf tests/system/power_cuts
 }
 
+stage memory-limit wide nodes "1 GB of writes and restarts within a cgroup's 256 MiB (root)"
+stage_memory_limit() {
+  need unshare
+  need_root
+  local cases=(--nodes 1 --value-bytes 50000)
+  [ "$full" = no ] || cases=()
+  python3 -m tests.system.load.memory_limit "${cases[@]}"
+}
+
 # released_program COMMIT prints the path of that release's piccolo, which is built once.
 released_program() {
   local tree=$target/released/$1

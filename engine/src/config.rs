@@ -23,6 +23,7 @@ macro_rules! merge {
 
 mod added;
 mod addresses;
+mod container;
 pub mod error;
 pub mod file;
 pub mod flags;
@@ -46,6 +47,7 @@ use piccolo_store::Policy;
 use piccolo_wal::DiskSettings;
 
 pub use added::AddedSettings;
+pub(crate) use container::ContainerLimits;
 pub use error::ConfigError;
 pub use flags::{Pin, ServeFlags, Settings};
 pub use host::{Address, Host};
@@ -125,7 +127,7 @@ pub struct Config {
     /// When writes are acknowledged. Default: once a majority of the replicas has them.
     pub acks: Acks,
     /// Bytes that entries may take in this node; above it, `evict` says what happens. Default 0: no
-    /// limit, since only the operator knows what else runs here. Else at least 1 MiB.
+    /// limit, unless the node derives one from its cgroup. Else at least 1 MiB.
     pub max_memory: u64,
     /// The eviction policy at that limit. Default: evict nothing and refuse writes, since only the
     /// operator knows whether this is a cache.
@@ -220,7 +222,11 @@ impl Config {
         let config = config?;
         config.check_sentinel_port(&added)?;
         let advertised_hosts = addresses::AdvertisedHosts::of(&settings, &config);
-        Ok((config, AddedSettings { advertised_hosts, ..added }))
+        let unset_limits = Some(container::UnsetLimits {
+            max_memory: settings.max_memory.is_none(),
+            value_bytes_max: settings.value_bytes_max.is_none(),
+        });
+        Ok((config, AddedSettings { advertised_hosts, unset_limits, ..added }))
     }
 }
 

@@ -8,6 +8,7 @@
 //!  admin thread: answers from the view that the reactor publishes
 //! ```
 
+mod cgroup;
 mod clock;
 mod cluster_keys;
 mod data_directory;

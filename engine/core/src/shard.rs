@@ -201,6 +201,20 @@ impl Shard {
         self.env.context.users.wait_max = Some(wait);
     }
 
+    /// Declares that the memory limit is a default, which rises to the data that replay finds.
+    pub fn mark_memory_limit_as_derived(&mut self) {
+        self.env.context.memory.is_derived = true;
+    }
+
+    /// Sets the node's budget for clients to `client_bytes`, and lowers its limits on partly
+    /// received and on unanswered commands to `command_bytes` each.
+    pub fn limit_buffers(&mut self, client_bytes: usize, command_bytes: usize) {
+        let shard_bytes = command_bytes / usize::from(self.env.context.shards);
+        self.clients.connections.budget.bytes_max_override = Some(client_bytes);
+        self.clients.backpressure.limit_partial_commands(shard_bytes);
+        self.clients.forwarder.limit_request_bytes(shard_bytes);
+    }
+
     /// Sets the time limit of scripts and their clock. The default is [`ScriptTime::default`].
     pub fn set_script_time(&mut self, time: ScriptTime) {
         self.slots.scripts.timer.time_limit = time;
@@ -260,6 +274,7 @@ impl Shard {
         match control {
             Control::Enter { cluster, create } => {
                 env.context.enter_cluster(cluster);
+                env.context.raise_derived_limit_to_replayed_data();
                 slots.finish_wal_replay(env, create);
                 if create {
                     slots.create_all_slots(env);

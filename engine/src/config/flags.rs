@@ -100,7 +100,7 @@ pub struct Settings {
     /// For caches: persist only the membership in this directory, and no keys
     #[arg(long, help_heading = DATA, env = "PICCOLO_MEMBERS_DIR", value_name = "DIR")]
     pub members_dir: Option<PathBuf>,
-    /// Memory limit for keys and values, such as 512m; 0 for no limit [default: 0]
+    /// Memory limit for keys and values, such as 512m; 0 for no limit [default: from the cgroup]
     #[arg(long, help_heading = DATA, env = "PICCOLO_MAX_MEMORY", value_name = "BYTES")]
     pub max_memory: Option<ByteCount>,
     /// Eviction policy at --max-memory, such as allkeys-lru [default: noeviction]
@@ -135,7 +135,7 @@ pub struct Settings {
     #[arg(long, help_heading = LIMITS, env = "PICCOLO_CLIENTS_MAX", value_name = "N",
           value_parser = whole::<u32>("connections, from 1 to 1000000, such as 10000"))]
     pub clients_max: Option<u32>,
-    /// Maximum size of a value [default: 64m]
+    /// Maximum size of a value [default: 64m, or less in a small cgroup]
     #[arg(long, help_heading = LIMITS, env = "PICCOLO_VALUE_BYTES_MAX", value_name = "BYTES")]
     pub value_bytes_max: Option<ByteCount>,
     /// Milliseconds that a command waits for the leader of its slot [default: 5000]

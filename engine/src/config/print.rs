@@ -12,20 +12,26 @@ use super::{AddedSettings, Config, Start};
 impl Config {
     /// As TOML, one key to a line. The password is not shown, only that there is one.
     pub fn to_toml(&self) -> String {
-        self.to_toml_with_hosts(AdvertisedHosts::default())
+        self.fields_to_toml(&AddedSettings::default())
     }
 
     /// As [`Self::to_toml`], with the settings that are no fields of this struct.
     pub fn to_toml_with_added(&self, added: &AddedSettings) -> String {
-        let hosts = added.advertised_hosts.clone().unwrap_or_default();
-        self.to_toml_with_hosts(hosts) + &added.to_toml()
+        self.fields_to_toml(added) + &added.to_toml()
     }
 
-    fn to_toml_with_hosts(&self, hosts: AdvertisedHosts) -> String {
+    fn fields_to_toml(&self, added: &AddedSettings) -> String {
+        let hosts = added.advertised_hosts.clone().unwrap_or_default();
+        let unset = added.unset_limits.unwrap_or_default();
         let mut text = String::new();
         for (key, value) in self.toml_key_values(hosts) {
+            // As a key, the default would keep the node from deriving the limit.
+            let is_derived = unset.max_memory
+                && (key == "max-memory" || key == "value-bytes-max" && unset.value_bytes_max);
+            let (before, after) =
+                if is_derived { ("# ", ", or from the cgroup") } else { ("", "") };
             // Writing to a String cannot fail.
-            writeln!(text, "{key} = {value}").unwrap_or_default();
+            writeln!(text, "{before}{key} = {value}{after}").unwrap_or_default();
         }
         if self.requirepass.is_some() {
             text.push_str("# requirepass is set, and not shown\n");

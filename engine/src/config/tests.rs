@@ -477,3 +477,24 @@ fn the_guide_has_every_flag() {
         assert!(words.contains(&word), "--{word} is documented but does not exist");
     }
 }
+
+#[test]
+fn limits_are_derived_unless_they_are_given_also_after_printing() {
+    let load =
+        |line: &str| Config::load_with_added(flags(line), AddedSettings::default(), CORES).unwrap();
+    for (line, container_mib, expected_mib) in [
+        ("", 64, Some((8, 2))),
+        ("", 256, Some((101, 8))),
+        ("", 8192, Some((5392, 64))),
+        ("--value-bytes-max 64m", 256, Some((101, 64))),
+        ("--max-memory 0", 256, None),
+        ("--max-memory 1g", 256, None),
+    ] {
+        let given = load(&format!("--create --shards 2 {line}"));
+        let file = TempFile::with_text("derived", &given.0.to_toml_with_added(&given.1));
+        for (config, added) in [given, load(&format!("--config {}", file.0.display()))] {
+            let limits = ContainerLimits::derive(container_mib << 20, &config, &added);
+            assert_eq!(limits.map(|it| (it.data >> 20, it.value >> 20)), expected_mib, "{line}");
+        }
+    }
+}

@@ -13,6 +13,7 @@ use piccolo_schema::ids::NodeId;
 use piccolo_schema::time::UnixMillis;
 use rustix::thread::gettid;
 
+use super::cgroup;
 use super::clock::{self, Clock};
 use super::data_directory::DataDirectory;
 use super::error::ServeError;
@@ -23,7 +24,7 @@ use super::thread_waker::ThreadWaker;
 use super::wal_thread::WalThread;
 use super::worker::Worker;
 use crate::admin::Requests;
-use crate::config::{AddedSettings, Config};
+use crate::config::{AddedSettings, Config, ContainerLimits};
 use crate::tls::NodeTls;
 
 /// The inputs from which all shards of a node are built.
@@ -52,15 +53,21 @@ pub(super) struct Threads {
 }
 
 impl ShardFactory<'_> {
-    fn build_shard(self, index: u16, directory: Option<&DataDirectory>) -> Shard {
+    fn build_shard(
+        self,
+        index: u16,
+        directory: Option<&DataDirectory>,
+        container: Option<ContainerLimits>,
+    ) -> Shard {
         let Self { config, added, started_at, me, cluster_keys, shard_counters, clock, .. } = self;
+        let bulk_bytes_max = container.map_or(config.value_bytes_max, |it| it.value as usize);
         let mut shard = Shard::new(
             ShardConfig {
                 index,
                 me,
                 password: config.requirepass.clone().map(String::into_bytes),
-                limits: Limits { bulk_bytes_max: config.value_bytes_max, ..Limits::default() },
-                memory_max: config.max_memory as usize,
+                limits: Limits { bulk_bytes_max, ..Limits::default() },
+                memory_max: container.map_or(config.max_memory, |it| it.data) as usize,
                 policy: config.evict,
                 acks: config.acks,
                 shared: shard_counters.clone(),
@@ -71,6 +78,10 @@ impl ShardFactory<'_> {
             clients_max: config.clients_max,
             open: config.is_open(),
         });
+        if let Some(ContainerLimits { clients, buffer, .. }) = container {
+            shard.mark_memory_limit_as_derived();
+            shard.limit_buffers(clients as usize, buffer as usize);
+        }
         shard.enable_migrate();
         shard.set_leader_wait(config.leader_wait);
         shard.set_migration_budget(config.moves);
@@ -110,10 +121,23 @@ impl ShardFactory<'_> {
         shard
     }
 
+    /// Derives limits from the cgroup and logs them, or warns of a given limit that cannot fit.
+    fn container_limits(self) -> Option<ContainerLimits> {
+        let container_bytes = cgroup::memory_limit_bytes()?;
+        if self.config.max_memory >= container_bytes {
+            tracing::warn!(
+                "--max-memory is not below the cgroup's limit of {container_bytes} bytes, at which \
+                 the node is killed: lower the flag, or leave it out"
+            );
+        }
+        ContainerLimits::derive(container_bytes, self.config, self.added)
+            .inspect(|limits| tracing::info!("{limits}"))
+    }
+
     /// Starts one thread per shard and the WAL thread, connected to the reactor and to each other.
     pub(super) fn start(
         self,
-        directory: Option<DataDirectory>,
+        mut directory: Option<DataDirectory>,
         reactor: &Arc<ThreadWaker>,
         requests: &Arc<Requests>,
     ) -> Result<Threads, ServeError> {
@@ -129,8 +153,14 @@ impl ShardFactory<'_> {
             .collect::<Result<Vec<_>, _>>()
             .map_err(ServeError::System)?;
         let cores = pin::listed_cores(&config.pin)?;
-        let all =
-            Shards::leak((0..shards).map(|index| self.build_shard(index, directory.as_ref())));
+        let container = self.container_limits();
+        if let Some((DataDirectory { wal_loader, .. }, limits)) = directory.as_mut().zip(container)
+        {
+            wal_loader.segment_bytes = wal_loader.segment_bytes.min(limits.buffer);
+        }
+        let all = Shards::leak(
+            (0..shards).map(|index| self.build_shard(index, directory.as_ref(), container)),
+        );
         let wal = directory.map(|directory| {
             WalThread::start(directory, me, &shard_wakers, shard_counters.clone(), clock)
         });

@@ -45,6 +45,11 @@ impl Backpressure {
         Self { input_limiter: InputLimiter::new(shards), pause: None }
     }
 
+    /// Lowers the limit on long commands that are still being received.
+    pub(crate) fn limit_partial_commands(&mut self, bytes_max: usize) {
+        self.input_limiter.bytes_max = self.input_limiter.bytes_max.min(bytes_max);
+    }
+
     /// Bytes that the next read from a connection may add. Zero after EOF, for a waiting client
     /// with a full inbox, and for a long command that must wait its turn. Unlimited once cut off.
     pub(crate) fn read_limit(

@@ -26,6 +26,8 @@ const REPLAY_PASS_BYTES_MIN: usize = 16 << 20;
 pub(crate) struct MemoryLimit {
     /// The node's limit for entries, in bytes; 0 for no limit.
     pub(crate) node_bytes_max: usize,
+    /// Whether that limit comes from the node's container, and not from an operator.
+    pub(crate) is_derived: bool,
     /// The eviction policy at the limit (`maxmemory-policy`).
     pub(crate) policy: Policy,
     /// The smallest limit of any node in the cluster, since any node may have to take a replica.
@@ -46,6 +48,11 @@ pub(crate) struct MemoryLimit {
 impl MemoryLimit {
     pub(super) fn new(node_bytes_max: usize, policy: Policy) -> Self {
         Self { node_bytes_max, policy, ..Self::default() }
+    }
+
+    /// Sets a limit that an operator has chosen.
+    pub(super) fn set_limit(&mut self, bytes: usize) {
+        (self.node_bytes_max, self.is_derived) = (bytes, false);
     }
 
     /// The node's limit for entries, in bytes; `usize::MAX` without a limit.
@@ -119,6 +126,22 @@ impl Context {
             pass_bytes_min / usize::from(self.shards),
         );
         own.set(replay.bytes() as u64);
+    }
+
+    /// Call after the replay of all shards: a limit that no operator chose evicts no stored keys.
+    pub(crate) fn raise_derived_limit_to_replayed_data(&mut self) {
+        let (found, limit) = (self.replayed_node_bytes(), self.memory.limit());
+        if !self.memory.is_derived || found <= limit {
+            return;
+        }
+        self.memory.node_bytes_max = found;
+        self.update_memory_limit();
+        if self.index == 0 {
+            self.warn(format!(
+                "raised the derived memory limit from {limit} to the {found} bytes of stored data: \
+                 give the container more memory, or set --max-memory"
+            ));
+        }
     }
 
     fn replayed_node_bytes(&self) -> usize {

@@ -81,6 +81,11 @@ impl Forwarder {
         self.requests.len()
     }
 
+    /// Lowers the shard's limit on unanswered requests.
+    pub(crate) fn limit_request_bytes(&mut self, bytes_max: usize) {
+        self.requests.bytes_max.0 = self.requests.bytes_max.0.min(bytes_max);
+    }
+
     /// Whether the unanswered requests exceed the shard's limit (backpressure).
     #[inline]
     pub(crate) fn is_full(&self) -> bool {

@@ -30,7 +30,6 @@ pub(crate) struct ClientMemoryBudget {
     shard_counters: Arc<[SharedCounters]>,
     shard_index: u16,
     /// Overrides [`Self::bytes_max`].
-    #[cfg(test)]
     pub(crate) bytes_max_override: Option<usize>,
     /// A client's memory grew while the budget was exhausted.
     pub(crate) is_overdrawn: bool,
@@ -44,7 +43,6 @@ impl ClientMemoryBudget {
         Self {
             shard_counters,
             shard_index,
-            #[cfg(test)]
             bytes_max_override: None,
             is_overdrawn: false,
             release: MemoryRelease::default(),
@@ -53,7 +51,6 @@ impl ClientMemoryBudget {
 
     /// The budget for the clients of all shards, derived from the memory limit for entries.
     pub(crate) fn bytes_max(&self) -> usize {
-        #[cfg(test)]
         if let Some(given) = self.bytes_max_override {
             return given;
         }

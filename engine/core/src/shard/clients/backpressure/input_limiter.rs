@@ -32,7 +32,7 @@ const UPLOAD_PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 #[derive(Debug)]
 pub(crate) struct InputLimiter {
     /// The total of `partial_command_bytes` from which only one connection is read.
-    bytes_max: usize,
+    pub(super) bytes_max: usize,
     /// Total bytes received so far of all incomplete long commands.
     partial_command_bytes: usize,
     uploads: BTreeMap<ConnectionId, LongCommandUpload>,

@@ -122,6 +122,7 @@ pub(super) struct Requests {
     table: PendingTable<PendingRequest>,
     /// Total bytes of the stored bodies.
     bytes: usize,
+    pub(super) bytes_max: RequestBytesMax,
     /// The sequence number of the latest request.
     last_seq: u64,
     /// Requests that cannot be sent now. Every later request on the same slot is parked behind
@@ -133,6 +134,16 @@ pub(super) struct Requests {
     pub(super) redirect_rounds: RedirectRounds,
     /// An arena into which short request bodies are copied, to save an allocation for each.
     pub(super) short_body_arena: Arena,
+}
+
+/// The limit on the stored bodies of a shard.
+#[derive(Debug)]
+pub(super) struct RequestBytesMax(pub(super) usize);
+
+impl Default for RequestBytesMax {
+    fn default() -> Self {
+        Self(REQUESTS_BYTES_MAX)
+    }
 }
 
 /// The parked requests of one slot.
@@ -339,7 +350,7 @@ impl Requests {
     /// Whether the requests of all connections together exceed the shard's limit.
     #[inline]
     pub(super) fn is_full(&self) -> bool {
-        self.bytes > REQUESTS_BYTES_MAX
+        self.bytes > self.bytes_max.0
     }
 
     /// The requests in flight to a peer.

@@ -1,0 +1,61 @@
+//! Divides the memory of a node's container between its data and its buffers.
+
+use std::fmt;
+
+use piccolo_program::byte_count::ByteCount;
+
+use super::{AddedSettings, Config};
+
+const MIB: u64 = 1 << 20;
+/// Memory that does not shrink with the data: code, the state of 16384 replicas, and free pages.
+const PROCESS_BYTES: u64 = 96 * MIB;
+/// The same for each shard: its stack, its links, and a partly used page of each size class.
+const SHARD_BYTES: u64 = 4 * MIB;
+
+/// The settings that were not given, and whose defaults depend on the container.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct UnsetLimits {
+    pub(super) max_memory: bool,
+    pub(super) value_bytes_max: bool,
+}
+
+/// The limits of a node without `--max-memory` in a container, in bytes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct ContainerLimits {
+    container: u64,
+    /// For keys and values, in place of `--max-memory`.
+    pub(crate) data: u64,
+    /// For one value. A write is in several buffers at once.
+    pub(crate) value: u64,
+    /// For unread replies and queued commands.
+    pub(crate) clients: u64,
+    /// For each of: partly received commands, unanswered commands, and the unsynced WAL.
+    pub(crate) buffer: u64,
+}
+
+impl ContainerLimits {
+    /// The limits in a container of this many bytes; `None` if `--max-memory` is given.
+    pub(crate) fn derive(container: u64, config: &Config, added: &AddedSettings) -> Option<Self> {
+        let unset = added.unset_limits.filter(|it| it.max_memory && config.max_memory == 0)?;
+        let whole_mib = |bytes: u64| (bytes / MIB).max(1) * MIB;
+        let overhead = PROCESS_BYTES + SHARD_BYTES * u64::from(config.shards.get());
+        // The last third is for fragmentation and the buffers.
+        let data = whole_mib((container.saturating_sub(overhead) / 3 * 2).max(container / 8));
+        let (buffer, value) = (whole_mib(container / 32), config.value_bytes_max as u64);
+        let value = if unset.value_bytes_max { value.min(buffer) } else { value };
+        Some(Self { container, data, value, clients: whole_mib(container / 8), buffer })
+    }
+}
+
+impl fmt::Display for ContainerLimits {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let [container, data, value, clients, buffer] =
+            [self.container, self.data, self.value, self.clients, self.buffer].map(ByteCount);
+        write!(
+            f,
+            "the cgroup allows {container} of memory: using --max-memory {data}, --value-bytes-max \
+             {value}, {clients} for clients, and at most {buffer} per buffer of commands or of the \
+             WAL; --max-memory 0 turns this off"
+        )
+    }
+}

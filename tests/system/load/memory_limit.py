@@ -1,0 +1,139 @@
+"""Nodes whose cgroup files say 256 MiB get 1 GB of writes, and are killed and restarted.
+
+Their peak resident memory must stay below that limit. Each node sees the files in a mount namespace
+of its own, so this needs root, but no real cgroup is created or changed.
+
+  python3 -m tests.system.load.memory_limit [--nodes 1 3] [--value-bytes 100 50000 8000000]
+"""
+
+import argparse
+import contextlib
+import itertools
+import tempfile
+from collections.abc import Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+from tests.harness.checks import Checks
+from tests.harness.nodes import Node, cluster, settle
+from tests.harness.project import PICCOLO
+from tests.harness.resp import encode
+
+LIMIT_MIB = 256
+CLIENTS = 4
+PIPELINE_BYTES = 4 << 20
+PIPELINE_COMMANDS_MAX = 1000
+FLAGS = ["--shards=2", "--pin=off", "--move-steps-per-second=0", "--move-slots-max=1024"]
+BIND = 'for f in cgroup mountinfo; do mount --bind "$0/$f" /proc/$$/$f || exit; done; exec "$@"'
+# By cgroup version: the process' controllers, the file system, the limit's file, and "no limit".
+CGROUPS = {
+    1: ("4:memory", "cgroup cgroup rw,memory", "memory.limit_in_bytes", "9223372036854771712"),
+    2: ("0:", "cgroup2 cgroup2 rw", "memory.max", "max"),
+}
+
+
+@contextlib.contextmanager
+def container(version: int) -> Iterator[list[str]]:
+    """A command prefix under which the parent of a process' cgroup seems to have the limit."""
+    controllers, file_system, file, unlimited = CGROUPS[version]
+    with tempfile.TemporaryDirectory() as folder:
+        Path(folder, "pod/node").mkdir(parents=True)
+        Path(folder, "pod/node", file).write_text(f"{unlimited}\n")
+        Path(folder, "pod", file).write_text(f"{LIMIT_MIB << 20}\n")
+        Path(folder, "cgroup").write_text(f"{controllers}:/pod/node\n")
+        Path(folder, "mountinfo").write_text(f"2 1 0:2 / {folder} rw - {file_system}\n")
+        yield ["unshare", "--mount", "sh", "-c", BIND, folder]
+
+
+def write(nodes: Sequence[Node], total_bytes: int, value_bytes: int) -> set[bytes]:
+    """Writes distinct keys from several clients. Returns the first words of the replies."""
+    depth = max(1, min(PIPELINE_COMMANDS_MAX, PIPELINE_BYTES // value_bytes))
+    template = b"".join(encode("SET", f"########:{at}", bytes(value_bytes)) for at in range(depth))
+
+    def run_client(number: int) -> set[bytes]:
+        replies: set[bytes] = set()
+        with contextlib.closing(nodes[number % len(nodes)].connect()) as client:
+            for pipeline in range(number, total_bytes // len(template) + 1, CLIENTS):
+                client.socket.sendall(template.replace(b"########", b"%08d" % pipeline))
+                replies.update(itertools.islice(client.file, depth))
+        return {reply.split()[0] for reply in replies}
+
+    with ThreadPoolExecutor(CLIENTS) as pool:
+        return set().union(*pool.map(run_client, range(CLIENTS)))
+
+
+def check_peak(nodes: Sequence[Node], when: str, checks: Checks) -> None:
+    statuses = (Path(f"/proc/{node.process.pid}/status").read_text() for node in nodes)
+    peak_kib = max(int(status.split("VmHWM:")[1].split()[0]) for status in statuses)
+    checks.at_most(f"peak resident MiB {when}", peak_kib >> 10, LIMIT_MIB - 1)
+
+
+def restart(nodes: Sequence[Node], is_crash: bool, checks: Checks) -> None:
+    for node in nodes:
+        (node.process.kill if is_crash else node.process.terminate)()
+    for node in nodes:
+        node.process.wait()
+    for node in nodes:
+        node.start(None if node is nodes[0] else nodes[0])
+    settle(nodes)
+    check_peak(nodes, "after SIGKILL" if is_crash else "after SIGTERM", checks)
+
+
+def check_full_nodes(args: argparse.Namespace, checks: Checks) -> None:
+    for count, value_bytes, policy in itertools.product(args.nodes, args.value_bytes, args.evict):
+        print(f"nodes: {count}; values of {value_bytes} bytes; {policy}")
+        evicts = policy != "noeviction"
+        flags = [*FLAGS, f"--evict={policy}"] if evicts else FLAGS
+        with container(2) as inside, cluster(args.piccolo, count, flags, inside, True) as nodes:
+            replies = write(nodes, args.megabytes * 10**6, value_bytes)
+            expected = {b"+OK"} if evicts else {b"+OK", b"-OOM"}
+            checks.holds(f"replies: {replies}", replies == expected)
+            check_peak(nodes, "under writes", checks)
+            nodes[0].connect().call("SAVE")
+            keys = nodes[0].connect().call("DBSIZE")
+            for is_crash in (True, False):
+                restart(nodes, is_crash, checks)
+            if not evicts:
+                checks.holds("all keys are back", nodes[0].connect().call("DBSIZE") == keys)
+            if count > 1:
+                nodes[-1].kill()
+                write(nodes[:-1], args.megabytes * 10**6, value_bytes)
+                check_peak(nodes[:-1], "under writes with a node down", checks)
+                nodes[-1].start(nodes[0])
+                settle(nodes)
+                check_peak(nodes, "after its return", checks)
+
+
+def check_stored_data(args: argparse.Namespace, checks: Checks) -> None:
+    print("a WAL that has held 290 MB, and ends with more than the derived limit")
+    flags = [*FLAGS, "--evict=allkeys-lru"]
+    with container(1) as inside, cluster(args.piccolo, 1, flags, inside, True) as [node]:
+        client = node.connect()
+        client.call("CONFIG", "SET", "maxmemory", 0)
+        client.call_all([("SET", key, bytes(100_000)) for key in range(2900)])
+        client.call("DEL", *range(1500, 2900))
+        client.call("SAVE")
+        restart([node], True, checks)
+        metrics = node.metrics()
+        limit, used = metrics["piccolo_memory_limit_bytes"], metrics["piccolo_memory_used_bytes"]
+        checks.holds(f"the limit {limit} is the size of the data", used <= limit < 160e6)
+        checks.holds("no key is evicted", node.connect().call("DBSIZE") == b"1500")
+        checks.holds("the limits are logged", "the cgroup allows 256m" in node.log.read_text())
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__.split("\n")[0])
+    parser.add_argument("--piccolo", default=PICCOLO)
+    parser.add_argument("--nodes", type=int, nargs="*", default=[1, 3])
+    parser.add_argument("--value-bytes", type=int, nargs="+", default=[100, 50_000, 8_000_000])
+    parser.add_argument("--evict", nargs="+", default=["noeviction", "allkeys-lru"])
+    parser.add_argument("--megabytes", type=int, default=1000)
+    args, checks = parser.parse_args(), Checks()
+    check_full_nodes(args, checks)
+    if 1 in args.nodes:
+        check_stored_data(args, checks)
+    checks.end()
+
+
+if __name__ == "__main__":
+    main()
