@@ -144,6 +144,19 @@ pub fn serve_with_added(config: &Config, added: &AddedSettings) -> Result<(), Se
     result
 }
 
+/// Loads the files of the cluster key, the admin token, TLS and the users as a node would. Opens
+/// no port and no data directory.
+///
+/// # Errors
+///
+/// A file would keep the node from starting.
+pub fn check_files(config: &Config, added: &AddedSettings) -> Result<(), ServeError> {
+    ClusterKeys::load(config.cluster_key.clone())?;
+    admin_access(config)?;
+    load_tls(added)?;
+    user_files::load_acl_file(SharedCounters::default().users(), added.acl_file.as_deref())
+}
+
 /// The locator that the directory records. Fails if the settings ask for another.
 fn stored_locator(
     directory: Option<&DataDirectory>,

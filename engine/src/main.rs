@@ -139,6 +139,10 @@ fn serve(flags: ServeFlags, added: AddedSettings, out: &mut Stdout) -> ExitCode 
         Ok(loaded) => loaded,
         Err(error) => return fail(PROGRAM, &error.to_string(), error.exit_code()),
     };
+    // Before the logger starts, since loading logs lines that describe a running node.
+    if print_config && let Err(error) = piccolo_engine::io::check_files(&config, &added) {
+        return fail(PROGRAM, &error.to_string(), error.exit_code());
+    }
     let _flush = logger::start_nonblocking(config.log_level, added.log_format.unwrap_or_default());
     variables::warn_of_misspelt::<ServeFlags>("PICCOLO_");
     if print_config {

@@ -155,3 +155,13 @@ fn an_unreachable_admin_port_exits_with_code_1() {
         assert!(text.contains("connection refused (is it running? use --admin ADDR)"), "{text}");
     }
 }
+
+#[test]
+fn printing_the_settings_refuses_missing_and_malformed_files() {
+    for flag in ["--aclfile", "--tls-cert", "--cluster-key", "--admin-token"] {
+        for file in ["/nonexistent", "Cargo.toml"] {
+            let text = usage_error(&format!("serve --create --print-config {flag} {file}"), &[]);
+            assert!(text.contains(file), "{text}");
+        }
+    }
+}

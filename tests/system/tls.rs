@@ -244,14 +244,15 @@ fn unusable_settings_stop_the_node_with_one_line() {
 
 #[test]
 fn the_printed_configuration_reads_back() {
+    let certificates = Certificates::new();
     let print = || {
         let mut command = Command::new(piccolo());
-        command.args(["serve", "--create", "--print-config"]);
+        command.args(["serve", "--create", "--print-config"]).current_dir(&certificates.folder);
         command
     };
-    let flags = "--tls-cert=c --tls-ca=a --tls-mode=prefer --tls-auth-clients=yes \
+    let flags = "--tls-cert=node.crt --tls-ca=ca.crt --tls-mode=prefer --tls-auth-clients=yes \
                  --tls-auth-clients-user=cn --tls-peer-name=*.a,::1";
-    let printed = run_ok(print().args(flags.split(' ')).env("PICCOLO_TLS_KEY", "k"));
+    let printed = run_ok(print().args(flags.split(' ')).env("PICCOLO_TLS_KEY", "node.key"));
     assert_eq!(printed.matches("\ntls-").count(), 7, "{printed}");
     let file = folder("tls-config").join("piccolo.toml");
     std::fs::write(&file, &printed).unwrap();

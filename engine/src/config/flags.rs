@@ -36,7 +36,7 @@ pub struct ServeFlags {
     /// Read more settings from this TOML file; environment variables and flags override it
     #[arg(long, env = "PICCOLO_CONFIG", value_name = "FILE")]
     pub config: Option<PathBuf>,
-    /// Print the effective settings as TOML, and exit
+    /// Check the settings and the files that they name, print them as TOML, and exit
     #[arg(long)]
     pub print_config: bool,
 }

@@ -74,12 +74,7 @@ pub(super) fn start(
             read(&directory.join(VOTE_FILE_NAME)).ok().and_then(|it| Vote::decode(&it)),
         );
     }
-    if let Some(path) = acl_file {
-        let load = |text: Vec<u8>| users.load_at_startup(&text).map_err(io::Error::other);
-        let failed =
-            |error| ServeError::TokenFile(format!("--aclfile {}: {error}", path.display()));
-        read(path).and_then(load).map_err(failed)?;
-    }
+    load_acl_file(users, acl_file)?;
     if directory.or(acl_file).is_none() {
         return Ok(None);
     }
@@ -96,6 +91,14 @@ pub(super) fn start(
     let (acl_file, handle) = (acl_file.map(|it| it.display().to_string()), thread.thread().clone());
     users.set_files(UserFiles { acl_file, wake: Box::new(move || handle.unpark()) });
     Ok(Some(UserFileThread { thread: Some(thread), must_stop }))
+}
+
+/// Gives `users` the contents of `--aclfile`, if that is set.
+pub(super) fn load_acl_file(users: &SharedUsers, path: Option<&Path>) -> Result<(), ServeError> {
+    let Some(path) = path else { return Ok(()) };
+    let load = |text: Vec<u8>| users.load_at_startup(&text).map_err(io::Error::other);
+    let failed = |error| ServeError::TokenFile(format!("--aclfile {}: {error}", path.display()));
+    read(path).and_then(load).map_err(failed)
 }
 
 impl Drop for UserFileThread {
