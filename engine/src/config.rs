@@ -28,6 +28,7 @@ pub mod error;
 pub mod file;
 pub mod flags;
 mod host;
+mod password;
 mod print;
 mod resolve;
 mod start;
@@ -213,10 +214,15 @@ impl Config {
         cores: usize,
     ) -> Result<(Self, AddedSettings), ConfigError> {
         let from_file = flags.config.as_deref().map(file::read_with_added).transpose()?;
-        let (lower, lower_added) = from_file.unwrap_or_default();
-        let settings = flags.settings.over(lower);
+        let (mut lower, mut lower_added) = from_file.unwrap_or_default();
+        // Either way to give the password overrides both in the file.
+        if flags.settings.requirepass.is_some() || added.password_file.is_some() {
+            (lower.requirepass, lower_added.password_file) = (None, None);
+        }
+        let mut settings = flags.settings.over(lower);
         let added = added.over(lower_added);
         added.tls.validate()?;
+        settings.requirepass = password::resolve(&settings, &added)?;
         let attempt = || Self::from_settings(settings.clone(), &added, cores);
         let config = if flags.print_config { attempt() } else { resolve::retry_transient(attempt) };
         let config = config?;

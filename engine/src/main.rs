@@ -145,6 +145,14 @@ fn serve(flags: ServeFlags, added: AddedSettings, out: &mut Stdout) -> ExitCode 
     }
     let _flush = logger::start_nonblocking(config.log_level, added.log_format.unwrap_or_default());
     variables::warn_of_misspelt::<ServeFlags>("PICCOLO_");
+    // It is not trimmed: clients that read the same secret send the whitespace too.
+    if config.requirepass.as_ref().is_some_and(|it| it.trim_start_matches('\u{feff}').trim() != it)
+    {
+        tracing::warn!(
+            "--requirepass begins or ends with a newline or another invisible character, which \
+             clients must send too: remove it, or use --requirepass-file, which ignores it"
+        );
+    }
     if print_config {
         let toml = config.to_toml_with_added(&added);
         return to_exit_code(write!(out, "{toml}").map_err(CliError::Output));

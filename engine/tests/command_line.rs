@@ -165,3 +165,13 @@ fn printing_the_settings_refuses_missing_and_malformed_files() {
         }
     }
 }
+
+#[test]
+fn a_password_with_a_newline_gets_a_warning() {
+    for (password, warns) in [("hush\n", true), ("hush", false)] {
+        let output = piccolo("serve --create --print-config", &[("PICCOLO_REQUIREPASS", password)]);
+        let log = String::from_utf8(output.stderr).unwrap();
+        assert!(output.status.success() && !log.contains("hush"), "{log}");
+        assert_eq!(log.contains("--requirepass-file"), warns, "{log}");
+    }
+}

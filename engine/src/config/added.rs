@@ -68,6 +68,10 @@ pub struct AddedSettings {
     #[arg(id = "single-slot-databases", long, help_heading = LOCATION, value_name = "NUMBERS",
           env = env_unless_empty("PICCOLO_SINGLE_SLOT_DATABASES"))]
     pub single_slot_databases: Option<SingleSlotDatabases>,
+    /// File with the password, in place of --requirepass
+    #[arg(id = "requirepass-file", long, help_heading = ACCESS, value_name = "FILE",
+          env = env_unless_empty("PICCOLO_REQUIREPASS_FILE"))]
+    pub password_file: Option<PathBuf>,
     /// Users for the whole cluster, in the format of Redis' ACL file
     #[arg(id = "aclfile", long, help_heading = ACCESS, value_name = "FILE",
           env = env_unless_empty("PICCOLO_ACLFILE"))]
@@ -105,7 +109,7 @@ impl AddedSettings {
     /// Merges two layers of settings: `self` wins, and `lower` fills in what is unset.
     pub(super) fn over(self, lower: Self) -> Self {
         merge! { self over lower:
-            advertised_hosts, sentinel_port, unset_limits,
+            advertised_hosts, sentinel_port, unset_limits, password_file,
             log_format, sentinel_names, event_classes, atomicity, acl_file, scrub_bytes_per_second,
             pipeline_order, key_groups, single_slot_databases;
             group tls
@@ -119,7 +123,7 @@ impl AddedSettings {
         let names = self.sentinel_names.clone().map(Value::from);
         let sentinel_port = self.sentinel_port.map(|port| i64::from(port.get()).into());
         let events = self.event_classes.map(|classes| classes.to_string().into());
-        let acl_file = self.acl_file.as_ref().map(|path| path.display().to_string().into());
+        let file = |path: &PathBuf| Value::from(path.display().to_string());
         let word = |atomicity: Atomicity| Value::from(atomicity.to_string());
         let order = |order: PipelineOrder| Value::from(order.to_string());
         let bytes = |bytes| Value::from(ByteCount(bytes).to_string());
@@ -136,7 +140,8 @@ impl AddedSettings {
                 self.pipeline_order.map(order),
                 order(PipelineOrder::default()),
             )
-            + &line("aclfile", acl_file, "".into())
+            + &line("requirepass-file", self.password_file.as_ref().map(file), "".into())
+            + &line("aclfile", self.acl_file.as_ref().map(file), "".into())
             + &line(
                 "key-groups",
                 self.key_groups.as_ref().map(groups),

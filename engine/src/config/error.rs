@@ -251,6 +251,17 @@ pub enum ConfigError {
     /// A path that starts with `~`, which only a shell expands.
     #[error("--{0}: only a shell expands ~: write the full path")]
     Tilde(&'static str),
+    /// `--requirepass` with `--requirepass-file`.
+    #[error("--requirepass and --requirepass-file (or their variables) are both set: remove one")]
+    TwoPasswords,
+    /// The file of `--requirepass-file` is unreadable or holds no password.
+    #[error("--requirepass-file {}: {why}", .file.display())]
+    PasswordFile {
+        /// As given.
+        file: PathBuf,
+        /// What is wrong, and what to do.
+        why: String,
+    },
 }
 
 impl ConfigError {

@@ -498,3 +498,20 @@ fn limits_are_derived_unless_they_are_given_also_after_printing() {
         }
     }
 }
+
+#[test]
+fn a_password_file_takes_the_place_of_the_password() {
+    let password = |line: String| {
+        let line = format!("--create --host 10.0.0.1 {line}");
+        let added = AddedSettings::from_parsed_args(&matches(&line));
+        Config::load_with_added(flags(&line), added, CORES).map(|it| it.0.requirepass.unwrap())
+    };
+    let secret = TempFile::with_text("secret", "hush\r\n");
+    let secret = secret.0.display();
+    let file = TempFile::with_text("names-secret", &format!("requirepass-file = '{secret}'"));
+    let file = file.0.display();
+    assert_eq!(password(format!("--config {file}")), Ok("hush".into()));
+    assert_eq!(password(format!("--config {file} --requirepass x")), Ok("x".into()));
+    let both = password(format!("--requirepass-file {secret} --requirepass x"));
+    assert_eq!(both, Err(ConfigError::TwoPasswords));
+}
