@@ -11,6 +11,7 @@ pub mod cluster_backup;
 pub mod config;
 pub mod dev;
 pub mod export;
+mod node_config;
 
 use std::ffi::OsStr;
 
@@ -29,11 +30,13 @@ use piccolo_program::manual::Manual;
 use crate::config::ServeFlags;
 
 pub use crate::deprecated::cli::*;
+pub use node_config::parse_arguments;
 
 /// A distributed key:value store, compatible with Redis clients
 #[derive(Parser, Debug)]
 #[command(name = "piccolo", version)]
 #[command(subcommands = [cluster_backup::restore_command(), export::command(), config::command()])]
+#[command(mut_subcommands = node_config::add_flag)]
 pub struct Cli {
     /// The subcommand.
     #[command(subcommand)]

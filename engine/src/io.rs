@@ -8,6 +8,7 @@
 //!  admin thread: answers from the view that the reactor publishes
 //! ```
 
+mod admin_token;
 mod cgroup;
 mod clock;
 mod cluster_keys;
@@ -48,6 +49,7 @@ use crate::admin::{self, Metrics, Requests, Status, View};
 use crate::config::{AddedSettings, Config, Start};
 use crate::exposure::Exposure;
 use crate::tls::NodeTls;
+use admin_token::AdminToken;
 use clock::Clock;
 use cluster_keys::ClusterKeys;
 use data_directory::DataDirectory;
@@ -92,8 +94,7 @@ pub fn serve_with_added(config: &Config, added: &AddedSettings) -> Result<(), Se
     let _user_files = user_files::start(users, path, added.acl_file.as_deref())?;
     let poll = mio::Poll::new().map_err(ServeError::System)?;
     let reactor_waker = ThreadWaker::new(poll.registry()).map_err(ServeError::System)?;
-    let waker = reactor_waker.clone();
-    let admin_requests = Arc::new(Requests::new(move || waker.wake()));
+    let admin_requests = requests_waking(reactor_waker.clone());
     let admin_status_view = Arc::new(View::new(starting_status(config, me)));
     let connections_max = fd_budget.admin_connections_max();
     let admin = admin::start_with_tls(
@@ -130,6 +131,7 @@ pub fn serve_with_added(config: &Config, added: &AddedSettings) -> Result<(), Se
         tls,
         exposure,
         keys: cluster_keys,
+        admin_token: AdminToken::new(config, &admin),
         admin_requests,
         admin_status_view,
         shards: queues,
@@ -199,6 +201,11 @@ fn abort_on_panic() {
         previous(panic);
         std::process::abort();
     }));
+}
+
+/// The queue of operators' requests, which wakes the reactor.
+fn requests_waking(reactor: Arc<ThreadWaker>) -> Arc<Requests> {
+    Arc::new(Requests::new(move || reactor.wake()))
 }
 
 /// The status until the reactor's first tick.

@@ -24,7 +24,7 @@ static ALLOCATOR: Allocator = Allocator;
 fn main() -> ExitCode {
     allocator::extend_purge_delay();
     let mut out = std::io::stdout();
-    let matches = Cli::command().try_get_matches();
+    let matches = cli::parse_arguments(std::env::args_os().collect());
     match matches.as_ref().ok().and_then(|it| cli::cluster_backup::run(it, &mut out)) {
         Some(Ok(())) => return ExitCode::SUCCESS,
         Some(Err(error)) => return fail(PROGRAM, &error.to_string(), error.exit_code()),

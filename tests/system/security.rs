@@ -167,3 +167,36 @@ fn the_admin_port_audits_changes_and_accounts_for_every_wrong_token() {
         (total == GUESSES).then_some(()).ok_or(total.to_string())
     });
 }
+
+#[test]
+fn commands_reach_a_secured_node_by_its_file_also_after_its_token_is_reloaded() {
+    let certificates = Certificates::new();
+    let folder = &certificates.folder;
+    let token = folder.join("admin.token");
+    let mut node = Node::new("a", folder).flags(["--create", "--tls-auth-clients=yes"]);
+    node.add_flags(["--admin-open-probes", "--admin-token", token.to_str().unwrap()]);
+    for name in ["admin.token", "old.token"] {
+        fs::write(folder.join(name), "the-first-admin-token\n").unwrap();
+    }
+    certificates.secure(&mut node);
+    fs::write(folder.join("a.toml"), run(node.command().arg("--print-config")).1).unwrap();
+    node.start();
+    node.wait_ready();
+    let check = |line: &str, is_served: bool| {
+        let (status, output) =
+            run(Command::new(piccolo()).args(line.split(' ')).current_dir(folder));
+        assert_eq!(status.success(), is_served, "{line}: {output}");
+        assert_eq!(output.contains("wrong token"), !is_served, "{line}: {output}");
+    };
+    for command in ["status", "members", "ring", "locate k", "moves"] {
+        check(&format!("{command} --config a.toml"), true);
+    }
+    let with_old_token = "members --config=a.toml --admin-token old.token";
+    fs::write(&token, "short").unwrap();
+    node.reload_key_file("the admin token is unchanged");
+    check(with_old_token, true);
+    fs::write(&token, "the-second-admin-token\n").unwrap();
+    node.reload_key_file("reloaded the admin token");
+    check(with_old_token, false);
+    check("members --config a.toml", true);
+}

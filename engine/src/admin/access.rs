@@ -78,7 +78,7 @@ fn refuse_without_valid_token<B>(request: &Request<B>, token: &Token) -> Option<
         Some(Ok(given)) if bearer::header_carries_token(given.as_bytes(), token.secret()) => {
             return None;
         }
-        Some(_) => "wrong token: send the token that the node read from --admin-token at startup",
+        Some(_) => "wrong token: send the token that the node last read from --admin-token",
         None => "a token is needed: give --admin-token FILE, or `Authorization: Bearer TOKEN`",
     };
     let mut reply = problem(StatusCode::UNAUTHORIZED, detail);

@@ -58,6 +58,8 @@ pub struct AdminHandle {
     /// Dropping it tells the admin thread to stop. Nothing is ever sent.
     stop: watch::Sender<()>,
     thread: JoinHandle<()>,
+    /// Changes the access policy for all later requests.
+    pub(crate) access: watch::Sender<Access>,
 }
 
 impl AdminHandle {
@@ -116,18 +118,19 @@ pub(crate) fn start_with_tls(
         tokio::net::TcpListener::from_std(listener)?
     };
     let (stop, stopped) = watch::channel(());
+    let (access_sender, access) = watch::channel(access);
     let (metrics, tls) = (Arc::new(metrics), AdminTls::new(tls));
     let context = AdminServerState { access, tls, view, requests, metrics, limits, stopped };
     let thread = std::thread::Builder::new()
         .name("admin".into())
         .spawn(move || runtime.block_on(context.accept_until_stopped(listener)))?;
-    Ok(AdminHandle { stop, thread })
+    Ok(AdminHandle { stop, thread, access: access_sender })
 }
 
 /// What every connection shares.
 #[derive(Clone)]
 struct AdminServerState {
-    access: Access,
+    access: watch::Receiver<Access>,
     tls: AdminTls,
     /// The node's latest status, as the reactor publishes it.
     view: Arc<View>,
@@ -190,7 +193,7 @@ impl AdminServerState {
         if !matches!(request.uri().path(), "/livez" | "/servez") {
             self.view.refresh(&self.requests).await;
         }
-        let refusal = self.access.refusal(request, from.ip(), &self.view.status().members);
+        let refusal = self.access.borrow().refusal(request, from.ip(), &self.view.status().members);
         refusal
             .unwrap_or_else(|| routes::answer(request, &self.view, &self.requests, &self.metrics))
     }
@@ -205,10 +208,11 @@ impl AdminServerState {
             if matches!(protection, Protection::Tls { .. }) {
                 request.extensions_mut().insert(OverTls);
             }
-            if self.access.token.is_some() {
+            let access = self.access.borrow().clone();
+            if access.token.is_some() {
                 request.extensions_mut().insert(TokenRequired);
             }
-            let refusal = protection.refusal(request.uri().path(), self.access.open_probes);
+            let refusal = protection.refusal(request.uri().path(), access.open_probes);
             let (server, request_state) = (&self, &request_state);
             async move {
                 let reply = match refusal {
@@ -217,7 +221,7 @@ impl AdminServerState {
                 };
                 // Not earlier: a flush during the wait would count as the end of the reply.
                 request_state.on_head_complete();
-                audit::record_request(&request, from, &server.access, reply.status());
+                audit::record_request(&request, from, &access, reply.status());
                 Ok::<_, std::convert::Infallible>(reply)
             }
         });

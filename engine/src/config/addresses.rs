@@ -10,7 +10,7 @@ use super::{AddedSettings, Config};
 
 const CLIENT_PORT: u16 = 7379;
 const PEER_PORT: u16 = 7380;
-const ADMIN_PORT: u16 = 7381;
+pub(crate) const ADMIN_PORT: u16 = 7381;
 const LOOPBACK: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 
 /// All addresses of a node, resolved and with defaults filled in.

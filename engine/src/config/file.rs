@@ -23,7 +23,7 @@ pub fn read(file: &Path) -> Result<Settings, ConfigError> {
 }
 
 /// As [`read`], and also returns the file's [`AddedSettings`].
-pub(super) fn read_with_added(file: &Path) -> Result<FileSettings, ConfigError> {
+pub(crate) fn read_with_added(file: &Path) -> Result<FileSettings, ConfigError> {
     let text = String::from_utf8(config_file::read(file)?).map_err(|_| FileError::Unreadable {
         file: file.to_owned(),
         reason: "it has to be saved as UTF-8".into(),

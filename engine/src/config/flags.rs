@@ -82,7 +82,8 @@ pub struct Settings {
     /// File with the shared key that authenticates nodes to each other; reloaded on SIGHUP
     #[arg(long, help_heading = ACCESS, env = "PICCOLO_CLUSTER_KEY", value_name = "FILE")]
     pub cluster_key: Option<PathBuf>,
-    /// File with the token that the admin port requires; allows a non-loopback --admin
+    /// File with the token that the admin port requires; allows a non-loopback --admin; reloaded on
+    /// SIGHUP
     #[arg(long, help_heading = ACCESS, env = "PICCOLO_ADMIN_TOKEN", value_name = "FILE")]
     pub admin_token: Option<PathBuf>,
     /// Serve /livez, /readyz, /servez and /metrics to any machine without a token

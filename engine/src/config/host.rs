@@ -25,7 +25,7 @@ pub enum Address {
 }
 
 impl Host {
-    pub(super) fn with_port(&self, port: u16) -> Address {
+    pub(crate) fn with_port(&self, port: u16) -> Address {
         match self {
             Self::Ip(ip) => Address::Known(SocketAddr::new(*ip, port)),
             Self::Name(name) => Address::Named(name.clone(), port),
@@ -36,7 +36,7 @@ impl Host {
 impl Address {
     /// Whether other machines may reach it. Any name but `localhost` counts, since its address can
     /// change between two starts.
-    pub(super) fn is_non_loopback(&self) -> bool {
+    pub(crate) fn is_non_loopback(&self) -> bool {
         match self {
             Self::Known(address) => !address.ip().is_loopback(),
             Self::Named(name, _) => !name.eq_ignore_ascii_case("localhost"),

@@ -18,6 +18,7 @@ use piccolo_core::node::{Node, NodeAction, Observed, Persistence, Stop};
 use piccolo_core::shard::{Control, SharedCounters};
 use piccolo_schema::time::{Moment, Now};
 
+use super::admin_token::AdminToken;
 use super::clock::Clock;
 use super::cluster_keys::ClusterKeys;
 use super::error::ServeError;
@@ -61,6 +62,7 @@ pub(super) struct Reactor {
     gossip: GossipSocket,
     /// The file of `--cluster-key`, to reload on SIGHUP; the keys themselves are in `node`.
     keys: ClusterKeys,
+    admin_token: AdminToken,
     /// Resolves the host names of the seeds in the background.
     resolver: Resolver,
     signals: Signals,
@@ -89,6 +91,7 @@ pub(super) struct ReactorResources {
     pub(super) exposure: Exposure,
     /// The file of `--cluster-key` and the fingerprints of its keys, to reload on SIGHUP.
     pub(super) keys: ClusterKeys,
+    pub(super) admin_token: AdminToken,
     pub(super) admin_requests: Arc<Requests>,
     pub(super) admin_status_view: Arc<View>,
     /// The queues to and from the shards' threads.
@@ -133,6 +136,7 @@ impl Reactor {
             waker: with.waker,
             clock: with.clock,
             keys: with.keys,
+            admin_token: with.admin_token,
             admin_requests: with.admin_requests,
             shards: with.shards,
             shard_counters: with.shard_counters,
@@ -225,6 +229,7 @@ impl Reactor {
                 }
                 SIGHUP_TOKEN => {
                     self.signals.clear_hangups();
+                    self.admin_token.reload();
                     if let Some(keys) = self.keys.reload() {
                         self.node.set_keys(keys);
                     }
