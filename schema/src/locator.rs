@@ -43,6 +43,12 @@ pub enum SettingError {
     /// This is not the number of a spread database.
     #[error("{0:?} is no database from 0 to 15: write numbers such as 0,1, or none")]
     Database(String),
+    /// This database is single-slot in every cluster.
+    #[error(
+        "database {0} is always single-slot, as are all from 16 to 31: list only databases from 0 \
+         to 15 (their numbers, not a count), such as 0,1"
+    )]
+    AlreadySingleSlot(usize),
 }
 
 impl Locator {

@@ -34,6 +34,7 @@ impl Pattern {
             [(b'{', open), (b'}', close)] if open != close => {
                 Ok(Self { text: text.to_owned(), literals, braces: [open, close] })
             }
+            [(b'{', _), (b'}', _)] => invalid("has nothing between its braces"),
             _ => invalid("needs one pair of braces, around the part that its keys share"),
         }
     }

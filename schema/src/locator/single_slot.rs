@@ -52,6 +52,9 @@ impl FromStr for SingleSlotDatabases {
         }
         text.split(',').try_fold(Self::NONE, |Self { bits }, word| match word.trim().parse() {
             Ok(number @ 0..Database::OF_EACH_KIND) => Ok(Self { bits: bits | 1 << number }),
+            Ok(number) if number < 2 * Database::OF_EACH_KIND => {
+                Err(SettingError::AlreadySingleSlot(number))
+            }
             _ => Err(SettingError::Database(word.to_owned())),
         })
     }

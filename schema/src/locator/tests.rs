@@ -73,6 +73,15 @@ fn invalid_settings_are_refused() {
 }
 
 #[test]
+fn a_refusal_names_its_cause() {
+    let databases = |text: &str| text.parse::<SingleSlotDatabases>().unwrap_err();
+    assert_eq!(databases("0,16"), SettingError::AlreadySingleSlot(16));
+    assert_eq!(databases("32"), SettingError::Database("32".into()));
+    let error = "{}".parse::<KeyGroups>().unwrap_err().to_string();
+    assert!(error.contains("nothing between its braces"), "{error}");
+}
+
+#[test]
 fn only_a_given_setting_conflicts() {
     for (text, fits) in [
         (" ", true),
