@@ -215,6 +215,16 @@ impl Shard {
         self.clients.forwarder.limit_request_bytes(shard_bytes);
     }
 
+    /// Frees what only saves time: the backlogs for followers that lag, and the allocator's free
+    /// pages. It visits every slot, so call it only when the process is short of memory.
+    #[cold]
+    pub fn release_memory(&mut self) {
+        for group in self.slots.local_slots.iter_mut().filter_map(|slot| slot.group.as_mut()) {
+            group.shrink_small_backlog();
+        }
+        piccolo_store::allocator::release_free_memory();
+    }
+
     /// Sets the time limit of scripts and their clock. The default is [`ScriptTime::default`].
     pub fn set_script_time(&mut self, time: ScriptTime) {
         self.slots.scripts.timer.time_limit = time;
@@ -364,6 +374,13 @@ impl Shard {
         context.settings.disk = Some(settings.clone());
     }
 
+    /// Lets followed slots exceed the enabled WAL's limit on unsynced bytes by at least this much.
+    pub fn set_wal_follower_slack(&mut self, bytes: usize) {
+        if let Some(disk) = &mut self.slots.feed.disk {
+            disk.wal.follower_slack_bytes = bytes;
+        }
+    }
+
     /// Resumes the replicas in the WAL, if `votes` allows that. The node's id must be the
     /// directory's [`resuming_instance_id`](piccolo_wal::WalLoader::resuming_instance_id).
     pub fn resume_votes(&mut self, votes: StoredVotes) {
@@ -494,8 +511,8 @@ impl Shard {
     pub fn read_capacity(&mut self, connection_id: ConnectionId) -> usize {
         match connection_id.remote_kind() {
             ClientOrPeer::Client => {
-                let Clients { backpressure, connections, .. } = &mut self.clients;
-                backpressure.read_limit(connections, &self.env.context, connection_id)
+                let Clients { backpressure, connections, forwarder, .. } = &mut self.clients;
+                backpressure.read_limit(connections, forwarder, &self.env.context, connection_id)
             }
             ClientOrPeer::Peer => self.env.peers.read_limit(connection_id),
         }

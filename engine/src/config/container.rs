@@ -7,10 +7,13 @@ use piccolo_program::byte_count::ByteCount;
 use super::{AddedSettings, Config};
 
 const MIB: u64 = 1 << 20;
-/// Memory that does not shrink with the data: code, the state of 16384 replicas, and free pages.
-const PROCESS_BYTES: u64 = 96 * MIB;
+/// Memory that does not shrink with the data: code, the state of 16384 replicas, free pages, and
+/// the queues of links. Measured by `tests/system/load/memory_limit.py` on three nodes.
+const PROCESS_BYTES: u64 = 152 * MIB;
 /// The same for each shard: its stack, its links, and a partly used page of each size class.
 const SHARD_BYTES: u64 = 4 * MIB;
+/// The shards release memory when less than this, or a third of the container, is left.
+const HEADROOM_BYTES_MAX: u64 = 512 * MIB;
 
 /// The settings that were not given, and whose defaults depend on the container.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -29,8 +32,12 @@ pub(crate) struct ContainerLimits {
     pub(crate) value: u64,
     /// For unread replies and queued commands.
     pub(crate) clients: u64,
-    /// For each of: partly received commands, unanswered commands, and the unsynced WAL.
-    pub(crate) buffer: u64,
+    /// For partly received commands, and again for unanswered commands.
+    pub(crate) commands: u64,
+    /// For WAL blocks that await their fsync. Followed slots may add as much again.
+    pub(crate) wal: u64,
+    /// The resident size above which the shards release memory.
+    pub(crate) resident_target: u64,
 }
 
 impl ContainerLimits {
@@ -41,20 +48,29 @@ impl ContainerLimits {
         let overhead = PROCESS_BYTES + SHARD_BYTES * u64::from(config.shards.get());
         // The last third is for fragmentation and the buffers.
         let data = whole_mib((container.saturating_sub(overhead) / 3 * 2).max(container / 8));
-        let (buffer, value) = (whole_mib(container / 32), config.value_bytes_max as u64);
-        let value = if unset.value_bytes_max { value.min(buffer) } else { value };
-        Some(Self { container, data, value, clients: whole_mib(container / 8), buffer })
+        let value = config.value_bytes_max as u64;
+        let value = if unset.value_bytes_max { value.min(whole_mib(data / 32)) } else { value };
+        Some(Self {
+            container,
+            data,
+            value,
+            clients: whole_mib(container / 8),
+            commands: whole_mib(container / 64),
+            wal: whole_mib(container / 16),
+            resident_target: container - (container / 3).min(HEADROOM_BYTES_MAX),
+        })
     }
 }
 
 impl fmt::Display for ContainerLimits {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let [container, data, value, clients, buffer] =
-            [self.container, self.data, self.value, self.clients, self.buffer].map(ByteCount);
+        let [container, data, value, clients, commands, wal] =
+            [self.container, self.data, self.value, self.clients, self.commands, self.wal]
+                .map(ByteCount);
         write!(
             f,
             "the cgroup allows {container} of memory: using --max-memory {data}, --value-bytes-max \
-             {value}, {clients} for clients, and at most {buffer} per buffer of commands or of the \
+             {value}, {clients} for clients, and at most {commands} for commands and {wal} for the \
              WAL; --max-memory 0 turns this off"
         )
     }

@@ -483,10 +483,10 @@ fn limits_are_derived_unless_they_are_given_also_after_printing() {
     let load =
         |line: &str| Config::load_with_added(flags(line), AddedSettings::default(), CORES).unwrap();
     for (line, container_mib, expected_mib) in [
-        ("", 64, Some((8, 2))),
-        ("", 256, Some((101, 8))),
-        ("", 8192, Some((5392, 64))),
-        ("--value-bytes-max 64m", 256, Some((101, 64))),
+        ("", 64, Some((8, 1))),
+        ("", 256, Some((64, 2))),
+        ("", 8192, Some((5354, 64))),
+        ("--value-bytes-max 64m", 256, Some((64, 64))),
         ("--max-memory 0", 256, None),
         ("--max-memory 1g", 256, None),
     ] {

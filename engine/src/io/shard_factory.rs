@@ -78,9 +78,9 @@ impl ShardFactory<'_> {
             clients_max: config.clients_max,
             open: config.is_open(),
         });
-        if let Some(ContainerLimits { clients, buffer, .. }) = container {
+        if let Some(ContainerLimits { clients, commands, .. }) = container {
             shard.mark_memory_limit_as_derived();
-            shard.limit_buffers(clients as usize, buffer as usize);
+            shard.limit_buffers(clients as usize, commands as usize);
         }
         shard.enable_migrate();
         shard.set_leader_wait(config.leader_wait);
@@ -111,11 +111,9 @@ impl ShardFactory<'_> {
         if let Some(DataDirectory { settings, wal_loader, persistence: Persistence::Keys }) =
             directory
         {
-            shard.enable_wal(
-                settings,
-                wal_loader.roster().cluster,
-                wal_loader.segment_bytes as usize / shard_counters.len(),
-            );
+            let unsynced_bytes_max = wal_loader.segment_bytes as usize / shard_counters.len();
+            shard.enable_wal(settings, wal_loader.roster().cluster, unsynced_bytes_max);
+            shard.set_wal_follower_slack(container.map_or(0, |_| unsynced_bytes_max));
             shard.resume_votes(wal_loader.stored_votes());
         }
         shard
@@ -156,7 +154,7 @@ impl ShardFactory<'_> {
         let container = self.container_limits();
         if let Some((DataDirectory { wal_loader, .. }, limits)) = directory.as_mut().zip(container)
         {
-            wal_loader.segment_bytes = wal_loader.segment_bytes.min(limits.buffer);
+            wal_loader.segment_bytes = wal_loader.segment_bytes.min(limits.wal);
         }
         let all = Shards::leak(
             (0..shards).map(|index| self.build_shard(index, directory.as_ref(), container)),
@@ -175,7 +173,9 @@ impl ShardFactory<'_> {
             let spawned = thread.stack_size(piccolo_script::STACK_BYTES).spawn(move || {
                 pin::pin(core);
                 tid_sender.send(gettid()).unwrap_or_default();
-                Worker::new(ThreadShardHandle::new(all, index), poll, own_queues, clock, tls).run();
+                let shard = ThreadShardHandle::new(all, index);
+                let resident_bytes_target = container.map(|limits| limits.resident_target);
+                Worker::new(shard, poll, own_queues, clock, tls, resident_bytes_target).run();
             });
             threads.push(spawned.map_err(ServeError::System)?);
         }

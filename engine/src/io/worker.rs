@@ -65,6 +65,7 @@ impl Worker {
         queues: ShardQueues,
         clock: Clock,
         tls: Arc<NodeTls>,
+        resident_bytes_target: Option<u64>,
     ) -> Self {
         let unsent_batch_by_sibling = queues.to_siblings.iter().map(|_| None).collect();
         Self {
@@ -76,7 +77,7 @@ impl Worker {
             unsent_batch_by_sibling,
             unsent_route_updates: Vec::new(),
             busy_since: None,
-            process_sampler: ProcessSampler::default(),
+            process_sampler: ProcessSampler::new(resident_bytes_target),
             exit_at: None,
         }
     }
@@ -100,6 +101,9 @@ impl Worker {
                 wal.deliver_replay_and_disk_status(self.shard.lock());
             }
             if let Some(process) = self.process_sampler.sample_if_due(now.moment) {
+                if self.process_sampler.is_release_due(process.resident_bytes) {
+                    self.shard.lock().release_memory();
+                }
                 self.shard.lock().set_process_stats(process);
             }
             self.connections.read_all(self.shard.lock());

@@ -56,6 +56,9 @@ pub struct WalBuffer {
     sealed_blocks: VecDeque<Block>,
     /// The sizes and ages of the sealed blocks that are not durable yet.
     unsynced: UnsyncedBlocks,
+    /// Bytes by which a follower may exceed the limit on unsynced bytes even for a small slot. A
+    /// low limit needs this, or the writes in flight alone would make slots unlogged.
+    pub follower_slack_bytes: usize,
     /// Since when writes have been waiting without any progress by the disk.
     stalled_since: Option<Moment>,
     /// The writer's latest status for this shard: last durable block, rewrite count and fault.
@@ -102,6 +105,7 @@ impl WalBuffer {
             keeps_block_open: false,
             sealed_blocks: VecDeque::new(),
             unsynced: UnsyncedBlocks::new(unsynced_bytes_max),
+            follower_slack_bytes: 0,
             stalled_since: None,
             status: DiskStatus::default(),
             rewrite: None,
@@ -347,7 +351,8 @@ impl WalBuffer {
 
     /// Whether another change is still logged for a followed slot of this size.
     pub fn can_log_follower_change(&self, slot_bytes: usize) -> bool {
-        self.unsynced.excess_bytes() <= slot_bytes / FOLLOWER_SLACK_DIVISOR
+        self.unsynced.excess_bytes()
+            <= self.follower_slack_bytes.max(slot_bytes / FOLLOWER_SLACK_DIVISOR)
     }
 
     /// Whether a full disk still has the space that it reserves for changes in flight.

@@ -71,6 +71,17 @@ impl Group {
         }
     }
 
+    /// Frees the committed changes in the leader's backlog of a small slot, for a node that is
+    /// short of memory. A follower that needs them gets a snapshot instead.
+    pub fn shrink_small_backlog(&mut self) {
+        if let Role::Leader(leader_state) = &mut self.role
+            && leader_state.backlog.slot_bytes < BACKLOG_BYTES_MIN * LEADER_BACKLOG_DIVISOR
+        {
+            leader_state.backlog.drop_acknowledged(self.committed);
+            leader_state.backlog.changes.shrink_to_fit();
+        }
+    }
+
     /// Whether this leader has every change that a replica at this position lacks.
     pub fn backlog_reaches(&self, era: Era, last: Version) -> bool {
         era == self.era && self.write_backlog(last, 0, &mut Vec::new()).is_some()

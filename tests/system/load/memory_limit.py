@@ -3,7 +3,7 @@
 Their peak resident memory must stay below that limit. Each node sees the files in a mount namespace
 of its own, so this needs root, but no real cgroup is created or changed.
 
-  python3 -m tests.system.load.memory_limit [--nodes 1 3] [--value-bytes 100 50000 8000000]
+  python3 -m tests.system.load.memory_limit [--nodes 1 3] [--value-bytes 100 50000 2000000]
 """
 
 import argparse
@@ -17,11 +17,12 @@ from pathlib import Path
 from tests.harness.checks import Checks
 from tests.harness.nodes import Node, cluster, settle
 from tests.harness.project import PICCOLO
-from tests.harness.resp import encode
+from tests.harness.resp import Refused, encode
+from tests.harness.waiting import PATIENCE, until
 
 LIMIT_MIB = 256
-CLIENTS = 4
-PIPELINE_BYTES = 4 << 20
+CLIENTS = 16
+PIPELINE_BYTES = 1 << 20
 PIPELINE_COMMANDS_MAX = 1000
 FLAGS = ["--shards=2", "--pin=off", "--move-steps-per-second=0", "--move-slots-max=1024"]
 BIND = 'for f in cgroup mountinfo; do mount --bind "$0/$f" /proc/$$/$f || exit; done; exec "$@"'
@@ -62,6 +63,13 @@ def write(nodes: Sequence[Node], total_bytes: int, value_bytes: int) -> set[byte
         return set().union(*pool.map(run_client, range(CLIENTS)))
 
 
+def is_saved(node: Node) -> bool:
+    """SAVE is refused while a follower's disk is behind."""
+    with contextlib.suppress(Refused), contextlib.closing(node.connect()) as client:
+        return client.call("SAVE") == b"OK"
+    return False
+
+
 def check_peak(nodes: Sequence[Node], when: str, checks: Checks) -> None:
     statuses = (Path(f"/proc/{node.process.pid}/status").read_text() for node in nodes)
     peak_kib = max(int(status.split("VmHWM:")[1].split()[0]) for status in statuses)
@@ -89,7 +97,7 @@ def check_full_nodes(args: argparse.Namespace, checks: Checks) -> None:
             expected = {b"+OK"} if evicts else {b"+OK", b"-OOM"}
             checks.holds(f"replies: {replies}", replies == expected)
             check_peak(nodes, "under writes", checks)
-            nodes[0].connect().call("SAVE")
+            checks.holds("the WAL is fsynced", until(PATIENCE, lambda: is_saved(nodes[0])))
             keys = nodes[0].connect().call("DBSIZE")
             for is_crash in (True, False):
                 restart(nodes, is_crash, checks)
@@ -125,7 +133,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__.split("\n")[0])
     parser.add_argument("--piccolo", default=PICCOLO)
     parser.add_argument("--nodes", type=int, nargs="*", default=[1, 3])
-    parser.add_argument("--value-bytes", type=int, nargs="+", default=[100, 50_000, 8_000_000])
+    parser.add_argument("--value-bytes", type=int, nargs="+", default=[100, 50_000, 2_000_000])
     parser.add_argument("--evict", nargs="+", default=["noeviction", "allkeys-lru"])
     parser.add_argument("--megabytes", type=int, default=1000)
     args, checks = parser.parse_args(), Checks()

@@ -1,4 +1,5 @@
-//! Samples the process's id, memory and CPU time from `/proc`, for INFO.
+//! Samples the process's id, memory and CPU time from `/proc`, for INFO, and detects when the
+//! process nears the memory limit of its container.
 
 use std::time::Duration;
 
@@ -9,25 +10,47 @@ use rustix::param::{clock_ticks_per_second, page_size};
 
 /// Interval between two samples.
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
+/// The same in a container, whose spare memory writes can fill in less than a second.
+const CONTAINER_SAMPLE_INTERVAL: Duration = Duration::from_millis(50);
+/// The growth after which memory is released again, so that a full but idle node does no work.
+const RELEASE_GROWTH_BYTES_MIN: u64 = 2 << 20;
 
 /// Samples the process statistics periodically.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct ProcessSampler {
-    /// When the last sample was taken.
-    last_sample: Option<Moment>,
+    next_sample_at: Moment,
+    /// The resident size above which memory is short, if the node has limits from a container.
+    resident_bytes_target: Option<u64>,
+    /// The lowest resident size since memory was last released.
+    resident_bytes_lowest: u64,
 }
 
 impl ProcessSampler {
+    pub(super) fn new(resident_bytes_target: Option<u64>) -> Self {
+        Self { next_sample_at: Moment(0), resident_bytes_target, resident_bytes_lowest: 0 }
+    }
+
     /// Returns a sample for [`Shard::set_process_stats`], if one is due.
     ///
     /// [`Shard::set_process_stats`]: piccolo_core::shard::Shard::set_process_stats
     #[inline]
     pub(super) fn sample_if_due(&mut self, now: Moment) -> Option<ProcessStats> {
-        if self.last_sample.is_some_and(|last_sample| now.since(last_sample) < SAMPLE_INTERVAL) {
+        if now < self.next_sample_at {
             return None;
         }
-        self.last_sample = Some(now);
+        self.next_sample_at =
+            now + self.resident_bytes_target.map_or(SAMPLE_INTERVAL, |_| CONTAINER_SAMPLE_INTERVAL);
         read()
+    }
+
+    /// Whether the process is above its target, and has grown since this last returned true.
+    pub(super) fn is_release_due(&mut self, resident_bytes: u64) -> bool {
+        let is_due = self.resident_bytes_target.is_some_and(|target| resident_bytes > target)
+            && resident_bytes >= self.resident_bytes_lowest + RELEASE_GROWTH_BYTES_MIN;
+        if is_due || resident_bytes < self.resident_bytes_lowest {
+            self.resident_bytes_lowest = resident_bytes;
+        }
+        is_due
     }
 }
 
@@ -55,6 +78,14 @@ mod tests {
     use super::*;
 
     #[test]
+    fn memory_is_released_only_while_the_process_grows_above_its_target() {
+        let mut sampler = ProcessSampler::new(Some(100 << 20));
+        let is_due = [90, 110, 111, 104, 107].map(|mib| sampler.is_release_due(mib << 20));
+        assert_eq!(is_due, [false, true, false, false, true]);
+        assert!(!ProcessSampler::new(None).is_release_due(1 << 40));
+    }
+
+    #[test]
     fn proc_stat_is_parsed() {
         let stat = "77 (a) b) S 1 7 7 0 -1 4194560 5 0 0 0 150 50 0 0 20 0 3 0 1234 9 25 18446 1\n";
         let expected = ProcessStats {
@@ -69,7 +100,7 @@ mod tests {
 
     #[test]
     fn the_process_is_sampled_once_a_second() {
-        let mut sampler = ProcessSampler::default();
+        let mut sampler = ProcessSampler::new(None);
         let found = sampler.sample_if_due(Moment(5)).unwrap();
         assert_eq!(found.id, u64::from(std::process::id()));
         assert!(found.resident_bytes > 1 << 20, "{found:?}");

@@ -175,12 +175,19 @@ impl WalBuffer {
     pub(super) fn may_checkpoint_unlogged(&self) -> bool {
         !self.unlogged_slots.is_empty()
             && (self.has_spare_capacity()
+                || self.may_checkpoint_small_slot()
                 || self
                     .incremental_checkpoints
                     .values()
                     .any(IncrementalCheckpoint::must_write_chunk))
             && self.fault().is_none()
             && !self.has_open_diffs()
+    }
+
+    /// Small slots also use the followers' slack, so that new writes cannot keep them unlogged.
+    fn may_checkpoint_small_slot(&self) -> bool {
+        self.has_small_unlogged_slots()
+            && self.unsynced.bytes() < self.unsynced.bytes_max() / 2 + self.follower_slack_bytes
     }
 
     /// Whether the unsynced bytes are below half of their limit.
@@ -193,8 +200,7 @@ impl WalBuffer {
     pub(super) fn checkpoint_unlogged_slots(&mut self, slots: &impl SlotSource) {
         let (mut written, mut from) = (0, 0);
         while written < BLOCK_BYTES_TARGET
-            && self.has_small_unlogged_slots()
-            && self.has_spare_capacity()
+            && self.may_checkpoint_small_slot()
             && let Some(slot) = self.unlogged_slots.first_from(from)
         {
             from = slot.index() + 1;

@@ -19,6 +19,7 @@ use piccolo_schema::time::Moment;
 use super::connection::{Connection, Connections};
 use super::session::Pause;
 use crate::shard::context::Context;
+use crate::shard::runtime::forwarding::Forwarder;
 use crate::shard::transport::ConnectionId;
 use input_limiter::InputLimiter;
 use pause::ClientPause;
@@ -55,6 +56,7 @@ impl Backpressure {
     pub(crate) fn read_limit(
         &mut self,
         connections: &Connections,
+        forwarder: &Forwarder,
         context: &Context,
         connection_id: ConnectionId,
     ) -> usize {
@@ -72,7 +74,7 @@ impl Backpressure {
             && !may_buffer_pipeline(connections, connection);
         if waits
             || connection.inbox.has_long_command()
-                && !self.may_read_long_command(connections, context, connection_id)
+                && !self.may_read_long_command(connections, forwarder, context, connection_id)
         {
             0
         } else {
@@ -85,10 +87,12 @@ impl Backpressure {
     fn may_read_long_command(
         &mut self,
         connections: &Connections,
+        forwarder: &Forwarder,
         context: &Context,
         connection_id: ConnectionId,
     ) -> bool {
-        let paused = self.pause.is_some();
+        // Each connection may have one unanswered command, so only this bounds the long ones.
+        let paused = self.pause.is_some() || forwarder.is_full();
         self.input_limiter.may_read(connection_id, context.now.moment, |connection_id| {
             !paused && connections.can_be_read(connection_id)
         })
