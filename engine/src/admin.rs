@@ -15,6 +15,8 @@ mod access;
 mod audit;
 mod discovery;
 mod events;
+pub(crate) mod forecast;
+mod leave;
 mod listener;
 pub mod metrics;
 mod page;

@@ -18,7 +18,7 @@ use std::ffi::OsStr;
 use clap::{CommandFactory, Parser, Subcommand};
 use piccolo_cli::QueryFlags;
 use piccolo_cli::import::{ImportFlags, ImportModeFlags, ImportTlsFlags};
-use piccolo_cli::leave::LeaveFlags;
+use piccolo_cli::leave::{LeaveFlags, LeaveModeFlags};
 use piccolo_cli::locate::LocateFlags;
 use piccolo_cli::moves::MovesFlags;
 use piccolo_cli::recover::RecoverFlags;
@@ -80,6 +80,11 @@ pub enum Command {
     #[command(args = cluster_backup::backup_arguments())]
     Backup(backup::BackupFlags),
     /// Decommission a node: it migrates its slots to other nodes and exits
+    ///
+    /// Refused if the other nodes would then use more than 90 % of their --max-memory for keys that
+    /// they cannot evict. To remove several nodes, name them all in one command: their keys then
+    /// migrate only once.
+    #[command(args = LeaveModeFlags::arguments())]
     Leave(LeaveFlags),
     /// Permanently remove a dead member, and free its name
     ///

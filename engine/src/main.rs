@@ -8,6 +8,7 @@ use clap::error::ErrorKind;
 use clap::{ArgMatches, CommandFactory, FromArgMatches};
 use piccolo_cli::config::ConfigError;
 use piccolo_cli::import::{ImportFlags, ImportModeFlags, ImportTlsFlags};
+use piccolo_cli::leave::LeaveModeFlags;
 use piccolo_cli::{CliError, terminal};
 use piccolo_engine::cli::{self, Cli, Command, dev};
 use piccolo_engine::config::{AddedSettings, Config, ServeFlags};
@@ -82,7 +83,10 @@ fn main() -> ExitCode {
         Command::Ring(flags) => piccolo_cli::ring::run(&flags, &mut out),
         Command::Locate(flags) => piccolo_cli::locate::run(flags, &mut out),
         Command::Import(flags) => return import(&flags, &matches, &mut out),
-        Command::Leave(flags) => piccolo_cli::leave::run(&flags, &mut out),
+        Command::Leave(flags) => match LeaveModeFlags::from_arg_matches(&matches) {
+            Ok(mode) => mode.run(&flags, &mut out),
+            Err(error) => return fail(PROGRAM, &one_line(&error), USAGE),
+        },
         Command::Remove(flags) => piccolo_cli::remove::run(&flags, &mut out),
         Command::Manual(manual) => return manual.run(Cli::command()),
     })

@@ -20,6 +20,14 @@ impl World {
         self.request_stop(host, false);
     }
 
+    /// Cancels a leave, as `piccolo leave --cancel` does.
+    pub fn cancel_leave(&mut self, host: usize) {
+        let now = self.time.now;
+        let instance = self.instance(host);
+        instance.node.cancel_leave(instance.clock(now).moment);
+        self.take_node_actions(host);
+    }
+
     fn request_stop(&mut self, host: usize, will_restart: bool) {
         let now = self.time.now;
         let instance = self.instance(host);

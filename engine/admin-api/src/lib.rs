@@ -5,6 +5,7 @@
 //! * [`activity`]: hits, evictions, errors and hot keys.
 //! * [`clock`]: wrong system clocks.
 //! * [`differences`]: settings and versions that differ between nodes.
+//! * [`forecast`]: what would happen if members left or failed.
 //! * [`locator`]: the key groups and single-slot databases.
 //! * [`verdict`]: OK, DEGRADED or DOWN, with advice.
 //! * [`service`]: whether a node can serve clients, and which writes fail.
@@ -20,6 +21,7 @@ pub mod activity;
 pub mod clock;
 mod deprecated;
 pub mod differences;
+pub mod forecast;
 pub mod health;
 pub mod locator;
 pub mod recovery;
@@ -40,4 +42,5 @@ pub use token::Token;
 pub const AWAIT_LEAVE_OUTCOME_QUERY: &str = "watch=leave";
 
 /// Query that removes a member even if this node sees no majority, or slots wait for the member.
+/// It also starts a leave for which the other nodes lack room.
 pub const FORCE_REMOVAL_QUERY: &str = "force=true";

@@ -4,6 +4,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
+use piccolo_program::text::escaped;
 use piccolo_schema::ids::Slot;
 use piccolo_text::plural::{count_phrase, names_phrase};
 use piccolo_wal::DiskError;
@@ -258,6 +259,49 @@ pub enum CliError {
     /// The command's output could not be written.
     #[error("cannot write the output: {0}")]
     Output(io::Error),
+    /// `piccolo leave` was given addresses in both ways.
+    #[error("name the nodes that should leave either as arguments or with --admin, not both")]
+    AddressesAndAdmin,
+    /// The nodes that should leave together are in different clusters.
+    #[error("{} and {} are not in the same cluster: check the addresses", names[0], names[1])]
+    DifferentClusters {
+        /// Names of two of them.
+        names: [String; 2],
+    },
+    /// The other nodes could not hold the keys of the nodes that should leave.
+    #[error("{}; --force starts the leave anyway", escaped(reason))]
+    LeaveRefused {
+        /// The node's explanation.
+        reason: String,
+    },
+    /// Another command has canceled the leave that this one waited for.
+    #[error("the leave of {name} was canceled: it stays a member")]
+    LeaveCanceled {
+        /// Name of the node.
+        name: String,
+    },
+    /// The node was asked to cancel its leave, and has not.
+    #[error("{name} is stopping, or has left already: start it again once it exits")]
+    LeaveNotCanceled {
+        /// Name of the node.
+        name: String,
+    },
+    /// The node's version lacks the route that a flag needs.
+    #[error("{name} runs 0.3.0 or earlier, which has no {flag}: upgrade that node")]
+    NodeTooOld {
+        /// Name of the node.
+        name: String,
+        /// The flag.
+        flag: &'static str,
+    },
+    /// A command for several nodes failed at some of them, and succeeded at the others.
+    #[error("failed at {} of {total} nodes: {}", errors.len(), errors.join("; "))]
+    SomeNodesFailed {
+        /// How many nodes the command was for.
+        total: usize,
+        /// The error of each node that failed.
+        errors: Vec<String>,
+    },
 }
 
 /// What is likely to be using the port that this flag names.
@@ -296,6 +340,8 @@ impl CliError {
             | Self::CannotListen { .. }
             | Self::PortsEnd { .. }
             | Self::SeveralToLeave
+            | Self::AddressesAndAdmin
+            | Self::DifferentClusters { .. }
             | Self::NobodyToAsk => 2,
             Self::Disk { error, .. } if !error.is_transient() => 2,
             Self::Import(error) => error.exit_code(),

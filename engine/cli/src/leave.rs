@@ -1,26 +1,23 @@
-//! `piccolo leave`: decommissions a node, which migrates its slots away and exits.
+//! `piccolo leave`: decommissions nodes, which migrate their slots away and exit.
 
+mod forecast;
+mod group;
+mod leaver;
 mod progress;
 
 use std::io::Write;
-use std::time::Duration;
 
-use clap::Args;
-use console::Term;
-use piccolo_admin_api::AWAIT_LEAVE_OUTCOME_QUERY;
-use piccolo_admin_api::status::{MemberState, Status};
+use clap::{Arg, Args, Command};
+use piccolo_text::plural::{join_names, names_phrase};
+use serde_json::json;
 
-use super::deadline::{Deadline, pause};
 use super::error::CliError;
+use super::nodes::{Nodes, parse_admin_address};
 use super::output::write_json;
-use super::{Output, QueryFlags, http, progress_bar, terminal};
-use progress::Progress;
+use super::{Output, QueryFlags, terminal};
+use leaver::Leaver;
 
-/// How often the node is polled for progress.
-const POLL_INTERVAL: Duration = Duration::from_millis(200);
-
-/// Time without an answer after which the node counts as gone: a failed machine closes no port.
-const NO_REPLY_TIMEOUT: Duration = Duration::from_mins(1);
+const UNCHECKED_WARNING: &str = "a node of 0.3.0 or earlier cannot check that the others have room";
 
 /// Replaces the usual help of `--admin`, which offers several addresses.
 const ADMIN_FLAG_HELP: &str =
@@ -41,6 +38,23 @@ pub struct LeaveFlags {
     pub yes: bool,
 }
 
+/// The further arguments of `piccolo leave`: [`LeaveFlags`] is released, and cannot get fields.
+#[derive(Args, Debug, Clone, Default)]
+pub struct LeaveModeFlags {
+    /// Admin addresses of nodes that should leave together, in place of --admin
+    #[arg(value_name = "ADDR", value_parser = parse_admin_address)]
+    nodes: Vec<String>,
+    /// Start even if the other nodes lack room; the leave then waits until they have it
+    #[arg(long)]
+    force: bool,
+    /// Only show how full the other nodes would be; exit with 1 if the leave would be refused
+    #[arg(long)]
+    dry_run: bool,
+    /// Cancel a leave: the node stays a member, and its slots migrate back
+    #[arg(long, conflicts_with_all = ["force", "dry_run"])]
+    cancel: bool,
+}
+
 /// Asks the node to leave, and waits until it has left.
 ///
 /// # Errors
@@ -48,103 +62,105 @@ pub struct LeaveFlags {
 /// If the node is unreachable or refuses, if it has not left in time, if it exited before its leave
 /// was complete, or if the output cannot be written.
 pub fn run(flags: &LeaveFlags, out: &mut dyn Write) -> Result<(), CliError> {
-    let admin = &flags.ask.admin;
-    if admin.has_multiple_addresses() {
-        return Err(CliError::SeveralToLeave);
+    LeaveModeFlags::default().run(flags, out)
+}
+
+impl LeaveModeFlags {
+    /// The arguments, to add to a command.
+    pub fn arguments() -> Vec<Arg> {
+        Self::augment_args(Command::new("leave")).get_arguments().cloned().collect()
     }
-    let mut status: Status = http::fetch(admin, "/v1/node")?;
-    if !flags.yes && !admin.are_on_command_line() && terminal::is_interactive(flags.ask.output) {
-        let (name, address) = (&status.name, admin.current_address());
-        let question = format!("Permanently remove {name} (at {address}) from its cluster?");
-        terminal::confirm(&question, &mut std::io::stdin().lock(), out)?;
+
+    /// Runs the command in this mode.
+    ///
+    /// # Errors
+    ///
+    /// As [`run`], for any of the nodes.
+    pub fn run(&self, flags: &LeaveFlags, out: &mut dyn Write) -> Result<(), CliError> {
+        let (admins, output) = (self.admins(&flags.ask.admin)?, flags.ask.output);
+        if self.cancel {
+            return cancel(admins, output, out);
+        }
+        let leavers = group::find(admins)?;
+        if self.dry_run {
+            return self.show_forecast(&leavers, output, out);
+        }
+        let warnings = self.check(&leavers)?;
+        if output == Output::Table {
+            forecast::draw_warnings(&warnings, out).map_err(CliError::Output)?;
+        }
+        let names: Vec<_> = leavers.iter().map(|it| it.status.name.clone()).collect();
+        let is_explicit = !self.nodes.is_empty() || flags.ask.admin.are_on_command_line();
+        if !flags.yes && !is_explicit && terminal::is_interactive(output) {
+            let (name, address) = (&names[0], flags.ask.admin.current_address());
+            let question = format!("Permanently remove {name} (at {address}) from its cluster?");
+            terminal::confirm(&question, &mut std::io::stdin().lock(), out)?;
+        }
+        // A part of a group that fits may not fit, such as half of a zone.
+        group::leave(leavers, self.force || names.len() > 1, flags, out)?;
+        if output == Output::Table {
+            let text = names_phrase(&names, "has left", "have left");
+            return writeln!(out, "{text}").map_err(CliError::Output);
+        }
+        let left = if self.nodes.is_empty() { json!(names[0]) } else { json!(names) };
+        write_json(out, &json!({ "left": left, "warnings": warnings }))
     }
-    http::post(admin, "/v1/node/leave", http::REQUEST_TIMEOUT)?;
-    poll_until_left(flags, &mut status, out)?;
-    check_leave_succeeded(&status)?;
-    match flags.ask.output {
-        Output::Json => write_json(out, &serde_json::json!({ "left": status.name })),
-        Output::Table => writeln!(out, "{} has left", status.name).map_err(CliError::Output),
+
+    /// The nodes that the command is about; at least one.
+    fn admins(&self, admin: &Nodes) -> Result<Vec<Nodes>, CliError> {
+        match self.nodes[..] {
+            [] if admin.has_multiple_addresses() => Err(CliError::SeveralToLeave),
+            [] => Ok(vec![admin.clone()]),
+            _ if admin.are_on_command_line() => Err(CliError::AddressesAndAdmin),
+            _ => Ok(admin.each_of(&self.nodes)),
+        }
+    }
+
+    fn show_forecast(
+        &self,
+        leavers: &[Leaver],
+        output: Output,
+        out: &mut dyn Write,
+    ) -> Result<(), CliError> {
+        let name = leavers[0].status.name.clone();
+        let forecast =
+            forecast::fetch(leavers)?.ok_or(CliError::NodeTooOld { name, flag: "--dry-run" })?;
+        let written = match output {
+            Output::Json => write_json(out, &forecast),
+            Output::Table => forecast::draw(&forecast, out).map_err(CliError::Output),
+        };
+        // A closed pipe must not hide the refusal.
+        self.refuse_unless_forced(forecast.refused_because).and(written)
+    }
+
+    /// Fails if the leave is refused, and otherwise returns its warnings. A command that is
+    /// repeated to see the progress is not checked again.
+    fn check(&self, leavers: &[Leaver]) -> Result<Vec<String>, CliError> {
+        if leavers.iter().all(|it| it.status.leaving) {
+            return Ok(Vec::new());
+        }
+        let Some(mut forecast) = forecast::fetch(leavers)? else {
+            return Ok(vec![UNCHECKED_WARNING.into()]);
+        };
+        forecast.warnings.extend(self.refuse_unless_forced(forecast.refused_because)?);
+        Ok(forecast.warnings)
+    }
+
+    /// Returns the reason for a refusal that `--force` overrides.
+    fn refuse_unless_forced(&self, reason: Option<String>) -> Result<Option<String>, CliError> {
+        match reason {
+            Some(reason) if !self.force => Err(CliError::LeaveRefused { reason }),
+            overridden => Ok(overridden),
+        }
     }
 }
 
-/// Polls the node until it has finished or is gone. `status` is then the last that it sent. Shows
-/// the progress meanwhile. Fails after `--wait`, or if the node stays silent too long.
-fn poll_until_left(
-    flags: &LeaveFlags,
-    status: &mut Status,
-    out: &mut dyn Write,
-) -> Result<(), CliError> {
-    let mut progress =
-        Progress::new(&status.name, progress_bar::draw_target(Term::buffered_stdout()));
-    let path = format!("/v1/node?{AWAIT_LEAVE_OUTCOME_QUERY}");
-    let deadline = Deadline::after(Duration::from_secs(flags.wait));
-    let mut silence = Deadline::after(NO_REPLY_TIMEOUT);
-    while deadline.remaining().is_some() {
-        match http::fetch::<Status>(&flags.ask.admin, &path) {
-            Ok(now) if now.id != status.id => return Ok(()),
-            Ok(now) => (*status, silence) = (now, Deadline::after(NO_REPLY_TIMEOUT)),
-            Err(CliError::Unreachable { closed: true, .. }) => return Ok(()),
-            // The node may be busy migrating, and reply next time. Or it accepted the connection
-            // and exited before reading: then the next poll finds the port closed.
-            Err(CliError::Unreachable { .. } | CliError::NotANode { .. }) => {}
-            Err(error) => return Err(error),
+fn cancel(admins: Vec<Nodes>, output: Output, out: &mut dyn Write) -> Result<(), CliError> {
+    let names = group::cancel(admins)?;
+    match output {
+        Output::Json => write_json(out, &json!({ "staying": names })),
+        Output::Table => {
+            writeln!(out, "{} will stay", join_names(&names)).map_err(CliError::Output)
         }
-        if has_finished(status) {
-            return Ok(());
-        }
-        if silence.remaining().is_none() {
-            return Err(unconfirmed_leave_error(status));
-        }
-        if flags.ask.output == Output::Table {
-            progress.show(status, out).map_err(CliError::Output)?;
-        }
-        pause(POLL_INTERVAL);
     }
-    let (name, slots) = (status.name.clone(), slots_left_to_hand_over(status));
-    Err(CliError::StillLeaving { name, slots, seconds: flags.wait })
-}
-
-/// The number of slots that the node has yet to hand over. Earlier versions report only the slots
-/// that they lead.
-fn slots_left_to_hand_over(status: &Status) -> u32 {
-    status.departure.as_ref().map_or_else(|| status.slots_led(), |departure| departure.slots_left)
-}
-
-/// The state that the queried node has in its own list of members.
-fn own_state(status: &Status) -> Option<MemberState> {
-    status.members.iter().find(|member| member.name == status.name).map(|member| member.state)
-}
-
-/// Whether the node's leave has ended, successfully or not.
-fn has_finished(status: &Status) -> bool {
-    match &status.departure {
-        Some(departure) => departure.finished,
-        None => own_state(status).is_some_and(MemberState::has_gone),
-    }
-}
-
-fn unconfirmed_leave_error(status: &Status) -> CliError {
-    CliError::LeaveUnconfirmed { name: status.name.clone(), slots: slots_left_to_hand_over(status) }
-}
-
-/// Given the last status of a node that has finished or is gone, fails unless the node has handed
-/// over all its slots and ended its membership.
-fn check_leave_succeeded(status: &Status) -> Result<(), CliError> {
-    let (name, slots) = (status.name.clone(), slots_left_to_hand_over(status));
-    Err(match &status.departure {
-        Some(departure) if !departure.finished => unconfirmed_leave_error(status),
-        Some(departure) if departure.stays_member => CliError::StaysMember { name, slots },
-        Some(_) if slots == 0 => return Ok(()),
-        Some(departure) => match departure.slots_without_other_replica {
-            0 => CliError::LeftEarly { name, slots },
-            slots => CliError::NotHandedOver { name, slots },
-        },
-        // An earlier version may exit before its last state is read.
-        None if own_state(status) == Some(MemberState::Stopped) => {
-            CliError::StaysMember { name, slots }
-        }
-        None if slots == 0 => return Ok(()),
-        None if status.disk.is_some() => unconfirmed_leave_error(status),
-        None => CliError::NotHandedOver { name, slots },
-    })
 }

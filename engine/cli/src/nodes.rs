@@ -97,6 +97,19 @@ impl Nodes {
         Self { tls, seed_host, ..Self::at(&format!("{scheme}{address}")) }
     }
 
+    /// One node for each address that the user gave, with this token and these TLS files. As in a
+    /// list, one `https://` applies to all addresses without a scheme.
+    pub(super) fn each_of(&self, addresses: &[String]) -> Vec<Self> {
+        let all = Self { addresses: [addresses, &self.addresses].concat(), ..self.clone() };
+        let node = |index| {
+            all.answered.set(index);
+            let (scheme, address) = all.current_scheme_and_address();
+            let addresses = vec![format!("{scheme}{address}")];
+            Self { addresses, answered: Cell::new(0), ..self.clone() }
+        };
+        (0..addresses.len()).map(node).collect()
+    }
+
     /// `HOST:PORT` of the current node, and the TLS configuration unless it is clear text. The
     /// files are read each time, so that `piccolo top` outlasts a certificate.
     pub(super) fn endpoint(&self) -> Result<(&str, Option<Arc<ClientConfig>>), CliError> {
@@ -186,7 +199,7 @@ impl Nodes {
     }
 }
 
-fn parse_admin_address(text: &str) -> Result<String, &'static str> {
+pub(super) fn parse_admin_address(text: &str) -> Result<String, &'static str> {
     let text = text.trim();
     let is_valid = is_host_and_port(split_scheme(text).1);
     is_valid
@@ -217,6 +230,8 @@ mod tests {
     fn https_holds_for_a_whole_list_and_for_discovered_nodes() {
         let nodes = Nodes::any_of(&["a:1", "https://b:1/"]).trusting("ca.pem".into());
         assert_eq!(nodes.flags(), " --admin https://a:1 --tls-ca ca.pem");
+        let named = nodes.each_of(&["c:1".into()]);
+        assert_eq!(named[0].flags(), " --admin https://c:1 --tls-ca ca.pem");
         assert_eq!(nodes.discovered("c:1").flags(), " --admin https://c:1 --tls-ca ca.pem");
     }
 }

@@ -1,6 +1,7 @@
 //! The queue of requests from the admin server to the reactor.
 
 use std::fmt;
+use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 
 use crossbeam_queue::ArrayQueue;
 
@@ -27,13 +28,19 @@ pub enum AdminRequest {
 /// The bounded queue from the admin server to the reactor. Each push wakes the reactor.
 pub struct Requests {
     queue: ArrayQueue<AdminRequest>,
+    /// Beside the queue, since [`AdminRequest`] is released and cannot get a variant.
+    cancels_leave: AtomicBool,
     wake: Box<dyn Fn() + Send + Sync>,
 }
 
 impl Requests {
     /// An empty queue; `wake` must wake the reactor.
     pub fn new(wake: impl Fn() + Send + Sync + 'static) -> Self {
-        Self { queue: ArrayQueue::new(REQUESTS_MAX), wake: Box::new(wake) }
+        Self {
+            queue: ArrayQueue::new(REQUESTS_MAX),
+            cancels_leave: false.into(),
+            wake: Box::new(wake),
+        }
     }
 
     /// Adds a request and wakes the reactor.
@@ -49,6 +56,17 @@ impl Requests {
 
     pub(super) fn wake_reactor(&self) {
         (self.wake)();
+    }
+
+    /// Requests that this node's leave be canceled, and wakes the reactor.
+    pub(super) fn cancel_leave(&self) {
+        self.cancels_leave.store(true, SeqCst);
+        (self.wake)();
+    }
+
+    /// Takes the request to cancel the leave, if there is one.
+    pub(crate) fn take_leave_cancellation(&self) -> bool {
+        self.cancels_leave.swap(false, SeqCst)
     }
 
     /// Takes the oldest queued request.

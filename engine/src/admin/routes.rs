@@ -20,7 +20,7 @@ use super::requests::{AdminRequest, Requests};
 use super::settings::{self, SET_PATH, UNSET_PATH};
 use super::tls::OverTls;
 use super::view::View;
-use super::{access, discovery, page, recovery};
+use super::{access, discovery, leave, page, recovery};
 
 pub use crate::deprecated::admin_routes::*;
 
@@ -38,7 +38,7 @@ pub fn answer(
     if request.body().size_hint().upper().is_none_or(|bytes| bytes > BODY_BYTES_MAX) {
         return problem(StatusCode::PAYLOAD_TOO_LARGE, "the admin API takes no request body");
     }
-    if let Some(reply) = handle_mutating_route(request, &view.status(), requests, metrics) {
+    if let Some(reply) = handle_mutating_route(request, view, requests, metrics) {
         return reply;
     }
     let Some(reply) = handle_read(request, view, metrics) else {
@@ -67,6 +67,7 @@ impl<'a> Change<'a> {
         let (method, command, event) = match path {
             _ if member.is_some() => ("DELETE", "piccolo remove", "remove"),
             "/v1/node/leave" => ("POST", "piccolo leave", "leave"),
+            "/v1/node/leave/cancel" => ("POST", "piccolo leave --cancel", "leave-cancel"),
             "/v1/cluster/recover" => ("POST", "piccolo recover", "recover"),
             "/v1/cluster/moves/pause" => ("POST", "piccolo moves pause", "moves-pause"),
             "/v1/cluster/moves/resume" => ("POST", "piccolo moves resume", "moves-resume"),
@@ -85,6 +86,7 @@ impl<'a> Change<'a> {
             None => ["dead", "name", "value"]
                 .into_iter()
                 .flat_map(|name| query::parameter_values(query, name))
+                .chain(force)
                 .collect(),
         };
         percent::decode(words.join(" ").as_bytes()).unwrap_or_default().into_owned()
@@ -95,7 +97,7 @@ impl<'a> Change<'a> {
 /// (403); `None` for any other path.
 fn handle_mutating_route(
     request: &Request<impl Body>,
-    status: &Status,
+    view: &View,
     requests: &Requests,
     metrics: &Metrics,
 ) -> Option<Reply> {
@@ -108,9 +110,11 @@ fn handle_mutating_route(
         let detail = format!("cross-origin requests cannot make changes: use `{command}`");
         return Some(problem(StatusCode::FORBIDDEN, &detail));
     }
+    let status = &view.status();
     Some(match (member, path) {
         (Some(encoded), _) => handle_remove_member(encoded, query, status, requests),
-        (None, "/v1/node/leave") => handle_leave(status, requests),
+        (None, "/v1/node/leave") => leave::start(query, status, &view.diagnostics(), requests),
+        (None, "/v1/node/leave/cancel") => leave::cancel(status, requests),
         (None, "/v1/cluster/recover") => recovery::recover(query, status, requests),
         (None, SET_PATH | UNSET_PATH) => settings::change(path, query, metrics.stored_settings()?),
         (None, path) => handle_pause_rebalancing(path.ends_with("pause"), status, requests),
@@ -155,6 +159,7 @@ fn handle_read<B>(request: &Request<B>, view: &View, metrics: &Metrics) -> Optio
             let verdict = verdict.with_slow_nodes(&diagnostics.slow_nodes);
             json(ok, &verdict.with_wrong_clocks(&diagnostics.wrong_clocks))
         }
+        "/v1/cluster/forecast" => leave::forecast(query, status, &diagnostics),
         "/v1/cluster/members" => json(ok, &status.members),
         "/v1/cluster/moves" => json(ok, &MovesReply::of(status)),
         "/v1/cluster/recovery" => json(ok, &view.recovery_preview()),
@@ -232,21 +237,6 @@ fn handle_locate_key(query: Option<&str>, status: &Status, locator: &Locator) ->
     json(StatusCode::OK, &reply)
 }
 
-/// Asks the reactor to decommission this node, unless it is leaving already, and replies 202.
-/// Replies 409 if the node has no cluster or no live peer.
-fn handle_leave(status: &Status, requests: &Requests) -> Reply {
-    let reply = json!({ "leaving": status.name });
-    if status.leaving {
-        json(StatusCode::ACCEPTED, &reply)
-    } else if status.cluster.is_none() {
-        problem(StatusCode::CONFLICT, NO_CLUSTER_MESSAGE)
-    } else if !status.has_live_peer() {
-        problem(StatusCode::CONFLICT, NO_LIVE_PEER_MESSAGE)
-    } else {
-        accept(requests, AdminRequest::Leave, &reply)
-    }
-}
-
 /// Asks the reactor to pause or resume rebalancing, and replies 202; 409 without a cluster.
 fn handle_pause_rebalancing(paused: bool, status: &Status, requests: &Requests) -> Reply {
     if status.cluster.is_none() {
@@ -255,15 +245,6 @@ fn handle_pause_rebalancing(paused: bool, status: &Status, requests: &Requests) 
     }
     accept(requests, AdminRequest::PauseMoves(paused), &json!({ "paused": paused }))
 }
-
-/// Why a leave is refused on a node that has not joined a cluster.
-const NO_CLUSTER_MESSAGE: &str = "this node is in no cluster yet, and holds no data: to stop it, \
-                          send SIGTERM";
-
-/// Why a leave is refused if no other live member can take the keys.
-const NO_LIVE_PEER_MESSAGE: &str = "no other live member can take over the keys: retry once one is \
-                            alive (see `piccolo members`); to stop this node anyway, send SIGTERM, \
-                            which loses its keys unless it has a --data-dir";
 
 /// Why a dead member is not removed by a node that sees no majority of the members.
 const NO_MAJORITY_MESSAGE: &str = "may only be partitioned from this node, which sees no majority \

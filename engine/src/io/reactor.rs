@@ -279,6 +279,9 @@ impl Reactor {
                 AdminRequest::PauseMoves(paused) => self.node.pause_rebalancing(paused),
             }
         }
+        if self.admin_requests.take_leave_cancellation() {
+            self.node.cancel_leave(now);
+        }
     }
 
     /// The periodic work. Also retries failed listeners, adjusts CPU pinning, and ages the

@@ -37,6 +37,15 @@ impl Gossip {
         }
     }
 
+    /// Withdraws an unfinished [`leave`](Self::leave): this node is alive again, or joining unless
+    /// it `was_ready`. Members of every version accept that, because the incarnation is higher.
+    pub fn cancel_leave(&mut self, now: Moment, was_ready: bool) {
+        if self.me().said == State::Leaving {
+            let said = if was_ready { State::Alive } else { State::Joining };
+            self.announce_update(now, Member { returns: false, ..self.me().clone() }, said);
+        }
+    }
+
     /// Sends the leave message in eight datagrams at once, and stops. If all of them are lost, this
     /// node is declared dead instead. A node in no cluster yet withdraws its join instead.
     pub fn finish_leave(&mut self, now: Moment) {
@@ -51,10 +60,15 @@ impl Gossip {
         self.phase = LifecyclePhase::Stopped;
     }
 
-    /// Sends our final update to several members.
+    /// Sends our final update to several members. Those that leave permanently get it only if no
+    /// other member is live: they may exit before they pass it on.
     fn send_leave(&mut self) {
         let last = self.me().clone();
-        let recipients = self.random_peers(LEAVE_DATAGRAMS, |_| true);
+        let stays = |member: &Member| member.said != State::Leaving || member.returns;
+        let mut recipients = self.random_peers(LEAVE_DATAGRAMS, stays);
+        if recipients.is_empty() {
+            recipients = self.random_peers(LEAVE_DATAGRAMS, |_| true);
+        }
         for (to, id) in
             recipients.iter().cycle().take(recipients.len().max(LEAVE_DATAGRAMS)).copied()
         {

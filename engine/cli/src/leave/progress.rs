@@ -6,7 +6,7 @@ use indicatif::{ProgressBar, ProgressDrawTarget};
 use piccolo_admin_api::status::Status;
 use piccolo_text::plural::count_phrase;
 
-use super::slots_left_to_hand_over;
+use super::leaver::slots_left_to_hand_over;
 use crate::{output, progress_bar};
 
 const BAR_COLUMNS: usize = 16;

@@ -34,6 +34,8 @@ const POPS_OVERDUE_AFTER: Duration = Duration::from_secs(2);
 pub(super) struct DepartureState {
     /// The node was asked to leave or to stop.
     pub(super) is_requested: bool,
+    /// The node was still joining when it was asked.
+    was_joining: bool,
     /// The process is to exit even if no other member can take its slots.
     must_exit: bool,
     /// The drain may time out, so the pops must be finished without waiting for it.
@@ -68,6 +70,7 @@ impl Node {
     /// hold all its slots, however long that takes.
     pub fn leave(&mut self, now: Moment, returns: bool) {
         self.leave.must_exit |= returns;
+        self.leave.was_joining |= self.gossip.me().said == State::Joining;
         self.gossip.leave(now, returns);
         if !std::mem::replace(&mut self.leave.is_requested, true) {
             self.needs_view_refresh = true;
@@ -78,6 +81,18 @@ impl Node {
             {
                 self.depart_as_last_member(now);
             }
+        }
+    }
+
+    /// Cancels a leave: the node returns to the ring, and its slots migrate back. Does nothing if
+    /// the node has left already, or was also told to stop.
+    pub fn cancel_leave(&mut self, now: Moment) {
+        if self.leave.is_requested && !self.leave.must_exit && !self.leave.is_finished {
+            let canceled = std::mem::take(&mut self.leave);
+            self.actions.push_back(NodeAction::Say("the leave was canceled by an operator".into()));
+            self.gossip.cancel_leave(now, !canceled.was_joining);
+            self.needs_view_refresh = true;
+            self.drain_gossip_actions(now);
         }
     }
 

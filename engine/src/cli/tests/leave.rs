@@ -1,10 +1,12 @@
-use clap::Parser;
+use clap::{CommandFactory, FromArgMatches, Parser};
 use piccolo_admin_api::Status;
 use piccolo_admin_api::status::LeaveProgress;
-use piccolo_cli::Output;
-use piccolo_cli::leave::{LeaveFlags, run};
+use piccolo_cli::leave::{LeaveFlags, LeaveModeFlags, run};
+use piccolo_cli::{Output, http};
 
-use super::{changing_node, query_flags, status};
+use super::{HANG_GUARD, changing_node, node, query_flags, status};
+use crate::admin::AdminRequest;
+use crate::admin::forecast::tests::cluster;
 use crate::cli::{Cli, Command};
 
 fn leaving(slots_left: u32, uptime_seconds: u64) -> Status {
@@ -68,4 +70,65 @@ fn only_a_complete_leave_is_a_success() {
 fn the_command_waits_without_a_limit_by_default() {
     let Command::Leave(flags) = Cli::parse_from(["piccolo", "leave"]).command else { panic!() };
     assert_eq!(flags.wait, u64::MAX);
+}
+
+/// Runs `piccolo leave` with these arguments. Returns its error, or else its output.
+fn leave(arguments: &str) -> Result<String, String> {
+    let words = ["piccolo", "leave"].into_iter().chain(arguments.split(' '));
+    let matches = Cli::command().get_matches_from(words);
+    let matches = matches.subcommand().unwrap().1;
+    let (flags, mut out) = (LeaveFlags::from_arg_matches(matches).unwrap(), Vec::new());
+    let result = LeaveModeFlags::from_arg_matches(matches).unwrap().run(&flags, &mut out);
+    result.map(|()| String::from_utf8(out).unwrap()).map_err(|error| error.to_string())
+}
+
+#[test]
+fn a_leave_without_room_starts_only_if_it_is_forced_and_no_dry_run() {
+    let (address, _handle, requests) = node(cluster("----", 103));
+    for flags in ["--wait=0", "--dry-run"] {
+        let error = leave(&format!("{address} {flags}")).unwrap_err();
+        assert!(error.contains("103 %") && error.contains("--force"), "{error}");
+    }
+    let table = leave(&format!("{address} --dry-run --force")).unwrap();
+    assert!(table.starts_with("without n0:") && table.ends_with("103 %\n"), "{table}");
+    let status = |method, path| http::exchange(method, &address, path, HANG_GUARD).unwrap().status;
+    assert_eq!(status("POST", "/v1/node/leave"), 409);
+    assert_eq!(status("GET", "/v1/cluster/forecast?leave=%f"), 400);
+    assert_eq!(requests.pop(), None);
+    assert!(leave(&format!("{address} --force --wait=0")).unwrap_err().contains("continues"));
+    assert_eq!(requests.pop(), Some(AdminRequest::Leave));
+}
+
+#[test]
+fn several_nodes_are_checked_together_before_any_leaves() {
+    for (percent, other_cluster, expected, request) in [
+        (100, "c1", "with 2 nodes fewer", None),
+        (10, "c2", "n0 and n1 are not in the same cluster", None),
+        (10, "c1", "failed at 2 of 2 nodes: n0 still has", Some(AdminRequest::Leave)),
+    ] {
+        let status = cluster("-----", percent);
+        let (name, id, cluster) = ("n1".into(), "1".into(), Some(other_cluster.into()));
+        let [first, second] = [status.clone(), Status { name, id, cluster, ..status }].map(node);
+        let error = leave(&format!("{0} {1} {0} --wait=0", first.0, second.0)).unwrap_err();
+        assert!(error.starts_with(expected), "{error}");
+        assert_eq!([first.2.pop(), second.2.pop()], [request.clone(), request]);
+    }
+}
+
+#[test]
+fn canceling_a_leave_ends_the_command_that_waits_for_it() {
+    let (address, _handle, requests, view) = changing_node(leaving(1869, 1));
+    std::thread::scope(|scope| {
+        let waiting = scope.spawn(|| leave(&address));
+        while !view.is_departure_watched() {
+            std::thread::yield_now();
+        }
+        let canceling = scope.spawn(|| leave(&format!("--cancel --admin {address}")));
+        while !requests.take_leave_cancellation() {
+            std::thread::yield_now();
+        }
+        view.publish(status());
+        assert_eq!(canceling.join().unwrap().unwrap(), "anna will stay\n");
+        assert!(waiting.join().unwrap().unwrap_err().contains("was canceled"));
+    });
 }

@@ -132,3 +132,58 @@ fn a_leave_that_is_cut_short_says_that_the_node_stays_a_member() {
         assert!(departure.stays_member && departure.slots_left > 0, "{departure:?}");
     });
 }
+
+#[test]
+#[ignore = "needs minutes, or the few-slots feature"]
+fn a_leave_can_be_canceled_until_it_has_finished() {
+    for_seeds("a_leave_can_be_canceled_until_it_has_finished", 0..4, |seed| {
+        let mut world = cluster(seed, 3 + (seed / 2 % 2) as usize, 3, seed % 2 == 1);
+        world.add_busy_clients(2, &[0, 1, 2], 10);
+        for slots_left in [Slot::COUNT, Slot::COUNT / 2, 0] {
+            world.leave(0);
+            world.run(SECOND / 10);
+            world.run_until("the slots have migrated", 60 * SECOND, |world| {
+                world.instance(0).node.departure().unwrap().slots_left <= slots_left.into()
+            });
+            world.cancel_leave(0);
+            settle_and_assert_ok(&mut world);
+            assert!(leased_by(&mut world, &[0]) > 0);
+        }
+        world.drain_clients();
+        assert_eq!(world.history.errors, []);
+        world.audit();
+        world.terminate(0);
+        world.cancel_leave(0);
+        assert!(world.instance(0).node.leaving(), "a stop cannot be canceled");
+    });
+}
+
+#[test]
+#[ignore = "needs minutes, or the few-slots feature"]
+fn most_nodes_leave_at_once_without_errors_and_copy_each_replica_once() {
+    let name = "most_nodes_leave_at_once_without_errors_and_copy_each_replica_once";
+    for_seeds(name, SEEDS, |seed| {
+        let (mut world, nodes) = (cluster(seed, 16, 3, seed % 2 == 1), 16);
+        let placement = world.instance(0).node.target().placement.clone();
+        let mut sent: Vec<_> = (0..nodes).map(|host| world.instance(host).snapshots()).collect();
+        let sent_before: u64 = sent.iter().sum();
+        world.add_busy_clients(3, &[0, 1, 2], 10);
+        for host in 3..nodes {
+            world.leave(host);
+            world.run(SECOND / 20);
+        }
+        world.run_until("all have left", 60 * SECOND, |world| {
+            for host in world.running() {
+                sent[host] = world.instance(host).snapshots();
+            }
+            world.running().len() == 3
+        });
+        settle_and_assert_ok(&mut world);
+        let copies = sent.iter().sum::<u64>() - sent_before;
+        let needed = placement.replicas_moved(&world.instance(0).node.target().placement) as u64;
+        assert!(copies <= needed + needed / 10, "{copies} copies for {needed} new replicas");
+        world.drain_clients();
+        assert_eq!(world.history.errors, []);
+        world.audit();
+    });
+}

@@ -1,0 +1,55 @@
+//! What would happen if members left the cluster or failed.
+
+use serde::{Deserialize, Serialize};
+
+/// The reply of `GET /v1/cluster/forecast`: the cluster after some members have left.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct LeaveForecast {
+    /// The members that would leave, including those that are leaving already.
+    pub leaving: Vec<String>,
+    /// The running members that would stay.
+    pub nodes: Vec<NodeForecast>,
+    /// Why the leave would be refused unless it is forced, and what to do.
+    pub refused_because: Option<String>,
+    /// What the cluster would lose, although the leave is allowed.
+    pub warnings: Vec<String>,
+}
+
+/// The memory of a node before and after a leave.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct NodeForecast {
+    /// Its stable name.
+    pub name: String,
+    /// Bytes that its entries use now.
+    pub memory_used_bytes: u64,
+    /// An estimate of those bytes after the leave, before any eviction.
+    pub memory_after_bytes: u64,
+    /// Its memory limit; 0 for no limit.
+    pub memory_limit_bytes: u64,
+}
+
+/// Whether the cluster would survive one more failure.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Survival {
+    /// The worst loss of one node.
+    pub node: Loss,
+    /// The worst loss of one zone; `None` if no member has a zone.
+    pub zone: Option<Loss>,
+}
+
+/// The effect of losing a node or a zone.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Loss {
+    /// Whether every slot would keep a majority of its replicas.
+    pub keeps_majorities: bool,
+    /// Whether the remaining nodes would be a quorum of the members.
+    pub keeps_member_quorum: bool,
+    /// Whether the remaining nodes could recreate all lost replicas.
+    pub repairs: bool,
+    /// The same in words, with the node or zone whose loss is worst.
+    pub text: String,
+}

@@ -1,0 +1,113 @@
+//! The memory of each node after a leave, from the placement without the leaving members.
+
+use std::collections::BTreeSet;
+
+use piccolo_admin_api::forecast::{LeaveForecast, NodeForecast};
+use piccolo_ring::placement::{Candidate, Placement};
+use piccolo_schema::ids::NodeId;
+use piccolo_text::plural::count_phrase;
+
+use super::{FILL_PERCENT_MAX, Forecast, Node, Size};
+
+impl Forecast<'_> {
+    /// The cluster once these members, and those that are leaving already, have left.
+    pub(in crate::admin) fn after_leave(&self, names: &[String]) -> LeaveForecast {
+        let (staying, leaving): (Vec<_>, Vec<_>) =
+            self.nodes.iter().partition(|node| node.stays() && !names.contains(&node.member.name));
+        let after: Vec<_> = staying.iter().copied().zip(self.place_on(&staying)).collect();
+        let mut forecast = LeaveForecast::default();
+        forecast.leaving = leaving.iter().map(|node| node.member.name.clone()).collect();
+        forecast.nodes = after.iter().map(|&(node, held)| node_forecast(node, held)).collect();
+        if staying.iter().all(|node| node.member.weight == 0) {
+            forecast.refused_because = Some("no node would remain to hold the keys".into());
+            return forecast;
+        }
+        forecast.refused_because = describe_lack_of_room(&after, leaving.len());
+        forecast.warnings.extend(self.redundancy_warning(&staying));
+        forecast.warnings.extend(eviction_warning(&after));
+        forecast
+    }
+
+    /// What each of these nodes would hold if they were the only members.
+    fn place_on(&self, nodes: &[&Node<'_>]) -> Vec<Size> {
+        let candidate = |(Node { member, .. }, index): (&Node<'_>, u128)| Candidate {
+            name: member.name.clone(),
+            id: NodeId(index),
+            zone: member.zone.clone(),
+            weight: member.weight,
+        };
+        let candidates: Vec<_> = nodes.iter().copied().zip(0..).map(candidate).collect();
+        let mut held = vec![Size::default(); nodes.len()];
+        for (slots, owners) in Placement::new(&candidates, self.replicas()).ranges() {
+            let size = self.sizes.of(slots.start().number()..=slots.end().number());
+            for owner in owners {
+                held[owner.0 as usize] += size;
+            }
+        }
+        held
+    }
+
+    /// A warning if fewer nodes than replicas would remain, or else fewer zones.
+    fn redundancy_warning(&self, staying: &[&Node<'_>]) -> Option<String> {
+        let replicas = self.replicas();
+        let holders = staying.iter().filter(|node| node.member.weight > 0).count();
+        if holders < replicas {
+            return Some(format!(
+                "only {} would remain, so slots would have fewer than the {replicas} replicas \
+                 configured",
+                count_phrase(holders, "node", "nodes")
+            ));
+        }
+        let zones = count_zones(staying.iter().copied());
+        (zones < count_zones(self.nodes.iter()).min(replicas)).then(|| {
+            let zones = count_phrase(zones, "zone", "zones");
+            format!("only {zones} would remain, so replicas of a slot would share a zone")
+        })
+    }
+}
+
+fn count_zones<'a>(nodes: impl Iterator<Item = &'a Node<'a>>) -> usize {
+    let holders = nodes.filter(|node| node.member.weight > 0);
+    holders.map(|node| &node.member.zone).collect::<BTreeSet<_>>().len()
+}
+
+fn node_forecast(node: &Node<'_>, held: Size) -> NodeForecast {
+    let mut forecast = NodeForecast::default();
+    forecast.name.clone_from(&node.member.name);
+    forecast.memory_used_bytes = node.health.memory_used_bytes;
+    forecast.memory_after_bytes = node.bytes_with(held);
+    forecast.memory_limit_bytes = node.health.memory_limit_bytes;
+    forecast
+}
+
+/// Whether the node would receive data. If not, the leave is harmless however full the node is.
+fn grows(node: &Node<'_>, held: Size) -> bool {
+    node.bytes_with(held) > node.health.memory_used_bytes
+}
+
+/// Names the fullest of the nodes that would lack room, if there are any.
+fn describe_lack_of_room(after: &[(&Node<'_>, Size)], leaving: usize) -> Option<String> {
+    let full =
+        after.iter().filter(|(node, held)| grows(node, *held) && node.room_with(*held).is_none());
+    let percents = full.clone().map(|(node, held)| {
+        let required = node.required_bytes_with(*held).saturating_mul(100);
+        (required.div_ceil(node.health.memory_limit_bytes), &node.member.name)
+    });
+    let (percent, name) = percents.max()?;
+    Some(format!(
+        "with {} fewer, {} would exceed {FILL_PERCENT_MAX} % of --max-memory ({name} would reach \
+         {percent} %): add a node, raise the limit or delete keys",
+        count_phrase(leaving, "node", "nodes"),
+        count_phrase(full.count(), "node", "nodes"),
+    ))
+}
+
+fn eviction_warning(after: &[(&Node<'_>, Size)]) -> Option<String> {
+    let evicting = after.iter().filter(|(node, held)| {
+        let exceeds_limit = (1..node.bytes_with(*held)).contains(&node.health.memory_limit_bytes);
+        node.health.evicts && exceeds_limit && grows(node, *held)
+    });
+    let count = evicting.count();
+    (count > 0)
+        .then(|| format!("{} would evict keys to make room", count_phrase(count, "node", "nodes")))
+}

@@ -1,0 +1,149 @@
+use piccolo_admin_api::forecast::LeaveForecast;
+use piccolo_admin_api::locator::SharedSlot;
+use piccolo_admin_api::status::{RangeStatus, WholeDatabase};
+use piccolo_ring::placement::{Candidate, Placement};
+use piccolo_schema::ids::NodeId;
+use piccolo_schema::locator::KeyGroups;
+
+use super::*;
+
+/// One percent of each node's limit: a byte in every slot.
+const PERCENT: u64 = Slot::COUNT as u64;
+
+/// A cluster at rest with three replicas, as n0 sees it. Each character of `zones` is the zone of a
+/// node, with `-` for none. The data set is `percent` of one node's limit.
+pub(crate) fn cluster(zones: &str, percent: u64) -> Status {
+    let mut status = crate::admin::tests::status();
+    let member = |(index, zone): (usize, char)| MemberStatus {
+        name: format!("n{index}"),
+        zone: zone.to_string().replace('-', ""),
+        ..status.members[0].clone()
+    };
+    status.members = zones.chars().enumerate().map(member).collect();
+    status.name = "n0".into();
+    place(status, percent)
+}
+
+/// Computes the ring and the nodes' reports for the members.
+fn place(mut status: Status, percent: u64) -> Status {
+    let candidate = |(MemberStatus { name, zone, weight, .. }, index)| Candidate {
+        name,
+        id: NodeId(index),
+        zone,
+        weight,
+    };
+    let candidates: Vec<_> = status.members.iter().cloned().zip(0..).map(candidate).collect();
+    let health = |it: &Candidate| NodeHealth {
+        name: it.name.clone(),
+        ready: true,
+        memory_limit_bytes: 100 * PERCENT,
+        ..NodeHealth::default()
+    };
+    (status.nodes, status.ring) = (candidates.iter().map(health).collect(), Vec::new());
+    for (slots, owners) in Placement::new(&candidates, 3).ranges() {
+        let (first, last) = (slots.start().number(), slots.end().number());
+        for owner in owners {
+            status.nodes[owner.0 as usize].memory_used_bytes +=
+                u64::from(last - first + 1) * percent;
+        }
+        let owners = owners.iter().map(|it| candidates[it.0 as usize].name.clone()).collect();
+        status.ring.push(RangeStatus { first, last, owners });
+    }
+    status
+}
+
+/// Adds `bytes` to each owner of a slot, and returns the first owner.
+fn fill_slot(status: &mut Status, slot: Slot, bytes: u64) -> String {
+    let range = status.ring.iter().find(|it| slot.number() <= it.last).unwrap();
+    for node in status.nodes.iter_mut().filter(|it| range.owners.contains(&it.name)) {
+        node.memory_used_bytes += bytes;
+    }
+    range.owners[0].clone()
+}
+
+fn evicting(mut status: Status) -> Status {
+    for node in &mut status.nodes {
+        node.evicts = true;
+    }
+    status
+}
+
+fn after_leave(status: &Status, names: &str) -> LeaveForecast {
+    let names: Vec<_> = names.split(' ').map(String::from).collect();
+    Forecast::of(status, &Diagnostics::default()).after_leave(&names)
+}
+
+fn is_refused(status: &Status, names: &str) -> bool {
+    after_leave(status, names).refused_because.is_some()
+}
+
+#[test]
+fn a_leave_is_refused_only_beyond_90_percent() {
+    assert!(!is_refused(&cluster("----", 90), "n0"));
+    assert_eq!(
+        after_leave(&cluster("----", 91), "n0").refused_because.unwrap(),
+        "with 1 node fewer, 3 nodes would exceed 90 % of --max-memory (n3 would reach 91 %): add a \
+         node, raise the limit or delete keys"
+    );
+}
+
+#[test]
+fn the_forecast_equals_the_memory_after_the_leave_with_any_zones_and_weights() {
+    for zones in ["------", "aabbcc", "aaabb", "abcdabcd"] {
+        let mut status = cluster(zones, 0);
+        status.members[2].weight = 3;
+        let forecast = after_leave(&place(status.clone(), 70), "n0").nodes;
+        status.members.remove(0);
+        let actual = place(status, 70).nodes.into_iter().map(|it| it.memory_used_bytes);
+        assert!(forecast.iter().map(|it| it.memory_after_bytes).eq(actual), "{zones}");
+    }
+}
+
+#[test]
+fn nodes_that_are_leaving_or_dead_offer_no_room() {
+    let mut status = cluster("-----", 100);
+    assert!(!is_refused(&status, "n0") && is_refused(&status, "n0 n1"));
+    status.members[1].state = MemberState::Leaving;
+    assert!(is_refused(&status, "n0"));
+    status.members[1].state = MemberState::Dead;
+    status.nodes[0].slots_under_replicated =
+        (status.nodes.remove(1).memory_used_bytes / 100) as u32;
+    assert!(is_refused(&status, "n0"));
+}
+
+#[test]
+fn a_database_that_is_never_evicted_must_fit_even_into_a_cache() {
+    let mut status = evicting(cluster("--------", 10));
+    let bytes = 91 * PERCENT;
+    let owner = fill_slot(&mut status, Database::new(16).unwrap().slot().unwrap(), bytes);
+    assert!(!is_refused(&status, &owner));
+    status.nodes[0].databases =
+        vec![WholeDatabase { number: 16, keys: 1, bytes, room_bytes: None }];
+    assert!(is_refused(&status, &owner));
+}
+
+#[test]
+fn the_slot_of_the_single_slot_databases_moves_as_a_whole() {
+    let (mut status, shared_slot_bytes) = (cluster("--------", 40), 80 * PERCENT);
+    let locator = Locator::new(KeyGroups::NONE, "0,1".parse().unwrap());
+    let slot = locator.database_slot(Database::FIRST).unwrap();
+    let owner = fill_slot(&mut status, slot, shared_slot_bytes);
+    let shared_slot = Some(SharedSlot::new(owner.clone(), 1, shared_slot_bytes, None));
+    let known = Diagnostics { locator: Some(locator), shared_slot, ..Diagnostics::default() };
+    let nodes = Forecast::of(&status, &known).after_leave(&[owner]).nodes;
+    assert_eq!(nodes.iter().filter(|it| it.memory_after_bytes > shared_slot_bytes).count(), 3);
+}
+
+#[test]
+fn a_leave_that_costs_redundancy_or_cached_keys_only_warns() {
+    for (status, names, warning) in [
+        (cluster("---", 95), "n0", "only 2 nodes would remain"),
+        (cluster("aabbcc", 10), "n0 n1", "only 2 zones would remain"),
+        (evicting(cluster("----", 120)), "n0", "3 nodes would evict keys"),
+    ] {
+        let forecast = after_leave(&status, names);
+        assert_eq!((forecast.refused_because, forecast.warnings.len()), (None, 1));
+        assert!(forecast.warnings[0].starts_with(warning), "{:?}", forecast.warnings);
+    }
+    assert!(is_refused(&cluster("--", 0), "n0 n1"), "no node would remain");
+}
