@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::clock::WrongClock;
 use crate::differences::Difference;
+use crate::forecast::Survival;
 use crate::locator::{LocatorStatus, SharedSlot};
 use crate::refusal::RefusedNode;
 use crate::service::ServiceStatus;
@@ -115,6 +116,9 @@ pub struct ExtendedClusterReply {
     /// The key groups and single-slot databases, once there is a cluster.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub locator: Option<LocatorStatus>,
+    /// Whether the cluster would survive the loss of a node or zone. It does not affect the grade.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub survival: Option<Survival>,
     /// The settings that would speed up the current load. They do not affect the grade.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub hints: Vec<String>,
@@ -135,6 +139,7 @@ impl ExtendedClusterReply {
             shortage: Shortage::default(),
             slow_nodes: Vec::new(),
             locator: None,
+            survival: None,
             hints: Vec::new(),
         }
     }

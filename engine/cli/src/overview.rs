@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use piccolo_admin_api::forecast::Survival;
 use piccolo_admin_api::health::{ClusterReply, ExtendedClusterReply};
 use piccolo_admin_api::locator::{LocatorStatus, SharedSlot};
 use piccolo_admin_api::service::ServiceStatus;
@@ -27,6 +28,8 @@ pub(super) struct ClusterOverview {
     pub(super) security_warnings: Vec<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) locator: Option<LocatorStatus>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) survival: Option<Survival>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(super) hints: Vec<String>,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
@@ -53,6 +56,7 @@ impl ClusterOverview {
             shortage,
             slow_nodes,
             locator,
+            survival,
             hints,
             ..
         } = http::fetch(&flags.admin, "/v1/cluster")?;
@@ -71,6 +75,7 @@ impl ClusterOverview {
             shared_slot,
             security_warnings,
             locator,
+            survival,
             hints,
             versions,
             members,

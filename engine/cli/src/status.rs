@@ -117,6 +117,12 @@ fn draw(
     if cluster.cluster.is_some() {
         writeln!(out, "replicas {} configured", cluster.copies)?;
     }
+    if let Some(survival) = &overview.survival {
+        writeln!(out, "survives a node's loss: {}", escaped(&survival.node.text))?;
+        if let Some(zone) = &survival.zone {
+            writeln!(out, "         a zone's loss: {}", escaped(&zone.text))?;
+        }
+    }
     if let Some(locator) = &overview.locator {
         let (groups, databases) = (list(&locator.key_groups), list(&locator.single_slot_databases));
         writeln!(out, "keys     --key-groups {groups} --single-slot-databases {databases}")?;

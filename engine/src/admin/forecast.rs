@@ -4,6 +4,7 @@
 //! other data is spread evenly over the slots.
 
 mod leave;
+mod survival;
 
 use std::collections::BTreeMap;
 use std::ops::{AddAssign, RangeInclusive};

@@ -14,6 +14,7 @@ use piccolo_schema::database::Database;
 use piccolo_schema::locator::Locator;
 use serde_json::json;
 
+use super::forecast::Forecast;
 use super::metrics::Metrics;
 use super::reply::{Reply, accept, json, method_not_allowed, problem};
 use super::requests::{AdminRequest, Requests};
@@ -134,8 +135,10 @@ fn handle_read<B>(request: &Request<B>, view: &View, metrics: &Metrics) -> Optio
         "/version" => json(ok, &json!({ "name": "piccolo", "version": status.version })),
         "/metrics" => metrics.reply(),
         "/v1/cluster" => {
+            let survival = Forecast::of(status, &diagnostics).survival();
             let mut reply = ExtendedClusterReply::of(status, diagnostics.security_warnings);
             (reply.service, reply.shared_slot) = (diagnostics.service, diagnostics.shared_slot);
+            reply.survival = survival;
             reply.locator = diagnostics.locator.as_ref().map(LocatorStatus::of);
             reply.wrong_clocks = diagnostics.wrong_clocks;
             (reply.differences, reply.versions) = (diagnostics.differences, diagnostics.versions);

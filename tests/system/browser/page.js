@@ -80,6 +80,7 @@ async function showsTheSumOfTheRates(page) {
 async function showsThreeMembersAndTheirLoad(page) {
   await sees(page, "#members", /(alive\d\d\.\d%\d.*){3}/);
   await sees(page, "#verdict", /OK\s*All is well\.\s*$/);
+  await sees(page, "#survival", "Survives a node's loss: yes");
   await sees(page, "#moves", "No slots to migrate");
   run(loadgen, "load", address(1, "client"), "--keys=20k", "--value-size=4000", "-c4", "-P16");
   for (const number of [1, 2]) {

@@ -147,3 +147,40 @@ fn a_leave_that_costs_redundancy_or_cached_keys_only_warns() {
     }
     assert!(is_refused(&cluster("--", 0), "n0 n1"), "no node would remain");
 }
+
+/// The texts for the loss of a node, and of a zone.
+fn survival(status: &Status) -> (String, String) {
+    let survival = Forecast::of(status, &Diagnostics::default()).survival().unwrap();
+    (survival.node.text, survival.zone.map_or("no zones".into(), |zone| zone.text))
+}
+
+#[test]
+fn survival_needs_majorities_and_repair_needs_room_in_an_allowed_zone() {
+    let (repairs, no_room, no_majority) = ("yes, with room", "with no room", "no majority");
+    for (zones, percent, node, zone) in [
+        ("--", 10, no_majority, "no zones"),
+        ("abc", 10, "nowhere", "nowhere"),
+        ("----", 90, repairs, "no zones"),
+        ("----", 91, no_room, "no zones"),
+        ("------", 140, repairs, "no zones"),
+        ("aabbcc", 140, no_room, "nowhere"),
+        ("aabbcc", 80, repairs, "nowhere"),
+        ("aabbccdd", 80, repairs, repairs),
+        ("aabb", 10, repairs, no_majority),
+        ("abcccc", 10, "nowhere", "no quorum without zone c"),
+        (&"abcd".repeat(25), 2500, repairs, no_room),
+    ] {
+        let texts = survival(&cluster(zones, percent));
+        assert!(texts.0.contains(node) && texts.1.contains(zone), "{zones} {percent}: {texts:?}");
+    }
+    assert!(survival(&evicting(cluster("----", 120))).0.contains(repairs));
+}
+
+#[test]
+fn a_cluster_that_lacks_a_replica_survives_no_further_loss() {
+    let (mut with_dead, mut unrepaired) = (cluster("-----", 10), cluster("-----", 10));
+    with_dead.members[1].state = MemberState::Dead;
+    assert!(survival(&with_dead).0.contains("no majority"));
+    unrepaired.nodes[2].slots_under_replicated = 1;
+    assert_eq!(survival(&unrepaired).0, "no, slots would have no majority without n2");
+}

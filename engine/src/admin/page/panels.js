@@ -37,6 +37,9 @@ function drawHealth({ cluster, health }) {
   drawVerdict(health.state, health.state === "OK" ? ["All is well.", ...texts] : texts);
   const id = cluster.cluster?.slice(0, 8) ?? "not found yet";
   show("origin", `Cluster ${id}, as ${cluster.seen_by} sees it`);
+  const losses = Object.entries(cluster.survival ?? {}).flatMap(([kind, loss]) =>
+    loss ? [`Survives a ${kind}'s loss: ${loss.text}.`] : []);
+  show("survival", losses.join(" "));
 }
 
 /** @type {(seen: Survey, samples: Sample[]) => void} */

@@ -98,6 +98,7 @@ fn a_cluster_that_is_well_fits_on_one_screen() {
          members  2 alive\n\
          slots    16384 of 16384 led\n\
          replicas 2 configured\n\
+         survives a node's loss: no, slots would have no majority without anna\n\
          moves    none in progress\n\n\
          NODE  STATE  READY  SLOTS LED  KEYS  MEMORY   LIMIT\n\
          anna  alive  yes    8192       10    3.0 MiB  -\n\

@@ -1,0 +1,159 @@
+//! Whether the cluster would survive the loss of a node or a zone.
+//!
+//! A placement for each possible loss would take too long at 100 nodes. Repair uses any node with
+//! room, so it suffices to find such a node for each lost replica.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+
+use piccolo_admin_api::forecast::{Loss, Survival};
+use piccolo_admin_api::status::MemberState::{Dead, Stopped};
+
+use super::{Forecast, Range};
+
+/// What a loss costs. The order of the fields makes the worst outcome the greatest.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Outcome {
+    loses_majority: bool,
+    loses_member_quorum: bool,
+    repair: Repair,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Repair {
+    Complete,
+    TooFewNodesOrZones,
+    NoRoom,
+}
+
+/// The nodes that stay, in the form that the search for room needs.
+struct Topology<'a> {
+    forecast: &'a Forecast<'a>,
+    /// The nodes of each zone, by the zone's name.
+    zones: BTreeMap<&'a str, Vec<usize>>,
+    /// The ranges that each node owns, as indexes into [`Forecast::ranges`].
+    ranges_by_node: Vec<Vec<usize>>,
+    /// The number of voters of a slot, whether or not they run.
+    voters: usize,
+    /// The most replicas of a slot in one zone. It stays in force while a zone is down.
+    zone_limit: Option<usize>,
+}
+
+impl Forecast<'_> {
+    /// `None` while the node has no cluster, or the ring is empty.
+    pub(in crate::admin) fn survival(&self) -> Option<Survival> {
+        self.status.cluster.as_ref()?;
+        let topology = Topology::of(self)?;
+        let nodes = topology.zones.values().flatten();
+        let (outcome, name) =
+            nodes.map(|&node| (topology.outcome(&[node]), &self.nodes[node].member.name)).max()?;
+        let mut survival = Survival::default();
+        survival.node = outcome.describe(name);
+        let zones = topology.zones.iter().filter(|(name, _)| !name.is_empty());
+        let worst = zones.map(|(name, nodes)| (topology.outcome(nodes), name)).max();
+        survival.zone = worst.map(|(outcome, name)| outcome.describe(&format!("zone {name}")));
+        Some(survival)
+    }
+}
+
+impl<'a> Topology<'a> {
+    fn of(forecast: &'a Forecast<'a>) -> Option<Self> {
+        let mut zones = BTreeMap::<_, Vec<_>>::new();
+        for (index, node) in forecast.nodes.iter().enumerate().filter(|(_, node)| node.stays()) {
+            zones.entry(node.member.zone.as_str()).or_default().push(index);
+        }
+        let mut ranges_by_node = vec![Vec::new(); forecast.nodes.len()];
+        for (index, range) in forecast.ranges.iter().enumerate() {
+            for &owner in &range.owners {
+                ranges_by_node[owner].push(index);
+            }
+        }
+        let owners = forecast.status.ring.iter().map(|range| range.owners.len()).max()?;
+        let members = forecast.status.members.iter();
+        let absent = members.filter(|it| matches!(it.state, Stopped | Dead) && !it.lapsed).count();
+        let voters = forecast.replicas().min(owners + absent);
+        let zone_limit =
+            (zones.len().min(forecast.replicas()) >= 3).then(|| forecast.replicas() / 2);
+        (owners > 0).then_some(Self { forecast, zones, ranges_by_node, voters, zone_limit })
+    }
+
+    /// The outcome if these nodes, in ascending order, fail together.
+    fn outcome(&self, lost: &[usize]) -> Outcome {
+        let Forecast { nodes, ranges, .. } = self.forecast;
+        let survives = |node: &usize| lost.binary_search(node).is_err();
+        let affected: BTreeSet<_> = lost.iter().flat_map(|&it| &self.ranges_by_node[it]).collect();
+        let without_lost = |&index: &usize| {
+            let Range { size, owners } = &ranges[index];
+            Range { size: *size, owners: owners.iter().copied().filter(survives).collect() }
+        };
+        let affected: Vec<_> = affected.into_iter().map(without_lost).collect();
+        // The target placement does not show the replicas that are missing now; their leader does.
+        let lacks_one = lost.iter().any(|&node| nodes[node].health.slots_under_replicated > 0);
+        let fewest = lacks_one.then(|| self.voters.saturating_sub(2));
+        let mut remaining = affected.iter().map(|range| range.owners.len()).chain(fewest);
+        let loses_majority = remaining.any(|count| 2 * count <= self.voters);
+
+        // Half of the members is a quorum if it has the first by name.
+        let members = self.zones.values().flatten();
+        let wins_tie = members.clone().min().is_some_and(survives);
+        let loses_member_quorum = 2 * lost.len() >= members.count() + usize::from(wins_tie);
+
+        let can_receive = |node: &usize| survives(node) && nodes[*node].member.weight > 0;
+        let zones = self.zones.values().map(|it| it.iter().copied().filter(can_receive).collect());
+        let receivers: Vec<Vec<_>> = zones.filter(|zone: &Vec<_>| !zone.is_empty()).collect();
+        Outcome { loses_majority, loses_member_quorum, repair: self.repair(affected, &receivers) }
+    }
+
+    /// Gives each missing replica, the largest first, to the allowed node with the most room.
+    /// `zones` has the nodes of each zone that can receive replicas, in ascending order.
+    fn repair(&self, mut ranges: Vec<Range>, zones: &[Vec<usize>]) -> Repair {
+        let (nodes, replicas) = (&self.forecast.nodes, self.forecast.replicas());
+        let per_zone_max = self.zone_limit.unwrap_or(replicas);
+        if zones.iter().map(|zone| zone.len().min(per_zone_max)).sum::<usize>() < replicas {
+            return Repair::TooFewNodesOrZones;
+        }
+        if nodes.iter().all(|node| node.health.memory_limit_bytes == 0) {
+            return Repair::Complete;
+        }
+        let mut held: Vec<_> = nodes.iter().map(|node| node.assigned).collect();
+        ranges.sort_by_key(|range| Reverse(range.size.bytes));
+        for Range { size, mut owners } in ranges {
+            while owners.len() < replicas {
+                let allowed = zones.iter().filter(|zone| {
+                    owners.iter().filter(|it| zone.binary_search(it).is_ok()).count() < per_zone_max
+                });
+                let with_room = |&node: &usize| {
+                    let mut after = held[node];
+                    after += size;
+                    Some((nodes[node].room_with(after)?, node))
+                };
+                let others = allowed.flatten().filter(|node| !owners.contains(node));
+                let Some((_, node)) = others.filter_map(with_room).max() else {
+                    return Repair::NoRoom;
+                };
+                held[node] += size;
+                owners.push(node);
+            }
+        }
+        Repair::Complete
+    }
+}
+
+impl Outcome {
+    fn describe(self, lost: &str) -> Loss {
+        let mut loss = Loss::default();
+        loss.keeps_majorities = !self.loses_majority;
+        loss.keeps_member_quorum = !self.loses_member_quorum;
+        loss.repairs = !self.loses_majority && self.repair == Repair::Complete;
+        loss.text = match self.repair {
+            _ if self.loses_majority => format!("no, slots would have no majority without {lost}"),
+            _ if self.loses_member_quorum => {
+                format!("no, the members would have no quorum without {lost}")
+            }
+            Repair::NoRoom => format!("yes, but with no room to recreate the replicas of {lost}"),
+            Repair::TooFewNodesOrZones => "yes, but with nowhere to recreate its replicas".into(),
+            Repair::Complete => "yes, with room to recreate its replicas".into(),
+        };
+        loss
+    }
+}
