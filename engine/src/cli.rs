@@ -92,7 +92,7 @@ pub enum Command {
     ///
     /// Refused until `piccolo members` shows the member as dead. That takes 3 to 8 s, about 15 s if
     /// it had recently paused, and up to 25 s if most nodes died at once. A stopped member can be
-    /// removed after --down-grace.
+    /// removed at once if every slot is served without it.
     ///
     /// Without --force, it is also refused if the node at --admin has no quorum of members, or if
     /// that node has a data directory and slots are unavailable: the dead member's disk may hold

@@ -344,11 +344,13 @@ fn absent_member_findings(cluster: &ClusterReply, members: &[MemberStatus]) -> V
     }
     // If no slot lacks a replica, the stopped node has given its slots away.
     if !stopped.is_empty() && cluster.slots_short_of_copies > 0 && is_served {
-        findings.push(names_phrase(
+        let advice = names_phrase(
             &abridged(&stopped),
             "is stopped: start it again",
             "are stopped: start them again",
-        ));
+        );
+        let commands = format_piccolo_remove_commands(&stopped);
+        findings.push(format!("{advice}, or shrink the cluster with {commands}"));
     }
     findings.into_iter().map(|text| Grade::Degraded.finding(text)).collect()
 }

@@ -11,6 +11,7 @@ use piccolo_admin_api::verdict::Verdict;
 use piccolo_admin_api::{AWAIT_LEAVE_OUTCOME_QUERY, FORCE_REMOVAL_QUERY, ring};
 use piccolo_http::{percent, query};
 use piccolo_schema::database::Database;
+use piccolo_schema::ids::Slot;
 use piccolo_schema::locator::Locator;
 use serde_json::json;
 
@@ -262,16 +263,16 @@ const CANNOT_REMOVE_LIVE_MESSAGE: &str = "is not dead: run `piccolo leave` on th
                         has failed, retry when `piccolo members` shows it dead, after about 5 s, \
                         or up to about 25 s if several nodes failed at once";
 
-const CANNOT_REMOVE_STOPPED_MESSAGE: &str = "is stopped and expected to restart: it can be removed \
-                       once it has been down for --down-grace (default 30 s)";
+const CANNOT_REMOVE_STOPPED_MESSAGE: &str = "is stopped, and the cluster does not serve every slot \
+                       without it: start it again, or see `piccolo status`";
 
 const CANNOT_REMOVE_SUSPECT_MESSAGE: &str = "is not dead yet, but suspect: retry when `piccolo \
                             members` shows it dead, within about 5 s, or up to about 25 s if \
                             several nodes failed at once";
 
-/// Asks the reactor to remove a member that is dead, or stopped for longer than `--down-grace`. For
-/// a dead member, `?force=true` overrides two refusals: this node sees no majority, or slots may
-/// need the member's disk.
+/// Asks the reactor to remove a member that is dead, or stopped and not needed. For a dead member,
+/// `?force=true` overrides two refusals: this node sees no majority, or slots may need the member's
+/// disk.
 fn handle_remove_member(
     encoded: &str,
     query: Option<&str>,
@@ -295,6 +296,7 @@ fn handle_remove_member(
         Some(MemberState::Dead) => None,
         Some(MemberState::Left) => Some((StatusCode::CONFLICT, "has left already")),
         Some(MemberState::Stopped) if member.is_some_and(|member| member.lapsed) => None,
+        Some(MemberState::Stopped) if is_fully_served(status) => None,
         Some(MemberState::Stopped) => Some((StatusCode::CONFLICT, CANNOT_REMOVE_STOPPED_MESSAGE)),
         Some(MemberState::Suspect) => Some((StatusCode::CONFLICT, CANNOT_REMOVE_SUSPECT_MESSAGE)),
         Some(_) => Some((StatusCode::CONFLICT, CANNOT_REMOVE_LIVE_MESSAGE)),
@@ -305,6 +307,11 @@ fn handle_remove_member(
         return problem(status, &format!("{name} {why}"));
     }
     accept(requests, AdminRequest::Remove(name.clone()), &json!({ "removing": name }))
+}
+
+/// Whether the running members are a majority, and serve every slot.
+fn is_fully_served(status: &Status) -> bool {
+    status.majority && ClusterReply::of(status).slots_served() == u32::from(Slot::COUNT)
 }
 
 #[cfg(test)]

@@ -367,6 +367,20 @@ fn only_the_dead_are_removed() {
 }
 
 #[test]
+fn a_stopped_member_is_removed_at_once_unless_slots_need_it() {
+    let admin = Admin::start(Limits::default());
+    for (leader, majority, answer) in
+        [("ben", true, 409), ("anna", false, 409), ("anna", true, 202)]
+    {
+        let members = vec![member("anna", MemberState::Alive), member("ben", MemberState::Stopped)];
+        let slots = vec![SlotRangeStatus { first: 0, last: 16383, leader: Some(leader.into()) }];
+        admin.view.publish(Status { members, slots, majority, ..status() });
+        assert_eq!(admin.request("DELETE", "/v1/cluster/members/ben").status, answer);
+    }
+    assert_eq!(admin.requests.pop(), Some(AdminRequest::Remove("ben".into())));
+}
+
+#[test]
 fn a_page_of_another_site_cannot_make_a_node_leave_or_remove_one() {
     let admin = Admin::start(Limits::default());
     for request in [

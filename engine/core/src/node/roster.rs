@@ -5,7 +5,9 @@ use std::collections::BTreeSet;
 
 use piccolo_gossip::{Gossip, Member, Roster, State};
 use piccolo_schema::features;
+use piccolo_schema::ids::Slot;
 
+use super::Node;
 use super::view::instances::Instances;
 use crate::shard::{PollMembers, PollMode};
 
@@ -95,6 +97,23 @@ impl RosterState {
             digest: all().fold(0, |digest, member| digest ^ (member.id.0 >> 32) as u32),
             wiped: wiped.map(|member| member.id).collect(),
         }
+    }
+}
+
+impl Node {
+    /// Whether the nodes that have returned from an outage hold every replica, although they are a
+    /// minority of the roster. The absent members then cannot serve any slot behind a partition,
+    /// and need not count toward the majority of members.
+    pub(super) fn has_replaced_absent_roster_members(&self) -> bool {
+        if self.majority_tracker.sees_majority_now() || self.shard_totals.unrouted > 0 {
+            return false;
+        }
+        let current =
+            self.reports().filter(|(id, _)| *id == self.me() || self.has_recent_reply(*id));
+        let complete =
+            current.map(|(_, report)| u32::from(report.led.saturating_sub(report.short)));
+        complete.sum::<u32>() == u32::from(Slot::COUNT)
+            && self.members().filter(|it| it.may_hold_data()).all(Member::is_durable_voter)
     }
 }
 

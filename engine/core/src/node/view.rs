@@ -105,12 +105,14 @@ impl Node {
 
     /// Excludes long-dead members from the majority, and warns if the live ones are a minority.
     fn exclude_dead_from_majority(&mut self, members: &Members, now: Moment) {
+        let has_replaced_roster = self.has_replaced_absent_roster_members();
         self.majority_tracker.update_excluded(&self.gossip, |member| {
             // A member that died before this node joined has been dead about as long as the others
             // think. Wait until the whole table has arrived: a part may look like a majority.
             let died_before_join =
                 !self.member_instances.was_live(member.id) && self.target.settled;
             members.majority && (self.config.is_dead_past_grace(member, now) || died_before_join)
+                || has_replaced_roster && member.is_known_only_from_roster()
         });
         let absent = self.gossip.members().filter(|member| member.state == State::Dead).count();
         let has_majority = members.majority || self.has_disk_majority();

@@ -189,7 +189,8 @@ fn a_stopped_member_is_expected_back() {
     restarting.slots[0].leader = Some("anna".into());
     (restarting.nodes[0].slots_led, restarting.nodes[0].slots_short_of_copies) = (16384, 16384);
     let text = status_text(restarting);
-    assert!(text.starts_with("DEGRADED: ben is stopped: start it again\n"), "{text}");
+    let advice = "start it again, or shrink the cluster with `piccolo remove ben --admin ADDR`";
+    assert!(text.starts_with(&format!("DEGRADED: ben is stopped: {advice}\n")), "{text}");
     let awaited = "than the 2 configured: more are created once ben is back, or others join\n";
     assert!(text.contains(awaited), "{text}");
     assert!(text.contains("\nmembers  1 alive, 1 stopped\n"), "{text}");

@@ -1,5 +1,7 @@
 //! `piccolo leave` waits for as long as migrating the data takes.
 
+use std::cell::Cell;
+
 use piccolo_admin_api::status::LeaveProgress;
 use piccolo_sim::cluster::StartMode;
 use piccolo_sim::for_seeds;
@@ -165,8 +167,9 @@ fn most_nodes_leave_at_once_without_errors_and_copy_each_replica_once() {
     for_seeds(name, SEEDS, |seed| {
         let (mut world, nodes) = (cluster(seed, 16, 3, seed % 2 == 1), 16);
         let placement = world.instance(0).node.target().placement.clone();
-        let mut sent: Vec<_> = (0..nodes).map(|host| world.instance(host).snapshots()).collect();
-        let sent_before: u64 = sent.iter().sum();
+        let sent: Vec<_> =
+            (0..nodes).map(|host| Cell::new(world.instance(host).snapshots())).collect();
+        let sent_before: u64 = sent.iter().map(Cell::get).sum();
         world.add_busy_clients(3, &[0, 1, 2], 10);
         for host in 3..nodes {
             world.leave(host);
@@ -174,16 +177,63 @@ fn most_nodes_leave_at_once_without_errors_and_copy_each_replica_once() {
         }
         world.run_until("all have left", 60 * SECOND, |world| {
             for host in world.running() {
-                sent[host] = world.instance(host).snapshots();
+                sent[host].set(world.instance(host).snapshots());
             }
             world.running().len() == 3
         });
         settle_and_assert_ok(&mut world);
-        let copies = sent.iter().sum::<u64>() - sent_before;
+        let copies = sent.iter().map(Cell::get).sum::<u64>() - sent_before;
         let needed = placement.replicas_moved(&world.instance(0).node.target().placement) as u64;
         assert!(copies <= needed + needed / 10, "{copies} copies for {needed} new replicas");
         world.drain_clients();
         assert_eq!(world.history.errors, []);
+        world.audit();
+    });
+}
+
+#[test]
+#[ignore = "needs minutes, or the few-slots feature"]
+fn removing_a_stopped_node_recreates_its_replicas_at_once() {
+    for_seeds("removing_a_stopped_node_recreates_its_replicas_at_once", SEEDS, |seed| {
+        let mut world = cluster(seed, 4, 3, seed % 2 == 1);
+        world.add_busy_clients(2, &[0, 1, 2], 10);
+        world.terminate(3);
+        world.drain(&[3]);
+        world.run(SECOND / 10);
+        world.remove(0, 3).unwrap();
+        world.run(4 * SECOND);
+        assert_eq!(status_at(&mut world, 1), (Grade::Ok, String::new()));
+        world.drain_clients();
+        assert_eq!(world.history.errors, []);
+        world.audit();
+    });
+}
+
+/// The three that remain are a minority of the members on their rosters.
+#[test]
+#[ignore = "needs minutes, or the few-slots feature"]
+fn a_restart_does_not_wait_for_stopped_nodes_whose_replicas_were_replaced() {
+    let name = "a_restart_does_not_wait_for_stopped_nodes_whose_replicas_were_replaced";
+    for_seeds(name, SEEDS, |seed| {
+        let mut world = cluster(seed, 7, 3, true);
+        world.add_busy_clients(2, &[0, 1, 2], 10);
+        world.run(SECOND);
+        world.drain_clients();
+        for host in 3..7 {
+            world.terminate(host);
+            world.drain(&[host]);
+        }
+        world.run(45 * SECOND);
+        for host in 0..3 {
+            world.terminate(host);
+        }
+        world.drain(&[0, 1, 2]);
+        for host in 0..3 {
+            world.start(host, &StartMode::Join(vec![0, 1, 2]));
+        }
+        world.run_until("the three are ready", 20 * SECOND, |world| {
+            (0..3).all(|host| world.instance(host).node.not_ready_because().is_none())
+        });
         world.audit();
     });
 }
