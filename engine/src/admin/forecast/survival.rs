@@ -7,7 +7,8 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use piccolo_admin_api::forecast::{Loss, Survival};
-use piccolo_admin_api::status::MemberState::{Dead, Stopped};
+use piccolo_admin_api::status::MemberState::{Dead, Leaving, Left, Stopped};
+use piccolo_ring::zones::zone_limit;
 
 use super::{Forecast, Range};
 
@@ -72,8 +73,9 @@ impl<'a> Topology<'a> {
         let members = forecast.status.members.iter();
         let absent = members.filter(|it| matches!(it.state, Stopped | Dead) && !it.lapsed).count();
         let voters = forecast.replicas().min(owners + absent);
-        let zone_limit =
-            (zones.len().min(forecast.replicas()) >= 3).then(|| forecast.replicas() / 2);
+        let members = forecast.status.members.iter().filter(|it| it.weight > 0 && !it.lapsed);
+        let holders = members.filter(|it| !matches!(it.state, Leaving | Left));
+        let zone_limit = zone_limit(holders.map(|it| it.zone.as_str()), forecast.replicas());
         (owners > 0).then_some(Self { forecast, zones, ranges_by_node, voters, zone_limit })
     }
 
