@@ -37,7 +37,7 @@ const RETURN_PRIORITY_TIME: Duration = Duration::from_secs(1);
 
 /// How long returning replicas get no extra room after another replica was admitted. Together they
 /// could fill the node beyond what it held before.
-const RETURN_LIMIT_TIME: Duration = Duration::from_secs(60);
+const RETURN_LIMIT_TIME: Duration = Duration::from_mins(1);
 
 /// How long a measurement of the keys without a TTL is used.
 const TTL_MEASUREMENT_VALIDITY: Duration = Duration::from_millis(100);

@@ -79,11 +79,15 @@ fn fill(
     context: &Context,
     target: &mut Vec<NodeId>,
     count: usize,
-    candidates: impl Iterator<Item = NodeId> + Clone,
+    candidates: impl Iterator<Item = NodeId>,
 ) {
+    if target.len() >= count {
+        return;
+    }
+    let candidates: Vec<NodeId> = candidates.collect();
     let limit = context.target.placement.zone_limit().unwrap_or(usize::MAX);
     while target.len() < count {
-        let others = candidates.clone().filter(|node| !target.contains(node));
+        let others = candidates.iter().copied().filter(|node| !target.contains(node));
         let ranked = others.map(|node| (count_in_zone_of(context, node, target), node));
         match ranked.min_by_key(|(in_zone, _)| *in_zone) {
             Some((in_zone, node)) if in_zone < limit => target.push(node),
