@@ -47,7 +47,7 @@ impl FullCluster {
             .collect();
         let mut world = World::with_replicas(seed, &shards, 3);
         for (host, zone) in zones.iter().enumerate() {
-            world.hosts[host].zone = (*zone).to_owned();
+            world.hosts[host].zone.push_str(zone);
             world.hosts[host].memory = (LIMIT_BYTES, policy);
             world.hosts[host].down_grace = DOWN_GRACE;
             if has_disks {
@@ -172,14 +172,21 @@ impl FullCluster {
         self.world.leave(host);
         self.settle();
         assert_eq!(self.short_slots(), [], "a leave has cost replicas");
-        if let Some(instance) = &self.world.hosts[host].instance {
-            let reason = instance.node.departure().and_then(|it| it.blocked_because);
-            assert!(reason.is_some_and(|it| it.contains("no room")), "{}", self.world.describe());
+        // A node with a disk stays until its inactive replicas are durable elsewhere.
+        self.world.run_until("the node has left, or says why not", 30 * SECOND, |world| {
+            world.hosts[host].instance.as_ref().is_none_or(|instance| {
+                let reason = instance.node.departure().and_then(|it| it.blocked_because);
+                reason.is_some_and(|it| it.contains("no room"))
+            })
+        });
+        if self.world.hosts[host].instance.is_some() {
             self.world.hosts[spare].zone = self.world.hosts[host].zone.clone();
             self.world.hosts[spare].memory.0 *= 4;
             self.start(spare);
             self.settle();
-            assert!(self.world.hosts[host].instance.is_none(), "{}", self.world.describe());
+            self.world.run_until("the node has left", 30 * SECOND, |world| {
+                world.hosts[host].instance.is_none()
+            });
             self.findings.count("leaves that waited for room", 1);
         }
         self.findings.count("leaves", 1);

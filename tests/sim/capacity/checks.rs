@@ -11,7 +11,7 @@ use crate::cluster::{Host, Instance};
 /// A cluster has settled if nothing migrates for this long.
 const QUIET_TIME: Duration = Duration::from_secs(4);
 
-const SETTLE_TIME_MAX: Duration = Duration::from_secs(60);
+const SETTLE_TIME_MAX: Duration = Duration::from_mins(1);
 
 impl FullCluster {
     /// The percentage of its limit that a running host uses, rounded down.
