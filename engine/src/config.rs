@@ -229,11 +229,8 @@ impl Config {
         let config = config?;
         config.check_sentinel_port(&added)?;
         let advertised_hosts = addresses::AdvertisedHosts::of(&settings, &config);
-        let unset_limits = Some(container::UnsetLimits {
-            max_memory: settings.max_memory.is_none(),
-            value_bytes_max: settings.value_bytes_max.is_none(),
-        });
-        Ok((config, AddedSettings { advertised_hosts, unset_limits, ..added }))
+        let may_derive_limits = Some(settings.max_memory.is_none());
+        Ok((config, AddedSettings { advertised_hosts, may_derive_limits, ..added }))
     }
 }
 

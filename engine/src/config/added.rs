@@ -15,7 +15,6 @@ use piccolo_store::keyspace::EventClasses;
 use toml::Value;
 
 use super::addresses::AdvertisedHosts;
-use super::container::UnsetLimits;
 use super::flags::{ACCESS, CLIENTS, REBALANCING, env_unless_empty};
 use super::tls::TlsSettings;
 
@@ -32,9 +31,9 @@ pub struct AddedSettings {
     /// The host names that [`Config`](super::Config) has only as IP addresses.
     #[arg(skip)]
     pub(crate) advertised_hosts: Option<AdvertisedHosts>,
-    /// The limits that the node may derive from its container.
+    /// Whether `--max-memory` is unset, so that the node's container decides.
     #[arg(skip)]
-    pub(crate) unset_limits: Option<UnsetLimits>,
+    pub(crate) may_derive_limits: Option<bool>,
     /// Master name for Sentinel clients; may be repeated [default: mymaster]
     #[arg(id = "sentinel-name", long, help_heading = CLIENTS, value_name = "NAME",
           env = env_unless_empty("PICCOLO_SENTINEL_NAME"), value_delimiter = ',',
@@ -109,7 +108,7 @@ impl AddedSettings {
     /// Merges two layers of settings: `self` wins, and `lower` fills in what is unset.
     pub(super) fn over(self, lower: Self) -> Self {
         merge! { self over lower:
-            advertised_hosts, sentinel_port, unset_limits, password_file,
+            advertised_hosts, sentinel_port, may_derive_limits, password_file,
             log_format, sentinel_names, event_classes, atomicity, acl_file, scrub_bytes_per_second,
             pipeline_order, key_groups, single_slot_databases;
             group tls

@@ -15,21 +15,12 @@ const SHARD_BYTES: u64 = 4 * MIB;
 /// The shards release memory when less than this, or a third of the container, is left.
 const HEADROOM_BYTES_MAX: u64 = 512 * MIB;
 
-/// The settings that were not given, and whose defaults depend on the container.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct UnsetLimits {
-    pub(super) max_memory: bool,
-    pub(super) value_bytes_max: bool,
-}
-
 /// The limits of a node without `--max-memory` in a container, in bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct ContainerLimits {
     container: u64,
     /// For keys and values, in place of `--max-memory`.
     pub(crate) data: u64,
-    /// For one value. A write is in several buffers at once.
-    pub(crate) value: u64,
     /// For unread replies and queued commands.
     pub(crate) clients: u64,
     /// For partly received commands, and again for unanswered commands.
@@ -43,17 +34,16 @@ pub(crate) struct ContainerLimits {
 impl ContainerLimits {
     /// The limits in a container of this many bytes; `None` if `--max-memory` is given.
     pub(crate) fn derive(container: u64, config: &Config, added: &AddedSettings) -> Option<Self> {
-        let unset = added.unset_limits.filter(|it| it.max_memory && config.max_memory == 0)?;
+        if added.may_derive_limits != Some(true) || config.max_memory != 0 {
+            return None;
+        }
         let whole_mib = |bytes: u64| (bytes / MIB).max(1) * MIB;
         let overhead = PROCESS_BYTES + SHARD_BYTES * u64::from(config.shards.get());
         // The last third is for fragmentation and the buffers.
         let data = whole_mib((container.saturating_sub(overhead) / 3 * 2).max(container / 8));
-        let value = config.value_bytes_max as u64;
-        let value = if unset.value_bytes_max { value.min(whole_mib(data / 32)) } else { value };
         Some(Self {
             container,
             data,
-            value,
             clients: whole_mib(container / 8),
             commands: whole_mib(container / 64),
             wal: whole_mib(container / 16),
@@ -64,14 +54,13 @@ impl ContainerLimits {
 
 impl fmt::Display for ContainerLimits {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let [container, data, value, clients, commands, wal] =
-            [self.container, self.data, self.value, self.clients, self.commands, self.wal]
-                .map(ByteCount);
+        let [container, data, clients, commands, wal] =
+            [self.container, self.data, self.clients, self.commands, self.wal].map(ByteCount);
         write!(
             f,
-            "the cgroup allows {container} of memory: using --max-memory {data}, --value-bytes-max \
-             {value}, {clients} for clients, and at most {commands} for commands and {wal} for the \
-             WAL; --max-memory 0 turns this off"
+            "the cgroup allows {container} of memory: using --max-memory {data}, {clients} for \
+             clients, and at most {commands} for commands and {wal} for the WAL; --max-memory 0 \
+             turns this off"
         )
     }
 }

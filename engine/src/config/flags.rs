@@ -136,7 +136,7 @@ pub struct Settings {
     #[arg(long, help_heading = LIMITS, env = "PICCOLO_CLIENTS_MAX", value_name = "N",
           value_parser = whole::<u32>("connections, from 1 to 1000000, such as 10000"))]
     pub clients_max: Option<u32>,
-    /// Maximum size of a value [default: 64m, or less in a small cgroup]
+    /// Maximum size of a value [default: 64m]
     #[arg(long, help_heading = LIMITS, env = "PICCOLO_VALUE_BYTES_MAX", value_name = "BYTES")]
     pub value_bytes_max: Option<ByteCount>,
     /// Milliseconds that a command waits for the leader of its slot [default: 5000]

@@ -22,12 +22,10 @@ impl Config {
 
     fn fields_to_toml(&self, added: &AddedSettings) -> String {
         let hosts = added.advertised_hosts.clone().unwrap_or_default();
-        let unset = added.unset_limits.unwrap_or_default();
         let mut text = String::new();
         for (key, value) in self.toml_key_values(hosts) {
             // As a key, the default would keep the node from deriving the limit.
-            let is_derived = unset.max_memory
-                && (key == "max-memory" || key == "value-bytes-max" && unset.value_bytes_max);
+            let is_derived = key == "max-memory" && added.may_derive_limits == Some(true);
             let (before, after) =
                 if is_derived { ("# ", ", or from the cgroup") } else { ("", "") };
             // Writing to a String cannot fail.

@@ -483,10 +483,9 @@ fn limits_are_derived_unless_they_are_given_also_after_printing() {
     let load =
         |line: &str| Config::load_with_added(flags(line), AddedSettings::default(), CORES).unwrap();
     for (line, container_mib, expected_mib) in [
-        ("", 64, Some((8, 1))),
-        ("", 256, Some((64, 2))),
-        ("", 8192, Some((5354, 64))),
-        ("--value-bytes-max 64m", 256, Some((64, 64))),
+        ("", 64, Some(8)),
+        ("", 256, Some(64)),
+        ("", 8192, Some(5354)),
         ("--max-memory 0", 256, None),
         ("--max-memory 1g", 256, None),
     ] {
@@ -494,7 +493,7 @@ fn limits_are_derived_unless_they_are_given_also_after_printing() {
         let file = TempFile::with_text("derived", &given.0.to_toml_with_added(&given.1));
         for (config, added) in [given, load(&format!("--config {}", file.0.display()))] {
             let limits = ContainerLimits::derive(container_mib << 20, &config, &added);
-            assert_eq!(limits.map(|it| (it.data >> 20, it.value >> 20)), expected_mib, "{line}");
+            assert_eq!(limits.map(|it| it.data >> 20), expected_mib, "{line}");
         }
     }
 }

@@ -60,13 +60,12 @@ impl ShardFactory<'_> {
         container: Option<ContainerLimits>,
     ) -> Shard {
         let Self { config, added, started_at, me, cluster_keys, shard_counters, clock, .. } = self;
-        let bulk_bytes_max = container.map_or(config.value_bytes_max, |it| it.value as usize);
         let mut shard = Shard::new(
             ShardConfig {
                 index,
                 me,
                 password: config.requirepass.clone().map(String::into_bytes),
-                limits: Limits { bulk_bytes_max, ..Limits::default() },
+                limits: Limits { bulk_bytes_max: config.value_bytes_max, ..Limits::default() },
                 memory_max: container.map_or(config.max_memory, |it| it.data) as usize,
                 policy: config.evict,
                 acks: config.acks,

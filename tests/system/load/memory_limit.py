@@ -129,6 +129,13 @@ def check_stored_data(args: argparse.Namespace, checks: Checks) -> None:
         checks.holds("the limits are logged", "the cgroup allows 256m" in node.log.read_text())
 
 
+def check_settings(args: argparse.Namespace, checks: Checks) -> None:
+    with container(2) as inside, cluster(args.piccolo, 1, FLAGS, inside) as [node]:
+        client = node.connect()
+        client.call("SET", "large", bytes(5_000_000))
+        checks.holds("large values are writable", client.call("APPEND", "large", 1) == b"5000001")
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__.split("\n")[0])
     parser.add_argument("--piccolo", default=PICCOLO)
@@ -140,6 +147,7 @@ def main() -> None:
     check_full_nodes(args, checks)
     if 1 in args.nodes:
         check_stored_data(args, checks)
+        check_settings(args, checks)
     checks.end()
 
 
