@@ -206,6 +206,11 @@ impl Shard {
         self.env.context.memory.is_derived = true;
     }
 
+    /// Sets the memory of the node's container, to warn of a later `maxmemory` that cannot fit.
+    pub fn set_container_bytes(&mut self, bytes: Option<u64>) {
+        self.env.context.memory.container_bytes = bytes;
+    }
+
     /// Sets the node's budget for clients to `client_bytes`, and lowers its limits on partly
     /// received and on unanswered commands to `command_bytes` each.
     pub fn limit_buffers(&mut self, client_bytes: usize, command_bytes: usize) {

@@ -119,8 +119,7 @@ impl ShardFactory<'_> {
     }
 
     /// Derives limits from the cgroup and logs them, or warns of a given limit that cannot fit.
-    fn container_limits(self) -> Option<ContainerLimits> {
-        let container_bytes = cgroup::memory_limit_bytes()?;
+    fn container_limits(self, container_bytes: u64) -> Option<ContainerLimits> {
         if self.config.max_memory >= container_bytes {
             tracing::warn!(
                 "--max-memory is not below the cgroup's limit of {container_bytes} bytes, at which \
@@ -150,14 +149,17 @@ impl ShardFactory<'_> {
             .collect::<Result<Vec<_>, _>>()
             .map_err(ServeError::System)?;
         let cores = pin::listed_cores(&config.pin)?;
-        let container = self.container_limits();
+        let container_bytes = cgroup::memory_limit_bytes();
+        let container = container_bytes.and_then(|bytes| self.container_limits(bytes));
         if let Some((DataDirectory { wal_loader, .. }, limits)) = directory.as_mut().zip(container)
         {
             wal_loader.segment_bytes = wal_loader.segment_bytes.min(limits.wal);
         }
-        let all = Shards::leak(
-            (0..shards).map(|index| self.build_shard(index, directory.as_ref(), container)),
-        );
+        let all = Shards::leak((0..shards).map(|index| {
+            let mut shard = self.build_shard(index, directory.as_ref(), container);
+            shard.set_container_bytes(container_bytes);
+            shard
+        }));
         let wal = directory.map(|directory| {
             WalThread::start(directory, me, &shard_wakers, shard_counters.clone(), clock)
         });

@@ -134,6 +134,9 @@ def check_settings(args: argparse.Namespace, checks: Checks) -> None:
         client = node.connect()
         client.call("SET", "large", bytes(5_000_000))
         checks.holds("large values are writable", client.call("APPEND", "large", 1) == b"5000001")
+        client.call("CONFIG", "SET", "maxmemory", "1gb")
+        has_warned = until(PATIENCE, lambda: "not below the cgroup's" in node.log.read_text())
+        checks.holds("a limit that cannot fit is logged", has_warned)
 
 
 def main() -> None:

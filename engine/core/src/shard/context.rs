@@ -203,7 +203,7 @@ impl Context {
     /// Applies a setting to this shard only, and updates the memory limits.
     pub(crate) fn change_setting(&mut self, setting: &Setting) {
         match setting {
-            Setting::MemoryMax(bytes) => self.memory.set_limit(*bytes),
+            Setting::MemoryMax(bytes) => self.set_memory_limit(*bytes),
             Setting::Policy(policy) => self.memory.policy = *policy,
             Setting::Password(password) => {
                 self.settings.password.clone_from(password);

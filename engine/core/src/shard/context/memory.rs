@@ -28,6 +28,8 @@ pub(crate) struct MemoryLimit {
     pub(crate) node_bytes_max: usize,
     /// Whether that limit comes from the node's container, and not from an operator.
     pub(crate) is_derived: bool,
+    /// The memory of the node's container, if that is limited.
+    pub(crate) container_bytes: Option<u64>,
     /// The eviction policy at the limit (`maxmemory-policy`).
     pub(crate) policy: Policy,
     /// The smallest limit of any node in the cluster, since any node may have to take a replica.
@@ -48,11 +50,6 @@ pub(crate) struct MemoryLimit {
 impl MemoryLimit {
     pub(super) fn new(node_bytes_max: usize, policy: Policy) -> Self {
         Self { node_bytes_max, policy, ..Self::default() }
-    }
-
-    /// Sets a limit that an operator has chosen.
-    pub(super) fn set_limit(&mut self, bytes: usize) {
-        (self.node_bytes_max, self.is_derived) = (bytes, false);
     }
 
     /// The node's limit for entries, in bytes; `usize::MAX` without a limit.
@@ -77,6 +74,20 @@ impl MemoryLimit {
 }
 
 impl Context {
+    /// Sets a limit that an operator has chosen.
+    pub(super) fn set_memory_limit(&mut self, bytes: usize) {
+        (self.memory.node_bytes_max, self.memory.is_derived) = (bytes, false);
+        if self.index == 0
+            && let Some(container_bytes) = self.memory.container_bytes
+            && bytes as u64 >= container_bytes
+        {
+            self.warn(format!(
+                "maxmemory {bytes} is not below the cgroup's limit of {container_bytes} bytes, at \
+                 which the node is killed: lower the setting, or give the container more memory"
+            ));
+        }
+    }
+
     /// Whether the node is above its memory limit. Recounts only if `may_be_full`, so it may
     /// miss recent growth of other shards.
     #[inline]
