@@ -73,6 +73,23 @@ fn the_oom_error_names_the_full_node() {
     }
 }
 
+#[test]
+#[ignore = "needs minutes, or the few-slots feature"]
+fn new_zones_without_room_cost_no_replica() {
+    for_seeds("new_zones_without_room_cost_no_replica", SEEDS, |seed| {
+        let zones = ["a", "a", "a", "b", "c"];
+        let mut cluster = FullCluster::new(seed, &zones, 3, Policy::Refuse, seed % 2 == 1);
+        cluster.fill(70);
+        for host in [3, 4] {
+            cluster.world.hosts[host].memory.0 /= 4;
+            cluster.start(host);
+        }
+        cluster.settle();
+        assert_eq!(cluster.short_slots(), []);
+        cluster.world.audit();
+    });
+}
+
 fn set_limit(cluster: &mut FullCluster, host: usize, bytes: usize) {
     cluster.world.hosts[host].memory.0 = bytes;
     let reply = cluster.call(host, &[&format!("CONFIG SET maxmemory {bytes}")]);

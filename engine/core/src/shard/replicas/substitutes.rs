@@ -67,7 +67,18 @@ impl<O: Observer> Replicas<O> {
         let leaving =
             config.voters.iter().copied().filter(|it| on_ring(it).is_none() && is_live(it));
         if is_refused {
-            fill(context, &mut target, replicas, leaving);
+            fill(context, &mut target, replicas, leaving.clone());
+            if target.len() < replicas {
+                // Replicas from before the zone limit are better than none. Surplus voters do not
+                // count, since a move within a zone exceeds the limit for a moment.
+                let voters: Vec<NodeId> =
+                    config.voters.iter().map(|it| on_ring(it).unwrap_or(*it)).collect();
+                let surplus = voters.len().saturating_sub(replicas);
+                let held =
+                    |node: NodeId| count_in_zone_of(context, node, &voters).saturating_sub(surplus);
+                let staying = holders().filter(|it| !is_restarting(it) && has_room(it));
+                fill_within(context, &mut target, replicas, staying.chain(leaving), held);
+            }
         }
         target.into()
     }
@@ -81,18 +92,28 @@ fn fill(
     count: usize,
     candidates: impl Iterator<Item = NodeId>,
 ) {
+    let limit = context.target.placement.zone_limit().unwrap_or(usize::MAX);
+    fill_within(context, target, count, candidates, |_| limit);
+}
+
+/// As [`fill`], with the limit that `limit_of` returns for a candidate's zone.
+fn fill_within(
+    context: &Context,
+    target: &mut Vec<NodeId>,
+    count: usize,
+    candidates: impl Iterator<Item = NodeId>,
+    limit_of: impl Fn(NodeId) -> usize,
+) {
     if target.len() >= count {
         return;
     }
     let candidates: Vec<NodeId> = candidates.collect();
-    let limit = context.target.placement.zone_limit().unwrap_or(usize::MAX);
     while target.len() < count {
         let others = candidates.iter().copied().filter(|node| !target.contains(node));
         let ranked = others.map(|node| (count_in_zone_of(context, node, target), node));
-        match ranked.min_by_key(|(in_zone, _)| *in_zone) {
-            Some((in_zone, node)) if in_zone < limit => target.push(node),
-            _ => return,
-        }
+        let allowed = ranked.filter(|(in_zone, node)| *in_zone < limit_of(*node));
+        let Some((_, node)) = allowed.min_by_key(|(in_zone, _)| *in_zone) else { return };
+        target.push(node);
     }
 }
 
