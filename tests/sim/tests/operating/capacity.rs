@@ -90,6 +90,30 @@ fn new_zones_without_room_cost_no_replica() {
     });
 }
 
+#[test]
+#[ignore = "needs minutes, or the few-slots feature"]
+fn a_stopping_node_hands_its_last_replicas_to_a_full_one() {
+    for is_leaving in [false, true] {
+        let mut cluster = FullCluster::new(0, &[""; 2], 1, Policy::Refuse, false);
+        cluster.fill(60);
+        cluster.world.hosts[1].memory.0 /= 2;
+        cluster.start(1);
+        cluster.world.run(10 * SECOND);
+        if is_leaving {
+            cluster.world.leave(0);
+            cluster.world.run(10 * SECOND);
+        }
+        assert!(cluster.percent_used(1) < 100);
+        cluster.world.terminate(0);
+        if is_leaving {
+            cluster.world.instance(0).node.on_slow_drain();
+        }
+        cluster.world.drain(&[0]);
+        cluster.world.run(2 * SECOND);
+        cluster.world.audit();
+    }
+}
+
 fn set_limit(cluster: &mut FullCluster, host: usize, bytes: usize) {
     cluster.world.hosts[host].memory.0 = bytes;
     let reply = cluster.call(host, &[&format!("CONFIG SET maxmemory {bytes}")]);
