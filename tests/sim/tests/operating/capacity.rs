@@ -114,6 +114,22 @@ fn a_stopping_node_hands_its_last_replicas_to_a_full_one() {
     }
 }
 
+#[test]
+#[ignore = "needs minutes, or the few-slots feature"]
+fn a_refused_slot_that_loses_its_second_voter_is_admitted_up_to_98_percent() {
+    let mut cluster = FullCluster::new(0, &["a", "b", "b", "c", "c"], 5, Policy::Refuse, false);
+    set_limit(&mut cluster, 0, 4 * LIMIT_BYTES);
+    cluster.fill(80);
+    cluster.lose(&[4]);
+    assert_eq!(cluster.percent_used(3), 89);
+    set_limit(&mut cluster, 1, LIMIT_BYTES / 2);
+    cluster.world.terminate(2);
+    cluster.world.drain(&[2]);
+    cluster.world.run(20 * SECOND);
+    let percent = cluster.percent_used(3);
+    assert!((96..=98).contains(&percent), "{percent} %");
+}
+
 fn set_limit(cluster: &mut FullCluster, host: usize, bytes: usize) {
     cluster.world.hosts[host].memory.0 = bytes;
     let reply = cluster.call(host, &[&format!("CONFIG SET maxmemory {bytes}")]);

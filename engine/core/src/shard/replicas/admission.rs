@@ -23,7 +23,7 @@ use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
 
 /// The time until an unanswered or deferred request is repeated. In each such interval a shard also
-/// repeats one refused request.
+/// retries one node that has refused slots.
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
 /// How long after a grant its snapshot may be opened.
@@ -149,7 +149,8 @@ impl<O: Observer> Replicas<O> {
         }
     }
 
-    /// Forgets that `node` has refused `admitted`, and as many other slots as fit in `free_bytes`.
+    /// Forgets that `node` has refused `admitted`, and as many other slots of the same purpose as
+    /// fit in `free_bytes`.
     fn forget_refusals(
         &mut self,
         context: &Context,
@@ -158,8 +159,12 @@ impl<O: Observer> Replicas<O> {
         mut free_bytes: u64,
     ) {
         let Some(mut refused) = self.admissions.refused_slots_by_node.remove(&node) else { return };
+        let purpose = self.room_request(context, admitted, node).map(|it| it.purpose);
         refused.retain(|slot| {
-            let bytes = if slot == admitted { Some(0) } else { self.bytes_to_retry(context, slot) };
+            let request = self.request_to_retry(context, slot, node);
+            let alike = request.filter(|it| Some(it.purpose) == purpose);
+            let bytes =
+                if slot == admitted { Some(0) } else { alike.map(|it| it.unevictable_bytes) };
             let Some(left) = bytes.and_then(|it| free_bytes.checked_sub(it)) else { return true };
             free_bytes = left;
             self.pending_checks.slots_to_check_for_migration.insert(slot);
@@ -168,12 +173,11 @@ impl<O: Observer> Replicas<O> {
         self.admissions.refused_slots_by_node.insert(node, refused);
     }
 
-    /// The room that a refused slot needs; `None` while a substitute is receiving it, whose
+    /// The request for a refused slot; `None` while a substitute is receiving it, whose
     /// snapshot a new target would abort.
-    fn bytes_to_retry(&self, context: &Context, slot: Slot) -> Option<u64> {
-        let tables = &self.local_slots[self.slot_index(slot)].table;
+    fn request_to_retry(&self, context: &Context, slot: Slot, node: NodeId) -> Option<RoomRequest> {
         let is_idle = self.group(slot)?.snapshots().next().is_none();
-        is_idle.then(|| unevictable_bytes(tables, context.memory.policy))
+        self.room_request(context, slot, node).filter(|_| is_idle)
     }
 
     /// Expires requests, and retries the nodes that have refused slots, one after the other.
@@ -194,7 +198,7 @@ impl<O: Observer> Replicas<O> {
     }
 
     /// Forgets the refusals of `node` that no longer matter, and asks it again for the smallest of
-    /// the other slots. If that does not fit, none does.
+    /// the other slots of each purpose, since their limits differ. If that does not fit, none does.
     fn retry_smallest_refusal(&mut self, env: &mut ShardEnv, node: NodeId) {
         let Some(mut refused) = self.admissions.refused_slots_by_node.remove(&node) else { return };
         let context = &env.context;
@@ -208,13 +212,16 @@ impl<O: Observer> Replicas<O> {
             }
             matters
         });
-        let sizes = refused.iter().filter_map(|it| Some((self.bytes_to_retry(context, it)?, it)));
-        let smallest = sizes.min();
+        let with_request = |slot: Slot| Some((slot, self.request_to_retry(context, slot, node)?));
+        let requests: Vec<(Slot, RoomRequest)> = refused.iter().filter_map(with_request).collect();
         if !refused.is_empty() {
             self.admissions.refused_slots_by_node.insert(node, refused);
         }
-        if let Some((_, slot)) = smallest {
-            self.request_admission(env, slot, node);
+        for purpose in [Purpose::SecondVoter, Purpose::Return, Purpose::Placement] {
+            let alike = requests.iter().filter(|it| it.1.purpose == purpose);
+            if let Some(&(slot, _)) = alike.min_by_key(|it| it.1.unevictable_bytes) {
+                self.request_admission(env, slot, node);
+            }
         }
     }
 
