@@ -53,9 +53,8 @@ impl Instance {
     /// What `piccolo status` would report at this node.
     pub fn verdict(&self) -> Verdict {
         let status = self.status();
-        Verdict::of(&ClusterReply::of(&status), &status.members)
+        Verdict::given_shortage(&ClusterReply::of(&status), &status.members, &self.node.shortage())
             .with_service(&self.node.service_status())
-            .with_shortage(&self.node.shortage())
             .with_slow_nodes(&self.node.slow_nodes())
             .with_wrong_clocks(&self.node.wrong_clocks())
     }

@@ -3,8 +3,6 @@
 use piccolo_text::plural::{count_phrase, join_names, names_phrase};
 use serde::{Deserialize, Serialize};
 
-use crate::verdict::{Finding, Grade, Verdict};
-
 /// The most nodes that the advice names.
 const NAMES_MAX: usize = 8;
 
@@ -76,18 +74,5 @@ impl Shortage {
                 join_names(&zones)
             )
         })
-    }
-}
-
-impl Verdict {
-    /// Adds a finding for lacking memory, and one for absent zones.
-    #[must_use]
-    pub fn with_shortage(mut self, shortage: &Shortage) -> Self {
-        for text in shortage.memory_advice().into_iter().chain(shortage.zone_advice()) {
-            let at = self.findings.partition_point(|finding| finding.state > Grade::Ok);
-            self.findings.insert(at, Finding { state: Grade::Degraded, text });
-            self.state = self.state.max(Grade::Degraded);
-        }
-        self
     }
 }

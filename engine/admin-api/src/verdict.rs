@@ -9,6 +9,7 @@ use serde::Serialize;
 
 use crate::clock::WrongClock;
 use crate::health::ClusterReply;
+use crate::shortage::Shortage;
 use crate::slow_node::{SlowCause, SlowNode};
 use crate::status::{
     BootstrapStatus, DiskState, LinkDown, MemberState, MemberStatus, NodeHealth, WholeDatabase,
@@ -65,6 +66,15 @@ pub struct Verdict {
 impl Verdict {
     /// Grades one node's view of the cluster.
     pub fn of(cluster: &ClusterReply, members: &[MemberStatus]) -> Self {
+        Self::given_shortage(cluster, members, &Shortage::default())
+    }
+
+    /// As [`Self::of`], for a cluster that may lack memory or a zone for its replicas.
+    pub fn given_shortage(
+        cluster: &ClusterReply,
+        members: &[MemberStatus],
+        shortage: &Shortage,
+    ) -> Self {
         let (past_grace, members): &(Vec<_>, Vec<_>) =
             &members.iter().map(|of| with_effective_state(cluster, of)).partition(|of| of.lapsed);
         let outage_finding = outage_finding(cluster, members);
@@ -91,7 +101,9 @@ impl Verdict {
         let caches = cluster.nodes.iter().filter(|node| node.evicts);
         findings
             .extend(caches.flat_map(|node| &node.databases).filter_map(database_capacity_finding));
-        findings.extend(replicas(cluster, members));
+        findings.extend(replicas(cluster, members, shortage));
+        let advice = shortage.memory_advice().into_iter().chain(shortage.zone_advice());
+        findings.extend(advice.map(|text| Grade::Degraded.finding(text)));
         if !is_readiness_implied {
             findings.extend(readiness_findings(cluster));
         }
@@ -454,7 +466,11 @@ fn database_capacity_finding(database: &WholeDatabase) -> Option<Finding> {
 /// The finding for slots with too few live replicas, with the likely cause: `Degraded`, or `Ok` if
 /// migrations explain it. A node that neither expects nor remembers other members only gets an `Ok`
 /// note, if it has no data directory.
-fn replicas(cluster: &ClusterReply, members: &[MemberStatus]) -> Option<Finding> {
+fn replicas(
+    cluster: &ClusterReply,
+    members: &[MemberStatus],
+    shortage: &Shortage,
+) -> Option<Finding> {
     let (count, replicas) = (cluster.slots_short_of_copies, cluster.copies);
     if count == 0 {
         return None;
@@ -484,6 +500,7 @@ fn replicas(cluster: &ClusterReply, members: &[MemberStatus]) -> Option<Finding>
             )
         }
         _ if cluster.moves.total.slots_left > 0 => "more are being created".into(),
+        _ if !shortage.is_empty() => "the cluster lacks memory or a zone for more".into(),
         _ if absent_members.is_empty() => {
             "the membership has just changed; check again in a few seconds".into()
         }

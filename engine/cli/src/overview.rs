@@ -61,9 +61,8 @@ impl ClusterOverview {
             ..
         } = http::fetch(&flags.admin, "/v1/cluster")?;
         let members: Vec<_> = http::fetch(&flags.admin, "/v1/cluster/members")?;
-        let verdict = Verdict::of(&cluster, &members)
+        let verdict = Verdict::given_shortage(&cluster, &members, &shortage)
             .with_service(&service)
-            .with_shortage(&shortage)
             .with_refused_nodes(&refused_nodes)
             .with_differences(&differences, &cluster.nodes)
             .with_slow_nodes(&slow_nodes)

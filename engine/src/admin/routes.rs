@@ -155,9 +155,9 @@ fn handle_read<B>(request: &Request<B>, view: &View, metrics: &Metrics) -> Optio
         }
         "/v1/cluster/events" => json(ok, &view.events()),
         "/v1/cluster/health" => {
-            let verdict = Verdict::of(&ClusterReply::of(status), &status.members)
+            let cluster = ClusterReply::of(status);
+            let verdict = Verdict::given_shortage(&cluster, &status.members, &diagnostics.shortage)
                 .with_service(&diagnostics.service);
-            let verdict = verdict.with_shortage(&diagnostics.shortage);
             let verdict = verdict.with_refused_nodes(&diagnostics.refused_nodes);
             let verdict = verdict.with_differences(&diagnostics.differences, &status.nodes);
             let verdict = verdict.with_slow_nodes(&diagnostics.slow_nodes);

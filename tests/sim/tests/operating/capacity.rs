@@ -21,6 +21,7 @@ fn repair_stops_at_90_percent_and_resumes_when_the_limit_is_raised() {
         let (_, status) = status_at(&mut cluster.world, 0);
         assert!(status.contains("node-2 has no room for"), "{status}");
         assert!(status.contains("add a node in zone c"), "{status}");
+        assert!(!status.contains("after --down-grace"), "{status}");
         set_limit(&mut cluster, 2, 4 * LIMIT_BYTES);
         cluster.world.settle(10 * SECOND);
         cluster.world.audit();
