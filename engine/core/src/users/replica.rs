@@ -316,11 +316,15 @@ impl Replica {
 
     /// A node that starts first hears all live members: one may have the only current table.
     fn awaits_first_answers(&self, now: Moment) -> bool {
-        let mut live = self.peers.iter().filter(|(node, _)| !self.voters.dead.contains(node));
         now < self.awaits_all_voters_until
             && self.confirmed_until == Moment(0)
             && self.has_cluster_users()
-            && live.any(|(_, peer)| peer.confirmed_until == Moment(0))
+            && self.has_unheard_live_peer()
+    }
+
+    fn has_unheard_live_peer(&self) -> bool {
+        let mut live = self.peers.iter().filter(|(node, _)| !self.voters.dead.contains(node));
+        live.any(|(_, peer)| peer.confirmed_until == Moment(0))
     }
 
     fn own_progress(&self) -> Progress {

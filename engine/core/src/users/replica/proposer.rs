@@ -38,6 +38,8 @@ const BACKOFF_DOUBLINGS_MAX: u32 = 7;
 /// Cluster clients send one CONFIG SET to all nodes at once. A proposer of settings waits this much
 /// longer for each voter, so that the winner finishes, and the others have nothing left to change.
 const SETTINGS_BACKOFF_PER_VOTER: Duration = Duration::from_millis(10);
+/// This long before its deadline, a change of settings stops waiting for silent members.
+const SETTINGS_ROUND_TIME: Duration = Duration::from_secs(3);
 
 const BUSY_ERROR: &str = "BUSY too many changes of users are waiting. Nothing was changed.";
 const NO_MAJORITY_ERROR: &str = "CLUSTERDOWN a change of users needs a majority of the members, \
@@ -278,6 +280,7 @@ impl Replica {
             {
                 self.proposer.pop();
             }
+            Round::Prepare(_) if self.awaits_settings_of_live_peer(now.moment) => return false,
             Round::Prepare(ballot) => return self.finish_prepare(ballot, now.moment),
             Round::Accept(ballot, is_first) => {
                 return self.finish_accept(ballot, is_first, now.moment);
@@ -285,6 +288,15 @@ impl Replica {
             Round::Idle(_) => return false,
         }
         true
+    }
+
+    /// The settings list no voters, so new and emptied nodes can be a majority. Their table would
+    /// replace the current one, unless they first hear the other members.
+    fn awaits_settings_of_live_peer(&self, now: Moment) -> bool {
+        let origin = self.proposer.queue[0].origin.as_ref();
+        self.has_settings()
+            && origin.is_none_or(|it| now + SETTINGS_ROUND_TIME < it.deadline)
+            && self.has_unheard_live_peer()
     }
 
     /// Whether the highest known ballot has written the settings of the first proposal.

@@ -57,6 +57,24 @@ fn the_first_setting_needs_only_a_majority_and_survives_an_outage() {
 }
 
 #[test]
+fn a_majority_of_empty_nodes_keeps_the_settings_of_a_slow_member() {
+    let mut cluster = Cluster::of_settings(3, 0);
+    assert_eq!(cluster.change(0, set("a", "1")), Ok(None));
+    for at in 1..3 {
+        cluster.broken_links.insert((0, at));
+        cluster.disks[at] = UserTable::for_settings().into();
+        cluster.restart(at);
+    }
+    cluster.run(SECOND);
+    let id = cluster.propose(1, set("b", "2"));
+    cluster.run(SECOND);
+    cluster.broken_links.clear();
+    cluster.run(3 * SECOND);
+    assert_eq!(cluster.replicas[1].take_outcome(id), Some(Ok(None)));
+    assert!(all_store(&cluster, "a", "1") && all_store(&cluster, "b", "2"));
+}
+
+#[test]
 fn a_minority_does_not_confirm_its_outdated_setting() {
     let mut cluster = Cluster::of_settings(3, 0);
     assert_eq!(cluster.change(2, set("a", "old")), Ok(None));
