@@ -118,3 +118,22 @@ fn another_node_relays_if_the_relay_loses_an_end() {
         }
     });
 }
+
+#[test]
+#[ignore = "needs minutes, or the few-slots feature"]
+fn a_paused_relay_drops_the_writes_that_have_failed() {
+    for_seeds("a_paused_relay_drops_the_writes_that_have_failed", SEEDS, |seed| {
+        let mut world = cluster(seed, 3, 1, false);
+        let lines: Vec<String> = (0..64).map(|key| format!("CLUSTER KEYSLOT late{key}")).collect();
+        let (slots, servers) = (request(&mut world, 0, &lines), world.served_by());
+        let is_remote = |slot: &Value| servers[slot.number().unwrap() as usize] == Some(1);
+        let key = slots.iter().position(is_remote).unwrap();
+        cut(&mut world, 0, 1);
+        world.run(4 * SECOND);
+        world.pause(2, 2 * SECOND);
+        let writer = send(&mut world, 0, &format!("INCR late{key}"));
+        world.run(4 * SECOND);
+        assert!(matches!(world.clients[writer].replies[0], Value::Error(_)));
+        assert_eq!(request(&mut world, 1, &[format!("EXISTS late{key}")]), [Value::Integer(0)]);
+    });
+}

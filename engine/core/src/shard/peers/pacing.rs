@@ -55,7 +55,8 @@ impl Peers {
         }
         let now = context.now.moment;
         context.own_shared_counters().links_checked_at_micros.set(now.0);
-        if self.are_stable() && !is_migrating && now < self.pacing.next_check_at {
+        let is_idle = !is_migrating && self.splices.is_empty();
+        if self.are_stable() && is_idle && now < self.pacing.next_check_at {
             return false;
         }
         if std::mem::take(&mut self.pacing.has_changed) || !self.are_all_reachable_now() {

@@ -7,6 +7,7 @@ use piccolo_schema::ids::NodeId;
 
 use super::Peers;
 use super::link::{Direction, Link};
+use crate::lease_grants::LEASE_GRANT;
 use crate::shard::context::Context;
 use crate::shard::context::control::Action;
 use crate::shard::transport::ConnectionId;
@@ -36,6 +37,10 @@ impl Peers {
         if let Some(link) = self.links.get_mut(inbound) {
             link.direction = Direction::Spliced(onward);
         }
+        if self.splices.is_empty() {
+            // In a large cluster, the last check can be old without any pause.
+            self.reachability_checked_at = context.now.moment;
+        }
         self.splices.push([(from, inbound), (to, onward)]);
     }
 
@@ -49,11 +54,15 @@ impl Peers {
         link.outbox.bytes.extend_from_slice(bytes);
     }
 
-    /// Closes the splices of which one connection is closed, or one node is silent.
+    /// Closes the splices of which one connection is closed, or one node is silent. After a pause
+    /// it closes all: their writes may have failed, and would overwrite those that followed.
     pub(super) fn close_broken_splices(&mut self, context: &mut Context) {
+        let was_paused = context.now.moment.since(self.reachability_checked_at) >= LEASE_GRANT;
         for splice in std::mem::take(&mut self.splices) {
-            if splice.iter().all(|(node, id)| self.is_heard(*node) && self.links.get(*id).is_some())
-            {
+            let is_intact = splice
+                .iter()
+                .all(|(node, id)| self.is_heard(*node) && self.links.get(*id).is_some());
+            if is_intact && !was_paused {
                 self.splices.push(splice);
             } else {
                 self.disconnect_all(context, splice.map(|(_, id)| id));
