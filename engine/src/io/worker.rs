@@ -242,7 +242,7 @@ impl Worker {
                         }
                     }
                 }
-                Action::Close(connection_id) => self.connections.close(connection_id),
+                Action::Close(connection_id) => self.connections.abandon(connection_id),
                 Action::Stop => {
                     tracing::info!("a client sent SHUTDOWN");
                     if self.queues.admin_requests.push(AdminRequest::Stop).is_err() {

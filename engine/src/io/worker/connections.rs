@@ -381,6 +381,16 @@ impl Connections {
         shard.closed(connection_id);
     }
 
+    /// Closes a connection that the shard has given up.
+    pub(super) fn abandon(&mut self, connection_id: ConnectionId) {
+        if let Some(Some(socket)) = self.sockets.get(connection_id.index as usize)
+            && socket.id == connection_id
+        {
+            socket.tcp.discard_requests_on_close();
+        }
+        self.close(connection_id);
+    }
+
     /// Closes a connection without notifying the shard.
     pub(super) fn close(&mut self, connection_id: ConnectionId) {
         let Some(entry) = self.sockets.get_mut(connection_id.index as usize) else { return };

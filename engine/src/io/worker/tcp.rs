@@ -29,6 +29,8 @@ pub(super) struct Tcp {
     pub(super) read_closed: bool,
     /// EOF was read.
     pub(super) at_eof: bool,
+    /// This node has opened it, so it carries requests to a peer.
+    is_outbound_link: bool,
 }
 
 /// The result of one read.
@@ -59,7 +61,24 @@ impl Tcp {
         if let Err(error) = set.and(options.set_tcp_keepalive(&keepalive)) {
             tracing::debug!("cannot set a socket option: {error}");
         }
-        Self { stream, readable: false, writable: !connecting, read_closed: false, at_eof: false }
+        Self {
+            stream,
+            readable: false,
+            writable: !connecting,
+            read_closed: false,
+            at_eof: false,
+            is_outbound_link: connecting && is_peer_link,
+        }
+    }
+
+    /// Makes the close of an outbound link a reset. The kernel would otherwise keep sending its
+    /// requests, which could arrive after later ones that take another path.
+    pub(super) fn discard_requests_on_close(&self) {
+        if self.is_outbound_link
+            && let Err(error) = SockRef::from(&self.stream).set_linger(Some(Duration::ZERO))
+        {
+            tracing::debug!("cannot set a socket option: {error}");
+        }
     }
 
     /// Whether a pending `connect` has succeeded; `None` while it is in progress.
@@ -150,5 +169,30 @@ impl Tcp {
             }
         }
         Some(written)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::Read;
+    use std::net::{self, TcpListener};
+
+    use super::*;
+
+    #[test]
+    fn only_an_outbound_link_discards_its_unsent_bytes() {
+        for is_outbound in [false, true] {
+            let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+            let stream = net::TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+            let (mut peer, _) = listener.accept().unwrap();
+            stream.set_nonblocking(true).unwrap();
+            let mut tcp = Tcp::new(TcpStream::from_std(stream), is_outbound, true);
+            tcp.writable = true;
+            let written = tcp.write(&vec![0; 64 << 20]).unwrap();
+            tcp.discard_requests_on_close();
+            drop(tcp);
+            let received = peer.read_to_end(&mut Vec::new()).ok();
+            assert_eq!(received, (!is_outbound).then_some(written));
+        }
     }
 }
