@@ -209,7 +209,9 @@ impl Node {
     fn is_drained_and_lingered(&mut self, now: Moment) -> bool {
         let unsaved = if self.gossip.me().returns { 0 } else { self.shard_totals.shelved };
         let is_drained = self.target.settled && self.shard_totals.replicas + unsaved == 0;
-        self.leave.has_lingered(now, is_drained, self.shard_totals.visitors)
+        // The peers in a large cluster need redirects too: new routes take a second to reach them.
+        let visitors = self.shard_totals.visitors + u64::from(self.is_in_large_cluster());
+        self.leave.has_lingered(now, is_drained, visitors)
     }
 
     /// Departs because no member is there to take the remaining slots.

@@ -61,7 +61,13 @@ fn a_large_cluster_fails_over_in_three_seconds_and_shrinks_again() {
         world.run(4 * SECOND);
         settle_and_assert_ok(&mut world);
 
-        (3..NODES).for_each(|host| world.leave(host));
+        world.leave(cut);
+        world.run_until("it leads nothing", 30 * SECOND, |world| {
+            !world.served_by().contains(&Some(cut))
+        });
+        world.run(3 * SECOND / 2);
+        assert_eq!(world.running().len(), NODES, "it redirects until the routes have spread");
+        (3..cut).for_each(|host| world.leave(host));
         world.run_until("three are left", 60 * SECOND, |world| world.running().len() == 3);
         settle_and_assert_ok(&mut world);
         assert_eq!(grant_count(&mut world, 0, LEASE), 0, "leases are short again");
