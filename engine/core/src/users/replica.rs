@@ -271,10 +271,28 @@ impl Replica {
         if message.progress.version > self.table.version()
             && let Ok(table) = UserTable::decode(message.table, &self.table)
         {
-            self.table = table.into();
+            self.adopt(table);
         }
         if let Some(peer) = self.peers.get_mut(&message.from) {
             peer.progress.merge(message.progress);
+        }
+    }
+
+    /// Takes over a newer table. The settings list no voters, so a majority may have written it
+    /// without a change that this node has. A further version then spreads the changes of both.
+    fn adopt(&mut self, table: UserTable) {
+        let both = table.settings.as_ref().zip(self.table.settings.as_ref());
+        let settings = both.and_then(|(theirs, ours)| theirs.merged_with(ours));
+        if settings.is_none() {
+            self.table = table.into();
+        } else if self.has_members() {
+            // Only with the members does the replica have the id that makes a version unique.
+            let counter = self.promised.counter + 1;
+            self.promised = Version { counter, proposer: self.voters.me };
+            let mut merged = table.with_version(self.promised);
+            merged.settings = settings;
+            self.table = merged.into();
+            self.broadcast(true);
         }
     }
 

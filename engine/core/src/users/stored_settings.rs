@@ -50,6 +50,17 @@ impl StoredSettings {
         }
     }
 
+    /// These settings with the later changes of `other`; `None` if it has none.
+    pub(super) fn merged_with(&self, other: &Self) -> Option<Self> {
+        let mut merged: Option<Self> = None;
+        for (name, entry) in &other.0 {
+            if entry.changed_at_millis > self.changed_at_millis(name) {
+                merged.get_or_insert_with(|| self.clone()).0.insert(name.clone(), entry.clone());
+            }
+        }
+        merged
+    }
+
     pub(super) fn encode(&self, text: &mut Vec<u8>) {
         for (name, Entry { value, changed_at_millis }) in &self.0 {
             let value = value.as_ref().map(|value| format!("={value}")).unwrap_or_default();

@@ -291,7 +291,7 @@ impl Replica {
     }
 
     /// The settings list no voters, so new and emptied nodes can be a majority. Their table would
-    /// replace the current one, unless they first hear the other members.
+    /// lack the current values for a while, unless they first hear the other members.
     fn awaits_settings_of_live_peer(&self, now: Moment) -> bool {
         let origin = self.proposer.queue[0].origin.as_ref();
         self.has_settings()

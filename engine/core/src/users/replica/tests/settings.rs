@@ -97,3 +97,23 @@ fn nodes_with_equal_settings_send_nothing() {
         assert!(replica.take_requests(cluster.now + SECOND, |_| true).is_empty());
     }
 }
+
+#[test]
+fn a_returning_member_restores_the_settings_that_a_majority_has_lost() {
+    let mut cluster = Cluster::of_settings(3, 0);
+    for name in ["a", "b"] {
+        assert_eq!(cluster.change(0, set(name, "1")), Ok(None));
+    }
+    cluster.end(0, Presence::Dead);
+    cluster.run(3 * SECOND);
+    for at in 1..3 {
+        cluster.disks[at] = UserTable::for_settings().into();
+        cluster.restart(at);
+    }
+    cluster.run(3 * SECOND);
+    assert_eq!(cluster.change(1, set("b", "2")), Ok(None));
+    cluster.restart(0);
+    cluster.run(3 * SECOND);
+    assert!(all_store(&cluster, "a", "1") && all_store(&cluster, "b", "2"));
+    assert!(cluster.replicas.iter().all(|it| !it.is_active()));
+}
