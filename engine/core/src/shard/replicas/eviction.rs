@@ -46,6 +46,9 @@ pub(crate) const STAYS_FULL_ABOVE_PERCENT: u64 = 98;
 /// Time for the other leaders to learn that this node is full, and to evict their share.
 const EVICT_SHARE_INTERVAL: Duration = Duration::from_millis(250);
 
+/// Time for the peers to apply this shard's evictions, and to report their new size.
+const PEER_REPORT_DELAY: Duration = Duration::from_secs(1);
+
 /// Delay before the next search for entries to evict, after one that found nothing.
 const RETRY_DELAY: Duration = Duration::from_millis(250);
 
@@ -76,6 +79,10 @@ pub(crate) struct Eviction {
     evict_above_grown_bytes: Option<usize>,
     /// When this shard next evicts its share of the node's excess.
     evict_own_share_at: Moment,
+    /// The limit or the policy has changed since eviction last ran.
+    has_new_setting: bool,
+    /// Until when the peers' reports may predate the eviction for a lowered limit.
+    ignores_peers_until: Option<Moment>,
     /// Eviction continues in the next turn, without delay.
     pub(crate) has_more_work: bool,
 }
@@ -85,6 +92,9 @@ impl<O: Observer> Replicas<O> {
     /// progress, and wakes the siblings if they must evict.
     pub(crate) fn run_eviction(&mut self, env: &mut ShardEnv) {
         self.eviction.clock.recent.update(&env.context, &self.local_slots);
+        if self.eviction.has_new_setting || self.eviction.ignores_peers_until.is_some() {
+            self.eviction.await_current_reports(&env.context, &self.local_slots);
+        }
         let bytes = self.eviction.bytes_to_evict(&env.context);
         self.eviction.retry_if_grown(&env.context);
         self.eviction.retry_at.take_if(|retry_at| *retry_at <= env.context.now.moment);
@@ -151,7 +161,22 @@ impl Eviction {
             | Setting::Atomicity(_)
             | Setting::PipelineOrder(_)
             | Setting::BusyReplyThreshold(_)
-            | Setting::TrackingKeysMax(_) => {}
+            | Setting::TrackingKeysMax(_) => return,
+        }
+        self.has_new_setting = true;
+    }
+
+    /// Defers eviction for full peers while this node shrinks to a lowered limit. That shrinks the
+    /// peers too, and their earlier excess would be evicted again from what is left.
+    #[cold]
+    fn await_current_reports(&mut self, context: &Context, local_slots: &[LocalSlot]) {
+        let (now, limit) = (context.now.moment, context.memory.limit());
+        if (std::mem::take(&mut self.has_new_setting) || self.has_more_work)
+            && context.measure_memory().saturating_sub(limit) > limit / URGENT_EXCESS_DIVISOR
+        {
+            self.ignores_peers_until = Some(now + PEER_REPORT_DELAY);
+        } else if self.ignores_peers_until.take_if(|until| *until <= now).is_some() {
+            self.evict_for_full_peers(context, local_slots, &Members::default());
         }
     }
 
@@ -302,7 +327,10 @@ impl Eviction {
         local_slots: &[LocalSlot],
         before: &Members,
     ) {
-        if before.full == context.members.full || !context.memory.policy.evicts() {
+        if before.full == context.members.full
+            || !context.memory.policy.evicts()
+            || self.ignores_peers_until.is_some()
+        {
             return;
         }
         let mut bytes = 0;

@@ -343,3 +343,29 @@ fn a_value_that_never_fits_fails_the_command_in_every_slot() {
     assert!(send_command(&mut shard, client, &[b"EXEC"]).starts_with(b"-EXECABORT"));
     assert_eq!(send_command(&mut shard, client, &[b"DBSIZE"]), b":0\r\n");
 }
+
+#[test]
+fn after_a_lowered_limit_only_a_lasting_excess_of_a_peer_is_evicted() {
+    let (mut shard, client) = shard(Policy::AllRandom);
+    for number in 0..350_u32 {
+        send_command(&mut shard, client, &[b"SET", &number.to_be_bytes(), &[b'x'; 10_000]]);
+    }
+    let settle = |shard: &mut Shard| {
+        for _ in 0..100 {
+            shard.turn();
+        }
+        bytes(shard)
+    };
+    configure(&mut shard, &Setting::MemoryMax(LIMIT / 2));
+    wait(&mut shard, TICK_INTERVAL);
+    let fitting = settle(&mut shard);
+    assert!(fitting <= LIMIT / 2);
+    // The only voter stands in for a peer.
+    let full = [(shard.env.context.me, 170)].into();
+    let members = Members { full, ..Members::clone(&shard.env.context.members) };
+    shard.control(Control::Members(members.into()));
+    wait(&mut shard, TICK_INTERVAL);
+    assert_eq!(settle(&mut shard), fitting);
+    wait(&mut shard, PEER_REPORT_DELAY);
+    assert!(settle(&mut shard) < fitting / 4 * 3);
+}
