@@ -69,6 +69,9 @@ impl Node {
     /// without another replica are copied elsewhere. Otherwise the node serves until other members
     /// hold all its slots, however long that takes.
     pub fn leave(&mut self, now: Moment, returns: bool) {
+        // A leave may be waiting for room, and needs the whole drain to save its last replicas.
+        let stops_during_leave = returns && self.leave.is_requested && !self.leave.must_exit;
+        self.leave.is_drain_slow |= stops_during_leave && self.config.keeps != Persistence::Keys;
         self.leave.must_exit |= returns;
         self.leave.was_joining |= self.gossip.me().said == State::Joining;
         self.gossip.leave(now, returns);

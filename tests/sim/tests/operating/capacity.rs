@@ -106,9 +106,6 @@ fn a_stopping_node_hands_its_last_replicas_to_a_full_one() {
         }
         assert!(cluster.percent_used(1) < 100);
         cluster.world.terminate(0);
-        if is_leaving {
-            cluster.world.instance(0).node.on_slow_drain();
-        }
         cluster.world.drain(&[0]);
         cluster.world.run(2 * SECOND);
         cluster.world.audit();

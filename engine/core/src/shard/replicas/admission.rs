@@ -114,7 +114,7 @@ impl<O: Observer> Replicas<O> {
 
     /// Whether this node has no disk, and is stopping while no other voter stays. It cannot wait
     /// for room as a leaving node can, and a full node is better than lost keys. A stop during a
-    /// leave shows only when its drain is slow, since the node is off the ring already.
+    /// leave shows only in `is_about_to_depart`, since the node is off the ring already.
     fn is_about_to_lose_slot(&self, context: &Context, voters: &[NodeId]) -> bool {
         let Context { members, target, me, .. } = context;
         target.leaving
