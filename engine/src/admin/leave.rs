@@ -68,7 +68,9 @@ pub(super) fn start(
 /// Asks the reactor to cancel this node's leave, if there is one, and replies 202. Replies 409 if
 /// the node is about to exit.
 pub(super) fn cancel(status: &Status, requests: &Requests) -> Reply {
-    if status.departure.as_ref().is_some_and(|it| it.finished || it.stays_member) {
+    if requests.is_stopping()
+        || status.departure.as_ref().is_some_and(|it| it.finished || it.stays_member)
+    {
         let detail = "this node is stopping, or has left already: start it again once it exits";
         return problem(StatusCode::CONFLICT, detail);
     }

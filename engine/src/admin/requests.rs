@@ -30,6 +30,8 @@ pub struct Requests {
     queue: ArrayQueue<AdminRequest>,
     /// Beside the queue, since [`AdminRequest`] is released and cannot get a variant.
     cancels_leave: AtomicBool,
+    /// The node was told to stop, which the status of a leaving node does not show.
+    is_stopping: AtomicBool,
     wake: Box<dyn Fn() + Send + Sync>,
 }
 
@@ -39,6 +41,7 @@ impl Requests {
         Self {
             queue: ArrayQueue::new(REQUESTS_MAX),
             cancels_leave: false.into(),
+            is_stopping: false.into(),
             wake: Box::new(wake),
         }
     }
@@ -67,6 +70,15 @@ impl Requests {
     /// Takes the request to cancel the leave, if there is one.
     pub(crate) fn take_leave_cancellation(&self) -> bool {
         self.cancels_leave.swap(false, SeqCst)
+    }
+
+    /// Records that the node will exit, so that its leave can no longer be canceled.
+    pub(crate) fn on_stop(&self) {
+        self.is_stopping.store(true, SeqCst);
+    }
+
+    pub(super) fn is_stopping(&self) -> bool {
+        self.is_stopping.load(SeqCst)
     }
 
     /// Takes the oldest queued request.

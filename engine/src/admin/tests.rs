@@ -367,6 +367,17 @@ fn only_the_dead_are_removed() {
 }
 
 #[test]
+fn a_leave_cannot_be_canceled_after_a_stop() {
+    let admin = Admin::start(Limits::default());
+    admin.view.publish(Status { leaving: true, ..status() });
+    assert_eq!(admin.request("POST", "/v1/node/leave/cancel").status, 202);
+    assert!(admin.requests.take_leave_cancellation());
+    admin.requests.on_stop();
+    assert_eq!(admin.request("POST", "/v1/node/leave/cancel").status, 409);
+    assert!(!admin.requests.take_leave_cancellation());
+}
+
+#[test]
 fn a_stopped_member_is_removed_at_once_unless_slots_need_it() {
     let admin = Admin::start(Limits::default());
     for (leader, majority, answer) in

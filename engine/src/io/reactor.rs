@@ -375,6 +375,7 @@ impl Reactor {
     /// Stops on the assumption that the node will be restarted: within `--drain`, even during a
     /// leave. A second call, or `--drain 0`, stops at once.
     fn stop(&mut self, now: Moment) {
+        self.admin_requests.on_stop();
         let was_leaving = self.node.leaving();
         if !self.shutdown.is_requested() {
             self.node.leave(now, true);
