@@ -16,6 +16,7 @@ import subprocess
 import time
 import urllib.request
 from collections.abc import Callable, Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
 
 from tests.bench import samples
 from tests.bench.subjects import ONE_SHARD, load_keys
@@ -113,11 +114,15 @@ def leave(staying: Sequence[Node], leaving: Sequence[Node]) -> tuple[float, floa
     """Returns the seconds that it took, and the snapshots that all nodes sent for it."""
     sent = {node: node.metrics()[SNAPSHOTS] for node in leaving}
     before, began = total(staying, SNAPSHOTS) + sum(sent.values()), time.monotonic()
-    for node in leaving:
+
+    def ask_to_leave(node: Node) -> None:
         url = f"http://127.0.0.1:{node.ports['admin']}/v1/node/leave"
         urllib.request.urlopen(url, data=b"", timeout=PATIENCE).close()
         # A node whose leave is watched exits ten seconds late, so its last count can be read.
         node.admin("/v1/node?watch=leave")
+
+    with ThreadPoolExecutor(len(leaving)) as pool:
+        list(pool.map(ask_to_leave, leaving))
 
     def read_counts(nodes: Sequence[Node]) -> None:
         for node in nodes:
