@@ -28,6 +28,9 @@ const SCAN_PART_INTERVAL: Duration = Duration::from_millis(5);
 /// they may take 7 % of the shard's time.
 const CENSUS_INTERVAL_MIN: Duration = Duration::from_millis(250);
 
+/// The same in a large cluster, where every route that changes anywhere makes a census due.
+const LARGE_CLUSTER_INTERVAL_MIN: Duration = Duration::from_millis(1500);
+
 /// The results of one census: a scan that counts a shard's slots by the health of their replicas.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 struct CensusCounts {
@@ -113,7 +116,9 @@ impl Census {
         }
         self.is_stale |= has_migrations;
         let now = env.context.now.moment;
-        let begins = self.is_stale && now >= self.began_at + CENSUS_INTERVAL_MIN;
+        let interval =
+            if env.peers.are_many() { LARGE_CLUSTER_INTERVAL_MIN } else { CENSUS_INTERVAL_MIN };
+        let begins = self.is_stale && now >= self.began_at + interval;
         if self.next_slot_index > 0 || begins {
             let begin = self.next_slot_index;
             if begin == 0 {

@@ -221,9 +221,10 @@ impl Migrations {
             || self.in_progress.iter().filter(|slot| !self.expedited.contains(**slot));
         let urgent = rate_limited().filter(|slot| is_urgent(slots, env, **slot)).count();
         let non_urgent = rate_limited().count() - urgent;
+        let unusable = unusable_concurrency(env, self.queue.concurrent_slots_max);
         self.queue.start_queued_migrations(
-            urgent,
-            non_urgent,
+            urgent + unusable,
+            non_urgent + unusable,
             env.context.now.moment,
             &mut self.in_progress,
         );
@@ -334,6 +335,17 @@ impl Migrations {
             resume
         }
     }
+}
+
+/// How many of its `limit` concurrent migrations a node forgoes while it leaves a large cluster.
+/// Many leaving nodes would otherwise overload the few that stay.
+fn unusable_concurrency(env: &ShardEnv, limit: usize) -> usize {
+    let Context { target, members, .. } = &env.context;
+    if !target.leaving || !env.peers.are_many() {
+        return 0;
+    }
+    let share = (limit * target.placement.candidates().len()).div_ceil(members.peers.len() + 1);
+    limit.saturating_sub(share.max(1))
 }
 
 /// Whether keys are at risk while a slot led here waits to migrate: it has fewer replicas than
