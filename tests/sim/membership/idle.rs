@@ -31,6 +31,8 @@ pub struct Traffic {
 /// If a node then lacks the lease of another owner of one of its slots.
 pub fn traffic(seed: u64, setting: &Setting, time: Duration) -> Traffic {
     let mut world = setting.cluster(seed);
+    // The highest number of replicas that any member asks for applies.
+    world.nodes[0].gossip.as_mut().expect("every node runs").set_copies(world.now, 3);
     world.run(seconds(60));
     let mut idle = Idle::new(&mut world);
     // All pairs exchange heartbeats at first, and passive peers then pause for some seconds.
@@ -38,6 +40,7 @@ pub fn traffic(seed: u64, setting: &Setting, time: Duration) -> Traffic {
     let before = idle.sent();
     idle.run(time);
     for Host { node, .. } in idle.hosts.values() {
+        assert_eq!(node.target().placement.replicas(), 3);
         let owners = node.target().placement.ranges().map(|(_, owners)| owners);
         let mut sharers = owners.filter(|owners| owners.contains(&node.me())).flatten();
         let is_held = |id| node.leases().get(id).is_some_and(|lease| lease.is_held(idle.now));

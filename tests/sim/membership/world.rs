@@ -199,7 +199,7 @@ impl World {
             zone: String::new(),
             weight: 1,
             shards: 2,
-            copies: 3,
+            copies: 1,
             protocol: node.protocol,
             features: node.features,
         };
