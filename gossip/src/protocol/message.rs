@@ -83,7 +83,7 @@ pub(crate) enum Body {
         is_grant_long: bool,
     },
     /// A heartbeat request, a reply or both in the short form, for members that support it.
-    /// `pair_tag` replaces the ids of sender, receiver and cluster. `report` completes the request's.
+    /// `pair_tag` replaces the ids of sender, receiver and cluster. `report` extends the request's.
     ShortHeartbeat {
         pair_tag: u64,
         beat: Box<HeartbeatMessage>,
