@@ -84,7 +84,8 @@ def step(name: str, nodes: Sequence[Node]) -> Iterator[Figures]:
         finally:
             clients.send_signal(signal.SIGINT)
         result = json.loads(clients.communicate()[0])
-    figures |= {key: result[key] for key in ("acknowledged", "errors", "lost")}
+    figures |= {key: result[key] for key in ("acknowledged", "lost")}
+    figures["errors"] = max(result["errors"], result["refused"]) + result["unknown"]
     samples.record(name, "piccolo", **figures)
     text = ", ".join(f"{key} {round(value, 2)}" for key, value in figures.items())
     print(f"{name}: {text}", *result["notes"], flush=True)
