@@ -5,7 +5,10 @@ use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 use piccolo_admin_api::settings::{ChangeStatus, SettingStatus, SettingsReply};
+use piccolo_admin_api::status::{NodeHealth, Status};
+use piccolo_program::exit::print_stderr;
 use piccolo_program::text::escaped;
+use piccolo_text::plural::{abridged, names_phrase};
 
 use super::deadline::{Deadline, pause};
 use super::error::CliError;
@@ -114,6 +117,13 @@ pub fn run(flags: &ConfigFlags, out: &mut dyn Write) -> Result<(), ConfigError> 
             return Err(ConfigError::Usage(text));
         }
     }
+    if let (Action::Set | Action::Unset, [setting]) = (action, settings.as_slice())
+        && setting.name == "maxmemory"
+        && let Ok(status) = http::fetch::<Status>(admin, "/v1/node")
+        && let Some(warning) = memory_warning(setting, &status.name, &status.nodes)
+    {
+        print_stderr(&format!("warning: {}\n", escaped(&warning)));
+    }
     Ok(match output {
         Output::Json => write_json(out, &settings),
         Output::Table => draw(&settings, out).map_err(CliError::Output),
@@ -140,6 +150,24 @@ fn change(nodes: &Nodes, path: &str) -> Result<SettingsReply, ConfigError> {
     Err(ConfigError::Unknown)
 }
 
+/// Names the nodes that hold more than the new limit. Unless the limit is stored, it is only that
+/// of the queried node, and the reports of the others still have their previous limit.
+fn memory_warning(setting: &SettingStatus, queried: &str, nodes: &[NodeHealth]) -> Option<String> {
+    let limit = setting.value.parse::<u64>().ok().filter(|&limit| limit > 0)?;
+    let names: Vec<String> = nodes
+        .iter()
+        .filter(|node| (setting.stored || node.name == queried) && node.memory_used_bytes > limit)
+        .map(|node| node.name.clone())
+        .collect();
+    (!names.is_empty()).then(|| {
+        format!(
+            "{} more than the new limit, so writes fail with OOM or keys are evicted: see \
+             `piccolo status`",
+            names_phrase(&abridged(&names), "holds", "hold")
+        )
+    })
+}
+
 fn draw(settings: &[SettingStatus], out: &mut dyn Write) -> std::io::Result<()> {
     let mut table = Table::new(&["SETTING", "VALUE", "SOURCE"]);
     for SettingStatus { name, value, stored, .. } in settings {
@@ -147,4 +175,25 @@ fn draw(settings: &[SettingStatus], out: &mut dyn Write) -> std::io::Result<()> 
         table.row([name.clone(), value.clone(), source.to_owned()]);
     }
     table.write(out)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_limit_below_the_used_memory_gets_a_warning() {
+        let nodes = ["a", "b"].map(|name| NodeHealth {
+            name: name.into(),
+            memory_used_bytes: 9,
+            ..NodeHealth::default()
+        });
+        let warning = |value: &str, stored: bool| {
+            memory_warning(&SettingStatus::new("maxmemory", value, stored), "a", &nodes)
+        };
+        assert!(warning("8", true).unwrap().starts_with("a and b hold more"));
+        assert!(warning("8", false).unwrap().starts_with("a holds more"));
+        assert_eq!(warning("9", true), None);
+        assert_eq!(warning("0", true), None);
+    }
 }
