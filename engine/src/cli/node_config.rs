@@ -26,8 +26,22 @@ pub fn parse_arguments(mut words: Vec<OsString>) -> Result<ArgMatches, clap::Err
     let Some((command, given, path)) = find_flag(&root, &matches) else { return Ok(matches) };
     let (settings, added) = file::read_with_added(path)
         .map_err(|error| clap::Error::raw(ErrorKind::ValueValidation, error))?;
+    // The addresses of `leave ADDR...` replace that of the file, but keep its scheme.
+    let leavers = given.try_get_many::<String>("nodes").ok().flatten();
+    let leavers: Vec<&String> = leavers.into_iter().flatten().collect();
+    for word in &mut words {
+        if added.tls.tls_cert.is_some()
+            && let Some(address) =
+                leavers.iter().find(|it| word.to_string_lossy().trim() == it.as_str())
+            && !address.contains("://")
+        {
+            *word = format!("https://{address}").into();
+        }
+    }
     let is_given = |long: &str| {
-        flag_named(command, long).is_some_and(|flag| given.contains_id(flag.get_id().as_str()))
+        (long == "admin" && !leavers.is_empty())
+            || flag_named(command, long)
+                .is_some_and(|flag| given.contains_id(flag.get_id().as_str()))
     };
     let flags = connection_flags(&settings, &added.tls, is_given);
     // Next to `--config`, they belong to the same subcommand and precede any `--`.
@@ -111,6 +125,20 @@ fn admin_address(settings: &Settings, has_token: bool) -> Address {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_addresses_of_leave_replace_that_of_the_file() {
+        let path = std::env::temp_dir().join(format!("piccolo-leave-{}.toml", std::process::id()));
+        for (text, expected) in [("", "a:1"), ("tls-cert = 'cert.pem'", "https://a:1")] {
+            std::fs::write(&path, text).unwrap();
+            let words = ["piccolo", "leave", "a:1", "--config", path.to_str().unwrap()];
+            let matches = parse_arguments(words.map(OsString::from).to_vec()).unwrap();
+            std::fs::remove_file(&path).unwrap();
+            let given = matches.subcommand().unwrap().1;
+            assert!(!given.contains_id("addresses"));
+            assert_eq!(given.get_one::<String>("nodes").unwrap(), expected);
+        }
+    }
 
     #[test]
     fn the_address_is_one_at_which_the_node_serves_operators() {
