@@ -123,8 +123,11 @@ impl LeaveModeFlags {
         out: &mut dyn Write,
     ) -> Result<(), CliError> {
         let name = leavers[0].status.name.clone();
-        let forecast =
+        let mut forecast =
             forecast::fetch(leavers)?.ok_or(CliError::NodeTooOld { name, flag: "--dry-run" })?;
+        if self.force {
+            forecast.warnings.extend(forecast.refused_because.clone());
+        }
         let written = match output {
             Output::Json => write_json(out, &forecast),
             Output::Table => forecast::draw(&forecast, out).map_err(CliError::Output),

@@ -90,6 +90,8 @@ fn a_leave_without_room_starts_only_if_it_is_forced_and_no_dry_run() {
         assert!(error.contains("103 %") && error.contains("--force"), "{error}");
     }
     let table = leave(&format!("{address} --dry-run --force")).unwrap();
+    let (table, warning) = table.split_once("warning: ").unwrap();
+    assert!(warning.contains("would reach 103 %"), "{warning}");
     assert!(table.starts_with("without n0:") && table.ends_with("103 %\n"), "{table}");
     let status = |method, path| http::exchange(method, &address, path, HANG_GUARD).unwrap().status;
     assert_eq!(status("POST", "/v1/node/leave"), 409);
