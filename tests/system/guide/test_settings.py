@@ -91,6 +91,7 @@ def test_equal_changes_at_all_nodes_all_succeed(nodes: list[Node]) -> None:
 def test_a_wrong_name_or_value_is_a_usage_error(nodes: list[Node]) -> None:
     for words, hint in {
         "set requirepass x": "cannot be stored",
+        "set max-memory 24m": "write maxmemory",
         "set maxmemory 100": "at least 1mb",
         "set replicas 0": "between 1 and 5",
         "set atomicity all\nuser": "all, multi, watch",

@@ -63,7 +63,13 @@ impl Setting {
 /// Checks a change, and spells its value in one way, so that equal changes compare equal.
 pub(crate) fn assignment(name: &str, value: Option<&str>) -> Result<Assignment, String> {
     let Some(name) = NAMES.into_iter().find(|known| known.eq_ignore_ascii_case(name)) else {
-        return Err(format!("{name:?} cannot be stored: name one of {}", NAMES.join(", ")));
+        let advice = match name {
+            "max-memory" => "write maxmemory".to_owned(),
+            "evict" => "write maxmemory-policy".to_owned(),
+            "log-level" => "write loglevel".to_owned(),
+            _ => format!("name one of {}", NAMES.join(", ")),
+        };
+        return Err(format!("{name:?} cannot be stored: {advice}"));
     };
     let value = value.map(|value| normalize(name, value)).transpose()?;
     Ok(Assignment { name, value, made_at_millis: None })
