@@ -62,7 +62,9 @@ impl Node {
         } else if stranded > 0 {
             let slots = count_phrase(stranded as usize, "slot has", "slots have");
             Some(format!("{slots} lost the majority of replicas: `piccolo status` says what to do"))
-        } else if let read_only @ 1.. = self.own_report().read_only {
+        } else if let read_only @ 1.. = self.own_report().read_only
+            && !self.may_be_growing()
+        {
             let slots = count_phrase(read_only.into(), "slot has", "slots have");
             Some(format!("{slots} no second replica, which writes need"))
         } else if !self.target.settled && !self.was_ready {
@@ -79,6 +81,11 @@ impl Node {
         } else {
             self.stale_replicas_reason().or_else(|| self.missing_initial_replicas_reason())
         }
+    }
+
+    /// Whether new members may be about to take replicas. Writes only wait for those.
+    fn may_be_growing(&self) -> bool {
+        !self.target.settled || self.members().any(|member| member.state == State::Joining)
     }
 
     /// Whether this is a durable voter that sees a majority of the members. It need not wait for
