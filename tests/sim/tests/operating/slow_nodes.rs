@@ -30,8 +30,11 @@ fn throttle(world: &mut World, hosts: &[usize]) {
 fn await_handover(world: &mut World, span: Duration, symptom: &str) {
     let others = &world.running()[1..];
     world.run_until("the others lead all", span, |world| leased_by(world, others) == ALL);
-    let (grade, text) = status_at(world, 1);
-    assert!(grade != Grade::Ok && text.contains(&format!("node-0 {symptom}")), "{text}");
+    // The transfers can be faster than the report.
+    world.run_until("a peer's status says why", SECOND, |world| {
+        let (grade, text) = status_at(world, 1);
+        grade != Grade::Ok && text.contains(&format!("node-0 {symptom}"))
+    });
     assert!(has_warned(world, 0, YIELDS));
 }
 
