@@ -191,7 +191,8 @@ fn the_page_of_the_guide_names_every_path() {
         asked += 1;
     }
     let source = include_str!("routes.rs");
-    let shown = source.lines().filter(|line| line.trim_start().starts_with("\"/"));
+    let is_route = |line: &&str| line.trim_start().starts_with("\"/") || line.contains("_PATH =>");
+    let shown = source.lines().filter(is_route);
     assert_eq!(asked, shown.count() + 1, "and the one that removes a member");
 }
 

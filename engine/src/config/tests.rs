@@ -410,6 +410,7 @@ fn parse_errors_give_a_valid_example() {
         "zone",
         "host",
         "requirepass",
+        "requirepass-file",
         "cluster-key",
         "data-dir",
         "members-dir",
