@@ -169,7 +169,8 @@ impl Cluster {
     fn own_news(&self, at: usize) -> News {
         News {
             member: self.members[at],
-            has_table: self.replicas[at].table.is_replicated(),
+            // Gossip advertises only a table of users.
+            has_table: self.replicas[at].table.is_replicated() && self.disks[at].settings.is_none(),
             at: self.now,
         }
     }
