@@ -1,5 +1,6 @@
 //! Requests go around a dead link, through a third node.
 
+use piccolo_schema::key_slot::slot_of;
 use piccolo_sim::client::Expected;
 use piccolo_sim::for_seeds;
 use piccolo_sim::reply::{Value, line};
@@ -124,10 +125,9 @@ fn another_node_relays_if_the_relay_loses_an_end() {
 fn a_paused_relay_drops_the_writes_that_have_failed() {
     for_seeds("a_paused_relay_drops_the_writes_that_have_failed", SEEDS, |seed| {
         let mut world = cluster(seed, 3, 1, false);
-        let lines: Vec<String> = (0..64).map(|key| format!("CLUSTER KEYSLOT late{key}")).collect();
-        let (slots, servers) = (request(&mut world, 0, &lines), world.served_by());
-        let is_remote = |slot: &Value| servers[slot.number().unwrap() as usize] == Some(1);
-        let key = slots.iter().position(is_remote).unwrap();
+        let servers = world.served_by();
+        let server_of = |key| servers[slot_of(format!("late{key}").as_bytes()).index()];
+        let key = (0..64).find(|key| server_of(*key) == Some(1)).unwrap();
         cut(&mut world, 0, 1);
         world.run(4 * SECOND);
         world.pause(2, 2 * SECOND);
