@@ -161,7 +161,7 @@ fn memory_warning(setting: &SettingStatus, queried: &str, nodes: &[NodeHealth]) 
         .collect();
     (!names.is_empty()).then(|| {
         format!(
-            "{} more than the new limit, so writes fail with OOM or keys are evicted: see \
+            "{} more than the new limit, so writes are refused or keys are evicted: see \
              `piccolo status`",
             names_phrase(&abridged(&names), "holds", "hold")
         )

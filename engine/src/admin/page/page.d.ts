@@ -16,7 +16,7 @@ type PlainId =
   | "asked" | "cluster" | "consequence" | "databases" | "disk" | "events" | "failure" | "findings"
   | "latency" | "located" | "members" | "moves" | "no" | "origin" | "pause" | "rate" | "refusal"
   | "slowlog" | "state" | "totals" | "verdict" | "yes" | "errors" | "evictions" | "hits" | "hot"
-  | "hot-slots";
+  | "hot-slots" | "survival";
 
 type Attributes = Record<string, string | number | boolean>;
 
