@@ -36,6 +36,9 @@ const WITHHELD_CHECKS_PER_TICK: usize = 256;
 /// more, and makes clients wait longer.
 const STEP_INTERVAL: Duration = Duration::from_millis(2);
 
+/// The limit of [`slowdown`].
+const SLOWDOWN_MAX: usize = 50;
+
 /// The slot migrations of a shard, both in progress and queued.
 #[derive(Debug, Default)]
 pub(crate) struct Migrations {
@@ -124,7 +127,7 @@ impl Migrations {
         if self.had_turn_since_last_steps {
             return false;
         }
-        self.next_steps_at = now + STEP_INTERVAL;
+        self.next_steps_at = now + STEP_INTERVAL * slowdown(env) as u32;
         self.start_for_waiting_writes(slots, env);
         if env.context.target.settled {
             self.start_migrations(slots, env);
@@ -221,7 +224,8 @@ impl Migrations {
             || self.in_progress.iter().filter(|slot| !self.expedited.contains(**slot));
         let urgent = rate_limited().filter(|slot| is_urgent(slots, env, **slot)).count();
         let non_urgent = rate_limited().count() - urgent;
-        let unusable = unusable_concurrency(env, self.queue.concurrent_slots_max);
+        let limit = self.queue.concurrent_slots_max;
+        let unusable = limit - limit.div_ceil(slowdown(env).div_ceil(3));
         self.queue.start_queued_migrations(
             urgent + unusable,
             non_urgent + unusable,
@@ -337,15 +341,15 @@ impl Migrations {
     }
 }
 
-/// How many of its `limit` concurrent migrations a node forgoes while it leaves a large cluster.
-/// Many leaving nodes would otherwise overload the few that stay.
-fn unusable_concurrency(env: &ShardEnv, limit: usize) -> usize {
+/// The members for each one that stays, while this node leaves a large cluster; otherwise 1. The
+/// node steps that many times less often, so that many leaving nodes do not overload a few.
+fn slowdown(env: &ShardEnv) -> usize {
     let Context { target, members, .. } = &env.context;
     if !target.leaving || !env.peers.are_many() {
-        return 0;
+        return 1;
     }
-    let share = (limit * target.placement.candidates().len()).div_ceil(members.peers.len() + 1);
-    limit.saturating_sub(share.max(1))
+    let members_per_receiver = members.peers.len() / target.placement.candidates().len().max(1);
+    members_per_receiver.clamp(1, SLOWDOWN_MAX)
 }
 
 /// Whether keys are at risk while a slot led here waits to migrate: it has fewer replicas than
