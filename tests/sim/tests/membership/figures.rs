@@ -118,7 +118,7 @@ fn lifeguard_spares_healthy_nodes_and_most_pausing_ones() {
     let minute = |seed, setting| scenarios::quiet(seed, setting, seconds(0), seconds(60));
     let (mut with, mut without) = (0, 0);
     let name = "lifeguard_spares_healthy_nodes_and_most_pausing_ones";
-    let ran_all_seeds = for_seeds(name, 0..SEEDS, |seed| {
+    let ran_all_seeds = for_seeds(name, 0..2 * SEEDS, |seed| {
         let quiet = minute(seed, &slow);
         assert_eq!(quiet.deaths_of_healthy, 0, "{quiet:?}");
         with += quiet.deaths_of_slow;
