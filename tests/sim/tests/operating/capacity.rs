@@ -1,6 +1,6 @@
 //! Repair and rebalancing when memory is short. `sim capacity` runs random sequences of changes.
 
-use piccolo_sim::capacity::{FullCluster, LIMIT_BYTES};
+use piccolo_sim::capacity::{FullCluster, LIMIT_BYTES, run_seed};
 use piccolo_sim::for_seeds;
 use piccolo_sim::reply::Value;
 use piccolo_store::Policy;
@@ -127,6 +127,15 @@ fn a_refused_slot_that_loses_its_second_voter_is_admitted_up_to_98_percent() {
     cluster.world.run(20 * SECOND);
     let percent = cluster.percent_used(3);
     assert!((96..=98).contains(&percent), "{percent} %");
+}
+
+/// In this seed, a leader retries its refused slots before it learns of the stop.
+#[test]
+#[ignore = "needs minutes, or the few-slots feature"]
+fn a_stopping_node_keeps_the_room_of_the_replicas_that_will_return() {
+    for_seeds("a_stopping_node_keeps_the_room_of_the_replicas_that_will_return", 89..90, |seed| {
+        run_seed(seed);
+    });
 }
 
 fn set_limit(cluster: &mut FullCluster, host: usize, bytes: usize) {

@@ -96,6 +96,8 @@ impl<O: Observer> Replicas<O> {
         let answer = match size.saturating_sub(held) {
             _ if context.memory.node_bytes_max == 0 => RoomAnswer::Granted(u64::MAX),
             0 => RoomAnswer::Granted(0),
+            // The replicas that a stopping node gives up will return, so their room is not free.
+            _ if context.target.leaving => RoomAnswer::Deferred,
             _ if purpose == Purpose::Placement && awaits_returns(context) => RoomAnswer::Deferred,
             bytes => self.reserve(context, slot, bytes, purpose),
         };
