@@ -6,7 +6,7 @@ use std::time::Duration;
 use piccolo_admin_api::status::LeaveProgress;
 use piccolo_gossip::{Member, State};
 use piccolo_schema::time::Moment;
-use piccolo_text::plural::{count_phrase, join_names};
+use piccolo_text::plural::join_names;
 
 use super::{Node, NodeAction, Observed, Persistence, Stop, advice};
 
@@ -145,10 +145,9 @@ impl Node {
         if self.no_other_member_can_take_slots() {
             return self.depart_as_last_member(now);
         }
-        let slots = self.shard_totals.sole as usize;
-        let left = count_phrase(slots, "slot has", "slots have");
-        let warning = format!("{left} no other replica: the keys are lost with this node");
-        self.depart_holding_slots(now, (slots > 0).then_some(warning));
+        let Observed { replicas: held, sole, .. } = self.shard_totals;
+        let warning = advice::unfinished_drain_warning(sole as usize, held as usize);
+        self.depart_holding_slots(now, warning);
     }
 
     /// Departs if the node is leaving and has nothing left to wait for. Warns, rate-limited, if the

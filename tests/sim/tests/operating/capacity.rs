@@ -96,16 +96,7 @@ fn new_zones_without_room_cost_no_replica() {
 #[ignore = "needs minutes, or the few-slots feature"]
 fn a_stopping_node_hands_its_last_replicas_to_a_full_one() {
     for is_leaving in [false, true] {
-        let mut cluster = FullCluster::new(0, &[""; 2], 1, Policy::Refuse, false);
-        cluster.fill(60);
-        cluster.world.hosts[1].memory.0 /= 2;
-        cluster.start(1);
-        cluster.world.run(10 * SECOND);
-        if is_leaving {
-            cluster.world.leave(0);
-            cluster.world.run(10 * SECOND);
-        }
-        assert!(cluster.percent_used(1) < 100);
+        let mut cluster = with_last_replicas_on_host_0(is_leaving);
         cluster.world.terminate(0);
         cluster.world.drain(&[0]);
         cluster.world.run(2 * SECOND);
@@ -136,6 +127,56 @@ fn a_stopping_node_keeps_the_room_of_the_replicas_that_will_return() {
     for_seeds("a_stopping_node_keeps_the_room_of_the_replicas_that_will_return", 89..90, |seed| {
         run_seed(seed);
     });
+}
+
+/// `--drain 1` leaves half a second, which may begin at any time between two retries.
+#[test]
+#[ignore = "needs minutes, or the few-slots feature"]
+fn a_drain_of_one_second_saves_the_last_replicas() {
+    for tenths in 0..10 {
+        let mut cluster = with_last_replicas_on_host_0(tenths >= 5);
+        cluster.world.run(tenths * SECOND / 10);
+        cluster.world.terminate(0);
+        cluster.world.run(SECOND / 2);
+        expire_drain(&mut cluster);
+        cluster.world.run(2 * SECOND);
+        cluster.world.audit();
+    }
+}
+
+#[test]
+#[ignore = "needs minutes, or the few-slots feature"]
+fn an_expired_drain_warns_if_the_other_replicas_are_down() {
+    let mut cluster = FullCluster::new(0, &[""; 4], 4, Policy::Refuse, false);
+    cluster.world.kill(1);
+    cluster.world.kill(2);
+    cluster.world.terminate(0);
+    cluster.world.run(SECOND / 2);
+    expire_drain(&mut cluster);
+    let warnings = &cluster.world.warnings;
+    assert!(warnings.iter().any(|(_, it)| it.contains("keys are lost unless")), "{warnings:?}");
+}
+
+/// Two nodes without disks, of which the second has no room for all slots.
+fn with_last_replicas_on_host_0(is_leaving: bool) -> FullCluster {
+    let mut cluster = FullCluster::new(0, &[""; 2], 1, Policy::Refuse, false);
+    cluster.fill(60);
+    cluster.world.hosts[1].memory.0 /= 2;
+    cluster.start(1);
+    cluster.world.run(10 * SECOND);
+    if is_leaving {
+        cluster.world.leave(0);
+        cluster.world.run(10 * SECOND);
+    }
+    assert!(cluster.percent_used(1) < 100);
+    cluster
+}
+
+fn expire_drain(cluster: &mut FullCluster) {
+    let now = cluster.world.time.now;
+    let instance = cluster.world.instance(0);
+    instance.node.leave_without_draining(instance.clock(now).moment);
+    cluster.world.drain(&[0]);
 }
 
 fn set_limit(cluster: &mut FullCluster, host: usize, bytes: usize) {

@@ -66,6 +66,19 @@ pub(crate) fn last_member_warning(sole: usize, held: usize) -> Option<String> {
     })
 }
 
+/// The warning of a node without a disk whose drain ends with `held` slots, of which `sole` have no
+/// other member. The rest may be lost too: their other members may be learners, or down.
+pub(crate) fn unfinished_drain_warning(sole: usize, held: usize) -> Option<String> {
+    let loss = if sole > 0 {
+        let slots = count_phrase(sole, "slot has", "slots have");
+        format!("at least {slots} no other replica: the keys are lost with this node")
+    } else {
+        "the keys are lost unless a running node has a complete replica".to_owned()
+    };
+    let slots = count_phrase(held, "slot was", "slots were");
+    (held > 0).then(|| format!("{slots} not handed over within --drain, and {loss}"))
+}
+
 /// The warning that so many members are gone that the rest are not a majority.
 pub(crate) fn minority_warning(absent: usize) -> String {
     let gone = count_phrase(absent, "member is gone", "members are gone");

@@ -112,15 +112,21 @@ impl<O: Observer> Replicas<O> {
         Some(RoomRequest::new(purpose, tables.bytes() as u64, unevictable))
     }
 
-    /// Whether this node has no disk, and is stopping while no other voter stays. It cannot wait
-    /// for room as a leaving node can, and a full node is better than lost keys. A stop during a
-    /// leave shows only in `is_about_to_depart`, since the node is off the ring already.
-    fn is_about_to_lose_slot(&self, context: &Context, voters: &[NodeId]) -> bool {
+    /// Whether this node has no disk, and is stopping. A stop during a leave shows only in
+    /// `is_about_to_depart`, since the node is off the ring already.
+    fn is_stopping_without_disk(&self, context: &Context) -> bool {
         let Context { members, target, me, .. } = context;
         target.leaving
             && self.feed.disk.is_none()
             && (members.is_about_to_depart
                 || target.placement.candidates().iter().any(|it| it.id == *me))
+    }
+
+    /// Whether this node is stopping without a disk while no other voter stays. It cannot wait for
+    /// room as a leaving node can, and a full node is better than lost keys.
+    fn is_about_to_lose_slot(&self, context: &Context, voters: &[NodeId]) -> bool {
+        let members = &context.members;
+        self.is_stopping_without_disk(context)
             && voters.iter().all(|it| members.is_leaving(*it) || members.is_down(*it))
     }
 
@@ -182,6 +188,12 @@ impl<O: Observer> Replicas<O> {
 
     /// Expires requests, and retries the nodes that have refused slots, one after the other.
     pub(crate) fn tick_admissions(&mut self, env: &mut ShardEnv) {
+        if self.is_stopping_without_disk(&env.context) {
+            // A short drain would end before the next retry.
+            for node in self.admissions.refused_slots_by_node.keys().copied().collect::<Vec<_>>() {
+                self.forget_obsolete_refusals(&env.context, node);
+            }
+        }
         let (admissions, now) = (&mut self.admissions, env.context.now.moment);
         admissions.requests.retain(|_, (_, until)| now < *until);
         admissions.deferred_until_by_node.retain(|_, until| now < *until);
@@ -193,15 +205,14 @@ impl<O: Observer> Replicas<O> {
         {
             (admissions.last_retried, admissions.next_retry_at) =
                 (Some(node), now + RETRY_INTERVAL);
+            self.forget_obsolete_refusals(&env.context, node);
             self.retry_smallest_refusal(env, node);
         }
     }
 
-    /// Forgets the refusals of `node` that no longer matter, and asks it again for the smallest of
-    /// the other slots of each purpose, since their limits differ. If that does not fit, none does.
-    fn retry_smallest_refusal(&mut self, env: &mut ShardEnv, node: NodeId) {
+    /// Forgets the refusals of `node` that no longer matter.
+    fn forget_obsolete_refusals(&mut self, context: &Context, node: NodeId) {
         let Some(mut refused) = self.admissions.refused_slots_by_node.remove(&node) else { return };
-        let context = &env.context;
         let is_on_ring = context.target.placement.candidates().iter().any(|it| it.id == node);
         refused.retain(|slot| {
             let matters = is_on_ring
@@ -212,11 +223,18 @@ impl<O: Observer> Replicas<O> {
             }
             matters
         });
-        let with_request = |slot: Slot| Some((slot, self.request_to_retry(context, slot, node)?));
-        let requests: Vec<(Slot, RoomRequest)> = refused.iter().filter_map(with_request).collect();
         if !refused.is_empty() {
             self.admissions.refused_slots_by_node.insert(node, refused);
         }
+    }
+
+    /// Asks `node` again for its smallest refused slot of each purpose, since their limits differ.
+    /// If that does not fit, none does.
+    fn retry_smallest_refusal(&mut self, env: &mut ShardEnv, node: NodeId) {
+        let Some(refused) = self.admissions.refused_slots_by_node.get(&node) else { return };
+        let context = &env.context;
+        let with_request = |slot: Slot| Some((slot, self.request_to_retry(context, slot, node)?));
+        let requests: Vec<(Slot, RoomRequest)> = refused.iter().filter_map(with_request).collect();
         for purpose in [Purpose::SecondVoter, Purpose::Return, Purpose::Placement] {
             let alike = requests.iter().filter(|it| it.1.purpose == purpose);
             if let Some(&(slot, _)) = alike.min_by_key(|it| it.1.unevictable_bytes) {
