@@ -157,6 +157,23 @@ fn an_expired_drain_warns_if_the_other_replicas_are_down() {
     assert!(warnings.iter().any(|(_, it)| it.contains("keys are lost unless")), "{warnings:?}");
 }
 
+#[test]
+#[ignore = "needs minutes, or the few-slots feature"]
+fn a_limit_that_is_lowered_on_one_node_evicts_only_the_excess() {
+    for_seeds("a_limit_that_is_lowered_on_one_node_evicts_only_the_excess", 0..8, |seed| {
+        let mut cluster = FullCluster::new(seed, &[""; 3], 3, Policy::AllLru, false);
+        cluster.fill(90);
+        // The node's reports lag behind the evictions of one leader.
+        cluster.world.network.tcp_cuts.extend([(1, 2)]);
+        set_limit(&mut cluster, 2, LIMIT_BYTES / 3);
+        cluster.world.run(SECOND / 5);
+        cluster.world.network.tcp_cuts.clear();
+        cluster.world.run(5 * SECOND);
+        let percent = cluster.percent_used(2);
+        assert!((90..=100).contains(&percent), "{percent} %");
+    });
+}
+
 /// Two nodes without disks, of which the second has no room for all slots.
 fn with_last_replicas_on_host_0(is_leaving: bool) -> FullCluster {
     let mut cluster = FullCluster::new(0, &[""; 2], 1, Policy::Refuse, false);

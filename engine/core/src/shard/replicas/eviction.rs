@@ -40,6 +40,9 @@ const LIMIT_MARGIN_DIVISOR: usize = 64;
 /// once.
 const URGENT_EXCESS_DIVISOR: usize = 16;
 
+/// The same excess as a percentage of the limit, in which peers report it.
+const URGENT_ABOVE_PERCENT: u32 = 100 + 100 / URGENT_EXCESS_DIVISOR as u32;
+
 /// A node that was full counts as full until it is down to this percentage of its limit.
 pub(crate) const STAYS_FULL_ABOVE_PERCENT: u64 = 98;
 
@@ -83,6 +86,8 @@ pub(crate) struct Eviction {
     has_new_setting: bool,
     /// Until when the peers' reports may predate the eviction for a lowered limit.
     ignores_peers_until: Option<Moment>,
+    /// The lowest percentage that the fullest peer has reported during that time.
+    fullest_peer_percent_min: u32,
     /// Eviction continues in the next turn, without delay.
     pub(crate) has_more_work: bool,
 }
@@ -293,7 +298,9 @@ impl Eviction {
             // A shard that leads nothing searches too, so that its siblings learn that it has no
             // victims.
             self.lower_growth_threshold(grown, ((part * led / all.max(1)) as usize).max(1));
-            self.evict_own_share_at = context.now.moment + EVICT_SHARE_INTERVAL;
+            // After a lowered limit the other leaders have much to evict, and need more time.
+            self.evict_own_share_at = (context.now.moment + EVICT_SHARE_INTERVAL)
+                .max(self.ignores_peers_until.unwrap_or_default());
         } else if due && led < all && bytes > eviction_threshold && has_more_than_its_share(context)
         {
             self.lower_growth_threshold(
@@ -321,16 +328,27 @@ impl Eviction {
 
     /// Handles new memory usage of other nodes. Evicts nothing itself: it moves the growth
     /// threshold, so that slots led here with a replica on a full node evict their share later.
+    ///
+    /// A large excess is evicted once, and the reports are then ignored until they stop falling.
+    /// They still include what the leaders are evicting, which would be evicted a second time.
     pub(crate) fn evict_for_full_peers(
         &mut self,
         context: &Context,
         local_slots: &[LocalSlot],
         before: &Members,
     ) {
-        if before.full == context.members.full
-            || !context.memory.policy.evicts()
-            || self.ignores_peers_until.is_some()
+        if before.full == context.members.full || !context.memory.policy.evicts() {
+            return;
+        }
+        let fullest = context.members.full.values().copied().max().unwrap_or(0);
+        let is_ignored = self.ignores_peers_until.is_some();
+        if fullest > URGENT_ABOVE_PERCENT
+            && (!is_ignored || fullest < self.fullest_peer_percent_min)
         {
+            self.ignores_peers_until = Some(context.now.moment + PEER_REPORT_DELAY);
+            self.fullest_peer_percent_min = fullest;
+        }
+        if is_ignored {
             return;
         }
         let mut bytes = 0;
