@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use piccolo_admin_api::forecast::{LeaveForecast, NodeForecast};
 use piccolo_ring::placement::{Candidate, Placement};
 use piccolo_schema::ids::NodeId;
-use piccolo_text::plural::count_phrase;
+use piccolo_text::plural::{count_phrase, join_names};
 
 use super::{FILL_PERCENT_MAX, Forecast, Node, Size};
 
@@ -85,7 +85,7 @@ fn grows(node: &Node<'_>, held: Size) -> bool {
     node.bytes_with(held) > node.health.memory_used_bytes
 }
 
-/// Names the fullest of the nodes that would lack room, if there are any.
+/// Names the fullest of the nodes that would lack room, and their zones, if there are any.
 fn describe_lack_of_room(after: &[(&Node<'_>, Size)], leaving: usize) -> Option<String> {
     let full =
         after.iter().filter(|(node, held)| grows(node, *held) && node.room_with(*held).is_none());
@@ -94,9 +94,16 @@ fn describe_lack_of_room(after: &[(&Node<'_>, Size)], leaving: usize) -> Option<
         (required.div_ceil(node.health.memory_limit_bytes), &node.member.name)
     });
     let (percent, name) = percents.max()?;
+    let zones: BTreeSet<_> = full.clone().map(|(node, _)| node.member.zone.clone()).collect();
+    let zones: Vec<_> = zones.into_iter().filter(|zone| !zone.is_empty()).collect();
+    let to_add = match &zones[..] {
+        [] => "a node".to_owned(),
+        [zone] => format!("a node in zone {zone}"),
+        _ => format!("nodes in zones {}", join_names(&zones)),
+    };
     Some(format!(
         "with {} fewer, {} would exceed {FILL_PERCENT_MAX} % of --max-memory ({name} would reach \
-         {percent} %): add a node, raise the limit or delete keys",
+         {percent} %): add {to_add}, raise the limit or delete keys",
         count_phrase(leaving, "node", "nodes"),
         count_phrase(full.count(), "node", "nodes"),
     ))

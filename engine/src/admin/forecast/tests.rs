@@ -88,6 +88,14 @@ fn a_leave_is_refused_only_beyond_90_percent() {
 }
 
 #[test]
+fn a_refusal_names_the_zones_that_lack_room() {
+    for (names, advice) in [("n2", "add a node in zone b,"), ("n0 n4", "nodes in zones a and c,")] {
+        let reason = after_leave(&cluster("aabbcc", 140), names).refused_because.unwrap();
+        assert!(reason.contains(advice), "{reason}");
+    }
+}
+
+#[test]
 fn the_forecast_equals_the_memory_after_the_leave_with_any_zones_and_weights() {
     for zones in ["------", "aabbcc", "aaabb", "abcdabcd"] {
         let mut status = cluster(zones, 0);
