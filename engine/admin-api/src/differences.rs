@@ -5,8 +5,9 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+use crate::shortage::PLACEMENT_PERCENT_MAX;
 use crate::status::NodeHealth;
-use crate::verdict::{Finding, Grade, MEMORY_PERCENT_HIGH, Verdict};
+use crate::verdict::{Finding, Grade, Verdict};
 
 /// The name of the one difference that is no flag.
 pub const VERSION: &str = "version";
@@ -36,7 +37,7 @@ impl Difference {
         let is_full = |node: &NodeHealth| {
             let percent =
                 node.memory_used_bytes.saturating_mul(100).checked_div(node.memory_limit_bytes);
-            node.evicts && percent >= Some(MEMORY_PERCENT_HIGH)
+            node.evicts && percent >= Some(PLACEMENT_PERCENT_MAX)
         };
         self.name == "evict" && self.values.contains_key("noeviction") && nodes.iter().any(is_full)
     }

@@ -3,6 +3,10 @@
 use piccolo_text::plural::{count_phrase, join_names, names_phrase};
 use serde::{Deserialize, Serialize};
 
+/// The percentage of its memory limit up to which a node accepts replicas, and from which the
+/// status warns. The rest is left for writes.
+pub const PLACEMENT_PERCENT_MAX: u64 = 90;
+
 /// The most nodes that the advice names.
 const NAMES_MAX: usize = 8;
 
@@ -55,8 +59,8 @@ impl Shortage {
         let zone = &self.nodes.first()?.zone;
         let is_one_zone = !zone.is_empty() && self.nodes.iter().all(|it| it.zone == *zone);
         Some(format!(
-            "{} no room for {} ({} MiB) below 90 % of --max-memory: add a node{}, raise \
-             --max-memory, or delete keys",
+            "{} no room for {} ({} MiB) below {PLACEMENT_PERCENT_MAX} % of --max-memory: add a \
+             node{}, raise --max-memory, or delete keys",
             names_phrase(&names, "has", "have"),
             count_phrase(slots, "replica", "replicas"),
             bytes.div_ceil(1 << 20),

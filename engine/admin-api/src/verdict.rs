@@ -9,14 +9,11 @@ use serde::Serialize;
 
 use crate::clock::WrongClock;
 use crate::health::ClusterReply;
-use crate::shortage::Shortage;
+use crate::shortage::{PLACEMENT_PERCENT_MAX, Shortage};
 use crate::slow_node::{SlowCause, SlowNode};
 use crate::status::{
     BootstrapStatus, DiskState, LinkDown, MemberState, MemberStatus, NodeHealth, WholeDatabase,
 };
-
-/// Percent of `--max-memory` at which to warn; writes are refused at 100.
-pub(crate) const MEMORY_PERCENT_HIGH: u64 = 90;
 
 /// Maximum slots lacking a replica that migrations can explain. A lost node affects far more.
 const SLOTS_EXCUSED_BY_MIGRATION_MAX: u32 = 128;
@@ -443,7 +440,7 @@ fn memory_finding(node: &NodeHealth) -> Option<Finding> {
     let NodeHealth { name, memory_used_bytes: used, memory_limit_bytes: limit, .. } = node;
     let percent = used.saturating_mul(100).checked_div(*limit)?;
     // A cache is meant to be full.
-    (percent >= MEMORY_PERCENT_HIGH && !node.evicts).then(|| {
+    (percent >= PLACEMENT_PERCENT_MAX && !node.evicts).then(|| {
         Grade::Degraded.finding(format!(
             "{name} uses {percent} % of its --max-memory, and refuses writes at 100: raise it, \
              delete keys, or set --evict"
@@ -455,7 +452,7 @@ fn memory_finding(node: &NodeHealth) -> Option<Finding> {
 fn database_capacity_finding(database: &WholeDatabase) -> Option<Finding> {
     let WholeDatabase { number, bytes, room_bytes, .. } = *database;
     let percent = bytes.saturating_mul(100).checked_div(bytes.saturating_add(room_bytes?))?;
-    (percent >= MEMORY_PERCENT_HIGH).then(|| {
+    (percent >= PLACEMENT_PERCENT_MAX).then(|| {
         Grade::Degraded.finding(format!(
             "database {number} uses {percent} % of its capacity and is never evicted; at 100 its \
              nodes refuse writes to every database: raise --max-memory, or delete keys"

@@ -9,15 +9,13 @@ mod survival;
 use std::collections::BTreeMap;
 use std::ops::{AddAssign, RangeInclusive};
 
+use piccolo_admin_api::shortage::PLACEMENT_PERCENT_MAX;
 use piccolo_admin_api::status::{MemberState, MemberStatus, NodeHealth, Status};
 use piccolo_schema::database::Database;
 use piccolo_schema::ids::Slot;
 use piccolo_schema::locator::Locator;
 
 use super::view::Diagnostics;
-
-/// The percentage of its memory limit up to which a node accepts replicas.
-const FILL_PERCENT_MAX: u64 = 90;
 
 /// The running members, and the size and owners of each slot.
 pub(super) struct Forecast<'a> {
@@ -116,7 +114,7 @@ impl Node<'_> {
     fn room_with(&self, held: Size) -> Option<u64> {
         let fill_max = match self.health.memory_limit_bytes {
             0 => u64::MAX,
-            limit => limit.saturating_mul(FILL_PERCENT_MAX) / 100,
+            limit => limit.saturating_mul(PLACEMENT_PERCENT_MAX) / 100,
         };
         fill_max.checked_sub(self.required_bytes_with(held))
     }

@@ -3,11 +3,12 @@
 use std::collections::BTreeSet;
 
 use piccolo_admin_api::forecast::{LeaveForecast, NodeForecast};
+use piccolo_admin_api::shortage::PLACEMENT_PERCENT_MAX;
 use piccolo_ring::placement::{Candidate, Placement};
 use piccolo_schema::ids::NodeId;
 use piccolo_text::plural::{count_phrase, join_names};
 
-use super::{FILL_PERCENT_MAX, Forecast, Node, Size};
+use super::{Forecast, Node, Size};
 
 impl Forecast<'_> {
     /// The cluster once these members, and those that are leaving already, have left.
@@ -102,8 +103,8 @@ fn describe_lack_of_room(after: &[(&Node<'_>, Size)], leaving: usize) -> Option<
         _ => format!("nodes in zones {}", join_names(&zones)),
     };
     Some(format!(
-        "with {} fewer, {} would exceed {FILL_PERCENT_MAX} % of --max-memory ({name} would reach \
-         {percent} %): add {to_add}, raise the limit or delete keys",
+        "with {} fewer, {} would exceed {PLACEMENT_PERCENT_MAX} % of --max-memory ({name} would \
+         reach {percent} %): add {to_add}, raise the limit or delete keys",
         count_phrase(leaving, "node", "nodes"),
         count_phrase(full.count(), "node", "nodes"),
     ))

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
+use piccolo_admin_api::shortage::PLACEMENT_PERCENT_MAX;
 use piccolo_schema::admission::{Purpose, RoomAnswer, RoomRequest};
 use piccolo_schema::ids::Slot;
 use piccolo_schema::time::Moment;
@@ -18,10 +19,8 @@ use super::observer::Observer;
 use crate::shard::context::Context;
 use crate::stats::counters::SharedCounters;
 
-/// The percentage of its limit up to which a node accepts replicas. The rest is left for writes.
-const PLACEMENT_PERCENT_MAX: u64 = 90;
-
-/// The same for a second voter, without which clients could not even delete the slot's keys.
+/// The percentage of its limit up to which a node accepts a second voter, without which clients
+/// could not even delete the slot's keys.
 const SECOND_VOTER_PERCENT_MAX: u64 = 98;
 
 /// The same for a returning replica. A full node is somewhat above its limit, since leaders learn
