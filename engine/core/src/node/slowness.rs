@@ -141,7 +141,7 @@ impl Node {
     pub fn slow_nodes(&self) -> Vec<SlowNode> {
         let slow = self.node_reports().filter_map(|(id, report)| {
             let cause = SlowCause::of(report.slow_cause)?;
-            let member = self.members().find(|it| it.id == id && it.state.is_live())?;
+            let member = self.gossip.member(id).filter(|it| it.state.is_live())?;
             Some(SlowNode::new(member.name.clone(), cause))
         });
         slow.collect()
