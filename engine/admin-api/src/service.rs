@@ -47,7 +47,7 @@ impl Unavailable {
 pub struct ServiceStatus {
     /// Slots whose writes fail because no node can hold a second replica.
     pub slots_read_only: u32,
-    /// Names of the nodes that refuse writes with `OOM`. Another node may be the full one.
+    /// While writes fail with `OOM`: the full nodes, or if none is known, those that refuse them.
     pub out_of_memory: Vec<String>,
     /// A majority of disks has just returned, so the counts of slots without a quorum are stale.
     pub is_electing: bool,
@@ -70,9 +70,9 @@ impl Verdict {
         });
         let out_of_memory = (!service.out_of_memory.is_empty()).then(|| {
             format!(
-                "writes fail with OOM at {}: raise --max-memory of the fullest node, delete keys, \
-                 or give every node --evict allkeys-lru; `piccolo config set` overrides these \
-                 flags with maxmemory and maxmemory-policy",
+                "writes fail with OOM at {}: raise --max-memory there, delete keys, or give every \
+                 node --evict allkeys-lru; `piccolo config set` overrides these flags with \
+                 maxmemory and maxmemory-policy",
                 join_names(&abridged(&service.out_of_memory))
             )
         });

@@ -65,9 +65,16 @@ impl Node {
     pub fn service_status(&self) -> ServiceStatus {
         let mut status = ServiceStatus::default();
         status.is_electing = self.is_electing();
+        let mut full = Vec::new();
         for (member, report) in self.reachable_reports() {
             status.slots_read_only += u32::from(report.read_only);
             status.out_of_memory.extend(report.is_out_of_memory.then(|| member.name.clone()));
+            let is_full = report.is_full() || self.members.is_full(member.id);
+            full.extend(is_full.then(|| member.name.clone()));
+        }
+        // Every leader refuses writes for a full follower, but only that follower needs memory.
+        if !status.out_of_memory.is_empty() && !full.is_empty() {
+            status.out_of_memory = full;
         }
         status
     }
