@@ -1,11 +1,13 @@
 //! One node's replica of the user table.
 //!
 //! The replica polls its peers, adopts any newer table, and holds a lease while a [quorum] has
-//! recently had nothing newer. The same messages carry the ballots of its [proposer].
+//! recently had nothing newer. The same messages carry the ballots of its [proposer]. In a large
+//! cluster, most replicas get their lease by [delegation].
 //!
 //! A replica of the settings table needs its lease only to propose. So it polls only during a
 //! change, and while a live peer has another version.
 
+mod delegation;
 mod message;
 mod proposer;
 mod quorum;
@@ -213,16 +215,26 @@ impl Replica {
         let (from, progress) = (self.voters.me, self.own_progress());
         let voter_id = self.voter_id_of(from, now);
         let has_settings = self.has_settings();
-        let polls_all = !has_settings || self.proposer.has_work();
+        let source = self.lease_source(now);
+        let polls_all = !has_settings && source.is_none() || self.proposer.has_work();
         let mut requests = Vec::new();
         for (node, peer) in &mut self.peers {
-            let is_polled = polls_all || peer.differs(*node, &self.table, &self.voters);
+            let is_polled = polls_all
+                || if has_settings {
+                    peer.differs(*node, &self.table, &self.voters)
+                } else {
+                    source == Some(*node)
+                        || peer.needs_table
+                        || peer.voter_id.is_none()
+                        || peer.progress.version > progress.version
+                };
             if is_polled && peer.next_poll_at <= now && can_reach(*node) {
                 peer.needs_table |= has_settings && peer.progress.version < progress.version;
                 peer.next_poll_at = now + POLL_INTERVAL;
                 let table = std::mem::take(&mut peer.needs_table).then(|| self.table.encoded());
                 let (table, is_long) = (table.unwrap_or_default(), peer.lists_voters);
-                let message = Message { from, progress, table, voter_id, is_long };
+                let message =
+                    Message { from, progress, table, voter_id, is_long, lease_left: None };
                 requests.push((*node, message.encode(has_settings)));
             }
         }
@@ -243,8 +255,9 @@ impl Replica {
         let is_known = self.voters.members.values().any(|it| it.id == request.from);
         let from = if is_known { self.voters.me } else { NodeId::NONE };
         let (progress, voter_id) = (self.own_progress(), self.voter_id_of(self.voters.me, now));
+        let lease_left = self.lease_to_delegate(now).filter(|_| request.is_long);
         Some(
-            Message { from, progress, table, voter_id, is_long: request.is_long }
+            Message { from, progress, table, voter_id, is_long: request.is_long, lease_left }
                 .encode(self.has_settings()),
         )
     }
@@ -261,6 +274,7 @@ impl Replica {
         if self.proposer.awaits_disk_of(peer.progress) {
             peer.next_poll_at = peer.next_poll_at.min(now + DURABILITY_POLL_INTERVAL);
         }
+        self.accept_delegated_lease(&answer, sent_at);
         self.renew_lease(now);
     }
 

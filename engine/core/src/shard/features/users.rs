@@ -38,19 +38,28 @@ pub(super) const ADVANCE_INTERVAL: Duration = Duration::from_millis(40);
 pub(super) const ADVANCE_INTERVAL_FOR_CHANGE: Duration = Duration::from_millis(1);
 
 /// One shard's work for users.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct UserState {
     /// The clients that wait for a change, by client id.
     changing_clients: BTreeMap<u64, ReplyTo>,
     next_advance_at: Moment,
+    /// When the shard must wake to advance the replica, even without a message.
+    wake_at: Moment,
     /// The answers of other nodes, each tagged with the time at which its request was sent.
     answers: Inbox,
+}
+
+impl Default for UserState {
+    fn default() -> Self {
+        let (changing_clients, next_advance_at, answers) = Default::default();
+        Self { changing_clients, next_advance_at, wake_at: Moment::NEVER, answers }
+    }
 }
 
 impl UserState {
     #[inline]
     pub(crate) fn deadline(&self) -> Moment {
-        if self.changing_clients.is_empty() { Moment::NEVER } else { self.next_advance_at }
+        if self.changing_clients.is_empty() { self.wake_at } else { self.next_advance_at }
     }
 }
 
@@ -89,6 +98,7 @@ impl Clients {
                 &users.answers,
                 &mut ShardIo { connections, forwarder, slots, env },
             );
+            users.wake_at = replica.next_poll_at(env.context.now.moment);
             let clients = users.changing_clients.keys();
             clients.filter_map(|id| Some((*id, replica.take_outcome(*id)?))).collect()
         });
@@ -107,7 +117,7 @@ impl Clients {
         let is_idle = self.users.changing_clients.is_empty();
         env.context.users.is_active = !is_idle || !env.context.users.is_confirmed;
         let interval = if is_idle { ADVANCE_INTERVAL } else { ADVANCE_INTERVAL_FOR_CHANGE };
-        self.users.next_advance_at = env.context.now.moment + interval;
+        self.users.next_advance_at = self.users.wake_at.min(env.context.now.moment + interval);
     }
 
     /// Has `submit` start a change for a client, whose later commands wait for the reply. Returns

@@ -1,6 +1,9 @@
 //! The one message by which nodes replicate users. A request and its answer have the same form:
 //! `USERS node promised version durable table`. Between nodes that list voters, `durable-promise
-//! voter-id` follows. For the settings table, the first word is `SETTINGS`.
+//! voter-id` follows, and in an answer that delegates a lease, its remaining microseconds. For the
+//! settings table, the first word is `SETTINGS`.
+
+use std::time::Duration;
 
 use piccolo_resp::Args;
 use piccolo_schema::ids::NodeId;
@@ -43,6 +46,8 @@ pub(super) struct Message<'a> {
     pub(super) voter_id: Option<VoterId>,
     /// The message has the fields that release 0.3.0 lacks.
     pub(super) is_long: bool,
+    /// The rest of the lease that a long answer delegates.
+    pub(super) lease_left: Option<Duration>,
 }
 
 impl<'a> Message<'a> {
@@ -52,9 +57,11 @@ impl<'a> Message<'a> {
         let versions = [promised, version, durable, durable_promise].map(|it| it.to_string());
         let [promised, version, durable, promise] = versions.each_ref().map(String::as_bytes);
         let voter_id = self.voter_id.map(|id| id.0.0.to_string()).unwrap_or_default();
-        let words =
-            [from.as_bytes(), promised, version, durable, self.table, promise, voter_id.as_bytes()];
-        let report = words[..if self.is_long { 7 } else { 5 }].into();
+        let lease = self.lease_left.map(|it| it.as_micros().to_string()).unwrap_or_default();
+        let [from, voter_id, lease] = [&from, &voter_id, &lease].map(String::as_bytes);
+        let words = [from, promised, version, durable, self.table, promise, voter_id, lease];
+        let count = if self.is_long { 7 + usize::from(self.lease_left.is_some()) } else { 5 };
+        let report = words[..count].into();
         if is_of_settings { Direct::Settings { report } } else { Direct::Users { report } }.encode()
     }
 
@@ -66,7 +73,8 @@ impl<'a> Message<'a> {
         let (table, promise) = (words.next()?, words.next());
         let durable_promise = promise.map_or(Some(promised), Version::parse)?;
         let voter_id = words.next().and_then(parse_number).map(|id| VoterId(NodeId(id)));
+        let lease_left = words.next().and_then(parse_number).map(Duration::from_micros);
         let progress = Progress { promised, version, durable, durable_promise };
-        Some(Self { from, progress, table, voter_id, is_long: promise.is_some() })
+        Some(Self { from, progress, table, voter_id, is_long: promise.is_some(), lease_left })
     }
 }

@@ -1,6 +1,7 @@
 //! Replicas on a simulated network with delays, losses, partitions, slow disks and restarts.
 
 mod cluster;
+mod delegation;
 mod random_faults;
 mod settings;
 mod voters;

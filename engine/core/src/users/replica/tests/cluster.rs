@@ -19,7 +19,7 @@ use crate::users::{Change, MemberView, Origin, Presence, UserTable, Vote, Voters
 
 const STEP: Duration = Duration::from_millis(10);
 /// A node's id is its index plus a multiple of this.
-const NODES_MAX: u128 = 10;
+const NODES_MAX: u128 = 100;
 /// After how long without news a member is dead.
 const DEAD_AFTER: Duration = Duration::from_secs(2);
 pub(super) const GRACE: Duration = Duration::from_secs(6);
@@ -49,6 +49,7 @@ pub(super) struct Cluster {
     /// What each node knows of the members.
     news: Vec<BTreeMap<usize, News>>,
     packets: Vec<Packet>,
+    pub(super) request_count: usize,
     /// The nodes that cannot reach the others.
     pub(super) cut: BTreeSet<usize>,
     /// The senders and receivers between which messages about users are lost, but no gossip.
@@ -75,6 +76,7 @@ impl Cluster {
             members: Vec::new(),
             news: Vec::new(),
             packets: Vec::new(),
+            request_count: 0,
             cut: BTreeSet::new(),
             broken_links: BTreeSet::new(),
             speed: 1.0,
@@ -255,6 +257,7 @@ impl Cluster {
         replica.advance(Now { moment: now, wall: UnixMillis(now.0 / 1000 + 60_000 * at as u64) });
         let from = self.members[at].id;
         for (to, bytes) in replica.take_requests(now, |_| true) {
+            self.request_count += 1;
             self.packets.push(Packet { from, to, bytes, is_answer: false, request_sent_at: now });
         }
     }
