@@ -218,7 +218,7 @@ released_program() {
   echo "$tree/piccolo"
 }
 
-stage upgrade full nodes "a rolling upgrade under load from each release"
+stage upgrade full nodes "a rolling upgrade under load from each release (root)"
 stage_upgrade() {
   local release
   for release in "${RELEASES[@]}"; do
@@ -232,6 +232,8 @@ stage_upgrade() {
         --kills 0 --outages 0 --joins 0
   done
   python3 -m tests.system.load.mixed_cluster "$PICCOLO_RELEASED"
+  need_root
+  python3 -m tests.system.load.memory_limit --nodes --released "$PICCOLO_RELEASED"
 }
 
 stage crashes full nodes "100 nodes killed under load, and 50 outages of a whole cluster"

@@ -203,7 +203,7 @@ impl Shard {
 
     /// Declares that the memory limit is a default, which rises to the data that replay finds.
     pub fn mark_memory_limit_as_derived(&mut self) {
-        self.env.context.memory.is_derived = true;
+        self.env.context.memory.derived = Some(context::derived_limit::DerivedLimit::default());
     }
 
     /// Sets the memory of the node's container, to warn of a later `maxmemory` that cannot fit.
@@ -269,13 +269,14 @@ impl Shard {
         self.env.context.now = now;
     }
 
-    /// Stores the process's id, memory and CPU time in the shared counters, for INFO.
+    /// Stores the process's id, memory and CPU time for INFO, and adjusts a derived memory limit.
     pub fn set_process_stats(&mut self, stats: ProcessStats) {
         let process = &self.env.context.own_shared_counters().info().process;
         process.pid.set(stats.id);
         process.resident_bytes.set(stats.resident_bytes);
         process.user_micros.set(stats.user_micros);
         process.system_micros.set(stats.system_micros);
+        self.env.context.adjust_derived_limit(stats.resident_bytes);
     }
 
     /// Sets the locator of an empty shard that has no [node](crate::node) to get it from.

@@ -129,6 +129,40 @@ def check_stored_data(args: argparse.Namespace, checks: Checks) -> None:
         checks.holds("the limits are logged", "the cgroup allows 256m" in node.log.read_text())
 
 
+def check_writes_go_on(nodes: Sequence[Node], megabytes: int, checks: Checks) -> None:
+    def is_raised() -> bool:
+        return all(node.metrics()["piccolo_memory_limit_bytes"] > 200e6 for node in nodes)
+
+    checks.holds("the limit is raised", until(PATIENCE, is_raised))
+    checks.holds("writes go on", write(nodes, 5 * 10**6, 50_000) == {b"+OK"})
+    replies = write(nodes, megabytes * 10**6, 50_000)
+    checks.holds(f"until the container is full: {replies}", replies == {b"+OK", b"-OOM"})
+    check_peak(nodes, "with a raised limit", checks)
+
+
+def check_data_above_limit(args: argparse.Namespace, checks: Checks) -> None:
+    print("more stored data than the derived limit, without eviction")
+    with container(2) as inside, cluster(args.piccolo, 1, FLAGS, inside, True) as [node]:
+        client = node.connect()
+        client.call("CONFIG", "SET", "maxmemory", 0)
+        client.call_all([("SET", key, bytes(100_000)) for key in range(800)])
+        restart([node], False, checks)
+        check_writes_go_on([node], 300, checks)
+
+
+def check_upgrade(args: argparse.Namespace, checks: Checks) -> None:
+    print("a rolling upgrade without directories, with more data than the derived limit")
+    with container(2) as inside, cluster(args.released, 3, FLAGS, inside) as nodes:
+        nodes[0].connect().call_all([("SET", key, bytes(100_000)) for key in range(800)])
+        for at, node in enumerate(nodes):
+            node.stop()
+            node.command[len(inside)] = args.piccolo
+            node.start(nodes[at - 1])
+            settle(nodes)
+        checks.holds("all keys are there", nodes[0].connect().call("DBSIZE") == b"800")
+        check_writes_go_on(nodes, args.megabytes, checks)
+
+
 def check_settings(args: argparse.Namespace, checks: Checks) -> None:
     with container(2) as inside, cluster(args.piccolo, 1, FLAGS, inside) as [node]:
         client = node.connect()
@@ -142,6 +176,7 @@ def check_settings(args: argparse.Namespace, checks: Checks) -> None:
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__.split("\n")[0])
     parser.add_argument("--piccolo", default=PICCOLO)
+    parser.add_argument("--released", help="also upgrade from this program of release 0.3.0")
     parser.add_argument("--nodes", type=int, nargs="*", default=[1, 3])
     parser.add_argument("--value-bytes", type=int, nargs="+", default=[100, 50_000, 2_000_000])
     parser.add_argument("--evict", nargs="+", default=["noeviction", "allkeys-lru"])
@@ -150,7 +185,10 @@ def main() -> None:
     check_full_nodes(args, checks)
     if 1 in args.nodes:
         check_stored_data(args, checks)
+        check_data_above_limit(args, checks)
         check_settings(args, checks)
+    if args.released:
+        check_upgrade(args, checks)
     checks.end()
 
 

@@ -1,6 +1,7 @@
 //! State that all parts of a shard share: identity, time, membership, settings and counters.
 
 pub(crate) mod control;
+pub(crate) mod derived_limit;
 mod disks;
 mod endpoints;
 pub(crate) mod members;

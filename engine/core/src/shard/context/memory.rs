@@ -9,6 +9,7 @@ use piccolo_store::keyspace::SizeLimits;
 use piccolo_wal::replay::Replay;
 
 use super::Context;
+use super::derived_limit::DerivedLimit;
 use super::members::Members;
 
 /// Between measurements, all shards together grow by at most the limit divided by this.
@@ -26,8 +27,8 @@ const REPLAY_PASS_BYTES_MIN: usize = 16 << 20;
 pub(crate) struct MemoryLimit {
     /// The node's limit for entries, in bytes; 0 for no limit.
     pub(crate) node_bytes_max: usize,
-    /// Whether that limit comes from the node's container, and not from an operator.
-    pub(crate) is_derived: bool,
+    /// `None` unless that limit comes from the node's container.
+    pub(crate) derived: Option<DerivedLimit>,
     /// The memory of the node's container, if that is limited.
     pub(crate) container_bytes: Option<u64>,
     /// The eviction policy at the limit (`maxmemory-policy`).
@@ -76,7 +77,7 @@ impl MemoryLimit {
 impl Context {
     /// Sets a limit that an operator has chosen.
     pub(super) fn set_memory_limit(&mut self, bytes: usize) {
-        (self.memory.node_bytes_max, self.memory.is_derived) = (bytes, false);
+        (self.memory.node_bytes_max, self.memory.derived) = (bytes, None);
         if self.index == 0
             && let Some(container_bytes) = self.memory.container_bytes
             && bytes as u64 >= container_bytes
@@ -139,23 +140,7 @@ impl Context {
         own.set(replay.bytes() as u64);
     }
 
-    /// Call after the replay of all shards: a limit that no operator chose evicts no stored keys.
-    pub(crate) fn raise_derived_limit_to_replayed_data(&mut self) {
-        let (found, limit) = (self.replayed_node_bytes(), self.memory.limit());
-        if !self.memory.is_derived || found <= limit {
-            return;
-        }
-        self.memory.node_bytes_max = found;
-        self.update_memory_limit();
-        if self.index == 0 {
-            self.warn(format!(
-                "raised the derived memory limit from {limit} to the {found} bytes of stored data: \
-                 give the container more memory, or set --max-memory"
-            ));
-        }
-    }
-
-    fn replayed_node_bytes(&self) -> usize {
+    pub(super) fn replayed_node_bytes(&self) -> usize {
         self.shared.iter().map(|shard| shard.replayed_entry_bytes.get() as usize).sum()
     }
 
