@@ -129,7 +129,8 @@ fn a_stopping_node_keeps_the_room_of_the_replicas_that_will_return() {
     });
 }
 
-/// `--drain 1` leaves half a second, which may begin at any time between two retries.
+/// `--drain 1` leaves half a second, which may begin at any time between two retries. Few slots
+/// must take only half of that.
 #[test]
 #[ignore = "needs minutes, or the few-slots feature"]
 fn a_drain_of_one_second_saves_the_last_replicas() {
@@ -137,7 +138,7 @@ fn a_drain_of_one_second_saves_the_last_replicas() {
         let mut cluster = with_last_replicas_on_host_0(tenths >= 5);
         cluster.world.run(tenths * SECOND / 10);
         cluster.world.terminate(0);
-        cluster.world.run(SECOND / 2);
+        cluster.world.run(SECOND / 4);
         expire_drain(&mut cluster);
         cluster.world.run(2 * SECOND);
         cluster.world.audit();
