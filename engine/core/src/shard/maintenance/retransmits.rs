@@ -18,8 +18,8 @@ pub(super) const RETRANSMIT_INTERVAL: Duration = Duration::from_millis(200);
 const VISITS_PER_TURN_MAX: usize = Slot::COUNT as usize / 16;
 
 /// A follower that is no owner reports to its leader in case it has missed its dismissal. If it may
-/// be a substitute, which stays for long, it does so only once in this many rounds.
-const ROUNDS_PER_SUBSTITUTE_REPORT: usize = 16;
+/// stay for long, it does so only once in this many rounds.
+const ROUNDS_PER_IDLE_REPORT: usize = 16;
 
 /// The progress of a shard's retransmission rounds.
 #[derive(Debug)]
@@ -90,8 +90,8 @@ impl Retransmits {
             let slot_index = slots.slot_index(slot);
             if slots.is_replica_idle(env, slot_index) {
                 slots.pending_checks.slots_to_check_for_retransmit.remove(slot);
-            } else if (self.rounds + slot_index).is_multiple_of(ROUNDS_PER_SUBSTITUTE_REPORT)
-                || !may_be_idle_substitute(slots, env, slot)
+            } else if (self.rounds + slot_index).is_multiple_of(ROUNDS_PER_IDLE_REPORT)
+                || !may_stay_idle_for_long(slots, env, slot)
             {
                 remove_silent_voters_from_quorum(slots, env, slot_index);
                 slots.suspend_absent_voters(env, slot_index);
@@ -104,11 +104,12 @@ impl Retransmits {
     }
 }
 
-/// Whether a replica would be idle on an owner, and may be here because an owner has no room.
-fn may_be_idle_substitute(slots: &Replicas, env: &ShardEnv, slot: Slot) -> bool {
-    uses_admission(&env.context)
-        && env.context.target.settled
-        && !env.context.target.leaving
+/// Whether a replica would be idle on an owner, and may stay here for long: an owner has no room,
+/// or the slot waits behind the migrations of a large cluster.
+fn may_stay_idle_for_long(slots: &Replicas, env: &ShardEnv, slot: Slot) -> bool {
+    let target = &env.context.target;
+    let may_be_substitute = uses_admission(&env.context) && target.settled && !target.leaving;
+    (may_be_substitute || env.peers.are_many())
         && slots
             .group(slot)
             .is_some_and(|it| it.is_quiet() && slots.follows_current_leader(env, it))
