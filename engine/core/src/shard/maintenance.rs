@@ -100,6 +100,7 @@ impl Maintenance {
     /// marks all slots for a check.
     pub(crate) fn on_target_changed(&mut self, slots: &mut Replicas, env: &ShardEnv) {
         self.migrations.queue.clear();
+        self.migrations.check_leave_order(slots, env);
         self.recovery.on_target_changed(slots, &env.context);
         slots.mark_all_for_check(env);
     }
@@ -184,6 +185,7 @@ impl Maintenance {
         }
         self.continue_census(slots, env);
         self.migrations.recheck_withheld_slots(slots, env);
+        self.migrations.check_leave_order(slots, env);
         slots.tick_admissions(env);
         slots.tick_reservations(&env.context, &self.slot_counter.refused);
         self.recovery.poll_next_slot_range(slots, env);

@@ -7,6 +7,7 @@
 
 pub(crate) mod budget;
 mod diff;
+mod leave_order;
 mod queue;
 mod snapshots;
 
@@ -35,9 +36,6 @@ const WITHHELD_CHECKS_PER_TICK: usize = 256;
 /// frames and system calls, which saves a third of the work per key. A longer interval saves no
 /// more, and makes clients wait longer.
 const STEP_INTERVAL: Duration = Duration::from_millis(2);
-
-/// The limit of [`slowdown`].
-const SLOWDOWN_MAX: usize = 50;
 
 /// The slot migrations of a shard, both in progress and queued.
 #[derive(Debug, Default)]
@@ -78,6 +76,11 @@ impl Migrations {
         if is_misplaced && !self.in_progress.contains(&slot) {
             slots.pending_checks.slots_to_check_for_migration.insert(slot);
         }
+    }
+
+    /// Decides whether this shard waits for other leaving nodes.
+    pub(super) fn check_leave_order(&mut self, slots: &Replicas, env: &ShardEnv) {
+        self.queue.leave_order.check_if_due(slots, env);
     }
 
     /// Checks the next few slots that are withheld from a node of an old release. No event reports
@@ -127,7 +130,7 @@ impl Migrations {
         if self.had_turn_since_last_steps {
             return false;
         }
-        self.next_steps_at = now + STEP_INTERVAL * slowdown(env) as u32;
+        self.next_steps_at = now + STEP_INTERVAL;
         self.start_for_waiting_writes(slots, env);
         if env.context.target.settled {
             self.start_migrations(slots, env);
@@ -224,11 +227,9 @@ impl Migrations {
             || self.in_progress.iter().filter(|slot| !self.expedited.contains(**slot));
         let urgent = rate_limited().filter(|slot| is_urgent(slots, env, **slot)).count();
         let non_urgent = rate_limited().count() - urgent;
-        let limit = self.queue.concurrent_slots_max;
-        let unusable = limit - limit.div_ceil(slowdown(env).div_ceil(3));
         self.queue.start_queued_migrations(
-            urgent + unusable,
-            non_urgent + unusable,
+            urgent,
+            non_urgent,
             env.context.now.moment,
             &mut self.in_progress,
         );
@@ -339,17 +340,6 @@ impl Migrations {
             resume
         }
     }
-}
-
-/// The members for each one that stays, while this node leaves a large cluster; otherwise 1. The
-/// node steps that many times less often, so that many leaving nodes do not overload a few.
-fn slowdown(env: &ShardEnv) -> usize {
-    let Context { target, members, .. } = &env.context;
-    if !target.leaving || !env.peers.are_many() {
-        return 1;
-    }
-    let members_per_receiver = members.peers.len() / target.placement.candidates().len().max(1);
-    members_per_receiver.clamp(1, SLOWDOWN_MAX)
 }
 
 /// Whether keys are at risk while a slot led here waits to migrate: it has fewer replicas than

@@ -18,7 +18,7 @@ pub(super) const RETRANSMIT_INTERVAL: Duration = Duration::from_millis(200);
 const VISITS_PER_TURN_MAX: usize = Slot::COUNT as usize / 16;
 
 /// A follower that is no owner reports to its leader in case it has missed its dismissal. If it may
-/// stay for long, it does so only once in this many rounds.
+/// stay for long, it does so at most once in this many rounds.
 const ROUNDS_PER_IDLE_REPORT: usize = 16;
 
 /// The progress of a shard's retransmission rounds.
@@ -90,7 +90,7 @@ impl Retransmits {
             let slot_index = slots.slot_index(slot);
             if slots.is_replica_idle(env, slot_index) {
                 slots.pending_checks.slots_to_check_for_retransmit.remove(slot);
-            } else if (self.rounds + slot_index).is_multiple_of(ROUNDS_PER_IDLE_REPORT)
+            } else if self.is_idle_report_due(env, slot_index)
                 || !may_stay_idle_for_long(slots, env, slot)
             {
                 remove_silent_voters_from_quorum(slots, env, slot_index);
@@ -101,6 +101,11 @@ impl Retransmits {
             }
         }
         self.congested_nodes = std::mem::take(&mut env.peers.liveness.congested);
+    }
+
+    /// Reports are rarer with more peers, since fewer of them share a frame.
+    fn is_idle_report_due(&self, env: &ShardEnv, slot_index: usize) -> bool {
+        (self.rounds + slot_index).is_multiple_of(ROUNDS_PER_IDLE_REPORT.max(env.peers.ids().len()))
     }
 }
 

@@ -8,6 +8,7 @@ use piccolo_schema::time::Moment;
 use piccolo_store::slot_set::SlotSet;
 
 use super::budget::{MigrationBudget, Throttle};
+use super::leave_order::LeaveOrder;
 
 /// How long leadership is not transferred back to the node that it came from. That node may be
 /// about to stop, and gossip reports this more slowly than the transfer takes.
@@ -31,6 +32,7 @@ pub(crate) struct MigrationQueue {
     pub(super) non_urgent: SlotSet,
     /// An operator has paused the migrations that are not urgent.
     pub(crate) is_paused: bool,
+    pub(super) leave_order: LeaveOrder,
     /// The limit on concurrent migrations, for each of the two kinds.
     pub(super) concurrent_slots_max: usize,
     /// The rate limit on started migrations of either kind, and on new replicas.
@@ -45,6 +47,7 @@ impl Default for MigrationQueue {
             urgent: SlotSet::default(),
             non_urgent: SlotSet::default(),
             is_paused: false,
+            leave_order: LeaveOrder::default(),
             concurrent_slots_max: 0,
             step_throttle: Throttle::default(),
         };
@@ -72,7 +75,8 @@ impl MigrationQueue {
 
     /// Whether a queued slot may start as soon as the limits allow.
     pub(super) fn has_startable_migration(&self) -> bool {
-        !self.urgent.is_empty() || !self.non_urgent.is_empty() && !self.is_paused
+        (!self.urgent.is_empty() || !self.non_urgent.is_empty() && !self.is_paused)
+            && !self.leave_order.is_waiting
     }
 
     /// Moves the slots that may start now into `migrations`, urgent ones first. `urgent` and
