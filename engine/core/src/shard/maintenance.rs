@@ -177,10 +177,11 @@ impl Maintenance {
         for node in &liveness_changes.no_longer_silent {
             slots.mark_slots_shared_with(*node);
         }
-        for node in &liveness_changes.newly_silent_or_removed {
+        let silent = &liveness_changes.newly_silent_or_removed;
+        if !silent.is_empty() {
             slots.fsync_after_peer_failure();
             for slot_index in 0..slots.local_slots.len() {
-                self.elections.on_node_silent(slots, env, slot_index, *node);
+                self.elections.on_nodes_silent(slots, env, slot_index, silent);
             }
         }
         self.continue_census(slots, env);

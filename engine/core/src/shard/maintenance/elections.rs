@@ -234,14 +234,14 @@ impl Elections {
         Plan { at: self.clock + pause, tries: plan.tries + 1, ..plan }
     }
 
-    /// Handles a silent node in one slot. A leader aborts its snapshot to that node and tries to
-    /// continue without silent voters; a follower of that node plans a campaign by its rank.
-    pub(super) fn on_node_silent(
+    /// Handles silent nodes in one slot. A leader aborts its snapshots to those nodes and tries to
+    /// continue without silent voters; a follower of one of them plans a campaign by its rank.
+    pub(super) fn on_nodes_silent(
         &mut self,
         slots: &mut Replicas,
         env: &mut ShardEnv,
         slot_index: usize,
-        node: NodeId,
+        nodes: &[NodeId],
     ) {
         let slot = slots.slot_at(slot_index);
         let Some(group) = &slots.local_slots[slot_index].group else { return };
@@ -249,14 +249,17 @@ impl Elections {
             if needs_successor(env, group) {
                 slots.pending_checks.slots_to_check_for_retransmit.insert(slot);
             }
-            let (alone, votes) = (group.is_alone(), group.config().has_voter(node));
+            let alone = group.is_alone();
+            let votes = group.config().voters.iter().any(|voter| nodes.contains(voter));
             slots.with_group_then_run_effects(env, slot_index, |group, _, _| {
-                group.abort_snapshot(node);
+                for node in nodes {
+                    group.abort_snapshot(*node);
+                }
             });
             if !alone && votes {
                 remove_silent_voters_from_quorum(slots, env, slot_index);
             }
-        } else if group.leader() == node {
+        } else if nodes.contains(&group.leader()) {
             slots.pending_checks.slots_to_check_for_retransmit.insert(slot);
             if lacks_leader(env, group) {
                 let at = self.clock + CAMPAIGN_DELAY_PER_RANK * campaign_rank(env, group);
