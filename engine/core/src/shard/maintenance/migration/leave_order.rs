@@ -30,7 +30,9 @@ pub(super) struct LeaveOrder {
 impl LeaveOrder {
     pub(super) fn check_if_due(&mut self, slots: &Replicas, env: &ShardEnv) {
         let Context { target, members, me, now, .. } = &env.context;
-        if !target.leaving || !target.settled || !env.peers.are_many() {
+        // A node that is stopped during its leave has only the time of `--drain`.
+        let may_wait = target.leaving && !members.is_about_to_depart;
+        if !may_wait || !target.settled || !env.peers.are_many() {
             *self = Self::default();
         } else if now.moment >= self.next_check_at {
             let ahead = members.nodes.iter().filter(|it| it.state == State::Leaving && it.id < *me);
