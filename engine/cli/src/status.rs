@@ -4,6 +4,7 @@ mod summary;
 
 use std::collections::BTreeMap;
 use std::io::Write;
+use std::time::Duration;
 
 use clap::{Arg, ArgAction, ArgMatches, Args};
 use piccolo_admin_api::health::ClusterReply;
@@ -11,9 +12,11 @@ use piccolo_admin_api::service::SERVING_PROBE_PATH;
 use piccolo_admin_api::status::{MemberState, MemberStatus, NodeHealth};
 use piccolo_admin_api::verdict::Grade;
 use piccolo_program::text::escaped;
+use piccolo_program::value::whole;
 use piccolo_schema::ids::Slot;
 use serde::de::IgnoredAny;
 
+use super::deadline::{Deadline, pause};
 use super::error::CliError;
 use super::moves::describe_progress;
 use super::output::{Table, bytes, write_json};
@@ -22,6 +25,10 @@ use super::{Output, QueryFlags, http};
 
 const ALL_FLAG: &str = "all";
 const SERVING_FLAG: &str = "serving";
+const WAIT_FLAG: &str = "wait";
+
+/// How often `--wait` asks for the status.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The flags of `piccolo status`.
 #[derive(Args, Debug, Clone)]
@@ -39,8 +46,13 @@ pub fn added_arguments() -> Vec<Arg> {
     let flag = |name: &'static str| Arg::new(name).long(name).action(ArgAction::SetTrue);
     vec![
         flag(ALL_FLAG).help("List every member, also of a large cluster"),
+        Arg::new(WAIT_FLAG)
+            .long(WAIT_FLAG)
+            .value_name("SECONDS")
+            .value_parser(whole::<u64>("seconds, such as 120"))
+            .help("First wait up to this long for the cluster to be OK"),
         flag(SERVING_FLAG)
-            .conflicts_with_all([ALL_FLAG, "check", "output"])
+            .conflicts_with_all([ALL_FLAG, WAIT_FLAG, "check", "output"])
             .help("Only ask whether this node can serve clients, and exit with 1 if it cannot"),
     ]
 }
@@ -60,7 +72,8 @@ pub fn run_with_added(
         http::fetch::<IgnoredAny>(&flags.ask.admin, SERVING_PROBE_PATH)?;
         return writeln!(out, "serving").map(|()| 0).map_err(CliError::Output);
     }
-    print_status(flags, matches.get_flag(ALL_FLAG), colored, out)
+    let wait = Duration::from_secs(matches.get_one(WAIT_FLAG).copied().unwrap_or(0));
+    print_status(flags, wait, matches.get_flag(ALL_FLAG), colored, out)
 }
 
 /// Queries a node, prints the status, and returns the exit code.
@@ -69,16 +82,29 @@ pub fn run_with_added(
 ///
 /// If a request fails, or the output cannot be written.
 pub fn run(flags: &StatusFlags, colored: bool, out: &mut dyn Write) -> Result<u8, CliError> {
-    print_status(flags, false, colored, out)
+    print_status(flags, Duration::ZERO, false, colored, out)
+}
+
+/// The first overview that is OK, or else the outcome at the deadline.
+fn fetch_until_ok(ask: &QueryFlags, deadline: Deadline) -> Result<ClusterOverview, CliError> {
+    loop {
+        let outcome = ClusterOverview::fetch(ask);
+        let is_ok = outcome.as_ref().is_ok_and(|it| it.verdict.state == Grade::Ok);
+        match deadline.remaining() {
+            Some(remaining) if !is_ok => pause(remaining.min(POLL_INTERVAL)),
+            _ => return outcome,
+        }
+    }
 }
 
 fn print_status(
     flags: &StatusFlags,
+    wait: Duration,
     lists_all: bool,
     colored: bool,
     out: &mut dyn Write,
 ) -> Result<u8, CliError> {
-    let overview = ClusterOverview::fetch(&flags.ask)?;
+    let overview = fetch_until_ok(&flags.ask, Deadline::after(wait))?;
     let written = match flags.ask.output {
         Output::Json => write_json(out, &overview),
         Output::Table => draw(&overview, lists_all, colored, out).map_err(CliError::Output),
