@@ -261,6 +261,13 @@ stage_import() {
   PICCOLO_IMPORT_KEYS=1000000 run_test system --include-ignored --nocapture import::every
 }
 
+stage pods wide nodes "--stateful-set with a stand-in for the API; scaling only with --full"
+stage_pods() {
+  need openssl
+  pytest tests/system/pods/test_startup.py
+  if [ "$full" = yes ]; then pytest tests/system/pods/test_scaling.py; fi
+}
+
 stage crowds full nodes "thousands of idle and slow clients"
 stage_crowds() { python3 -m tests.system.load.crowds; }
 

@@ -48,6 +48,7 @@ use piccolo_store::Policy;
 use piccolo_wal::DiskSettings;
 
 pub use added::AddedSettings;
+pub(crate) use added::SERVICE_ACCOUNT_DIRECTORY;
 pub(crate) use addresses::ADMIN_PORT;
 pub(crate) use container::ContainerLimits;
 pub use error::ConfigError;

@@ -19,6 +19,7 @@ mod fs_directory;
 mod handoff;
 mod listeners;
 mod pin;
+mod pod;
 mod reactor;
 mod shard_factory;
 mod shards;
@@ -55,6 +56,7 @@ use cluster_keys::ClusterKeys;
 use data_directory::DataDirectory;
 use fd_budget::FdBudget;
 use listeners::Sockets;
+use pod::Pod;
 use reactor::{Reactor, ReactorResources};
 use shard_factory::{ShardFactory, Threads};
 use thread_waker::ThreadWaker;
@@ -83,7 +85,9 @@ pub fn serve_with_added(config: &Config, added: &AddedSettings) -> Result<(), Se
     let fd_budget = FdBudget::raise_limit(config.clients_max, config.shards.get());
     let directory = DataDirectory::open(config)?;
     let stored_locator = stored_locator(directory.as_ref(), added)?;
-    let config = &effective_config(config, fd_budget, directory.as_ref());
+    let mut config = effective_config(config, fd_budget, directory.as_ref());
+    let pod = Pod::discover(&mut config, added)?;
+    let config = &config;
     let startup_message = startup_message(config, directory.as_ref());
     let (sockets, listener) = Sockets::bind(config, added)?;
     let me = instance_id(directory.as_ref());
@@ -91,7 +95,7 @@ pub fn serve_with_added(config: &Config, added: &AddedSettings) -> Result<(), Se
         (0..config.shards.get()).map(|_| SharedCounters::default()).collect();
     let users = shard_counters[0].users();
     let path = directory.as_ref().map(|directory| &*directory.settings.path);
-    let _user_files = user_files::start(users, path, added.acl_file.as_deref())?;
+    let user_files = user_files::start(users, path, added.acl_file.as_deref())?;
     let poll = mio::Poll::new().map_err(ServeError::System)?;
     let reactor_waker = ThreadWaker::new(poll.registry()).map_err(ServeError::System)?;
     let admin_requests = requests_waking(reactor_waker.clone());
@@ -122,6 +126,7 @@ pub fn serve_with_added(config: &Config, added: &AddedSettings) -> Result<(), Se
     let mut node = new_node(config, &exposure, me, keys, wal.as_ref(), clock.now())?;
     node.request_locator(&added.locator_request(), stored_locator.as_ref(), &shard_counters);
     node.set_users(users.clone());
+    let pod = pod.map(|pod| pod.spawn(admin_status_view.clone(), admin_requests.clone(), clock));
     let resources = ReactorResources {
         clock,
         poll,
@@ -132,17 +137,25 @@ pub fn serve_with_added(config: &Config, added: &AddedSettings) -> Result<(), Se
         exposure,
         keys: cluster_keys,
         admin_token: AdminToken::new(config, &admin),
-        admin_requests,
-        admin_status_view,
+        admin_requests: admin_requests.clone(),
+        admin_status_view: admin_status_view.clone(),
         shards: queues,
         shard_counters,
         pinning,
         wal,
+        pod: pod.transpose().map_err(ServeError::System)?,
     };
     let mut reactor = Reactor::new(config, node, resources).map_err(ServeError::System)?;
     tracing::info!("{startup_message}");
     let result = run_until_exit(&mut reactor, workers);
     drop(admin);
+    if result.is_ok()
+        && added.stateful_set.is_some()
+        && pod::has_left(&admin_status_view, &admin_requests)
+    {
+        drop(user_files);
+        pod::volume::erase(config)?;
+    }
     result
 }
 

@@ -141,6 +141,18 @@ pub fn exchange_with(
     path: &str,
     timeout: Duration,
 ) -> Result<HttpResponse, CliError> {
+    let authorization = nodes.token().map(Token::authorization_header_value);
+    exchange_authorized(nodes, authorization.as_deref(), method, path, timeout)
+}
+
+/// As [`exchange_with`], with this `Authorization` header in place of the admin token.
+pub(crate) fn exchange_authorized(
+    nodes: &Nodes,
+    authorization: Option<&str>,
+    method: &str,
+    path: &str,
+    timeout: Duration,
+) -> Result<HttpResponse, CliError> {
     let (address, tls) = nodes.endpoint()?;
     let deadline = Deadline::after(timeout);
     // Resolved here, so that `Host` is an IP address, which a node accepts whatever its name is.
@@ -155,7 +167,7 @@ pub fn exchange_with(
             address: socket_address,
             deadline,
         });
-        outcome = send(nodes.token(), tls, method, socket_address, path, deadline);
+        outcome = send(authorization, tls, method, socket_address, path, deadline);
         if !outcome.as_ref().is_err_and(is_connect_error) {
             break;
         }
@@ -166,7 +178,7 @@ pub fn exchange_with(
 /// Sends one request without a body, using no proxy and following no redirect. Returns the reply,
 /// whatever its status.
 fn send(
-    token: Option<&Token>,
+    authorization: Option<&str>,
     tls: Option<TlsConnector>,
     method: &str,
     address: SocketAddr,
@@ -186,8 +198,8 @@ fn send(
         // A node refuses a chunked body, even an empty one.
         request = request.header(CONTENT_LENGTH, 0);
     }
-    if let Some(token) = token {
-        request = request.header(AUTHORIZATION, token.authorization_header_value());
+    if let Some(value) = authorization {
+        request = request.header(AUTHORIZATION, value);
     }
     let agent = match tls {
         Some(connector) => Agent::with_parts(config, connector, DefaultResolver::default()),

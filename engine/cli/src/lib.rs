@@ -9,6 +9,7 @@
 //! * [`import`]: copy the keys of Redis, from a file or a server.
 //! * [`backup`]: back up a cluster into a file, and restore it.
 //! * [`http`], [`nodes`]: the client of the admin API, and the addresses that it tries.
+//! * [`kubernetes`]: the client of the Kubernetes API.
 //! * [`output`], [`terminal`]: tables, JSON and units; colors and prompts.
 //! * [`error`]: the errors, one line each.
 #![forbid(unsafe_code)]
@@ -21,6 +22,7 @@ pub mod export;
 pub mod http;
 pub mod import;
 mod interrupt;
+pub mod kubernetes;
 pub mod leave;
 pub mod locate;
 pub mod members;

@@ -62,7 +62,7 @@ impl Requests {
     }
 
     /// Requests that this node's leave be canceled, and wakes the reactor.
-    pub(super) fn cancel_leave(&self) {
+    pub(crate) fn cancel_leave(&self) {
         self.cancels_leave.store(true, SeqCst);
         (self.wake)();
     }
@@ -77,7 +77,7 @@ impl Requests {
         self.is_stopping.store(true, SeqCst);
     }
 
-    pub(super) fn is_stopping(&self) -> bool {
+    pub(crate) fn is_stopping(&self) -> bool {
         self.is_stopping.load(SeqCst)
     }
 

@@ -119,7 +119,7 @@ impl View {
     }
 
     /// Has the reactor replace a stale status, and waits for that.
-    pub(super) async fn refresh(&self, requests: &Requests) {
+    pub(crate) async fn refresh(&self, requests: &Requests) {
         let refreshed = self.refreshed.notified();
         if self.is_stale.load(SeqCst) {
             self.is_in_demand.store(true, SeqCst);
@@ -158,7 +158,7 @@ impl View {
         *self.unavailable_because.write().unwrap_or_else(PoisonError::into_inner) = reason;
     }
 
-    pub(super) fn unavailable_because(&self) -> Option<Unavailable> {
+    pub(crate) fn unavailable_because(&self) -> Option<Unavailable> {
         *self.unavailable_because.read().unwrap_or_else(PoisonError::into_inner)
     }
 

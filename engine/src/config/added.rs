@@ -18,6 +18,10 @@ use super::addresses::AdvertisedHosts;
 use super::flags::{ACCESS, CLIENTS, REBALANCING, env_unless_empty};
 use super::tls::TlsSettings;
 
+/// Where Kubernetes mounts a pod's service account.
+pub(crate) const SERVICE_ACCOUNT_DIRECTORY: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
+
+const KUBERNETES: &str = "Kubernetes";
 const LOCATION: &str = "Location of keys (fixed when the cluster is created)";
 const SENTINEL_NAME_BYTES_MAX: usize = 64;
 
@@ -80,6 +84,18 @@ pub struct AddedSettings {
           env = env_unless_empty("PICCOLO_SCRUB_BYTES_PER_SECOND"),
           value_parser = |text: &str| text.parse().map(|ByteCount(bytes)| bytes))]
     pub scrub_bytes_per_second: Option<u64>,
+    /// Follow the replica count of this pod's set, and delay a stop until it is safe
+    #[arg(id = "stateful-set", long, help_heading = KUBERNETES, value_name = "NAME",
+          env = env_unless_empty("PICCOLO_STATEFUL_SET"))]
+    pub(crate) stateful_set: Option<String>,
+    /// Take --zone from this label of the pod's Kubernetes node
+    #[arg(id = "zone-label", long, help_heading = KUBERNETES, value_name = "LABEL",
+          env = env_unless_empty("PICCOLO_ZONE_LABEL"))]
+    pub(crate) zone_label: Option<String>,
+    /// Directory with the credentials for the Kubernetes API [default: the pod's]
+    #[arg(id = "service-account-dir", long, help_heading = KUBERNETES, value_name = "DIR",
+          env = env_unless_empty("PICCOLO_SERVICE_ACCOUNT_DIR"))]
+    pub(crate) service_account: Option<PathBuf>,
     /// The `--tls-*` flags.
     #[command(flatten)]
     pub tls: TlsSettings,
@@ -110,6 +126,7 @@ impl AddedSettings {
         merge! { self over lower:
             advertised_hosts, sentinel_port, may_derive_limits, password_file,
             log_format, sentinel_names, event_classes, atomicity, acl_file, scrub_bytes_per_second,
+            stateful_set, zone_label, service_account,
             pipeline_order, key_groups, single_slot_databases;
             group tls
         }
@@ -148,6 +165,13 @@ impl AddedSettings {
             )
             + &line("single-slot-databases", databases, "none".into())
             + &line("scrub-bytes-per-second", scrub_rate, bytes(DEFAULT_SCRUB_BYTES_PER_SECOND))
+            + &line("stateful-set", self.stateful_set.clone().map(Value::from), "".into())
+            + &line("zone-label", self.zone_label.clone().map(Value::from), "".into())
+            + &line(
+                "service-account-dir",
+                self.service_account.as_ref().map(file),
+                SERVICE_ACCOUNT_DIRECTORY.into(),
+            )
             + &self.tls.to_toml()
     }
 }

@@ -7,6 +7,7 @@ use piccolo_wal::{Directory, DiskError, DiskSettings, WalLoader};
 
 use super::error::ServeError;
 use super::fs_directory::{FsDirectory, explain_permission_error};
+use super::pod::volume::finish_erasure;
 use crate::config::Config;
 
 /// A locked directory that belongs to this node. Its WAL is not replayed yet.
@@ -46,6 +47,7 @@ impl DataDirectory {
         if let Some(caveat) = folder.file_system_warning() {
             tracing::warn!("{} {caveat}", path.display());
         }
+        finish_erasure(&mut folder)?;
         let names = folder.names()?;
         let wal_loader = WalLoader::new(folder, &config.name)?;
         if !config.can_adopt_name(&wal_loader.node_file.name) {

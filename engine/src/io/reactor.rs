@@ -26,6 +26,7 @@ use super::fd_budget::FdBudget;
 use super::handoff::ReactorQueues;
 use super::listeners::{LISTENERS_MAX, Sockets};
 use super::pin::AutoPinning;
+use super::pod::PodThread;
 use super::signals::Signals;
 use super::thread_waker::ThreadWaker;
 use super::wal_thread::WalThread;
@@ -66,6 +67,8 @@ pub(super) struct Reactor {
     /// Resolves the host names of the seeds in the background.
     resolver: Resolver,
     signals: Signals,
+    /// With `--stateful-set`, it decides what follows a stop signal.
+    pod: Option<PodThread>,
     admin_requests: Arc<Requests>,
     /// The queues to and from the shards' threads.
     shards: ReactorQueues,
@@ -99,6 +102,7 @@ pub(super) struct ReactorResources {
     pub(super) shard_counters: Arc<[SharedCounters]>,
     pub(super) pinning: AutoPinning,
     pub(super) wal: Option<WalThread>,
+    pub(super) pod: Option<PodThread>,
 }
 
 impl Reactor {
@@ -142,6 +146,7 @@ impl Reactor {
             shard_counters: with.shard_counters,
             pinning: with.pinning,
             wal: with.wal,
+            pod: with.pod,
         })
     }
 
@@ -224,7 +229,10 @@ impl Reactor {
                 GOSSIP_TOKEN => self.gossip.is_readable = true,
                 STOP_SIGNAL_TOKEN => {
                     if self.signals.stops() > 0 && self.shutdown.on_signal(now) {
-                        self.stop(now);
+                        match &self.pod {
+                            Some(pod) => pod.on_stop_signal(),
+                            None => self.stop(now),
+                        }
                     }
                 }
                 SIGHUP_TOKEN => {

@@ -1,0 +1,198 @@
+//! When the node of a pod leaves, stops, or removes another member. No I/O.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::ops::Range;
+use std::time::Duration;
+
+use piccolo_admin_api::health::ClusterReply;
+use piccolo_admin_api::service::Unavailable;
+use piccolo_admin_api::status::{MemberState, Status};
+use piccolo_schema::ids::Slot;
+use piccolo_schema::time::Moment;
+
+/// How long a stop must have been safe. By then the node knows of a peer that failed or began to
+/// stop just before, and Services send it no new connections.
+pub(super) const SAFE_TIME_MIN: Duration = Duration::from_secs(2);
+
+/// How long a node or the API must have been unavailable: longer than a failover.
+pub(super) const UNAVAILABLE_TIME_MIN: Duration = Duration::from_secs(10);
+
+/// Without the API, pods take turns by time. This exceeds a round in which requests time out.
+pub(super) const TURN_TIME: Duration = Duration::from_secs(10);
+
+/// What Kubernetes wants of this pod.
+#[derive(Debug)]
+pub(super) enum Intent {
+    /// The set is deleted, or has no replicas.
+    StopAll,
+    /// The set goes on without this pod.
+    ScaleAway,
+    /// The pod stays in the set. The map has the ordinal of each existing pod.
+    Restart { ordinals: Range<u32>, is_terminating: BTreeMap<u32, bool> },
+    /// The API does not answer.
+    Unknown,
+}
+
+/// What a node does after the stop signal. The texts are reasons, for the log.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Step {
+    Wait(&'static str),
+    Leave,
+    CancelLeave,
+    /// Stop once this has been the step for so long.
+    Stop(Duration, &'static str),
+}
+
+impl fmt::Display for Step {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Wait(reason) => write!(f, "this pod keeps running: {reason}"),
+            Self::Leave => f.write_str("this pod is scaled away, and hands over its slots"),
+            Self::CancelLeave => f.write_str("this pod is part of the StatefulSet again"),
+            Self::Stop(delay, reason) => {
+                write!(f, "this pod stops in {} s: {reason}", delay.as_secs())
+            }
+        }
+    }
+}
+
+/// The latest step, and since when it has been the same.
+#[derive(Debug, Default)]
+pub(super) struct Termination(Option<(Step, Moment)>);
+
+impl Termination {
+    /// Returns whether the step has changed.
+    pub(super) fn record(&mut self, step: Step, now: Moment) -> bool {
+        let is_new = self.0.is_none_or(|(last, _)| last != step);
+        if is_new {
+            self.0 = Some((step, now));
+        }
+        is_new
+    }
+
+    pub(super) fn is_stop_due(&self, now: Moment) -> bool {
+        matches!(self.0, Some((Step::Stop(delay, _), since)) if now.since(since) >= delay)
+    }
+}
+
+/// A pod's place in its set.
+#[derive(Debug)]
+pub(super) struct Identity {
+    pub(super) set: String,
+    pub(super) ordinal: u32,
+}
+
+impl Identity {
+    /// `None` unless a pod of this set can have that name.
+    pub(super) fn new(set: &str, name: &str) -> Option<Self> {
+        Some(Self { set: set.to_owned(), ordinal: parse_ordinal(set, name)? })
+    }
+
+    pub(super) fn ordinal_of(&self, name: &str) -> Option<u32> {
+        parse_ordinal(&self.set, name)
+    }
+
+    /// The ordinals and names of this set's members that are dead or stopped.
+    pub(super) fn absent_members<'a>(
+        &self,
+        status: &'a Status,
+    ) -> impl Iterator<Item = (u32, &'a str)> {
+        let members = status.members.iter();
+        members
+            .filter(|it| matches!(it.state, MemberState::Dead | MemberState::Stopped))
+            .filter_map(|it| Some((self.ordinal_of(&it.name)?, &*it.name)))
+    }
+
+    /// Whether this pod is deleted, or about to be.
+    pub(super) fn must_end(&self, intent: &Intent) -> bool {
+        match intent {
+            Intent::StopAll | Intent::ScaleAway => true,
+            Intent::Restart { is_terminating, .. } => {
+                is_terminating.get(&self.ordinal) == Some(&true)
+            }
+            Intent::Unknown => false,
+        }
+    }
+
+    pub(super) fn next_step(
+        &self,
+        intent: &Intent,
+        status: &Status,
+        unavailable: Option<Unavailable>,
+    ) -> Step {
+        let not_serving = Step::Stop(UNAVAILABLE_TIME_MIN, "it serves no clients");
+        match intent {
+            Intent::StopAll => Step::Stop(Duration::ZERO, "the whole StatefulSet stops"),
+            Intent::ScaleAway | Intent::Unknown if status.leaving => Step::Leave,
+            Intent::ScaleAway => match unavailable {
+                None => Step::Leave,
+                Some(Unavailable::NoCluster) => not_serving,
+                Some(_) => Step::Wait("it is scaled away, and must serve to hand over its slots"),
+            },
+            Intent::Restart { .. } if status.leaving => Step::CancelLeave,
+            Intent::Restart { ordinals, is_terminating } => {
+                let running = status.members.iter().filter(|it| !it.state.is_dead_or_gone());
+                let running: Vec<_> = running.filter_map(|it| self.ordinal_of(&it.name)).collect();
+                let is_scaling_in = running.iter().any(|it| !ordinals.contains(it));
+                let is_ahead = |it| it > &self.ordinal && is_terminating.get(it) == Some(&true);
+                if !self.must_end(intent) {
+                    // A failed liveness probe, a machine's shutdown, or a forced deletion.
+                    Step::Stop(Duration::ZERO, "Kubernetes will not wait for it")
+                } else if !is_scaling_in && is_terminating.values().all(|it| *it) {
+                    Step::Stop(Duration::ZERO, "all pods are deleted")
+                } else if unavailable.is_some() {
+                    not_serving
+                } else if is_scaling_in || running.iter().any(is_ahead) {
+                    Step::Wait("another pod stops first")
+                } else {
+                    stop_if_safe(status, ordinals.len(), SAFE_TIME_MIN)
+                }
+            }
+            Intent::Unknown if unavailable.is_some() => not_serving,
+            Intent::Unknown => {
+                let members = status.members.iter().filter(|it| it.state != MemberState::Left);
+                let ahead =
+                    members.clone().filter(|it| self.ordinal_of(&it.name) > Some(self.ordinal));
+                let delay = UNAVAILABLE_TIME_MIN + TURN_TIME * ahead.count() as u32;
+                stop_if_safe(status, members.count(), delay)
+            }
+        }
+    }
+}
+
+/// Whether removing absent members loses nothing: every slot is served without them, or they had no
+/// disks and their pods are gone.
+pub(super) fn may_remove_absent_members(status: &Status, may_be_running: bool) -> bool {
+    let has_disks = status.disk.is_some() || status.nodes.iter().any(|node| node.has_data_dir);
+    status.majority && serves_every_slot(&ClusterReply::of(status)) || !has_disks && !may_be_running
+}
+
+fn stop_if_safe(status: &Status, pod_count: usize, delay: Duration) -> Step {
+    let cluster = ClusterReply::of(status);
+    let is_going = |state| matches!(state, MemberState::Leaving | MemberState::Suspect);
+    // With fewer pods than replicas, waiting for more than all pods would never end.
+    let is_complete = if pod_count < status.copies as usize {
+        cluster.nodes.iter().filter(|node| node.ready).count() >= pod_count
+    } else {
+        cluster.slots_short_of_copies == 0
+    };
+    if status.members.iter().any(|member| is_going(member.state)) {
+        Step::Wait("another member is stopping, or does not answer")
+    } else if is_complete && serves_every_slot(&cluster) {
+        Step::Stop(delay, "no replica is missing")
+    } else {
+        Step::Wait("slots lack replicas, and may need it for a majority: see `piccolo status`")
+    }
+}
+
+/// Requires reports as well as routes, since a slot in no report is not counted as short.
+fn serves_every_slot(cluster: &ClusterReply) -> bool {
+    let led: u32 = cluster.nodes.iter().map(|node| node.slots_led).sum();
+    led.min(cluster.slots_served()) == u32::from(Slot::COUNT)
+}
+
+fn parse_ordinal(set: &str, name: &str) -> Option<u32> {
+    let digits = name.strip_prefix(set)?.strip_prefix('-')?;
+    digits.parse().ok().filter(|ordinal: &u32| ordinal.to_string() == digits)
+}

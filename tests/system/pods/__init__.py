@@ -1,0 +1,1 @@
+"""Nodes with --stateful-set, under a stand-in for Kubernetes."""

@@ -1,0 +1,93 @@
+"""Scaling and restarts of several pods, with and without disks."""
+
+import contextlib
+import threading
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+import pytest
+
+from tests.harness.writes import Writes
+from tests.system.pods.stateful_set import StatefulSet, stateful_set
+
+each_storage = pytest.mark.parametrize("has_disks", [True, False], ids=["disks", "cache"])
+
+
+@contextlib.contextmanager
+def writing(db: StatefulSet) -> Iterator[Writes]:
+    """Writes through the first pod. No write may fail or be lost."""
+    writes, stopped = Writes(), threading.Event()
+    writes.write_all(db.nodes[0])
+
+    def keep_writing() -> None:
+        while not stopped.wait(0.5):
+            writes.assert_kept(db.nodes[0])
+            assert writes.write(db.nodes[0]), writes.error_codes
+
+    with ThreadPoolExecutor() as pool:
+        writer = pool.submit(keep_writing)
+        try:
+            yield writes
+        finally:
+            stopped.set()
+        writer.result()
+
+
+@each_storage
+def test_the_replica_count_is_all_that_scaling_takes(tmp_path: Path, has_disks: bool) -> None:
+    with stateful_set(tmp_path, has_disks) as db:
+        db.scale(3)
+        db.nodes[0].connect().call("ACL", "SETUSER", "shop")
+        with writing(db) as writes:
+            db.scale(6)
+            db.scale(3)
+            assert {file.name for file in tmp_path.glob("db-[345]/*")} <= {"lock"}
+            db.scale(5)
+        db.restart_all()
+        if has_disks:
+            writes.assert_kept(db.nodes[4])
+
+
+@each_storage
+def test_a_pod_that_a_majority_needs_keeps_running(tmp_path: Path, has_disks: bool) -> None:
+    with stateful_set(tmp_path, has_disks) as db:
+        db.scale(3)
+        with writing(db):
+            db.delete(1, 2)
+            db.await_exit(2)
+            db.await_log(1, "slots lack replicas")
+            db.delete(1)
+            assert db.check(wait=5) == 3
+            assert db.nodes[1].process.poll() is None
+            db.create(2)
+            db.await_exit(1)
+            db.scale(3)
+
+
+@each_storage
+def test_a_pod_scaled_away_while_down_is_not_awaited(tmp_path: Path, has_disks: bool) -> None:
+    with stateful_set(tmp_path, has_disks) as db:
+        writes = Writes()
+        db.scale(5)
+        writes.write_all(db.nodes[0])
+        db.kill(4)
+        db.scale(3)
+        writes.assert_kept(db.nodes[0])
+        db.restart_all()
+        writes.write_all(db.nodes[0])
+        db.scale(5)
+        writes.assert_kept(db.nodes[4])
+
+
+def test_disks_that_slots_need_stay_members(tmp_path: Path) -> None:
+    with stateful_set(tmp_path, True) as db:
+        writes = Writes()
+        db.scale(5)
+        writes.write_all(db.nodes[0])
+        db.scale(0)
+        db.replicas = 3
+        db.create(0, 1, 2)
+        db.await_log(0, "scale out until their pods run")
+        db.scale(5)
+        writes.assert_kept(db.nodes[0])
