@@ -2,35 +2,42 @@
 //! describes the design.
 //!
 //! `take` reads the shards' `streams` through one `node`, and the `writer` groups their pieces by
-//! slot in a `new_file`. `restore` sends what the `reader` has verified. First, `relocate`
+//! slot for a `location`. `restore` sends what the `reader` has verified. First, `relocate`
 //! regroups the keys that the target has in other slots.
 
+mod addresses;
+mod catalog;
+mod compression;
 mod deferred;
 mod error;
+mod location;
 pub(crate) mod new_file;
 pub(crate) mod node;
+mod pipe;
 mod progress;
 pub(crate) mod reader;
 mod relocate;
 mod restore;
+mod s3;
+mod sections;
+mod store;
 mod streams;
 pub(crate) mod take;
 mod writer;
 
-use std::fs::File;
 use std::io::Write;
-use std::os::unix::fs::OpenOptionsExt;
+use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use clap::Args;
 use piccolo_program::text::escaped;
 use piccolo_text::plural::count_phrase;
 use piccolo_wal::cluster_backup::file::Manifest;
-use rustix::fs::OFlags;
 
 pub use self::error::BackupError;
 pub(crate) use self::error::check_interrupt;
-use self::new_file::{NewFile, check_name};
+use self::location::Location;
 use self::node::{Node, Role};
 use self::reader::Reader;
 use self::relocate::Relocated;
@@ -42,10 +49,13 @@ use crate::{interrupt, output};
 /// would repeat the password.
 #[derive(Args, Debug, Clone)]
 pub struct ClusterBackupFlags {
-    /// Back up the cluster of this node: HOST:PORT of its client port, or
-    /// redis://USER:PASSWORD@HOST:PORT; rediss:// for TLS
+    /// Back up the cluster of these nodes: HOST:PORT,... of their client ports, or
+    /// redis://USER:PASSWORD@HOST:PORT,...; rediss:// for TLS
     #[arg(long, env = "PICCOLO_BACKUP_FROM", hide_env_values = true, value_name = "ADDR")]
     from: Option<String>,
+    /// Once the backup is verified, delete all but the latest N in its directory or S3 prefix
+    #[arg(long, value_name = "N")]
+    keep: Option<NonZeroUsize>,
     /// Copy TTLs that `piccolo import --follow` has deferred, instead of failing
     #[arg(long)]
     allow_deferred_ttls: bool,
@@ -56,9 +66,10 @@ pub struct ClusterBackupFlags {
 /// The flags of `piccolo restore`.
 #[derive(Args, Debug, Clone)]
 pub struct RestoreFlags {
-    /// A file written by `piccolo backup --from`
+    /// A file, s3://BUCKET/KEY, or - for standard input; DIR/ or s3://BUCKET/PREFIX/ for the latest
+    #[arg(value_name = "LOCATION")]
     file: PathBuf,
-    /// Client address of any node: HOST:PORT, or redis://USER:PASSWORD@HOST:PORT; rediss:// for TLS
+    /// Client addresses: HOST:PORT,... or redis://USER:PASSWORD@HOST:PORT,...; rediss:// for TLS
     #[arg(
         long,
         env = "PICCOLO_RESTORE_TO",
@@ -83,7 +94,13 @@ pub(crate) struct ConnectionFlags {
     tls: TlsFlags,
 }
 
-/// Backs up a cluster into a new file, with progress on standard error and a summary on `out`.
+impl ConnectionFlags {
+    fn timeout(&self) -> Duration {
+        Duration::from_secs(self.wait.into())
+    }
+}
+
+/// Backs up a cluster to a location, with progress on standard error and a summary on `out`.
 /// Handles `SIGINT` and `SIGTERM` for the rest of the process.
 ///
 /// # Errors
@@ -97,13 +114,24 @@ pub fn back_up(
     interrupt::catch();
     let address = flags.from.as_deref().unwrap_or_default();
     let mut node = Node::from_flags(Role::Source, address, &flags.connection)?;
-    let manifest =
-        write_file(&mut node, path, flags).map_err(|it| it.and("no backup was written"))?;
+    let unwritten = |error: BackupError| error.and("no backup was written");
+    let location = Location::parse(path, flags.connection.timeout()).map_err(unwritten)?;
+    let store = flags.keep.map(|_| location.store("--keep")).transpose()?;
+    let (manifest, path) = location
+        .save(|file, path| take::take(&mut node, file, path, flags.allow_deferred_ttls))
+        .map_err(unwritten)?;
     // Ignore output errors: the exit code is about the backup.
+    let out = if matches!(location, Location::Pipe) { &mut std::io::stderr() } else { out };
     let name = escaped(&path.to_string_lossy());
     writeln!(out, "backed up {} to {name}", describe(&manifest)).unwrap_or_default();
-    node.record_time(manifest.time)
-        .map_err(|it| it.and("the backup is complete, but the metrics do not show it"))
+    let recorded = node.record_time(manifest.time);
+    if let Some((store, keep)) = store.zip(flags.keep) {
+        let count = catalog::prune(store, keep, &path)
+            .map_err(|it| it.and("the backup is complete, but older ones remain"))?;
+        let backups = count_phrase(count, "older backup", "older backups");
+        writeln!(out, "deleted {backups}").unwrap_or_default();
+    }
+    recorded.map_err(|it| it.and("the backup is complete, but the metrics do not show it"))
 }
 
 /// Verifies a backup, and writes it into an empty cluster. Handles signals as [`back_up`] does.
@@ -115,11 +143,12 @@ pub fn restore(flags: &RestoreFlags, out: &mut dyn Write) -> Result<(), BackupEr
     interrupt::catch();
     let untouched = |error: BackupError| error.and("nothing was restored");
     let mut node = Node::from_flags(Role::Target, &flags.to, &flags.connection)?;
-    let reader = open_and_verify(&flags.file).map_err(untouched)?;
+    let location = Location::parse(&flags.file, flags.connection.timeout()).map_err(untouched)?;
+    let reader = location.open().and_then(verify).map_err(untouched)?;
     let manifest = &reader.manifest;
     if !flags.check {
         restore::check_empty(&mut node).map_err(untouched)?;
-        let relocated = node.locator().and_then(|it| Relocated::new(&reader, &it, &flags.file));
+        let relocated = node.locator().and_then(|it| Relocated::new(&reader, &it, reader.path()));
         let relocated = relocated.map_err(untouched)?;
         restore::load_libraries(&mut node, manifest).map_err(untouched)?;
         restore::write_slots(&mut node, manifest, &relocated).map_err(|it| {
@@ -138,23 +167,7 @@ pub fn restore(flags: &RestoreFlags, out: &mut dyn Write) -> Result<(), BackupEr
     Ok(())
 }
 
-fn write_file(
-    node: &mut Node,
-    path: &Path,
-    flags: &ClusterBackupFlags,
-) -> Result<Manifest, BackupError> {
-    check_name(path)?;
-    let new = NewFile::create(path)?;
-    let manifest = take::take(node, &new.file, path, flags.allow_deferred_ttls)?;
-    new.persist().map_err(|error| BackupError::Write(path.into(), error))?;
-    Ok(manifest)
-}
-
-fn open_and_verify(path: &Path) -> Result<Reader, BackupError> {
-    // A blocking open of a FIFO would wait for a writer, and ignore Ctrl-C.
-    let file = File::options().read(true).custom_flags(OFlags::NONBLOCK.bits() as i32).open(path);
-    let file = file.map_err(|error| BackupError::Open(path.into(), error))?;
-    let reader = Reader::open(file, path)?;
+fn verify(reader: Reader) -> Result<Reader, BackupError> {
     let mut has_deferred_ttls = false;
     reader.verify(|piece| has_deferred_ttls |= deferred::check(piece.records).is_err())?;
     if has_deferred_ttls {

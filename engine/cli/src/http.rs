@@ -19,7 +19,8 @@ use super::deadline::Deadline;
 use super::error::CliError;
 use super::nodes::Nodes;
 use super::tls::is_tls_error;
-use tls_transport::{TlsConnector, time_left};
+pub(crate) use tls_transport::TlsConnector;
+use tls_transport::time_left;
 
 /// Maximum size of a reply's body. The ring of 256 nodes takes some 2 MiB.
 const REPLY_BYTES_MAX: u64 = 16 << 20;
@@ -185,13 +186,6 @@ fn send(
     path: &str,
     deadline: Deadline,
 ) -> Result<HttpResponse, Error> {
-    // The token must reach only the node: no proxy from the environment, and no redirects.
-    let config = Agent::config_builder()
-        .proxy(None)
-        .max_redirects(0)
-        .http_status_as_error(false)
-        .timeout_global(Some(time_left(deadline)?))
-        .build();
     let uri = format!("http://{address}{path}");
     let mut request = Request::builder().method(method).uri(uri).header(CONNECTION, "close");
     if matches!(method, "POST" | "PUT" | "PATCH") {
@@ -201,17 +195,28 @@ fn send(
     if let Some(value) = authorization {
         request = request.header(AUTHORIZATION, value);
     }
-    let agent = match tls {
-        Some(connector) => Agent::with_parts(config, connector, DefaultResolver::default()),
-        None => config.new_agent(),
-    };
-    let mut response = agent.run(request.body(())?)?;
+    let mut response = agent(tls, deadline)?.run(request.body(())?)?;
     let body = response.body_mut().with_config().limit(REPLY_BYTES_MAX).read_to_vec()?;
     Ok(HttpResponse { status: response.status().as_u16(), body })
 }
 
+/// The agent for one request.
+pub(crate) fn agent(tls: Option<TlsConnector>, deadline: Deadline) -> Result<Agent, Error> {
+    // Credentials must reach only the server: no proxy from the environment, and no redirects.
+    let config = Agent::config_builder()
+        .proxy(None)
+        .max_redirects(0)
+        .http_status_as_error(false)
+        .timeout_global(Some(time_left(deadline)?))
+        .build();
+    Ok(match tls {
+        Some(connector) => Agent::with_parts(config, connector, DefaultResolver::default()),
+        None => config.new_agent(),
+    })
+}
+
 /// Whether no connection was made, so that the host's next address can be tried.
-fn is_connect_error(error: &Error) -> bool {
+pub(crate) fn is_connect_error(error: &Error) -> bool {
     use ErrorKind::{BrokenPipe, ConnectionAborted, ConnectionReset, TimedOut, UnexpectedEof};
     let once_connected = [BrokenPipe, ConnectionAborted, ConnectionReset, TimedOut, UnexpectedEof];
     matches!(error, Error::Io(error)

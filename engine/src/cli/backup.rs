@@ -19,7 +19,8 @@ const OPEN_WAL_SEGMENTS_MAX: u64 = 1 << 16;
 /// The flags of `piccolo backup`.
 #[derive(Args, Debug, Clone)]
 pub struct BackupFlags {
-    /// With --from, a new file; with --data-dir, a new or empty directory
+    /// With --from, a new file, DIR/, s3://BUCKET/KEY, s3://BUCKET/PREFIX/ or - for standard
+    /// output; with --data-dir, a new or empty directory
     #[arg(value_name = "DEST")]
     pub target: PathBuf,
     /// The data directory to back up; its node may be running

@@ -29,8 +29,20 @@ pub fn run(matches: &ArgMatches, out: &mut dyn Write) -> Option<Result<(), Backu
         ("backup", flags) if flags.value_source("from") >= flags.value_source("data_dir") => {
             Some(back_up(flags, out))
         }
+        ("backup", flags) if needs_cluster(flags) => {
+            let why = "S3, standard output, --keep and --follow need --from instead of --data-dir";
+            Some(Err(BackupError::Usage(why.into())))
+        }
         _ => None,
     }
+}
+
+fn needs_cluster(flags: &ArgMatches) -> bool {
+    let is_given = |id: &str| flags.value_source(id) == Some(ValueSource::CommandLine);
+    let path: &PathBuf = flags.get_one("target").expect("the argument is required");
+    path.starts_with("s3://")
+        || path.as_os_str() == "-"
+        || flags.ids().any(|id| matches!(id.as_str(), "keep" | "follow") && is_given(id.as_str()))
 }
 
 fn back_up(flags: &ArgMatches, out: &mut dyn Write) -> Result<(), BackupError> {

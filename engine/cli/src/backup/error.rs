@@ -78,6 +78,15 @@ pub enum BackupError {
     /// The disk has failed.
     #[error("cannot read {0}: {1}")]
     Read(PathBuf, io::Error),
+    /// An old backup cannot be pruned.
+    #[error("cannot delete {0}: {1}")]
+    Delete(PathBuf, io::Error),
+    /// A request to S3 has failed, as this text explains.
+    #[error("{0}")]
+    Store(String),
+    /// The directory or prefix has no backup with a generated name.
+    #[error("{0} has no backup named piccolo-TIME-ID.backup: give the full name of any other")]
+    NoBackup(PathBuf),
     /// The file is not a complete backup, for this reason.
     #[error("{0} {1}")]
     Invalid(PathBuf, String),
@@ -97,8 +106,12 @@ impl BackupError {
         }
     }
 
+    /// Adds the outcome, unless the error has a more exact one.
     pub(crate) fn and(self, outcome: &'static str) -> Self {
-        Self::Stopped(Box::new(self), outcome)
+        match self {
+            Self::Stopped(..) => self,
+            cause => Self::Stopped(Box::new(cause), outcome),
+        }
     }
 }
 

@@ -36,7 +36,7 @@ impl<'a> NewFile<'a> {
         // A write past `ulimit -f` then fails, instead of killing the process without a message.
         signal_hook::flag::register(signal_hook::consts::SIGXFSZ, Arc::default())?;
         let mut options = File::options();
-        options.write(true).mode(0o600);
+        options.read(true).write(true).mode(0o600);
         let flags = OFlags::TMPFILE.bits() as i32;
         if Path::new(DESCRIPTORS).is_dir()
             && let Ok(file) = options.clone().custom_flags(flags).open(directory_of(path))
@@ -48,17 +48,23 @@ impl<'a> NewFile<'a> {
     }
 
     pub(crate) fn persist(self) -> io::Result<()> {
+        let path = self.path;
+        self.persist_as(path)
+    }
+
+    /// Gives the file another name than the planned one, in the same directory.
+    pub(crate) fn persist_as(self, path: &Path) -> io::Result<()> {
         self.file.sync_all()?;
         match &self.partial {
-            Some(_) if self.path.exists() => return Err(ErrorKind::AlreadyExists.into()),
-            Some(partial) => fs::rename(partial, self.path)?,
+            Some(_) if path.exists() => return Err(ErrorKind::AlreadyExists.into()),
+            Some(partial) => fs::rename(partial, path)?,
             None => {
                 let unnamed = format!("{DESCRIPTORS}/{}", self.file.as_raw_fd());
-                rustix::fs::linkat(CWD, unnamed, CWD, self.path, AtFlags::SYMLINK_FOLLOW)?;
+                rustix::fs::linkat(CWD, unnamed, CWD, path, AtFlags::SYMLINK_FOLLOW)?;
             }
         }
-        let synced = File::open(directory_of(self.path)).and_then(|it| it.sync_all());
-        synced.inspect_err(|_| drop(fs::remove_file(self.path)))
+        let synced = File::open(directory_of(path)).and_then(|it| it.sync_all());
+        synced.inspect_err(|_| drop(fs::remove_file(path)))
     }
 }
 

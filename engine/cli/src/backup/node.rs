@@ -1,7 +1,6 @@
 //! The connection to the node that forwards all requests of a backup or a restore.
 
 use std::hash::{BuildHasher, RandomState};
-use std::sync::Arc;
 use std::time::Duration;
 
 use piccolo_resp::client::ServerError;
@@ -9,20 +8,16 @@ use piccolo_resp::value;
 use piccolo_schema::ids::Slot;
 use piccolo_schema::locator::Locator;
 use piccolo_schema::time::UnixMillis;
-use piccolo_tls::{Credentials, host_of};
 use piccolo_wal::cluster_backup::message::{LOCATOR_QUERY, Operation, Request};
 
-use super::{BackupError, ConnectionFlags, check_interrupt};
+use super::{BackupError, ConnectionFlags, addresses, check_interrupt};
 use crate::import::ImportError;
-use crate::import::remote::address::Address;
 use crate::import::remote::connection::RetryingConnection;
 use crate::import::remote::socket::{
     self, encode_command, is_error, is_unknown_command, status_or_error_text,
 };
 use crate::import::target_cluster::string_bytes_max;
 use crate::tls::TlsFlags;
-
-const DEFAULT_PORT: u16 = 7379;
 
 /// Whether the cluster is backed up or restored.
 #[derive(Clone, Copy)]
@@ -48,7 +43,13 @@ impl Node {
         tls: &TlsFlags,
         timeout: Duration,
     ) -> Result<Self, BackupError> {
-        let connection = RetryingConnection::new(parse_address(role, url, tls)?, timeout);
+        let label = match role {
+            Role::Source => "the source",
+            Role::Target => "the target",
+        };
+        let password = std::env::var("PICCOLO_REQUIREPASS").ok().filter(|it| !it.is_empty());
+        let addresses = addresses::parse(label, url, tls, password.as_ref().map(String::as_bytes))?;
+        let connection = RetryingConnection::to_any(addresses.into(), timeout);
         Ok(Self { connection, role, id: RandomState::new().hash_one(()), timeout })
     }
 
@@ -57,7 +58,7 @@ impl Node {
         url: &str,
         flags: &ConnectionFlags,
     ) -> Result<Self, BackupError> {
-        Self::new(role, url, &flags.tls, Duration::from_secs(flags.wait.into()))
+        Self::new(role, url, &flags.tls, flags.timeout())
     }
 
     pub(super) fn name(&self) -> String {
@@ -158,25 +159,4 @@ impl Node {
             self.connection.unexpected_reply_error(reply).into()
         }
     }
-}
-
-/// An address without a scheme uses TLS if there are TLS files.
-fn parse_address(role: Role, url: &str, tls: &TlsFlags) -> Result<Address, BackupError> {
-    let label = match role {
-        Role::Source => "the source",
-        Role::Target => "the target",
-    };
-    let (mut address, files) = (Address::parse(label, url, DEFAULT_PORT)?, tls.files());
-    let usage = |why: &str| BackupError::Usage(format!("{address}: {why}"));
-    if address.database.is_some() {
-        return Err(usage("this command covers all databases, so name none"));
-    }
-    if address.is_tls_scheme.unwrap_or(!files.is_empty()) {
-        let credentials = Credentials::load(&files).map_err(|it| usage(&it.to_string()))?;
-        let config = credentials.cluster_client_config([host_of(&address.host_and_port)]);
-        address.tls = Some(Arc::new(config));
-    } else if !files.is_empty() {
-        return Err(usage("TLS files are given, but redis:// is clear text: write rediss://"));
-    }
-    Ok(address)
 }

@@ -6,10 +6,15 @@ use std::path::{Path, PathBuf};
 
 use piccolo_schema::ids::Slot;
 use piccolo_store::record;
-use piccolo_wal::cluster_backup::file::{Extent, FORMAT, MAGIC, Manifest, TRAILER_BYTES};
+use piccolo_wal::cluster_backup::file::{
+    Extent, FORMAT as FORMAT_1, MAGIC, Manifest, TRAILER_BYTES,
+};
 use piccolo_wal::cluster_backup::piece::{Piece, may_belong_to};
 
+use super::compression::{FRAME_HEADER_BYTES, decompress, frame_bytes};
 use super::progress::PieceProgress;
+use super::sections::{SectionKind, Sections};
+use super::writer::FORMAT;
 use super::{BackupError, check_interrupt};
 
 const HEADER_BYTES: u64 = MAGIC.len() as u64 + 2;
@@ -17,6 +22,8 @@ const TRUNCATED: &str = "is truncated, or its end is damaged";
 
 pub(crate) struct Reader {
     input: Input,
+    format: u16,
+    sections: Sections,
     pub(crate) manifest: Manifest,
 }
 
@@ -35,20 +42,34 @@ impl Reader {
         let metadata = file.metadata().map_err(|error| BackupError::Read(path.into(), error))?;
         let input = Input { file, path: path.into(), bytes: metadata.len() };
         if metadata.is_dir() {
-            let why = "is a directory: to restore a data directory, start a node on a copy of it";
+            let why = "is a directory: add a slash for its latest backup, or to restore a data \
+                       directory, start a node on a copy of it";
             return Err(input.invalid(why));
         } else if !metadata.is_file() {
-            return Err(input.invalid("is not a regular file: save the backup to one first"));
+            return Err(input.invalid("is not a regular file: give - to read standard input"));
         }
-        input.check_header()?;
-        Ok(Self { manifest: input.read_manifest()?, input })
+        let format = input.read_format()?;
+        let (sections, manifest) = input.read_manifest(format)?;
+        Ok(Self { input, format, sections, manifest })
+    }
+
+    /// What messages call the backup.
+    pub(crate) fn path(&self) -> &Path {
+        &self.input.path
+    }
+
+    pub(crate) fn section(&self, kind: SectionKind) -> Option<&[u8]> {
+        self.sections.get(kind)
     }
 
     /// The blocks of a slot, in order.
     pub(crate) fn blocks(&self, slot: Slot) -> impl Iterator<Item = Result<Block, BackupError>> {
         self.manifest.blocks.get(&slot).into_iter().flatten().map(move |extent| {
             check_interrupt()?;
-            let bytes = self.input.read_checked(*extent)?;
+            let bytes = match self.format {
+                FORMAT_1 => self.input.read_checked(*extent)?,
+                _ => self.input.read_compressed(*extent)?,
+            };
             check_block(slot, &bytes).ok_or_else(|| self.input.damaged(extent.offset))?;
             Ok(Block(bytes))
         })
@@ -75,11 +96,11 @@ impl Block {
 }
 
 impl Input {
-    fn check_header(&self) -> Result<(), BackupError> {
+    fn read_format(&self) -> Result<u16, BackupError> {
         let header = self.read(0, self.bytes.min(HEADER_BYTES))?;
         let format = header.strip_prefix(MAGIC).map(|it| it.try_into().map(u16::from_le_bytes));
         Err(match format {
-            Some(Ok(FORMAT)) => return Ok(()),
+            Some(Ok(format @ (FORMAT_1 | FORMAT))) => return Ok(format),
             Some(Ok(format)) => self.invalid(&format!(
                 "has format {format}, so it is damaged or needs a later version of Piccolo"
             )),
@@ -92,12 +113,27 @@ impl Input {
         })
     }
 
-    fn read_manifest(&self) -> Result<Manifest, BackupError> {
+    fn read_manifest(&self, format: u16) -> Result<(Sections, Manifest), BackupError> {
         let end = self.bytes.saturating_sub(TRAILER_BYTES as u64);
         let extent = Extent::from_trailer(&self.read(end, self.bytes - end)?)
             .filter(|extent| extent.offset.checked_add(extent.bytes) == Some(end))
             .ok_or_else(|| self.invalid(TRUNCATED))?;
-        Manifest::decode(&self.read_checked(extent)?).ok_or_else(|| self.damaged(extent.offset))
+        let mut bytes = &self.read_checked(extent)?[..];
+        let sections =
+            if format == FORMAT_1 { Some(Sections::default()) } else { Sections::take(&mut bytes) };
+        sections.zip(Manifest::decode(bytes)).ok_or_else(|| self.damaged(extent.offset))
+    }
+
+    /// The extent has the offset of the frame, and the length and checksum of its contents.
+    fn read_compressed(&self, extent: Extent) -> Result<Vec<u8>, BackupError> {
+        let (offset, damaged) = (extent.offset, || self.damaged(extent.offset));
+        // A damaged length must not decide how much memory is taken.
+        let length_max = extent.bytes.saturating_add(FRAME_HEADER_BYTES as u64).saturating_mul(2);
+        let length = frame_bytes(&self.read(offset, FRAME_HEADER_BYTES as u64)?)
+            .filter(|it| *it <= length_max.min(self.bytes - offset))
+            .ok_or_else(damaged)?;
+        let bytes = decompress(&self.read(offset, length)?);
+        bytes.filter(|it| Extent::of(offset, it) == extent).ok_or_else(damaged)
     }
 
     fn read_checked(&self, extent: Extent) -> Result<Vec<u8>, BackupError> {
@@ -156,6 +192,7 @@ mod tests {
         writer.add(1, &Piece { kind: PieceKind::Change, slot, records: &records }).unwrap();
         let (time, libraries) = (UnixMillis(5), b"code".to_vec());
         let mut manifest = Manifest { time, key_count: 0, libraries, blocks: [].into() };
+        writer.add_section(SectionKind::Users, b"users".to_vec());
         writer.finish([(1, slot)].into_iter(), &mut manifest).unwrap();
         bytes
     }

@@ -5,9 +5,14 @@ use std::collections::BTreeMap;
 use std::io::{self, BufWriter, Write};
 
 use piccolo_schema::ids::Slot;
-use piccolo_wal::cluster_backup::file::{Extent, FORMAT, MAGIC, Manifest};
+use piccolo_wal::cluster_backup::file::{Extent, MAGIC, Manifest};
 use piccolo_wal::cluster_backup::piece::{Piece, PieceKind};
 
+use super::compression::compress;
+use super::sections::{SectionKind, Sections};
+
+/// The format with compressed blocks and with sections.
+pub(super) const FORMAT: u16 = 2;
 const BLOCK_BYTES_TARGET: usize = 256 << 10;
 /// The limit on the unwritten changes of all slots.
 const BUFFERED_BYTES_MAX: usize = 16 << 20;
@@ -17,6 +22,7 @@ pub(super) struct Writer<W: Write> {
     /// By stream and slot. Only the cut decides which stream's copy of a slot counts.
     copies: BTreeMap<(u64, Slot), SlotCopy>,
     buffered_bytes: usize,
+    sections: Sections,
 }
 
 #[derive(Default)]
@@ -35,7 +41,16 @@ impl<W: Write> Writer<W> {
         let file = BufWriter::with_capacity(BLOCK_BYTES_TARGET, file);
         let mut output = Output { file, offset: 0 };
         output.append(&[MAGIC, &FORMAT.to_le_bytes()].concat())?;
-        Ok(Self { output, copies: BTreeMap::new(), buffered_bytes: 0 })
+        Ok(Self {
+            output,
+            copies: BTreeMap::new(),
+            buffered_bytes: 0,
+            sections: Sections::default(),
+        })
+    }
+
+    pub(super) fn add_section(&mut self, kind: SectionKind, bytes: Vec<u8>) {
+        self.sections.insert(kind, bytes);
     }
 
     pub(super) fn add(&mut self, stream: u64, piece: &Piece<'_>) -> io::Result<()> {
@@ -71,7 +86,8 @@ impl<W: Write> Writer<W> {
                 manifest.blocks.insert(slot, copy.blocks);
             }
         }
-        let trailer = self.output.append(&manifest.encode())?.to_trailer();
+        let bytes = [self.sections.encode(), manifest.encode()].concat();
+        let trailer = self.output.append(&bytes)?.to_trailer();
         self.output.append(&trailer)?;
         self.output.file.flush()
     }
@@ -80,7 +96,9 @@ impl<W: Write> Writer<W> {
 impl SlotCopy {
     fn flush(&mut self, output: &mut Output<impl Write>) -> io::Result<()> {
         if !self.buffer.is_empty() {
-            self.blocks.push(output.append(&std::mem::take(&mut self.buffer))?);
+            let pieces = std::mem::take(&mut self.buffer);
+            self.blocks.push(Extent::of(output.offset, &pieces));
+            output.append(&compress(&pieces))?;
         }
         Ok(())
     }

@@ -16,12 +16,12 @@ use crate::deadline::Deadline;
 
 /// Opens the connection of one request.
 #[derive(Debug)]
-pub(super) struct TlsConnector {
-    pub(super) config: Arc<ClientConfig>,
+pub(crate) struct TlsConnector {
+    pub(crate) config: Arc<ClientConfig>,
     /// The name to verify.
-    pub(super) host: String,
-    pub(super) address: SocketAddr,
-    pub(super) deadline: Deadline,
+    pub(crate) host: String,
+    pub(crate) address: SocketAddr,
+    pub(crate) deadline: Deadline,
 }
 
 impl Connector for TlsConnector {
@@ -45,7 +45,7 @@ impl Connector for TlsConnector {
 }
 
 #[derive(Debug)]
-pub(super) struct TlsTransport {
+pub(crate) struct TlsTransport {
     stream: Stream,
     buffers: LazyBuffers,
     deadline: Deadline,

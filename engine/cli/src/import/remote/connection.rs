@@ -20,6 +20,8 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 /// A RESP connection to a source or the target of an import, reopened after transient errors.
 pub(crate) struct RetryingConnection {
     pub(crate) address: Address,
+    /// Other nodes of the same cluster, which take turns after a failure.
+    alternatives: VecDeque<Address>,
     /// `None` until connected, and after an I/O error, when replies may still be in flight.
     socket: Option<RespSocket>,
     /// Until the server has replied once, a failed connection is taken for a wrong address.
@@ -41,7 +43,13 @@ enum AttemptError {
 impl RetryingConnection {
     /// Connects lazily. Fails after `timeout` in which no command got through.
     pub(crate) fn new(address: Address, timeout: Duration) -> Self {
-        Self { address, socket: None, has_server_ever_replied: false, timeout }
+        Self::to_any([address].into(), timeout)
+    }
+
+    /// As [`Self::new`], with failover between at least one address.
+    pub(crate) fn to_any(mut alternatives: VecDeque<Address>, timeout: Duration) -> Self {
+        let address = alternatives.pop_front().expect("there is an address");
+        Self { address, alternatives, socket: None, has_server_ever_replied: false, timeout }
     }
 
     pub(crate) fn database(&self) -> u64 {
@@ -92,7 +100,7 @@ impl RetryingConnection {
         let (mut deadline, mut has_printed) = (Deadline::after(self.timeout), false);
         loop {
             let before = pending.len();
-            let Err(failure) = self.try_pending_requests(requests, &mut pending, &mut each) else {
+            let Err(failure) = self.try_each_address(requests, &mut pending, &mut each) else {
                 return Ok(());
             };
             let (reason, seconds) = (self.retry_reason(failure)?, self.timeout.as_secs());
@@ -128,6 +136,27 @@ impl RetryingConnection {
             Some(_) => ImportError::Refused(server, status_or_error_text(reply)),
             None => ImportError::NotRedis(server),
         }
+    }
+
+    /// Makes an attempt at each address, until one gets all replies or a permanent error. Names are
+    /// resolved at each connection.
+    fn try_each_address(
+        &mut self,
+        requests: &[Request],
+        pending: &mut VecDeque<usize>,
+        each: &mut impl FnMut(usize, &[u8]),
+    ) -> Result<(), AttemptError> {
+        for _ in 0..self.alternatives.len() {
+            match self.try_pending_requests(requests, pending, each) {
+                Err(AttemptError::Socket(_) | AttemptError::Transient(_))
+                    if !interrupt::is_requested() => {}
+                outcome => return outcome,
+            }
+            std::mem::swap(&mut self.address, &mut self.alternatives[0]);
+            self.alternatives.rotate_left(1);
+            self.socket = None;
+        }
+        self.try_pending_requests(requests, pending, each)
     }
 
     /// One attempt: connects if needed, sends the `pending` requests, and passes their replies to

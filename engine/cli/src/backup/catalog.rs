@@ -1,0 +1,62 @@
+//! The backups in a store: their names, which sort by time, and their pruning.
+
+use std::hash::{BuildHasher, RandomState};
+use std::num::NonZeroUsize;
+use std::path::Path;
+
+use jiff::Timestamp;
+use piccolo_schema::time::UnixMillis;
+
+use super::reader::Reader;
+use super::store::{Object, Store};
+use super::{BackupError, check_interrupt};
+
+const PREFIX: &str = "piccolo-";
+const SUFFIX: &str = ".backup";
+
+pub(super) struct Entry {
+    pub(super) name: String,
+    pub(super) bytes: u64,
+    /// The time of the cut.
+    pub(super) time: UnixMillis,
+}
+
+impl Entry {
+    pub(super) fn open(&self, store: &Store) -> Result<Reader, BackupError> {
+        Reader::open(store.open(&self.name)?, &store.path(&self.name))
+    }
+}
+
+/// The objects that have a name from [`new_name`], oldest first.
+pub(super) fn list(store: &Store) -> Result<Vec<Entry>, BackupError> {
+    let entry = |Object { name, bytes }| Some(Entry { time: time_of(&name)?, name, bytes });
+    Ok(store.list(PREFIX)?.into_iter().filter_map(entry).collect())
+}
+
+/// Deletes the oldest backups, so that `keep` remain up to the verified backup `new`. Later ones
+/// neither count nor are deleted: another process may still be verifying them.
+pub(super) fn prune(store: &Store, keep: NonZeroUsize, new: &Path) -> Result<usize, BackupError> {
+    let entries = list(store)?;
+    let older = entries.iter().position(|it| new.ends_with(&it.name)).unwrap_or(0);
+    let count = older.saturating_sub(keep.get() - 1);
+    for entry in &entries[..count] {
+        check_interrupt()?;
+        store.delete(&entry.name)?;
+    }
+    Ok(count)
+}
+
+pub(super) fn new_name(time: UnixMillis) -> String {
+    name(time, RandomState::new().hash_one(()) as u32)
+}
+
+fn name(time: UnixMillis, id: u32) -> String {
+    let time = Timestamp::from_millisecond(time.0 as i64).unwrap_or_default();
+    format!("{PREFIX}{}-{id:08x}{SUFFIX}", format!("{time:.3}").replace(['-', ':'], ""))
+}
+
+fn time_of(text: &str) -> Option<UnixMillis> {
+    let (time, id) = text.strip_prefix(PREFIX)?.strip_suffix(SUFFIX)?.split_once('-')?;
+    let time = UnixMillis(time.parse::<Timestamp>().ok()?.as_millisecond().try_into().ok()?);
+    (name(time, u32::from_str_radix(id, 16).ok()?) == text).then_some(time)
+}
