@@ -17,6 +17,7 @@ scrape_configs:
     # authorization: {type: Bearer, credentials_file: /etc/piccolo/admin.token}
     # Nodes with --tls-cert need https:// in each URL, and this line both here and under each URL.
     # tls_config: {ca_file: /etc/piccolo/ca.crt}
+    # The targets are IP addresses. If the certificate has none, add `server_name: db1` to it.
     http_sd_configs:
       # The admin addresses of a few permanent nodes; these are the addresses of `piccolo dev`. One
       # is enough while it is up: Prometheus keeps the last list of a URL that is down. A node that

@@ -37,6 +37,10 @@ pub struct Nodes {
     token: Option<TokenFile>,
     #[command(flatten)]
     tls: TlsFlags,
+    /// Also accept a certificate for this name, as when --admin is an IP address or a tunnel
+    #[arg(long, env = "PICCOLO_TLS_SERVER_NAME", value_name = "NAME",
+          value_parser = parse_server_name)]
+    tls_server_name: Option<String>,
     /// The host that the user gave, if the address was learned from the node there.
     #[arg(skip)]
     seed_host: Option<String>,
@@ -94,7 +98,8 @@ impl Nodes {
     pub(super) fn discovered(&self, address: &str) -> Self {
         let (scheme, seed) = self.current_scheme_and_address();
         let (tls, seed_host) = (self.tls.clone(), Some(host_of(seed).to_owned()));
-        Self { tls, seed_host, ..Self::at(&format!("{scheme}{address}")) }
+        let tls_server_name = self.tls_server_name.clone();
+        Self { tls, tls_server_name, seed_host, ..Self::at(&format!("{scheme}{address}")) }
     }
 
     /// One node for each address that the user gave, with this token and these TLS files. As in a
@@ -114,11 +119,17 @@ impl Nodes {
     /// files are read each time, so that `piccolo top` outlasts a certificate.
     pub(super) fn endpoint(&self) -> Result<(&str, Option<Arc<ClientConfig>>), CliError> {
         let ((scheme, address), files) = (self.current_scheme_and_address(), self.tls.files());
-        if scheme == HTTP || scheme.is_empty() && files.is_empty() {
+        if scheme == HTTP || scheme.is_empty() && files.is_empty() && self.server_name().is_none() {
             return Ok((address, None));
         }
-        let config = Credentials::load(&files)?.cluster_client_config(self.seed_host.as_deref());
+        let names = self.server_name().into_iter().chain(self.seed_host.as_deref());
+        let config = Credentials::load(&files)?.cluster_client_config(names);
         Ok((address, Some(Arc::new(config))))
+    }
+
+    /// An empty value counts as none, as for the other TLS flags.
+    fn server_name(&self) -> Option<&str> {
+        self.tls_server_name.as_deref().filter(|name| !name.is_empty())
     }
 
     pub(super) fn has_multiple_addresses(&self) -> bool {
@@ -152,6 +163,7 @@ impl Nodes {
             file("tls-ca", "PICCOLO_TLS_CA", ca),
             file("tls-cert", "PICCOLO_TLS_CERT", cert),
             file("tls-key", "PICCOLO_TLS_KEY", key),
+            self.server_name().map(|name| ("tls-server-name", name.to_owned())),
         ];
         flags
             .into_iter()
@@ -205,6 +217,11 @@ pub(super) fn parse_admin_address(text: &str) -> Result<String, &'static str> {
     is_valid
         .then(|| text.into())
         .ok_or("write HOST:PORT, such as 127.0.0.1:7381, or https://HOST:PORT")
+}
+
+fn parse_server_name(text: &str) -> Result<String, &'static str> {
+    let is_valid = text.is_empty() || piccolo_tls::server_name(text).is_ok();
+    is_valid.then(|| text.into()).ok_or("write a host name without a port, such as db1.example.com")
 }
 
 /// The scheme with its `://`, which may be empty, and `HOST:PORT`.

@@ -93,8 +93,12 @@ fn connection_flags(
     let has_token = settings.admin_token.is_some() || is_given("admin-token");
     // The node's private key is read only if needed, since few users may read it.
     let needs_certificate = tls.tls_auth_clients == Some(AuthClients::Yes) && !is_given("tls-cert");
+    let address = admin_address(settings, has_token);
+    let is_tls_to_own_ip =
+        tls.tls_cert.is_some() && matches!(address, Address::Known(_)) && !is_given("admin");
     let flags = [
-        ("admin", Some(format!("{scheme}{}", admin_address(settings, has_token)))),
+        ("admin", Some(format!("{scheme}{address}"))),
+        ("tls-server-name", host_name(settings).filter(|_| is_tls_to_own_ip)),
         ("admin-token", settings.admin_token.as_ref().map(text)),
         ("tls-ca", tls.tls_ca.as_ref().map(text)),
         ("tls-cert", tls.tls_cert.as_ref().filter(|_| needs_certificate).map(text)),
@@ -102,6 +106,16 @@ fn connection_flags(
     ];
     let missing = flags.into_iter().filter(|(long, _)| !is_given(long));
     missing.filter_map(|(long, value)| Some(format!("--{long}={}", value?).into())).collect()
+}
+
+/// The name by which clients know the node, and which its certificate therefore has.
+fn host_name(settings: &Settings) -> Option<String> {
+    let ((Some(Address::Named(name, _)), _) | (_, Some(Host::Name(name)))) =
+        (&settings.advertise_client, &settings.host)
+    else {
+        return None;
+    };
+    piccolo_tls::server_name(name).is_ok().then(|| name.clone())
 }
 
 /// Prefers `host`, which a certificate names. Without a token, a node serves only loopback.
