@@ -10,6 +10,7 @@ mod applier;
 mod decoder;
 mod history;
 mod lag;
+mod left_behind;
 mod link;
 mod partition;
 mod receiver;

@@ -10,7 +10,7 @@ use super::lag::LagTrend;
 use super::replica::{Phase, Replica};
 use super::restore::restore_expiry;
 use super::signals::Signals;
-use super::{Options, now, streams, topology};
+use super::{Options, left_behind, now, streams, topology};
 use crate::import::error::FollowError;
 use crate::import::progress::{StatusLine, print_line};
 use crate::import::sides::Sides;
@@ -41,6 +41,8 @@ impl<'a> Session<'a> {
         while !self.is_in_sync() {
             self.step()?;
         }
+        // Now the operator can still correct the target without keeping the writers stopped.
+        left_behind::warn(&self.replica.sides());
         self.signals.allow_cut_over();
         print_line("in sync: to cut over, stop the source's writers and press Ctrl-C");
         while !self.signals.is_cut_over_requested() {
@@ -85,8 +87,10 @@ impl<'a> Session<'a> {
         } else {
             "the cut-over is safe by the key counts, but values were not compared"
         };
+        let has_warned = left_behind::warn(&sides);
+        let caveat = if has_warned { "; see the warnings about users and settings" } else { "" };
         let database = sides.target.database.map(|it| format!("/{it}")).unwrap_or_default();
-        let line = format!("{verdict}: point the clients at {}{database}", sides.target);
+        let line = format!("{verdict}{caveat}: point the clients at {}{database}", sides.target);
         // Ctrl-C also ends the reader of a pipe.
         writeln!(out, "{line}").unwrap_or_else(|_| print_line(&line));
         Ok(())
