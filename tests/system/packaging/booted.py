@@ -13,7 +13,7 @@ from pathlib import Path
 from tests.harness.checks import Checks
 from tests.harness.project import ROOT
 from tests.harness.waiting import PATIENCE, until
-from tests.system.packaging.installed import INSTALL, by_hand, example
+from tests.system.packaging.installed import INSTALL, RECORDED, RESTORE, by_hand, example
 from tests.system.packaging.system_folder import attempt, make, shell
 
 checks = Checks()
@@ -70,6 +70,13 @@ def use(run, install):
     does("it is killed", "systemctl kill --signal=KILL piccolo")
     soon("it is started again", "systemctl show -p NRestarts piccolo", "NRestarts=1")
     soon("with its keys", read, "hello")
+    does("it is backed up", f"systemctl start piccolo-backup; {RESTORE} --check")
+    does("the timer starts", "systemctl enable --now piccolo-backup.timer")
+    soon("a backup is scheduled", "systemctl list-timers", "piccolo-backup.service")
+    does("the recorder starts", "systemctl enable --now piccolo-recorder")
+    soon("it records", f"{RESTORE} --list", RECORDED)
+    does("the recorder stops", "systemctl stop piccolo-recorder")
+    soon("without a failure", "systemctl show -p Result piccolo-recorder", "Result=success")
     does("it stops", "systemctl stop piccolo")
     soon("and ends well", "systemctl show -p Result piccolo", "Result=success")
     run("echo 'no-such-setting = 1' >>/etc/piccolo.toml; systemctl start piccolo")

@@ -13,8 +13,13 @@ from tests.harness.checks import Checks
 from tests.harness.project import ROOT, VERSION
 from tests.harness.waiting import PATIENCE, until
 from tests.system.packaging.system_folder import PROGRAMS, attempt, enter, shell
+from tests.system.packaging.units import script
 
 SERVICES = ("piccolo", "cerializer")
+BACKUP_UNITS = ("piccolo-backup.service", "piccolo-backup.timer", "piccolo-recorder.service")
+RESTORE = "piccolo restore /var/lib/piccolo-backup/"
+# What `restore --list` prints once the recorder runs.
+RECORDED = "recorded  until"
 PACKAGED_UNITS = Path("/usr/lib/systemd/system")
 # The root file system has libc, but dpkg has no record of it.
 INSTALL = "dpkg --install --force-depends /packages/*.deb"
@@ -29,7 +34,8 @@ def example(behind):
 
 def by_hand():
     steps = example("## systemd without packages")
-    return "".join(steps.replace("piccolo", name) for name in SERVICES)
+    backups = example("## Scheduled backups")
+    return "".join(steps.replace("piccolo", name) for name in SERVICES) + backups
 
 
 def programs(folder):
@@ -86,7 +92,7 @@ def manuals(name):
 
 
 def use(units):
-    with running("piccolo dev >/tmp/dev.log"):
+    with running("exec piccolo dev >/tmp/dev.log"):
         checks.holds("piccolo dev gets ready", says("cat /tmp/dev.log", "Ctrl-C ends it."))
         checks.holds("it serves Redis, REST and loadgen", serves("of dev"))
     for name in SERVICES:
@@ -96,6 +102,23 @@ def use(units):
         checks.holds("its settings are hidden from others", access == f"root:{name} 640")
     with unit(units / "piccolo.service"), unit(units / "cerializer.service"):
         checks.holds("the units serve Redis, REST and loadgen", serves("of the unit"))
+        backups(units)
+
+
+def backups(units: Path) -> None:
+    for name in BACKUP_UNITS:
+        faults = shell(f"systemd-analyze verify --recursive-errors=no {units}/{name}")
+        checks.holds(f"systemd finds no fault in {name} {faults}", not faults)
+    access = shell("stat -c '%U %a' /etc/piccolo-backup.env")
+    checks.holds("only root reads the credentials for backups", access == "root 600")
+    shell("echo BACKUP_KEEP=2 >>/etc/piccolo-backup.env")
+    for _ in range(3):
+        shell(script(units / "piccolo-backup.service"))
+    kept = list(Path("/var/lib/piccolo-backup").glob("*.backup"))
+    checks.holds("two of three backups are kept", len(kept) == 2)
+    checks.holds("the latest is whole", attempt(f"{RESTORE} --check").returncode == 0)
+    with unit(units / "piccolo-recorder.service"):
+        checks.holds("the recorder records", says(f"{RESTORE} --list", RECORDED))
 
 
 def serves(value):
@@ -111,20 +134,15 @@ def says(command, text):
 
 
 def unit(path):
-    """Runs its command line with the user and the directory that systemd would give it."""
-    keys = dict(re.findall(r"^(\w+)=(.*)$", path.read_text(), re.M))
-    user = keys["User"]
-    if state := keys.get("StateDirectory"):
-        shell(f"install -d -o {user} -g {user} -m {keys['StateDirectoryMode']} /var/lib/{state}")
-    return running(f"setpriv --reuid {user} --regid {user} --init-groups {keys['ExecStart']}")
+    return running(script(path))
 
 
 @contextlib.contextmanager
 def running(command):
-    process = subprocess.Popen(["bash", "-c", f"exec {command}"])
+    process = subprocess.Popen(["bash", "-ec", command])
     yield
     process.terminate()
-    checks.holds(f"ends well: {command}", process.wait(PATIENCE) == 0)
+    checks.holds(f"ends well: {command.splitlines()[-1]}", process.wait(PATIENCE) == 0)
 
 
 if __name__ == "__main__":

@@ -20,6 +20,7 @@ ln -s usr/bin usr/sbin usr/lib usr/lib64 .
 echo root:x:0:0::/:/bin/sh >etc/passwd
 echo root:x:0: >etc/group
 echo 127.0.0.1 localhost >etc/hosts
+mkdir -m 1777 var/tmp
 ip link set lo up
 """
 
