@@ -302,6 +302,12 @@ stage_sentinel_proxy() {
   python3 -m tests.system.load.sentinel_proxy --sentinel-port --seconds 10
 }
 
+stage three-machines full nodes "the guide's secured cluster, and clients that verify names (root)"
+stage_three_machines() {
+  need_root
+  "$PICCOLO_PYTHON" -m tests.system.packaging.three_machines
+}
+
 stage installing full nodes "cargo install, packed crates, Debian packages and systemd (root)"
 stage_installing() {
   need_root

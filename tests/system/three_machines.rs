@@ -1,5 +1,6 @@
-//! Runs the commands of the guide's three-machine setup. Each machine is a network namespace with
-//! its own `/etc/hosts`, and a folder that acts as its root directory.
+//! Starts and restarts nodes with the guide's three-machine configuration. Each machine is a
+//! network namespace with its own `/etc/hosts`, and a folder that acts as its root directory.
+//! `packaging/three_machines.py` runs the whole page.
 
 use std::fs;
 use std::net::IpAddr;
@@ -18,6 +19,10 @@ const NODES: [&str; 4] = ["db1", "db2", "db3", "db4"];
 /// The index of the operator's machine, which also runs Prometheus.
 const OPERATOR: usize = NODES.len();
 const READY: &str = "is ready for clients at";
+const STATUS: &str = "piccolo status --check --admin db1:7381,db2:7381,db3:7381 \
+                      --admin-token etc/piccolo/admin.token";
+const SET: &str = "redis-cli -h db1 -p 7379 -a PASSWORD SET greeting 'good day'";
+const GET: &str = "redis-cli -h db3 -p 7379 -a PASSWORD GET greeting";
 
 #[test]
 #[ignore = "needs root, redis-cli and prometheus"]
@@ -30,28 +35,24 @@ fn the_same_lines_start_restart_and_grow_a_cluster_that_is_watched_from_elsewher
     let mut nodes = Vec::from([0, 1, 2].map(|at| site.start(at)));
     let prometheus = site.prometheus();
     wait_until_all_print(&nodes, READY);
-    site.run_until_prints(&line("SET greeting"), "OK");
+    site.run_until_prints(SET, "OK");
 
     nodes[0].signal("TERM");
     assert!(nodes[0].wait(SETTLE_TIMEOUT).success());
     nodes[0] = site.start(0);
     nodes.push(site.start(3));
     wait_until_all_print(&nodes, READY);
-    site.run_until_prints(&line("piccolo status"), "members  4 alive");
+    site.run_until_prints(STATUS, "members  4 alive");
     assert!(prometheus.until_up("piccolo_ready", "node", 4).iter().eq(NODES));
 
     nodes.clear();
     nodes.extend([2, 3, 1].map(|at| site.start(at)));
-    site.run_until_prints(&line("GET greeting"), "good day");
-    site.run_until_prints(
-        &line("piccolo status").replace("--check", ""),
-        "db1 is dead: start it again",
-    );
-    let members =
-        site.run_until_prints(&line("piccolo status").replace("status --check", "members"), "dead");
+    site.run_until_prints(GET, "good day");
+    site.run_until_prints(&STATUS.replace("--check", ""), "db1 is dead: start it again");
+    let members = site.run_until_prints(&STATUS.replace("status --check", "members"), "dead");
     assert!(!members.contains(":0 "), "{members}");
     nodes.push(site.start(0));
-    site.run_until_prints(&line("GET greeting"), "good day");
+    site.run_until_prints(GET, "good day");
 }
 
 #[test]
@@ -64,7 +65,7 @@ fn containers_restart_at_new_addresses_before_dns_is_updated() {
     wait_until_all_print(&nodes, "cannot resolve db");
     everywhere(&|of| site.ipv4(of));
     wait_until_all_print(&nodes, READY);
-    site.run_until_prints(&line("SET greeting"), "OK");
+    site.run_until_prints(SET, "OK");
     for node in &nodes {
         node.signal("TERM");
     }
@@ -79,13 +80,13 @@ fn containers_restart_at_new_addresses_before_dns_is_updated() {
     let nodes = [0, 1, 2].map(|at| site.start(at));
     wait_until_all_print(&nodes, "entered ");
     everywhere(&|of| ipv6[of]);
-    site.run_until_prints(&line("GET greeting"), "good day");
+    site.run_until_prints(GET, "good day");
     drop(nodes);
 
     // Each node gets the address that its neighbor had.
     everywhere(&|of| ipv6[(of + 1) % 3]);
     let _nodes = [0, 1, 2].map(|node| site.start_in(node, (node + 1) % 3));
-    site.run_until_prints(&line("GET greeting"), "good day");
+    site.run_until_prints(GET, "good day");
 }
 
 #[test]
@@ -112,7 +113,7 @@ fn writes_to_the_first_ready_machine_survive_its_loss() {
     );
     nodes.remove(0);
     // A slot that has only two replicas so far waits for the dead node, hence the recovery.
-    let recover = line("piccolo status").replace("status --check", "recover --yes");
+    let recover = STATUS.replace("status --check", "recover --yes");
     let count = format!("redis-cli -h db2 -p 7379 -a PASSWORD --no-raw EXISTS {}", keys.join(" "));
     let output =
         site.run_until_prints(&format!("sh -c '{recover}; \"$@\"' sh {count}"), "(integer) ");
@@ -124,29 +125,33 @@ fn writes_to_the_first_ready_machine_survive_its_loss() {
 fn status_is_degraded_when_machines_have_created_separate_clusters() {
     let site = Site::with_names();
     let alone = |at: usize| {
-        let line = line(&format!("--host {}", NODES[at])) + " --create";
+        let line = serve_command(at) + " --create";
         Process::start(NODES[at], site.shell(at, at, &line), &folder("life"))
     };
     wait_until_all_print(&[0, 1].map(alone), READY);
     let mut nodes = Vec::from([0, 1].map(|at| site.start(at)));
-    let status = line("piccolo status");
-    site.run_until_prints(&status.replace("--check", ""), "DEGRADED: the --join list of db1 has ");
+    site.run_until_prints(&STATUS.replace("--check", ""), "DEGRADED: the --join list of db1 has ");
 
     nodes.pop();
     fs::remove_dir_all(site.roots[1].join("var")).unwrap();
     nodes.push(site.start(1));
-    let output = site.run_until_prints(&status.replace("--check", ""), "members  2 alive");
+    let output = site.run_until_prints(&STATUS.replace("--check", ""), "members  2 alive");
     assert!(!output.contains("another cluster"), "{output}");
 }
 
-/// The page's shell blocks, with paths made relative to a machine's folder.
-fn blocks() -> impl Iterator<Item = String> {
-    let blocks = PAGE.split("```sh\n").skip(1).map(|rest| rest.split_once("```").unwrap().0);
-    blocks.map(|block| block.replace("/etc/", "etc/").replace("/var/", "var/"))
+/// The page's commands that write the configuration, with paths relative to a machine's folder, and
+/// without TLS and the settings of a single machine.
+fn configuration_script() -> String {
+    let section = PAGE.split_once("## Write the configuration\n\n```sh\n").unwrap().1;
+    let lines = section.split_once("```").unwrap().0.split_inclusive('\n');
+    let is_omitted =
+        |line: &str| ["host", "advertise-", "tls-"].iter().any(|it| line.starts_with(it));
+    let script: String = lines.filter(|line| !is_omitted(line)).collect();
+    script.replace("/etc/", "etc/").replace("/var/", "var/")
 }
 
-fn line(with: &str) -> String {
-    blocks().collect::<String>().lines().find(|line| line.contains(with)).expect(with).to_owned()
+fn serve_command(at: usize) -> String {
+    format!("piccolo serve --config etc/piccolo.toml --host {}", NODES[at])
 }
 
 #[track_caller]
@@ -168,7 +173,7 @@ struct Site {
 impl Site {
     fn new() -> Self {
         let roots: Vec<_> = (0..=OPERATOR).map(|_| folder("machine")).collect();
-        let settings = blocks().next().unwrap();
+        let settings = configuration_script();
         run_ok(Command::new("sh").args(["-ec", &settings]).current_dir(&roots[0]));
         fs::write(roots[0].join("etc/hosts"), "").unwrap();
         fs::write(roots[0].join("etc/nsswitch.conf"), "hosts: files\n").unwrap();
@@ -211,7 +216,7 @@ impl Site {
     }
 
     fn start_in(&self, at: usize, namespace: usize) -> Process {
-        let command = self.shell(at, namespace, &line(&format!("--host {}", NODES[at])));
+        let command = self.shell(at, namespace, &serve_command(at));
         Process::start(NODES[at], command, &folder("life"))
     }
 
@@ -232,7 +237,7 @@ impl Site {
     /// output.
     #[track_caller]
     fn run_until_prints(&self, command: &str, text: &str) -> String {
-        let password = "$(grep requirepass etc/piccolo.toml | cut -d'\"' -f2)";
+        let password = "$(cat etc/piccolo/password)";
         let mut command = self.shell(OPERATOR, OPERATOR, &command.replace("PASSWORD", password));
         until(SETTLE_TIMEOUT, text, || match run(&mut command) {
             (status, output) if status.success() && output.contains(text) => Ok(output),
