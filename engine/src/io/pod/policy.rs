@@ -121,7 +121,8 @@ impl Identity {
         status: &Status,
         unavailable: Option<Unavailable>,
     ) -> Step {
-        let not_serving = Step::Stop(UNAVAILABLE_TIME_MIN, "it serves no clients");
+        let not_serving = Step::Stop(UNAVAILABLE_TIME_MIN, "it serves no slots");
+        let is_idle = unavailable.is_some_and(|reason| !may_be_needed(status, reason));
         match intent {
             Intent::StopAll => Step::Stop(Duration::ZERO, "the whole StatefulSet stops"),
             Intent::ScaleAway | Intent::Unknown if status.leaving => Step::Leave,
@@ -141,7 +142,7 @@ impl Identity {
                     Step::Stop(Duration::ZERO, "Kubernetes will not wait for it")
                 } else if !is_scaling_in && is_terminating.values().all(|it| *it) {
                     Step::Stop(Duration::ZERO, "all pods are deleted")
-                } else if unavailable.is_some() {
+                } else if is_idle {
                     not_serving
                 } else if is_scaling_in || running.iter().any(is_ahead) {
                     Step::Wait("another pod stops first")
@@ -149,7 +150,7 @@ impl Identity {
                     stop_if_safe(status, ordinals.len(), SAFE_TIME_MIN)
                 }
             }
-            Intent::Unknown if unavailable.is_some() => not_serving,
+            Intent::Unknown if is_idle => not_serving,
             Intent::Unknown => {
                 let members = status.members.iter().filter(|it| it.state != MemberState::Left);
                 let ahead =
@@ -166,6 +167,12 @@ impl Identity {
 pub(super) fn may_remove_absent_members(status: &Status, may_be_running: bool) -> bool {
     let has_disks = status.disk.is_some() || status.nodes.iter().any(|node| node.has_data_dir);
     status.majority && serves_every_slot(&ClusterReply::of(status)) || !has_disks && !may_be_running
+}
+
+/// Whether slots may depend on a node although it is unavailable to clients.
+fn may_be_needed(status: &Status, reason: Unavailable) -> bool {
+    let leads = status.nodes.iter().any(|node| node.name == status.name && node.slots_led > 0);
+    reason == Unavailable::Users || reason == Unavailable::Slots && leads
 }
 
 fn stop_if_safe(status: &Status, pod_count: usize, delay: Duration) -> Step {

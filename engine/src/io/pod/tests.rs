@@ -83,6 +83,17 @@ fn a_terminating_pod_on_a_lost_machine_has_no_turn() {
 }
 
 #[test]
+fn an_unready_pod_stops_only_if_it_serves_no_slots() {
+    let stops = |ordinal, reason| {
+        let status = Status { name: format!("db-{ordinal}"), ..cluster(&[Alive, Alive, Dead], 1) };
+        let step = pod(ordinal).next_step(&restart(3, &[ordinal]), &status, Some(reason));
+        matches!(step, Step::Stop(UNAVAILABLE_TIME_MIN, _))
+    };
+    assert!(stops(1, Unavailable::Slots));
+    assert!(!stops(0, Unavailable::Slots) && !stops(1, Unavailable::Users));
+}
+
+#[test]
 fn one_of_two_pods_waits_only_for_the_other() {
     let delay = |other| delay(0, &restart(2, &[0]), &cluster(&[Alive, other], 1));
     assert_eq!([Alive, Stopped].map(delay), [Some(SAFE_TIME_MIN), None]);
