@@ -2,6 +2,7 @@
 
 mod contents;
 mod failures;
+mod recording;
 mod relay;
 mod under_load;
 

@@ -16,6 +16,7 @@ pub(crate) mod node;
 mod pipe;
 mod progress;
 pub(crate) mod reader;
+mod recording;
 mod relocate;
 mod restore;
 mod s3;
@@ -60,6 +61,8 @@ pub struct ClusterBackupFlags {
     #[arg(long)]
     allow_deferred_ttls: bool,
     #[command(flatten)]
+    recording: recording::FollowFlags,
+    #[command(flatten)]
     connection: ConnectionFlags,
 }
 
@@ -81,6 +84,8 @@ pub struct RestoreFlags {
     /// Only verify the file, without contacting a cluster
     #[arg(long)]
     check: bool,
+    #[command(flatten)]
+    time: recording::TimeFlags,
     #[command(flatten)]
     connection: ConnectionFlags,
 }
@@ -116,6 +121,9 @@ pub fn back_up(
     let mut node = Node::from_flags(Role::Source, address, &flags.connection)?;
     let unwritten = |error: BackupError| error.and("no backup was written");
     let location = Location::parse(path, flags.connection.timeout()).map_err(unwritten)?;
+    if flags.recording.follow {
+        return recording::recorder::run(location.store("--follow")?, flags, out);
+    }
     let store = flags.keep.map(|_| location.store("--keep")).transpose()?;
     let (manifest, path) = location
         .save(|file, path| take::take(&mut node, file, path, flags.allow_deferred_ttls))
@@ -144,7 +152,10 @@ pub fn restore(flags: &RestoreFlags, out: &mut dyn Write) -> Result<(), BackupEr
     let untouched = |error: BackupError| error.and("nothing was restored");
     let mut node = Node::from_flags(Role::Target, &flags.to, &flags.connection)?;
     let location = Location::parse(&flags.file, flags.connection.timeout()).map_err(untouched)?;
-    let reader = location.open().and_then(verify).map_err(untouched)?;
+    if flags.time.list {
+        return recording::list(&location, out);
+    }
+    let reader = recording::open(&location, &flags.time).and_then(verify).map_err(untouched)?;
     let manifest = &reader.manifest;
     if !flags.check {
         restore::check_empty(&mut node).map_err(untouched)?;

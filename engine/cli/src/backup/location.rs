@@ -114,7 +114,7 @@ fn save_in_directory(
 }
 
 /// Creates no parents, since a missing one may be a volume that is not mounted.
-fn create_directory(path: &Path) -> io::Result<()> {
+pub(super) fn create_directory(path: &Path) -> io::Result<()> {
     match fs::create_dir(path) {
         Err(error) if error.kind() == ErrorKind::AlreadyExists => Ok(()),
         created => created.and_then(|()| File::open(directory_of(path))?.sync_all()),

@@ -8,6 +8,7 @@ use piccolo_resp::value;
 use piccolo_schema::ids::Slot;
 use piccolo_schema::locator::Locator;
 use piccolo_schema::time::UnixMillis;
+use piccolo_wal::cluster_backup::coordinated_cut::{CUT_ARGUMENT, CutPlan};
 use piccolo_wal::cluster_backup::message::{LOCATOR_QUERY, Operation, Request};
 
 use super::{BackupError, ConnectionFlags, addresses, check_interrupt};
@@ -122,6 +123,21 @@ impl Node {
         Ok(self.call_all(&[encode_command(words)])?.concat())
     }
 
+    /// Sends one request; `None` if it gets an error that `is_expected`.
+    pub(super) fn call_unless(
+        &mut self,
+        request: socket::Request,
+        is_expected: impl Fn(&ServerError) -> bool,
+    ) -> Result<Option<Vec<u8>>, BackupError> {
+        let reply = self.connection.call_all(&[request]);
+        let reply = reply.or_else(|error| check_interrupt().and(Err(error.into())))?.concat();
+        match ServerError::of_reply(&reply) {
+            Some(error) if is_expected(&error) => Ok(None),
+            Some(_) => Err(self.refusal(&reply)),
+            None => Ok(Some(reply)),
+        }
+    }
+
     pub(super) fn dump_libraries(&mut self) -> Result<Vec<u8>, BackupError> {
         let reply = self.call(&[b"FUNCTION", b"DUMP"])?;
         value::bulk(&reply).map(Vec::from).ok_or_else(|| BackupError::Malformed(self.name()))
@@ -139,6 +155,21 @@ impl Node {
                 .and_then(Locator::decode)
                 .ok_or_else(|| BackupError::Malformed(self.name())),
         }
+    }
+
+    /// Has the node make an attempt at a cut, and returns its reply.
+    pub(super) fn coordinate_cut(
+        &mut self,
+        attempt: u64,
+        plan: &CutPlan,
+    ) -> Result<Vec<u8>, BackupError> {
+        let payload = &plan.encode();
+        let request = Request { operation: Operation::Hold, id: self.id, number: attempt, payload };
+        let request = encode_command(&[b"PICCOLO.BACKUP", CUT_ARGUMENT, &request.encode()]);
+        let reply = self.call_unless(request, |it| matches!(it, ServerError::Generic(_)))?;
+        let old =
+            || format!("--follow needs a later release than {} runs: upgrade it", self.name());
+        reply.ok_or_else(|| BackupError::Usage(old()))
     }
 
     pub(super) fn record_time(&mut self, time: UnixMillis) -> Result<(), BackupError> {

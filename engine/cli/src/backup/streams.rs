@@ -29,6 +29,11 @@ impl Streams {
         is_next
     }
 
+    /// Forgets the other streams. If one of them goes on, its earlier bytes count as missing.
+    pub(super) fn retain(&mut self, keeps: impl Fn(&u64) -> bool) {
+        self.0.retain(|id, _| keeps(id));
+    }
+
     /// Passes each whole piece, with the id of its stream, to `take`.
     pub(super) fn take_pieces<E>(
         &mut self,

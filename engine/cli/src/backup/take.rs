@@ -1,5 +1,7 @@
 //! Takes a backup: reads every shard's stream until all slots are scanned, and then makes the cut.
 
+pub(super) mod follow;
+
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::path::Path;
@@ -8,12 +10,14 @@ use std::time::Duration;
 use piccolo_resp::value;
 use piccolo_schema::ids::Slot;
 use piccolo_store::slot_set::SlotSet;
+use piccolo_wal::cluster_backup::coordinated_cut::has_each_slot_once;
 use piccolo_wal::cluster_backup::file::Manifest;
 use piccolo_wal::cluster_backup::message::{HOLD_LEASE, OVERFLOWED, Operation, Report};
 use piccolo_wal::cluster_backup::piece::{Piece, PieceKind};
 
 use super::node::Node;
 use super::progress::PieceProgress;
+use super::recording::segment::FlushedDatabases;
 use super::streams::Streams;
 use super::writer::Writer;
 use super::{BackupError, deferred};
@@ -21,13 +25,13 @@ use crate::deadline::{Deadline, pause};
 
 /// Bounds the memory for replies, here and in the node that forwards them.
 const CONCURRENT_READS_MAX: usize = 16;
-const STARTS_PER_SLOT_MAX: u32 = 20;
+const STARTS_PER_SLOT_MAX: usize = 20;
 const OVERFLOWS_PER_SLOT_MAX: u32 = 2;
 /// The pause between two requests that wait for transactions or commits.
 const CUT_POLL_INTERVAL: Duration = Duration::from_millis(1);
 /// The pause between two reads while the next attempt at a cut is not due.
-const IDLE_READ_INTERVAL: Duration = Duration::from_millis(20);
-/// After a failed attempt, transactions run for this many times its duration.
+const IDLE_READ_INTERVAL: Duration = Duration::from_millis(100);
+/// After an attempt, transactions run for this many times its duration.
 const CUT_BACKOFF_FACTOR: u32 = 4;
 
 /// A shard's latest report, and a slot by which requests reach the shard.
@@ -36,21 +40,34 @@ struct Shard {
     report: Report,
 }
 
+/// The outcome of an attempt at a cut.
+struct Attempt {
+    /// The replies to `Cut`, if the attempt counts.
+    shards: Option<Vec<Shard>>,
+    /// How long commits may have been held.
+    hold: Duration,
+}
+
 struct Backup<'a> {
     node: &'a mut Node,
     path: &'a Path,
     allows_deferred_ttls: bool,
-    writer: Writer<&'a File>,
+    writer: Writer<File>,
     streams: Streams,
     /// By the ids of their streams.
     shards: BTreeMap<u64, Shard>,
     /// Every stream that a shard has reported, with a slot by which requests reach it.
     opened_streams: BTreeMap<u64, Slot>,
-    progress: PieceProgress,
+    /// `None` after the first cut.
+    progress: Option<PieceProgress>,
     /// Postponed whenever a scan advances.
     deadline: Deadline,
     starts: SlotStarts,
     overflow_counts: BTreeMap<Slot, u32>,
+    /// Since the last cut.
+    flushed: FlushedDatabases,
+    attempt: u64,
+    next_attempt: Deadline,
 }
 
 /// Writes a backup of the node's cluster to the empty `file`. `path` is for messages.
@@ -60,64 +77,93 @@ pub(crate) fn take(
     path: &Path,
     allows_deferred_ttls: bool,
 ) -> Result<Manifest, BackupError> {
-    let write_error = |error| BackupError::Write(path.into(), error);
-    // Finds a missing permission before the scan.
-    node.dump_libraries()?;
-    let mut backup = Backup {
-        deadline: Deadline::after(node.timeout),
-        node,
-        path,
-        allows_deferred_ttls,
-        writer: Writer::new(file).map_err(write_error)?,
-        streams: Streams::default(),
-        shards: BTreeMap::new(),
-        opened_streams: BTreeMap::new(),
-        progress: PieceProgress::start("reading", 0),
-        starts: SlotStarts::default(),
-        overflow_counts: BTreeMap::new(),
-    };
-    let libraries = backup.read_until_cut();
+    let file = file.try_clone().map_err(|error| BackupError::Write(path.into(), error))?;
+    let mut backup = Backup::start(node, file, path, allows_deferred_ttls)?;
+    let libraries = backup.read_until_cut(Backup::cut);
     if !matches!(libraries, Err(BackupError::Server(_))) {
         backup.close_streams();
     }
-    let reports = || backup.shards.values().map(|shard| &shard.report);
-    let mut manifest = Manifest {
-        libraries: libraries?,
-        time: reports().map(|it| it.time).min().unwrap_or_default(),
-        key_count: reports().map(|it| it.key_count).sum(),
-        blocks: BTreeMap::new(),
-    };
-    let copies = reports().flat_map(|it| it.slots.iter().map(|slot| (it.stream, slot)));
-    backup.writer.finish(copies, &mut manifest).map_err(write_error)?;
-    Ok(manifest)
+    let (mut manifest, copies) = (backup.manifest(libraries?), backup.copies());
+    let finished = backup.writer.finish(copies.into_iter(), &mut manifest);
+    finished.map(|()| manifest).map_err(|error| BackupError::Write(path.into(), error))
 }
 
-impl Backup<'_> {
+impl<'a> Backup<'a> {
+    fn start(
+        node: &'a mut Node,
+        file: File,
+        path: &'a Path,
+        allows_deferred_ttls: bool,
+    ) -> Result<Self, BackupError> {
+        // Finds a missing permission before the scan.
+        node.dump_libraries()?;
+        Ok(Self {
+            deadline: Deadline::after(node.timeout),
+            node,
+            path,
+            allows_deferred_ttls,
+            writer: Writer::new(file).map_err(|error| BackupError::Write(path.into(), error))?,
+            streams: Streams::default(),
+            shards: BTreeMap::new(),
+            opened_streams: BTreeMap::new(),
+            progress: Some(PieceProgress::start("reading", 0)),
+            starts: SlotStarts::default(),
+            overflow_counts: BTreeMap::new(),
+            flushed: FlushedDatabases::default(),
+            attempt: 0,
+            next_attempt: Deadline::after(Duration::ZERO),
+        })
+    }
+
     /// Leaves the reports of a valid cut in `shards`, and returns the function libraries at it.
-    fn read_until_cut(&mut self) -> Result<Vec<u8>, BackupError> {
-        let (mut attempt, mut next_attempt) = (0, Deadline::after(Duration::ZERO));
+    fn read_until_cut(
+        &mut self,
+        mut cut: impl FnMut(&mut Self) -> Result<Attempt, BackupError>,
+    ) -> Result<Vec<u8>, BackupError> {
+        let earlier_attempts = self.attempt;
         loop {
             self.read_all_shards()?;
             let is_scanned = self.shards.values().all(|shard| shard.report.pending == 0);
-            if is_scanned && next_attempt.remaining().is_some() {
-                pause(IDLE_READ_INTERVAL);
+            if is_scanned && let Some(remaining) = self.next_attempt.remaining() {
+                pause(remaining.min(IDLE_READ_INTERVAL));
             } else if is_scanned {
-                attempt += 1;
+                self.attempt += 1;
                 let libraries = self.node.dump_libraries()?;
-                let lease = Deadline::after(HOLD_LEASE);
-                let is_cut = self.cut(attempt)?;
-                let duration = HOLD_LEASE.saturating_sub(lease.remaining().unwrap_or_default());
+                let Attempt { shards, hold } = cut(self)?;
+                self.next_attempt = Deadline::after(CUT_BACKOFF_FACTOR * hold);
                 self.write_pieces()?;
-                if is_cut && self.node.dump_libraries()? == libraries {
+                if let Some(shards) = shards
+                    && self.node.dump_libraries()? == libraries
+                {
+                    self.shards = shards.into_iter().map(|it| (it.report.stream, it)).collect();
                     return Ok(libraries);
                 }
-                next_attempt = Deadline::after(CUT_BACKOFF_FACTOR * duration);
             }
             if self.deadline.remaining().is_none() {
                 let no_cut = BackupError::NoCut(self.node.timeout.as_secs());
-                return Err(if attempt > 0 { no_cut } else { BackupError::Overflow });
+                let keeps_up = is_scanned || self.attempt > earlier_attempts;
+                return Err(if keeps_up { no_cut } else { BackupError::Overflow });
             }
         }
+    }
+
+    /// The manifest of the last cut, without blocks.
+    fn manifest(&self, libraries: Vec<u8>) -> Manifest {
+        Manifest {
+            libraries,
+            time: self.reports().map(|it| it.time).min().unwrap_or_default(),
+            key_count: self.reports().map(|it| it.key_count).sum(),
+            blocks: BTreeMap::new(),
+        }
+    }
+
+    /// Each slot, with the stream whose copy of it counts at the last cut.
+    fn copies(&self) -> Vec<(u64, Slot)> {
+        self.reports().flat_map(|it| it.slots.iter().map(|slot| (it.stream, slot))).collect()
+    }
+
+    fn reports(&self) -> impl Iterator<Item = &Report> {
+        self.shards.values().map(|shard| &shard.report)
     }
 
     /// Reads from the known shards, and then from the leader of each slot that none has reported.
@@ -130,7 +176,9 @@ impl Backup<'_> {
         while let Some(slot) = unreported.first_from(0) {
             self.read(&[slot], &mut unreported)?;
         }
-        self.progress.bar.set_total(self.shards.values().map(|it| it.report.slot_bytes).sum());
+        if let Some(progress) = &mut self.progress {
+            progress.bar.set_total(self.shards.values().map(|it| it.report.slot_bytes).sum());
+        }
         Ok(())
     }
 
@@ -143,15 +191,15 @@ impl Backup<'_> {
     }
 
     /// One attempt at the cut. Nothing is written meanwhile, so a slow disk delays no transaction.
-    fn cut(&mut self, attempt: u64) -> Result<bool, BackupError> {
+    fn cut(&mut self) -> Result<Attempt, BackupError> {
+        let (attempt, lease) = (self.attempt, Deadline::after(HOLD_LEASE));
         let cut = match self.run_phase((Operation::Hold, attempt))? {
             Some(_) => self.run_phase((Operation::Cut, attempt))?,
             None => None,
         };
         let released = self.run_phase((Operation::Release, attempt))?;
-        let Some(cut) = released.and(cut) else { return Ok(false) };
-        self.shards = cut.into_iter().map(|shard| (shard.report.stream, shard)).collect();
-        Ok(true)
+        let hold = HOLD_LEASE.saturating_sub(lease.remaining().unwrap_or_default());
+        Ok(Attempt { shards: released.and(cut), hold })
     }
 
     /// Sends a request to all shards, until none has anything pending. `None` if the attempt has
@@ -161,7 +209,7 @@ impl Backup<'_> {
         while deadline.remaining().is_some() {
             let shards = self.request_reports(&slots, request)?;
             let are_same = shards.iter().map(|it| &it.report.stream).eq(self.shards.keys());
-            if !are_same || !has_each_slot_once(&shards) {
+            if !are_same || !has_each_slot_once(shards.iter().map(|it| &it.report)) {
                 break;
             }
             if shards.iter().all(|shard| shard.report.pending == 0) {
@@ -179,8 +227,16 @@ impl Backup<'_> {
         slots: &[Slot],
         request: (Operation, u64),
     ) -> Result<Vec<Shard>, BackupError> {
+        let replies = self.node.call_slots(slots, request)?;
+        self.receive_reports(slots.iter().copied().zip(replies))
+    }
+
+    fn receive_reports(
+        &mut self,
+        replies: impl Iterator<Item = (Slot, Vec<u8>)>,
+    ) -> Result<Vec<Shard>, BackupError> {
         let mut shards = Vec::new();
-        for (&slot, reply) in slots.iter().zip(self.node.call_slots(slots, request)?) {
+        for (slot, reply) in replies {
             if reply == OVERFLOWED {
                 let count = self.overflow_counts.entry(slot).or_default();
                 *count += 1;
@@ -208,9 +264,9 @@ impl Backup<'_> {
                 deferred::check(piece.records)?;
             }
             match piece.kind {
-                PieceKind::Start => self.starts.add(&piece)?,
-                PieceKind::Chunk => self.progress.advance(&piece),
-                PieceKind::Change => {}
+                PieceKind::Start => self.starts.add(stream, &piece)?,
+                PieceKind::Chunk => self.progress.iter_mut().for_each(|it| it.advance(&piece)),
+                PieceKind::Change => self.flushed.observe(piece.records),
             }
             if piece.kind != PieceKind::Change {
                 // The allowance lets a healthy cluster be backed up with `--wait 0`.
@@ -233,26 +289,22 @@ impl Backup<'_> {
     }
 }
 
-fn has_each_slot_once(shards: &[Shard]) -> bool {
-    let (mut missing, mut count) = (SlotSet::all(), 0);
-    for Shard { report, .. } in shards {
-        missing.remove_all(&report.slots);
-        count += report.slots.len();
-    }
-    missing.is_empty() && count == usize::from(Slot::COUNT)
+#[derive(Default)]
+struct SlotStarts {
+    /// Each slot's cluster and era when the backup began.
+    eras: BTreeMap<Slot, Vec<u8>>,
+    /// The streams in which each slot has started since the last cut.
+    streams: BTreeMap<Slot, Vec<u64>>,
 }
 
-/// For each slot: its cluster and era when the backup began, and how often it has started.
-#[derive(Default)]
-struct SlotStarts(BTreeMap<Slot, (Vec<u8>, u32)>);
-
 impl SlotStarts {
-    fn add(&mut self, start: &Piece<'_>) -> Result<(), BackupError> {
-        let (era, count) = self.0.entry(start.slot).or_insert_with(|| (start.records.to_vec(), 0));
-        *count += 1;
+    fn add(&mut self, stream: u64, start: &Piece<'_>) -> Result<(), BackupError> {
+        let era = self.eras.entry(start.slot).or_insert_with(|| start.records.to_vec());
+        let streams = self.streams.entry(start.slot).or_default();
+        streams.push(stream);
         if era != start.records {
             Err(BackupError::Recovered(start.slot))
-        } else if *count > STARTS_PER_SLOT_MAX {
+        } else if streams.len() > STARTS_PER_SLOT_MAX {
             Err(BackupError::Restarts(start.slot))
         } else {
             Ok(())

@@ -89,6 +89,8 @@ pub(crate) struct Context {
     pub(crate) shared: Arc<[SharedCounters]>,
     /// Pending actions for the thread that drives the shard.
     pub(crate) actions: VecDeque<Action>,
+    /// Each FLUSHALL or FLUSHDB that this shard is sending to the slots holds a clone.
+    pub(crate) running_flushes: Arc<()>,
     /// Set for good when messaging is first used. Until then a turn skips it.
     pub(crate) uses_messaging: bool,
     /// The same for the lease on function libraries. It implies `uses_messaging`.
@@ -145,6 +147,7 @@ impl Context {
             activity: ActivityMeter::default(),
             shared,
             actions: VecDeque::new(),
+            running_flushes: Arc::default(),
             uses_messaging: false,
             uses_functions: false,
             shutdown_began_at: None,

@@ -431,6 +431,7 @@ impl Clients {
             Place::Sweep(sweep) => sweep_kind(context, sweep, args).map(|kind| {
                 let swept = swept_slots(slots, context, listener_kind);
                 let sweep = sweep::Sweep::new(kind, &context.locator, database, swept)
+                    .counted_in(&context.running_flushes)
                     .skipping_empty_slots(context.members.all_report_empty_slots());
                 begin_task(connections, context, connection_id, || sweep.into_task())
             }),

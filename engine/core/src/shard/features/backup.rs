@@ -1,4 +1,5 @@
 //! Backups, restores and SAVE.
 
+pub(crate) mod coordinator;
 pub(crate) mod leader;
 pub(crate) mod save;

@@ -4,10 +4,12 @@ use std::collections::VecDeque;
 
 use piccolo_resp::Args;
 use piccolo_schema::ids::Slot;
+use piccolo_wal::cluster_backup::coordinated_cut::{CUT_ARGUMENT, CutPlan};
 use piccolo_wal::cluster_backup::message::{LOCATOR_QUERY, Operation, Request};
 
 use super::dispatch::ServerCommandCall;
 use crate::shard::clients::Clients;
+use crate::shard::features::backup::coordinator::CutAttempt;
 use crate::shard::protocol::backup;
 use crate::shard::transport::ConnectionId;
 
@@ -26,6 +28,9 @@ impl ServerCommandCall<'_> {
             self.send_reply(|reply| reply.bulk(locator.as_bytes()));
             return true;
         }
+        if !restores && args.get(1) == CUT_ARGUMENT {
+            return self.coordinate_cut(args.get(2));
+        }
         let slot = str::from_utf8(args.get(1)).ok().and_then(|it| Slot::new(it.parse().ok()?));
         let request = Request::decode(args.get(2)).filter(|it| match it.operation {
             Operation::RecordTime => slot == Some(Slot::default()),
@@ -38,6 +43,16 @@ impl ServerCommandCall<'_> {
         let work = backup::to(&request, slot);
         let Clients { connections, forwarder, .. } = self.clients;
         forwarder.forward_in_order(connections, self.slots, self.env, self.connection_id, work)
+    }
+
+    fn coordinate_cut(&mut self, request: &[u8]) -> bool {
+        let request = Request::decode(request).filter(|it| it.operation == Operation::Hold);
+        let plan = request.and_then(|it| CutPlan::decode(it.payload));
+        let Some((Request { id, number, .. }, plan)) = request.zip(plan) else {
+            return self.refuse(INVALID_REQUEST_ERROR);
+        };
+        self.audit_once("backup", id);
+        self.begin_task(|| CutAttempt { backup_id: id, number, plan }.into_task())
     }
 
     fn audit_once(&mut self, event: &'static str, id: u64) {

@@ -223,7 +223,8 @@ impl ServerCommandCall<'_> {
         let context = &self.env.context;
         let kind = queued.with_args(|args| sweep_kind(context, sweep, args)).ok()?;
         let only_slots = swept_slots(self.slots, context, listener_kind);
-        Some(Sweep::new(kind, &context.locator, queued.database, only_slots).into_task())
+        let sweep = Sweep::new(kind, &context.locator, queued.database, only_slots);
+        Some(sweep.counted_in(&context.running_flushes).into_task())
     }
 
     /// Discards the transaction and the watched keys, and replies with an error. Always returns

@@ -148,19 +148,19 @@ fn advance_capture(
     replicas: &mut Replicas,
     context: &Context,
     capture: &mut Capture,
-    &Request { operation, number: attempt, .. }: &Request<'_>,
+    request: &Request<'_>,
 ) -> Report {
     let (stream, offset) = (capture.stream.id, capture.stream.offset());
     let slots = update_captured_slots(replicas, context, capture);
     let mut report = Report { stream, offset, slots, time: context.now.wall, ..Report::default() };
-    if operation == Operation::Read {
+    if request.operation == Operation::Read {
         let has_room = capture.stream.unread_bytes() < REPLY_BYTES_MAX;
         capture
             .scan(if has_room { SCAN_BYTES_TARGET } else { 0 }, |slot| tables_of(replicas, slot));
         report.bytes = capture.stream.read(REPLY_BYTES_MAX);
         report.pending = (capture.unscanned_count() + capture.stream.unread_bytes()) as u64;
     } else {
-        advance_cut(replicas, context.now.moment, capture, (operation, attempt), &mut report);
+        advance_cut(replicas, context, capture, request, &mut report);
     }
     for tables in report.slots.iter().map(|slot| tables_of(replicas, slot)) {
         report.key_count += tables.len() as u64;

@@ -6,6 +6,8 @@
 
 pub(crate) mod dispatch;
 
+use std::sync::Arc;
+
 use piccolo_command::sweep::{ScanOptions, check_flush_mode};
 use piccolo_resp::number::parse_u64;
 use piccolo_resp::{Args, value};
@@ -141,6 +143,7 @@ pub(crate) struct Sweep {
     slots_queried: u16,
     /// The keys that KEYS or SCAN has found.
     keys: KeyNames,
+    running_flush: Option<Arc<()>>,
 }
 
 impl Sweep {
@@ -168,6 +171,7 @@ impl Sweep {
             next_slot_number,
             slots_queried: 0,
             keys: KeyNames::default(),
+            running_flush: None,
         }
     }
 
@@ -176,6 +180,12 @@ impl Sweep {
     pub(crate) fn skipping_empty_slots(self, is_supported: bool) -> Self {
         let may_search = is_supported && self.is_spread;
         Self { may_search, ..self }
+    }
+
+    /// Counts a flush of several slots as running until it ends, so that no recording has a part.
+    pub(crate) fn counted_in(mut self, running_flushes: &Arc<()>) -> Self {
+        self.running_flush = (self.writes() && self.is_spread).then(|| Arc::clone(running_flushes));
+        self
     }
 
     /// Whether the sweep changes entries, as only a flush does.
@@ -202,6 +212,7 @@ impl Sweep {
             }
             SweepKind::FlushDb | SweepKind::FlushAll => {
                 while self.query_next_window(io).await?.is_some() {}
+                drop(self.running_flush);
                 Ok(io.reply(|reply| reply.ok()))
             }
             SweepKind::Keys { .. } => {

@@ -126,10 +126,12 @@ impl Capture {
             }
         };
         let (mut rest, mut kept) = (records, 0..0);
-        while let Ok(Some((database, _))) = record::take_next(&mut rest) {
+        while let Ok(Some((database, record))) = record::take_next(&mut rest) {
             let end = records.len() - rest.len();
             if database == Database::SYSTEM {
                 push_unless_empty(&records[std::mem::replace(&mut kept, end..end)]);
+            } else if matches!(record, record::Record::Clear) {
+                self.cut.on_flush();
             }
             kept.end = end;
         }

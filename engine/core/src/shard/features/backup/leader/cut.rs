@@ -1,11 +1,15 @@
 //! The cut that ends a backup: no transaction across slots is partly applied at it.
 
+use std::sync::Arc;
+
 use piccolo_schema::ids::{Slot, Version};
 use piccolo_schema::time::Moment;
 use piccolo_store::slot_set::SlotSet;
-use piccolo_wal::cluster_backup::message::{HOLD_LEASE, Operation, Report};
+use piccolo_wal::cluster_backup::coordinated_cut::CutPlan;
+use piccolo_wal::cluster_backup::message::{HOLD_LEASE, Operation, Report, Request};
 
 use super::capture::Capture;
+use crate::shard::context::Context;
 use crate::shard::features::leader::Replicas;
 use crate::shard::features::transactions::leader::locks::Locks;
 
@@ -18,6 +22,8 @@ pub(super) struct Cut {
     /// Counted from 1.
     attempt: u64,
     holds_until: Option<Moment>,
+    /// Whether a flush during the hold fails the attempt.
+    excludes_flushes: bool,
     /// The slots that were scanned before the hold, and have been served in the same term since.
     slots: SlotSet,
     /// The versions at the cut that are not known to be committed.
@@ -33,6 +39,13 @@ impl Cut {
         self.slots.remove(slot);
     }
 
+    /// A flush visits the slots one after another, so the cut may have only a part of it.
+    pub(super) fn on_flush(&mut self) {
+        if self.excludes_flushes && self.holds_commits() {
+            self.slots.clear();
+        }
+    }
+
     /// Ends a hold whose lease is over, which fails the attempt.
     pub(super) fn expire(&mut self, now: Moment) {
         if self.holds_until.take_if(|until| *until <= now).is_some() {
@@ -45,9 +58,9 @@ impl Cut {
 /// and keeps those for which the attempt is still valid.
 pub(super) fn advance_cut(
     replicas: &Replicas,
-    now: Moment,
+    context: &Context,
     Capture { cut, stream, scanned, .. }: &mut Capture,
-    (operation, attempt): (Operation, u64),
+    &Request { operation, number: attempt, payload, .. }: &Request<'_>,
     report: &mut Report,
 ) {
     if attempt < cut.attempt {
@@ -56,8 +69,14 @@ pub(super) fn advance_cut(
     if attempt > cut.attempt {
         *cut = Cut { attempt, ..Cut::default() };
         if operation == Operation::Hold {
-            (cut.holds_until, cut.slots) = (Some(now + HOLD_LEASE), scanned.clone());
+            let plan = CutPlan::decode(payload);
+            cut.excludes_flushes = plan.is_some();
+            cut.holds_until = Some(context.now.moment + plan.map_or(HOLD_LEASE, |it| it.lease));
+            cut.slots = scanned.clone();
         }
+    }
+    if Arc::strong_count(&context.running_flushes) > 1 {
+        cut.on_flush();
     }
     cut.slots.retain(|slot| report.slots.contains(slot));
     match operation {

@@ -1,0 +1,162 @@
+//! Goes on reading after a backup's cut, and ends a file at each further cut.
+
+use std::collections::BTreeSet;
+use std::fs::File;
+use std::path::Path;
+use std::time::Duration;
+
+use piccolo_resp::value;
+use piccolo_schema::ids::Slot;
+use piccolo_schema::time::UnixMillis;
+use piccolo_store::slot_set::SlotSet;
+use piccolo_wal::cluster_backup::coordinated_cut::CutPlan;
+use piccolo_wal::cluster_backup::file::Manifest;
+use piccolo_wal::cluster_backup::message::HOLD_LEASE;
+
+use super::{Attempt, Backup, Shard};
+use crate::backup::BackupError;
+use crate::backup::node::Node;
+use crate::backup::recording::segment::{Link, Segment};
+use crate::backup::sections::SectionKind;
+use crate::backup::writer::Writer;
+use crate::deadline::Deadline;
+use crate::import::remote::socket::is_error;
+
+/// Leaves time for the cut and a few failed attempts within a second.
+const CUT_INTERVAL: Duration = Duration::from_millis(900);
+/// A lease ends a hold only if a node fails or a slot moves during it.
+const LEASE_MIN: Duration = Duration::from_millis(200);
+/// A lease is this many times the last hold, so that cuts also succeed with slow disks.
+const LEASE_FACTOR: u32 = 3;
+
+/// A complete file.
+pub(in crate::backup) enum Finished {
+    Backup(File, Manifest),
+    Segment(File, Segment),
+}
+
+pub(in crate::backup) struct Follower<'a> {
+    backup: Backup<'a>,
+    /// The file that `backup` is writing.
+    file: File,
+    lease: Duration,
+    last_cut: Option<LastCut>,
+}
+
+struct LastCut {
+    time: UnixMillis,
+    libraries: Vec<u8>,
+    copies: BTreeSet<(u64, Slot)>,
+}
+
+impl<'a> Follower<'a> {
+    /// The backup goes to the empty `file`. `path` is for messages.
+    pub(in crate::backup) fn start(
+        node: &'a mut Node,
+        file: File,
+        path: &'a Path,
+        allows_deferred_ttls: bool,
+    ) -> Result<Self, BackupError> {
+        let clone = file.try_clone().map_err(|error| BackupError::Write(path.into(), error))?;
+        let backup = Backup::start(node, clone, path, allows_deferred_ttls)?;
+        // Finds a node of an earlier release before the scan.
+        backup.node.coordinate_cut(0, &CutPlan::new(LEASE_MIN, Vec::new()))?;
+        Ok(Self { backup, file, lease: LEASE_MIN, last_cut: None })
+    }
+
+    /// Ends the current file at the next cut. Later changes go to the empty `next_file`.
+    pub(in crate::backup) fn finish_file(
+        &mut self,
+        next_file: File,
+    ) -> Result<Finished, BackupError> {
+        let Self { backup, lease, .. } = self;
+        let path = backup.path;
+        let write_error = |error| BackupError::Write(path.into(), error);
+        backup.deadline = Deadline::after(backup.node.timeout + HOLD_LEASE);
+        let libraries = backup.read_until_cut(|it| it.coordinated_cut(lease))?;
+        let (mut manifest, copies) = (backup.manifest(libraries.clone()), backup.copies());
+        // The time is after all changes in the file, and grows even if a clock is set back.
+        let times =
+            backup.reports().map(|it| it.time).chain(self.last_cut.iter().map(|it| it.time));
+        manifest.time = UnixMillis(times.max().unwrap_or_default().0 + 1);
+
+        let next_writer = next_file.try_clone().and_then(Writer::new).map_err(write_error)?;
+        let mut writer = std::mem::replace(&mut backup.writer, next_writer);
+        let cut =
+            LastCut { time: manifest.time, libraries, copies: copies.iter().copied().collect() };
+        let mut segment = None;
+        if let Some(last) = self.last_cut.replace(cut) {
+            let link = Link { from: last.time, restarted: backup.restarted_slots(&last)? };
+            writer.add_section(SectionKind::Recording, link.encode());
+            if manifest.libraries == last.libraries {
+                manifest.libraries.clear();
+            }
+            segment = Some(Segment { from: last.time, to: manifest.time, flushed: backup.flushed });
+        }
+        backup.begin_segment();
+        writer.finish(copies.into_iter(), &mut manifest).map_err(write_error)?;
+        let file = std::mem::replace(&mut self.file, next_file);
+        Ok(match segment {
+            Some(segment) => Finished::Segment(file, segment),
+            None => Finished::Backup(file, manifest),
+        })
+    }
+}
+
+impl Drop for Follower<'_> {
+    fn drop(&mut self) {
+        self.backup.close_streams();
+    }
+}
+
+impl Backup<'_> {
+    /// One attempt at a cut, whose phases the node sends.
+    fn coordinated_cut(&mut self, lease: &mut Duration) -> Result<Attempt, BackupError> {
+        let slots = self.shards.values().map(|shard| varying_slot(shard, self.attempt)).collect();
+        let plan = CutPlan::new(*lease, slots);
+        let expiry = Deadline::after(plan.lease);
+        let reply = self.node.coordinate_cut(self.attempt, &plan)?;
+        let hold = plan.lease.saturating_sub(expiry.remaining().unwrap_or_default());
+        *lease = LEASE_MIN.max(LEASE_FACTOR * hold);
+
+        let mut items = value::array_items(&reply).into_iter().flatten();
+        let verdict = items.next().and_then(value::integer);
+        let counts = verdict.ok_or_else(|| BackupError::Malformed(self.node.name()))? == 1;
+        let answers = plan.slots.iter().copied().zip(items.map(Vec::from));
+        let shards = self.receive_reports(answers.filter(|(_, answer)| !is_error(answer)))?;
+        let is_complete = shards.iter().map(|it| &it.report.stream).eq(self.shards.keys());
+        Ok(Attempt { shards: (counts && is_complete).then_some(shards), hold })
+    }
+
+    /// The slots that were scanned again since the `last` cut. All others continue their copies.
+    fn restarted_slots(&self, last: &LastCut) -> Result<SlotSet, BackupError> {
+        let mut restarted = SlotSet::default();
+        for (stream, slot) in self.copies() {
+            if self.starts.streams.get(&slot).is_some_and(|it| it.contains(&stream)) {
+                restarted.insert(slot);
+            } else if !last.copies.contains(&(stream, slot)) {
+                return Err(BackupError::Restarts(slot));
+            }
+        }
+        Ok(restarted)
+    }
+
+    /// Drops the state that ends with a cut.
+    fn begin_segment(&mut self) {
+        self.streams.retain(|id| self.shards.contains_key(id));
+        self.opened_streams.retain(|id, _| self.shards.contains_key(id));
+        self.starts.streams.clear();
+        self.overflow_counts.clear();
+        (self.progress, self.flushed) = Default::default();
+        if self.next_attempt.remaining() < Some(CUT_INTERVAL) {
+            self.next_attempt = Deadline::after(CUT_INTERVAL);
+        }
+    }
+}
+
+/// One of a shard's slots. If that slot moves during a hold, `Release` misses the shard, so it
+/// should not always be the lowest, which may be the next to move.
+fn varying_slot(shard: &Shard, attempt: u64) -> Slot {
+    let start = Slot::of_hash((attempt as u16).wrapping_mul(0x9e37));
+    shard.report.slots.first_from(start.number().into()).unwrap_or(shard.slot)
+}
