@@ -43,12 +43,6 @@ impl S3 {
         self.client.call(action, bytes, |_| Some(())).map_err(self.error("write", name))
     }
 
-    pub(super) fn get(&self, name: &str) -> Result<Vec<u8>, BackupError> {
-        let key = self.key(name);
-        let action = self.bucket.get_object(Some(&self.credentials), &key);
-        self.client.call(action, &[], |it| Some(it.into_body())).map_err(self.error("read", name))
-    }
-
     pub(super) fn delete(&self, name: &str) -> Result<(), BackupError> {
         let key = self.key(name);
         let action = self.bucket.delete_object(Some(&self.credentials), &key);

@@ -1,7 +1,7 @@
 //! A directory or a prefix in S3: named objects, each of which appears whole or not at all.
 
 use std::fs::{self, File};
-use std::io::{self, ErrorKind, Write};
+use std::io::{self, ErrorKind};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -9,7 +9,6 @@ use std::sync::Arc;
 use rustix::fs::OFlags;
 
 use super::BackupError;
-use super::new_file::NewFile;
 use super::s3::S3;
 use crate::temporary;
 
@@ -33,26 +32,7 @@ impl Store {
         }
     }
 
-    /// Stores an object durably. `name` must be new.
-    pub(super) fn put(&self, name: &str, bytes: &[u8]) -> Result<(), BackupError> {
-        if let Self::S3(s3) = self {
-            return s3.put(name, bytes);
-        }
-        let path = self.path(name);
-        let mut new = NewFile::create(&path)?;
-        let written = new.file.write_all(bytes).and_then(|()| new.persist());
-        written.map_err(|error| BackupError::Write(self.path(name), error))
-    }
-
-    pub(super) fn get(&self, name: &str) -> Result<Vec<u8>, BackupError> {
-        let path = self.path(name);
-        match self {
-            Self::Directory(_) => fs::read(&path).map_err(|error| BackupError::Read(path, error)),
-            Self::S3(s3) => s3.get(name),
-        }
-    }
-
-    /// An object of any size. From S3, it is downloaded into a temporary file.
+    /// An object in S3 is downloaded into a temporary file.
     pub(super) fn open(&self, name: &str) -> Result<File, BackupError> {
         let Self::S3(s3) = self else { return open_file(&self.path(name)) };
         let (file, path) = self.temporary_file()?;

@@ -73,7 +73,9 @@ impl Progress {
             return keys;
         }
         let part = (self.done_bytes_or_keys as f64 / self.total_bytes_or_keys as f64).min(1.0);
-        let text = format!("{}%, {keys}", (part * 100.0) as u8);
+        // Some passes, such as an upload, count no keys.
+        let keys = if self.keys == 0 { String::new() } else { format!(", {keys}") };
+        let text = format!("{}%{keys}", (part * 100.0) as u8);
         if passed_millis < 1000 || self.done_bytes_or_keys == 0 {
             return text;
         }

@@ -10,7 +10,7 @@ use crate::bytes::{FieldReader, checksum};
 
 /// The first bytes of the file, which the format version follows, and also its last.
 pub const MAGIC: &[u8] = b"PICOBACK";
-/// The format version that this release writes.
+/// The first format version. The command line adds compression and sections in format 2.
 pub const FORMAT: u16 = 1;
 /// The manifest's extent, and [`MAGIC`].
 pub const TRAILER_BYTES: usize = 32;

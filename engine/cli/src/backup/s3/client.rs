@@ -20,7 +20,8 @@ const ATTEMPT_TIMEOUT_MIN: Duration = Duration::from_secs(30);
 const SIGNATURE_LIFETIME: Duration = Duration::from_mins(15);
 const BACKOFF_MIN: Duration = Duration::from_millis(100);
 const BACKOFF_MAX: Duration = Duration::from_secs(2);
-const REPLY_BYTES_MAX: u64 = 1 << 30;
+/// Objects are read in parts, and lists in pages.
+const REPLY_BYTES_MAX: u64 = 2 * super::PART_BYTES;
 
 pub(super) struct Client {
     tls: Option<Arc<ClientConfig>>,
