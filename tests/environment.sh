@@ -9,6 +9,7 @@ export PICCOLO_PYTHON=$target/python/bin/python3
 export PICCOLO_NODE_MODULES=$target/node/node_modules
 export PICCOLO_VALKEY=${PICCOLO_VALKEY:-$target/tools/valkey/bin/valkey-server}
 export PICCOLO_REDIS_8=${PICCOLO_REDIS_8:-$target/tools/redis8/bin/redis-server}
+export PICCOLO_WEED=${PICCOLO_WEED:-$target/tools/seaweedfs/bin/weed}
 export PATH=$target/tools/bin:$PATH:${CARGO_HOME:-$HOME/.cargo}/bin:/usr/sbin:/sbin
 
 # Prints everything that the result of cargo-deny depends on. cargo-deny takes minutes to build, so

@@ -187,6 +187,12 @@ stage_follow() {
   pytest tests/system/follow
 }
 
+stage backup-storage wide nodes "tests/system/backup_storage: backups in S3, directories and pipes"
+stage_backup_storage() {
+  need curl openssl "$PICCOLO_WEED"
+  pytest tests/system/backup_storage
+}
+
 stage power-cuts wide nodes "power cuts, full and lost disks on ext4 (root)"
 stage_power_cuts() {
   need mkfs.ext4 unshare "$PICCOLO_PYTHON"

@@ -132,6 +132,11 @@ BENCHMARKS = {
         python("bench.idle_nodes"),
         (NODE, REDIS_SERVER, "redis-cli"),
     ),
+    "backup": Benchmark(
+        "time and memory of backup and restore at 100 MB and 1 GB",
+        python("bench.backup"),
+        (NODE, "curl", "openssl"),
+    ),
     "elastic": Benchmark(
         "3 to 100 to 3 nodes under `loadgen verify`", python("bench.elastic"), (NODE, LOADGEN)
     ),

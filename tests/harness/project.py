@@ -20,6 +20,7 @@ FLOOR = _path("PICCOLO_FLOOR", "release/examples/floor")
 REDIS_SERVER = os.environ.get("PICCOLO_REDIS_SERVER") or "redis-server"
 # A second baseline for the benchmark of commands, such as a current Redis beside Valkey.
 SECOND_REDIS_SERVER = os.environ.get("PICCOLO_SECOND_REDIS_SERVER")
+WEED = _path("PICCOLO_WEED", "tools/seaweedfs/bin/weed")
 NODE_MODULES = _path("PICCOLO_NODE_MODULES", "node/node_modules")
 
 _PACKAGE = tomllib.loads((ROOT / "Cargo.toml").read_text())["workspace"]["package"]

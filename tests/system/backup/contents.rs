@@ -163,8 +163,17 @@ fn a_ttl_that_was_removed_after_the_scan_does_not_expire_during_the_restore() {
 
 #[test]
 fn a_file_of_format_1_is_restored() {
-    let file = unpack_fixture("backup-1").join("cluster.backup");
-    let target = Node::start_single("backup-format", &[]);
+    assert_fixture_is_restored("backup-1");
+}
+
+#[test]
+fn a_file_of_format_2_is_restored() {
+    assert_fixture_is_restored("backup-2");
+}
+
+fn assert_fixture_is_restored(name: &str) {
+    let file = unpack_fixture(name).join("cluster.backup");
+    let target = Node::start_single(name, &[]);
     run_ok(&mut restore(&file, target.client));
     let mut client = target.connect();
     for database in [0, 31] {

@@ -154,7 +154,7 @@ fn a_bad_file_or_an_occupied_target_is_refused_before_anything_is_written() {
     let (node, file) = source("backup-refused", 100);
     run_ok(&mut backup(&file, node.client));
     assert_fails(&mut backup(&file, node.client), 2, ["already exists", "no backup"]);
-    assert_fails(&mut backup("-".as_ref(), node.client), 2, ["standard output", "no backup"]);
+    assert_fails(&mut backup("redis://a".as_ref(), node.client), 2, ["--from", "no backup"]);
     assert_fails(backup(&file, node.client).arg("--data-dir=x"), 2, ["either", "--help"]);
     assert!(run_ok(restore(&file, node.client).arg("--check")).contains("verified 100 keys"));
     let (mut client, untouched) = (node.connect(), "nothing was restored");
@@ -169,10 +169,11 @@ fn a_bad_file_or_an_occupied_target_is_refused_before_anything_is_written() {
     call(&mut client, "FUNCTION FLUSH");
 
     let mut bytes = fs::read(&file).unwrap();
-    bytes[90_000] ^= 1;
+    let middle = bytes.len() / 2;
+    bytes[middle] ^= 1;
     for (bytes, cause) in [
         (&bytes[..], "is damaged in the block at byte"),
-        (&bytes[..50_000], "is truncated"),
+        (&bytes[..middle], "is truncated"),
         (b"REDIS0011", "piccolo import"),
         (b"some other file", "is not a backup"),
     ] {

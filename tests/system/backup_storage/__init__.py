@@ -1,0 +1,1 @@
+"""Backups in S3, directories and pipes."""

@@ -1,0 +1,220 @@
+"""Each location restores what was backed up, and no failure harms an older backup."""
+
+import contextlib
+import random
+import re
+import subprocess
+from collections.abc import Iterator
+from dataclasses import dataclass
+from pathlib import Path
+
+import pytest
+
+from tests.harness.nodes import cluster
+from tests.harness.ports import reserved_ports
+from tests.harness.project import PICCOLO
+from tests.harness.resp import Client
+from tests.harness.s3 import S3, SECRET, s3_server
+from tests.harness.waiting import PATIENCE
+from tests.system.backup_storage.relay import Fate, relay
+
+VALUE = b"compressible " * 10_000
+
+
+@dataclass
+class Setup:
+    """A node whose key `k` has `VALUE`, and an S3 server."""
+
+    s3: S3
+    address: str
+    client: Client
+
+    def run(
+        self, line: str, stdin: bytes = b"", /, **env: str
+    ) -> subprocess.CompletedProcess[bytes]:
+        nodes = dict.fromkeys(("PICCOLO_BACKUP_FROM", "PICCOLO_RESTORE_TO"), self.address)
+        command, env = [str(PICCOLO), *line.split()], self.s3.environment() | nodes | env
+        return subprocess.run(
+            command, input=stdin, env=env, capture_output=True, timeout=PATIENCE, check=False
+        )
+
+    def succeeds(self, line: str, stdin: bytes = b"", /, **env: str) -> bytes:
+        result = self.run(line, stdin, **env)
+        assert result.returncode == 0, result.stderr
+        return result.stdout
+
+    def fails(self, line: str, code: int, cause: str, stdin: bytes = b"", /, **env: str) -> None:
+        result = self.run(line, stdin, **env)
+        text = result.stderr.decode()
+        [error] = [it for it in text.splitlines() if not re.match(r"\w+ing\b", it)]
+        print(error)
+        assert (result.returncode, cause in error) == (code, True)
+        assert not re.search(f"{SECRET}|X-Amz", text)
+
+    def restored(self, location: str, stdin: bytes = b"", /, **env: str) -> object:
+        self.client.call("FLUSHALL")
+        self.succeeds(f"restore {location}", stdin, **env)
+        return self.client.call("GET", "k")
+
+    def names(self, prefix: str) -> list[str]:
+        listing = self.s3.request("GET", "?list-type=2").decode()
+        return sorted(re.findall(f"<Key>{prefix}/(.*?)</Key>", listing))
+
+
+@pytest.fixture(scope="module")
+def servers() -> Iterator[Setup]:
+    with (
+        cluster(PICCOLO, 1, ["--shards=1"]) as [node],
+        s3_server() as s3,
+        contextlib.closing(node.connect()) as client,
+    ):
+        yield Setup(s3, f"127.0.0.1:{node.port}", client)
+
+
+@pytest.fixture
+def it(servers: Setup) -> Setup:
+    servers.client.call("SET", "k", VALUE)
+    return servers
+
+
+def test_a_pipe_carries_a_compressed_backup(it: Setup) -> None:
+    backup = it.succeeds("backup -")
+    assert len(backup) < len(VALUE) / 10
+    assert it.restored("-", backup) == VALUE
+    it.fails("restore -", 1, "standard input is truncated", backup[:-1])
+
+
+def test_a_directory_loses_only_older_backups_with_generated_names(
+    it: Setup, tmp_path: Path
+) -> None:
+    folder = tmp_path / "new"
+    it.succeeds(f"backup {folder}/")
+    [oldest] = folder.iterdir()
+    later = folder / "piccolo-29990101T000000.000Z-00000000.backup"
+    others = {later, folder / "piccolo-1.backup", folder / f"{oldest.name}.copy"}
+    for other in others:
+        other.touch()
+    for value in ("second", "third"):
+        it.client.call("SET", "k", value)
+        it.succeeds(f"backup {folder}/ --keep 2")
+    files = set(folder.iterdir())
+    assert (others < files, len(files), oldest in files) == (True, 5, False)
+    later.unlink()
+    assert it.restored(f"{folder}/") == b"third"
+
+
+def test_wrong_settings_are_named(it: Setup, tmp_path: Path) -> None:
+    for line in ("backup s3://backups/x/", "restore s3://backups/x"):
+        for name in ("AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"):
+            it.fails(line, 1, name, **{name: "wrong"})
+            it.fails(line, 2, name, **{name: ""})
+        it.fails(line, 2, "AWS_ENDPOINT_URL", AWS_ENDPOINT_URL="localhost:1")
+        with reserved_ports(1) as [port]:
+            it.fails(line, 1, "refused", AWS_ENDPOINT_URL=f"http://127.0.0.1:{port}")
+    it.fails("backup s3://missing/", 1, "create the bucket")
+    it.fails("restore s3://backups/x", 2, "no such object")
+    it.fails("restore s3://backups/x/", 1, "has no backup")
+    it.fails(f"backup {tmp_path}/file --keep 1", 2, "trailing slash")
+    it.fails(f"backup s3://backups/x --data-dir {tmp_path}", 2, "need --from")
+
+
+def test_an_address_that_is_down_is_skipped(it: Setup) -> None:
+    with reserved_ports(1) as [port]:
+        addresses = f"127.0.0.1:{port},{it.address}"
+        backup = it.succeeds(f"backup - --wait 0 --from {addresses}")
+        assert it.restored(f"- --wait 0 --to {addresses}", backup) == VALUE
+
+
+def test_a_backup_goes_on_at_the_next_address_when_its_node_dies(it: Setup) -> None:
+    with cluster(PICCOLO, 3, ["--shards=1"]) as nodes:
+
+        def fate(method: str, _: str) -> Fate:
+            if method == "PUT":
+                nodes[0].kill()
+            return Fate.DELIVERED
+
+        addresses = ",".join(f"127.0.0.1:{node.port}" for node in nodes)
+        with relay(it.s3.port, fate) as url:
+            it.succeeds(f"backup s3://backups/failover --from {addresses}", AWS_ENDPOINT_URL=url)
+        assert nodes[0].process.returncode is not None
+
+
+def test_a_prefix_loses_only_its_own_older_backups(it: Setup) -> None:
+    for location in ("keep/a/", "keep/monday", "keep/"):
+        it.succeeds(f"backup s3://backups/{location}")
+    *others, old = it.names("keep")
+    it.client.call("SET", "k", "new")
+    it.succeeds("backup s3://backups/keep/ --keep 1")
+    *remaining, new = it.names("keep")
+    assert (remaining, new > old) == (others, True)
+    assert it.restored("s3://backups/keep/") == b"new"
+
+
+def test_https_needs_a_trusted_certificate(it: Setup) -> None:
+    env = {"AWS_ENDPOINT_URL": f"https://localhost:{it.s3.tls_port}"}
+    it.fails("backup s3://backups/a+b=c/", 1, "AWS_CA_BUNDLE", **env)
+    env["AWS_CA_BUNDLE"] = str(it.s3.folder / "ca.crt")
+    it.succeeds("backup s3://backups/a+b=c/", **env)
+    assert it.restored("s3://backups/a+b=c/", **env) == VALUE
+
+
+def test_a_transfer_in_parts_survives_a_failure_of_each_request(it: Setup) -> None:
+    value, paths = random.Random(0).randbytes(9 << 20), []
+    it.client.call("SET", "k", value)
+
+    def fate(method: str, path: str) -> Fate:
+        paths.append(path)
+        if len(paths) % 2 == 0 or method == "DELETE":
+            return Fate.DELIVERED
+        return Fate.UNANSWERED if "uploadId" in path else Fate.THROTTLED
+
+    with relay(it.s3.port, fate) as url:
+        it.succeeds("backup s3://backups/parts", AWS_ENDPOINT_URL=url)
+        assert it.restored("s3://backups/parts", AWS_ENDPOINT_URL=url) == value
+    assert sum("partNumber=2" in path for path in paths) == 2
+
+
+@pytest.mark.parametrize(
+    ("fault", "cause"),
+    [(Fate.DROPPED, "cannot write"), (Fate.THROTTLED, "503"), (Fate.CORRUPTED, "differs")],
+)
+def test_a_failed_upload_is_removed_and_prunes_nothing(it: Setup, fault: Fate, cause: str) -> None:
+    line = "backup s3://backups/failed/ --keep 1 --wait 0"
+    it.succeeds(line)
+    before = it.names("failed")
+    with relay(it.s3.port, lambda method, _: fault if method == "PUT" else Fate.DELIVERED) as url:
+        it.fails(line, 1, cause, AWS_ENDPOINT_URL=url)
+    assert it.names("failed") == before
+    assert b"failed/" not in it.s3.request("GET", "?uploads=")
+
+
+def test_a_store_that_goes_away_before_the_comparison_is_not_pruned(it: Setup) -> None:
+    line = "backup s3://backups/gone/ --keep 1 --wait 0"
+    it.succeeds(line)
+    fates = iter([Fate.DELIVERED] * 4)
+    with relay(it.s3.port, lambda *_: next(fates, Fate.DROPPED)) as url:
+        it.fails(line, 1, "an unverified backup may remain", AWS_ENDPOINT_URL=url)
+    assert len(it.names("gone")) == 2
+
+
+def test_an_object_is_not_replaced_even_if_it_appears_during_the_upload(it: Setup) -> None:
+    def fate(method: str, _: str) -> Fate:
+        if method == "PUT":
+            it.s3.request("PUT", "/taken", b"other")
+        return Fate.DELIVERED
+
+    with relay(it.s3.port, fate) as url:
+        it.fails("backup s3://backups/taken", 2, "already exists", AWS_ENDPOINT_URL=url)
+    it.fails("backup s3://backups/taken", 2, "already exists")
+    assert it.s3.request("GET", "/taken") == b"other"
+
+
+def test_a_damaged_latest_backup_is_reported_and_not_skipped(it: Setup) -> None:
+    for _ in range(2):
+        it.succeeds("backup s3://backups/damaged/")
+    latest = "/damaged/" + it.names("damaged")[1]
+    backup = bytearray(it.s3.request("GET", latest))
+    backup[50] ^= 1
+    for content, cause in ((backup, "is damaged"), (backup[:99], "is truncated")):
+        it.s3.request("PUT", latest, bytes(content))
+        it.fails("restore s3://backups/damaged/", 1, f"{latest} {cause}")
