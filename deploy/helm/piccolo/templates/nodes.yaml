@@ -1,0 +1,138 @@
+{{- $name := include "piccolo.name" . }}
+{{- $nodes := include "piccolo.nodesHost" . }}
+{{- $selector := include "piccolo.selector" (list . "node") }}
+{{- $scheme := print "http" (include "piccolo.schemeSuffix" .) -}}
+apiVersion: v1
+kind: Service
+{{ include "piccolo.metadata" (list . "") }}
+spec:
+  selector: {{ $selector }}
+  ports:
+    - {name: client, port: 7379}
+    - {name: cluster, port: 7382}
+    {{- with get .Values.settings "sentinel-port" }}
+    - {name: sentinel, port: {{ . }}}
+    {{- end }}
+---
+apiVersion: v1
+kind: Service
+{{ include "piccolo.metadata" (list . "-nodes") }}
+spec:
+  selector: {{ $selector }}
+  clusterIP: None
+  # A node becomes ready only after it has found its peers by these DNS names.
+  publishNotReadyAddresses: true
+  ports: [{name: admin, port: 7381}]
+---
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+{{ include "piccolo.metadata" (list . "") }}
+spec:
+  selector: {matchLabels: {{ $selector }}}
+  maxUnavailable: 1
+---
+apiVersion: apps/v1
+kind: StatefulSet
+{{ include "piccolo.metadata" (list . "") }}
+  annotations: {piccolo/tls-mode: {{ include "piccolo.tlsMode" . | quote }}}
+spec:
+  selector: {matchLabels: {{ $selector }}}
+  serviceName: {{ $name }}-nodes
+  replicas: {{ .Values.replicas }}
+  # The pods start together, since no node becomes ready alone.
+  podManagementPolicy: Parallel
+  updateStrategy: {type: RollingUpdate, rollingUpdate: {partition: 0}}
+  # Nothing in the template depends on `replicas`, so scaling restarts no pod.
+  template:
+    metadata:
+      labels: {{ $selector }}
+      {{- $users := dict "piccolo/users" (toJson .Values.users | sha256sum) }}
+      annotations: {{ merge $users .Values.podAnnotations | toJson }}
+    spec:
+      {{- include "piccolo.pod" . | nindent 6 }}
+      {{- include "piccolo.spread" (list . "node") | nindent 6 }}
+      {{- with .Values.affinity }}
+      affinity: {{ toJson . }}
+      {{- end }}
+      serviceAccountName: {{ quote $name }}
+      # A node exits as soon as no slot needs it, which is normally within seconds.
+      terminationGracePeriodSeconds: 86400
+      containers:
+        - name: piccolo
+          {{- include "piccolo.container" . | nindent 10 }}
+          args:
+            - serve
+            - --stateful-set={{ $name }}
+            - --host=$(PICCOLO_NAME)
+            - --join={{ range until 3 }}{{ $name }}-{{ . }}.{{ $nodes }}:7380,{{ end }}
+              {{- $nodes }}:7380
+            - --expect=3
+            - --cluster-key=/etc/piccolo/cluster.key
+            - --admin=0.0.0.0:7381
+            - --admin-open-probes
+            {{- if .Values.persistence.enabled }}
+            - --data-dir=/var/lib/piccolo/data
+            {{- end }}
+            {{- if .Values.zones.enabled }}
+            - --zone-label={{ .Values.zones.label }}
+            {{- end }}
+            {{- if include "piccolo.usersSecret" . }}
+            - --aclfile=/etc/piccolo/users.acl
+            {{- end }}
+            {{- if .Values.tls.enabled }}
+            - --tls-cert=/etc/piccolo/tls.crt
+            - --tls-key=/etc/piccolo/tls.key
+            - --tls-mode={{ .Values.tls.mode }}
+            - --tls-peer-name={{ include "piccolo.host" . }}
+            - --advertise-client=$(PICCOLO_NAME).{{ $nodes }}:7379
+            - --advertise-cluster-client=$(PICCOLO_NAME).{{ $nodes }}:7382
+            {{- end }}
+            {{- /* toJson prints a large number without an exponent. */}}
+            {{- range $flag, $value := .Values.settings }}
+            {{- $text := ternary $value (toJson $value) (kindIs "string" $value) }}
+            - {{ printf "--%s=%s" $flag $text | quote }}
+            {{- end }}
+          # `piccolo status` in the pod reads these variables too.
+          env:
+            - name: PICCOLO_NAME
+              valueFrom: {fieldRef: {fieldPath: metadata.name}}
+            - name: PICCOLO_REQUIREPASS
+              {{ include "piccolo.fromSecret" (list . "password") }}
+            - {name: PICCOLO_ADMIN, value: "$(PICCOLO_NAME).{{ $nodes }}:7381"}
+            - {name: PICCOLO_ADMIN_TOKEN, value: /etc/piccolo/admin.token}
+            {{- if .Values.tls.enabled }}
+            - {name: PICCOLO_TLS_CA, value: /etc/piccolo/ca.crt}
+            {{- end }}
+          ports:
+            - {name: client, containerPort: 7379}
+            - {name: admin, containerPort: 7381}
+            - {name: cluster, containerPort: 7382}
+          resources: {{ toJson .Values.resources }}
+          readinessProbe:
+            httpGet: {path: /servez, port: admin, scheme: {{ upper $scheme }}}
+            periodSeconds: 2
+            timeoutSeconds: 2
+            failureThreshold: 2
+          livenessProbe:
+            httpGet: {path: /livez, port: admin, scheme: {{ upper $scheme }}}
+            initialDelaySeconds: 20
+            timeoutSeconds: 10
+            terminationGracePeriodSeconds: 45
+          volumeMounts:
+            - {name: secrets, mountPath: /etc/piccolo}
+            {{- if .Values.persistence.enabled }}
+            - {name: data, mountPath: /var/lib/piccolo}
+            {{- end }}
+      volumes:
+        - {{ include "piccolo.secretsVolume"
+            (list . "cluster.key" "admin.token" "users.acl" "tls.crt" "tls.key" "ca.crt") }}
+  {{- if .Values.persistence.enabled }}
+  volumeClaimTemplates:
+    - metadata: {name: data}
+      spec:
+        accessModes: [ReadWriteOnce]
+        resources: {requests: {storage: {{ .Values.persistence.size }}}}
+        {{- with .Values.persistence.storageClass }}
+        storageClassName: {{ quote . }}
+        {{- end }}
+  {{- end }}
