@@ -320,10 +320,17 @@ stage_installing() {
   python3 -m tests.system.packaging.installing
 }
 
-stage containers full nodes "the Compose and Kubernetes files, in network namespaces (root)"
+stage chart wide nodes "what the Helm chart renders, and the values that it rejects"
+stage_chart() {
+  need "$target/tools/helm/bin/helm" promtool
+  pytest tests/system/packaging/test_chart.py
+}
+
+stage containers full nodes "the image under Compose and Kubernetes, and the Helm chart (root)"
 stage_containers() {
   need_root
-  python3 -m tests.system.packaging.containers
+  need podman containerd catatonit "$target/tools/kubernetes/bin/kubelet"
+  python3 -m tests.system.containers
 }
 
 group compat

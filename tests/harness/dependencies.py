@@ -81,15 +81,10 @@ ARQ = Environment(
     node=(),
     sources=("arq==0.28.0",),
 )
-CONTAINERS = Environment(
-    "containers",
-    python=("check-jsonschema==0.39.0", "kubernetes-validate==1.37.0", "pyyaml==6.0.5"),
-    node=("dockerfile-utils@0.16.3",),
-)
 REDIS = DebianSource("redis", "7.0.15")
 CARGO_DEB = CargoTool("cargo-deb", "3.8.0")
 
 ALL: tuple[Dependency, ...] = (
-    *(APPLICATIONS, CACHE_LIBRARIES, MESSAGING, JOB_QUEUES, SAQ, DATABASE_ZERO, ARQ, CONTAINERS),
+    *(APPLICATIONS, CACHE_LIBRARIES, MESSAGING, JOB_QUEUES, SAQ, DATABASE_ZERO, ARQ),
     *(REDIS, CARGO_DEB),
 )
