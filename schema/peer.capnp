@@ -280,6 +280,24 @@ struct RoomAnswer {
   }
 }
 
+# A step of a restore into a slot that has keys (feature bit 55; docs/backups.md).
+struct MergeRequest {
+  id @0 :UInt64;             # of the restore
+  union {
+    stage :group {
+      offset @1 :UInt64;     # in the slot's records
+      records @2 :Data;
+    }
+    apply :group {
+      length @3 :UInt64;     # of all the slot's records
+      replaces @4 :Bool;
+    }
+    check @5 :Void;
+    count @6 :Void;
+    abort @7 :Void;
+  }
+}
+
 struct ChecksumQuery {
   last @0 :UInt64;           # a packed version; only a replica at exactly this version answers
   hash @1 :UInt64;           # where the checksum starts: a key's hash,

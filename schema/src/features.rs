@@ -99,6 +99,9 @@ pub const DUMP_FORMATS: u64 = 1 << 29;
 /// The node takes part in the backup and the restore of a cluster.
 pub const BACKUPS: u64 = 1 << 30;
 
+/// The node [merges](crate::merge) a backup into its keys, and stores the settings of a backup.
+pub const MERGES: u64 = 1 << 55;
+
 /// The node knows durable voters: it counts durable positions toward a commit, and gives a voter's
 /// place to the next instance in the same data directory.
 pub const DURABLE_VOTERS: u64 = 1 << 31;
@@ -184,6 +187,7 @@ pub const SUPPORTED: u64 = DATABASES
     | FUNCTIONS
     | KEPT_RECEIPTS
     | PARTIAL_FAILURES
+    | MERGES
     | MESSAGING
     | HELD_KEYS
     | HOT_SLOT_CLAIMS

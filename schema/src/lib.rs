@@ -39,6 +39,7 @@ pub mod limits;
 pub mod link;
 pub mod locator;
 pub mod long_value;
+pub mod merge;
 pub mod slot_message;
 pub mod time;
 pub mod watch;

@@ -2,9 +2,11 @@
 
 mod contents;
 mod failures;
+mod merge;
 mod recording;
 mod relay;
 mod under_load;
+mod users;
 
 use std::fmt::Display;
 use std::path::Path;

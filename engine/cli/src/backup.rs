@@ -3,14 +3,17 @@
 //!
 //! `take` reads the shards' `streams` through one `node`, and the `writer` groups their pieces by
 //! slot for a `location`. `restore` sends what the `reader` has verified. First, `relocate`
-//! regroups the keys that the target has in other slots.
+//! regroups the keys that the target has in other slots. `merge` sends them to a cluster that has
+//! keys, and `target` orders these steps and those of the `cluster_state`.
 
 mod addresses;
 mod catalog;
+mod cluster_state;
 mod compression;
 mod deferred;
 mod error;
 mod location;
+mod merge;
 pub(crate) mod new_file;
 pub(crate) mod node;
 mod pipe;
@@ -21,9 +24,11 @@ mod relocate;
 mod restore;
 mod s3;
 mod sections;
+mod selection;
 mod store;
 mod streams;
 pub(crate) mod take;
+mod target;
 mod writer;
 
 use std::io::Write;
@@ -41,7 +46,7 @@ pub(crate) use self::error::check_interrupt;
 use self::location::Location;
 use self::node::{Node, Role};
 use self::reader::Reader;
-use self::relocate::Relocated;
+use self::target::RestoreOptions;
 use crate::import::progress::{print_line, unix_millis};
 use crate::tls::TlsFlags;
 use crate::{interrupt, output};
@@ -87,6 +92,8 @@ pub struct RestoreFlags {
     #[command(flatten)]
     time: recording::TimeFlags,
     #[command(flatten)]
+    options: RestoreOptions,
+    #[command(flatten)]
     connection: ConnectionFlags,
 }
 
@@ -126,7 +133,10 @@ pub fn back_up(
     }
     let store = flags.keep.map(|_| location.store("--keep")).transpose()?;
     let (manifest, path) = location
-        .save(|file, path| take::take(&mut node, file, path, flags.allow_deferred_ttls))
+        .save(|file, path| {
+            let sections = cluster_state::read(&mut node)?;
+            take::take(&mut node, file, path, flags.allow_deferred_ttls, sections)
+        })
         .map_err(unwritten)?;
     // Ignore output errors: the exit code is about the backup.
     let out = if matches!(location, Location::Pipe) { &mut std::io::stderr() } else { out };
@@ -142,7 +152,7 @@ pub fn back_up(
     recorded.map_err(|it| it.and("the backup is complete, but the metrics do not show it"))
 }
 
-/// Verifies a backup, and writes it into an empty cluster. Handles signals as [`back_up`] does.
+/// Verifies a backup, and writes it into a cluster. Handles signals as [`back_up`] does.
 ///
 /// # Errors
 ///
@@ -156,25 +166,11 @@ pub fn restore(flags: &RestoreFlags, out: &mut dyn Write) -> Result<(), BackupEr
         return recording::list(&location, out);
     }
     let reader = recording::open(&location, &flags.time).and_then(verify).map_err(untouched)?;
-    let manifest = &reader.manifest;
     if !flags.check {
-        restore::check_empty(&mut node).map_err(untouched)?;
-        let relocated = node.locator().and_then(|it| Relocated::new(&reader, &it, reader.path()));
-        let relocated = relocated.map_err(untouched)?;
-        restore::load_libraries(&mut node, manifest).map_err(untouched)?;
-        restore::write_slots(&mut node, manifest, &relocated).map_err(|it| {
-            it.and(
-                "the target has only a part of the backup: run FLUSHALL there, and restore again",
-            )
-        })?;
-        node.record_time(manifest.time).map_err(|it| {
-            it.and("all keys are restored, but the metrics do not show the backup")
-        })?;
+        return target::restore(&mut node, &reader, &flags.options, out);
     }
-    let verb = if flags.check { "verified" } else { "restored" };
-    let seconds = (unix_millis() as u64).saturating_sub(manifest.time.0) / 1000;
-    let age = output::format_duration(seconds as u32);
-    writeln!(out, "{verb} {}, backed up {age} ago", describe(manifest)).unwrap_or_default();
+    let (keys, age) = (describe(&reader.manifest), age(&reader.manifest));
+    writeln!(out, "verified {keys}, backed up {age} ago").unwrap_or_default();
     Ok(())
 }
 
@@ -193,4 +189,9 @@ fn verify(reader: Reader) -> Result<Reader, BackupError> {
 fn describe(manifest: &Manifest) -> String {
     let keys = count_phrase(manifest.key_count as usize, "key", "keys");
     format!("{keys} ({})", output::bytes(manifest.block_bytes()))
+}
+
+fn age(manifest: &Manifest) -> String {
+    let seconds = (unix_millis() as u64).saturating_sub(manifest.time.0) / 1000;
+    output::format_duration(seconds as u32)
 }

@@ -116,7 +116,7 @@ pub fn run(flags: &ExportFlags, out: &mut dyn Write) -> Result<(), ExportError> 
     let write_error = |error| BackupError::Write(path.into(), error);
     let summary = file::replace(path, |file| {
         let backup = temporary::file(directory_of(path)).map_err(write_error)?;
-        take(&mut node, &backup, path, flags.allow_deferred_ttls)?;
+        take(&mut node, &backup, path, flags.allow_deferred_ttls, Vec::new())?;
         let backup = Reader::open(backup, path)?;
         let report = convert(&backup, flags, file);
         check_interrupt()?;

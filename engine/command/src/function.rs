@@ -30,7 +30,7 @@ pub use change::Change;
 pub use draft::Draft;
 pub use grantor::Grantor;
 pub use lease::{LeasedCatalog, NO_LEASE_ERROR, NoLease, SharedCatalog};
-pub use library::Function;
+pub use library::{Function, library_name};
 pub use message::Message;
 pub use replies::write_query;
 pub use rows::FunctionCommand;

@@ -17,7 +17,7 @@ pub(super) fn backup_arguments() -> Vec<Arg> {
 
 pub(super) fn restore_command() -> Command {
     RestoreFlags::augment_args(Command::new("restore"))
-        .about("Restore a cluster's backup into an empty cluster of any size")
+        .about("Restore a cluster's backup into a cluster of any size")
         .display_order(8)
 }
 

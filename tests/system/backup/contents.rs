@@ -11,8 +11,9 @@ use crate::harness::process::{folder, run_ok, unpack_fixture};
 use crate::harness::wait::sleep_for;
 use crate::harness::{Client, HANG_TIMEOUT, Node, Reply, until};
 
-const SMALL_KEYS: &str = "SET string v PXAT 99999999999999; HSET hash a 1 b 2; RPUSH list a b; \
-    HPEXPIREAT hash 9999999999999 FIELDS 1 a; SADD set a b; ZADD zset 1.5 a -inf b; PFADD hll a";
+pub(super) const SMALL_KEYS: &str = "SET string v PXAT 99999999999999; HSET hash a 1 b 2; \
+    RPUSH list a b; HPEXPIREAT hash 9999999999999 FIELDS 1 a; SADD set a b; \
+    ZADD zset 1.5 a -inf b; PFADD hll a";
 const METRIC: &str = "piccolo_backup_timestamp_seconds";
 
 /// The groups of `width` items in an array, sorted.
@@ -24,7 +25,7 @@ fn sorted(reply: Reply, width: usize) -> Vec<String> {
     groups
 }
 
-fn assert_same_keys(source: &Node, target: &Node) {
+pub(super) fn assert_same_keys(source: &Node, target: &Node) {
     let (mut one, mut other) = (source.connect(), target.connect());
     for database in 0..32 {
         let [keys, restored] = [&mut one, &mut other].map(|client| {

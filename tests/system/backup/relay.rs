@@ -30,6 +30,15 @@ pub(super) fn run(
     node: SocketAddr,
     mut before: impl FnMut(&Request<'_>) -> Fate,
 ) -> (Option<i32>, String) {
+    run_raw(command, node, |request| before(&Request::decode(request).unwrap()))
+}
+
+/// As [`run`], with each request still encoded.
+pub(super) fn run_raw(
+    command: impl FnOnce(SocketAddr) -> Command,
+    node: SocketAddr,
+    mut before: impl FnMut(&[u8]) -> Fate,
+) -> (Option<i32>, String) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     listener.set_nonblocking(true).unwrap();
     let command = command(listener.local_addr().unwrap());
@@ -50,7 +59,7 @@ fn relay(
     client: &TcpStream,
     node: SocketAddr,
     tool: &Process,
-    before: &mut impl FnMut(&Request<'_>) -> Fate,
+    before: &mut impl FnMut(&[u8]) -> Fate,
 ) -> io::Result<()> {
     let mut server = TcpStream::connect(node)?;
     [client, &server].iter().try_for_each(|it| it.set_nodelay(true))?;
@@ -60,7 +69,7 @@ fn relay(
     while let Some(words) = read_command(&mut input) {
         let request = words.get(2).filter(|_| words[0].starts_with(b"PICCOLO."));
         let request = request.filter(|_| words[1..] != LOCATOR_QUERY);
-        match request.map_or(Fate::Delivered, |it| before(&Request::decode(it).unwrap())) {
+        match request.map(Vec::as_slice).map_or(Fate::Delivered, &mut *before) {
             Fate::Delivered => server.write_all(&command(&words))?,
             Fate::Unanswered => {
                 client.shutdown(Shutdown::Both)?;

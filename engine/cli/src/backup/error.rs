@@ -60,6 +60,9 @@ pub enum BackupError {
     /// The target has data.
     #[error("{0} is not empty: it has {1}")]
     NotEmpty(String, &'static str),
+    /// A member of the target is too old to merge a backup.
+    #[error("{0} has members before 0.4.0, which restore only whole backups into empty clusters")]
+    CannotMerge(String),
     /// The function libraries need a request of this many KiB.
     #[error("{0} cannot take the function libraries: start it with --value-bytes-max {1}k or more")]
     LongLibraries(String, usize),

@@ -31,7 +31,7 @@ pub(crate) struct Node {
     connection: RetryingConnection,
     role: Role,
     /// The random id of this backup or restore.
-    id: u64,
+    pub(super) id: u64,
     /// How long to go on without progress.
     pub(super) timeout: Duration,
 }
@@ -146,12 +146,9 @@ impl Node {
     /// The locator of the target.
     pub(super) fn locator(&mut self) -> Result<Locator, BackupError> {
         let query = encode_command(&[b"PICCOLO.RESTORE", LOCATOR_QUERY[0], LOCATOR_QUERY[1]]);
-        let reply = self.connection.call_all(&[query]);
-        let reply = reply.or_else(|error| check_interrupt().and(Err(error.into())))?.concat();
-        match ServerError::of_reply(&reply) {
-            Some(ServerError::Generic(_)) => Ok(Locator::default()),
-            Some(_) => Err(self.refusal(&reply)),
-            None => value::bulk(&reply)
+        match self.call_unless(query, |it| matches!(it, ServerError::Generic(_)))? {
+            None => Ok(Locator::default()),
+            Some(reply) => value::bulk(&reply)
                 .and_then(Locator::decode)
                 .ok_or_else(|| BackupError::Malformed(self.name())),
         }

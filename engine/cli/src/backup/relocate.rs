@@ -1,4 +1,5 @@
-//! Regroups a backup by the slots of a cluster with another locator.
+//! Regroups a backup by the slots of a cluster with another locator, and drops the keys that are
+//! not selected.
 //!
 //! A slot whose keys all stay is read from the backup. The records of the other slots go to a
 //! temporary backup. Renames and flushes are resolved on the way, since they hold only within the
@@ -19,6 +20,7 @@ use piccolo_wal::cluster_backup::piece::{Piece, PieceKind, is_located_in};
 use super::BackupError;
 use super::new_file::directory_of;
 use super::reader::{Block, Reader};
+use super::selection::Selection;
 use super::writer::Writer;
 use crate::export::renames::{self, FinalNames, Renames};
 use crate::import::progress::Progress;
@@ -40,18 +42,22 @@ impl<'a> Relocated<'a> {
     pub(super) fn new(
         original: &'a Reader,
         locator: &Locator,
+        selection: &Selection,
         path: &Path,
     ) -> Result<Self, BackupError> {
         let mut replaced = SlotSet::default();
         for &slot in original.manifest.blocks.keys() {
             visit_records(original, slot, |_, database, record| {
-                if !is_located_in(locator, slot, database, record) {
+                if !is_located_in(locator, slot, database, record)
+                    || !selection.has_record(database, record)
+                {
                     replaced.insert(slot);
                 }
                 Ok(())
             })?;
         }
-        let rewritten = (!replaced.is_empty()).then(|| rewrite(original, &replaced, locator, path));
+        let rewritten =
+            (!replaced.is_empty()).then(|| rewrite(original, &replaced, locator, selection, path));
         Ok(Self { original, rewritten: rewritten.transpose()?, replaced })
     }
 
@@ -76,6 +82,7 @@ fn rewrite(
     original: &Reader,
     slots: &SlotSet,
     locator: &Locator,
+    selection: &Selection,
     path: &Path,
 ) -> Result<Reader, BackupError> {
     let fallback = std::env::temp_dir();
@@ -94,7 +101,8 @@ fn rewrite(
             let name = renames::name(database, record.key().unwrap_or_default());
             let Some([database, key @ ..]) = final_names.of(number, &name) else { return Ok(()) };
             let database = Database::new(*database).expect("the reader has checked the database");
-            let Some(record) = with_key(record, key) else { return Ok(()) };
+            let record = with_key(record, key).filter(|_| selection.has_key(database, key));
+            let Some(record) = record else { return Ok(()) };
             records.clear();
             record.write_in(database, &mut records);
             let (kind, slot) = (PieceKind::Change, locator.slot(database, key));

@@ -12,15 +12,18 @@ use super::progress::PieceProgress;
 use super::relocate::Relocated;
 use crate::import::remote::socket::Request;
 
-const PART_BYTES_MAX: usize = 128 << 10;
-const BATCH_BYTES_TARGET: usize = 1 << 20;
-const BATCH_REQUESTS_MAX: usize = 1024;
-const PASSES_MAX: usize = 20;
+pub(super) const PART_BYTES_MAX: usize = 128 << 10;
+pub(super) const BATCH_BYTES_TARGET: usize = 1 << 20;
+pub(super) const BATCH_REQUESTS_MAX: usize = 1024;
+pub(super) const PASSES_MAX: usize = 20;
 
 /// Checks that the target is empty.
 pub(super) fn check_empty(node: &mut Node) -> Result<(), BackupError> {
     if find_missing(node, &Slot::all().collect::<Vec<_>>())?.is_none() {
-        return Err(BackupError::NotEmpty(node.name(), "keys, which FLUSHALL would delete"));
+        return Err(BackupError::NotEmpty(
+            node.name(),
+            "keys, so add --keep-existing or --replace",
+        ));
     }
     Ok(())
 }
@@ -34,10 +37,15 @@ pub(super) fn load_libraries(node: &mut Node, manifest: &Manifest) -> Result<(),
         let what = "other function libraries, which FUNCTION FLUSH would delete";
         return Err(BackupError::NotEmpty(node.name(), what));
     }
-    if manifest.libraries.len() > node.payload_bytes_max()? {
-        return Err(BackupError::LongLibraries(node.name(), manifest.libraries.len() / 1024 + 2));
+    send_libraries(node, &manifest.libraries)
+}
+
+/// Loads the libraries of a dump, in place of those with the same names.
+pub(super) fn send_libraries(node: &mut Node, dump: &[u8]) -> Result<(), BackupError> {
+    if dump.len() > node.payload_bytes_max()? {
+        return Err(BackupError::LongLibraries(node.name(), dump.len() / 1024 + 2));
     }
-    node.call(&[b"FUNCTION", b"RESTORE", &manifest.libraries, b"REPLACE"]).map(drop)
+    node.call(&[b"FUNCTION", b"RESTORE", dump, b"REPLACE"]).map(drop)
 }
 
 /// Writes all slots, and again those that a failover has interrupted or a node has lost.

@@ -18,6 +18,7 @@ use piccolo_wal::cluster_backup::piece::{Piece, PieceKind};
 use super::node::Node;
 use super::progress::PieceProgress;
 use super::recording::segment::FlushedDatabases;
+use super::sections::SectionKind;
 use super::streams::Streams;
 use super::writer::Writer;
 use super::{BackupError, deferred};
@@ -76,9 +77,13 @@ pub(crate) fn take(
     file: &File,
     path: &Path,
     allows_deferred_ttls: bool,
+    sections: Vec<(SectionKind, Vec<u8>)>,
 ) -> Result<Manifest, BackupError> {
     let file = file.try_clone().map_err(|error| BackupError::Write(path.into(), error))?;
     let mut backup = Backup::start(node, file, path, allows_deferred_ttls)?;
+    for (kind, bytes) in sections {
+        backup.writer.add_section(kind, bytes);
+    }
     let libraries = backup.read_until_cut(Backup::cut);
     if !matches!(libraries, Err(BackupError::Server(_))) {
         backup.close_streams();

@@ -139,6 +139,11 @@ impl Library {
     }
 }
 
+/// The name in the first line of a library's source; `None` if that line is invalid.
+pub fn library_name(source: &[u8]) -> Option<&[u8]> {
+    Some(parse_shebang(source).ok()?.0)
+}
+
 /// Splits a source into the library's name and its code. Line numbers are preserved.
 pub(super) fn parse_shebang(source: &[u8]) -> Result<(&[u8], &[u8]), String> {
     let source = source.strip_prefix(b"#!").ok_or("ERR Missing library metadata")?;

@@ -93,6 +93,7 @@ impl Slots {
 
     pub(crate) fn tick_backups(&mut self, env: &mut ShardEnv) {
         tick_backups(self, env);
+        self.backups.merges.tick(&mut self.replicas, env.context.now.moment);
         self.resume_held_commits(env);
     }
 

@@ -15,6 +15,10 @@ pub const HOLD_LEASE: Duration = Duration::from_secs(2);
 /// replies with `ERR`, and is only in clusters with the plain one.
 pub const LOCATOR_QUERY: [&[u8]; 2] = [b"GET", b"LOCATOR"];
 
+/// The argument after which `PICCOLO.RESTORE` takes `name=value`, and stores that setting for the
+/// cluster.
+pub const STORE_SETTING: &[u8] = b"SETTING";
+
 /// The request has succeeded. To a check: the slot is restored.
 pub const DONE: &[u8] = b"+DONE\r\n";
 /// The slot has no keys but those of this restore, which must send it from its first part.

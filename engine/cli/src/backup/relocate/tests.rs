@@ -84,7 +84,8 @@ fn any_history_restores_under_any_locator() {
             source.write(random.random_range(0..16), key, to)
         });
         let backup = backup_of(changes, &path);
-        let relocated = Relocated::new(&backup, &target.locator, &path).unwrap();
+        let relocated =
+            Relocated::new(&backup, &target.locator, &Selection::default(), &path).unwrap();
         for slot in Slot::all() {
             for block in relocated.blocks(slot) {
                 for piece in block.unwrap().pieces() {

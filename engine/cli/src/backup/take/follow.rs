@@ -14,11 +14,11 @@ use piccolo_wal::cluster_backup::file::Manifest;
 use piccolo_wal::cluster_backup::message::HOLD_LEASE;
 
 use super::{Attempt, Backup, Shard};
-use crate::backup::BackupError;
 use crate::backup::node::Node;
 use crate::backup::recording::segment::{Link, Segment};
 use crate::backup::sections::SectionKind;
 use crate::backup::writer::Writer;
+use crate::backup::{BackupError, cluster_state};
 use crate::deadline::Deadline;
 use crate::import::remote::socket::is_error;
 
@@ -58,9 +58,12 @@ impl<'a> Follower<'a> {
         allows_deferred_ttls: bool,
     ) -> Result<Self, BackupError> {
         let clone = file.try_clone().map_err(|error| BackupError::Write(path.into(), error))?;
-        let backup = Backup::start(node, clone, path, allows_deferred_ttls)?;
+        let mut backup = Backup::start(node, clone, path, allows_deferred_ttls)?;
         // Finds a node of an earlier release before the scan.
         backup.node.coordinate_cut(0, &CutPlan::new(LEASE_MIN, Vec::new()))?;
+        for (kind, bytes) in cluster_state::read(backup.node)? {
+            backup.writer.add_section(kind, bytes);
+        }
         Ok(Self { backup, file, lease: LEASE_MIN, last_cut: None })
     }
 

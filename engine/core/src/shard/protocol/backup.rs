@@ -3,6 +3,7 @@
 use piccolo_resp::value;
 use piccolo_schema::database::Database;
 use piccolo_schema::ids::Slot;
+use piccolo_schema::merge::MergeRequest;
 use piccolo_wal::cluster_backup::message::Request;
 
 use super::internal;
@@ -18,6 +19,23 @@ pub(crate) fn to(request: &Request<'_>, slot: Slot) -> SlotRequest<'static> {
     let name: &[u8] = if is_write { b"TXN.WRITE" } else { b"TXN.STEP" };
     let body = encode_command(&[name, b"backup", b"", &request.encode()]);
     internal::request(slot, Database::FIRST, is_write, body)
+}
+
+/// An encoded [`MergeRequest`] for the leader of `slot`.
+pub(crate) fn merge_to(request: &[u8], slot: Slot) -> SlotRequest<'static> {
+    let body = encode_command(&[b"TXN.WRITE", b"backup", b"", request]);
+    internal::request(slot, Database::FIRST, true, body)
+}
+
+/// Whether `body` is a request of a merge. It may write any key beside clients, so it takes its
+/// turn among their requests.
+#[cold]
+pub(crate) fn is_merge(body: &[u8]) -> bool {
+    payload(body).and_then(value::bulk).is_some_and(MergeRequest::has_tag)
+}
+
+pub(crate) fn decode_merge(body: &[u8]) -> Option<MergeRequest> {
+    MergeRequest::decode(value::bulk(payload(body)?)?)
 }
 
 /// The last word of `body`, still in RESP, if it is a request of a backup or a restore.

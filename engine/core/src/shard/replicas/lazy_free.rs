@@ -10,7 +10,7 @@ const TURN_ENTRIES_MAX: usize = 2048;
 #[derive(Debug, Default)]
 pub(crate) struct LazyFree {
     /// The dropped tables whose entries are not all freed yet.
-    pub(super) tables: Vec<Tables>,
+    pub(crate) tables: Vec<Tables>,
 }
 
 impl LazyFree {

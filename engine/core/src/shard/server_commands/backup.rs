@@ -2,13 +2,18 @@
 
 use std::collections::VecDeque;
 
+use piccolo_command::MEMBER_TOO_OLD_ERROR;
+use piccolo_command::lookup::find_full;
 use piccolo_resp::Args;
+use piccolo_schema::features::MERGES;
 use piccolo_schema::ids::Slot;
+use piccolo_schema::merge::MergeRequest;
 use piccolo_wal::cluster_backup::coordinated_cut::{CUT_ARGUMENT, CutPlan};
-use piccolo_wal::cluster_backup::message::{LOCATOR_QUERY, Operation, Request};
+use piccolo_wal::cluster_backup::message::{LOCATOR_QUERY, Operation, Request, STORE_SETTING};
 
 use super::dispatch::ServerCommandCall;
 use crate::shard::clients::Clients;
+use crate::shard::context::settings::storable;
 use crate::shard::features::backup::coordinator::CutAttempt;
 use crate::shard::protocol::backup;
 use crate::shard::transport::ConnectionId;
@@ -32,6 +37,12 @@ impl ServerCommandCall<'_> {
             return self.coordinate_cut(args.get(2));
         }
         let slot = str::from_utf8(args.get(1)).ok().and_then(|it| Slot::new(it.parse().ok()?));
+        if restores && args.get(1) == STORE_SETTING {
+            return self.restore_setting(&String::from_utf8_lossy(args.get(2)));
+        }
+        if restores && let Some((slot, merge)) = slot.zip(MergeRequest::decode(args.get(2))) {
+            return self.forward_merge(slot, merge.id, args.get(2));
+        }
         let request = Request::decode(args.get(2)).filter(|it| match it.operation {
             Operation::RecordTime => slot == Some(Slot::default()),
             operation => operation.restores() == restores,
@@ -53,6 +64,42 @@ impl ServerCommandCall<'_> {
         };
         self.audit_once("backup", id);
         self.begin_task(|| CutAttempt { backup_id: id, number, plan }.into_task())
+    }
+
+    fn forward_merge(&mut self, slot: Slot, id: u64, request: &[u8]) -> bool {
+        if self.env.context.members.lacking_features() & MERGES != 0 {
+            return self.refuse(MEMBER_TOO_OLD_ERROR);
+        }
+        self.audit_once("restore", id);
+        let work = backup::merge_to(request, slot);
+        let Clients { connections, forwarder, .. } = self.clients;
+        forwarder.forward_in_order(connections, self.slots, self.env, self.connection_id, work)
+    }
+
+    /// Stores `name=value` for the cluster, where CONFIG SET might change only this node.
+    fn restore_setting(&mut self, text: &str) -> bool {
+        let config_set = find_full(b"config|set").expect("the command exists");
+        let user = self.session().and_then(|it| it.login.user.as_ref());
+        if user.is_some_and(|it| it.check_command(config_set, b"set").is_err()) {
+            return self.refuse("NOPERM restoring a setting also needs +config|set");
+        }
+        if self.env.context.members.lacking_features() & MERGES != 0 {
+            return self.refuse(MEMBER_TOO_OLD_ERROR);
+        }
+        let Some((name, value)) = text.split_once('=') else {
+            return self.refuse(INVALID_REQUEST_ERROR);
+        };
+        let change = match storable::assignment(name, Some(value)) {
+            Ok(assignment) => vec![assignment],
+            Err(why) => return self.refuse(&format!("ERR {why}")),
+        };
+        let client = self.connection_id;
+        let is_begun =
+            self.clients.store_settings(self.slots, self.env, client, change, Vec::new());
+        if is_begun {
+            self.audit("config-set", format!("{name} {value}").as_bytes());
+        }
+        is_begun
     }
 
     fn audit_once(&mut self, event: &'static str, id: u64) {

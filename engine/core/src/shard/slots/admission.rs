@@ -9,6 +9,7 @@ use crate::shard::features::blocking::leader::holds;
 use crate::shard::features::messaging::leader::wake_waiters;
 use crate::shard::mesh::work::{Requester, SlotWorkRequest};
 use crate::shard::protocol::Kind;
+use crate::shard::protocol::backup::is_merge;
 use crate::shard::protocol::internal::Internal;
 use crate::shard::protocol::step::Step;
 use crate::shard::replicas::local_slot::Queueing;
@@ -28,6 +29,7 @@ impl Slots {
                 Some(Step::Try(_)) => Queueing::InOrder,
                 _ => Queueing::MayOvertake,
             },
+            Kind::Backup if is_merge(work.body) => Queueing::InOrder,
             Kind::Backup | Kind::Take => Queueing::MayOvertake,
             _ if self.overtakes_for_messaging(slot_index, work) => Queueing::MayOvertake,
             _ => Queueing::InOrder,

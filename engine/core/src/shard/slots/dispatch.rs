@@ -147,6 +147,11 @@ impl Slots {
         requester: Requester,
     ) {
         let Self { replicas, participants, backups, .. } = self;
+        if let Some(request) = backup::decode_merge(work.body) {
+            replicas.checkpoint_if_unlogged(slot_index);
+            let votes = &mut participants.votes;
+            return backups.merges.execute(replicas, votes, env, &work.head, &request, requester);
+        }
         let Some(request) = backup::decode(work.body) else {
             return env.reply(requester, MALFORMED_REQUEST);
         };

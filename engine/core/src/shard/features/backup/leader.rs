@@ -3,6 +3,7 @@
 pub(crate) mod capture;
 mod cut;
 mod fsync_requests;
+mod merge;
 mod restore;
 mod stream;
 
@@ -24,6 +25,7 @@ use crate::shard::mesh::work::{Requester, SlotRequestHeader, SlotWorkRequest};
 use capture::Capture;
 use cut::advance_cut;
 use fsync_requests::FsyncRequests;
+use merge::Merges;
 use restore::{EvictionBaseline, lock_id, restore};
 
 /// A backup's state is dropped after this time without a request.
@@ -47,6 +49,7 @@ pub(crate) struct Backups {
     held_commits: Vec<HeldCommit>,
     eviction_baseline: EvictionBaseline,
     pub(crate) fsyncs: FsyncRequests,
+    pub(crate) merges: Merges,
 }
 
 impl Backups {

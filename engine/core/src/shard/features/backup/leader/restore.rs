@@ -26,18 +26,19 @@ use crate::shard::protocol::step::AttemptId;
 /// The key of a slot's marker in the system database: the restore's id, and whether the slot is
 /// complete. It makes repeated parts harmless, and is lost if the slot's data is.
 const MARKER_KEY: &[u8] = b"restore";
-const MARKER_TTL: Duration = Duration::from_hours(7 * 24);
+pub(super) const MARKER_TTL: Duration = Duration::from_hours(7 * 24);
 /// After a check, the marker only has to last while interrupted slots are sent again.
-const CHECKED_MARKER_TTL: Duration = Duration::from_hours(1);
+pub(super) const CHECKED_MARKER_TTL: Duration = Duration::from_hours(1);
 /// Added to the timeout of idle locks: a part can wait for the network and the disk.
 const LOCK_EXTENSION: Duration = Duration::from_secs(7);
 /// The limit on a record that spans parts.
-const RECORD_BYTES_MAX: usize = 3 * CHANGE_BYTES_MAX;
+pub(super) const RECORD_BYTES_MAX: usize = 3 * CHANGE_BYTES_MAX;
 
-const MALFORMED_ERROR: &[u8] = b"-ERR the records are malformed, or do not fit their slot\r\n";
+pub(super) const MALFORMED_ERROR: &[u8] =
+    b"-ERR the records are malformed, or do not fit their slot\r\n";
 const LOCKED_ERROR: &[u8] = b"-TRYAGAIN a transaction or another restore has locked a slot\r\n";
-const FULL_ERROR: &[u8] = b"-OOM a node has reached its memory limit\r\n";
-const EVICTED_ERROR: &[u8] =
+pub(super) const FULL_ERROR: &[u8] = b"-OOM a node has reached its memory limit\r\n";
+pub(super) const EVICTED_ERROR: &[u8] =
     b"-ERR a node has evicted keys for lack of memory: raise --max-memory, or add nodes\r\n";
 
 /// The latest restore, and the shard's count of evictions when it began.
@@ -45,7 +46,7 @@ const EVICTED_ERROR: &[u8] =
 pub(crate) struct EvictionBaseline(Option<(u64, u64)>);
 
 impl EvictionBaseline {
-    fn has_evicted_during(&mut self, restore_id: u64, evictions: u64) -> bool {
+    pub(super) fn has_evicted_during(&mut self, restore_id: u64, evictions: u64) -> bool {
         self.0.take_if(|(id, _)| *id != restore_id);
         self.0.get_or_insert((restore_id, evictions)).1 < evictions
     }
@@ -147,7 +148,7 @@ pub(super) fn lock_id(context: &Context, restore_id: u64) -> AttemptId {
 }
 
 /// The length of the whole records at the start of `bytes`; `None` if one is not for `slot`.
-fn whole_record_bytes(locator: &Locator, slot: Slot, bytes: &[u8]) -> Option<usize> {
+pub(super) fn whole_record_bytes(locator: &Locator, slot: Slot, bytes: &[u8]) -> Option<usize> {
     let mut rest = bytes;
     while let Ok(Some((database, record))) = record::take_next(&mut rest) {
         is_located_in(locator, slot, database, &record).then_some(())?;
@@ -155,7 +156,7 @@ fn whole_record_bytes(locator: &Locator, slot: Slot, bytes: &[u8]) -> Option<usi
     Some(bytes.len() - rest.len())
 }
 
-fn after(context: &Context, ttl: Duration) -> UnixMillis {
+pub(super) fn after(context: &Context, ttl: Duration) -> UnixMillis {
     UnixMillis(context.now.wall.0 + ttl.as_millis() as u64)
 }
 

@@ -11,6 +11,7 @@ use crate::shard::context::Context;
 use crate::shard::features::leader::Replicas;
 use crate::shard::mesh::work::SlotWorkRequest;
 use crate::shard::protocol::Kind;
+use crate::shard::protocol::backup::is_merge;
 use crate::shard::protocol::internal::Internal;
 use crate::shard::protocol::step::{Run, Step};
 
@@ -116,7 +117,8 @@ pub(crate) fn footprint_of<'a>(work: &SlotWorkRequest<'a>) -> Option<Footprint<'
             }
             _ => None,
         },
-        Kind::Backup | Kind::ShardQuery | Kind::Direct => None,
+        Kind::Backup => is_merge(work.body).then_some(Footprint::WholeSlot),
+        Kind::ShardQuery | Kind::Direct => None,
     }
 }
 

@@ -10,6 +10,7 @@ use super::Participant;
 use super::locks::Locks;
 use crate::shard::mesh::work::SlotWorkRequest;
 use crate::shard::protocol::Kind;
+use crate::shard::protocol::backup::is_merge;
 use crate::shard::protocol::step::{AttemptId, LOST, Run, RunMode, Step};
 use crate::shard::replicas::locks::{Admission, SlotLocks};
 
@@ -22,6 +23,9 @@ impl SlotLocks for Locks {
             return Admission::InOrder;
         }
         if work.head.kind == Kind::Backup {
+            if is_merge(work.body) {
+                return unless_locked(Footprint::WholeSlot, None);
+            }
             return Admission::Overtakes;
         }
         if work.head.kind != Kind::Step {

@@ -1,0 +1,55 @@
+//! What a backup holds besides keys: users, settings and function libraries.
+
+pub(super) mod libraries;
+pub(super) mod settings;
+pub(super) mod users;
+
+use piccolo_program::text::escaped;
+use piccolo_resp::client::ServerError;
+use piccolo_resp::value;
+
+use super::BackupError;
+use super::node::Node;
+use super::sections::SectionKind;
+use crate::import::progress::print_line;
+use crate::import::remote::socket::encode_command;
+
+const REPORTED_NAMES_MAX: usize = 20;
+
+/// The sections with the users and settings. Warns of each that the user may not read.
+pub(super) fn read(node: &mut Node) -> Result<Vec<(SectionKind, Vec<u8>)>, BackupError> {
+    let mut sections = Vec::new();
+    for (kind, lines, name, rule) in [
+        (SectionKind::Users, users::read(node)?, "users", "+acl|list"),
+        (SectionKind::Settings, settings::read(node)?, "settings", "+config|get"),
+    ] {
+        match lines {
+            Some(lines) => sections.push((kind, lines.join(&b'\n'))),
+            None => print_line(&format!("warning: the backup omits the {name}, which need {rule}")),
+        }
+    }
+    Ok(sections)
+}
+
+/// The strings that a command returns; `None` if the user may not run it.
+fn read_strings(node: &mut Node, words: &[&[u8]]) -> Result<Option<Vec<Vec<u8>>>, BackupError> {
+    let request = encode_command(words);
+    let reply = node.call_unless(request, |it| matches!(it, ServerError::NoPermission { .. }))?;
+    let Some(reply) = reply else { return Ok(None) };
+    let strings: Option<Vec<_>> = value::array_items(&reply)
+        .and_then(|items| items.map(|it| value::bulk(it).map(Vec::from)).collect());
+    strings.map(Some).ok_or_else(|| BackupError::Malformed(node.name()))
+}
+
+fn lines(section: &[u8]) -> impl Iterator<Item = &[u8]> {
+    section.split(|byte| *byte == b'\n').filter(|line| !line.is_empty())
+}
+
+/// A line of the report; `None` if there are no names.
+fn report_line(heading: &str, names: &[&[u8]]) -> Option<String> {
+    let (shown, others) = names.split_at(names.len().min(REPORTED_NAMES_MAX));
+    let shown = escaped(&String::from_utf8_lossy(&shown.join(&b", "[..])));
+    let more =
+        if others.is_empty() { String::new() } else { format!(" and {} more", others.len()) };
+    (!names.is_empty()).then(|| format!("{heading}: {shown}{more}"))
+}

@@ -1,0 +1,57 @@
+//! The settings in a backup: lines `name=value`, with the values in effect at the node that was
+//! asked.
+
+use piccolo_wal::cluster_backup::message::STORE_SETTING;
+
+use super::{lines, read_strings, report_line};
+use crate::backup::BackupError;
+use crate::backup::node::Node;
+
+const RESTORED_NAMES: [&str; 8] = [
+    "atomicity",
+    "loglevel",
+    "maxmemory-policy",
+    "notify-keyspace-events",
+    "pipeline-order",
+    "slowlog-log-slower-than",
+    "slowlog-max-len",
+    "tracking-table-max-keys",
+];
+/// These depend on a cluster's machines, or are fixed when it is created.
+const REPORTED_NAMES: [&str; 4] = ["key-groups", "maxmemory", "replicas", "single-slot-databases"];
+
+/// `None` if the user may not read them.
+pub(super) fn read(node: &mut Node) -> Result<Option<Vec<Vec<u8>>>, BackupError> {
+    let words = ["CONFIG", "GET"].into_iter().chain(RESTORED_NAMES).chain(REPORTED_NAMES);
+    let pairs = read_strings(node, &words.map(str::as_bytes).collect::<Vec<_>>())?;
+    Ok(pairs.map(|it| it.chunks(2).map(|pair| pair.join(&b'=')).collect()))
+}
+
+/// Reports the settings in which the target differs, and stores them if that `is_wanted`.
+pub(in crate::backup) fn restore(
+    node: &mut Node,
+    section: Option<&[u8]>,
+    is_wanted: bool,
+    report: &mut Vec<String>,
+) -> Result<(), BackupError> {
+    let Some(section) = section else {
+        report.push("left behind: the settings, which this backup does not have".into());
+        return Ok(());
+    };
+    let existing = read(node)?.unwrap_or_default();
+    let differing = lines(section).filter(|line| existing.iter().all(|it| it != line));
+    let (restorable, others): (Vec<_>, Vec<_>) = differing.partition(|line| {
+        let name = line.split(|byte| *byte == b'=').next();
+        RESTORED_NAMES.iter().any(|it| name == Some(it.as_bytes()))
+    });
+    if is_wanted {
+        for line in &restorable {
+            node.call(&[b"PICCOLO.RESTORE", STORE_SETTING, line])?;
+        }
+        report.extend(report_line("restored settings", &restorable));
+    } else {
+        report.extend(report_line("left behind: settings (add --settings)", &restorable));
+    }
+    report.extend(report_line("left behind: settings of the source's size and layout", &others));
+    Ok(())
+}
