@@ -20,6 +20,7 @@ use crate::backup::sections::SectionKind;
 use crate::backup::writer::Writer;
 use crate::backup::{BackupError, cluster_state};
 use crate::deadline::Deadline;
+use crate::import::progress::print_line;
 use crate::import::remote::socket::is_error;
 
 /// Leaves time for the cut and a few failed attempts within a second.
@@ -75,8 +76,16 @@ impl<'a> Follower<'a> {
         let Self { backup, lease, .. } = self;
         let path = backup.path;
         let write_error = |error| BackupError::Write(path.into(), error);
-        backup.deadline = Deadline::after(backup.node.timeout + HOLD_LEASE);
-        let libraries = backup.read_until_cut(|it| it.coordinated_cut(lease))?;
+        let libraries = loop {
+            backup.deadline = Deadline::after(backup.node.timeout + HOLD_LEASE);
+            match backup.read_until_cut(|it| it.coordinated_cut(lease)) {
+                // The streams are intact, and a new full backup would need a cut too.
+                Err(error @ BackupError::NoCut(_)) if self.last_cut.is_some() => {
+                    print_line(&format!("warning: {error}; the recording has a gap"));
+                }
+                outcome => break outcome?,
+            }
+        };
         let (mut manifest, copies) = (backup.manifest(libraries.clone()), backup.copies());
         // The time is after all changes in the file, and grows even if a clock is set back.
         let times =
