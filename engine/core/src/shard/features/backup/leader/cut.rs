@@ -42,7 +42,7 @@ impl Cut {
     /// A flush visits the slots one after another, so the cut may have only a part of it.
     pub(super) fn on_flush(&mut self) {
         if self.excludes_flushes && self.holds_commits() {
-            self.slots.clear();
+            self.slots = SlotSet::default();
         }
     }
 
