@@ -32,7 +32,7 @@ const OVERFLOWS_PER_SLOT_MAX: u32 = 2;
 const CUT_POLL_INTERVAL: Duration = Duration::from_millis(1);
 /// The pause between two reads while the next attempt at a cut is not due.
 const IDLE_READ_INTERVAL: Duration = Duration::from_millis(100);
-/// After an attempt, transactions run for this many times its duration.
+/// After a failed attempt, transactions run for this many times its duration.
 const CUT_BACKOFF_FACTOR: u32 = 4;
 
 /// A shard's latest report, and a slot by which requests reach the shard.

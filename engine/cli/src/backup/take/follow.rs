@@ -160,9 +160,7 @@ impl Backup<'_> {
         self.starts.streams.clear();
         self.overflow_counts.clear();
         (self.progress, self.flushed) = Default::default();
-        if self.next_attempt.remaining() < Some(CUT_INTERVAL) {
-            self.next_attempt = Deadline::after(CUT_INTERVAL);
-        }
+        self.next_attempt = Deadline::after(CUT_INTERVAL);
     }
 }
 
