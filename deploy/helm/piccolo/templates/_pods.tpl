@@ -21,6 +21,23 @@ securityContext:
   capabilities: {drop: [ALL]}
 {{- end }}
 
+{{/* A container that runs `piccolo status`. Takes (list $ FLAG...). */}}
+{{- define "piccolo.statusContainer" -}}
+{{- $root := first . -}}
+- name: status
+  {{- include "piccolo.container" $root | nindent 2 }}
+  args:
+    - status
+    - --admin={{ include "piccolo.host" $root }}:7381
+    - --admin-token=/etc/piccolo/admin.token
+    {{- if include "piccolo.schemeSuffix" $root }}
+    - --tls-ca=/etc/piccolo/ca.crt
+    {{- end }}
+    {{- rest . | toYaml | nindent 4 }}
+  resources: {requests: {cpu: 10m}, limits: {memory: 128Mi}}
+  volumeMounts: [{name: secrets, mountPath: /etc/piccolo}]
+{{- end }}
+
 {{/* The source of a variable. Takes (list $ KEY). */}}
 {{- define "piccolo.fromSecret" -}}
 valueFrom: {secretKeyRef: {name: "{{ include "piccolo.secret" (first .) }}", key: {{ last . }}}}

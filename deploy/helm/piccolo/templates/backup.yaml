@@ -3,10 +3,16 @@
 {{- $root := first . -}}
 metadata:
   labels: {{ include "piccolo.selector" (initial .) }}
-  annotations: {{ toJson $root.Values.podAnnotations }}
+  {{- $default := dict "kubectl.kubernetes.io/default-container" "backup" }}
+  annotations: {{ merge $default $root.Values.podAnnotations | toJson }}
 spec:
   {{- include "piccolo.pod" $root | nindent 2 }}
   automountServiceAccountToken: false
+  {{- if $root.Values.backup.follow }}
+  # The recorder exits if it finds no cluster at its start, which would fail `helm install --wait`.
+  initContainers:
+    {{- include "piccolo.statusContainer" (list $root "--wait=15") | nindent 4 }}
+  {{- end }}
   containers:
     - name: backup
       {{- include "piccolo.container" $root | nindent 6 }}
@@ -26,7 +32,8 @@ spec:
         - {name: s3, mountPath: /etc/piccolo-s3}
         - {name: temporary, mountPath: /tmp}
   volumes:
-    - {{ include "piccolo.secretsVolume" (list $root "ca.crt") }}
+    {{- $token := ternary "admin.token" "" $root.Values.backup.follow }}
+    - {{ include "piccolo.secretsVolume" (list $root "ca.crt" $token) }}
     - {name: s3, secret: {secretName: {{ quote $root.Values.backup.existingSecret }}}}
     - {name: temporary, emptyDir: {}}
 {{- end }}

@@ -15,7 +15,7 @@ spec:
     matchLabels:
       {{- include "piccolo.labels" . | nindent 6 }}
   endpoints:
-    {{- range $port, $program := dict "admin" "piccolo" "rest" "cerializer" }}
+    {{- range $port, $program := dict "metrics" "piccolo" "rest" "cerializer" }}
     - port: {{ $port }}
       interval: 15s
       # The rules and dashboards tell clusters apart by job, and nodes by instance.

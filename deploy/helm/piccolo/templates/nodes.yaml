@@ -9,6 +9,7 @@ spec:
   selector: {{ $selector }}
   ports:
     - {name: client, port: 7379}
+    - {name: admin, port: 7381}
     - {name: cluster, port: 7382}
     {{- with get .Values.settings "sentinel-port" }}
     - {name: sentinel, port: {{ . }}}
@@ -22,7 +23,7 @@ spec:
   clusterIP: None
   # A node becomes ready only after it has found its peers by these DNS names.
   publishNotReadyAddresses: true
-  ports: [{name: admin, port: 7381}]
+  ports: [{name: metrics, port: 7381}]
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget

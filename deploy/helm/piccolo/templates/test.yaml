@@ -7,19 +7,7 @@ spec:
   automountServiceAccountToken: false
   restartPolicy: Never
   containers:
-    - name: status
-      {{- include "piccolo.container" . | nindent 6 }}
-      args:
-        - status
-        - --check
-        # Less than Helm's timeout, so that a failure has the status in its log.
-        - --wait=240
-        - --admin={{ include "piccolo.name" . }}-0.{{ include "piccolo.nodesHost" . }}:7381
-        - --admin-token=/etc/piccolo/admin.token
-        {{- if include "piccolo.schemeSuffix" . }}
-        - --tls-ca=/etc/piccolo/ca.crt
-        {{- end }}
-      resources: {requests: {cpu: 10m}, limits: {memory: 128Mi}}
-      volumeMounts: [{name: secrets, mountPath: /etc/piccolo}]
+    # It waits less long than Helm, so that a failure has the status in its log.
+    {{- include "piccolo.statusContainer" (list . "--check" "--wait=240") | nindent 4 }}
   volumes:
     - {{ include "piccolo.secretsVolume" (list . "admin.token" "ca.crt") }}
