@@ -1,7 +1,7 @@
 """Runs the image under Compose and Kubernetes, in a sandbox. Needs root and `tests/setup --full`.
 
 python3 -m tests.system.containers [--programs DIR] [-k NAME]   the tests; flags go to pytest
-python3 -m tests.system.containers [--programs DIR] --up        Kubernetes and S3, until Ctrl-C
+python3 -m tests.system.containers [--programs DIR] --up [--s3] Kubernetes, until Ctrl-C
 """
 
 import argparse
@@ -24,6 +24,7 @@ def main() -> int:
     parser.add_argument("--programs", type=os.path.abspath, default=PICCOLO.parent)
     parser.add_argument("--target", type=os.path.abspath, default=TARGET, help="of tests/setup")
     parser.add_argument("--up", action="store_true")
+    parser.add_argument("--s3", action="store_true", help="with --up, also an S3 server")
     parser.add_argument("--inside", type=Path, help=argparse.SUPPRESS)
     options, pytest_flags = parser.parse_known_args()
     if not options.inside:
@@ -33,9 +34,11 @@ def main() -> int:
     if not options.up:
         return subprocess.call(["python3", "-m", "pytest", Path(__file__).parent, *pytest_flags])
     kubernetes.start()
-    s3.start()
-    print(f"image: {image.NAME}\nbucket: s3://{s3.BUCKET}/")
-    print(*(f"{name}={value}" for name, value in s3.VARIABLES.items()), sep="\n")
+    print(f"image: {image.NAME}")
+    if options.s3:
+        s3.start()
+        print(f"bucket: s3://{s3.BUCKET}/")
+        print(*(f"{name}={value}" for name, value in s3.VARIABLES.items()), sep="\n")
     print(f"for kubectl and helm, run: {options.inside}/enter bash", flush=True)
     signal.pause()
     return 0

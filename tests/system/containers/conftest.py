@@ -35,9 +35,10 @@ def namespace() -> Iterator[str]:
 
 
 @pytest.fixture
-def location(namespace: str) -> str:
+def location(namespace: str) -> Iterator[str]:
     """An empty prefix, whose credentials are in the Secret `s3`."""
     s3.start()
     variables = "\n".join(f"{name}={value}" for name, value in s3.VARIABLES.items())
     shell("kubectl create secret generic s3 --from-env-file /dev/stdin", variables)
-    return f"s3://{s3.BUCKET}/{namespace}/"
+    yield f"s3://{s3.BUCKET}/{namespace}/"
+    s3.stop()

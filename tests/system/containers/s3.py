@@ -1,6 +1,7 @@
 """SeaweedFS as the S3 server of the sandbox's pods."""
 
 import json
+import shutil
 
 from tests.system.containers import sandbox
 from tests.system.containers.kubernetes import WORKER
@@ -19,9 +20,6 @@ FOLDER = sandbox.STATE / "s3"
 
 
 def start() -> None:
-    """Does nothing if the server is running."""
-    if FOLDER.exists():
-        return
     FOLDER.mkdir()
     credentials = [{"accessKey": KEY, "secretKey": SECRET}]
     user = {"name": KEY, "credentials": credentials, "actions": ["Admin"]}
@@ -32,3 +30,9 @@ def start() -> None:
         -master.volumeSizeLimitMB=256 -volume.max=32 -s3 -s3.config={FOLDER}/users.json""")
     signed = f"--aws-sigv4 aws:amz:{REGION}:s3 --user {KEY}:{SECRET}"
     wait("S3", lambda: sandbox.succeeds(f"curl --fail {signed} -X PUT {ENDPOINT}/{BUCKET}"))
+
+
+def stop() -> None:
+    """SeaweedFS keeps a core busy after its first minute, so it runs only while it is needed."""
+    sandbox.stop("weed")
+    shutil.rmtree(FOLDER)

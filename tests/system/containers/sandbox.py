@@ -83,6 +83,11 @@ def start(command: str) -> subprocess.Popen[bytes]:
     return _servers[path]
 
 
+def stop(program: str) -> None:
+    with _servers.pop(Path(f"/var/log/{program}.log")) as server:
+        server.kill()
+
+
 def wait(what: str, condition: Callable[[], object]) -> None:
     """Polls slowly, because each run of kubectl takes CPU time from the pods."""
     end = time.monotonic() + WAIT_SECONDS_MAX
