@@ -102,7 +102,7 @@ struct Report {
   sharedSlotBytes @34 :UInt64;
   refusedSlots @35 :UInt16; # slots that the ring assigns to it, and for which it has no room
   refusedBytes @36 :UInt64;
-  slowScore @37 :UInt8;    # how slow it is (docs/partial-failures.md); 0 if it is healthy
+  slowScore @37 :UInt8;    # how slow it is (docs/internals/membership.md); 0 if it is healthy
   slowCause @38 :UInt8;    # why it ails as the slow node: 1 network, 2 pauses, 3 stalls, 4 recovers
   ledAccesses @39 :UInt32; # accesses of keys per second in the slots that it leads
   # Each item has a slot in its upper 16 bits, and a number in the lower.

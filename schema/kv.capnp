@@ -219,8 +219,8 @@ struct EntryRow {
   absent @5 :Bool;             # no such key
 }
 
-# The change feed (docs/watchers.md). If hello and welcome have feature bit 9, the client sends only
-# polls. Every shard of the node answers each poll with one `news` frame, in any order.
+# The change feed (docs/internals/delivery.md). If hello and welcome have feature bit 9, the client
+# sends only polls. Every shard of the node answers each poll with one `news` frame, in any order.
 
 struct Poll {
   database @0 :UInt8;

@@ -58,8 +58,9 @@ struct Batch {
   packed @8 :Data;         # replaces the other fields: a frame in packed encoding (feature bit 27)
 }
 
-# A `sweep` request whose id has bit 31 set is a direct request (feature bit 15; docs/messaging.md).
-# The shard that owns `slot` handles it at once, may answer it several times, and never redirects.
+# A `sweep` request whose id has bit 31 set is a direct request (feature bit 15;
+# docs/internals/delivery.md). The shard that owns `slot` handles it at once, may answer it several
+# times, and never redirects.
 struct Request {
   id @0 :UInt64;           # chosen by the requester, and echoed in the reply
   slot @1 :UInt16;
@@ -73,7 +74,7 @@ struct Request {
   enum Kind {
     command @0;            # one client command
     unit @1;               # a transaction: several commands of one slot, executed as one change
-    sweep @2;              # an internal request (docs/messages.md)
+    sweep @2;              # an internal request (docs/internals/protocol.md)
   }
 }
 
@@ -117,7 +118,7 @@ struct Route {
   leader @3 :Id;           # zero if unknown
 }
 
-# A replication message for one slot (docs/replication.md).
+# A replication message for one slot (docs/internals/replication.md).
 #
 # No replica sends term 0. With term 0, `append` and `ack` are the query and the answer of a
 # recovery poll (feature bit 7; engine/core/src/shard/maintenance/recovery/poll/messages.rs):
@@ -165,7 +166,7 @@ struct SlotMessage {
   disk @24 :DiskInfo;
 }
 
-# What durable voters add to a slot message (feature bit 31; docs/durable-voters.md).
+# What durable voters add to a slot message (feature bit 31; docs/internals/replication.md).
 enum DiskInfo {
   none @0;
   fsyncRequest @1;         # append: fsync the slot, and then acknowledge again
@@ -198,7 +199,7 @@ struct Change {
   version @0 :Version;
   union {
     empty @1 :Void;
-    data @2 :Data;         # records (docs/storage.md)
+    data @2 :Data;         # records (docs/internals/storage.md)
     config @3 :Config;
   }
 }
@@ -228,8 +229,8 @@ struct Close {             # ends a snapshot
   electedAt @4 :UInt64;    # the packed version of the sender's last change before its term
 }
 
-# A message that compares two replicas (feature bit 26; docs/catching-up.md). It is the `records`
-# of a `piece` of snapshot 0, which keeps it in order with the slot's other messages.
+# A message that compares two replicas (feature bit 26; docs/internals/rebalancing.md). It is the
+# `records` of a `piece` of snapshot 0, which keeps it in order with the slot's other messages.
 struct Comparison {
   id @0 :UInt64;             # the snapshot's id, or the number of a scrub query
   union {
@@ -259,7 +260,8 @@ struct Comparison {
   }
 }
 
-# Asks a node to reserve memory before it gets a replica (feature bit 46; docs/moves.md).
+# Asks a node to reserve memory before it gets a replica (feature bit 46;
+# docs/internals/rebalancing.md).
 struct RoomRequest {
   purpose @0 :Purpose;
   bytes @1 :UInt64;          # the size of the leader's replica
@@ -280,7 +282,7 @@ struct RoomAnswer {
   }
 }
 
-# A step of a restore into a slot that has keys (feature bit 55; docs/backups.md).
+# A step of a restore into a slot that has keys (feature bit 55; docs/internals/backup-protocol.md).
 struct MergeRequest {
   id @0 :UInt64;             # of the restore
   union {

@@ -7,7 +7,8 @@
 //! * [`upstream`]: connections to the nodes, routing and failover.
 //! * [`front`]: the HTTP server.
 //!
-//! `docs/guide/rest.md` is the user guide; `cerializer/README.md` is the overview for developers.
+//! `docs/applications/rest.md` is the user guide; `cerializer/README.md` is the overview for
+//! developers.
 #![forbid(unsafe_code)]
 
 pub mod clock;

@@ -1,4 +1,4 @@
-# Adds TLS, a cluster key and an admin token to compose.yaml: docs/guide/installing.md.
+# Adds TLS, a cluster key and an admin token to compose.yaml: docs/start/installing.md.
 x-node: &node
   # `piccolo status`, and so the health check, reads these variables too.
   environment:

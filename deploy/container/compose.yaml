@@ -1,4 +1,4 @@
-# Three nodes on one machine, for clients at ports 7379, 7389 and 7399: docs/guide/installing.md.
+# Three nodes on one machine, for clients at ports 7379, 7389 and 7399: docs/start/installing.md.
 name: piccolo
 
 x-node: &node

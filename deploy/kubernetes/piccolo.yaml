@@ -1,4 +1,4 @@
-# Three nodes, for clients at piccolo:7379. It needs an image and a secret: docs/guide/installing.md.
+# Three nodes, for clients at piccolo:7379. It needs an image and a secret: docs/start/installing.md.
 apiVersion: v1
 kind: Service
 metadata: {name: piccolo}
@@ -88,7 +88,7 @@ spec:
             - {name: secret, mountPath: /etc/piccolo}
       volumes:
         - {name: secret, secret: {secretName: piccolo, defaultMode: 0440}}
-  # Immutable: docs/guide/installing.md says how to enlarge the volumes.
+  # Immutable: docs/start/installing.md says how to enlarge the volumes.
   volumeClaimTemplates:
     - metadata: {name: data}
       spec:

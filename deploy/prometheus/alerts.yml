@@ -1,5 +1,5 @@
 # Severity critical: commands fail or data is lost, so page the on-call. Severity warning: every key
-# is served, but an operator has to act. docs/guide/metrics.md explains the metrics.
+# is served, but an operator has to act. docs/reference/metrics.md explains the metrics.
 
 groups:
   - name: piccolo

@@ -1,5 +1,5 @@
 # Prometheus configuration for Piccolo: `prometheus --config.file=deploy/prometheus/prometheus.yml`.
-# docs/guide/metrics.md explains the metrics.
+# docs/reference/metrics.md explains the metrics.
 
 global:
   # Nodes publish their counters every 50 ms. A scrape takes a millisecond and blocks no shard.

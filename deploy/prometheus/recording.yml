@@ -1,4 +1,4 @@
-# Recording rules, which docs/guide/grafana.md explains. `> 0` leaves out ratios and percentiles
+# Recording rules, which docs/operations/monitoring.md explains. `> 0` leaves out ratios and percentiles
 # that would be NaN without traffic.
 
 groups:

@@ -8,7 +8,7 @@
 //! * [`Pin`]: CPU pinning of the shards' threads.
 //! * [`error`]: configuration errors, with advice.
 //!
-//! The guide's page `docs/guide/configuration.md` is checked against [`flags`] by a test.
+//! The guide's page `docs/reference/configuration.md` is checked against [`flags`] by a test.
 
 /// Merges two layers of settings: a field that is set in the upper one wins. A group of settings
 /// is merged by its own `over`.

@@ -6,7 +6,7 @@ Builds the release programs that PICCOLO_BIN, PICCOLO_LOADGEN, PICCOLO_CERIALIZE
 do not name. Installs nothing: `tests/setup --full` does. PICCOLO_REDIS_SERVER names a program to
 use as redis-server.
 
-`report` generates docs/performance.md: see `report --help`.
+`report` generates docs/reference/performance.md: see `report --help`.
 """
 
 import argparse

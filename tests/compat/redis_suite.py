@@ -25,8 +25,11 @@ from tests.harness.project import PICCOLO, ROOT, TARGET
 
 HERE = Path(__file__).resolve().parent
 GUIDE = "".join(
-    (ROOT / f"docs/guide/{page}.md").read_text()
-    for page in ("commands", "clients", "collections", "messaging", "scripts", "streams")
+    (ROOT / f"docs/{page}.md").read_text()
+    for page in (
+        "reference/commands",
+        *(f"applications/{it}" for it in ("clients", "data-types", "messaging", "scripts")),
+    )
 )
 UNSUPPORTED = GUIDE.split("## Not supported")[1].split("\n# ")[0]
 # The first column of the table, without subcommands.

@@ -1,4 +1,4 @@
-"""The rendering of docs/performance.md and of the README's table."""
+"""The rendering of docs/reference/performance.md and of the README's table."""
 
 from pathlib import Path
 

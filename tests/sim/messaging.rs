@@ -1,5 +1,5 @@
 //! Waiters, subscribers and caches under faults, and the checks of the promises that
-//! `docs/messaging.md` makes to them.
+//! `docs/internals/delivery.md` makes to them.
 //!
 //! | part | what it does |
 //! |---|---|

@@ -17,7 +17,7 @@ use crate::harness::{Admin, HANG_TIMEOUT, Process, until};
 /// A comment, which follows two spaces, is cut off.
 fn examples(page: &str) -> Vec<String> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("tests/ has a parent");
-    let text = fs::read_to_string(root.join("docs/guide").join(page)).expect("read the page");
+    let text = fs::read_to_string(root.join("docs").join(page)).expect("read the page");
     let (mut found, mut inside, mut open) = (Vec::<String>::new(), false, false);
     for line in text.replace("\\\n", " ").lines() {
         if line.starts_with("```") {
@@ -62,7 +62,7 @@ fn admin(command: &str) -> Admin {
 #[ignore = "needs redis-cli, curl and the default ports"]
 fn the_getting_started_examples_work() {
     let folder = folder("guide");
-    let examples = examples("getting-started.md");
+    let examples = examples("start/getting-started.md");
     let with = |start: &str| -> Vec<&String> {
         examples.iter().filter(|line| line.starts_with(start)).collect()
     };
@@ -118,7 +118,7 @@ fn the_getting_started_examples_work() {
 fn the_config_file_of_the_guide_is_valid() {
     let folder = folder("guide-file");
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("tests/ has a parent");
-    let text = fs::read_to_string(root.join("docs/guide/configuration.md")).unwrap();
+    let text = fs::read_to_string(root.join("docs/reference/configuration.md")).unwrap();
     let (_, rest) = text.split_once("```toml\n").expect("a file");
     let (file, _) = rest.split_once("```").expect("the end of the file");
     let path = folder.join("piccolo.toml");
@@ -145,5 +145,5 @@ fn the_memory_table_of_the_guide_matches_the_ring_with_one_node_down() {
     };
     assert_eq!(percent(3), percent(4));
     let row = [4, 5, 7, 10].map(percent).join(" | ");
-    assert!(include_str!("../../docs/guide/operating.md").contains(&row), "{row}");
+    assert!(include_str!("../../docs/operations/operating.md").contains(&row), "{row}");
 }

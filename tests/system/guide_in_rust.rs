@@ -7,7 +7,7 @@ use crate::harness::{Cluster, Reply};
 
 #[test]
 fn the_compiled_examples_match_the_guide() {
-    let blocks = include_str!("../../docs/guide/clients.md").split("```");
+    let blocks = include_str!("../../docs/applications/clients.md").split("```");
     let lines = blocks.filter_map(|block| block.strip_prefix("rust")).flat_map(str::lines);
     for line in lines.filter(|line| !line.contains("://")) {
         assert!(include_str!("../compat/rust-clients/src/guide.rs").contains(line), "{line}");

@@ -122,7 +122,7 @@ fn the_alerts_and_recording_rules_pass_their_tests() {
 #[test]
 fn every_alert_has_a_severity_and_a_line_in_the_guide() {
     let rules = include_str!("../../deploy/prometheus/alerts.yml");
-    let guide = include_str!("../../docs/guide/operating.md");
+    let guide = include_str!("../../docs/operations/operating.md");
     for rule in rules.split("- alert: ").skip(1) {
         let name = rule.lines().next().unwrap();
         assert!(rule.contains("severity: "), "{name} has no severity");

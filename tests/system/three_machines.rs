@@ -14,7 +14,7 @@ use crate::harness::process::{folder, run, run_ok};
 use crate::harness::{Admin, Process, until};
 use crate::prometheus::Prometheus;
 
-const PAGE: &str = include_str!("../../docs/guide/three-machines.md");
+const PAGE: &str = include_str!("../../docs/operations/three-machines.md");
 const NODES: [&str; 4] = ["db1", "db2", "db3", "db4"];
 /// The index of the operator's machine, which also runs Prometheus.
 const OPERATOR: usize = NODES.len();

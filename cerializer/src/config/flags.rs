@@ -52,7 +52,7 @@ pub struct Flags {
     pub manual: Option<Manual>,
 }
 
-/// Settings as given, before anything is checked. `docs/guide/rest.md` has them all.
+/// Settings as given, before anything is checked. `docs/applications/rest.md` has them all.
 #[derive(Args, Debug, Clone, Default, PartialEq, Eq)]
 #[command(arg = LogFormat::flag("CERIALIZER_LOG_FORMAT"))]
 pub struct Settings {

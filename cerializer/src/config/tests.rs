@@ -173,7 +173,7 @@ fn the_printed_security_settings_round_trip() {
 /// Each flag has its row in the guide, and each row its flag.
 #[test]
 fn the_guide_has_every_flag() {
-    let page = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/guide/rest.md");
+    let page = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/applications/rest.md");
     let page = std::fs::read_to_string(page).unwrap();
     let words =
         [setting_names::<AllSettings>(), vec!["config".into(), "print-config".into()]].concat();

@@ -380,7 +380,7 @@ mod tests {
     /// The guide lists every type.
     #[test]
     fn the_guide_has_every_type() {
-        let page = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/guide/rest.md");
+        let page = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/applications/rest.md");
         let page = std::fs::read_to_string(page).unwrap();
         for kind in Kind::ALL {
             let (name, status) = kind.parts();

@@ -1,4 +1,4 @@
-# The guide is docs/guide/kubernetes.md.
+# The guide is docs/operations/kubernetes.md.
 
 # Required: an image built from deploy/container/Containerfile, as REGISTRY/piccolo:TAG.
 image: ""
@@ -8,7 +8,7 @@ imagePullSecrets: []
 # The number of nodes. The number of copies of each key is settings.replicas.
 replicas: 3
 
-# Flags of `piccolo serve`, without the dashes: docs/guide/configuration.md.
+# Flags of `piccolo serve`, without the dashes: docs/reference/configuration.md.
 settings:
   shards: 1
 

@@ -1,4 +1,4 @@
-# Adds TLS and an admin token to piccolo.yaml: docs/guide/installing.md.
+# Adds TLS and an admin token to piccolo.yaml: docs/start/installing.md.
 apiVersion: apps/v1
 kind: StatefulSet
 metadata: {name: piccolo}

@@ -1,5 +1,5 @@
-//! `piccolo backup --from` and `piccolo restore`: a whole cluster in one file. `docs/backups.md`
-//! describes the design.
+//! `piccolo backup --from` and `piccolo restore`: a whole cluster in one file.
+//! `docs/internals/backup-protocol.md` describes the design.
 //!
 //! `take` reads the shards' `streams` through one `node`, and the `writer` groups their pieces by
 //! slot for a `location`. `restore` sends what the `reader` has verified. First, `relocate`

@@ -1,5 +1,5 @@
 //! Prints the guide's command reference: `cargo run -p piccolo-command --example command_page`.
-//! Append `> docs/guide/commands.md` to update the page.
+//! Append `> docs/reference/commands.md` to update the page.
 
 use std::io::Write as _;
 

@@ -1,7 +1,8 @@
 //! Redis' access control lists (ACL): users, their rules, and the check of a command against them.
 //!
 //! A [`User`] has passwords and one or more selectors. A command is allowed if one selector allows
-//! its name, all its keys and all its channels. `docs/users.md` explains how nodes share the users.
+//! its name, all its keys and all its channels. `docs/internals/cluster-state.md` explains how
+//! nodes share the users.
 
 pub mod audit;
 mod command_rules;

@@ -74,7 +74,8 @@ pub(super) const CLIENT: &[Row] = commands! {
     "client|tracking" -3 [NOSCRIPT LOADING STALE NOQUEUE] (0 0 0) Connection "6.0.0"
         Messaging(ClientTracking),
         "Turn client-side caching on or off",
-        note: "`REDIRECT` must name a client of the same node. See [messaging](messaging.md).";
+        note: "`REDIRECT` must name a client of the same node. See \
+            [messaging](../applications/messaging.md).";
     "client|trackinginfo" 2 [NOSCRIPT LOADING STALE NOQUEUE] (0 0 0) Connection "6.2.0"
         Messaging(ClientTrackingInfo),
         "Return the tracking settings of the connection";
@@ -150,7 +151,7 @@ pub(super) const CLUSTER: &[Row] = commands! {
     "cluster|slot-stats" -4 [LOADING STALE NOQUEUE] (0 0 0) Cluster "8.0.0" Session(Cluster),
         "Return statistics of the slots that this node leads",
         tips: &[tip::NONDETERMINISTIC, tip::ALL_SHARDS],
-        note: "The [metrics](hot-slots.md#cluster-slot-stats) are `key-count` and \
+        note: "The [metrics](../operations/monitoring.md#cluster-slot-stats) are `key-count` and \
             `accesses-per-second`.";
     "cluster|slots" 2 [STALE NOQUEUE] (0 0 0) Cluster "3.0.0" Session(Cluster),
         "Return ranges of slots and the nodes that lead them",
@@ -207,8 +208,10 @@ pub(super) const CONFIG: &[Row] = commands! {
         note: "`atomicity`, `maxmemory`, `maxmemory-policy`, `requirepass` (not empty if other \
             machines can reach the node), `slowlog-log-slower-than` (-1 or more), \
             `slowlog-max-len` and `acllog-max-len` (up to 16384), `acl-pubsub-default`, \
-            [`busy-reply-threshold`](scripts.md#long-running-scripts), `pipeline-order`. \
-            `notify-keyspace-events` and [stored settings](settings.md) change on all nodes. \
+            [`busy-reply-threshold`](../applications/scripts.md#long-running-scripts), \
+            `pipeline-order`. \
+            `notify-keyspace-events` and \
+            [stored settings](../operations/settings.md) change on all nodes. \
             `hash-max-listpack-entries` and similar settings are accepted and ignored.";
 };
 
@@ -268,12 +271,14 @@ pub(super) const OBJECT: &[Row] = commands! {
         key_flags: &["RO"], tips: &[tip::NONDETERMINISTIC],
         keymiss: false,
         note: "For a string, the encoding that `SET` would choose, even after `APPEND`. For a \
-            collection, depends on whether it is [small](collections.md#differences-from-redis).";
+            collection, depends on whether it is \
+            [small](../applications/data-types.md#differences-from-redis).";
     "object|freq" 3 [READONLY] (2 2 1) Generic "4.0.0" Slot(object::freq),
         "Return the access frequency of a key",
         key_flags: &["RO"], tips: &[tip::NONDETERMINISTIC],
         keymiss: false,
-        note: "The estimated recent accesses of a [hot key](monitoring.md#hot-keys), and at most 3 \
+        note: "The estimated recent accesses of a \
+            [hot key](../operations/monitoring.md#hot-keys), and at most 3 \
             for other keys. Needs no `lfu` policy.";
     "object|help" 2 [LOADING STALE UNLISTED] (0 0 0) Generic "6.2.0" Session(Help),
         "Show helpful text about the subcommands";

@@ -1,4 +1,4 @@
-//! Function libraries (FUNCTION and FCALL). `docs/functions.md` explains the design.
+//! Function libraries (FUNCTION and FCALL). `docs/internals/cluster-state.md` explains the design.
 //!
 //! | part | what it does |
 //! |---|---|

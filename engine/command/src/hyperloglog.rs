@@ -33,7 +33,7 @@ pub(super) const ROWS: &[Row] = commands! {
         "Estimate the number of distinct elements in HyperLogLogs",
         key_flags: &["RW access"],
         cross_slot: Some(CrossSlotPlan::ReadCopies),
-        note: "[Counts as a write](hyperloglog-and-geo.md#hyperloglog).";
+        note: "[Counts as a write](../applications/data-types.md#hyperloglog).";
     "pfmerge" -2 [WRITE DENYOOM MAY_TAKE_LONG] (1 -1 1) HyperLogLog "2.8.9" slot!(pfmerge),
         "Merge HyperLogLogs into the first",
         key_flags: &["RW access insert", "RO access"],

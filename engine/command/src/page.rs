@@ -1,4 +1,5 @@
-//! Generates `docs/guide/commands.md` from the command table, so that the page stays up to date.
+//! Generates `docs/reference/commands.md` from the command table, so that the page stays up to
+//! date.
 
 use std::fmt::Write as _;
 
@@ -20,12 +21,12 @@ Commands behave as in Redis 7 unless noted. The notes use these terms:
 * **Atomic**: the command is atomic, in whichever slots its keys are.
 * **Per slot**: the command is atomic within each slot, not across slots.
 * **Gathered**: the command is atomic if its keys share a slot; otherwise it
-  [reads each slot at a different time](collections.md#keys-in-several-slots).
+  [reads each slot at a different time](../applications/data-types.md#keys-in-several-slots).
 * **Every slot**: the command visits the whole cluster slot by slot, and is not atomic.
 * **This node**: the command applies only to the node that receives it.
 * **Cluster port**: the client port refuses the command, like a standalone Redis.
 
-Inside `MULTI` or a script, or with [`--atomicity all`](transactions.md#the-exception), \"per slot\"
+Inside `MULTI` or a script, or with [`--atomicity all`](../applications/transactions.md#the-exception), \"per slot\"
 and \"gathered\" commands are atomic across slots too.
 
 On the cluster port, a key that another node leads gets `-MOVED`, keys in several slots always get

@@ -31,7 +31,7 @@ pub(crate) const ROWS: &[Row] = commands! {
     requires MESSAGING;
     "publish" 3 [PUBSUB STALE FAST MAY_WRITE] (0 0 0) PubSub "2.0.0" Messaging(Publish(Channel)),
         "Send a message to the subscribers of a channel",
-        note: "Counts receivers on all nodes. See [messaging](messaging.md).";
+        note: "Counts receivers on all nodes. See [messaging](../applications/messaging.md).";
     "subscribe" -2 [PUBSUB NOSCRIPT STALE NOQUEUE] (0 0 0) PubSub "2.0.0"
         Messaging(Subscribe(Channel)),
         "Listen for messages to channels";

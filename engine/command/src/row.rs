@@ -58,7 +58,7 @@ pub(super) struct Row {
     pub(super) part_of: &'static str,
     /// The name of the native operation that this internal command implements.
     pub(super) native_op: &'static str,
-    /// The note in `docs/guide/commands.md`, in Markdown.
+    /// The note in `docs/reference/commands.md`, in Markdown.
     pub(super) note: &'static str,
 }
 

@@ -26,7 +26,8 @@ const SENTINEL: &[Row] = commands! {
     "sentinel|get-master-addr-by-name" 3 [NOSCRIPT LOADING STALE NOQUEUE] (0 0 0) Server "2.8.4"
         Sentinel(MasterAddress),
         "Return the address of a live node",
-        note: "Every node acts as a Sentinel at its client port. See [failover](failover.md).";
+        note: "Every node acts as a Sentinel at its client port. See \
+            [failover](../applications/failover.md).";
     "sentinel|get-primary-addr-by-name" 3 [NOSCRIPT LOADING STALE NOQUEUE] (0 0 0) Server "8.0.0"
         Sentinel(MasterAddress),
         "Valkey's name for SENTINEL GET-MASTER-ADDR-BY-NAME";

@@ -14,11 +14,12 @@ use ServerCommand::{
 pub(crate) const ROWS: &[Row] = commands! {
     "monitor" 1 [ADMIN NOSCRIPT LOADING STALE NOQUEUE] (0 0 0) Server "1.0.0" Server(Monitor),
         "Stream the commands of this node's clients",
-        note: "See [monitoring](monitoring.md#monitor).";
+        note: "See [monitoring](../operations/monitoring.md#monitor).";
     "save" 1 [ADMIN NOSCRIPT NO_MULTI] (0 0 0) Server "1.0.0" Server(Save),
         "Fsync the write-ahead log of every live node",
         requires: EXTENDED_COMMANDS,
-        note: "Writes no RDB file. See [persistence](keeping-data.md#save-and-bgsave).";
+        note: "Writes no RDB file. See \
+            [persistence](../operations/persistence.md#save-and-bgsave).";
     "bgsave" -1 [ADMIN NOSCRIPT NOQUEUE] (0 0 0) Server "1.0.0" Server(BgSave),
         "Fsync the write-ahead log of every live node",
         requires: EXTENDED_COMMANDS,
@@ -29,13 +30,15 @@ pub(crate) const ROWS: &[Row] = commands! {
     "piccolo.backup" 3 [ADMIN NOSCRIPT NO_MULTI] (0 0 0) Server "0.3.0" Server(PiccoloBackup),
         "Read a part of a backup of the cluster",
         requires: BACKUPS,
-        note: "Not in Redis: for [`piccolo backup`](backups.md). Needs read access to all keys.";
+        note: "Not in Redis: for \
+            [`piccolo backup`](../operations/backups.md). Needs read access to all keys.";
     "piccolo.restore" 3 [WRITE ADMIN NOSCRIPT NO_MULTI] (0 0 0) Server "0.3.0"
         Server(PiccoloRestore),
         "Write a part of a backup into the cluster",
         requires: BACKUPS,
         categories: "@admin @slow @dangerous",
-        note: "Not in Redis: for [`piccolo restore`](backups.md). Needs write access to all keys.";
+        note: "Not in Redis: for \
+            [`piccolo restore`](../operations/backups.md). Needs write access to all keys.";
     "module" -2 [] (0 0 0) Server "4.0.0" Container,
         "A container for module commands",
         subcommands: MODULE, help: help::MODULE;

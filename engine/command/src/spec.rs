@@ -196,7 +196,7 @@ bitflags::bitflags! {
         /// Empties a slot's part of the selected database. If that database holds the script texts,
         /// the shard also flushes its script cache.
         const CLEARS_DATABASE = 1 << 18;
-        /// Left out of `docs/guide/commands.md`.
+        /// Left out of `docs/reference/commands.md`.
         const UNLISTED = 1 << 19;
         /// Refused inside MULTI, although Redis queues it: `COMMAND INFO` reports no `no_multi`.
         const NOQUEUE = 1 << 20;

@@ -44,7 +44,7 @@ pub(super) const ROWS: &[Row] = commands! {
         "Add an entry to a stream",
         key_flags: &["RW update"], tips: &[tip::NONDETERMINISTIC],
         event: Event::NewKey, has_extended_option: entries::xadd_has_extended_option,
-        note: "See [streams](streams.md).",
+        note: "See [streams](../applications/data-types.md#streams).",
         order: Order::ADDITION;
     "xlen" 2 [READONLY FAST] (1 1 1) Stream "5.0.0" slot!(entries::xlen),
         "Count the entries of a stream",

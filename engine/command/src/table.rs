@@ -378,7 +378,7 @@ const BASIC: &[Row] = commands! {
     "eval" -3 [SCRIPT MAY_WRITE] (0 0 0) Scripting "2.6.0" Script(Text),
         "Run a Lua script",
         requires: SCRIPT_FEATURES,
-        note: "See [scripts](scripts.md).";
+        note: "See [scripts](../applications/scripts.md).";
     "eval_ro" -3 [SCRIPT READONLY] (0 0 0) Scripting "7.0.0" Script(Text),
         "Run a read-only Lua script",
         requires: SCRIPT_FEATURES;
@@ -411,7 +411,8 @@ const BASIC: &[Row] = commands! {
     "select" 2 [LOADING STALE FAST] (0 0 0) Connection "1.0.0" Session(Select),
         "Change the selected database for the current connection",
         allows_busy: true,
-        note: "0 to 31, or 0 to 15 on the cluster port: see [databases](databases.md).";
+        note: "0 to 31, or 0 to 15 on the cluster port: see \
+            [databases](../applications/databases.md).";
     "quit" -1 [NOSCRIPT LOADING STALE FAST NO_AUTH] (0 0 0) Connection "1.0.0" Session(Quit),
         "Close the connection",
         allows_busy: true;
@@ -442,7 +443,8 @@ const BASIC: &[Row] = commands! {
         allows_busy: true,
         note: "The same as SIGTERM: other nodes lead this node's slots until it restarts. `ABORT` \
             is refused, as is `SAVE` without `--data-dir`. `NOW` and `FAILOVER` change nothing. \
-            `SAFE` [checks the cluster](operating.md#before-you-stop-a-node), unless `FORCE` is \
+            `SAFE` \
+            [checks the cluster](../operations/operating.md#before-you-stop-a-node), unless `FORCE` is \
             given.";
     "info" -1 [LOADING STALE DANGEROUS] (0 0 0) Server "1.0.0" Session(Info),
         "Get information and statistics about the server",
@@ -464,7 +466,7 @@ const BASIC: &[Row] = commands! {
         allows_busy: true;
     "exec" 1 [NOSCRIPT LOADING STALE] (0 0 0) Transactions "1.2.0" Session(Exec),
         "Execute all commands issued after MULTI",
-        note: "Atomic. See [transactions](transactions.md).";
+        note: "Atomic. See [transactions](../applications/transactions.md).";
     "discard" 1 [NOSCRIPT LOADING STALE FAST] (0 0 0) Transactions "2.0.0" Session(Discard),
         "Discard all commands issued after MULTI",
         allows_busy: true;

@@ -3,7 +3,7 @@
 //! Every clock is described by its [`Offset`] from this node's monotonic clock. An offset is
 //! constant until its clock is set, so a jump shows at once, and old readings stay comparable. The
 //! node chooses one offset, and its driver passes every reading of the system clock through
-//! [`Offset::correct`]. `docs/guide/clocks.md` has the rules.
+//! [`Offset::correct`]. `docs/operations/clocks.md` has the rules.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! The cluster's ACL users, as one node has them. `docs/users.md` explains the design.
+//! The cluster's ACL users, as one node has them. `docs/internals/cluster-state.md` explains the
+//! design.
 //!
 //! Every node has a full copy of the [`UserTable`]. The node's threads share it through
 //! [`SharedUsers`]: the reactor supplies the members, the shards exchange messages with peers,

@@ -3,7 +3,7 @@
 //! Shards publish their counters in shared memory, and the admin thread sums them on each scrape.
 //! No scrape touches a shard.
 //!
-//! `docs/guide/metrics.md` documents every family; a test keeps the two in sync.
+//! `docs/reference/metrics.md` documents every family; a test keeps the two in sync.
 
 mod collector;
 mod families;

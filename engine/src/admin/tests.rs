@@ -180,7 +180,7 @@ fn slots_that_the_dead_lead_are_counted() {
 #[test]
 fn the_page_of_the_guide_names_every_path() {
     let admin = Admin::start(Limits::default());
-    let page = include_str!("../../../docs/guide/admin.md");
+    let page = include_str!("../../../docs/reference/admin.md");
     let requests = page.lines().filter_map(|line| line.strip_prefix("| `")?.split_once('`'));
     let mut asked = 0;
     for (request, _) in requests {

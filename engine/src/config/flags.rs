@@ -41,8 +41,8 @@ pub struct ServeFlags {
     pub print_config: bool,
 }
 
-/// Settings as given, before anything is checked. `docs/guide/configuration.md` has the value, the
-/// default and the reason of each.
+/// Settings as given, before anything is checked. `docs/reference/configuration.md` has the value,
+/// the default and the reason of each.
 #[derive(Args, Debug, Clone, Default, PartialEq, Eq)]
 #[command(arg = LogFormat::flag("PICCOLO_LOG_FORMAT").help_heading(PROCESS))]
 #[command(args = AddedSettings::flags())]

@@ -456,7 +456,7 @@ fn clap_errors_are_one_line() {
 /// The guide names every flag with its environment variable, and no flag that does not exist.
 #[test]
 fn the_guide_has_every_flag() {
-    let page = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/guide/configuration.md");
+    let page = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/configuration.md");
     let page = std::fs::read_to_string(page).unwrap();
     let words: Vec<String> = setting_names::<Settings>()
         .into_iter()

@@ -1,5 +1,5 @@
 //! `--stateful-set`: a thread that reads the Kubernetes API, and sends the reactor the requests
-//! that an operator would. `policy` makes the decisions; `docs/pods.md` explains them.
+//! that an operator would. `policy` makes the decisions; `docs/internals/pods.md` explains them.
 
 mod policy;
 mod startup;

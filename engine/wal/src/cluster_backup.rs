@@ -1,5 +1,5 @@
-//! The encodings of a cluster's backup, which nodes and the command line share. `docs/backups.md`
-//! describes the design.
+//! The encodings of a cluster's backup, which nodes and the command line share.
+//! `docs/internals/backup-protocol.md` describes the design.
 
 pub mod coordinated_cut;
 pub mod file;

@@ -1,5 +1,5 @@
 //! The write-ahead log (WAL) of a node, from which it recovers its keys after a restart.
-//! `docs/storage.md` describes the format and the design.
+//! `docs/internals/storage.md` describes the format and the design.
 //!
 //! ```text
 //! WalBuffer --blocks--> Writer --> Directory --> Reader --items--> Replay, InactiveReplicas

@@ -1,1 +1,1 @@
-"""The generator of docs/performance.md and of the table in the README."""
+"""The generator of docs/reference/performance.md and of the table in the README."""

@@ -1,4 +1,4 @@
-"""Runs a fixed set of benchmarks, and rewrites docs/performance.md and the README's table.
+"""Runs a fixed set of benchmarks, and rewrites docs/reference/performance.md and the README's table.
 
 Takes about 25 minutes on two cores, which must be otherwise idle. It needs root, Valkey and Redis:
 
@@ -35,7 +35,7 @@ from tests.harness.project import REDIS_SERVER, ROOT, TARGET
 from tests.harness.usage import stolen_s
 
 TEMPLATE = Path(__file__).with_name("performance.template")
-PAGE, README = "docs/performance.md", "README.md"
+PAGE, README = "docs/reference/performance.md", "README.md"
 # Only a guard against a hang.
 BENCHMARK_SECONDS_MAX = 600
 CLEANUP_SECONDS = 5

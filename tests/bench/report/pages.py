@@ -33,7 +33,7 @@ class _Template(string.Template):
 
 
 def performance(template: str, results: Mapping[str, Result]) -> str:
-    """docs/performance.md."""
+    """docs/reference/performance.md."""
     _require_one_run(results)
     sections = {name: _section(name, results[name]) for name in SECTIONS}
     return _Template(template).substitute(sections, run=_run(results))

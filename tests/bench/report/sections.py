@@ -133,7 +133,7 @@ SECTIONS = {
         [
             Run(
                 "chart",
-                "--keys 1000000 --rounds 7 --output docs/guide/pictures/comparison.svg",
+                "--keys 1000000 --rounds 7 --output docs/pictures/comparison.svg",
                 "--keys 10000 --rounds 1 --output target/comparison.svg",
             )
         ],

@@ -5,7 +5,7 @@ const UNIT: &str = include_str!("../../../deploy/systemd/piccolo.service");
 const COMPOSE: &str = include_str!("../../../deploy/container/compose.yaml");
 const COMPOSE_HOST: &str = include_str!("../../../deploy/container/compose.host.yaml");
 const MANIFEST: &str = include_str!("../../../deploy/kubernetes/piccolo.yaml");
-const GUIDE: &str = include_str!("../../../docs/guide/installing.md");
+const GUIDE: &str = include_str!("../../../docs/start/installing.md");
 
 /// By systemd.special(7), only the service that waits for the clock may pull that target in.
 #[test]

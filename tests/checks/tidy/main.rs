@@ -20,10 +20,10 @@ use sources::{
 /// The maximum width of a line of code or prose, the same as in `rustfmt.toml`.
 const LINE_COLUMNS_MAX: usize = 100;
 /// Pages generated from the code, with one line per listed item.
-const GENERATED_PAGES: &[&str] = &["docs/guide/commands.md"];
+const GENERATED_PAGES: &[&str] = &["docs/reference/commands.md"];
 
-/// The allowed dependencies between the product's crates, as in `docs/architecture.md`, without the
-/// prefix `piccolo-`.
+/// The allowed dependencies between the product's crates, as in `docs/internals/architecture.md`,
+/// without the prefix `piccolo-`.
 const ALLOWED_DEPENDENCIES: &[(&str, &str)] = &[
     ("schema", ""),
     ("program", ""),

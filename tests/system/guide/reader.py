@@ -11,9 +11,16 @@ HOSTS = re.compile(r"10\.0\.0\.\d|\b((old|new|piccolo|redis)-host|db\d)\b")
 FOLDERS = re.compile(r"/var/lib/|/backups/")
 
 
+def anchor_of(heading):
+    return re.sub(r"[^\w -]", "", heading.lower()).replace(" ", "-")
+
+
 def examples(page, languages=("", "sh")):
-    """The blocks of a page in these languages."""
-    text = FOLDERS.sub("", HOSTS.sub("127.0.0.1", (ROOT / "docs/guide" / page).read_text()))
+    """The blocks of a page in these languages. `page.md#anchor` is one `##` section of it."""
+    page, _, anchor = page.partition("#")
+    text = FOLDERS.sub("", HOSTS.sub("127.0.0.1", (ROOT / "docs" / page).read_text()))
+    if anchor:
+        [text] = [it for it in text.split("\n## ") if anchor_of(it.split("\n")[0]) == anchor]
     return [block.strip() for language, block in blocks(text) if language in languages]
 
 

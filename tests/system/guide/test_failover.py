@@ -60,7 +60,7 @@ def agreed_master_port(nodes: list[Node]) -> int | None:
 
 def examples(language: str, nodes: list[Node]) -> list[str]:
     """The page's blocks in a language, with the addresses of `nodes`."""
-    page = (ROOT / "docs/guide/failover.md").read_text()
+    page = (ROOT / "docs/applications/failover.md").read_text()
     page = page.replace(
         "(host) => ({ host, port: 7379 })", '(port) => ({ host: "127.0.0.1", port })'
     )

@@ -1,4 +1,4 @@
-"""The examples of the guide's pages. `docs/testing.md` names those that other tests run."""
+"""The examples of the guide's pages. `docs/internals/testing.md` names those that other tests run."""
 
 import re
 
@@ -27,12 +27,12 @@ process.exit(0);
 
 def test_each_client_connects_and_counts(reader):
     reader.starts_three()
-    python = IN_PYTHON.format(*examples("clients.md", ["python"]))
+    python = IN_PYTHON.format(*examples("applications/clients.md", ["python"]))
     python = re.sub(r"(?m)^redis\.Redis.*", r'\g<0>.incr("n")', python)
     assert reader.types(python, "python") == "7"
-    script = IN_JAVASCRIPT.format(*examples("clients.md", ["javascript"]))
+    script = IN_JAVASCRIPT.format(*examples("applications/clients.md", ["javascript"]))
     reader.types(re.sub(r"(?m)^((new|await) .*);", r'await (\1).incr("n");', script), "js")
-    (tools,) = examples("clients.md")
+    (tools,) = examples("applications/clients.md")
     single, routed, info, _, *benchmarks = tools.splitlines()
     assert reader.types(f"{single} INCR n; {routed} INCR n").split() == ["7", "8"]
     assert "in 3 masters" in reader.types(info)
@@ -41,20 +41,20 @@ def test_each_client_connects_and_counts(reader):
 
 
 def test_a_key_that_was_made_is_shown(reader):
-    make, show = examples("configuration.md")
+    make, show = examples("reference/configuration.md")
     reader.types(make)
     reader.starts("piccolo serve --create --cluster-key cluster.key")
     assert re.fullmatch(r'"cluster_keys":\["\w+"\]', reader.types(show))
 
 
 def test_the_application_user_may_write_its_keys_and_not_flush(reader):
-    (block,) = examples("users.md", ["sh"])
+    (block,) = examples("operations/users.md", ["sh"])
     reader.starts("piccolo serve --create")
     assert reader.types(block).split()[:5] == ["OK", "OK", "OK", "OK", "NOPERM"]
 
 
 def test_a_backup_is_restored_into_a_larger_cluster(reader):
-    backup, restore, _ = examples("backups.md")
+    backup, restore, _ = examples("operations/backups.md")
     node = reader.starts("piccolo serve --create")
     reader.types("redis-cli -e -p 7379 SET k v")
     reader.types(backup)
@@ -66,8 +66,8 @@ def test_a_backup_is_restored_into_a_larger_cluster(reader):
 
 
 def test_a_copy_of_a_data_directory_has_the_keys(reader):
-    (serve,) = examples("keeping-data.md")
-    *_, backup = examples("backups.md")
+    (serve,) = examples("operations/persistence.md")
+    *_, backup = examples("operations/backups.md")
     node = reader.starts(serve)
     written = reader.types("redis-cli -e -p 7379 SET k v >/dev/null; date +%s")
     reader.awaits(f"test $(redis-cli -p 7379 LASTSAVE) -gt {written}")
@@ -80,7 +80,7 @@ def test_a_copy_of_a_data_directory_has_the_keys(reader):
 
 
 def test_prometheus_finds_three_nodes_and_rest(reader):
-    (block,) = examples("metrics.md")
+    (block,) = examples("reference/metrics.md")
     look, scrape = block.splitlines()
     (reader.folder / "deploy").symlink_to(ROOT / "deploy")
     reader.starts_three()
@@ -90,7 +90,7 @@ def test_prometheus_finds_three_nodes_and_rest(reader):
 
 
 def test_redis_starts_on_an_export(reader):
-    export, serve = examples("moving-to-redis.md")[0].splitlines()
+    export, serve = examples("operations/migration.md#moving-to-redis-or-valkey")[0].splitlines()
     reader.starts("piccolo serve --create --requirepass PASSWORD")
     reader.types("redis-cli -p 7379 -a PASSWORD -n 31 SET k v")
     assert "exported 1 key " in reader.types(export)
@@ -99,7 +99,7 @@ def test_redis_starts_on_an_export(reader):
 
 
 def test_keys_go_back_to_redis(reader):
-    _, line = examples("moving-to-redis.md")
+    _, line = examples("operations/migration.md#moving-to-redis-or-valkey")
     reader.starts("redis-server", ready="redis-cli PING")
     reader.starts("piccolo serve --create --requirepass PASSWORD")
     reader.types("redis-cli -p 7379 -a PASSWORD -n 3 SET k v")
@@ -108,7 +108,7 @@ def test_keys_go_back_to_redis(reader):
 
 
 def test_keys_come_from_redis_in_each_way(reader):
-    (block,) = examples("moving-from-redis.md")
+    (block,) = examples("operations/migration.md")
     reader.starts("redis-server", ready="redis-cli SET k v")
     reader.types("redis-cli SAVE; gzip --keep dump.rdb")
     for line in block.splitlines():
@@ -121,7 +121,7 @@ def test_keys_come_from_redis_in_each_way(reader):
 
 
 def test_a_token_opens_the_admin_door(reader):
-    make, serve, _, status, health = examples("monitoring.md")[-1].splitlines()
+    make, serve, _, status, health = examples("operations/monitoring.md")[-1].splitlines()
     reader.types(make)
     reader.starts(serve.replace("...", "--create"), ready=f"{status} --check")
     assert reader.types(status).startswith("OK")
@@ -129,7 +129,7 @@ def test_a_token_opens_the_admin_door(reader):
 
 
 def test_the_last_node_goes_on_after_recover(reader):
-    recover = examples("operating.md")[-1]
+    recover = examples("operations/operating.md")[-1]
     ports = "--client {0}0 --cluster-client {0}1 --peer {0}2 --admin {0}3".format("127.0.0.1:701")
     lost = reader.starts("piccolo serve --create")
     ready = "curl -f 127.0.0.1:7013/readyz"
@@ -147,15 +147,29 @@ def test_collections_and_streams_answer_as_their_pages_show(reader):
 
     reader.starts("piccolo serve --create")
     board = ["ada", "120", "alan", "95"]
-    assert replies("collections.md") == [["2"], ["2"], ["2"], ["job1"], ["2"], [], ["2"], board]
-    created, [added], read, *rest = replies("streams.md")
+    assert replies("applications/data-types.md") == [
+        ["2"],
+        ["2"],
+        ["2"],
+        ["job1"],
+        ["2"],
+        [],
+        ["2"],
+        board,
+    ]
+    created, [added], read, *rest = replies("applications/data-types.md#streams")
     assert (created, read) == (["OK"], ["jobs", added, "mail", "ada@example.org"])
     # The id in the page differs from the real one, and nothing has been pending for a minute.
     assert rest == [["0"], ["0-0"]]
-    [second], configured = replies("streams.md", 1)
+    [second], configured = replies("applications/data-types.md#streams", 1)
     assert re.fullmatch(r"\d+-\d+", second) and configured == ["OK"]
-    stored, extended, [seconds], persisted = replies("collections.md", 1)
+    stored, extended, [seconds], persisted = replies("applications/data-types.md", 1)
     assert (stored, extended, persisted) == (["1"], ["1"], ["1"]) and 900 < int(seconds) <= 3600
-    assert replies("hyperloglog-and-geo.md") == [["1"], ["2"], ["1"], ["OK"]]
-    located, found, inside = replies("hyperloglog-and-geo.md", 1)
+    assert replies("applications/data-types.md#hyperloglog-and-geo-indexes") == [
+        ["1"],
+        ["2"],
+        ["1"],
+        ["OK"],
+    ]
+    located, found, inside = replies("applications/data-types.md#hyperloglog-and-geo-indexes", 1)
     assert (located, found[::2], inside) == (["2"], ["berlin", "potsdam"], ["1"])

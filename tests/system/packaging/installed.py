@@ -28,7 +28,7 @@ checks = Checks()
 
 def example(behind):
     """The first shell example after this text in the guide."""
-    guide = (ROOT / "docs/guide/installing.md").read_text()
+    guide = (ROOT / "docs/start/installing.md").read_text()
     return re.search(rf"{re.escape(behind)}.*?```sh\n(.*?)```", guide, re.S)[1]
 
 

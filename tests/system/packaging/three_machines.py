@@ -1,4 +1,4 @@
-"""Types the commands of docs/guide/three-machines.md, and connects every kind of client to that
+"""Types the commands of docs/operations/three-machines.md, and connects every kind of client to that
 cluster, whose certificate has only DNS names. Needs root, and the Python that has redis-py.
 
 Each machine has its own network, /etc and /var. Scripts stand in for ssh and systemctl.
@@ -24,7 +24,7 @@ from tests.system.packaging import units
 from tests.system.packaging.installed import RECORDED, by_hand
 from tests.system.packaging.system_folder import ISOLATED, attempt, enter, is_isolated, shell
 
-PAGE = (ROOT / "docs/guide/three-machines.md").read_text()
+PAGE = (ROOT / "docs/operations/three-machines.md").read_text()
 ADDRESSES = {f"db{number}": f"10.0.0.{number}" for number in range(1, 5)}
 CA = "--tls-ca /etc/piccolo/ca.crt"
 PASSWORD = "$(cat admin.password)"
@@ -66,7 +66,7 @@ def eventually(script: str, text: str) -> str:
 
 
 def install() -> None:
-    assert example("cargo-deb") in (ROOT / "docs/guide/installing.md").read_text()
+    assert example("cargo-deb") in (ROOT / "docs/start/installing.md").read_text()
     steps = by_hand()
     # redis-py imports some modules only when it connects.
     kept = {it: it for it in ("/etc/ssl", *map(sysconfig.get_path, ("stdlib", "purelib")))}

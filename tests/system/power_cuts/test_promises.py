@@ -1,4 +1,4 @@
-"""What a cluster with data directories serves and keeps: see docs/guide/guarantees.md.
+"""What a cluster with data directories serves and keeps: see docs/applications/guarantees.md.
 
 PICCOLO_FULL=1 runs every combination of the parameters.
 """

@@ -37,7 +37,7 @@ fn every_dashboard_query_and_recording_rule_has_an_answer() {
     }
     for name in recorded_names() {
         assert!(ask(name)["job"].is_string(), "{name} mixes clusters");
-        assert!(include_str!("../../../docs/guide/grafana.md").contains(name), "{name}");
+        assert!(include_str!("../../../docs/operations/monitoring.md").contains(name), "{name}");
     }
     assert!(query_count >= 90 && recorded_names().count() >= 12, "{query_count} queries");
 }

@@ -51,7 +51,7 @@ def test_a_browser_uses_the_docs_and_crosses_origins(rest, node, tmp_path, monke
     flags = [f"--cors-origins={rest.url}", "--read-token=reader"]
     with Gateway(node, *flags, token=rest.token) as open_to_it:
         monkeypatch.setenv("ARGUMENTS", f"{rest.url} {open_to_it.url} {rest.token} {tmp_path}")
-        page = dict(blocks((ROOT / "docs/guide/rest-watch.md").read_text()))["html"]
+        page = dict(blocks((ROOT / "docs/applications/rest-events.md").read_text()))["html"]
         monkeypatch.setenv("EXAMPLE", page.replace("http://127.0.0.1:8080", open_to_it.url))
         done = run("js", (ROOT / "tests/system/rest/browser.mjs").read_text(), tmp_path)
     assert done.returncode == 0, done.stderr

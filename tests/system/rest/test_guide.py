@@ -8,7 +8,7 @@ from tests.harness.examples import blocks, run
 from tests.harness.project import ROOT
 from tests.system.rest.gateway import Gateway
 
-PAGES = sorted((ROOT / "docs/guide").glob("rest*.md"))
+PAGES = sorted((ROOT / "docs/applications").glob("rest*.md"))
 # Attempts for an example that a timer cuts short on a busy machine.
 TRIES_MAX = 100
 

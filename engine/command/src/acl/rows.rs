@@ -43,7 +43,7 @@ const ACL: &[Row] = commands! {
     "acl|setuser" -3 [ADMIN NOSCRIPT LOADING STALE NOQUEUE] (0 0 0) Server "6.0.0" Acl(SetUser),
         "Create or change a user",
         secrets: &[("setuser", usize::MAX)],
-        note: "Whole cluster. See [users](users.md).";
+        note: "Whole cluster. See [users](../operations/users.md).";
     "acl|users" 2 [ADMIN NOSCRIPT LOADING STALE] (0 0 0) Server "6.0.0" Acl(Users),
         "List the names of all users";
     "acl|whoami" 2 [NOSCRIPT LOADING STALE] (0 0 0) Server "6.0.0" Acl(WhoAmI),

@@ -14,7 +14,7 @@ pub(crate) const ROWS: &[Row] = commands! {
     "fcall" -3 [SCRIPT MAY_WRITE] (0 0 0) Scripting "7.0.0" FunctionCall,
         "Call a function",
         requires: FUNCTIONS,
-        note: "See [functions](functions.md).";
+        note: "See [functions](../applications/scripts.md#functions).";
     "fcall_ro" -3 [SCRIPT READONLY] (0 0 0) Scripting "7.0.0" FunctionCall,
         "Call a read-only function",
         requires: FUNCTIONS;
@@ -28,13 +28,15 @@ const FUNCTION: &[Row] = commands! {
     "function|delete" 3 [WRITE NOSCRIPT] (0 0 0) Scripting "7.0.0" Function(Delete),
         "Delete a library",
         tips: CHANGE_TIPS,
-        note: "Whole cluster. Inside MULTI, [without commands on keys](functions.md#transactions).";
+        note: "Whole cluster. Inside MULTI, \
+            [without commands on keys](../applications/scripts.md#transactions).";
     "function|dump" 2 [NOSCRIPT] (0 0 0) Scripting "7.0.0" Function(Dump),
         "Serialize all libraries";
     "function|flush" -2 [WRITE NOSCRIPT] (0 0 0) Scripting "7.0.0" Function(Flush),
         "Delete all libraries",
         tips: CHANGE_TIPS,
-        note: "Whole cluster. Inside MULTI, [without commands on keys](functions.md#transactions).";
+        note: "Whole cluster. Inside MULTI, \
+            [without commands on keys](../applications/scripts.md#transactions).";
     "function|help" 2 [LOADING STALE UNLISTED] (0 0 0) Scripting "7.0.0" Session(Help),
         "Show helpful text about the subcommands";
     "function|kill" 2 [NOSCRIPT NOQUEUE] (0 0 0) Scripting "7.0.0" Function(Kill),
@@ -47,11 +49,13 @@ const FUNCTION: &[Row] = commands! {
     "function|load" -3 [WRITE DENYOOM NOSCRIPT] (0 0 0) Scripting "7.0.0" Function(Load),
         "Add or replace a library",
         tips: CHANGE_TIPS,
-        note: "Whole cluster. Inside MULTI, [without commands on keys](functions.md#transactions).";
+        note: "Whole cluster. Inside MULTI, \
+            [without commands on keys](../applications/scripts.md#transactions).";
     "function|restore" -3 [WRITE DENYOOM NOSCRIPT] (0 0 0) Scripting "7.0.0" Function(Restore),
         "Load the libraries of a dump",
         tips: CHANGE_TIPS,
-        note: "Whole cluster. Inside MULTI, [without commands on keys](functions.md#transactions).";
+        note: "Whole cluster. Inside MULTI, \
+            [without commands on keys](../applications/scripts.md#transactions).";
     "function|stats" 2 [NOSCRIPT] (0 0 0) Scripting "7.0.0" Function(Stats),
         "Count the libraries, and show a function that is running on this node",
         tips: &[tip::NONDETERMINISTIC, tip::ALL_SHARDS, tip::SPECIAL_RESPONSE];

@@ -1,5 +1,5 @@
 //! The storage layout of a stream: one collection whose elements are sorted by name. This is part
-//! of the on-disk format (docs/storage.md).
+//! of the on-disk format (docs/internals/storage.md).
 //!
 //! ```text
 //! name                        value

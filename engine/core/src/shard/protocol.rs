@@ -2,7 +2,7 @@
 //!
 //! A client's commands travel as the RESP that the client sent. Every other request is a variant of
 //! an enum here, and no other part of the core knows its name or its encoding.
-//! `docs/messages.md` lists them.
+//! `docs/internals/protocol.md` lists them.
 //!
 //! | part | what it declares |
 //! |---|---|

@@ -1,4 +1,5 @@
-//! The cluster's stored settings, as the threads of one node share them (`docs/settings.md`).
+//! The cluster's stored settings, as the threads of one node share them
+//! (`docs/internals/cluster-state.md`).
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::Ordering::{Acquire, Release};

@@ -1,4 +1,4 @@
-//! The contents of the settings table (`docs/settings.md`).
+//! The contents of the settings table (`docs/internals/cluster-state.md`).
 
 use std::collections::BTreeMap;
 

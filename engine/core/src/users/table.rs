@@ -1,4 +1,4 @@
-//! The user table, and its encoding on disk and between nodes (`docs/users.md`).
+//! The user table, and its encoding on disk and between nodes (`docs/internals/cluster-state.md`).
 
 use std::collections::BTreeMap;
 use std::fmt;

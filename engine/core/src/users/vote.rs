@@ -1,4 +1,4 @@
-//! What a voter stores beside its table (`docs/users.md`).
+//! What a voter stores beside its table (`docs/internals/cluster-state.md`).
 
 use piccolo_schema::ids::NodeId;
 

@@ -293,7 +293,7 @@ fn exported() -> BTreeMap<String, (String, BTreeSet<String>)> {
 
 #[test]
 fn the_guide_has_every_family_and_no_other() {
-    let page = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/guide/metrics.md");
+    let page = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/metrics.md");
     let page = std::fs::read_to_string(page).unwrap();
     let mut documented = BTreeMap::new();
     for row in page.lines().filter(|line| line.starts_with("| `")) {

@@ -1,4 +1,4 @@
-//! The Rust examples of `docs/guide/clients.md`, word for word except for their addresses.
+//! The Rust examples of `docs/applications/clients.md`, word for word except for their addresses.
 
 use fred::prelude::*;
 use redis::Commands as _;

@@ -1,5 +1,5 @@
 //! The elements in which a stream keeps the idempotent ids of its producers. This is part of the
-//! on-disk format (docs/storage.md).
+//! on-disk format (docs/internals/storage.md).
 //!
 //! ```text
 //! name                        value

@@ -2,8 +2,8 @@
 //! the dispatch of their [commands], [queries] to many shards, and the standing requests at a
 //! [leader].
 //!
-//! `docs/messaging.md` explains the design. Until a shard first uses messaging, a turn skips this
-//! module.
+//! `docs/internals/delivery.md` explains the design. Until a shard first uses messaging, a turn
+//! skips this module.
 
 mod commands;
 pub(crate) mod leader;

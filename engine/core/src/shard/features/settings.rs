@@ -1,5 +1,5 @@
 //! The cluster's stored settings at a shard: drives their replica, applies each new table, and
-//! replies to CONFIG SET. `docs/settings.md` explains the design.
+//! replies to CONFIG SET. `docs/internals/cluster-state.md` explains the design.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
-//! ACL users, as the client's shard sees them. `docs/users.md` explains the design.
+//! ACL users, as the client's shard sees them. `docs/internals/cluster-state.md` explains the
+//! design.
 //!
 //! | part | what it does |
 //! |---|---|

@@ -1,5 +1,5 @@
 //! The messages of a transaction across slots: the *steps* that its coordinator sends to slots, and
-//! their answers. `docs/transactions.md` explains the protocol.
+//! their answers. `docs/internals/two-phase-commit.md` explains the protocol.
 //!
 //! A step is one internal command, `TXN.STEP` or `TXN.WRITE`. The commands that it runs follow it
 //! in the same request.

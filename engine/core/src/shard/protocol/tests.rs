@@ -1,4 +1,4 @@
-//! Pins the encoding of each request, and generates the tables of `docs/messages.md`.
+//! Pins the encoding of each request, and generates the tables of `docs/internals/protocol.md`.
 
 use std::cmp::Reverse;
 use std::fmt::Write as _;
@@ -230,9 +230,12 @@ fn table(rows: &[Row]) -> String {
 
 #[test]
 fn the_manual_lists_each_request() {
-    let page = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/messages.md");
+    let page = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/internals/protocol.md");
     let page = std::fs::read_to_string(page).unwrap();
     for table in [table(Internal::ROWS), table(Direct::ROWS)] {
-        assert!(page.contains(&format!("\n{table}\n")), "docs/messages.md must have:\n\n{table}");
+        assert!(
+            page.contains(&format!("\n{table}\n")),
+            "docs/internals/protocol.md must have:\n\n{table}"
+        );
     }
 }

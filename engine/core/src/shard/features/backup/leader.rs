@@ -1,4 +1,5 @@
-//! A shard's part in the backup of a cluster. `docs/backups.md` explains the protocol.
+//! A shard's part in the backup of a cluster. `docs/internals/backup-protocol.md` explains the
+//! protocol.
 
 pub(crate) mod capture;
 mod cut;

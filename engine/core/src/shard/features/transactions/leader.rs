@@ -1,5 +1,5 @@
 //! A slot's part in transactions across slots: executes the [steps](crate::shard::protocol::step)
-//! of coordinators. `docs/transactions.md` explains the protocol.
+//! of coordinators. `docs/internals/two-phase-commit.md` explains the protocol.
 //!
 //! | part | what it does |
 //! |---|---|

@@ -1,6 +1,6 @@
 //! The recovery poll, for leaderless slots whose replicas may be on disk: every member reports what
-//! it holds, and the most recent replica recovers the slot. `docs/replication.md` explains why that
-//! is safe.
+//! it holds, and the most recent replica recovers the slot. `docs/internals/replication.md`
+//! explains why that is safe.
 
 mod checksums;
 mod messages;
