@@ -144,7 +144,8 @@ pub fn back_up(
     writeln!(out, "backed up {} to {name}", describe(&manifest)).unwrap_or_default();
     let recorded = node.record_time(manifest.time);
     if let Some((store, keep)) = store.zip(flags.keep) {
-        let count = catalog::prune(store, keep, &path)
+        let count = recording::plain_backups(store)
+            .and_then(|backups| catalog::prune(store, &backups, keep, &path))
             .map_err(|it| it.and("the backup is complete, but older ones remain"))?;
         let backups = count_phrase(count, "older backup", "older backups");
         writeln!(out, "deleted {backups}").unwrap_or_default();

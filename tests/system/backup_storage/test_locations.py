@@ -15,7 +15,7 @@ from tests.harness.ports import reserved_ports
 from tests.harness.project import PICCOLO
 from tests.harness.resp import Client
 from tests.harness.s3 import S3, SECRET, s3_server
-from tests.harness.waiting import PATIENCE
+from tests.harness.waiting import PATIENCE, until
 from tests.system.backup_storage.relay import Fate, relay
 
 VALUE = b"compressible " * 10_000
@@ -101,6 +101,19 @@ def test_a_directory_loses_only_older_backups_with_generated_names(
     assert (others < files, len(files), oldest in files) == (True, 5, False)
     later.unlink()
     assert it.restored(f"{folder}/") == b"third"
+
+
+def test_a_plain_backup_prunes_no_recording(it: Setup, tmp_path: Path) -> None:
+    command = [str(PICCOLO), "backup", f"{tmp_path}/", "--follow", "--from", it.address]
+    with subprocess.Popen(command) as recorder:
+        try:
+            assert until(PATIENCE, lambda: list(tmp_path.glob("*.changes")))
+        finally:
+            recorder.terminate()
+    for _ in range(2):
+        it.succeeds(f"backup {tmp_path}/ --keep 1")
+    assert len(list(tmp_path.glob("*.backup"))) == 2
+    assert it.restored(f"{tmp_path}/ --until latest") == VALUE
 
 
 def test_wrong_settings_are_named(it: Setup, tmp_path: Path) -> None:

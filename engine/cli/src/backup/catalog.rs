@@ -33,10 +33,14 @@ pub(super) fn list(store: &Store) -> Result<Vec<Entry>, BackupError> {
     Ok(store.list(PREFIX)?.into_iter().filter_map(entry).collect())
 }
 
-/// Deletes the oldest backups, so that `keep` remain up to the verified backup `new`. Later ones
+/// Deletes the oldest `entries`, so that `keep` remain up to the verified backup `new`. Later ones
 /// neither count nor are deleted: another process may still be verifying them.
-pub(super) fn prune(store: &Store, keep: NonZeroUsize, new: &Path) -> Result<usize, BackupError> {
-    let entries = list(store)?;
+pub(super) fn prune(
+    store: &Store,
+    entries: &[Entry],
+    keep: NonZeroUsize,
+    new: &Path,
+) -> Result<usize, BackupError> {
     let older = entries.iter().position(|it| new.ends_with(&it.name)).unwrap_or(0);
     let count = older.saturating_sub(keep.get() - 1);
     for entry in &entries[..count] {

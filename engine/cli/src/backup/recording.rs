@@ -17,9 +17,11 @@ use clap::Args;
 use self::time::Until;
 use self::timeline::Timeline;
 use super::BackupError;
+use super::catalog::Entry;
 use super::location::Location;
 use super::reader::Reader;
 use super::sections::SectionKind;
+use super::store::Store;
 use crate::import::progress::print_line;
 
 #[derive(Args, Debug, Clone)]
@@ -53,6 +55,11 @@ pub(super) fn list(location: &Location, out: &mut dyn Write) -> Result<(), Backu
     let lines = Timeline::read(location.store("--list")?)?.describe();
     writeln!(out, "{}", lines.join("\n")).unwrap_or_default();
     Ok(())
+}
+
+/// The backups that no segment depends on, oldest first. Only a recorder may delete the others.
+pub(super) fn plain_backups(store: &Store) -> Result<Vec<Entry>, BackupError> {
+    Ok(Timeline::read(store)?.into_plain_backups())
 }
 
 /// Opens the backup at `location`, or makes one of the time that the flags name.

@@ -232,9 +232,10 @@ impl<'a> Recorder<'a> {
     fn prune(self, keep: NonZeroUsize, name: &str, time: UnixMillis) -> Result<(), BackupError> {
         let kept_millis = (self.period().as_millis() as u64).saturating_mul(keep.get() as u64 - 1);
         let start = UnixMillis(time.0.saturating_sub(kept_millis));
-        let recent = catalog::list(self.store)?.iter().filter(|it| it.time > start).count();
+        let backups = catalog::list(self.store)?;
+        let recent = backups.iter().filter(|it| it.time > start).count();
         let keep = keep.max(NonZeroUsize::MIN.saturating_add(recent));
-        catalog::prune(self.store, keep, &self.store.path(name))?;
+        catalog::prune(self.store, &backups, keep, &self.store.path(name))?;
         let timeline = Timeline::read(self.store)?;
         timeline
             .orphans()

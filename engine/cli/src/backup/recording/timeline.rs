@@ -104,6 +104,12 @@ impl Timeline {
         orphans.flat_map(|(name, segments)| segments.iter().map(|it| it.name(name)))
     }
 
+    pub(super) fn into_plain_backups(self) -> Vec<Entry> {
+        let Self { mut backups, segments } = self;
+        backups.retain(|it| !segments.contains_key(&it.name));
+        backups
+    }
+
     fn backup(&self, name: &str) -> Option<&Entry> {
         self.backups.iter().find(|it| it.name == name)
     }
