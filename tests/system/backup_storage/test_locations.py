@@ -114,6 +114,7 @@ def test_a_plain_backup_prunes_no_recording(it: Setup, tmp_path: Path) -> None:
         it.succeeds(f"backup {tmp_path}/ --keep 1")
     assert len(list(tmp_path.glob("*.backup"))) == 2
     assert it.restored(f"{tmp_path}/ --until latest") == VALUE
+    assert b"a later backup" in it.run(f"restore {tmp_path}/ --until latest --check").stderr
 
 
 def test_wrong_settings_are_named(it: Setup, tmp_path: Path) -> None:

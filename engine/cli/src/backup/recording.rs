@@ -71,6 +71,11 @@ pub(super) fn open(location: &Location, flags: &TimeFlags) -> Result<Reader, Bac
         timeline.locate(until).map_err(|why| BackupError::Invalid(store.path(""), why))?;
     let reader = merge::merge(store, backup, segments)?;
     print_line(&format!("using the state of {}", time::format(reader.manifest.time)));
+    if matches!(until, Until::Latest)
+        && timeline.into_plain_backups().iter().any(|it| it.time > reader.manifest.time)
+    {
+        print_line("warning: there is a later backup, which is restored only without --until");
+    }
     Ok(reader)
 }
 
