@@ -50,7 +50,13 @@ fn a_user_for_keys_only_backs_up_with_a_warning_and_stores_no_setting() {
     let (status, output) = run(restore(&file, node.client).arg("--users"));
     assert!(status.code() == Some(2) && output.contains("has no users"), "{output}");
 
+    run_ok(restore(&file, node.client).arg("--settings"));
+
+    let names = "atomicity key-groups loglevel maxmemory maxmemory-policy notify-keyspace-events \
+                 pipeline-order replicas single-slot-databases slowlog-* tracking-table-max-keys";
+    let settings = call(&mut client, &format!("CONFIG GET {names}"));
     call(&mut client, "AUTH b p");
+    assert_eq!(call(&mut client, "PICCOLO.BACKUP GET SETTINGS"), settings);
     let reply = client.call(&["PICCOLO.RESTORE", "SETTING", "replicas=1"]);
     assert!(reply.error().is_some_and(|it| it.starts_with("NOPERM")), "{reply:?}");
 }

@@ -35,10 +35,13 @@ pub(super) fn read(node: &mut Node) -> Result<Vec<(SectionKind, Vec<u8>)>, Backu
 fn read_strings(node: &mut Node, words: &[&[u8]]) -> Result<Option<Vec<Vec<u8>>>, BackupError> {
     let request = encode_command(words);
     let reply = node.call_unless(request, |it| matches!(it, ServerError::NoPermission { .. }))?;
-    let Some(reply) = reply else { return Ok(None) };
-    let strings: Option<Vec<_>> = value::array_items(&reply)
+    reply.map(|it| strings(node, &it)).transpose()
+}
+
+fn strings(node: &Node, reply: &[u8]) -> Result<Vec<Vec<u8>>, BackupError> {
+    let strings: Option<Vec<_>> = value::array_items(reply)
         .and_then(|items| items.map(|it| value::bulk(it).map(Vec::from)).collect());
-    strings.map(Some).ok_or_else(|| BackupError::Malformed(node.name()))
+    strings.ok_or_else(|| BackupError::Malformed(node.name()))
 }
 
 fn lines(section: &[u8]) -> impl Iterator<Item = &[u8]> {

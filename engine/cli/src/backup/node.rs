@@ -9,7 +9,7 @@ use piccolo_schema::ids::Slot;
 use piccolo_schema::locator::Locator;
 use piccolo_schema::time::UnixMillis;
 use piccolo_wal::cluster_backup::coordinated_cut::{CUT_ARGUMENT, CutPlan};
-use piccolo_wal::cluster_backup::message::{LOCATOR_QUERY, Operation, Request};
+use piccolo_wal::cluster_backup::message::{LOCATOR_QUERY, Operation, Request, SETTINGS_QUERY};
 
 use super::{BackupError, ConnectionFlags, addresses, check_interrupt};
 use crate::import::ImportError;
@@ -73,12 +73,8 @@ impl Node {
         (operation, number): (Operation, u64),
         payload: &[u8],
     ) -> socket::Request {
-        let command: &[u8] = match self.role {
-            Role::Source => b"PICCOLO.BACKUP",
-            Role::Target => b"PICCOLO.RESTORE",
-        };
         let request = Request { operation, id: self.id, number, payload };
-        encode_command(&[command, slot.number().to_string().as_bytes(), &request.encode()])
+        encode_command(&[self.command(), slot.number().to_string().as_bytes(), &request.encode()])
     }
 
     /// Pipelines requests, with retries. Fails if any gets a permanent error.
@@ -154,6 +150,12 @@ impl Node {
         }
     }
 
+    /// The names and values of the settings that a backup holds; `None` before release 0.4.0.
+    pub(super) fn query_settings(&mut self) -> Result<Option<Vec<u8>>, BackupError> {
+        let query = encode_command(&[self.command(), SETTINGS_QUERY[0], SETTINGS_QUERY[1]]);
+        self.call_unless(query, |it| matches!(it, ServerError::Generic(_)))
+    }
+
     /// Has the node make an attempt at a cut, and returns its reply.
     pub(super) fn coordinate_cut(
         &mut self,
@@ -171,6 +173,13 @@ impl Node {
 
     pub(super) fn record_time(&mut self, time: UnixMillis) -> Result<(), BackupError> {
         self.call_slots(&[Slot::default()], (Operation::RecordTime, time.0)).map(drop)
+    }
+
+    fn command(&self) -> &'static [u8] {
+        match self.role {
+            Role::Source => b"PICCOLO.BACKUP",
+            Role::Target => b"PICCOLO.RESTORE",
+        }
     }
 
     fn refusal(&self, reply: &[u8]) -> BackupError {

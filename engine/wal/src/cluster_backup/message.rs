@@ -15,6 +15,24 @@ pub const HOLD_LEASE: Duration = Duration::from_secs(2);
 /// replies with `ERR`, and is only in clusters with the plain one.
 pub const LOCATOR_QUERY: [&[u8]; 2] = [b"GET", b"LOCATOR"];
 
+/// The arguments for which both commands reply as `CONFIG GET` does for the settings of a backup.
+/// A user that may run `CONFIG GET` could also read `requirepass`.
+pub const SETTINGS_QUERY: [&[u8]; 2] = [b"GET", b"SETTINGS"];
+/// The settings of a backup that a restore can store.
+pub const RESTORED_SETTINGS: &[&str] = &[
+    "atomicity",
+    "loglevel",
+    "maxmemory-policy",
+    "notify-keyspace-events",
+    "pipeline-order",
+    "slowlog-log-slower-than",
+    "slowlog-max-len",
+    "tracking-table-max-keys",
+];
+/// The others, which depend on a cluster's machines, or are fixed when it is created.
+pub const REPORTED_SETTINGS: &[&str] =
+    &["key-groups", "maxmemory", "replicas", "single-slot-databases"];
+
 /// The argument after which `PICCOLO.RESTORE` takes `name=value`, and stores that setting for the
 /// cluster.
 pub const STORE_SETTING: &[u8] = b"SETTING";

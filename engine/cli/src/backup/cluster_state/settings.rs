@@ -1,29 +1,21 @@
 //! The settings in a backup: lines `name=value`, with the values in effect at the node that was
 //! asked.
 
-use piccolo_wal::cluster_backup::message::STORE_SETTING;
+use piccolo_wal::cluster_backup::message::{REPORTED_SETTINGS, RESTORED_SETTINGS, STORE_SETTING};
 
-use super::{lines, read_strings, report_line};
+use super::{lines, read_strings, report_line, strings};
 use crate::backup::BackupError;
 use crate::backup::node::Node;
 
-const RESTORED_NAMES: [&str; 8] = [
-    "atomicity",
-    "loglevel",
-    "maxmemory-policy",
-    "notify-keyspace-events",
-    "pipeline-order",
-    "slowlog-log-slower-than",
-    "slowlog-max-len",
-    "tracking-table-max-keys",
-];
-/// These depend on a cluster's machines, or are fixed when it is created.
-const REPORTED_NAMES: [&str; 4] = ["key-groups", "maxmemory", "replicas", "single-slot-databases"];
-
 /// `None` if the user may not read them.
 pub(super) fn read(node: &mut Node) -> Result<Option<Vec<Vec<u8>>>, BackupError> {
-    let words = ["CONFIG", "GET"].into_iter().chain(RESTORED_NAMES).chain(REPORTED_NAMES);
-    let pairs = read_strings(node, &words.map(str::as_bytes).collect::<Vec<_>>())?;
+    let pairs = if let Some(reply) = node.query_settings()? {
+        Some(strings(node, &reply)?)
+    } else {
+        let names = RESTORED_SETTINGS.iter().chain(REPORTED_SETTINGS).copied();
+        let words = ["CONFIG", "GET"].into_iter().chain(names);
+        read_strings(node, &words.map(str::as_bytes).collect::<Vec<_>>())?
+    };
     Ok(pairs.map(|it| it.chunks(2).map(|pair| pair.join(&b'=')).collect()))
 }
 
@@ -42,7 +34,7 @@ pub(in crate::backup) fn restore(
     let differing = lines(section).filter(|line| existing.iter().all(|it| it != line));
     let (restorable, others): (Vec<_>, Vec<_>) = differing.partition(|line| {
         let name = line.split(|byte| *byte == b'=').next();
-        RESTORED_NAMES.iter().any(|it| name == Some(it.as_bytes()))
+        RESTORED_SETTINGS.iter().any(|it| name == Some(it.as_bytes()))
     });
     if is_wanted {
         for line in &restorable {

@@ -9,10 +9,15 @@ use piccolo_schema::features::MERGES;
 use piccolo_schema::ids::Slot;
 use piccolo_schema::merge::MergeRequest;
 use piccolo_wal::cluster_backup::coordinated_cut::{CUT_ARGUMENT, CutPlan};
-use piccolo_wal::cluster_backup::message::{LOCATOR_QUERY, Operation, Request, STORE_SETTING};
+use piccolo_wal::cluster_backup::message::{
+    LOCATOR_QUERY, Operation, REPORTED_SETTINGS, RESTORED_SETTINGS, Request, SETTINGS_QUERY,
+    STORE_SETTING,
+};
 
+use super::config;
 use super::dispatch::ServerCommandCall;
 use crate::shard::clients::Clients;
+use crate::shard::clients::session::ListenerKind;
 use crate::shard::context::settings::storable;
 use crate::shard::features::backup::coordinator::CutAttempt;
 use crate::shard::protocol::backup;
@@ -31,6 +36,13 @@ impl ServerCommandCall<'_> {
         if restores && [args.get(1), args.get(2)] == LOCATOR_QUERY {
             let locator = self.env.context.locator.encode();
             self.send_reply(|reply| reply.bulk(locator.as_bytes()));
+            return true;
+        }
+        if [args.get(1), args.get(2)] == SETTINGS_QUERY {
+            let mut found = config::all(&self.env.context, ListenerKind::Client);
+            found
+                .retain(|(it, _)| RESTORED_SETTINGS.contains(it) || REPORTED_SETTINGS.contains(it));
+            self.send_reply(|reply| config::write_settings(found, reply));
             return true;
         }
         if !restores && args.get(1) == CUT_ARGUMENT {

@@ -58,6 +58,10 @@ pub(crate) fn write_config_get_reply(
     let patterns: Vec<Vec<u8>> = args.iter().skip(2).map(<[u8]>::to_ascii_lowercase).collect();
     let mut found = all(context, listener_kind);
     found.retain(|(name, _)| patterns.iter().any(|p| glob::matches(p, name.as_bytes())));
+    write_settings(found, reply);
+}
+
+pub(super) fn write_settings(mut found: Vec<(&str, Vec<u8>)>, reply: &mut Reply<'_>) {
     found.sort_unstable();
     reply.map(found.len());
     for (name, value) in found {
@@ -67,7 +71,7 @@ pub(crate) fn write_config_get_reply(
 }
 
 /// Every setting that CONFIG GET reports.
-fn all(context: &Context, listener_kind: ListenerKind) -> Vec<(&'static str, Vec<u8>)> {
+pub(super) fn all(context: &Context, listener_kind: ListenerKind) -> Vec<(&'static str, Vec<u8>)> {
     let Context { settings, memory, slowlog, users, .. } = context;
     let text = |value: &str| value.as_bytes().to_vec();
     let channels = if users.defaults.allows_all_channels { "allchannels" } else { "resetchannels" };
