@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, LazyLock, Once};
 use std::time::Duration;
 
-use signal_hook::consts::{SIGINT, SIGTERM};
+use signal_hook::consts::{SIGINT, SIGTERM, SIGXFSZ};
 use signal_hook::flag;
 
 /// How long an interrupted command waits for a reply.
@@ -19,6 +19,8 @@ pub(crate) fn catch() {
         flag::register_conditional_default(SIGINT, Arc::clone(&IS_REQUESTED))
             .and_then(|_| flag::register(SIGINT, Arc::clone(&IS_REQUESTED)))
             .and_then(|_| flag::register(SIGTERM, Arc::clone(&IS_REQUESTED)))
+            // A write past `ulimit -f` then fails, instead of killing the process silently.
+            .and_then(|_| flag::register(SIGXFSZ, Arc::default()))
             .expect("these signals can be caught");
     });
 }

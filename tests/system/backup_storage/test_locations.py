@@ -117,6 +117,14 @@ def test_a_plain_backup_prunes_no_recording(it: Setup, tmp_path: Path) -> None:
     assert b"a later backup" in it.run(f"restore {tmp_path}/ --until latest --check").stderr
 
 
+def test_a_limit_on_the_size_of_a_temporary_file_is_reported() -> None:
+    command = ["sh", "-c", 'ulimit -f 1; exec "$0" restore - --check', str(PICCOLO)]
+    result = subprocess.run(
+        command, input=bytes(9999), capture_output=True, timeout=PATIENCE, check=False
+    )
+    assert (result.returncode, b"TMPDIR" in result.stderr) == (1, True)
+
+
 def test_wrong_settings_are_named(it: Setup, tmp_path: Path) -> None:
     for line in ("backup s3://backups/x/", "restore s3://backups/x"):
         for name in ("AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"):

@@ -5,7 +5,6 @@ use std::io::{self, ErrorKind};
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 
 use rustix::fs::{AtFlags, CWD, OFlags};
 
@@ -33,8 +32,6 @@ impl<'a> NewFile<'a> {
         if path.as_os_str().as_encoded_bytes().ends_with(b"/") {
             return Err(ErrorKind::IsADirectory.into());
         }
-        // A write past `ulimit -f` then fails, instead of killing the process without a message.
-        signal_hook::flag::register(signal_hook::consts::SIGXFSZ, Arc::default())?;
         let mut options = File::options();
         options.read(true).write(true).mode(0o600);
         let flags = OFlags::TMPFILE.bits() as i32;
