@@ -61,7 +61,10 @@ pub enum BackupError {
     #[error("{0} is not empty: it has {1}")]
     NotEmpty(String, &'static str),
     /// A member of the target is too old to merge a backup.
-    #[error("{0} has members before 0.4.0, which restore only whole backups into empty clusters")]
+    #[error(
+        "{0} has members before 0.4.0, \
+         which restore only whole backups into empty clusters, without --settings"
+    )]
     CannotMerge(String),
     /// The function libraries need a request of this many KiB.
     #[error("{0} cannot take the function libraries: start it with --value-bytes-max {1}k or more")]

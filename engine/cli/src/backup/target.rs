@@ -86,7 +86,7 @@ fn prepare<'a>(
     if !options.allows_keys() {
         check_empty(node)?;
     }
-    if options.merges() {
+    if options.merges() || options.settings {
         merge::check_support(node)?;
     }
     let users = Users::compare(node, backup.section(SectionKind::Users), options.users)?;
