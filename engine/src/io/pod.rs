@@ -110,7 +110,7 @@ impl Driver {
                     if may_have_missed_signal && termination.is_none() =>
                 {
                     let intent = self.intent();
-                    may_have_missed_signal = matches!(intent, Intent::Unknown);
+                    may_have_missed_signal = matches!(intent, Intent::Unknown | Intent::Denied);
                     termination = self.pod.identity.must_end(&intent).then(Termination::default);
                 }
                 Err(RecvTimeoutError::Timeout) => {}
@@ -131,11 +131,10 @@ impl Driver {
     fn intent(&mut self) -> Intent {
         match self.pod.intent() {
             Ok(intent) => intent,
-            // An uninstall deletes the service account and its role together with the set.
-            Err(ApiError::NotFound(_) | ApiError::Denied(_)) => Intent::StopAll,
+            Err(ApiError::NotFound(_)) => Intent::StopAll,
             Err(error) => {
                 self.warn(&error.to_string());
-                Intent::Unknown
+                if matches!(error, ApiError::Denied(_)) { Intent::Denied } else { Intent::Unknown }
             }
         }
     }

@@ -58,6 +58,9 @@ def test_a_pod_that_a_majority_needs_keeps_running(tmp_path: Path, has_disks: bo
             db.await_exit(2)
             db.await_log(1, "slots lack replicas")
             db.delete(1)
+            db.failure = 403
+            db.await_log(1, "has no access")
+            db.failure = 0
             assert db.check(wait=5) == 3
             assert db.nodes[1].process.poll() is None
             db.create(2)

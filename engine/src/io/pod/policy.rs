@@ -18,6 +18,9 @@ pub(super) const SAFE_TIME_MIN: Duration = Duration::from_secs(2);
 /// How long a node or the API must have been unavailable: longer than a failover.
 pub(super) const UNAVAILABLE_TIME_MIN: Duration = Duration::from_secs(10);
 
+/// How long the API must have denied access. An API server that starts may do so for a moment.
+pub(super) const DENIED_TIME_MIN: Duration = Duration::from_secs(15);
+
 /// Without the API, pods take turns by time. This exceeds a round in which requests time out.
 pub(super) const TURN_TIME: Duration = Duration::from_secs(10);
 
@@ -30,6 +33,8 @@ pub(super) enum Intent {
     ScaleAway,
     /// The pod stays in the set. The map has the ordinal of each existing pod.
     Restart { ordinals: Range<u32>, is_terminating: BTreeMap<u32, bool> },
+    /// The API denies access, as after an uninstall, which deletes the service account.
+    Denied,
     /// The API does not answer.
     Unknown,
 }
@@ -111,7 +116,7 @@ impl Identity {
             Intent::Restart { is_terminating, .. } => {
                 is_terminating.get(&self.ordinal) == Some(&true)
             }
-            Intent::Unknown => false,
+            Intent::Denied | Intent::Unknown => false,
         }
     }
 
@@ -125,6 +130,7 @@ impl Identity {
         let is_idle = unavailable.is_some_and(|reason| !may_be_needed(status, reason));
         match intent {
             Intent::StopAll => Step::Stop(Duration::ZERO, "the whole StatefulSet stops"),
+            Intent::Denied => Step::Stop(DENIED_TIME_MIN, "its service account has no access"),
             Intent::ScaleAway | Intent::Unknown if status.leaving => Step::Leave,
             Intent::ScaleAway => match unavailable {
                 None => Step::Leave,

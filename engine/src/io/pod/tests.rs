@@ -9,8 +9,8 @@ use piccolo_schema::ids::Slot;
 use piccolo_schema::time::Moment;
 
 use super::policy::{
-    Identity, Intent, SAFE_TIME_MIN, Step, TURN_TIME, Termination, UNAVAILABLE_TIME_MIN,
-    may_remove_absent_members,
+    DENIED_TIME_MIN, Identity, Intent, SAFE_TIME_MIN, Step, TURN_TIME, Termination,
+    UNAVAILABLE_TIME_MIN, may_remove_absent_members,
 };
 
 /// Members `db-0` and up, of which the first leads every slot, and `short` slots lack a replica.
@@ -74,6 +74,12 @@ fn deleted_pods_take_turns_unless_all_are_deleted() {
     assert_eq!(delays(restart(2, &[0, 1])), [None; 2], "db-2 has to hand over first");
     let turns = [2, 1].map(|ahead| Some(UNAVAILABLE_TIME_MIN + TURN_TIME * ahead));
     assert_eq!(delays(Intent::Unknown), turns);
+}
+
+#[test]
+fn denied_access_stops_a_pod_only_if_it_lasts_and_follows_a_signal() {
+    assert!(!pod(0).must_end(&Intent::Denied));
+    assert_eq!(delay(0, &Intent::Denied, &cluster(&[Alive; 3], 1)), Some(DENIED_TIME_MIN));
 }
 
 #[test]
