@@ -55,8 +55,10 @@ def test_an_interrupted_erasure_is_finished_and_spares_other_files(tmp_path: Pat
         db.scale(0)
         volume = tmp_path / "db-0"
         (volume / "node").rename(volume / "users.acl")
+        (volume / "saved.segment").touch()
         (volume / "erasing").touch()
         db.scale(1)
         assert db.nodes[0].connect().call("GET", "k") is None
         assert (volume / "users.acl").exists()
+        assert (volume / "saved.segment").exists()
         assert not (volume / "erasing").exists()

@@ -42,8 +42,11 @@ pub(in crate::io) fn finish_erasure(directory: &mut FsDirectory) -> io::Result<(
 }
 
 fn is_node_file(name: &str) -> bool {
-    matches!(
-        name.split_once('.').unwrap_or((name, "")),
-        ("node" | "users" | "settings", "" | "copy" | "vote") | (_, "segment")
-    )
+    match name.split_once('.').unwrap_or((name, "")) {
+        ("node" | "users" | "settings", "" | "copy" | "vote") => true,
+        (number, "segment") => {
+            u64::from_str_radix(number, 16).is_ok_and(|it| format!("{it:016x}") == number)
+        }
+        _ => false,
+    }
 }
