@@ -1,7 +1,7 @@
 # shellcheck shell=bash disable=SC2034
 # Where tests/setup puts tools and tests/run finds them. Sourced in the repository's root.
 
-readonly CARGO_DENY_VERSION=0.20.2
+readonly CARGO_DENY_VERSION=0.19.0
 readonly CARGO_DENY_CHECKS=(licenses bans sources)
 
 target=$(realpath -m "${CARGO_TARGET_DIR:-target}")

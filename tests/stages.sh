@@ -131,6 +131,7 @@ stage_schema() {
 stage supply wide cpu "licenses and sources of dependencies"
 stage_supply() {
   if [ "$full" = no ] && supply_inputs | cmp -s - tests/supply.txt; then return 0; fi
+  PATH=$target/tools/cargo-deny/bin:$PATH
   need cargo-deny
   cargo-deny --locked check "${CARGO_DENY_CHECKS[@]}"
   supply_inputs >tests/supply.txt
