@@ -1,4 +1,4 @@
-"""Types the commands of docs/operations/three-machines.md, and connects every kind of client to that
+"""Types the commands of three-machines.md, and connects every kind of client to that
 cluster, whose certificate has only DNS names. Needs root, and the Python that has redis-py.
 
 Each machine has its own network, /etc and /var. Scripts stand in for ssh and systemctl.

@@ -101,7 +101,7 @@ fn a_chunked_reply_is_read() {
 
 #[test]
 fn a_request_has_the_token_an_ip_address_as_host_and_no_chunked_body() {
-    let token = Token::parse(b"0123456789abcdef").unwrap();
+    let token = Token::parse(b"0123456789abcdef").unwrap().authorization_header_value();
     for method in ["GET", "POST", "DELETE"] {
         let (address, thread) = fake_server("HTTP/1.1 204 No Content\r\n\r\n".into());
         let (to, deadline) = (address.parse().unwrap(), Deadline::after(HANG_GUARD));

@@ -233,9 +233,6 @@ fn the_manual_lists_each_request() {
     let page = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/internals/protocol.md");
     let page = std::fs::read_to_string(page).unwrap();
     for table in [table(Internal::ROWS), table(Direct::ROWS)] {
-        assert!(
-            page.contains(&format!("\n{table}\n")),
-            "docs/internals/protocol.md must have:\n\n{table}"
-        );
+        assert!(page.contains(&format!("\n{table}\n")), "protocol.md must have:\n\n{table}");
     }
 }
