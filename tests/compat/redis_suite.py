@@ -72,11 +72,11 @@ ACL_EDITS = {
 
 # Quotes from the guide, and the error that each documents.
 REFUSALS = {
-    "This node. `atomicity`, `maxmemory`, `maxmemory-policy`, `requirepass`": (
+    "until it restarts. `atomicity`, `maxmemory`, `maxmemory-policy`, `requirepass`": (
         r"CONFIG SET [^']*'(?!(maxmemory|maxmemory-policy|requirepass|slowlog-.*)')"
     ),
     "At most an hour": "exceeds the limit of 3600000",
-    "Not inside MULTI": "not allowed inside a transaction",
+    "is refused inside `MULTI`": "not allowed inside a transaction",
     "Refused: access times are not tracked": "idle time not tracked",
 }
 # Quotes from the guide, and the names of the tests that expect different behavior.

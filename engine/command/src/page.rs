@@ -12,11 +12,11 @@ use super::spec::{Command, Flags, Group, Place, SessionCommand};
 const PAGE_INTRO: &str = "\
 # Commands
 
-Generated from the command table by `cargo run -p piccolo-command --example command_page`. A test
-fails if this page is out of date.
+This page lists every command, and is generated from the command table. A command behaves as in
+Redis 7, or in the later version that introduced it, unless it has a note. `COMMAND DOCS name`
+prints what a command does and which version introduced it.
 
-\"Since\" is the Redis version that introduced the command (the Valkey version, where noted).
-Commands behave as in Redis 7 unless noted. The notes use these terms:
+A command with an asterisk (\\*) is refused inside `MULTI`. The notes use these terms:
 
 * **Atomic**: the command is atomic, in whichever slots its keys are.
 * **Per slot**: the command is atomic within each slot, not across slots.
@@ -26,8 +26,8 @@ Commands behave as in Redis 7 unless noted. The notes use these terms:
 * **This node**: the command applies only to the node that receives it.
 * **Cluster port**: the client port refuses the command, like a standalone Redis.
 
-Inside `MULTI` or a script, or with [`--atomicity all`](../applications/transactions.md#the-exception), \"per slot\"
-and \"gathered\" commands are atomic across slots too.
+\"Per slot\" and \"gathered\" commands are atomic across slots too inside `MULTI` or a script, or
+with [`--atomicity all`](../applications/transactions.md#the-exception).
 
 On the cluster port, a key that another node leads gets `-MOVED`, keys in several slots always get
 `-CROSSSLOT`, and \"every slot\" means the slots that the node leads.
@@ -44,6 +44,17 @@ These commands of Valkey 9.1, Redis 8.8 and Redis' bundled modules get an error 
 | commands | why, and what to use |
 |---|---|
 ";
+
+/// The commands whose summary the page shows, because Redis' documentation does not describe what
+/// they do here.
+const SUMMARIZED: &str = "\
+    asking bgrewriteaof bgsave client|kill client|list client|pause cluster|addslots \
+    cluster|addslotsrange cluster|count-failure-reports cluster|delslots cluster|delslotsrange \
+    cluster|failover cluster|flushslots cluster|forget cluster|meet cluster|replicas \
+    cluster|replicate cluster|reset cluster|setslot cluster|slaves config|set function|kill \
+    lastsave monitor piccolo.backup piccolo.dump piccolo.restore readonly readwrite save \
+    script|flush script|kill script|load sentinel|ckquorum sentinel|get-master-addr-by-name \
+    sentinel|master sentinel|masters sentinel|sentinels swapdb";
 
 /// The page as Markdown.
 pub fn page() -> String {
@@ -67,14 +78,8 @@ pub fn page() -> String {
         ("Cluster", Group::Cluster.name()),
     ];
     for (title, group) in groups {
-        line(&mut text, format_args!("\n## {title}\n"));
-        line(&mut text, format_args!("| command | since | what it does | notes |"));
-        line(&mut text, format_args!("|---|---|---|---|"));
-        for command in all().iter().filter(|command| command.group_name() == group) {
-            for row in std::iter::once(command).chain(command.subcommands()) {
-                write_row(row, &mut text);
-            }
-        }
+        line(&mut text, format_args!("\n## {title}"));
+        write_group(group, &mut text);
     }
     text.push_str(ABSENT_INTRO);
     for row in ABSENT {
@@ -84,19 +89,47 @@ pub fn page() -> String {
     text
 }
 
-/// Appends the command's Markdown table row, unless it is `UNLISTED` or needs a subcommand.
-fn write_row(command: &Command, text: &mut String) {
-    if !command.is_callable() || command.flags.contains(Flags::UNLISTED) {
-        return;
+/// Appends the group's commands that have no notes, and then a table of the others, in which
+/// commands with the same notes share a row.
+fn write_group(group: &str, text: &mut String) {
+    let listed = all()
+        .iter()
+        .filter(|command| command.group_name() == group)
+        .flat_map(|command| std::iter::once(command).chain(command.subcommands()))
+        .filter(|command| command.is_callable() && !command.flags.contains(Flags::UNLISTED));
+    let mut plain = Vec::new();
+    let mut rows: Vec<(Vec<String>, String)> = Vec::new();
+    for command in listed {
+        let (label, notes) = (label(command), notes(command));
+        match rows.iter_mut().find(|(_, shared)| *shared == notes) {
+            Some((labels, _)) => labels.push(label),
+            None if notes.is_empty() => plain.push(label),
+            None => rows.push((vec![label], notes)),
+        }
     }
-    let name = command.name.to_uppercase().replace('|', " ");
+    if !plain.is_empty() {
+        line(text, format_args!("\n{}", plain.join(", ")));
+    }
+    if !rows.is_empty() {
+        line(text, format_args!("\n| commands | notes |\n|---|---|"));
+    }
+    for (labels, notes) in rows {
+        line(text, format_args!("| {} | {notes} |", labels.join(", ")));
+    }
+}
+
+fn label(command: &Command) -> String {
+    // No asterisk for commands that Redis also refuses inside MULTI.
+    let asterisk = if command.flags.contains(Flags::NOQUEUE) { "\\*" } else { "" };
+    format!("`{}`{asterisk}", command.name.to_uppercase().replace('|', " "))
+}
+
+fn notes(command: &Command) -> String {
+    let is_summarized = SUMMARIZED.split(' ').any(|name| name == command.name);
+    let summary = is_summarized.then(|| format!("{}.", command.summary));
     let note = Some(command.row().note).filter(|note| !note.is_empty());
-    // No note for commands that Redis also refuses inside MULTI.
-    let multi_note = command.flags.contains(Flags::NOQUEUE);
-    let multi_note = multi_note.then_some("Not inside MULTI.");
-    let notes: Vec<&str> = scope_note(command).into_iter().chain(note).chain(multi_note).collect();
-    let (since, summary) = (command.since, command.summary);
-    line(text, format_args!("| `{name}` | {since} | {summary} | {} |", notes.join(" ")));
+    let notes = [scope_note(command), summary.as_deref(), note];
+    notes.into_iter().flatten().collect::<Vec<_>>().join(" ")
 }
 
 /// A note on which slots or nodes the command affects; `None` for a single-key command.
@@ -131,6 +164,13 @@ fn line(text: &mut String, line: std::fmt::Arguments<'_>) {
 #[cfg(test)]
 mod tests {
     use crate::{absent, find_full};
+
+    #[test]
+    fn every_summarized_command_exists() {
+        for name in super::SUMMARIZED.split(' ') {
+            assert!(find_full(name.as_bytes()).is_some(), "{name} is not there");
+        }
+    }
 
     #[test]
     fn no_supported_command_is_listed_as_missing() {

@@ -444,8 +444,8 @@ const BASIC: &[Row] = commands! {
         note: "The same as SIGTERM: other nodes lead this node's slots until it restarts. `ABORT` \
             is refused, as is `SAVE` without `--data-dir`. `NOW` and `FAILOVER` change nothing. \
             `SAFE` \
-            [checks the cluster](../operations/operating.md#before-you-stop-a-node), unless `FORCE` is \
-            given.";
+            [checks the cluster](../operations/operating.md#before-you-stop-a-node), unless \
+            `FORCE` is given.";
     "info" -1 [LOADING STALE DANGEROUS] (0 0 0) Server "1.0.0" Session(Info),
         "Get information and statistics about the server",
         tips: &[tip::NONDETERMINISTIC, tip::ALL_SHARDS, tip::SPECIAL_RESPONSE],
