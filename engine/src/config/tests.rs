@@ -453,7 +453,7 @@ fn clap_errors_are_one_line() {
     assert!(typo.contains("'--client'") && !typo.contains('\n'), "{typo}");
 }
 
-/// The guide names every flag with its environment variable, and no flag that does not exist.
+/// The guide names every flag and no other, and shows how environment variables are named.
 #[test]
 fn the_guide_has_every_flag() {
     let page = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/configuration.md");
@@ -469,9 +469,8 @@ fn the_guide_has_every_flag() {
         for part in ["Value:", "Default:", "Why:"] {
             assert!(section.contains(part), "--{word} has no {part}");
         }
-        let variable = format!("`PICCOLO_{}`", word.replace('-', "_").to_uppercase());
-        assert!(word == "print-config" || section.contains(&variable), "--{word}: {variable}");
     }
+    assert!(page.contains("(`--max-memory`), an environment variable (`PICCOLO_MAX_MEMORY`)"));
     let headings = page.lines().filter_map(|line| line.strip_prefix("### `--"));
     for heading in headings {
         let word = heading.trim_end_matches('`').to_owned();
