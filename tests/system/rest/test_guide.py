@@ -19,9 +19,19 @@ def is_cut_short(example, printed, promised):
     return '"keys":[]' in printed or ("&for=" in example and is_prefix)
 
 
-@pytest.mark.parametrize("page", PAGES, ids=lambda page: page.name)
-def test_the_page_says_what_happens(page, node, tmp_path):
-    (_, start), *examples = blocks(page.read_text())
+def parts() -> dict[str, str]:
+    """The pages, split before each block that starts a gateway."""
+    found = {}
+    for page in PAGES:
+        introduction, *rest = re.split(r"(?m)^(?=```\ncerializer )", page.read_text())
+        assert rest and "```" not in introduction, page
+        found |= {f"{page.name}-{number}": part for number, part in enumerate(rest)}
+    return found
+
+
+@pytest.mark.parametrize("part", parts())
+def test_the_page_says_what_happens(part, node, tmp_path):
+    (_, start), *examples = blocks(parts()[part])
     program, *flags = start.replace("--nodes 127.0.0.1:7379", "").split()
     assert program == "cerializer" and examples
     with Gateway(node, *flags) as rest:
