@@ -20,7 +20,8 @@ pub(super) fn parse(
     let parse_url = |url: String| {
         let mut address = parse_address(label, &url, tls)?;
         match (&mut address.credentials[..], default_password) {
-            ([], Some(default)) => address.credentials.push(default.into()),
+            // With a user name, a cluster that has no password accepts the login too.
+            ([], Some(default)) => address.credentials = vec![b"default".into(), default.into()],
             ([_, password], Some(default)) if password.is_empty() => password.extend(default),
             _ => {}
         }
@@ -67,11 +68,11 @@ mod tests {
     #[test]
     fn each_host_gets_the_login_before_it_or_the_default_password() {
         for (list, expected) in [
-            ("a,[::1]:2", "default a:7379; default [::1]:2"),
+            ("a,[::1]:2", "default x a:7379; default x [::1]:2"),
             ("redis://u:p,q@a:1,b:2", "u p,q a:1; u p,q b:2"),
-            ("redis://:p@a:1,redis://u:@b:2,redis://c:3", "p a:1; u default b:2; default c:3"),
+            ("redis://:p@a:1,redis://u:@b:2,redis://c:3", "p a:1; u x b:2; default x c:3"),
         ] {
-            let addresses = parse("", list, &TlsFlags::default(), Some(b"default")).unwrap();
+            let addresses = parse("", list, &TlsFlags::default(), Some(b"x")).unwrap();
             let show = |it: &Address| {
                 format!("{} {}", it.credentials.join(&b' ').escape_ascii(), it.host_and_port)
             };
