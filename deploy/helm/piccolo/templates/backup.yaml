@@ -52,6 +52,8 @@ spec:
   jobTemplate:
     spec:
       backoffLimit: 3
+      # With Forbid, a pod that never starts would block all later backups.
+      activeDeadlineSeconds: 43200
       template:
         {{- include "piccolo.backupPod" (list . "backup-job" $command) | nindent 8 }}
           restartPolicy: Never
