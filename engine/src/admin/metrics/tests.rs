@@ -298,11 +298,18 @@ fn the_guide_has_every_family_and_no_other() {
     let mut documented = BTreeMap::new();
     for row in page.lines().filter(|line| line.starts_with("| `")) {
         let cells: Vec<&str> = row.trim_matches('|').split('|').map(str::trim).collect();
-        let [name, kind, labels, meaning] = cells[..] else { panic!("not four cells: {row}") };
+        let [series, meaning] = cells[..] else { panic!("not two cells: {row}") };
         assert!(meaning.ends_with('.'), "{row}");
-        let labels = labels.split(", ").map(|label| label.trim_matches('`').to_owned());
-        let labels: BTreeSet<String> = labels.filter(|label| !label.is_empty()).collect();
-        let name = name.trim_matches('`').to_owned();
+        let mut words = series.trim_matches(['`', '}']).split(['{', ',']).map(str::to_owned);
+        let name = words.next().unwrap();
+        let labels: BTreeSet<String> = words.collect();
+        let kind = if meaning.starts_with("Histogram.") {
+            "histogram"
+        } else if name.ends_with("_total") {
+            "counter"
+        } else {
+            "gauge"
+        };
         assert!(documented.insert(name, (kind.to_owned(), labels)).is_none(), "twice: {row}");
     }
     assert_eq!(documented, exported());
