@@ -1,4 +1,4 @@
-"""Runs a fixed set of benchmarks, and rewrites docs/reference/performance.md and the README's table.
+"""Runs fixed benchmarks, and rewrites docs/reference/performance.md and the README's table.
 
 Takes about 25 minutes on two cores, which must be otherwise idle. It needs root, Valkey and Redis:
 
