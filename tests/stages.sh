@@ -114,6 +114,15 @@ stage_documentation() {
   RUSTDOCFLAGS="-D warnings" cargo doc --locked --workspace --no-deps --document-private-items
 }
 
+stage book wide cpu "the manual builds with mdBook; its links work, and so does its search, offline"
+stage_book() {
+  local mdbook=$target/tools/mdbook/bin/mdbook
+  need "$mdbook" chromium node
+  "$mdbook" build --dest-dir "$target/book"
+  python3 -m tests.checks.book_links "$target/book"
+  NODE_PATH=$PICCOLO_NODE_MODULES node tests/system/browser/book.js "$target/book"
+}
+
 stage public-api wide cpu "the crates' public items are compatible with the latest release"
 stage_public_api() {
   pytest tests/checks/public_api

@@ -319,10 +319,18 @@ fn links_in_documents_resolve() {
 
 #[test]
 fn every_document_is_reached_from_the_index() {
-    let index = fs::read_to_string(root().join("docs/README.md")).unwrap();
-    for file in tracked_files() {
-        let Some(page) = file.path.strip_prefix("docs/") else { continue };
-        assert!(index.contains(page) || page == "README.md", "docs/README.md does not name {page}");
+    let index = fs::read_to_string(root().join("docs/SUMMARY.md")).unwrap();
+    let files = tracked_files();
+    let mut manual = String::new();
+    for file in files.iter().filter(|file| file.has_extension(&["md"])) {
+        let outside = format!("../{}", file.path);
+        let page = file.path.strip_prefix("docs/").unwrap_or(&outside);
+        let is_listed = index.contains(&format!("]({page})"));
+        assert!(is_listed || page == "SUMMARY.md", "docs/SUMMARY.md does not list {page}");
+        manual.push_str(&fs::read_to_string(root().join(&file.path)).unwrap());
+    }
+    for picture in files.iter().filter_map(|file| file.path.strip_prefix("docs/pictures/")) {
+        assert!(manual.contains(picture), "no page links to {picture}");
     }
 }
 
