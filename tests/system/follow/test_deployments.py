@@ -167,7 +167,8 @@ def test_tls_and_the_permissions_in_the_guide_suffice(
     [port] = stack.enter_context(reserved_ports(1))
     files = f"--tls-cert-file {tmp_path}/source.crt --tls-key-file {tmp_path}/source.key"
     source = start_source("redis7", f"--tls-port {port} --tls-auth-clients no {files}")
-    [rules] = re.findall(r"`(~\* .*)`", (ROOT / "docs/operations/migration.md").read_text())
+    page = (ROOT / "docs/operations/migration.md").read_text()
+    [rules] = re.findall(r"`(~\* .*)`", page.split("## Following a live Redis")[1])
     send(source, f"ACL SETUSER anna on >secret {rules} +acl|list +config|get")
     Workload([source], 3000, seed=1).fill()
     words = command(source, target, "--verify", f"--source-tls-ca={tmp_path}/ca.crt")

@@ -1,4 +1,4 @@
-"""The examples of the guide's pages. `docs/internals/testing.md` names those that other tests run."""
+"""The examples of the manual. `docs/internals/testing.md` names those that other tests run."""
 
 import re
 
@@ -54,7 +54,8 @@ def test_the_application_user_may_write_its_keys_and_not_flush(reader):
 
 
 def test_a_backup_is_restored_into_a_larger_cluster(reader):
-    backup, restore, _ = examples("operations/backups.md")
+    (backup,) = examples("operations/backups.md#backing-up")
+    restore, _ = examples("operations/backups.md#restoring")
     node = reader.starts("piccolo serve --create")
     reader.types("redis-cli -e -p 7379 SET k v")
     reader.types(backup)
@@ -108,7 +109,7 @@ def test_keys_go_back_to_redis(reader):
 
 
 def test_keys_come_from_redis_in_each_way(reader):
-    (block,) = examples("operations/migration.md")
+    (block,) = examples("operations/migration.md#importing")
     reader.starts("redis-server", ready="redis-cli SET k v")
     reader.types("redis-cli SAVE; gzip --keep dump.rdb")
     for line in block.splitlines():
@@ -121,7 +122,8 @@ def test_keys_come_from_redis_in_each_way(reader):
 
 
 def test_a_token_opens_the_admin_door(reader):
-    make, serve, _, status, health = examples("operations/monitoring.md")[-1].splitlines()
+    (block,) = examples("operations/monitoring.md#remote-access")
+    make, serve, _, status, health = block.splitlines()
     reader.types(make)
     reader.starts(serve.replace("...", "--create"), ready=f"{status} --check")
     assert reader.types(status).startswith("OK")
