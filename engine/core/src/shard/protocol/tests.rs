@@ -210,20 +210,17 @@ fn the_command_table_agrees_with_each_internal_request() {
 }
 
 fn table(rows: &[Row]) -> String {
-    let mut table =
-        "| request | sender | receiver | feature bit | repeated | effect |\n".to_owned();
-    table += "|---|---|---|---:|---|---|\n";
-    for Row { name, fields, about, sender, kind, feature, repeat } in rows {
+    let mut table = "| request | sender | feature bit | repeated | effect |\n".to_owned();
+    table += "|---|---|---:|---|---|\n";
+    for Row { name, fields, about, sender, feature, repeat, .. } in rows {
         let words = [&[*name], *fields].concat().join(" ");
-        let receiver = if *kind == Kind::Direct { "one shard" } else { "slot's leader" };
         let bit = feature.checked_ilog2().map(|bit| bit.to_string()).unwrap_or_default();
         let repeat = match repeat {
             Repeat::Read => "as a read",
             Repeat::Idempotent => "safely",
             Repeat::Never => "never",
         };
-        writeln!(table, "| `{words}` | {sender} | {receiver} | {bit} | {repeat} |{about} |")
-            .unwrap();
+        writeln!(table, "| `{words}` | {sender} | {bit} | {repeat} |{about} |").unwrap();
     }
     table
 }
