@@ -73,9 +73,9 @@ fn crash(plan: &Plan) -> Vec<Row> {
     let crashes = run_seeds(plan, |seed| scenarios::crash(seed, &plan.setting));
     let others: usize = crashes.iter().map(|crash| crash.false_deaths).sum();
     vec![
-        row("crash, until the first holds it dead", times(crashes.iter().map(|c| c.first))),
-        row("crash, until all hold it dead", times(crashes.iter().map(|c| c.all))),
-        row("deaths of others beside a crash", others.to_string()),
+        row("crash, until one node detects it", times(crashes.iter().map(|c| c.first))),
+        row("crash, until all nodes detect it", times(crashes.iter().map(|c| c.all))),
+        row("false deaths during the crash", others.to_string()),
     ]
 }
 
@@ -110,7 +110,7 @@ fn moved(plan: &Plan) -> Vec<Row> {
     let others: usize = moves.iter().map(|moved| moved.1).sum();
     vec![
         row("restart at another address, until all know", times(moves.iter().map(|moved| moved.0))),
-        row("deaths of others beside it", others.to_string()),
+        row("false deaths during the restart", others.to_string()),
     ]
 }
 
