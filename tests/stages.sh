@@ -388,11 +388,13 @@ stage_tls_clients() { python3 -m tests.compat.tls_clients; }
 
 group sim
 
-stage simulator wide cpu "whole clusters under virtual time, with 256 slots"
+stage simulator wide cpu "whole clusters under virtual time, with 256 slots; the tour is current"
 stage_simulator() {
-  # Cargo builds the `sim` program along with any test of its package.
+  # Cargo builds the `sim` and `scenario` programs along with any test of their package.
   cargo test --locked --config tests/sim/optimized.toml --features few-slots \
     --test membership --test simulated --test replicated --test operating -- --include-ignored
+  PICCOLO_SCENARIO=$target/debug/scenario python3 -m tests.tour check
+  PICCOLO_SCENARIO=$target/debug/scenario python3 -m unittest tests.tour.test_tools
   "$target/debug/sim" slots --seeds 48
   "$target/debug/sim" messaging --seeds 32
   # A node that has stopped cannot deliver a message.
@@ -402,6 +404,9 @@ stage_simulator() {
   "$target/debug/sim" transactions --seeds 24
   "$target/debug/sim" capacity --seeds 8
 }
+
+stage exercises full cpu "each scenario of the tour fails under its chapter's mutant"
+stage_exercises() { python3 -m tests.tour exercise all; }
 
 stage model full cpu "every state of the larger models of a slot group"
 stage_model() {

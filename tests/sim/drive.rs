@@ -9,6 +9,7 @@ use piccolo_wal::{DiskSettings, DiskStatus, StoredVotes, SyncPolicy, WalLoader, 
 use rand::RngExt;
 
 use crate::cluster::Instance;
+use crate::trace::Traced;
 use crate::world::World;
 
 /// Small enough that WAL rewrites happen although there are few keys.
@@ -132,6 +133,7 @@ impl World {
     /// Passes a shard's WAL blocks to the writer after its turn.
     pub(crate) fn feed_wal(&mut self, host: usize, shard: usize) {
         if self.instance(host).submit_blocks(shard, false) {
+            self.trace.record(|| Traced::WalBlock { host });
             self.wake_wal(host);
         }
     }
@@ -164,6 +166,9 @@ impl World {
         }
         instance.node.roster_written(clock.moment, wal.writer.roster_written());
         for (index, sent_status) in wal.sent_status.iter_mut().enumerate() {
+            if wal.writer.status(index).synced > sent_status.synced {
+                self.trace.record(|| Traced::Fsync { host });
+            }
             if std::mem::replace(sent_status, wal.writer.status(index)) != *sent_status {
                 let shard = &mut self.instance(host).shards[index].shard;
                 shard.set_now(clock);

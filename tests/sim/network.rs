@@ -65,7 +65,7 @@ pub struct Connection {
     /// Indexed by the receiving end.
     directions: [Direction; 2],
     /// The host of each end. Unlike `ends`, it is kept after an end closes.
-    hosts: [Option<usize>; 2],
+    pub(crate) hosts: [Option<usize>; 2],
 }
 
 /// The network.

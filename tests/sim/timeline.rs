@@ -50,6 +50,9 @@ pub struct Timeline {
     pub now: Moment,
     /// Makes every random choice.
     pub rng: Xoshiro256PlusPlus,
+    /// Turns off the random helpers below: delays are their longest, nothing happens by chance, and
+    /// the first choice is taken. A transcript then changes only if the protocol does.
+    pub(crate) is_fixed: bool,
     events: BTreeMap<(Moment, u64), Event>,
     last_sequence: u64,
 }
@@ -58,7 +61,13 @@ impl Timeline {
     /// Creates a timeline without events.
     pub fn new(seed: u64) -> Self {
         let rng = Xoshiro256PlusPlus::seed_from_u64(seed);
-        Self { now: Moment(1_000_000), rng, events: BTreeMap::new(), last_sequence: 0 }
+        Self {
+            now: Moment(1_000_000),
+            rng,
+            is_fixed: false,
+            events: BTreeMap::new(),
+            last_sequence: 0,
+        }
     }
 
     /// Schedules an event. Events with the same time happen in the order scheduled.
@@ -84,16 +93,20 @@ impl Timeline {
 
     /// A random duration from a range of microseconds.
     pub fn random_micros(&mut self, range: std::ops::RangeInclusive<u64>) -> Duration {
-        Duration::from_micros(self.rng.random_range(range))
+        Duration::from_micros(if self.is_fixed {
+            *range.end()
+        } else {
+            self.rng.random_range(range)
+        })
     }
 
     /// True with this probability.
     pub fn chance(&mut self, probability: f64) -> bool {
-        self.rng.random_bool(probability)
+        !self.is_fixed && self.rng.random_bool(probability)
     }
 
     /// A random number below `end`, which must not be 0.
     pub fn random_below(&mut self, end: usize) -> usize {
-        self.rng.random_range(0..end)
+        if self.is_fixed { 0 } else { self.rng.random_range(0..end) }
     }
 }

@@ -5,6 +5,7 @@ use piccolo_core::shard::{Action, Control, Sibling, Siblings};
 use crate::cluster::{ShardThread, host_at};
 use crate::network::End;
 use crate::timeline::{Event, InstanceId};
+use crate::trace::Traced;
 use crate::world::World;
 
 /// The most microseconds that a thread takes to react to input.
@@ -114,6 +115,7 @@ impl World {
         let Some(batch) = instance.shards[from].shard.take_outbound(to as u16) else { return };
         let shard_thread = &mut instance.shards[to];
         shard_thread.last_batch_at[from] = shard_thread.last_batch_at[from].max(at);
+        self.trace.record(|| Traced::Batch { host: id.host, from, to });
         shard_thread.mesh[from].push_back(batch);
         self.time
             .schedule(shard_thread.last_batch_at[from], Event::Mesh(id, from as u16, to as u16));
@@ -163,6 +165,11 @@ impl World {
             let output = shard_thread.shard.output(connection_id);
             let length = output.len().min(self.network.free_window(connection, 1 - end));
             let rest = output.len() - length;
+            self.trace.record(|| Traced::Write {
+                connection,
+                end,
+                bytes: output[..length].to_vec(),
+            });
             self.network.write(&mut self.time, connection, 1 - end, &output[..length]);
             if shard_thread.shard.sent(connection_id, length) {
                 shard_thread.shard.closed(connection_id);

@@ -18,6 +18,7 @@ use crate::network::{End, Network, Segment};
 use crate::shared_keys::SharedKeys;
 use crate::status_check::StatusCheck;
 use crate::timeline::{Event, InstanceId, Timeline};
+use crate::trace::{Trace, Traced};
 use crate::transactions;
 
 /// Interval of the invariant checks. Each check covers a part of the slots.
@@ -63,6 +64,7 @@ pub struct World {
     pub(crate) transactions: transactions::Workload,
     /// Whether the invariants include that leaders have the true time.
     pub(crate) expects_true_time: bool,
+    pub(crate) trace: Trace,
     last_check: Moment,
 }
 
@@ -84,6 +86,7 @@ impl World {
         let hosts = shards.iter().enumerate().map(host);
         Self {
             expects_true_time: false,
+            trace: Trace::default(),
             last_check: time.now,
             time,
             network: Network::new(conditions),
@@ -199,7 +202,8 @@ impl World {
         }
     }
 
-    fn step(&mut self, until: Moment) -> bool {
+    /// Runs one event or thread. Returns false if there is none up to `until`.
+    pub(crate) fn step(&mut self, until: Moment) -> bool {
         let event_at = self.time.next_at();
         let (work_at, host, thread) = self.next_work();
         let next = event_at.min(work_at);
@@ -349,6 +353,7 @@ impl World {
             match action {
                 NodeAction::Send { to, datagram } => {
                     let from = crate::cluster::peer_address(host);
+                    self.trace.record(|| Traced::Datagram { host, to, bytes: datagram.clone() });
                     self.network.send(&mut self.time, from, to, &datagram);
                 }
                 NodeAction::Resolve => {
@@ -462,6 +467,9 @@ impl World {
             self.network.close(&mut self.time, id, end);
         }
         match (segment, index.checked_sub(FIRST_CLIENT)) {
+            (segment, _) if self.trace.is_on => {
+                self.trace.record(|| Traced::Reply { connection: id, segment })
+            }
             (Segment::Bytes(bytes), None) => self.client_received(index, id, &bytes),
             (Segment::Bytes(bytes), Some(index)) => self.messaging_client_received(index, &bytes),
             (Segment::Eof, None) => self.client_closed(index, id),

@@ -71,6 +71,19 @@ def replicated(test_filter: str) -> Check:
     )
 
 
+def tour(name: str) -> Check:
+    """A scenario of the tour."""
+    optimized = ("--config", "tests/sim/optimized.toml", "--profile", "test")
+    target = (*optimized, "--features", "piccolo-sim/few-slots", "--bin", "scenario")
+    return Check(
+        name=f"scenario {name}",
+        build=("build", *target),
+        run=("run", *target, "--", f"docs/tour/scenarios/{name}.scenario"),
+        failure=r"([\w-]+\.scenario:\d+): FAILED",
+        success=r"\* start",
+    )
+
+
 def fallbacks(file: str) -> list[Check]:
     """What runs, in this order, if a mutant of `file` survives the check that it names."""
     if file.startswith("ring/"):

@@ -2,7 +2,7 @@
 
 from dataclasses import dataclass
 
-from .checks import Check, model, replicated, simulator, unit
+from .checks import Check, model, replicated, simulator, tour, unit
 
 
 @dataclass(frozen=True)
@@ -556,7 +556,29 @@ BATCHES = [
            unit("core", "no_command_overtakes")),
 ]
 
+# The tour's other exercises use mutants from above: see tests/tour/exercises.py.
+TOUR = [
+    Mutant("a reply overtakes a pending one", SHARD + "clients/fast_path.rs",
+           "session.replies.push_ready(bytes);", "outbox.bytes.extend_from_slice(bytes);",
+           tour("02-shards")),
+    Mutant("a request omits its database", "schema/src/link/write.rs",
+           "request.set_database(head.database.number());", "_ = head.database;",
+           tour("03-capnproto")),
+    Mutant("place slots by modulo", "ring/src/assignment.rs",
+           'node.expect("the caps add up to more than all slots");',
+           "node.map_or(0, |_| slot.number() % members.len() as u16);",
+           tour("04-ring")),
+    Mutant("a suspect does not refute", "gossip/src/gossip/merge.rs",
+           "degrade(1);\n"
+           "                    self.refute(now, update.generation, update.incarnation);",
+           "degrade(1);",
+           tour("05-gossip")),
+    Mutant("a snapshot omits its entries", GROUP + "snapshot.rs",
+           "if !records.is_empty() {", "if false {",
+           tour("09-rebalancing")),
+]
+
 MUTANTS = [
     *CONSENSUS, *DURABLE_VOTERS, *DURABILITY, *ORDERING, *COLLECTIONS, *TRANSACTIONS, *BACKUPS,
-    *DIFFS, *BATCHES,
+    *DIFFS, *BATCHES, *TOUR,
 ]

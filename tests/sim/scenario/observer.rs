@@ -1,0 +1,179 @@
+//! Selects the events that a scenario shows, and writes them to its transcript.
+
+use std::collections::BTreeMap;
+
+use piccolo_schema::arena::Arena;
+use piccolo_schema::framing::frame_bytes;
+use piccolo_schema::ids::Slot;
+use piccolo_schema::link::{self, Item, Outcome};
+use piccolo_schema::slot_message::DiskInfo;
+use piccolo_schema::time::Moment;
+
+use super::clients::Clients;
+use super::language::Topic;
+use super::messages::{self, Names};
+use super::state;
+use super::transcript::Party::{Client, Disk, Node, Shard};
+use super::transcript::{Arrow, Transcript};
+use crate::cluster::host_at;
+use crate::trace::Traced;
+use crate::world::World;
+
+#[derive(Default)]
+pub(super) struct Observer {
+    pub(super) names: Names,
+    pub(super) watched: Vec<(String, Slot)>,
+    topics: Vec<Topic>,
+    /// The incomplete frame from each end of a connection.
+    streams: BTreeMap<(u64, usize), Vec<u8>>,
+    /// The unanswered requests for watched slots, by connection and id.
+    requests: BTreeMap<(u64, u64), (Topic, Slot)>,
+    /// The last description of members and leases. Only changes are shown.
+    states: Vec<String>,
+}
+
+impl Observer {
+    pub(super) fn show(&mut self, world: &World, topics: &[Topic]) {
+        self.topics = topics.to_vec();
+        self.states = state::members(world, &self.names);
+    }
+
+    fn shows(&self, topic: Topic) -> bool {
+        self.topics.contains(&topic)
+    }
+
+    /// Handles what has happened since the last call.
+    pub(super) fn observe(
+        &mut self,
+        world: &mut World,
+        clients: &mut Clients,
+        out: &mut Transcript,
+    ) {
+        let now = world.time.now;
+        self.observe_states(world, out);
+        for event in std::mem::take(&mut world.trace.events) {
+            let message = match event {
+                Traced::Write { connection, end, bytes } => {
+                    self.observe_stream(world, (connection, end), &bytes, out);
+                    None
+                }
+                Traced::Reply { connection, segment } => clients
+                    .receive(connection, segment)
+                    .map(|(host, text)| (Node(host).to(Client), text)),
+                Traced::Datagram { host, to, bytes } if self.shows(Topic::Probes) => {
+                    let arrow = host_at(to).and_then(|to| arrow(world, host, to));
+                    arrow.zip(messages::probe(&bytes, &self.names))
+                }
+                Traced::Batch { host, from, to } if self.shows(Topic::Queues) => {
+                    Some((Shard(host, from).to(Shard(host, to)), "batch".into()))
+                }
+                Traced::WalBlock { host } if self.shows(Topic::Wal) => {
+                    Some((Node(host).to(Disk(host)), "WAL block".into()))
+                }
+                Traced::Fsync { host } if self.shows(Topic::Wal) => {
+                    Some((Disk(host).to(Node(host)), "fsync done".into()))
+                }
+                _ => None,
+            };
+            if let Some((arrow, text)) = message {
+                out.message(now, arrow, text);
+            }
+        }
+    }
+
+    fn observe_states(&mut self, world: &World, out: &mut Transcript) {
+        let mut states = Vec::new();
+        if self.shows(Topic::Members) {
+            states = state::members(world, &self.names);
+        }
+        if self.shows(Topic::Leases) {
+            states.extend(
+                self.watched.iter().flat_map(|(_, slot)| state::leases(world, &self.names, *slot)),
+            );
+        }
+        for state in states.iter().filter(|it| !self.states.contains(it)) {
+            out.note(world.time.now, state.clone());
+        }
+        self.states = states;
+    }
+
+    fn observe_stream(
+        &mut self,
+        world: &mut World,
+        (connection, end): (u64, usize),
+        bytes: &[u8],
+        out: &mut Transcript,
+    ) {
+        let hosts =
+            world.network.get_mut(connection).and_then(|it| it.hosts[end].zip(it.hosts[1 - end]));
+        let Some(arrow) = hosts.and_then(|(from, to)| arrow(world, from, to)) else { return };
+        let mut stream = self.streams.remove(&(connection, end)).unwrap_or_default();
+        stream.extend(bytes);
+        while let Some(length) = frame_bytes(&stream).expect("a link carries frames")
+            && length <= stream.len()
+        {
+            if !self.topics.is_empty() {
+                self.observe_frame(world.time.now, arrow, connection, &stream[..length], out);
+            }
+            stream.drain(..length);
+        }
+        self.streams.insert((connection, end), stream);
+    }
+
+    fn observe_frame(
+        &mut self,
+        now: Moment,
+        arrow: Arrow,
+        connection: u64,
+        frame: &[u8],
+        out: &mut Transcript,
+    ) {
+        let before = out.len();
+        link::read_with_additions(frame, &mut Arena::default(), |item, additions| {
+            if let Some((slot, text)) = self.describe(connection, &item, additions.disk) {
+                let key = self.key_of(slot).filter(|_| self.watched.len() > 1);
+                let label = key.map(|key| format!("[{key}] ")).unwrap_or_default();
+                out.message(now, arrow, label + &text);
+            }
+        })
+        .expect("a node sends valid frames");
+        if out.len() > before && self.shows(Topic::Frames) {
+            messages::hex_dump(frame).for_each(|row| out.note(now, row));
+        }
+    }
+
+    fn key_of(&self, slot: Slot) -> Option<&String> {
+        self.watched.iter().find_map(|(key, it)| (*it == slot).then_some(key))
+    }
+
+    /// Returns `None` if the item is not shown.
+    fn describe(
+        &mut self,
+        connection: u64,
+        item: &Item<'_>,
+        disk: DiskInfo,
+    ) -> Option<(Slot, String)> {
+        let (id, outcome) = match item {
+            Item::Slot(message) if self.key_of(message.slot).is_some() => {
+                let (topics, text) = messages::slot_message(message, disk, &self.names);
+                return topics.iter().any(|it| self.shows(*it)).then_some((message.slot, text));
+            }
+            Item::Request(request) if self.key_of(request.slot).is_some() => {
+                let (topic, text) = messages::request(request.body);
+                self.requests.insert((connection, request.id), (topic, request.slot));
+                return self.shows(topic).then_some((request.slot, text));
+            }
+            Item::Reply(id, outcome) => (*id, *outcome),
+            Item::Part(id, bytes) => (*id, Outcome::Done(bytes)),
+            _ => return None,
+        };
+        let (topic, slot) = self.requests.remove(&(connection, id))?;
+        self.shows(topic).then(|| (slot, messages::outcome(outcome, &self.names)))
+    }
+}
+
+/// Returns `None` for a message from a node to itself.
+fn arrow(world: &World, from: usize, to: usize) -> Option<Arrow> {
+    let is_blocked = world.network.cuts.contains(&(from, to)) || world.hosts[to].instance.is_none();
+    (from != to).then_some(Arrow { is_blocked, ..Node(from).to(Node(to)) })
+}

@@ -1,0 +1,119 @@
+"""Runs the tour's scenarios and exercises, and keeps its pages current.
+
+PICCOLO_SCENARIO names a prebuilt `scenario` program, for everything but exercises.
+"""
+
+import argparse
+import functools
+import os
+import subprocess
+import sys
+from pathlib import Path
+
+from tests.checks.mutants.sandbox import ROOT
+
+from . import pages
+from .excerpts import excerpt
+from .exercises import EXERCISES, chapter, diff, mutant_of, scenario_file
+from .program import files, program
+
+# The exit status of `scenario` if an expectation or an invariant fails.
+FAILED = 1
+
+
+@functools.cache
+def output(name: str, *flags: str) -> str:
+    command = [str(program()), str(scenario_file(name)), *flags]
+    result = subprocess.run(command, check=False, capture_output=True, text=True)
+    if result.returncode != 0:
+        raise ValueError(result.stderr.strip())
+    return result.stdout
+
+
+def generate(marker: list[str]) -> str:
+    match marker:
+        case ["excerpt", path, first, *last] if len(last) <= 1:
+            return excerpt((ROOT / path).read_text(), first, *last)
+        case ["scenario", name]:
+            return scenario_file(name).read_text()
+        case ["transcript", name]:
+            return output(name)
+        case ["diagram", name]:
+            return output(name, "--diagram")
+        case ["mutant", name]:
+            return diff(mutant_of(name))
+    raise ValueError("wrong marker; tests/tour/pages.py lists the forms")
+
+
+def refresh(paths: list[Path], *, may_change: bool) -> int:
+    problems = []
+    for path in paths or files("*.md"):
+        old = path.read_text()
+        new, found = pages.refresh(old, generate, may_change=may_change)
+        problems += [f"{os.path.relpath(path)}:{problem}" for problem in found]
+        if may_change and new != old:
+            path.write_text(new)
+            print(f"refreshed {os.path.relpath(path)}: check that its prose still fits")
+    if problems:
+        raise ValueError("\n".join(problems))
+    if not paths:
+        for name in EXERCISES:
+            output(name)
+            diff(mutant_of(name))
+    return 0
+
+
+def run(file: str, flags: list[str]) -> int:
+    name = chapter(file)
+    path = scenario_file(name) if name else Path(file)
+    if not path.exists():
+        raise ValueError(f"{file} is neither a file nor a chapter from 1 to {len(EXERCISES)}")
+    return subprocess.call([str(program()), os.path.relpath(path), *flags])
+
+
+def exercise(name: str, file: str | None, flags: list[str]) -> int:
+    """Succeeds if the scenario fails under the chapter's mutant."""
+    mutant = mutant_of(name)
+    print(f'The mutant "{mutant.name}" changes a copy of\n{mutant.file}:\n')
+    print(diff(mutant), flush=True)
+    path = file or os.path.relpath(scenario_file(name))
+    status = subprocess.call([str(program(mutant)), path, *flags])
+    if status == 0:
+        raise ValueError("\nThe scenario did not notice the mutant.")
+    if status != FAILED:
+        return status
+    print("\nThe scenario fails with the mutant. Your sources are unchanged. Compare with:")
+    print(f"python3 -m tests.tour run {file or int(name[:2])}")
+    return 0
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(prog="python3 -m tests.tour", description=__doc__)
+    commands = parser.add_subparsers(dest="command", required=True)
+    runs = commands.add_parser("run", help="run a scenario (docs/tour/scenarios.md)")
+    runs.add_argument("file", help="a scenario file, or a chapter's number")
+    mutates = commands.add_parser("exercise", help="run a chapter's scenario with its mutant")
+    mutates.add_argument("chapter", help="a chapter's number, or `all`")
+    mutates.add_argument("file", nargs="?", help="your own scenario, in place of the chapter's")
+    for command in runs, mutates:
+        command.add_argument("--diagram", action="store_true", help="draw a sequence diagram")
+    for name, verb in ("refresh", "update"), ("check", "report"):
+        command = commands.add_parser(name, help=f"{verb} stale excerpts and transcripts")
+        command.add_argument("pages", nargs="*", type=Path, help="default: all Markdown")
+    options = parser.parse_args()
+    if options.command in ("refresh", "check"):
+        return refresh(options.pages, may_change=options.command == "refresh")
+    flags = ["--diagram"] if options.diagram else []
+    if options.command == "run":
+        return run(options.file, flags)
+    names = EXERCISES if options.chapter == "all" else [chapter(options.chapter) or options.chapter]
+    return max(abs(exercise(name, options.file, flags)) for name in names)
+
+
+if __name__ == "__main__":
+    try:
+        sys.exit(main())
+    except (ValueError, OSError) as error:
+        sys.exit(str(error))
+    except KeyboardInterrupt:
+        sys.exit(130)

@@ -1,0 +1,50 @@
+"""Each chapter's scenario, and the mutant under which it fails."""
+
+import difflib
+import textwrap
+from pathlib import Path
+
+from tests.checks.mutants.mutants import MUTANTS, Mutant
+from tests.checks.mutants.sandbox import ROOT
+
+EXERCISES = {
+    "01-one-set": "serve an expired entry",
+    "02-shards": "a reply overtakes a pending one",
+    "03-capnproto": "a request omits its database",
+    "04-ring": "place slots by modulo",
+    "05-gossip": "a suspect does not refute",
+    "06-replication": "reply to a write before its commit",
+    "07-leases": "serve without a lease",
+    "08-wal": "reply before the leader's fsync",
+    "09-rebalancing": "a snapshot omits its entries",
+    "10-transactions": "a plain command ignores locks",
+    "11-simulation": "retry a write whose outcome is unknown",
+}
+
+
+def chapter(text: str) -> str | None:
+    """The chapter with this number or name."""
+    return next((name for name in EXERCISES if text.zfill(2) in (name, name[:2])), None)
+
+
+def scenario_file(name: str) -> Path:
+    return ROOT / "docs/tour/scenarios" / f"{name}.scenario"
+
+
+def mutant_of(name: str) -> Mutant:
+    for mutant in MUTANTS:
+        if mutant.name == EXERCISES.get(name):
+            return mutant
+    raise ValueError(f"there is no exercise {name}; choose from 1 to {len(EXERCISES)}")
+
+
+def diff(mutant: Mutant) -> str:
+    """The lines that a mutant removes and adds."""
+    source = (ROOT / mutant.file).read_text()
+    if source.count(mutant.old) != 1:
+        raise ValueError(f"{mutant.file} must contain {mutant.old!r} once; undo your edit there")
+    mutated = source.replace(mutant.old, mutant.new)
+    lines = list(difflib.unified_diff(source.splitlines(), mutated.splitlines(), n=0))[3:]
+    lines = [line for line in lines if line[1:].strip()]
+    code = textwrap.dedent("\n".join(line[1:] for line in lines)).splitlines()
+    return "".join(f"{line[0]}{text}\n" for line, text in zip(lines, code, strict=True))

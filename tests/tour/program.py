@@ -1,0 +1,68 @@
+"""Builds the `scenario` program in a copy of the sources, which a mutant may change."""
+
+import fcntl
+import functools
+import hashlib
+import os
+import shutil
+import subprocess
+import sys
+from contextlib import nullcontext
+from pathlib import Path
+
+from tests.checks.mutants.mutants import Mutant
+from tests.checks.mutants.sandbox import ROOT, Sandbox
+
+FOLDER = Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target")).resolve() / "tour"
+BUILD = (
+    "cargo build --locked --config tests/tour/build.toml --profile test "
+    "-p piccolo-sim --features few-slots --bin scenario"
+)
+SOURCES = ["Cargo.*", "tests/tour/build.toml", "tests/sim"]
+SOURCES += ["engine", "gossip", "ring", "schema", "script", ":!*.md"]
+
+
+@functools.cache
+def program(mutant: Mutant | None = None) -> Path:
+    """Programs are kept until a source changes, so a run after an exercise compiles nothing."""
+    if not mutant and (prebuilt := os.environ.get("PICCOLO_SCENARIO")):
+        return Path(prebuilt).resolve()
+    edit = repr(mutant and (mutant.file, mutant.old, mutant.new))
+    path = FOLDER / "programs" / source_digest() / digest(edit.encode())
+    if not path.exists():
+        build(mutant, path)
+    return path
+
+
+def digest(data: bytes) -> str:
+    return hashlib.sha256(data).hexdigest()[:16]
+
+
+def source_digest() -> str:
+    return digest(b"\0".join(path.read_bytes() for path in files(*SOURCES)))
+
+
+def files(*patterns: str) -> list[Path]:
+    """The files that match, except those that Git ignores."""
+    command = ["git", "ls-files", "-z", "--cached", "--others", "--exclude-standard", *patterns]
+    listed = subprocess.run(command, cwd=ROOT, check=False, capture_output=True, text=True)
+    if listed.returncode != 0:
+        sys.exit(f"{listed.stderr}The tour needs a Git repository: run `git init` in {ROOT}.")
+    return sorted({ROOT / name for name in listed.stdout.split("\0") if (ROOT / name).is_file()})
+
+
+def build(mutant: Mutant | None, path: Path) -> None:
+    print(f"Building in {FOLDER}. The first build takes a few minutes.", file=sys.stderr)
+    FOLDER.mkdir(parents=True, exist_ok=True)
+    with (FOLDER / "lock").open("w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        sandbox = Sandbox(FOLDER)
+        sandbox.copy_sources()
+        with sandbox.mutated(mutant) if mutant else nullcontext():
+            if subprocess.call(BUILD.split(), cwd=sandbox.tree, env=sandbox.environment) != 0:
+                sys.exit("The build has failed.")
+        if not path.parent.exists():
+            shutil.rmtree(FOLDER / "programs", ignore_errors=True)
+            path.parent.mkdir(parents=True)
+        shutil.copy(FOLDER / "target/debug/scenario", FOLDER / "program")
+        (FOLDER / "program").replace(path)

@@ -1,0 +1,72 @@
+"""Tests of the scenario language, and of the check for stale pages."""
+
+import subprocess
+import sys
+import tempfile
+import unittest
+from pathlib import Path
+
+from .excerpts import excerpt
+from .program import program
+
+
+class ToolTests(unittest.TestCase):
+    def setUp(self) -> None:
+        self.file = Path(self.enterContext(tempfile.TemporaryDirectory())) / "file"
+
+    def execute(self, *command: str | Path) -> subprocess.CompletedProcess[str]:
+        return subprocess.run([*command, self.file], check=False, capture_output=True, text=True)
+
+    def scenario(self, text: str, encoding: str = "utf-8") -> subprocess.CompletedProcess[str]:
+        self.file.write_bytes(text.encode(encoding))
+        return self.execute(program())
+
+    def test_files_as_editors_save_them(self) -> None:
+        text = 'start 1 # one\r\n\r\n\ta>ECHO "x; #y"  \r\nexpect x'
+        transcript = '* start 1\nclient -> A: ECHO "x; #y"\nA -> client: "x; #y"\n'
+        for encoding in "utf-8", "utf-8-sig", "utf-16":
+            result = self.scenario(text, encoding)
+            assert (result.returncode, result.stdout) == (0, transcript), result
+
+    def test_a_wrong_line_gets_its_number_and_cause(self) -> None:
+        for text, error in {
+            "": ":1: a scenario begins with",
+            "start 0": ":1: nodes must be a number from 1 to 9",
+            "start 1 disks": ":1: unknown option `disks`",
+            "start 1\n\nSET k v": ":3: unknown step `SET`",
+            "start 1\nstart 1": ":2: the cluster has started already",
+            "start 1\nwait 2": ":2: `2` is not a time",
+            "start 1\nkill": ":2: wrong arguments; write it like `kill A`",
+            "start 1\nA> &": ":2: a command is missing",
+            "start 1\nA> GET 'k": ":2: the closing ' is missing",
+            "start 1\nB> GET k": ":2: there is no node B",
+            "start 1\nkill A\nA> GET k": ":3: A is down",
+            "start 1\nshow raft": ":2: `raft` is not one of: forwarding",
+            "start 1\nshow leases": ":2: first choose a key",
+        }.items():
+            result = self.scenario(text)
+            assert (result.returncode, error in result.stderr) == (2, True), result
+
+    def test_expect_sees_only_whole_words_of_the_last_reply(self) -> None:
+        for steps in "A> INCRBY k 10", "A> DECR k", "A> SET k 1", "A> INCR k\nA> PING":
+            result = self.scenario(f"start 1\n{steps}\nexpect 1\nA> ECHO end")
+            assert (result.returncode, "expected `1`" in result.stderr) == (1, True), result
+            assert result.stdout.endswith('"end"\n')
+
+    def test_a_key_outlives_the_node_that_leaves(self) -> None:
+        text = "start 2 replicas=1\nA> SET x 1\nleave A\nwait 5s\nexpect Left\nB> GET x\nexpect 1"
+        result = self.scenario(text)
+        assert result.returncode == 0, result
+
+    def test_a_stale_block_fails_until_it_is_refreshed(self) -> None:
+        tour = (sys.executable, "-m", "tests.tour")
+        for marker in 'excerpt Cargo.toml "[workspace]" 1', "transcript 01-one-set":
+            self.file.write_text(f"# Title\n<!-- {marker} -->\n```text\nold\n```\n")
+            result = self.execute(*tour, "check")
+            assert (result.returncode, ":2: stale" in result.stderr) == (1, True), result
+            assert self.execute(*tour, "refresh").returncode == 0
+            assert self.execute(*tour, "check").returncode == 0
+
+    def test_an_excerpt_ends_with_its_item(self) -> None:
+        source = '  fn a() {\n    b("}"); // }\n  }\n  fn c() {}\n'
+        assert excerpt(source, "fn a") == 'fn a() {\n  b("}"); // }\n}\n'
