@@ -468,7 +468,7 @@ impl World {
         }
         match (segment, index.checked_sub(FIRST_CLIENT)) {
             (segment, _) if self.trace.is_on => {
-                self.trace.record(|| Traced::Reply { connection: id, segment })
+                self.trace.record(|| Traced::Reply { connection: id, segment });
             }
             (Segment::Bytes(bytes), None) => self.client_received(index, id, &bytes),
             (Segment::Bytes(bytes), Some(index)) => self.messaging_client_received(index, &bytes),

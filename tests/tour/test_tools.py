@@ -58,6 +58,10 @@ class ToolTests(unittest.TestCase):
         result = self.scenario(text)
         assert result.returncode == 0, result
 
+    def test_a_cluster_without_disks_restarts_empty(self) -> None:
+        result = self.scenario("start 2\nA> SET x 1\nkill A B\nrestart A B\nA> GET x\nexpect nil")
+        assert result.returncode == 0, result
+
     def test_a_stale_block_fails_until_it_is_refreshed(self) -> None:
         tour = (sys.executable, "-m", "tests.tour")
         for marker in 'excerpt Cargo.toml "[workspace]" 1', "transcript 01-one-set":

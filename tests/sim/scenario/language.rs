@@ -202,7 +202,7 @@ fn cluster(nodes: &str, options: &[String]) -> Result<Cluster, String> {
         match option.split_once('=') {
             Some((name @ "shards", text)) => cluster.shards = number(name, text, 1..=8)? as u16,
             Some((name @ "replicas", text)) => {
-                cluster.replicas = number(name, text, 1..=5)? as usize
+                cluster.replicas = number(name, text, 1..=5)? as usize;
             }
             Some((name @ "seed", text)) => cluster.seed = number(name, text, 0..=u64::MAX)?,
             Some(("disk", text)) => {

@@ -141,7 +141,10 @@ impl<'a> Runner<'a> {
     fn start(&mut self, host: usize) {
         let seeds: Vec<usize> =
             (0..NODES_MAX).filter(|it| *it != host && self.exists(*it)).collect();
-        let mode = if seeds.is_empty() { StartMode::Create } else { StartMode::Join(seeds) };
+        // Without disks, a cluster ends with its last node.
+        let has_ended = self.world.running().is_empty() && self.world.hosts[host].drive.is_none();
+        let mode =
+            if seeds.is_empty() || has_ended { StartMode::Create } else { StartMode::Join(seeds) };
         self.world.start(host, &mode);
         self.observer.names.letters.insert(self.world.instance(host).node.me(), letter(host));
     }
@@ -175,7 +178,7 @@ impl<'a> Runner<'a> {
         }
         match operation {
             Operation::PowerCut if self.world.hosts[host].drive.is_some() => {
-                self.world.cut_power(host)
+                self.world.cut_power(host);
             }
             Operation::Kill | Operation::PowerCut => self.world.kill(host),
             Operation::Leave => self.world.leave(host),
