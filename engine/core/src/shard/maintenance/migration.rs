@@ -20,6 +20,7 @@ use piccolo_store::slot_set::SlotSet;
 
 use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
+use crate::shard::features::backup::leader::pauses_transfers;
 use crate::shard::features::leader::Replicas;
 use crate::shard::features::transactions::leader::stored::has_transactions_unsupported_by;
 use budget::MigrationBudget;
@@ -255,6 +256,9 @@ impl Migrations {
                 Step::Learn(_) | Step::Promote(_) | Step::Transfer(_)
                     if !env.context.target.settled && !is_expedited =>
                 {
+                    return true;
+                }
+                Step::Transfer(_) if !is_expedited && pauses_transfers(slots, &env.context) => {
                     return true;
                 }
                 Step::Learn(node) if !slots.request_admission(env, slot, node) => return true,

@@ -37,6 +37,9 @@ const TOO_MANY_ERROR: &[u8] = b"-TRYAGAIN too many backups are running\r\n";
 const REPLY_BYTES_MAX: usize = 4 << 20;
 /// How much one request scans, which bounds the wait of other clients.
 const SCAN_BYTES_TARGET: usize = 1 << 20;
+/// While a recorder runs, leader transfers pause at the start of each period of cluster time.
+const TRANSFER_PERIOD_MILLIS: u64 = 1500;
+const TRANSFER_PAUSE_MILLIS: u64 = 700;
 /// The key of the last backup's time, in the system database of slot 0.
 const TIME_KEY: &[u8] = b"backup";
 
@@ -197,6 +200,14 @@ fn tables_of(replicas: &Replicas, slot: Slot) -> &Tables {
 
 fn holds_commits(replicas: &Replicas) -> bool {
     replicas.observers.captures.iter().any(|capture| capture.cut.holds_commits())
+}
+
+/// Whether leader transfers have to wait. Each one fails a recorder's cut, so all shards pause them
+/// at the same times. The pauses do not depend on the recorder's speed.
+pub(crate) fn pauses_transfers(replicas: &Replicas, context: &Context) -> bool {
+    replicas.observers.captures.iter().any(|capture| capture.cut.is_for_recorder)
+        && context.now.wall.0 % TRANSFER_PERIOD_MILLIS < TRANSFER_PAUSE_MILLIS
+        && !context.members.is_about_to_depart
 }
 
 /// Ends the holds and captures of interrupted backups, and updates the last backup's gauges.

@@ -22,8 +22,8 @@ pub(super) struct Cut {
     /// Counted from 1.
     attempt: u64,
     holds_until: Option<Moment>,
-    /// Whether a flush during the hold fails the attempt.
-    excludes_flushes: bool,
+    /// The attempt is a recorder's, so a flush during the hold fails it.
+    pub(super) is_for_recorder: bool,
     /// The slots that were scanned before the hold, and have been served in the same term since.
     slots: SlotSet,
     /// The versions at the cut that are not known to be committed.
@@ -41,7 +41,7 @@ impl Cut {
 
     /// A flush visits the slots one after another, so the cut may have only a part of it.
     pub(super) fn on_flush(&mut self) {
-        if self.excludes_flushes && self.holds_commits() {
+        if self.is_for_recorder && self.holds_commits() {
             self.slots = SlotSet::default();
         }
     }
@@ -70,7 +70,7 @@ pub(super) fn advance_cut(
         *cut = Cut { attempt, ..Cut::default() };
         if operation == Operation::Hold {
             let plan = CutPlan::decode(payload);
-            cut.excludes_flushes = plan.is_some();
+            cut.is_for_recorder = plan.is_some();
             cut.holds_until = Some(context.now.moment + plan.map_or(HOLD_LEASE, |it| it.lease));
             cut.slots = scanned.clone();
         }
