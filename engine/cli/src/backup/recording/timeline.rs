@@ -86,9 +86,10 @@ impl Timeline {
         for Segment { from, to, flushed } in self.backups.iter().flat_map(|it| self.linked(it)) {
             let numbers: Vec<_> = flushed.numbers().map(|it| it.to_string()).collect();
             if !numbers.is_empty() {
+                let seconds = to.0.saturating_sub(from.0).div_ceil(1000);
                 let (numbers, from) = (numbers.join(", "), format(*from));
-                events
-                    .push((*to, format!("flushed   database {numbers}; to undo: --until {from}")));
+                let flush = format!("flushed   database {numbers} in the last {seconds} s");
+                events.push((*to, format!("{flush}; to undo: --until {from}")));
             }
         }
         if events.is_empty() {
