@@ -69,6 +69,8 @@ spec:
   selector: {matchLabels: {{ include "piccolo.selector" (list . "backup") }}}
   # A location has one recorder at a time.
   strategy: {type: Recreate}
+  # A recorder with wrong credentials exits at once, which has to fail `helm --wait`.
+  minReadySeconds: 10
   template:
     {{- if $backup.follow }}
     {{- include "piccolo.backupPod" (list . "backup" (append $command "--follow")) | nindent 4 }}
