@@ -52,6 +52,11 @@ impl Checkers {
         }
     }
 
+    /// A new cluster uses the same eras and terms again.
+    pub(crate) fn forget_leaders(&mut self) {
+        self.leaders.clear();
+    }
+
     /// The diffs so far: sent from a backlog, sent by comparison, and applied.
     pub fn diffs(&self) -> [usize; 3] {
         [0, 1, 2].map(|kind| self.diffs.values().map(|counts| counts[kind] as usize).sum())

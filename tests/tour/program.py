@@ -19,7 +19,8 @@ BUILD = (
     "-p piccolo-sim --features few-slots --bin scenario"
 )
 SOURCES = ["Cargo.*", "tests/tour/build.toml", "tests/sim"]
-SOURCES += ["engine", "gossip", "ring", "schema", "script", ":!*.md", ":!engine/src", ":!engine/cli"]
+SOURCES += ["engine", "gossip", "ring", "schema", "script"]
+SOURCES += [":!*.md", ":!engine/src", ":!engine/cli"]
 
 
 @functools.cache

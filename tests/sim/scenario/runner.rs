@@ -143,6 +143,9 @@ impl<'a> Runner<'a> {
             (0..NODES_MAX).filter(|it| *it != host && self.exists(*it)).collect();
         // Without disks, a cluster ends with its last node.
         let has_ended = self.world.running().is_empty() && self.world.hosts[host].drive.is_none();
+        if has_ended {
+            self.world.checkers.forget_leaders();
+        }
         let mode =
             if seeds.is_empty() || has_ended { StartMode::Create } else { StartMode::Join(seeds) };
         self.world.start(host, &mode);
