@@ -146,8 +146,21 @@ impl QuorumLossRecovery {
 
     /// Records every slot that has permanently lost its quorum.
     pub(super) fn record_all_quorum_losses(&mut self, slots: &Replicas, context: &Context) {
-        (0..slots.local_slots.len())
-            .for_each(|slot_index| self.record_if_quorum_lost(slots, context, slot_index));
+        // The full check searches the member lists, which are long while many nodes leave.
+        let members = context.members.nodes.iter().map(|node| node.id);
+        let present: BTreeSet<_> =
+            members.filter(|id| !is_permanently_gone(context, *id)).collect();
+        for (slot_index, local_slot) in slots.local_slots.iter().enumerate() {
+            let Some(group) = &local_slot.group else { continue };
+            let Config { voters, learners, .. } = group.config();
+            let is_intact = context.members.majority
+                && !voters.is_empty()
+                && voters.iter().chain(learners).all(|node| present.contains(node))
+                && !self.unverified_successors.contains_key(&group.slot());
+            if !is_intact {
+                self.record_if_quorum_lost(slots, context, slot_index);
+            }
+        }
     }
 
     /// Starts a new era in each slot that has permanently lost its quorum, if this node has the
