@@ -405,6 +405,9 @@ fn error_text(line: &str) -> String {
 fn parse_errors_give_a_valid_example() {
     let words = setting_names::<Settings>();
     let texts = [
+        "stateful-set",
+        "zone-label",
+        "service-account-dir",
         "join",
         "name",
         "zone",
