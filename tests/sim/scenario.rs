@@ -30,7 +30,7 @@ pub enum Error {
 ///
 /// # Errors
 ///
-/// The number of the line that is wrong or has failed, and the cause.
+/// The number of the first line that is wrong or has failed, and the cause.
 pub fn run(file: &[u8], transcript: &mut Transcript) -> Result<(), (usize, Error)> {
     let lines = language::parse(file).map_err(|(line, cause)| (line, Error::Invalid(cause)))?;
     let Some(Step::Start(cluster)) = lines.first().map(|line| &line.step) else {
@@ -44,12 +44,14 @@ pub fn run(file: &[u8], transcript: &mut Transcript) -> Result<(), (usize, Error
         let result = catch_unwind(AssertUnwindSafe(|| runner.execute(line)))
             .unwrap_or_else(|_| Err(Error::Failed("an invariant is broken; see the panic".into())))
             .map_err(|error| (line.number, error));
-        match line.step {
-            // The rest of the transcript shows the consequences.
-            Step::Expect(_) => outcome = outcome.and(result),
-            _ => result?,
+        // After a failed `expect`, the rest of the transcript shows the consequences.
+        let must_stop = result.is_err() && !matches!(line.step, Step::Expect(_));
+        outcome = outcome.and(result);
+        if must_stop {
+            break;
         }
     }
+    runner.flush_replies();
     outcome
 }
 

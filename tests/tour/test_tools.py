@@ -59,8 +59,37 @@ class ToolTests(unittest.TestCase):
         assert result.returncode == 0, result
 
     def test_a_cluster_without_disks_restarts_empty(self) -> None:
-        result = self.scenario("start 2\nA> SET x 1\nkill A B\nrestart A B\nA> GET x\nexpect nil")
-        assert result.returncode == 0, result
+        for steps in "kill A B C\nrestart A B C", "restart A B C":
+            result = self.scenario(f"start 3\nA> SET x 1\n{steps}\nA> GET x\nexpect nil\nsettle")
+            assert result.returncode == 0, result
+
+    def test_a_quoted_ampersand_is_an_argument(self) -> None:
+        result = self.scenario("start 1\nA> RPUSH l '&' &\nA> RPUSH l a \"&\"\nexpect 3")
+        assert (result.returncode, 'RPUSH l a "&"' in result.stdout) == (0, True), result
+
+    def test_expect_sees_an_arrow_only_if_it_names_one(self) -> None:
+        for text, status in {"A": 1, "client": 1, "A -> client: nil": 0}.items():
+            result = self.scenario(f"start 1\nA> GET x\nexpect {text}")
+            assert result.returncode == status, result
+
+    def test_expect_tells_empty_replies_apart(self) -> None:
+        for command, status in {"LRANGE l 0 1": 0, "ECHO ''": 1}.items():
+            result = self.scenario(f"start 1\nA> {command}\nexpect []")
+            assert result.returncode == status, result
+
+    def test_expect_matches_text_that_is_shown_escaped(self) -> None:
+        for text in "caf\u00e9", "it's", 'a"b':
+            result = self.scenario(f"start 1\nA> ECHO {text}\nexpect {text}")
+            assert result.returncode == 0, result
+
+    def test_a_blocked_pipeline_shows_its_first_replies(self) -> None:
+        for rest in "", " &\nwait 5ms":
+            result = self.scenario(f"start 1\nA> PING; BLPOP q 0{rest}")
+            assert "BLPOP q 0\nA -> client: PONG\n" in result.stdout, result
+
+    def test_the_first_failure_is_reported(self) -> None:
+        result = self.scenario("start 1\nA> PING\nexpect 1\nB> PING")
+        assert (result.returncode, ":3: FAILED: expected" in result.stderr) == (1, True), result
 
     def test_a_stale_block_fails_until_it_is_refreshed(self) -> None:
         tour = (sys.executable, "-m", "tests.tour")

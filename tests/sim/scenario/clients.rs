@@ -45,6 +45,12 @@ impl Clients {
         self.by_connection.values().any(|it| it.host == host && it.unanswered > 0)
     }
 
+    /// Takes the replies that each host has sent to an unfinished pipeline.
+    pub(super) fn take_partial_replies(&mut self) -> Vec<(usize, String)> {
+        let clients = self.by_connection.values_mut().filter(|it| !it.replies.is_empty());
+        clients.map(|it| (it.host, std::mem::take(&mut it.replies).join("; "))).collect()
+    }
+
     /// Returns a host and the description of its replies, once they are complete.
     pub(super) fn receive(&mut self, connection: u64, segment: Segment) -> Option<(usize, String)> {
         let Segment::Bytes(bytes) = segment else {

@@ -99,9 +99,10 @@ pub(super) fn parse(file: &[u8]) -> Result<Vec<Line>, (usize, String)> {
     let text = decode(file).replace("\r\n", "\n");
     let mut lines = Vec::new();
     for (number, line) in (1..).zip(text.trim_start_matches('\u{feff}').split(['\n', '\r'])) {
-        let groups = split(line).map_err(|cause| (number, cause))?;
+        let (groups, waits) = split(line).map_err(|cause| (number, cause))?;
         if let Some(text) = groups.first().map(|words| words.join(" ")) {
-            lines.push(Line { number, text, step: step(groups).map_err(|cause| (number, cause))? });
+            let step = step(groups, waits).map_err(|cause| (number, cause))?;
+            lines.push(Line { number, text, step });
         }
     }
     Ok(lines)
@@ -118,7 +119,9 @@ fn decode(file: &[u8]) -> String {
 }
 
 /// Splits a line into words, grouped by semicolons. A word may be quoted.
-fn split(mut line: &str) -> Result<Vec<Vec<String>>, String> {
+/// The flag is false if the last word is an unquoted `&`.
+fn split(mut line: &str) -> Result<(Vec<Vec<String>>, bool), String> {
+    let mut waits = true;
     let (mut groups, mut words) = (Vec::new(), Vec::new());
     loop {
         line = line.trim_start();
@@ -141,18 +144,19 @@ fn split(mut line: &str) -> Result<Vec<Vec<String>>, String> {
         if word.contains([char::REPLACEMENT_CHARACTER, '\0']) {
             return Err("this is not text; save the file as UTF-8".into());
         }
+        waits = word != "&" || !line.starts_with('&');
         words.push(word.to_owned());
         line = rest;
     }
     groups.push(words);
     groups.retain(|words| !words.is_empty());
-    Ok(groups)
+    Ok((groups, waits))
 }
 
-fn step(mut groups: Vec<Vec<String>>) -> Result<Step, String> {
+fn step(mut groups: Vec<Vec<String>>, waits: bool) -> Result<Step, String> {
     let first = groups[0].remove(0);
     if let Some(name) = first.strip_suffix('>') {
-        return send(node(name)?, groups);
+        return send(node(name)?, groups, waits);
     }
     let [words] = &groups[..] else { return Err("write one step per line, without `;`".into()) };
     let verb = first.to_lowercase();
@@ -184,8 +188,10 @@ fn usage(verb: &str) -> String {
     }
 }
 
-fn send(host: usize, mut commands: Vec<Vec<String>>) -> Result<Step, String> {
-    let waits = commands.last_mut().and_then(|words| words.pop_if(|it| it == "&")).is_none();
+fn send(host: usize, mut commands: Vec<Vec<String>>, waits: bool) -> Result<Step, String> {
+    if !waits && let Some(words) = commands.last_mut() {
+        words.pop();
+    }
     for words in &commands {
         let name = words.first().ok_or("a command is missing, as in `A> GET k`")?;
         if name.eq_ignore_ascii_case("shutdown") {

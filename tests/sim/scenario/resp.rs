@@ -27,7 +27,7 @@ pub(super) fn commands(mut bytes: &[u8]) -> Vec<Vec<String>> {
 
 pub(super) fn pipeline(commands: &[Vec<String>]) -> String {
     let quote = |word: &String| {
-        if word.is_empty() || word.contains([' ', ';']) {
+        if word.is_empty() || word == "&" || word.contains([' ', ';']) {
             format!("\"{word}\"")
         } else {
             word.clone()

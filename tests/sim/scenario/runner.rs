@@ -17,6 +17,8 @@ use crate::world::World;
 
 const HOP_MICROS: u64 = 1000;
 const REPLY_TIMEOUT: Duration = Duration::from_secs(15);
+/// How long the first replies to a pipeline wait to share a line with the rest.
+const FLUSH_INTERVAL: Duration = Duration::from_millis(50);
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(90);
 const SETTLE_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -79,6 +81,13 @@ impl<'a> Runner<'a> {
                 self.note(echo);
             }
             Step::Operate(operation, hosts) => {
+                if matches!(operation, Operation::Restart) {
+                    // Otherwise, the first node would try to join nodes that are about to die.
+                    for host in hosts {
+                        self.require_node(*host)?;
+                        self.world.kill(*host);
+                    }
+                }
                 hosts.iter().try_for_each(|host| self.operate(*operation, *host))?;
                 self.note(echo);
                 // Clients notice that their connections have closed.
@@ -99,15 +108,26 @@ impl<'a> Runner<'a> {
 
     fn run_while(&mut self, span: Duration, condition: impl Fn(&Clients) -> bool) {
         let until = self.world.time.now + span;
+        let mut flushed_at = self.world.time.now;
         while condition(&self.clients) {
             if !self.world.step(until) {
                 self.world.time.now = until;
                 return;
             }
+            if self.world.time.now.since(flushed_at) >= FLUSH_INTERVAL {
+                self.flush_replies();
+                flushed_at = self.world.time.now;
+            }
             self.observer.observe(&mut self.world, &mut self.clients, self.transcript);
             for (host, reason) in std::mem::take(&mut self.world.stops) {
                 self.note(format!("{} stops: {reason:?}", letter(host)));
             }
+        }
+    }
+
+    pub(super) fn flush_replies(&mut self) {
+        for (host, text) in self.clients.take_partial_replies() {
+            self.transcript.message(self.world.time.now, Party::Node(host).to(Party::Client), text);
         }
     }
 
@@ -252,8 +272,14 @@ impl<'a> Runner<'a> {
         Ok(())
     }
 
-    fn expect(&self, text: &str) -> Result<(), Error> {
-        if self.transcript.results(self.previous_output).any(|line| has_words(&line, text)) {
+    fn expect(&mut self, text: &str) -> Result<(), Error> {
+        self.flush_replies();
+        // Bulk strings are shown escaped. A quote may be part of one, or enclose it.
+        let escaped = text.as_bytes().escape_ascii().to_string();
+        let forms = [text, &escaped, &escaped.replace("\\\"", "\"")];
+        let with_arrows = text.split(' ').any(|word| matches!(word, "->" | "-x"));
+        let mut lines = self.transcript.results(self.previous_output, with_arrows);
+        if lines.any(|line| forms.iter().any(|form| has_words(&line, form))) {
             return Ok(());
         }
         Err(Failed(format!("expected `{text}` in the output of the previous step")))
@@ -270,5 +296,7 @@ fn has_words(line: &str, text: &str) -> bool {
         let words = text.split(|it| " \"()[],;:".contains(it)).filter(|it| !it.is_empty());
         format!(" {} ", words.collect::<Vec<_>>().join(" "))
     };
-    normalize(line).contains(&normalize(text)) || line.ends_with(&format!(" {text}"))
+    let words = normalize(text);
+    (!words.trim().is_empty() && normalize(line).contains(&words))
+        || format!(" {line}").ends_with(&format!(" {text}"))
 }

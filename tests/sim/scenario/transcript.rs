@@ -77,9 +77,11 @@ impl Transcript {
     }
 
     /// The lines from entry `first` on, without the commands that the scenario itself has sent.
-    pub(super) fn results(&self, first: usize) -> impl Iterator<Item = String> {
+    pub(super) fn results(&self, first: usize, with_arrows: bool) -> impl Iterator<Item = String> {
         let entries = self.entries[first..].chunks(1);
-        entries.filter(|it| it[0].0.is_none_or(|arrow| arrow.from != Party::Client)).map(line)
+        entries
+            .filter(|it| it[0].0.is_none_or(|arrow| arrow.from != Party::Client))
+            .map(move |it| if with_arrows { line(it) } else { it[0].1.clone() })
     }
 
     /// One line per message. Equal messages to or from several nodes share a line.
