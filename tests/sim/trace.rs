@@ -38,7 +38,7 @@ pub(crate) enum Traced {
 
 #[derive(Debug, Default)]
 pub(crate) struct Trace {
-    /// If so, whoever takes the events also plays all clients.
+    /// If so, the reader of the events also plays all clients.
     pub(crate) is_on: bool,
     pub(crate) events: Vec<Traced>,
 }
