@@ -16,6 +16,7 @@ mod location;
 mod merge;
 pub(crate) mod new_file;
 pub(crate) mod node;
+mod parts;
 mod pipe;
 mod progress;
 pub(crate) mod reader;

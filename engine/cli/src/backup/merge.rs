@@ -2,6 +2,7 @@
 //! and then applies whole keys.
 
 use std::fmt;
+use std::ops::ControlFlow::{Break, Continue};
 
 use piccolo_resp::client::ServerError;
 use piccolo_resp::value;
@@ -13,9 +14,10 @@ use piccolo_wal::cluster_backup::message::{DONE, MISSING};
 
 use super::BackupError;
 use super::node::Node;
+use super::parts::{BATCH_REQUESTS_MAX, Batch, PART_BYTES_MAX, split_slot};
 use super::progress::PieceProgress;
 use super::relocate::Relocated;
-use super::restore::{BATCH_BYTES_TARGET, BATCH_REQUESTS_MAX, PART_BYTES_MAX, PASSES_MAX};
+use super::restore::PASSES_MAX;
 use crate::import::remote::socket::{Request, encode_command};
 
 /// What a request adds to its part.
@@ -95,8 +97,7 @@ struct Sender<'a> {
     node: &'a mut Node,
     replaces: bool,
     part_bytes: usize,
-    batch: Vec<(Slot, MergeStep)>,
-    batch_bytes: usize,
+    batch: Batch<(Slot, MergeStep)>,
     /// The slots whose further parts would be refused in this pass.
     interrupted: SlotSet,
     /// The slots whose leaders may have staged keys.
@@ -107,8 +108,8 @@ impl<'a> Sender<'a> {
     fn new(node: &'a mut Node, replaces: bool) -> Result<Self, BackupError> {
         let room = node.payload_bytes_max()?.saturating_sub(REQUEST_OVERHEAD_BYTES_MAX);
         let part_bytes = room.clamp(1, PART_BYTES_MAX);
-        let (batch, batch_bytes, interrupted, staged) = Default::default();
-        Ok(Self { node, replaces, part_bytes, batch, batch_bytes, interrupted, staged })
+        let (batch, interrupted, staged) = Default::default();
+        Ok(Self { node, replaces, part_bytes, batch, interrupted, staged })
     }
 
     fn send_slot(
@@ -118,49 +119,39 @@ impl<'a> Sender<'a> {
         progress: &mut PieceProgress,
     ) -> Result<(), BackupError> {
         self.staged.insert(slot);
-        let (mut part, mut offset) = (Vec::new(), 0);
-        for block in backup.blocks(slot) {
-            for piece in block?.pieces() {
-                let mut rest = piece.records;
-                while let Some(end) = rest.split_off(..self.part_bytes - part.len()) {
-                    part.extend_from_slice(end);
-                    offset = self.stage(slot, offset, std::mem::take(&mut part))?;
-                }
-                part.extend_from_slice(rest);
-                progress.advance(&piece);
-            }
-            if self.interrupted.contains(slot) {
-                return Ok(());
-            }
+        let mut offset = 0;
+        let last = split_slot(backup, slot, self.part_bytes, progress, |part| {
+            offset = self.stage(slot, offset, part)?;
+            Ok(if self.interrupted.contains(slot) { Break(()) } else { Continue(()) })
+        })?;
+        if let Some(part) = last {
+            let length = self.stage(slot, offset, part)?;
+            self.batch.push((slot, MergeStep::Apply { length, replaces: self.replaces }), 0);
         }
-        let length = self.stage(slot, offset, part)?;
-        self.batch.push((slot, MergeStep::Apply { length, replaces: self.replaces }));
         Ok(())
     }
 
     /// Returns the offset of the next part.
     fn stage(&mut self, slot: Slot, offset: u64, records: Vec<u8>) -> Result<u64, BackupError> {
-        if self.batch_bytes >= BATCH_BYTES_TARGET || self.batch.len() >= BATCH_REQUESTS_MAX {
+        if self.batch.is_full() {
             self.flush()?;
         }
-        let end = offset + records.len() as u64;
-        self.batch_bytes += records.len();
-        self.batch.push((slot, MergeStep::Stage { offset, records }));
-        Ok(end)
+        let bytes = records.len();
+        self.batch.push((slot, MergeStep::Stage { offset, records }), bytes);
+        Ok(offset + bytes as u64)
     }
 
     /// Sends the batch, and repeats each `Apply` until its slot has no staged keys left.
     fn flush(&mut self) -> Result<(), BackupError> {
-        self.batch_bytes = 0;
         while !self.batch.is_empty() {
-            let batch = std::mem::take(&mut self.batch);
+            let batch = self.batch.take();
             let requests: Vec<_> =
                 batch.iter().map(|(slot, step)| request(self.node, *slot, step.clone())).collect();
             for ((slot, step), reply) in batch.into_iter().zip(self.node.call_all(&requests)?) {
                 match &reply[..] {
                     DONE if matches!(step, MergeStep::Apply { .. }) => self.staged.remove(slot),
                     DONE => {}
-                    PENDING => self.batch.push((slot, step)),
+                    PENDING => self.batch.push((slot, step), 0),
                     MISSING => self.interrupted.insert(slot),
                     _ => return Err(BackupError::Malformed(self.node.name())),
                 }

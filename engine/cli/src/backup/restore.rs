@@ -1,5 +1,7 @@
 //! Sends the slots of a backup to their leaders, until each confirms that it has its slot.
 
+use std::ops::ControlFlow::{Break, Continue};
+
 use piccolo_resp::value;
 use piccolo_schema::ids::Slot;
 use piccolo_store::slot_set::SlotSet;
@@ -8,13 +10,11 @@ use piccolo_wal::cluster_backup::message::{DONE, MISSING, OCCUPIED, Operation};
 
 use super::BackupError;
 use super::node::Node;
+use super::parts::{BATCH_REQUESTS_MAX, Batch, PART_BYTES_MAX, split_slot};
 use super::progress::PieceProgress;
 use super::relocate::Relocated;
 use crate::import::remote::socket::Request;
 
-pub(super) const PART_BYTES_MAX: usize = 128 << 10;
-pub(super) const BATCH_BYTES_TARGET: usize = 1 << 20;
-pub(super) const BATCH_REQUESTS_MAX: usize = 1024;
 pub(super) const PASSES_MAX: usize = 20;
 
 /// Checks that the target is empty.
@@ -92,8 +92,7 @@ fn find_missing(node: &mut Node, slots: &[Slot]) -> Result<Option<Vec<Slot>>, Ba
 struct Sender<'a> {
     node: &'a mut Node,
     part_bytes: usize,
-    batch: Vec<((Slot, Operation), Request)>,
-    batch_bytes: usize,
+    batch: Batch<((Slot, Operation), Request)>,
     /// The slots whose further parts would be refused in this pass.
     interrupted: SlotSet,
     /// The slots that have got a part, but not confirmed their last.
@@ -103,8 +102,8 @@ struct Sender<'a> {
 impl<'a> Sender<'a> {
     fn new(node: &'a mut Node) -> Result<Self, BackupError> {
         let part_bytes = node.payload_bytes_max()?.clamp(1, PART_BYTES_MAX);
-        let (batch, batch_bytes, interrupted, locked) = Default::default();
-        Ok(Self { node, part_bytes, batch, batch_bytes, interrupted, locked })
+        let (batch, interrupted, locked) = Default::default();
+        Ok(Self { node, part_bytes, batch, interrupted, locked })
     }
 
     fn send_slot(
@@ -113,25 +112,14 @@ impl<'a> Sender<'a> {
         slot: Slot,
         progress: &mut PieceProgress,
     ) -> Result<(), BackupError> {
-        let (mut unsent, mut number) = (Vec::new(), 0);
-        for block in backup.blocks(slot) {
-            for piece in block?.pieces() {
-                unsent.extend_from_slice(piece.records);
-                progress.advance(&piece);
-            }
-            let parts = unsent.chunks_exact(self.part_bytes);
-            let rest = parts.remainder();
-            for part in parts {
-                self.locked.insert(slot);
-                self.send(slot, (Operation::Part, number), part)?;
-                number += 1;
-            }
-            unsent = rest.to_vec();
-            if self.interrupted.contains(slot) {
-                return Ok(());
-            }
-        }
-        self.send(slot, (Operation::LastPart, number), &unsent)
+        let mut number = 0;
+        let last = split_slot(backup, slot, self.part_bytes, progress, |part| {
+            self.locked.insert(slot);
+            self.send(slot, (Operation::Part, number), &part)?;
+            number += 1;
+            Ok(if self.interrupted.contains(slot) { Break(()) } else { Continue(()) })
+        })?;
+        last.map_or(Ok(()), |part| self.send(slot, (Operation::LastPart, number), &part))
     }
 
     fn send(
@@ -140,9 +128,8 @@ impl<'a> Sender<'a> {
         part: (Operation, u64),
         bytes: &[u8],
     ) -> Result<(), BackupError> {
-        self.batch.push(((slot, part.0), self.node.request(slot, part, bytes)));
-        self.batch_bytes += bytes.len();
-        if self.batch_bytes >= BATCH_BYTES_TARGET || self.batch.len() >= BATCH_REQUESTS_MAX {
+        self.batch.push(((slot, part.0), self.node.request(slot, part, bytes)), bytes.len());
+        if self.batch.is_full() {
             self.flush()?;
         }
         Ok(())
@@ -156,8 +143,7 @@ impl<'a> Sender<'a> {
     }
 
     fn flush(&mut self) -> Result<(), BackupError> {
-        let (parts, requests): (Vec<_>, Vec<_>) = self.batch.drain(..).unzip();
-        self.batch_bytes = 0;
+        let (parts, requests): (Vec<_>, Vec<_>) = self.batch.take().into_iter().unzip();
         for ((slot, operation), reply) in parts.into_iter().zip(self.node.call_all(&requests)?) {
             match &reply[..] {
                 DONE if operation == Operation::LastPart => self.locked.remove(slot),
