@@ -226,6 +226,45 @@ fn the_recorder_prunes_and_outlasts_the_loss_of_its_store_and_its_cluster() {
 
 #[test]
 #[ignore = "needs an optimized build"]
+fn the_recorder_starts_again_when_one_of_its_files_is_deleted() {
+    let node = Node::start_single("recording-deleted", &["--shards", "1"]);
+    let mut client = node.connect();
+    let mut recorder = Recorder::start(&folder("recording-deleted"), &node.client.to_string(), &[]);
+    call(&mut client, "SET k 1");
+    for (extension, recordings) in [("changes", 2), ("backup", 3)] {
+        fs::remove_file(recorder.files(extension).last().unwrap()).unwrap();
+        until(HANG_TIMEOUT, "a new recording begins", || {
+            let printed = recorder.process.printed();
+            (printed.matches("recording the changes").count() == recordings)
+                .then_some(())
+                .ok_or(printed)
+        });
+    }
+    recorder.stop();
+    assert_eq!(recorder.process.printed().matches("has been deleted").count(), 2);
+    run_ok(&mut recorder.restore(&node, "latest"));
+    assert_eq!(number(&mut client, "k"), 1);
+}
+
+#[test]
+#[ignore = "needs an optimized build"]
+fn the_recorder_prunes_no_backup_that_was_taken_without_follow() {
+    let node = Node::start_single("recording-plain", &["--shards", "1"]);
+    let (folder, from) = (folder("recording-plain"), node.client.to_string());
+    let output = run_ok(&mut backup(&folder.join("store/"), &from));
+    let plain = Path::new(output.trim().rsplit_once(" to ").unwrap().1);
+    assert!(plain.exists(), "{output}");
+    let mut recorder = Recorder::start(&folder, &from, &["--full-every=1", "--keep=1"]);
+    let first = recorder.files("changes").remove(0);
+    until(HANG_TIMEOUT, "the first recording is pruned", || {
+        (!first.exists()).then_some(()).ok_or_else(|| recorder.process.printed())
+    });
+    recorder.stop();
+    assert!(plain.exists(), "the recorder has deleted {}", plain.display());
+}
+
+#[test]
+#[ignore = "needs an optimized build"]
 fn no_cut_counts_while_a_flush_has_reached_only_some_slots() {
     let node = Node::start_single("recording-flush", &["--shards", "1"]);
     let (mut client, mut flusher) = (node.connect(), node.connect());

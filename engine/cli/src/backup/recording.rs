@@ -6,6 +6,7 @@
 mod merge;
 pub(super) mod recorder;
 pub(super) mod segment;
+mod stored_segments;
 mod time;
 mod timeline;
 mod upload;

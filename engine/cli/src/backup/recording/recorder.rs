@@ -16,6 +16,7 @@ use piccolo_program::text::escaped;
 use piccolo_schema::time::UnixMillis;
 use piccolo_wal::cluster_backup::file::Manifest;
 
+use super::stored_segments::StoredSegments;
 use super::timeline::Timeline;
 use super::upload::upload;
 use crate::backup::location::{Location, create_directory};
@@ -174,7 +175,7 @@ impl<'a> Recorder<'a> {
 
     fn store_files(self, queue: Receiver<Finished>, status: &Status) -> Result<(), BackupError> {
         let (mut backup, mut next_report) = (None, Deadline::after(Duration::ZERO));
-        let mut node = self.node()?;
+        let (mut node, mut stored) = (self.node()?, StoredSegments::default());
         for finished in queue {
             let is_last = status.queued_files.fetch_sub(1, Ordering::SeqCst) == 1;
             match finished {
@@ -184,6 +185,9 @@ impl<'a> Recorder<'a> {
                 Finished::Segment(file, segment) => {
                     let backup = backup.as_ref().expect("the backup comes first");
                     self.store_segment(&segment.name(&backup.0), &file, status)?;
+                    if stored.add_one() {
+                        self.check_files(&backup.0, &stored)?;
+                    }
                     if is_last && next_report.remaining().is_none() {
                         status.up_to_date.get_or_init(|| backup.clone());
                         warn(node.record_time(segment.to), "the metrics show an older backup");
@@ -227,12 +231,24 @@ impl<'a> Recorder<'a> {
         Ok(())
     }
 
+    /// Fails if a file of the recording has been deleted, since no later time could be restored.
+    fn check_files(self, backup: &str, stored: &StoredSegments) -> Result<(), BackupError> {
+        match self.store.list(backup) {
+            Ok(objects) if !stored.are_all_in(&objects, backup) => {
+                let why = "or a file with its changes has been deleted";
+                return Err(BackupError::Invalid(self.store.path(backup), why.into()));
+            }
+            listed => warn(listed.map(drop), "deleted files would go unnoticed"),
+        }
+        Ok(())
+    }
+
     /// Deletes old recordings, given the newest backup. The last `keep - 1` periods always stay,
     /// or a few restarts would delete all history.
     fn prune(self, keep: NonZeroUsize, name: &str, time: UnixMillis) -> Result<(), BackupError> {
         let kept_millis = (self.period().as_millis() as u64).saturating_mul(keep.get() as u64 - 1);
         let start = UnixMillis(time.0.saturating_sub(kept_millis));
-        let backups = catalog::list(self.store)?;
+        let backups = Timeline::read(self.store)?.into_recorded_backups();
         let recent = backups.iter().filter(|it| it.time > start).count();
         let keep = keep.max(NonZeroUsize::MIN.saturating_add(recent));
         catalog::prune(self.store, &backups, keep, &self.store.path(name))?;

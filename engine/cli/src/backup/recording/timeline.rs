@@ -111,6 +111,12 @@ impl Timeline {
         backups
     }
 
+    pub(super) fn into_recorded_backups(self) -> Vec<Entry> {
+        let Self { mut backups, segments } = self;
+        backups.retain(|it| segments.contains_key(&it.name));
+        backups
+    }
+
     fn backup(&self, name: &str) -> Option<&Entry> {
         self.backups.iter().find(|it| it.name == name)
     }
