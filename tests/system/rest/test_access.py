@@ -70,3 +70,8 @@ def test_the_read_token_changes_nothing(node):
         assert posted(rest, **reader) == {403}
         assert {rest.ask(how, "/v1/kv/k", **reader).status for how in ("PUT", "DELETE")} == {403}
         assert rest.get("k", **reader).body == b"7"
+
+
+def test_service_discovery_lists_only_the_gateway(rest):
+    targets = rest.ask("GET", "/v1/cluster/prometheus-sd").json
+    assert targets == [{"labels": {"part": "cerializer"}, "targets": [f"127.0.0.1:{rest.port}"]}]
