@@ -42,6 +42,8 @@ class ToolTests(unittest.TestCase):
             "start 1\nB> GET k": ":2: there is no node B",
             "start 1\nkill A\nA> GET k": ":3: A is down",
             "start 1\nshow raft": ":2: `raft` is not one of: forwarding",
+            "start 1\nshow wal": ":2: a WAL needs disks",
+            "start 1\nshow queues": ":2: queues need several shards",
             "start 1\nshow leases": ":2: first choose a key",
         }.items():
             result = self.scenario(text)

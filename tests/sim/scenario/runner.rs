@@ -239,6 +239,13 @@ impl<'a> Runner<'a> {
     fn show(&mut self, topics: &[Topic]) -> Result<(), Error> {
         use Topic::{Frames, Members, Nothing, Probes, Queues, Resp, Wal};
         require(topics != [Frames], "name the messages too, as in `show forwarding frames`")?;
+        let host = &self.world.hosts[0];
+        if topics.contains(&Wal) {
+            require(host.drive.is_some(), "a WAL needs disks, as in `start 3 disk=always`")?;
+        }
+        if topics.contains(&Queues) {
+            require(host.shards > 1, "queues need several shards, as in `start 3 shards=2`")?;
+        }
         if !topics.iter().all(|it| matches!(it, Members | Nothing | Probes | Queues | Resp | Wal)) {
             self.require_watch()?;
         }
