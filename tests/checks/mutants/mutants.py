@@ -253,7 +253,7 @@ DURABILITY = [
            "if expires.is_some_and(|at| at <= self.now)", "if expires.is_some_and(|at| at.0 == 0)",
            unit("core", "a_fast_path_get_matches_the_internal_command")),
     Mutant("retry a write whose outcome is unknown", SHARD + "runtime/forwarding.rs",
-           "last_reads.contains(&id) && !self", "!self",
+           "last_reads.contains(&id) && !self", "(last_reads.contains(&id) || true) && !self",
            unit("core", "a_read_is_not_retried_past_a_write")),
     Mutant("retry a read past a later write", SHARD + "runtime/forwarding/requests.rs",
            "request.seq > *last", "request.seq != *last",
