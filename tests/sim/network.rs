@@ -258,6 +258,17 @@ impl Network {
         }
     }
 
+    /// Resets the connections on which a cut holds back a host's data. A host without power cannot
+    /// retransmit that data once the cut heals.
+    pub(crate) fn reset_cut_links(&mut self, time: &mut Timeline, host: usize) {
+        for id in self.links() {
+            let end = self.connections[&id].hosts.iter().position(|it| *it == Some(host));
+            if end.is_some_and(|end| self.is_cut(id, 1 - end)) {
+                self.reset(time, id);
+            }
+        }
+    }
+
     /// The connections between nodes.
     pub fn links(&self) -> Vec<u64> {
         let both = |connection: &Connection| connection.hosts.iter().all(Option::is_some);

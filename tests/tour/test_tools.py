@@ -89,6 +89,12 @@ class ToolTests(unittest.TestCase):
             result = self.scenario(f"start 1\nA> PING; BLPOP q 0{rest}")
             assert "BLPOP q 0\nA -> client: PONG\n" in result.stdout, result
 
+    def test_only_a_host_with_power_retransmits_after_a_cut(self) -> None:
+        steps = "start 3\nwatch x\nshow replication\ncut A\nA> SET x 1 &\nwait 5ms\n{} A\nheal\n"
+        for fault, value in ("kill", '"1"'), ("power-cut", "(nil)"):
+            result = self.scenario(steps.format(fault) + "wait 3s\nB> GET x")
+            assert f"B -> client: {value}" in result.stdout, result
+
     def test_the_first_failure_is_reported(self) -> None:
         result = self.scenario("start 1\nA> PING\nexpect 1\nB> PING")
         assert (result.returncode, ":3: FAILED: expected" in result.stderr) == (1, True), result

@@ -199,6 +199,9 @@ impl<'a> Runner<'a> {
             Operation::Restart | Operation::PowerCut => self.require_node(host)?,
             Operation::Kill | Operation::Leave => self.require_running(host)?,
         }
+        if matches!(operation, Operation::PowerCut) {
+            self.world.network.reset_cut_links(&mut self.world.time, host);
+        }
         match operation {
             Operation::PowerCut if self.world.hosts[host].drive.is_some() => {
                 self.world.cut_power(host);
