@@ -79,7 +79,7 @@ def exercise(name: str, file: str | None, flags: list[str]) -> int:
     path = file or os.path.relpath(scenario_file(name))
     status = subprocess.call([str(program(mutant)), path, *flags])
     if status == 0:
-        raise ValueError("\nThe scenario did not notice the mutant.")
+        raise ValueError("\nThe scenario passes with the mutant: no `expect` line fails.")
     if status != FAILED:
         return status
     print("\nThe scenario fails with the mutant. Your sources are unchanged. Compare with:")
