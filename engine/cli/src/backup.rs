@@ -42,6 +42,7 @@ use piccolo_program::text::escaped;
 use piccolo_text::plural::count_phrase;
 use piccolo_wal::cluster_backup::file::Manifest;
 
+use self::catalog::Kind;
 pub use self::error::BackupError;
 pub(crate) use self::error::check_interrupt;
 use self::location::Location;
@@ -134,7 +135,7 @@ pub fn back_up(
     }
     let store = flags.keep.map(|_| location.store("--keep")).transpose()?;
     let (manifest, path) = location
-        .save(|file, path| {
+        .save(Kind::Plain, |file, path| {
             let sections = cluster_state::read(&mut node)?;
             take::take(&mut node, file, path, flags.allow_deferred_ttls, sections)
         })
@@ -145,7 +146,7 @@ pub fn back_up(
     writeln!(out, "backed up {} to {name}", describe(&manifest)).unwrap_or_default();
     let recorded = node.record_time(manifest.time);
     if let Some((store, keep)) = store.zip(flags.keep) {
-        let count = recording::plain_backups(store)
+        let count = catalog::list_kind(store, Kind::Plain)
             .and_then(|backups| catalog::prune(store, &backups, keep, &path))
             .map_err(|it| it.and("the backup is complete, but older ones remain"))?;
         let backups = count_phrase(count, "older backup", "older backups");

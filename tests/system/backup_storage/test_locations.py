@@ -56,6 +56,15 @@ class Setup:
         self.succeeds(f"restore {location}", stdin, **env)
         return self.client.call("GET", "k")
 
+    @contextlib.contextmanager
+    def recorder(self, line: str, /, **env: str) -> Iterator[None]:
+        command = [str(PICCOLO), "backup", "--follow", "--from", self.address, *line.split()]
+        with subprocess.Popen(command, env=self.s3.environment() | env) as process:
+            try:
+                yield
+            finally:
+                process.terminate()
+
     def names(self, prefix: str) -> list[str]:
         listing = self.s3.request("GET", "?list-type=2").decode()
         return sorted(re.findall(f"<Key>{prefix}/(.*?)</Key>", listing))
@@ -104,17 +113,41 @@ def test_a_directory_loses_only_older_backups_with_generated_names(
 
 
 def test_a_plain_backup_prunes_no_recording(it: Setup, tmp_path: Path) -> None:
-    command = [str(PICCOLO), "backup", f"{tmp_path}/", "--follow", "--from", it.address]
-    with subprocess.Popen(command) as recorder:
-        try:
-            assert until(PATIENCE, lambda: list(tmp_path.glob("*.changes")))
-        finally:
-            recorder.terminate()
+    with it.recorder(f"{tmp_path}/"):
+        assert until(PATIENCE, lambda: list(tmp_path.glob("*.changes")))
     for _ in range(2):
         it.succeeds(f"backup {tmp_path}/ --keep 1")
     assert len(list(tmp_path.glob("*.backup"))) == 2
     assert it.restored(f"{tmp_path}/ --until latest") == VALUE
     assert b"a later backup" in it.run(f"restore {tmp_path}/ --until latest --check").stderr
+
+
+def test_a_recorder_prunes_a_recording_that_has_no_changes(it: Setup, tmp_path: Path) -> None:
+    with it.recorder(f"{tmp_path}/"):
+        assert until(PATIENCE, lambda: list(tmp_path.glob("*.changes")))
+    for segment in tmp_path.glob("*.changes"):
+        segment.unlink()
+    [first] = tmp_path.glob("*.backup")
+    with it.recorder(f"{tmp_path}/ --keep 1"):
+        assert until(PATIENCE, lambda: not first.exists())
+
+
+def test_a_recorder_stores_changes_while_listings_fail(it: Setup) -> None:
+    requests = []
+
+    def fate_of(method: str, path: str) -> Fate:
+        if "list-type" in path and requests:
+            requests.append("list")
+            return Fate.THROTTLED
+        if method == "PUT" and ".changes" in path:
+            requests.append("put")
+        return Fate.DELIVERED
+
+    with (
+        relay(it.s3.port, fate_of) as url,
+        it.recorder("s3://backups/unlisted/ --wait 3600", AWS_ENDPOINT_URL=url),
+    ):
+        assert until(PATIENCE, lambda: "list put" in " ".join(requests))
 
 
 def test_a_limit_on_the_size_of_a_temporary_file_is_reported() -> None:

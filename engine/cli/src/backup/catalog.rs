@@ -12,13 +12,29 @@ use super::store::{Object, Store};
 use super::{BackupError, check_interrupt};
 
 const PREFIX: &str = "piccolo-";
-const SUFFIX: &str = ".backup";
+
+/// Whether a backup begins a recording. `--keep` deletes only backups of the command's own kind.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Kind {
+    Plain,
+    Recorded,
+}
+
+impl Kind {
+    fn suffix(self) -> &'static str {
+        match self {
+            Self::Plain => ".backup",
+            Self::Recorded => "-follow.backup",
+        }
+    }
+}
 
 pub(super) struct Entry {
     pub(super) name: String,
     pub(super) bytes: u64,
     /// The time of the cut.
     pub(super) time: UnixMillis,
+    pub(super) kind: Kind,
 }
 
 impl Entry {
@@ -29,8 +45,11 @@ impl Entry {
 
 /// The objects that have a name from [`new_name`], oldest first.
 pub(super) fn list(store: &Store) -> Result<Vec<Entry>, BackupError> {
-    let entry = |Object { name, bytes }| Some(Entry { time: time_of(&name)?, name, bytes });
-    Ok(store.list(PREFIX)?.into_iter().filter_map(entry).collect())
+    Ok(store.list(PREFIX)?.into_iter().filter_map(parse).collect())
+}
+
+pub(super) fn list_kind(store: &Store, kind: Kind) -> Result<Vec<Entry>, BackupError> {
+    Ok(list(store)?.into_iter().filter(|it| it.kind == kind).collect())
 }
 
 /// Deletes the oldest `entries`, so that `keep` remain up to the verified backup `new`. Later ones
@@ -50,17 +69,21 @@ pub(super) fn prune(
     Ok(count)
 }
 
-pub(super) fn new_name(time: UnixMillis) -> String {
-    name(time, RandomState::new().hash_one(()) as u32)
+pub(super) fn new_name(time: UnixMillis, kind: Kind) -> String {
+    name(time, RandomState::new().hash_one(()) as u32, kind)
 }
 
-fn name(time: UnixMillis, id: u32) -> String {
+fn name(time: UnixMillis, id: u32, kind: Kind) -> String {
     let time = Timestamp::from_millisecond(time.0 as i64).unwrap_or_default();
-    format!("{PREFIX}{}-{id:08x}{SUFFIX}", format!("{time:.3}").replace(['-', ':'], ""))
+    format!("{PREFIX}{}-{id:08x}{}", format!("{time:.3}").replace(['-', ':'], ""), kind.suffix())
 }
 
-fn time_of(text: &str) -> Option<UnixMillis> {
-    let (time, id) = text.strip_prefix(PREFIX)?.strip_suffix(SUFFIX)?.split_once('-')?;
+fn parse(object: Object) -> Option<Entry> {
+    let kind =
+        if object.name.ends_with(Kind::Recorded.suffix()) { Kind::Recorded } else { Kind::Plain };
+    let (time, id) =
+        object.name.strip_prefix(PREFIX)?.strip_suffix(kind.suffix())?.split_once('-')?;
     let time = UnixMillis(time.parse::<Timestamp>().ok()?.as_millisecond().try_into().ok()?);
-    (name(time, u32::from_str_radix(id, 16).ok()?) == text).then_some(time)
+    let is_generated = name(time, u32::from_str_radix(id, 16).ok()?, kind) == object.name;
+    is_generated.then_some(Entry { name: object.name, bytes: object.bytes, time, kind })
 }

@@ -77,6 +77,7 @@ impl Location {
     /// Lets `write` fill a file, given its path for messages, and stores it. Returns where it is.
     pub(super) fn save(
         &self,
+        kind: catalog::Kind,
         write: impl FnOnce(&File, &Path) -> Result<Manifest, BackupError>,
     ) -> Result<(Manifest, PathBuf), BackupError> {
         match self {
@@ -92,22 +93,23 @@ impl Location {
                 new.persist().map_err(|error| BackupError::Write(path.clone(), error))?;
                 Ok((manifest, path.clone()))
             }
-            Self::Object(s3, name) => save_in_s3(s3, Some(name), write),
-            Self::Store(Store::S3(s3)) => save_in_s3(s3, None, write),
-            Self::Store(Store::Directory(directory)) => save_in_directory(directory, write),
+            Self::Object(s3, name) => save_in_s3(s3, Some(name), kind, write),
+            Self::Store(Store::S3(s3)) => save_in_s3(s3, None, kind, write),
+            Self::Store(Store::Directory(directory)) => save_in_directory(directory, kind, write),
         }
     }
 }
 
 fn save_in_directory(
     directory: &Path,
+    kind: catalog::Kind,
     write: impl FnOnce(&File, &Path) -> Result<Manifest, BackupError>,
 ) -> Result<(Manifest, PathBuf), BackupError> {
     create_directory(directory).map_err(|error| BackupError::Open(directory.into(), error))?;
     let staged = temporary::name(directory);
     let new = NewFile::create(&staged)?;
     let manifest = write(&new.file, directory)?;
-    let path = directory.join(catalog::new_name(manifest.time));
+    let path = directory.join(catalog::new_name(manifest.time, kind));
     verify(&new.file, &path)?;
     new.persist_as(&path).map_err(|error| BackupError::Write(path.clone(), error))?;
     Ok((manifest, path))
@@ -124,9 +126,10 @@ pub(super) fn create_directory(path: &Path) -> io::Result<()> {
 fn save_in_s3(
     s3: &S3,
     name: Option<&str>,
+    kind: catalog::Kind,
     write: impl FnOnce(&File, &Path) -> Result<Manifest, BackupError>,
 ) -> Result<(Manifest, PathBuf), BackupError> {
-    let name_at = |time| name.map_or_else(|| catalog::new_name(time), String::from);
+    let name_at = |time| name.map_or_else(|| catalog::new_name(time, kind), String::from);
     // Also finds wrong credentials before the scan.
     let probe = name_at(UnixMillis(0));
     if s3.size(&probe)?.is_some() {

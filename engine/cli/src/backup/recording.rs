@@ -18,11 +18,9 @@ use clap::Args;
 use self::time::Until;
 use self::timeline::Timeline;
 use super::BackupError;
-use super::catalog::Entry;
 use super::location::Location;
 use super::reader::Reader;
 use super::sections::SectionKind;
-use super::store::Store;
 use crate::import::progress::print_line;
 
 #[derive(Args, Debug, Clone)]
@@ -58,11 +56,6 @@ pub(super) fn list(location: &Location, out: &mut dyn Write) -> Result<(), Backu
     Ok(())
 }
 
-/// The backups that no segment depends on, oldest first. Only a recorder may delete the others.
-pub(super) fn plain_backups(store: &Store) -> Result<Vec<Entry>, BackupError> {
-    Ok(Timeline::read(store)?.into_plain_backups())
-}
-
 /// Opens the backup at `location`, or makes one of the time that the flags name.
 pub(super) fn open(location: &Location, flags: &TimeFlags) -> Result<Reader, BackupError> {
     let Some(until) = flags.until else { return open_full_backup(location) };
@@ -72,9 +65,7 @@ pub(super) fn open(location: &Location, flags: &TimeFlags) -> Result<Reader, Bac
         timeline.locate(until).map_err(|why| BackupError::Invalid(store.path(""), why))?;
     let reader = merge::merge(store, backup, segments)?;
     print_line(&format!("using the state of {}", time::format(reader.manifest.time)));
-    if matches!(until, Until::Latest)
-        && timeline.into_plain_backups().iter().any(|it| it.time > reader.manifest.time)
-    {
+    if matches!(until, Until::Latest) && timeline.has_backup_after(reader.manifest.time) {
         print_line("warning: there is a later backup, which is restored only without --until");
     }
     Ok(reader)

@@ -19,6 +19,7 @@ use piccolo_wal::cluster_backup::file::Manifest;
 use super::stored_segments::StoredSegments;
 use super::timeline::Timeline;
 use super::upload::upload;
+use crate::backup::catalog::Kind;
 use crate::backup::location::{Location, create_directory};
 use crate::backup::node::{Node, Role};
 use crate::backup::store::{Store, file_in_tmpdir};
@@ -149,11 +150,11 @@ impl<'a> Recorder<'a> {
 
     fn record(self, status: &Status) -> Result<(), BackupError> {
         // A store that is down should not cost the cluster a scan.
-        self.store.list(&catalog::new_name(UnixMillis(0)))?;
+        self.store.list(&catalog::new_name(UnixMillis(0), Kind::Recorded))?;
         let (sender, receiver) = mpsc::sync_channel(QUEUED_FILES_MAX);
         thread::scope(|scope| {
             let reader = scope.spawn(move || self.read_files(&sender, status));
-            let stored = self.store_files(receiver, status);
+            let stored = self.store_files(scope, receiver, status);
             stored.and(reader.join().expect("the reader does not panic"))
         })
     }
@@ -173,9 +174,19 @@ impl<'a> Recorder<'a> {
         Ok(())
     }
 
-    fn store_files(self, queue: Receiver<Finished>, status: &Status) -> Result<(), BackupError> {
+    fn store_files<'scope>(
+        self,
+        scope: &'scope Scope<'scope, '_>,
+        queue: Receiver<Finished>,
+        status: &Status,
+    ) -> Result<(), BackupError>
+    where
+        'a: 'scope,
+    {
         let (mut backup, mut next_report) = (None, Deadline::after(Duration::ZERO));
         let (mut node, mut stored) = (self.node()?, StoredSegments::default());
+        // The check has its own thread, so that a slow listing delays no upload.
+        let mut check = None::<ScopedJoinHandle<'_, Result<(), BackupError>>>;
         for finished in queue {
             let is_last = status.queued_files.fetch_sub(1, Ordering::SeqCst) == 1;
             match finished {
@@ -185,8 +196,12 @@ impl<'a> Recorder<'a> {
                 Finished::Segment(file, segment) => {
                     let backup = backup.as_ref().expect("the backup comes first");
                     self.store_segment(&segment.name(&backup.0), &file, status)?;
-                    if stored.add_one() {
-                        self.check_files(&backup.0, &stored)?;
+                    if let Some(done) = check.take_if(|it| it.is_finished()) {
+                        done.join().expect("the check does not panic")?;
+                    }
+                    if stored.add(segment) && check.is_none() {
+                        let name = backup.0.clone();
+                        check = Some(scope.spawn(move || self.check_files(&name, stored)));
                     }
                     if is_last && next_report.remaining().is_none() {
                         status.up_to_date.get_or_init(|| backup.clone());
@@ -206,7 +221,7 @@ impl<'a> Recorder<'a> {
         manifest: Manifest,
     ) -> Result<(String, UnixMillis), BackupError> {
         let (manifest, path) =
-            Location::Store(self.store.clone()).save(move |mut copy, path| {
+            Location::Store(self.store.clone()).save(Kind::Recorded, move |mut copy, path| {
                 let copied = file.rewind().and_then(|()| io::copy(&mut file, &mut copy));
                 copied.map(|_| manifest).map_err(|error| BackupError::Write(path.into(), error))
             })?;
@@ -232,10 +247,11 @@ impl<'a> Recorder<'a> {
     }
 
     /// Fails if a file of the recording has been deleted, since no later time could be restored.
-    fn check_files(self, backup: &str, stored: &StoredSegments) -> Result<(), BackupError> {
+    fn check_files(self, backup: &str, stored: StoredSegments) -> Result<(), BackupError> {
         match self.store.list(backup) {
             Ok(objects) if !stored.are_all_in(&objects, backup) => {
-                let why = "or a file with its changes has been deleted";
+                let why = "or a file with its changes has been deleted (does a lifecycle rule or \
+                           another recorder delete files there?)";
                 return Err(BackupError::Invalid(self.store.path(backup), why.into()));
             }
             listed => warn(listed.map(drop), "deleted files would go unnoticed"),
@@ -248,7 +264,7 @@ impl<'a> Recorder<'a> {
     fn prune(self, keep: NonZeroUsize, name: &str, time: UnixMillis) -> Result<(), BackupError> {
         let kept_millis = (self.period().as_millis() as u64).saturating_mul(keep.get() as u64 - 1);
         let start = UnixMillis(time.0.saturating_sub(kept_millis));
-        let backups = Timeline::read(self.store)?.into_recorded_backups();
+        let backups = catalog::list_kind(self.store, Kind::Recorded)?;
         let recent = backups.iter().filter(|it| it.time > start).count();
         let keep = keep.max(NonZeroUsize::MIN.saturating_add(recent));
         catalog::prune(self.store, &backups, keep, &self.store.path(name))?;

@@ -70,7 +70,7 @@ impl Timeline {
     /// The lines of `--list`.
     pub(super) fn describe(&self) -> Vec<String> {
         let mut events = Vec::new();
-        for Entry { name, bytes, time } in &self.backups {
+        for Entry { name, bytes, time, .. } in &self.backups {
             events.push((*time, format!("backup    {name} ({})", output::bytes(*bytes))));
         }
         let gap = |from: UnixMillis, to| {
@@ -105,16 +105,8 @@ impl Timeline {
         orphans.flat_map(|(name, segments)| segments.iter().map(|it| it.name(name)))
     }
 
-    pub(super) fn into_plain_backups(self) -> Vec<Entry> {
-        let Self { mut backups, segments } = self;
-        backups.retain(|it| !segments.contains_key(&it.name));
-        backups
-    }
-
-    pub(super) fn into_recorded_backups(self) -> Vec<Entry> {
-        let Self { mut backups, segments } = self;
-        backups.retain(|it| segments.contains_key(&it.name));
-        backups
+    pub(super) fn has_backup_after(&self, time: UnixMillis) -> bool {
+        self.backups.iter().any(|it| it.time > time)
     }
 
     fn backup(&self, name: &str) -> Option<&Entry> {
@@ -189,7 +181,8 @@ mod tests {
             let time = |at: usize| UnixMillis(1000 * cuts[at]);
             let flushed = FlushedDatabases(0);
             let segment = |at| Segment { from: time(at - 1), to: time(at), flushed };
-            timeline.backups.push(Entry { name: name.into(), bytes: 0, time: time(0) });
+            let kind = catalog::Kind::Recorded;
+            timeline.backups.push(Entry { name: name.into(), bytes: 0, time: time(0), kind });
             timeline.segments.insert(name.into(), (1..cuts.len()).map(segment).collect());
         }
         timeline
