@@ -108,6 +108,18 @@ class ToolTests(unittest.TestCase):
             assert self.execute(*tour, "refresh").returncode == 0
             assert self.execute(*tour, "check").returncode == 0
 
+    def test_a_misspelled_or_misplaced_marker_fails(self) -> None:
+        for marker in "<!-- transcipt 01-one-set -->", "Text <!-- transcript 01-one-set -->":
+            self.file.write_text(f"{marker}\n```text\nold\n```\n")
+            result = self.execute(sys.executable, "-m", "tests.tour", "check")
+            assert (result.returncode, ":1: wrong marker" in result.stderr) == (1, True), result
+
+    def test_a_fence_with_trailing_spaces_ends_its_block(self) -> None:
+        page = '<!-- excerpt Cargo.toml "[workspace]" 1 -->\n```\n{}\n``` \nProse\n```sh\nls\n```\n'
+        self.file.write_text(page.format("old"))
+        self.execute(sys.executable, "-m", "tests.tour", "refresh")
+        assert self.file.read_text() == page.format("[workspace]")
+
     def test_an_excerpt_ends_with_its_item(self) -> None:
         source = '  fn a() {\n    b("}"); // }\n  }\n  fn c() {}\n'
         assert excerpt(source, "fn a") == 'fn a() {\n  b("}"); // }\n}\n'
