@@ -131,7 +131,7 @@ pub(crate) fn has_word(line: &str, word: &str) -> bool {
     })
 }
 
-/// Line and target of every inline link of a Markdown page, code blocks left out.
+/// Line and target of every link of a Markdown page, code blocks left out.
 pub(crate) fn links(text: &str) -> Vec<(usize, String)> {
     let mut found = Vec::new();
     let mut fenced = false;
@@ -139,6 +139,8 @@ pub(crate) fn links(text: &str) -> Vec<(usize, String)> {
         fenced ^= line.trim_start().starts_with("```");
         let parts = line.split("](").skip(1).filter(|_| !fenced);
         found.extend(parts.filter_map(|part| Some((at + 1, part.split_once(')')?.0.to_owned()))));
+        let definition = line.split_once("]: ").filter(|_| !fenced && line.starts_with('['));
+        found.extend(definition.map(|(_, target)| (at + 1, target.to_owned())));
     }
     found
 }
@@ -147,10 +149,11 @@ pub(crate) fn same_page(folder: &Path, path: &str) -> PathBuf {
     folder.join(Path::new(path).file_name().unwrap())
 }
 
-/// Whether the page has a heading with this anchor. The empty anchor always exists.
+/// Whether the page has a heading with this anchor. The empty anchor always exists. A line number
+/// in a source file is refused, since it would go stale unnoticed.
 pub(crate) fn has_anchor(page: &Path, anchor: &str) -> bool {
     if anchor.is_empty() || page.extension().is_none_or(|extension| extension != "md") {
-        return true;
+        return anchor.is_empty();
     }
     let text = fs::read_to_string(page).unwrap();
     text.lines()
