@@ -46,7 +46,7 @@ pub struct Node {
     is_removed_from_cluster: Cell<bool>,
     /// Whether a handshake ever succeeded, which proves that the address is right.
     has_completed_handshake: Cell<bool>,
-    /// The errors logged since the node last answered.
+    /// The errors logged since the node last answered. Each is logged once, as is the recovery.
     logged_errors: RefCell<Vec<String>>,
 }
 

@@ -71,6 +71,7 @@ fn key_of<'a>(request: &InFlight, formatters: &'a mut [KeyFormatter; 2]) -> &'a 
     formatters[usize::from(op_of(request) == Op::Increment)].render(request.key)
 }
 
+/// Counts a set or increment that got "not found", such as HTTP 404, as an error, not a miss.
 #[inline]
 fn result_of(op: Op, answer: Answer<'_>) -> Answer<'_> {
     match (answer, op) {

@@ -169,6 +169,7 @@ impl ServerCommandCall<'_> {
     }
 
     /// The text of CLUSTER INFO. The state is `fail` only if no slot at all is served.
+    /// `cluster_slots_ok` omits slots that lack a quorum, or whose leader is unreachable.
     fn cluster_info(&self) -> String {
         let routed =
             Slot::all().filter(|slot| self.slots.routes.get(*slot).leader.is_some()).count();
