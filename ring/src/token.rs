@@ -24,7 +24,8 @@ pub(crate) struct Token {
 
 /// The tokens of all members, in a circle.
 pub(crate) struct Ring {
-    /// In ring order, no two at one position.
+    /// In ring order, no two at one position. `HashRing` has `into_iter` only with its default
+    /// hasher, so `lookup` cannot supply this order.
     sorted_tokens: Vec<Token>,
     /// Finds the index in `sorted_tokens` at which a walk begins.
     lookup: HashRing<LookupEntry, BuildIdentityHasher>,

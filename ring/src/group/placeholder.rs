@@ -42,7 +42,8 @@ pub(super) enum VoteReservation {
     Replicated,
     /// This replica put a placeholder into the config, and may be the only one that holds it.
     Proposed,
-    /// This replica passed the placeholder's vote on. Its first change as leader replicates that.
+    /// This replica passed the placeholder's vote on. Its first change as leader replicates that,
+    /// so that no later leader dismisses the successor as unknown.
     PassedToSuccessor,
 }
 

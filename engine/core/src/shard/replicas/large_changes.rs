@@ -1,7 +1,8 @@
 //! A follower [stages](StagedChange) a large change over many turns, and serves between them.
 //!
 //! The replica receives the append only afterwards, and applies it at once. So its position, its
-//! entries and the WAL always agree. To the protocol, the append is merely late, or lost.
+//! entries and the WAL always agree. To the protocol, the append is merely late, or lost. The
+//! slot's later appends wait behind it, but its other incoming messages do not.
 
 use std::collections::{BTreeMap, VecDeque};
 

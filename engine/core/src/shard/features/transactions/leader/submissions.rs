@@ -11,7 +11,8 @@ use crate::shard::mesh::error::ClusterError;
 use crate::shard::mesh::work::{Requester, ReturnAddress, SlotRequestHeader};
 use crate::shard::protocol::step::{Commands, DONE, SKIPPED};
 
-/// The most transactions that wait for one slot: eight full batches.
+/// The most transactions that wait for one slot: eight full batches. Without a limit, an overloaded
+/// leader would work for clients that have given up.
 pub(crate) const QUEUED_TRANSACTIONS_MAX: usize = 2048;
 /// The most bytes of all waiting transactions in a shard.
 const QUEUED_BYTES_MAX: usize = 64 << 20;

@@ -15,7 +15,8 @@ use crate::shard::features::leader::Replicas;
 use crate::shard::maintenance::scrub::outvoted;
 use crate::shard::protocol::replica::ReplicaStatus;
 
-/// The first checksum of each inactive replica that was polled, and its position then.
+/// For each inactive replica that was polled: its position then, and the checksum of its first
+/// 128 KiB.
 #[derive(Debug, Default)]
 pub(super) struct InactiveChecksums(BTreeMap<Slot, (SlotPosition, u64)>);
 

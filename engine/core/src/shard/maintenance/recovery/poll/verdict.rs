@@ -14,7 +14,7 @@ pub(super) enum Verdict {
     /// Lead the slot in a new era.
     Recover,
     /// Drop the active replica. An inactive replica is more recent, and may recover the slot only
-    /// when no active replica is left.
+    /// when no active replica is left, since an active one may vote or lead at any time.
     StepDown,
 }
 
