@@ -73,7 +73,8 @@ impl Client {
         Self::connect_with(seeds, options, Security::default())
     }
 
-    /// As [`Self::connect`], with an ACL user or TLS files. Watches and Pub/Sub use them too.
+    /// As [`Self::connect`], with an ACL user or TLS files. Redis commands, watches and Pub/Sub use
+    /// them too.
     ///
     /// # Errors
     ///

@@ -64,7 +64,8 @@ impl Connection {
         self.exchange(&Pipeline::without_replies(command)?).map(drop)
     }
 
-    /// The next reply or message; `None` if the node is silent for the timeout.
+    /// The next reply or message; `None` if the node is silent for the timeout. The connection then
+    /// stays open.
     ///
     /// # Errors
     ///
