@@ -19,12 +19,14 @@ pub(super) struct Row {
     /// The positional columns, without the number and the subcommands.
     pub(super) command: Command,
     /// What executes the command. The `place` of `command` is computed from it.
+    /// The core's `shard/turn/dispatch.rs` dispatches on this column.
     pub(super) executor: Executor,
     /// The group that clients see. The `group` of `command` is computed from it.
     pub(super) group: CommandGroup,
     /// The [feature bits](piccolo_schema::features) that a slot's leader needs for the command.
     pub(super) requires: u64,
-    /// Whether the arguments use an option that also requires `EXTENDED_COMMANDS`.
+    /// Whether the arguments use an option that also requires `EXTENDED_COMMANDS`. This is for a
+    /// new option of a command that was already released.
     pub(super) has_extended_option: fn(&Args<'_>) -> bool,
     /// The subcommands of a container.
     pub(super) subcommands: &'static [Row],
@@ -46,7 +48,8 @@ pub(super) struct Row {
     /// Whether the command runs while others get BUSY because of a script.
     pub(super) allows_busy: bool,
     /// The flags of each of Redis' key specifications, separated by spaces. The default is
-    /// `RW access update` for a write, and otherwise `RO access`.
+    /// `RW access update` for a write, and otherwise `RO access`. Together with `categories`, they
+    /// decide which users may run the command.
     pub(super) key_flags: &'static [&'static str],
     /// Redis' command tips. The default follows from the [`Merge`](super::Merge), if any.
     pub(super) tips: &'static [&'static str],

@@ -6,7 +6,8 @@ use std::num::NonZeroU16;
 /// larger slabs, or more classes, would cost a small node more than they save.
 pub(super) const SLAB_BYTES: usize = 64 << 10;
 
-/// An upper bound on the number of classes.
+/// An upper bound on the number of classes. With one partly filled slab per class, a thread has at
+/// most 9 MiB of such slabs. An empty slab can be reused by any thread, for any class.
 pub(super) const CLASSES_MAX: usize = 144;
 
 /// Block sizes are multiples of this.

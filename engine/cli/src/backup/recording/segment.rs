@@ -15,7 +15,8 @@ pub(in crate::backup) struct Segment {
 }
 
 impl Segment {
-    /// The names of one backup's segments sort by time.
+    /// The names of one backup's segments sort by time. A name is `BACKUP.FROM-TO-FLUSHED.changes`:
+    /// the times are Unix milliseconds, and `FLUSHED` is a hexadecimal bitmap of databases.
     pub(super) fn name(&self, backup: &str) -> String {
         format!("{backup}.{:013}-{:013}-{:x}{SUFFIX}", self.from.0, self.to.0, self.flushed.0)
     }

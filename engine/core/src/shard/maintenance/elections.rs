@@ -1,7 +1,7 @@
 //! Election timing: when the local replica of a leaderless slot campaigns.
 //!
 //! The first live voter in placement order campaigns as soon as the leader is silent, and the next
-//! one a little later, to avoid split votes.
+//! one a little later, to avoid split votes. Neither waits for gossip to declare the leader dead.
 //!
 //! A retry discards the votes of the previous campaign. On overloaded nodes, retries at fixed times
 //! would all come before the votes, and add to the load. So campaigns have a clock of their own,
