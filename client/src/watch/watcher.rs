@@ -1,4 +1,5 @@
-//! The sans-IO watcher: which nodes it polls, how it reconnects, and when it fails.
+//! The sans-IO watcher: which nodes it polls, how it reconnects, and when it fails. Replies list
+//! the members, so a new node is normally polled long before slots migrate to it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -1,4 +1,6 @@
-//! The result table that `sim membership` prints.
+//! The result table that `sim membership` prints. Nodes "agree" when their member lists are equal.
+//! Counts are sums over all seeds, and so are node-hours: nodes times simulated hours. "Suspicions
+//! raised" includes the refuted ones.
 
 use std::time::Duration;
 

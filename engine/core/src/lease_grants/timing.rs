@@ -12,7 +12,8 @@ pub(crate) const fn is_large_cluster(peer_count: usize) -> bool {
 /// With short leases, this many peers cost a node 60 datagrams a second.
 pub(crate) const SMALL_CLUSTER_PEERS_MAX: usize = 16;
 
-/// The granting node chooses the timing, and each reply says which it is.
+/// The granting node chooses the timing, and each reply says which it is. So nodes need not agree
+/// on the size of the cluster.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Timing {
     Short,
@@ -39,7 +40,8 @@ impl Timing {
         Duration::from_millis(self.select(400, 1000))
     }
 
-    /// The time after which an unanswered heartbeat is retried.
+    /// The time after which an unanswered heartbeat is retried. About five retries fit before a
+    /// short lease expires.
     pub(super) fn retry_interval(self) -> Duration {
         Duration::from_millis(self.select(100, 200))
     }

@@ -207,7 +207,7 @@ impl BlockingCall {
     }
 
     /// The WAIT of a run that needs one now. It says how long the client has waited, so that the
-    /// client keeps its place in the queue at a new leader.
+    /// client keeps its place in the queue at a new leader. That needs no synchronized clocks.
     pub(super) fn due_wait_request(&self, run: usize, context: &Context) -> Option<Vec<u8>> {
         let now = context.now.moment;
         let KeyRun { keys, wait, .. } = &self.runs[run];
@@ -219,7 +219,8 @@ impl BlockingCall {
             keys.clone().map(|key| self.blocking.operand(&args, key)).collect();
         let keys = keys.clone().zip(&operands).map(|(key, it)| (args.get(key), &it[..]));
         let waited_micros = now.since(self.started_at).as_micros() as u64;
-        // A command that needs other slots would keep this one waiting for them.
+        // A command that needs other slots would keep this one waiting for them. The `destination`
+        // is that of a BLMOVE, or else the command's first key.
         let is_in_one_slot = self.runs.len() == 1 && !self.moves_across_slots(&context.locator);
         let wait = if is_in_one_slot && context.members.lacking_features() & HELD_KEYS == 0 {
             let moves = self.command.cross_slot() == Some(CrossSlotPlan::MoveElement);

@@ -1,5 +1,6 @@
 //! Asks several slots at once whether a pop's keys exist. A task of its own sends the requests, so
-//! that the pop need not wait for the answers that no longer matter.
+//! that the pop need not wait for the answers that no longer matter. Like a take, such a *peek*
+//! waits for the locks of a transaction.
 
 use std::sync::{Arc, OnceLock};
 

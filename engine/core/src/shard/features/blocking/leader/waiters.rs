@@ -2,7 +2,7 @@
 //!
 //! A leader never pops for a waiter. It wakes as many waiters as the key has elements, the oldest
 //! first, and reserves the elements until their shards send a take. So a wake needs no commit, and
-//! an idle waiter has no write in flight when its leader fails.
+//! an idle waiter has no write in flight when its leader fails. A wrong wake costs one empty take.
 //!
 //! A take that arrives before those of older woken waiters is deferred, so that the oldest waiter
 //! gets the first element.
@@ -145,7 +145,8 @@ impl Waiters {
     }
 
     /// Adds a waiter that takes up to `count` elements, and returns its index. Only a waiter with a
-    /// `destination` [holds](super::holds) keys.
+    /// `destination` [holds](super::holds) keys. The waiter's keys are examined by the next `wake`,
+    /// in case a push came between its empty take and its WAIT.
     pub(crate) fn insert<'a>(
         &mut self,
         request: RequestKey,
