@@ -8,6 +8,8 @@
 //!
 //! Each server has its own access policy, accept loop and timeouts. The admin port takes no bodies
 //! and has a timer per connection; `cerializer` streams bodies and sweeps all its connections.
+//! Timers suit the admin port, which has few connections. The sweep keeps timers off the path of
+//! a REST request.
 #![forbid(unsafe_code)]
 
 pub mod bearer;

@@ -13,6 +13,10 @@ share of the machine used by anything else during the run, RSS.
 A second table sets every server beside the first one named: the median over the rounds of
 its ops/s and its p99, each divided by those of the first one in the same round.
 
+On two cores, the client is the bottleneck at pipeline 1: the node is often idle, and waking it
+costs the client CPU time. With two shards, half of a client's keys are in the other shard, and
+both shards compete with the client for the cores.
+
 Server spec (repeatable):   --server 'NAME@PORT=COMMAND'
    NAME prefix 'mc:' means memcached text protocol, otherwise RESP.
    In COMMAND, {port} and {dir} are replaced; COMMAND runs in {dir}, so give programs by

@@ -16,6 +16,7 @@ pub(crate) const DURABLE: Bounds =
 pub(crate) const MIXED_DISKS: [Option<DiskMode>; NODES] =
     [Some(Periodic), Some(Periodic), None, None, None];
 
+/// Full size: 118,984 states.
 #[test]
 fn restart_in_a_write() {
     let script = |it: &mut Script<'_>| {
@@ -31,6 +32,7 @@ fn restart_in_a_write() {
     });
 }
 
+/// Full size: 321,252 states.
 #[test]
 fn restart_in_an_election() {
     let script = |it: &mut Script<'_>| {
@@ -48,6 +50,7 @@ fn restart_in_an_election() {
 }
 
 /// A write is committed in memory, and may become durable, before several voters restart.
+/// Full size: 119,398 states.
 #[test]
 fn outage() {
     let script = |it: &mut Script<'_>| {
@@ -58,6 +61,7 @@ fn outage() {
     check_exhaustively(Bounds { name: "outage", script, budget, ..DURABLE });
 }
 
+/// Full size: 665,966 states.
 #[test]
 fn outage_under_always() {
     let script = |it: &mut Script<'_>| {
@@ -74,6 +78,7 @@ fn outage_under_always() {
     });
 }
 
+/// Full size: 583,153 states.
 #[test]
 fn stalled_disk() {
     let script = |it: &mut Script<'_>| {
@@ -89,6 +94,7 @@ fn stalled_disk() {
     });
 }
 
+/// Full size: 1,080,635 states.
 #[test]
 fn wiped_disk() {
     let script = |it: &mut Script<'_>| {
@@ -104,6 +110,7 @@ fn wiped_disk() {
     });
 }
 
+/// Full size: 342,908 states.
 #[test]
 fn restart_in_a_transfer() {
     let script = |it: &mut Script<'_>| {
@@ -122,6 +129,7 @@ fn restart_in_a_transfer() {
 }
 
 /// The diff must delete a write that only the deposed leader's WAL has.
+/// Full size: 30,123 states.
 #[test]
 fn restart_in_a_diff() {
     let script = |it: &mut Script<'_>| {
@@ -140,6 +148,7 @@ fn restart_in_a_diff() {
 }
 
 /// A learner is promoted, and then a voter is removed.
+/// Full size: 2,412,021 states.
 #[test]
 fn restart_in_two_config_changes() {
     let script = |it: &mut Script<'_>| {
@@ -157,6 +166,7 @@ fn restart_in_two_config_changes() {
     });
 }
 
+/// Full size: 965,171 states.
 #[test]
 fn restart_in_a_revert() {
     let budget = Budget { steps: 1, silent_voters: 1, restarts: 1, campaigns: 1, ..Budget::NONE };
@@ -170,6 +180,7 @@ fn restart_in_a_revert() {
     });
 }
 
+/// Full size: 972,832 states.
 #[test]
 fn restart_in_a_demotion() {
     let budget = Budget {
@@ -194,6 +205,7 @@ fn restart_in_a_demotion() {
 }
 
 /// A voter has dropped its replica, but its disk may still have it.
+/// Full size: 88,519 states.
 #[test]
 fn restart_in_a_second_addition() {
     let script = |it: &mut Script<'_>| {
@@ -215,6 +227,7 @@ fn restart_in_a_second_addition() {
 }
 
 /// The leader has no disk.
+/// Full size: 210,736 states.
 #[test]
 fn voter_without_a_disk() {
     let script = |it: &mut Script<'_>| {
@@ -234,6 +247,7 @@ fn voter_without_a_disk() {
 }
 
 /// The replaced voter still runs, and campaigns.
+/// Full size: 190,715 states.
 #[test]
 fn restart_beside_a_placeholder() {
     let script = |it: &mut Script<'_>| {

@@ -1,5 +1,6 @@
 //! Backups on standard input and output. Both pass through a temporary file: a restore verifies
 //! all before it writes, and a slow pipe must not make the shards' queues overflow.
+//! Backups in S3 use a temporary file for the same reasons.
 
 use std::fs::File;
 use std::io::{self, IsTerminal, Write};

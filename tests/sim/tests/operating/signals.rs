@@ -1,4 +1,7 @@
 //! `status` and `/servez` agree with the outcome of real writes.
+//!
+//! After random faults, clients write through every node. If the status is OK, all writes must
+//! succeed. If a write fails, the status must be DOWN or name failing writes first.
 
 use piccolo_admin_api::service::Unavailable;
 use piccolo_sim::client::Expected;

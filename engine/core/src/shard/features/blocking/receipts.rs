@@ -20,6 +20,7 @@ const LONG_ANSWER_BYTES_MIN: usize = 256;
 /// Time between two passes that send acknowledgments, and the delay for a long answer.
 const PASS_INTERVAL: Duration = Duration::from_millis(250);
 /// The delay for a short answer. The next take of a busy worker replaces its receipt sooner.
+/// So only an idle worker pays for a second write.
 const SHORT_ANSWER_DELAY: Duration = Duration::from_secs(2);
 /// The delay after a repeat. The receipt must stop the original, which TCP may retransmit on an old
 /// link two minutes after a partition has healed.

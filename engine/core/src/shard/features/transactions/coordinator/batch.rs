@@ -124,7 +124,8 @@ impl Coordinator {
 }
 
 /// The slots that a member uses after an earlier one has written them. A client that is blocked
-/// there may have to be served in between.
+/// there may have to be served in between. Otherwise the reply to a push would count elements that
+/// Redis would already have given to that client.
 fn slots_used_after_write(members: &[&Member]) -> BTreeSet<Slot> {
     let (mut written, mut used) = (BTreeSet::new(), BTreeSet::new());
     for member in members {
