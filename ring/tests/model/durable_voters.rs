@@ -16,7 +16,6 @@ pub(crate) const DURABLE: Bounds =
 pub(crate) const MIXED_DISKS: [Option<DiskMode>; NODES] =
     [Some(Periodic), Some(Periodic), None, None, None];
 
-/// Full size: 118,984 states.
 #[test]
 fn restart_in_a_write() {
     let script = |it: &mut Script<'_>| {
@@ -32,7 +31,6 @@ fn restart_in_a_write() {
     });
 }
 
-/// Full size: 321,252 states.
 #[test]
 fn restart_in_an_election() {
     let script = |it: &mut Script<'_>| {
@@ -50,7 +48,6 @@ fn restart_in_an_election() {
 }
 
 /// A write is committed in memory, and may become durable, before several voters restart.
-/// Full size: 119,398 states.
 #[test]
 fn outage() {
     let script = |it: &mut Script<'_>| {
@@ -61,7 +58,6 @@ fn outage() {
     check_exhaustively(Bounds { name: "outage", script, budget, ..DURABLE });
 }
 
-/// Full size: 665,966 states.
 #[test]
 fn outage_under_always() {
     let script = |it: &mut Script<'_>| {
@@ -78,7 +74,6 @@ fn outage_under_always() {
     });
 }
 
-/// Full size: 583,153 states.
 #[test]
 fn stalled_disk() {
     let script = |it: &mut Script<'_>| {
@@ -94,7 +89,6 @@ fn stalled_disk() {
     });
 }
 
-/// Full size: 1,080,635 states.
 #[test]
 fn wiped_disk() {
     let script = |it: &mut Script<'_>| {
@@ -110,7 +104,6 @@ fn wiped_disk() {
     });
 }
 
-/// Full size: 342,908 states.
 #[test]
 fn restart_in_a_transfer() {
     let script = |it: &mut Script<'_>| {
@@ -129,7 +122,6 @@ fn restart_in_a_transfer() {
 }
 
 /// The diff must delete a write that only the deposed leader's WAL has.
-/// Full size: 30,123 states.
 #[test]
 fn restart_in_a_diff() {
     let script = |it: &mut Script<'_>| {
@@ -148,7 +140,6 @@ fn restart_in_a_diff() {
 }
 
 /// A learner is promoted, and then a voter is removed.
-/// Full size: 2,412,021 states.
 #[test]
 fn restart_in_two_config_changes() {
     let script = |it: &mut Script<'_>| {
@@ -166,7 +157,6 @@ fn restart_in_two_config_changes() {
     });
 }
 
-/// Full size: 965,171 states.
 #[test]
 fn restart_in_a_revert() {
     let budget = Budget { steps: 1, silent_voters: 1, restarts: 1, campaigns: 1, ..Budget::NONE };
@@ -180,7 +170,6 @@ fn restart_in_a_revert() {
     });
 }
 
-/// Full size: 972,832 states.
 #[test]
 fn restart_in_a_demotion() {
     let budget = Budget {
@@ -205,7 +194,6 @@ fn restart_in_a_demotion() {
 }
 
 /// A voter has dropped its replica, but its disk may still have it.
-/// Full size: 88,519 states.
 #[test]
 fn restart_in_a_second_addition() {
     let script = |it: &mut Script<'_>| {
@@ -227,7 +215,6 @@ fn restart_in_a_second_addition() {
 }
 
 /// The leader has no disk.
-/// Full size: 210,736 states.
 #[test]
 fn voter_without_a_disk() {
     let script = |it: &mut Script<'_>| {
@@ -247,7 +234,6 @@ fn voter_without_a_disk() {
 }
 
 /// The replaced voter still runs, and campaigns.
-/// Full size: 190,715 states.
 #[test]
 fn restart_beside_a_placeholder() {
     let script = |it: &mut Script<'_>| {

@@ -173,7 +173,6 @@ fn bound<T>(ordinary: T, full: T) -> T {
     if std::env::var_os("PICCOLO_FULL").is_some() { full } else { ordinary }
 }
 
-/// Full size: 26,677,801 states.
 #[test]
 fn elections() {
     let budget = Budget { writes: 1, campaigns: 2, ..Budget::NONE };
@@ -183,7 +182,6 @@ fn elections() {
 
 /// A node dies with changes in flight, and a new leader sends from the backlog that it kept as a
 /// follower.
-/// Full size: 402,202 states.
 #[test]
 fn backlog_after_failover() {
     let budget = Budget { writes: 2, campaigns: 1, crashes: 1, ..Budget::NONE };
@@ -192,7 +190,6 @@ fn backlog_after_failover() {
 }
 
 /// A follower with a backlog gets a snapshot and leads later: it must not send across the gap.
-/// Full size: 77,152 states.
 #[test]
 fn backlog_after_snapshot() {
     let budget = Budget { writes: 2, campaigns: 1, snapshots: 1, discards: 1, ..Budget::NONE };
@@ -207,7 +204,6 @@ fn backlog_after_snapshot() {
 }
 
 /// Three campaigns, two of them in the same term.
-/// Full size: 4,536,655 states.
 #[test]
 fn disputed_term() {
     let budget = Budget { campaigns: 3, snapshots: 1, ..Budget::NONE };
@@ -225,7 +221,6 @@ fn disputed_term() {
 
 /// Slots share a node's lease epochs: a grant withdrawn for a vote in one slot is withdrawn in the
 /// other too.
-/// Full size: 34,545,050 states.
 #[test]
 fn two_slots() {
     let budget = Budget { campaigns: 2, probes: 1, ..Budget::NONE };
@@ -240,7 +235,6 @@ fn two_slots() {
     });
 }
 
-/// Full size: 2,038,553 states.
 #[test]
 fn transfer() {
     let budget = Budget { writes: 1, campaigns: 1, steps: 1, ..Budget::NONE };
@@ -256,7 +250,6 @@ fn transfer() {
 }
 
 /// A departing leader transfers leadership among four voters, where two votes are no majority.
-/// Full size: 3,895,857 states.
 #[test]
 fn departure() {
     let budget = Budget { campaigns: bound(1, 2), steps: 1, ..Budget::NONE };
@@ -274,7 +267,6 @@ fn departure() {
 }
 
 /// One of four voters is removed. With `PICCOLO_FULL` it campaigns meanwhile.
-/// Full size: 1,131,586 states.
 #[test]
 fn removal() {
     let budget = Budget { writes: 1, steps: 1, campaigns: bound(0, 1), ..Budget::NONE };
@@ -291,7 +283,6 @@ fn removal() {
 }
 
 /// A learner is promoted while another replica campaigns. With `PICCOLO_FULL` it replaces a voter.
-/// Full size: 4,906,040 states.
 #[test]
 fn config_change() {
     let budget = Budget { writes: 1, campaigns: 1, steps: bound(1, 2), ..Budget::NONE };
@@ -308,7 +299,6 @@ fn config_change() {
 }
 
 /// One node crashes and loses its state, and one reconnects with its state intact.
-/// Full size: 7,191,823 states.
 #[test]
 fn crashes() {
     let budget =
@@ -317,7 +307,6 @@ fn crashes() {
 }
 
 /// A follower discards its entries while another replica campaigns, and gets a snapshot.
-/// Full size: 734,217 states.
 #[test]
 fn unreadable() {
     let budget = Budget { writes: 1, campaigns: 1, snapshots: 1, discards: 1, ..Budget::NONE };
@@ -328,7 +317,6 @@ fn unreadable() {
 
 /// A leader of two voters continues alone, whether the other is silent or not, during or right
 /// after a leader transfer.
-/// Full size: 64,911 states.
 #[test]
 fn one_of_two() {
     let budget = Budget {
@@ -354,7 +342,6 @@ fn one_of_two() {
 }
 
 /// The removal of one of three voters is reverted, because a voter that must commit it is silent.
-/// Full size: 544,554 states.
 #[test]
 fn reverted_config() {
     let budget = Budget { writes: 1, silent_voters: 1, steps: 1, campaigns: 1, ..Budget::NONE };
@@ -363,7 +350,6 @@ fn reverted_config() {
 }
 
 /// The only replica of a slot migrates: a learner, two voters, a transfer, and one voter again.
-/// Full size: 122,425 states.
 #[test]
 fn only_replica() {
     let budget = Budget {
@@ -389,7 +375,6 @@ fn only_replica() {
 
 /// Two of four voters crash. One survivor starts a new era and adds the other, which may still lead
 /// the old era and receive late acknowledgements.
-/// Full size: 544,908 states.
 #[test]
 fn new_era() {
     let budget = Budget {
@@ -415,7 +400,6 @@ fn new_era() {
 
 /// Where two replicas are required, a leader of two voters loses the other by removal or by
 /// silence, and promotes it again.
-/// Full size: 2,467 states.
 #[test]
 fn last_voter() {
     let budget =
@@ -439,7 +423,6 @@ fn last_voter() {
 
 /// Where two replicas are required, both followers crash while a write is in flight. The leader
 /// starts a new era.
-/// Full size: 35 states.
 #[test]
 fn last_survivor() {
     let budget = Budget { writes: 1, crashes: 2, new_eras: 1, ..Budget::NONE };
@@ -454,7 +437,6 @@ fn last_survivor() {
 }
 
 /// A voter stops for a restart. Its successor votes with an empty state, for either of the others.
-/// Full size: 3,426,202 states.
 #[test]
 fn restart() {
     let budget = Budget {
@@ -477,7 +459,6 @@ fn restart() {
 }
 
 /// A write races with the replacement of the stopped voter, and the successor elects the follower.
-/// Full size: 701,983 states.
 #[test]
 fn restart_under_writes() {
     let budget =
@@ -495,7 +476,6 @@ fn restart_under_writes() {
 }
 
 /// A deposed leader may hold a write that was never committed, which its diff must delete.
-/// Full size: 199,316 states.
 #[test]
 fn diff_to_diverged_replica() {
     let budget = Budget { writes: bound(1, 2), campaigns: 1, snapshots: 1, ..Budget::NONE };
@@ -511,7 +491,6 @@ fn diff_to_diverged_replica() {
 
 /// A successor's disk lacks writes from before or after its node stopped, so that the retained
 /// backlog may or may not reach back to it.
-/// Full size: 95,297 states.
 #[test]
 fn diff_to_inactive_replica() {
     let budget = Budget {

@@ -9,7 +9,6 @@ Json: TypeAlias = Any
 
 STANDARD_CRATES = ("core", "alloc", "std")
 # This module grows with the schema, whose compatibility schema/tests/released checks.
-# Skipped, because its enums grow with the schema. schema/tests/released checks it instead.
 GENERATED = ["piccolo_schema", "generated"]
 # In the name of a type that no path leads to.
 UNNAMEABLE = "::_::"
