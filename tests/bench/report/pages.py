@@ -92,9 +92,10 @@ def _by_heading(page: str) -> dict[str, str]:
 
 def _separate_run(result: Result) -> str:
     setup = result["setup"]
+    speed = " (nearly `release` speed)" if setup["profile"] == "cases" else ""
     return _filled(
         f"This section is from a separate run on {result['began'][:10]}: commit {result['commit']},"
-        f" Cargo profile `{setup['profile']}`,"
+        f" Cargo profile `{setup['profile']}`{speed},"
         f" Valkey {setup['versions']['Valkey']}, {setup['cores']} cores of {setup['cpu']},"
         f" {result['seconds']:.0f} s with {result['stolen_seconds']:.1f} s of CPU steal."
     )
