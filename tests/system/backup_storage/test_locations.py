@@ -132,22 +132,22 @@ def test_a_recorder_prunes_a_recording_that_has_no_changes(it: Setup, tmp_path: 
         assert until(PATIENCE, lambda: not first.exists())
 
 
-def test_a_recorder_stores_changes_while_listings_fail(it: Setup) -> None:
-    requests = []
+def test_a_recorder_goes_on_while_its_files_cannot_be_listed(it: Setup) -> None:
+    requests, backups = [], []
 
     def fate_of(method: str, path: str) -> Fate:
-        if "list-type" in path and requests:
-            requests.append("list")
+        if "list-type" in path and backups and backups[0] in path:
+            requests.append("LIST")
             return Fate.THROTTLED
-        if method == "PUT" and ".changes" in path:
-            requests.append("put")
+        if ".changes" in path:
+            backups.extend(re.findall(r"piccolo-.*?backup", path))
+            requests.append(method)
         return Fate.DELIVERED
 
-    with (
-        relay(it.s3.port, fate_of) as url,
-        it.recorder("s3://backups/unlisted/ --wait 3600", AWS_ENDPOINT_URL=url),
-    ):
-        assert until(PATIENCE, lambda: "list put" in " ".join(requests))
+    line = "s3://backups/unlisted/ --wait 3600 --full-every 10 --keep 1"
+    with relay(it.s3.port, fate_of) as url, it.recorder(line, AWS_ENDPOINT_URL=url):
+        assert until(PATIENCE, lambda: "DELETE" in requests), "the first recording never ends"
+    assert "LIST PUT" in " ".join(requests)
 
 
 def test_a_limit_on_the_size_of_a_temporary_file_is_reported() -> None:

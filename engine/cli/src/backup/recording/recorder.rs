@@ -9,7 +9,7 @@ use std::num::NonZeroUsize;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::mpsc::{self, Receiver, SyncSender};
 use std::sync::{Arc, OnceLock};
-use std::thread::{self, Scope, ScopedJoinHandle};
+use std::thread::{self, JoinHandle, Scope, ScopedJoinHandle};
 use std::time::Duration;
 
 use piccolo_program::text::escaped;
@@ -154,7 +154,7 @@ impl<'a> Recorder<'a> {
         let (sender, receiver) = mpsc::sync_channel(QUEUED_FILES_MAX);
         thread::scope(|scope| {
             let reader = scope.spawn(move || self.read_files(&sender, status));
-            let stored = self.store_files(scope, receiver, status);
+            let stored = self.store_files(receiver, status);
             stored.and(reader.join().expect("the reader does not panic"))
         })
     }
@@ -174,19 +174,11 @@ impl<'a> Recorder<'a> {
         Ok(())
     }
 
-    fn store_files<'scope>(
-        self,
-        scope: &'scope Scope<'scope, '_>,
-        queue: Receiver<Finished>,
-        status: &Status,
-    ) -> Result<(), BackupError>
-    where
-        'a: 'scope,
-    {
+    fn store_files(self, queue: Receiver<Finished>, status: &Status) -> Result<(), BackupError> {
         let (mut backup, mut next_report) = (None, Deadline::after(Duration::ZERO));
         let (mut node, mut stored) = (self.node()?, StoredSegments::default());
-        // The check has its own thread, so that a slow listing delays no upload.
-        let mut check = None::<ScopedJoinHandle<'_, Result<(), BackupError>>>;
+        // The check has a detached thread, so that a slow listing delays no upload or restart.
+        let mut check = None::<JoinHandle<Result<(), BackupError>>>;
         for finished in queue {
             let is_last = status.queued_files.fetch_sub(1, Ordering::SeqCst) == 1;
             match finished {
@@ -200,8 +192,8 @@ impl<'a> Recorder<'a> {
                         done.join().expect("the check does not panic")?;
                     }
                     if stored.add(segment) && check.is_none() {
-                        let name = backup.0.clone();
-                        check = Some(scope.spawn(move || self.check_files(&name, stored)));
+                        let (store, name) = (self.store.clone(), backup.0.clone());
+                        check = Some(thread::spawn(move || check_files(&store, &name, stored)));
                     }
                     if is_last && next_report.remaining().is_none() {
                         status.up_to_date.get_or_init(|| backup.clone());
@@ -246,19 +238,6 @@ impl<'a> Recorder<'a> {
         Ok(())
     }
 
-    /// Fails if a file of the recording has been deleted, since no later time could be restored.
-    fn check_files(self, backup: &str, stored: StoredSegments) -> Result<(), BackupError> {
-        match self.store.list(backup) {
-            Ok(objects) if !stored.are_all_in(&objects, backup) => {
-                let why = "or a file with its changes has been deleted (does a lifecycle rule or \
-                           another recorder delete files there?)";
-                return Err(BackupError::Invalid(self.store.path(backup), why.into()));
-            }
-            listed => warn(listed.map(drop), "deleted files would go unnoticed"),
-        }
-        Ok(())
-    }
-
     /// Deletes old recordings, given the newest backup. The last `keep - 1` periods always stay,
     /// or a few restarts would delete all history.
     fn prune(self, keep: NonZeroUsize, name: &str, time: UnixMillis) -> Result<(), BackupError> {
@@ -288,6 +267,19 @@ impl Recording<'_> {
             outcome => outcome,
         }
     }
+}
+
+/// Fails if a file of the recording has been deleted, since no later time could be restored.
+fn check_files(store: &Store, backup: &str, stored: StoredSegments) -> Result<(), BackupError> {
+    match store.list(backup) {
+        Ok(objects) if !stored.are_all_in(&objects, backup) => {
+            let why = "or a file with its changes has been deleted (does a lifecycle rule or \
+                       another recorder delete files there?)";
+            return Err(BackupError::Invalid(store.path(backup), why.into()));
+        }
+        listed => warn(listed.map(drop), "deleted files would go unnoticed"),
+    }
+    Ok(())
 }
 
 /// Also ends at a signal.
