@@ -6,8 +6,7 @@
 //! | [`admission`] | decides whether a request waits for a lock |
 //! | [`execution`] | locks keys, and runs commands without changing the slot |
 //! | [`locks`], [`pending_writes`] | an attempt's locks and uncommitted writes in a slot |
-//! | [`stored`] | intents and decisions in the system database, and what a new leader does with
-//! them |
+//! | [`stored`] | intents and decisions in the system database, and how a new leader uses them |
 //! | [`sequences`], [`submissions`] | the order of pipelined scripts; the queues of group commit |
 //! | [`votes`] | answers that wait for a commit and an fsync |
 
