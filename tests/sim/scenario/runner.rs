@@ -292,7 +292,7 @@ impl<'a> Runner<'a> {
         if lines.any(|line| forms.iter().any(|form| has_words(&line, form))) {
             return Ok(());
         }
-        Err(Failed(format!("expected `{text}` in the output of the previous step")))
+        Err(Failed(format!("expected `{text}` in the output of the step above this line")))
     }
 }
 
