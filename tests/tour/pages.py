@@ -16,7 +16,7 @@ MARKED_BLOCK = re.compile(
     re.MULTILINE | re.DOTALL,
 )
 # A misspelled or misplaced marker would leave its block unchecked.
-COMMENT_BEFORE_BLOCK = re.compile(r"-->(?=[\s>]*```)")
+COMMENT_BEFORE_BLOCK = re.compile(r"<!--(?:(?!-->).)*-->(?=[\s>]*```)", re.DOTALL)
 
 
 def line_at(page: str, offset: int) -> int:
