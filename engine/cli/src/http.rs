@@ -19,8 +19,7 @@ use super::deadline::Deadline;
 use super::error::CliError;
 use super::nodes::Nodes;
 use super::tls::is_tls_error;
-pub(crate) use tls_transport::TlsConnector;
-use tls_transport::time_left;
+use tls_transport::{TlsConnector, time_left};
 
 /// Maximum size of a reply's body. The ring of 256 nodes takes some 2 MiB.
 const REPLY_BYTES_MAX: u64 = 16 << 20;
@@ -201,7 +200,7 @@ fn send(
 }
 
 /// The agent for one request.
-pub(crate) fn agent(tls: Option<TlsConnector>, deadline: Deadline) -> Result<Agent, Error> {
+fn agent(tls: Option<TlsConnector>, deadline: Deadline) -> Result<Agent, Error> {
     // Credentials must reach only the server: no proxy from the environment, and no redirects.
     let config = Agent::config_builder()
         .proxy(None)
@@ -216,7 +215,7 @@ pub(crate) fn agent(tls: Option<TlsConnector>, deadline: Deadline) -> Result<Age
 }
 
 /// Whether no connection was made, so that the host's next address can be tried.
-pub(crate) fn is_connect_error(error: &Error) -> bool {
+fn is_connect_error(error: &Error) -> bool {
     use ErrorKind::{BrokenPipe, ConnectionAborted, ConnectionReset, TimedOut, UnexpectedEof};
     let once_connected = [BrokenPipe, ConnectionAborted, ConnectionReset, TimedOut, UnexpectedEof];
     matches!(error, Error::Io(error)

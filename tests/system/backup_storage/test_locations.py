@@ -148,7 +148,7 @@ def test_a_transfer_in_parts_survives_a_failure_of_each_request(it: Setup) -> No
 
     def fate(method: str, path: str) -> Fate:
         paths.append(path)
-        if len(paths) % 2 == 0 or method == "DELETE":
+        if paths.count(path) % 2 == 0 or method == "DELETE":
             return Fate.DELIVERED
         return Fate.UNANSWERED if "uploadId" in path else Fate.THROTTLED
 
@@ -160,22 +160,23 @@ def test_a_transfer_in_parts_survives_a_failure_of_each_request(it: Setup) -> No
 
 @pytest.mark.parametrize(
     ("fault", "cause"),
-    [(Fate.DROPPED, "cannot write"), (Fate.THROTTLED, "503"), (Fate.CORRUPTED, "differs")],
+    [(Fate.DROPPED, "cannot write"), (Fate.THROTTLED, "503"), (Fate.CORRUPTED, "Digest")],
 )
 def test_a_failed_upload_is_removed_and_prunes_nothing(it: Setup, fault: Fate, cause: str) -> None:
     line = "backup s3://backups/failed/ --keep 1 --wait 0"
     it.succeeds(line)
     before = it.names("failed")
+    it.client.call("SET", "k", random.Random(0).randbytes(9 << 20))
     with relay(it.s3.port, lambda method, _: fault if method == "PUT" else Fate.DELIVERED) as url:
         it.fails(line, 1, cause, AWS_ENDPOINT_URL=url)
     assert it.names("failed") == before
     assert b"failed/" not in it.s3.request("GET", "?uploads=")
 
 
-def test_a_store_that_goes_away_before_the_comparison_is_not_pruned(it: Setup) -> None:
+def test_a_store_that_goes_away_before_its_reply_is_not_pruned(it: Setup) -> None:
     line = "backup s3://backups/gone/ --keep 1 --wait 0"
     it.succeeds(line)
-    fates = iter([Fate.DELIVERED] * 4)
+    fates = iter([Fate.DELIVERED, Fate.UNANSWERED])
     with relay(it.s3.port, lambda *_: next(fates, Fate.DROPPED)) as url:
         it.fails(line, 1, "an unverified backup may remain", AWS_ENDPOINT_URL=url)
     assert len(it.names("gone")) == 2

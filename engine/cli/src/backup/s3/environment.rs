@@ -1,78 +1,153 @@
-//! The settings of S3. They come only from environment variables, never from a metadata service.
+//! The settings of S3, from environment variables and the shared files of AWS.
 
-use std::sync::Arc;
+use std::fs::File;
+use std::io::Read;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
-use piccolo_tls::Files;
-use rusty_s3::{Bucket, Credentials, UrlStyle};
+use ureq::{Proxy, ProxyProtocol};
 
 use super::S3;
 use super::client::Client;
+use super::credentials::{Credentials, Provider, Source};
+use super::endpoint::Endpoint;
+use super::http::{Http, Network};
+use super::multipart::Abandoned;
+use super::profiles::{self, Profile};
 use crate::backup::BackupError;
 
+const FILE_BYTES_MAX: usize = 4 << 20;
+
+/// What requests to S3 and for credentials have in common.
+pub(super) struct Settings {
+    pub(super) region: String,
+    pub(super) network: Network,
+    pub(super) sts_url: Option<String>,
+}
+
 impl S3 {
+    /// Sends no request.
     pub(crate) fn from_environment(
         bucket: &str,
         prefix: &str,
         timeout: Duration,
     ) -> Result<Self, BackupError> {
-        let usage = |why: &str| BackupError::Usage(why.into());
-        let region = variable("AWS_REGION").or_else(|| variable("AWS_DEFAULT_REGION"));
-        let endpoint = variable("AWS_ENDPOINT_URL_S3").or_else(|| variable("AWS_ENDPOINT_URL"));
-        let bucket = locate(bucket, region.as_deref().unwrap_or("us-east-1"), endpoint);
-        let bucket = bucket.map_err(usage)?;
-        let (key, secret) = variable("AWS_ACCESS_KEY_ID")
-            .zip(variable("AWS_SECRET_ACCESS_KEY"))
-            .ok_or_else(|| usage("S3 needs AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY"))?;
-        let credentials = match variable("AWS_SESSION_TOKEN") {
-            Some(token) => Credentials::new_with_token(key, secret, token),
-            None => Credentials::new(key, secret),
-        };
-        let files = Files { ca: variable("AWS_CA_BUNDLE").map(Into::into), ..Files::default() };
-        let tls = (bucket.base_url().scheme() == "https")
-            .then(|| piccolo_tls::Credentials::load(&files).map(|it| Arc::new(it.client_config())))
-            .transpose()
-            .map_err(|error| usage(&error.to_string().replace("--tls-ca", "AWS_CA_BUNDLE")))?;
-        Ok(Self { bucket, prefix: prefix.into(), credentials, client: Client::new(tls, timeout) })
+        Ok(Self {
+            bucket: bucket.into(),
+            prefix: prefix.into(),
+            encryption: encryption().map_err(BackupError::Usage)?,
+            client: client(bucket, timeout).map_err(BackupError::Usage)?,
+            lacks_conditions: AtomicBool::new(false),
+            abandoned: Abandoned::default(),
+        })
     }
 }
 
-fn variable(name: &str) -> Option<String> {
+pub(super) fn variable(name: &str) -> Option<String> {
     std::env::var(name).ok().map(|it| it.trim().to_owned()).filter(|it| !it.is_empty())
 }
 
-/// The errors repeat no input, since it may have a secret.
-fn locate(name: &str, region: &str, endpoint: Option<String>) -> Result<Bucket, &'static str> {
-    let is_name = |text: &str| {
-        text.starts_with(char::is_alphanumeric)
-            && text.bytes().all(|it| it.is_ascii_alphanumeric() || b"-._".contains(&it))
-    };
-    if !is_name(name) {
-        return Err("the name of the bucket is not valid: write s3://BUCKET/PREFIX/");
-    } else if !is_name(region) {
-        return Err("AWS_REGION is not valid: write a name such as eu-west-1");
-    }
-    // The certificates of AWS do not cover a bucket with a dot as a host name.
-    let has_own_host = endpoint.is_none() && !name.contains('.');
-    let style = if has_own_host { UrlStyle::VirtualHost } else { UrlStyle::Path };
-    let endpoint = endpoint.unwrap_or_else(|| format!("https://s3.{region}.amazonaws.com"));
-    let url = endpoint.parse().ok().filter(|_| !endpoint.contains(['@', '?', '#']));
-    url.and_then(|url| Bucket::new(url, style, name.to_owned(), region.to_owned()).ok())
-        .ok_or("AWS_ENDPOINT_URL is not valid: write https://HOST[:PORT] or http://HOST[:PORT]")
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_aws_has_buckets_as_host_names() {
-        for (name, endpoint, url) in [
-            ("b", None, "https://b.s3.eu-west-1.amazonaws.com/"),
-            ("b.c", None, "https://s3.eu-west-1.amazonaws.com/b.c/"),
-            ("b", Some("http://store:9000".into()), "http://store:9000/b/"),
-        ] {
-            assert_eq!(locate(name, "eu-west-1", endpoint).unwrap().base_url().as_str(), url);
+/// Reads both files. Only the profile `default` may be missing.
+pub(super) fn read_profile(name: &str) -> Result<Profile, String> {
+    let mut profile = (name == "default").then(Profile::new);
+    let files = [("AWS_CONFIG_FILE", "config"), ("AWS_SHARED_CREDENTIALS_FILE", "credentials")];
+    for (setting, file) in files {
+        let path = expand_home(&variable(setting).unwrap_or_else(|| format!("~/.aws/{file}")));
+        // A service may have no access to its home directory.
+        if path.try_exists().unwrap_or_else(|_| variable(setting).is_some()) {
+            profiles::parse(&read_text(&path)?, name, &mut profile).map_err(|line| {
+                format!("{}, line {line}: write [PROFILE] or NAME = VALUE", path.display())
+            })?;
         }
     }
+    profile.ok_or_else(|| {
+        format!(
+            "there is no profile {name:?}: check AWS_PROFILE, AWS_CONFIG_FILE and \
+             AWS_SHARED_CREDENTIALS_FILE"
+        )
+    })
+}
+
+pub(super) fn read_token(path: &str) -> Result<String, String> {
+    let text = read_text(&expand_home(path))?;
+    if text.trim().lines().count() != 1 {
+        return Err(format!("{path} must hold a token on one line"));
+    }
+    Ok(text.trim().into())
+}
+
+fn read_text(path: &Path) -> Result<String, String> {
+    let mut bytes = Vec::new();
+    File::open(path)
+        .and_then(|it| it.take(FILE_BYTES_MAX as u64 + 1).read_to_end(&mut bytes))
+        .map_err(|error| format!("cannot read {}: {error}", path.display()))?;
+    if bytes.len() > FILE_BYTES_MAX {
+        return Err(format!("{} is too long for a file of profiles or a token", path.display()));
+    } else if bytes.contains(&0) {
+        return Err(format!("save {} as UTF-8", path.display()));
+    }
+    Ok(String::from_utf8_lossy(&bytes).trim_start_matches('\u{feff}').into())
+}
+
+fn expand_home(path: &str) -> PathBuf {
+    let in_home = path.strip_prefix("~/").and_then(|it| Some(std::env::home_dir()?.join(it)));
+    in_home.unwrap_or_else(|| path.into())
+}
+
+fn client(bucket: &str, timeout: Duration) -> Result<Client, String> {
+    let (source, profile) = if let Some(keys) = Credentials::from_environment()? {
+        // A profile that is meant for other tools must not send these keys to another endpoint.
+        (Source::Keys(keys), Profile::new())
+    } else {
+        let name = variable("AWS_PROFILE").or_else(|| variable("AWS_DEFAULT_PROFILE"));
+        let name = name.as_deref().unwrap_or("default");
+        let mut profile = read_profile(name)?;
+        if let Some(services) = profile.remove("services") {
+            profile.extend(read_profile(&format!("services {services}"))?);
+        }
+        (Source::find(name)?, profile)
+    };
+    let setting = |variables: &[&str], key: &str| {
+        variables.iter().find_map(|it| variable(it)).or_else(|| profile.get(key).cloned())
+    };
+    let region = setting(&["AWS_REGION", "AWS_DEFAULT_REGION"], "region");
+    let region = region.unwrap_or_else(|| "us-east-1".into());
+    let url = setting(&["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"], "s3.endpoint_url");
+    let url = url.or_else(|| profile.get("endpoint_url").cloned());
+    let sts_url = setting(&["AWS_ENDPOINT_URL_STS", "AWS_ENDPOINT_URL"], "sts.endpoint_url");
+    let sts_url = sts_url.or_else(|| profile.get("endpoint_url").cloned());
+    let style = setting(&["PICCOLO_S3_ADDRESSING_STYLE"], "s3.addressing_style");
+    let ca = setting(&["AWS_CA_BUNDLE"], "ca_bundle").as_deref().map(expand_home);
+    let network = Network { ca, proxy: proxy()? };
+
+    let endpoint = Endpoint::of_bucket(bucket, &region, url.as_deref(), style.as_deref())?;
+    let http = Http::new(endpoint, network.clone())?;
+    let provider = Provider::new(source, Settings { region: region.clone(), network, sts_url });
+    Ok(Client::new(http, region, provider, timeout))
+}
+
+/// `HTTPS_PROXY` is ignored: it is often set for other programs, and may not reach the store.
+fn proxy() -> Result<Option<Proxy>, &'static str> {
+    let Some(url) = variable("PICCOLO_S3_PROXY") else { return Ok(None) };
+    let proxy = Proxy::new(&url).ok().filter(|it| it.protocol() == ProxyProtocol::Http);
+    proxy.map(Some).ok_or("PICCOLO_S3_PROXY is not valid: write http://[USER:PASSWORD@]HOST:PORT")
+}
+
+fn encryption() -> Result<Vec<(&'static str, String)>, String> {
+    let key = variable("PICCOLO_S3_SSE_KMS_KEY_ID");
+    let method = variable("PICCOLO_S3_SSE").or_else(|| key.as_ref().map(|_| "aws:kms".into()));
+    let why = match (method.as_deref(), &key) {
+        (_, Some(key)) if !key.bytes().all(|it| it.is_ascii_graphic()) => {
+            "PICCOLO_S3_SSE_KMS_KEY_ID is not valid: write the id, alias or ARN of a key"
+        }
+        (Some("AES256"), Some(_)) => "PICCOLO_S3_SSE_KMS_KEY_ID needs PICCOLO_S3_SSE=aws:kms",
+        (None | Some("AES256" | "aws:kms" | "aws:kms:dsse"), _) => {
+            let method = method.map(|it| ("x-amz-server-side-encryption", it));
+            let key = key.map(|it| ("x-amz-server-side-encryption-aws-kms-key-id", it));
+            return Ok(method.into_iter().chain(key).collect());
+        }
+        _ => "PICCOLO_S3_SSE must be AES256, aws:kms or aws:kms:dsse",
+    };
+    Err(why.into())
 }

@@ -1,31 +1,113 @@
-//! Why a request to S3 failed. No message has the URL, which holds the signature.
+//! Why a request failed, in words that hold no secret.
 
 use std::fmt;
 use std::io::ErrorKind;
 
+use piccolo_program::text::escaped;
 use ureq::Error;
-use ureq::http::{Response, StatusCode};
+use ureq::http::StatusCode;
+
+use super::http::Reply;
+use super::xml;
+use crate::http::percent_encoded;
+
+/// Enough for a denial that names a role, an action, a resource and a policy.
+const MESSAGE_CHARACTERS_MAX: usize = 500;
+/// A longer run of letters and digits may be a signature or a piece of a token.
+const WORD_BYTES_MAX: usize = 39;
 
 pub(super) enum Failure {
     Transport(Error),
-    /// With S3's error code, if the reply has one.
-    Refused(StatusCode, Option<String>),
+    /// The code and the message are empty if the reply has none.
+    Refused {
+        status: StatusCode,
+        code: String,
+        message: String,
+    },
     Malformed,
+    /// A variable, file or program cannot be used, as this text explains.
+    Setting(String),
+    /// The named source has given no credentials.
+    Credentials(&'static str, Box<Self>),
 }
 
 impl Failure {
-    pub(super) fn refused(reply: &Response<Vec<u8>>) -> Self {
-        let body = String::from_utf8_lossy(reply.body());
-        let code = body.split_once("<Code>").map(|(_, rest)| {
-            rest.chars().take_while(char::is_ascii_alphanumeric).take(64).collect()
-        });
-        Self::Refused(reply.status(), code)
+    /// `None` for a success. S3 can report an error in the body of a reply with status 200.
+    pub(super) fn of(reply: &Reply, secrets: &[&str]) -> Option<Self> {
+        let (status, error) = (reply.status(), xml::error(reply.body()));
+        let (code, message) = if status.is_success() { error? } else { error.unwrap_or_default() };
+        let code = code.chars().take_while(char::is_ascii_alphanumeric).take(64).collect();
+        Some(Self::Refused { status, code, message: redact(message, secrets) })
+    }
+
+    pub(super) fn status(&self) -> Option<StatusCode> {
+        if let Self::Refused { status, .. } = self { Some(*status) } else { None }
+    }
+
+    pub(super) fn code(&self) -> Option<&str> {
+        if let Self::Refused { code, .. } = self { Some(code) } else { None }
     }
 
     pub(super) fn is_transient(&self) -> bool {
-        let Self::Refused(status, code) = self else { return true };
-        matches!(status.as_u16(), 408 | 429 | 500 | 502..)
-            || code.as_deref() == Some("RequestTimeout")
+        const CODES: &[&str] = &[
+            "BadDigest",
+            "ConditionalRequestConflict",
+            "IDPCommunicationError",
+            "IncompleteBody",
+            "InvalidDigest",
+            "OperationAborted",
+            "RequestTimeout",
+            "Throttling",
+            "ThrottlingException",
+        ];
+        match self {
+            Self::Transport(_) | Self::Malformed => true,
+            Self::Setting(_) => false,
+            Self::Credentials(_, cause) => cause.is_transient(),
+            Self::Refused { status, code, .. } => {
+                matches!(status.as_u16(), 200 | 408 | 429 | 500 | 502..)
+                    || CODES.contains(&code.as_str())
+            }
+        }
+    }
+
+    pub(super) fn may_need_new_credentials(&self) -> bool {
+        matches!(self.status(), Some(StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN))
+            || matches!(self.code(), Some("ExpiredToken" | "InvalidToken" | "TokenRefreshRequired"))
+    }
+
+    pub(super) fn is_not_implemented(&self) -> bool {
+        self.status() == Some(StatusCode::NOT_IMPLEMENTED) || self.code() == Some("NotImplemented")
+    }
+
+    /// What to do if it was S3 that failed.
+    pub(super) fn advice(&self) -> Option<&'static str> {
+        Some(match self {
+            Self::Transport(Error::ConnectProxyFailed(_)) => "check PICCOLO_S3_PROXY",
+            Self::Transport(Error::Io(_) | Error::Timeout(_))
+            | Self::Setting(_)
+            | Self::Credentials(..) => return None,
+            Self::Transport(_) | Self::Malformed => "check AWS_ENDPOINT_URL",
+            Self::Refused { status, code, .. } => match (status.as_u16(), code.as_str()) {
+                (_, "InvalidAccessKeyId") => "check AWS_ACCESS_KEY_ID or the profile",
+                (_, "SignatureDoesNotMatch") => "check AWS_SECRET_ACCESS_KEY or the profile",
+                (_, "ExpiredToken" | "InvalidToken") => "renew AWS_SESSION_TOKEN or the profile",
+                (_, "NoSuchBucket") => "create the bucket first",
+                (_, "SecondLevelDomainForbidden" | "PathStyleDomainForbidden") => {
+                    "set PICCOLO_S3_ADDRESSING_STYLE=virtual"
+                }
+                (300..400, _) | (_, "AuthorizationHeaderMalformed") => "check AWS_REGION",
+                (401 | 403, _) => "check the key's permissions, and this machine's clock",
+                (400..500, "") => "check AWS_ENDPOINT_URL",
+                _ => return None,
+            },
+        })
+    }
+}
+
+impl From<String> for Failure {
+    fn from(why: String) -> Self {
+        Self::Setting(why)
     }
 }
 
@@ -37,24 +119,31 @@ impl fmt::Display for Failure {
                 out.write_str(&error.to_string().replace("--tls-ca", "AWS_CA_BUNDLE"))
             }
             Self::Transport(Error::Io(_) | Error::Timeout(_)) => out.write_str("timed out"),
-            Self::Transport(_) | Self::Malformed => {
-                out.write_str("the reply is not one of S3 (check AWS_ENDPOINT_URL)")
+            Self::Transport(Error::HostNotFound) => out.write_str("no such host"),
+            Self::Transport(Error::ConnectProxyFailed(why)) | Self::Setting(why) => {
+                out.write_str(&escaped(why))
             }
-            Self::Refused(status, code) => {
-                let advice = match (status.as_u16(), code.as_deref()) {
-                    (_, Some("InvalidAccessKeyId")) => " (check AWS_ACCESS_KEY_ID)",
-                    (_, Some("SignatureDoesNotMatch")) => " (check AWS_SECRET_ACCESS_KEY)",
-                    (_, Some("ExpiredToken" | "InvalidToken")) => " (check AWS_SESSION_TOKEN)",
-                    (_, Some("NoSuchBucket")) => " (create the bucket first)",
-                    (300..400, _) | (_, Some("AuthorizationQueryParametersError")) => {
-                        " (check AWS_REGION)"
-                    }
-                    (401 | 403, _) => " (check the key's permissions, and this machine's clock)",
-                    (400..500, None) => " (check AWS_ENDPOINT_URL)",
-                    _ => "",
-                };
-                write!(out, "{}{advice}", code.clone().unwrap_or_else(|| status.to_string()))
+            Self::Transport(_) | Self::Malformed => out.write_str("the reply is malformed"),
+            Self::Credentials(source, cause) => {
+                write!(out, "no credentials from {source}: {cause}")
             }
+            Self::Refused { status, code, .. } if code.is_empty() => write!(out, "{status}"),
+            Self::Refused { code, message, .. } if message.is_empty() => out.write_str(code),
+            Self::Refused { code, message, .. } => write!(out, "{code}: {message}"),
         }
     }
+}
+
+/// Makes one short line of a server's message, which may repeat the request.
+fn redact(mut message: String, secrets: &[&str]) -> String {
+    for secret in secrets.iter().filter(|it| !it.is_empty()) {
+        message =
+            message.replace(secret, "***").replace(&percent_encoded(secret.as_bytes()), "***");
+    }
+    let words = message.split_whitespace().map(|word| {
+        let mut runs = word.split(|it: char| !it.is_ascii_alphanumeric());
+        if runs.any(|it| it.len() > WORD_BYTES_MAX) { "***" } else { word }
+    });
+    let line = escaped(&words.collect::<Vec<_>>().join(" "));
+    line.trim_end_matches('.').chars().take(MESSAGE_CHARACTERS_MAX).collect()
 }

@@ -1,122 +1,139 @@
-//! A multipart upload that replaces no object, and is read back before it counts.
+//! Uploads with a checksum. An object is read back unless the server confirms that checksum.
 
 use std::fs::File;
 use std::ops::Range;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
-use rusty_s3::S3Action;
-use rusty_s3::actions::{CompleteMultipartUploadResponse, CreateMultipartUpload};
-use ureq::http::StatusCode;
-use ureq::http::header::ETAG;
+use base64::prelude::{BASE64_STANDARD, Engine};
+use ureq::http::{Method, StatusCode};
 
+use super::S3;
 use super::failure::Failure;
-use super::{PART_BYTES, S3, parts};
+use super::http::{Reply, header};
+use super::parts::PART_BYTES;
+use super::request::Request;
 use crate::backup::{BackupError, check_interrupt};
 
-/// The limit of S3.
-const PARTS_MAX: u64 = 10_000;
+/// After a signal, [`S3::put`] gets the time that it needs at this rate.
+const GRACE_BYTES_PER_SECOND: u64 = 320 << 10;
 
-struct Upload<'a> {
-    s3: &'a S3,
-    name: &'a str,
-    key: &'a str,
-    id: &'a str,
-    file: &'a File,
-    path: &'a Path,
-    bytes: u64,
+/// The bytes of a new object.
+pub(super) struct Content<'a> {
+    pub(super) bytes: u64,
+    pub(super) read: &'a (dyn Fn(Range<u64>) -> Result<Vec<u8>, BackupError> + Sync),
+}
+
+/// Whether the server has shown that it got the right bytes. Some ignore `Content-MD5`.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Checksum {
+    Confirmed,
+    Unconfirmed,
 }
 
 impl S3 {
-    /// `path` is what messages call `file`.
+    /// Creates or replaces an object with one request, which is also sent after a signal.
+    pub(crate) fn put(&self, name: &str, bytes: &[u8]) -> Result<(), BackupError> {
+        let read = &|part: Range<u64>| Ok(bytes[part.start as usize..part.end as usize].to_vec());
+        let content = Content { bytes: bytes.len() as u64, read };
+        let (mut request, check) = with_checksum(self.new_object(Method::PUT, name).body(bytes));
+        request.grace += Duration::from_secs(content.bytes / GRACE_BYTES_PER_SECOND);
+        let checksum = self.client.call(&request, |reply| Some(check(&reply)));
+        self.verify(name, &content, Ok(checksum.map_err(self.error("write", name))?))
+    }
+
+    /// Creates an object, and replaces none. `path` is what messages call `file`.
     pub(crate) fn upload(&self, name: &str, file: &File, path: &Path) -> Result<(), BackupError> {
-        let bytes = file.metadata().map_err(|error| BackupError::Read(path.into(), error))?.len();
-        let key = &self.key(name);
-        let action = self.bucket.create_multipart_upload(Some(&self.credentials), key);
-        let created = self.client.call(action, &[], |reply| {
-            CreateMultipartUpload::parse_response(str::from_utf8(reply.body()).ok()?).ok()
-        });
-        let created = created.map_err(self.error("write", name))?;
-        Upload { s3: self, name, key, id: created.upload_id(), file, path, bytes }.run()
+        check_interrupt()?;
+        let error = |error| BackupError::Read(path.into(), error);
+        let read = &|part: Range<u64>| {
+            let mut bytes = vec![0; (part.end - part.start) as usize];
+            file.read_exact_at(&mut bytes, part.start).map(|()| bytes).map_err(error)
+        };
+        let content = Content { bytes: file.metadata().map_err(error)?.len(), read };
+        let outcome = if content.bytes > PART_BYTES {
+            self.upload_in_parts(name, &content)?
+        } else {
+            let request = self.new_object(Method::PUT, name).body(read(0..content.bytes)?);
+            let (request, check) = with_checksum(request);
+            self.call_unless_exists(&request, |reply| Some(check(&reply)))
+        };
+        self.verify(name, &content, outcome)
+    }
+
+    pub(super) fn new_object(&self, method: Method, name: &str) -> Request {
+        let mut request = self.request(method, name);
+        request.headers.extend(self.encryption.iter().cloned());
+        request
+    }
+
+    pub(super) fn call_unless_exists<T>(
+        &self,
+        request: &Request,
+        parse: impl Fn(Reply) -> Option<T>,
+    ) -> Result<T, Failure> {
+        if !self.lacks_conditions.load(Ordering::Relaxed) {
+            match self.client.call(&request.clone().header("if-none-match", "*"), &parse) {
+                Err(failure) if failure.is_not_implemented() => {}
+                outcome => return outcome,
+            }
+        }
+        let outcome = self.client.call(request, parse);
+        outcome.inspect(|_| self.lacks_conditions.store(true, Ordering::Relaxed))
+    }
+
+    /// Decides whether the object is stored, given the `outcome` of the request that creates it.
+    fn verify(
+        &self,
+        name: &str,
+        content: &Content<'_>,
+        outcome: Result<Checksum, Failure>,
+    ) -> Result<(), BackupError> {
+        let unverified = |error: BackupError| error.and("an unverified backup may remain");
+        let refusal = match outcome {
+            Ok(Checksum::Confirmed) => return Ok(()),
+            Ok(Checksum::Unconfirmed) => None,
+            Err(it) if it.status() == Some(StatusCode::PRECONDITION_FAILED) => {
+                Some(BackupError::Exists(self.path(name)))
+            }
+            Err(it) if it.is_transient() => return Err(unverified(self.error("write", name)(it))),
+            Err(it) => Some(self.error("write", name)(it)),
+        };
+        match (self.is_stored(name, content), refusal) {
+            // A retry is refused if only the reply to the first attempt was lost.
+            (Ok(true), _) => Ok(()),
+            (Err(error), None | Some(BackupError::Exists(_))) => Err(unverified(error)),
+            (_, Some(refusal)) => Err(refusal),
+            (Ok(false), None) => {
+                let why = "differs from what was uploaded".into();
+                let error = BackupError::Invalid(self.path(name), why);
+                Err(if self.delete(name).is_ok() { error } else { error.and("delete it") })
+            }
+        }
+    }
+
+    fn is_stored(&self, name: &str, content: &Content<'_>) -> Result<bool, BackupError> {
+        let differs = AtomicBool::new(false);
+        let size = self.read_all("comparing", name, |start, stored| {
+            let end = start + stored.len() as u64;
+            if end > content.bytes || (content.read)(start..end)? != stored {
+                differs.store(true, Ordering::Relaxed);
+            }
+            Ok(())
+        })?;
+        Ok(size == Some(content.bytes) && !differs.into_inner())
     }
 }
 
-impl Upload<'_> {
-    fn run(&self) -> Result<(), BackupError> {
-        let Self { s3, name, .. } = self;
-        let unverified = |error: BackupError| error.and("an unverified backup may remain");
-        let etags = self.send_parts().inspect_err(|_| self.abort())?;
-        let refusal = match self.complete(&etags).inspect_err(|_| self.abort()) {
-            Ok(()) => None,
-            Err(Failure::Refused(StatusCode::PRECONDITION_FAILED, _)) => {
-                Some(BackupError::Exists(s3.path(name)))
-            }
-            Err(it) if it.is_transient() => return Err(unverified(s3.error("write", name)(it))),
-            Err(it) => Some(s3.error("write", name)(it)),
-        };
-        // A retry is refused if only the reply to the first attempt was lost.
-        if self.is_stored().map_err(unverified)? {
-            return Ok(());
-        }
-        refusal.map_or(Ok(()), Err)?;
-        let error = BackupError::Invalid(s3.path(name), "differs from what was uploaded".into());
-        Err(if s3.delete(name).is_ok() { error } else { error.and("delete it") })
-    }
-
-    /// Returns the parts' ETags.
-    fn send_parts(&self) -> Result<Vec<String>, BackupError> {
-        let S3 { bucket, credentials, client, .. } = self.s3;
-        let send = |(part, number)| {
-            check_interrupt()?;
-            let action = bucket.upload_part(Some(credentials), self.key, number, self.id);
-            let etag = client.call(action, &self.read(&part)?, |reply| {
-                reply.headers().get(ETAG)?.to_str().ok().map(String::from)
-            });
-            etag.map_err(self.s3.error("write", self.name))
-        };
-        let part_bytes = PART_BYTES.max(self.bytes.div_ceil(PARTS_MAX));
-        parts("uploading", self.bytes, part_bytes).zip(1..).map(send).collect()
-    }
-
-    fn complete(&self, etags: &[String]) -> Result<(), Failure> {
-        let S3 { bucket, credentials, client, .. } = self.s3;
-        let etags = etags.iter().map(String::as_str);
-        let plain = bucket.complete_multipart_upload(Some(credentials), self.key, self.id, etags);
-        let (body, mut conditional) = (plain.clone().body(), plain.clone());
-        conditional.headers_mut().insert("if-none-match", "*");
-        // S3 can report an error in the body of a reply with status 200.
-        let send = |action| {
-            client.call(action, body.as_bytes(), |reply| {
-                let text = str::from_utf8(reply.body()).ok()?;
-                CompleteMultipartUploadResponse::parse(text.trim()).ok().map(drop)
-            })
-        };
-        match send(conditional) {
-            Err(Failure::Refused(StatusCode::NOT_IMPLEMENTED, _)) => send(plain),
-            outcome => outcome,
-        }
-    }
-
-    fn abort(&self) {
-        let S3 { bucket, credentials, client, .. } = self.s3;
-        client.clean_up(bucket.abort_multipart_upload(Some(credentials), self.key, self.id));
-    }
-
-    fn is_stored(&self) -> Result<bool, BackupError> {
-        if self.s3.size(self.name)? != Some(self.bytes) {
-            return Ok(false);
-        }
-        for part in parts("comparing", self.bytes, PART_BYTES) {
-            if self.s3.read(self.name, &part)? != self.read(&part)? {
-                return Ok(false);
-            }
-        }
-        Ok(true)
-    }
-
-    fn read(&self, part: &Range<u64>) -> Result<Vec<u8>, BackupError> {
-        let mut bytes = vec![0; (part.end - part.start) as usize];
-        let result = self.file.read_exact_at(&mut bytes, part.start);
-        result.map(|()| bytes).map_err(|error| BackupError::Read(self.path.into(), error))
-    }
+/// Adds `Content-MD5`, the one checksum that all services know. Also returns the reply's check.
+pub(super) fn with_checksum(request: Request) -> (Request, impl Fn(&Reply) -> Checksum) {
+    let digest = md5::compute(&*request.body);
+    let check = move |reply: &Reply| {
+        let etag = header(reply, "etag").trim_matches('"');
+        let matches = etag.eq_ignore_ascii_case(&format!("{digest:x}"));
+        if matches { Checksum::Confirmed } else { Checksum::Unconfirmed }
+    };
+    (request.header("content-md5", BASE64_STANDARD.encode(digest.0)), check)
 }

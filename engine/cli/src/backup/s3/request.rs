@@ -1,0 +1,55 @@
+//! A request before it is signed and sent.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use ureq::http::Method;
+
+use crate::http::percent_encoded;
+use crate::interrupt::CLEAN_UP_TIMEOUT;
+
+/// Sorted by name, as a signature needs them.
+pub(super) type Fields = BTreeMap<&'static str, String>;
+
+#[derive(Clone)]
+pub(super) struct Request {
+    pub(super) method: Method,
+    /// Percent-encoded, and relative to the endpoint.
+    pub(super) path: String,
+    pub(super) query: Fields,
+    /// The names are in lowercase.
+    pub(super) headers: Fields,
+    pub(super) body: Arc<Vec<u8>>,
+    /// How long the request may still take after a signal.
+    pub(super) grace: Duration,
+}
+
+impl Request {
+    pub(super) fn new(method: Method, key: &str) -> Self {
+        let path = percent_encoded(key.as_bytes()).replace("%2F", "/");
+        let (query, headers, body) = Default::default();
+        Self { method, path, query, headers, body, grace: CLEAN_UP_TIMEOUT }
+    }
+
+    pub(super) fn query(mut self, name: &'static str, value: impl Into<String>) -> Self {
+        self.query.insert(name, value.into());
+        self
+    }
+
+    pub(super) fn header(mut self, name: &'static str, value: impl Into<String>) -> Self {
+        self.headers.insert(name, value.into());
+        self
+    }
+
+    pub(super) fn body(self, body: impl Into<Vec<u8>>) -> Self {
+        Self { body: Arc::new(body.into()), ..self }
+    }
+}
+
+/// The text of a query or a form.
+pub(super) fn encode(fields: &Fields) -> String {
+    let pairs =
+        fields.iter().map(|(name, it)| format!("{name}={}", percent_encoded(it.as_bytes())));
+    pairs.collect::<Vec<_>>().join("&")
+}
