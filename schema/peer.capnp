@@ -300,6 +300,12 @@ struct MergeRequest {
   }
 }
 
+# What a recorder adds to the time of its last stored changes (docs/internals/backup-protocol.md).
+# Releases up to 0.4.0 ignore it.
+struct RecorderReport {
+  gaps @0 :List(UInt64);     # since the last report: each start and end, in Unix milliseconds
+}
+
 struct ChecksumQuery {
   last @0 :UInt64;           # a packed version; only a replica at exactly this version answers
   hash @1 :UInt64;           # where the checksum starts: a key's hash,

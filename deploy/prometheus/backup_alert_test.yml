@@ -19,3 +19,30 @@ tests:
             exp_annotations:
               summary: "The last backup is older than 26 hours: run `piccolo backup`"
       - {eval_time: 31h, alertname: PiccoloBackupOld}
+
+  # The recorder of job x is down from hour 2 to hour 4. That of job y was retired long ago.
+  - interval: 1h
+    input_series:
+      - {series: 'piccolo_recording_lag_seconds{job="x", instance="a"}', values: 3 3 900 4500 3 3}
+      - {series: 'piccolo_recording_lag_seconds{job="x", instance="b"}', values: 0x5}
+      - {series: 'piccolo_recording_lag_seconds{job="y", instance="c"}', values: 100000+3600x5}
+      - {series: 'piccolo_recording_gap_seconds{job="x", instance="a"}', values: 90 95x2 5000x1}
+    alert_rule_test:
+      - {eval_time: 1h, alertname: PiccoloRecordingBehind}
+      - {eval_time: 1h, alertname: PiccoloRecordingGaps}
+      - eval_time: 3h
+        alertname: PiccoloRecordingBehind
+        exp_alerts:
+          - exp_labels: {severity: warning, job: x}
+            exp_annotations:
+              summary: >-
+                The last 5 minutes are not recorded: see the log of `piccolo backup --follow`
+      - {eval_time: 4h, alertname: PiccoloRecordingBehind}
+      - eval_time: 4h
+        alertname: PiccoloRecordingGaps
+        exp_alerts:
+          - exp_labels: {severity: warning, job: x}
+            exp_annotations:
+              summary: >-
+                Over a minute of the last hour cannot be restored: see `piccolo restore --list`
+      - {eval_time: 5h, alertname: PiccoloRecordingGaps}

@@ -40,6 +40,7 @@ pub mod link;
 pub mod locator;
 pub mod long_value;
 pub mod merge;
+pub mod recorder;
 pub mod slot_message;
 pub mod time;
 pub mod watch;

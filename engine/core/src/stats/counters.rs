@@ -237,6 +237,10 @@ pub struct SharedCounters {
     pub backup_unix_seconds: Gauge,
     /// The time since that backup; 0 without one.
     pub backup_age_seconds: Gauge,
+    /// The age of the last changes that a recorder has stored; 0 if none has ever run.
+    pub recording_lag_seconds: Gauge,
+    /// The total length of the gaps in recordings.
+    pub recording_gap_seconds: Gauge,
     /// The memory that is reserved for incoming replicas, and the replicas that were refused.
     pub(crate) admission: AdmissionGauges,
     /// The counters of diffs and of the scrub.

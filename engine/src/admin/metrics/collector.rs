@@ -490,6 +490,10 @@ fn add_backup_metrics(shards: &[SharedCounters], out: &mut Families) {
         .set(shards.iter().map(|it| it.backup_unix_seconds.get()).max().unwrap_or(0));
     out.gauge("piccolo_backup_age_seconds", "Time since the cluster's last backup, or 0.")
         .set(shards.iter().map(|it| it.backup_age_seconds.get()).max().unwrap_or(0));
+    out.gauge("piccolo_recording_lag_seconds", "Age of the last recorded state, or 0.")
+        .set(sum(shards, |it| &it.recording_lag_seconds));
+    out.gauge("piccolo_recording_gap_seconds", "Total length of the gaps in recordings.")
+        .set(sum(shards, |it| &it.recording_gap_seconds));
 }
 
 /// Adds the counters of diffs and of the scrub.

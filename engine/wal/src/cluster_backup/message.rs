@@ -15,6 +15,10 @@ pub const HOLD_LEASE: Duration = Duration::from_secs(2);
 /// replies with `ERR`, and is only in clusters with the plain one.
 pub const LOCATOR_QUERY: [&[u8]; 2] = [b"GET", b"LOCATOR"];
 
+/// The arguments with which `PICCOLO.BACKUP` returns the cluster's id, as 16 little-endian bytes.
+/// Releases up to 0.4.0 reply with `ERR`.
+pub const CLUSTER_QUERY: [&[u8]; 2] = [b"GET", b"CLUSTER"];
+
 /// The arguments for which both commands reply as `CONFIG GET` does for the settings of a backup.
 /// A user that may run `CONFIG GET` could also read `requirepass`.
 pub const SETTINGS_QUERY: [&[u8]; 2] = [b"GET", b"SETTINGS"];
@@ -60,6 +64,7 @@ pub enum Operation {
     /// Drops the stream whose id is `number`.
     Close = 5,
     /// Stores `number` in slot 0 as the time of the last backup, unless a later one is stored.
+    /// A recorder adds its [report](piccolo_schema::recorder) as the payload.
     RecordTime = 6,
     /// Asks whether the slot is restored.
     Check = 7,

@@ -10,8 +10,8 @@ use piccolo_schema::ids::Slot;
 use piccolo_schema::merge::MergeRequest;
 use piccolo_wal::cluster_backup::coordinated_cut::{CUT_ARGUMENT, CutPlan};
 use piccolo_wal::cluster_backup::message::{
-    LOCATOR_QUERY, Operation, REPORTED_SETTINGS, RESTORED_SETTINGS, Request, SETTINGS_QUERY,
-    STORE_SETTING,
+    CLUSTER_QUERY, LOCATOR_QUERY, Operation, REPORTED_SETTINGS, RESTORED_SETTINGS, Request,
+    SETTINGS_QUERY, STORE_SETTING,
 };
 
 use super::config;
@@ -36,6 +36,11 @@ impl ServerCommandCall<'_> {
         if restores && [args.get(1), args.get(2)] == LOCATOR_QUERY {
             let locator = self.env.context.locator.encode();
             self.send_reply(|reply| reply.bulk(locator.as_bytes()));
+            return true;
+        }
+        if !restores && [args.get(1), args.get(2)] == CLUSTER_QUERY {
+            let cluster = self.env.context.cluster;
+            self.send_reply(|reply| reply.bulk(&cluster.0.to_le_bytes()));
             return true;
         }
         if [args.get(1), args.get(2)] == SETTINGS_QUERY {

@@ -4,6 +4,7 @@
 pub(crate) mod capture;
 mod cut;
 mod fsync_requests;
+mod last_backup;
 mod merge;
 mod restore;
 mod stream;
@@ -40,8 +41,6 @@ const SCAN_BYTES_TARGET: usize = 1 << 20;
 /// While a recorder runs, leader transfers pause at the start of each period of cluster time.
 const TRANSFER_PERIOD_MILLIS: u64 = 1500;
 const TRANSFER_PAUSE_MILLIS: u64 = 700;
-/// The key of the last backup's time, in the system database of slot 0.
-const TIME_KEY: &[u8] = b"backup";
 
 type HeldCommit = (SlotRequestHeader, Vec<u8>, Requester);
 
@@ -70,7 +69,7 @@ impl Backups {
         let slot_index = replicas.slot_index(head.slot);
         let fault = replicas.disk_fault(env, replicas.slot_at(slot_index));
         let answer = if request.operation == Operation::RecordTime {
-            record_backup_time(replicas, env, slot_index, request.number);
+            last_backup::record(replicas, env, slot_index, request);
             (DONE, if fault.is_none() { Durability::Synced } else { Durability::None })
         } else if !request.operation.restores() {
             let answer = self.answer_capture_request(replicas, &env.context, request);
@@ -220,26 +219,8 @@ pub(crate) fn tick_backups(replicas: &mut Replicas, env: &mut ShardEnv) {
         replicas.update_has_consumers();
     }
     if replicas.shard_of(Slot::default()) == env.context.index {
-        let millis = backup_time(tables_of(replicas, Slot::default()), &env.context.hasher);
-        let age = if millis == 0 { 0 } else { env.context.now.wall.0.saturating_sub(millis) };
-        env.context.own_shared_counters().backup_unix_seconds.set(millis / 1000);
-        env.context.own_shared_counters().backup_age_seconds.set(age / 1000);
+        last_backup::update_gauges(tables_of(replicas, Slot::default()), &env.context);
     }
-}
-
-/// Stores the time of a backup. A time in the future would silence the alert.
-pub(super) fn record_backup_time(
-    replicas: &mut Replicas,
-    env: &mut ShardEnv,
-    slot_index: usize,
-    time: u64,
-) {
-    let stored = backup_time(&replicas.local_slots[slot_index].table, &env.context.hasher);
-    let time = time.max(stored).min(env.context.now.wall.0);
-    replicas.mutate_and_replicate(env, slot_index, |keyspace| {
-        keyspace.select(Database::SYSTEM);
-        keyspace.put(keyspace.key(TIME_KEY), &time.to_le_bytes(), None);
-    });
 }
 
 /// The value of a key in a slot's system database.
@@ -250,10 +231,4 @@ pub(super) fn system_value<'a>(
 ) -> Option<&'a [u8]> {
     let (_, table) = tables.iter().find(|(database, _)| *database == Database::SYSTEM)?;
     Some(table.get(hasher.hash(key), key)?.value)
-}
-
-/// The stored time in Unix milliseconds, or 0.
-fn backup_time(tables: &Tables, hasher: &KeyHasher) -> u64 {
-    let value = system_value(tables, hasher, TIME_KEY).and_then(<[u8]>::first_chunk);
-    value.map_or(0, |bytes| u64::from_le_bytes(*bytes))
 }
