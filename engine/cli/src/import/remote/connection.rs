@@ -26,6 +26,8 @@ pub(crate) struct RetryingConnection {
     socket: Option<RespSocket>,
     /// Until the server has replied once, a failed connection is taken for a wrong address.
     has_server_ever_replied: bool,
+    /// Whether a server that cannot be reached at first may still be starting.
+    waits_for_start: bool,
     /// How long to keep retrying while no request gets through (`--wait`).
     timeout: Duration,
 }
@@ -49,7 +51,18 @@ impl RetryingConnection {
     /// As [`Self::new`], with failover between at least one address.
     pub(crate) fn to_any(mut alternatives: VecDeque<Address>, timeout: Duration) -> Self {
         let address = alternatives.pop_front().expect("there is an address");
-        Self { address, alternatives, socket: None, has_server_ever_replied: false, timeout }
+        Self {
+            address,
+            alternatives,
+            socket: None,
+            has_server_ever_replied: false,
+            waits_for_start: false,
+            timeout,
+        }
+    }
+
+    pub(crate) fn wait_for_start(&mut self) {
+        self.waits_for_start = true;
     }
 
     pub(crate) fn database(&self) -> u64 {
@@ -187,9 +200,17 @@ impl RetryingConnection {
     /// Opens a socket, and sends AUTH if there are credentials and SELECT if the database is not 0.
     fn connect(&self) -> Result<RespSocket, AttemptError> {
         let mut socket = RespSocket::connect(&self.address)?;
+        if !self.alternatives.is_empty() {
+            socket.probe_when_silent(&self.address)?;
+        }
         if let Some(reply) = socket.set_up(&Handshake::auth(&self.address.credentials))? {
             let why = describe_auth_error(&reply);
-            return Err(AttemptError::Permanent(self.address.unusable_error(why)));
+            // The server's message may repeat the password.
+            return Err(if is_transient(&reply) {
+                AttemptError::Transient(format!("it {why}"))
+            } else {
+                AttemptError::Permanent(self.address.unusable_error(why))
+            });
         }
         if let Some(reply) = socket.set_up(&Handshake::default().select(self.database()))? {
             let permanent = || AttemptError::Permanent(self.unexpected_reply_error(&reply));
@@ -215,10 +236,12 @@ impl RetryingConnection {
                 ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset | ErrorKind::WouldBlock,
                 false,
             ) => Err(ImportError::NotRedis(self.address.to_string())),
-            (_, false) => Err(ImportError::Unreachable(self.address.to_string(), error)),
+            (_, false) if !self.waits_for_start => {
+                Err(ImportError::Unreachable(self.address.to_string(), error))
+            }
             (ErrorKind::UnexpectedEof, true) => Ok("it closed the connection".to_owned()),
             (ErrorKind::WouldBlock, true) => Ok("it does not answer".to_owned()),
-            (_, true) => Ok(error.to_string()),
+            _ => Ok(error.to_string()),
         }
     }
 }
@@ -237,9 +260,14 @@ fn transient_error(reply: &[u8]) -> Option<AttemptError> {
         }
         // The server's message advises against retrying the write, which is harmless here.
         ServerError::OutcomeUnknown => "one of its nodes did not answer a write".to_owned(),
-        Busy | ClusterDown | Disk | Loading | MasterDown | OutOfMemory { .. } | TryAgain => {
-            status_or_error_text(reply)
-        }
+        Busy
+        | ClusterDown
+        | Disk
+        | Loading
+        | MasterDown
+        | OutOfMemory { .. }
+        | TryAgain
+        | ServerError::Generic(Cause::TooManyClients) => status_or_error_text(reply),
         _ => return None,
     }))
 }
@@ -250,6 +278,7 @@ fn describe_auth_error(reply: &[u8]) -> &'static str {
         Some(ServerError::WrongPassword) => "does not accept this user and password",
         Some(ServerError::Generic(Cause::TooManyClients)) => "has too many clients",
         Some(ServerError::Generic(Cause::RequiresTls)) => "requires TLS: write rediss://",
+        _ if is_transient(reply) => "cannot check passwords yet",
         _ => "does not accept the password: is it wrong, or is none needed?",
     }
 }

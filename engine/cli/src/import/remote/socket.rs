@@ -13,12 +13,15 @@ use piccolo_tls::blocking::Stream;
 use piccolo_tls::rustls::ClientConfig;
 
 use super::address::Address;
+use crate::deadline::Deadline;
 use crate::interrupt::{self, CLEAN_UP_TIMEOUT};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The socket's read and write timeout: twice the longest time that a command waits in a node for a
 /// leader.
 const IO_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long a server may be silent before it is probed, and how long the probe may take.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 const IO_BUFFER_BYTES: usize = 64 << 10;
 /// The longest reply that is accepted: room for the longest value, or for a page of the longest
 /// keys.
@@ -29,6 +32,8 @@ const REPLY_BYTES_MAX: usize = 2 * VALUE_BYTES_MAX;
 pub struct RespSocket {
     stream: Stream,
     session: Session,
+    /// The server, if a read that has to wait probes it.
+    probed: Option<Address>,
 }
 
 impl fmt::Debug for RespSocket {
@@ -45,6 +50,13 @@ impl RespSocket {
         socket.set_timeout(timeout).map(|()| socket)
     }
 
+    /// Makes reads fail within seconds if the server hangs or has lost power. A shorter timeout
+    /// would also drop the replies of a healthy server that waits for a failover.
+    pub(crate) fn probe_when_silent(&mut self, address: &Address) -> io::Result<()> {
+        self.probed = Some(address.clone());
+        self.stream.socket().set_read_timeout(Some(PROBE_TIMEOUT))
+    }
+
     /// Connects to the first resolved address that accepts within `timeout`.
     ///
     /// # Errors
@@ -57,7 +69,7 @@ impl RespSocket {
         reply_bytes_max: usize,
     ) -> io::Result<Self> {
         let stream = Stream::open(host_and_port, tls, timeout)?;
-        Ok(Self { stream, session: Session::with_limit(reply_bytes_max) })
+        Ok(Self { stream, session: Session::with_limit(reply_bytes_max), probed: None })
     }
 
     /// Sets the timeout of each read and write.
@@ -117,23 +129,43 @@ impl RespSocket {
     ///
     /// Those of the socket, and `InvalidData` for a reply that is malformed or too long.
     pub fn receive(&mut self) -> io::Result<&[u8]> {
-        self.session.receive(|buffer| read(&mut self.stream, buffer))
+        self.session.receive(|buffer| read(&mut self.stream, self.probed.as_ref(), buffer))
     }
 
     /// Blocks until bytes have arrived, and returns at most `bytes_max` of them.
     pub(crate) fn receive_raw(&mut self, bytes_max: usize) -> io::Result<&[u8]> {
-        self.session.receive_raw(bytes_max, |buffer| read(&mut self.stream, buffer))
+        self.session
+            .receive_raw(bytes_max, |buffer| read(&mut self.stream, self.probed.as_ref(), buffer))
     }
 }
 
 /// Shortens the timeout once a signal has asked the command to end.
-fn read(stream: &mut Stream, buffer: &mut [u8]) -> io::Result<usize> {
-    match stream.read(buffer) {
-        Err(error) if error.kind() == io::ErrorKind::Interrupted && interrupt::is_requested() => {
-            stream.set_timeout(CLEAN_UP_TIMEOUT).and(Err(error))
+fn read(stream: &mut Stream, probed: Option<&Address>, buffer: &mut [u8]) -> io::Result<usize> {
+    let deadline = Deadline::after(IO_TIMEOUT);
+    let may_wait = || deadline.remaining().is_some() && !interrupt::is_requested();
+    let mut is_alive = probed.is_some();
+    loop {
+        match stream.read(buffer) {
+            Err(error)
+                if error.kind() == io::ErrorKind::Interrupted && interrupt::is_requested() =>
+            {
+                return stream.set_timeout(CLEAN_UP_TIMEOUT).and(Err(error));
+            }
+            // One more read follows a failed probe, since the reply may have arrived meanwhile.
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock && is_alive && may_wait() => {
+                is_alive = probed.is_some_and(|it| probe(it).is_ok());
+            }
+            outcome => return outcome,
         }
-        outcome => outcome,
     }
+}
+
+/// Succeeds if a new connection gets any reply, even one that asks for a password.
+fn probe(Address { host_and_port, tls, .. }: &Address) -> io::Result<()> {
+    let mut socket = RespSocket::open(host_and_port, tls.clone(), PROBE_TIMEOUT, IO_BUFFER_BYTES)?;
+    socket.set_timeout(PROBE_TIMEOUT)?;
+    socket.send([&encode_command(&[b"PING"])])?;
+    socket.receive().map(drop)
 }
 
 /// One command, or the commands of a transaction: the unit of retry.
