@@ -3,22 +3,26 @@
 //!
 //! `take` reads the shards' `streams` through one `node`, and the `writer` groups their pieces by
 //! slot for a `location`. `restore` sends what the `reader` has verified. First, `relocate`
-//! regroups the keys that the target has in other slots. `merge` sends them to a cluster that has
-//! keys, and `target` orders these steps and those of the `cluster_state`.
+//! reduces it to final values, grouped by the target's slots. `merge` sends them to a cluster that
+//! has keys, and `target` orders these steps and those of the `cluster_state`.
 
 mod addresses;
 mod catalog;
+mod choice;
 mod cluster_state;
 mod compression;
 mod deferred;
 mod error;
+mod histories;
 mod location;
 mod merge;
 pub(crate) mod new_file;
 pub(crate) mod node;
+mod origin;
 mod parts;
 mod pipe;
 mod progress;
+mod pruning;
 pub(crate) mod reader;
 mod recording;
 mod relocate;
@@ -42,7 +46,6 @@ use piccolo_program::text::escaped;
 use piccolo_text::plural::count_phrase;
 use piccolo_wal::cluster_backup::file::Manifest;
 
-use self::catalog::Kind;
 pub use self::error::BackupError;
 pub(crate) use self::error::check_interrupt;
 use self::location::Location;
@@ -127,7 +130,7 @@ pub fn back_up(
 ) -> Result<(), BackupError> {
     interrupt::catch();
     let address = flags.from.as_deref().unwrap_or_default();
-    let mut node = Node::from_flags(Role::Source, address, &flags.connection)?;
+    let mut node = Node::from_flags(Role::Source, address, &flags.connection)?.waiting_for_start();
     let unwritten = |error: BackupError| error.and("no backup was written");
     let location = Location::parse(path, flags.connection.timeout()).map_err(unwritten)?;
     if flags.recording.follow {
@@ -135,7 +138,7 @@ pub fn back_up(
     }
     let store = flags.keep.map(|_| location.store("--keep")).transpose()?;
     let (manifest, path) = location
-        .save(Kind::Plain, |file, path| {
+        .save(|file, path| {
             let sections = cluster_state::read(&mut node)?;
             take::take(&mut node, file, path, flags.allow_deferred_ttls, sections)
         })
@@ -146,8 +149,7 @@ pub fn back_up(
     writeln!(out, "backed up {} to {name}", describe(&manifest)).unwrap_or_default();
     let recorded = node.record_time(manifest.time);
     if let Some((store, keep)) = store.zip(flags.keep) {
-        let count = catalog::list_kind(store, Kind::Plain)
-            .and_then(|backups| catalog::prune(store, &backups, keep, &path))
+        let count = pruning::prune(store, &path, keep, Duration::ZERO)
             .map_err(|it| it.and("the backup is complete, but older ones remain"))?;
         let backups = count_phrase(count, "older backup", "older backups");
         writeln!(out, "deleted {backups}").unwrap_or_default();
@@ -163,12 +165,13 @@ pub fn back_up(
 pub fn restore(flags: &RestoreFlags, out: &mut dyn Write) -> Result<(), BackupError> {
     interrupt::catch();
     let untouched = |error: BackupError| error.and("nothing was restored");
-    let mut node = Node::from_flags(Role::Target, &flags.to, &flags.connection)?;
+    let mut node =
+        Node::from_flags(Role::Target, &flags.to, &flags.connection)?.waiting_for_start();
     let location = Location::parse(&flags.file, flags.connection.timeout()).map_err(untouched)?;
     if flags.time.list {
         return recording::list(&location, out);
     }
-    let reader = recording::open(&location, &flags.time).and_then(verify).map_err(untouched)?;
+    let reader = recording::open(&location, flags).and_then(verify).map_err(untouched)?;
     if !flags.check {
         return target::restore(&mut node, &reader, &flags.options, out);
     }

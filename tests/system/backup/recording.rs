@@ -1,5 +1,8 @@
 //! `piccolo backup --follow`, and `piccolo restore --until` and `--list`.
 
+mod faults;
+mod lost_cluster;
+
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -49,6 +52,19 @@ impl Recorder {
         paths
     }
 
+    /// The files that are not idle, and thus never replaced.
+    fn files_with_changes(&self) -> Vec<PathBuf> {
+        let has_changes = |it: &PathBuf| fs::metadata(it).is_ok_and(|it| it.len() > 0);
+        self.files("changes").into_iter().filter(has_changes).collect()
+    }
+
+    fn wait_for_recordings(&self, count: usize) {
+        until(HANG_TIMEOUT, "a new recording begins", || {
+            let printed = self.process.printed();
+            (printed.matches("recording the changes").count() >= count).then_some(()).ok_or(printed)
+        });
+    }
+
     /// The Unix milliseconds at which the segments end.
     fn cuts(&self) -> Vec<u64> {
         let end = |it: &PathBuf| it.to_str().unwrap().rsplit('-').nth(1).unwrap().parse().unwrap();
@@ -57,11 +73,12 @@ impl Recorder {
 
     /// Waits for a cut that has begun after this call, and returns its time.
     fn next_cut(&self, client: &mut Client) -> u64 {
-        let now = now(client);
-        until(HANG_TIMEOUT, "a cut is stored", || {
-            let mut later = self.cuts().into_iter().filter(|it| *it > now);
-            later.nth(1).ok_or_else(|| self.process.printed())
-        })
+        let after = |time| {
+            until(HANG_TIMEOUT, "a cut is stored", || {
+                self.cuts().into_iter().find(|it| *it > time).ok_or_else(|| self.process.printed())
+            })
+        };
+        after(after(now(client)))
     }
 
     fn list(&self) -> String {
@@ -171,6 +188,8 @@ fn a_restore_has_nothing_after_its_time_and_refuses_every_gap() {
     let before = now(&mut client);
     call(&mut client, "SET k 2");
     recorder.next_cut(&mut client);
+    call(&mut client, "SET later 1");
+    recorder.next_cut(&mut client);
     recorder.stop();
 
     call(&mut client, "FUNCTION FLUSH");
@@ -183,7 +202,7 @@ fn a_restore_has_nothing_after_its_time_and_refuses_every_gap() {
     for time in ["2001-01-01T00:00:00Z", &time(now(&mut client))] {
         recorder.assert_refuses(&node, time, "nothing was recorded");
     }
-    let segments = recorder.files("changes");
+    let segments = recorder.files_with_changes();
     assert!(run(&mut restore(&segments[1], node.client)).1.contains("has only changes"));
     let other = fs::read(&segments[0]).unwrap();
     for (bytes, phrase) in [(&other[..], "is not what its name says"), (&other[..20], "truncated")]
@@ -198,11 +217,10 @@ fn a_restore_has_nothing_after_its_time_and_refuses_every_gap() {
 
 #[test]
 #[ignore = "needs an optimized build"]
-fn the_recorder_prunes_and_outlasts_the_loss_of_its_store_and_its_cluster() {
+fn the_recorder_outlasts_the_loss_of_its_store_and_its_cluster() {
     let mut node = Node::start_single("recording-unattended", &["--shards", "1"]);
     let (folder, flags) = (folder("recording-unattended"), ["--full-every=1", "--keep=1"]);
     let mut recorder = Recorder::start(&folder, &node.client.to_string(), &flags);
-    let first = ["backup", "changes"].map(|it| recorder.files(it).remove(0));
     fs::rename(folder.join("store"), folder.join("away")).unwrap();
     fs::write(folder.join("store"), "").unwrap();
     recorder.process.wait_for_output("warning: ");
@@ -216,11 +234,8 @@ fn the_recorder_prunes_and_outlasts_the_loss_of_its_store_and_its_cluster() {
     call(&mut client, "SET k 3");
     recorder.process.signal("CONT");
     recorder.next_cut(&mut client);
-    until(HANG_TIMEOUT, "the first recording is pruned", || {
-        first.iter().all(|it| !it.exists()).then_some(()).ok_or_else(|| recorder.process.printed())
-    });
     recorder.stop();
-    run_ok(&mut recorder.restore(&node, "latest"));
+    run_ok(&mut recorder.restore(&node, &time(recorder.cuts().into_iter().max().unwrap())));
     assert_eq!(number(&mut client, "k"), 3);
 }
 
@@ -231,15 +246,11 @@ fn the_recorder_starts_again_when_one_of_its_files_is_deleted() {
     let mut client = node.connect();
     let mut recorder = Recorder::start(&folder("recording-deleted"), &node.client.to_string(), &[]);
     call(&mut client, "SET k 1");
-    for (extension, recordings) in [("changes", 2), ("backup", 3)] {
-        fs::remove_file(recorder.files(extension).last().unwrap()).unwrap();
-        until(HANG_TIMEOUT, "a new recording begins", || {
-            let printed = recorder.process.printed();
-            (printed.matches("recording the changes").count() == recordings)
-                .then_some(())
-                .ok_or(printed)
-        });
-    }
+    recorder.next_cut(&mut client);
+    fs::remove_file(recorder.files_with_changes().last().unwrap()).unwrap();
+    recorder.wait_for_recordings(2);
+    fs::remove_file(recorder.files("backup").last().unwrap()).unwrap();
+    recorder.wait_for_recordings(3);
     recorder.stop();
     assert_eq!(recorder.process.printed().matches("has been deleted").count(), 2);
     run_ok(&mut recorder.restore(&node, "latest"));
@@ -255,9 +266,11 @@ fn the_recorder_prunes_no_backup_that_was_taken_without_follow() {
     let plain = Path::new(output.trim().rsplit_once(" to ").unwrap().1);
     assert!(plain.exists(), "{output}");
     let mut recorder = Recorder::start(&folder, &from, &["--full-every=1", "--keep=1"]);
-    let first = recorder.files("changes").remove(0);
+    let first = recorder.files("backup").remove(1);
     until(HANG_TIMEOUT, "the first recording is pruned", || {
-        (!first.exists()).then_some(()).ok_or_else(|| recorder.process.printed())
+        let mut files = ["backup", "changes"].into_iter().flat_map(|it| recorder.files(it));
+        let is_kept = files.any(|it| it.to_str().unwrap().starts_with(first.to_str().unwrap()));
+        (!is_kept).then_some(()).ok_or_else(|| recorder.process.printed())
     });
     recorder.stop();
     assert!(plain.exists(), "the recorder has deleted {}", plain.display());

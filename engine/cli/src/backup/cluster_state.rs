@@ -14,21 +14,38 @@ use super::sections::SectionKind;
 use crate::import::progress::print_line;
 use crate::import::remote::socket::encode_command;
 
+pub(super) const KINDS: [SectionKind; 2] = [SectionKind::Users, SectionKind::Settings];
 const REPORTED_NAMES_MAX: usize = 20;
 
 /// The sections with the users and settings. Warns of each that the user may not read.
 pub(super) fn read(node: &mut Node) -> Result<Vec<(SectionKind, Vec<u8>)>, BackupError> {
-    let mut sections = Vec::new();
-    for (kind, lines, name, rule) in [
-        (SectionKind::Users, users::read(node)?, "users", "+acl|list"),
-        (SectionKind::Settings, settings::read(node)?, "settings", "+config|get"),
-    ] {
-        match lines {
-            Some(lines) => sections.push((kind, lines.join(&b'\n'))),
-            None => print_line(&format!("warning: the backup omits the {name}, which need {rule}")),
-        }
+    KINDS.into_iter().filter_map(|kind| read_section(node, kind).transpose()).collect()
+}
+
+/// Reads the `sections` again. A refused request would fill the audit log, so a section that has
+/// become unreadable is removed.
+pub(super) fn refresh(
+    node: &mut Node,
+    sections: &mut Vec<(SectionKind, Vec<u8>)>,
+) -> Result<(), BackupError> {
+    for (kind, _) in std::mem::take(sections) {
+        sections.extend(read_section(node, kind)?);
     }
-    Ok(sections)
+    Ok(())
+}
+
+fn read_section(
+    node: &mut Node,
+    kind: SectionKind,
+) -> Result<Option<(SectionKind, Vec<u8>)>, BackupError> {
+    let (lines, name, rule) = match kind {
+        SectionKind::Users => (users::read(node)?, "users", "+acl|list"),
+        _ => (settings::read(node)?, "settings", "+config|get"),
+    };
+    if lines.is_none() {
+        print_line(&format!("warning: the backup omits the {name}, which need {rule}"));
+    }
+    Ok(lines.map(|it| (kind, it.join(&b'\n'))))
 }
 
 /// The strings that a command returns; `None` if the user may not run it.

@@ -38,7 +38,10 @@ pub enum BackupError {
     )]
     Restarts(Slot),
     /// A slot is in another era or cluster than when the backup began.
-    #[error("slot {0} lost a majority of its replicas meanwhile, and may have lost writes")]
+    #[error(
+        "slot {0} lost a majority of its replicas meanwhile, or the cluster was created again, and \
+         may have lost writes"
+    )]
     Recovered(Slot),
     /// No attempt at a cut succeeded for this many seconds.
     #[error(

@@ -9,12 +9,17 @@ use std::time::Duration;
 use piccolo_schema::time::UnixMillis;
 use piccolo_wal::cluster_backup::file::Manifest;
 
+use super::catalog::Kind;
 use super::new_file::{NewFile, directory_of};
+use super::origin::Origin;
 use super::reader::Reader;
 use super::s3::S3;
 use super::store::{Store, file_in_tmpdir, open_file};
-use super::{BackupError, catalog, pipe};
+use super::{BackupError, catalog, pipe, recording};
 use crate::temporary;
+
+/// A cluster runs at most four backups at once.
+const NAME_RETRIES_MAX: u64 = 3;
 
 pub(super) enum Location {
     Pipe,
@@ -67,17 +72,13 @@ impl Location {
             Self::Object(s3, name) => {
                 Reader::open(Store::S3(Arc::clone(s3)).open(name)?, &s3.path(name))
             }
-            Self::Store(store) => {
-                let latest = catalog::list(store)?.pop();
-                latest.ok_or_else(|| BackupError::NoBackup(store.path("")))?.open(store)
-            }
+            Self::Store(store) => recording::open_latest_backup(store),
         }
     }
 
     /// Lets `write` fill a file, given its path for messages, and stores it. Returns where it is.
     pub(super) fn save(
         &self,
-        kind: catalog::Kind,
         write: impl FnOnce(&File, &Path) -> Result<Manifest, BackupError>,
     ) -> Result<(Manifest, PathBuf), BackupError> {
         match self {
@@ -87,32 +88,39 @@ impl Location {
                 let manifest = write(&file, &path)?;
                 pipe::send(&file, &path).map(|()| (manifest, pipe::OUTPUT.into()))
             }
+            Self::File(path) if path.is_dir() => {
+                let advice = "add a slash to put a backup into it";
+                Err(BackupError::Usage(format!("{} is a directory: {advice}", path.display())))
+            }
             Self::File(path) => {
                 let new = NewFile::create(path)?;
                 let manifest = write(&new.file, path)?;
                 new.persist().map_err(|error| BackupError::Write(path.clone(), error))?;
                 Ok((manifest, path.clone()))
             }
-            Self::Object(s3, name) => save_in_s3(s3, Some(name), kind, write),
-            Self::Store(Store::S3(s3)) => save_in_s3(s3, None, kind, write),
-            Self::Store(Store::Directory(directory)) => save_in_directory(directory, kind, write),
+            Self::Object(s3, name) => save_in_s3(s3, Some(name), write),
+            Self::Store(Store::S3(s3)) => save_in_s3(s3, None, write),
+            Self::Store(Store::Directory(directory)) => save_in_directory(directory, write),
         }
     }
 }
 
 fn save_in_directory(
     directory: &Path,
-    kind: catalog::Kind,
     write: impl FnOnce(&File, &Path) -> Result<Manifest, BackupError>,
 ) -> Result<(Manifest, PathBuf), BackupError> {
     create_directory(directory).map_err(|error| BackupError::Open(directory.into(), error))?;
     let staged = temporary::name(directory);
     let new = NewFile::create(&staged)?;
     let manifest = write(&new.file, directory)?;
-    let path = directory.join(catalog::new_name(manifest.time, kind));
-    verify(&new.file, &path)?;
-    new.persist_as(&path).map_err(|error| BackupError::Write(path.clone(), error))?;
-    Ok((manifest, path))
+    let name = save_with_new_name(&verify(&new.file, directory)?, |name| {
+        let path = directory.join(name);
+        new.persist_as(&path).map_err(|error| match error.kind() {
+            ErrorKind::AlreadyExists => BackupError::Exists(path),
+            _ => BackupError::Write(path, error),
+        })
+    })?;
+    Ok((manifest, directory.join(name)))
 }
 
 /// Creates no parents, since a missing one may be a volume that is not mounted.
@@ -126,23 +134,41 @@ pub(super) fn create_directory(path: &Path) -> io::Result<()> {
 fn save_in_s3(
     s3: &S3,
     name: Option<&str>,
-    kind: catalog::Kind,
     write: impl FnOnce(&File, &Path) -> Result<Manifest, BackupError>,
 ) -> Result<(Manifest, PathBuf), BackupError> {
-    let name_at = |time| name.map_or_else(|| catalog::new_name(time, kind), String::from);
     // Also finds wrong credentials before the scan.
-    let probe = name_at(UnixMillis(0));
+    let probe = name.map_or_else(|| catalog::name(UnixMillis(0), 0, Kind::Plain), String::from);
     if s3.size(&probe)?.is_some() {
         return Err(BackupError::Exists(s3.path(&probe)));
     }
     let (file, path) = file_in_tmpdir()?;
     let manifest = write(&file, &path)?;
-    verify(&file, &path)?;
-    let name = name_at(manifest.time);
-    s3.upload(&name, &file, &path).map(|()| (manifest, s3.path(&name)))
+    let (backup, upload) = (verify(&file, &path)?, |name: &str| s3.upload(name, &file, &path));
+    let name = match name {
+        Some(name) => upload(name).map(|()| name.into())?,
+        None => save_with_new_name(&backup, upload)?,
+    };
+    Ok((manifest, s3.path(&name)))
 }
 
-fn verify(file: &File, path: &Path) -> Result<(), BackupError> {
+/// Of concurrent backups whose cuts fall into the same millisecond, the later ones take the next.
+fn save_with_new_name(
+    backup: &Reader,
+    save: impl Fn(&str) -> Result<(), BackupError>,
+) -> Result<String, BackupError> {
+    let mut retries = 0;
+    loop {
+        let time = UnixMillis(backup.manifest.time.0 + retries);
+        let name = catalog::name(time, Origin::of(backup).history, Kind::Plain);
+        match save(&name) {
+            Err(BackupError::Exists(_)) if retries < NAME_RETRIES_MAX => retries += 1,
+            outcome => return outcome.map(|()| name),
+        }
+    }
+}
+
+pub(super) fn verify(file: &File, path: &Path) -> Result<Reader, BackupError> {
     let file = file.try_clone().map_err(|error| BackupError::Read(path.into(), error))?;
-    Reader::open(file, path)?.verify(|_| {})
+    let backup = Reader::open(file, path)?;
+    backup.verify(|_| {}).map(|()| backup)
 }

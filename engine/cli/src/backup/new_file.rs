@@ -45,12 +45,11 @@ impl<'a> NewFile<'a> {
     }
 
     pub(crate) fn persist(self) -> io::Result<()> {
-        let path = self.path;
-        self.persist_as(path)
+        self.persist_as(self.path)
     }
 
     /// Gives the file another name than the planned one, in the same directory.
-    pub(crate) fn persist_as(self, path: &Path) -> io::Result<()> {
+    pub(crate) fn persist_as(&self, path: &Path) -> io::Result<()> {
         self.file.sync_all()?;
         match &self.partial {
             Some(_) if path.exists() => return Err(ErrorKind::AlreadyExists.into()),

@@ -5,11 +5,14 @@ use std::time::Duration;
 
 use piccolo_resp::client::ServerError;
 use piccolo_resp::value;
-use piccolo_schema::ids::Slot;
+use piccolo_schema::ids::{ClusterId, Slot};
 use piccolo_schema::locator::Locator;
+use piccolo_schema::recorder::RecorderReport;
 use piccolo_schema::time::UnixMillis;
 use piccolo_wal::cluster_backup::coordinated_cut::{CUT_ARGUMENT, CutPlan};
-use piccolo_wal::cluster_backup::message::{LOCATOR_QUERY, Operation, Request, SETTINGS_QUERY};
+use piccolo_wal::cluster_backup::message::{
+    CLUSTER_QUERY, LOCATOR_QUERY, Operation, Request, SETTINGS_QUERY,
+};
 
 use super::{BackupError, ConnectionFlags, addresses, check_interrupt};
 use crate::import::ImportError;
@@ -60,6 +63,12 @@ impl Node {
         flags: &ConnectionFlags,
     ) -> Result<Self, BackupError> {
         Self::new(role, url, &flags.tls, flags.timeout())
+    }
+
+    /// Also waits for nodes that are not up yet, as a service must at boot.
+    pub(super) fn waiting_for_start(mut self) -> Self {
+        self.connection.wait_for_start();
+        self
     }
 
     pub(super) fn name(&self) -> String {
@@ -150,6 +159,14 @@ impl Node {
         }
     }
 
+    /// The id of the source; `None` before release 0.5.0.
+    pub(super) fn cluster(&mut self) -> Result<Option<ClusterId>, BackupError> {
+        let query = encode_command(&[b"PICCOLO.BACKUP", CLUSTER_QUERY[0], CLUSTER_QUERY[1]]);
+        let reply = self.call_unless(query, |it| matches!(it, ServerError::Generic(_)))?;
+        let id = reply.and_then(|it| value::bulk(&it)?.try_into().ok());
+        Ok(id.map(|it| ClusterId(u128::from_le_bytes(it))).filter(|it| *it != ClusterId::NONE))
+    }
+
     /// The names and values of the settings that a backup holds; `None` before release 0.4.0.
     pub(super) fn query_settings(&mut self) -> Result<Option<Vec<u8>>, BackupError> {
         let query = encode_command(&[self.command(), SETTINGS_QUERY[0], SETTINGS_QUERY[1]]);
@@ -173,6 +190,15 @@ impl Node {
 
     pub(super) fn record_time(&mut self, time: UnixMillis) -> Result<(), BackupError> {
         self.call_slots(&[Slot::default()], (Operation::RecordTime, time.0)).map(drop)
+    }
+
+    pub(super) fn report_recording(
+        &mut self,
+        stored_until: UnixMillis,
+        report: &RecorderReport,
+    ) -> Result<(), BackupError> {
+        let operation = (Operation::RecordTime, stored_until.0);
+        self.call_all(&[self.request(Slot::default(), operation, &report.encode())]).map(drop)
     }
 
     fn command(&self) -> &'static [u8] {

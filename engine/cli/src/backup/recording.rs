@@ -1,14 +1,18 @@
 //! `piccolo backup --follow`, and `piccolo restore --until` and `--list`.
 //!
 //! A recording is a backup and the `segment`s that continue it. The `recorder` writes one after
-//! another. The `timeline` says which times they cover, and `merge` makes a backup of such a time.
+//! another: segments pass through a `queue` to the `upload`, and the `monitor` reports lag and gaps.
+//! The `timeline` says which times the files cover, and `merge` makes a backup of such a time.
 
+mod idle;
 mod merge;
+mod monitor;
+mod queue;
 pub(super) mod recorder;
 pub(super) mod segment;
-mod stored_segments;
-mod time;
-mod timeline;
+pub(super) mod segment_file;
+pub(super) mod time;
+pub(super) mod timeline;
 mod upload;
 
 use std::io::Write;
@@ -17,10 +21,11 @@ use clap::Args;
 
 use self::time::Until;
 use self::timeline::Timeline;
-use super::BackupError;
 use super::location::Location;
 use super::reader::Reader;
 use super::sections::SectionKind;
+use super::store::Store;
+use super::{BackupError, RestoreFlags, choice, histories};
 use crate::import::progress::print_line;
 
 #[derive(Args, Debug, Clone)]
@@ -28,13 +33,13 @@ pub(super) struct FollowFlags {
     /// Go on recording all changes until stopped, for `piccolo restore --until`
     #[arg(long)]
     pub(super) follow: bool,
-    /// With --follow, how often to take a new full backup
+    /// With --follow, how often to take a new full backup: seconds, or a time like 6h
     #[arg(
         long,
         value_name = "SECONDS",
         default_value_t = 6 * 3600,
         requires = "follow",
-        value_parser = clap::value_parser!(u32).range(1..)
+        value_parser = time::parse_seconds
     )]
     full_every: u32,
 }
@@ -51,24 +56,46 @@ pub(super) struct TimeFlags {
 }
 
 pub(super) fn list(location: &Location, out: &mut dyn Write) -> Result<(), BackupError> {
-    let lines = Timeline::read(location.store("--list")?)?.describe();
+    let store = location.store("--list")?;
+    let timeline = Timeline::read(store)?;
+    let backups = timeline.backups.iter();
+    let mut ends = histories::last_of_each(store, &timeline, backups, choice::HISTORIES_READ_MAX)?;
+    histories::remove_superseded(None, &mut ends);
+    let ends = ends.iter().filter(|_| ends.len() > 1);
+    let lines = timeline.describe(ends.map(|it| (it.end, format!("LAST      {}", it.contents()))));
     writeln!(out, "{}", lines.join("\n")).unwrap_or_default();
     Ok(())
 }
 
 /// Opens the backup at `location`, or makes one of the time that the flags name.
-pub(super) fn open(location: &Location, flags: &TimeFlags) -> Result<Reader, BackupError> {
-    let Some(until) = flags.until else { return open_full_backup(location) };
+pub(super) fn open(location: &Location, flags: &RestoreFlags) -> Result<Reader, BackupError> {
+    let Some(until) = flags.time.until else { return open_full_backup(location) };
     let store = location.store("--until")?;
     let timeline = Timeline::read(store)?;
-    let (backup, segments) =
+    let (backup, time) =
         timeline.locate(until).map_err(|why| BackupError::Invalid(store.path(""), why))?;
-    let reader = merge::merge(store, backup, segments)?;
+    match until {
+        Until::Latest => choice::check_latest(store, &timeline, backup)?,
+        Until::Time(time) => choice::check_time(store, &timeline, time)?,
+    }
+    let wants_cluster_state = flags.options.users || flags.options.settings;
+    let reader = merge::merge(store, backup, timeline.linked(backup), time, wants_cluster_state)?;
     print_line(&format!("using the state of {}", time::format(reader.manifest.time)));
-    if matches!(until, Until::Latest) && timeline.has_backup_after(reader.manifest.time) {
+    if matches!(until, Until::Latest) && timeline.backups.iter().any(|it| it.time > time) {
         print_line("warning: there is a later backup, which is restored only without --until");
     }
     Ok(reader)
+}
+
+/// Opens the latest full backup, without any recorded changes.
+pub(super) fn open_latest_backup(store: &Store) -> Result<Reader, BackupError> {
+    let timeline = Timeline::read(store)?;
+    let latest = timeline.backups.last().ok_or_else(|| BackupError::NoBackup(store.path("")))?;
+    choice::check_latest(store, &timeline, latest)?;
+    if timeline.end() > Some(latest.time) {
+        print_line("warning: the changes since this backup are restored only with --until latest");
+    }
+    latest.open(store)
 }
 
 fn open_full_backup(location: &Location) -> Result<Reader, BackupError> {
@@ -76,11 +103,6 @@ fn open_full_backup(location: &Location) -> Result<Reader, BackupError> {
     if reader.section(SectionKind::Recording).is_some() {
         let why = "has only changes: name its directory or prefix, and add --until";
         return Err(BackupError::Invalid(reader.path().into(), why.into()));
-    }
-    if let Location::Store(store) = location
-        && Timeline::read(store)?.end() > Some(reader.manifest.time)
-    {
-        print_line("warning: the changes since this backup are restored only with --until latest");
     }
     Ok(reader)
 }

@@ -7,6 +7,7 @@ pub(crate) enum SectionKind {
     Users = 1,
     Settings = 2,
     Recording = 3,
+    Origin = 4,
 }
 
 #[derive(Default)]

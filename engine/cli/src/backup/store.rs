@@ -2,15 +2,22 @@
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
-use std::os::unix::fs::OpenOptionsExt;
+use std::ops::Range;
+use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::thread;
 
+use piccolo_wal::cluster_backup::file::{Extent, TRAILER_BYTES};
 use rustix::fs::OFlags;
 
-use super::BackupError;
 use super::s3::S3;
+use super::{BackupError, check_interrupt};
 use crate::temporary;
+
+/// Most objects are small, so a store's latency limits the speed.
+const CONCURRENT_REQUESTS_MAX: usize = 8;
+const RANGE_BYTES_MAX: u64 = 1 << 20;
 
 #[derive(Clone)]
 pub(super) enum Store {
@@ -39,6 +46,25 @@ impl Store {
         s3.download(name, &file, &path).map(|()| file)
     }
 
+    /// Opens a backup of this size, of which only the header and the manifest will be read.
+    pub(super) fn open_without_blocks(&self, name: &str, bytes: u64) -> Result<File, BackupError> {
+        let (Self::S3(s3), true) = (self, bytes > RANGE_BYTES_MAX) else { return self.open(name) };
+        let (sparse, path) = self.temporary_file()?;
+        let copy = |range: Range<u64>| {
+            let part = s3.read(name, &range)?;
+            let written = sparse.write_all_at(&part, range.start);
+            written.map(|()| part).map_err(|error| BackupError::Write(path.clone(), error))
+        };
+        // The header is shorter than the trailer.
+        copy(0..TRAILER_BYTES as u64)?;
+        if let Some(manifest) = Extent::from_trailer(&copy(bytes - TRAILER_BYTES as u64..bytes)?) {
+            for start in (manifest.offset..bytes).step_by(RANGE_BYTES_MAX as usize) {
+                copy(start..bytes.min(start + RANGE_BYTES_MAX))?;
+            }
+        }
+        Ok(sparse)
+    }
+
     /// The objects whose names start with `prefix`, sorted by name, without subdirectories.
     pub(super) fn list(&self, prefix: &str) -> Result<Vec<Object>, BackupError> {
         let mut objects = match self {
@@ -62,6 +88,10 @@ impl Store {
         }
     }
 
+    pub(super) fn delete_all(&self, names: &[&str]) -> Result<(), BackupError> {
+        concurrently(names, |name| check_interrupt().and_then(|()| self.delete(name))).collect()
+    }
+
     /// An unnamed file, in the directory if that can be written, and a path for messages.
     pub(super) fn temporary_file(&self) -> Result<(File, PathBuf), BackupError> {
         if let Self::Directory(directory) = self
@@ -71,6 +101,20 @@ impl Store {
         }
         file_in_tmpdir()
     }
+}
+
+/// Makes a request for each item, a few at a time, and returns the results in order.
+pub(super) fn concurrently<'a, T: Sync, R: Send>(
+    items: &'a [T],
+    request: impl Fn(&'a T) -> R + Sync,
+) -> impl Iterator<Item = R> {
+    items.chunks(CONCURRENT_REQUESTS_MAX).flat_map(move |items| {
+        thread::scope(|scope| {
+            let threads: Vec<_> = items.iter().map(|it| scope.spawn(|| request(it))).collect();
+            let results = threads.into_iter().map(|it| it.join().expect("no request panics"));
+            results.collect::<Vec<_>>()
+        })
+    })
 }
 
 pub(super) fn file_in_tmpdir() -> Result<(File, PathBuf), BackupError> {

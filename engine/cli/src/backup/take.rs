@@ -16,6 +16,7 @@ use piccolo_wal::cluster_backup::message::{HOLD_LEASE, OVERFLOWED, Operation, Re
 use piccolo_wal::cluster_backup::piece::{Piece, PieceKind};
 
 use super::node::Node;
+use super::origin::Origin;
 use super::progress::PieceProgress;
 use super::recording::segment::FlushedDatabases;
 use super::sections::SectionKind;
@@ -84,7 +85,7 @@ pub(crate) fn take(
     for (kind, bytes) in sections {
         backup.writer.add_section(kind, bytes);
     }
-    let libraries = backup.read_until_cut(Backup::cut);
+    let libraries = backup.read_until_cut(|it| it.add_origin().and_then(|()| it.cut()));
     if !matches!(libraries, Err(BackupError::Server(_))) {
         backup.close_streams();
     }
@@ -150,6 +151,15 @@ impl<'a> Backup<'a> {
                 return Err(if keeps_up { no_cut } else { BackupError::Overflow });
             }
         }
+    }
+
+    /// Comes between the scan and the cut, which fails if the cluster was replaced meanwhile.
+    fn add_origin(&mut self) -> Result<(), BackupError> {
+        let eras: Vec<u8> = self.starts.eras.values().flatten().copied().collect();
+        let history = rapidhash::v3::rapidhash_v3(&eras) as u32;
+        let origin = Origin { history, cluster: self.node.cluster()? };
+        self.writer.add_section(SectionKind::Origin, origin.encode());
+        Ok(())
     }
 
     /// The manifest of the last cut, without blocks.

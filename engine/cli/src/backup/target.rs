@@ -31,10 +31,10 @@ pub(super) struct RestoreOptions {
     selection: Selection,
     /// Also restore the users, except the one that this command logs in as
     #[arg(long)]
-    users: bool,
+    pub(super) users: bool,
     /// Also restore the cluster's settings, except those that depend on its size
     #[arg(long)]
-    settings: bool,
+    pub(super) settings: bool,
 }
 
 impl RestoreOptions {

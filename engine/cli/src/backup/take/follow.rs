@@ -10,12 +10,11 @@ use piccolo_schema::ids::Slot;
 use piccolo_schema::time::UnixMillis;
 use piccolo_store::slot_set::SlotSet;
 use piccolo_wal::cluster_backup::coordinated_cut::CutPlan;
-use piccolo_wal::cluster_backup::file::Manifest;
 use piccolo_wal::cluster_backup::message::HOLD_LEASE;
 
 use super::{Attempt, Backup, Shard};
 use crate::backup::node::Node;
-use crate::backup::recording::segment::{Link, Segment};
+use crate::backup::recording::segment::{Coverage, Link, Segment};
 use crate::backup::sections::SectionKind;
 use crate::backup::writer::Writer;
 use crate::backup::{BackupError, cluster_state};
@@ -32,7 +31,7 @@ const LEASE_FACTOR: u32 = 3;
 
 /// A complete file.
 pub(in crate::backup) enum Finished {
-    Backup(File, Manifest),
+    Backup(File),
     Segment(File, Segment),
 }
 
@@ -41,12 +40,15 @@ pub(in crate::backup) struct Follower<'a> {
     /// The file that `backup` is writing.
     file: File,
     lease: Duration,
+    /// The users and settings, as read just before the last attempt at a cut.
+    sections: Vec<(SectionKind, Vec<u8>)>,
     last_cut: Option<LastCut>,
 }
 
 struct LastCut {
     time: UnixMillis,
     libraries: Vec<u8>,
+    sections: Vec<(SectionKind, Vec<u8>)>,
     copies: BTreeSet<(u64, Slot)>,
 }
 
@@ -59,13 +61,11 @@ impl<'a> Follower<'a> {
         allows_deferred_ttls: bool,
     ) -> Result<Self, BackupError> {
         let clone = file.try_clone().map_err(|error| BackupError::Write(path.into(), error))?;
-        let mut backup = Backup::start(node, clone, path, allows_deferred_ttls)?;
+        let backup = Backup::start(node, clone, path, allows_deferred_ttls)?;
         // Finds a node of an earlier release before the scan.
         backup.node.coordinate_cut(0, &CutPlan::new(LEASE_MIN, Vec::new()))?;
-        for (kind, bytes) in cluster_state::read(backup.node)? {
-            backup.writer.add_section(kind, bytes);
-        }
-        Ok(Self { backup, file, lease: LEASE_MIN, last_cut: None })
+        let sections = cluster_state::read(backup.node)?;
+        Ok(Self { backup, file, lease: LEASE_MIN, sections, last_cut: None })
     }
 
     /// Ends the current file at the next cut. Later changes go to the empty `next_file`.
@@ -73,19 +73,9 @@ impl<'a> Follower<'a> {
         &mut self,
         next_file: File,
     ) -> Result<Finished, BackupError> {
-        let Self { backup, lease, .. } = self;
-        let path = backup.path;
+        let libraries = self.read_until_cut()?;
+        let (path, backup) = (self.backup.path, &mut self.backup);
         let write_error = |error| BackupError::Write(path.into(), error);
-        let libraries = loop {
-            backup.deadline = Deadline::after(backup.node.timeout + HOLD_LEASE);
-            match backup.read_until_cut(|it| it.coordinated_cut(lease)) {
-                // The streams are intact, and a new full backup would need a cut too.
-                Err(error @ BackupError::NoCut(_)) if self.last_cut.is_some() => {
-                    print_line(&format!("warning: {error}; the recording has a gap"));
-                }
-                outcome => break outcome?,
-            }
-        };
         let (mut manifest, copies) = (backup.manifest(libraries.clone()), backup.copies());
         // The time is after all changes in the file, and grows even if a clock is set back.
         let times =
@@ -94,24 +84,57 @@ impl<'a> Follower<'a> {
 
         let next_writer = next_file.try_clone().and_then(Writer::new).map_err(write_error)?;
         let mut writer = std::mem::replace(&mut backup.writer, next_writer);
-        let cut =
-            LastCut { time: manifest.time, libraries, copies: copies.iter().copied().collect() };
-        let mut segment = None;
-        if let Some(last) = self.last_cut.replace(cut) {
-            let link = Link { from: last.time, restarted: backup.restarted_slots(&last)? };
+        let last = self.last_cut.replace(LastCut {
+            time: manifest.time,
+            libraries,
+            sections: self.sections.clone(),
+            copies: copies.iter().copied().collect(),
+        });
+        let earlier = last.as_ref().map_or(&[][..], |it| &it.sections);
+        let mut has_changes = add_changed_sections(&mut writer, earlier, &self.sections);
+        if let Some(last) = &last {
+            let link = Link { from: last.time, restarted: backup.restarted_slots(last)? };
             writer.add_section(SectionKind::Recording, link.encode());
             if manifest.libraries == last.libraries {
                 manifest.libraries.clear();
             }
-            segment = Some(Segment { from: last.time, to: manifest.time, flushed: backup.flushed });
+            has_changes |= !link.restarted.is_empty() || !manifest.libraries.is_empty();
         }
+        let flushed = backup.flushed;
         backup.begin_segment();
         writer.finish(copies.into_iter(), &mut manifest).map_err(write_error)?;
         let file = std::mem::replace(&mut self.file, next_file);
-        Ok(match segment {
-            Some(segment) => Finished::Segment(file, segment),
-            None => Finished::Backup(file, manifest),
-        })
+        let Some(LastCut { time: from, .. }) = last else { return Ok(Finished::Backup(file)) };
+        let (to, is_idle) = (manifest.time, !has_changes && manifest.blocks.is_empty());
+        let coverage = if is_idle { Coverage::Idle } else { Coverage::between_cuts(from, to) };
+        Ok(Finished::Segment(file, Segment { from, to, flushed, coverage }))
+    }
+
+    /// The time of the last cut.
+    pub(in crate::backup) fn time(&self) -> UnixMillis {
+        self.last_cut.as_ref().map(|it| it.time).unwrap_or_default()
+    }
+
+    /// Returns the function libraries at the cut.
+    fn read_until_cut(&mut self) -> Result<Vec<u8>, BackupError> {
+        let Self { backup, lease, sections, last_cut, .. } = self;
+        loop {
+            backup.deadline = Deadline::after(backup.node.timeout + HOLD_LEASE);
+            let outcome = backup.read_until_cut(|backup| {
+                if last_cut.is_none() {
+                    backup.add_origin()?;
+                }
+                cluster_state::refresh(backup.node, sections)?;
+                backup.coordinated_cut(lease)
+            });
+            match outcome {
+                // The streams are intact, and a new full backup would need a cut too.
+                Err(error @ BackupError::NoCut(_)) if last_cut.is_some() => {
+                    print_line(&format!("warning: {error}; the recording has a gap"));
+                }
+                outcome => return outcome,
+            }
+        }
     }
 }
 
@@ -162,6 +185,21 @@ impl Backup<'_> {
         (self.progress, self.flushed) = Default::default();
         self.next_attempt = Deadline::after(CUT_INTERVAL);
     }
+}
+
+/// Returns whether any section has changed. One that has become unreadable is written empty.
+fn add_changed_sections(
+    writer: &mut Writer<File>,
+    earlier: &[(SectionKind, Vec<u8>)],
+    current: &[(SectionKind, Vec<u8>)],
+) -> bool {
+    for kind in cluster_state::KINDS {
+        let [old, new] = [earlier, current].map(|all| all.iter().find(|it| it.0 == kind));
+        if old != new {
+            writer.add_section(kind, new.map(|it| it.1.clone()).unwrap_or_default());
+        }
+    }
+    earlier != current
 }
 
 /// One of a shard's slots. If that slot moves during a hold, `Release` misses the shard, so it

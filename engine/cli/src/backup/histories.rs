@@ -1,0 +1,164 @@
+//! Finds the backups that may hold data which the cluster has lost since. Pruning keeps them, and a
+//! restore of the latest backup does not pass over them in silence.
+//!
+//! Writes can be lost only where the [history id](Origin) changes, so only the last backup of each
+//! history is read. That id also changes without a loss, as when a single node restarts.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use piccolo_schema::ids::ClusterId;
+use piccolo_schema::time::UnixMillis;
+use piccolo_text::plural::count_phrase;
+
+use super::catalog::{Entry, Kind};
+use super::origin::Origin;
+use super::reader::Reader;
+use super::recording::timeline::Timeline;
+use super::recording::{segment_file, time};
+use super::store::{Store, concurrently};
+use super::{BackupError, check_interrupt};
+use crate::import::progress::print_line;
+
+/// The state in which a backup, or the recording that it begins, ends.
+#[derive(Clone, Copy)]
+pub(super) struct Candidate<'a> {
+    pub(super) backup: &'a Entry,
+    pub(super) end: UnixMillis,
+    /// `None` if the store did not return the backup.
+    pub(super) summary: Option<Summary>,
+}
+
+#[derive(Clone, Copy)]
+pub(super) struct Summary {
+    pub(super) cluster: Option<ClusterId>,
+    pub(super) key_count: u64,
+}
+
+impl<'a> Candidate<'a> {
+    /// `None` if the backup is damaged.
+    pub(super) fn read(store: &Store, timeline: &Timeline, backup: &'a Entry) -> Option<Self> {
+        let summary = match Summary::read(store, timeline, backup) {
+            Ok(summary) => Some(summary),
+            Err(BackupError::Invalid(..)) => return None,
+            Err(BackupError::Interrupted) => None,
+            Err(error) => {
+                print_line(&format!("warning: {error}"));
+                None
+            }
+        };
+        Some(Self { backup, end: timeline.end_of(backup), summary })
+    }
+
+    /// How to restore it, and what it holds.
+    pub(super) fn describe(&self) -> String {
+        let argument = if self.backup.kind == Kind::Recorded && self.end > self.backup.time {
+            format!("--until {}", time::format(self.end))
+        } else {
+            self.backup.name.clone()
+        };
+        format!("{argument} ({})", self.contents())
+    }
+
+    pub(super) fn contents(&self) -> String {
+        let Some(Summary { cluster, key_count }) = self.summary else { return "unreadable".into() };
+        let cluster = cluster.map_or("an unknown cluster".into(), |it| format!("cluster {it}"));
+        format!("{} of {cluster}", count_phrase(key_count as usize, "key", "keys"))
+    }
+
+    /// The pattern of the names of all files of its history.
+    pub(super) fn files(&self) -> String {
+        format!("piccolo-*Z-{:08x}*", self.backup.history)
+    }
+
+    pub(super) fn is_of_another_cluster_than(&self, other: &Self) -> bool {
+        let cluster = |it: &Self| it.summary?.cluster;
+        cluster(self).zip(cluster(other)).is_some_and(|(own, other)| own != other)
+    }
+}
+
+impl Summary {
+    fn read(store: &Store, timeline: &Timeline, backup: &Entry) -> Result<Self, BackupError> {
+        let file = store.open_without_blocks(&backup.name, backup.bytes)?;
+        let reader = Reader::open(file, &store.path(&backup.name))?;
+        let mut key_count = reader.manifest.key_count;
+        for file in timeline.linked(backup).iter().rev().filter(|it| it.segment.has_changes()) {
+            match segment_file::last_key_count(store, &file.name) {
+                // The times before a damaged file can still be restored.
+                Err(BackupError::Invalid(..)) => {}
+                count => {
+                    key_count = count?;
+                    break;
+                }
+            }
+        }
+        Ok(Self { cluster: Origin::of(&reader).cluster, key_count })
+    }
+}
+
+/// The last undamaged backup of each of the `count_max` latest histories, latest first.
+pub(super) fn last_of_each<'a>(
+    store: &Store,
+    timeline: &Timeline,
+    backups: impl Iterator<Item = &'a Entry>,
+    count_max: usize,
+) -> Result<Vec<Candidate<'a>>, BackupError> {
+    let mut backups: Vec<_> = backups.collect();
+    backups.sort_by_key(|it| Reverse((timeline.end_of(it), it.time)));
+    let mut histories = BTreeMap::<_, Vec<_>>::new();
+    for backup in backups {
+        if histories.len() < count_max || histories.contains_key(&backup.history) {
+            histories.entry(backup.history).or_default().push(backup);
+        }
+    }
+    let histories: Vec<_> = histories.into_values().collect();
+    let read =
+        |all: &Vec<&'a Entry>| all.iter().find_map(|it| Candidate::read(store, timeline, it));
+    let mut candidates: Vec<_> = concurrently(&histories, read).flatten().collect();
+    candidates.sort_by_key(|it| Reverse(it.end));
+    check_interrupt().map(|()| candidates)
+}
+
+/// Keeps those of the `earlier` candidates, which come latest first, that no later one supersedes:
+/// each cluster's last, and any with a tenth more keys than all later ones of its cluster.
+pub(super) fn remove_superseded(latest: Option<Summary>, earlier: &mut Vec<Candidate<'_>>) {
+    let mut most_keys: BTreeMap<_, _> =
+        latest.iter().map(|it| (it.cluster, it.key_count)).collect();
+    earlier.retain(|candidate| {
+        let Some(Summary { cluster, key_count }) = candidate.summary else { return true };
+        let stays = most_keys.get(&cluster).is_none_or(|it| key_count > it.saturating_add(it / 10));
+        if stays {
+            most_keys.insert(cluster, key_count);
+        }
+        stays
+    });
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The positions that stay, of clusters (0 if unknown) and key counts, latest first.
+    fn kept(all: &[(u128, u64)]) -> Vec<u64> {
+        let (time, kind) = (UnixMillis(0), Kind::Plain);
+        let backup = &Entry { name: String::new(), bytes: 0, time, history: 0, kind };
+        let candidate = |(&(id, key_count), at): (&(u128, u64), u64)| {
+            let summary = Some(Summary { cluster: (id > 0).then_some(ClusterId(id)), key_count });
+            Candidate { backup, end: UnixMillis(at), summary }
+        };
+        let mut earlier: Vec<_> = all.iter().zip(0..).map(candidate).collect();
+        remove_superseded(earlier.remove(0).summary, &mut earlier);
+        earlier.iter().map(|it| it.end.0).collect()
+    }
+
+    #[test]
+    fn the_last_backup_of_each_other_cluster_stays_however_small() {
+        assert_eq!(kept(&[(1, 900), (2, 5), (2, 5), (0, 5), (0, 4)]), [1, 3]);
+    }
+
+    #[test]
+    fn a_restart_keeps_no_backup_but_a_loss_of_keys_does() {
+        assert_eq!(kept(&[(1, 100), (1, 105), (1, 150), (1, 150)]), [2]);
+        assert_eq!(kept(&[(1, 2000), (0, 0), (0, 0), (0, 1000), (0, 990)]), [1, 3]);
+    }
+}
