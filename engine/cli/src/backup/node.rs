@@ -53,7 +53,8 @@ impl Node {
         };
         let password = std::env::var("PICCOLO_REQUIREPASS").ok().filter(|it| !it.is_empty());
         let addresses = addresses::parse(label, url, tls, password.as_ref().map(String::as_bytes))?;
-        let connection = RetryingConnection::to_any(addresses.into(), timeout);
+        let mut connection = RetryingConnection::to_any(addresses.into(), timeout);
+        connection.has_only_small_requests = matches!(role, Role::Source);
         Ok(Self { connection, role, id: RandomState::new().hash_one(()), timeout })
     }
 
@@ -67,7 +68,7 @@ impl Node {
 
     /// Also waits for nodes that are not up yet, as a service must at boot.
     pub(super) fn waiting_for_start(mut self) -> Self {
-        self.connection.wait_for_start();
+        self.connection.waits_for_start = true;
         self
     }
 

@@ -93,7 +93,7 @@ fn users_and_settings_are_restored_as_they_were_at_the_given_time() {
 #[ignore = "needs an optimized build"]
 fn a_silent_node_costs_less_than_the_read_timeout_and_the_gap_is_reported() {
     let _cpu = cpu::reserve();
-    let mut source = Cluster::start("recording-silent", 3, &["--shards", "1"]);
+    let source = Cluster::start("recording-silent", 3, &["--shards", "1"]);
     let from = format!("{},{}", source.nodes[0].client, source.nodes[1].client);
     let recorder = Recorder::start(&source.folder, &from, &[]);
     source.nodes[0].running().signal("STOP");

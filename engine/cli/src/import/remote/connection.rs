@@ -27,7 +27,9 @@ pub(crate) struct RetryingConnection {
     /// Until the server has replied once, a failed connection is taken for a wrong address.
     has_server_ever_replied: bool,
     /// Whether a server that cannot be reached at first may still be starting.
-    waits_for_start: bool,
+    pub(crate) waits_for_start: bool,
+    /// Allows [`RespSocket::detect_power_loss`].
+    pub(crate) has_only_small_requests: bool,
     /// How long to keep retrying while no request gets through (`--wait`).
     timeout: Duration,
 }
@@ -57,12 +59,9 @@ impl RetryingConnection {
             socket: None,
             has_server_ever_replied: false,
             waits_for_start: false,
+            has_only_small_requests: false,
             timeout,
         }
-    }
-
-    pub(crate) fn wait_for_start(&mut self) {
-        self.waits_for_start = true;
     }
 
     pub(crate) fn database(&self) -> u64 {
@@ -200,6 +199,9 @@ impl RetryingConnection {
     /// Opens a socket, and sends AUTH if there are credentials and SELECT if the database is not 0.
     fn connect(&self) -> Result<RespSocket, AttemptError> {
         let mut socket = RespSocket::connect(&self.address)?;
+        if self.has_only_small_requests {
+            socket.detect_power_loss()?;
+        }
         if !self.alternatives.is_empty() {
             socket.probe_when_silent(&self.address)?;
         }

@@ -11,6 +11,7 @@ use piccolo_resp::value;
 use piccolo_schema::limits::VALUE_BYTES_MAX;
 use piccolo_tls::blocking::Stream;
 use piccolo_tls::rustls::ClientConfig;
+use socket2::{SockRef, TcpKeepalive};
 
 use super::address::Address;
 use crate::deadline::Deadline;
@@ -55,6 +56,15 @@ impl RespSocket {
     pub(crate) fn probe_when_silent(&mut self, address: &Address) -> io::Result<()> {
         self.probed = Some(address.clone());
         self.stream.socket().set_read_timeout(Some(PROBE_TIMEOUT))
+    }
+
+    /// Makes the kernel drop the connection within seconds once the server's machine is gone, which
+    /// also works behind a load balancer. A server that leaves large requests unread counts as gone.
+    pub(crate) fn detect_power_loss(&self) -> io::Result<()> {
+        let options = SockRef::from(self.stream.socket());
+        let keepalive = TcpKeepalive::new().with_time(PROBE_TIMEOUT).with_interval(PROBE_TIMEOUT);
+        options.set_tcp_keepalive(&keepalive)?;
+        options.set_tcp_user_timeout(Some(3 * PROBE_TIMEOUT))
     }
 
     /// Connects to the first resolved address that accepts within `timeout`.
