@@ -1,5 +1,6 @@
 //! The objects under a prefix in S3-compatible storage.
 
+mod body;
 mod client;
 mod credentials;
 mod endpoint;

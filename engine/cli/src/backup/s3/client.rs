@@ -9,7 +9,7 @@ use super::credentials::{Credentials, Provider};
 use super::failure::Failure;
 use super::http::{Http, Reply};
 use super::request::Request;
-use super::signature::{PAYLOAD_HEADER, sign};
+use super::signature::sign;
 use crate::deadline::{Deadline, pause};
 use crate::interrupt::{self, CLEAN_UP_TIMEOUT};
 
@@ -81,8 +81,7 @@ impl Client {
     /// Sends the request again if its credentials are refused and their source has new ones.
     fn attempt(&self, request: &Request, idle: Duration) -> Result<Reply, Failure> {
         let send = |keys: &Credentials| {
-            // The signature covers an object's bytes through `Content-MD5`.
-            let request = request.clone().header(PAYLOAD_HEADER, "UNSIGNED-PAYLOAD");
+            let request = request.clone().header("x-amz-content-sha256", &request.payload_hash);
             let Self { http, region, .. } = self;
             let signed = sign(request, &http.endpoint, region, "s3", keys, Timestamp::now());
             http.send(signed, idle, &keys.secrets())

@@ -9,7 +9,7 @@ use piccolo_tls::Files;
 use ureq::http::{Method, Response};
 use ureq::unversioned::resolver::DefaultResolver;
 use ureq::unversioned::transport::{ConnectProxyConnector, Connector, TcpConnector};
-use ureq::{Agent, AsSendBody, Error, Proxy};
+use ureq::{Agent, AsSendBody, Error, Proxy, SendBody};
 
 use super::endpoint::Endpoint;
 use super::failure::Failure;
@@ -25,7 +25,7 @@ const IDLE_CONNECTIONS_MAX: usize = 16;
 /// which is one connection's share if eight use a link of 2 Mbit/s.
 const DRAIN_BYTES_PER_SECOND_MIN: u64 = 32 << 10;
 /// A server that refuses a larger body may close the connection before its reason can be read.
-const BODY_WITHOUT_EXPECT_BYTES_MAX: usize = 256 << 10;
+const BODY_WITHOUT_EXPECT_BYTES_MAX: u64 = 256 << 10;
 /// Ends a reply that arrives too slowly ever to finish.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_mins(30);
 
@@ -71,21 +71,24 @@ impl Http {
         idle: Duration,
         secrets: &[&str],
     ) -> Result<Reply, Failure> {
-        let Request { method, path, query, headers, body, grace } = request;
+        let Request { method, path, query, headers, body, grace, .. } = request;
         let url = format!("{}{path}?{}", self.endpoint.url(), encode(&query));
         let mut head =
             ureq::http::Request::builder().method(&method).uri(url.trim_end_matches('?'));
         for (name, value) in headers {
             head = head.header(name, value);
         }
-        if body.len() > BODY_WITHOUT_EXPECT_BYTES_MAX {
+        if body.size() > BODY_WITHOUT_EXPECT_BYTES_MAX {
             head = head.header("expect", "100-continue");
         }
         let (agent, is_download) = (self.agent.clone(), method == Method::GET);
         let idle = idle.min(ATTEMPT_TIMEOUT);
-        let drain = Duration::from_secs(body.len() as u64 / DRAIN_BYTES_PER_SECOND_MIN);
+        let drain = Duration::from_secs(body.size() / DRAIN_BYTES_PER_SECOND_MIN);
         let reply = interruptibly(ATTEMPT_TIMEOUT, grace, move || match method {
-            Method::PUT | Method::POST => exchange(&agent, head.body(&body[..])?, idle, drain),
+            Method::PUT | Method::POST => {
+                let head = head.header("content-length", body.size());
+                exchange(&agent, head.body(SendBody::from_owned_reader(body))?, idle, drain)
+            }
             _ => exchange(&agent, head.body(())?, idle, drain),
         });
         let reply = reply.map_err(Error::Io).flatten().map_err(Failure::Transport)?;

@@ -61,13 +61,13 @@ impl S3 {
         id: &str,
         content: &Content<'_>,
     ) -> Result<Vec<(String, Checksum)>, BackupError> {
-        let part_bytes = PART_BYTES.max(content.bytes.div_ceil(PARTS_MAX));
-        parts::transfer("uploading", 0..content.bytes, part_bytes, |part| {
+        let part_bytes = PART_BYTES.max(content.body.size().div_ceil(PARTS_MAX));
+        parts::transfer("uploading", 0..content.body.size(), part_bytes, |part| {
             let request = self
                 .request(Method::PUT, name)
                 .query("uploadId", id)
                 .query("partNumber", (part.start / part_bytes + 1).to_string());
-            let (request, check) = with_checksum(request.body((content.read)(part)?));
+            let (request, check) = with_checksum(request, &content.part(part))?;
             let sent = self.client.call(&request, |reply| {
                 let etag = header(&reply, "etag");
                 (!etag.is_empty()).then(|| (etag.into(), check(&reply)))
@@ -83,7 +83,7 @@ impl S3 {
         parts: &[(String, Checksum)],
     ) -> Result<Checksum, Failure> {
         let body = xml::completion(parts.iter().map(|(etag, _)| etag.as_str()));
-        let request = self.request(Method::POST, name).query("uploadId", id).body(body);
+        let request = self.request(Method::POST, name).query("uploadId", id).text(&body);
         self.call_unless_exists(&request, |reply| xml::completed(reply.body()))?;
         let is_confirmed = parts.iter().all(|(_, checksum)| *checksum == Checksum::Confirmed);
         Ok(if is_confirmed { Checksum::Confirmed } else { Checksum::Unconfirmed })

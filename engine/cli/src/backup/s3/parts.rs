@@ -11,8 +11,7 @@ use crate::import::progress::Progress;
 
 /// The unit of transfer and of retry. S3 wants at least 5 MiB.
 pub(super) const PART_BYTES: u64 = 8 << 20;
-/// The memory for the parts of one transfer, unless a single part is larger.
-const IN_FLIGHT_BYTES_MAX: u64 = 3 * PART_BYTES;
+const PARTS_IN_FLIGHT_MAX: usize = 3;
 
 /// Returns the results in the order of the parts. No part starts after an error or a signal.
 pub(super) fn transfer<T: Send>(
@@ -40,7 +39,7 @@ pub(super) fn transfer<T: Send>(
     };
     thread::scope(|scope| {
         let (sender, receiver) = mpsc::channel();
-        for sender in vec![sender; (IN_FLIGHT_BYTES_MAX / part_bytes).max(1) as usize] {
+        for sender in vec![sender; PARTS_IN_FLIGHT_MAX] {
             scope.spawn(|| work(sender));
         }
         let mut results = BTreeMap::new();

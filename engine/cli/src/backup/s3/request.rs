@@ -1,11 +1,11 @@
 //! A request before it is signed and sent.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::time::Duration;
 
 use ureq::http::Method;
 
+use super::body::Body;
 use crate::http::percent_encoded;
 use crate::interrupt::CLEAN_UP_TIMEOUT;
 
@@ -20,7 +20,9 @@ pub(super) struct Request {
     pub(super) query: Fields,
     /// The names are in lowercase.
     pub(super) headers: Fields,
-    pub(super) body: Arc<Vec<u8>>,
+    pub(super) body: Body,
+    /// What a signature says of the body. That of an object covers its `Content-MD5` instead.
+    pub(super) payload_hash: String,
     /// How long the request may still take after a signal.
     pub(super) grace: Duration,
 }
@@ -28,8 +30,9 @@ pub(super) struct Request {
 impl Request {
     pub(super) fn new(method: Method, key: &str) -> Self {
         let path = percent_encoded(key.as_bytes()).replace("%2F", "/");
-        let (query, headers, body) = Default::default();
-        Self { method, path, query, headers, body, grace: CLEAN_UP_TIMEOUT }
+        let (query, headers) = (Fields::new(), Fields::new());
+        let (body, payload_hash) = (Body::of_bytes(&[]), "UNSIGNED-PAYLOAD".into());
+        Self { method, path, query, headers, body, payload_hash, grace: CLEAN_UP_TIMEOUT }
     }
 
     pub(super) fn query(mut self, name: &'static str, value: impl Into<String>) -> Self {
@@ -42,8 +45,8 @@ impl Request {
         self
     }
 
-    pub(super) fn body(self, body: impl Into<Vec<u8>>) -> Self {
-        Self { body: Arc::new(body.into()), ..self }
+    pub(super) fn text(self, text: &str) -> Self {
+        Self { body: Body::of_bytes(text.as_bytes()), ..self }
     }
 }
 

@@ -8,8 +8,6 @@ use super::endpoint::Endpoint;
 use super::request::{Request, encode};
 
 const ALGORITHM: &str = "AWS4-HMAC-SHA256";
-/// If a request has this header, its value is signed in place of the body's hash.
-pub(super) const PAYLOAD_HEADER: &str = "x-amz-content-sha256";
 
 pub(super) fn sign(
     request: Request,
@@ -23,12 +21,11 @@ pub(super) fn sign(
     let mut request = request.header("host", &endpoint.authority).header("x-amz-date", &time);
     request.headers.extend(credentials.token.clone().map(|it| ("x-amz-security-token", it)));
 
-    let Request { method, path, query, headers, body, .. } = &request;
+    let Request { method, path, query, headers, payload_hash, .. } = &request;
     let names = headers.keys().copied().collect::<Vec<_>>().join(";");
-    let payload = headers.get(PAYLOAD_HEADER).cloned().unwrap_or_else(|| sha256(body));
     let mut lines = vec![method.to_string(), format!("{}{path}", endpoint.path), encode(query)];
     lines.extend(headers.iter().map(|(name, value)| format!("{name}:{value}")));
-    lines.extend([String::new(), names.clone(), payload]);
+    lines.extend([String::new(), names.clone(), payload_hash.clone()]);
 
     let scope = format!("{}/{region}/{service}/aws4_request", now.strftime("%Y%m%d"));
     let text = format!("{ALGORITHM}\n{time}\n{scope}\n{}", sha256(lines.join("\n").as_bytes()));
@@ -41,7 +38,7 @@ pub(super) fn sign(
     request.header("authorization", value)
 }
 
-fn sha256(bytes: &[u8]) -> String {
+pub(super) fn sha256(bytes: &[u8]) -> String {
     hex(digest::digest(&digest::SHA256, bytes).as_ref())
 }
 

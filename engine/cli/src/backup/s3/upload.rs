@@ -2,7 +2,6 @@
 
 use std::fs::File;
 use std::ops::Range;
-use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -11,6 +10,7 @@ use base64::prelude::{BASE64_STANDARD, Engine};
 use ureq::http::{Method, StatusCode};
 
 use super::S3;
+use super::body::Body;
 use super::failure::Failure;
 use super::http::{Reply, header};
 use super::parts::PART_BYTES;
@@ -22,8 +22,19 @@ const GRACE_BYTES_PER_SECOND: u64 = 320 << 10;
 
 /// The bytes of a new object.
 pub(super) struct Content<'a> {
-    pub(super) bytes: u64,
-    pub(super) read: &'a (dyn Fn(Range<u64>) -> Result<Vec<u8>, BackupError> + Sync),
+    pub(super) body: Body,
+    /// What messages call its source.
+    path: &'a Path,
+}
+
+impl Content<'_> {
+    pub(super) fn part(&self, range: Range<u64>) -> Self {
+        Self { body: self.body.part(range), path: self.path }
+    }
+
+    fn md5(&self) -> Result<md5::Digest, BackupError> {
+        self.body.md5().map_err(|error| BackupError::Read(self.path.into(), error))
+    }
 }
 
 /// Whether the server has shown that it got the right bytes. Some ignore `Content-MD5`.
@@ -36,10 +47,9 @@ pub(super) enum Checksum {
 impl S3 {
     /// Creates or replaces an object with one request, which is also sent after a signal.
     pub(crate) fn put(&self, name: &str, bytes: &[u8]) -> Result<(), BackupError> {
-        let read = &|part: Range<u64>| Ok(bytes[part.start as usize..part.end as usize].to_vec());
-        let content = Content { bytes: bytes.len() as u64, read };
-        let (mut request, check) = with_checksum(self.new_object(Method::PUT, name).body(bytes));
-        request.grace += Duration::from_secs(content.bytes / GRACE_BYTES_PER_SECOND);
+        let content = Content { body: Body::of_bytes(bytes), path: name.as_ref() };
+        let (mut request, check) = with_checksum(self.new_object(Method::PUT, name), &content)?;
+        request.grace += Duration::from_secs(content.body.size() / GRACE_BYTES_PER_SECOND);
         let checksum = self.client.call(&request, |reply| Some(check(&reply)));
         self.verify(name, &content, Ok(checksum.map_err(self.error("write", name))?))
     }
@@ -47,17 +57,12 @@ impl S3 {
     /// Creates an object, and replaces none. `path` is what messages call `file`.
     pub(crate) fn upload(&self, name: &str, file: &File, path: &Path) -> Result<(), BackupError> {
         check_interrupt()?;
-        let error = |error| BackupError::Read(path.into(), error);
-        let read = &|part: Range<u64>| {
-            let mut bytes = vec![0; (part.end - part.start) as usize];
-            file.read_exact_at(&mut bytes, part.start).map(|()| bytes).map_err(error)
-        };
-        let content = Content { bytes: file.metadata().map_err(error)?.len(), read };
-        let outcome = if content.bytes > PART_BYTES {
+        let body = Body::of_file(file).map_err(|error| BackupError::Read(path.into(), error))?;
+        let content = Content { body, path };
+        let outcome = if content.body.size() > PART_BYTES {
             self.upload_in_parts(name, &content)?
         } else {
-            let request = self.new_object(Method::PUT, name).body(read(0..content.bytes)?);
-            let (request, check) = with_checksum(request);
+            let (request, check) = with_checksum(self.new_object(Method::PUT, name), &content)?;
             self.call_unless_exists(&request, |reply| Some(check(&reply)))
         };
         self.verify(name, &content, outcome)
@@ -118,22 +123,27 @@ impl S3 {
         let differs = AtomicBool::new(false);
         let size = self.read_all("comparing", name, |start, stored| {
             let end = start + stored.len() as u64;
-            if end > content.bytes || (content.read)(start..end)? != stored {
+            if end > content.body.size() || content.part(start..end).md5()? != md5::compute(stored)
+            {
                 differs.store(true, Ordering::Relaxed);
             }
             Ok(())
         })?;
-        Ok(size == Some(content.bytes) && !differs.into_inner())
+        Ok(size == Some(content.body.size()) && !differs.into_inner())
     }
 }
 
-/// Adds `Content-MD5`, the one checksum that all services know. Also returns the reply's check.
-pub(super) fn with_checksum(request: Request) -> (Request, impl Fn(&Reply) -> Checksum) {
-    let digest = md5::compute(&*request.body);
+/// Adds the body with `Content-MD5`, which all services know. Also returns the reply's check.
+pub(super) fn with_checksum(
+    request: Request,
+    content: &Content<'_>,
+) -> Result<(Request, impl Fn(&Reply) -> Checksum + use<>), BackupError> {
+    let digest = content.md5()?;
+    let request = Request { body: content.body.clone(), ..request };
     let check = move |reply: &Reply| {
         let etag = header(reply, "etag").trim_matches('"');
         let matches = etag.eq_ignore_ascii_case(&format!("{digest:x}"));
         if matches { Checksum::Confirmed } else { Checksum::Unconfirmed }
     };
-    (request.header("content-md5", BASE64_STANDARD.encode(digest.0)), check)
+    Ok((request.header("content-md5", BASE64_STANDARD.encode(digest.0)), check))
 }

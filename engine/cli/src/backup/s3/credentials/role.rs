@@ -10,7 +10,7 @@ use crate::backup::s3::failure::Failure;
 use crate::backup::s3::http::Http;
 use crate::backup::s3::profiles::Profile;
 use crate::backup::s3::request::{Fields, Request, encode};
-use crate::backup::s3::signature::sign;
+use crate::backup::s3::signature::{sha256, sign};
 use crate::backup::s3::xml;
 
 /// The parameters of the request.
@@ -60,9 +60,10 @@ impl Role {
     fn request(&self, more: &[(&'static str, &str)]) -> Request {
         let mut form = self.0.clone();
         form.extend(more.iter().map(|&(name, value)| (name, value.into())));
-        Request::new(Method::POST, "")
+        let form = encode(&form);
+        Request { payload_hash: sha256(form.as_bytes()), ..Request::new(Method::POST, "") }
             .header("content-type", "application/x-www-form-urlencoded")
-            .body(encode(&form))
+            .text(&form)
     }
 }
 
