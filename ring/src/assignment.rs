@@ -1,7 +1,7 @@
 //! Assigns every slot to members by walking the hash ring, with a cap on each member's load.
 
 use std::cmp::Ordering;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use piccolo_schema::ids::Slot;
@@ -14,6 +14,8 @@ use crate::token::Ring;
 pub(crate) struct Member<'a> {
     pub(crate) name: &'a str,
     pub(crate) zone: &'a str,
+    /// `None` counts as a worker of its own.
+    pub(crate) worker: Option<&'a str>,
     /// Its relative share of the slots; not zero.
     pub(crate) weight: u16,
 }
@@ -45,19 +47,30 @@ pub(crate) fn assign_slot_owners(members: &[Member<'_>], replicas: usize) -> Vec
     assignment.owners
 }
 
-/// Weight and zone of each member, zones numbered by name, and the number of zones.
-fn weighted_nodes(members: &[Member<'_>]) -> (Vec<WeightedNode>, usize) {
+/// The most slots that each member may hold a replica of.
+pub(crate) fn replica_caps(members: &[Member<'_>], replicas: usize) -> Vec<u64> {
+    let (nodes, zones) = weighted_nodes(members);
+    share::replica_caps(&nodes, zones, replicas)
+}
+
+/// Weight, zone and worker of each member, zones numbered by name, and the number of zones.
+fn weighted_nodes<'a>(members: &[Member<'a>]) -> (Vec<WeightedNode>, usize) {
     let names: BTreeSet<&str> = members.iter().map(|member| member.zone).collect();
     let number = |zone: &str| names.iter().take_while(|&&name| name != zone).count();
-    let weighted_node =
-        |of: &Member<'_>| WeightedNode { weight: u64::from(of.weight), zone: number(of.zone) };
-    (members.iter().map(weighted_node).collect(), names.len())
+    let mut firsts = BTreeMap::new();
+    let weighted_node = |(index, of): (usize, &Member<'a>)| WeightedNode {
+        weight: u64::from(of.weight),
+        zone: number(of.zone),
+        worker: of.worker.map_or(index, |it| *firsts.entry((of.zone, it)).or_insert(index)),
+    };
+    (members.iter().enumerate().map(weighted_node).collect(), names.len())
 }
 
 /// The state of assigning replicas to members, slot by slot.
 struct Assignment<'a> {
     nodes: &'a [WeightedNode],
     zone_count: usize,
+    worker_count: usize,
     replicas_per_slot: usize,
     /// How many replicas each node holds so far, primaries included, and its cap.
     replica_load: NodeSlotLoads,
@@ -86,6 +99,7 @@ impl<'a> Assignment<'a> {
         Self {
             nodes,
             zone_count,
+            worker_count: share::count_workers(nodes),
             replicas_per_slot,
             replica_load,
             owners,
@@ -111,26 +125,21 @@ impl<'a> Assignment<'a> {
         }
     }
 
-    /// Whether `node` may join `owners` of a slot. It must be in a new zone, as long as one is
-    /// left.
+    /// Whether `node` may join `owners` of a slot. It must be in a new zone and on a new worker, as
+    /// long as one is left.
     fn can_add_owner(&self, owners: &[u16], node: u16) -> bool {
         !owners.contains(&node)
-            && (!self.shares_zone(owners, node) || self.count_zones(owners) == self.zone_count)
+            && spreads(owners, node, self.zone_count, |it| self.zone(it))
+            && (self.worker_count == self.nodes.len()
+                || spreads(owners, node, self.worker_count, |it| self.worker(it)))
     }
 
     fn zone(&self, node: u16) -> usize {
         self.nodes[usize::from(node)].zone
     }
 
-    /// Whether `node` is in the same zone as any of `owners`.
-    fn shares_zone(&self, owners: &[u16], node: u16) -> bool {
-        owners.iter().any(|&owner| self.zone(owner) == self.zone(node))
-    }
-
-    /// The number of distinct zones among `owners`.
-    fn count_zones(&self, owners: &[u16]) -> usize {
-        let is_new = |&i: &usize| !self.shares_zone(&owners[..i], owners[i]);
-        (0..owners.len()).filter(is_new).count()
+    fn worker(&self, node: u16) -> usize {
+        self.nodes[usize::from(node)].worker
     }
 
     /// Frees capacity when every node that fits the slot at `begin` is full, as happens near the
@@ -166,15 +175,19 @@ impl<'a> Assignment<'a> {
         None
     }
 
-    /// Whether `node` may take over the replica at `owner_index` without reducing the slot's zones.
+    /// Whether `node` may take over the replica at `owner_index` without reducing the slot's zones
+    /// or workers.
     fn can_take_over_replica(&self, owner_index: usize, node: u16) -> bool {
         let begin = owner_index - owner_index % self.replicas_per_slot;
         let slot_owners = &self.owners[begin..begin + self.replicas_per_slot];
         let full = self.owners[owner_index];
-        let has_other_owner_in =
-            |zone| slot_owners.iter().any(|&of| of != full && self.zone(of) == zone);
-        !slot_owners.contains(&node)
-            && (has_other_owner_in(self.zone(full)) || !has_other_owner_in(self.zone(node)))
+        let keeps = |domain: fn(&Self, u16) -> usize| {
+            let is_shared = |it| {
+                slot_owners.iter().any(|&of| of != full && domain(self, of) == domain(self, it))
+            };
+            is_shared(full) || !is_shared(node)
+        };
+        !slot_owners.contains(&node) && keeps(Self::zone) && keeps(Self::worker)
     }
 
     /// The node with the least load relative to its cap, among those that fit the slot at `begin`.
@@ -187,6 +200,13 @@ impl<'a> Assignment<'a> {
             .min_by(|&a, &b| self.replica_load.compare_relative_load(a, b));
         least_loaded.expect("a slot has at most as many replicas as there are nodes")
     }
+}
+
+/// Whether `node` adds a failure domain to `owners`, or they are in all `domains` already.
+fn spreads(owners: &[u16], node: u16, domains: usize, domain: impl Fn(u16) -> usize) -> bool {
+    let is_new = |among: &[u16], node| among.iter().all(|&it| domain(it) != domain(node));
+    is_new(owners, node)
+        || (0..owners.len()).filter(|&i| is_new(&owners[..i], owners[i])).count() == domains
 }
 
 /// The slot's position on the ring. Slots are evenly spaced and in order, so that neighbors share
@@ -246,7 +266,11 @@ mod tests {
     }
 
     fn nodes(zones: &[usize]) -> Vec<WeightedNode> {
-        zones.iter().map(|&zone| WeightedNode { weight: 1, zone }).collect()
+        zones
+            .iter()
+            .zip(0..)
+            .map(|(&zone, worker)| WeightedNode { weight: 1, zone, worker })
+            .collect()
     }
 
     fn assignment(nodes: &[WeightedNode], zones: usize, caps: Vec<u64>) -> Assignment<'_> {
@@ -306,6 +330,7 @@ mod tests {
                 .map(|node| Member {
                     name: &names[node],
                     zone: &names[zone(node)],
+                    worker: None,
                     weight: 1 + draw(3, node, weight) as u16,
                 })
                 .collect();
@@ -314,14 +339,9 @@ mod tests {
             for node in assign_slot_owners(&members, replicas) {
                 held[usize::from(node)] += 1;
             }
-            let caps = caps_of(&members, replicas);
+            let caps = replica_caps(&members, replicas);
             let over = held.iter().zip(&caps).filter(|(held, cap)| held > cap).count();
             assert_eq!(over, 0, "seed {seed}: {held:?} of {caps:?}, {replicas} of {members:?}");
         }
-    }
-
-    fn caps_of(members: &[Member<'_>], replicas: usize) -> Vec<u64> {
-        let (nodes, zones) = weighted_nodes(members);
-        share::replica_caps(&nodes, zones, replicas)
     }
 }

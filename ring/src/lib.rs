@@ -14,4 +14,5 @@ pub mod placement;
 mod share;
 pub mod stable_hash;
 pub mod token;
+pub mod workers;
 pub mod zones;

@@ -1,5 +1,5 @@
 //! Slot placement by consistent hashing with bounded loads: a pure function of the members' names,
-//! weights and zones.
+//! weights, zones and workers.
 
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -10,6 +10,7 @@ use piccolo_schema::ids::{NodeId, Slot};
 use crate::assignment::{self, Member};
 use crate::stable_hash::StableHash;
 use crate::token::TOKENS_PER_WEIGHT;
+use crate::workers::Workers;
 
 /// The version of the placement algorithm. A change to any of its parts (tokens, cap, walk, zones)
 /// needs a new number: nodes that place differently must not agree on a digest.
@@ -37,6 +38,8 @@ pub struct Candidate {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Placement {
     candidates: Vec<Candidate>,
+    /// The workers by which replicas are placed.
+    workers: Workers,
     /// The requested replication factor, even if there are fewer nodes.
     replicas: usize,
     /// The most replicas of a slot that one zone may hold.
@@ -65,6 +68,15 @@ impl Placement {
     ///
     /// If there are more than 65535 candidates.
     pub fn new(candidates: &[Candidate], replicas: usize) -> Self {
+        Self::on_workers(candidates, replicas, &Workers::new())
+    }
+
+    /// As [`Self::new`], and a slot's replicas are on as many different workers as possible.
+    ///
+    /// # Panics
+    ///
+    /// As [`Self::new`].
+    pub fn on_workers(candidates: &[Candidate], replicas: usize, workers: &Workers) -> Self {
         let mut candidates = candidates.to_vec();
         candidates.sort_by(|a, b| (&a.name, a.id).cmp(&(&b.name, b.id)));
         candidates.dedup_by(|later, first| later.name == first.name);
@@ -75,7 +87,8 @@ impl Placement {
         assert!(u16::try_from(weighted.len()).is_ok(), "{} members", weighted.len());
         let ids: Vec<NodeId> = weighted.iter().map(|of| of.id).collect();
         let replicas_per_slot = replicas.min(weighted.len());
-        let members: Vec<Member<'_>> = weighted.into_iter().map(Member::of).collect();
+        let members: Vec<Member<'_>> =
+            weighted.into_iter().map(|it| Member::of(it, workers)).collect();
         let table = match replicas_per_slot {
             0 => Vec::new(),
             _ => assignment::assign_slot_owners(&members, replicas_per_slot),
@@ -84,8 +97,9 @@ impl Placement {
             let nodes = &table[slot.index() * replicas_per_slot..][..replicas_per_slot];
             owners.extend(nodes.iter().map(|&node| ids[usize::from(node)]));
         };
-        let digest = digest(&candidates, replicas);
-        Self::from_owners_merging_ranges(candidates, replicas, digest, owners_of)
+        let digest = digest(&candidates, replicas, workers);
+        let table = Self::from_owners_merging_ranges(candidates, replicas, digest, owners_of);
+        Self { workers: workers.clone(), ..table }
     }
 
     /// This placement with the nodes in `away` left out but not replaced, because they return soon.
@@ -95,7 +109,7 @@ impl Placement {
     pub fn without(&self, away: &BTreeSet<NodeId>) -> Self {
         let is_here = |of: &&Candidate| !away.contains(&of.id);
         let others: Vec<Candidate> = self.candidates.iter().filter(is_here).cloned().collect();
-        let fallback = LazyCell::new(|| Self::new(&others, self.replicas));
+        let fallback = LazyCell::new(|| Self::on_workers(&others, self.replicas, &self.workers));
         let owners_of = |slot: Slot, owners: &mut Vec<NodeId>| {
             owners.extend(self.owners(slot).iter().filter(|owner| !away.contains(owner)));
             if owners.is_empty() {
@@ -126,7 +140,10 @@ impl Placement {
         let limit_range = |(index, (_, ring_owners)): (usize, (_, &[NodeId]))| {
             let others = weighted().cycle().skip(index % zones.len().max(1)).take(zones.len());
             let mut owners = Vec::new();
-            for node in ring_owners.iter().copied().chain(others.map(|it| it.id)) {
+            let others = others.map(|it| it.id);
+            let preferred =
+                others.clone().filter(|it| self.count_on_worker_of(*it, ring_owners) == 0);
+            for node in ring_owners.iter().copied().chain(preferred).chain(others) {
                 if owners.len() == ring_owners.len() {
                     break;
                 }
@@ -152,12 +169,18 @@ impl Placement {
         self.zone_limit
     }
 
+    /// How many of `nodes` are known to be on the worker of `node`.
+    pub fn count_on_worker_of(&self, node: NodeId, nodes: &[NodeId]) -> usize {
+        let count = |worker| nodes.iter().filter(|it| self.workers.get(it) == Some(worker)).count();
+        self.workers.get(&node).map_or(0, count)
+    }
+
     /// The same ring with other owners. `owners_of` appends the owners of a slot to a list.
     fn with_owners(&self, owners_of: impl Fn(Slot, &mut Vec<NodeId>)) -> Self {
         let Self { replicas, digest, zone_limit, .. } = *self;
         let candidates = self.candidates.clone();
         let table = Self::from_owners_merging_ranges(candidates, replicas, digest, owners_of);
-        Self { zone_limit, ..table }
+        Self { zone_limit, workers: self.workers.clone(), ..table }
     }
 
     /// The same replicas, but each of these slots is led by its node, if that is one of its owners.
@@ -206,6 +229,7 @@ impl Placement {
         Self {
             candidates,
             replicas,
+            workers: Workers::new(),
             zone_limit: None,
             digest,
             range_by_slot,
@@ -269,13 +293,19 @@ impl Placement {
 }
 
 impl<'a> Member<'a> {
-    fn of(candidate: &'a Candidate) -> Self {
-        Self { name: &candidate.name, zone: &candidate.zone, weight: candidate.weight }
+    pub(crate) fn of(candidate: &'a Candidate, workers: &'a Workers) -> Self {
+        let Candidate { name, id, zone, weight } = candidate;
+        Self {
+            name,
+            zone,
+            worker: workers.get(id).map(String::as_str),
+            weight: WEIGHT_MAX.min(*weight),
+        }
     }
 }
 
 /// Hashes the inputs of a placement: the algorithm, the replication factor and the candidates.
-fn digest(candidates: &[Candidate], replicas: usize) -> u64 {
+fn digest(candidates: &[Candidate], replicas: usize, workers: &Workers) -> u64 {
     let begun = StableHash::new()
         .number(u64::from(ALGORITHM))
         .number(u64::from(TOKENS_PER_WEIGHT))
@@ -284,7 +314,10 @@ fn digest(candidates: &[Candidate], replicas: usize) -> u64 {
     candidates
         .iter()
         .fold(begun, |hash, candidate| {
-            hash.field(candidate.name.as_bytes())
+            let worker = workers.get(&candidate.id).into_iter();
+            worker
+                .fold(hash, |hash, it| hash.field(it.as_bytes()))
+                .field(candidate.name.as_bytes())
                 .field(&candidate.id.0.to_le_bytes())
                 .field(candidate.zone.as_bytes())
                 .number(u64::from(candidate.weight))

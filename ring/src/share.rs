@@ -1,5 +1,7 @@
 //! Each node's fair share of the slots, and the load cap derived from it.
 
+use std::collections::BTreeMap;
+
 use piccolo_schema::ids::Slot;
 
 /// A node's cap as a ratio to its fair share of the slots, as numerator and denominator: 1.10. A
@@ -14,12 +16,14 @@ pub(crate) struct WeightedNode {
     pub(crate) weight: u64,
     /// Its zone, an index below the number of zones.
     pub(crate) zone: usize,
+    /// Its worker: the index of the first node that has the same worker and zone.
+    pub(crate) worker: usize,
 }
 
 /// The most slots that each node may be the primary of: ceil(1.10 x its share by weight).
 pub(crate) fn primary_caps(nodes: &[WeightedNode]) -> Vec<u64> {
     let parts: Vec<_> =
-        nodes.iter().map(|node| WeightedZoneOrNode::of(node.weight, 0, SLOT_COUNT)).collect();
+        nodes.iter().map(|node| WeightedPart::of(node.weight, 0, SLOT_COUNT)).collect();
     divide_by_weight(FractionalSlotShare::from_slot_count(SLOT_COUNT), &parts)
         .into_iter()
         .map(FractionalSlotShare::slot_cap)
@@ -31,32 +35,46 @@ pub(crate) fn primary_caps(nodes: &[WeightedNode]) -> Vec<u64> {
 ///
 /// The share follows the weight as far as possible. No node can hold a slot twice. A zone holds one
 /// replica of each slot if there are as many zones as replicas, and at least one if there are
-/// fewer.
+/// fewer. The same goes for a worker.
 pub(crate) fn replica_caps(nodes: &[WeightedNode], zones: usize, replicas: usize) -> Vec<u64> {
+    let mut tree = vec![BTreeMap::<usize, Vec<usize>>::new(); zones];
+    for (index, node) in nodes.iter().enumerate() {
+        tree[node.zone].entry(node.worker).or_default().push(index);
+    }
+    let workers = count_workers(nodes);
+    let node_parts = |worker: &[usize]| -> Vec<_> {
+        worker.iter().map(|&it| WeightedPart::of(nodes[it].weight, 0, SLOT_COUNT)).collect()
+    };
+    let worker_parts = |zone: &BTreeMap<usize, Vec<usize>>| -> Vec<_> {
+        zone.values().map(|it| failure_domain(&node_parts(it), workers, replicas)).collect()
+    };
+    let zone_parts: Vec<_> =
+        tree.iter().map(|it| failure_domain(&worker_parts(it), zones, replicas)).collect();
     let total = FractionalSlotShare::from_slot_count(SLOT_COUNT * replicas as u64);
-    let of_zone = |zone| nodes.iter().filter(move |node| node.zone == zone);
-    let low = if zones <= replicas { SLOT_COUNT } else { 0 };
-    let repeats_max = replicas.saturating_sub(zones) + 1;
-    let parts: Vec<_> = (0..zones)
-        .map(|zone| {
-            let weight = of_zone(zone).map(|node| node.weight).sum();
-            WeightedZoneOrNode::of(
-                weight,
-                low,
-                SLOT_COUNT * of_zone(zone).count().min(repeats_max) as u64,
-            )
-        })
-        .collect();
     let mut caps = vec![0; nodes.len()];
-    for (zone, share) in divide_by_weight(total, &parts).into_iter().enumerate() {
-        let parts: Vec<_> =
-            of_zone(zone).map(|node| WeightedZoneOrNode::of(node.weight, 0, SLOT_COUNT)).collect();
-        let zone_nodes = (0..nodes.len()).filter(|&node| nodes[node].zone == zone);
-        for (node, share) in zone_nodes.zip(divide_by_weight(share, &parts)) {
-            caps[node] = share.slot_cap();
+    for (zone, share) in tree.iter().zip(divide_by_weight(total, &zone_parts)) {
+        for (worker, share) in zone.values().zip(divide_by_weight(share, &worker_parts(zone))) {
+            for (&node, share) in worker.iter().zip(divide_by_weight(share, &node_parts(worker))) {
+                caps[node] = share.slot_cap();
+            }
         }
     }
     caps
+}
+
+pub(crate) fn count_workers(nodes: &[WeightedNode]) -> usize {
+    nodes.iter().enumerate().filter(|(index, node)| node.worker == *index).count()
+}
+
+/// One of `domains` zones or workers, which consists of `parts`.
+fn failure_domain(parts: &[WeightedPart], domains: usize, replicas: usize) -> WeightedPart {
+    let sum = |of: fn(&WeightedPart) -> u128| parts.iter().map(of).sum::<u128>();
+    let slots = |repeats: usize| u128::from(SLOT_COUNT) * repeats as u128;
+    WeightedPart {
+        weight: sum(|it| it.weight),
+        slots_min: sum(|it| it.slots_min).max(slots(usize::from(domains <= replicas))),
+        slots_max: sum(|it| it.slots_max).min(slots(replicas.saturating_sub(domains) + 1)),
+    }
 }
 
 const SLOT_COUNT: u64 = Slot::COUNT as u64;
@@ -83,15 +101,15 @@ impl FractionalSlotShare {
     }
 }
 
-/// A zone or node in a division by weight. It gets `slots_min ..= slots_max` slots.
+/// A zone, worker or node in a division by weight. It gets `slots_min ..= slots_max` slots.
 #[derive(Clone, Copy, Debug)]
-struct WeightedZoneOrNode {
+struct WeightedPart {
     weight: u128,
     slots_min: u128,
     slots_max: u128,
 }
 
-impl WeightedZoneOrNode {
+impl WeightedPart {
     fn of(weight: u64, slots_min: u64, slots_max: u64) -> Self {
         Self {
             weight: u128::from(weight),
@@ -109,7 +127,7 @@ impl WeightedZoneOrNode {
 /// bounds.
 fn divide_by_weight(
     total: FractionalSlotShare,
-    parts: &[WeightedZoneOrNode],
+    parts: &[WeightedPart],
 ) -> Vec<FractionalSlotShare> {
     let mut clamped: Vec<Option<u128>> = vec![None; parts.len()];
     loop {
@@ -119,16 +137,16 @@ fn divide_by_weight(
         let weights: u128 = free().map(|(part, _)| part.weight).sum();
         // Everything below is in units of 1/of.
         let denominator = total.denominator * weights;
-        let over = |part: &WeightedZoneOrNode| {
+        let over = |part: &WeightedPart| {
             (slots * part.weight).saturating_sub(part.slots_max * denominator)
         };
-        let under = |part: &WeightedZoneOrNode| {
+        let under = |part: &WeightedPart| {
             (part.slots_min * denominator).saturating_sub(slots * part.weight)
         };
         let over_sum: u128 = free().map(|(part, _)| over(part)).sum();
         let under_sum: u128 = free().map(|(part, _)| under(part)).sum();
         if over_sum == 0 && under_sum == 0 {
-            let share = |(part, clamped): (&WeightedZoneOrNode, &Option<u128>)| match *clamped {
+            let share = |(part, clamped): (&WeightedPart, &Option<u128>)| match *clamped {
                 Some(slots_numerator) => FractionalSlotShare { slots_numerator, denominator: 1 },
                 None => FractionalSlotShare { slots_numerator: slots * part.weight, denominator },
             };
@@ -151,7 +169,10 @@ mod tests {
     use super::*;
 
     fn nodes(of: &[(u64, usize)]) -> Vec<WeightedNode> {
-        of.iter().map(|&(weight, zone)| WeightedNode { weight, zone }).collect()
+        of.iter()
+            .zip(0..)
+            .map(|(&(weight, zone), worker)| WeightedNode { weight, zone, worker })
+            .collect()
     }
 
     #[test]
@@ -190,11 +211,8 @@ mod tests {
 
     #[test]
     fn a_division_gives_out_the_total() {
-        let parts = [
-            WeightedZoneOrNode::of(5, 0, 4),
-            WeightedZoneOrNode::of(1, 9, 9),
-            WeightedZoneOrNode::of(4, 0, 100),
-        ];
+        let parts =
+            [WeightedPart::of(5, 0, 4), WeightedPart::of(1, 9, 9), WeightedPart::of(4, 0, 100)];
         let shares = divide_by_weight(FractionalSlotShare::from_slot_count(20), &parts);
         let whole = |slots_numerator| FractionalSlotShare { slots_numerator, denominator: 1 };
         assert_eq!(shares[..2], [whole(4), whole(9)]);
