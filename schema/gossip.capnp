@@ -108,6 +108,8 @@ struct Report {
   # Each item has a slot in its upper 16 bits, and a number in the lower.
   hotSlotClaims @40 :List(UInt32); # slots that it should lead, and each claim's generation
   hotSlotOffers @41 :List(UInt32); # slots that another should claim, and a hash of that node's id
+  worker @42 :Text;        # the machine that runs it; absent if unknown
+  vetoesWorkers @43 :Bool; # some node lacks the memory to keep replicas on different workers
 }
 
 struct Support {

@@ -126,6 +126,9 @@ pub fn serve_with_added(config: &Config, added: &AddedSettings) -> Result<(), Se
     let mut node = new_node(config, &exposure, me, keys, wal.as_ref(), clock.now())?;
     node.request_locator(&added.locator_request(), stored_locator.as_ref(), &shard_counters);
     node.set_users(users.clone());
+    if let Some(worker) = added.worker {
+        node.set_worker(worker);
+    }
     let pod = pod.map(|pod| pod.spawn(admin_status_view.clone(), admin_requests.clone(), clock));
     let resources = ReactorResources {
         clock,

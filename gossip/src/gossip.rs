@@ -384,6 +384,15 @@ impl Gossip {
         self.bootstrap.expected_nodes
     }
 
+    /// Changes [`Self::expect`]. Does nothing once the node has a cluster, or a roster to resume.
+    pub fn set_expect(&mut self, expect: u16) {
+        if matches!(self.phase, LifecyclePhase::Seeking { .. })
+            && self.own_proposed_cluster.is_some()
+        {
+            self.bootstrap.expected_nodes = expect;
+        }
+    }
+
     /// Names of the other bootstrap nodes that sent a join in the last few seconds, sorted.
     pub fn bootstrap_nodes(&self) -> impl Iterator<Item = &str> {
         self.bootstrap.names()

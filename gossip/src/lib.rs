@@ -45,6 +45,7 @@ pub use protocol::message::{HeartbeatMessage, HeartbeatQuery, HeartbeatReply};
 pub use protocol::node_report::NodeReport;
 pub use protocol::reject::{Malformed, Reject};
 pub use protocol::report::{Load, Report, ShortIds};
+pub use protocol::worker::WorkerName;
 pub use roster::{Roster, RosterEntry, RosterStatus};
 pub use stats::{ProbeTimes, Stats};
 pub use takeovers::{NameFault, NameRefusal};

@@ -10,3 +10,4 @@ pub(crate) mod node_report;
 pub(crate) mod reject;
 pub(crate) mod report;
 pub(crate) mod wire;
+pub(crate) mod worker;

@@ -157,6 +157,9 @@ pub const LOCATOR: u64 = 1 << 37;
 /// Not in [`SUPPORTED`], for the same reason as [`LOCATOR`].
 pub const STORED_SETTINGS: u64 = 1 << 48;
 
+/// The node has the capabilities that release 0.5.0 adds: it places replicas by worker.
+pub const RELEASE_0_5: u64 = 1 << 56;
+
 /// The feature bits that every node of this build has, whatever its settings and history.
 pub const SUPPORTED: u64 = DATABASES
     | SCRIPT_TEXTS
@@ -174,6 +177,7 @@ pub const SUPPORTED: u64 = DATABASES
     | SHORT_CURSORS
     | EVICTS_FOR_FOLLOWERS
     | RECOVERY_POLLS
+    | RELEASE_0_5
     | RENAMES
     | RESERVED_VOTES
     | ENCRYPTED_GOSSIP

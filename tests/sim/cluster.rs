@@ -11,7 +11,7 @@ use piccolo_admin_api::status::ReactorCounts;
 use piccolo_core::admin_status::{self, RouteTable};
 use piccolo_core::node::{Node, NodeConfig, Observed, Persistence, Progress};
 use piccolo_core::shard::{ConnectionId, Control, MeshBatch, Shard, ShardConfig, SharedCounters};
-use piccolo_gossip::{Config, Gossip, Keys, Me, Start};
+use piccolo_gossip::{Config, Gossip, Keys, Me, Start, WorkerName};
 use piccolo_schema::features;
 use piccolo_schema::ids::{ClusterId, NodeId, Slot};
 use piccolo_schema::limits::PROTOCOL;
@@ -46,6 +46,10 @@ pub struct Host {
     pub down_grace: Duration,
     /// The zone of its next process.
     pub zone: String,
+    /// The worker of its next process.
+    pub worker: Option<&'static str>,
+    /// The feature bits that its next process lacks, as an older release would.
+    pub unknown_features: u64,
     /// The memory limit of its next process in bytes, or 0, and the eviction policy.
     pub memory: (usize, Policy),
     /// The data directory, if the host has one.
@@ -81,6 +85,8 @@ impl Host {
             replicas,
             down_grace: Duration::from_secs(30),
             zone: String::new(),
+            worker: None,
+            unknown_features: 0,
             memory: (0, Policy::default()),
             drive: None,
             instance_count: 0,
@@ -104,6 +110,7 @@ impl Host {
         heartbeats
             | voters
             | leases
+            | self.unknown_features
             | if self.has_cluster_time { 0 } else { features::CLUSTER_TIME }
     }
 
@@ -262,6 +269,9 @@ impl Instance {
         }
         let config = NodeConfig { keeps: persistence, down_grace: host.down_grace };
         let mut node = Node::new(config, gossip, moment);
+        if let Some(worker) = host.worker {
+            node.set_worker(WorkerName::new(worker).expect("a valid name"));
+        }
         if let Some(request) = &host.locator_request {
             let stored = host.drive.as_ref().and_then(|it| it.opening().locator().cloned());
             node.request_locator(request, stored.as_ref(), &shared);

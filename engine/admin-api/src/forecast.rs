@@ -38,9 +38,12 @@ pub struct Survival {
     pub node: Loss,
     /// The worst loss of one zone; `None` if no member has a zone.
     pub zone: Option<Loss>,
+    /// The worst loss of one worker; `None` if no member has a worker.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub worker: Option<Loss>,
 }
 
-/// The effect of losing a node or a zone.
+/// The effect of losing a node, a worker or a zone.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Loss {
@@ -50,6 +53,6 @@ pub struct Loss {
     pub keeps_member_quorum: bool,
     /// Whether the remaining nodes could recreate all lost replicas.
     pub repairs: bool,
-    /// The same in words, with the node or zone whose loss is worst.
+    /// The same in words, with the node, worker or zone whose loss is worst.
     pub text: String,
 }

@@ -5,6 +5,7 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use piccolo_schema::limits::NAME_BYTES_MAX;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
@@ -39,6 +40,8 @@ pub struct StatefulSet {
     /// The ordinals of the pods that should exist; empty while the set is being deleted.
     pub ordinals: Range<u32>,
     selector: String,
+    /// The revision of the current template.
+    revision: Option<String>,
 }
 
 /// The part of a pod that a node acts on.
@@ -51,6 +54,12 @@ pub struct Pod {
     pub is_terminating: bool,
     /// The Kubernetes node that runs it.
     pub machine: String,
+    /// How long after its deletion it is killed. Another deletion may shorten this.
+    pub grace_period: Option<Duration>,
+    /// It passes its readiness probe.
+    pub is_ready: bool,
+    /// It was created from another template than the set's current one.
+    pub is_outdated: bool,
 }
 
 /// A client with the identity of the pod's service account.
@@ -81,6 +90,11 @@ impl Api {
         })
     }
 
+    /// The pod's namespace.
+    pub fn namespace(&self) -> &str {
+        &self.namespace
+    }
+
     /// Reads a set in the pod's namespace.
     ///
     /// # Errors
@@ -89,11 +103,12 @@ impl Api {
     pub fn stateful_set(&self, name: &str) -> Result<StatefulSet, ApiError> {
         let name = percent_encoded(name.as_bytes());
         let path = format!("/apis/apps/v1/namespaces/{}/statefulsets/{name}", self.namespace);
-        let Object::<SetSpec> { metadata, spec } = self.fetch(&path)?;
+        let Object::<SetSpec> { metadata, spec, status } = self.fetch(&path)?;
         let replicas = if metadata.deletion_timestamp.is_some() { 0 } else { spec.replicas };
         let labels = spec.selector.match_labels.iter().map(|(key, value)| format!("{key}={value}"));
         Ok(StatefulSet {
             ordinals: spec.ordinals.start..spec.ordinals.start.saturating_add(replicas),
+            revision: status.update_revision,
             selector: percent_encoded(labels.collect::<Vec<_>>().join(",").as_bytes()),
         })
     }
@@ -106,10 +121,16 @@ impl Api {
     pub fn pods(&self, set: &StatefulSet) -> Result<Vec<Pod>, ApiError> {
         let (namespace, selector) = (&self.namespace, &set.selector);
         let path = format!("/api/v1/namespaces/{namespace}/pods?labelSelector={selector}");
-        let pod = |Object::<PodSpec> { metadata, spec }| Pod {
+        let pod = |Object::<PodSpec> { metadata, spec, status }| Pod {
             name: metadata.name,
             is_terminating: metadata.deletion_timestamp.is_some(),
             machine: spec.node_name,
+            grace_period: metadata.deletion_grace_period_seconds.map(Duration::from_secs),
+            is_ready: status
+                .conditions
+                .iter()
+                .any(|it| it.r#type == "Ready" && it.status == "True"),
+            is_outdated: metadata.labels.get("controller-revision-hash") != set.revision.as_ref(),
         };
         Ok(self.fetch::<PodList>(&path)?.items.into_iter().map(pod).collect())
     }
@@ -145,6 +166,15 @@ impl Api {
     }
 }
 
+/// Kubernetes allows longer names than gossip does. The end of such a name becomes a hash.
+pub fn shortened_name(name: &str) -> String {
+    if name.len() <= NAME_BYTES_MAX {
+        return name.into();
+    }
+    let hash = format!("~{:08x}", rapidhash::v3::rapidhash_v3(name.as_bytes()) as u32);
+    name.chars().take(NAME_BYTES_MAX - hash.len()).chain(hash.chars()).collect()
+}
+
 fn read_word(path: &Path) -> Result<String, ApiError> {
     let text = std::fs::read_to_string(path).map(|text| text.trim().to_owned());
     text.map_err(|error| ApiError::NoAccount(format!("{}: {error}", path.display())))
@@ -154,6 +184,21 @@ fn read_word(path: &Path) -> Result<String, ApiError> {
 struct Object<Spec> {
     metadata: Metadata,
     spec: Spec,
+    #[serde(default)]
+    status: ObjectStatus,
+}
+
+#[derive(Deserialize, Default)]
+#[serde(default, rename_all = "camelCase")]
+struct ObjectStatus {
+    update_revision: Option<String>,
+    conditions: Vec<Condition>,
+}
+
+#[derive(Deserialize)]
+struct Condition {
+    r#type: String,
+    status: String,
 }
 
 #[derive(Deserialize, Default)]
@@ -161,6 +206,7 @@ struct Object<Spec> {
 struct Metadata {
     name: String,
     deletion_timestamp: Option<String>,
+    deletion_grace_period_seconds: Option<u64>,
     labels: BTreeMap<String, String>,
 }
 

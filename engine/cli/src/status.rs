@@ -145,6 +145,9 @@ fn draw(
     }
     if let Some(survival) = &overview.survival {
         writeln!(out, "survives a node's loss: {}", escaped(&survival.node.text))?;
+        if let Some(worker) = &survival.worker {
+            writeln!(out, "         a worker's loss: {}", escaped(&worker.text))?;
+        }
         if let Some(zone) = &survival.zone {
             writeln!(out, "         a zone's loss: {}", escaped(&zone.text))?;
         }

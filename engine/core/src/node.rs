@@ -25,6 +25,7 @@ mod takeover;
 mod users;
 mod view;
 mod wal_replay;
+mod workers;
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;
@@ -163,6 +164,7 @@ pub struct Node {
     slowness: slowness::Slowness,
     clock: NodeClock,
     hot_slots: hot_slots::HotSlots,
+    workers: workers::WorkerState,
     slow_disks: member_disks::SlowDisks,
     /// The TCP and UDP connectivity to each peer.
     links: Links,
@@ -215,6 +217,7 @@ impl Node {
             slowness: slowness::Slowness::default(),
             clock: NodeClock::default(),
             hot_slots: hot_slots::HotSlots::default(),
+            workers: workers::WorkerState::default(),
             slow_disks: member_disks::SlowDisks::default(),
             links: Links::default(),
             wal_replay_announcements: WalReplayAnnouncements::default(),
@@ -304,6 +307,12 @@ impl Node {
     pub fn set_seeds(&mut self, seeds: &[SocketAddr], now: Moment) {
         self.gossip.set_seeds(seeds);
         self.drain_gossip_actions(now);
+    }
+
+    /// Changes the number of nodes needed to bootstrap a cluster; 0 if this node takes no part.
+    pub fn set_expected_nodes(&mut self, count: u16) {
+        self.expected_nodes = count;
+        self.gossip.set_expect(count);
     }
 
     /// Handles a gossip datagram.

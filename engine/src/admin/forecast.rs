@@ -24,11 +24,15 @@ pub(super) struct Forecast<'a> {
     /// The target placement.
     ranges: Vec<Range>,
     sizes: SlotSizes,
+    are_workers_vetoed: bool,
+    /// Whether replicas are elsewhere than in the target placement.
+    has_misplaced_replicas: bool,
 }
 
 /// A running member.
 struct Node<'a> {
     member: &'a MemberStatus,
+    worker: Option<String>,
     /// The default until the member has reported.
     health: NodeHealth,
     /// The estimated size of the replicas that the target placement gives it.
@@ -65,7 +69,8 @@ impl<'a> Forecast<'a> {
         let running = || status.members.iter().filter(|it| !it.state.is_dead_or_gone());
         let node = |member: &'a MemberStatus| {
             let health = reports.get(&member.name).copied().cloned().unwrap_or_default();
-            Node { member, health, assigned: Size::default(), error_bytes: 0 }
+            let worker = diagnostics.workers.get(&member.name).cloned();
+            Node { member, worker, health, assigned: Size::default(), error_bytes: 0 }
         };
         let mut nodes: Vec<_> = running().map(node).collect();
         let indexes: BTreeMap<_, _> = running().map(|it| &it.name).zip(0_usize..).collect();
@@ -87,7 +92,10 @@ impl<'a> Forecast<'a> {
                     node.health.memory_used_bytes.wrapping_sub(node.assigned.bytes).cast_signed();
             }
         }
-        Self { status, nodes, ranges, sizes }
+        let has_misplaced_replicas = !diagnostics.shortage.nodes.is_empty()
+            || nodes.iter().any(|it| it.health.moves.slots_left > 0);
+        let are_workers_vetoed = diagnostics.are_workers_vetoed;
+        Self { status, nodes, ranges, sizes, are_workers_vetoed, has_misplaced_replicas }
     }
 
     fn replicas(&self) -> usize {

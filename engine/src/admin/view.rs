@@ -61,6 +61,9 @@ pub(crate) struct Diagnostics {
     pub(crate) wrong_clocks: Vec<WrongClock>,
     pub(crate) differences: Vec<Difference>,
     pub(crate) versions: BTreeMap<String, String>,
+    /// By member name.
+    pub(crate) workers: BTreeMap<String, String>,
+    pub(crate) are_workers_vetoed: bool,
     pub(crate) slow_nodes: Vec<SlowNode>,
     /// `None` while the node is in no cluster.
     pub(crate) locator: Option<Locator>,

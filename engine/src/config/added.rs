@@ -5,9 +5,11 @@ use std::num::NonZeroU16;
 use std::path::PathBuf;
 
 use clap::{Arg, ArgMatches, Args, Command, FromArgMatches};
+use piccolo_cli::kubernetes::shortened_name;
 use piccolo_core::shard::{
     Atomicity, DEFAULT_SCRUB_BYTES_PER_SECOND, DEFAULT_SENTINEL_NAME, PipelineOrder,
 };
+use piccolo_gossip::WorkerName;
 use piccolo_program::byte_count::ByteCount;
 use piccolo_program::logger::LogFormat;
 use piccolo_schema::locator::{KeyGroups, LocatorRequest, SingleSlotDatabases};
@@ -92,6 +94,10 @@ pub struct AddedSettings {
     #[arg(id = "zone-label", long, help_heading = KUBERNETES, value_name = "LABEL",
           env = env_unless_empty("PICCOLO_ZONE_LABEL"))]
     pub(crate) zone_label: Option<String>,
+    /// Machine that runs this node; replicas prefer different ones [default: the pod's]
+    #[arg(long, help_heading = KUBERNETES, value_name = "NAME",
+          env = env_unless_empty("PICCOLO_WORKER"), value_parser = parse_worker)]
+    pub(crate) worker: Option<WorkerName>,
     /// Directory with the credentials for the Kubernetes API [default: the pod's]
     #[arg(id = "service-account-dir", long, help_heading = KUBERNETES, value_name = "DIR",
           env = env_unless_empty("PICCOLO_SERVICE_ACCOUNT_DIR"))]
@@ -126,7 +132,7 @@ impl AddedSettings {
         merge! { self over lower:
             advertised_hosts, sentinel_port, may_derive_limits, password_file,
             log_format, sentinel_names, event_classes, atomicity, acl_file, scrub_bytes_per_second,
-            stateful_set, zone_label, service_account,
+            stateful_set, zone_label, worker, service_account,
             pipeline_order, key_groups, single_slot_databases;
             group tls
         }
@@ -167,6 +173,7 @@ impl AddedSettings {
             + &line("scrub-bytes-per-second", scrub_rate, bytes(DEFAULT_SCRUB_BYTES_PER_SECOND))
             + &line("stateful-set", self.stateful_set.clone().map(Value::from), "".into())
             + &line("zone-label", self.zone_label.clone().map(Value::from), "".into())
+            + &line("worker", self.worker.map(|it| it.as_str().into()), "".into())
             + &line(
                 "service-account-dir",
                 self.service_account.as_ref().map(file),
@@ -191,6 +198,10 @@ fn parse_sentinel_name(text: &str) -> Result<String, &'static str> {
     is_valid
         .then(|| text.to_owned())
         .ok_or("write 1 to 64 printable ASCII characters without spaces, such as mymaster")
+}
+
+fn parse_worker(text: &str) -> Result<WorkerName, String> {
+    WorkerName::new(&shortened_name(text)).map_err(|fault| format!("the name {fault}"))
 }
 
 fn parse_port(text: &str) -> Result<NonZeroU16, &'static str> {

@@ -407,6 +407,7 @@ fn parse_errors_give_a_valid_example() {
     let texts = [
         "stateful-set",
         "zone-label",
+        "worker",
         "service-account-dir",
         "join",
         "name",

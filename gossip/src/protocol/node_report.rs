@@ -6,6 +6,7 @@ use piccolo_schema::gossip_capnp::report;
 
 use super::hot_slots::HotSlotReport;
 use super::report::Report;
+use super::worker::WorkerName;
 
 /// A node's status: a [`Report`], to which it dereferences, and the fields that were added after
 /// that type was released. Those have their default values in the report of an older node.
@@ -34,6 +35,10 @@ pub struct NodeReport {
     pub refused_bytes: u64,
     /// Its load as leader, and the hot slots that it takes and gives away.
     pub hot_slots: HotSlotReport,
+    /// The machine that runs it, if it knows.
+    pub worker: Option<WorkerName>,
+    /// Whether it finds that some node lacks the memory to keep replicas on different workers.
+    pub vetoes_workers: bool,
 }
 
 impl NodeReport {
@@ -51,6 +56,10 @@ impl NodeReport {
         to.set_refused_slots(self.refused_slots);
         to.set_refused_bytes(self.refused_bytes);
         self.hot_slots.write(to.reborrow());
+        to.set_vetoes_workers(self.vetoes_workers);
+        if let Some(worker) = &self.worker {
+            to.set_worker(worker.as_str());
+        }
     }
 
     pub(crate) fn read(from: report::Reader<'_>) -> Self {
@@ -66,6 +75,8 @@ impl NodeReport {
             refused_slots: from.get_refused_slots(),
             refused_bytes: from.get_refused_bytes(),
             hot_slots: HotSlotReport::read(from),
+            worker: from.get_worker().ok().and_then(|it| WorkerName::new(it.to_str().ok()?).ok()),
+            vetoes_workers: from.get_vetoes_workers(),
         }
     }
 }
@@ -112,6 +123,8 @@ pub(crate) mod tests {
             refused_slots: u16::MAX,
             refused_bytes: u64::MAX,
             hot_slots: full_hot_slot_report(),
+            worker: Some(WorkerName::new(&"w".repeat(64)).unwrap()),
+            vetoes_workers: true,
         }
     }
 }

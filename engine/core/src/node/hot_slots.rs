@@ -9,7 +9,7 @@ mod plan;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use piccolo_gossip::{HotSlotReport, NodeReport, State};
+use piccolo_gossip::{HotSlotReport, State};
 use piccolo_schema::features::HOT_SLOT_CLAIMS;
 use piccolo_schema::ids::{NodeId, Slot};
 use piccolo_schema::time::Moment;
@@ -206,10 +206,6 @@ impl Node {
 
     fn view_of(&self, node: NodeId) -> Option<&NodeView> {
         self.members.nodes.iter().find(|it| it.id == node)
-    }
-
-    fn report_of(&self, node: NodeId) -> Option<&NodeReport> {
-        self.node_reports().find_map(|(of, report)| (of == node).then_some(report))
     }
 }
 

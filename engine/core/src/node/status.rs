@@ -119,6 +119,7 @@ fn is_urgent_report_change(before: &NodeReport, after: &NodeReport) -> bool {
     actionable(before) != actionable(after)
         || failing_writes(before) != failing_writes(after)
         || before.slow_cause != after.slow_cause
+        || (before.worker, before.vetoes_workers) != (after.worker, after.vetoes_workers)
         || faults(before) != faults(after)
         || before.hot_slots.claims != after.hot_slots.claims
         || before.hot_slots.offers != after.hot_slots.offers
@@ -137,6 +138,8 @@ impl Node {
     pub fn set_report(&mut self, mut report: NodeReport) {
         report.pauses = self.reports.own_report.pauses;
         report.hot_slots = self.reports.own_report.hot_slots;
+        report.worker = self.reports.own_report.worker;
+        report.vetoes_workers = self.reports.own_report.vetoes_workers;
         report.ready = self.not_ready_because().is_none();
         report.ails = self.should_others_lead();
         self.slowness.fill_report(&mut report);
@@ -212,6 +215,10 @@ impl Node {
     pub fn node_reports(&self) -> impl Iterator<Item = (NodeId, &NodeReport)> {
         let others = self.reports.by_peer.iter().map(|(node, report)| (*node, report));
         std::iter::once((self.me(), &self.reports.own_report)).chain(others)
+    }
+
+    pub(super) fn report_of(&self, node: NodeId) -> Option<&NodeReport> {
+        if node == self.me() { Some(self.own_report()) } else { self.reports.peer_report(node) }
     }
 
     pub(super) fn own_report(&self) -> &NodeReport {

@@ -76,7 +76,9 @@ impl Node {
     /// Sends the shards the target placement if it has changed or has become settled.
     fn refresh_target_placement(&mut self, now: Moment) {
         self.update_leaders_by_load(now);
-        let ring_members = self.compute_ring_members(now);
+        let mut ring_members = self.compute_ring_members(now);
+        ring_members.workers =
+            self.update_workers(&ring_members.candidates, ring_members.replication_factor);
         if let Some(settled) = self.ring.update(now, ring_members, self.target.settled) {
             let placement = self.ring.members.placement();
             let placement = placement.with_leaders_by_load(&self.ring.members.leaders_by_load);

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use piccolo_admin_api::forecast::{LeaveForecast, NodeForecast};
 use piccolo_admin_api::shortage::PLACEMENT_PERCENT_MAX;
 use piccolo_ring::placement::{Candidate, Placement};
+use piccolo_ring::workers::{Workers, enlarged_shares, usage_percent};
 use piccolo_schema::ids::NodeId;
 use piccolo_text::plural::{count_phrase, join_names};
 
@@ -38,14 +39,27 @@ impl Forecast<'_> {
             weight: member.weight,
         };
         let candidates: Vec<_> = nodes.iter().copied().zip(0..).map(candidate).collect();
-        let mut held = vec![Size::default(); nodes.len()];
-        for (slots, owners) in Placement::new(&candidates, self.replicas()).ranges() {
-            let size = self.sizes.of(slots.start().number()..=slots.end().number());
-            for owner in owners {
-                held[owner.0 as usize] += size;
+        let place = |workers: &Workers| {
+            let mut held = vec![Size::default(); nodes.len()];
+            let placement = Placement::on_workers(&candidates, self.replicas(), workers);
+            for (slots, owners) in placement.ranges() {
+                let size = self.sizes.of(slots.start().number()..=slots.end().number());
+                for owner in owners {
+                    held[owner.0 as usize] += size;
+                }
             }
-        }
-        held
+            held
+        };
+        let workers = nodes.iter().zip(&candidates);
+        let workers: Workers =
+            workers.filter_map(|(node, it)| Some((it.id, node.worker.clone()?))).collect();
+        let held = place(&workers);
+        let is_vetoed =
+            enlarged_shares(&candidates, self.replicas(), &workers).iter().any(|(id, _)| {
+                let (node, held) = (nodes[id.0 as usize], held[id.0 as usize]);
+                usage_percent(node.bytes_with(held), node.health.memory_limit_bytes) >= 100
+            });
+        if is_vetoed { place(&Workers::new()) } else { held }
     }
 
     /// A warning if fewer nodes than replicas would remain, or else fewer zones.

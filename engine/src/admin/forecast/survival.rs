@@ -1,4 +1,4 @@
-//! Whether the cluster would survive the loss of a node or a zone.
+//! Whether the cluster would survive the loss of a node, a worker or a zone.
 //!
 //! A placement for each possible loss would take too long at 100 nodes. Repair uses any node with
 //! room, so it suffices to find such a node for each lost replica.
@@ -53,7 +53,33 @@ impl Forecast<'_> {
         let zones = topology.zones.iter().filter(|(name, _)| !name.is_empty());
         let worst = zones.map(|(name, nodes)| (topology.outcome(nodes), name)).max();
         survival.zone = worst.map(|(outcome, name)| outcome.describe(&format!("zone {name}")));
+        survival.worker = self.worker_loss(&topology);
         Some(survival)
+    }
+
+    fn worker_loss(&self, topology: &Topology<'_>) -> Option<Loss> {
+        let mut workers = BTreeMap::<_, Vec<_>>::new();
+        for (index, node) in self.nodes.iter().enumerate().filter(|(_, node)| node.stays()) {
+            if let Some(worker) = &node.worker {
+                workers.entry(worker).or_default().push(index);
+            }
+        }
+        let outcomes = workers.iter().map(|(name, nodes)| (topology.outcome(nodes), name));
+        let (outcome, name) = outcomes.max()?;
+        let mut loss = outcome.describe(&format!("worker {name}"));
+        if outcome.loses_majority {
+            if self.are_workers_vetoed {
+                loss.text += ": run equally many nodes on each worker, or raise --max-memory";
+            }
+        } else if self.has_misplaced_replicas
+            && !outcome.loses_member_quorum
+            && topology.zone_limit.is_none()
+            && let Some((name, _)) = workers.iter().find(|(_, it)| 2 * it.len() >= topology.voters)
+        {
+            (loss.keeps_majorities, loss.repairs) = (false, false);
+            loss.text = format!("not yet, replicas may share worker {name} until all have moved");
+        }
+        Some(loss)
     }
 }
 

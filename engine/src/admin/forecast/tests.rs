@@ -192,3 +192,23 @@ fn a_cluster_that_lacks_a_replica_survives_no_further_loss() {
     unrepaired.nodes[2].slots_under_replicated = 1;
     assert_eq!(survival(&unrepaired).0, "no, slots would have no majority without n2");
 }
+
+#[test]
+fn a_worker_that_may_hold_a_majority_is_named() {
+    let text = |status: &Status, workers: &str| {
+        let names = status.members.iter().map(|it| it.name.clone());
+        let workers = names.zip(workers.chars().map(String::from)).collect();
+        let diagnostics = Diagnostics { workers, ..Diagnostics::default() };
+        Forecast::of(status, &diagnostics).survival().unwrap().worker.map(|it| it.text)
+    };
+    let shared = cluster("-----", 10);
+    assert_eq!(text(&shared, ""), None);
+    assert_eq!(
+        text(&shared, "abcdb").unwrap(),
+        "no, slots would have no majority without worker b"
+    );
+    let mut apart = Status { members: shared.members, ..cluster("abcab", 10) };
+    assert_eq!(text(&apart, "abcab").unwrap(), "yes, with room to recreate its replicas");
+    apart.nodes[0].moves.slots_left = 1;
+    assert!(text(&apart, "abcab").unwrap().starts_with("not yet"));
+}

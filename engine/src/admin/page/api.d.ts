@@ -27,7 +27,7 @@ interface ClusterReply {
   security_warnings: string[];
   locator?: { key_groups: string[]; single_slot_databases: number[] };
   shared_slot?: { leader: string; keys: number; bytes: number };
-  survival?: { node: { text: string }; zone: { text: string } | null };
+  survival?: { node: { text: string }; zone: { text: string } | null; worker?: { text: string } };
   cluster: string | null;
   seen_by: string;
   ring_digest: string;

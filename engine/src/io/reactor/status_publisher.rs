@@ -138,6 +138,8 @@ impl StatusPublisher {
             wrong_clocks: node.wrong_clocks(),
             differences: node.differences(),
             versions: node.member_versions(),
+            workers: node.member_workers(),
+            are_workers_vetoed: node.are_workers_vetoed(),
             slow_nodes: node.slow_nodes(),
             locator: node.locator().cloned(),
             service: node.service_status(),

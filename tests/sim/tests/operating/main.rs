@@ -13,6 +13,7 @@ mod relays;
 mod signals;
 mod slow_nodes;
 mod status;
+mod workers;
 
 use std::ops::Range;
 use std::time::Duration;

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use piccolo_gossip::{Member, State};
 use piccolo_ring::placement::{Candidate, Placement};
+use piccolo_ring::workers::Workers;
 use piccolo_ring::zones::zone_limit;
 use piccolo_schema::features::ADMISSION;
 use piccolo_schema::ids::{NodeId, Slot};
@@ -69,13 +70,15 @@ impl RingTracker {
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(super) struct RingMembers {
     /// The members, sorted by name.
-    candidates: Vec<Candidate>,
+    pub(super) candidates: Vec<Candidate>,
+    /// The workers by which replicas are placed.
+    pub(super) workers: Workers,
     /// Members that are stopping, or have stopped, for a restart.
     restarting: BTreeSet<NodeId>,
     /// Members that are slow, or whose disks or clocks are faulty.
     unhealthy: BTreeSet<NodeId>,
     /// The replication factor: the highest that any of the members requests.
-    replication_factor: usize,
+    pub(super) replication_factor: usize,
     /// The most replicas of a slot in one zone. The zones of absent members count too.
     zone_limit: Option<usize>,
     /// The members that have claimed hot slots.
@@ -85,7 +88,8 @@ pub(super) struct RingMembers {
 impl RingMembers {
     /// Computes the placement, without restarting members and avoiding unhealthy leaders.
     pub(super) fn placement(&self) -> Placement {
-        let placement = Placement::new(&self.candidates, self.replication_factor);
+        let placement =
+            Placement::on_workers(&self.candidates, self.replication_factor, &self.workers);
         let placement =
             self.zone_limit.map(|it| placement.with_zone_limit(it)).unwrap_or(placement);
         let placement = if self.unhealthy.is_empty() {
@@ -98,10 +102,13 @@ impl RingMembers {
 
     /// Whether the ring has the same layout. Instances, restarts and health may differ.
     fn has_same_layout(&self, other: &Self) -> bool {
-        let layout = |of: &Candidate| (of.name.clone(), of.zone.clone(), of.weight);
         self.replication_factor == other.replication_factor
             && self.zone_limit == other.zone_limit
-            && self.candidates.iter().map(layout).eq(other.candidates.iter().map(layout))
+            && self.layout().eq(other.layout())
+    }
+
+    fn layout(&self) -> impl Iterator<Item = (&String, &String, Option<&String>, u16)> {
+        self.candidates.iter().map(|it| (&it.name, &it.zone, self.workers.get(&it.id), it.weight))
     }
 }
 

@@ -85,7 +85,7 @@ impl<O: Observer> Replicas<O> {
 }
 
 /// Adds `candidates` to `target` until it has `count` nodes. Prefers the zones with the fewest
-/// replicas, and observes the zone limit.
+/// replicas, then such workers, and observes the zone limit.
 fn fill(
     context: &Context,
     target: &mut Vec<NodeId>,
@@ -112,7 +112,9 @@ fn fill_within(
         let others = candidates.iter().copied().filter(|node| !target.contains(node));
         let ranked = others.map(|node| (count_in_zone_of(context, node, target), node));
         let allowed = ranked.filter(|(in_zone, node)| *in_zone < limit_of(*node));
-        let Some((_, node)) = allowed.min_by_key(|(in_zone, _)| *in_zone) else { return };
+        let on_worker = |node| context.target.placement.count_on_worker_of(node, target);
+        let best = allowed.min_by_key(|&(in_zone, node)| (in_zone, on_worker(node)));
+        let Some((_, node)) = best else { return };
         target.push(node);
     }
 }
