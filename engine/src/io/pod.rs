@@ -1,6 +1,7 @@
 //! `--stateful-set`: a thread that reads the Kubernetes API, and sends the reactor the requests
 //! that an operator would. `policy` makes the decisions; `docs/internals/pods.md` explains them.
 
+mod advice;
 mod policy;
 mod startup;
 #[cfg(test)]
@@ -13,14 +14,16 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::time::Duration;
 
 use piccolo_cli::kubernetes::{Api, ApiError};
+use piccolo_core::node::Node;
 use piccolo_schema::time::Moment;
 use tokio::runtime::Runtime;
 
 use super::clock::Clock;
 use crate::admin::{AdminRequest, Requests, Status, View};
-use policy::{Identity, Intent, Step, Termination};
+use policy::{Identity, Intent, PodState, Pods, Step, Termination};
+use startup::LateSettings;
 
-/// How often a running node looks for absent members. It reads the API only if there are any.
+/// How often a running node checks whether it has to read the API.
 const RUNNING_INTERVAL: Duration = Duration::from_secs(3);
 /// How often a node reads the API after SIGTERM.
 const TERMINATING_INTERVAL: Duration = Duration::from_millis(500);
@@ -32,16 +35,33 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(30);
 pub(super) struct Pod {
     api: Api,
     identity: Identity,
+    /// `--expect` as it was given.
+    expect: Option<usize>,
+    has_worker_flag: bool,
+    /// `None` until the API has answered.
+    settings: Option<LateSettings>,
 }
 
 /// The reactor's handle of the thread, which ends when this is dropped.
 #[derive(Debug)]
-pub(super) struct PodThread(SyncSender<()>);
+pub(super) struct PodThread {
+    signals: SyncSender<()>,
+    settings: Receiver<LateSettings>,
+}
 
 impl PodThread {
     /// Passes a stop signal on. A second one changes nothing: a kubelet that restarts repeats it.
     pub(super) fn on_stop_signal(&self) {
-        self.0.try_send(()).unwrap_or_default();
+        self.signals.try_send(()).unwrap_or_default();
+    }
+
+    /// Gives `node` the settings that the thread has read.
+    pub(super) fn update(&self, node: &mut Node) {
+        let Ok(LateSettings { worker, expected_nodes }) = self.settings.try_recv() else { return };
+        node.set_expected_nodes(expected_nodes);
+        if let Some(worker) = worker {
+            node.set_worker(worker);
+        }
     }
 }
 
@@ -53,26 +73,38 @@ impl Pod {
         clock: Clock,
     ) -> io::Result<PodThread> {
         let (sender, signals) = sync_channel(1);
+        let (to_reactor, settings) = sync_channel(1);
         let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build()?;
-        let driver = Driver { pod: self, view, requests, clock, runtime, warn_at: Moment(0) };
+        let driver =
+            Driver { pod: self, view, requests, to_reactor, clock, runtime, warn_at: Moment(0) };
+        driver.send_settings();
         std::thread::Builder::new()
             .name("kubernetes".into())
             .spawn(move || driver.run(&signals))?;
-        Ok(PodThread(sender))
+        Ok(PodThread { signals: sender, settings })
     }
 
-    fn intent(&self) -> Result<Intent, ApiError> {
+    fn intent(&self) -> Result<(Intent, Pods), ApiError> {
         let set = self.api.stateful_set(&self.identity.set)?;
         if set.ordinals.is_empty() {
-            return Ok(Intent::StopAll);
+            return Ok((Intent::StopAll, Pods::new()));
         }
+        let pods = self.api.pods(&set)?.into_iter().filter_map(|pod| {
+            let state = PodState {
+                is_terminating: pod.is_terminating,
+                grace_period: pod.grace_period,
+                is_ready: pod.is_ready,
+                is_outdated: pod.is_outdated,
+            };
+            Some((self.identity.ordinal_of(&pod.name)?, state))
+        });
+        let pods: Pods = pods.collect();
         if !set.ordinals.contains(&self.identity.ordinal) {
-            return Ok(Intent::ScaleAway);
+            return Ok((Intent::ScaleAway, pods));
         }
-        let pods = self.api.pods(&set)?.into_iter();
-        let pods =
-            pods.filter_map(|it| Some((self.identity.ordinal_of(&it.name)?, it.is_terminating)));
-        Ok(Intent::Restart { ordinals: set.ordinals, is_terminating: pods.collect() })
+        let is_terminating =
+            pods.iter().map(|(ordinal, it)| (*ordinal, it.is_terminating)).collect();
+        Ok((Intent::Restart { ordinals: set.ordinals, is_terminating }, pods))
     }
 }
 
@@ -90,6 +122,7 @@ struct Driver {
     pod: Pod,
     view: Arc<View>,
     requests: Arc<Requests>,
+    to_reactor: SyncSender<LateSettings>,
     clock: Clock,
     /// Only for the wait for a new status.
     runtime: Runtime,
@@ -105,13 +138,19 @@ impl Driver {
             let interval =
                 if termination.is_some() { TERMINATING_INTERVAL } else { RUNNING_INTERVAL };
             match signals.recv_timeout(interval) {
-                Ok(()) => termination = termination.or(Some(Termination::default())),
+                Ok(()) => {
+                    termination = termination.or(Some(Termination::new(self.clock.now().moment)))
+                }
                 Err(RecvTimeoutError::Timeout)
                     if may_have_missed_signal && termination.is_none() =>
                 {
-                    let intent = self.intent();
+                    let (intent, _) = self.intent();
                     may_have_missed_signal = matches!(intent, Intent::Unknown | Intent::Denied);
-                    termination = self.pod.identity.must_end(&intent).then(Termination::default);
+                    termination = self
+                        .pod
+                        .identity
+                        .must_end(&intent)
+                        .then(|| Termination::new(self.clock.now().moment));
                 }
                 Err(RecvTimeoutError::Timeout) => {}
                 Err(RecvTimeoutError::Disconnected) => return,
@@ -121,6 +160,12 @@ impl Driver {
             }
             if let Some(termination) = &mut termination {
                 self.advance_termination(termination);
+            } else if self.pod.settings.is_none() || self.status().cluster.is_none() {
+                // The pod count may change while the node waits for a cluster.
+                match self.pod.read_settings() {
+                    Ok(_) => self.send_settings(),
+                    Err(error) => self.warn(&error.to_string()),
+                }
             }
             if let Err(error) = self.remove_members_without_pods() {
                 self.warn(&error.to_string());
@@ -128,23 +173,41 @@ impl Driver {
         }
     }
 
-    fn intent(&mut self) -> Intent {
-        match self.pod.intent() {
-            Ok(intent) => intent,
+    /// Fails only if the reactor has ended.
+    fn send_settings(&self) {
+        if let Some(settings) = self.pod.settings {
+            self.to_reactor.send(settings).unwrap_or_default();
+        }
+    }
+
+    fn intent(&mut self) -> (Intent, Pods) {
+        let intent = match self.pod.intent() {
+            Ok(known) => return known,
             Err(ApiError::NotFound(_)) => Intent::StopAll,
             Err(error) => {
                 self.warn(&error.to_string());
                 if matches!(error, ApiError::Denied(_)) { Intent::Denied } else { Intent::Unknown }
             }
-        }
+        };
+        (intent, Pods::new())
     }
 
     fn advance_termination(&mut self, termination: &mut Termination) {
-        let intent = self.intent();
+        let (intent, pods) = self.intent();
         let (status, now) = (self.status(), self.clock.now().moment);
-        let step = self.pod.identity.next_step(&intent, &status, self.view.unavailable_because());
+        let Pod { identity, api, .. } = &self.pod;
+        let lacks_room = !self.view.diagnostics().shortage.nodes.is_empty();
+        let step =
+            identity.next_step(&intent, &status, self.view.unavailable_because(), lacks_room);
+        let step = termination.limit(step, identity.wait_max(&intent, &pods), now);
         if termination.record(step, now) {
             tracing::info!("{step}");
+        }
+        if termination.is_advice_due(now)
+            && let Some(text) =
+                advice::for_waiting_pod(identity, api.namespace(), step, &pods, lacks_room)
+        {
+            self.warn(&text);
         }
         match step {
             Step::Leave if !status.leaving => self.request(AdminRequest::Leave),
@@ -155,7 +218,7 @@ impl Driver {
     }
 
     fn remove_members_without_pods(&mut self) -> Result<(), ApiError> {
-        let (status, Pod { api, identity }) = (self.status(), &self.pod);
+        let (status, Pod { api, identity, .. }) = (self.status(), &self.pod);
         if status.leaving || identity.absent_members(&status).next().is_none() {
             return Ok(());
         }

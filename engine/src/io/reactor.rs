@@ -273,6 +273,9 @@ impl Reactor {
         if let Some(seeds) = self.resolver.take_resolved_seeds(now) {
             self.node.set_seeds(&seeds, now);
         }
+        if let Some(pod) = &self.pod {
+            pod.update(&mut self.node);
+        }
         while let Some(request) = self.admin_requests.pop() {
             match request {
                 AdminRequest::Leave => self.leave(now),

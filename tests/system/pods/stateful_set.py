@@ -28,13 +28,18 @@ class StatefulSet:
         self.pods: dict[int, bool] = {}
         # If not 0, the API answers every request with this status.
         self.failure = 0
+        self.workers = [f"machine-{it}" for it in range(PODS_MAX)]
+        self.grace_seconds = 86400
+        # The pods that are unready, and were created from an earlier template.
+        self.broken: set[int] = set()
 
     def document(self, path: str) -> object:
         if path == "/apis/apps/v1/namespaces/shop/statefulsets/db":
             selector = {"matchLabels": {"app": "db"}}
-            return {"metadata": {}, "spec": {"replicas": self.replicas, "selector": selector}}
+            spec = {"replicas": self.replicas, "selector": selector}
+            return {"metadata": {}, "spec": spec, "status": {"updateRevision": "new"}}
         if path == "/api/v1/namespaces/shop/pods?labelSelector=app%3Ddb":
-            return {"items": [_pod(*pod) for pod in self.pods.copy().items()]}
+            return {"items": [_pod(self, *pod) for pod in self.pods.copy().items()]}
         if path.startswith("/api/v1/nodes/machine-"):
             return {"metadata": {"labels": {"rack": f"rack-{int(path[-1]) % 3}"}}}
         return None
@@ -70,9 +75,15 @@ class StatefulSet:
             self.await_ok()
 
     def restart_all(self) -> None:
-        self.delete(*self.pods)
-        self.await_exit(*self.pods)
-        self.scale(self.replicas)
+        replicas = self.replicas
+        self.scale(0)
+        self.scale(replicas)
+
+    def replace(self, *ordinals: int) -> None:
+        """Creates each of these deleted pods again as soon as it has stopped."""
+        for ordinal in ordinals:
+            self.await_exit(ordinal)
+            self.create(ordinal)
 
     def await_ok(self) -> None:
         for ordinal in self.pods:
@@ -90,6 +101,14 @@ class StatefulSet:
         """The zone of each member that has not left."""
         members = json.loads(self.nodes[0].admin("/v1/cluster/members")[1])
         return {it["name"]: it["zone"] for it in members if it["state"] != "left"}
+
+    def await_status(self, text: str) -> None:
+        command = [str(PICCOLO), "status", f"--admin=127.0.0.1:{self.nodes[0].ports['admin']}"]
+
+        def status() -> str:
+            return subprocess.run(command, capture_output=True, text=True, check=False).stdout
+
+        assert until(READY_SECONDS_MAX, lambda: text in status()), status()
 
     def await_log(self, ordinal: int, text: str) -> None:
         assert until(PATIENCE, lambda: text in self.nodes[ordinal].log.read_text()), text
@@ -120,10 +139,15 @@ def stateful_set(folder: Path, has_disks: bool, flags: Sequence[str] = ()) -> It
                 node.show_log()
 
 
-def _pod(ordinal: int, is_terminating: bool) -> object:
-    deletion = {"deletionTimestamp": "2026-01-01T00:00:00Z"} if is_terminating else {}
-    metadata = {"name": f"db-{ordinal}", **deletion}
-    return {"metadata": metadata, "spec": {"nodeName": f"machine-{ordinal}"}}
+def _pod(db: StatefulSet, ordinal: int, is_terminating: bool) -> object:
+    is_broken = ordinal in db.broken
+    labels = {"controller-revision-hash": "old" if is_broken else "new"}
+    metadata: dict[str, object] = {"name": f"db-{ordinal}", "labels": labels}
+    if is_terminating:
+        metadata["deletionTimestamp"] = "2026-01-01T00:00:00Z"
+        metadata["deletionGracePeriodSeconds"] = db.grace_seconds
+    status = {"conditions": [{"type": "Ready", "status": str(not is_broken)}]}
+    return {"metadata": metadata, "spec": {"nodeName": db.workers[ordinal]}, "status": status}
 
 
 @contextlib.contextmanager

@@ -94,3 +94,46 @@ def test_disks_that_slots_need_stay_members(tmp_path: Path) -> None:
         db.await_log(0, "scale out until their pods run")
         db.scale(5)
         writes.assert_kept(db.nodes[0])
+
+
+def test_a_cache_keeps_its_keys_when_all_pods_are_deleted(tmp_path: Path) -> None:
+    with stateful_set(tmp_path, False, ["--worker=only"]) as db:
+        writes = Writes()
+        db.scale(3)
+        db.await_status("a worker's loss: no, slots would have no majority without worker only")
+        writes.write_all(db.nodes[0])
+        db.delete(0, 1, 2)
+        db.replace(2, 1, 0)
+        db.await_ok()
+        writes.assert_kept(db.nodes[0])
+
+
+def test_a_waiting_pod_names_the_broken_one_and_obeys_its_grace_period(tmp_path: Path) -> None:
+    with stateful_set(tmp_path, False) as db:
+        db.scale(3)
+        db.nodes[1].kill()
+        db.broken.add(1)
+        db.await_status("DEGRADED")
+        db.delete(2)
+        db.await_log(2, "run `kubectl delete pod db-1 -n shop`")
+        db.grace_seconds = 1
+        db.await_log(2, "its grace period ends")
+
+
+def test_fewer_pods_restart_for_the_memory_that_the_handover_needs(tmp_path: Path) -> None:
+    (config := tmp_path / "piccolo.toml").write_text("max-memory = '24m'")
+    with stateful_set(tmp_path, True, [f"--config={config}"]) as db:
+        db.scale(5)
+        client, keys, value = db.nodes[0].connect(), [f"k{it}" for it in range(1300)], b"x" * 20_000
+        for key in keys:
+            client.call("SET", key, value)
+        config.write_text("max-memory = '100m'")
+        db.replicas = 3
+        db.delete(3, 4)
+        for ordinal in (2, 1, 0):
+            db.delete(ordinal)
+            db.replace(ordinal)
+        db.await_exit(3, 4)
+        db.await_ok()
+        client = db.nodes[0].connect()
+        assert all(client.call("GET", key) == value for key in keys)

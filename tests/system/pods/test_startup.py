@@ -62,3 +62,13 @@ def test_an_interrupted_erasure_is_finished_and_spares_other_files(tmp_path: Pat
         assert (volume / "users.acl").exists()
         assert (volume / "saved.segment").exists()
         assert not (volume / "erasing").exists()
+
+
+def test_a_pod_follows_the_api_until_it_has_a_cluster(tmp_path: Path) -> None:
+    with stateful_set(tmp_path, False) as db:
+        db.replicas, db.failure, db.workers[0] = 3, 503, "w" * 253
+        db.create(0)
+        db.await_log(0, "status 503")
+        db.failure = 0
+        db.scale(1)
+        db.await_status(f"no majority without worker {'w' * 55}~")

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use piccolo_admin_api::health::ClusterReply;
 use piccolo_admin_api::service::Unavailable;
-use piccolo_admin_api::status::{MemberState, Status};
+use piccolo_admin_api::status::{MemberState, MemberStatus, Status};
 use piccolo_schema::ids::Slot;
 use piccolo_schema::time::Moment;
 
@@ -23,6 +23,21 @@ pub(super) const DENIED_TIME_MIN: Duration = Duration::from_secs(15);
 
 /// Without the API, pods take turns by time. This exceeds a round in which requests time out.
 pub(super) const TURN_TIME: Duration = Duration::from_secs(10);
+
+/// The most of a grace period that is set aside for the drain: the default of `--drain`.
+const DRAIN_TIME_MAX: Duration = Duration::from_secs(30);
+
+/// The existing pods, by ordinal.
+pub(super) type Pods = BTreeMap<u32, PodState>;
+
+/// See [`piccolo_cli::kubernetes::Pod`].
+#[derive(Debug, Default, Clone, Copy)]
+pub(super) struct PodState {
+    pub(super) is_terminating: bool,
+    pub(super) grace_period: Option<Duration>,
+    pub(super) is_ready: bool,
+    pub(super) is_outdated: bool,
+}
 
 /// What Kubernetes wants of this pod.
 #[derive(Debug)]
@@ -62,22 +77,44 @@ impl fmt::Display for Step {
     }
 }
 
-/// The latest step, and since when it has been the same.
-#[derive(Debug, Default)]
-pub(super) struct Termination(Option<(Step, Moment)>);
+/// The state after the stop signal.
+#[derive(Debug)]
+pub(super) struct Termination {
+    /// The grace period counts from here, so the API server's clock does not matter.
+    signaled_at: Moment,
+    wait_max: Option<Duration>,
+    /// The latest step, and since when it has been the same.
+    step: Option<(Step, Moment)>,
+}
 
 impl Termination {
+    pub(super) fn new(signaled_at: Moment) -> Self {
+        Self { signaled_at, wait_max: None, step: None }
+    }
+
+    /// `step`, or a stop once the last known [`Identity::wait_max`] has passed.
+    pub(super) fn limit(&mut self, step: Step, wait_max: Option<Duration>, now: Moment) -> Step {
+        self.wait_max = wait_max.or(self.wait_max);
+        let is_over = self.wait_max.is_some_and(|it| now.since(self.signaled_at) >= it);
+        if is_over { Step::Stop(Duration::ZERO, "its grace period ends") } else { step }
+    }
+
+    pub(super) fn is_advice_due(&self, now: Moment) -> bool {
+        matches!(self.step, Some((Step::Wait(_) | Step::Leave, _)))
+            && now.since(self.signaled_at) >= UNAVAILABLE_TIME_MIN
+    }
+
     /// Returns whether the step has changed.
     pub(super) fn record(&mut self, step: Step, now: Moment) -> bool {
-        let is_new = self.0.is_none_or(|(last, _)| last != step);
+        let is_new = self.step.is_none_or(|(last, _)| last != step);
         if is_new {
-            self.0 = Some((step, now));
+            self.step = Some((step, now));
         }
         is_new
     }
 
     pub(super) fn is_stop_due(&self, now: Moment) -> bool {
-        matches!(self.0, Some((Step::Stop(delay, _), since)) if now.since(since) >= delay)
+        matches!(self.step, Some((Step::Stop(delay, _), since)) if now.since(since) >= delay)
     }
 }
 
@@ -92,6 +129,10 @@ impl Identity {
     /// `None` unless a pod of this set can have that name.
     pub(super) fn new(set: &str, name: &str) -> Option<Self> {
         Some(Self { set: set.to_owned(), ordinal: parse_ordinal(set, name)? })
+    }
+
+    pub(super) fn name(&self) -> String {
+        format!("{}-{}", self.set, self.ordinal)
     }
 
     pub(super) fn ordinal_of(&self, name: &str) -> Option<u32> {
@@ -120,11 +161,25 @@ impl Identity {
         }
     }
 
+    /// How long this pod may wait after the signal. Pods that restart divide their grace period, so
+    /// that Kubernetes does not kill them together.
+    pub(super) fn wait_max(&self, intent: &Intent, pods: &Pods) -> Option<Duration> {
+        let grace = pods.get(&self.ordinal)?.grace_period?;
+        let usable = grace.saturating_sub(DRAIN_TIME_MAX.min(grace / 5));
+        if !matches!(intent, Intent::Restart { .. }) {
+            return Some(usable);
+        }
+        let later = pods.range(..self.ordinal).filter(|(_, pod)| pod.is_terminating).count();
+        Some(usable / pods.len() as u32 * (pods.len() - later) as u32)
+    }
+
+    /// `lacks_room` says that some node has refused replicas for lack of memory.
     pub(super) fn next_step(
         &self,
         intent: &Intent,
         status: &Status,
         unavailable: Option<Unavailable>,
+        lacks_room: bool,
     ) -> Step {
         let not_serving = Step::Stop(UNAVAILABLE_TIME_MIN, "it serves no slots");
         let is_idle = unavailable.is_some_and(|reason| !may_be_needed(status, reason));
@@ -140,20 +195,32 @@ impl Identity {
             Intent::Restart { .. } if status.leaving => Step::CancelLeave,
             Intent::Restart { ordinals, is_terminating } => {
                 let running = status.members.iter().filter(|it| !it.state.is_dead_or_gone());
-                let running: Vec<_> = running.filter_map(|it| self.ordinal_of(&it.name)).collect();
+                let mut running: Vec<_> =
+                    running.filter_map(|it| self.ordinal_of(&it.name)).collect();
+                // A handover without room may be waiting for the memory that restarts bring.
+                running.retain(|it| !lacks_room || ordinals.contains(it));
+                let stays_running = |name: &str| {
+                    lacks_room && self.ordinal_of(name).is_some_and(|it| !ordinals.contains(&it))
+                };
+                let are_all_deleted = is_terminating.values().all(|it| *it);
                 let is_scaling_in = running.iter().any(|it| !ordinals.contains(it));
                 let is_ahead = |it| it > &self.ordinal && is_terminating.get(it) == Some(&true);
                 if !self.must_end(intent) {
                     // A failed liveness probe, a machine's shutdown, or a forced deletion.
                     Step::Stop(Duration::ZERO, "Kubernetes will not wait for it")
-                } else if !is_scaling_in && is_terminating.values().all(|it| *it) {
-                    Step::Stop(Duration::ZERO, "all pods are deleted")
+                } else if ordinals.len() == 1 && is_terminating.len() == 1 {
+                    Step::Stop(Duration::ZERO, "it is the only pod")
                 } else if is_idle {
                     not_serving
+                } else if are_all_deleted
+                    && !is_scaling_in
+                    && !serves_every_slot(&ClusterReply::of(status))
+                {
+                    Step::Stop(UNAVAILABLE_TIME_MIN, "all pods are deleted, and slots are down")
                 } else if is_scaling_in || running.iter().any(is_ahead) {
                     Step::Wait("another pod stops first")
                 } else {
-                    stop_if_safe(status, ordinals.len(), SAFE_TIME_MIN)
+                    stop_if_safe(status, ordinals.len(), SAFE_TIME_MIN, stays_running)
                 }
             }
             Intent::Unknown if is_idle => not_serving,
@@ -162,7 +229,7 @@ impl Identity {
                 let ahead =
                     members.clone().filter(|it| self.ordinal_of(&it.name) > Some(self.ordinal));
                 let delay = UNAVAILABLE_TIME_MIN + TURN_TIME * ahead.count() as u32;
-                stop_if_safe(status, members.count(), delay)
+                stop_if_safe(status, members.count(), delay, |_| false)
             }
         }
     }
@@ -181,16 +248,25 @@ fn may_be_needed(status: &Status, reason: Unavailable) -> bool {
     reason == Unavailable::Users || reason == Unavailable::Slots && leads
 }
 
-fn stop_if_safe(status: &Status, pod_count: usize, delay: Duration) -> Step {
+/// `stays_running` says which leaving members keep their replicas for now.
+fn stop_if_safe(
+    status: &Status,
+    pod_count: usize,
+    delay: Duration,
+    stays_running: impl Fn(&str) -> bool,
+) -> Step {
     let cluster = ClusterReply::of(status);
-    let is_going = |state| matches!(state, MemberState::Leaving | MemberState::Suspect);
+    let is_going = |it: &MemberStatus| {
+        it.state == MemberState::Suspect
+            || it.state == MemberState::Leaving && !stays_running(&it.name)
+    };
     // With fewer pods than replicas, waiting for more than all pods would never end.
     let is_complete = if pod_count < status.copies as usize {
         cluster.nodes.iter().filter(|node| node.ready).count() >= pod_count
     } else {
         cluster.slots_short_of_copies == 0
     };
-    if status.members.iter().any(|member| is_going(member.state)) {
+    if status.members.iter().any(is_going) {
         Step::Wait("another member is stopping, or does not answer")
     } else if is_complete && serves_every_slot(&cluster) {
         Step::Stop(delay, "no replica is missing")

@@ -1,14 +1,25 @@
-//! The settings that a node takes from Kubernetes: its zone, and its part in the bootstrap.
+//! The settings that a node takes from Kubernetes: its zone, its worker, and its part in the
+//! bootstrap.
 
 use std::ops::Range;
 use std::path::Path;
 
-use piccolo_cli::kubernetes::{Api, ApiError};
+use piccolo_cli::kubernetes::{Api, ApiError, shortened_name};
+use piccolo_gossip::WorkerName;
 
 use super::Pod;
 use super::policy::Identity;
 use crate::config::{AddedSettings, Config, SERVICE_ACCOUNT_DIRECTORY, Start};
 use crate::io::ServeError;
+
+/// The settings that a running node can still adopt.
+#[derive(Debug, Default, Clone, Copy)]
+pub(super) struct LateSettings {
+    /// `None` with `--worker`.
+    pub(super) worker: Option<WorkerName>,
+    /// 0 if this node takes no part in the bootstrap.
+    pub(super) expected_nodes: u16,
+}
 
 impl Pod {
     /// With `--stateful-set`, finds this node's pod and completes `config`.
@@ -27,7 +38,12 @@ impl Pod {
         let to_serve_error = |error| unusable(format!("--stateful-set: {error}"));
         let account = added.service_account.as_deref();
         let api = Api::from_environment(account.unwrap_or(Path::new(SERVICE_ACCOUNT_DIRECTORY)));
-        let pod = Self { api: api.map_err(to_serve_error)?, identity };
+        let expect = match config.start {
+            Start::Join { expect, .. } => expect,
+            Start::Create => None,
+        };
+        let (api, has_worker_flag) = (api.map_err(to_serve_error)?, added.worker.is_some());
+        let mut pod = Self { api, identity, expect, has_worker_flag, settings: None };
         match pod.complete(config, label) {
             // A restart must not depend on the control plane, but a wrong zone would move slots.
             Err(error @ ApiError::Unavailable(_)) if label.is_none() => {
@@ -39,29 +55,44 @@ impl Pod {
         Ok(Some(pod))
     }
 
-    /// Lists the pods even without a label, so that a missing permission shows at the start.
-    fn complete(&self, config: &mut Config, label: Option<&str>) -> Result<(), ApiError> {
-        let set = self.api.stateful_set(&self.identity.set)?;
-        let own = self.api.pods(&set)?.into_iter().find(|pod| pod.name == config.name);
-        let own = own.ok_or_else(|| ApiError::NotFound(format!("pod {}", config.name)))?;
+    /// Reads the settings, and returns the set's ordinals and the pod's Kubernetes node.
+    pub(super) fn read_settings(&mut self) -> Result<(Range<u32>, String), ApiError> {
+        let (set, name) = (self.api.stateful_set(&self.identity.set)?, self.identity.name());
+        let own = self.api.pods(&set)?.into_iter().find(|pod| pod.name == name);
+        let own = own.ok_or_else(|| ApiError::NotFound(format!("pod {name}")))?;
+        let worker = WorkerName::new(&shortened_name(&own.machine)).ok();
+        self.settings = Some(LateSettings {
+            worker: worker.filter(|_| !self.has_worker_flag),
+            expected_nodes: self.expected_nodes(&set.ordinals).unwrap_or(0) as u16,
+        });
+        Ok((set.ordinals, own.machine))
+    }
+
+    fn complete(&mut self, config: &mut Config, label: Option<&str>) -> Result<(), ApiError> {
+        let (ordinals, machine) = self.read_settings()?;
         if let Some(label) = label {
-            let zone = self.api.machine_label(&own.machine, label)?.filter(|it| !it.is_empty());
+            let zone = self.api.machine_label(&machine, label)?.filter(|it| !it.is_empty());
             config.zone = zone.ok_or_else(|| {
                 let advice = "add the label, or remove --zone-label";
-                ApiError::NotFound(format!("label {label} on node {}: {advice}", own.machine))
+                ApiError::NotFound(format!("label {label} on node {machine}: {advice}"))
             })?;
         }
-        self.plan_bootstrap(config, &set.ordinals);
+        self.plan_bootstrap(config, &ordinals);
         Ok(())
     }
 
     /// Only the first `--expect` pods bootstrap, and all of them must agree, so that no number of
     /// pods can form two clusters.
+    fn expected_nodes(&self, ordinals: &Range<u32>) -> Option<usize> {
+        let mut founders = ordinals.clone().take(self.expect?);
+        let count = founders.len();
+        founders.any(|it| it == self.identity.ordinal).then_some(count)
+    }
+
     fn plan_bootstrap(&self, config: &mut Config, ordinals: &Range<u32>) {
         if let Start::Join { expect: Some(expect), .. } = &mut config.start {
-            *expect = ordinals.len().clamp(1, *expect);
-            config.is_founder =
-                ordinals.clone().take(*expect).any(|it| it == self.identity.ordinal);
+            let count = self.expected_nodes(ordinals);
+            (*expect, config.is_founder) = (count.unwrap_or(*expect), count.is_some());
         }
     }
 }

@@ -9,7 +9,7 @@ use piccolo_schema::ids::Slot;
 use piccolo_schema::time::Moment;
 
 use super::policy::{
-    DENIED_TIME_MIN, Identity, Intent, SAFE_TIME_MIN, Step, TURN_TIME, Termination,
+    DENIED_TIME_MIN, Identity, Intent, PodState, SAFE_TIME_MIN, Step, TURN_TIME, Termination,
     UNAVAILABLE_TIME_MIN, may_remove_absent_members,
 };
 
@@ -42,7 +42,7 @@ fn pod(ordinal: u32) -> Identity {
 
 /// After how long the serving pod stops; `None` if it does not.
 fn delay(ordinal: u32, intent: &Intent, status: &Status) -> Option<Duration> {
-    match pod(ordinal).next_step(intent, status, None) {
+    match pod(ordinal).next_step(intent, status, None, false) {
         Step::Stop(delay, _) => Some(delay),
         _ => None,
     }
@@ -67,10 +67,11 @@ fn a_pod_stops_only_while_no_replica_is_missing_or_about_to_be() {
 }
 
 #[test]
-fn deleted_pods_take_turns_unless_all_are_deleted() {
+fn deleted_pods_take_turns() {
     let delays = |intent| [0, 1].map(|it| delay(it, &intent, &cluster(&[Alive; 3], 0)));
     assert_eq!(delays(restart(3, &[0, 1])), [None, Some(SAFE_TIME_MIN)]);
-    assert_eq!(delays(restart(3, &[0, 1, 2])), [Some(Duration::ZERO); 2]);
+    assert_eq!(delays(restart(3, &[0, 1, 2])), [None; 2]);
+    assert_eq!(delay(2, &restart(3, &[0, 1, 2]), &cluster(&[Alive; 3], 0)), Some(SAFE_TIME_MIN));
     assert_eq!(delays(restart(2, &[0, 1])), [None; 2], "db-2 has to hand over first");
     let turns = [2, 1].map(|ahead| Some(UNAVAILABLE_TIME_MIN + TURN_TIME * ahead));
     assert_eq!(delays(Intent::Unknown), turns);
@@ -92,7 +93,7 @@ fn a_terminating_pod_on_a_lost_machine_has_no_turn() {
 fn an_unready_pod_stops_only_if_it_serves_no_slots() {
     let stops = |ordinal, reason| {
         let status = Status { name: format!("db-{ordinal}"), ..cluster(&[Alive, Alive, Dead], 1) };
-        let step = pod(ordinal).next_step(&restart(3, &[ordinal]), &status, Some(reason));
+        let step = pod(ordinal).next_step(&restart(3, &[ordinal]), &status, Some(reason), false);
         matches!(step, Step::Stop(UNAVAILABLE_TIME_MIN, _))
     };
     assert!(stops(1, Unavailable::Slots));
@@ -108,17 +109,17 @@ fn one_of_two_pods_waits_only_for_the_other() {
 #[test]
 fn a_leave_starts_after_the_replay_and_ends_only_if_the_pod_is_wanted_again() {
     let mut status = cluster(&[Alive; 4], 0);
-    let step = |unavailable| pod(3).next_step(&Intent::ScaleAway, &status, unavailable);
+    let step = |unavailable| pod(3).next_step(&Intent::ScaleAway, &status, unavailable, false);
     assert!(matches!(step(Some(Unavailable::Replaying)), Step::Wait(_)));
     assert_eq!(step(None), Step::Leave);
     status.leaving = true;
-    let step = |intent| pod(3).next_step(&intent, &status, Some(Unavailable::Leaving));
+    let step = |intent| pod(3).next_step(&intent, &status, Some(Unavailable::Leaving), false);
     assert_eq!([Intent::Unknown, restart(4, &[3])].map(step), [Step::Leave, Step::CancelLeave]);
 }
 
 #[test]
 fn an_unsafe_moment_restarts_the_delay() {
-    let (mut termination, stop) = (Termination::default(), Step::Stop(SAFE_TIME_MIN, ""));
+    let (mut termination, stop) = (Termination::new(Moment(0)), Step::Stop(SAFE_TIME_MIN, ""));
     let steps = [(0, stop), (1, Step::Wait("")), (2, stop), (3, stop), (4, stop)];
     let due = steps.map(|(second, step)| {
         let now = Moment(0) + Duration::from_secs(second);
@@ -138,4 +139,34 @@ fn no_member_is_removed_whose_data_a_slot_may_need() {
     assert_eq!(may(&status), [false, false]);
     status.nodes[0].has_data_dir = false;
     assert_eq!(may(&status), [false, true]);
+}
+
+#[test]
+fn deleting_all_pods_restarts_a_cluster_that_is_down() {
+    let mut status = cluster(&[Alive; 3], 1);
+    status.nodes[0].slots_led -= 1;
+    assert_eq!(delay(0, &restart(3, &[0, 1, 2]), &status), Some(UNAVAILABLE_TIME_MIN));
+}
+
+#[test]
+fn a_handover_without_room_lets_a_safe_restart_go_first() {
+    let stops = |(second, short, lacks_room)| {
+        let status = cluster(&[Alive, second, Alive, Leaving], short);
+        matches!(pod(2).next_step(&restart(3, &[2]), &status, None, lacks_room), Step::Stop(..))
+    };
+    let cases = [(Alive, 0, true), (Alive, 0, false), (Alive, 1, true), (Leaving, 0, true)];
+    assert_eq!(cases.map(stops), [true, false, false, false]);
+}
+
+#[test]
+fn deleted_pods_divide_their_grace_period_even_if_the_api_fails() {
+    let grace_period = Some(Duration::from_secs(120));
+    let state = PodState { is_terminating: true, grace_period, ..PodState::default() };
+    let (pods, wait) = ((0..3).map(|it| (it, state)).collect(), Step::Wait(""));
+    let stop_second = |ordinal| {
+        let mut termination = Termination::new(Moment(0));
+        termination.limit(wait, pod(ordinal).wait_max(&restart(3, &[0, 1, 2]), &pods), Moment(0));
+        (0..120).find(|it| termination.limit(wait, None, Moment(it * 1_000_000)) != wait)
+    };
+    assert_eq!([2, 1, 0].map(stop_second), [32, 64, 96].map(Some));
 }
