@@ -10,6 +10,7 @@ use piccolo_client::tls::load_for_seeds;
 use piccolo_tls::{AuthClients, ClientTls, Files, Mode, ServerTls, host_of};
 use toml::Value;
 
+use super::validate::validate_token;
 use super::{Config, ConfigError, Settings};
 use crate::credentials::CREDENTIAL_BYTES_MAX;
 
@@ -25,6 +26,9 @@ pub(crate) enum UsersMode {
 /// The flags for users and TLS as given, before anything is checked.
 #[derive(Args, Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct SecuritySettings {
+    /// Also accepted in place of --token, during a rotation
+    #[arg(long, env = "CERIALIZER_TOKEN_ALTERNATE", value_name = "TOKEN", hide_env_values = true)]
+    token_alternate: Option<String>,
     /// Whether requests name an ACL user [default: off]
     #[arg(long, env = "CERIALIZER_USERS", value_name = "MODE")]
     users: Option<UsersMode>,
@@ -52,6 +56,7 @@ impl SecuritySettings {
     /// Merges two layers: `lower` supplies the settings that `self` does not set.
     pub(super) fn over(self, lower: Self) -> Self {
         Self {
+            token_alternate: self.token_alternate.or(lower.token_alternate),
             users: self.users.or(lower.users),
             node_user: self.node_user.or(lower.node_user),
             tls_cert: self.tls_cert.or(lower.tls_cert),
@@ -65,6 +70,7 @@ impl SecuritySettings {
     /// Validates these and the other `settings`, and loads the TLS files.
     pub(super) fn load(self, mut settings: Settings) -> Result<(Config, Security), ConfigError> {
         self.check(&settings).map_err(ConfigError::Security)?;
+        validate_token("token-alternate", self.token_alternate.clone())?;
         let node_scheme = strip_schemes(settings.nodes.as_deref_mut().unwrap_or_default())
             .map_err(ConfigError::Security)?;
         let config = Config::from_settings(settings, self.users.unwrap_or_default())?;
@@ -98,6 +104,11 @@ impl SecuritySettings {
             || self.tls_auth_clients.is_some_and(|auth| auth != AuthClients::No);
         if needs_certificate && self.tls_cert.is_none() {
             return Err("--tls-key, --tls-mode and --tls-auth-clients need --tls-cert: add it");
+        }
+        if self.token_alternate.is_some()
+            && (settings.token.is_none() || self.token_alternate == settings.read_token)
+        {
+            return Err("--token-alternate needs --token, and must differ from --read-token");
         }
         if self.users == Some(UsersMode::Require)
             && (settings.token.is_some() || settings.read_token.is_some())
@@ -147,7 +158,14 @@ impl Security {
                 writeln!(text, "{key} = {}", Value::String(value)).unwrap_or_default();
             }
         }
+        if given.token_alternate.is_some() {
+            text.push_str("# token-alternate is set, and not shown\n");
+        }
         text
+    }
+
+    pub(crate) fn token_alternate(&self) -> Option<&str> {
+        self.given.token_alternate.as_deref()
     }
 
     pub(crate) fn users(&self) -> UsersMode {

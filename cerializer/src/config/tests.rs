@@ -127,6 +127,9 @@ fn load_with_security(line: &str) -> Result<(Config, Security, LogFormat), Confi
 fn a_security_setting_that_cannot_take_effect_is_refused() {
     for (line, advice) in [
         ("--users require --token hush", "omit --token"),
+        ("--token-alternate hush", "needs --token"),
+        ("--token t --read-token hush --token-alternate hush", "must differ"),
+        ("--token t --token-alternate=", "--token-alternate"),
         ("--tls-mode require", "need --tls-cert"),
         ("--tls-auth-clients yes", "need --tls-cert"),
         ("--tls-key k", "need --tls-cert"),

@@ -102,7 +102,7 @@ fn validate_cors_origins(
     given.into_iter().filter(|given| !given.trim().is_empty()).map(checked).collect()
 }
 
-fn validate_token(
+pub(super) fn validate_token(
     flag: &'static str,
     given: Option<String>,
 ) -> Result<Option<String>, ConfigError> {

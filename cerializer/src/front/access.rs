@@ -5,7 +5,7 @@ use std::sync::Once;
 use hyper::header::{AUTHORIZATION, HeaderValue, ORIGIN, WWW_AUTHENTICATE};
 use hyper::{Method, Request};
 
-use crate::config::{Config, UsersMode};
+use crate::config::{Config, Security, UsersMode};
 use crate::credentials::{Credentials, is_basic};
 use crate::http::cors::Origins;
 use crate::http::problem::{Kind, Problem};
@@ -18,6 +18,8 @@ use crate::http::{bearer, host, query};
 pub(super) struct AccessPolicy {
     /// The bearer token that allows every request; `None` if no token is required.
     token: Option<String>,
+    /// Accepted like `token`, during a rotation.
+    token_alternate: Option<String>,
     /// A second bearer token, which allows only safe methods such as GET.
     read_token: Option<String>,
     users: UsersMode,
@@ -26,11 +28,12 @@ pub(super) struct AccessPolicy {
 }
 
 impl AccessPolicy {
-    pub(super) fn new(config: &Config, users: UsersMode) -> Self {
+    pub(super) fn new(config: &Config, security: &Security) -> Self {
         Self {
             token: config.token.clone(),
+            token_alternate: security.token_alternate().map(str::to_owned),
             read_token: config.read_token.clone(),
-            users,
+            users: security.users(),
             ignored_user_warning: Once::new(),
             origins: Origins(config.cors_origins.clone()),
         }
@@ -42,8 +45,13 @@ impl AccessPolicy {
         &self,
         request: &Request<B>,
     ) -> Result<Option<Credentials>, Problem> {
+        let carries = |token: &str| bearer::carries(request.headers(), token);
         match &self.token {
-            Some(token) if bearer::carries(request.headers(), token) => Ok(None),
+            Some(token)
+                if carries(token) || self.token_alternate.as_deref().is_some_and(carries) =>
+            {
+                Ok(None)
+            }
             Some(_) if self.has_read_token(request) => {
                 let detail = "this token allows only GET and HEAD";
                 if request.method().is_safe() {

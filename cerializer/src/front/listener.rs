@@ -116,7 +116,7 @@ fn start_handler(
         Connector::new(security.node_user(), config.node_password.as_deref(), client_tls);
     let cluster = Cluster::with_connector(config, connector, clock.clone());
     let service =
-        Service::with_users(config, security.users(), Rc::clone(&cluster), Rc::clone(connections))?;
+        Service::with_security(config, security, Rc::clone(&cluster), Rc::clone(connections))?;
     if let Some(tls) = &server_tls {
         service.shared.metrics.register_certificate(tls)?;
     }

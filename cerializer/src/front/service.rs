@@ -20,7 +20,7 @@ use super::users::sessions::Sessions;
 use super::watch::feeds::Feeds;
 use super::write::WriteRequest;
 use crate::clock::stopwatch;
-use crate::config::{Config, UsersMode};
+use crate::config::{Config, Security};
 use crate::credentials::Credentials;
 use crate::http::problem::{Kind, Problem};
 use crate::http::reply::{Reply, whole};
@@ -81,13 +81,13 @@ impl Service {
         cluster: Rc<Cluster>,
         connections: Rc<Connections>,
     ) -> prometheus::Result<Rc<Self>> {
-        Self::with_users(config, UsersMode::Off, cluster, connections)
+        Self::with_security(config, &Security::default(), cluster, connections)
     }
 
     /// As [`Self::new`]. Unless users are off, the caller must sweep the sessions periodically.
-    pub(super) fn with_users(
+    pub(super) fn with_security(
         config: &Config,
-        users: UsersMode,
+        security: &Security,
         cluster: Rc<Cluster>,
         connections: Rc<Connections>,
     ) -> prometheus::Result<Rc<Self>> {
@@ -110,7 +110,7 @@ impl Service {
                 sessions: Sessions::new(&cluster, config.idle_timeout),
                 own_cluster: cluster,
                 connections,
-                access: AccessPolicy::new(config, users),
+                access: AccessPolicy::new(config, security),
                 metrics,
                 stopping: Cell::new(false),
             }),

@@ -1,6 +1,7 @@
 """Access control: CORS for web pages, and the read-only token."""
 
 import subprocess
+from typing import Any
 
 from tests.harness.examples import blocks, run
 from tests.harness.project import CERIALIZER, ROOT
@@ -75,3 +76,9 @@ def test_the_read_token_changes_nothing(node):
 def test_service_discovery_lists_only_the_gateway(rest):
     targets = rest.ask("GET", "/v1/cluster/prometheus-sd").json
     assert targets == [{"labels": {"part": "cerializer"}, "targets": [f"127.0.0.1:{rest.port}"]}]
+
+
+def test_both_tokens_work_during_a_rotation(node: Any) -> None:
+    with Gateway(node, "--token-alternate=new", token="old") as rest:
+        for token, status in (("old", 404), ("new", 404), ("other", 401)):
+            assert rest.get("absent", Authorization=f"Bearer {token}").status == status
