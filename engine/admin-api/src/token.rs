@@ -17,7 +17,11 @@ const NOT_A_FILE_MESSAGE: &str = "--admin-token and PICCOLO_ADMIN_TOKEN take the
 
 /// The bearer token of the admin port: one word of printable ASCII, which any header can carry.
 #[derive(Clone, PartialEq, Eq)]
-pub struct Token(String);
+pub struct Token {
+    secret: String,
+    /// The file's second line, which a node accepts too.
+    alternate: Option<String>,
+}
 
 impl Token {
     /// Reads the token from its file.
@@ -42,7 +46,7 @@ impl Token {
     }
 
     /// Parses the contents of a token file: one word of at least 16 printable ASCII characters. A
-    /// BOM and surrounding whitespace are ignored.
+    /// BOM and surrounding whitespace are ignored. During a rotation, a second line has another.
     ///
     /// # Errors
     ///
@@ -52,24 +56,34 @@ impl Token {
             return Err(format!("longer than {FILE_BYTES_MAX} bytes: is it the right file?"));
         }
         let text = str::from_utf8(bytes).ok().filter(|text| !text.contains('\0'));
-        let word = text.ok_or("the file must be UTF-8")?.trim_start_matches('\u{feff}').trim();
-        if word.len() < TOKEN_BYTES_MIN || !word.bytes().all(|byte| byte.is_ascii_graphic()) {
+        let text = text.ok_or("the file must be UTF-8")?.trim_start_matches('\u{feff}').trim();
+        let (secret, alternate) =
+            text.split_once('\n').map_or((text, None), |(one, two)| (one.trim(), Some(two.trim())));
+        let is_valid = |word: &str| {
+            word.len() >= TOKEN_BYTES_MIN && word.bytes().all(|byte| byte.is_ascii_graphic())
+        };
+        if !is_valid(secret) || !alternate.is_none_or(is_valid) {
             return Err(format!(
-                "a token is one word of {TOKEN_BYTES_MIN} or more ASCII characters; \
-                 {GENERATE_TOKEN_ADVICE}"
+                "a token is one word of {TOKEN_BYTES_MIN} or more ASCII characters, and a file \
+                 has at most two lines; {GENERATE_TOKEN_ADVICE}"
             ));
         }
-        Ok(Self(word.to_owned()))
+        Ok(Self { secret: secret.to_owned(), alternate: alternate.map(str::to_owned) })
     }
 
     /// The value of an `Authorization` header.
     pub fn authorization_header_value(&self) -> String {
-        format!("Bearer {}", self.0)
+        format!("Bearer {}", self.secret)
     }
 
     /// The token itself. Compare it only in constant time, and never print it.
     pub fn secret(&self) -> &str {
-        &self.0
+        &self.secret
+    }
+
+    /// The tokens that a node accepts: [`Self::secret`], and the file's second line if it has one.
+    pub fn accepted(&self) -> impl Iterator<Item = &str> {
+        std::iter::once(self.secret()).chain(self.alternate.as_deref())
     }
 }
 
@@ -107,6 +121,7 @@ mod tests {
         for (bytes, cause) in [
             (&b""[..], "16 or more"),
             (b"0123456789abcdef\nsecond", "one word"),
+            (b"0123456789abcdef\n0123456789abcdef\n0123456789abcdef", "two lines"),
             (b"\xff\xfea\0b\0", "UTF-8"),
             (&[b'a'; 2000], "the right file"),
         ] {

@@ -75,7 +75,9 @@ impl Access {
 
 fn refuse_without_valid_token<B>(request: &Request<B>, token: &Token) -> Option<Reply> {
     let detail = match request.headers().get(AUTHORIZATION).map(HeaderValue::to_str) {
-        Some(Ok(given)) if bearer::header_carries_token(given.as_bytes(), token.secret()) => {
+        Some(Ok(given))
+            if token.accepted().any(|it| bearer::header_carries_token(given.as_bytes(), it)) =>
+        {
             return None;
         }
         Some(_) => "wrong token: send the token that the node last read from --admin-token",
@@ -171,6 +173,16 @@ mod tests {
         }
         access.open_probes = true;
         assert_eq!(statuses(&access, ELSEWHERE, ""), [200, 200, 401]);
+    }
+
+    #[test]
+    fn both_tokens_of_a_file_are_accepted_and_the_first_is_sent() {
+        let token = Token::parse(b"0123456789abcdef \r\nfedcba9876543210\r\n").unwrap();
+        assert_eq!(token.authorization_header_value(), "Bearer 0123456789abcdef");
+        let access = Access { token: Some(token), open_probes: false };
+        for given in ["Bearer 0123456789abcdef", "Bearer fedcba9876543210"] {
+            assert_eq!(statuses(&access, ELSEWHERE, given), [200; 3]);
+        }
     }
 
     #[test]
