@@ -1,1 +1,186 @@
-../../../prometheus/alerts.yml
+# Severity critical: commands fail or data is lost, so page the on-call. Severity warning: every key
+# is served, but an operator has to act. docs/reference/metrics.md explains the metrics.
+
+groups:
+  - name: piccolo
+    rules:
+      # The other alerts need at least one node that can be scraped.
+      - alert: PiccoloSilent
+        expr: absent(piccolo_uptime_seconds)
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "Prometheus cannot scrape any node: all are down or unreachable"
+      # Keeps firing after re-replication: a restore of the directories would wait for the dead
+      # node.
+      - alert: PiccoloNodeDead
+        expr: max by (job) (piccolo_cluster_members{state="dead"}) > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "Dead nodes: {{ $value }}. Start them again, or see `piccolo remove`"
+      - alert: PiccoloNodeRefused
+        expr: max by (job) (piccolo_gossip_refused_nodes) > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "A node is refused because of its data directory: see `piccolo status`"
+      # Prometheus keeps the last target list of a discovery URL that is down, so a dead node may
+      # stay a target. This fires only if fewer nodes are scraped than the cluster counts as
+      # running.
+      - alert: PiccoloUnseen
+        expr: >-
+          up{job="piccolo"} == 0
+          unless on (job) sum by (job) (up) >= max by (job) (
+            sum by (job, instance) (piccolo_cluster_members{state!~"dead|stopped|left"}))
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} does not answer Prometheus: see `piccolo status`"
+      # Fires for 10 minutes. increase() needs two different samples, but a node counts most losses
+      # in its first seconds. So the second line matches any count of a recently started process,
+      # and the third a count that rose before the first scrape or while scrapes failed.
+      - alert: PiccoloKeysLost
+        expr: >-
+          increase(piccolo_slots_lost_total[10m]) > 0
+          or (piccolo_slots_lost_total > 0 and on (job, instance) piccolo_uptime_seconds < 600)
+          or (piccolo_slots_lost_total > 0 unless
+            piccolo_slots_lost_total == last_over_time(piccolo_slots_lost_total[1d] offset 10m))
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} lost acknowledged writes, or may have: see its log"
+      - alert: PiccoloNoMajority
+        expr: piccolo_slots_without_majority > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "Keys are not served: start the dead nodes again, or see `piccolo recover`"
+      - alert: PiccoloNoLeader
+        expr: piccolo_slots_unrouted + piccolo_slots_led_by_the_dead > 0
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          summary: "Commands are waiting for a slot leader: see `piccolo status`"
+      # A failover may cause a few unserved commands. Three minutes of them are an outage.
+      - alert: PiccoloCommandsUnserved
+        expr: sum by (job, instance) (rate(piccolo_commands_total{result="unserved"}[2m])) > 0
+        for: 3m
+        labels: {severity: critical}
+        annotations:
+          summary: "Clients of {{ $labels.instance }} get CLUSTERDOWN or UNKNOWN: see its log"
+      # One oversized write does not fire.
+      - alert: PiccoloOutOfMemory
+        expr: sum by (job) (rate(piccolo_oom_errors_total[2m])) > 0
+        for: 3m
+        labels: {severity: critical}
+        annotations:
+          summary: "Writes fail with OOM: see `piccolo status`"
+      - alert: PiccoloReadOnly
+        expr: sum by (job) (piccolo_slots_read_only) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "Writes fail for lack of a second replica: start or add a node"
+      - alert: PiccoloSlow
+        expr: >-
+          histogram_quantile(0.99,
+            sum by (job, instance, le) (rate(piccolo_command_duration_seconds_bucket[5m]))) > 0.1
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "The p99 latency at {{ $labels.instance }} is above 100 ms: see SLOWLOG GET"
+      - alert: PiccoloCopiesMissing
+        expr: piccolo_slots_short_of_copies > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Slots lack replicas: one more crash may cause an outage, two may lose keys"
+      - alert: PiccoloAlmostFull
+        expr: >-
+          piccolo_memory_used_bytes / (piccolo_memory_limit_bytes > 0) > 0.9
+          unless piccolo_memory_evicts == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} is low on memory: add a node, or raise --max-memory"
+      # Databases 16 to 31 are never evicted, whatever --evict is. Fires at 90 % of their capacity.
+      - alert: PiccoloDatabaseAlmostFull
+        expr: piccolo_database_room_bytes < piccolo_database_bytes / 9
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "Database {{ $labels.database }} is almost full: raise --max-memory"
+      # A full cache is normal. A cache that evicts keys soon after they are written is of little
+      # use.
+      - alert: PiccoloCacheTooSmall
+        expr: piccolo_keys / (rate(piccolo_evicted_keys_total[10m]) > 0) < 600
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} evicts keys within 10 minutes: raise --max-memory"
+      - alert: PiccoloDiskTrouble
+        expr: piccolo_log_state > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} has a slow, full or failing disk: see `piccolo status`"
+      - alert: PiccoloClockWrong
+        expr: max by (job) (piccolo_cluster_wrong_clocks) > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "Wrong clocks: {{ $value }}. `piccolo status` names the nodes"
+      - alert: PiccoloSettingsDiffer
+        expr: max by (job) (piccolo_cluster_differing_settings) > 0
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: "Settings differ between nodes. `piccolo status` names them"
+      - alert: PiccoloVersionsDiffer
+        expr: max by (job) (piccolo_cluster_versions) > 1
+        for: 6h
+        labels: {severity: warning}
+        annotations:
+          summary: "Nodes run {{ $value }} versions: finish the upgrade"
+      - alert: PiccoloMovesPaused
+        expr: piccolo_migration_paused == 1
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: "Rebalancing is paused until `piccolo moves resume`"
+      - alert: PiccoloReplicaDamaged
+        expr: increase(piccolo_replicas_damaged_total[1h]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "A replica on {{ $labels.instance }} differed from the others: test its memory"
+      # For daily backups. The range covers restarts, and a cluster that has lost all its data.
+      - alert: PiccoloBackupOld
+        expr: >-
+          time() - max by (job) (max_over_time(piccolo_backup_timestamp_seconds[3d]) > 0)
+          > 26 * 3600
+        labels: {severity: warning}
+        annotations:
+          summary: "The last backup is older than 26 hours: run `piccolo backup`"
+      # Lower the threshold if certificates are renewed less than 14 days before they expire.
+      - alert: PiccoloCertificateExpiring
+        expr: >-
+          (piccolo_tls_certificate_expiry_timestamp_seconds > 0
+          or cerializer_tls_certificate_expiry_timestamp_seconds) - time() < 14 * 86400
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The certificate of {{ $labels.instance }} expires within 14 days: renew it"
+      - alert: PiccoloCertificateUnusable
+        expr: piccolo_tls_reload_failed == 1 or cerializer_tls_reload_failed == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} cannot load its new TLS files: see its log"
+  - name: cerializer
+    rules:
+      - alert: CerializerDown
+        expr: up{job="cerializer"} == 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "The REST gateway {{ $labels.instance }} does not answer: start it again"
