@@ -64,6 +64,7 @@ pub(super) struct Reactor {
     /// The file of `--cluster-key`, to reload on SIGHUP; the keys themselves are in `node`.
     keys: ClusterKeys,
     admin_token: AdminToken,
+    tls: Arc<NodeTls>,
     /// Resolves the host names of the seeds in the background.
     resolver: Resolver,
     signals: Signals,
@@ -129,7 +130,7 @@ impl Reactor {
                 with.admin_status_view,
                 with.shard_counters.clone(),
                 with.exposure,
-                with.tls,
+                with.tls.clone(),
             ),
             shutdown: Shutdown::new(config.drain, TICK_INTERVAL),
             last_tick: Moment(0),
@@ -141,6 +142,7 @@ impl Reactor {
             clock: with.clock,
             keys: with.keys,
             admin_token: with.admin_token,
+            tls: with.tls,
             admin_requests: with.admin_requests,
             shards: with.shards,
             shard_counters: with.shard_counters,
@@ -328,7 +330,8 @@ impl Reactor {
             now,
             Observed::of(&self.shard_counters, self.acceptor.cluster_port_clients_bound()),
         );
-        self.node.observe_links(now, &self.shard_counters);
+        let tls_error = |peer| self.tls.counters.link_error(peer, now);
+        self.node.observe_links_with_tls(now, &self.shard_counters, tls_error);
         self.status_publisher.update_health_report(now, &mut self.node, is_replaying(wal));
         self.status_publisher.record_changes(now, &self.node, self.acceptor.refusals, wal);
     }

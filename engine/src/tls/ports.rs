@@ -1,11 +1,18 @@
 //! Counts the handshakes and clear-text connections of each port, and logs failed handshakes.
 
+use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
 
 use piccolo_schema::time::Moment;
 use piccolo_text::log_limiter::LogLimiter;
+
+/// How many failed handshakes of links are remembered.
+const LINK_ERRORS_MAX: usize = 256;
+/// How long such a failure explains a link that is down. A link is retried every few seconds.
+const LINK_ERROR_TTL: Duration = Duration::from_secs(10);
 
 /// The ports that are counted apart.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -61,11 +68,15 @@ pub(crate) struct Counters {
 
 /// The counters of all ports.
 #[derive(Debug, Default)]
-pub(crate) struct PortCounters([Arc<Counters>; Port::ALL.len()]);
+pub(crate) struct PortCounters {
+    ports: [Arc<Counters>; Port::ALL.len()],
+    /// Oldest first.
+    link_errors: Mutex<VecDeque<(SocketAddr, Moment, String)>>,
+}
 
 impl PortCounters {
     pub(crate) fn of(&self, port: Port) -> &Arc<Counters> {
-        &self.0[port as usize]
+        &self.ports[port as usize]
     }
 
     pub(crate) fn on_handshake(&self, port: Port) {
@@ -79,8 +90,22 @@ impl PortCounters {
         ClearTextConnection(counters)
     }
 
+    /// Why TLS has recently failed on a link that this node opened to `peer`.
+    pub(crate) fn link_error(&self, peer: SocketAddr, now: Moment) -> Option<String> {
+        let errors = self.link_errors.lock().unwrap_or_else(PoisonError::into_inner);
+        let (_, at, why) = errors.iter().rfind(|(address, ..)| *address == peer)?;
+        (now < *at + LINK_ERROR_TTL).then(|| why.clone())
+    }
+
     /// Counts the failure, and logs each kind at most once a minute for each port.
     pub(crate) fn on_failure(&self, port: Port, peer: SocketAddr, why: Failure<'_>, now: Moment) {
+        if let (Port::Peer, Failure::Error(why)) = (port, why) {
+            let mut errors = self.link_errors.lock().unwrap_or_else(PoisonError::into_inner);
+            if errors.len() == LINK_ERRORS_MAX {
+                errors.pop_front();
+            }
+            errors.push_back((peer, now, why.to_owned()));
+        }
         let (counters, (kind, why)) = (self.of(port), why.index_and_explanation());
         counters.failures[kind].fetch_add(1, Relaxed);
         let line = format_args!("TLS with {peer} failed on the {} port: {why}", port.label());

@@ -26,6 +26,7 @@ fn nodes_with_a_public_authority_link_only_once_they_share_a_name() {
         node.running().wait_for_output("failed on the peer port");
         assert_eq!(handshakes(node), Ok(0));
     }
+    a.running().wait_for_output("is down, because TLS fails: the peer's certificate");
     let renewed = certificates.authority.issue("b", &["b", "a"]).unwrap();
     renewed.write(&certificates.folder, "b").unwrap();
     until(HANG_TIMEOUT, "two links in each direction are open", || {

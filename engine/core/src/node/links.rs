@@ -1,6 +1,7 @@
 //! Link health: whether each peer is reachable over TCP and over UDP.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use piccolo_gossip::{Member, ShortIds, State};
@@ -96,6 +97,16 @@ impl Node {
     /// Also detects stalled shards, and logs link faults and failovers. Call it on every tick for
     /// which [`Self::take_due_observation`] says so.
     pub fn observe_links(&mut self, now: Moment, shared: &[SharedCounters]) {
+        self.observe_links_with_tls(now, shared, |_| None);
+    }
+
+    /// As [`Self::observe_links`]. `tls_error` tells why handshakes with an address fail.
+    pub fn observe_links_with_tls(
+        &mut self,
+        now: Moment,
+        shared: &[SharedCounters],
+        tls_error: impl Fn(SocketAddr) -> Option<String>,
+    ) {
         self.publish_member_disks(now, shared);
         self.observe_slot_sharers(shared);
         self.balance_hot_slots(now, shared);
@@ -140,7 +151,8 @@ impl Node {
             link.is_down = link.lasting_fault(now).is_some();
             if let Some(fault) = link.lasting_fault(now).filter(|_| !link.is_warning_logged) {
                 link.is_warning_logged = true;
-                self.actions.push_back(NodeAction::Warn(link_down_warning(member, fault)));
+                let text = link_down_warning(member, fault, tls_error(member.peer));
+                self.actions.push_back(NodeAction::Warn(text));
             } else if link.is_reachable && std::mem::take(&mut link.is_warning_logged) {
                 let text = format!("the link to {} ({}) is up again", member.name, member.peer);
                 self.actions.push_back(NodeAction::Say(text));
@@ -192,7 +204,14 @@ impl Node {
     }
 }
 
-fn link_down_warning(Member { name, peer, .. }: &Member, fault: Fault) -> String {
+fn link_down_warning(
+    Member { name, peer, .. }: &Member,
+    fault: Fault,
+    tls_error: Option<String>,
+) -> String {
+    if let Some(why) = tls_error.filter(|_| fault.is_tcp_down) {
+        return format!("the link to {name} ({peer}) is down, because TLS fails: {why}");
+    }
     let (protocols, evidence) = match (fault.is_tcp_down, fault.is_udp_down) {
         (true, true) => ("TCP and UDP", "other members reach it"),
         (true, false) => ("TCP", "it answers heartbeats"),
