@@ -95,7 +95,10 @@ pub fn serve_with_added(config: &Config, added: &AddedSettings) -> Result<(), Se
         (0..config.shards.get()).map(|_| SharedCounters::default()).collect();
     let users = shard_counters[0].users();
     let path = directory.as_ref().map(|directory| &*directory.settings.path);
-    let user_files = user_files::start(users, path, added.acl_file.as_deref())?;
+    if let (Some(password), Some(alternate)) = (&config.requirepass, &added.alternate_password) {
+        users.set_alternate_password(password.as_bytes(), alternate.as_bytes());
+    }
+    let user_files = user_files::start(users, path, added)?;
     let poll = mio::Poll::new().map_err(ServeError::System)?;
     let reactor_waker = ThreadWaker::new(poll.registry()).map_err(ServeError::System)?;
     let admin_requests = requests_waking(reactor_waker.clone());

@@ -1,6 +1,7 @@
 //! ACL users on real nodes: replication, joins, partitions, the disk and the ACL file.
 
 mod every_command;
+mod rotation;
 
 use std::fs;
 use std::process::Command;

@@ -23,8 +23,8 @@ use std::sync::atomic::Ordering::{Acquire, Release};
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
-use piccolo_command::acl::Passwords;
 use piccolo_command::acl::audit::Audit;
+use piccolo_command::acl::{Passwords, Sha256};
 use piccolo_schema::time::Moment;
 
 pub(crate) use change::{Change, Origin};
@@ -51,6 +51,8 @@ pub struct SharedUsers {
     confirmed_until: AtomicU64,
     /// The node has no `requirepass`.
     lacks_password: AtomicBool,
+    /// `--requirepass` and `--requirepass-alternate`.
+    password_pair: OnceLock<[Sha256; 2]>,
     replica: Mutex<Replica>,
     files: OnceLock<UserFiles>,
 }
@@ -67,6 +69,7 @@ impl Default for SharedUsers {
             generation: 0.into(),
             confirmed_until: Moment::NEVER.0.into(),
             lacks_password: true.into(),
+            password_pair: OnceLock::new(),
             files: OnceLock::new(),
         }
     }
@@ -82,6 +85,14 @@ impl SharedUsers {
     /// Whether the node has a password, or the cluster has users.
     pub fn restricts_clients(&self) -> bool {
         !self.lacks_password.load(Acquire) || self.is_active()
+    }
+
+    /// Also accepts `alternate` while the node's `requirepass` is `password`. Call it once, before
+    /// the shards start.
+    pub fn set_alternate_password(&self, password: &[u8], alternate: &[u8]) {
+        if password != alternate {
+            self.password_pair.get_or_init(|| [password, alternate].map(Sha256::of));
+        }
     }
 
     /// The current users.
@@ -104,6 +115,13 @@ impl SharedUsers {
     #[inline]
     pub(crate) fn generation(&self) -> u64 {
         self.generation.load(Acquire)
+    }
+
+    /// What a node accepts if its `requirepass` is `password`.
+    pub(crate) fn passwords_for(&self, password: &[u8]) -> Passwords {
+        let hash = Sha256::of(password);
+        let pair = self.password_pair.get().filter(|[first, _]| *first == hash);
+        Passwords::Only(pair.map_or_else(|| vec![hash], Vec::from))
     }
 
     pub(crate) fn set_node_passwords(&self, passwords: &Passwords) {
@@ -136,6 +154,13 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_watched_file_that_never_had_users_changes_nothing() {
+        let users = SharedUsers::default();
+        assert_eq!(users.reload(b"# no users"), Ok(false));
+        assert!(!users.is_active());
+    }
 
     #[test]
     fn any_enabled_user_without_a_password_admits_anonymous_clients() {

@@ -77,10 +77,19 @@ pub struct AddedSettings {
     #[arg(id = "requirepass-file", long, help_heading = ACCESS, value_name = "FILE",
           env = env_unless_empty("PICCOLO_REQUIREPASS_FILE"))]
     pub password_file: Option<PathBuf>,
+    /// Second accepted password, during a rotation
+    #[arg(id = "requirepass-alternate", long, help_heading = ACCESS, value_name = "PASSWORD",
+          env = env_unless_empty("PICCOLO_REQUIREPASS_ALTERNATE"), hide_env_values = true)]
+    pub(crate) alternate_password: Option<String>,
     /// Users for the whole cluster, in the format of Redis' ACL file
     #[arg(id = "aclfile", long, help_heading = ACCESS, value_name = "FILE",
           env = env_unless_empty("PICCOLO_ACLFILE"))]
     pub acl_file: Option<PathBuf>,
+    /// Load --aclfile whenever it changes
+    #[arg(id = "aclfile-watch", long, help_heading = ACCESS, value_name = "true|false",
+          env = env_unless_empty("PICCOLO_ACLFILE_WATCH"), num_args = 0..=1, require_equals = true,
+          default_missing_value = "true", hide_possible_values = true)]
+    pub(crate) watches_acl_file: Option<bool>,
     /// Bytes per second to compare with other replicas; 0 for off [default: 256k]
     #[arg(id = "scrub-bytes-per-second", long, help_heading = REBALANCING, value_name = "BYTES",
           env = env_unless_empty("PICCOLO_SCRUB_BYTES_PER_SECOND"),
@@ -133,6 +142,7 @@ impl AddedSettings {
             advertised_hosts, sentinel_port, may_derive_limits, password_file,
             log_format, sentinel_names, event_classes, atomicity, acl_file, scrub_bytes_per_second,
             stateful_set, zone_label, worker, service_account,
+            alternate_password, watches_acl_file,
             pipeline_order, key_groups, single_slot_databases;
             group tls
         }
@@ -163,7 +173,9 @@ impl AddedSettings {
                 order(PipelineOrder::default()),
             )
             + &line("requirepass-file", self.password_file.as_ref().map(file), "".into())
+            + self.alternate_password.as_ref().map_or("", |_| "# requirepass-alternate is set\n")
             + &line("aclfile", self.acl_file.as_ref().map(file), "".into())
+            + &line("aclfile-watch", self.watches_acl_file.map(Value::from), false.into())
             + &line(
                 "key-groups",
                 self.key_groups.as_ref().map(groups),

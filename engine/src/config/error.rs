@@ -254,6 +254,12 @@ pub enum ConfigError {
     /// `--requirepass` with `--requirepass-file`.
     #[error("--requirepass and --requirepass-file (or their variables) are both set: remove one")]
     TwoPasswords,
+    /// `--requirepass-alternate` is empty, or the only password.
+    #[error("--requirepass-alternate needs --requirepass, and cannot be empty")]
+    AlternatePassword,
+    /// `--aclfile-watch` without a file.
+    #[error("--aclfile-watch needs --aclfile: add it")]
+    WatchWithoutAclFile,
     /// The file of `--requirepass-file` is unreadable or holds no password.
     #[error("--requirepass-file {}: {why}", .file.display())]
     PasswordFile {

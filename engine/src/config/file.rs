@@ -62,7 +62,9 @@ fn toml_entry_to_flag(
         _ if switch => return Err(ConfigError::Switch { file: file(), key: key.into() }),
         // Accept `false` as the obvious way to write `off`.
         Value::Boolean(false) if key == "pin" => "off".into(),
-        Value::Boolean(on) if key == "admin-open-probes" => on.to_string(),
+        Value::Boolean(on) if matches!(key, "admin-open-probes" | "aclfile-watch") => {
+            on.to_string()
+        }
         Value::Boolean(given) => {
             return Err(ConfigError::NoSwitch { file: file(), key: key.into(), given: *given });
         }
@@ -168,7 +170,7 @@ mod tests {
     fn booleans_are_refused_for_keys_that_take_a_value() {
         for key in setting_names::<Settings>()
             .iter()
-            .filter(|key| *key != "create" && *key != "admin-open-probes")
+            .filter(|key| !["create", "admin-open-probes", "aclfile-watch"].contains(&key.as_str()))
         {
             for value in ["true", "false"] {
                 let text = format!("{key} = {value}");

@@ -331,7 +331,7 @@ fn a_printed_configuration_has_every_key_but_no_password() {
         + &AddedSettings::default().to_toml()
         + &config("--join a:1 --expect 1 --cluster-key k --admin-token t --members-dir m")
             .to_toml();
-    let hidden = ["requirepass"];
+    let hidden = ["requirepass", "requirepass-alternate"];
     for word in setting_names::<Settings>().iter().filter(|word| !hidden.contains(&word.as_str())) {
         assert!(both.contains(&format!("{word} = ")), "{word}");
     }
@@ -424,6 +424,8 @@ fn parse_errors_give_a_valid_example() {
         "sentinel-name",
         "notify-keyspace-events",
         "aclfile",
+        "aclfile-watch",
+        "requirepass-alternate",
         "tls-cert",
         "tls-key",
         "tls-ca",

@@ -42,6 +42,13 @@ impl Config {
         if settings.requirepass.as_ref().is_some_and(String::is_empty) {
             return Err(ConfigError::EmptyPassword);
         }
+        let alternate = added.alternate_password.as_ref();
+        if alternate.is_some_and(|it| it.is_empty() || settings.requirepass.is_none()) {
+            return Err(ConfigError::AlternatePassword);
+        }
+        if added.watches_acl_file == Some(true) && added.acl_file.is_none() {
+            return Err(ConfigError::WatchWithoutAclFile);
+        }
         let zone = settings.zone.clone().unwrap_or_default();
         let pin = settings.pin.clone().unwrap_or_default();
         let max_memory = validate_max_memory(settings.max_memory)?;

@@ -2,6 +2,8 @@
 //! their own writes them, so that neither a shard nor the reactor waits for an fsync.
 //! It also writes the settings table.
 
+mod watch;
+
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Read, Write};
 use std::os::unix::fs::OpenOptionsExt;
@@ -19,12 +21,14 @@ use piccolo_program::audit;
 use super::error::ServeError;
 use super::signals::ignore_sigxfsz;
 use super::wal_fsync::sync_directory;
+use crate::config::AddedSettings;
+use watch::AclFileWatch;
 
 /// The node's vote. It has no copy: a node that loses it becomes a new voter.
 const VOTE_FILE_NAME: &str = "users.vote";
 /// The longest file that is read. A table has more than its rules.
 const FILE_BYTES_MAX: u64 = 2 * TABLE_BYTES_MAX as u64;
-/// How often the thread retries a failed write, and looks for deleted files.
+/// How often the thread retries a failed write, and looks for deleted or edited files.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// A table in a node's directory.
@@ -62,8 +66,9 @@ pub(super) struct UserFileThread {
 pub(super) fn start(
     users: &Arc<SharedUsers>,
     directory: Option<&Path>,
-    acl_file: Option<&Path>,
+    added: &AddedSettings,
 ) -> Result<Option<UserFileThread>, ServeError> {
+    let acl_file = added.acl_file.as_deref();
     users.audit.set_sink(log_audit_event);
     if let Some(directory) = directory {
         let failed = |error| ServeError::TokenFile(format!("{}: {error}", directory.display()));
@@ -84,6 +89,7 @@ pub(super) fn start(
         users: users.clone(),
         directory: directory.map(Path::to_owned).unwrap_or_default(),
         acl_file: acl_file.map(Path::to_owned).unwrap_or_default(),
+        watch: acl_file.filter(|_| added.watches_acl_file == Some(true)).map(AclFileWatch::new),
         must_stop: must_stop.clone(),
     };
     let thread = thread::Builder::new().name("user-files".into()).spawn(move || writer.run());
@@ -141,11 +147,12 @@ struct FileWriter {
     users: Arc<SharedUsers>,
     directory: PathBuf,
     acl_file: PathBuf,
+    watch: Option<AclFileWatch>,
     must_stop: Arc<AtomicBool>,
 }
 
 impl FileWriter {
-    fn run(self) {
+    fn run(mut self) {
         // The first write repairs a damaged copy.
         let (mut is_first, mut is_failing) = (true, false);
         loop {
@@ -166,6 +173,9 @@ impl FileWriter {
             }
             if is_last {
                 return;
+            }
+            if let Some(watch) = &mut self.watch {
+                watch.poll(&self.users);
             }
             thread::park_timeout(CHECK_INTERVAL);
         }

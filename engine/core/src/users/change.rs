@@ -43,7 +43,7 @@ pub(crate) enum Change {
     DelUsers(BTreeSet<Vec<u8>>),
     /// Replaces all users with those of this node's ACL file.
     Load(AclFile),
-    /// The same at startup, where the file may only be remembered.
+    /// The same at startup or for a watched file, where the file may only be remembered.
     Startup(AclFile),
     /// Remembers the file that ACL SAVE is about to write. Otherwise the node would load that file
     /// at its next start, and undo all later changes.

@@ -12,6 +12,10 @@ use super::{Change, Origin, SharedUsers, UserTable, Vote, lock};
 const NO_ACL_FILE_ERROR: &str = "ERR This Redis instance is not configured to use an ACL file. \
     Start the node with --aclfile. A node with a directory stores its users there anyway.";
 
+/// What a watched file without users stands for. The Helm chart writes the same words when its last
+/// user is removed, so going from one form to the other is no change.
+const ONLY_DEFAULT_USER: &[u8] = b"user default on requirepass ~* &* +@all";
+
 /// The files of a node.
 pub struct UserFiles {
     /// The path of `--aclfile`, for messages.
@@ -104,6 +108,27 @@ impl SharedUsers {
     /// Reports that `vote` is durable.
     pub fn on_vote_stored(&self, vote: Vote) {
         lock(&self.replica).stored_vote = Some(vote);
+    }
+
+    /// Loads the edited `text` of a watched ACL file, as a restart would. Returns false if the
+    /// caller must repeat the call later.
+    ///
+    /// A file without users counts only once the table shows that this node has had another file.
+    /// So a file that was always empty neither creates a table nor undoes ACL SETUSER.
+    ///
+    /// # Errors
+    ///
+    /// The file has a mistake.
+    pub fn reload(&self, text: &[u8]) -> Result<bool, String> {
+        let parse = |it| file::parse(it, &RuleDefaults::default()).map_err(|why| why.to_string());
+        let mut file = parse(text)?;
+        if file.users.is_empty() {
+            file = parse(ONLY_DEFAULT_USER)?;
+            if lock(&self.replica).own_file().is_none_or(|known| known == file.digest) {
+                return Ok(false);
+            }
+        }
+        Ok(self.with_replica(|replica| replica.reload(file)))
     }
 
     /// The oldest request for the ACL file.

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use piccolo_command::acl::{Passwords, RuleDefaults, Sha256};
+use piccolo_command::acl::{Passwords, RuleDefaults};
 
 use crate::users::{SharedUsers, UserTable};
 
@@ -51,7 +51,7 @@ impl UserView {
     /// and then admits no default user whom that file does not define.
     pub(super) fn set_node_password(&mut self, password: Option<&[u8]>, is_open: bool) {
         self.defaults.node_passwords = match password {
-            Some(password) => Passwords::Only(vec![Sha256::of(password)]),
+            Some(password) => self.shared.passwords_for(password),
             None if is_open && self.shared.acl_file().is_some() => Passwords::NONE,
             None => Passwords::Any,
         };

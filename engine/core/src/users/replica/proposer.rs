@@ -13,6 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use piccolo_command::MEMBER_TOO_OLD_ERROR;
+use piccolo_command::acl::Sha256;
 use piccolo_command::acl::audit::Audit;
 use piccolo_command::acl::file::AclFile;
 use piccolo_schema::ids::NodeId;
@@ -221,6 +222,20 @@ impl Replica {
         }
         self.proposer.enqueue(Change::Startup(file), None);
         Ok(())
+    }
+
+    /// Queues an edited `--aclfile`. Returns false while its earlier contents are still queued.
+    pub(in crate::users) fn reload(&mut self, file: AclFile) -> bool {
+        let is_busy = self.proposer.queue.iter().any(|it| matches!(it.change, Change::Startup(_)));
+        if !is_busy {
+            self.proposer.enqueue(Change::Startup(file), None);
+        }
+        !is_busy
+    }
+
+    /// The digest of the ACL file that the table records for this node.
+    pub(in crate::users) fn own_file(&self) -> Option<Sha256> {
+        self.table.files.file_of(&self.voters.own_name)
     }
 
     pub(in crate::users) fn request_acl_file(&mut self, origin: Origin, operation: FileOperation) {
