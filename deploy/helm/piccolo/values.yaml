@@ -33,12 +33,30 @@ users: {}
 # `default`, as which the gateway and the backups log in.
 existingUsersSecret: ""
 
+# Replaces credentials in three upgrades, as in `password: prepare`, then `switch`, then `finish`.
+# The keys are password, restToken, adminToken, clusterKey, users and certificate.
+rotation: {}
+
 tls:
   enabled: false
   # A Secret with tls.crt, tls.key and ca.crt, in place of a generated one that lasts ten years.
   existingSecret: ""
   # A running cluster gets TLS in three upgrades: allow, prefer, require.
   mode: require
+  # The PEM certificates of all trusted authorities, in place of ca.crt.
+  authorities: ""
+  # Whether the nodes' clients need a certificate: ignore, optional or require.
+  clientCertificates: ignore
+
+# The Service for Redis clients.
+service:
+  # Empty for ClusterIP. NodePort and LoadBalancer omit the admin port.
+  type: ""
+  annotations: {}
+  loadBalancerSourceRanges: []
+
+# How long a node may wait until it can stop safely, including the handover of its slots.
+terminationGracePeriodSeconds: 86400
 
 # Spreads the pods, and the copies of each key, by this label of the workers.
 zones:
@@ -49,6 +67,8 @@ rest:
   enabled: true
   replicas: 2
   corsOrigins: []
+  # The same fields as in `service`.
+  service: {}
   resources:
     requests: {cpu: 50m, memory: 128Mi}
 
@@ -56,6 +76,12 @@ backup:
   # A Secret with AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and any other AWS_ variables. It is also
   # mounted at /etc/piccolo-s3, for AWS_CA_BUNDLE. Without a location, it only allows restores.
   existingSecret: ""
+  # For web identity, in place of keys. The name of a created account defaults to RELEASE-backup.
+  serviceAccount: {create: false, name: "", annotations: {}}
+  # Added to the backup pods, as in `env: [{name: AWS_REGION, value: us-east-1}]`.
+  env: []
+  volumes: []
+  volumeMounts: []
   # s3://BUCKET/PREFIX/, which no other release may write to.
   location: ""
   # In UTC.
@@ -90,6 +116,7 @@ nodeSelector: {}
 tolerations: []
 priorityClassName: ""
 podAnnotations: {}
+podLabels: {}
 podSecurityContext:
   runAsNonRoot: true
   fsGroup: 7379
@@ -100,4 +127,8 @@ affinity: {}
 
 # The prefix of all names, in place of the release's name.
 fullnameOverride: ""
+# Makes that prefix RELEASE-SUFFIX, for a subchart. Changing the prefix abandons the volumes.
+nameSuffix: ""
 clusterDomain: cluster.local
+# For pods that have only IPv6 addresses.
+ipv6: false

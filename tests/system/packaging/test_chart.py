@@ -2,6 +2,8 @@
 
 import base64
 import json
+import re
+import shutil
 import subprocess
 from pathlib import Path
 from typing import Any
@@ -19,14 +21,14 @@ SECURED = "tls.enabled=true,users.shop=~shop:* +@all -@dangerous,networkPolicy.e
 EVERYTHING = f"{BACKUP},{MONITORING},{SECURED},zones.enabled=true"
 
 
-def helm(command: str, values: str) -> subprocess.CompletedProcess[str]:
-    words = [HELM, *command.split(), CHART, "--set=image=piccolo:1", f"--set={values}"]
+def helm(command: str, values: str, chart: Path = CHART) -> subprocess.CompletedProcess[str]:
+    words = [HELM, *command.split(), chart, "--set=image=piccolo:1", f"--set={values}"]
     return subprocess.run(words, capture_output=True, text=True, env={"KUBECONFIG": "/dev/null"})
 
 
-def render(values: str = "") -> dict[str, Any]:
+def render(values: str = "", flags: str = "", chart: Path = CHART) -> dict[str, Any]:
     """The objects by KIND/NAME."""
-    result = helm("template db --namespace shop", values)
+    result = helm(f"template db --namespace shop {flags}", values, chart)
     assert result.returncode == 0, result.stderr
     objects = yaml.safe_load_all(result.stdout)
     return {f"{one['kind']}/{one['metadata']['name']}": one for one in objects}
@@ -66,6 +68,13 @@ def test_the_container_files_have_the_versions_of_the_project() -> None:
         ("users.shop=shop:*", "/users/shop"),
         ("users.default=off", "reserved"),
         ("users.shop=+get,existingUsersSecret=own", "either"),
+        ("rotation.password=now", "/rotation/password"),
+        ("rotation.pasword=prepare", "pasword"),
+        ("rotation.certificate=prepare", "needs tls.enabled"),
+        ("tls.clientCertificates=require", "needs tls.enabled"),
+        ("tls.authorities=ca.crt", "/tls/authorities"),
+        ("terminationGracePeriodSeconds=0", "/terminationGracePeriodSeconds"),
+        ("backup.serviceAccount.annotations.a=b", "create=true"),
         ("backup.follow=true", "needs backup.location"),
         ("backup.location=s3://bucket/db/", "needs backup.existingSecret"),
         (f"{BACKUP},backup.location=s3://bucket/db", "last slash"),
@@ -90,8 +99,10 @@ def test_piccolo_accepts_the_choices_and_bounds_of_each_setting(tmp_path: Path) 
             subprocess.check_output([*command, f"--{flag}={value}"], env={})
 
 
-def test_piccolo_accepts_the_generated_secrets(tmp_path: Path) -> None:
-    objects = render(SECURED)
+@pytest.mark.parametrize("step", ["prepare", "finish"])
+def test_piccolo_accepts_the_generated_secrets(tmp_path: Path, step: str) -> None:
+    files = ("adminToken", "clusterKey", "users", "certificate")
+    objects = render(SECURED + "".join(f",rotation.{name}={step}" for name in files))
     for name in ("db", "db-tls", "db-users"):
         for key, value in objects[f"Secret/{name}"]["data"].items():
             (tmp_path / key).write_bytes(base64.b64decode(value))
@@ -144,3 +155,93 @@ def test_the_chart_has_every_dashboard() -> None:
     files = (ROOT / "deploy/grafana/dashboards").iterdir()
     expected = {f"piccolo-{file.name}": file.read_text() for file in files}
     assert render(MONITORING)["ConfigMap/db-dashboards"]["data"] == expected
+
+
+def test_the_chart_has_current_copies_and_no_symbolic_links() -> None:
+    assert not any(file.is_symlink() for file in CHART.rglob("*"))
+    for copy in (CHART / "files").iterdir():
+        folder = "prometheus" if copy.suffix == ".yml" else "grafana/dashboards"
+        original = ROOT / "deploy" / folder / copy.name
+        assert copy.read_bytes() == original.read_bytes(), "run deploy/helm/copy-files"
+
+
+def test_the_defaults_of_the_released_chart_give_the_same_objects(tmp_path: Path) -> None:
+    """`helm upgrade --reuse-values` uses them in place of the current defaults."""
+    chart = shutil.copytree(CHART, tmp_path / "piccolo")
+    shutil.copy(ROOT / "tests/data/chart-values-0.4.0.yaml", chart / "values.yaml")
+    old, new = render(EVERYTHING, chart=chart), render(EVERYTHING)
+    assert old.keys() == new.keys()
+    assert all(old[name] == new[name] for name in new if not name.startswith("Secret/"))
+
+
+@pytest.mark.parametrize(
+    ("values", "subjects"),
+    [
+        (EVERYTHING, []),
+        ("settings.max-memory=1.5 GiB,settings.shards=2,resources.requests.cpu=1500m", []),
+        ("settings.max-memory=8g", ["settings.max-memory"]),
+        ("settings.max-memory=3000000000", ["settings.max-memory"]),
+        ("settings.shards=8,resources.limits.cpu=1", ["settings.shards"]),
+        ("terminationGracePeriodSeconds=30", ["terminationGracePeriodSeconds"]),
+        ("resources=null,podAnnotations=null,podSecurityContext=null,users=null", []),
+    ],
+)
+def test_a_doubtful_value_gets_a_warning(values: str, subjects: list[str]) -> None:
+    result = helm("install db --dry-run=client", values)
+    assert result.returncode == 0, result.stderr
+    assert re.findall(r"WARNING: (\S+)", result.stdout) == subjects
+
+
+def test_a_subchart_leaves_the_name_of_the_release_only_with_a_suffix(tmp_path: Path) -> None:
+    (tmp_path / "Chart.yaml").write_text("{apiVersion: v2, name: shop, version: 1.0.0}")
+    shutil.copytree(CHART, tmp_path / "charts/piccolo")
+    assert "Service/db" in render("piccolo.image=a", chart=tmp_path)
+    notes = helm("install db --dry-run=client --render-subchart-notes", "piccolo.image=a", tmp_path)
+    assert "nameSuffix" in notes.stdout
+    objects = render("piccolo.image=a,piccolo.nameSuffix=store", chart=tmp_path)
+    assert all("/db-store" in name for name in objects)
+
+
+def test_openshift_assigns_the_group_unless_the_values_choose_one() -> None:
+    openshift = "--api-versions security.openshift.io/v1"
+    assert "'fsGroup'" not in str(render(BACKUP, openshift))
+    assert "'fsGroup': 5" in str(render("podSecurityContext.fsGroup=5", openshift))
+
+
+def test_backups_with_web_identity_need_no_secret() -> None:
+    account = "backup.serviceAccount.create=true,backup.serviceAccount.annotations.role=r"
+    region = "backup.env[0].name=AWS_REGION,backup.env[0].value=a"
+    objects = render(f"backup.location=s3://bucket/db/,{account},{region}")
+    assert objects["ServiceAccount/db-backup"]["metadata"]["annotations"] == {"role": "r"}
+    job = objects["CronJob/db-backup"]["spec"]["jobTemplate"]
+    for spec in map(pod, (job, objects["Deployment/db-backup"])):
+        assert spec["serviceAccountName"] == "db-backup"
+        assert {"name": "AWS_REGION", "value": "a"} in spec["containers"][0]["env"]
+        assert "envFrom" not in spec["containers"][0]
+
+
+def test_a_load_balancer_omits_the_admin_port_and_a_mesh_sees_all_ports() -> None:
+    objects = render("service.type=LoadBalancer,service.annotations.a=b")
+    clients, nodes = objects["Service/db"], objects["Service/db-nodes"]
+    assert clients["spec"]["type"] == "LoadBalancer"
+    assert clients["metadata"]["annotations"] == {"a": "b"}
+    assert {port["port"] for port in clients["spec"]["ports"]} == {7379, 7382}
+    assert {port["port"] for port in nodes["spec"]["ports"]} == {7379, 7380, 7381, 7382}
+
+
+def test_pod_labels_change_no_selector() -> None:
+    objects = render(rf"{BACKUP},podLabels.team=a,podLabels.app\.kubernetes\.io/name=other")
+    for name in ("StatefulSet/db", "Deployment/db-rest", "Deployment/db-backup"):
+        spec = objects[name]["spec"]
+        labels = spec["template"]["metadata"]["labels"]
+        assert labels.pop("team") == "a"
+        assert labels == spec["selector"]["matchLabels"]
+
+
+def test_the_grace_period_is_a_day_unless_it_is_set() -> None:
+    for values, seconds in (("", 86400), ("terminationGracePeriodSeconds=900", 900)):
+        assert pod(render(values)["StatefulSet/db"])["terminationGracePeriodSeconds"] == seconds
+
+
+def test_with_ipv6_nothing_listens_on_ipv4() -> None:
+    assert "0.0.0.0" not in str(render("ipv6=true"))

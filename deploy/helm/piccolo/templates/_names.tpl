@@ -1,5 +1,5 @@
 {{- define "piccolo.name" -}}
-{{ .Values.fullnameOverride | default .Release.Name }}
+{{ .Values.fullnameOverride | default (list .Release.Name .Values.nameSuffix | compact | join "-") }}
 {{- end }}
 
 {{- define "piccolo.domain" -}}
@@ -24,14 +24,50 @@
 {{ .Values.tls.existingSecret | default (print (include "piccolo.name" .) "-tls") }}
 {{- end }}
 
-{{/* Empty if the release never had users. Removing the last user takes an ACL file too. */}}
-{{- define "piccolo.usersSecret" -}}
-{{- $generated := print (include "piccolo.name" .) "-users" }}
-{{- if .Values.existingUsersSecret }}
-{{- .Values.existingUsersSecret }}
-{{- else if or .Values.users (lookup "v1" "Secret" .Release.Namespace $generated) }}
-{{- $generated }}
+{{/* The Secret with the trusted ca.crt. */}}
+{{- define "piccolo.authoritySecret" -}}
+{{- if .Values.tls.authorities }}
+{{- include "piccolo.name" . }}-authorities
+{{- else }}
+{{- include "piccolo.tlsSecret" . }}
 {{- end }}
+{{- end }}
+
+{{- define "piccolo.usersSecret" -}}
+{{ .Values.existingUsersSecret | default (print (include "piccolo.name" .) "-users") }}
+{{- end }}
+
+{{/* Empty if the release never had users. */}}
+{{- define "piccolo.hasUsers" -}}
+{{- $old := lookup "v1" "Secret" .Release.Namespace (include "piccolo.usersSecret" .) }}
+{{- $hadUsers := dig "data" "users.acl" "" $old | b64dec | contains "user " }}
+{{- if or .Values.users .Values.existingUsersSecret $hadUsers }}true{{ end }}
+{{- end }}
+
+{{/* Empty if there is no backup pod. */}}
+{{- define "piccolo.hasBucketAccess" -}}
+{{- $backup := .Values.backup }}
+{{- if or $backup.existingSecret $backup.env (include "piccolo.backupAccount" .) }}true{{ end }}
+{{- end }}
+
+{{/* Empty for the namespace's default account. */}}
+{{- define "piccolo.backupAccount" -}}
+{{- with .Values.backup.serviceAccount }}
+{{- if or .name .create }}
+{{- .name | default (print (include "piccolo.name" $) "-backup") }}
+{{- end }}
+{{- end }}
+{{- end }}
+
+{{/* The value of --tls-auth-clients, or empty. */}}
+{{- define "piccolo.authClients" -}}
+{{- if .Values.tls.enabled }}
+{{- get (dict "optional" "optional" "require" "yes") (toString .Values.tls.clientCertificates) }}
+{{- end }}
+{{- end }}
+
+{{- define "piccolo.anyAddress" -}}
+{{ if .Values.ipv6 }}[::]{{ else }}0.0.0.0{{ end }}
 {{- end }}
 
 {{- define "piccolo.tlsMode" -}}
@@ -65,4 +101,25 @@ metadata:
   namespace: {{ (first .).Release.Namespace | quote }}
   labels:
     {{- include "piccolo.labels" (first .) | nindent 4 }}
+{{- end }}
+
+{{/* A Service for clients, up to its selector. Takes (list $ SUFFIX VALUES). */}}
+{{- define "piccolo.service" -}}
+apiVersion: v1
+kind: Service
+{{ include "piccolo.metadata" (initial .) }}
+  {{- with (last .).annotations }}
+  annotations: {{ toJson . }}
+  {{- end }}
+spec:
+  {{- range $field, $value := omit (last .) "annotations" }}
+  {{- if $value }}
+  {{ $field }}: {{ toJson $value }}
+  {{- end }}
+  {{- end }}
+{{- end }}
+
+{{/* Not empty if the nodes' Service is reachable from outside. It then omits the admin port. */}}
+{{- define "piccolo.isExposed" -}}
+{{ if has (.Values.service).type (list "NodePort" "LoadBalancer") }}true{{ end }}
 {{- end }}

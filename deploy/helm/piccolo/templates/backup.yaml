@@ -1,41 +1,58 @@
 {{- /* A pod that reaches the cluster and the bucket. Takes (list $ COMPONENT COMMAND). */}}
 {{- define "piccolo.backupPod" -}}
-{{- $root := first . -}}
-metadata:
-  labels: {{ include "piccolo.selector" (initial .) }}
-  {{- $default := dict "kubectl.kubernetes.io/default-container" "backup" }}
-  annotations: {{ merge $default $root.Values.podAnnotations | toJson }}
+{{- $root := first . }}
+{{- $backup := $root.Values.backup }}
+{{- /* The recorder restarts only for the credentials that it uses. */}}
+{{- $steps := pick ($root.Values.rotation | default dict) "certificate" }}
+{{- if has ($root.Values.rotation).password (list "switch" "finish") }}
+{{- $_ := set $steps "password" "switch" }}
+{{- end }}
+{{- $annotations := dict "piccolo/rotation" (toJson $steps)
+  "kubectl.kubernetes.io/default-container" "backup" }}
+{{- include "piccolo.podMetadata" (append (initial .) $annotations) }}
 spec:
   {{- include "piccolo.pod" $root | nindent 2 }}
   automountServiceAccountToken: false
-  {{- if $root.Values.backup.follow }}
-  # The recorder exits if it finds no cluster at its start, which would fail `helm install --wait`.
-  initContainers:
-    {{- include "piccolo.statusContainer" (list $root "--wait=15") | nindent 4 }}
+  {{- with include "piccolo.backupAccount" $root }}
+  serviceAccountName: {{ quote . }}
   {{- end }}
   containers:
     - name: backup
       {{- include "piccolo.container" $root | nindent 6 }}
       command: {{ last . | toJson }}
-      envFrom: [{secretRef: {name: {{ quote $root.Values.backup.existingSecret }}}}]
+      {{- with $backup.existingSecret }}
+      envFrom: [{secretRef: {name: {{ quote . }}}}]
+      {{- end }}
       env:
         - {name: PICCOLO_BACKUP_FROM, value: {{ include "piccolo.url" $root | quote }}}
         - {name: PICCOLO_RESTORE_TO, value: {{ include "piccolo.url" $root | quote }}}
         - name: PICCOLO_REQUIREPASS
           {{ include "piccolo.fromSecret" (list $root "password") }}
         {{- if include "piccolo.schemeSuffix" $root }}
-        - {name: PICCOLO_TLS_CA, value: /etc/piccolo/ca.crt}
+        {{- include "piccolo.tlsVariables" $root | nindent 8 }}
         {{- end }}
-      resources: {{ toJson $root.Values.backup.resources }}
+        {{- range $backup.env }}
+        - {{ toJson . }}
+        {{- end }}
+      resources: {{ toJson $backup.resources }}
       volumeMounts:
         - {name: secrets, mountPath: /etc/piccolo}
-        - {name: s3, mountPath: /etc/piccolo-s3}
         - {name: temporary, mountPath: /tmp}
+        {{- if $backup.existingSecret }}
+        - {name: s3, mountPath: /etc/piccolo-s3}
+        {{- end }}
+        {{- range $backup.volumeMounts }}
+        - {{ toJson . }}
+        {{- end }}
   volumes:
-    {{- $token := ternary "admin.token" "" $root.Values.backup.follow }}
-    - {{ include "piccolo.secretsVolume" (list $root "ca.crt" $token) }}
-    - {name: s3, secret: {secretName: {{ quote $root.Values.backup.existingSecret }}}}
+    - {{ include "piccolo.clientVolume" (list $root) }}
     - {name: temporary, emptyDir: {}}
+    {{- with $backup.existingSecret }}
+    - {name: s3, secret: {secretName: {{ quote . }}}}
+    {{- end }}
+    {{- range $backup.volumes }}
+    - {{ toJson . }}
+    {{- end }}
 {{- end }}
 
 {{- $backup := .Values.backup }}
@@ -59,7 +76,19 @@ spec:
           restartPolicy: Never
 {{- end }}
 
-{{- if $backup.existingSecret }}
+{{- if ($backup.serviceAccount).create }}
+---
+apiVersion: v1
+kind: ServiceAccount
+metadata:
+  name: {{ include "piccolo.backupAccount" . | quote }}
+  namespace: {{ quote .Release.Namespace }}
+  labels:
+    {{- include "piccolo.labels" . | nindent 4 }}
+  annotations: {{ $backup.serviceAccount.annotations | default dict | toJson }}
+{{- end }}
+
+{{- if include "piccolo.hasBucketAccess" . }}
 ---
 # The recorder, or else an idle pod. Restores run here, so the nodes need no access to the bucket.
 apiVersion: apps/v1
@@ -73,7 +102,9 @@ spec:
   minReadySeconds: 10
   template:
     {{- if $backup.follow }}
-    {{- include "piccolo.backupPod" (list . "backup" (append $command "--follow")) | nindent 4 }}
+    {{- /* A recorder that gave up on a starting cluster would fail `helm install --wait`. */}}
+    {{- $recorder := concat $command (list "--follow" "--wait=300") }}
+    {{- include "piccolo.backupPod" (list . "backup" $recorder) | nindent 4 }}
     {{- else }}
     {{- include "piccolo.backupPod" (list . "backup" (list "sleep" "infinity")) | nindent 4 }}
       # As process 1, sleep ignores SIGTERM.

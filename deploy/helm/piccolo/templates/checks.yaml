@@ -12,10 +12,18 @@
 {{- if and .Values.tls.existingSecret (not .Values.tls.enabled) }}
 {{- fail "tls.existingSecret needs tls.enabled=true" }}
 {{- end }}
+{{- if and (eq (toString .Values.tls.clientCertificates) "require")
+  (ne (include "piccolo.tlsMode" .) "require") }}
+{{- fail "tls.clientCertificates=require needs tls.enabled=true and tls.mode=require" }}
+{{- end }}
+{{- if and (ne (include "piccolo.wantedStep" (list . "certificate")) "finish")
+  (or (not .Values.tls.enabled) .Values.tls.existingSecret .Values.tls.authorities) }}
+{{- fail "rotation.certificate needs tls.enabled, without tls.existingSecret or tls.authorities" }}
+{{- end }}
 {{- if and .Values.users .Values.existingUsersSecret }}
 {{- fail "set either users or existingUsersSecret" }}
 {{- end }}
-{{- if hasKey .Values.users "default" }}
+{{- if hasKey (.Values.users | default dict) "default" }}
 {{- fail "users.default is reserved for the gateway and the backups: choose another name" }}
 {{- end }}
 {{- if and .Values.settings.sync (not .Values.persistence.enabled) }}
@@ -24,8 +32,11 @@
 {{- if and $backup.location (not (regexMatch "^s3://[^/ ]+/(.+/)?$" $backup.location)) }}
 {{- fail "backup.location must be s3://BUCKET/PREFIX/, with the last slash" }}
 {{- end }}
-{{- if and $backup.location (not $backup.existingSecret) }}
-{{- fail "backup.location needs backup.existingSecret, a Secret with the AWS_ variables" }}
+{{- if and $backup.location (not (include "piccolo.hasBucketAccess" .)) }}
+{{- fail "backup.location needs backup.existingSecret, backup.serviceAccount or backup.env" }}
+{{- end }}
+{{- if and ($backup.serviceAccount).annotations (not $backup.serviceAccount.create) }}
+{{- fail "backup.serviceAccount.annotations needs backup.serviceAccount.create=true" }}
 {{- end }}
 {{- if and $backup.follow (not $backup.location) }}
 {{- fail "backup.follow needs backup.location" }}
@@ -34,30 +45,30 @@
 {{- /* `helm template` can look nothing up, and a parent chart may create the Secrets later. */}}
 {{- if and .Chart.IsRoot (lookup "v1" "ServiceAccount" .Release.Namespace "default") }}
 {{- $restToken := ternary "rest.token" "" .Values.rest.enabled }}
-{{- range list
-  (list .Values.existingSecret "password" "cluster.key" "admin.token" $restToken)
+{{- $main := list .Values.existingSecret "password" "cluster.key" "admin.token" $restToken }}
+{{- range $credential, $key := dict "password" "password" "restToken" "rest.token" }}
+{{- if ne (include "piccolo.wantedStep" (list $ $credential)) "finish" }}
+{{- $main = print $key ".alternate" | append $main }}
+{{- end }}
+{{- end }}
+{{- with $backup.existingSecret }}
+{{- if not (lookup "v1" "Secret" $.Release.Namespace .) }}
+{{- fail (printf "first create the Secret %s, with the AWS_ variables" .) }}
+{{- end }}
+{{- end }}
+{{- $authority := empty .Values.tls.authorities | ternary "ca.crt" "" }}
+{{- range list $main
   (list .Values.existingUsersSecret "users.acl")
-  (list .Values.tls.existingSecret "tls.crt" "tls.key" "ca.crt")
-  (list $backup.existingSecret "AWS_ACCESS_KEY_ID" "AWS_SECRET_ACCESS_KEY") }}
+  (list .Values.tls.existingSecret "tls.crt" "tls.key" $authority) }}
 {{- $keys := rest . | compact }}
 {{- with $secret := first . }}
 {{- $found := lookup "v1" "Secret" $.Release.Namespace $secret }}
 {{- range $keys }}
-{{- if not (dig "data" . "" $found) }}
+{{- $isEmptyAllowed := and (eq . "users.acl") (hasKey ($found.data | default dict) .) }}
+{{- if not (or (dig "data" . "" $found) $isEmptyAllowed) }}
 {{- fail (printf "first create the Secret %s, with the keys %s" $secret (join ", " $keys)) }}
 {{- end }}
 {{- end }}
 {{- end }}
-{{- end }}
-{{- end }}
-
-{{- /* Nodes whose modes are two steps apart cannot reach each other. */}}
-{{- with lookup "apps/v1" "StatefulSet" .Release.Namespace $name }}
-{{- $steps := dict "off" 0 "allow" 1 "prefer" 2 "require" 3 }}
-{{- $new := include "piccolo.tlsMode" $ }}
-{{- $old := dig "metadata" "annotations" "piccolo/tls-mode" $new . }}
-{{- $distance := sub (get $steps $new) (get $steps $old) }}
-{{- if and .spec.replicas (or (gt $distance 1) (lt $distance -1)) }}
-{{- fail (printf "TLS is %s: move tls.mode one step per upgrade (allow, prefer, require)" $old) }}
 {{- end }}
 {{- end }}

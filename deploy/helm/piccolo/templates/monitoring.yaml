@@ -30,7 +30,7 @@ spec:
       scheme: https
       tlsConfig:
         serverName: {{ include "piccolo.host" $ }}
-        ca: {secret: {name: "{{ include "piccolo.tlsSecret" $ }}", key: ca.crt}}
+        ca: {secret: {name: "{{ include "piccolo.authoritySecret" $ }}", key: ca.crt}}
       {{- end }}
     {{- end }}
 {{- end }}

@@ -2,14 +2,13 @@
 {{- $nodes := include "piccolo.nodesHost" . }}
 {{- $selector := include "piccolo.selector" (list . "node") }}
 {{- $scheme := print "http" (include "piccolo.schemeSuffix" .) -}}
-apiVersion: v1
-kind: Service
-{{ include "piccolo.metadata" (list . "") }}
-spec:
+{{ include "piccolo.service" (list . "" (.Values.service | default dict)) }}
   selector: {{ $selector }}
   ports:
     - {name: client, port: 7379}
+    {{- if not (include "piccolo.isExposed" .) }}
     - {name: admin, port: 7381}
+    {{- end }}
     - {name: cluster, port: 7382}
     {{- with get .Values.settings "sentinel-port" }}
     - {name: sentinel, port: {{ . }}}
@@ -23,7 +22,15 @@ spec:
   clusterIP: None
   # A node becomes ready only after it has found its peers by these DNS names.
   publishNotReadyAddresses: true
-  ports: [{name: metrics, port: 7381}]
+  # A service mesh routes only the listed ports between pods.
+  ports:
+    - {name: metrics, port: 7381}
+    - {name: client, port: 7379, appProtocol: tcp}
+    - {name: peer, port: 7380, appProtocol: tcp}
+    - {name: cluster, port: 7382, appProtocol: tcp}
+    {{- with get .Values.settings "sentinel-port" }}
+    - {name: sentinel, port: {{ . }}, appProtocol: tcp}
+    {{- end }}
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget
@@ -35,7 +42,9 @@ spec:
 apiVersion: apps/v1
 kind: StatefulSet
 {{ include "piccolo.metadata" (list . "") }}
-  annotations: {piccolo/tls-mode: {{ include "piccolo.tlsMode" . | quote }}}
+  annotations:
+    piccolo/tls-mode: {{ include "piccolo.tlsMode" . | quote }}
+    {{ include "piccolo.rotationAnnotation" . }}
 spec:
   selector: {matchLabels: {{ $selector }}}
   serviceName: {{ $name }}-nodes
@@ -45,10 +54,10 @@ spec:
   updateStrategy: {type: RollingUpdate, rollingUpdate: {partition: 0}}
   # Nothing in the template depends on `replicas`, so scaling restarts no pod.
   template:
-    metadata:
-      labels: {{ $selector }}
-      {{- $users := dict "piccolo/users" (toJson .Values.users | sha256sum) }}
-      annotations: {{ merge $users .Values.podAnnotations | toJson }}
+    {{- $annotations := include "piccolo.rotationAnnotation" . | fromYaml }}
+    {{- /* With a restart, the users are in force when `helm upgrade --wait` returns. */}}
+    {{- $_ := set $annotations "piccolo/users" (toJson .Values.users | sha256sum) }}
+    {{- include "piccolo.podMetadata" (list . "node" $annotations) | nindent 4 }}
     spec:
       {{- include "piccolo.pod" . | nindent 6 }}
       {{- include "piccolo.spread" (list . "node") | nindent 6 }}
@@ -57,7 +66,8 @@ spec:
       {{- end }}
       serviceAccountName: {{ quote $name }}
       # A node exits as soon as no slot needs it, which is normally within seconds.
-      terminationGracePeriodSeconds: 86400
+      {{- $grace := .Values.terminationGracePeriodSeconds | default 86400 }}
+      terminationGracePeriodSeconds: {{ int $grace }}
       containers:
         - name: piccolo
           {{- include "piccolo.container" . | nindent 10 }}
@@ -69,7 +79,7 @@ spec:
               {{- $nodes }}:7380
             - --expect=3
             - --cluster-key=/etc/piccolo/cluster.key
-            - --admin=0.0.0.0:7381
+            - --admin={{ include "piccolo.anyAddress" . }}:7381
             - --admin-open-probes
             {{- if .Values.persistence.enabled }}
             - --data-dir=/var/lib/piccolo/data
@@ -77,8 +87,9 @@ spec:
             {{- if .Values.zones.enabled }}
             - --zone-label={{ .Values.zones.label }}
             {{- end }}
-            {{- if include "piccolo.usersSecret" . }}
             - --aclfile=/etc/piccolo/users.acl
+            {{- with include "piccolo.authClients" . }}
+            - --tls-auth-clients={{ . }}
             {{- end }}
             {{- if .Values.tls.enabled }}
             - --tls-cert=/etc/piccolo/tls.crt
@@ -93,16 +104,22 @@ spec:
             {{- $text := ternary $value (toJson $value) (kindIs "string" $value) }}
             - {{ printf "--%s=%s" $flag $text | quote }}
             {{- end }}
-          # `piccolo status` in the pod reads these variables too.
+          # `piccolo status` in the pod reads these variables too. An older image ignores a variable
+          # that it does not know, but would refuse the flag.
           env:
             - name: PICCOLO_NAME
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
             - name: PICCOLO_REQUIREPASS
               {{ include "piccolo.fromSecret" (list . "password") }}
+            - name: PICCOLO_REQUIREPASS_ALTERNATE
+              {{ include "piccolo.fromSecret" (list . "password.alternate") }}
+            - name: PICCOLO_WORKER
+              valueFrom: {fieldRef: {fieldPath: spec.nodeName}}
+            - {name: PICCOLO_ACLFILE_WATCH, value: "true"}
             - {name: PICCOLO_ADMIN, value: "$(PICCOLO_NAME).{{ $nodes }}:7381"}
             - {name: PICCOLO_ADMIN_TOKEN, value: /etc/piccolo/admin.token}
             {{- if .Values.tls.enabled }}
-            - {name: PICCOLO_TLS_CA, value: /etc/piccolo/ca.crt}
+            {{- include "piccolo.tlsVariables" . | nindent 12 }}
             {{- end }}
           ports:
             - {name: client, containerPort: 7379}
@@ -129,7 +146,9 @@ spec:
             (list . "cluster.key" "admin.token" "users.acl" "tls.crt" "tls.key" "ca.crt") }}
   {{- if .Values.persistence.enabled }}
   volumeClaimTemplates:
-    - metadata: {name: data}
+    - apiVersion: v1
+      kind: PersistentVolumeClaim
+      metadata: {name: data}
       spec:
         accessModes: [ReadWriteOnce]
         resources: {requests: {storage: {{ .Values.persistence.size }}}}

@@ -1,10 +1,7 @@
 {{- if .Values.rest.enabled }}
 {{- $selector := include "piccolo.selector" (list . "rest") }}
 {{- $scheme := print "http" (include "piccolo.schemeSuffix" .) -}}
-apiVersion: v1
-kind: Service
-{{ include "piccolo.metadata" (list . "-rest") }}
-spec:
+{{ include "piccolo.service" (list . "-rest" (.Values.rest.service | default dict)) }}
   selector: {{ $selector }}
   ports: [{name: rest, port: 8080}]
 ---
@@ -23,9 +20,8 @@ spec:
   selector: {matchLabels: {{ $selector }}}
   replicas: {{ .Values.rest.replicas }}
   template:
-    metadata:
-      labels: {{ $selector }}
-      annotations: {{ toJson .Values.podAnnotations }}
+    {{- $annotations := include "piccolo.rotationAnnotation" . | fromYaml }}
+    {{- include "piccolo.podMetadata" (list . "rest" $annotations) | nindent 4 }}
     spec:
       {{- include "piccolo.pod" . | nindent 6 }}
       {{- include "piccolo.spread" (list . "rest") | nindent 6 }}
@@ -37,9 +33,9 @@ spec:
           {{- include "piccolo.container" . | nindent 10 }}
           command:
             - cerializer
-            - --listen=0.0.0.0:8080
+            - --listen={{ include "piccolo.anyAddress" . }}:8080
             - --nodes={{ include "piccolo.url" . }}
-            {{- if include "piccolo.usersSecret" . }}
+            {{- if include "piccolo.hasUsers" . }}
             - --users=allow
             {{- end }}
             {{- with .Values.rest.corsOrigins }}
@@ -56,6 +52,8 @@ spec:
               {{ include "piccolo.fromSecret" (list . "password") }}
             - name: CERIALIZER_TOKEN
               {{ include "piccolo.fromSecret" (list . "rest.token") }}
+            - name: CERIALIZER_TOKEN_ALTERNATE
+              {{ include "piccolo.fromSecret" (list . "rest.token.alternate") }}
           ports: [{name: rest, containerPort: 8080}]
           resources: {{ toJson .Values.rest.resources }}
           readinessProbe:

@@ -1,59 +1,46 @@
-{{- /* An upgrade reuses what was generated. Like the volumes, the Secrets outlive the release. */}}
-{{- $name := include "piccolo.name" . }}
+{{- /* An upgrade reuses what was generated. */}}
 {{- if not .Values.existingSecret }}
-{{- $old := lookup "v1" "Secret" .Release.Namespace $name }}
+{{- $old := lookup "v1" "Secret" .Release.Namespace (include "piccolo.secret" .) }}
 ---
-apiVersion: v1
-kind: Secret
-{{ include "piccolo.metadata" (list . "") }}
-  annotations: {helm.sh/resource-policy: keep}
+{{ include "piccolo.secretHeader" (list . "") }}
 data:
-  {{- range list "password" "cluster.key" "admin.token" "rest.token" }}
-  {{ . }}: {{ dig "data" . (randBytes 32 | sha256sum | trunc 32 | b64enc) $old }}
+  {{- range $credential, $key := dict "password" "password" "restToken" "rest.token" }}
+  {{- $values := include "piccolo.rotateKey" (list $ $credential $old $key) | fromJsonArray }}
+  {{- include "piccolo.secretEntries" (list $key $values) | nindent 2 }}
+  {{- end }}
+  {{- /* These files have one line for each value. */}}
+  {{- range $credential, $key := dict "clusterKey" "cluster.key" "adminToken" "admin.token" }}
+  {{- $text := dig "data" $key "" $old | b64dec }}
+  {{- if or (not $text) (include "piccolo.isRotating" (list $ $credential $old)) }}
+  {{- $lines := regexFindAll `(?m)^[^#\s]\S*` $text 2 }}
+  {{- $generated := list (include "piccolo.random" .) (include "piccolo.random" .) }}
+  {{- $values := include "piccolo.rotate" (list $ $credential $old $lines $generated) }}
+  {{- $text = fromJsonArray $values | join "\n" }}
+  {{- end }}
+  {{ $key }}: {{ b64enc $text }}
   {{- end }}
 {{- end }}
 
-{{- if and (include "piccolo.usersSecret" .) (not .Values.existingUsersSecret) }}
+{{- if not .Values.existingUsersSecret }}
 {{- $old := lookup "v1" "Secret" .Release.Namespace (include "piccolo.usersSecret" .) }}
-{{- $file := "user default on requirepass ~* &* +@all\n" }}
+{{- /* A file without users undoes no ACL SETUSER, but a rollback to it removes later users. */}}
+{{- $file := "# No users.\n" }}
+{{- if include "piccolo.hasUsers" . }}
+{{- $file = "user default on requirepass ~* &* +@all\n" }}
+{{- end }}
 ---
-apiVersion: v1
-kind: Secret
-{{ include "piccolo.metadata" (list . "-users") }}
-  annotations: {helm.sh/resource-policy: keep}
+{{ include "piccolo.secretHeader" (list . "-users") }}
 data:
   {{- range $user, $rules := .Values.users }}
   {{- if $rules }}
-  {{- $password := dig "data" $user "" $old | b64dec | default (randAlphaNum 32) }}
-  {{- $file = printf "%suser %s on #%s %s\n" $file $user (sha256sum $password) $rules }}
-  {{ quote $user }}: {{ b64enc $password }}
+  {{- $passwords := include "piccolo.rotateKey" (list $ "users" $old $user) | fromJsonArray }}
+  {{- $hashes := list }}
+  {{- range $passwords }}
+  {{- $hashes = sha256sum . | print "#" | append $hashes }}
+  {{- end }}
+  {{- $file = printf "%suser %s on %s %s\n" $file $user (sortAlpha $hashes | join " ") $rules }}
+  {{- include "piccolo.secretEntries" (list $user $passwords) | nindent 2 }}
   {{- end }}
   {{- end }}
   users.acl: {{ b64enc $file }}
-{{- end }}
-
-{{- if and .Values.tls.enabled (not .Values.tls.existingSecret) }}
----
-apiVersion: v1
-kind: Secret
-{{ include "piccolo.metadata" (list . "-tls") }}
-  annotations: {helm.sh/resource-policy: keep}
-type: kubernetes.io/tls
-data:
-  {{- with lookup "v1" "Secret" .Release.Namespace (include "piccolo.tlsSecret" .) }}
-  {{- toYaml .data | nindent 2 }}
-  {{- else }}
-  {{- /* localhost is for `kubectl port-forward`. */}}
-  {{- $hosts := list "localhost" (print "*." (include "piccolo.nodesHost" .)) }}
-  {{- range list $name (print $name "-rest") }}
-  {{- $short := print . "." $.Release.Namespace }}
-  {{- $full := print . "." (include "piccolo.domain" $) }}
-  {{- $hosts = concat $hosts (list . $short (print $short ".svc") $full) }}
-  {{- end }}
-  {{- $authority := genCAWithKey (print $name "-ca") 3650 (genPrivateKey "ecdsa") }}
-  {{- $issued := genSignedCertWithKey $name nil $hosts 3650 $authority (genPrivateKey "ecdsa") }}
-  ca.crt: {{ b64enc $authority.Cert }}
-  tls.crt: {{ b64enc $issued.Cert }}
-  tls.key: {{ b64enc $issued.Key }}
-  {{- end }}
 {{- end }}

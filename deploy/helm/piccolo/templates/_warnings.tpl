@@ -1,0 +1,75 @@
+{{/* A Kubernetes quantity as a number. */}}
+{{- define "piccolo.quantity" -}}
+{{- $unit := regexFind "[a-zA-Z]*$" (toString .) }}
+{{- $factors := dict "" 1 "m" 1e-3 "k" 1e3 "M" 1e6 "G" 1e9 "T" 1e12 "P" 1e15
+  "Ki" 0x1p10 "Mi" 0x1p20 "Gi" 0x1p30 "Ti" 0x1p40 "Pi" 0x1p50 }}
+{{- mulf (toString . | trimSuffix $unit) (get $factors $unit) }}
+{{- end }}
+
+{{/* The Secret of the running nodes' certificate, if they trust no authority of the new one. */}}
+{{- define "piccolo.incompatibleTlsSecret" -}}
+{{- $nodes := lookup "apps/v1" "StatefulSet" .Release.Namespace (include "piccolo.name" .) }}
+{{- $mounted := dict }}
+{{- range dig "spec" "template" "spec" "volumes" list $nodes }}
+{{- range dig "projected" "sources" list . }}
+{{- if (.secret).items }}
+{{- $_ := set $mounted (first .secret.items).key .secret.name }}
+{{- end }}
+{{- end }}
+{{- end }}
+{{- $wanted := include "piccolo.tlsSecret" . }}
+{{- if and .Values.tls.enabled (ne (get $mounted "tls.crt" | default $wanted) $wanted) }}
+{{- $files := list }}
+{{- range list (get $mounted "ca.crt") $wanted }}
+{{- $secret := lookup "v1" "Secret" $.Release.Namespace . }}
+{{- $text := dig "data" "ca.crt" "" $secret | b64dec | default $.Values.tls.authorities }}
+{{- $files = regexReplaceAll `\s` ($text | default "") "" | append $files }}
+{{- end }}
+{{- $isKnown := false }}
+{{- range regexFindAll "BEGINCERTIFICATE-----[^-]+" (last $files) -1 }}
+{{- $isKnown = or $isKnown (contains . (first $files)) }}
+{{- end }}
+{{- if not $isKnown }}{{ get $mounted "tls.crt" }}{{ end }}
+{{- end }}
+{{- end }}
+
+{{/* Values that can work, but probably are mistakes. */}}
+{{- define "piccolo.warnings" -}}
+{{- $resources := .Values.resources | default dict }}
+{{- $limit := ($resources.limits).memory }}
+{{- $memory := get .Values.settings "max-memory" }}
+{{- if and $limit $memory }}
+{{- $text := regexReplaceAll " ?([KMGT]).*" (toString $memory | upper) "${1}i" }}
+{{- $bytes := include "piccolo.quantity" $text | float64 }}
+{{- if ge $bytes (include "piccolo.quantity" $limit | float64) }}
+WARNING: settings.max-memory is not below resources.limits.memory, so a full node is killed.
+  Raise the limit, or omit max-memory.
+{{- end }}
+{{- end }}
+{{- with ($resources.limits).cpu | default ($resources.requests).cpu }}
+{{- if gt (float64 $.Values.settings.shards) (include "piccolo.quantity" . | ceil) }}
+WARNING: settings.shards exceeds the CPUs in resources ({{ . }}). Give each shard one core.
+{{- end }}
+{{- end }}
+{{- with .Values.terminationGracePeriodSeconds }}
+{{- if lt (int .) (mul 60 $.Values.replicas) }}
+WARNING: terminationGracePeriodSeconds allows less than a minute for each pod's restart, so pods
+  may be killed while they wait for their turn. Raise it.
+{{- end }}
+{{- end }}
+{{- if not (or .Chart.IsRoot .Values.fullnameOverride .Values.nameSuffix) }}
+WARNING: Piccolo's Service has the release's name, which the parent chart may use too. Set
+  nameSuffix in new releases. An installed release would get new, empty volumes.
+{{- end }}
+{{- if and .Release.IsUpgrade .Values.tls.enabled (not .Values.tls.existingSecret) }}
+{{- if include "piccolo.hasOutdatedCertificate" . }}
+WARNING: The generated certificate does not name {{ include "piccolo.host" . }}. Correct
+  clusterDomain, or uninstall and install again, which keeps the data.
+{{- end }}
+{{- end }}
+{{- if include "piccolo.incompatibleTlsSecret" . }}
+WARNING: The running nodes may not trust the new certificate's authority. If a restarted pod cannot
+  rejoin them, run `helm rollback {{ .Release.Name }}`, and first set tls.authorities: see
+  "Replace the authority" in docs/operations/kubernetes-credentials.md.
+{{- end }}
+{{- end }}
