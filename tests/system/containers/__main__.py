@@ -23,12 +23,14 @@ def main() -> int:
     parser = argparse.ArgumentParser(usage=__doc__, allow_abbrev=False)
     parser.add_argument("--programs", type=os.path.abspath, default=PICCOLO.parent)
     parser.add_argument("--target", type=os.path.abspath, default=TARGET, help="of tests/setup")
+    released = TARGET / "released" / image.RELEASED_COMMIT
+    parser.add_argument("--released", type=os.path.abspath, default=released, help="its programs")
     parser.add_argument("--up", action="store_true")
     parser.add_argument("--s3", action="store_true", help="with --up, also an S3 server")
     parser.add_argument("--inside", type=Path, help=argparse.SUPPRESS)
     options, pytest_flags = parser.parse_known_args()
     if not options.inside:
-        return run_in_sandbox(environment(options.programs, options.target))
+        return run_in_sandbox(environment(options.programs, options.released, options.target))
     sandbox.prepare(options.inside)
     image.build(Path(options.programs))
     if not options.up:
@@ -44,13 +46,14 @@ def main() -> int:
     return 0
 
 
-def environment(programs: str, target: str) -> dict[str, str]:
+def environment(programs: str, released: str, target: str) -> dict[str, str]:
     """Inherits nothing, so that no tool finds the caller's clusters, proxies or credentials."""
     tools = ":".join(f"{target}/tools/{name}/bin" for name in TOOLS)
     return {
         "PATH": f"{programs}:{target}/python/bin:{tools}:/usr/sbin:/usr/bin",
         "HOME": str(sandbox.STATE),
         "PYTHONPATH": str(ROOT),
+        "RELEASED_PROGRAMS": str(released),
         "CONTAINERS_CONF": str(image.PODMAN_CONFIG),
     }
 

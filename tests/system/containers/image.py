@@ -11,6 +11,8 @@ from tests.harness.project import ROOT, RUST_VERSION, VERSION
 from tests.system.containers.sandbox import RUNC, STATE, shell
 
 NAME = f"docker.io/library/piccolo:{VERSION}"
+# The release from which the chart is upgraded.
+RELEASED_COMMIT = "4542c11f"
 # The process that holds the namespaces of a pod.
 PAUSE = "localhost/pause:latest"
 PODMAN_CONFIG = STATE / "containers.conf"
@@ -19,7 +21,7 @@ OPEN_FILES_MAX = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
 LIMITS = [f"nofile={OPEN_FILES_MAX}:{OPEN_FILES_MAX}", "nproc=4096:4096"]
 
 
-def build(programs: Path) -> None:
+def build(programs: Path, name: str = NAME) -> None:
     PODMAN_CONFIG.write_text(f"""
         containers = {{default_ulimits = {LIMITS}, log_driver = "k8s-file"}}
         engine = {{runtime = "{RUNC}", cgroup_manager = "cgroupfs", events_logger = "file"}}
@@ -47,5 +49,5 @@ def build(programs: Path) -> None:
         cd '{ROOT}'
         podman build --pull-never --layers=false --isolation chroot --ulimit {",".join(LIMITS)} \\
           --ignorefile deploy/container/Containerfile.dockerignore \\
-          --file deploy/container/Containerfile --tag {NAME} .
+          --file deploy/container/Containerfile --tag {name} .
     """)

@@ -45,6 +45,10 @@ def create(*objects: object) -> None:
     shell("kubectl create --validate=false -f -", "\n".join(map(json.dumps, objects)))
 
 
+def load(image_name: str) -> None:
+    shell(f"podman save {image_name} | ctr --namespace k8s.io images import -")
+
+
 def _start_control_plane() -> None:
     make_authority(STATE)
     issue(STATE, "api", [f"IP:{WORKER}", f"IP:{API_SERVICE}", "DNS:kubernetes.default.svc"])
@@ -93,7 +97,7 @@ def _start_worker() -> None:
     """)
     sandbox.start("containerd --config containerd.toml")
     for name in (image.PAUSE, image.NAME):
-        shell(f"podman save {name} | ctr --namespace k8s.io images import -")
+        load(name)
     # The feature gate lets the kubelet go on when it cannot change a setting of the machine.
     sandbox.start(f"""kubelet --kubeconfig={CONFIG} --hostname-override=worker --node-ip={WORKER}
         --node-labels=topology.kubernetes.io/zone={ZONE} --volume-plugin-dir={STATE}/plugins

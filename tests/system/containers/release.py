@@ -3,12 +3,16 @@
 import base64
 import json
 import signal
+import ssl
 import subprocess
+import threading
 import time
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
+from urllib.request import Request, urlopen
 
 import redis
 
@@ -27,10 +31,12 @@ def secret(name: str, key: str) -> str:
 
 
 class Release:
-    def __init__(self, namespace: str, name: str = "db", **values: Any) -> None:
+    def __init__(
+        self, namespace: str, name: str = "db", chart: Path = CHART, **values: Any
+    ) -> None:
         self.namespace, self.name = namespace, name
         self.host = f"{name}.{namespace}.svc.cluster.local"
-        self._helm(f"install --set image={image.NAME}", values)
+        self._helm("install", {"image": image.NAME} | values, chart)
         self.secret = values.get("existingSecret", name)
         self.password = secret(self.secret, "password")
         self.authority: Path | None = None
@@ -51,10 +57,15 @@ class Release:
         options = client_options(self.password, self.authority) | options
         return redis.Redis(self.host, 7379, **options)
 
-    def rest(self, key: str) -> str:
-        scheme = f"--cacert {self.authority} https" if self.authority else "http"
-        url = f"{scheme}://{self.name}-rest.{self.namespace}.svc.cluster.local:8080/v1/kv/{key}"
-        token = secret(self.secret, "rest.token")
+    def accepts(self, user: str, password: str) -> bool:
+        try:
+            return bool(self.client(username=user, password=password).ping())
+        except redis.AuthenticationError:
+            return False
+
+    def rest(self, key: str, token: str = "") -> str:
+        url = (f"--cacert {self.authority} " if self.authority else "") + self._rest_url(key)
+        token = token or secret(self.secret, "rest.token")
         return shell(f"curl -sS --fail --retry 5 --retry-connrefused --oauth2-bearer {token} {url}")
 
     def restore(self, arguments: str) -> str:
@@ -85,6 +96,8 @@ class Release:
         """Runs `loadgen verify` through the Service. A planned change may cause no error."""
         command = f"""nice loadgen verify {self.host}:7379 --password {self.password} -c 2
             --model register,counter,queue,transfer --keys 200 --duration 60m --format json"""
+        if self.authority:
+            command += f" --tls-ca {self.authority}"
         with subprocess.Popen(command.split(), stdout=subprocess.PIPE) as load:
             try:
                 yield
@@ -96,8 +109,45 @@ class Release:
         counts = json.loads(output)
         assert not is_planned or counts["errors"] == counts["refused"] == 0
 
-    def _helm(self, command: str, values: dict[str, Any]) -> None:
+    @contextmanager
+    def serving_rest(self) -> Iterator[None]:
+        """Writes and reads on new connections, without retries. No request may fail."""
+        headers = {"Authorization": f"Bearer {secret(self.secret, 'rest.token')}"}
+        context = ssl.create_default_context(cafile=self.authority)
+        stopped, failures = threading.Event(), list[str]()
+
+        def send(method: str, key: str, body: bytes | None = None) -> bytes:
+            request = Request(self._rest_url(key), body, headers, method=method)
+            with urlopen(request, context=context, timeout=30) as response:
+                return bytes(response.read())
+
+        def probe() -> int:
+            count = 0
+            while not stopped.wait(0.1):
+                count += 1
+                key, value = f"probe:{count % 100}", str(count).encode()
+                try:
+                    send("PUT", key, value)
+                    assert send("GET", key) == value
+                except OSError as error:
+                    failures.append(f"{time.strftime('%X')} {error}")
+            return count
+
+        with ThreadPoolExecutor() as threads:
+            probes = threads.submit(probe)
+            try:
+                yield
+            finally:
+                stopped.set()
+        print(f"REST: {len(failures)} of {probes.result()} writes with a read failed", *failures)
+        assert probes.result() and not failures
+
+    def _rest_url(self, key: str) -> str:
+        scheme = "https" if self.authority else "http"
+        return f"{scheme}://{self.name}-rest.{self.namespace}.svc.cluster.local:8080/v1/kv/{key}"
+
+    def _helm(self, command: str, values: dict[str, Any], chart: Path = CHART) -> None:
         start = time.monotonic()
-        shell(f"helm {command} {self.name} '{CHART}' --wait --values -", json.dumps(values))
+        shell(f"helm {command} {self.name} '{chart}' --wait --values -", json.dumps(values))
         self.test()
         print(f"helm {command.split()[0]} {values}: {time.monotonic() - start:.0f} s", flush=True)

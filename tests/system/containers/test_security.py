@@ -3,11 +3,11 @@
 import pytest
 import redis
 
-from tests.system.containers import image
+from tests.system.containers import image, s3
 from tests.system.containers.data import KEYS, client_options, credentials, has_keys, write_keys
 from tests.system.containers.kubernetes import ZONE, get
 from tests.system.containers.release import CHART, Release, secret
-from tests.system.containers.sandbox import attempt, shell
+from tests.system.containers.sandbox import STATE, attempt, shell
 
 
 def test_all_clients_work_with_a_certificate_that_has_only_dns_names(namespace: str) -> None:
@@ -41,6 +41,23 @@ def test_a_running_cache_gets_tls_only_step_by_step(namespace: str) -> None:
     assert has_keys(release.client())
     assert release.rest("key:7") == "7"
     assert not get("persistentvolumeclaims")["items"]
+
+
+def test_the_pods_of_the_release_have_the_required_client_certificate(
+    namespace: str, location: str
+) -> None:
+    tls = {"enabled": True, "clientCertificates": "require"}
+    variables = [{"name": name, "value": value} for name, value in s3.VARIABLES.items()]
+    backup = {"env": variables, "serviceAccount": {"create": True}}
+    release = Release(namespace, replicas=1, tls=tls, backup=backup, service={"type": "NodePort"})
+    with pytest.raises(redis.ConnectionError):
+        release.client().ping()
+    identity = STATE / "client.pem"
+    identity.write_text(secret("db-tls", "tls.crt") + secret("db-tls", "tls.key"))
+    write_keys(release.client(ssl_certfile=str(identity)))
+    assert release.rest("key:7") == "7"
+    assert len(release.members()) == 1
+    shell(f"kubectl exec deploy/db-backup -- piccolo backup {location}")
 
 
 def test_users_follow_the_values(namespace: str) -> None:
