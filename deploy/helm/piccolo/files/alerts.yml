@@ -161,6 +161,21 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The last backup is older than 26 hours: run `piccolo backup`"
+      # After 26 hours, PiccoloBackupOld takes over, unless ordinary backups replace the recorder.
+      - alert: PiccoloRecordingBehind
+        expr: max by (job) (piccolo_recording_lag_seconds) > 300 <= 26 * 3600
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "The last 5 minutes are not recorded: see the log of `piccolo backup --follow`"
+      # The range covers restarts, during which the nodes report 0.
+      - alert: PiccoloRecordingGaps
+        expr: >-
+          max by (job) (piccolo_recording_gap_seconds)
+          - max by (job) (max_over_time(piccolo_recording_gap_seconds[1h] offset 1h)) > 60
+        labels: {severity: warning}
+        annotations:
+          summary: "Over a minute of the last hour cannot be restored: see `piccolo restore --list`"
       # Lower the threshold if certificates are renewed less than 14 days before they expire.
       - alert: PiccoloCertificateExpiring
         expr: >-
