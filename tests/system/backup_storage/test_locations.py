@@ -1,8 +1,10 @@
 """Each location restores what was backed up, and no failure harms an older backup."""
 
+import contextlib
 import random
 import re
 import subprocess
+import time
 from pathlib import Path
 
 import pytest
@@ -71,12 +73,46 @@ def test_a_recorder_goes_on_while_its_files_cannot_be_listed(it: Setup) -> None:
         if ".changes" in path:
             backups.extend(re.findall(r"piccolo-.*?backup", path))
             requests.append(method)
+        elif method == "DELETE":
+            requests.append("PRUNE")
         return Fate.DELIVERED
 
     line = "s3://backups/unlisted/ --wait 3600 --full-every 10 --keep 1"
     with relay(it.s3.port, fate_of) as url, it.recorder(line, AWS_ENDPOINT_URL=url):
-        assert until(PATIENCE, lambda: "DELETE" in requests), "the first recording never ends"
-    assert "LIST PUT" in " ".join(requests)
+        assert until(PATIENCE, lambda: "PRUNE" in requests), "the first recording never ends"
+    assert "PUT" in requests[requests.index("LIST") :]
+
+
+def test_the_changes_during_a_long_first_upload_take_one_file(it: Setup) -> None:
+    uploads = []
+
+    def fate_of(method: str, path: str) -> Fate:
+        if method == "PUT" and not uploads:
+            for value in range(8):
+                it.client.call("SET", "k", value)
+                time.sleep(0.5)
+        if method == "PUT":
+            uploads.append(path)
+        return Fate.DELIVERED
+
+    line = "s3://backups/slow/"
+    with relay(it.s3.port, fate_of) as url, it.recorder(line, AWS_ENDPOINT_URL=url):
+        assert until(PATIENCE, lambda: any("_idle" in path for path in uploads[2:]))
+    # The last write may miss that file.
+    assert sum("_full" in path for path in uploads) <= 2 + sum("_gap" in path for path in uploads)
+    assert it.restored(f"{line} --until latest") == b"7"
+
+
+def test_a_lost_cluster_is_recognized_by_the_manifest_of_its_large_backup(it: Setup) -> None:
+    with (
+        cluster(PICCOLO, 1, ["--shards=1"]) as [lost],
+        contextlib.closing(lost.connect()) as client,
+    ):
+        client.call("MSET", "a", random.Random(0).randbytes(2 << 20), "b", "")
+        it.succeeds(f"backup s3://backups/lost/ --from 127.0.0.1:{lost.port}")
+    it.succeeds("backup s3://backups/lost/ --keep 1")
+    old, _ = it.names("lost")
+    it.fails("restore s3://backups/lost/", 1, f"{old} (2 keys of cluster")
 
 
 def test_a_limit_on_the_size_of_a_temporary_file_is_reported() -> None:
