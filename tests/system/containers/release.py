@@ -97,7 +97,7 @@ class Release:
         command = f"""nice loadgen verify {self.host}:7379 --password {self.password} -c 2
             --model register,counter,queue,transfer --keys 200 --duration 60m --format json"""
         if self.authority:
-            command += f" --tls-ca {self.authority}"
+            command += f" --tls --tls-ca {self.authority}"
         with subprocess.Popen(command.split(), stdout=subprocess.PIPE) as load:
             try:
                 yield
