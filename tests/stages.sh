@@ -6,7 +6,7 @@
 # features of the dependencies, and so rebuilds them.
 
 # Each release that a cluster can be upgraded from, and its commit.
-readonly RELEASES=(0.1.0:fde5f6b 0.2.0:c97d17c 0.3.0:5a6d4eb1)
+readonly RELEASES=(0.1.0:fde5f6b 0.2.0:c97d17c 0.3.0:5a6d4eb1 0.4.0:4542c11f)
 
 profile=cases
 [ "$full" = no ] || profile=release
@@ -222,21 +222,22 @@ stage_memory_limit() {
 }
 
 # released_program COMMIT prints the path of that release's piccolo, which is built once.
+# Its cerializer and loadgen are in the same folder.
 released_program() {
   local tree=$target/released/$1
-  if [ ! -x "$tree/piccolo" ]; then
-    rm -rf "$tree" && mkdir -p "$tree" && git archive "$1" | tar -x -C "$tree" &&
+  if [ ! -f "$tree/loadgen" ]; then
+    rm -rf "$tree" && mkdir -p "$tree/source" && git archive "$1" | tar -x -C "$tree/source" &&
       CARGO_PROFILE_RELEASE_LTO=off CARGO_PROFILE_RELEASE_CODEGEN_UNITS=16 \
-        cargo build --locked --release -p piccolo-engine --bin piccolo \
-        --manifest-path "$tree/Cargo.toml" --target-dir "$tree/target" &&
-      mv "$tree/target/release/piccolo" "$tree/" || return 1
+        cargo build --locked --release --bin piccolo --bin cerializer --bin loadgen \
+        --manifest-path "$tree/source/Cargo.toml" --target-dir "$tree/target" &&
+      mv "$tree"/target/release/{piccolo,cerializer,loadgen} "$tree/" || return 1
   fi
   echo "$tree/piccolo"
 }
 
 stage upgrade full nodes "a rolling upgrade under load from each release (root)"
 stage_upgrade() {
-  local release
+  local release unlimited
   for release in "${RELEASES[@]}"; do
     PICCOLO_RELEASED=$(released_program "${release#*:}")
     export PICCOLO_RELEASED PICCOLO_RELEASED_VERSION=${release%:*}
@@ -246,10 +247,13 @@ stage_upgrade() {
     [ "$PICCOLO_RELEASED_VERSION" = 0.1.0 ] ||
       python3 -m tests.system.load.transactions --released "$PICCOLO_RELEASED" \
         --kills 0 --outages 0 --joins 0
+    [[ $PICCOLO_RELEASED_VERSION = 0.[12].0 ]] ||
+      python3 -m tests.system.load.mixed_cluster "$PICCOLO_RELEASED"
+    # The last release that derives no memory limit from its cgroup.
+    [ "$PICCOLO_RELEASED_VERSION" != 0.3.0 ] || unlimited=$PICCOLO_RELEASED
   done
-  python3 -m tests.system.load.mixed_cluster "$PICCOLO_RELEASED"
   need_root
-  python3 -m tests.system.load.memory_limit --nodes --released "$PICCOLO_RELEASED"
+  python3 -m tests.system.load.memory_limit --nodes --released "$unlimited"
 }
 
 stage crashes full nodes "100 nodes killed under load, and 50 outages of a whole cluster"
@@ -340,7 +344,9 @@ stage containers full nodes "the image under Compose and Kubernetes, and the Hel
 stage_containers() {
   need_root
   need podman containerd catatonit "$target/tools/kubernetes/bin/kubelet"
-  python3 -m tests.system.containers
+  local released
+  released=$(released_program "${RELEASES[-1]#*:}")
+  python3 -m tests.system.containers --released "${released%/*}"
 }
 
 group compat

@@ -1,7 +1,10 @@
-//! What a cluster of release 0.3.0 stored. The fixture never changes.
+//! What a cluster of each release since 0.3.0 stored. The fixtures never change.
 //!
-//! It has the directories of three nodes that were killed, with their users files, and the file
+//! Each has the directories of three nodes that were killed, with their users files, and the file
 //! that `piccolo backup --from` wrote before. Node n2 was killed first, and lacks the key `late`.
+//!
+//! The fixture of 0.4.0 adds a stored setting, keys of a key group, and a recording. That starts
+//! with only the key `flushed`, and has a `FLUSHALL` and then all other keys as changes.
 
 use crate::backup::restore;
 use crate::collections::models::call_line;
@@ -9,30 +12,90 @@ use crate::harness::process::{run_ok, unpack_fixture};
 use crate::harness::{Node, Reply};
 use crate::outage::{started_with, wait_until_served};
 
-const FIXTURE: &str = "release-0.3.0";
+const RECORDING_END: &str = "2027-01-01T03:15:58.605Z";
 const EXPIRY_MILLIS: i64 = 9_999_999_999_999;
 
 #[test]
 #[ignore = "needs tar"]
-fn the_directories_of_a_cluster_open_with_their_users() {
-    let cluster = started_with(&["n0", "n1", "n2"], &[], unpack_fixture(FIXTURE));
-    for node in &cluster.nodes {
-        assert_has_all_data(node);
-        let mut client = node.connect();
-        assert!(call_line(&mut client, "AUTH deleted secret").text().contains("WRONGPASS"));
-        assert_eq!(call_line(&mut client, "AUTH shop secret"), Reply::ok());
-        assert_eq!(call_line(&mut client, "SET shop:1 v"), Reply::ok());
-        assert!(call_line(&mut client, "GET string").text().contains("NOPERM"));
-    }
-    assert_eq!(call_line(&mut cluster.nodes[0].connect(), "ACL DELUSER shop"), Reply::Integer(1));
+fn the_directories_of_0_3_0_open_with_their_users() {
+    assert_directories_open("release-0.3.0", assert_has_all_data);
 }
 
 #[test]
 #[ignore = "needs tar"]
-fn the_backup_is_restored() {
+fn the_directories_of_0_4_0_open_with_their_users_and_settings() {
+    assert_directories_open("release-0.4.0", assert_has_all_of_0_4_0);
+}
+
+#[test]
+#[ignore = "needs tar"]
+fn the_backup_of_0_3_0_is_restored() {
     let node = Node::start_single("released-backup", &[]);
-    run_ok(&mut restore(&unpack_fixture(FIXTURE).join("backup"), node.client));
+    run_ok(&mut restore(&unpack_fixture("release-0.3.0").join("backup"), node.client));
     assert_has_all_data(&node);
+}
+
+#[test]
+#[ignore = "needs tar"]
+fn the_backup_and_the_recording_of_0_4_0_are_restored_with_users_and_settings() {
+    let fixture = unpack_fixture("release-0.4.0");
+    for (name, flags) in [("backup", &[][..]), ("recording/", &["--until", RECORDING_END])] {
+        let node = Node::start_single("released-backup", &[]);
+        let mut restore = restore(&fixture.join(name), node.client);
+        let output = run_ok(restore.args(["--users", "--settings"]).args(flags));
+        assert!(output.contains("restored 2023 keys"), "{output}");
+        assert_has_all_of_0_4_0(&node);
+        assert_has_users(&node);
+    }
+}
+
+#[test]
+#[ignore = "needs tar"]
+fn the_flush_in_the_recording_of_0_4_0_is_listed_and_undone() {
+    let node = Node::start_single("released-flush", &[]);
+    let recording = unpack_fixture("release-0.4.0").join("recording/");
+    let list = run_ok(restore(&recording, node.client).arg("--list"));
+    let time = list.split_whitespace().skip_while(|it| *it != "--until").nth(1).expect(&list);
+    run_ok(restore(&recording, node.client).args(["--until", time]));
+    let keys = call_line(&mut node.connect(), "KEYS *");
+    assert_eq!(keys, Reply::Array(vec![Reply::bulk(b"flushed")]));
+}
+
+fn assert_directories_open(fixture: &str, assert_has_data: fn(&Node)) {
+    let cluster = started_with(&["n0", "n1", "n2"], &[], unpack_fixture(fixture));
+    for node in &cluster.nodes {
+        assert_has_data(node);
+        assert_has_users(node);
+    }
+    assert_eq!(call_line(&mut cluster.nodes[0].connect(), "ACL DELUSER shop"), Reply::Integer(1));
+}
+
+fn assert_has_users(node: &Node) {
+    let mut client = node.connect();
+    assert!(call_line(&mut client, "AUTH deleted secret").text().contains("WRONGPASS"));
+    assert_eq!(call_line(&mut client, "AUTH shop secret"), Reply::ok());
+    assert_eq!(call_line(&mut client, "SET shop:1 v"), Reply::ok());
+    assert!(call_line(&mut client, "GET string").text().contains("NOPERM"));
+}
+
+fn assert_has_all_of_0_4_0(node: &Node) {
+    assert_has_all_data(node);
+    let mut client = node.connect();
+    let array =
+        |texts: &[&str]| Reply::Array(texts.iter().map(|it| Reply::bulk(it.as_bytes())).collect());
+    for database in ["0", "16"] {
+        assert_eq!(client.call(&["SELECT", database]), Reply::ok());
+        for (line, expected) in [
+            ("CONFIG GET slowlog-max-len", array(&["slowlog-max-len", "77"])),
+            ("EXISTS flushed {long}:old", Reply::Integer(0)),
+            ("LRANGE bull:mail:wait 0 -1", array(&["3", "2"])),
+            ("HKEYS bull:mail:2", array(&["name", "data"])),
+            ("GETRANGE {long}:new 299999 -1", Reply::bulk(b"\0xy")),
+            ("XCLAIM stream g c 0 1-1 JUSTID", array(&["1-1"])),
+        ] {
+            assert_eq!(call_line(&mut client, line), expected, "{line} in database {database}");
+        }
+    }
 }
 
 #[track_caller]

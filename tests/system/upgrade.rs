@@ -26,7 +26,7 @@ const SIZES: [usize; 8] = [1, 2, 3, 4, 5, 6, 200, 10_000];
 
 const WRITES_PER_STEP: u64 = 2000;
 
-/// A released node joins only a cluster without key groups.
+/// A node before 0.4.0 joins only a cluster without key groups.
 const NO_GROUPS: &str = "--key-groups=none";
 
 const SET_USER: &str = "ACL SETUSER u on >secret";
@@ -37,7 +37,9 @@ enum Release {
     V0_1,
     /// Has no messaging, users, functions or expiring hash fields.
     V0_2,
+    /// Has no key groups, stored settings or recordings.
     V0_3,
+    V0_4,
 }
 
 /// Upgrades the nodes one by one, and downgrades and upgrades one of them again. One node crashes
@@ -364,7 +366,10 @@ fn release() -> Release {
         Ok("0.1.0") => Release::V0_1,
         Ok("0.2.0") => Release::V0_2,
         Ok("0.3.0") => Release::V0_3,
-        other => panic!("PICCOLO_RELEASED_VERSION must be 0.1.0, 0.2.0 or 0.3.0: {other:?}"),
+        Ok("0.4.0") => Release::V0_4,
+        other => {
+            panic!("PICCOLO_RELEASED_VERSION must be a release from 0.1.0 to 0.4.0: {other:?}")
+        }
     }
 }
 

@@ -8,13 +8,16 @@ use capnp::schema_capnp::field::NO_DISCRIMINANT;
 use capnp::schema_capnp::{field, node};
 use piccolo_schema::{gossip_capnp, kv_capnp, peer_capnp};
 
-/// All lines, starting from the three root messages.
+/// All lines, starting from the root messages.
 pub(crate) fn today() -> BTreeSet<String> {
     let mut lines = BTreeSet::new();
     for root in [
         gossip_capnp::datagram::Owned::introspect(),
+        gossip_capnp::envelope::Owned::introspect(),
         kv_capnp::frame::Owned::introspect(),
         peer_capnp::frame::Owned::introspect(),
+        peer_capnp::comparison::Owned::introspect(),
+        peer_capnp::merge_request::Owned::introspect(),
     ] {
         name(root, &mut lines);
     }

@@ -11,7 +11,7 @@ from tests.checks.public_api.exports import Json
 from tests.checks.public_api.properties import describe, incompatibilities
 from tests.harness.project import ROOT, TARGET
 
-SNAPSHOT = ROOT / "tests/data/public-api-0.3.0.json.gz"
+SNAPSHOT = ROOT / "tests/data/public-api-0.4.0.json.gz"
 
 
 def document_libraries() -> list[Json]:

@@ -176,6 +176,7 @@ def test_a_released_node_that_joins_is_watched_or_named():
         "0.1.0": is_named_as_too_old,
         "0.2.0": is_watched_and_has_databases,
         "0.3.0": is_watched_and_has_databases,
+        "0.4.0": is_watched_and_has_databases,
     }
     # The program cannot tell us: release 0.2.0 reports itself as 0.1.0.
     version = os.environ.get("PICCOLO_RELEASED_VERSION")
