@@ -14,14 +14,16 @@ pub(super) fn compress(bytes: &[u8]) -> Vec<u8> {
     frame
 }
 
-/// `None` unless `frame` is exactly one intact frame.
-pub(super) fn decompress(frame: &[u8]) -> Option<Vec<u8>> {
+/// The LZ4 block; `None` unless `frame` is exactly one intact frame of `length` uncompressed bytes.
+pub(super) fn checked_block(frame: &[u8], length: u64) -> Option<&[u8]> {
     let (stored, block) = frame.split_at_checked(FRAME_HEADER_BYTES)?;
-    let length = u64::from_le_bytes(*stored.last_chunk()?);
-    if stored != header(block, length).as_flattened() || length > RATIO_MAX * block.len() as u64 {
-        return None;
-    }
-    lz4_flex::block::decompress(block, length as usize).ok().filter(|it| it.len() as u64 == length)
+    (length <= RATIO_MAX * block.len() as u64 && stored == header(block, length).as_flattened())
+        .then_some(block)
+}
+
+/// Returns whether the block is valid, and fills `output` exactly.
+pub(super) fn decompress(block: &[u8], output: &mut [u8]) -> bool {
+    lz4_flex::block::decompress_into(block, output).is_ok_and(|it| it == output.len())
 }
 
 /// The length of the frame that starts with `header`.
@@ -44,7 +46,9 @@ mod tests {
             let frame = compress(&vec![7; length]);
             assert!(frame.len() < 100 + length / 200);
             assert_eq!(frame_bytes(&frame), Some(frame.len() as u64));
-            assert_eq!(decompress(&frame), Some(vec![7; length]));
+            let mut output = vec![0; length];
+            assert!(decompress(checked_block(&frame, length as u64).unwrap(), &mut output));
+            assert_eq!(output, vec![7; length]);
         }
     }
 }

@@ -5,19 +5,24 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
 use piccolo_schema::ids::Slot;
+use piccolo_schema::limits::CHANGE_BYTES_MAX;
 use piccolo_store::record;
 use piccolo_wal::cluster_backup::file::{
     Extent, FORMAT as FORMAT_1, MAGIC, Manifest, TRAILER_BYTES,
 };
 use piccolo_wal::cluster_backup::piece::{Piece, may_belong_to};
 
-use super::compression::{FRAME_HEADER_BYTES, decompress, frame_bytes};
+use super::compression::{FRAME_HEADER_BYTES, checked_block, decompress, frame_bytes};
 use super::progress::PieceProgress;
 use super::sections::{SectionKind, Sections};
 use super::writer::FORMAT;
 use super::{BackupError, check_interrupt};
 
 const HEADER_BYTES: u64 = MAGIC.len() as u64 + 2;
+/// Enough for 40 million blocks.
+const MANIFEST_BYTES_MAX: u64 = 1 << 30;
+/// A chunk of the scan may have a key's longest value from each of the 32 databases.
+const BLOCK_BYTES_MAX: u64 = 33 * CHANGE_BYTES_MAX as u64;
 const TRUNCATED: &str = "is truncated, or its end is damaged";
 
 pub(crate) struct Reader {
@@ -117,6 +122,7 @@ impl Input {
         let end = self.bytes.saturating_sub(TRAILER_BYTES as u64);
         let extent = Extent::from_trailer(&self.read(end, self.bytes - end)?)
             .filter(|extent| extent.offset.checked_add(extent.bytes) == Some(end))
+            .filter(|extent| extent.bytes <= MANIFEST_BYTES_MAX)
             .ok_or_else(|| self.invalid(TRUNCATED))?;
         let mut bytes = &self.read_checked(extent)?[..];
         let sections =
@@ -132,8 +138,11 @@ impl Input {
         let length = frame_bytes(&self.read(offset, FRAME_HEADER_BYTES as u64)?)
             .filter(|it| *it <= length_max.min(self.bytes - offset))
             .ok_or_else(damaged)?;
-        let bytes = decompress(&self.read(offset, length)?);
-        bytes.filter(|it| Extent::of(offset, it) == extent).ok_or_else(damaged)
+        let frame = self.read(offset, length)?;
+        let block = checked_block(&frame, extent.bytes).ok_or_else(damaged)?;
+        let mut bytes = self.allocate(offset, extent.bytes)?;
+        let is_intact = decompress(block, &mut bytes) && Extent::of(offset, &bytes) == extent;
+        is_intact.then_some(bytes).ok_or_else(damaged)
     }
 
     fn read_checked(&self, extent: Extent) -> Result<Vec<u8>, BackupError> {
@@ -146,9 +155,24 @@ impl Input {
         if offset.saturating_add(length) > self.bytes {
             return Err(self.invalid(TRUNCATED));
         }
-        let mut bytes = vec![0; length as usize];
+        let mut bytes = self.allocate(offset, length)?;
         let result = self.file.read_exact_at(&mut bytes, offset);
         result.map(|()| bytes).map_err(|error| BackupError::Read(self.path.clone(), error))
+    }
+
+    /// A buffer for the block at `offset`, whose length may be wrong.
+    fn allocate(&self, offset: u64, length: u64) -> Result<Vec<u8>, BackupError> {
+        let mut bytes = Vec::new();
+        if length > BLOCK_BYTES_MAX {
+            return Err(self.damaged(offset));
+        } else if bytes.try_reserve_exact(length as usize).is_err() {
+            let size = crate::output::bytes(length);
+            return Err(self.invalid(&format!(
+                "has a block of {size} at byte {offset}: it is damaged, or needs more memory"
+            )));
+        }
+        bytes.resize(length as usize, 0);
+        Ok(bytes)
     }
 
     fn damaged(&self, offset: u64) -> BackupError {
