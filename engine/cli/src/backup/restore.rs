@@ -66,10 +66,18 @@ pub(super) fn write_slots(
         load_libraries(node, manifest)?;
         missing = find_missing(node, &all)?.ok_or_else(|| BackupError::Written(node.name()))?;
         if missing.is_empty() {
+            release_markers(node, &all);
             return Ok(());
         }
     }
     Err(BackupError::Restarts(missing[0]))
+}
+
+/// Lets the markers expire soon, since a full node needs their memory. After a failure they expire
+/// later.
+fn release_markers(node: &mut Node, slots: &[Slot]) {
+    let mut batches = slots.chunks(BATCH_REQUESTS_MAX);
+    _ = batches.try_for_each(|it| node.call_slots(it, (Operation::Check, 1)).map(drop));
 }
 
 /// Those of `slots` that are not restored; `None` if one has other keys.

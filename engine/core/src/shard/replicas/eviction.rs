@@ -88,6 +88,9 @@ pub(crate) struct Eviction {
     ignores_peers_until: Option<Moment>,
     /// The lowest percentage that the fullest peer has reported during that time.
     fullest_peer_percent_min: u32,
+    /// Set by a restore: until when eviction pauses, and how many bytes a node may
+    /// exceed its limit by meanwhile.
+    pause: Option<(Moment, usize)>,
     /// Eviction continues in the next turn, without delay.
     pub(crate) has_more_work: bool,
 }
@@ -100,7 +103,8 @@ impl<O: Observer> Replicas<O> {
         if self.eviction.has_new_setting || self.eviction.ignores_peers_until.is_some() {
             self.eviction.await_current_reports(&env.context, &self.local_slots);
         }
-        let bytes = self.eviction.bytes_to_evict(&env.context);
+        let is_paused = self.eviction.continue_pause(&env.context);
+        let bytes = if is_paused { 0 } else { self.eviction.bytes_to_evict(&env.context) };
         self.eviction.retry_if_grown(&env.context);
         self.eviction.retry_at.take_if(|retry_at| *retry_at <= env.context.now.moment);
         self.eviction.has_more_work = self.eviction.retry_at.is_none()
@@ -149,10 +153,26 @@ impl<O: Observer> Replicas<O> {
 }
 
 impl Eviction {
+    /// Pauses eviction. The pause ends early once a node exceeds its limit by more than
+    /// `excess_bytes_max`, or the limit or policy changes.
+    pub(crate) fn pause(&mut self, until: Moment, excess_bytes_max: usize) {
+        self.pause = Some((until, excess_bytes_max));
+    }
+
+    /// Ends a pause that is over. Returns whether one continues.
+    fn continue_pause(&mut self, context: &Context) -> bool {
+        let Some((until, excess_bytes_max)) = self.pause else { return false };
+        self.evict_above_grown_bytes = None;
+        if until <= context.now.moment || exceeds_limit_by(context, excess_bytes_max) {
+            self.pause = None;
+        }
+        self.pause.is_some()
+    }
+
     /// Resets the state that depends on the previous limit or policy.
     pub(crate) fn on_setting_changed(&mut self, setting: &Setting) {
         match setting {
-            Setting::MemoryMax(_) => self.excess_baseline_bytes = None,
+            Setting::MemoryMax(_) => (self.excess_baseline_bytes, self.pause) = (None, None),
             Setting::Policy(_) => {
                 *self =
                     Self { clock_hand_round_count: self.clock_hand_round_count, ..Self::default() }
@@ -428,6 +448,14 @@ impl Eviction {
             .map_or(0, |growth_threshold| bytes_grown_past_threshold(grown, growth_threshold));
         self.evict_above_grown_bytes = Some(grown.wrapping_sub(bytes.max(left)));
     }
+}
+
+/// Whether this node or another is more than `bytes` above its limit.
+pub(crate) fn exceeds_limit_by(context: &Context, bytes: usize) -> bool {
+    let Context { memory, members, .. } = context;
+    let percent_max = || 100 + bytes.div_ceil((memory.smallest_node_limit_bytes / 100).max(1));
+    context.is_full() && context.node_bytes().saturating_sub(memory.limit()) > bytes
+        || members.full.values().any(|percent| *percent as usize > percent_max())
 }
 
 /// Bytes by which the wrapping counter `grown` exceeds `growth_threshold`.

@@ -111,6 +111,9 @@ impl<O: Observer> Replicas<O> {
         if !env.context.memory.policy.evicts() {
             return true;
         }
+        if self.eviction.continue_pause(&env.context) {
+            return false;
+        }
         self.eviction.retry_if_grown(&env.context);
         if env.context.is_full() && !self.eviction.has_nothing_evictable {
             self.evict_for_command(env, bytes);

@@ -22,6 +22,7 @@ use crate::shard::features::leader::Replicas;
 use crate::shard::features::transactions::leader::locks::{LockHolder, locks_mut, unlock};
 use crate::shard::features::transactions::leader::votes::Durability;
 use crate::shard::protocol::step::AttemptId;
+use crate::shard::replicas::eviction::exceeds_limit_by;
 
 /// The key of a slot's marker in the system database: the restore's id, and whether the slot is
 /// complete. It makes repeated parts harmless, and is lost if the slot's data is.
@@ -29,6 +30,15 @@ const MARKER_KEY: &[u8] = b"restore";
 pub(super) const MARKER_TTL: Duration = Duration::from_hours(7 * 24);
 /// After a check, the marker only has to last while interrupted slots are sent again.
 pub(super) const CHECKED_MARKER_TTL: Duration = Duration::from_hours(1);
+/// After the restore, which a check with the number 1 reports, only delayed requests can arrive.
+const RELEASED_MARKER_TTL: Duration = Duration::from_secs(10);
+/// Eviction resumes once the released markers are deleted.
+const RELEASED_EVICTION_PAUSE: Duration = Duration::from_secs(30);
+/// The memory of a marker, with the table that holds it.
+const MARKER_BYTES: usize = 160;
+/// A restore may exceed the memory limit by the limit divided by this, since a full source was
+/// slightly above it, and the same keys can take slightly more memory.
+const EXCESS_DIVISOR: usize = 64;
 /// Added to the timeout of idle locks: a part can wait for the network and the disk.
 const LOCK_EXTENSION: Duration = Duration::from_secs(7);
 /// The limit on a record that spans parts.
@@ -41,14 +51,29 @@ pub(super) const FULL_ERROR: &[u8] = b"-OOM a node has reached its memory limit\
 pub(super) const EVICTED_ERROR: &[u8] =
     b"-ERR a node has evicted keys for lack of memory: raise --max-memory, or add nodes\r\n";
 
-/// The latest restore, and the shard's count of evictions when it began.
+/// A shard's memory during the latest restore.
 #[derive(Debug, Default)]
-pub(crate) struct EvictionBaseline(Option<(u64, u64)>);
+pub(crate) struct EvictionBaseline {
+    restore_id: Option<u64>,
+    /// The shard's count of evictions when the restore began.
+    evictions: u64,
+    marker_count: usize,
+}
 
 impl EvictionBaseline {
     pub(super) fn has_evicted_during(&mut self, restore_id: u64, evictions: u64) -> bool {
-        self.0.take_if(|(id, _)| *id != restore_id);
-        self.0.get_or_insert((restore_id, evictions)).1 < evictions
+        if self.restore_id != Some(restore_id) {
+            *self = Self { restore_id: Some(restore_id), evictions, marker_count: 0 };
+        }
+        self.evictions < evictions
+    }
+
+    /// How far a node may exceed its limit. Its markers are estimated from the slots led here.
+    fn excess_bytes_max(&self, context: &Context) -> usize {
+        let led = context.counters.entry_and_byte_totals.led_slots().len().max(1);
+        let held: usize = context.shared.iter().map(|it| it.replicas.get() as usize).sum();
+        context.memory.smallest_node_limit_bytes / EXCESS_DIVISOR
+            + self.marker_count.min(led) * held / led * MARKER_BYTES
     }
 }
 
@@ -65,19 +90,36 @@ pub(super) fn restore(
     let (marker, key_count) = (system_value(tables, &context.hasher, MARKER_KEY), tables.len());
     let is_complete = marker.and_then(|it| Some(it.strip_prefix(&id.to_le_bytes())? == [1]));
 
+    let has_evicted = baseline.has_evicted_during(id, context.counters.evicted_keys);
+    let (excess_bytes_max, now) = (baseline.excess_bytes_max(context), context.now.moment);
+
     let refusal = match (operation, is_complete) {
         (_, None) if key_count > 0 => OCCUPIED,
-        _ if baseline.has_evicted_during(id, context.counters.evicted_keys) => EVICTED_ERROR,
+        _ if has_evicted => EVICTED_ERROR,
         (Operation::Check, Some(true)) => {
-            let expires = after(context, CHECKED_MARKER_TTL);
+            let (ttl, durability) = if request.number == 0 {
+                (CHECKED_MARKER_TTL, Durability::Synced)
+            } else {
+                replicas.eviction.pause(now + RELEASED_EVICTION_PAUSE, excess_bytes_max);
+                (RELEASED_MARKER_TTL, Durability::Committed)
+            };
+            let expires = after(context, ttl);
             replicas.mutate_and_replicate(env, slot_index, |it| mark(it, id, true, expires));
-            return (DONE, Durability::Synced);
+            return (DONE, durability);
         }
         (Operation::Check, _) => MISSING,
         (_, Some(true)) => return (DONE, Durability::Committed),
-        _ if replicas.lacks_memory(context, slot_index) => FULL_ERROR,
+        _ if replicas.lacks_memory(context, slot_index)
+            && exceeds_limit_by(context, excess_bytes_max) =>
+        {
+            FULL_ERROR
+        }
         _ => match restore_part(replicas, env, slot_index, request) {
-            Ok(()) => return (DONE, Durability::Committed),
+            Ok(()) => {
+                baseline.marker_count += usize::from(is_complete.is_none());
+                replicas.eviction.pause(now + CHECKED_MARKER_TTL, excess_bytes_max);
+                return (DONE, Durability::Committed);
+            }
             Err(refusal) => refusal,
         },
     };
