@@ -7,7 +7,7 @@ use piccolo_wal::cluster_backup::message::Operation;
 use super::relay::{self, Fate};
 use super::{LIBRARY, assert_filled, backup, call, fill, restore};
 use crate::harness::dataset::{assert_same_stream, fill_stream, run_lines};
-use crate::harness::process::{folder, run_ok, unpack_fixture};
+use crate::harness::process::{folder, run, run_ok, unpack_fixture};
 use crate::harness::wait::sleep_for;
 use crate::harness::{Client, HANG_TIMEOUT, Node, Reply, until};
 
@@ -160,6 +160,102 @@ fn a_ttl_that_was_removed_after_the_scan_does_not_expire_during_the_restore() {
     call(&mut client, "SELECT 16");
     assert_eq!(call(&mut client, "EXISTS list hash gone"), Reply::Integer(2));
     assert_filled(&mut client, 10);
+}
+
+#[test]
+#[ignore = "needs an optimized build"]
+fn a_target_needs_no_memory_for_what_was_deleted_during_the_backup() {
+    let source = Node::start_single("backup-history", &["--shards", "1"]);
+    let (file, mut client) = (folder("backup-history").join("file"), source.connect());
+    let mut add = Some(
+        "RPUSH list #; HSET hash # v; SADD set #; ZADD zset 1 #; XADD stream * f #; APPEND gone #",
+    );
+    let (code, output) = relay::run(
+        |it| backup(&file, it),
+        source.client,
+        |request| {
+            if let Some(add) = add.take_if(|_| request.operation == Operation::Hold) {
+                run_lines(&mut client, &format!("SELECT 16; {SMALL_KEYS}; HSET small z 1 a 2 m 3"));
+                fill_stream(&mut client, "stream", 30);
+                for lines in [add, "RPOP list; HDEL hash #; SREM set #; ZREM zset #; DEL gone"] {
+                    for at in 0..25 {
+                        run_lines(&mut client, &lines.replace('#', &format!("{at:x<60000}")));
+                    }
+                }
+                call(&mut client, "XTRIM stream MAXLEN 1");
+            }
+            Fate::Delivered
+        },
+    );
+    assert_eq!(code, Some(0), "{output}");
+    let target = Node::start_single("backup-history", &["--max-memory", "1m"]);
+    let mut restored = target.connect();
+    for flags in [&[][..], &["--keep-existing"]] {
+        run_lines(&mut restored, "FLUSHALL; SELECT 16");
+        run_ok(restore(&file, target.client).arg("--wait=5").args(flags));
+        assert_same_keys(&source, &target);
+        assert_eq!(call(&mut restored, "HKEYS small"), call(&mut client, "HKEYS small"));
+    }
+}
+
+#[test]
+#[ignore = "needs an optimized build"]
+fn the_backup_of_a_full_node_fits_a_node_with_the_same_limit() {
+    for policy in ["allkeys-lru", "noeviction"] {
+        let flags = ["--shards", "2", "--max-memory", "4m", "--evict", policy];
+        let [source, target] = [(); 2].map(|()| Node::start_single("backup-full", &flags));
+        let file = folder("backup-full").join(policy);
+        let set = |at| ["SET".into(), format!("key:{at}"), "x".repeat(1000)];
+        let mut client = source.connect();
+        for sets in (0..5000).map(set).collect::<Vec<_>>().chunks(20) {
+            client.call_all(sets);
+        }
+        let output = run_ok(&mut backup(&file, source.client));
+        run_ok(restore(&file, target.client).arg("--wait=5"));
+        let Reply::Integer(count) = call(&mut target.connect(), "DBSIZE") else { panic!() };
+        assert!(count < 5000 && output.contains(&format!(" {count} keys")), "{count}: {output}");
+    }
+}
+
+#[test]
+fn a_restore_counts_expired_keys_and_warns_if_it_has_no_other() {
+    let node = Node::start_single("backup-expired", &[]);
+    let (file, mut client) = (folder("backup-expired").join("file"), node.connect());
+    run_ok(&mut backup(&file, node.client));
+    assert!(run(&mut restore(&file, node.client)).1.contains("warning: the backup has no keys"));
+
+    let file = file.with_extension("2");
+    let (code, output) = relay::run(
+        |it| backup(&file, it),
+        node.client,
+        |request| {
+            if request.operation == Operation::Hold {
+                run_lines(
+                    &mut client,
+                    "SET order:1 v; SET session:1 v EX 3; SADD session:2 a; EXPIRE session:2 3; \
+                     HSETEX session:3 EX 3 FIELDS 1 a 1",
+                );
+            }
+            Fate::Delivered
+        },
+    );
+    assert!(code == Some(0) && output.contains("4 keys"), "{output}");
+    until(HANG_TIMEOUT, "the sessions expire", || {
+        let count = call(&mut client, "EXISTS session:1 session:2 session:3");
+        (count == Reply::Integer(0)).then_some(()).ok_or(format!("{count:?}"))
+    });
+    call(&mut client, "FLUSHALL");
+    let output = run(&mut restore(&file, node.client)).1;
+    assert!(output.contains("restored 1 key ") && output.contains("skipped 3 expired"), "{output}");
+    assert_eq!(call(&mut client, "KEYS *"), Reply::Array(vec![Reply::bulk(b"order:1")]));
+    for (flag, warning) in [
+        ("--prefix=order:*", "warning: no key matches --prefix, which is not a pattern"),
+        ("--database=3", "warning: no key of the backup matches --database"),
+        ("--prefix=session:", "warning: every key to restore has expired"),
+    ] {
+        let (status, output) = run(restore(&file, node.client).args(["--replace", flag]));
+        assert!(status.success() && output.contains(warning), "{output}");
+    }
 }
 
 #[test]

@@ -1,9 +1,13 @@
 //! Interruptions, refusals and faults.
 
 use std::fs;
+use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
 use std::process::Command;
 
+use piccolo_schema::ids::Slot;
+use piccolo_schema::time::UnixMillis;
+use piccolo_wal::cluster_backup::file::{Extent, Manifest};
 use piccolo_wal::cluster_backup::message::Operation;
 
 use super::relay::{self, Fate};
@@ -59,6 +63,50 @@ fn a_backup_that_is_killed_or_loses_its_disk_or_node_leaves_no_file_and_nothing_
     });
     assert!(code == Some(1) && output.contains("waiting for the source"), "{output}");
     assert!(!file.exists());
+}
+
+#[test]
+fn a_huge_manifest_or_block_is_refused_under_a_memory_limit() {
+    let path = folder("backup-huge").join("file");
+    for (bytes, cause) in [(3 << 30, "is damaged"), (1 << 30, "needs more memory")] {
+        let mut huge = Extent::of(10, b"");
+        huge.bytes = bytes;
+        let (time, blocks) = (UnixMillis(1), [(Slot::default(), vec![huge])].into());
+        let mut manifest = Manifest { time, key_count: 1, libraries: Vec::new(), blocks }.encode();
+        manifest.extend(Extent::of(10 + bytes, &manifest).to_trailer());
+        for end in [huge.to_trailer(), manifest] {
+            let sparse = fs::File::create(&path).unwrap();
+            sparse.write_all_at(b"PICOBACK\x01\0", 0).unwrap();
+            sparse.write_all_at(&end, 10 + bytes).unwrap();
+            let mut limited = Command::new("sh");
+            limited.args(["-c", "ulimit -v 1000000 && exec \"$@\"", "sh"]).arg(piccolo());
+            limited.args(["restore", "--check"]).arg(&path);
+            assert_fails(&mut limited, 1, [cause, "nothing was restored"]);
+        }
+    }
+    fs::remove_file(path).unwrap();
+}
+
+#[test]
+fn a_backup_with_changes_is_restored_without_room_for_a_temporary_file() {
+    let (node, file) = source("backup-no-room", 0);
+    let (code, output) = relay::run(
+        |it| backup(&file, it),
+        node.client,
+        |request| {
+            if request.operation == Operation::Hold {
+                fill(&mut node.connect(), 100);
+            }
+            Fate::Delivered
+        },
+    );
+    assert_eq!(code, Some(0), "{output}");
+    call(&mut node.connect(), "FLUSHALL");
+    let mut limited = Command::new("sh");
+    limited.args(["-c", "ulimit -f 4 && exec \"$@\"", "sh"]).arg(piccolo());
+    let (status, output) = run(limited.args(restore(&file, node.client).get_args()));
+    assert!(status.success() && output.contains("warning: cannot write"), "{output}");
+    assert_filled(&mut node.connect(), 100);
 }
 
 #[test]

@@ -4,6 +4,7 @@ use std::mem;
 use std::ops::ControlFlow;
 
 use piccolo_schema::ids::Slot;
+use piccolo_wal::cluster_backup::piece::{Piece, PieceKind};
 
 use super::BackupError;
 use super::progress::PieceProgress;
@@ -32,7 +33,8 @@ pub(super) fn split_slot(
                 }
             }
             part.extend_from_slice(rest);
-            progress.advance(&piece);
+            // Final values count as scanned keys do.
+            progress.advance(&Piece { kind: PieceKind::Chunk, ..piece });
         }
     }
     Ok(Some(part))

@@ -1,31 +1,35 @@
-//! Regroups a backup by the slots of a cluster with another locator, and drops the keys that are
-//! not selected.
+//! Reduces a backup to the final values of the selected keys, grouped by the slots of the target.
 //!
-//! A slot whose keys all stay is read from the backup. The records of the other slots go to a
-//! temporary backup. Renames and flushes are resolved on the way, since they hold only within the
-//! original slot.
+//! A slot without changes whose keys all stay is read from the backup. The other slots are replayed
+//! into a temporary backup, so that the target needs no memory for what was deleted later.
+
+mod key_counts;
 
 use std::collections::BTreeMap;
-use std::path::Path;
+use std::io;
 
 use piccolo_schema::database::Database;
-use piccolo_schema::ids::Slot;
+use piccolo_schema::ids::{Slot, Version};
 use piccolo_schema::locator::Locator;
+use piccolo_schema::time::UnixMillis;
 use piccolo_store::Entry;
-use piccolo_store::record::{self, Alter, Patch, Record};
+use piccolo_store::record::{self, Alter, Record};
 use piccolo_store::slot_set::SlotSet;
 use piccolo_wal::cluster_backup::file::Manifest;
 use piccolo_wal::cluster_backup::piece::{Piece, PieceKind, is_located_in};
 
-use super::BackupError;
+use self::key_counts::{KeyCounter, KeyCounts};
 use super::new_file::directory_of;
 use super::reader::{Block, Reader};
 use super::selection::Selection;
 use super::writer::Writer;
-use crate::export::renames::{self, FinalNames, Renames};
-use crate::import::progress::Progress;
+use super::{BackupError, check_interrupt};
+use crate::export::replay::{Key, RecordSink, Value, replay_selected};
+use crate::import::progress::{Progress, print_line};
 use crate::temporary;
 
+/// A collection is split into records of about this size.
+const RECORD_BYTES_TARGET: usize = 32 << 10;
 /// The only stream of the temporary backup.
 const STREAM: u64 = 0;
 
@@ -35,30 +39,54 @@ pub(super) struct Relocated<'a> {
     /// The slots of `original` that `rewritten` replaces.
     replaced: SlotSet,
     rewritten: Option<Reader>,
+    pub(super) counts: KeyCounts,
 }
 
 impl<'a> Relocated<'a> {
-    /// The temporary file is beside the backup at `path`, if that directory can be written.
+    /// Temporary files are beside the backup, if that directory can be written. `now` only decides
+    /// which keys count as expired: the target deletes them by its own clock.
     pub(super) fn new(
         original: &'a Reader,
         locator: &Locator,
         selection: &Selection,
-        path: &Path,
+        now: UnixMillis,
     ) -> Result<Self, BackupError> {
-        let mut replaced = SlotSet::default();
+        let (mut replaced, mut counts) = (SlotSet::default(), KeyCounts::default());
+        let mut must_rewrite = !selection.is_all();
         for &slot in original.manifest.blocks.keys() {
-            visit_records(original, slot, |_, database, record| {
-                if !is_located_in(locator, slot, database, record)
-                    || !selection.has_record(database, record)
-                {
+            let mut counter = KeyCounter::new(now);
+            visit_records(original, slot, |kind, database, record| {
+                let moves = !is_located_in(locator, slot, database, record);
+                let is_selected = |key| selection.has_key(database.number(), key);
+                if moves || kind != PieceKind::Chunk || !record.key().is_some_and(is_selected) {
                     replaced.insert(slot);
+                } else {
+                    counter.add(database, record);
                 }
-                Ok(())
+                must_rewrite |= moves;
             })?;
+            if !replaced.contains(slot) {
+                counts += counter.counts;
+            }
         }
-        let rewritten =
-            (!replaced.is_empty()).then(|| rewrite(original, &replaced, locator, selection, path));
-        Ok(Self { original, rewritten: rewritten.transpose()?, replaced })
+        if replaced.is_empty() {
+            return Ok(Self { original, replaced, rewritten: None, counts });
+        }
+        let mut counter = KeyCounter::new(now);
+        match rewrite(original, &replaced, locator, selection, &mut counter) {
+            Err(error @ BackupError::Write(..)) if !must_rewrite => {
+                print_line(&format!(
+                    "warning: {error}; so the target needs memory for keys that were deleted \
+                     during the backup, and expired keys may count as restored"
+                ));
+                counts.live = (original.manifest.key_count as usize).saturating_sub(counts.expired);
+                Ok(Self { original, replaced: SlotSet::default(), rewritten: None, counts })
+            }
+            rewritten => {
+                counts += counter.counts;
+                Ok(Self { original, replaced, rewritten: Some(rewritten?), counts })
+            }
+        }
     }
 
     /// The blocks of a slot of the target, in order.
@@ -72,7 +100,6 @@ impl<'a> Relocated<'a> {
         extents.flatten().map(|extent| extent.bytes).sum()
     }
 
-    /// The original comes first, so that its flushes spare the keys from other slots.
     fn readers(&self, slot: Slot) -> impl Iterator<Item = &Reader> {
         (!self.replaced.contains(slot)).then_some(self.original).into_iter().chain(&self.rewritten)
     }
@@ -83,9 +110,9 @@ fn rewrite(
     slots: &SlotSet,
     locator: &Locator,
     selection: &Selection,
-    path: &Path,
+    counter: &mut KeyCounter,
 ) -> Result<Reader, BackupError> {
-    let fallback = std::env::temp_dir();
+    let (path, fallback) = (original.path(), std::env::temp_dir());
     let (directory, file) = match temporary::file(directory_of(path)) {
         Ok(file) => (directory_of(path), Ok(file)),
         Err(_) => (fallback.as_path(), temporary::file(&fallback)),
@@ -93,20 +120,31 @@ fn rewrite(
     let name = temporary::name(directory);
     let write_error = |error| BackupError::Write(name.clone(), error);
     let file = file.map_err(write_error)?;
-    let (mut writer, mut records) = (Writer::new(&file).map_err(write_error)?, Vec::new());
-    let mut progress = Progress::start("regrouping", slots.len() as u64);
+    let mut writer = Writer::new(&file).map_err(write_error)?;
+    let mut progress = Progress::start("preparing", slots.len() as u64);
     for slot in slots.iter() {
-        let final_names = final_names(original, slot)?;
-        visit_records(original, slot, |number, database, record| {
-            let name = renames::name(database, record.key().unwrap_or_default());
-            let Some([database, key @ ..]) = final_names.of(number, &name) else { return Ok(()) };
-            let database = Database::new(*database).expect("the reader has checked the database");
-            let record = with_key(record, key).filter(|_| selection.has_key(database, key));
-            let Some(record) = record else { return Ok(()) };
-            records.clear();
-            record.write_in(database, &mut records);
-            let (kind, slot) = (PieceKind::Change, locator.slot(database, key));
-            writer.add(STREAM, &Piece { kind, slot, records: &records }).map_err(write_error)
+        let read = |sink: RecordSink<'_>| {
+            original.blocks(slot).try_for_each(|block| {
+                block.map_err(io::Error::other)?.pieces().try_for_each(|piece| sink(piece.records))
+            })
+        };
+        let write = |key: Key<'_>, value: Value<'_>| {
+            let database = Database::new(key.database).expect("the reader has checked it");
+            // The writer joins only changes into blocks.
+            let (kind, slot) = (PieceKind::Change, locator.slot(database, key.name));
+            progress.advance(1, 0);
+            visit_final_records(key, value, |record| {
+                check_interrupt().map_err(io::Error::other)?;
+                counter.add(database, record);
+                let mut records = Vec::new();
+                record.write_in(database, &mut records);
+                writer.add(STREAM, &Piece { kind, slot, records: &records })
+            })
+        };
+        replay_selected(directory, |database, key| selection.has_key(database, key), read, write)
+            .map_err(|error| match error.kind() {
+            io::ErrorKind::InvalidData => BackupError::Read(path.into(), error),
+            _ => error.downcast().unwrap_or_else(write_error),
         })?;
         progress.advance(0, 1);
     }
@@ -116,38 +154,41 @@ fn rewrite(
     Reader::open(file, &name)
 }
 
-fn final_names(backup: &Reader, slot: Slot) -> Result<FinalNames, BackupError> {
-    let mut renames = Renames::default();
-    visit_records(backup, slot, |number, database, record| {
-        renames.observe(number, database, record);
-        Ok(())
+/// Passes the records that create a key to `visit`. An empty collection has none.
+fn visit_final_records(
+    Key { name: key, expires, .. }: Key<'_>,
+    value: Value<'_>,
+    mut visit: impl FnMut(&Record<'_>) -> io::Result<()>,
+) -> io::Result<()> {
+    // The target assigns its own versions.
+    let version = Version::ZERO;
+    let mut collection = match value {
+        Value::String { bytes, meta } => {
+            let entry = Entry { meta: &meta, expires, ..Entry::new(key, &bytes, version) };
+            return visit(&Record::Put(entry));
+        }
+        Value::Collection(collection) => collection,
+    };
+    let (kind, mut buffer) = (collection.kind, Vec::new());
+    let mut flush = |operations: &[u8]| {
+        visit(&Record::Alter(Alter { key, kind, operations, expires, version }))
+    };
+    collection.visit_operations(|operation| {
+        operation.write(&mut buffer);
+        if buffer.len() < RECORD_BYTES_TARGET { Ok(()) } else { flush(buffer.drain(..).as_slice()) }
     })?;
-    Ok(renames.resolve())
+    if buffer.is_empty() { Ok(()) } else { flush(&buffer) }
 }
 
-/// The record for a value that has had the name `key` from the start; `None` if it needs none.
-fn with_key<'a>(record: &Record<'a>, key: &'a [u8]) -> Option<Record<'a>> {
-    match *record {
-        Record::Put(entry) => Some(Record::Put(Entry { key, ..entry })),
-        Record::Patch(patch) => Some(Record::Patch(Patch { key, ..patch })),
-        Record::Alter(alter) => Some(Record::Alter(Alter { key, ..alter })),
-        Record::Delete(_) => Some(Record::Delete(key)),
-        Record::Rename(_) | Record::Clear => None,
-    }
-}
-
-/// Passes each record of a slot to `visit`, with its number and its database.
 fn visit_records(
     backup: &Reader,
     slot: Slot,
-    mut visit: impl FnMut(u64, Database, &Record<'_>) -> Result<(), BackupError>,
+    mut visit: impl FnMut(PieceKind, Database, &Record<'_>),
 ) -> Result<(), BackupError> {
-    let mut number = 0;
     for block in backup.blocks(slot) {
-        for Piece { mut records, .. } in block?.pieces() {
+        for Piece { kind, mut records, .. } in block?.pieces() {
             while let Ok(Some((database, record))) = record::take_next(&mut records) {
-                visit(number, database, &record)?;
-                number += 1;
+                visit(kind, database, &record);
             }
         }
     }

@@ -3,8 +3,6 @@
 use std::ffi::OsString;
 
 use clap::{Args, value_parser};
-use piccolo_schema::database::Database;
-use piccolo_store::record::Record;
 
 #[derive(Args, Debug, Clone, Default)]
 pub(super) struct Selection {
@@ -21,14 +19,22 @@ impl Selection {
         self.database.is_none() && self.prefix.is_none()
     }
 
-    pub(super) fn has_key(&self, database: Database, key: &[u8]) -> bool {
-        self.database.is_none_or(|it| it == database.number())
+    pub(super) fn has_key(&self, database: u8, key: &[u8]) -> bool {
+        self.database.is_none_or(|it| it == database)
             && self.prefix.as_ref().is_none_or(|it| key.starts_with(it.as_encoded_bytes()))
     }
 
-    /// Whether all keys that a record names are selected.
-    pub(super) fn has_record(&self, database: Database, record: &Record<'_>) -> bool {
-        record.key().is_none_or(|key| self.has_key(database, key))
-            && !matches!(record, Record::Rename(it) if !self.has_key(it.database, it.target))
+    /// Says that the backup has no selected key, and the likely reason.
+    pub(super) fn no_match_text(&self) -> &'static str {
+        let prefix = self.prefix.as_ref().map(|it| it.as_encoded_bytes());
+        match (prefix, self.database) {
+            (Some(prefix), _) if prefix.iter().any(|it| b"*?[".contains(it)) => {
+                "no key matches --prefix, which is not a pattern: give the text before *, ? or ["
+            }
+            (Some(_), Some(_)) => "no key of the backup matches --database and --prefix",
+            (Some(_), None) => "no key of the backup matches --prefix",
+            (None, Some(_)) => "no key of the backup matches --database",
+            (None, None) => "the backup has no keys",
+        }
     }
 }

@@ -3,6 +3,9 @@
 use std::io::Write;
 
 use clap::Args;
+use piccolo_schema::ids::Slot;
+use piccolo_schema::time::UnixMillis;
+use piccolo_text::plural::count_phrase;
 
 use super::cluster_state::users::Users;
 use super::cluster_state::{libraries, settings};
@@ -12,7 +15,9 @@ use super::relocate::Relocated;
 use super::restore::{check_empty, load_libraries, write_slots};
 use super::sections::SectionKind;
 use super::selection::Selection;
-use super::{BackupError, age, describe, merge};
+use super::{BackupError, age, merge};
+use crate::import::progress::{print_line, unix_millis};
+use crate::output;
 
 const UNTOUCHED: &str = "nothing was restored";
 const PARTLY_MERGED: &str =
@@ -60,8 +65,13 @@ pub(super) fn restore(
         counts.map_err(|it| it.and(PARTLY_MERGED))?.to_string()
     } else {
         fill_empty_cluster(node, backup, &keys)?;
-        describe(&backup.manifest)
+        describe(&keys)
     };
+    match (keys.counts.live, keys.counts.expired) {
+        (0, 0) => print_line(&format!("warning: {}", options.selection.no_match_text())),
+        (0, _) => print_line("warning: every key to restore has expired"),
+        _ => {}
+    }
     let mut lines = vec![format!("restored {summary}, backed up {} ago", age(&backup.manifest))];
     let result = restore_other_state(node, backup, options, &users, &mut lines);
     // Ignore output errors: the exit code is about the restore.
@@ -90,7 +100,8 @@ fn prepare<'a>(
         merge::check_support(node)?;
     }
     let users = Users::compare(node, backup.section(SectionKind::Users), options.users)?;
-    let keys = Relocated::new(backup, &node.locator()?, &options.selection, backup.path())?;
+    let now = UnixMillis(unix_millis() as u64);
+    let keys = Relocated::new(backup, &node.locator()?, &options.selection, now)?;
     Ok((keys, users))
 }
 
@@ -105,6 +116,15 @@ fn fill_empty_cluster(
     })?;
     node.record_time(backup.manifest.time)
         .map_err(|it| it.and("all keys are restored, but the metrics do not show the backup"))
+}
+
+fn describe(keys: &Relocated<'_>) -> String {
+    let size = output::bytes(Slot::all().map(|slot| keys.bytes(slot)).sum());
+    let live = count_phrase(keys.counts.live, "key", "keys");
+    match keys.counts.expired {
+        0 => format!("{live} ({size})"),
+        expired => format!("{live} ({size}), skipped {expired} expired"),
+    }
 }
 
 fn restore_other_state(

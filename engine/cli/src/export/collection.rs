@@ -3,15 +3,27 @@
 use std::io;
 use std::path::Path;
 
+use piccolo_schema::database::Database;
+use piccolo_schema::ids::{ClusterId, Version};
+use piccolo_schema::lender::Lender;
 use piccolo_schema::time::UnixMillis;
+use piccolo_store::apply::apply_record;
 use piccolo_store::collection::{Element, Kind, Operation, PackedElements};
+use piccolo_store::record::{Alter, Record};
+use piccolo_store::{KeyHasher, Tables};
 
 use super::list::List;
 use super::replay::malformed;
 use super::sorter::Sorter;
 
-pub(super) struct Collection<'a> {
-    pub(super) kind: Kind,
+const MEMORY_BYTES_MAX: usize = if cfg!(test) { 512 } else { 16 << 20 };
+const HASHER: KeyHasher = KeyHasher::new(ClusterId(1));
+
+pub(crate) struct Collection<'a> {
+    pub(crate) kind: Kind,
+    /// The collection under the empty key, until it outgrows memory. The store keeps a small
+    /// collection in its order of insertion, which clients can see.
+    in_memory: Option<Tables>,
     list: List<'a>,
     /// For the other kinds: the encoded operations, by the name of their element.
     operations: Sorter<'a>,
@@ -19,10 +31,43 @@ pub(super) struct Collection<'a> {
 
 impl<'a> Collection<'a> {
     pub(super) fn new(kind: Kind, directory: &'a Path) -> Self {
-        Self { kind, list: List::new(directory), operations: Sorter::new(directory) }
+        Self {
+            kind,
+            in_memory: Some(Tables::new()),
+            list: List::new(directory),
+            operations: Sorter::new(directory),
+        }
     }
 
     pub(super) fn apply(&mut self, operations: &[u8]) -> io::Result<()> {
+        let is_full = |it: &mut Tables| it.bytes() + operations.len() > MEMORY_BYTES_MAX;
+        if let Some(tables) = self.in_memory.take_if(is_full) {
+            let mut encoded = Vec::new();
+            for (index, (element, expires)) in elements(&tables).enumerate() {
+                append_operation(self.kind, index, element, expires).write(&mut encoded);
+                self.apply_on_disk(encoded.drain(..).as_slice())?;
+            }
+        }
+        let Some(tables) = &mut self.in_memory else { return self.apply_on_disk(operations) };
+        let (kind, version) = (self.kind, Version::ZERO);
+        let record = Record::Alter(Alter { key: b"", kind, operations, expires: None, version });
+        let applied = apply_record(tables, HASHER, Database::FIRST, &record, &Lender::default());
+        applied.map(drop).map_err(|_| malformed())
+    }
+
+    /// Passes the operations that build the collection to `visit`, one for each element.
+    pub(crate) fn visit_operations(
+        &mut self,
+        mut visit: impl FnMut(Operation<'_>) -> io::Result<()>,
+    ) -> io::Result<()> {
+        let (kind, mut count) = (self.kind, 0);
+        self.visit(UnixMillis(0), |element, expires| {
+            count += 1;
+            visit(append_operation(kind, count - 1, element, expires))
+        })
+    }
+
+    fn apply_on_disk(&mut self, operations: &[u8]) -> io::Result<()> {
         let mut rest = PackedElements(operations);
         while let start @ [_, ..] = rest.0 {
             match Operation::read(self.kind, &mut rest).ok_or_else(malformed)? {
@@ -42,13 +87,17 @@ impl<'a> Collection<'a> {
         Ok(())
     }
 
-    /// Passes each element that is live at `now` to `visit`, with its expiry time: in a list's
-    /// order, or else by name.
+    /// Passes each element that is live at `now` to `visit`, with its expiry time. Lists, streams
+    /// and small collections are in the order that a node has.
     pub(super) fn visit(
         &mut self,
         now: UnixMillis,
         mut visit: impl FnMut(Element<'_>, Option<UnixMillis>) -> io::Result<()>,
     ) -> io::Result<()> {
+        if let Some(tables) = &self.in_memory {
+            let mut live = elements(tables).filter(|(_, at)| at.is_none_or(|at| at > now));
+            return live.try_for_each(|(element, at)| visit(element, at));
+        }
         self.list.visit(|name| visit(Element { name, value: b"" }, None))?;
         let mut finish = |it: &mut CurrentElement| {
             if std::mem::take(&mut it.exists) && it.expires.is_none_or(|at| at > now) {
@@ -66,6 +115,24 @@ impl<'a> Collection<'a> {
             operation.map(|it| current.apply(it)).ok_or_else(malformed)
         })?;
         finish(&mut current)
+    }
+}
+
+fn elements(tables: &Tables) -> impl Iterator<Item = (Element<'_>, Option<UnixMillis>)> {
+    let collection = tables.selected.collection(HASHER.hash(b""), b"").ok().flatten();
+    collection.into_iter().flat_map(piccolo_store::collection::Collection::iter_with_expiry)
+}
+
+fn append_operation(
+    kind: Kind,
+    index: usize,
+    element: Element<'_>,
+    expires: Option<UnixMillis>,
+) -> Operation<'_> {
+    match (kind, expires) {
+        (Kind::List, _) => Operation::Replace(index, element.name),
+        (_, Some(at)) => Operation::SetExpiring(element, at),
+        (_, None) => Operation::Set(element),
     }
 }
 

@@ -56,7 +56,7 @@ impl<'a, W: Write> Encoder<'a, W> {
     pub(super) fn add(&mut self, key: Key<'_>, value: Value<'_>) -> io::Result<()> {
         match value {
             _ if key.expires.is_some_and(|at| at <= self.now) => Ok(()),
-            Value::String { bytes, has_metadata } => self.add_string(key, &bytes, has_metadata),
+            Value::String { bytes, meta } => self.add_string(key, &bytes, !meta.is_empty()),
             Value::Collection(mut it) if it.kind == Kind::Stream => self.add_stream(key, &mut it),
             Value::Collection(mut it) => self.add_collection(key, &mut it),
         }

@@ -7,22 +7,22 @@ use piccolo_schema::database::Database;
 use piccolo_store::record::Record;
 
 /// The number of a database, followed by a key.
-pub(crate) type Name = Vec<u8>;
+pub(super) type Name = Vec<u8>;
 
-pub(crate) fn name(database: Database, key: &[u8]) -> Name {
+pub(super) fn name(database: Database, key: &[u8]) -> Name {
     [&[database.number()], key].concat()
 }
 
 /// Collects a slot's renames and flushes.
 #[derive(Default)]
-pub(crate) struct Renames {
+pub(super) struct Renames {
     /// The record's number, the source and the target.
     renames: Vec<(u64, Name, Name)>,
     resolved: FinalNames,
 }
 
 impl Renames {
-    pub(crate) fn observe(&mut self, number: u64, database: Database, record: &Record<'_>) {
+    pub(super) fn observe(&mut self, number: u64, database: Database, record: &Record<'_>) {
         match record {
             Record::Rename(it) => {
                 self.renames.push((number, name(database, it.key), name(it.database, it.target)));
@@ -35,7 +35,7 @@ impl Renames {
     }
 
     /// Works backward, so that each chain of renames is followed once.
-    pub(crate) fn resolve(self) -> FinalNames {
+    pub(super) fn resolve(self) -> FinalNames {
         let Self { renames, mut resolved } = self;
         for (number, source, target) in renames.into_iter().rev() {
             let last = resolved.of(number, &target).map(Vec::from);
@@ -47,7 +47,7 @@ impl Renames {
 }
 
 #[derive(Default)]
-pub(crate) struct FinalNames {
+pub(super) struct FinalNames {
     /// The renames at which a name loses its value, latest first, with that value's final name.
     departures: BTreeMap<Name, Vec<(u64, Option<Name>)>>,
     /// The flushes of each database, earliest first.
@@ -57,7 +57,7 @@ pub(crate) struct FinalNames {
 impl FinalNames {
     /// The final name of the value that has `name` after the record `number`; `None` if a flush or
     /// a rename destroys it.
-    pub(crate) fn of<'a>(&'a self, number: u64, name: &'a [u8]) -> Option<&'a [u8]> {
+    pub(super) fn of<'a>(&'a self, number: u64, name: &'a [u8]) -> Option<&'a [u8]> {
         let departures = self.departures.get(name).map_or(&[][..], Vec::as_slice);
         let next = departures[..departures.partition_point(|(at, _)| *at > number)].last();
         let (until, last) = next.map_or((u64::MAX, Some(name)), |(at, it)| (*at, it.as_deref()));

@@ -13,27 +13,37 @@ use super::renames::{self, Name, Renames};
 use super::sorter::Sorter;
 
 /// Receives whole encoded records.
-pub(super) type RecordSink<'a> = &'a mut dyn FnMut(&[u8]) -> io::Result<()>;
+pub(crate) type RecordSink<'a> = &'a mut dyn FnMut(&[u8]) -> io::Result<()>;
 
 #[derive(Clone, Copy)]
-pub(super) struct Key<'a> {
-    pub(super) database: u8,
-    pub(super) name: &'a [u8],
-    pub(super) expires: Option<UnixMillis>,
+pub(crate) struct Key<'a> {
+    pub(crate) database: u8,
+    pub(crate) name: &'a [u8],
+    pub(crate) expires: Option<UnixMillis>,
 }
 
-pub(super) enum Value<'a> {
+pub(crate) enum Value<'a> {
     String {
         bytes: Vec<u8>,
-        has_metadata: bool,
+        meta: Vec<u8>,
     },
     /// It may have no elements.
     Collection(Box<Collection<'a>>),
 }
 
 /// Passes the slot's keys to `visit`, including expired ones. `read` supplies the records, twice.
-pub(super) fn replay<'a>(
+pub(crate) fn replay<'a>(
     directory: &'a Path,
+    read: impl FnMut(RecordSink<'_>) -> io::Result<()>,
+    visit: impl FnMut(Key<'_>, Value<'a>) -> io::Result<()>,
+) -> io::Result<()> {
+    replay_selected(directory, |_, _| true, read, visit)
+}
+
+/// As [`replay`], for the keys whose final database and name `is_selected` accepts.
+pub(crate) fn replay_selected<'a>(
+    directory: &'a Path,
+    is_selected: impl Fn(u8, &[u8]) -> bool,
     mut read: impl FnMut(RecordSink<'_>) -> io::Result<()>,
     mut visit: impl FnMut(Key<'_>, Value<'a>) -> io::Result<()>,
 ) -> io::Result<()> {
@@ -42,7 +52,7 @@ pub(super) fn replay<'a>(
         None => Ok(()),
     };
     let mut current = CurrentKey::default();
-    sort_by_final_name(directory, &mut read)?.visit(|name, mut encoded| {
+    sort_by_final_name(directory, is_selected, &mut read)?.visit(|name, mut encoded| {
         if name != current.name {
             finish(std::mem::take(&mut current))?;
             current.name = name.to_vec();
@@ -52,13 +62,14 @@ pub(super) fn replay<'a>(
     finish(current)
 }
 
-pub(super) fn malformed() -> io::Error {
+pub(crate) fn malformed() -> io::Error {
     let why = "a node sent a record that cannot be applied: use the nodes' version of piccolo";
     io::Error::new(io::ErrorKind::InvalidData, why)
 }
 
 fn sort_by_final_name<'a>(
     directory: &'a Path,
+    is_selected: impl Fn(u8, &[u8]) -> bool,
     read: &mut impl FnMut(RecordSink<'_>) -> io::Result<()>,
 ) -> io::Result<Sorter<'a>> {
     let mut renames = Renames::default();
@@ -73,7 +84,8 @@ fn sort_by_final_name<'a>(
             (_, Some(key)) => renames::name(database, key),
             (_, None) => return Ok(()),
         };
-        final_names.of(number, &name).map_or(Ok(()), |name| sorter.push(name, encoded))
+        let name = final_names.of(number, &name).filter(|it| is_selected(it[0], &it[1..]));
+        name.map_or(Ok(()), |name| sorter.push(name, encoded))
     })?;
     Ok(sorter)
 }
@@ -112,8 +124,8 @@ impl<'a> CurrentKey<'a> {
             (Record::Delete(_), _) => (None, None),
             (Record::Put(entry), old) => {
                 drop(old);
-                let has_metadata = !entry.meta.is_empty();
-                (Some(Value::String { bytes: entry.value.to_vec(), has_metadata }), entry.expires)
+                let meta = entry.meta.to_vec();
+                (Some(Value::String { bytes: entry.value.to_vec(), meta }), entry.expires)
             }
             (Record::Alter(Alter { kind, operations, expires, .. }), old) => {
                 let mut collection = match old {
@@ -125,11 +137,11 @@ impl<'a> CurrentKey<'a> {
             }
             (Record::Rename(rename), old @ Some(_)) => (old, rename.expires),
             (Record::Patch(Patch { bytes: [], expires, .. }), old @ Some(_)) => (old, expires),
-            (Record::Patch(patch), Some(Value::String { mut bytes, has_metadata })) => {
+            (Record::Patch(patch), Some(Value::String { mut bytes, meta })) => {
                 let end = patch.offset + patch.bytes.len();
                 bytes.resize(end.max(bytes.len()), 0);
                 bytes[patch.offset..end].copy_from_slice(patch.bytes);
-                (Some(Value::String { bytes, has_metadata }), patch.expires)
+                (Some(Value::String { bytes, meta }), patch.expires)
             }
             _ => return Err(malformed()),
         };

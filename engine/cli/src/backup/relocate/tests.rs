@@ -1,7 +1,8 @@
 //! A regrouped backup must restore the same keys as the original.
 
-use piccolo_schema::ids::{ClusterId, Version};
-use piccolo_schema::time::UnixMillis;
+use std::path::Path;
+
+use piccolo_schema::ids::ClusterId;
 use piccolo_store::collection::Kind;
 use piccolo_store::keyspace::{Changes, Keyspace};
 use piccolo_store::{KeyHasher, LONG_VALUE_BYTES_MIN, Tables};
@@ -43,6 +44,10 @@ impl Cluster {
             2..8 if can_rename => keyspace.rename(key, to.0, keyspace.key(to.1)),
             8..12 => _ = keyspace.alter(key, Kind::List, |list| list.insert(0, &[choice])),
             12 => _ = keyspace.set_expires(key, Some(UnixMillis(99))),
+            13..18 => _ = keyspace.alter(key, Kind::Hash, |hash| hash.set(to.1, &[choice])),
+            18 => _ = keyspace.alter(key, Kind::Hash, |hash| hash.remove(to.1)),
+            19 => _ = keyspace.alter(key, Kind::List, |list| list.cut(0..1)),
+            20 => keyspace.put_meta(key, b"{}", b"application/json", None),
             _ => keyspace.put(key, &vec![choice; LONG_VALUE_BYTES_MIN], None),
         }
         (slot, changes.records)
@@ -81,11 +86,11 @@ fn any_history_restores_under_any_locator() {
         let path = std::env::temp_dir().join("backup");
         let changes = (0..60).map(|_| {
             let [key, to] = [(); 2].map(|()| names[random.random_range(0..names.len())]);
-            source.write(random.random_range(0..16), key, to)
+            source.write(random.random_range(0..24), key, to)
         });
         let backup = backup_of(changes, &path);
         let relocated =
-            Relocated::new(&backup, &target.locator, &Selection::default(), &path).unwrap();
+            Relocated::new(&backup, &target.locator, &Selection::default(), UnixMillis(0)).unwrap();
         for slot in Slot::all() {
             for block in relocated.blocks(slot) {
                 for piece in block.unwrap().pieces() {
@@ -96,6 +101,7 @@ fn any_history_restores_under_any_locator() {
         let key_count = |it: &Cluster| it.slots.values().map(Tables::len).sum::<usize>();
         let replay = format!("seed {seed}: cargo test any_history_restores");
         assert_eq!(key_count(&target), key_count(&source), "{replay}");
+        assert_eq!(relocated.counts.live, key_count(&source), "{replay}");
         for &name in &names {
             assert!(target.dump(name) == source.dump(name), "{name:?}, {replay}");
         }

@@ -52,6 +52,9 @@ fn replayed(records: &[u8]) -> Contents {
                 })?;
             }
         }
+        if kind == Some(Kind::Hash) {
+            items.sort();
+        }
         let name = (key.database, key.name.to_vec());
         assert!(items.is_empty() || contents.insert(name, (kind, key.expires, items)).is_none());
         Ok(())
