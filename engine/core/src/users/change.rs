@@ -43,8 +43,10 @@ pub(crate) enum Change {
     DelUsers(BTreeSet<Vec<u8>>),
     /// Replaces all users with those of this node's ACL file.
     Load(AclFile),
-    /// The same at startup or for a watched file, where the file may only be remembered.
+    /// The same at startup, where the file may only be remembered.
     Startup(AclFile),
+    /// As `Startup`, for a watched file.
+    Watched(AclFile),
     /// Remembers the file that ACL SAVE is about to write. Otherwise the node would load that file
     /// at its next start, and undo all later changes.
     Save(Vec<u8>),
@@ -80,12 +82,15 @@ impl Change {
                 table.retain(|name| !names.contains(name));
                 return Ok(Some(count - table.users().len()));
             }
-            Self::Load(file) | Self::Startup(file) => {
+            Self::Load(file) | Self::Startup(file) | Self::Watched(file) => {
                 if !self.only_remembers_file(table, node) {
                     replace_users(table, &file.users);
                     table.files.record(file.digest, Source::Loaded);
                 }
                 table.files.record(file.digest, Source::Node(node.to_owned()));
+                if matches!(self, Self::Watched(_)) {
+                    table.files.record(file.digest, Source::Watched(node.to_owned()));
+                }
             }
             Self::Save(text) => table.files.record(file::digest(text), Source::Saved),
             Self::Voters => {}
@@ -102,7 +107,8 @@ impl Change {
 
     /// Whether this is a file at the start of `node` that changes no user.
     pub(super) fn only_remembers_file(&self, table: &UserTable, node: &str) -> bool {
-        matches!(self, Self::Startup(file) if !table.files.loads_at_startup(file.digest, node))
+        matches!(self, Self::Startup(file) | Self::Watched(file)
+            if !table.files.loads_at_startup(file.digest, node))
     }
 
     /// Writes the change to the audit log. It has no origin if the node makes it at startup.
@@ -123,7 +129,7 @@ impl Change {
                 ("acl-setuser", std::iter::once(&name[..]).chain(rules).collect())
             }
             Self::DelUsers(names) => ("acl-deluser", names.iter().map(Vec::as_slice).collect()),
-            Self::Load(file) | Self::Startup(file) => {
+            Self::Load(file) | Self::Startup(file) | Self::Watched(file) => {
                 ("acl-load", file.users.iter().map(User::name).collect())
             }
             Self::Save(_) => ("acl-save", Vec::new()),

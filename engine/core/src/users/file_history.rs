@@ -14,6 +14,8 @@ pub(super) enum Source {
     Saved,
     /// The node of this name has last started with the file, or loaded it.
     Node(String),
+    /// The node of this name has last seen the file with `--aclfile-watch`.
+    Watched(String),
 }
 
 /// The digests of files, oldest first.
@@ -22,7 +24,7 @@ pub(super) struct FileHistory(pub(super) Vec<(Sha256, Source)>);
 
 impl FileHistory {
     pub(super) fn record(&mut self, digest: Sha256, source: Source) {
-        let is_of_node = matches!(source, Source::Node(_));
+        let is_of_node = matches!(source, Source::Node(_) | Source::Watched(_));
         self.0.retain(|(known, from)| *from != source || !is_of_node && *known != digest);
         // Each source has its own bound, so that many saves do not displace the other entries.
         let kind = discriminant(&source);
@@ -31,6 +33,12 @@ impl FileHistory {
 
     pub(super) fn file_of(&self, node: &str) -> Option<Sha256> {
         self.latest(|source| matches!(source, Source::Node(name) if name == node))
+    }
+
+    /// [`Self::file_of`], if the node has watched that file.
+    pub(super) fn watched_file_of(&self, node: &str) -> Option<Sha256> {
+        self.latest(|source| matches!(source, Source::Watched(name) if name == node))
+            .filter(|digest| self.file_of(node) == Some(*digest))
     }
 
     /// Whether the cluster has neither loaded nor saved another file since this one.

@@ -113,7 +113,7 @@ impl SharedUsers {
     /// Loads the edited `text` of a watched ACL file, as a restart would. Returns false if the
     /// caller must repeat the call later.
     ///
-    /// A file without users counts only once the table shows that this node has had another file.
+    /// A file without users counts only once the table shows that this node has watched another.
     /// So a file that was always empty neither creates a table nor undoes ACL SETUSER.
     ///
     /// # Errors
@@ -124,7 +124,7 @@ impl SharedUsers {
         let mut file = parse(text)?;
         if file.users.is_empty() {
             file = parse(ONLY_DEFAULT_USER)?;
-            if lock(&self.replica).own_file().is_none_or(|known| known == file.digest) {
+            if lock(&self.replica).watched_file().is_none_or(|known| known == file.digest) {
                 return Ok(false);
             }
         }

@@ -22,6 +22,8 @@ const FORMAT_LINE: &[u8] = b"piccolo-users 1\n";
 const FORMAT_LINE_WITH_VOTERS: &[u8] = b"piccolo-users 2\n";
 const SETTINGS_FORMAT_NAME: &[u8] = b"piccolo-settings ";
 const SETTINGS_FORMAT_LINE: &[u8] = b"piccolo-settings 1\n";
+/// Ends the `node` line of a watched file. Older releases keep that line, as another node's.
+const WATCHED_SUFFIX: &str = " (watched)";
 /// The length of the last line: a SHA-256 of all others.
 const CHECKSUM_LINE_BYTES: usize = 65;
 
@@ -181,6 +183,7 @@ impl UserTable {
                 Source::Loaded => format!("file {digest} loaded\n"),
                 Source::Saved => format!("file {digest} saved\n"),
                 Source::Node(name) => format!("node {digest} {name}\n"),
+                Source::Watched(name) => format!("node {digest} {name}{WATCHED_SUFFIX}\n"),
             };
             text.extend(line.bytes());
         }
@@ -228,7 +231,13 @@ impl UserTable {
             b"needs" if fields == b"all members" => self.config.as_mut()?.is_first = true,
             b"file" | b"node" => {
                 let source = match (keyword, rest) {
-                    (b"node", name) => Source::Node(str::from_utf8(name).ok()?.to_owned()),
+                    (b"node", name) => {
+                        let name = str::from_utf8(name).ok()?;
+                        match name.strip_suffix(WATCHED_SUFFIX) {
+                            Some(name) => Source::Watched(name.to_owned()),
+                            None => Source::Node(name.to_owned()),
+                        }
+                    }
                     (_, b"loaded") => Source::Loaded,
                     (_, b"saved") => Source::Saved,
                     _ => return None,

@@ -226,16 +226,16 @@ impl Replica {
 
     /// Queues an edited `--aclfile`. Returns false while its earlier contents are still queued.
     pub(in crate::users) fn reload(&mut self, file: AclFile) -> bool {
-        let is_busy = self.proposer.queue.iter().any(|it| matches!(it.change, Change::Startup(_)));
+        let is_busy = self.proposer.queue.iter().any(|it| matches!(it.change, Change::Watched(_)));
         if !is_busy {
-            self.proposer.enqueue(Change::Startup(file), None);
+            self.proposer.enqueue(Change::Watched(file), None);
         }
         !is_busy
     }
 
-    /// The digest of the ACL file that the table records for this node.
-    pub(in crate::users) fn own_file(&self) -> Option<Sha256> {
-        self.table.files.file_of(&self.voters.own_name)
+    /// The digest of the watched ACL file that the table records for this node.
+    pub(in crate::users) fn watched_file(&self) -> Option<Sha256> {
+        self.table.files.watched_file_of(&self.voters.own_name)
     }
 
     pub(in crate::users) fn request_acl_file(&mut self, origin: Origin, operation: FileOperation) {
@@ -437,8 +437,8 @@ impl Replica {
     /// Drops the first proposal if it is the file with which this node has started before. Warns of
     /// an outdated file that is not loaded.
     fn skip_known_startup_file(&mut self) -> bool {
-        let Proposal { change: Change::Startup(file), attempts, .. } = &self.proposer.queue[0]
-        else {
+        let Proposal { change, attempts, .. } = &self.proposer.queue[0];
+        let (Change::Startup(file) | Change::Watched(file)) = change else {
             return false;
         };
         let (files, node) = (&self.table.files, &self.voters.own_name);
@@ -446,7 +446,9 @@ impl Replica {
             return false;
         }
         self.warnings.extend((!files.is_current(file.digest)).then(|| OLD_FILE_WARNING.to_owned()));
-        (files.file_of(node) == Some(file.digest)).then(|| self.proposer.pop()).is_some()
+        let is_watched = matches!(change, Change::Watched(_));
+        let known = if is_watched { files.watched_file_of(node) } else { files.file_of(node) };
+        (known == Some(file.digest)).then(|| self.proposer.pop()).is_some()
     }
 
     fn reply_if_durable(&mut self, chosen: Chosen, now: Moment) {

@@ -140,6 +140,23 @@ fn a_restart_loads_an_edited_acl_file_and_undoes_no_change_otherwise() {
 }
 
 #[test]
+fn only_a_watched_file_is_recorded_as_one_and_that_undoes_no_change() {
+    use piccolo_command::acl::{RuleDefaults, file};
+
+    let mut cluster = Cluster::new(3, 0);
+    cluster.restart_with_file(0, "user a");
+    cluster.change(1, set_user("own", "on")).unwrap();
+    assert_eq!(cluster.replicas[0].watched_file(), None);
+    assert!(cluster.replicas[0].reload(file::parse(b"user a", &RuleDefaults::default()).unwrap()));
+    cluster.run(SECOND);
+    cluster.restart_with_file(0, "user a");
+    assert_eq!(cluster.replicas[0].watched_file(), Some(file::digest(b"user a")));
+    assert!(cluster.serves(0, "own"));
+    cluster.restart_with_file(0, "user b");
+    assert_eq!(cluster.replicas[0].watched_file(), None);
+}
+
+#[test]
 fn a_restart_with_a_copy_of_an_earlier_saved_file_undoes_nothing() {
     let mut cluster = Cluster::new(3, 0);
     cluster.restart_with_file(1, "user a");
