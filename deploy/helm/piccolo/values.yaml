@@ -43,7 +43,7 @@ tls:
   existingSecret: ""
   # A running cluster gets TLS in three upgrades: allow, prefer, require.
   mode: require
-  # The PEM certificates of all trusted authorities, in place of ca.crt.
+  # The PEM certificates of all trusted authorities, in place of ca.crt. A generated one is added.
   authorities: ""
   # Whether the nodes' clients need a certificate: ignore, optional or require.
   clientCertificates: ignore

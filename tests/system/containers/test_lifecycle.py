@@ -72,3 +72,8 @@ def test_a_reinstalled_release_has_its_keys_and_password(release: Release) -> No
     wait("the end of the pods", lambda: not release.pod_ids())
     Release(release.namespace)
     assert has_keys(release.client())
+
+
+def test_deleting_the_namespace_stops_all_pods(release: Release) -> None:
+    shell(f"kubectl delete namespace {release.namespace} --timeout=2m")
+    assert not release.pod_ids()

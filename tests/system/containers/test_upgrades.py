@@ -79,7 +79,7 @@ def test_one_upgrade_moves_to_fewer_and_larger_pods(namespace: str) -> None:
 def test_an_impossible_upgrade_changes_nothing(namespace: str) -> None:
     release = Release(namespace, replicas=1, persistence={"size": "1024Mi"})
     for values, message in (
-        ({"persistence": {"size": "20Gi"}}, "--cascade=orphan"),
+        ({"persistence": {"size": "20Gi"}}, f"kubectl -n {namespace} delete statefulset"),
         ({"persistence": {"enabled": False}}, "fixed at installation"),
         ({"persistence": {"storageClass": "other"}}, "fixed at installation"),
         ({"rotation": {"password": "switch"}}, "rotation.password=prepare"),
@@ -93,3 +93,9 @@ def test_an_impossible_upgrade_changes_nothing(namespace: str) -> None:
     shell(f"helm upgrade db '{CHART}' --reuse-values --set {values_of_step}")
     with pytest.raises(AssertionError, match="is in progress"):
         release.upgrade(rotation={"password": "switch"})
+
+
+def test_the_storage_class_cannot_be_cleared(namespace: str) -> None:
+    command = f"helm upgrade --install db '{CHART}' --set image=a,replicas=0,rest.enabled=false"
+    shell(f"{command},persistence.storageClass=fast")
+    assert "fixed at installation" in attempt(command).stderr

@@ -245,3 +245,19 @@ def test_the_grace_period_is_a_day_unless_it_is_set() -> None:
 
 def test_with_ipv6_nothing_listens_on_ipv4() -> None:
     assert "0.0.0.0" not in str(render("ipv6=true"))
+
+
+def test_the_secret_of_the_users_is_kept_only_if_it_has_some() -> None:
+    for values, is_kept in (("", False), (SECURED, True)):
+        annotations = render(values)["Secret/db-users"]["metadata"]["annotations"]
+        assert ("helm.sh/resource-policy" in annotations) == is_kept
+
+
+def test_a_generated_authority_is_trusted_beside_the_given_ones() -> None:
+    given = base64.b64decode(render(SECURED)["Secret/db-tls"]["data"]["ca.crt"]).decode()
+    objects = render(f"{SECURED},tls.authorities={given}")
+    own, trusted = (
+        base64.b64decode(objects[f"Secret/db-{name}"]["data"]["ca.crt"]).decode()
+        for name in ("tls", "authorities")
+    )
+    assert own in trusted and given in trusted

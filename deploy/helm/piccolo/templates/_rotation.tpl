@@ -67,6 +67,9 @@ apiVersion: v1
 kind: Secret
 {{ include "piccolo.metadata" . }}
   annotations:
+    {{- /* Chart 0.4.0 would replace all users if it found this Secret after a rollback. */}}
+    {{- if or (ne (last .) "-users") (include "piccolo.hasUsers" (first .)) }}
     helm.sh/resource-policy: keep
+    {{- end }}
     {{ include "piccolo.rotationAnnotation" (first .) }}
 {{- end }}

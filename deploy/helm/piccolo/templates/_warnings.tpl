@@ -6,7 +6,7 @@
 {{- mulf (toString . | trimSuffix $unit) (get $factors $unit) }}
 {{- end }}
 
-{{/* The Secret of the running nodes' certificate, if they trust no authority of the new one. */}}
+{{/* The Secret of the running nodes' certificate, unless old and new pods trust each other. */}}
 {{- define "piccolo.incompatibleTlsSecret" -}}
 {{- $nodes := lookup "apps/v1" "StatefulSet" .Release.Namespace (include "piccolo.name" .) }}
 {{- $mounted := dict }}
@@ -19,17 +19,25 @@
 {{- end }}
 {{- $wanted := include "piccolo.tlsSecret" . }}
 {{- if and .Values.tls.enabled (ne (get $mounted "tls.crt" | default $wanted) $wanted) }}
+{{- $running := get $mounted "tls.crt" }}
 {{- $files := list }}
-{{- range list (get $mounted "ca.crt") $wanted }}
+{{- range list $running (get $mounted "ca.crt") $wanted }}
 {{- $secret := lookup "v1" "Secret" $.Release.Namespace . }}
 {{- $text := dig "data" "ca.crt" "" $secret | b64dec | default $.Values.tls.authorities }}
-{{- $files = regexReplaceAll `\s` ($text | default "") "" | append $files }}
+{{- $files = $text | default "" | append $files }}
 {{- end }}
-{{- $isKnown := false }}
-{{- range regexFindAll "BEGINCERTIFICATE-----[^-]+" (last $files) -1 }}
-{{- $isKnown = or $isKnown (contains . (first $files)) }}
+{{- $newTrust := .Values.tls.authorities | default (last $files) }}
+{{- if not (and (include "piccolo.shareCertificate" (rest $files))
+  (include "piccolo.shareCertificate" (list (first $files) $newTrust))) }}
+{{- $running }}
 {{- end }}
-{{- if not $isKnown }}{{ get $mounted "tls.crt" }}{{ end }}
+{{- end }}
+{{- end }}
+
+{{/* Not empty if a certificate is in both texts. Takes (list PEM PEM). */}}
+{{- define "piccolo.shareCertificate" -}}
+{{- range regexFindAll "BEGINCERTIFICATE-----[^-]+" (nospace (last .)) -1 }}
+{{- if contains . (nospace (first $)) }}true{{ end }}
 {{- end }}
 {{- end }}
 

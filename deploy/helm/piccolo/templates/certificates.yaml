@@ -11,6 +11,7 @@
 {{- end }}
 
 {{- $name := include "piccolo.name" . }}
+{{- $authorities := list }}
 {{- if and .Values.tls.enabled (not .Values.tls.existingSecret) }}
 {{- $old := lookup "v1" "Secret" .Release.Namespace (include "piccolo.tlsSecret" .) }}
 {{- $nodes := lookup "apps/v1" "StatefulSet" .Release.Namespace $name }}
@@ -22,6 +23,7 @@
 type: kubernetes.io/tls
 data:
   {{- if and $old (not (include "piccolo.isRotating" (list . "certificate" $old))) }}
+  {{- $authorities = get $old.data "ca.crt" | b64dec | list }}
   {{- toYaml $old.data | nindent 2 }}
   {{- else }}
   {{- /* localhost is for `kubectl port-forward`. */}}
@@ -48,7 +50,6 @@ data:
   {{- $generated = list $issued.Cert $issued.Key $authority.Cert | append $generated }}
   {{- end }}
 
-  {{- $authorities := list }}
   {{- $rotated := include "piccolo.rotate" (list . "certificate" $old $installed $generated) }}
   {{- /* ca.crt has both authorities during a rotation, so issuer.crt tells them apart. */}}
   {{- $keys := list "tls.crt" "tls.key" "issuer.crt" }}
@@ -69,5 +70,5 @@ data:
 ---
 {{ include "piccolo.secretHeader" (list . "-authorities") }}
 data:
-  ca.crt: {{ b64enc .Values.tls.authorities }}
+  ca.crt: {{ append $authorities .Values.tls.authorities | join "\n" | b64enc }}
 {{- end }}

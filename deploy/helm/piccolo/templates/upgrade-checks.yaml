@@ -1,5 +1,6 @@
 {{- /* Rejects the changes that an installed release cannot make, before Helm applies any. */}}
 {{- $name := include "piccolo.name" . }}
+{{- $kubectl := print "kubectl -n " .Release.Namespace }}
 {{- with $nodes := lookup "apps/v1" "StatefulSet" .Release.Namespace $name }}
 
 {{- /* Nodes whose modes are two steps apart cannot reach each other. */}}
@@ -18,7 +19,7 @@
 {{- $isGenerated := or (not $.Values.tls.existingSecret)
   (and (eq $running (print $name "-tls")) (eq $owner "piccolo")) }}
 {{- if and $isGenerated (ge (int $nodes.status.readyReplicas) (max 2 $nodes.spec.replicas)) }}
-{{- fail "the nodes do not trust the new authority: first set tls.authorities to old and new" }}
+{{- fail "the authority changes: first set tls.authorities to the old and the new one" }}
 {{- end }}
 {{- end }}
 
@@ -29,10 +30,10 @@
 {{- range .spec.volumeClaimTemplates }}
 {{- $size := .spec.resources.requests.storage }}
 {{- if ne (include "piccolo.quantity" $size) (include "piccolo.quantity" $wanted.size) }}
-{{- $command := printf "kubectl delete statefulset %s --cascade=orphan" $name }}
+{{- $command := printf "%s delete statefulset %s --cascade=orphan" $kubectl $name }}
 {{- fail (printf "persistence.size is %s: first enlarge each claim, and run `%s`" $size $command) }}
 {{- end }}
-{{- if and $wanted.storageClass (ne $wanted.storageClass (.spec.storageClassName | default "")) }}
+{{- if ne ($wanted.storageClass | default "") (.spec.storageClassName | default "") }}
 {{- fail "persistence.storageClass is fixed at installation: restore a backup into a new release" }}
 {{- end }}
 {{- end }}
@@ -50,7 +51,7 @@
 {{- range list $nodes $gateway | compact }}
 {{- if or (ne (int .status.observedGeneration) (int .metadata.generation))
   (ne (int .status.updatedReplicas) (int .status.replicas)) }}
-{{- $command := printf "kubectl rollout status %s/%s" (lower .kind) .metadata.name }}
+{{- $command := printf "%s rollout status %s/%s" $kubectl (lower .kind) .metadata.name }}
 {{- fail (printf "rotation.%s=%s is in progress: wait with `%s`" $credential $before $command) }}
 {{- end }}
 {{- end }}
