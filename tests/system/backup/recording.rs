@@ -15,7 +15,7 @@ use piccolo_wal::cluster_backup::coordinated_cut::CutPlan;
 use piccolo_wal::cluster_backup::message::{HOLD_LEASE, Operation, Request};
 
 use super::{LIBRARY, assert_filled, backup, call, fill, restore};
-use crate::harness::process::{folder, piccolo, run, run_ok, show};
+use crate::harness::process::{folder, piccolo, run, run_ok, show, unpack_fixture};
 use crate::harness::resp::command;
 use crate::harness::{Client, Cluster, HANG_TIMEOUT, Node, Process, Reply, cpu, until};
 
@@ -124,6 +124,19 @@ fn transfer(mut client: Client, writer: usize, acknowledged: &Weak<AtomicU64>) {
         if let Reply::Integer(count) = reply {
             acknowledged.store(count as u64, Ordering::SeqCst);
         }
+    }
+}
+
+#[test]
+#[ignore = "needs an optimized build"]
+fn the_fixture_with_joined_segments_restores_each_of_its_states() {
+    let store = unpack_fixture("recording-2").join("recording/");
+    let node = Node::start_single("recording-fixture", &["--shards", "1"]);
+    let mut client = node.connect();
+    for (time, value) in ["1798773310", "1798773317.733", "1798773323", "latest"].iter().zip(0..) {
+        run_ok(restore(&store, node.client).args(["--replace", "--users", "--until", time]));
+        assert_eq!(number(&mut client, "k"), value);
+        assert_eq!(node.connect().call(&["AUTH", "shop", "x"]) == Reply::ok(), value >= 2);
     }
 }
 
