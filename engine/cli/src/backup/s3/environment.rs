@@ -37,11 +37,18 @@ impl S3 {
             bucket: bucket.into(),
             prefix: prefix.into(),
             encryption: encryption().map_err(BackupError::Usage)?,
-            client: client(bucket, timeout).map_err(BackupError::Usage)?,
+            client: client(bucket, timeout)
+                .or_else(|why| check_credentials_file().and(Err(BackupError::Usage(why))))?,
             lacks_conditions: AtomicBool::new(false),
             abandoned: Abandoned::default(),
         })
     }
+}
+
+/// A missing file is no usage error, since another service may still have to write it.
+fn check_credentials_file() -> Result<(), BackupError> {
+    let path = variable("AWS_SHARED_CREDENTIALS_FILE").map(|it| expand_home(&it));
+    path.map_or(Ok(()), |it| it.metadata().map(drop).map_err(|error| BackupError::Read(it, error)))
 }
 
 pub(super) fn variable(name: &str) -> Option<String> {

@@ -229,7 +229,9 @@ impl RetryingConnection {
             AttemptError::Transient(reason) => return Ok(reason),
             AttemptError::Permanent(error) => return Err(error),
         };
-        match (error.kind(), self.has_server_ever_replied) {
+        // A proxy accepts connections, and closes them while its servers are starting.
+        let is_starting = self.waits_for_start && !is_tls_error(&error);
+        match (error.kind(), self.has_server_ever_replied || is_starting) {
             (ErrorKind::InvalidData, _) | (_, false) if is_tls_error(&error) => {
                 Err(ImportError::Unreachable(self.address.to_string(), error))
             }
@@ -238,12 +240,10 @@ impl RetryingConnection {
                 ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset | ErrorKind::WouldBlock,
                 false,
             ) => Err(ImportError::NotRedis(self.address.to_string())),
-            (_, false) if !self.waits_for_start => {
-                Err(ImportError::Unreachable(self.address.to_string(), error))
-            }
+            (_, false) => Err(ImportError::Unreachable(self.address.to_string(), error)),
             (ErrorKind::UnexpectedEof, true) => Ok("it closed the connection".to_owned()),
             (ErrorKind::WouldBlock, true) => Ok("it does not answer".to_owned()),
-            _ => Ok(error.to_string()),
+            (_, true) => Ok(error.to_string()),
         }
     }
 }
