@@ -1,5 +1,6 @@
 //! A directory or a prefix in S3: named objects, each of which appears whole or not at all.
 
+use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
 use std::ops::Range;
@@ -11,6 +12,7 @@ use std::thread;
 use piccolo_wal::cluster_backup::file::{Extent, TRAILER_BYTES};
 use rustix::fs::OFlags;
 
+use super::recording::segment;
 use super::s3::S3;
 use super::{BackupError, check_interrupt};
 use crate::temporary;
@@ -27,6 +29,7 @@ pub(super) enum Store {
 
 pub(super) struct Object {
     pub(super) name: String,
+    /// May be 0 for a file of segments.
     pub(super) bytes: u64,
 }
 
@@ -133,12 +136,20 @@ pub(super) fn open_file(path: &Path) -> Result<File, BackupError> {
 }
 
 fn list_files(directory: &Path, prefix: &str) -> io::Result<Vec<Object>> {
+    // One pass can miss both an idle file and the file that replaces it.
+    let mut names = BTreeSet::new();
+    for _ in 0..2 {
+        for entry in fs::read_dir(directory)? {
+            names.extend(entry?.file_name().into_string().ok().filter(|it| it.starts_with(prefix)));
+        }
+    }
     let mut objects = Vec::new();
-    for entry in fs::read_dir(directory)? {
-        let entry = entry?;
-        let name = entry.file_name().into_string().ok().filter(|it| it.starts_with(prefix));
-        let Some(name) = name else { continue };
-        match fs::metadata(entry.path()) {
+    for name in names {
+        if name.ends_with(segment::SUFFIX) {
+            objects.push(Object { name, bytes: 0 });
+            continue;
+        }
+        match fs::metadata(directory.join(&name)) {
             Ok(file) if file.is_file() => objects.push(Object { name, bytes: file.len() }),
             // Another process may have pruned it meanwhile.
             Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
