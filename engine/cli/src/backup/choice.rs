@@ -4,7 +4,7 @@ use piccolo_schema::time::UnixMillis;
 
 use super::BackupError;
 use super::catalog::Entry;
-use super::histories::{self, Candidate};
+use super::histories::{self, Candidate, Source, Summary};
 use super::recording::time;
 use super::recording::timeline::Timeline;
 use super::store::Store;
@@ -25,20 +25,15 @@ pub(super) fn check_latest(
         && let Some(past) = timeline.backups.iter().rfind(|it| !is_future(it))
     {
         let why = format!("{} is dated in the future (check the clocks)", latest.name);
-        return Err(refusal(store, &why, [latest, past].into_iter().filter_map(read)));
+        return Err(refusal(store, &why, [latest, past].into_iter().map(read)));
     }
     let others = timeline.backups.iter().filter(|it| it.history != latest.history);
     let mut others = histories::last_of_each(store, timeline, others, HISTORIES_READ_MAX)?;
-    // The restore itself reports damage to the latest backup.
-    let Some(latest) = others.first().and_then(|_| read(latest)) else { return Ok(()) };
+    let Some(latest) = others.first().map(|_| read(latest)) else { return Ok(()) };
     histories::remove_superseded(latest.summary, &mut others);
-    let has_most_keys = |it: &Candidate<'_>| {
-        let summaries = it.summary.zip(latest.summary);
-        summaries.is_some_and(|(it, latest)| it.key_count > latest.key_count.saturating_mul(2))
-    };
     let why = if others.iter().any(|it| it.is_of_another_cluster_than(&latest)) {
         "its backups are of different clusters"
-    } else if others.iter().any(has_most_keys) {
+    } else if others.iter().any(|it| suggests_loss(it.summary, latest.summary)) {
         "the cluster may have lost most of its keys"
     } else {
         for other in others {
@@ -67,6 +62,14 @@ pub(super) fn check_time(
     let all: Vec<_> = all.iter().map(|it| format!("{} ({})", it.files(), it.contents())).collect();
     let why = "has recordings of different clusters at that time: keep there only one";
     Err(BackupError::Invalid(store.path(""), format!("{why} of {}", all.join(" and "))))
+}
+
+fn suggests_loss(earlier: Option<Summary>, latest: Option<Summary>) -> bool {
+    let Some(latest) = latest else { return true };
+    // Nothing says that the history changed between two old backups, and queues do shrink.
+    let factor = if latest.source == Source::Unknown { 100 } else { 2 };
+    let limit = latest.key_count.saturating_mul(factor);
+    limit == 0 || earlier.is_some_and(|it| it.key_count > limit)
 }
 
 fn refusal<'a>(

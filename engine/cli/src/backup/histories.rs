@@ -25,29 +25,35 @@ use crate::import::progress::print_line;
 pub(super) struct Candidate<'a> {
     pub(super) backup: &'a Entry,
     pub(super) end: UnixMillis,
-    /// `None` if the store did not return the backup.
+    /// `None` if the backup could not be read, which may be a fault of this one request.
     pub(super) summary: Option<Summary>,
 }
 
 #[derive(Clone, Copy)]
 pub(super) struct Summary {
-    pub(super) cluster: Option<ClusterId>,
+    pub(super) source: Source,
     pub(super) key_count: u64,
+    /// Whether no time of it has a key.
+    is_empty: bool,
+}
+
+/// What is known about a backup's cluster.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Source {
+    Cluster(ClusterId),
+    /// The node ran a release before 0.5.0, so each history may be another cluster.
+    History(u32),
+    /// The tool did too.
+    Unknown,
 }
 
 impl<'a> Candidate<'a> {
-    /// `None` if the backup is damaged.
-    pub(super) fn read(store: &Store, timeline: &Timeline, backup: &'a Entry) -> Option<Self> {
-        let summary = match Summary::read(store, timeline, backup) {
-            Ok(summary) => Some(summary),
-            Err(BackupError::Invalid(..)) => return None,
-            Err(BackupError::Interrupted) => None,
-            Err(error) => {
-                print_line(&format!("warning: {error}"));
-                None
-            }
-        };
-        Some(Self { backup, end: timeline.end_of(backup), summary })
+    pub(super) fn read(store: &Store, timeline: &Timeline, backup: &'a Entry) -> Self {
+        let summary = Summary::read(store, timeline, backup);
+        if let (Err(error), Ok(())) = (&summary, check_interrupt()) {
+            print_line(&format!("warning: {error}"));
+        }
+        Self { backup, end: timeline.end_of(backup), summary: summary.ok() }
     }
 
     /// How to restore it, and what it holds.
@@ -61,8 +67,9 @@ impl<'a> Candidate<'a> {
     }
 
     pub(super) fn contents(&self) -> String {
-        let Some(Summary { cluster, key_count }) = self.summary else { return "unreadable".into() };
-        let cluster = cluster.map_or("an unknown cluster".into(), |it| format!("cluster {it}"));
+        let Some(Summary { key_count, .. }) = self.summary else { return "unreadable".into() };
+        let cluster =
+            self.cluster().map_or("an unknown cluster".into(), |it| format!("cluster {it}"));
         format!("{} of {cluster}", count_phrase(key_count as usize, "key", "keys"))
     }
 
@@ -72,8 +79,11 @@ impl<'a> Candidate<'a> {
     }
 
     pub(super) fn is_of_another_cluster_than(&self, other: &Self) -> bool {
-        let cluster = |it: &Self| it.summary?.cluster;
-        cluster(self).zip(cluster(other)).is_some_and(|(own, other)| own != other)
+        self.cluster().zip(other.cluster()).is_some_and(|(own, other)| own != other)
+    }
+
+    fn cluster(&self) -> Option<ClusterId> {
+        if let Source::Cluster(id) = self.summary?.source { Some(id) } else { None }
     }
 }
 
@@ -81,22 +91,22 @@ impl Summary {
     fn read(store: &Store, timeline: &Timeline, backup: &Entry) -> Result<Self, BackupError> {
         let file = store.open_without_blocks(&backup.name, backup.bytes)?;
         let reader = Reader::open(file, &store.path(&backup.name))?;
-        let mut key_count = reader.manifest.key_count;
-        for file in timeline.linked(backup).iter().rev().filter(|it| it.segment.has_changes()) {
-            match segment_file::last_key_count(store, &file.name) {
-                // The times before a damaged file can still be restored.
-                Err(BackupError::Invalid(..)) => {}
-                count => {
-                    key_count = count?;
-                    break;
-                }
-            }
-        }
-        Ok(Self { cluster: Origin::of(&reader).cluster, key_count })
+        let last = timeline.linked(backup).iter().rfind(|it| it.segment.has_changes());
+        let key_count = match last {
+            Some(file) => segment_file::last_key_count(store, &file.name)?,
+            None => reader.manifest.key_count,
+        };
+        let source = match Origin::of(&reader) {
+            Some(Origin { cluster: Some(id), .. }) => Source::Cluster(id),
+            Some(Origin { history, .. }) => Source::History(history),
+            None => Source::Unknown,
+        };
+        Ok(Self { source, key_count, is_empty: key_count == 0 && last.is_none() })
     }
 }
 
-/// The last undamaged backup of each of the `count_max` latest histories, latest first.
+/// The last readable backup of each of the `count_max` latest histories, and any unreadable ones
+/// after it, latest first.
 pub(super) fn last_of_each<'a>(
     store: &Store,
     timeline: &Timeline,
@@ -112,23 +122,31 @@ pub(super) fn last_of_each<'a>(
         }
     }
     let histories: Vec<_> = histories.into_values().collect();
-    let read =
-        |all: &Vec<&'a Entry>| all.iter().find_map(|it| Candidate::read(store, timeline, it));
+    let read = |backups: &Vec<&'a Entry>| {
+        let mut read = Vec::<Candidate<'a>>::new();
+        for backup in backups {
+            if read.last().is_none_or(|it| it.summary.is_none()) {
+                read.push(Candidate::read(store, timeline, backup));
+            }
+        }
+        read
+    };
     let mut candidates: Vec<_> = concurrently(&histories, read).flatten().collect();
     candidates.sort_by_key(|it| Reverse(it.end));
     check_interrupt().map(|()| candidates)
 }
 
 /// Keeps those of the `earlier` candidates, which come latest first, that no later one supersedes:
-/// each cluster's last, and any with a tenth more keys than all later ones of its cluster.
+/// each cluster's last with keys, and any with a tenth more keys than all later ones of its
+/// cluster.
 pub(super) fn remove_superseded(latest: Option<Summary>, earlier: &mut Vec<Candidate<'_>>) {
-    let mut most_keys: BTreeMap<_, _> =
-        latest.iter().map(|it| (it.cluster, it.key_count)).collect();
+    let mut most_keys: BTreeMap<_, _> = latest.iter().map(|it| (it.source, it.key_count)).collect();
     earlier.retain(|candidate| {
-        let Some(Summary { cluster, key_count }) = candidate.summary else { return true };
-        let stays = most_keys.get(&cluster).is_none_or(|it| key_count > it.saturating_add(it / 10));
+        let Some(Summary { source, key_count, is_empty }) = candidate.summary else { return true };
+        let stays = !is_empty
+            && most_keys.get(&source).is_none_or(|it| key_count > it.saturating_add(it / 10));
         if stays {
-            most_keys.insert(cluster, key_count);
+            most_keys.insert(source, key_count);
         }
         stays
     });
@@ -143,7 +161,8 @@ mod tests {
         let (time, kind) = (UnixMillis(0), Kind::Plain);
         let backup = &Entry { name: String::new(), bytes: 0, time, history: 0, kind };
         let candidate = |(&(id, key_count), at): (&(u128, u64), u64)| {
-            let summary = Some(Summary { cluster: (id > 0).then_some(ClusterId(id)), key_count });
+            let source = if id > 0 { Source::Cluster(ClusterId(id)) } else { Source::Unknown };
+            let summary = Some(Summary { source, key_count, is_empty: key_count == 0 });
             Candidate { backup, end: UnixMillis(at), summary }
         };
         let mut earlier: Vec<_> = all.iter().zip(0..).map(candidate).collect();
@@ -159,6 +178,6 @@ mod tests {
     #[test]
     fn a_restart_keeps_no_backup_but_a_loss_of_keys_does() {
         assert_eq!(kept(&[(1, 100), (1, 105), (1, 150), (1, 150)]), [2]);
-        assert_eq!(kept(&[(1, 2000), (0, 0), (0, 0), (0, 1000), (0, 990)]), [1, 3]);
+        assert_eq!(kept(&[(1, 2000), (0, 0), (0, 0), (0, 1000), (0, 990)]), [3]);
     }
 }

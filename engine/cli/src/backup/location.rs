@@ -159,7 +159,7 @@ fn save_with_new_name(
     let mut retries = 0;
     loop {
         let time = UnixMillis(backup.manifest.time.0 + retries);
-        let name = catalog::name(time, Origin::of(backup).history, Kind::Plain);
+        let name = catalog::name(time, Origin::of(backup).unwrap_or_default().history, Kind::Plain);
         match save(&name) {
             Err(BackupError::Exists(_)) if retries < NAME_RETRIES_MAX => retries += 1,
             outcome => return outcome.map(|()| name),

@@ -10,14 +10,15 @@ pub(super) struct Origin {
     /// A hash of the cluster's id and all slots' eras. No write was lost between two backups with
     /// the same history id.
     pub(super) history: u32,
-    /// `None` if the tool or the node ran a release before 0.5.0.
+    /// `None` if the node ran a release before 0.5.0.
     pub(super) cluster: Option<ClusterId>,
 }
 
 impl Origin {
-    pub(super) fn of(backup: &Reader) -> Self {
+    /// `None` before release 0.5.0.
+    pub(super) fn of(backup: &Reader) -> Option<Self> {
         let fields = backup.section(SectionKind::Origin).and_then(<[u8]>::split_first_chunk);
-        fields.map_or_else(Self::default, |(history, rest)| Self {
+        fields.map(|(history, rest)| Self {
             history: u32::from_le_bytes(*history),
             cluster: rest.first_chunk().map(|it| ClusterId(u128::from_le_bytes(*it))),
         })

@@ -40,7 +40,7 @@ pub(super) fn prune(
     if expired.iter().any(|it| it.history != new.history) {
         let others = older.iter().copied().filter(|it| it.history != new.history);
         let mut needed = histories::last_of_each(store, &timeline, others, usize::MAX)?;
-        let latest = Candidate::read(store, &timeline, new).and_then(|it| it.summary);
+        let latest = Candidate::read(store, &timeline, new).summary;
         histories::remove_superseded(latest, &mut needed);
         expired.retain(|backup| !is_needed(backup, &needed));
     }

@@ -60,8 +60,9 @@ pub(super) fn list(location: &Location, out: &mut dyn Write) -> Result<(), Backu
     let timeline = Timeline::read(store)?;
     let backups = timeline.backups.iter();
     let mut ends = histories::last_of_each(store, &timeline, backups, choice::HISTORIES_READ_MAX)?;
-    histories::remove_superseded(None, &mut ends);
-    let ends = ends.iter().filter(|_| ends.len() > 1);
+    let mut earlier = ends.split_off(ends.len().min(1));
+    histories::remove_superseded(ends.first().and_then(|it| it.summary), &mut earlier);
+    let ends = ends.iter().chain(&earlier).filter(|_| !earlier.is_empty());
     let lines = timeline.describe(ends.map(|it| (it.end, format!("LAST      {}", it.contents()))));
     writeln!(out, "{}", lines.join("\n")).unwrap_or_default();
     Ok(())

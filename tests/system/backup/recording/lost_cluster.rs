@@ -51,8 +51,13 @@ fn the_last_backup_of_a_lost_cluster_stays_even_if_the_new_cluster_is_larger() {
     }
     restart(&mut node);
     fill(&mut node.connect(), 10);
-    for _ in 0..2 {
+    // A read that fails once must not cost the backup.
+    let last = fs::read_dir(&store).unwrap().map(|it| it.unwrap().path()).max().unwrap();
+    let intact = fs::read(&last).unwrap();
+    for bytes in [&intact[1..], &intact] {
+        fs::write(&last, bytes).unwrap();
         run_ok(backup(&store, node.client).arg("--keep=1"));
+        assert!(last.exists());
     }
     assert_eq!(fs::read_dir(&store).unwrap().count(), 2);
     let (status, refusal) = run(restore(&store, node.client).arg("--replace"));

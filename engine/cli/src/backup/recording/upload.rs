@@ -52,7 +52,7 @@ impl<'a> Uploader<'a> {
         file: &File,
     ) -> Result<Self, BackupError> {
         let reader = location::verify(file, "the new backup in TMPDIR".as_ref())?;
-        let (time, origin) = (reader.manifest.time, Origin::of(&reader));
+        let (time, origin) = (reader.manifest.time, Origin::of(&reader).unwrap_or_default());
         let backup = catalog::name(time, origin.history, Kind::Recorded);
         drop(reader);
         match store {
