@@ -25,7 +25,9 @@ pub(super) fn for_waiting_pod(
     }
     let cause = match unready(false) {
         Some(names) => format!("an unready pod: see `kubectl describe pod {names} -n {namespace}`"),
-        None if lacks_room => "memory: run `piccolo config set maxmemory SIZE`, or add pods".into(),
+        None if lacks_room => {
+            "memory: raise the pods' memory limit or --max-memory, or add pods".into()
+        }
         None if step == Step::Leave => return None,
         None => "other nodes: see `piccolo status`".into(),
     };

@@ -24,6 +24,9 @@ pub(super) const DENIED_TIME_MIN: Duration = Duration::from_secs(15);
 /// Without the API, pods take turns by time. This exceeds a round in which requests time out.
 pub(super) const TURN_TIME: Duration = Duration::from_secs(10);
 
+/// A StatefulSet creates a missing pod at once, or after its controller's failover of 15 s.
+pub(super) const UNREPLACED_TIME_MIN: Duration = Duration::from_secs(30);
+
 /// The most of a grace period that is set aside for the drain: the default of `--drain`.
 const DRAIN_TIME_MAX: Duration = Duration::from_secs(30);
 
@@ -212,6 +215,11 @@ impl Identity {
                     Step::Stop(Duration::ZERO, "it is the only pod")
                 } else if is_idle {
                     not_serving
+                } else if are_all_deleted
+                    && ordinals.clone().any(|it| !is_terminating.contains_key(&it))
+                {
+                    // A namespace's pods are deleted before its StatefulSets.
+                    Step::Stop(UNREPLACED_TIME_MIN, "all pods are deleted, and none is replaced")
                 } else if are_all_deleted
                     && !is_scaling_in
                     && !serves_every_slot(&ClusterReply::of(status))

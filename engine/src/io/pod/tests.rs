@@ -10,7 +10,7 @@ use piccolo_schema::time::Moment;
 
 use super::policy::{
     DENIED_TIME_MIN, Identity, Intent, PodState, SAFE_TIME_MIN, Step, TURN_TIME, Termination,
-    UNAVAILABLE_TIME_MIN, may_remove_absent_members,
+    UNAVAILABLE_TIME_MIN, UNREPLACED_TIME_MIN, may_remove_absent_members,
 };
 
 /// Members `db-0` and up, of which the first leads every slot, and `short` slots lack a replica.
@@ -146,6 +146,14 @@ fn deleting_all_pods_restarts_a_cluster_that_is_down() {
     let mut status = cluster(&[Alive; 3], 1);
     status.nodes[0].slots_led -= 1;
     assert_eq!(delay(0, &restart(3, &[0, 1, 2]), &status), Some(UNAVAILABLE_TIME_MIN));
+}
+
+#[test]
+fn the_pods_of_a_deleted_namespace_wait_for_no_replacement() {
+    let status = cluster(&[Alive, Alive, Stopped], 1);
+    let intent = Intent::Restart { ordinals: 0..3, is_terminating: [(0, true), (1, true)].into() };
+    assert_eq!(delay(0, &intent, &status), Some(UNREPLACED_TIME_MIN));
+    assert_eq!(delay(1, &restart(3, &[0, 1]), &status), None);
 }
 
 #[test]
