@@ -137,3 +137,13 @@ def test_fewer_pods_restart_for_the_memory_that_the_handover_needs(tmp_path: Pat
         db.await_ok()
         client = db.nodes[0].connect()
         assert all(client.call("GET", key) == value for key in keys)
+
+
+def test_replicas_are_spread_by_worker_after_a_full_cluster_is_scaled_out(tmp_path: Path) -> None:
+    with stateful_set(tmp_path, False, ["--max-memory=64m"]) as db:
+        db.scale(3)
+        client = db.nodes[0].connect()
+        for key in range(1700):
+            client.call("SET", key, b"x" * 20_000)
+        db.scale(7)
+        db.await_status("a worker's loss: yes")

@@ -82,10 +82,11 @@ impl Node {
         if enlarged.is_empty() {
             self.workers.veto_ends_at = None;
         } else {
-            let is_complete = candidates
-                .iter()
-                .all(|node| self.live_report(node.id).is_some_and(|it| it.ready && it.short == 0));
-            self.workers.update_veto(self.usage(&enlarged, replicas), is_complete);
+            let is_complete = candidates.iter().all(|node| {
+                self.live_report(node.id)
+                    .is_some_and(|it| it.ready && it.short == 0 && it.left == 0)
+            });
+            self.workers.update_veto(self.usage(&enlarged, replicas, is_complete), is_complete);
         }
         let vetoes = self.workers.veto_ends_at.is_some();
         self.update_own_report(|own| own.vetoes_workers = vetoes);
@@ -115,14 +116,17 @@ impl Node {
         shared.flat_map(|(name, ids)| ids.into_iter().map(move |id| (id, name.into()))).collect()
     }
 
-    fn usage(&self, enlarged: &[(NodeId, u64)], replicas: usize) -> Usage {
+    fn usage(&self, enlarged: &[(NodeId, u64)], replicas: usize, is_complete: bool) -> Usage {
         let total = self.live_reports().map(|it| it.memory).fold(0, u64::saturating_add);
         let slot_bytes = total / (u64::from(Slot::COUNT) * replicas as u64);
         let mut usage = Usage::default();
         for &(node, slots) in enlarged {
             let Some(report) = self.report_of(node) else { continue };
             let percent = |bytes| usage_percent(bytes, report.memory_max);
-            usage.actual = usage.actual.max(percent(report.memory));
+            // While nodes join, a full node still has replicas that are not in its share.
+            if is_complete || report.refused_slots > 0 {
+                usage.actual = usage.actual.max(percent(report.memory));
+            }
             usage.estimated = usage.estimated.max(percent(slot_bytes * slots));
         }
         usage
