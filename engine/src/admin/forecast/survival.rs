@@ -57,12 +57,11 @@ impl Forecast<'_> {
         Some(survival)
     }
 
+    /// `None` unless every node's worker is known.
     fn worker_loss(&self, topology: &Topology<'_>) -> Option<Loss> {
         let mut workers = BTreeMap::<_, Vec<_>>::new();
         for (index, node) in self.nodes.iter().enumerate().filter(|(_, node)| node.stays()) {
-            if let Some(worker) = &node.worker {
-                workers.entry(worker).or_default().push(index);
-            }
+            workers.entry(node.worker.as_ref()?).or_default().push(index);
         }
         let outcomes = workers.iter().map(|(name, nodes)| (topology.outcome(nodes), name));
         let (outcome, name) = outcomes.max()?;

@@ -203,6 +203,7 @@ fn a_worker_that_may_hold_a_majority_is_named() {
     };
     let shared = cluster("-----", 10);
     assert_eq!(text(&shared, ""), None);
+    assert_eq!(text(&shared, "ab"), None, "older nodes may share these workers");
     assert_eq!(
         text(&shared, "abcdb").unwrap(),
         "no, slots would have no majority without worker b"
