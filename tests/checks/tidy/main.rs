@@ -283,6 +283,8 @@ fn only_the_io_module_uses_mio() {
     let elsewhere: Vec<TrackedFile> = product_files()
         .into_iter()
         .filter(|file| file.path.starts_with("engine/") && !file.path.starts_with("engine/src/io"))
+        // The command line's client socket is no part of a node.
+        .filter(|file| file.path != "engine/cli/src/import/remote/socket.rs")
         .collect();
     report(&elsewhere, |_, text| {
         code_lines(text)

@@ -1,8 +1,8 @@
 //! `piccolo backup --follow`, and `piccolo restore --until` and `--list`.
 //!
 //! A recording is a backup and the `segment`s that continue it. The `recorder` writes one after
-//! another: segments pass through a `queue` to the `upload`, and the `monitor` reports lag and gaps.
-//! The `timeline` says which times the files cover, and `merge` makes a backup of such a time.
+//! another: segments pass through a `queue` to the `upload`, and the `monitor` reports lag and
+//! gaps. The `timeline` says which times the files cover, and `merge` makes a backup of one.
 
 mod idle;
 mod merge;

@@ -23,7 +23,7 @@ use super::new_file::directory_of;
 use super::reader::{Block, Reader};
 use super::selection::Selection;
 use super::writer::Writer;
-use super::{BackupError, check_interrupt};
+use super::{BackupError, check_interrupt, pipe};
 use crate::export::replay::{Key, RecordSink, Value, replay_selected};
 use crate::import::progress::{Progress, print_line};
 use crate::temporary;
@@ -113,9 +113,10 @@ fn rewrite(
     counter: &mut KeyCounter,
 ) -> Result<Reader, BackupError> {
     let (path, fallback) = (original.path(), std::env::temp_dir());
-    let (directory, file) = match temporary::file(directory_of(path)) {
-        Ok(file) => (directory_of(path), Ok(file)),
-        Err(_) => (fallback.as_path(), temporary::file(&fallback)),
+    let beside = (path.as_os_str() != pipe::INPUT).then(|| temporary::file(directory_of(path)));
+    let (directory, file) = match beside {
+        Some(Ok(file)) => (directory_of(path), Ok(file)),
+        _ => (fallback.as_path(), temporary::file(&fallback)),
     };
     let name = temporary::name(directory);
     let write_error = |error| BackupError::Write(name.clone(), error);

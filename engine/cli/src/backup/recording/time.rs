@@ -26,8 +26,8 @@ impl FromStr for Until {
         }
         let millis = parse_unix_time(text.trim()).or_else(|| parse_calendar_time(text.trim()));
         millis.map(|it| Self::Time(UnixMillis(it))).ok_or(
-            "write a time with its zone, like 2026-05-04T09:30:00Z or 2026-05-04T11:30:00+02:00, or \
-             a Unix time",
+            "write a time with its zone, like 2026-05-04T09:30:00Z or 2026-05-04T11:30:00+02:00, \
+             or a Unix time",
         )
     }
 }

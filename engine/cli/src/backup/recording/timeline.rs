@@ -151,8 +151,8 @@ impl Timeline {
         events.into_iter().map(|(time, text)| format!("{}  {text}", format(time))).collect()
     }
 
-    /// The names of the segments whose backups are `deleted` or gone, up to the backup `before`. The
-    /// listing may have missed a later backup that was just being stored.
+    /// The names of the segments whose backups are `deleted` or gone, up to the backup `before`.
+    /// The listing may have missed a later backup that was just being stored.
     pub(in crate::backup) fn orphans(&self, deleted: &[&str], before: &str) -> Vec<&str> {
         let is_gone = |name: &str| deleted.contains(&name) || self.backup(name).is_none();
         let orphans = self.recordings.iter().filter(|it| it.0.as_str() < before && is_gone(it.0));

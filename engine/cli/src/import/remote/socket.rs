@@ -59,7 +59,8 @@ impl RespSocket {
     }
 
     /// Makes the kernel drop the connection within seconds once the server's machine is gone, which
-    /// also works behind a load balancer. A server that leaves large requests unread counts as gone.
+    /// also works behind a load balancer. A server that leaves large requests unread is dropped
+    /// too.
     pub(crate) fn detect_power_loss(&self) -> io::Result<()> {
         let options = SockRef::from(self.stream.socket());
         let keepalive = TcpKeepalive::new().with_time(PROBE_TIMEOUT).with_interval(PROBE_TIMEOUT);
