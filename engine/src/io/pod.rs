@@ -139,7 +139,7 @@ impl Driver {
                 if termination.is_some() { TERMINATING_INTERVAL } else { RUNNING_INTERVAL };
             match signals.recv_timeout(interval) {
                 Ok(()) => {
-                    termination = termination.or(Some(Termination::new(self.clock.now().moment)))
+                    termination = termination.or(Some(Termination::new(self.clock.now().moment)));
                 }
                 Err(RecvTimeoutError::Timeout)
                     if may_have_missed_signal && termination.is_none() =>

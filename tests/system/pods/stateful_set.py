@@ -15,7 +15,7 @@ from tests.harness.ports import reserved_ports
 from tests.harness.project import PICCOLO
 from tests.harness.waiting import PATIENCE, until
 
-PODS_MAX = 6
+PODS_MAX = 7
 # As long as a real token, which exceeds the limit for an admin token.
 TOKEN = "t" * 1200
 

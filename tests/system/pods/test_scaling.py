@@ -141,6 +141,7 @@ def test_fewer_pods_restart_for_the_memory_that_the_handover_needs(tmp_path: Pat
 
 def test_replicas_are_spread_by_worker_after_a_full_cluster_is_scaled_out(tmp_path: Path) -> None:
     with stateful_set(tmp_path, False, ["--max-memory=64m"]) as db:
+        db.workers = list("abcabca")
         db.scale(3)
         client = db.nodes[0].connect()
         for key in range(1700):

@@ -168,7 +168,7 @@ fn a_handover_without_room_lets_a_safe_restart_go_first() {
 
 #[test]
 fn deleted_pods_divide_their_grace_period_even_if_the_api_fails() {
-    let grace_period = Some(Duration::from_secs(120));
+    let grace_period = Some(Duration::from_mins(2));
     let state = PodState { is_terminating: true, grace_period, ..PodState::default() };
     let (pods, wait) = ((0..3).map(|it| (it, state)).collect(), Step::Wait(""));
     let stop_second = |ordinal| {

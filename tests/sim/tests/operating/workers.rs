@@ -56,12 +56,12 @@ fn fewest_workers(world: &mut World) -> usize {
     world.settle(120 * SECOND);
     let nodes =
         || world.hosts.iter().filter_map(|it| Some((&it.instance.as_ref()?.node, it.worker)));
-    let placement = &nodes().next().unwrap().0.target().placement;
+    let placement = &nodes().next().expect("a node runs").0.target().placement;
     assert!(nodes().all(|(node, _)| node.target().placement == *placement));
     let counts = placement.ranges().map(|(_, owners)| {
         assert_eq!(owners.len(), 3);
         let holders = nodes().filter(|(node, _)| owners.contains(&node.me()));
         holders.map(|(_, worker)| worker).collect::<BTreeSet<_>>().len()
     });
-    counts.min().unwrap()
+    counts.min().expect("the ring has ranges")
 }
