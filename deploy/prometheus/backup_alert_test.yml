@@ -36,7 +36,7 @@ tests:
           - exp_labels: {severity: warning, job: x}
             exp_annotations:
               summary: >-
-                The last 5 minutes are not recorded: see the log of `piccolo backup --follow`
+                Recent changes are not recorded: see the log of `piccolo backup --follow`
       - {eval_time: 4h, alertname: PiccoloRecordingBehind}
       - eval_time: 4h
         alertname: PiccoloRecordingGaps
@@ -46,3 +46,17 @@ tests:
               summary: >-
                 Over a minute of the last hour cannot be restored: see `piccolo restore --list`
       - {eval_time: 5h, alertname: PiccoloRecordingGaps}
+
+  # The cluster loses its data in hour 2, and with it the recorder's user.
+  - interval: 1h
+    input_series:
+      - {series: 'piccolo_recording_lag_seconds{job="x", instance="a"}', values: 3 3 0 0}
+      - {series: 'piccolo_recording_lag_seconds{job="y", instance="b"}', values: 0x3}
+    alert_rule_test:
+      - eval_time: 3h
+        alertname: PiccoloRecordingBehind
+        exp_alerts:
+          - exp_labels: {severity: warning, job: x}
+            exp_annotations:
+              summary: >-
+                Recent changes are not recorded: see the log of `piccolo backup --follow`

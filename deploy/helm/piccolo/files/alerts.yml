@@ -162,12 +162,16 @@ groups:
         annotations:
           summary: "The last backup is older than 26 hours: run `piccolo backup`"
       # After 26 hours, PiccoloBackupOld takes over, unless ordinary backups replace the recorder.
+      # The lag returns to 0 in a cluster that has lost its data, until a recorder reaches it.
       - alert: PiccoloRecordingBehind
-        expr: max by (job) (piccolo_recording_lag_seconds) > 300 <= 26 * 3600
-        for: 1m
+        expr: >-
+          max by (job) (piccolo_recording_lag_seconds) > 60 <= 26 * 3600
+          or max by (job) (piccolo_recording_lag_seconds) == 0
+          and max by (job) (max_over_time(piccolo_recording_lag_seconds[26h])) > 0 <= 26 * 3600
+        for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "The last 5 minutes are not recorded: see the log of `piccolo backup --follow`"
+          summary: "Recent changes are not recorded: see the log of `piccolo backup --follow`"
       # The range covers restarts, during which the nodes report 0.
       - alert: PiccoloRecordingGaps
         expr: >-
