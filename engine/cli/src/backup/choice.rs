@@ -38,7 +38,7 @@ pub(super) fn check_latest(
     } else {
         for other in others {
             let other = other.describe();
-            print_line(&format!("warning: if the cluster has lost data, it may be in {other}"));
+            print_line(&format!("warning: if the cluster has lost data, choose {other}"));
         }
         return Ok(());
     };
@@ -78,6 +78,9 @@ fn refusal<'a>(
     candidates: impl Iterator<Item = Candidate<'a>>,
 ) -> BackupError {
     let choices = candidates.map(|it| it.describe()).collect::<Vec<_>>().join(" or ");
-    let why = format!("has no clear latest backup, since {why}: choose {choices}");
+    let why = format!(
+        "has no clear latest backup, since {why}: choose {choices}, or delete the unneeded \
+         files that --list marks as LAST"
+    );
     BackupError::Invalid(store.path(""), why)
 }

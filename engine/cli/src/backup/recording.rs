@@ -21,6 +21,7 @@ use clap::Args;
 
 use self::time::Until;
 use self::timeline::Timeline;
+use super::catalog::Kind;
 use super::location::Location;
 use super::reader::Reader;
 use super::sections::SectionKind;
@@ -63,7 +64,9 @@ pub(super) fn list(location: &Location, out: &mut dyn Write) -> Result<(), Backu
     let mut earlier = ends.split_off(ends.len().min(1));
     histories::remove_superseded(ends.first().and_then(|it| it.summary), &mut earlier);
     let ends = ends.iter().chain(&earlier).filter(|_| !earlier.is_empty());
-    let lines = timeline.describe(ends.map(|it| (it.end, format!("LAST      {}", it.contents()))));
+    let lines = timeline.describe(
+        ends.map(|it| (it.end, format!("LAST      {}, in {}", it.contents(), it.files()))),
+    );
     writeln!(out, "{}", lines.join("\n")).unwrap_or_default();
     Ok(())
 }
@@ -104,6 +107,13 @@ fn open_full_backup(location: &Location) -> Result<Reader, BackupError> {
     if reader.section(SectionKind::Recording).is_some() {
         let why = "has only changes: name its directory or prefix, and add --until";
         return Err(BackupError::Invalid(reader.path().into(), why.into()));
+    }
+    let is_named = !matches!(location, Location::Store(_));
+    if is_named && reader.path().to_string_lossy().ends_with(Kind::Recorded.suffix()) {
+        print_line(
+            "warning: this backup begins a recording: to restore its changes too, name its \
+             directory or prefix, and add --until",
+        );
     }
     Ok(reader)
 }

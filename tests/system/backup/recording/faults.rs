@@ -4,7 +4,7 @@ use std::fs;
 use std::net::TcpStream;
 
 use super::{Recorder, now, number, time};
-use crate::backup::{backup, call};
+use crate::backup::{backup, call, restore};
 use crate::harness::process::{folder, run, run_ok};
 use crate::harness::{Client, Cluster, HANG_TIMEOUT, Node, Process, cpu, until};
 
@@ -61,6 +61,8 @@ fn an_idle_recording_has_one_file_and_needs_its_own_backup() {
     assert_eq!(recorder.files("changes").len(), 1);
     run_ok(&mut recorder.restore(&node, &middle.to_string()));
     assert_eq!(number(&mut client, "k"), 1);
+    let (_, output) = run(restore(&recorder.files("backup")[0], node.client).arg("--check"));
+    assert!(output.contains("warning: this backup begins a recording"), "{output}");
 
     run_ok(&mut backup(&folder.join("other"), node.client));
     fs::rename(folder.join("other"), &recorder.files("backup")[0]).unwrap();

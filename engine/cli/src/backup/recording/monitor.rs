@@ -11,7 +11,7 @@ use piccolo_schema::recorder::RecorderReport;
 use piccolo_schema::time::UnixMillis;
 
 use super::recorder::{wait, warn};
-use super::segment::{Coverage, Segment};
+use super::segment::{CUT_AGE_MILLIS_MAX, Coverage, Segment};
 use super::time;
 use crate::backup::node::Node;
 use crate::import::progress::print_line;
@@ -81,7 +81,7 @@ impl Monitor {
             print_line(&if self.state().stored_until.0 == 0 {
                 format!("the store is {lag} behind: the first backup is not stored yet")
             } else {
-                format!("warning: the store is {lag} behind: it or the cluster is slow or down")
+                format!("warning: the store is {lag} behind: it or the cluster is slow, or fails")
             });
             if self.wait(WARNING_INTERVAL, || !is_behind()) && !is_behind() {
                 print_line("the store has caught up");
@@ -128,8 +128,10 @@ impl State {
         if Coverage::between_cuts(start, end) != Coverage::Gap {
             return;
         }
+        // As in `--list`, a cut stands for the times just after it.
+        let start = UnixMillis(if start.0 == 0 { 0 } else { start.0 + CUT_AGE_MILLIS_MAX });
         if start.0 > 0 {
-            let length = output::format_duration(((end.0 - start.0) / 1000) as u32);
+            let length = output::format_duration((end.0 - start.0).div_ceil(1000) as u32);
             let [start, end] = [start, end].map(time::format);
             print_line(&format!(
                 "warning: the recording has a gap of {length}, from {start} to {end}"
