@@ -208,18 +208,13 @@ impl Identity {
                 let are_all_deleted = is_terminating.values().all(|it| *it);
                 let is_scaling_in = running.iter().any(|it| !ordinals.contains(it));
                 let is_ahead = |it| it > &self.ordinal && is_terminating.get(it) == Some(&true);
-                if !self.must_end(intent) {
+                let step = if !self.must_end(intent) {
                     // A failed liveness probe, a machine's shutdown, or a forced deletion.
                     Step::Stop(Duration::ZERO, "Kubernetes will not wait for it")
                 } else if ordinals.len() == 1 && is_terminating.len() == 1 {
                     Step::Stop(Duration::ZERO, "it is the only pod")
                 } else if is_idle {
                     not_serving
-                } else if are_all_deleted
-                    && ordinals.clone().any(|it| !is_terminating.contains_key(&it))
-                {
-                    // A namespace's pods are deleted before its StatefulSets.
-                    Step::Stop(UNREPLACED_TIME_MIN, "all pods are deleted, and none is replaced")
                 } else if are_all_deleted
                     && !is_scaling_in
                     && !serves_every_slot(&ClusterReply::of(status))
@@ -229,6 +224,13 @@ impl Identity {
                     Step::Wait("another pod stops first")
                 } else {
                     stop_if_safe(status, ordinals.len(), SAFE_TIME_MIN, stays_running)
+                };
+                let lacks_pod = ordinals.clone().any(|it| !is_terminating.contains_key(&it));
+                if matches!(step, Step::Wait(_)) && are_all_deleted && lacks_pod {
+                    // A namespace's pods are deleted before its StatefulSets.
+                    Step::Stop(UNREPLACED_TIME_MIN, "all pods are deleted, and none is replaced")
+                } else {
+                    step
                 }
             }
             Intent::Unknown if is_idle => not_serving,

@@ -157,6 +157,13 @@ fn the_pods_of_a_deleted_namespace_wait_for_no_replacement() {
 }
 
 #[test]
+fn a_pod_that_a_quota_keeps_out_does_not_end_the_turns() {
+    let is_terminating = (0..3).map(|it| (it, true)).collect();
+    let intent = Intent::Restart { ordinals: 0..4, is_terminating };
+    assert_eq!(delay(2, &intent, &cluster(&[Alive; 3], 0)), Some(SAFE_TIME_MIN));
+}
+
+#[test]
 fn a_handover_without_room_lets_a_safe_restart_go_first() {
     let stops = |(second, short, lacks_room)| {
         let status = cluster(&[Alive, second, Alive, Leaving], short);
