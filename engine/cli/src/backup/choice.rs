@@ -25,7 +25,8 @@ pub(super) fn check_latest(
         && let Some(past) = timeline.backups.iter().rfind(|it| !is_future(it))
     {
         let why = format!("{} is dated in the future (check the clocks)", latest.name);
-        return Err(refusal(store, &why, [latest, past].into_iter().map(read)));
+        let files = format!("{}*", latest.name);
+        return Err(refusal(store, &why, [latest, past].into_iter().map(read), &files));
     }
     let others = timeline.backups.iter().filter(|it| it.history != latest.history);
     let mut others = histories::last_of_each(store, timeline, others, HISTORIES_READ_MAX)?;
@@ -42,7 +43,8 @@ pub(super) fn check_latest(
         }
         return Ok(());
     };
-    Err(refusal(store, why, [latest].into_iter().chain(others)))
+    let files = "the other candidates' files, which --list names";
+    Err(refusal(store, why, [latest].into_iter().chain(others), files))
 }
 
 /// Fails if the recordings that cover a time are of different clusters.
@@ -76,11 +78,12 @@ fn refusal<'a>(
     store: &Store,
     why: &str,
     candidates: impl Iterator<Item = Candidate<'a>>,
+    unneeded_files: &str,
 ) -> BackupError {
     let choices = candidates.map(|it| it.describe()).collect::<Vec<_>>().join(" or ");
     let why = format!(
-        "has no clear latest backup, since {why}: choose {choices}, or delete the unneeded \
-         files that --list marks as LAST"
+        "has no clear latest backup, since {why}: choose {choices}, or if you do not need them, \
+         delete {unneeded_files}"
     );
     BackupError::Invalid(store.path(""), why)
 }
