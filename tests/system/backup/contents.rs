@@ -211,7 +211,8 @@ fn the_backup_of_a_full_node_fits_a_node_with_the_same_limit() {
             client.call_all(sets);
         }
         let output = run_ok(&mut backup(&file, source.client));
-        run_ok(restore(&file, target.client).arg("--wait=5"));
+        let (status, restored) = run(restore(&file, target.client).arg("--wait=5"));
+        assert!(status.success() && restored.contains("the target is full"), "{restored}");
         let Reply::Integer(count) = call(&mut target.connect(), "DBSIZE") else { panic!() };
         assert!(count < 5000 && output.contains(&format!(" {count} keys")), "{count}: {output}");
     }

@@ -6,13 +6,14 @@ use piccolo_resp::value;
 use piccolo_schema::ids::Slot;
 use piccolo_store::slot_set::SlotSet;
 use piccolo_wal::cluster_backup::file::Manifest;
-use piccolo_wal::cluster_backup::message::{DONE, MISSING, OCCUPIED, Operation};
+use piccolo_wal::cluster_backup::message::{DONE, FULL, MISSING, OCCUPIED, Operation};
 
 use super::BackupError;
 use super::node::Node;
 use super::parts::{BATCH_REQUESTS_MAX, Batch, PART_BYTES_MAX, split_slot};
 use super::progress::PieceProgress;
 use super::relocate::Relocated;
+use crate::import::progress::print_line;
 use crate::import::remote::socket::Request;
 
 pub(super) const PASSES_MAX: usize = 20;
@@ -76,8 +77,14 @@ pub(super) fn write_slots(
 /// Lets the markers expire soon, since a full node needs their memory. After a failure they expire
 /// later.
 fn release_markers(node: &mut Node, slots: &[Slot]) {
-    let mut batches = slots.chunks(BATCH_REQUESTS_MAX);
-    _ = batches.try_for_each(|it| node.call_slots(it, (Operation::Check, 1)).map(drop));
+    let batches = slots.chunks(BATCH_REQUESTS_MAX);
+    let replies = batches.map_while(|it| node.call_slots(it, (Operation::Check, 1)).ok());
+    if replies.flatten().filter(|reply| reply == FULL).count() > 0 {
+        print_line(
+            "warning: a node of the target is full, so it may refuse writes, or evict restored \
+             keys in 30 s: raise --max-memory, or add nodes",
+        );
+    }
 }
 
 /// Those of `slots` that are not restored; `None` if one has other keys.

@@ -43,6 +43,8 @@ pub const STORE_SETTING: &[u8] = b"SETTING";
 
 /// The request has succeeded. To a check: the slot is restored.
 pub const DONE: &[u8] = b"+DONE\r\n";
+/// To a check with the number 1: the slot is restored, and a node with a replica is full.
+pub const FULL: &[u8] = b"+FULL\r\n";
 /// The slot has no keys but those of this restore, which must send it from its first part.
 pub const MISSING: &[u8] = b"+MISSING\r\n";
 /// The slot has keys that this restore did not write.

@@ -12,7 +12,7 @@ use piccolo_schema::locator::Locator;
 use piccolo_schema::time::UnixMillis;
 use piccolo_store::keyspace::Keyspace;
 use piccolo_store::record;
-use piccolo_wal::cluster_backup::message::{DONE, MISSING, OCCUPIED, Operation, Request};
+use piccolo_wal::cluster_backup::message::{DONE, FULL, MISSING, OCCUPIED, Operation, Request};
 use piccolo_wal::cluster_backup::piece::is_located_in;
 
 use super::system_value;
@@ -32,8 +32,8 @@ pub(super) const MARKER_TTL: Duration = Duration::from_hours(7 * 24);
 pub(super) const CHECKED_MARKER_TTL: Duration = Duration::from_hours(1);
 /// After the restore, which a check with the number 1 reports, only delayed requests can arrive.
 const RELEASED_MARKER_TTL: Duration = Duration::from_secs(10);
-/// Eviction resumes once the released markers are deleted.
-const RELEASED_EVICTION_PAUSE: Duration = Duration::from_secs(30);
+/// Eviction resumes once the expired markers are deleted.
+const MARKER_DELETION_TIME: Duration = Duration::from_secs(20);
 /// The memory of a marker, with the table that holds it.
 const MARKER_BYTES: usize = 160;
 /// A restore may exceed the memory limit by the limit divided by this, since a full source was
@@ -100,12 +100,13 @@ pub(super) fn restore(
             let (ttl, durability) = if request.number == 0 {
                 (CHECKED_MARKER_TTL, Durability::Synced)
             } else {
-                replicas.eviction.pause(now + RELEASED_EVICTION_PAUSE, excess_bytes_max);
                 (RELEASED_MARKER_TTL, Durability::Committed)
             };
+            replicas.eviction.pause(now + ttl + MARKER_DELETION_TIME, excess_bytes_max);
+            let is_full = request.number > 0 && replicas.lacks_memory(context, slot_index);
             let expires = after(context, ttl);
             replicas.mutate_and_replicate(env, slot_index, |it| mark(it, id, true, expires));
-            return (DONE, durability);
+            return (if is_full { FULL } else { DONE }, durability);
         }
         (Operation::Check, _) => MISSING,
         (_, Some(true)) => return (DONE, Durability::Committed),
