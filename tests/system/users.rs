@@ -198,6 +198,11 @@ fn the_users_file_of_format_2_opens_in_another_cluster() {
     assert_opens("users-format-2", include_bytes!("../data/users-2"));
 }
 
+#[test]
+fn the_users_file_of_a_node_that_watches_its_acl_file_opens() {
+    assert_opens("users-watched-fixture", include_bytes!("../data/users-1-watched"));
+}
+
 fn assert_opens(name: &str, table: &[u8]) {
     let directory = folder(&format!("{name}-files"));
     fs::write(directory.join("users"), table).unwrap();
