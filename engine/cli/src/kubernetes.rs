@@ -135,13 +135,24 @@ impl Api {
         Ok(self.fetch::<PodList>(&path)?.items.into_iter().map(pod).collect())
     }
 
+    /// Whether the pod's namespace is being deleted.
+    ///
+    /// # Errors
+    ///
+    /// Any [`ApiError`].
+    pub fn is_namespace_deleted(&self) -> Result<bool, ApiError> {
+        let namespace: OnlyMetadata =
+            self.fetch(&format!("/api/v1/namespaces/{}", self.namespace))?;
+        Ok(namespace.metadata.deletion_timestamp.is_some())
+    }
+
     /// Reads a label of a Kubernetes node.
     ///
     /// # Errors
     ///
     /// Any [`ApiError`].
     pub fn machine_label(&self, machine: &str, label: &str) -> Result<Option<String>, ApiError> {
-        let mut machine: Machine = self.fetch(&format!("/api/v1/nodes/{machine}"))?;
+        let mut machine: OnlyMetadata = self.fetch(&format!("/api/v1/nodes/{machine}"))?;
         Ok(machine.metadata.labels.remove(label))
     }
 
@@ -242,6 +253,6 @@ struct PodSpec {
 }
 
 #[derive(Deserialize)]
-struct Machine {
+struct OnlyMetadata {
     metadata: Metadata,
 }

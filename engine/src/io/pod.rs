@@ -99,6 +99,13 @@ impl Pod {
             Some((self.identity.ordinal_of(&pod.name)?, state))
         });
         let pods: Pods = pods.collect();
+        // Kubernetes checks a deleted namespace again only after half of a remaining pod's grace
+        // period. A role that may not read the namespace leaves this case to the policy.
+        if pods.values().all(|it| it.is_terminating)
+            && self.api.is_namespace_deleted().unwrap_or(false)
+        {
+            return Ok((Intent::StopAll, pods));
+        }
         if !set.ordinals.contains(&self.identity.ordinal) {
             return Ok((Intent::ScaleAway, pods));
         }

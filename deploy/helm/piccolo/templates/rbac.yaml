@@ -11,6 +11,8 @@ kind: Role
 rules:
   - {apiGroups: [apps], resources: [statefulsets], resourceNames: ["{{ $name }}"], verbs: [get]}
   - {apiGroups: [""], resources: [pods], verbs: [list]}
+  # In a Role, this covers only the release's own namespace.
+  - {apiGroups: [""], resources: [namespaces], verbs: [get]}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
