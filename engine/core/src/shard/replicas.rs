@@ -117,6 +117,8 @@ pub(crate) struct Replicas<O> {
     pub(crate) large_changes: LargeChanges,
     /// The slots whose replica here is [damaged](damage).
     pub(crate) damaged: SlotSet,
+    /// Until when each damaged replica that has resigned requests no votes.
+    withholds_campaign_until: BTreeMap<Slot, Moment>,
     /// The slots that differed from their leader after a diff, until the scrub has queried them.
     pub(crate) awaiting_scrub: SlotSet,
     /// The slots that the scrub is to compare soon, when they are led here.
@@ -158,6 +160,7 @@ impl<O: Observer> Replicas<O> {
             diff_applications: DiffApplications::default(),
             large_changes: LargeChanges::default(),
             damaged: SlotSet::default(),
+            withholds_campaign_until: BTreeMap::new(),
             awaiting_scrub: SlotSet::default(),
             unverified: SlotSet::default(),
             lazy_free: LazyFree::default(),

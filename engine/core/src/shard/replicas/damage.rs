@@ -1,13 +1,21 @@
 //! Damaged replicas: those whose entries differ from the other replicas' at the same version. Such
 //! a replica is no base for a diff, and keeps its entries until a snapshot replaces them.
 
+use std::time::Duration;
+
 use piccolo_ring::group::Step;
 use piccolo_schema::ids::Slot;
+use piccolo_schema::time::Moment;
 
 use super::Replicas;
 use super::observer::Observer;
 use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
+
+/// How long a damaged leader requests no votes after it has resigned. If it deposed a slow
+/// successor, that replica would need a snapshot from it. But it may be the only one that can win,
+/// and after 5 s without a leader the slot can enter recovery.
+const CAMPAIGN_PAUSE: Duration = Duration::from_secs(3);
 
 impl<O: Observer> Replicas<O> {
     /// Counts and logs that the slot's replica here is damaged, unless that is known.
@@ -40,6 +48,19 @@ impl<O: Observer> Replicas<O> {
         });
     }
 
+    /// Called when the slot's leader here resigns.
+    #[cold]
+    pub(super) fn pause_campaigns_if_damaged(&mut self, slot: Slot, now: Moment) {
+        if self.damaged.contains(slot) {
+            self.withholds_campaign_until.insert(slot, now + CAMPAIGN_PAUSE);
+        }
+    }
+
+    #[cold]
+    pub(super) fn withholds_campaign(&self, slot: Slot, now: Moment) -> bool {
+        self.withholds_campaign_until.get(&slot).is_some_and(|until| now < *until)
+    }
+
     /// Has the scrub compare a slot soon, because one of its replicas was replayed from a WAL.
     pub(super) fn mark_unverified(&mut self, slot: Slot) {
         if !self.local_slots[self.slot_index(slot)].table.is_empty() {
@@ -51,6 +72,7 @@ impl<O: Observer> Replicas<O> {
     pub(super) fn on_entries_replaced(&mut self, context: &Context, slot: Slot) {
         if self.damaged.contains(slot) {
             self.damaged.remove(slot);
+            self.withholds_campaign_until.remove(&slot);
             context.own_shared_counters().comparisons.repaired.add(1);
         }
     }

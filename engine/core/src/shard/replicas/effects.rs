@@ -247,7 +247,13 @@ impl<O: Observer> Replicas<O> {
             // The leader would take the delayed changes for lost, and send a snapshot.
             Body::Ack { .. } if self.stages_first_change(slot) => return,
             Body::Vote { .. } => self.pending_checks.events.push((slot, ReplicaEvent::Voted)),
+            Body::Canvass { pre: true, .. }
+                if self.withholds_campaign(slot, env.context.now.moment) =>
+            {
+                return;
+            }
             Body::Stand(_) => {
+                self.pause_campaigns_if_damaged(slot, env.context.now.moment);
                 let (now, transfer) = (env.context.now.moment, (to, lane, message));
                 if let Some((.., message)) = self.observers.delay_transfer(now, transfer) {
                     self.send_when_durable(env, to, lane, message);

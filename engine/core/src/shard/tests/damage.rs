@@ -67,3 +67,25 @@ fn a_damaged_leader_sends_a_snapshot_only_once_its_transfer_has_failed() {
     assert_eq!(snapshots_sent_after(&mut cluster, 100), 0);
     assert_eq!(snapshots_sent_after(&mut cluster, 2500), 1);
 }
+
+#[test]
+fn only_a_damaged_leader_gives_a_slow_successor_seconds_before_it_campaigns() {
+    for is_damaged in [false, true] {
+        let mut cluster = Cluster::new();
+        cluster.set_states(A, [Alive; 3]);
+        cluster.add_learner(C, 2);
+        cluster.step(A, Step::Promote(C));
+        cluster.pause(requests(A, B));
+        let shard = cluster.shard(A);
+        if is_damaged {
+            shard.slots.mark_damaged(&mut shard.env.context, slot());
+        }
+        cluster.step(A, Step::Transfer(B));
+        let term = cluster.group(A).term();
+        let has_campaigned = [50, 200].map(|ticks| {
+            (0..ticks).for_each(|_| cluster.wait(Duration::from_millis(20)));
+            cluster.group(A).term() > term
+        });
+        assert_eq!(has_campaigned, [!is_damaged, true]);
+    }
+}

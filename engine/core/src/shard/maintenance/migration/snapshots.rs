@@ -135,6 +135,12 @@ impl SnapshotSender {
                 && !self.was_opened_recently(&env.context, slot, node)
                 && slots.request_admission(env, slot, node)
             {
+                if slots.damaged.contains(slot) {
+                    env.context.warn(format!(
+                        "no other replica of slot {slot} has taken over, so the damaged one is \
+                         copied: compare the slot's keys with a backup"
+                    ));
+                }
                 slots.admissions.on_snapshot_opened(slot, node);
                 self.open(slots, env, slot, node, ring);
             }
