@@ -55,7 +55,7 @@ def test_the_application_user_may_write_its_keys_and_not_flush(reader):
 
 def test_a_backup_is_restored_into_a_larger_cluster(reader):
     (backup,) = examples("operations/backups.md#backing-up")
-    [restore] = examples("operations/backups.md#into-a-new-cluster")
+    restore, _, _ = examples("operations/backups.md#restoring")
     node = reader.starts("piccolo serve --create")
     reader.types("redis-cli -e -p 7379 SET k v")
     reader.types(backup)
