@@ -101,7 +101,7 @@ impl Worker {
                 wal.deliver_replay_and_disk_status(self.shard.lock());
             }
             if let Some(process) = self.process_sampler.sample_if_due(now.moment) {
-                if self.process_sampler.is_release_due(process.resident_bytes) {
+                if self.process_sampler.is_release_due(process.resident_bytes, now.moment) {
                     self.shard.lock().release_memory();
                 }
                 self.shard.lock().set_process_stats(process);

@@ -12,6 +12,10 @@ use rustix::param::{clock_ticks_per_second, page_size};
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
 /// The same in a container, whose spare memory writes can fill in less than a second.
 const CONTAINER_SAMPLE_INTERVAL: Duration = Duration::from_millis(50);
+/// The same above the target: writes can fill a small container's last eighth within 50 ms.
+const SHORTAGE_SAMPLE_INTERVAL: Duration = Duration::from_millis(5);
+/// Releasing memory costs far more than a sample.
+const RELEASE_INTERVAL_MIN: Duration = Duration::from_millis(50);
 /// The growth after which memory is released again, so that a full but idle node does no work.
 const RELEASE_GROWTH_BYTES_MIN: u64 = 2 << 20;
 
@@ -19,6 +23,7 @@ const RELEASE_GROWTH_BYTES_MIN: u64 = 2 << 20;
 #[derive(Debug)]
 pub(super) struct ProcessSampler {
     next_sample_at: Moment,
+    next_release_at: Moment,
     /// The resident size above which memory is short, if the node has limits from a container.
     resident_bytes_target: Option<u64>,
     /// The lowest resident size since memory was last released.
@@ -27,7 +32,12 @@ pub(super) struct ProcessSampler {
 
 impl ProcessSampler {
     pub(super) fn new(resident_bytes_target: Option<u64>) -> Self {
-        Self { next_sample_at: Moment(0), resident_bytes_target, resident_bytes_lowest: 0 }
+        Self {
+            next_sample_at: Moment(0),
+            next_release_at: Moment(0),
+            resident_bytes_target,
+            resident_bytes_lowest: 0,
+        }
     }
 
     /// Returns a sample for [`Shard::set_process_stats`], if one is due.
@@ -38,15 +48,25 @@ impl ProcessSampler {
         if now < self.next_sample_at {
             return None;
         }
-        self.next_sample_at =
-            now + self.resident_bytes_target.map_or(SAMPLE_INTERVAL, |_| CONTAINER_SAMPLE_INTERVAL);
-        read()
+        let sample = read();
+        let resident_bytes = sample.as_ref().map_or(0, |it| it.resident_bytes);
+        let interval = match self.resident_bytes_target {
+            None => SAMPLE_INTERVAL,
+            Some(target) if resident_bytes > target => SHORTAGE_SAMPLE_INTERVAL,
+            Some(_) => CONTAINER_SAMPLE_INTERVAL,
+        };
+        self.next_sample_at = now + interval;
+        sample
     }
 
     /// Whether the process is above its target, and has grown since this last returned true.
-    pub(super) fn is_release_due(&mut self, resident_bytes: u64) -> bool {
+    pub(super) fn is_release_due(&mut self, resident_bytes: u64, now: Moment) -> bool {
         let is_due = self.resident_bytes_target.is_some_and(|target| resident_bytes > target)
-            && resident_bytes >= self.resident_bytes_lowest + RELEASE_GROWTH_BYTES_MIN;
+            && resident_bytes >= self.resident_bytes_lowest + RELEASE_GROWTH_BYTES_MIN
+            && now >= self.next_release_at;
+        if is_due {
+            self.next_release_at = now + RELEASE_INTERVAL_MIN;
+        }
         if is_due || resident_bytes < self.resident_bytes_lowest {
             self.resident_bytes_lowest = resident_bytes;
         }
@@ -80,9 +100,14 @@ mod tests {
     #[test]
     fn memory_is_released_only_while_the_process_grows_above_its_target() {
         let mut sampler = ProcessSampler::new(Some(100 << 20));
-        let is_due = [90, 110, 111, 104, 107].map(|mib| sampler.is_release_due(mib << 20));
+        let mut now = Moment(0);
+        let is_due = [90, 110, 111, 104, 107].map(|mib| {
+            now = now + RELEASE_INTERVAL_MIN;
+            sampler.is_release_due(mib << 20, now)
+        });
         assert_eq!(is_due, [false, true, false, false, true]);
-        assert!(!ProcessSampler::new(None).is_release_due(1 << 40));
+        assert!(!sampler.is_release_due(1 << 40, now), "it has just been released");
+        assert!(!ProcessSampler::new(None).is_release_due(1 << 40, now));
     }
 
     #[test]
