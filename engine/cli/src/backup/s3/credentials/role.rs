@@ -40,7 +40,7 @@ impl Role {
         send(&http, signed, &keys.secrets())
     }
 
-    /// Reads the token anew, since Kubernetes rotates it.
+    /// Reads the token each time, since Kubernetes rotates it.
     pub(super) fn assume_with_token(
         &self,
         path: &str,
