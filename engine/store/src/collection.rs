@@ -1,7 +1,7 @@
 //! Hashes, lists, sets, sorted sets and streams.
 //!
 //! All five are sequences of packed [`Element`]s, and differ in their order. A small collection is
-//! one run of bytes. A large one is a sequence of pages, or two sequences for a sorted set.
+//! one run of bytes. A large one is a sequence of pages, with an index by score for a sorted set.
 //! They are read through a [`Collection`] and changed through an [`Editor`], which records the
 //! operations for replication.
 
@@ -18,6 +18,7 @@ mod operation;
 mod owned;
 mod page;
 mod prefetch;
+mod secondary;
 mod sequence;
 mod sharing;
 mod small;

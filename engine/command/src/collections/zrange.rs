@@ -179,10 +179,8 @@ impl<'a> Boundary<'a> {
     fn members_below(self, set: Collection<'_>) -> usize {
         match self {
             Self::BelowAll => 0,
-            Self::Score(score, BoundarySide::Below) => set.partition_point(|it| it.score() < score),
-            Self::Score(score, BoundarySide::Above) => {
-                set.partition_point(|it| it.score() <= score)
-            }
+            Self::Score(score, BoundarySide::Below) => set.score_partition_point(|it| it < score),
+            Self::Score(score, BoundarySide::Above) => set.score_partition_point(|it| it <= score),
             Self::Name(name, BoundarySide::Below) => set.partition_point(|it| it.name < name),
             Self::Name(name, BoundarySide::Above) => set.partition_point(|it| it.name <= name),
             Self::AboveAll => set.len(),

@@ -4,7 +4,9 @@ use std::ops::Range;
 
 use super::element::{Element, PackedElements};
 use super::expiring::LiveCursor;
+use super::large::LargeCollection;
 use super::page::Page;
+use super::sequence::Location;
 use super::sharing::Pages;
 
 /// How far from its interpolated index a page is expected. In a full block of hashed names, the
@@ -77,8 +79,35 @@ pub(super) struct Elements<'a> {
     pub(super) packed: PackedElements<'a>,
     pub(super) pages: &'a [Page],
     pub(super) blocks: &'a [Block],
-    /// The expiring fields of a hash, which come last.
-    pub(super) expiring: Option<LiveCursor<'a>>,
+    /// The elements that come last.
+    pub(super) rest: Option<Cursor<'a>>,
+}
+
+/// A position among elements that cannot be returned as they are stored.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Cursor<'a> {
+    ExpiringFields(LiveCursor<'a>),
+    /// In a sorted set whose [index](super::secondary) has references.
+    ByScore(&'a LargeCollection, Location),
+}
+
+impl<'a> Cursor<'a> {
+    /// The element at the cursor, and the next cursor. It takes no reference, so that the iterator
+    /// of all collections stays in registers.
+    #[cold]
+    #[inline(never)]
+    fn advance(self) -> Option<(Element<'a>, Self)> {
+        match self {
+            Self::ExpiringFields(cursor) => {
+                cursor.advance().map(|(field, next)| (field, Self::ExpiringFields(next)))
+            }
+            Self::ByScore(set, at) => {
+                let (member, next) =
+                    set.by_score.as_ref()?.element_and_next_location(&set.elements, at)?;
+                Some((member, Self::ByScore(set, next)))
+            }
+        }
+    }
 }
 
 impl<'a> Iterator for Elements<'a> {
@@ -90,8 +119,8 @@ impl<'a> Iterator for Elements<'a> {
         if self.packed.0.is_empty() {
             if self.pages.is_empty() {
                 let Some(block) = self.blocks.split_off_first() else {
-                    let (element, next) = self.expiring?.advance()?;
-                    self.expiring = Some(next);
+                    let (element, next) = self.rest?.advance()?;
+                    self.rest = Some(next);
                     return Some(element);
                 };
                 self.pages = &block.pages;

@@ -8,6 +8,7 @@ use smallvec::SmallVec;
 
 use super::element::{Element, leading_u64};
 use super::page::Order;
+use super::secondary::{SecondaryIndex, resolve};
 use super::sequence::{Location, Sequence};
 
 /// The bits of a name's hash in a *time key*, below the time. They break ties without a read of the
@@ -23,7 +24,7 @@ pub(super) struct ExpiringFields {
     /// In the order of the names' hashes. A value is the time key, then the field's value.
     pub(super) by_name: Sequence,
     /// In the order of the values, which are time keys.
-    pub(super) by_time: Sequence,
+    pub(super) by_time: SecondaryIndex,
     /// The fields with a time up to this one have expired, whatever the clock says. It is
     /// replicated, so that a leader with a slower clock does not show them again.
     pub(super) watermark: Option<UnixMillis>,
@@ -33,7 +34,7 @@ impl ExpiringFields {
     pub(super) fn new(name_order: Order) -> Self {
         Self {
             by_name: Sequence::new(name_order),
-            by_time: Sequence::new(Order::Value),
+            by_time: SecondaryIndex::new(Order::Value),
             watermark: None,
         }
     }
@@ -44,13 +45,13 @@ impl ExpiringFields {
 
     /// The bytes requested from the allocator.
     pub(super) fn bytes(&self) -> usize {
-        size_of::<Self>() + self.by_name.stored_bytes() + self.by_time.stored_bytes()
+        size_of::<Self>() + self.by_name.stored_bytes() + self.by_time.sequence.stored_bytes()
     }
 
     /// The earliest time of a field; or a time in the past of every clock, if the watermark has
     /// reached that field.
     pub(super) fn first_expiry(&self) -> Option<UnixMillis> {
-        let first = time_of(self.by_time.first_sort_key()?);
+        let first = time_of(self.by_time.sequence.first_sort_key()?);
         Some(if Some(first) <= self.watermark { UnixMillis(1) } else { first })
     }
 
@@ -58,12 +59,14 @@ impl ExpiringFields {
         if self.first_expiry().is_none_or(|at| at > now) {
             return 0;
         }
-        self.by_time.index_of_location(self.by_time.partition_point(|it| decode(it).1 <= now))
+        let by_time = &self.by_time.sequence;
+        by_time.index_of_location(by_time.partition_point(|it| decode(it).1 <= now))
     }
 
     /// The names, the earliest expiry first.
     pub(super) fn names_by_time(&self) -> impl Iterator<Item = &[u8]> {
-        self.by_time.elements_from(Location::default()).map(|element| element.name)
+        let stored = self.by_time.sequence.elements_from(Location::default());
+        stored.map(|it| resolve(&self.by_name, it).name)
     }
 
     /// A field and its expiry time, expired or not.
@@ -75,7 +78,7 @@ impl ExpiringFields {
     #[cold]
     pub(super) fn cursor_at(&self, index: usize, now: UnixMillis) -> LiveCursor<'_> {
         let expired = self.expired_count(now);
-        let sequence = if expired == 0 { &self.by_name } else { &self.by_time };
+        let sequence = if expired == 0 { &self.by_name } else { &self.by_time.sequence };
         let location = sequence.location_of_index(index.saturating_add(expired));
         LiveCursor { fields: self, is_by_time: expired > 0, location }
     }
@@ -84,7 +87,7 @@ impl ExpiringFields {
     pub(super) fn set(&mut self, Element { name, value }: Element<'_>, at: UnixMillis) {
         let time_key = self.time_key(name, at);
         let (location, old) = self.by_name.find(Element::without_value(name));
-        reindex(&mut self.by_time, old, Some(Element { name, value: &time_key }));
+        reindex(&mut self.by_time, &self.by_name, old, Some(Element { name, value: &time_key }));
         let mut stored = SmallVec::<[u8; 256]>::with_capacity(TIME_KEY_BYTES + value.len());
         stored.extend_from_slice(&time_key);
         stored.extend_from_slice(value);
@@ -98,7 +101,7 @@ impl ExpiringFields {
             return false;
         };
         let time_key = self.time_key(name, at);
-        reindex(&mut self.by_time, old, Some(Element { name, value: &time_key }));
+        reindex(&mut self.by_time, &self.by_name, old, Some(Element { name, value: &time_key }));
         self.by_name.value_mut(location)[..TIME_KEY_BYTES].copy_from_slice(&time_key);
         true
     }
@@ -106,7 +109,7 @@ impl ExpiringFields {
     pub(super) fn remove(&mut self, name: &[u8]) {
         if let (location, old @ Some(_)) = self.by_name.find_existing(Element::without_value(name))
         {
-            reindex(&mut self.by_time, old, None);
+            reindex(&mut self.by_time, &self.by_name, old, None);
             self.by_name.remove_within_page(location, 1);
         }
     }
@@ -130,13 +133,15 @@ pub(super) struct LiveCursor<'a> {
 }
 
 impl<'a> LiveCursor<'a> {
-    /// The field at the cursor, and the next cursor. It takes no reference, so that the iterator of
-    /// all collections stays in registers.
-    #[cold]
+    /// The field at the cursor, and the next cursor.
+    #[inline]
     pub(super) fn advance(self) -> Option<(Element<'a>, Self)> {
         let Self { fields, is_by_time, location } = self;
-        let sequence = if is_by_time { &fields.by_time } else { &fields.by_name };
-        let (stored, location) = sequence.element_and_next_location(location)?;
+        let (stored, location) = if is_by_time {
+            fields.by_time.element_and_next_location(&fields.by_name, location)?
+        } else {
+            fields.by_name.element_and_next_location(location)?
+        };
         let (element, _) = if is_by_time { fields.get(stored.name)? } else { decode(stored) };
         Some((element, Self { location, ..self }))
     }
@@ -152,8 +157,13 @@ fn time_of(time_key: u64) -> UnixMillis {
 }
 
 /// Replaces a field's element in the time index, unless its time stays.
-fn reindex(by_time: &mut Sequence, old: Option<Element<'_>>, new: Option<Element<'_>>) {
+fn reindex(
+    by_time: &mut SecondaryIndex,
+    by_name: &Sequence,
+    old: Option<Element<'_>>,
+    new: Option<Element<'_>>,
+) {
     if old.map(|it| leading_u64(it.value)) != new.map(|it| leading_u64(it.value)) {
-        by_time.remove_and_insert(old, new);
+        by_time.replace(by_name, old, new);
     }
 }

@@ -2,12 +2,14 @@
 
 use piccolo_schema::time::UnixMillis;
 
+use super::block::{Cursor, Elements};
 use super::element::Element;
 use super::expiring::{self, ExpiringFields};
 use super::kind::Kind;
 use super::operation::Operation;
 use super::page::Order;
-use super::sequence::Sequence;
+use super::secondary::SecondaryIndex;
+use super::sequence::{Location, Sequence};
 use super::small::EXPIRING_FIELDS_FLAG;
 use super::spare::End;
 use crate::hash::KeyHasher;
@@ -34,8 +36,8 @@ pub(crate) struct LargeCollection {
     pub(super) elements: Sequence,
     /// For a hash: the fields with an expiry time, if any. They are not in `elements`.
     pub(super) expiring: Option<Box<ExpiringFields>>,
-    /// For a sorted set: all elements again, by score.
-    pub(super) by_score: Option<Sequence>,
+    /// For a sorted set: the order by score.
+    pub(super) by_score: Option<SecondaryIndex>,
     /// The scan cursor (place) of a list's first element, adjusted so that scans miss nothing.
     list_head_cursor: u64,
     /// For each section of a stream: the number of elements removed so far.
@@ -57,7 +59,7 @@ impl LargeCollection {
             Kind::Stream => Order::Name,
             Kind::Hash | Kind::Set | Kind::SortedSet => Order::Hash(hasher),
         };
-        let by_score = (kind == Kind::SortedSet).then(|| Sequence::new(Order::Score));
+        let by_score = (kind == Kind::SortedSet).then(|| SecondaryIndex::new(Order::Score));
         Self {
             kind,
             is_temporary_copy: false,
@@ -80,7 +82,7 @@ impl LargeCollection {
             + self.removals_by_stream_section.len() * size_of::<u64>()
             + self.elements.stored_bytes()
             + self.expiring.as_deref().map_or(0, ExpiringFields::bytes)
-            + self.by_score.as_ref().map_or(0, Sequence::stored_bytes)
+            + self.by_score.as_ref().map_or(0, |it| it.sequence.stored_bytes())
     }
 
     /// A copy of the counters on which scan cursors depend, to restore after an undo.
@@ -99,13 +101,39 @@ impl LargeCollection {
     }
 
     pub(super) fn sequences_mut(&mut self) -> impl Iterator<Item = &mut Sequence> {
-        let expiring = self.expiring.iter_mut().flat_map(|it| [&mut it.by_name, &mut it.by_time]);
-        [&mut self.elements].into_iter().chain(&mut self.by_score).chain(expiring)
+        let expiring =
+            self.expiring.iter_mut().flat_map(|it| [&mut it.by_name, &mut it.by_time.sequence]);
+        let by_score = self.by_score.as_mut().map(|it| &mut it.sequence);
+        [&mut self.elements].into_iter().chain(by_score).chain(expiring)
     }
 
-    /// The sequence whose order defines the indices of the elements.
+    /// The sequence whose order defines the indices of the elements. It may hold references.
     pub(super) fn indexing_sequence(&self) -> &Sequence {
-        self.by_score.as_ref().unwrap_or(&self.elements)
+        self.by_score.as_ref().map_or(&self.elements, |it| &it.sequence)
+    }
+
+    /// The index of a sorted set, if some of its names must be looked up.
+    #[inline]
+    pub(super) fn index_with_references(&self) -> Option<&SecondaryIndex> {
+        self.by_score.as_ref().filter(|it| it.has_references())
+    }
+
+    /// The partition point of the elements in the indexing sequence.
+    #[inline]
+    pub(super) fn partition_point(&self, is_before: impl Fn(Element<'_>) -> bool) -> Location {
+        match self.index_with_references() {
+            Some(index) => index.partition_point(&self.elements, is_before),
+            None => self.indexing_sequence().partition_point(is_before),
+        }
+    }
+
+    /// The elements from a location of the indexing sequence on.
+    #[inline]
+    pub(super) fn elements_from(&self, at: Location) -> Elements<'_> {
+        match self.index_with_references() {
+            Some(_) => Elements { rest: Some(Cursor::ByScore(self, at)), ..Elements::default() },
+            None => self.indexing_sequence().elements_from(at),
+        }
     }
 
     /// Visits elements from a *place* (a cursor within the collection), until `visit` returns false
@@ -329,7 +357,7 @@ impl LargeCollection {
             return;
         }
         if let Some(by_score) = &mut self.by_score {
-            by_score.remove_and_insert(old, new);
+            by_score.replace(&self.elements, old, new);
         }
         match (old.is_some(), new) {
             (replaces, Some(new)) => self.elements.insert_or_replace(location, replaces, new),

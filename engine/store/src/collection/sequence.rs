@@ -4,11 +4,13 @@
 //! page or two and may move the page headers of one block. Nothing is ever rebalanced or rehashed
 //! as a whole.
 
+use smallvec::SmallVec;
+
 use super::block::{Block, Elements};
 use super::element::{Element, PackedElements};
 use super::page::{Order, Page};
 use super::spare::End;
-use crate::prefetch::prefetch_slice;
+use crate::prefetch::{prefetch_slice, prefetch_slices};
 
 /// The maximum number of pages in a block: 8 KiB of page headers.
 #[inline]
@@ -43,6 +45,12 @@ pub(super) struct Location {
     page_index: usize,
     /// A byte offset into the page's packed elements.
     offset_in_page: usize,
+}
+
+impl Location {
+    pub(super) fn is_in_page_of(self, other: Self) -> bool {
+        (self.block_index, self.page_index) == (other.block_index, other.page_index)
+    }
 }
 
 impl Sequence {
@@ -81,17 +89,51 @@ impl Sequence {
         self.find_in_page(page, |element| element.has_name(wanted.name))
     }
 
+    /// Any element with this sort key for which `is_match` holds.
+    #[inline]
+    pub(super) fn find_by_sort_key(
+        &self,
+        sort_key: u64,
+        is_match: impl Fn(Element<'_>) -> bool,
+    ) -> Option<Element<'_>> {
+        #[cfg(any(test, feature = "testing"))]
+        super::testing::count_step();
+        let (block_index, page_index) = self.page_of_sort_key(sort_key, |_| true)?;
+        let page = &self.blocks[block_index].pages[page_index];
+        let has_sort_key = |element| self.order.sort_key(element) == sort_key;
+        // The header has the first sort key, which saves hashing a name that fills its page.
+        if page.sort_key != sort_key {
+            return page.elements().skip(1).find(|it| is_match(*it) && has_sort_key(*it));
+        }
+        if is_match(page.first()) {
+            return Some(page.first());
+        }
+        let earlier = self.pages_before(Location { block_index, page_index, offset_in_page: 0 });
+        let earlier =
+            earlier.flat_map(PackedElements::backwards).take_while(|it| has_sort_key(*it));
+        let later = page.elements().skip(1).take_while(|it| has_sort_key(*it));
+        later.chain(earlier).find(|it| is_match(*it))
+    }
+
     /// The location of the first element for which `is_before` is false, as in `partition_point`.
     pub(super) fn partition_point(&self, is_before: impl Fn(Element<'_>) -> bool) -> Location {
+        self.find_in_page(self.page_of_partition_point(&is_before), |element| !is_before(element)).0
+    }
+
+    /// The indices of the block and the page in which the partition point is.
+    #[inline]
+    pub(super) fn page_of_partition_point(
+        &self,
+        is_before: impl Fn(Element<'_>) -> bool,
+    ) -> Option<(usize, usize)> {
         let begins_before = |page: &Page| is_before(page.first());
-        let page = self.page_at_either_end(begins_before).or_else(|| {
+        self.page_at_either_end(begins_before).or_else(|| {
             let at = self.blocks.get(1..)?.partition_point(|block| begins_before(&block.pages[0]));
             let pages = &self.blocks[at].pages;
             let page_index = pages[1..].partition_point(begins_before);
             prefetch_slice(pages[page_index].packed());
             Some((at, page_index))
-        });
-        self.find_in_page(page, |element| !is_before(element)).0
+        })
     }
 
     /// The page headers that a search for `sort_key` will probably read.
@@ -104,13 +146,20 @@ impl Sequence {
 
     /// The indices of the block and the page in which an element belongs; `None` if there is none.
     fn page_of(&self, sort_key: u64, name: &[u8]) -> Option<(usize, usize)> {
+        self.page_of_sort_key(sort_key, |page| page.begins_at_or_before(name))
+    }
+
+    /// The indices of the last page that begins below `sort_key`, or begins with it and satisfies
+    /// `break_tie`; or else those of the first page.
+    #[inline]
+    pub(super) fn page_of_sort_key(
+        &self,
+        sort_key: u64,
+        break_tie: impl Fn(&Page) -> bool,
+    ) -> Option<(usize, usize)> {
         // Ties are tested first: that branch is predictable, and the other needs no jump.
         let begins_before = |page: &Page| {
-            if page.sort_key == sort_key {
-                page.begins_at_or_before(name)
-            } else {
-                page.sort_key < sort_key
-            }
+            if page.sort_key == sort_key { break_tie(page) } else { page.sort_key < sort_key }
         };
         self.page_at_either_end(begins_before).or_else(|| {
             let later = self.blocks.get(1..)?;
@@ -143,7 +192,7 @@ impl Sequence {
 
     /// The first match in the page with these indices, or else the end of that page.
     #[inline]
-    fn find_in_page(
+    pub(super) fn find_in_page(
         &self,
         page: Option<(usize, usize)>,
         is_match: impl Fn(Element<'_>) -> bool,
@@ -154,6 +203,26 @@ impl Sequence {
         let (offset_in_page, found) =
             self.blocks[block_index].pages[page_index].elements().find_with_offset(is_match);
         (Location { block_index, page_index, offset_in_page }, found)
+    }
+
+    /// The partition point in the page with these indices, with few calls of a costly predicate.
+    pub(super) fn bisect_page(
+        &self,
+        page: Option<(usize, usize)>,
+        is_before: impl Fn(Element<'_>) -> bool,
+    ) -> Location {
+        let Some((block_index, page_index)) = page else { return Location::default() };
+        let page = &self.blocks[block_index].pages[page_index];
+        let (mut rest, mut count) = (page.elements(), page.len());
+        while count > 0 {
+            let mut after_middle = rest.clone();
+            if after_middle.nth(count / 2).is_some_and(&is_before) {
+                (rest, count) = (after_middle, count - count / 2 - 1);
+            } else {
+                count /= 2;
+            }
+        }
+        Location { block_index, page_index, offset_in_page: page.packed().len() - rest.0.len() }
     }
 
     /// The location of the element at `index`; the end if the index is out of range.
@@ -205,7 +274,7 @@ impl Sequence {
     ) -> Elements<'_> {
         let [block, blocks @ ..] = &self.blocks[block_index..] else { return Elements::default() };
         let packed = PackedElements(&block.pages[page_index].packed()[offset_in_page..]);
-        Elements { packed, pages: &block.pages[page_index + 1..], blocks, expiring: None }
+        Elements { packed, pages: &block.pages[page_index + 1..], blocks, rest: None }
     }
 
     /// The first element from a location on, and the location after it.
@@ -247,11 +316,11 @@ impl Sequence {
         }
     }
 
-    /// The elements before a location, in reverse order.
-    pub(super) fn elements_before_reversed(
+    /// The elements before a location, a page at a time, the nearest page first.
+    pub(super) fn pages_before(
         &self,
         Location { block_index, page_index, offset_in_page }: Location,
-    ) -> impl Iterator<Item = Element<'_>> + Clone {
+    ) -> impl Iterator<Item = PackedElements<'_>> + Clone {
         let pages = self.blocks.get(block_index).map_or(&[][..], |block| &block.pages);
         let earlier = self.blocks[..block_index]
             .iter()
@@ -259,7 +328,7 @@ impl Sequence {
             .chain(&pages[..page_index]);
         let nearest =
             pages.get(page_index).map(|page| PackedElements(&page.packed()[..offset_in_page]));
-        earlier.map(Page::elements).chain(nearest).rev().flat_map(PackedElements::backwards)
+        earlier.map(Page::elements).chain(nearest).rev()
     }
 
     /// Adds an element at an end of a list.
@@ -448,6 +517,17 @@ impl Sequence {
         self.stored_bytes -= size_of::<Page>();
         self.blocks[block].edit_pages(|pages| pages.remove(at))
     }
+}
+
+/// Prefetches the pages of several sort keys, given the [likely pages](Sequence::likely_pages) of
+/// each, so that the cache misses overlap.
+#[inline]
+pub(super) fn prefetch_searches(searches: &SmallVec<[(&[Page], u64); 32]>) {
+    prefetch_slices(searches.iter().map(|(pages, _)| *pages));
+    let found = searches.iter().filter_map(|(pages, sort_key)| {
+        pages[..pages.partition_point(|page| page.sort_key <= *sort_key)].last()
+    });
+    prefetch_slices(found.collect::<SmallVec<[_; 32]>>().iter().map(|page| page.packed()));
 }
 
 /// Finds the part that contains element `index` of `all`, and the index within that part. It counts

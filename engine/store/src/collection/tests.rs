@@ -19,9 +19,11 @@ type Pair = (Vec<u8>, Vec<u8>);
 /// The operation, the number of its name, and a number for its other arguments.
 type Step = (u8, usize, usize);
 
-/// Usually a short string; a few are empty or longer than a page.
+/// Usually a short string; some are too long for an index to copy, and a few are empty or longer
+/// than a page.
 fn text(number: usize) -> Vec<u8> {
-    number.to_string().repeat([0, 40, 300, 900].get(number % 61).copied().unwrap_or(1)).into()
+    let usual = if number.is_multiple_of(4) { 14 } else { 1 };
+    number.to_string().repeat([0, 40, 300, 900].get(number % 61).copied().unwrap_or(usual)).into()
 }
 
 fn pairs<'a>(elements: impl Iterator<Item = Element<'a>>) -> Vec<Pair> {
@@ -71,7 +73,7 @@ fn edit_named((action, name, number): Step, editor: &mut Editor<'_>, model: &mut
 fn check(owned: &OwnedCollection, mut model: Vec<Pair>) {
     if let SmallOrLarge::Large(large) = &owned.0 {
         large.elements.check();
-        large.indexing_sequence().check();
+        large.by_score.iter().for_each(|index| index.check(&large.elements));
     }
     let read = owned.read();
     Collection::prefetch_all([None, Some(&b""[..]), Some(b"77")].into_iter().map(|it| (read, it)));
@@ -107,10 +109,10 @@ fn check_ranks(read: Collection<'_>, model: &[Pair]) {
         assert_eq!(read.rank(name), Some(index));
     }
     for limit in SCORES {
-        assert_eq!(
-            read.partition_point(|element| element.score() < limit),
-            model.partition_point(|pair| score(pair) < limit)
-        );
+        let below = model.partition_point(|pair| score(pair) < limit);
+        assert_eq!(read.partition_point(|element| element.score() < limit), below);
+        assert_eq!(read.score_partition_point(|score| score < limit), below);
+        assert_eq!(pairs(read.iter_from(|element| element.score() < limit)), model[below..]);
     }
 }
 

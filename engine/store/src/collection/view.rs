@@ -7,14 +7,16 @@ use std::ops::Range;
 use piccolo_schema::time::UnixMillis;
 use smallvec::SmallVec;
 
-use super::block::Elements;
+use super::block::{Cursor, Elements};
 use super::element::{Element, PackedElements};
 use super::kind::Kind;
 use super::large::LargeCollection;
 use super::operation::Operation;
+use super::secondary::resolve_all;
+use super::sequence::prefetch_searches;
 use super::small::{self, PackedExpiry};
 use crate::hash::KeyHasher;
-use crate::prefetch::{prefetch_slice, prefetch_slices};
+use crate::prefetch::prefetch_slice;
 
 /// An upper bound on the bytes of an encoded operation besides its element's name and value.
 const OPERATION_OVERHEAD_BYTES_MAX: usize = 32;
@@ -121,18 +123,17 @@ impl<'a> Collection<'a> {
                 }
             }
         }
-        prefetch_slices(searches.iter().map(|(pages, _)| *pages));
-        let found = searches.iter().filter_map(|(pages, sort_key)| {
-            pages[..pages.partition_point(|page| page.sort_key <= *sort_key)].last()
-        });
-        prefetch_slices(found.collect::<SmallVec<[_; 32]>>().iter().map(|page| page.packed()));
+        prefetch_searches(&searches);
     }
 
     /// The index of a member of a sorted set.
     pub fn rank(self, name: &[u8]) -> Option<usize> {
-        match self.large.map(LargeCollection::indexing_sequence) {
-            Some(sequence) => {
-                Some(sequence.index_of_location(sequence.find_existing(self.find(name)?).0))
+        match self.large {
+            Some(LargeCollection { elements, by_score: Some(index), .. }) => {
+                Some(index.rank(elements, self.find(name)?))
+            }
+            Some(LargeCollection { elements, .. }) => {
+                Some(elements.index_of_location(elements.find_existing(self.find(name)?).0))
             }
             None => PackedElements(self.packed).position(|element| element.has_name(name)),
         }
@@ -140,9 +141,20 @@ impl<'a> Collection<'a> {
 
     /// The number of leading elements for which `is_before` holds, as for a sorted slice.
     pub fn partition_point(self, is_before: impl Fn(Element<'_>) -> bool) -> usize {
+        match self.large {
+            Some(large) => {
+                large.indexing_sequence().index_of_location(large.partition_point(is_before))
+            }
+            None => PackedElements(self.packed).take_while(|element| is_before(*element)).count(),
+        }
+    }
+
+    /// The [partition point](Self::partition_point) of a sorted set's scores. It reads no names.
+    pub fn score_partition_point(self, is_before: impl Fn(f64) -> bool) -> usize {
+        let is_before = |element: Element<'_>| is_before(element.score());
         match self.large.map(LargeCollection::indexing_sequence) {
             Some(sequence) => sequence.index_of_location(sequence.partition_point(is_before)),
-            None => PackedElements(self.packed).take_while(|element| is_before(*element)).count(),
+            None => self.partition_point(is_before),
         }
     }
 
@@ -153,8 +165,8 @@ impl<'a> Collection<'a> {
         self,
         is_before: impl Fn(Element<'_>) -> bool,
     ) -> impl Iterator<Item = Element<'a>> {
-        if let Some(sequence) = self.large.map(LargeCollection::indexing_sequence) {
-            return sequence.elements_from(sequence.partition_point(is_before));
+        if let Some(large) = self.large {
+            return large.elements_from(large.partition_point(is_before));
         }
         let (start, _) = PackedElements(self.packed).find_with_offset(|it| !is_before(it));
         Elements { packed: PackedElements(&self.packed[start..]), ..Elements::default() }
@@ -174,13 +186,14 @@ impl<'a> Collection<'a> {
     /// The elements in this index range, clamped to the collection.
     #[inline]
     pub fn range(self, indices: Range<usize>) -> impl Iterator<Item = Element<'a>> + Clone {
-        let elements = if let Some(sequence) = self.large.map(LargeCollection::indexing_sequence) {
-            let index = indices.start.saturating_sub(sequence.len());
-            let expiring = self.expiring().map(|fields| fields.cursor_at(index, self.now));
-            Elements {
-                expiring,
-                ..sequence.elements_from(sequence.location_of_index(indices.start))
+        let elements = if let Some(large) = self.large {
+            let sequence = large.indexing_sequence();
+            let mut elements = large.elements_from(sequence.location_of_index(indices.start));
+            if let Some(fields) = self.expiring() {
+                let index = indices.start.saturating_sub(sequence.len());
+                elements.rest = Some(Cursor::ExpiringFields(fields.cursor_at(index, self.now)));
             }
+            elements
         } else {
             let start = PackedElements(self.packed).bytes_of_first(indices.start);
             Elements { packed: PackedElements(&self.packed[start..]), ..Elements::default() }
@@ -191,10 +204,20 @@ impl<'a> Collection<'a> {
     /// Like [`Self::range`], in reverse order. Not for hashes.
     pub fn range_back(self, indices: Range<usize>) -> impl Iterator<Item = Element<'a>> + Clone {
         let end = indices.end.min(self.len);
-        let large = self
-            .large
-            .map(LargeCollection::indexing_sequence)
-            .map(|sequence| sequence.elements_before_reversed(sequence.location_of_index(end)));
+        let large = self.large.map(|large| {
+            let sequence = large.indexing_sequence();
+            let primary = large.index_with_references().map(|_| &large.elements);
+            let mut wanted = end.saturating_sub(indices.start);
+            sequence.pages_before(sequence.location_of_index(end)).flat_map(move |page| {
+                let mut elements: Vec<_> = page.collect();
+                if let Some(primary) = primary {
+                    let skipped = elements.len().saturating_sub(wanted);
+                    wanted -= elements.len() - skipped;
+                    resolve_all(primary, &mut elements[skipped..]);
+                }
+                elements.into_iter().rev()
+            })
+        });
         let small = PackedElements(self.packed).backwards().skip(self.len - end);
         small.chain(large.into_iter().flatten()).take(end.saturating_sub(indices.start))
     }
