@@ -1,6 +1,7 @@
 //! The hash table that holds a slot's entries of one database.
 
 mod expiry;
+mod prefetch;
 mod values;
 mod walk;
 

@@ -10,6 +10,7 @@ use super::message::ReplayBatch;
 use super::node_file::{NodeFile, StoredVotes};
 use super::policy::SyncPolicy;
 use super::reader::Reader;
+use super::replay::Splitter;
 use super::segment::SEGMENT_HEADER_BYTES;
 use super::space::segment_bytes_for_disk;
 use super::writer::{SegmentChain, Writer};
@@ -86,6 +87,25 @@ impl<D: Directory> WalLoader<D> {
     /// The WAL is damaged, or the disk fails.
     pub fn next_batch(&mut self) -> Result<Option<ReplayBatch>, DiskError> {
         self.reader.next_batch(&mut self.directory)
+    }
+
+    /// The next batch of one shard's WAL items, and that shard; `None` at the end of the WAL.
+    ///
+    /// # Errors
+    ///
+    /// The WAL is damaged, or the disk fails.
+    pub fn next_shard_batch(
+        &mut self,
+        splitter: &mut Splitter,
+    ) -> Result<Option<(usize, ReplayBatch)>, DiskError> {
+        while splitter.batches.is_empty() && !splitter.is_finished {
+            let of_rewrite = self.reader.is_next_block_of_rewrite();
+            match self.reader.read_next_block_items(&mut self.directory)? {
+                Some(items) => splitter.push_block(items, of_rewrite),
+                None => splitter.finish(),
+            }
+        }
+        Ok(splitter.batches.pop_front())
     }
 
     /// Returns to the start of the WAL, for another pass of replay.

@@ -19,7 +19,7 @@ use super::segment::{
 };
 
 /// Bytes of items per batch for the shards: a few milliseconds of work.
-const BATCH_BYTES: usize = 1 << 20;
+pub(crate) const BATCH_BYTES: usize = 1 << 20;
 /// Size of the read-ahead buffer, unless a block is larger.
 const READ_AHEAD_BYTES: u64 = 1 << 20;
 
@@ -118,6 +118,7 @@ impl Reader {
         &mut self,
         directory: &mut impl Directory,
     ) -> Result<Option<ReplayBatch>, DiskError> {
+        let of_rewrite = self.is_next_block_of_rewrite();
         let Some(first) = self.read_next_block_items(directory)? else { return Ok(None) };
         let mut items = Vec::with_capacity(BATCH_BYTES + BATCH_BYTES / 2);
         items.extend_from_slice(first);
@@ -127,10 +128,24 @@ impl Reader {
         {
             items.extend_from_slice(more);
         }
-        let of_rewrite = self
-            .rewrite_first_segment
-            .is_some_and(|first| first <= self.segments[self.segment_index].header.number);
         Ok(Some(ReplayBatch { items: items.into(), of_rewrite }))
+    }
+
+    /// Whether the next block belongs to an unfinished rewrite.
+    pub(crate) fn is_next_block_of_rewrite(&mut self) -> bool {
+        self.enter_segment_of_next_block();
+        let both = self.rewrite_first_segment.zip(self.segments.get(self.segment_index));
+        both.is_some_and(|(first, segment)| first <= segment.header.number)
+    }
+
+    fn enter_segment_of_next_block(&mut self) {
+        while let Some(next) = self.next_segment() {
+            self.segment_index += 1;
+            self.offset_in_segment = SEGMENT_HEADER_BYTES as u64;
+            self.checksum_seed = next.header.block_checksum_seed();
+            self.read_buffer.clear();
+            self.no_read_ahead_until = 0;
+        }
     }
 
     /// The next segment, if the next block is its first.
@@ -147,13 +162,7 @@ impl Reader {
         &mut self,
         directory: &mut impl Directory,
     ) -> Result<Option<&[u8]>, DiskError> {
-        while let Some(next) = self.next_segment() {
-            self.segment_index += 1;
-            self.offset_in_segment = SEGMENT_HEADER_BYTES as u64;
-            self.checksum_seed = next.header.block_checksum_seed();
-            self.read_buffer.clear();
-            self.no_read_ahead_until = 0;
-        }
+        self.enter_segment_of_next_block();
         let (at, wanted) = (self.offset_in_segment, self.next_block_number);
         let number =
             self.segments.get(self.segment_index).map_or(0, |segment| segment.header.number);

@@ -3,6 +3,9 @@
 //! The WAL may have held far more data than is left at its end. Slots are independent, so a replay
 //! that runs out of memory drops some, and rebuilds them in another *pass* over the WAL.
 
+mod own_slots;
+mod splitter;
+
 use std::ops::Range;
 
 use piccolo_schema::ids::{Era, Slot, Term};
@@ -10,12 +13,14 @@ use piccolo_schema::lender::Lender;
 use piccolo_schema::slot_message::Config;
 use piccolo_store::apply::apply_record;
 use piccolo_store::record::{self, NotARecord};
-use piccolo_store::{KeyHasher, Tables};
+use piccolo_store::{KeyHasher, SlotTable, Tables, prefetch_slice};
 
 use super::bytes::FieldReader;
 use super::item::{WalItem, decode_config};
 use super::message::ReplayBatch;
 use super::position::SlotPosition;
+use own_slots::OwnSlots;
+pub use splitter::Splitter;
 
 /// Number of items whose keys are prefetched together: each is in a different slot, and uncached.
 const PREFETCH_ITEMS: usize = 32;
@@ -24,9 +29,10 @@ const PREFETCH_ITEMS: usize = 32;
 #[derive(Debug)]
 pub struct Replay {
     hasher: KeyHasher,
-    /// Indexed by slot; `None` for the slots of other shards.
-    slots: Vec<Option<ReplayedSlot>>,
-    /// The slots of the current pass. Lower slots are complete, and higher slots are empty.
+    own_slots: OwnSlots,
+    /// The shard's slots, in ascending order.
+    slots: Vec<ReplayedSlot>,
+    /// The indexes of the current pass. Lower slots are complete, and higher slots are empty.
     pass_slots: Range<usize>,
     /// The memory of the slots of the current pass.
     pass_bytes: usize,
@@ -70,10 +76,12 @@ struct PartialCheckpoint {
 impl Replay {
     /// Starts a replay of the slots that `own` selects.
     pub fn new(hasher: KeyHasher, own: impl Fn(Slot) -> bool) -> Self {
+        let own_slots = OwnSlots::new(own);
         Self {
             hasher,
-            slots: Slot::all().map(|slot| own(slot).then(ReplayedSlot::default)).collect(),
-            pass_slots: 0..Slot::COUNT.into(),
+            slots: (0..own_slots.count).map(|_| ReplayedSlot::default()).collect(),
+            pass_slots: 0..own_slots.count,
+            own_slots,
             pass_bytes: 0,
             completed_bytes: 0,
         }
@@ -88,13 +96,16 @@ impl Replay {
         let (mut rest, mut next) = (FieldReader(&batch.items), Vec::with_capacity(PREFETCH_ITEMS));
         while !rest.0.is_empty() {
             let (slot, item) = WalItem::read(&mut rest).ok_or(NotARecord)?;
-            if self.pass_slots.contains(&slot.index()) && self.slots[slot.index()].is_some() {
-                next.push((slot, item));
+            if let Some(index) = self.own_slots.index_of(slot)
+                && self.pass_slots.contains(&index)
+            {
+                prefetch_slice(&self.slots[index..=index]);
+                next.push((index, item));
             }
             if next.len() == PREFETCH_ITEMS || rest.0.is_empty() {
                 self.prefetch(&next);
-                for (slot, item) in next.drain(..) {
-                    let slot = self.slots[slot.index()].get_or_insert_default();
+                for (index, item) in next.drain(..) {
+                    let slot = &mut self.slots[index];
                     self.pass_bytes -= slot.bytes();
                     let applied = slot.apply_item(self.hasher, item, batch.of_rewrite);
                     self.pass_bytes += slot.bytes();
@@ -116,9 +127,7 @@ impl Replay {
         let pass_bytes_max = self.pass_bytes.saturating_sub(excess_bytes).max(pass_bytes_min);
         while self.pass_bytes > pass_bytes_max && self.pass_slots.len() > 1 {
             self.pass_slots.end -= 1;
-            if let Some(slot) = &mut self.slots[self.pass_slots.end] {
-                self.pass_bytes -= std::mem::take(slot).bytes();
-            }
+            self.pass_bytes -= std::mem::take(&mut self.slots[self.pass_slots.end]).bytes();
         }
     }
 
@@ -130,19 +139,20 @@ impl Replay {
     }
 
     /// Prefetches into the CPU cache the bucket and entry of each change's first key.
-    fn prefetch(&self, items: &[(Slot, WalItem<'_>)]) {
-        let keys = items.iter().filter_map(|(slot, item)| {
+    fn prefetch(&self, items: &[(usize, WalItem<'_>)]) {
+        let mut hashes = Vec::with_capacity(items.len());
+        hashes.extend(items.iter().filter_map(|(index, item)| {
             let WalItem::Change { records, .. } = item else { return None };
-            let table = self.slots[slot.index()].as_ref()?.table.as_ref()?;
+            let table = &self.slots[*index].table.as_ref()?.selected;
             Some((table, self.hasher.hash(record::first_key(records)?)))
-        });
-        keys.clone().for_each(|(table, hash)| table.selected.prefetch_bucket(hash));
-        keys.for_each(|(table, hash)| table.selected.prefetch_entry(hash));
+        }));
+        SlotTable::prefetch_all(&hashes);
     }
 
     /// Removes and returns the replayed state of a slot.
     pub fn take(&mut self, slot: Slot) -> ReplayedSlot {
-        self.slots[slot.index()].take().unwrap_or_default()
+        let index = self.own_slots.index_of(slot);
+        index.map(|index| std::mem::take(&mut self.slots[index])).unwrap_or_default()
     }
 }
 

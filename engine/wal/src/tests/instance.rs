@@ -15,7 +15,7 @@ use piccolo_store::{Entry, KeyHasher, Tables};
 
 use crate::bytes::checksum;
 use crate::position::{SlotPosition, SlotSource, SlotState};
-use crate::replay::Replay;
+use crate::replay::{Replay, Splitter};
 use crate::simulated::{Disk, Rng};
 use crate::wal_buffer::WalBuffer;
 use crate::{DiskError, SyncPolicy, WalLoader, Writer};
@@ -111,7 +111,8 @@ impl Instance {
         let mut loader = WalLoader::new(disk.clone(), "a")?;
         let mut replay = Replay::new(HASHER, |slot| slot.index() < SLOTS);
         loop {
-            while let Some(batch) = loader.next_batch()? {
+            let mut splitter = Splitter::new(3, |slot| slot.number() % 3);
+            while let Some((_, batch)) = loader.next_shard_batch(&mut splitter)? {
                 replay.apply_batch(&batch).map_err(|_| DiskError::Senseless)?;
                 replay.defer_slots(replay.bytes().saturating_sub(bytes_max), 0);
             }
