@@ -28,6 +28,7 @@ mod segment;
 pub mod simulated;
 mod space;
 mod unsynced;
+mod unsynced_limit;
 pub mod wal_buffer;
 pub(crate) mod writer;
 
@@ -40,4 +41,5 @@ pub use loader::WalLoader;
 pub use message::{Block, DiskStatus, ReplayBatch};
 pub use node_file::StoredVotes;
 pub use policy::{DiskSettings, SyncPolicy};
+pub use unsynced_limit::UnsyncedPool;
 pub use writer::Writer;

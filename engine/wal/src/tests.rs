@@ -1,6 +1,7 @@
 mod instance;
 mod passes;
 mod preallocation;
+mod shards;
 mod unreadable;
 
 use std::time::Duration;

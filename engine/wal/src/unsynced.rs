@@ -5,6 +5,8 @@ use std::collections::{BTreeMap, VecDeque};
 use piccolo_schema::ids::{Slot, Version};
 use piccolo_schema::time::{Moment, Now};
 
+use super::unsynced_limit::{UnsyncedLimit, UnsyncedPool};
+
 /// The sealed blocks that are not yet durable. Their size and age decide about backpressure.
 #[derive(Debug)]
 pub(crate) struct UnsyncedBlocks {
@@ -13,7 +15,9 @@ pub(crate) struct UnsyncedBlocks {
     /// The total size of all these blocks.
     bytes: usize,
     /// The limit on `bytes`, above which writes wait.
-    bytes_max: usize,
+    limit: UnsyncedLimit,
+    /// The node's limit divided by its shards.
+    share_bytes: usize,
     /// Size of the largest block.
     largest_block_bytes: usize,
 }
@@ -27,14 +31,25 @@ struct UnsyncedBlock {
 }
 
 impl UnsyncedBlocks {
-    pub(crate) fn new(bytes_max: usize) -> Self {
-        Self { blocks: VecDeque::new(), bytes: 0, bytes_max, largest_block_bytes: 0 }
+    pub(crate) fn new(share_bytes: usize) -> Self {
+        let limit = UnsyncedLimit::fixed(share_bytes);
+        Self { blocks: VecDeque::new(), bytes: 0, limit, share_bytes, largest_block_bytes: 0 }
+    }
+
+    pub(crate) fn join_pool(&mut self, pool: UnsyncedPool, shards: u16) {
+        self.limit = UnsyncedLimit::pooled(self.share_bytes, pool, shards);
+    }
+
+    /// Borrows what these blocks need from the pool, and returns the rest.
+    pub(crate) fn adjust_limit(&mut self) {
+        self.limit.adjust_to(self.bytes);
     }
 
     pub(crate) fn push(&mut self, block_seq: u64, bytes: usize, sealed_at: Now) {
         self.blocks.push_back(UnsyncedBlock { block_seq, bytes, sealed_at });
         self.bytes += bytes;
         self.largest_block_bytes = self.largest_block_bytes.max(bytes);
+        self.adjust_limit();
     }
 
     /// Removes the blocks up to this sequence number. Returns whether there were any.
@@ -44,6 +59,7 @@ impl UnsyncedBlocks {
             self.bytes -= block.bytes;
         }
         self.largest_block_bytes = self.blocks.iter().map(|block| block.bytes).max().unwrap_or(0);
+        self.adjust_limit();
         self.blocks.len() < before
     }
 
@@ -53,16 +69,26 @@ impl UnsyncedBlocks {
         self.bytes
     }
 
-    /// The limit on the total size, above which writes wait.
+    /// The node's limit on the total size, divided by its shards.
     #[inline]
-    pub(crate) fn bytes_max(&self) -> usize {
-        self.bytes_max
+    pub(crate) fn share_bytes(&self) -> usize {
+        self.share_bytes
+    }
+
+    #[inline]
+    pub(crate) fn is_over_limit(&self) -> bool {
+        self.bytes > self.limit.bytes()
+    }
+
+    /// Whether a checkpoint would leave enough of the limit for changes.
+    pub(crate) fn has_spare_capacity(&self) -> bool {
+        self.bytes < self.share_bytes / 2 || self.limit.may_borrow_for_checkpoints()
     }
 
     /// Bytes above the limit, without the largest block: one large block does not indicate a slow
     /// disk.
     pub(crate) fn excess_bytes(&self) -> usize {
-        self.bytes.saturating_sub(self.bytes_max).saturating_sub(self.largest_block_bytes)
+        self.bytes.saturating_sub(self.limit.bytes()).saturating_sub(self.largest_block_bytes)
     }
 
     /// Lets the blocks that were sealed since `start` age only from `end` on.

@@ -22,6 +22,7 @@ use super::policy::SyncPolicy;
 use super::position::{SlotPosition, SlotSource};
 use super::segment::BLOCK_HEADER_BYTES;
 use super::unsynced::{UnsyncedBlocks, UnsyncedChanges};
+use super::unsynced_limit::UnsyncedPool;
 use backoff::Backoff;
 use checkpoints::ShardRewriteProgress;
 use incremental::IncrementalCheckpoint;
@@ -31,7 +32,7 @@ use votes::Votes;
 /// but each block costs a wake-up of the writer thread.
 const BATCH_DELAY: Duration = Duration::from_millis(4);
 /// Size at which a block is sealed immediately.
-const BLOCK_BYTES_TARGET: usize = 256 << 10;
+pub(crate) const BLOCK_BYTES_TARGET: usize = 256 << 10;
 /// Writes wait (backpressure) once the oldest non-durable change is this old.
 const UNSYNCED_AGE_MAX: Duration = Duration::from_secs(2);
 /// How long writes wait for a stalled disk before they are refused.
@@ -124,6 +125,12 @@ impl WalBuffer {
             chunk_scratch: Vec::new(),
             now: Now::default(),
         }
+    }
+
+    /// Lets the shard exceed its limit on unsynced bytes while the node's other shards do not use
+    /// theirs. All `shards` must have the same limit, and call this before they log anything.
+    pub fn join_pool(&mut self, pool: UnsyncedPool, shards: u16) {
+        self.unsynced.join_pool(pool, shards);
     }
 
     /// Appends a change. For an unlogged slot, only adds the records behind the cursor to its
@@ -311,8 +318,9 @@ impl WalBuffer {
         let next = Block::new(shard, block_seq + 1, bytes.min(BLOCK_BYTES_TARGET) / 8 * 9);
         let block = std::mem::replace(&mut self.open_block, next);
         let (item_bytes, wall_time) = (bytes - BLOCK_HEADER_BYTES, self.now.wall);
-        self.sealed_blocks.push_back(Block { item_bytes, wall_time, ..block });
         self.unsynced.push(block_seq, bytes, self.now);
+        let is_urgent = block.is_urgent || self.is_over_unsynced_limit();
+        self.sealed_blocks.push_back(Block { item_bytes, wall_time, is_urgent, ..block });
         self.seal_deadline = None;
         self.bytes_since_full += bytes;
     }
@@ -348,6 +356,9 @@ impl WalBuffer {
             self.unsynced.restart_ages(self.now.moment, now.moment);
         }
         self.now = now;
+        if self.is_over_unsynced_limit() {
+            self.unsynced.adjust_limit();
+        }
         let is_late =
             self.policy != SyncPolicy::Never && self.oldest_unsynced_age() >= UNSYNCED_AGE_MAX;
         let is_behind = is_late || self.is_over_unsynced_limit();
@@ -370,7 +381,7 @@ impl WalBuffer {
     /// Whether the unsynced bytes exceed their limit.
     #[inline]
     pub fn is_over_unsynced_limit(&self) -> bool {
-        self.unsynced.bytes() > self.unsynced.bytes_max()
+        self.unsynced.is_over_limit()
     }
 
     /// Whether another change is still logged for a followed slot of this size.
@@ -381,7 +392,7 @@ impl WalBuffer {
 
     /// Whether a full disk still has the space that it reserves for changes in flight.
     pub fn has_reserve_for_changes(&self) -> bool {
-        self.bytes_since_full + self.open_block.bytes.len() < self.unsynced.bytes_max() / 2
+        self.bytes_since_full + self.open_block.bytes.len() < self.unsynced.share_bytes() / 2
     }
 
     /// Whether the disk keeps up and has no fault.

@@ -3,7 +3,7 @@
 
 mod chain;
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::io;
 use std::time::Duration;
 
@@ -21,9 +21,11 @@ pub(crate) use chain::SegmentChain;
 const SYNC_INTERVAL_EVERYSEC: Duration = Duration::from_millis(200);
 /// Time between the starts of two fsyncs under `never`, which still fsyncs now and then.
 const SYNC_INTERVAL_NEVER: Duration = Duration::from_secs(30);
-/// An fsync starts early once the unsynced bytes reach a shard's limit divided by this, since
+/// An fsync starts early once the unsynced bytes reach the node's limit divided by this, since
 /// blocks stay in memory until they are durable.
 const EARLY_SYNC_BYTES_DIVISOR: u64 = 16;
+/// Blocks are written in one call up to this total, where copying them costs as much as a call.
+const COMBINED_WRITE_BYTES_MAX: u64 = 64 << 10;
 /// The most that is preallocated at once. The next fsync has to write all of it.
 const PREALLOCATED_BYTES_MAX: u64 = 256 << 10;
 /// Preallocation writes each byte twice, which pays only if this many fsyncs fit into it.
@@ -60,6 +62,8 @@ pub struct Writer<D> {
     next_sync_marker_at: Moment,
     /// For each shard: the sequence number of its last durable block.
     durable_block_seq_by_shard: Vec<u64>,
+    /// The shards whose status has changed since [`Self::next_changed_status`] returned it.
+    changed_shards: BTreeSet<usize>,
     /// The number of shards whose terms and configs are not all durable yet; `None` once the `node`
     /// file records that they are.
     shards_without_votes: Option<usize>,
@@ -149,6 +153,7 @@ impl<D: Directory> Writer<D> {
             next_sync_at: Moment(0),
             next_sync_marker_at: Moment::NEVER,
             durable_block_seq_by_shard: vec![0; shards.into()],
+            changed_shards: (0..shards.into()).filter(|_| rewrite.is_some()).collect(),
             rewrite,
             requested_rewrite: 0,
             next_space_check_at: Moment(0),
@@ -208,6 +213,11 @@ impl<D: Directory> Writer<D> {
         }
     }
 
+    /// A shard whose status has changed, and that status. Each starts as the default.
+    pub fn next_changed_status(&mut self) -> Option<(usize, DiskStatus)> {
+        self.changed_shards.pop_first().map(|shard| (shard, self.status(shard)))
+    }
+
     /// Why writes are refused, if they are.
     pub fn fault(&self) -> Option<DiskFault> {
         let lack = self.stats.has_missing_segments.then_some(DiskFault::Failed);
@@ -258,9 +268,23 @@ impl<D: Directory> Writer<D> {
     ///
     /// A disk operation failed. It is retried later.
     pub fn work(&mut self, now: Now, data_bytes: Option<u64>) -> io::Result<()> {
+        self.work_with(now, || data_bytes)
+    }
+
+    /// As [`Self::work`], but calls `data_bytes` only if a check of the free space is due.
+    ///
+    /// # Errors
+    ///
+    /// A disk operation failed. It is retried later.
+    pub fn work_with(
+        &mut self,
+        now: Now,
+        data_bytes: impl FnOnce() -> Option<u64>,
+    ) -> io::Result<()> {
         if self.retry_at.is_some_and(|due| now.moment < due) {
             return Ok(());
         }
+        let common_status = (self.stats.rewrite_count, self.fault());
         let result = self.try_work(now, data_bytes);
         self.retry_at = result.is_err().then(|| now.moment + RETRY_INTERVAL);
         self.failure = result.as_ref().err().map(|error| {
@@ -270,12 +294,15 @@ impl<D: Directory> Writer<D> {
             self.stats.failure_count += 1;
             self.abandon_segment();
         }
+        if common_status != (self.stats.rewrite_count, self.fault()) {
+            self.changed_shards.extend(0..self.durable_block_seq_by_shard.len());
+        }
         result
     }
 
     /// Writes the queued roster and blocks, fsyncs as the policy demands, deletes the segments that
     /// a finished rewrite replaces, and checks the free space. Stops at the first error.
-    fn try_work(&mut self, now: Now, data_bytes: Option<u64>) -> io::Result<()> {
+    fn try_work(&mut self, now: Now, data_bytes: impl FnOnce() -> Option<u64>) -> io::Result<()> {
         self.write_roster()?;
         if !self.has_wal() {
             self.next_space_check_at = now.moment + SPACE_CHECK_INTERVAL;
@@ -296,10 +323,8 @@ impl<D: Directory> Writer<D> {
         }
         self.write_queued_blocks()?;
         self.preallocate_for_awaited_fsync()?;
-        let is_sync_early = self.chain.unsynced_bytes()
-            >= self.segment_bytes
-                / self.durable_block_seq_by_shard.len() as u64
-                / EARLY_SYNC_BYTES_DIVISOR;
+        let is_sync_early =
+            self.chain.unsynced_bytes() >= self.segment_bytes / EARLY_SYNC_BYTES_DIVISOR;
         if self.policy == SyncPolicy::Always || self.retry_at.is_some() {
             self.sync()?;
         } else if self.written_block_count > 0
@@ -328,7 +353,7 @@ impl<D: Directory> Writer<D> {
             || grown >= self.segment_bytes / EARLY_SYNC_BYTES_DIVISOR
         {
             self.next_space_check_at = now.moment + SPACE_CHECK_INTERVAL;
-            match data_bytes {
+            match data_bytes() {
                 Some(data) => self.check_space(data)?,
                 None => self.stats.free_bytes = self.chain.directory.free_bytes()?,
             }
@@ -408,10 +433,23 @@ impl<D: Directory> Writer<D> {
                 self.sync()?;
                 self.chain.begin_segment()?;
             }
-            self.chain.append(&mut self.unsynced_blocks[self.written_block_count])?;
-            self.written_block_count += 1;
+            let blocks =
+                self.written_block_count..self.written_block_count + self.blocks_in_next_write();
+            self.chain.append(self.unsynced_blocks.range_mut(blocks.clone()))?;
+            self.written_block_count = blocks.end;
         }
         Ok(())
+    }
+
+    /// One block, or as many small ones as fit into one write and into the open segment.
+    fn blocks_in_next_write(&self) -> usize {
+        let room = self.segment_bytes.saturating_sub(self.chain.open_segment_bytes().unwrap_or(0));
+        let mut bytes = 0;
+        let fitting = self.unsynced_blocks.range(self.written_block_count..).take_while(|block| {
+            bytes += block.bytes.len() as u64;
+            bytes <= room.min(COMBINED_WRITE_BYTES_MAX)
+        });
+        fitting.count().max(1)
     }
 
     /// Preallocates the open segment if a caller waits for a small fsync. Only a durable voter
@@ -459,7 +497,10 @@ impl<D: Directory> Writer<D> {
         for block in self.unsynced_blocks.drain(..count) {
             self.chain.on_block_synced(&block);
             let synced = &mut self.durable_block_seq_by_shard[usize::from(block.shard)];
-            *synced = block.block_seq.max(*synced);
+            if block.block_seq > *synced {
+                *synced = block.block_seq;
+                self.changed_shards.insert(block.shard.into());
+            }
             if let Some(shards) = &mut self.shards_without_votes {
                 *shards -= usize::from(block.completes_votes);
             }

@@ -186,13 +186,14 @@ impl WalBuffer {
 
     /// Small slots also use the followers' slack, so that new writes cannot keep them unlogged.
     fn may_checkpoint_small_slot(&self) -> bool {
+        let bytes_limit = self.unsynced.share_bytes() / 2 + self.follower_slack_bytes;
         self.has_small_unlogged_slots()
-            && self.unsynced.bytes() < self.unsynced.bytes_max() / 2 + self.follower_slack_bytes
+            && (self.has_spare_capacity() || self.unsynced.bytes() < bytes_limit)
     }
 
-    /// Whether the unsynced bytes are below half of their limit.
+    /// Whether the unsynced bytes are far enough below their limit for a checkpoint.
     pub fn has_spare_capacity(&self) -> bool {
-        self.unsynced.bytes() < self.unsynced.bytes_max() / 2
+        self.unsynced.has_spare_capacity()
     }
 
     /// Writes about one block of checkpoints for unlogged slots: small slots whole while the disk

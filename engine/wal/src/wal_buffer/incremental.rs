@@ -17,7 +17,7 @@ use super::{UNSYNCED_AGE_MAX, WalBuffer};
 use crate::item::WalItem;
 use crate::position::{SlotSource, SlotState};
 
-/// A slot is large if its size exceeds the limit on unsynced bytes divided by this.
+/// A slot is large if its size exceeds the shard's share of unsynced bytes divided by this.
 const LARGE_SLOT_DIVISOR: usize = 4;
 /// A checkpoint advances by one byte for this many bytes of changes, however busy the disk is.
 /// Otherwise changes behind the cursor could saturate a slow disk, and the checkpoint would neither
@@ -77,7 +77,7 @@ impl IncrementalCheckpoint {
 impl WalBuffer {
     /// Whether a slot of this size is too large to checkpoint in one turn.
     pub(super) fn is_large_slot(&self, slot_bytes: usize) -> bool {
-        slot_bytes > self.unsynced.bytes_max() / LARGE_SLOT_DIVISOR
+        slot_bytes > self.unsynced.share_bytes() / LARGE_SLOT_DIVISOR
     }
 
     /// Call before a snapshot of this size replaces a slot's entries. A large slot becomes

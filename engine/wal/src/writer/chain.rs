@@ -1,6 +1,7 @@
 //! The chain of WAL segments: creating, appending to and deleting them. Every step is crash-safe:
 //! it leaves readable files whenever the power fails.
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
@@ -206,28 +207,41 @@ impl<D: Directory> SegmentChain<D> {
         self.close_segment();
     }
 
-    /// Numbers and checksums a block, and writes it to the open segment without an fsync. First
-    /// raises the format in the `node` file, if the block needs that.
-    pub(super) fn append(&mut self, block: &mut Block) -> io::Result<()> {
-        if self.node_file.format < block.format_min {
+    /// Numbers and checksums blocks, and writes them to the open segment in one call, without an
+    /// fsync. First raises the format in the `node` file, if a block needs that. After an error,
+    /// the segment must be abandoned.
+    pub(super) fn append<'a>(
+        &mut self,
+        blocks: impl Iterator<Item = &'a mut Block>,
+    ) -> io::Result<()> {
+        let open = self.open_segment.as_mut().ok_or(io::ErrorKind::NotFound)?;
+        let (mut bytes, mut format_min) = (Cow::<[u8]>::default(), 0);
+        for block in blocks {
+            let Block { item_bytes, shard, wall_time, .. } = *block;
+            let header = BlockHeader {
+                item_bytes,
+                shard,
+                number: open.next_block_number,
+                last_durable_block: self.last_durable_block,
+                wall_time,
+            };
+            header.pad_and_write_header(&mut block.bytes, open.checksum_seed);
+            open.next_block_number += 1;
+            format_min = block.format_min.max(format_min);
+            if bytes.is_empty() {
+                bytes = Cow::Borrowed(&block.bytes);
+            } else {
+                bytes.to_mut().extend_from_slice(&block.bytes);
+            }
+        }
+        if self.node_file.format < format_min {
             // The format is raised first, so that an older release refuses the directory instead of
             // reporting damage. After a failure, starting the next segment writes the file again.
-            self.node_file.format = block.format_min;
+            self.node_file.format = format_min;
             self.node_file.write(&mut self.directory)?;
         }
-        let open = self.open_segment.as_mut().ok_or(io::ErrorKind::NotFound)?;
-        let Block { item_bytes, shard, wall_time, .. } = *block;
-        let header = BlockHeader {
-            item_bytes,
-            shard,
-            number: open.next_block_number,
-            last_durable_block: self.last_durable_block,
-            wall_time,
-        };
-        header.pad_and_write_header(&mut block.bytes, open.checksum_seed);
-        self.directory.write(&open.name, open.bytes, &block.bytes)?;
-        open.bytes += block.bytes.len() as u64;
-        open.next_block_number += 1;
+        self.directory.write(&open.name, open.bytes, &bytes)?;
+        open.bytes += bytes.len() as u64;
         Ok(())
     }
 
