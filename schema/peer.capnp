@@ -96,7 +96,32 @@ struct ShardMessage {
     requestRenewed @9 :Bool; # the answer: whether the receiver still waits for it
     killScripts @10 :Bool;   # true for FUNCTION KILL, false for SCRIPT KILL (feature bit 56)
     scriptsKilled @11 :Bool; # the answer: whether there were any
+    querySlots @12 :SlotQuery; # feature bit 56
+    slotAnswers @13 :SlotAnswers; # the answer
+    keyReady @14 :Data;      # an answer to `wait`: this key has elements
+    slotsNotLed @15 :List(UInt16); # an answer to `wait`: it does not stand in these slots
   }
+}
+
+# One question about many slots of a shard; see schema/src/shard_message/slot_query.rs.
+struct SlotQuery {
+  database @0 :UInt8;
+  slots @1 :List(UInt16);
+  command @2 :Data;        # in RESP
+  union {
+    count @3 :Void;
+    list @4 :Void;
+    peek @5 :Void;
+    checkEmpty @6 :Void;
+    wait @7 :UInt64;       # how long the client has waited, in microseconds
+  }
+}
+
+# Each list is empty, or has an item for each slot of the query.
+struct SlotAnswers {
+  counts @0 :List(UInt32); # 0xffffffff: the slot needs a request of its own
+  replies @1 :List(Data);
+  versions @2 :List(UInt64);
 }
 
 # The clients that are blocked on only one slot, after the uncommitted writes of an attempt.

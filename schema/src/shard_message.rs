@@ -2,6 +2,7 @@
 
 mod blocked_clients;
 mod commit_step;
+mod slot_query;
 
 use capnp::message::{Builder, HeapAllocator, ReaderOptions};
 use capnp::serialize;
@@ -11,6 +12,8 @@ use crate::ids::Slot;
 use crate::peer_capnp::shard_message as wire;
 pub use blocked_clients::BlockedClients;
 pub use commit_step::{AttemptBytes, CommitStep};
+pub use slot_query::{Question, SlotAnswers, SlotQuery};
+use slot_query::{read_slots, write_slots};
 
 /// Enough for most messages. The default would clear 8 KiB for each.
 const FIRST_SEGMENT_WORDS: u32 = 32;
@@ -49,6 +52,14 @@ pub enum ShardMessage {
     },
     /// The answer to `KillScripts`: whether there were any.
     ScriptsKilled(bool),
+    /// Asks one shard about many of its slots.
+    QuerySlots(SlotQuery),
+    /// The answer to `QuerySlots`.
+    SlotAnswers(SlotAnswers),
+    /// An answer to [`Question::Wait`]: this key has elements.
+    KeyReady(Vec<u8>),
+    /// An answer to [`Question::Wait`]: it stands only in its other slots.
+    SlotsNotLed(Vec<Slot>),
 }
 
 impl ShardMessage {
@@ -63,6 +74,10 @@ impl ShardMessage {
             | Self::RequestRenewed(_)
             | Self::KillScripts { .. }
             | Self::ScriptsKilled(_)
+            | Self::QuerySlots(_)
+            | Self::SlotAnswers(_)
+            | Self::KeyReady(_)
+            | Self::SlotsNotLed(_)
             | Self::RenewLocks(_)
             | Self::LocksRenewed => RELEASE_0_5,
             Self::CommitStep(..) => PARALLEL_COMMIT,
@@ -80,6 +95,10 @@ impl ShardMessage {
             | Self::RequestRenewed(_)
             | Self::KillScripts { .. }
             | Self::ScriptsKilled(_)
+            | Self::QuerySlots(_)
+            | Self::SlotAnswers(_)
+            | Self::KeyReady(_)
+            | Self::SlotsNotLed(_)
             | Self::RenewLocks(_)
             | Self::LocksRenewed => false,
             Self::CommitStep(_, step) => matches!(step, CommitStep::Stage { .. }),
@@ -106,6 +125,12 @@ impl ShardMessage {
             Self::RequestRenewed(is_renewed) => root.set_request_renewed(*is_renewed),
             Self::KillScripts { functions } => root.set_kill_scripts(*functions),
             Self::ScriptsKilled(has_killed) => root.set_scripts_killed(*has_killed),
+            Self::QuerySlots(query) => query.write(root.init_query_slots()),
+            Self::SlotAnswers(answers) => answers.write(root.init_slot_answers()),
+            Self::KeyReady(key) => root.set_key_ready(key),
+            Self::SlotsNotLed(slots) => {
+                write_slots(slots, root.init_slots_not_led(slots.len() as u32));
+            }
             Self::CommitStep(attempt, step) => step.write(attempt, root.init_commit_step()),
             Self::CheckBlockedClients(slot, attempt) => {
                 let mut check = root.init_check_blocked_clients();
@@ -131,6 +156,10 @@ impl ShardMessage {
             wire::RequestRenewed(is_renewed) => Self::RequestRenewed(is_renewed),
             wire::KillScripts(functions) => Self::KillScripts { functions },
             wire::ScriptsKilled(has_killed) => Self::ScriptsKilled(has_killed),
+            wire::QuerySlots(it) => Self::QuerySlots(SlotQuery::read(it.ok()?)?),
+            wire::SlotAnswers(it) => Self::SlotAnswers(SlotAnswers::read(it.ok()?)?),
+            wire::KeyReady(key) => Self::KeyReady(key.ok()?.to_vec()),
+            wire::SlotsNotLed(slots) => Self::SlotsNotLed(read_slots(slots.ok()?)?),
             wire::CheckBlockedClients(it) => {
                 let attempt = it.get_attempt().ok()?.try_into().ok()?;
                 Self::CheckBlockedClients(Slot::new(it.get_slot())?, attempt)
@@ -155,6 +184,19 @@ mod tests {
             ShardMessage::RestoreEnded(true),
             ShardMessage::RenewLocks([7; 26]),
             ShardMessage::LocksRenewed,
+            ShardMessage::QuerySlots(SlotQuery::new(
+                Question::Wait { waited_micros: 5 },
+                crate::database::Database::FIRST,
+                Slot::all().take(3).collect(),
+                b"command".into(),
+            )),
+            ShardMessage::SlotAnswers(SlotAnswers {
+                counts: vec![None, Some(7)],
+                replies: vec![Vec::new(), b"reply".into()],
+                versions: vec![0, 9],
+            }),
+            ShardMessage::KeyReady(b"key".into()),
+            ShardMessage::SlotsNotLed(Slot::all().take(3).collect()),
             ShardMessage::RenewRequest(u64::MAX),
             ShardMessage::RequestRenewed(true),
             ShardMessage::KillScripts { functions: true },
