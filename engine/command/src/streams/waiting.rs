@@ -2,7 +2,7 @@
 
 use piccolo_resp::{Args, Reply, number};
 use piccolo_schema::time::UnixMillis;
-use piccolo_store::collection::Collection;
+use piccolo_store::collection::{Collection, Kind};
 use piccolo_store::keyspace::{Key, Keyspace};
 
 use super::id::Id;
@@ -11,6 +11,53 @@ use super::layout::Stream;
 use crate::arguments::is_keyword;
 use crate::blocking::{Awaited, Blocking, Timeout};
 use crate::key_spec::Movable;
+
+/// How stale a consumer's seen time may be in a stream that its read skips. An update is a
+/// replicated write in each of the consumer's slots.
+const SKIPPED_SEEN_TIME_AGE_MS_MAX: u64 = 1000;
+
+impl Blocking {
+    /// Whether this XREAD or XREADGROUP would neither return nor change anything in `value`, which
+    /// belongs to the key at argument index `key`. `None` if it may fail there.
+    pub fn can_skip_stream(
+        &self,
+        args: &Args<'_>,
+        key: usize,
+        value: Option<Collection<'_>>,
+        now: UnixMillis,
+    ) -> Option<bool> {
+        let (id, in_group) = (args.get(key + self.keys.len()), self.awaited.is_in_group());
+        let is_special = matches!((id, in_group), (b">", true) | (b"$" | b"+", false));
+        if value.is_some_and(|it| it.kind() != Kind::Stream)
+            || !is_special && Id::parse(id).is_err()
+        {
+            return None;
+        }
+        let (available, _) = self.awaited.available(&self.operand(args, key), Ok(value), now);
+        if !in_group {
+            return Some(available == 0);
+        }
+        let stream = Stream(value.filter(|_| available != usize::MAX)?);
+        let consumer = stream.consumer(args.get(self.group), args.get(self.group + 1));
+        let age_ms = consumer.map_or(u64::MAX, |it| it.seen_at_ms.abs_diff(now.0 as i64));
+        Some(is_special && available == 0 && age_ms < SKIPPED_SEEN_TIME_AGE_MS_MAX)
+    }
+
+    /// If the id for the stream at argument index `key` is `$`: what that stands for, in RESP.
+    pub fn resolve_id(
+        &self,
+        args: &Args<'_>,
+        key: usize,
+        value: Option<Collection<'_>>,
+    ) -> Vec<u8> {
+        let mut id = Vec::new();
+        if args.get(key + self.keys.len()) == b"$" {
+            let last = value.map_or(Id::ZERO, |stream| Stream(stream).metadata().last_id);
+            last.write(&mut Reply::new(&mut id, false));
+        }
+        id
+    }
+}
 
 /// Finds the keys and the options that matter for waiting. The handler checks all others.
 pub(crate) fn parse_blocking(args: &Args<'_>, in_group: bool) -> Option<Blocking> {

@@ -5,16 +5,21 @@
 //! | [`protocol`] | the task of one command, from its first attempt to its reply: start here |
 //! | this file | the table of a shard's blocked clients, through which others end a wait |
 //! | [`call`] | the arguments and progress of one command |
-//! | [`peeks`] | which slots of a pop have elements |
+//! | [`several_slots`] | which keys a command tries, if they are in several slots |
+//! | [`peeks`], [`claims`] | which keys have elements that no other client is about to pop |
+//! | [`waits`] | the requests by which leaders report new elements |
 //! | [`receipts`], [`returns`] | what a pop leaves behind |
 //! | [`leader`] | the queues and the pops at a slot's leader |
 
 mod call;
+mod claims;
 pub(crate) mod leader;
 mod peeks;
 mod protocol;
 mod receipts;
 pub(crate) mod returns;
+mod several_slots;
+mod waits;
 
 use piccolo_command::blocking::Blocking;
 use piccolo_command::blocking::take::TakeAnswer;
@@ -31,6 +36,7 @@ use crate::shard::runtime::task_runner::queue::TaskQueue;
 use crate::shard::transport::ConnectionId;
 use crate::stats::calls::CallResult;
 use call::{BlockingCall, key_runs};
+use claims::Claims;
 use protocol::take_on_fast_path;
 use receipts::Acknowledgments;
 use returns::{Popped, Returns, UnsentPops};
@@ -42,7 +48,7 @@ const POPS_IN_DOUBT_MAX: usize = 1 << 16;
 const POPS_IN_DOUBT_ERROR: &str = "BUSY too many blocking pops have not been answered by their \
     slots. Nothing was changed; see `piccolo status`.";
 
-/// The most [runs](call::KeyRun) in one blocking command. Each costs a round trip.
+/// The most [runs](call::KeyRun) in one blocking command. Each may need a request.
 const RUNS_MAX: usize = 4096;
 const TOO_MANY_SLOTS_ERROR: &str = "ERR the keys are spread over more than 4096 slots: name fewer \
     keys, or give them the same {hashtag}";
@@ -57,6 +63,8 @@ struct Waiter {
     pops_in: Option<Slot>,
     /// The command has found nothing, and counts as a blocked client.
     has_waited: bool,
+    /// Its task must check its WAITs when routes change.
+    has_several_runs: bool,
     /// The CLIENT UNBLOCK requests, which are answered once the take in flight is.
     unblockers: Vec<(Requester, EndOfWait)>,
     /// The unsent pops of a client that has gone, which are undone after the take in flight.
@@ -75,6 +83,9 @@ pub(crate) struct BlockedClients {
     /// The number of clients whose command has found nothing and waits.
     pub(crate) waiting_count: usize,
     returns: Returns,
+    claims: Claims,
+    /// The routes' count of destination changes at the last tick.
+    destination_change_count: u64,
 }
 
 impl BlockedClients {
@@ -125,8 +136,9 @@ impl BlockedClients {
             (session.running_command, session.blocked, *is_blocked) = (None, Some(index), true);
         }
         let mut call = BlockingCall::new(index, call, it, runs, (database, resp3), io.now());
-        answer.as_ref().inspect(|ids| call.resolve_last_ids(ids));
+        answer.as_ref().inspect(|ids| call.record_last_ids(0, ids));
         self.waiters.insert(Waiter {
+            has_several_runs: call.runs.len() > 1,
             task: io.tasks().spawn_task(protocol::task(call, answer.is_some().into()), resp3),
             client: Some(io.reserve_reply_and_pause(connection_id)),
             pops_in: None,
@@ -216,6 +228,11 @@ impl BlockedClients {
     pub(crate) fn tick(&mut self, io: &mut ShardIo<'_>) {
         self.returns.observe_members(&io.env.context.members);
         self.acknowledgments.tick(io);
+        let changes = io.slots.routes.destination_change_count();
+        if std::mem::replace(&mut self.destination_change_count, changes) != changes {
+            let waiters = self.waiters.iter().filter(|(_, it)| it.has_several_runs);
+            waiters.for_each(|(_, it)| io.tasks().wake(it.task));
+        }
         if self.waiters.capacity() > 4 * self.waiters.len().max(1024) {
             self.waiters.shrink_to_fit();
         }

@@ -1,11 +1,14 @@
 //! Answers the requests that are [`ShardMessage`]s.
 
 use piccolo_schema::ids::Slot;
-use piccolo_schema::shard_message::{CommitStep, ShardMessage};
+use piccolo_schema::shard_message::{CommitStep, Question, ShardMessage, SlotAnswers, SlotQuery};
 
 use super::Slots;
 use crate::shard::env::ShardEnv;
+use crate::shard::features::blocking::leader::peeks::peek_keys;
 use crate::shard::features::blocking::leader::waiters::WaitingBatch;
+use crate::shard::features::keyspace::sweep::leader::{count_keys, list_keys};
+use crate::shard::features::messaging::leader::add_wait_in_slots;
 use crate::shard::features::transactions::leader::locks::renew_all;
 use crate::shard::mesh::work::{Requester, SlotWorkRequest};
 use crate::shard::protocol::Kind;
@@ -14,6 +17,17 @@ use crate::shard::protocol::failure::{Cause, Reason};
 use crate::shard::protocol::step::AttemptId;
 
 impl Slots {
+    /// Answers a [question about many slots](crate::shard::runtime::shard_query).
+    pub(crate) fn answer_query(&mut self, env: &mut ShardEnv, query: &SlotQuery) -> SlotAnswers {
+        let answers = match query.question {
+            Question::Count => Some(count_keys(self, &env.context, query)),
+            Question::List => list_keys(self, env, query),
+            Question::Peek | Question::CheckEmpty => peek_keys(self, env, query),
+            _ => None,
+        };
+        answers.unwrap_or_default()
+    }
+
     /// Executes a request, and returns its answer; `None` if it is no request. `led_slot` is the
     /// slot that this shard serves as its leader, or `None` for a direct request.
     fn answer_message(
@@ -80,6 +94,19 @@ impl Slots {
             Some(ShardMessage::CheckBlockedClients(slot, id)) if led_slot.is_none() => {
                 let batch = WaitingBatch { id: AttemptId(id), coordinator: requester };
                 return self.backups_with_leader(env, slot).1.serve_blocked_clients(batch);
+            }
+            Some(ShardMessage::QuerySlots(query)) if led_slot.is_none() => {
+                if let Question::Wait { waited_micros } = query.question {
+                    let source = work.head.source;
+                    return add_wait_in_slots(
+                        self,
+                        env,
+                        (source, requester),
+                        &query,
+                        waited_micros,
+                    );
+                }
+                Some(ShardMessage::SlotAnswers(self.answer_query(env, &query)))
             }
             request => request.and_then(|it| self.answer_message(env, it, led_slot)),
         };

@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use piccolo_command::Command;
-use piccolo_command::blocking::{Awaited, Blocking, Timeout, encode_with_keys};
+use piccolo_command::blocking::{Blocking, Timeout, encode_with_keys};
 use piccolo_command::cross_slot::CrossSlotPlan;
 use piccolo_resp::{Args, OwnedArgs, Reply, number, value};
 use piccolo_schema::database::Database;
@@ -12,9 +12,11 @@ use piccolo_schema::ids::Slot;
 use piccolo_schema::lender::Lender;
 use piccolo_schema::locator::Locator;
 use piccolo_schema::time::Moment;
+use piccolo_store::KeyHasher;
 use smallvec::SmallVec;
 
 use super::receipts::ReceiptId;
+use super::waits::SharedWait;
 use crate::shard::clients::dispatch::Invocation;
 use crate::shard::context::Context;
 use crate::shard::features::transactions::queue::QueuedCommand;
@@ -23,8 +25,6 @@ use crate::shard::protocol::direct::Direct;
 use crate::shard::protocol::fields::{NonEmpty, TakeMode};
 use crate::shard::protocol::internal::Internal;
 use crate::shard::protocol::{SlotRequest, encode_command, with_args};
-use crate::shard::runtime::inbox::DirectAnswer;
-use crate::shard::runtime::wait::retry_time;
 
 const UNBLOCKED_ERROR: &[u8] = b"-UNBLOCKED client unblocked via CLIENT UNBLOCK\r\n";
 
@@ -48,7 +48,7 @@ pub(crate) enum EndOfWait {
 pub(super) struct KeyRun {
     pub(super) slot: Slot,
     /// The argument indices of the keys.
-    keys: Range<usize>,
+    pub(super) keys: Range<usize>,
     pub(super) wait: WaitState,
 }
 
@@ -63,6 +63,10 @@ pub(super) enum WaitState {
     Woken(u64),
 }
 
+impl WaitState {
+    pub(super) const DUE: Self = Self::NotSent(Moment(0));
+}
+
 impl KeyRun {
     pub(super) fn is_woken(&self) -> bool {
         matches!(self.wait, WaitState::Woken(_))
@@ -73,9 +77,13 @@ impl KeyRun {
         matches!(self.wait, WaitState::NotSent(Moment(1..)))
     }
 
-    /// Prepares a take. Returns the id of the WAIT that the take ends; 0 for none.
-    pub(super) fn end_wait(&mut self) -> u64 {
-        match std::mem::replace(&mut self.wait, WaitState::NotSent(Moment(0))) {
+    pub(super) fn needs_wait(&self, now: Moment) -> bool {
+        matches!(self.wait, WaitState::NotSent(due_at) if due_at <= now)
+    }
+
+    /// The request id of its WAIT; 0 for none.
+    pub(super) fn wait_id(&self) -> u64 {
+        match self.wait {
             WaitState::Sent(id) | WaitState::Woken(id) => id,
             WaitState::NotSent(_) => 0,
         }
@@ -95,11 +103,12 @@ pub(super) struct BlockingCall {
     pub(super) resp3: bool,
     started_at: Moment,
     pub(super) runs: SmallVec<[KeyRun; 1]>,
+    pub(super) shared_waits: Vec<SharedWait>,
     /// For XREAD and XREADGROUP: the number of streams with entries so far, and their encoded part
     /// of the reply.
     streams: (usize, Vec<u8>),
-    /// For XREAD: the last id of each stream tried so far. `None` once they have replaced each `$`.
-    pub(super) last_stream_ids: Option<Vec<Vec<u8>>>,
+    /// For XREAD: the argument index of each `$` that is resolved so far, and its id.
+    last_stream_ids: Vec<(usize, Vec<u8>)>,
     /// A take has failed while the node is about to stop.
     pub(super) must_close: bool,
     /// The WAIT that has led to the last pop, or 0. If an aborted batch has answered it, it holds
@@ -120,12 +129,13 @@ impl BlockingCall {
             index,
             command: call.command,
             args: call.args.owned(&Lender::default()),
-            last_stream_ids: (blocking.awaited == Awaited::Entries).then(Vec::new),
+            last_stream_ids: Vec::new(),
             blocking,
             database,
             resp3,
             started_at,
             runs,
+            shared_waits: Vec::new(),
             streams: (0, Vec::new()),
             must_close: false,
             previous_wait: 0,
@@ -165,6 +175,31 @@ impl BlockingCall {
             && locator.slot(self.database, self.args().get(2)) != self.runs[0].slot
     }
 
+    /// Whether the ends that a BLMOVE names are valid.
+    pub(super) fn has_valid_ends(&self) -> bool {
+        let is_end =
+            |it: &[u8]| it.eq_ignore_ascii_case(b"left") || it.eq_ignore_ascii_case(b"right");
+        (3..self.args().len() - 1).all(|at| is_end(self.args().get(at)))
+    }
+
+    /// Identifies the keys of a run among the [claims](super::claims). Those of a BLMOVE are apart,
+    /// so that no pop waits for a transaction.
+    pub(super) fn hash_of_run(&self, run: usize, hasher: &KeyHasher) -> u64 {
+        let start = hasher.hash(&[self.database.number(), self.pops().into()]);
+        let hashes = self.runs[run].keys.clone().map(|at| hasher.hash(self.args().get(at)));
+        hashes.fold(start, u64::wrapping_add)
+    }
+
+    /// The command with only the keys at these argument indices.
+    pub(super) fn encode_with_keys(&self, keys: impl Iterator<Item = usize>) -> Vec<u8> {
+        let kept: Vec<_> = keys.collect();
+        encode_with_keys(self.command, &self.args(), self.blocking.keys.clone(), &kept)
+    }
+
+    pub(super) fn waited_micros(&self, now: Moment) -> u64 {
+        now.since(self.started_at).as_micros() as u64
+    }
+
     pub(super) fn as_queued_command(&self) -> QueuedCommand {
         QueuedCommand {
             command: self.command,
@@ -184,9 +219,8 @@ impl BlockingCall {
         if self.runs.len() == 1 {
             return use_args(&self.args(), &self.blocking);
         }
-        let (mut blocking, kept) =
-            (self.blocking.clone(), self.runs[run].keys.clone().collect::<Vec<_>>());
-        let body = encode_with_keys(self.command, &self.args(), blocking.keys.clone(), &kept);
+        let (mut blocking, kept) = (self.blocking.clone(), &self.runs[run].keys);
+        let body = self.encode_with_keys(kept.clone());
         blocking.keys.end = blocking.keys.start + kept.len();
         with_args(&body, |args| use_args(args, &blocking)).expect("the command was just encoded")
     }
@@ -214,15 +248,15 @@ impl BlockingCall {
     /// client keeps its place in the queue at a new leader. That needs no synchronized clocks.
     pub(super) fn due_wait_request(&self, run: usize, context: &Context) -> Option<Vec<u8>> {
         let now = context.now.moment;
-        let KeyRun { keys, wait, .. } = &self.runs[run];
-        if !matches!(*wait, WaitState::NotSent(due_at) if due_at <= now) {
+        let keys = &self.runs[run].keys;
+        if !self.runs[run].needs_wait(now) {
             return None;
         }
         let (args, &Blocking { awaited, count, .. }) = (self.args(), &self.blocking);
         let operands: SmallVec<[_; 2]> =
             keys.clone().map(|key| self.blocking.operand(&args, key)).collect();
         let keys = keys.clone().zip(&operands).map(|(key, it)| (args.get(key), &it[..]));
-        let waited_micros = now.since(self.started_at).as_micros() as u64;
+        let waited_micros = self.waited_micros(now);
         // A command that needs other slots would keep this one waiting for them. The `destination`
         // is that of a BLMOVE, or else the command's first key.
         let is_in_one_slot = self.runs.len() == 1 && !self.moves_across_slots(&context.locator);
@@ -237,21 +271,6 @@ impl BlockingCall {
         Some(wait.encode())
     }
 
-    /// Records which runs their leaders have woken, and which have lost their WAIT.
-    pub(super) fn on_wait_answers(
-        &mut self,
-        answers: impl IntoIterator<Item = DirectAnswer>,
-        now: Moment,
-    ) {
-        for DirectAnswer { tag, request, reply } in answers {
-            let wait = &mut self.runs[tag as usize].wait;
-            if *wait == WaitState::Sent(request) {
-                let lost = WaitState::NotSent(retry_time(now));
-                *wait = if reply.is_some() { WaitState::Woken(request) } else { lost };
-            }
-        }
-    }
-
     /// The runs to try if any is woken. One transaction may have filled the keys of several, whose
     /// leaders report that in any order. So a pop first tries the earlier runs, and a read of
     /// streams tries all. A run that has lost its WAIT may have no leader, and is left out.
@@ -261,17 +280,30 @@ impl BlockingCall {
         Some((0..end).filter(|run| !self.runs[*run].is_unreachable()).collect())
     }
 
-    /// Records the ids that a first take of XREAD has found. After the last one they replace each
-    /// `$`, so that no entry that is added later is skipped.
-    pub(super) fn resolve_last_ids(&mut self, ids: &[u8]) {
-        let Some(found) = &mut self.last_stream_ids else { return };
-        let ids = value::array_items(ids).into_iter().flatten().filter_map(value::bulk);
-        found.extend(ids.map(<[u8]>::to_vec));
-        if let Some(ids) = self.last_stream_ids.take_if(|it| it.len() == self.blocking.keys.len()) {
-            let args = self.args();
-            let mut words: Vec<&[u8]> = args.iter().collect();
-            for (word, id) in words[self.blocking.keys.end..].iter_mut().zip(&ids) {
-                *word = if *word == b"$" { id } else { word };
+    /// Records the array of ids with which an empty take of XREAD has answered.
+    pub(super) fn record_last_ids(&mut self, run: usize, ids: &[u8]) {
+        for (key, id) in
+            self.runs[run].keys.clone().zip(value::array_items(ids).into_iter().flatten())
+        {
+            self.record_last_id(key, id);
+        }
+    }
+
+    /// Records the last id, in RESP, of the stream at argument index `key`.
+    pub(super) fn record_last_id(&mut self, key: usize, id: &[u8]) {
+        let at = key + self.blocking.keys.len();
+        if let Some(id) = value::bulk(id).filter(|_| self.args().get(at) == b"$") {
+            self.last_stream_ids.push((at, id.to_vec()));
+        }
+    }
+
+    /// Replaces each `$` with its recorded id, so that no entry that is added later is skipped.
+    pub(super) fn resolve_last_ids(&mut self) {
+        let ids = std::mem::take(&mut self.last_stream_ids);
+        if !ids.is_empty() {
+            let mut words: Vec<&[u8]> = self.args().iter().collect();
+            for (at, id) in &ids {
+                words[*at] = id;
             }
             let resolved = with_args(&encode_command(&words), |it| it.owned(&Lender::default()));
             self.args = resolved.expect("the command was just encoded");
@@ -321,7 +353,7 @@ pub(super) fn key_runs(
     keys: Range<usize>,
     database: Database,
 ) -> SmallVec<[KeyRun; 1]> {
-    let (mut runs, wait) = (SmallVec::<[KeyRun; 1]>::new(), WaitState::NotSent(Moment(0)));
+    let (mut runs, wait) = (SmallVec::<[KeyRun; 1]>::new(), WaitState::DUE);
     for key in keys {
         let slot = locator.slot(database, args.get(key));
         match runs.last_mut().filter(|run| run.slot == slot) {

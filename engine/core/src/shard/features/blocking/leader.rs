@@ -2,6 +2,7 @@
 //! taking the elements for which others were woken.
 
 pub(crate) mod holds;
+pub(crate) mod peeks;
 pub(crate) mod waiters;
 
 use piccolo_command::blocking::take::{Receipt, Take, TakeAnswer};
@@ -134,14 +135,22 @@ pub(crate) fn run_take(
     let unreserved = (!is_late && !take.blocking.reads_streams())
         .then(|| find_unreserved(replicas, env, slot_index, database, take))
         .flatten();
-    let mut answer = Vec::new();
+    let (mut answer, mut has_written) = (Vec::new(), false);
     let awaited = replicas.mutate_and_replicate(env, slot_index, |keyspace| {
         keyspace.select(database);
         answer = match unreserved {
             Some(part) => part.run(take, keyspace).expect("the command was just encoded"),
             None => take.run(keyspace),
         };
+        has_written = keyspace.dirty();
     });
+    if let Some(version) = awaited.filter(|_| has_written && take.blocking.keys.len() == 1)
+        && matches!(TakeAnswer::parse(&answer), TakeAnswer::Found { .. })
+    {
+        let slot = replicas.slot_at(slot_index);
+        let hash = env.context.hasher.hash(take.args.get(take.blocking.keys.start));
+        replicas.observers.last_pops.insert(slot, ((slot, database, hash), version));
+    }
     // An aborted batch may run again, so the key stays held until the client waits again.
     if is_from_batch && !matches!(TakeAnswer::parse(&answer), TakeAnswer::Empty(_)) {
         remove_wait(replicas);

@@ -1,7 +1,7 @@
 //! The task of a blocking command, at its client's shard. [`block`] is the whole protocol.
 //!
 //! A [take](piccolo_command::blocking::take) is one attempt to pop or read. A client has at most
-//! one take in flight, and its timeout, CLIENT UNBLOCK and its disconnect wait for that take. So
+//! one pop in flight, and its timeout, CLIENT UNBLOCK and its disconnect wait for its takes. So
 //! this task alone decides whether the command returns elements.
 
 use piccolo_command::Command;
@@ -14,9 +14,10 @@ use piccolo_schema::ids::Slot;
 use piccolo_schema::time::Moment;
 
 use super::call::{BlockingCall, EndOfWait, WaitState};
-use super::peeks::send_peeks;
+use super::claims::ClaimId;
 use super::receipts::AnsweredReceipt;
 use super::returns::{Popped, Returns};
+use super::{several_slots, waits};
 use crate::shard::features::blocking::leader::holds::slot_index_if_only_held;
 use crate::shard::features::blocking::leader::{is_behind_another, run_take};
 use crate::shard::features::messaging::with_messaging;
@@ -24,10 +25,10 @@ use crate::shard::features::transactions::dispatch::coordinator;
 use crate::shard::features::users::checks::deny;
 use crate::shard::mesh::error::ClusterError;
 use crate::shard::mesh::work::DEADLINE;
+use crate::shard::protocol::SlotRequest;
 use crate::shard::protocol::failure::{Cause, Failure, Reason, ReplyResult, cause_of, into_reply};
 use crate::shard::protocol::fields::TakeMode;
 use crate::shard::protocol::step::StepAnswer;
-use crate::shard::runtime::forwarding::direct::Target;
 use crate::shard::runtime::io::ShardIo;
 use crate::shard::runtime::task::{OnDisconnect, Task};
 use crate::shard::runtime::task_runner::with_shard;
@@ -56,7 +57,7 @@ pub(super) fn task(mut call: BlockingCall, runs_tried: usize) -> Task {
 async fn block(call: &mut BlockingCall, runs_tried: usize) {
     Box::pin(take_in_order(call, (runs_tried..call.runs.len()).collect())).await;
     // A `$` that is resolved later would skip the entries in between.
-    call.last_stream_ids = None;
+    call.resolve_last_ids();
     // All were empty. A WAIT at each slot's leader reports when a key has elements.
     loop {
         until_user_is_confirmed(call).await;
@@ -64,7 +65,7 @@ async fn block(call: &mut BlockingCall, runs_tried: usize) {
             return;
         }
         // A WAIT is lost with its leader. After a failover it is sent to the new one.
-        call.on_wait_answers(call::take_direct_answers(|_| true), task::now().moment);
+        waits::read_answers(call);
         if let Some(runs) = call.runs_after_wake_up() {
             // A take may still find nothing, and then its run needs a new WAIT.
             Box::pin(take_in_order(call, runs)).await;
@@ -78,88 +79,105 @@ async fn block(call: &mut BlockingCall, runs_tried: usize) {
 
 /// Tries `runs`, until the command has ended.
 async fn take_in_order(call: &mut BlockingCall, runs: Vec<usize>) {
-    if runs.len() > 1 && with_shard(|shard| needs_peeks(shard, call)) {
-        return Box::pin(pop_by_priority(call, runs)).await;
+    let (has_peeks, moves) = with_shard(|shard| {
+        let context = &shard.env.context;
+        (context.members.supports(HELD_KEYS), call.moves_across_slots(&context.locator))
+    });
+    if runs.len() > 1 && call.blocking.reads_streams() {
+        return Box::pin(several_slots::read_streams(call, runs)).await;
+    }
+    // A move peeks first, because its take locks two slots.
+    if has_peeks && (runs.len() > 1 || moves && call.has_valid_ends()) {
+        return Box::pin(several_slots::pop_by_priority(call)).await;
     }
     for run in runs {
         if !may_take(call) {
             break;
         }
-        take(call, run).await;
+        take(call, run, None, &[]).await;
     }
 }
 
-fn may_take(call: &BlockingCall) -> bool {
+pub(super) fn may_take(call: &BlockingCall) -> bool {
     client(call).is_some() && !with_shard(|shard| is_paused(shard, call))
 }
 
-/// Whether pushes could get between the takes of a pop, and all members can answer peeks.
-fn needs_peeks(io: &mut ShardIo<'_>, call: &BlockingCall) -> bool {
-    let context = &io.env.context;
-    let is_slow =
-        |slot| io.slots.slot_index_if_fast_path(context, slot, call.database, true).is_none();
-    call.pops()
-        && context.members.supports(HELD_KEYS)
-        && call.runs.iter().map(|run| run.slot).any(is_slow)
-}
-
-/// Pops from a run only if the earlier ones were found empty after that run had elements. Otherwise
-/// it could return the later of two pushes, although the first was to an earlier key.
-async fn pop_by_priority(call: &mut BlockingCall, mut runs: Vec<usize>) {
-    let woken = runs.last().copied().filter(|run| call.runs[*run].is_woken());
-    if woken.is_none() && may_take(call) {
-        take(call, runs[0]).await;
-    }
-    let mut filled = woken;
-    while may_take(call) {
-        let earlier = &runs[..runs.partition_point(|run| filled.is_none_or(|it| *run < it))];
-        if let found @ Some(_) = first_filled_run(call, earlier).await {
-            filled = found;
-            continue;
+/// Tries to pop or read the keys of one run, and replies if that ends the command. Closes its
+/// `claim`, and replies only after the claims for which earlier runs were `skipped`.
+pub(super) async fn take(
+    call: &mut BlockingCall,
+    run: usize,
+    claim: Option<ClaimId>,
+    skipped: &[ClaimId],
+) {
+    let close_claim = |was_executed| {
+        if let Some(id) = claim {
+            with_messaging(|it, shard| it.blocked.claims.close(shard.tasks(), id, was_executed));
         }
-        let Some(run) = filled.filter(|_| may_take(call)) else { return };
-        take(call, run).await;
-        if filled == woken {
-            return;
-        }
-        // Its elements have gone to other clients.
-        runs.retain(|other| *other != run);
-        filled = woken;
-    }
-}
-
-/// The first of `runs` in which a key exists. Skips those whose leaders turn out unreachable.
-async fn first_filled_run(call: &mut BlockingCall, runs: &[usize]) -> Option<usize> {
-    if runs.is_empty() {
-        return None;
-    }
-    let answers = send_peeks(call, runs);
-    for (&run, answer) in runs.iter().zip(&*answers) {
-        while may_take(call) {
-            call.on_wait_answers(call::take_direct_answers(|_| true), task::now().moment);
-            match answer.get().map(|it| it.as_deref().ok().and_then(value::integer).ok_or(it)) {
-                // The peek may be waiting for a younger client, whose take waits for this one.
-                _ if call.runs[run].is_woken() => return Some(run),
-                Some(Ok(0)) => break,
-                Some(Ok(_)) => return Some(run),
-                _ if call.runs[run].is_unreachable() => break,
-                Some(Err(error)) => {
-                    on_take_answer(call, run, error);
-                    break;
-                }
-                None => wait::until_woken(Moment::NEVER).await,
-            }
-        }
-    }
-    None
-}
-
-/// Tries to pop or read the keys of one run, and replies if that ends the command.
-async fn take(call: &mut BlockingCall, run: usize) {
-    let (slot, wait) = (call.runs[run].slot, call.runs[run].end_wait());
+    };
+    let (slot, wait) = (call.runs[run].slot, waits::end_for_take(call, run));
     if with_shard(|shard| call.moves_across_slots(&shard.env.context.locator)) {
-        return move_across_slots(call, wait).await;
+        move_across_slots(call, wait).await;
+        return close_claim(false);
     }
+    let local = take_here(call, run, wait);
+    let must_wait = local.is_none() || !skipped.is_empty();
+    let set_pops_in =
+        |slot| with_messaging(|messaging, _| messaging.blocked.waiters[call.index].pops_in = slot);
+    set_pops_in(call.pops().then_some(slot));
+    let answer = if local.is_some() {
+        local
+    } else {
+        let (take, request) = ForwardedTake::new(call, run, wait);
+        learn_outcome(call, take, call::slot(request).await).await
+    };
+    close_claim(matches!(answer, Some(Ok(_))));
+    if matches!(&answer, Some(Ok(it)) if matches!(TakeAnswer::parse(it), TakeAnswer::Found { .. }))
+    {
+        until_closed(call, skipped).await;
+    }
+    if must_wait {
+        until_user_is_confirmed(call).await;
+    }
+    set_pops_in(None);
+    answer.inspect(|answer| on_take_answer(call, run, answer));
+}
+
+async fn until_closed(call: &BlockingCall, claims: &[ClaimId]) {
+    let is_open =
+        |id| with_messaging(|it, shard| it.blocked.claims.wake_after(id, shard.tasks().running));
+    for id in claims.iter().rev() {
+        while may_take(call) && is_open(*id) {
+            wait::until_woken(Moment::NEVER).await;
+        }
+    }
+}
+
+/// Reads the streams of several runs at once. Their slots must differ, since a client has one
+/// receipt in each.
+pub(super) async fn take_together(call: &mut BlockingCall, runs: Vec<usize>) {
+    let (mut answers, mut forwarded) = (Vec::new(), (Vec::new(), Vec::new()));
+    for run in runs {
+        let wait = waits::end_for_take(call, run);
+        match take_here(call, run, wait) {
+            Some(answer) => answers.push((run, answer)),
+            None => forwarded.extend([ForwardedTake::new(call, run, wait)]),
+        }
+    }
+    for (take, first) in forwarded.0.into_iter().zip(call::slots(forwarded.1).await) {
+        let run = take.run;
+        answers.extend(learn_outcome(call, take, first).await.map(|answer| (run, answer)));
+        until_user_is_confirmed(call).await;
+    }
+    // An error must not hide the entries that a group was given in a later stream.
+    answers.sort_by_key(|(run, answer)| (answer.is_err(), *run));
+    for (run, answer) in answers {
+        on_take_answer(call, run, &answer);
+    }
+}
+
+/// Executes a take that ends the WAIT with id `wait`, unless it must be forwarded.
+fn take_here(call: &mut BlockingCall, run: usize, wait: u64) -> Option<ReplyResult> {
     let answer = with_shard(|shard| {
         if call.runs.len() == 1 && call.pops() {
             call.previous_wait = wait;
@@ -169,32 +187,43 @@ async fn take(call: &mut BlockingCall, run: usize) {
         }
         call.with_args_of_run(run, |args, blocking| {
             let take = (call.command, *args, blocking, call.resp3);
-            take_on_fast_path(shard, slot, call.database, take, wait)
+            take_on_fast_path(shard, call.runs[run].slot, call.database, take, wait)
         })
     });
-    if let Some(answer) = answer {
-        return on_take_answer(call, run, &Cause::Command.result(answer));
-    }
-    let set_pops_in =
-        |slot| with_messaging(|messaging, _| messaging.blocked.waiters[call.index].pops_in = slot);
-    set_pops_in(call.pops().then_some(slot));
-    let answer = take_at_leader(call, run, wait).await;
-    until_user_is_confirmed(call).await;
-    set_pops_in(None);
-    answer.inspect(|answer| on_take_answer(call, run, answer));
+    answer.map(|answer| Cause::Command.result(answer))
 }
 
-/// Forwards a take, and repeats it until its outcome is known. The leader keeps a receipt with the
-/// answer, so a repeat pops nothing twice. `None` if nobody needs the outcome any more.
-async fn take_at_leader(call: &BlockingCall, run: usize, wait: u64) -> Option<ReplyResult> {
-    let (receipt, number) = with_messaging(|messaging, shard| {
-        messaging.blocked.last_take_number += 1;
-        (call.receipt().key(shard), messaging.blocked.last_take_number)
-    });
-    let (first_sent_at, mut mode) = (task::now().moment, TakeMode::First);
-    let mut was_repeated = false;
-    let answer = loop {
-        let answer = call::slot(call.take_request(run, &receipt, number, mode, wait)).await;
+/// What is needed to repeat a take.
+struct ForwardedTake {
+    run: usize,
+    wait: u64,
+    receipt: Vec<u8>,
+    number: u64,
+    first_sent_at: Moment,
+}
+
+impl ForwardedTake {
+    /// Also returns its first request.
+    fn new(call: &BlockingCall, run: usize, wait: u64) -> (Self, SlotRequest<'static>) {
+        let (receipt, number) = with_messaging(|messaging, shard| {
+            messaging.blocked.last_take_number += 1;
+            (call.receipt().key(shard), messaging.blocked.last_take_number)
+        });
+        let request = call.take_request(run, &receipt, number, TakeMode::First, wait);
+        (Self { run, wait, receipt, number, first_sent_at: task::now().moment }, request)
+    }
+}
+
+/// Repeats a take until an answer tells its outcome. The leader keeps a receipt with the answer, so
+/// a repeat pops nothing twice. `None` if nobody needs the outcome any more.
+async fn learn_outcome(
+    call: &BlockingCall,
+    take: ForwardedTake,
+    mut answer: ReplyResult,
+) -> Option<ReplyResult> {
+    let ForwardedTake { run, wait, receipt, number, first_sent_at } = take;
+    let (mut mode, mut was_repeated) = (TakeMode::First, false);
+    loop {
         let cause = cause_of(&answer);
         // A refused repeat says nothing about the first attempt.
         let is_refused = mode != TakeMode::First
@@ -204,7 +233,7 @@ async fn take_at_leader(call: &BlockingCall, run: usize, wait: u64) -> Option<Re
         // It has popped in a batch that may abort. Unlike a lost take, it cannot arrive late.
         let is_in_batch = StepAnswer::Running.is(&answer);
         if cause != Some(Cause::Unknown) && !is_refused && !is_in_batch {
-            break answer;
+            break;
         }
         was_repeated |= !is_in_batch;
         if task::now().moment.since(first_sent_at)
@@ -223,7 +252,8 @@ async fn take_at_leader(call: &BlockingCall, run: usize, wait: u64) -> Option<Re
             // A fence pops nothing. It only learns whether elements must be put back.
             with_messaging(|messaging, _| messaging.blocked.pops_in_doubt += 1);
         }
-    };
+        answer = call::slot(call.take_request(run, &receipt, number, mode, wait)).await;
+    }
     with_messaging(|messaging, shard| {
         messaging.blocked.pops_in_doubt -= usize::from(mode == TakeMode::Fence);
         let answer = answer.as_deref().unwrap_or(&[]);
@@ -268,7 +298,7 @@ async fn move_across_slots(call: &mut BlockingCall, wait: u64) {
     let Some(client) = client(call) else { return };
     let coordinator = with_shard(|shard| coordinator(shard, client));
     let answer = Box::pin(coordinator.execute_command(call.as_queued_command())).await;
-    // The idle workers of one list can fill its lock queue, and do not expect an error.
+    // The workers of one list can fill its lock queue, and do not expect an error.
     let is_busy = cause_of(&answer) == Some(Cause::Refused(Reason::Busy));
     if is_busy {
         wait::until_retry().await;
@@ -284,7 +314,7 @@ async fn move_across_slots(call: &mut BlockingCall, wait: u64) {
 }
 
 /// Handles the known outcome of a take, and replies if that ends the command.
-fn on_take_answer(call: &mut BlockingCall, run: usize, answer: &ReplyResult) {
+pub(super) fn on_take_answer(call: &mut BlockingCall, run: usize, answer: &ReplyResult) {
     let slot = call.runs[run].slot;
     let (has_others, reads_streams) = (call.runs.len() > 1, call.blocking.reads_streams());
     let is_down = cause_of(answer) == Some(Cause::Refused(Reason::Unreachable));
@@ -303,7 +333,7 @@ fn on_take_answer(call: &mut BlockingCall, run: usize, answer: &ReplyResult) {
                 None => messaging.blocked.returns.queue(shard.tasks(), popped),
             });
         }
-        TakeAnswer::Empty(ids) => call.resolve_last_ids(ids),
+        TakeAnswer::Empty(ids) => call.record_last_ids(run, ids),
         // Entries that a group was given must reach the client. Its next read finds the error.
         TakeAnswer::Error(_) if call.has_streams() && call.command.is_write() => {}
         // The client reconnects after a close, but would pass an error on to its user.
@@ -313,12 +343,9 @@ fn on_take_answer(call: &mut BlockingCall, run: usize, answer: &ReplyResult) {
             call.must_close = true;
         }
         // A slot without a leader does not stop the client's other queues.
-        TakeAnswer::Error(_) if is_down && has_others && !reads_streams => with_shard(|shard| {
-            if let wait @ 1.. = call.runs[run].end_wait() {
-                shard.cancel(wait);
-            }
-            call.runs[run].wait = WaitState::NotSent(wait::retry_time(shard.now()));
-        }),
+        TakeAnswer::Error(_) if is_down && has_others && !reads_streams => {
+            waits::on_unreachable(call, run);
+        }
         TakeAnswer::Error(error) => reply(call, error),
     }
 }
@@ -329,12 +356,8 @@ fn send_waits(call: &mut BlockingCall) {
         let has_waited = &mut messaging.blocked.waiters[call.index].has_waited;
         messaging.blocked.waiting_count += usize::from(!std::mem::replace(has_waited, true));
     });
-    for run in 0..call.runs.len() {
-        if let Some(body) = with_shard(|shard| call.due_wait_request(run, &shard.env.context)) {
-            let to = Target::Leader(call.runs[run].slot, call.database);
-            call.runs[run].wait = WaitState::Sent(call::send_direct(run as u64, to, &body));
-        }
-    }
+    waits::check_routes(call);
+    waits::send_due(call);
     with_shard(|shard| shard.cancel(std::mem::take(&mut call.previous_wait)));
 }
 

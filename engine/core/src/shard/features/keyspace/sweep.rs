@@ -1,20 +1,25 @@
-//! A sweep: a request to every slot, for DBSIZE, SCAN, KEYS, RANDOMKEY and FLUSHALL. Slots are
-//! queried in windows, so that no shard gets thousands of requests at once.
+//! A sweep: a request to every slot, for DBSIZE, SCAN, KEYS, RANDOMKEY and FLUSHALL. A read
+//! [asks each shard](crate::shard::runtime::shard_query) about many slots. Requests to single slots
+//! are sent in windows, so that no shard gets thousands at once.
 //!
 //! Each slot is answered once, by its leader. So even during slot migrations DBSIZE counts each key
 //! exactly once and SCAN misses none.
 
 pub(crate) mod dispatch;
+pub(crate) mod leader;
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 
 use piccolo_command::sweep::{ScanOptions, check_flush_mode};
 use piccolo_resp::number::parse_u64;
 use piccolo_resp::{Args, value};
 use piccolo_schema::database::Database;
+use piccolo_schema::features::RELEASE_0_5;
 use piccolo_schema::ids::Slot;
 use piccolo_schema::limits::FRAME_BYTES_TARGET;
 use piccolo_schema::locator::Locator;
+use piccolo_schema::shard_message::Question;
 use piccolo_store::slot_set::SlotSet;
 
 use super::cursor::Cursor;
@@ -23,12 +28,16 @@ use super::slot_query::KeyNames;
 use crate::shard::protocol::failure::{Failure, ReplyResult};
 use crate::shard::protocol::fields::SweepAccess;
 use crate::shard::protocol::internal::Internal;
-use crate::shard::protocol::slot_request::SlotRequest;
+use crate::shard::runtime::shard_query::ShardQuery;
 use crate::shard::runtime::task::{OnDisconnect, Task};
-use crate::shard::runtime::{call, task};
+use crate::shard::runtime::task_runner::with_shard;
+use crate::shard::runtime::{call, task, wait};
 
 /// Maximum slots queried at once.
 const SLOTS_QUERIED_AT_ONCE_MAX: u16 = 256;
+
+/// Fewer slots are queried one by one, since few of them share a shard.
+const SLOTS_PER_SHARD_QUERY_MIN: usize = 4;
 
 /// Maximum slots that one SCAN with a filter visits, if there are more keys than slots. It might
 /// otherwise examine all keys and return none.
@@ -140,6 +149,9 @@ pub(crate) struct Sweep {
     is_spread: bool,
     /// Whether a search for empty slots may still begin.
     may_search: bool,
+    asks_shards: bool,
+    /// The next slots, each with its answer if its shard has given one.
+    prefetched: VecDeque<(Slot, Option<Vec<u8>>)>,
     /// The next slot to query; `Slot::COUNT` after the last.
     next_slot_number: u16,
     slots_queried: u16,
@@ -170,6 +182,8 @@ impl Sweep {
             only_slots: of_database.or(only_slots),
             is_spread: single_slot.is_none(),
             may_search: false,
+            asks_shards: false,
+            prefetched: VecDeque::new(),
             next_slot_number,
             slots_queried: 0,
             keys: KeyNames::default(),
@@ -177,8 +191,8 @@ impl Sweep {
         }
     }
 
-    /// Lets the sweep skip empty slots, if all members support that. Not for a sweep in a
-    /// transaction, whose own writes are not in the slots yet.
+    /// Lets the sweep skip empty slots and ask shards, if all members support that. Not for a sweep
+    /// in a transaction, whose own writes are not in the slots yet.
     pub(crate) fn skipping_empty_slots(self, is_supported: bool) -> Self {
         let may_search = is_supported && self.is_spread;
         Self { may_search, ..self }
@@ -202,9 +216,12 @@ impl Sweep {
     /// Returns the reply, or the error of a slot.
     #[expect(clippy::redundant_closure_for_method_calls, reason = "a path fixes one lifetime")]
     async fn run(mut self) -> ReplyResult {
+        self.asks_shards = self.may_search
+            && !self.writes()
+            && with_shard(|shard| shard.env.context.members.supports(RELEASE_0_5));
         match self.kind {
             SweepKind::DbSize => {
-                let mut size = 0;
+                let mut size = if self.asks_shards { self.count_at_shards().await } else { 0 };
                 while let Some(answers) = self.query_next_window().await? {
                     size += answers.iter().filter_map(|it| value::integer(&it.1)).sum::<i64>();
                 }
@@ -279,24 +296,97 @@ impl Sweep {
     /// The numbers and answers of the next slots, in their order; `None` if no slot is left. Fails
     /// if a slot does.
     async fn query_next_window(&mut self) -> Result<Option<Vec<(u16, Vec<u8>)>>, Failure> {
-        if self.next_slot_number >= Slot::COUNT {
-            return Ok(None);
+        if self.prefetched.is_empty() && self.next_slot_number < Slot::COUNT {
+            self.prefetch().await;
         }
+        let (mut window, mut requests) = (Vec::new(), Vec::new());
+        let requests_max = self.slots_to_query_at_once().into();
+        while let Some((slot, answer)) =
+            self.prefetched.pop_front_if(|(_, it)| it.is_some() || requests.len() < requests_max)
+        {
+            if answer.is_none() {
+                requests.push(self.request_for(Some(slot)).to(slot, self.database));
+            }
+            window.push((slot.number(), answer));
+        }
+        self.slots_queried += window.len() as u16;
+        let mut answers =
+            match call::slots(requests).await.into_iter().collect::<Result<Vec<_>, _>>() {
+                Err(failure) if self.writes() => return Err(failure.for_partial_write()),
+                answers => answers?.into_iter(),
+            };
+        let complete =
+            |(slot, known): (u16, Option<_>)| Some((slot, known.or_else(|| answers.next())?));
+        Ok((!window.is_empty()).then(|| window.into_iter().filter_map(complete).collect()))
+    }
+
+    /// The number of keys in the slots whose shards count them. Only the others remain to be queried.
+    async fn count_at_shards(&mut self) -> i64 {
+        let slots =
+            self.only_slots.take().map_or_else(|| Slot::all().collect(), |mut it| it.take());
+        let query = ShardQuery::send(Question::Count, self.database, &slots, |_| Vec::new());
+        let (query, mut size) = (query.complete().await, 0);
+        for (position, slot) in slots.into_iter().enumerate() {
+            match query.count(position) {
+                Some(count) => size += i64::from(count),
+                None => self.prefetched.push_back((slot, None)),
+            }
+        }
+        self.next_slot_number = Slot::COUNT;
+        size
+    }
+
+    /// Chooses the next slots, and gets the answers that their shards give at once.
+    async fn prefetch(&mut self) {
         if let Some(access) = self.access_if_search_is_due() {
             self.may_search = false;
             let slots = self.only_slots.get_or_insert_with(SlotSet::all);
             remove_empty_slots(slots, access, self.database).await;
         }
-        let requests: Vec<_> =
-            (0..self.slots_to_query_at_once()).map_while(|_| self.next_request()).collect();
-        let slots: Vec<u16> = requests.iter().map(|request| request.slot.number()).collect();
-        match call::slots(requests).await.into_iter().collect::<Result<Vec<_>, _>>() {
-            Err(failure) if self.writes() => Err(failure.for_partial_write()),
-            Err(failure) => Err(failure),
-            Ok(answers) => {
-                Ok((!slots.is_empty()).then(|| slots.into_iter().zip(answers).collect()))
-            }
+        let mut slots: Vec<_> =
+            (0..self.slots_to_prefetch()).map_while(|_| self.next_slot()).collect();
+        if !self.asks_shards || slots.len() < SLOTS_PER_SHARD_QUERY_MIN {
+            return self.prefetched.extend(slots.into_iter().map(|slot| (slot, None)));
         }
+        // A scan that resumes within a slot has a different request there.
+        if self.request_for(Some(slots[0])) != self.request_for(None) {
+            self.prefetched.push_back((slots.remove(0), None));
+        }
+        // This shard answers its own part without waiting, and must serve other clients too.
+        if self.slots_queried >= SLOTS_QUERIED_AT_ONCE_MAX {
+            wait::for_next_turn().await;
+        }
+        let command = self.request_for(None).encode();
+        let query = ShardQuery::send(Question::List, self.database, &slots, |_| command.clone());
+        let mut query = query.complete().await;
+        self.prefetched.extend((0..).zip(slots).map(|(at, slot)| (slot, query.take_reply(at))));
+        let bytes = self.prefetched.iter().flat_map(|(_, answer)| answer).map(Vec::len).sum();
+        with_shard(|shard| {
+            let (client, _) = shard.tasks().running;
+            shard.connections.add_partial_result_bytes(client, bytes);
+        });
+    }
+
+    fn slots_to_prefetch(&self) -> usize {
+        let at_once = self.slots_to_query_at_once().into();
+        if !self.asks_shards {
+            return at_once;
+        }
+        let settings = with_shard(|shard| dispatch::sweep_settings(&shard.env.context));
+        let slots_for = |keys: usize| keys / (settings.keys_per_slot + 1);
+        let queried = usize::from(self.slots_queried);
+        let wanted = match &self.kind {
+            SweepKind::Scan(scan) => {
+                let left = if scan.is_bounded() { FILTERED_SCAN_SLOTS_MAX } else { Slot::COUNT };
+                // The keys found so far tell how many slots the missing ones need.
+                let missing = scan.keys_wanted.saturating_sub(self.keys.count);
+                let expected = missing.saturating_mul(queried) / (self.keys.count + 1);
+                slots_for(missing).max(expected).min(usize::from(left).saturating_sub(queried))
+            }
+            SweepKind::Keys { .. } => usize::MAX,
+            _ => 0,
+        };
+        wanted.min(slots_for(leader::LISTED_KEYS_MAX / 2)).max(at_once)
     }
 
     /// What the sweep would do in each slot, if a search for empty slots is worthwhile now.
@@ -327,9 +417,9 @@ impl Sweep {
         }
     }
 
-    /// Advances to the next slot to query, and returns its request; `None` after the last slot.
-    fn next_request(&mut self) -> Option<SlotRequest<'static>> {
-        let slot = loop {
+    /// Advances to the next slot to query, and returns it; `None` after the last slot.
+    fn next_slot(&mut self) -> Option<Slot> {
+        loop {
             let number = match self.kind {
                 // Start at a random slot and wrap around.
                 SweepKind::RandomKey { seed } => {
@@ -340,14 +430,13 @@ impl Sweep {
             let slot = Slot::new(number).filter(|_| self.next_slot_number < Slot::COUNT)?;
             self.next_slot_number += 1;
             if self.only_slots.as_ref().is_none_or(|only_slots| only_slots.contains(slot)) {
-                break slot;
+                return Some(slot);
             }
-        };
-        self.slots_queried += 1;
-        Some(self.request_for(slot.number()).to(slot, self.database))
+        }
     }
 
-    fn request_for(&self, slot: u16) -> Internal<'_> {
+    /// The request for `slot`, or else for any slot in which no scan resumes.
+    fn request_for(&self, slot: Option<Slot>) -> Internal<'_> {
         match &self.kind {
             SweepKind::DbSize => Internal::Count,
             SweepKind::FlushDb => Internal::FlushDatabase,
@@ -356,7 +445,7 @@ impl Sweep {
             SweepKind::RandomKey { seed } => Internal::RandomKey { seed: *seed },
             SweepKind::Scan(Scan { start_cursor, keys_wanted, filter_args, .. }) => {
                 Internal::Scan {
-                    from_hash: if start_cursor.slot == slot {
+                    from_hash: if Some(start_cursor.slot) == slot.map(Slot::number) {
                         start_cursor.next_key_hash
                     } else {
                         0

@@ -13,14 +13,15 @@ use std::ops::RangeInclusive;
 use piccolo_resp::Reply;
 use piccolo_schema::database::Database;
 use piccolo_schema::ids::{NodeId, Slot};
+use piccolo_schema::shard_message::{ShardMessage, SlotQuery};
 use piccolo_schema::time::Moment;
 use piccolo_store::record::Record;
 use piccolo_store::{KeyHasher, record};
 
 use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
-use crate::shard::features::blocking::leader::holds;
 use crate::shard::features::blocking::leader::waiters::AwaitedKey;
+use crate::shard::features::blocking::leader::{holds, peeks};
 use crate::shard::features::leader::Replicas;
 use crate::shard::features::transactions::leader::locks::Locks;
 use crate::shard::mesh::work::{Requester, RequestingShard, ReturnAddress, SlotRequestHeader};
@@ -75,6 +76,8 @@ struct StandingRequest {
 enum Subject {
     /// Elements for a blocked client (WAIT), which has this index among the [`Waiters`].
     Elements(usize),
+    /// As `Elements`, in several slots. Its answers say which key or slot they are about.
+    ElementsInSlots(usize),
     /// The next change of a key that a client has cached (TRACK).
     Key(KeyId),
     /// Any change of a key with a prefix, for the BCAST mode of tracking (PREFIX).
@@ -137,7 +140,11 @@ impl StandingRequests {
 
     /// The index among the [`Waiters`] of a WAIT request.
     pub(crate) fn waiter_of(&self, request: RequestKey) -> Option<usize> {
-        let Subject::Elements(index) = self.requests.get(&request)?.subject else { return None };
+        let (Subject::Elements(index) | Subject::ElementsInSlots(index)) =
+            self.requests.get(&request)?.subject
+        else {
+            return None;
+        };
         Some(index)
     }
 
@@ -219,7 +226,7 @@ impl StandingRequests {
     pub(crate) fn remove(&mut self, request: RequestKey) -> Option<Requester> {
         let StandingRequest { requester, subject } = self.requests.remove(&request)?;
         match subject {
-            Subject::Elements(index) => {
+            Subject::Elements(index) | Subject::ElementsInSlots(index) => {
                 self.answers
                     .extend(self.waiters.take_batch(index).map(|it| (it.coordinator, None)));
                 self.waiters.remove(index);
@@ -249,7 +256,15 @@ impl StandingRequests {
         let mut dropped = self.waiters.requests_in(keys_of_slot(slot));
         dropped.extend(self.trackers_in(keys_of_slot(slot)));
         for request in dropped {
-            self.remove_and_answer(request, None);
+            if let Some(&StandingRequest { requester, subject: Subject::ElementsInSlots(index) }) =
+                self.requests.get(&request)
+            {
+                self.waiters.leave_slot(index, slot);
+                let answer = ShardMessage::SlotsNotLed(vec![slot]).encode();
+                self.answers.push((requester, Some(answer.into())));
+            } else {
+                self.remove_and_answer(request, None);
+            }
         }
     }
 
@@ -306,26 +321,82 @@ pub(crate) fn add_standing_request(
     direct: Direct<'_>,
     requester: Requester,
 ) {
-    let Context { hasher, now, .. } = env.context;
     if !matches!(direct, Direct::Prefix { .. })
         && !replicas.may_serve(&env.context, replicas.slot_index(head.slot))
     {
         return env.answer(requester, Answer::Unknown);
     }
-    let standing =
-        replicas.observers.standing.get_or_insert_with(|| Box::new(StandingRequests::new(hasher)));
-    standing.hasher = hasher;
-    standing.insert(head, direct, requester, now.moment);
+    standing_requests(replicas, &env.context).insert(
+        head,
+        direct,
+        requester,
+        env.context.now.moment,
+    );
     replicas.update_has_consumers();
+}
+
+/// Adds one waiter for those keys of a query whose slots this shard leads, and reports the others.
+pub(crate) fn add_wait_in_slots(
+    replicas: &mut Replicas,
+    env: &mut ShardEnv,
+    (source, requester): (RequestingShard, Requester),
+    query: &SlotQuery,
+    waited_micros: u64,
+) {
+    env.context.uses_messaging = true;
+    let (context, request) =
+        (&env.context, (source.node, source.shard, requester.address.request_id()));
+    let since = context.now.moment.0.cast_signed().saturating_sub_unsigned(waited_micros);
+    let not_led = peeks::with_command(query, |args, blocking| {
+        let keys = query.slots.iter().zip(blocking.keys.clone());
+        let keys = keys.map(|(slot, at)| (*slot, args.get(at), blocking.operand(args, at)));
+        let (led, not_led): (Vec<_>, Vec<_>) =
+            keys.partition(|it| peeks::is_served(replicas, context, it.0));
+        let keys = led.iter().map(|(slot, key, operand)| {
+            let id = (*slot, query.database, context.hasher.hash(key));
+            AwaitedKey { id, key, awaited: blocking.awaited, operand }
+        });
+        let standing = standing_requests(replicas, context);
+        standing.requests.entry(request).or_insert_with(|| {
+            let index = standing.waiters.insert(request, since, blocking.count, keys, None);
+            StandingRequest { requester, subject: Subject::ElementsInSlots(index) }
+        });
+        not_led.into_iter().map(|(slot, ..)| slot).collect::<Vec<_>>()
+    });
+    replicas.update_has_consumers();
+    match not_led {
+        Some(slots) if slots.is_empty() => {}
+        Some(slots) => env.reply(requester, &ShardMessage::SlotsNotLed(slots).encode()),
+        None => env.answer(requester, Answer::Unknown),
+    }
+}
+
+fn standing_requests<'a>(
+    replicas: &'a mut Replicas,
+    context: &Context,
+) -> &'a mut StandingRequests {
+    let new = || Box::new(StandingRequests::new(context.hasher));
+    let standing = replicas.observers.standing.get_or_insert_with(new);
+    standing.hasher = context.hasher;
+    standing
 }
 
 /// Wakes the waiters of the keys that have changed, and queues their answers.
 pub(crate) fn wake_waiters(replicas: &mut Replicas, env: &ShardEnv) {
     let Some(standing) = &mut replicas.observers.standing else { return };
     let tables_of = |slot| &*replicas.local_slots[replicas.partition.slot_index(slot)].table;
-    standing.waiters.wake((env.context.now.moment, env.context.now.wall), tables_of, |woken| {
-        standing.answers.push((standing.requests[&woken].requester, Some(READY.into())));
-    });
+    standing.waiters.wake(
+        (env.context.now.moment, env.context.now.wall),
+        tables_of,
+        |woken, key| {
+            let StandingRequest { requester, subject } = &standing.requests[&woken];
+            let answer = match subject {
+                Subject::ElementsInSlots(_) => ShardMessage::KeyReady(key.to_vec()).encode().into(),
+                _ => READY.into(),
+            };
+            standing.answers.push((*requester, Some(answer)));
+        },
+    );
     holds::update_slots(replicas);
 }
 

@@ -279,6 +279,17 @@ impl Waiters {
         self.due_takes.extend(takes.map(|(_, take)| take));
     }
 
+    /// Takes a waiter that is not woken out of its queues in one slot.
+    pub(crate) fn leave_slot(&mut self, index: usize, slot: Slot) {
+        for queue in std::mem::take(&mut self.all[index].queues) {
+            if self.queues[queue].id.0 == slot {
+                self.leave_queue(queue, self.all[index].since, index);
+            } else {
+                self.all[index].queues.push(queue);
+            }
+        }
+    }
+
     /// Takes a waiter out of a queue. An unused queue is removed when it is next examined.
     fn leave_queue(&mut self, queue: usize, since: i64, waiter: usize) {
         let waiting = &mut self.queues[queue].waiting;
@@ -355,7 +366,7 @@ impl Waiters {
         &mut self,
         (now, wall): (Moment, UnixMillis),
         tables_of: impl Fn(Slot) -> &'t Tables,
-        mut wake: impl FnMut(RequestKey),
+        mut wake: impl FnMut(RequestKey, &[u8]),
     ) {
         let mut next = 0;
         // Waking a waiter may add its other queues.
@@ -373,7 +384,7 @@ impl Waiters {
                 && let Some((_, waiter)) = self.queues[index].waiting.pop_front()
             {
                 self.hold_keys(waiter, index);
-                wake(self.reserve(waiter, index, available, now));
+                wake(self.reserve(waiter, index, available, now), &self.queues[index].key);
             }
             let queue = &mut self.queues[index];
             queue.is_changed = false;

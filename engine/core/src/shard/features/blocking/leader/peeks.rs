@@ -1,0 +1,102 @@
+//! Tells what a blocking command would find in each of its keys at this shard.
+
+use std::collections::BTreeMap;
+
+use piccolo_command::blocking::{Awaited, Blocking};
+use piccolo_resp::Args;
+use piccolo_schema::ids::{Slot, Version};
+use piccolo_schema::shard_message::{Question, SlotAnswers, SlotQuery};
+use piccolo_store::keyspace::Key;
+
+use crate::shard::context::Context;
+use crate::shard::env::ShardEnv;
+use crate::shard::features::keyspace::sweep::leader::is_readable;
+use crate::shard::features::leader::Replicas;
+use crate::shard::features::messaging::leader::{KeyId, answer_standing_requests};
+use crate::shard::protocol::with_args;
+
+/// The key and the version of each slot's last blocking pop. A key that such a pop has emptied
+/// counts as empty before the commit, because the pop is repeated if it is lost.
+pub(crate) type LastPops = BTreeMap<Slot, (KeyId, Version)>;
+
+/// Calls `use_command` if the query has a blocking command, and a slot for each of its keys.
+pub(crate) fn with_command<R>(
+    query: &SlotQuery,
+    use_command: impl FnOnce(&Args<'_>, &Blocking) -> R,
+) -> Option<R> {
+    with_args(&query.command, |args| {
+        let blocking = Blocking::parse(piccolo_command::resolve(args).ok()?, args)?;
+        let ids = if blocking.reads_streams() { blocking.keys.len() } else { 0 };
+        (blocking.keys.len() == query.slots.len() && blocking.keys.end + ids <= args.len())
+            .then(|| use_command(args, &blocking))
+    })?
+}
+
+/// Whether the slot belongs to this shard, which leads it with a lease.
+pub(crate) fn is_served(replicas: &mut Replicas, context: &Context, slot: Slot) -> bool {
+    replicas.shard_of(slot) == context.index
+        && replicas.may_serve(context, replicas.slot_index(slot))
+}
+
+/// Counts the unreserved elements of each list or sorted set. A stream counts 1 if it must be read.
+/// Only a count of 0 must be certain, since a take follows any other.
+pub(crate) fn peek_keys(
+    replicas: &mut Replicas,
+    env: &mut ShardEnv,
+    query: &SlotQuery,
+) -> Option<SlotAnswers> {
+    // The requester must hear of its own reservation before it finds the elements reserved.
+    answer_standing_requests(replicas, env);
+    let (context, mut answers) = (&env.context, SlotAnswers::default());
+    with_command(query, |args, blocking| {
+        for (index, &slot) in blocking.keys.clone().zip(&query.slots) {
+            let found = peek_key(replicas, context, query, (args, blocking), (slot, index));
+            answers.counts.push(found.as_ref().map(|(count, _)| *count));
+            if query.question == Question::CheckEmpty {
+                let group = found.and_then(|_| replicas.group(slot));
+                answers.versions.push(group.map_or(0, |it| it.last().packed()));
+            } else if blocking.awaited == Awaited::Entries {
+                answers.replies.push(found.unwrap_or_default().1);
+            }
+        }
+        answers
+    })
+}
+
+/// The count for the key at argument index `index`, and what its `$` stands for.
+fn peek_key(
+    replicas: &mut Replicas,
+    context: &Context,
+    &SlotQuery { question, database, .. }: &SlotQuery,
+    (args, blocking): (&Args<'_>, &Blocking),
+    (slot, index): (Slot, usize),
+) -> Option<(u32, Vec<u8>)> {
+    let is_readable = is_readable(replicas, context, slot);
+    if !is_readable && (question == Question::CheckEmpty || !is_served(replicas, context, slot)) {
+        return None;
+    }
+    let (bytes, now) = (args.get(index), context.now.wall);
+    let (hash, local_slot) =
+        (context.hasher.hash(bytes), &replicas.local_slots[replicas.slot_index(slot)]);
+    let value = local_slot.table.live_collection(database, Key { bytes, hash }, now).ok()?;
+    if blocking.reads_streams() {
+        let reports_miss = value.is_none() && context.settings.event_classes.contains(b'm');
+        let can_skip =
+            blocking.can_skip_stream(args, index, value, now)? && is_readable && !reports_miss;
+        return Some((u32::from(!can_skip), blocking.resolve_id(args, index, value)));
+    }
+    let (id, (length, _)) =
+        ((slot, database, hash), blocking.awaited.available(b"", Ok(value), now));
+    let has_other_type = value.is_some() && length == 0;
+    let standing =
+        replicas.observers.standing.as_ref().filter(|_| length > 0 && question == Question::Peek);
+    let free = length
+        .saturating_sub(standing.map_or(0, |it| it.waiters.reserved(id, bytes, blocking.awaited)));
+    let was_just_popped = || {
+        let last = local_slot.group.as_ref().map(|group| (id, group.last()));
+        replicas.observers.last_pops.get(&slot) == last.as_ref()
+    };
+    let is_taken = || !local_slot.has_locked_keys() && (length > 0 || was_just_popped());
+    let is_known = !has_other_type && (is_readable || free > 0 || is_taken());
+    Some((u32::try_from(free).ok().filter(|_| is_known)?, Vec::new()))
+}
