@@ -10,6 +10,7 @@
 //! | [`queues`] | the submitted transactions that wait or run in this shard |
 //! | [`pipelined`] | the batches of one connection |
 //! | [`commands`] | splits a command or a script into commands on single slots |
+//! | [`empty_keys`] | spares a pop or a read of many streams the locks of its empty keys |
 //! | [`executed`] | the replies and the Pub/Sub messages of an attempt |
 //! | [`on_copies`] | runs many commands on few keys at the coordinator |
 //! | [`time`] | the time at which all slots run an attempt |
@@ -19,6 +20,7 @@
 mod attempt;
 pub(super) mod batch;
 mod commands;
+mod empty_keys;
 mod executed;
 pub(crate) mod forwarded;
 mod group_commit;
@@ -68,6 +70,7 @@ use crate::stats::gauge::Gauge;
 use crate::stats::transactions::TransactionGauges;
 use attempt::{Attempt, AttemptError};
 use commands::Call;
+use empty_keys::EmptyKeys;
 use executed::Executed;
 use time::TimeChoice;
 
@@ -363,6 +366,15 @@ impl Coordinator {
         copies: Option<on_copies::Plan<'_>>,
     ) -> Result<Executed, AttemptError> {
         let libraries = self.version_of_libraries(program).await?;
+        let contended = &earlier.contended_slots;
+        let empty_keys =
+            match EmptyKeys::command_of(program, contended).filter(|_| copies.is_none()) {
+                Some(command) => Box::pin(EmptyKeys::find(&self.locator, command, contended)).await,
+                None => None,
+            };
+        let reduced =
+            empty_keys.as_ref().map(|it| Program { commands: vec![&it.reduced], ..*program });
+        let program = reduced.as_ref().unwrap_or(program);
         attempt.wait_for_slots(&earlier.contended_slots).await?;
         attempt.choose_time(if all_support(TRANSACTION_TIME) { time } else { TimeChoice::PerSlot });
         let started_at = task::now().moment;
@@ -375,6 +387,9 @@ impl Coordinator {
             self.record_duration(program, task::now().moment.since(started_at), result.is_ok());
         }
         let mut executed = result?;
+        if let Some(keys) = &empty_keys {
+            Box::pin(keys.confirm()).await?;
+        }
         attempt.confirm_time(!earlier.has_awaited_clock).await?;
         if !executed.messages.is_empty() && all_support(ORDERED_MESSAGES) {
             executed.leaderships = Some(attempt.keep_locks_until_published().await?);
