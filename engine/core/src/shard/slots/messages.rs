@@ -7,7 +7,7 @@ use super::Slots;
 use crate::shard::env::ShardEnv;
 use crate::shard::features::blocking::leader::peeks::peek_keys;
 use crate::shard::features::blocking::leader::waiters::WaitingBatch;
-use crate::shard::features::keyspace::sweep::leader::{count_keys, list_keys};
+use crate::shard::features::keyspace::leader::sweeps::{count_keys, list_keys};
 use crate::shard::features::messaging::leader::add_wait_in_slots;
 use crate::shard::features::transactions::leader::locks::renew_all;
 use crate::shard::mesh::work::{Requester, SlotWorkRequest};

@@ -1,5 +1,7 @@
 //! Answers the requests about all slots of a shard: their key counts, and which of them are empty.
 
+pub(crate) mod sweeps;
+
 use std::collections::BTreeMap;
 
 use piccolo_resp::{Reply, value};

@@ -6,7 +6,6 @@
 //! exactly once and SCAN misses none.
 
 pub(crate) mod dispatch;
-pub(crate) mod leader;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -24,6 +23,7 @@ use piccolo_store::slot_set::SlotSet;
 
 use super::cursor::Cursor;
 use super::empty_slots::remove_empty_slots;
+use super::leader::sweeps::LISTED_KEYS_MAX;
 use super::slot_query::KeyNames;
 use crate::shard::protocol::failure::{Failure, ReplyResult};
 use crate::shard::protocol::fields::SweepAccess;
@@ -320,7 +320,7 @@ impl Sweep {
         Ok((!window.is_empty()).then(|| window.into_iter().filter_map(complete).collect()))
     }
 
-    /// The number of keys in the slots whose shards count them. Only the others remain to be queried.
+    /// The number of keys in the slots whose shards count them. The others remain to be queried.
     async fn count_at_shards(&mut self) -> i64 {
         let slots =
             self.only_slots.take().map_or_else(|| Slot::all().collect(), |mut it| it.take());
@@ -386,7 +386,7 @@ impl Sweep {
             SweepKind::Keys { .. } => usize::MAX,
             _ => 0,
         };
-        wanted.min(slots_for(leader::LISTED_KEYS_MAX / 2)).max(at_once)
+        wanted.min(slots_for(LISTED_KEYS_MAX / 2)).max(at_once)
     }
 
     /// What the sweep would do in each slot, if a search for empty slots is worthwhile now.

@@ -10,7 +10,7 @@ use piccolo_store::keyspace::Key;
 
 use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
-use crate::shard::features::keyspace::sweep::leader::is_readable;
+use crate::shard::features::keyspace::leader::sweeps::is_readable;
 use crate::shard::features::leader::Replicas;
 use crate::shard::features::messaging::leader::{KeyId, answer_standing_requests};
 use crate::shard::protocol::with_args;

@@ -14,7 +14,7 @@ use crate::shard::protocol::internal::Internal;
 use crate::shard::protocol::with_args;
 
 /// The most keys that one request examines: a few milliseconds of work. Later slots are declined.
-pub(super) const LISTED_KEYS_MAX: usize = 32 << 10;
+pub(crate) const LISTED_KEYS_MAX: usize = 32 << 10;
 /// The most bytes of keys in one answer, which other answers on its link cannot overtake.
 const LISTED_BYTES_MAX: usize = 1 << 20;
 
