@@ -6,6 +6,8 @@ images  The same at pipeline 16 in short rounds, split into rounds during and ou
         rewrite, which writes checkpoints.
 load    Seconds for two shards to load --keys entries of 116 bytes at startup, compared with
         redis-server and its rewritten AOF; also the memory while loading and while rewriting.
+restart Seconds for one shard to restart after twice --keys SETs of 200 bytes on random keys,
+        compared with redis-server and its AOF. --earlier is timed on the same directory.
 stuck   The p99.9 latency of GET during writes while the disk stalls for 3 s; and again including
         the next second, in which the delayed writes catch up. Needs root: it freezes a file system
         of its own.
@@ -148,6 +150,33 @@ def load(args, stack, folder):
     goals.at_most("memory over data while rewriting", resident_peak(ours) / data, 1.1)
 
 
+def restart(args: argparse.Namespace, stack: contextlib.ExitStack, folder: str) -> None:
+    ours, redis = node(args, stack, 1, folder), redis_with_aof(stack)
+    fill = ["-t", "set", "-n", 2 * args.keys, "-r", args.keys, "-d", 200, "-P", 128, "-c", 8, "-q"]
+    keys = {}
+    for server in (ours, redis):
+        quietly(map(str, ["redis-benchmark", "-p", server.port, *fill]))
+        await_rewritten(server)
+        keys[server] = call(server, "DBSIZE")
+        server.stop()
+    subjects = {"piccolo": (ours, args.piccolo), "redis": (redis, redis.command[0])}
+    if args.earlier:
+        subjects["earlier"] = (ours, args.earlier)
+    ratios = []
+    for _ in range(args.rounds):
+        seconds = {}
+        for name, (server, program) in subjects.items():
+            server.command[0] = program
+            seconds[name] = seconds_to_load(server)
+            samples.record("restart", name, seconds=seconds[name])
+            print(f"{name}: {seconds[name]:.2f} s, {cpu_s([server]):.2f} s of CPU", flush=True)
+            if (loaded := call(server, "DBSIZE")) != keys[server]:
+                raise SystemExit(f"{name}: {loaded} of {keys[server]} keys are back")
+            server.stop()
+        ratios.append(seconds["piccolo"] / seconds["redis"])
+    goals.at_most("restart over redis-server's", statistics.median(ratios), 0.6)
+
+
 def stuck(args, stack, folder):
     image, disk = f"{folder}/image", f"{folder}/disk"
     os.mkdir(disk)
@@ -186,10 +215,11 @@ def wait_of_get(args, server, disk, seconds_after):
 
 
 def main():
-    benches = {"cost": cost, "images": images, "load": load, "stuck": stuck}
+    benches = {"cost": cost, "images": images, "load": load, "restart": restart, "stuck": stuck}
     parser = argparse.ArgumentParser(description=__doc__.split("\n")[0])
-    parser.add_argument("what", nargs="*", help="cost, images, load (these by default), stuck")
+    parser.add_argument("what", nargs="*", help="cost, images, load (the default), restart, stuck")
     parser.add_argument("--piccolo", default=PICCOLO)
+    parser.add_argument("--earlier", help="another piccolo, for restart")
     parser.add_argument("--loadgen", default=LOADGEN)
     parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument("--keys", type=int, default=10_000_000, help="that are read back")
