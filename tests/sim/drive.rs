@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use piccolo_core::node::Persistence;
-use piccolo_core::shard::SharedCounters;
+use piccolo_core::shard::{ShardBuilder, SharedCounters};
 use piccolo_core::stats::durations::Durations;
 use piccolo_schema::ids::Slot;
 use piccolo_schema::time::Moment;
@@ -117,9 +117,12 @@ impl Instance {
             self.node.on_votes_stored(self.clock(now).moment);
         }
         self.node.resume(opening.roster(), opening.has_entries(), self.clock(now).moment);
+        let mut splitter = ShardBuilder::replay_splitter(self.shards.len() as u16);
         let logged =
             if drive.persistence == Persistence::Keys { &mut self.shards[..] } else { &mut [] };
-        while let Some(mut lot) = opening.next_batch().expect("a log is whole") {
+        while let Some((shard, mut lot)) =
+            opening.next_shard_batch(&mut splitter).expect("a log is whole")
+        {
             if let Some(text) = drive.damaged_text {
                 let is_damaged = |at: usize| lot.items[at..].starts_with(text);
                 lot.items = (0..)
@@ -127,7 +130,7 @@ impl Instance {
                     .map(|(at, byte)| byte ^ u8::from(is_damaged(at)))
                     .collect();
             }
-            for shard_thread in &mut *logged {
+            if let Some(shard_thread) = logged.get_mut(shard) {
                 shard_thread.shard.replay(&lot).expect("a log makes sense");
             }
         }

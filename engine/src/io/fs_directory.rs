@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use piccolo_core::stats::durations::Durations;
 use piccolo_wal::{Directory, DiskError};
-use rustix::fs::{statfs, statvfs};
+use rustix::fs::{Advice, fadvise, statfs, statvfs};
 use rustix::io::Errno;
 
 use super::signals::ignore_sigxfsz;
@@ -141,8 +141,14 @@ impl Directory for FsDirectory {
     }
 
     fn open(&mut self, name: &str) -> io::Result<u64> {
-        let metadata = self.get_or_open_file(name, false)?.metadata();
-        Ok(metadata.map_err(|error| name_and_log_read_error(name, &error))?.len())
+        let is_read_only = self.lock.is_none();
+        let file = self.get_or_open_file(name, false)?;
+        // A larger read-ahead halves the CPU time of reading. But it may make more bytes around a
+        // bad sector unreadable, which a backup would then lack.
+        if !is_read_only {
+            fadvise(file, 0, None, Advice::Sequential).unwrap_or_default();
+        }
+        Ok(file.metadata().map_err(|error| name_and_log_read_error(name, &error))?.len())
     }
 
     fn close(&mut self, name: &str) {

@@ -6,14 +6,14 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::SeqCst};
 use std::thread::{self, JoinHandle, Thread};
 use std::time::Duration;
 
-use crossbeam_queue::{ArrayQueue, SegQueue};
+use crossbeam_queue::ArrayQueue;
 use piccolo_core::node::Persistence;
-use piccolo_core::shard::{Shard, SharedCounters};
+use piccolo_core::shard::{Shard, ShardBuilder, SharedCounters};
 use piccolo_gossip::Roster;
 use piccolo_schema::ids::NodeId;
 use piccolo_schema::locator::Locator;
 use piccolo_text::log_limiter::LogLimiter;
-use piccolo_wal::message::{Block, DiskFault, DiskStatus, ReplayBatch};
+use piccolo_wal::message::{DiskFault, DiskStatus, ReplayBatch};
 use piccolo_wal::{DiskError, StoredVotes, WalLoader, Writer};
 
 use super::clock::Clock;
@@ -21,14 +21,15 @@ use super::data_directory::DataDirectory;
 use super::error::ServeError;
 use super::fs_directory::FsDirectory;
 use super::thread_waker::ThreadWaker;
+use super::wal_queue::{BlockQueue, PollPolicy};
 
 /// Interval between two log lines on the progress of replay.
 const PROGRESS_LOG_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Maximum number of batches of WAL items that replay reads ahead of a shard.
-const READ_AHEAD_BATCHES_MAX: usize = 4;
-/// Replay does not read ahead of a batch of this size, which has a large value.
-const LARGE_BATCH_BYTES_MIN: usize = 4 << 20;
+const READ_AHEAD_BATCHES_MAX: usize = 16;
+/// Replay reads no further while the shards have this much to replay, as with a large value.
+const READ_AHEAD_BYTES_LIMIT: usize = 4 << 20;
 
 /// The reactor's handle to the WAL thread.
 #[derive(Debug)]
@@ -50,6 +51,9 @@ pub(super) struct WalThread {
 struct WalWorker {
     /// One channel per shard; none if the node keeps no keys on disk.
     channels: Vec<Arc<WalChannel>>,
+    blocks_to_write: BlockQueue,
+    /// The [size](pending_bytes) of the batches that are queued or being replayed.
+    replay_bytes_pending: AtomicUsize,
     shard_counters: Arc<[SharedCounters]>,
     clock: Clock,
     /// The latest roster to write, with its number and its cluster's locator.
@@ -82,6 +86,8 @@ impl WalThread {
             .collect();
         let worker = Arc::new(WalWorker {
             channels,
+            blocks_to_write: BlockQueue::new(directory.settings.sync),
+            replay_bytes_pending: 0.into(),
             shard_counters,
             clock,
             pending_roster: ArrayQueue::new(1),
@@ -100,7 +106,11 @@ impl WalThread {
     /// A shard's end of its channel; `None` if the node keeps no keys on disk.
     pub(super) fn endpoint_for(&self, shard: u16) -> Option<ShardWalChannelEnd> {
         let channel = self.worker.channels.get(usize::from(shard))?.clone();
-        Some(ShardWalChannelEnd { channel, wal_thread: self.thread.thread().clone() })
+        Some(ShardWalChannelEnd {
+            channel,
+            worker: self.worker.clone(),
+            wal_thread: self.thread.thread().clone(),
+        })
     }
 
     /// Hands the roster to the thread, replacing any that it has not taken yet. Does not wait:
@@ -143,23 +153,18 @@ impl WalThread {
     }
 }
 
-/// The queues between one shard and the WAL thread.
+/// The queues from the WAL thread to one shard.
 #[derive(Debug)]
 struct WalChannel {
     shard_waker: Arc<ThreadWaker>,
     /// The batches of WAL items that the shard has to replay at startup. `None` ends a pass.
     replay_batches: ArrayQueue<Option<ReplayBatch>>,
-    /// The number of batches that are queued or being replayed.
-    batches_pending: AtomicUsize,
     /// Whether the shard has left slots to another pass over the WAL.
     needs_another_pass: AtomicBool,
     /// Whether the shard has rejected a batch.
     has_replay_failed: AtomicBool,
     /// The latest disk status from the WAL thread, until the shard takes it.
     disk_status: ArrayQueue<DiskStatus>,
-    /// The shard's WAL blocks that wait for the WAL thread. Bounded by backpressure in the shard,
-    /// whose writes wait while too much is not on disk.
-    blocks_to_write: SegQueue<Block>,
 }
 
 impl WalChannel {
@@ -167,11 +172,9 @@ impl WalChannel {
         Self {
             shard_waker,
             replay_batches: ArrayQueue::new(READ_AHEAD_BATCHES_MAX),
-            batches_pending: AtomicUsize::new(0),
             needs_another_pass: AtomicBool::new(false),
             has_replay_failed: AtomicBool::new(false),
             disk_status: ArrayQueue::new(1),
-            blocks_to_write: SegQueue::new(),
         }
     }
 }
@@ -180,6 +183,7 @@ impl WalChannel {
 #[derive(Debug)]
 pub(super) struct ShardWalChannelEnd {
     channel: Arc<WalChannel>,
+    worker: Arc<WalWorker>,
     /// A handle to unpark the WAL thread.
     wal_thread: Thread,
 }
@@ -194,13 +198,14 @@ impl ShardWalChannelEnd {
     /// that clients still get replies during replay.
     pub(super) fn deliver_replay_and_disk_status(&self, shard: &mut Shard) {
         if let Some(batch) = self.channel.replay_batches.pop() {
+            let bytes = pending_bytes(batch.as_ref());
             if let Some(items) = batch {
                 self.channel.has_replay_failed.fetch_or(shard.replay(&items).is_err(), SeqCst);
                 shard.limit_replay_memory();
             } else {
                 self.channel.needs_another_pass.store(shard.end_replay_pass(), SeqCst);
             }
-            self.channel.batches_pending.fetch_sub(1, SeqCst);
+            self.worker.replay_bytes_pending.fetch_sub(bytes, SeqCst);
             self.wal_thread.unpark();
         }
         if let Some(disk_status) = self.channel.disk_status.pop() {
@@ -211,8 +216,7 @@ impl ShardWalChannelEnd {
     /// Sends the blocks that are due to the WAL thread; all blocks, in the shard's `last` turn.
     pub(super) fn send_blocks(&self, shard: &mut Shard, last: bool) {
         while let Some(block) = shard.take_block(last) {
-            self.channel.blocks_to_write.push(block);
-            self.wal_thread.unpark();
+            self.worker.blocks_to_write.push(block, &self.wal_thread);
         }
     }
 }
@@ -236,7 +240,7 @@ impl WalWorker {
         self.run_write_loop(writer)
     }
 
-    /// Sends every item to every shard, which applies those of its slots, and waits for all shards.
+    /// Sends each shard the items of its slots, and waits for all shards.
     /// Fails if the WAL is unreadable or a shard rejects an item. Returns early if told to stop.
     fn replay(&self, directory: &mut DataDirectory) -> Result<(), DiskError> {
         let DataDirectory { settings, wal_loader, .. } = directory;
@@ -265,16 +269,16 @@ impl WalWorker {
     /// Reads the WAL once. Returns whether a shard needs another pass.
     fn replay_pass(&self, wal_loader: &mut WalLoader<FsDirectory>) -> Result<bool, DiskError> {
         let gauges = &self.shard_counters[0].wal_writer;
+        let wal_time = &self.shard_counters[0].clock().wal_unix_millis;
         let mut last_logged = self.clock.now().moment;
+        let mut splitter = ShardBuilder::replay_splitter(self.channels.len() as u16);
         while !self.should_stop.load(SeqCst)
-            && let Some(batch) = wal_loader.next_batch()?
+            && let Some((shard, batch)) = wal_loader.next_shard_batch(&mut splitter)?
         {
-            self.send_to_shards(Some(&batch));
-            if batch.items.len() >= LARGE_BATCH_BYTES_MIN {
-                self.wait_for_shards();
-            }
-            let time = wal_loader.reader.last_block_time();
-            self.shard_counters[0].clock().wal_unix_millis.set(time.0);
+            self.send_to_shard(&self.channels[shard], Some(&batch));
+            drop(batch);
+            self.wait_until(|| self.replay_bytes_pending.load(SeqCst) < READ_AHEAD_BYTES_LIMIT);
+            wal_time.set(wal_loader.reader.last_block_time().0);
             gauges.replayed_bytes.set(wal_loader.reader.bytes() - wal_loader.reader.bytes_left());
             let now = self.clock.now().moment;
             if now.since(last_logged) >= PROGRESS_LOG_INTERVAL {
@@ -285,25 +289,19 @@ impl WalWorker {
                 );
             }
         }
-        self.send_to_shards(None);
-        self.wait_for_shards();
+        wal_time.set(wal_loader.reader.last_block_time().0);
+        self.channels.iter().for_each(|channel| self.send_to_shard(channel, None));
+        self.wait_until(|| self.replay_bytes_pending.load(SeqCst) == 0);
         if self.channels.iter().any(|channel| channel.has_replay_failed.load(SeqCst)) {
             return Err(DiskError::Senseless);
         }
         Ok(self.channels.iter().any(|channel| channel.needs_another_pass.load(SeqCst)))
     }
 
-    fn send_to_shards(&self, batch: Option<&ReplayBatch>) {
-        for channel in &self.channels {
-            channel.batches_pending.fetch_add(1, SeqCst);
-            self.wait_until(|| channel.replay_batches.push(batch.cloned()).is_ok());
-            channel.shard_waker.wake();
-        }
-    }
-
-    /// Waits until the shards have replayed all that was sent to them.
-    fn wait_for_shards(&self) {
-        self.wait_until(|| self.channels.iter().all(|it| it.batches_pending.load(SeqCst) == 0));
+    fn send_to_shard(&self, channel: &WalChannel, batch: Option<&ReplayBatch>) {
+        self.replay_bytes_pending.fetch_add(pending_bytes(batch), SeqCst);
+        self.wait_until(|| channel.replay_batches.push(batch.cloned()).is_ok());
+        channel.shard_waker.wake();
     }
 
     /// Parks the thread until `is_done`, or until it is told to stop.
@@ -316,15 +314,11 @@ impl WalWorker {
     /// Writes the shards' blocks and the rosters, and sends each shard its disk status, until told
     /// to stop. Write errors are logged and retried; only a failure of the final flush is returned.
     fn run_write_loop(&self, mut writer: Writer<FsDirectory>) -> Result<(), DiskError> {
-        let (mut last_sent, mut error_limiter) =
-            (vec![DiskStatus::default(); self.channels.len()], LogLimiter::default());
+        let (mut poll_policy, mut error_limiter) = (PollPolicy::default(), LogLimiter::default());
         loop {
             let (should_stop, now, previous_fault) =
                 (self.should_stop.load(SeqCst), self.clock.now(), writer.fault());
-            for channel in &self.channels {
-                std::iter::from_fn(|| channel.blocks_to_write.pop())
-                    .for_each(|block| writer.push(block));
-            }
+            let deferrable_blocks = self.blocks_to_write.drain(|block| writer.push(block));
             if let Some((number, roster, locator)) = self.pending_roster.pop() {
                 writer.set_locator(locator);
                 writer.push_roster(number, roster);
@@ -334,26 +328,20 @@ impl WalWorker {
             }
             writer.request_rewrite(self.shard_counters[0].saving.requested_rewrite.get());
             if let Err(error) =
-                writer.work(now, SharedCounters::checkpoint_bytes(&self.shard_counters))
+                writer.work_with(now, || SharedCounters::checkpoint_bytes(&self.shard_counters))
                 && error_limiter.allow(now.moment)
             {
                 tracing::error!(
                     "cannot write the WAL: {error}; writes are refused until a retry succeeds"
                 );
             }
-            for (shard, (channel, last_sent)) in
-                self.channels.iter().zip(&mut last_sent).enumerate()
-            {
-                if std::mem::replace(last_sent, writer.status(shard)) != *last_sent {
-                    channel.disk_status.force_push(*last_sent);
-                    channel.shard_waker.wake();
-                }
+            while let Some((shard, status)) = writer.next_changed_status() {
+                self.channels[shard].disk_status.force_push(status);
+                self.channels[shard].shard_waker.wake();
             }
             self.publish_gauges_and_log_faults(&writer, previous_fault);
-            // Waiting for an fsync may have consumed an unpark that was meant for new blocks.
-            if self.channels.iter().all(|channel| channel.blocks_to_write.is_empty()) {
-                thread::park_timeout(writer.deadline().since(self.clock.now().moment));
-            }
+            let polls = poll_policy.should_poll(deferrable_blocks, now.moment);
+            self.blocks_to_write.wait(writer.deadline().since(self.clock.now().moment), polls);
         }
     }
 
@@ -392,4 +380,9 @@ impl WalWorker {
             _ => {}
         }
     }
+}
+
+/// The size of a batch. The end of a pass counts as one byte, so that it is awaited too.
+fn pending_bytes(batch: Option<&ReplayBatch>) -> usize {
+    batch.map_or(1, |batch| batch.items.len())
 }

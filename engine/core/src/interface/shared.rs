@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use piccolo_schema::locator::Locator;
 use piccolo_store::sizes::DatabaseSizes;
+use piccolo_wal::UnsyncedPool;
 
 use super::{Conditions, ShardReport};
 use crate::stats::clock::ClockGauges;
@@ -15,8 +16,6 @@ use crate::users::SharedUsers;
 #[derive(Debug, Default)]
 pub(crate) struct SharedState {
     pub(crate) memory: SharedMemory,
-    /// 1 while writes wait for the disk (backpressure).
-    pub(crate) is_delaying_writes: Gauge,
     pub(crate) report: Latest<Arc<ShardReport>>,
     /// From a node whose driver passes no views.
     pub(crate) conditions: Latest<Option<Conditions>>,
@@ -26,6 +25,9 @@ pub(crate) struct SharedState {
     pub(crate) clock: ClockGauges,
     /// The free space for the WAL. A shard needs it as soon as it learns that the disk is full.
     pub(crate) disk_free_bytes: Gauge,
+    /// The number of shards whose writes wait for the disk (backpressure).
+    pub(crate) shards_delaying_writes: AtomicU64,
+    pub(crate) unsynced_pool: UnsyncedPool,
 }
 
 /// One shard's part of the node's memory, by which all shards admit replicas and evict.

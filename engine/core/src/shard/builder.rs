@@ -3,11 +3,13 @@
 use piccolo_gossip::Keys;
 use piccolo_schema::release::Release;
 use piccolo_schema::time::Now;
+use piccolo_wal::replay::Splitter;
 use piccolo_wal::{Directory, DiskSettings, WalLoader};
 
 use super::Shard;
 use super::context::control::{Control, ShardConfig};
 use super::context::members::Members;
+use super::replicas::partition::SlotPartition;
 
 /// What all shards of a node start with.
 #[derive(Debug)]
@@ -39,6 +41,12 @@ impl ShardBuilder {
         }
     }
 
+    /// Divides one pass over a WAL among the `shards` of a node, for [`Shard::replay`].
+    pub fn replay_splitter(shards: u16) -> Splitter {
+        let partition = SlotPartition::new(0, shards);
+        Splitter::new(shards, |slot| partition.shard_of(slot))
+    }
+
     /// Builds one shard. With a `wal`, all shards together may have one segment unsynced.
     pub fn build<D: Directory>(
         &self,
@@ -64,6 +72,10 @@ impl ShardBuilder {
         if let Some((settings, loader)) = wal {
             let unsynced_bytes_max = loader.segment_bytes as usize / self.config.shared.len();
             shard.enable_wal(settings, loader.roster().cluster, unsynced_bytes_max);
+            if let Some(disk) = &mut shard.slots.feed.disk {
+                let pool = self.config.shared[0].state.unsynced_pool.clone();
+                disk.wal.join_pool(pool, shard.env.context.shards);
+            }
             shard.set_wal_follower_slack(self.derived_limits.map_or(0, |_| unsynced_bytes_max));
             shard.resume_votes(loader.stored_votes());
         }

@@ -5,6 +5,7 @@ pub(crate) mod disk_probes;
 mod pending_keys;
 
 use std::collections::VecDeque;
+use std::sync::atomic::Ordering::Relaxed;
 
 use piccolo_command::Command;
 use piccolo_command::function::stored as libraries;
@@ -52,6 +53,8 @@ pub(crate) struct WalState {
     pub(crate) inactive_replicas: InactiveReplicas,
     /// Whether commands must check the disk's state, rather than only append their changes.
     commands_must_check_disk: bool,
+    /// Whether this shard is counted among those whose writes wait for the disk.
+    is_delaying_writes: bool,
     /// Messages to other nodes, each sent once the block with its sequence number is durable.
     messages_awaiting_fsync: VecDeque<(u64, NodeId, SlotMessage)>,
     /// The changes being applied come with a config. Their slot must not become unlogged halfway,
@@ -71,6 +74,7 @@ impl WalState {
             replay: Some(replay),
             inactive_replicas: InactiveReplicas::default(),
             commands_must_check_disk: true,
+            is_delaying_writes: false,
             messages_awaiting_fsync: VecDeque::new(),
             is_logging_config: false,
             replica_fsyncs: ReplicaFsyncs::default(),
@@ -267,17 +271,21 @@ impl WalState {
     /// it. Returns whether writes must wait in any shard, since each shard's clients write to all.
     #[inline]
     pub(crate) fn begin_turn(&mut self, now: Now, shared: &[SharedCounters], index: u16) -> bool {
-        let SharedCounters { wal: gauges, state, .. } = &shared[usize::from(index)];
+        let delaying_shards = &shared[0].state.shards_delaying_writes;
         let waits = self.wal.begin_turn(now);
-        if waits && state.is_delaying_writes.get() == 0 {
-            gauges.backpressure_count.add(1);
+        if waits != std::mem::replace(&mut self.is_delaying_writes, waits) {
+            if waits {
+                shared[usize::from(index)].wal.backpressure_count.add(1);
+                delaying_shards.fetch_add(1, Relaxed);
+            } else {
+                delaying_shards.fetch_sub(1, Relaxed);
+            }
         }
         self.commands_must_check_disk = waits
             || self.wal.policy == SyncPolicy::Always
             || self.wal.fault().is_some()
             || self.wal.has_unlogged_slots();
-        state.is_delaying_writes.set(waits.into());
-        shared.iter().any(|shared| shared.state.is_delaying_writes.get() != 0)
+        delaying_shards.load(Relaxed) > 0
     }
 
     /// The number of the disk fault; 0 if there is none. A late disk counts as stalled.
