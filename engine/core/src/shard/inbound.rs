@@ -10,7 +10,7 @@ use piccolo_schema::slot_message::{DiskInfo, SlotMessage};
 use crate::shard::clients::Clients;
 use crate::shard::clients::batch::BATCH_COMMANDS_MAX;
 use crate::shard::env::ShardEnv;
-use crate::shard::maintenance::Maintenance;
+use crate::shard::maintenance::{Maintenance, route_digests};
 use crate::shard::mesh::batch::MeshBatch;
 use crate::shard::mesh::work::{Requester, RequestingShard, ReturnAddress, SlotWorkRequest};
 use crate::shard::peers::link::LinkRemoteEnd;
@@ -147,11 +147,7 @@ impl InboundHandler<'_> {
                 slots.learn_route(env, &route, true);
             }
             (LinkRemoteEnd::Requester(source), Item::RouteDigests(theirs)) => {
-                env.peers.on_route_digests(source.node, env.context.now.moment);
-                env.peers.send_routes(
-                    source.node,
-                    slots.routes.routes_in_differing_ranges(&theirs).copied(),
-                );
+                route_digests::answer(slots, env, source, &theirs);
             }
             (LinkRemoteEnd::Responder(..), Item::Reply(id, outcome)) => {
                 let answer = Answer::from_link(outcome, reply_source);

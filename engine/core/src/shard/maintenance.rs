@@ -11,7 +11,7 @@ mod expiry;
 pub(crate) mod migration;
 mod recovery;
 mod retransmits;
-mod route_digests;
+pub(super) mod route_digests;
 pub(crate) mod scrub;
 
 use std::time::Duration;

@@ -7,7 +7,6 @@ use piccolo_command::Command;
 use piccolo_resp::Args;
 use piccolo_resp::parse::{Limits, Parsed, Parser};
 use piccolo_schema::ids::Slot;
-use piccolo_store::prefetch;
 
 use super::Clients;
 use super::batch::{
@@ -223,7 +222,7 @@ fn locate_keys(
     Some(locate_key(slots, context, slot, args.get(first)))
 }
 
-/// Locates a key of `slot`, and prefetches the slot's state or its route.
+/// Locates a key of `slot`, and prefetches the slot's state if this shard leads it.
 #[expect(clippy::inline_always, reason = "a call would cost every command")]
 #[inline(always)]
 pub(crate) fn locate_key(slots: &Slots, context: &Context, slot: Slot, key: &[u8]) -> KeyLocation {
@@ -233,9 +232,8 @@ pub(crate) fn locate_key(slots: &Slots, context: &Context, slot: Slot, key: &[u8
         .led_slots()
         .contains(slot)
         .then(|| slots.slot_index(slot) as u32);
-    match slot_index {
-        Some(slot_index) => slots.local_slots[slot_index as usize].prefetch_self(),
-        None => prefetch(slots.routes.get(slot)),
+    if let Some(slot_index) = slot_index {
+        slots.local_slots[slot_index as usize].prefetch_self();
     }
     KeyLocation { slot, slot_index, hash: context.hasher.hash(key) }
 }

@@ -4,10 +4,12 @@
 use std::time::Duration;
 
 use piccolo_ring::group::Lane;
+use piccolo_schema::link::ROUTE_RANGES;
 use piccolo_schema::time::Moment;
 
 use crate::shard::env::ShardEnv;
 use crate::shard::features::leader::Replicas;
+use crate::shard::mesh::work::RequestingShard;
 
 /// Time between two sends of route digests.
 const SEND_INTERVAL: Duration = Duration::from_millis(500);
@@ -15,6 +17,10 @@ const SEND_INTERVAL: Duration = Duration::from_millis(500);
 /// In a large cluster, only one in this many rounds scans the slots for fences, or sends digests
 /// while routes keep changing. Most ranges differ then, and each answer has most of the routes.
 const ROUNDS_PER_FULL_ROUND: u64 = 10;
+
+/// How many shards of a node are told of a route that differs. They tell their siblings, so one
+/// would do if no shard ever stalled.
+const SHARDS_PER_ROUTE: usize = 3;
 
 /// When a shard last sent its digests, and to which peer.
 #[derive(Debug)]
@@ -55,4 +61,21 @@ impl RouteDigestSender {
             link.set_route_digests(*slots.routes.digests());
         }
     }
+}
+
+/// Answers the digests of a peer's shard with its share of the routes that differ.
+pub(crate) fn answer(
+    slots: &Replicas,
+    env: &mut ShardEnv,
+    source: RequestingShard,
+    theirs: &[u64; ROUTE_RANGES],
+) {
+    env.peers.on_route_digests(source.node, env.context.now.moment);
+    let shards =
+        usize::from(env.context.members.node(source.node).map_or(1, |it| it.shards.max(1)));
+    let differing = slots.routes.routes_in_differing_ranges(theirs);
+    let share = differing.filter(|route| {
+        (route.slot.index() + usize::from(source.shard)) % shards < SHARDS_PER_ROUTE
+    });
+    env.peers.send_routes(source.node, share);
 }

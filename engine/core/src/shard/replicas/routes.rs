@@ -1,8 +1,10 @@
 //! Routing: the table of each slot's leader as far as this shard knows, its updates, and the
 //! destination of a request.
 
+mod table;
+
 use piccolo_ring::group::{Group, Lane};
-use piccolo_schema::ids::{Era, NodeId, Slot, Term};
+use piccolo_schema::ids::{NodeId, Slot};
 use piccolo_schema::limits::ORDINARY_BYTES_MAX;
 use piccolo_schema::link::ROUTE_RANGES;
 use piccolo_schema::slot_message::Route;
@@ -16,6 +18,7 @@ use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
 use crate::shard::mesh::work::{Requester, SlotWorkRequest};
 use crate::shard::protocol::answer::Answer;
+use table::RouteTable;
 
 /// Slots per range. Nodes compare their routes by one digest for each range.
 const SLOTS_PER_DIGEST_RANGE: usize = Slot::COUNT as usize / ROUTE_RANGES;
@@ -23,8 +26,8 @@ const SLOTS_PER_DIGEST_RANGE: usize = Slot::COUNT as usize / ROUTE_RANGES;
 /// A route for every slot. The greater (era, term) wins, so the order of updates does not matter.
 #[derive(Debug)]
 pub(crate) struct Routes {
-    /// The last known leader of every slot in the cluster, by slot number.
-    table: Vec<Route>,
+    /// The last known leader of every slot in the cluster.
+    table: RouteTable,
     /// For each range of slots, the XOR of the hashes of its routes. Nodes compare them.
     digests: [u64; ROUTE_RANGES],
     change_count: u64,
@@ -37,9 +40,8 @@ pub(crate) struct Routes {
 impl Default for Routes {
     /// A table in which no leader is known.
     fn default() -> Self {
-        let unknown = |slot| Route { slot, era: Era(0), term: Term(0), leader: NodeId::NONE };
         Self {
-            table: Slot::all().map(unknown).collect(),
+            table: RouteTable::default(),
             digests: [0; ROUTE_RANGES],
             change_count: 0,
             slots_served_or_held_here: SlotSet::default(),
@@ -50,14 +52,14 @@ impl Default for Routes {
 
 impl Routes {
     #[inline]
-    pub(crate) fn get(&self, slot: Slot) -> &Route {
-        &self.table[slot.index()]
+    pub(crate) fn get(&self, slot: Slot) -> Route {
+        self.table.get(slot)
     }
 
     /// Stores a route that names a leader, if its era and term are greater, or equal with no leader
     /// known. Returns whether the table changed.
     pub(super) fn merge_route(&mut self, route: &Route) -> bool {
-        let known = &mut self.table[route.slot.index()];
+        let known = self.table.get(route.slot);
         let newer = (route.era, route.term) > (known.era, known.term);
         let fills_in_leader = (route.era, route.term) == (known.era, known.term)
             && !known.leader.is_some()
@@ -66,8 +68,8 @@ impl Routes {
             return false;
         }
         let digest = &mut self.digests[route.slot.index() / SLOTS_PER_DIGEST_RANGE];
-        *digest ^= route_hash(known) ^ route_hash(route);
-        *known = *route;
+        *digest ^= route_hash(&known) ^ route_hash(route);
+        self.table.set(*route);
         self.change_count += 1;
         true
     }
@@ -105,15 +107,14 @@ impl Routes {
     }
 
     /// The routes in the ranges whose digests differ from `theirs`.
-    pub(crate) fn routes_in_differing_ranges<'a>(
-        &'a self,
-        theirs: &'a [u64; ROUTE_RANGES],
-    ) -> impl Iterator<Item = &'a Route> {
+    pub(crate) fn routes_in_differing_ranges(
+        &self,
+        theirs: &[u64; ROUTE_RANGES],
+    ) -> impl Iterator<Item = Route> {
         let ranges = (0..ROUTE_RANGES).filter(|range| self.digests[*range] != theirs[*range]);
         ranges
-            .flat_map(|range| {
-                &self.table[range * SLOTS_PER_DIGEST_RANGE..(range + 1) * SLOTS_PER_DIGEST_RANGE]
-            })
+            .flat_map(|range| range * SLOTS_PER_DIGEST_RANGE..(range + 1) * SLOTS_PER_DIGEST_RANGE)
+            .map(|number| self.get(Slot::of_hash(number as u16)))
             .filter(|route| route.leader.is_some())
     }
 }
@@ -163,7 +164,7 @@ impl<O: Observer> Replicas<O> {
     ) {
         let local_slot = &mut self.local_slots[slot_index];
         local_slot.raise_fence(work, env.context.now.moment);
-        let mut route = *self.routes.get(work.head.slot);
+        let mut route = self.routes.get(work.head.slot);
         if let Some(group) = &local_slot.group
             && (group.era(), group.term()) > (route.era, route.term)
             && group.leader().is_some()
@@ -176,11 +177,11 @@ impl<O: Observer> Replicas<O> {
     /// The current destination of a request of `bytes` bytes for `slot`.
     pub(crate) fn destination(&self, context: &Context, slot: Slot, bytes: usize) -> Destination {
         let shard = self.shard_of(slot);
-        let route = self.routes.get(slot);
         // Avoids reading the replica: most commands are not for it, and it would be a cache miss.
         if self.routes.is_handled_here(slot) {
             return Destination::Here;
         }
+        let route = self.routes.get(slot);
         if !route.leader.is_some() {
             Destination::Unknown
         } else if route.leader != context.me {
@@ -227,7 +228,7 @@ impl<O: Observer> Replicas<O> {
     /// Forces an election if the slot's leader has a lower term than the route of a node that will
     /// never return. Only the route of a higher term can replace that route.
     pub(crate) fn adopt_term_of_lost_leader(&mut self, env: &mut ShardEnv, slot: Slot) {
-        let route = *self.routes.get(slot);
+        let route = self.routes.get(slot);
         let has_lower_leader = |group: &Group| {
             group.era() == route.era
                 && self.is_behind_route(group)
@@ -299,6 +300,8 @@ impl<O: Observer> Replicas<O> {
 
 #[cfg(test)]
 mod tests {
+    use piccolo_schema::ids::{Era, Term};
+
     use super::*;
 
     fn route(slot: u16, term: u32, leader: u128) -> Route {
@@ -313,12 +316,12 @@ mod tests {
         assert_eq!(updates.map(|route| forth.merge_route(&route)), [true, true, true, false]);
         let back_again = [updates[3], updates[2], updates[1], updates[0]];
         assert_eq!(back_again.map(|route| back.merge_route(&route)), [true, true, true, false]);
-        assert_eq!(forth.table, back.table);
+        assert!(Slot::all().all(|slot| forth.get(slot) == back.get(slot)));
         assert_eq!(forth.digests(), back.digests());
         assert_eq!(forth.routes_in_differing_ranges(back.digests()).count(), 0);
         let empty = Routes::default();
         assert_eq!(
-            forth.routes_in_differing_ranges(empty.digests()).copied().collect::<Vec<_>>(),
+            forth.routes_in_differing_ranges(empty.digests()).collect::<Vec<_>>(),
             [route(5, 2, 8), route(300, 1, 7)]
         );
     }

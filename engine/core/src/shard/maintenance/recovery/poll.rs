@@ -347,7 +347,7 @@ fn recover_slot(
     is_doubtful: bool,
 ) {
     let (slot_index, route, now) =
-        (slots.slot_index(slot), *slots.routes.get(slot), env.context.now);
+        (slots.slot_index(slot), slots.routes.get(slot), env.context.now);
     let era = raise_era_to_wall_clock(route.era.max(held.position.era), now.wall);
     let before = (era, route.term.max(held.position.last.term));
     if held.is_active() {

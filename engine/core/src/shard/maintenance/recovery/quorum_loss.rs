@@ -384,7 +384,7 @@ fn recreate_empty(slots: &mut Replicas, env: &mut ShardEnv, slot: Slot) {
     if slots.local_slots[slot_index].group.is_some() {
         slots.discard_replica(env, slot_index);
     }
-    let route = *slots.routes.get(slot);
+    let route = slots.routes.get(slot);
     // A creator that was never heard from again may lead the slot in the first era.
     let era = route.era.max(Era::FIRST);
     env.context.record_loss(Loss::Recreated, slot, 0);
