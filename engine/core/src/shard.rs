@@ -710,6 +710,13 @@ impl Shard {
         self.env.mesh.take_outbound(to)
     }
 
+    /// The siblings for which [`Self::take_outbound`] may have a batch. Taking one leaves the
+    /// siblings before it in their places.
+    #[inline]
+    pub fn outbound_siblings(&mut self) -> &[u16] {
+        self.env.mesh.recipients()
+    }
+
     /// Lends this shard to a sibling's fast path, between two of its own turns.
     #[inline]
     pub fn as_sibling(&mut self) -> Sibling<'_> {

@@ -7,21 +7,21 @@ use std::sync::Arc;
 use crossbeam_queue::ArrayQueue;
 use mio::net::TcpStream;
 use piccolo_core::interface::ClusterView;
-use piccolo_core::shard::{Control, MeshBatch};
+use piccolo_core::shard::Control;
 use piccolo_schema::slot_message::Route;
 use piccolo_schema::time::Moment;
 
 use super::listeners::ConnectionKind;
+use super::sibling_queues::SiblingQueues;
 use super::thread_waker::ThreadWaker;
 use super::wal_thread::{ShardWalChannelEnd, WalThread};
+use super::worker::SiblingMessage;
 use crate::admin::Requests;
 
-/// Capacity of the queue from the reactor to a shard; further items wait in the reactor.
-const REACTOR_TO_SHARD_QUEUE_CAPACITY: usize = 1024;
-
-/// Capacity of the queue from one shard to another; later messages join one batch that waits in the
-/// sender.
-const SHARD_TO_SHARD_QUEUE_CAPACITY: usize = 256;
+/// Capacity of the queues from the reactor, which is divided among the shards as new connections
+/// are. Further items wait in the reactor.
+const REACTOR_TO_SHARDS_CAPACITY: usize = 1024;
+const REACTOR_TO_SHARD_CAPACITY_MIN: usize = 64;
 
 /// Capacity of the queue from a shard to the reactor, in batches of routes.
 const ROUTE_UPDATE_QUEUE_CAPACITY: usize = 256;
@@ -133,10 +133,7 @@ pub(super) struct ShardQueues {
     pub(super) reactor_waker: Arc<ThreadWaker>,
     /// Requests to the reactor: client commands that affect the whole node (SHUTDOWN).
     pub(super) admin_requests: Arc<Requests>,
-    /// One queue from each sibling; the queue at the shard's own index is never used.
-    pub(super) from_siblings: Vec<Arc<ArrayQueue<MeshBatch>>>,
-    pub(super) to_siblings: Vec<Arc<ArrayQueue<MeshBatch>>>,
-    pub(super) sibling_wakers: Vec<Arc<ThreadWaker>>,
+    pub(super) siblings: SiblingQueues<SiblingMessage>,
     /// The channel to the WAL thread; `None` if the node keeps no keys on disk.
     pub(super) wal: Option<ShardWalChannelEnd>,
 }
@@ -145,7 +142,7 @@ impl ShardQueues {
     /// Whether all queues to the shard are empty.
     pub(super) fn is_idle(&self) -> bool {
         self.from_reactor.is_empty()
-            && self.from_siblings.iter().all(|queue| queue.is_empty())
+            && self.siblings.is_idle()
             && self.wal.as_ref().is_none_or(ShardWalChannelEnd::is_idle)
     }
 }
@@ -157,30 +154,25 @@ pub(super) fn create_queues(
     requests: &Arc<Requests>,
     wal: Option<&WalThread>,
 ) -> (ReactorQueues, Vec<ShardQueues>) {
-    let count = shard_wakers.len();
+    let capacity =
+        (REACTOR_TO_SHARDS_CAPACITY / shard_wakers.len()).max(REACTOR_TO_SHARD_CAPACITY_MIN);
     let reactor_end = |waker: &Arc<ThreadWaker>| ReactorEnd {
-        to_shard: Arc::new(ArrayQueue::new(REACTOR_TO_SHARD_QUEUE_CAPACITY)),
+        to_shard: Arc::new(ArrayQueue::new(capacity)),
         unsent: VecDeque::new(),
         waker: waker.clone(),
         route_updates: Arc::new(ArrayQueue::new(ROUTE_UPDATE_QUEUE_CAPACITY)),
     };
     let shards: Vec<_> = shard_wakers.iter().map(reactor_end).collect();
-    let mesh: Vec<Vec<_>> = (0..count)
-        .map(|_| {
-            (0..count).map(|_| Arc::new(ArrayQueue::new(SHARD_TO_SHARD_QUEUE_CAPACITY))).collect()
-        })
-        .collect();
-    let shard_queues = (0..count)
-        .map(|index| ShardQueues {
+    let shard_queues = SiblingQueues::create(shard_wakers)
+        .enumerate()
+        .map(|(index, siblings)| ShardQueues {
             own_waker: shard_wakers[index].clone(),
             from_reactor: shards[index].to_shard.clone(),
             route_updates_to_reactor: shards[index].route_updates.clone(),
             reactor_waker: reactor.clone(),
             admin_requests: requests.clone(),
-            from_siblings: mesh.iter().map(|row| row[index].clone()).collect(),
-            to_siblings: mesh[index].clone(),
+            siblings,
             wal: wal.and_then(|wal| wal.endpoint_for(index as u16)),
-            sibling_wakers: shard_wakers.to_vec(),
         })
         .collect();
     (ReactorQueues { shards, last_assigned_shard: 0 }, shard_queues)

@@ -38,6 +38,12 @@ const EVENTS_PER_POLL_MAX: usize = 1024;
 /// Delay before retrying a push to a full queue.
 const QUEUE_FULL_RETRY_DELAY: Duration = Duration::from_millis(1);
 
+/// What one shard's thread sends to another.
+#[derive(Debug)]
+pub(super) enum SiblingMessage {
+    Batch(MeshBatch),
+}
+
 /// The event loop of one shard's thread: moves data between the shard, its sockets and its queues.
 #[derive(Debug)]
 pub(super) struct Worker {
@@ -47,8 +53,6 @@ pub(super) struct Worker {
     /// The queues to and from the reactor, the sibling shards and the WAL thread.
     queues: ShardQueues,
     clock: Clock,
-    /// Per sibling, the batch that did not fit into its queue.
-    unsent_batch_by_sibling: Vec<Option<MeshBatch>>,
     /// Route updates that are not yet sent to the reactor.
     unsent_route_updates: Vec<Route>,
     /// Start of the turn whose duration is not yet recorded.
@@ -68,14 +72,12 @@ impl Worker {
         tls: Arc<NodeTls>,
         resident_bytes_target: Option<u64>,
     ) -> Self {
-        let unsent_batch_by_sibling = queues.to_siblings.iter().map(|_| None).collect();
         Self {
             shard,
             migrate: MigrateThreads::new(queues.own_waker.clone(), tls.clone()),
             connections: Connections::new(poll, clock, tls),
             queues,
             clock,
-            unsent_batch_by_sibling,
             unsent_route_updates: Vec::new(),
             busy_since: None,
             process_sampler: ProcessSampler::new(resident_bytes_target),
@@ -173,9 +175,7 @@ impl Worker {
         let now = self.clock.now().moment;
         self.record_busy_time(now);
         let due = self.shard.lock().deadline().since(now);
-        let full = self.unsent_batch_by_sibling.iter().any(Option::is_some)
-            || !self.unsent_route_updates.is_empty();
-        if full { due.min(QUEUE_FULL_RETRY_DELAY) } else { due }
+        if self.unsent_route_updates.is_empty() { due } else { due.min(QUEUE_FULL_RETRY_DELAY) }
     }
 
     /// Takes new client connections and links, control messages, and the order to stop.
@@ -212,12 +212,13 @@ impl Worker {
 
     /// Delivers all queued batches to the shard, and refreshes its clock before each.
     fn receive_from_siblings(&mut self) {
-        for from in 0..self.queues.from_siblings.len() {
-            while let Some(batch) = self.queues.from_siblings[from].pop() {
-                self.refresh_clock();
-                self.shard.lock().receive_batch(from as u16, batch);
+        self.queues.siblings.receive(|from, message| {
+            let shard = self.shard.lock();
+            shard.set_now(self.clock.now());
+            match message {
+                SiblingMessage::Batch(batch) => shard.receive_batch(from, batch),
             }
-        }
+        });
     }
 
     /// Adds a new connection's socket to this thread's poll.
@@ -261,21 +262,15 @@ impl Worker {
         }
     }
 
-    /// Sends each sibling its pending messages in one batch, and wakes the sibling if it sleeps. A
-    /// batch that does not fit into the queue is kept, and sent instead of a new one next time.
+    /// Sends each sibling its pending messages in one batch.
     fn send_to_siblings(&mut self) {
-        for to in 0..self.queues.to_siblings.len() {
-            let batch = match self.unsent_batch_by_sibling[to].take() {
-                Some(batch) => Some(batch),
-                None => self.shard.lock().take_outbound(to as u16),
-            };
+        let (shard, siblings) = (self.shard.lock(), &self.queues.siblings);
+        for position in (0..shard.outbound_siblings().len()).rev() {
+            let to = shard.outbound_siblings()[position];
+            // A full queue is no reason to stop reading: the batch grows in the shard meanwhile.
+            let batch = if siblings.has_room(to) { shard.take_outbound(to) } else { None };
             let Some(batch) = batch else { continue };
-            // A full queue is no reason to stop reading: the batch waits here, and later messages
-            // accumulate in the shard.
-            if let Err(rejected) = self.queues.to_siblings[to].push(batch) {
-                self.unsent_batch_by_sibling[to] = Some(rejected);
-            }
-            self.queues.sibling_wakers[to].wake();
+            siblings.send(to, SiblingMessage::Batch(batch));
         }
     }
 }

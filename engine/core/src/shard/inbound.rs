@@ -11,7 +11,7 @@ use crate::shard::clients::Clients;
 use crate::shard::clients::batch::BATCH_COMMANDS_MAX;
 use crate::shard::env::ShardEnv;
 use crate::shard::maintenance::{Maintenance, route_digests};
-use crate::shard::mesh::batch::MeshBatch;
+use crate::shard::mesh::batch::{MeshBatch, MeshMessages};
 use crate::shard::mesh::work::{Requester, RequestingShard, ReturnAddress, SlotWorkRequest};
 use crate::shard::peers::link::LinkRemoteEnd;
 use crate::shard::peers::unauthenticated::UNAUTHENTICATED_FRAME_BYTES_MAX;
@@ -189,8 +189,8 @@ impl InboundHandler<'_> {
     }
 
     /// Handles a batch from a sibling shard.
-    pub(super) fn receive_batch(&mut self, from: u16, mut batch: MeshBatch) {
-        for route in &batch.routes {
+    pub(super) fn receive_batch(&mut self, from: u16, MeshBatch(mut batch): MeshBatch) {
+        for route in batch.routes.iter().flat_map(|routes| routes.iter()) {
             self.slots.learn_route(self.env, route, false);
         }
         self.buffers.messages.append(&mut batch.slot_messages);
@@ -206,12 +206,12 @@ impl InboundHandler<'_> {
             let answer = server_commands.run_shard_request(clients, slots, env, request);
             env.mesh.batch_for(from).shard_replies.extend(task.map(|task| (task, answer)));
         }
-        env.mesh.recycle(batch);
+        env.mesh.recycle(MeshBatch(batch));
     }
 
     /// Serves the slot requests of a batch in prefetched groups, sharing long bodies without a
     /// copy.
-    fn serve_sibling_requests(&mut self, from: u16, batch: &MeshBatch) {
+    fn serve_sibling_requests(&mut self, from: u16, batch: &MeshMessages) {
         let Self { slots, env, .. } = self;
         for body in batch.long_bodies() {
             env.shared_command_buffers.open(body.clone());

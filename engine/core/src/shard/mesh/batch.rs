@@ -1,6 +1,7 @@
 //! The batch of messages that one shard sends to another in one turn.
 
 use std::ops::Range;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use piccolo_schema::ids::NodeId;
@@ -14,10 +15,14 @@ use super::work::{ReturnAddress, SlotRequestHeader, SlotWorkRequest};
 pub(super) const SPARE_BYTES_MAX: usize = 1 << 20;
 pub(super) const SPARE_ITEMS_MAX: usize = 16 << 10;
 
-/// The messages that one shard sends to another in one turn. Request bodies are stored back to back
-/// in one buffer, which moves with the batch.
+/// The messages that one shard sends to another in one turn. It is one pointer, since each pair of
+/// shards has a queue of these.
 #[derive(Debug, Default)]
-pub struct MeshBatch {
+pub struct MeshBatch(pub(crate) Box<MeshMessages>);
+
+/// The contents of a [`MeshBatch`]. Request bodies are stored back to back in one buffer.
+#[derive(Debug, Default)]
+pub(crate) struct MeshMessages {
     /// The short request bodies, back to back.
     arena: Vec<u8>,
     /// The requests for the receiving shard's slots.
@@ -26,8 +31,8 @@ pub struct MeshBatch {
     pub(crate) answers: AnswerBuffer,
     /// Replication messages for the receiving shard's slots, each with the node that sent it.
     pub(crate) slot_messages: Vec<(NodeId, SlotMessage, DiskInfo)>,
-    /// Slot leaders that the sender has learned, for the receiving shard's routing table.
-    pub(crate) routes: Vec<Route>,
+    /// Slot leaders that the sender has learned, in lists that all its siblings share.
+    pub(crate) routes: Vec<Arc<[Route]>>,
     /// Shard requests, each with the sender's task that awaits the answer, if any.
     pub(crate) shard_requests: Vec<(Option<TaskId>, ShardRequest)>,
     /// The answers to the receiving shard's shard requests, each with its task.
@@ -43,7 +48,7 @@ enum RequestBodyStorage {
     Long(Bytes),
 }
 
-impl MeshBatch {
+impl MeshMessages {
     pub(crate) fn is_empty(&self) -> bool {
         self.work.is_empty()
             && self.answers.is_empty()
@@ -53,11 +58,11 @@ impl MeshBatch {
             && self.shard_replies.is_empty()
     }
 
-    /// Empties the batch for reuse; `None` if it holds too much memory to keep. Freeing memory that
+    /// Empties the batch for reuse; false if it holds too much memory to keep. Freeing memory that
     /// another thread allocated costs both threads more than filling it does.
     ///
     /// The limits are divided among `batches` spare batches.
-    pub(super) fn clear_for_reuse(mut self, batches: usize) -> Option<Self> {
+    pub(super) fn clear_for_reuse(&mut self, batches: usize) -> bool {
         self.arena.clear();
         self.work.clear();
         let (answers, reply_bytes) = self.answers.clear();
@@ -66,7 +71,7 @@ impl MeshBatch {
             (Vec::new(), Vec::new(), Vec::new());
         let items = self.work.capacity() + answers + self.slot_messages.capacity();
         let bytes = self.arena.capacity() + reply_bytes;
-        (items <= SPARE_ITEMS_MAX / batches && bytes <= SPARE_BYTES_MAX / batches).then_some(self)
+        items <= SPARE_ITEMS_MAX / batches && bytes <= SPARE_BYTES_MAX / batches
     }
 
     /// Adds a request for one of the receiving shard's slots, and copies its body into the batch.

@@ -70,15 +70,23 @@ impl Slots {
         keys: &(impl Iterator<Item = (Slot, u64)> + Clone),
         siblings: &mut dyn Siblings,
     ) {
-        for index in 0..context.shards {
-            let is_led_there = |(slot, _): &(Slot, u64)| {
-                self.partition.sibling_shard_of(*slot) == Some(index)
-                    && self.routes.get(*slot).leader == context.me
-            };
-            let mut keys = keys.clone().filter(is_led_there).peekable();
-            if keys.peek().is_none() {
+        let is_led = |slot| self.routes.get(slot).leader == context.me;
+        // A bit for each shard of the largest node.
+        let (mut visited, mut rest) = ([0_u64; 4], keys.clone());
+        let mut unvisited_count = context.shards - 1;
+        while unvisited_count > 0
+            && let Some(first @ (slot, _)) = rest.next()
+        {
+            let Some(index) = self.partition.sibling_shard_of(slot) else { continue };
+            let (word, bit) = (usize::from(index / 64) % visited.len(), 1 << (index % 64));
+            if visited[word] & bit != 0 || !is_led(slot) {
                 continue;
             }
+            visited[word] |= bit;
+            unvisited_count -= 1;
+            let others =
+                rest.clone().filter(|(slot, _)| self.shard_of(*slot) == index && is_led(*slot));
+            let keys = std::iter::once(first).chain(others);
             let Some(Sibling { slots, .. }) = siblings.take(index) else { continue };
             for (slot, _) in keys.clone() {
                 slots.local_slots[slots.slot_index(slot)].prefetch_self();
