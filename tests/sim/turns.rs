@@ -1,7 +1,7 @@
 //! Simulated shard threads: delivers a shard's input, runs a turn, and sends its output.
 
 use piccolo_core::node::{NodeAction, NodeOutput};
-use piccolo_core::shard::{Action, Control, Sibling, Siblings};
+use piccolo_core::shard::{Action, ConnectionId, Control, Sibling, Siblings};
 
 use crate::cluster::{ShardThread, host_at};
 use crate::network::End;
@@ -72,6 +72,23 @@ impl World {
         shard_thread.shard.set_now(clock);
         shard_thread.shard.receive_batch(from, batch);
         self.schedule_turn(id, usize::from(to));
+    }
+
+    /// Moves a link that has just completed its handshake to the shard that it belongs to.
+    pub(crate) fn move_link_if_due(&mut self, id: InstanceId, from: usize, link: ConnectionId) {
+        let Some(instance) = self.hosts[id.host].instance.as_mut() else { return };
+        let Some(moved) = instance.shards[from].shard.take_link_to_move(link) else { return };
+        let (connection, end) = instance.shards[from].sockets.remove(&link).expect("it was read");
+        let to = moved.destination();
+        let shard_thread = &mut instance.shards[usize::from(to)];
+        let Some(link) = shard_thread.shard.adopt_link(moved) else {
+            return self.network.close(&mut self.time, connection, end);
+        };
+        shard_thread.sockets.insert(link, (connection, end));
+        if let Some(connection) = self.network.get_mut(connection) {
+            connection.ends[end] = End::Shard(id, to, link);
+        }
+        self.schedule_turn(id, to.into());
     }
 
     /// Schedules a turn of a shard that has new input.

@@ -512,6 +512,7 @@ impl World {
                 match self.network.take(id, end) {
                     Some(Segment::Bytes(bytes)) => {
                         shard_thread.shard.received(connection_id, &bytes);
+                        self.move_link_if_due(instance_id, shard, connection_id);
                     }
                     // A client that only shuts its side down is seen as EOF, or as a reset.
                     Some(Segment::Eof)

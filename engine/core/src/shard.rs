@@ -63,6 +63,7 @@ pub use maintenance::migration::budget::MigrationBudget;
 pub use maintenance::scrub::DEFAULT_SCRUB_BYTES_PER_SECOND;
 pub use mesh::batch::MeshBatch;
 pub use mesh::work::{DEADLINE, LEADER_WAIT_MAX};
+pub use peers::affinity::MovedLink;
 pub use piccolo_command::script::timer::ScriptTime;
 pub use probe::{Probe, SlotProbe};
 pub use replicas::change_feed::{ChangeListener, Delta, SlotChange};
@@ -578,6 +579,19 @@ impl Shard {
     /// Registers a link that a peer opened. The peer's hello follows.
     pub fn accept_link(&mut self) -> ConnectionId {
         self.env.peers.accept(&mut self.env.context)
+    }
+
+    /// Removes a link that has just completed its handshake, if a sibling owns the slots of its
+    /// sender. A caller that can move sockets calls this after each [`Self::received`] of a link.
+    #[inline]
+    pub fn take_link_to_move(&mut self, connection_id: ConnectionId) -> Option<MovedLink> {
+        self.env.peers.take_link_to_move(connection_id)
+    }
+
+    /// Registers a link from a sibling. Returns `None` if this shard has yet to enter the cluster:
+    /// the caller then closes the socket, and the peer connects again.
+    pub fn adopt_link(&mut self, link: MovedLink) -> Option<ConnectionId> {
+        (!self.env.context.is_loading()).then(|| self.env.peers.adopt(link))
     }
 
     /// Makes a new client keep less memory while it is idle, to make up for its TLS session.

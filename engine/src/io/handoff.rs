@@ -1,5 +1,7 @@
 //! The bounded single-producer, single-consumer (SPSC) queues between the threads of a node.
 
+mod sibling_queues;
+
 use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -12,11 +14,11 @@ use piccolo_schema::slot_message::Route;
 use piccolo_schema::time::Moment;
 
 use super::listeners::ConnectionKind;
-use super::sibling_queues::SiblingQueues;
 use super::thread_waker::ThreadWaker;
 use super::wal_thread::{ShardWalChannelEnd, WalThread};
 use super::worker::SiblingMessage;
 use crate::admin::Requests;
+use sibling_queues::SiblingQueues;
 
 /// Capacity of the queues from the reactor, which is divided among the shards as new connections
 /// are. Further items wait in the reactor.
@@ -60,8 +62,7 @@ struct ReactorEnd {
 }
 
 impl ReactorQueues {
-    /// Assigns a connection to the next shard, round-robin. It stays there until it closes. The
-    /// shard gets it at the next `flush`.
+    /// Assigns a connection to the next shard, round-robin. The shard gets it at the next `flush`.
     pub(super) fn assign_to_next_shard(&mut self, connection: ReactorToShardMessage) {
         self.last_assigned_shard = (self.last_assigned_shard + 1) % self.shards.len();
         self.shards[self.last_assigned_shard].unsent.push_back(connection);

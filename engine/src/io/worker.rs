@@ -27,7 +27,7 @@ use super::listeners::ConnectionKind;
 use super::shards::ThreadShardHandle;
 use crate::admin::AdminRequest;
 use crate::tls::NodeTls;
-use connections::Connections;
+use connections::{Connections, MovedSocket};
 use migrate::MigrateThreads;
 use process_stats::ProcessSampler;
 use socket::Socket;
@@ -42,6 +42,7 @@ const QUEUE_FULL_RETRY_DELAY: Duration = Duration::from_millis(1);
 #[derive(Debug)]
 pub(super) enum SiblingMessage {
     Batch(MeshBatch),
+    Link(Box<MovedSocket>),
 }
 
 /// The event loop of one shard's thread: moves data between the shard, its sockets and its queues.
@@ -210,13 +211,14 @@ impl Worker {
         self.shard.lock().set_now(self.clock.now());
     }
 
-    /// Delivers all queued batches to the shard, and refreshes its clock before each.
+    /// Delivers all queued batches and links to the shard, and refreshes its clock before each.
     fn receive_from_siblings(&mut self) {
         self.queues.siblings.receive(|from, message| {
             let shard = self.shard.lock();
             shard.set_now(self.clock.now());
             match message {
                 SiblingMessage::Batch(batch) => shard.receive_batch(from, batch),
+                SiblingMessage::Link(moved) => self.connections.adopt(shard, *moved),
             }
         });
     }
@@ -271,6 +273,19 @@ impl Worker {
             let batch = if siblings.has_room(to) { shard.take_outbound(to) } else { None };
             let Some(batch) = batch else { continue };
             siblings.send(to, SiblingMessage::Batch(batch));
+        }
+        if !self.connections.moved.is_empty() {
+            self.send_moved_links();
+        }
+    }
+
+    #[cold]
+    fn send_moved_links(&mut self) {
+        let siblings = &self.queues.siblings;
+        for moved in
+            self.connections.moved.extract_if(.., |it| siblings.has_room(it.link.destination()))
+        {
+            siblings.send(moved.link.destination(), SiblingMessage::Link(Box::new(moved)));
         }
     }
 }

@@ -4,6 +4,7 @@
 //! answer returns on the link that carried the request. In a large cluster, the bulk link connects
 //! at its first use.
 
+pub(crate) mod affinity;
 mod handshake;
 mod lifecycle;
 pub(crate) mod link;
@@ -58,6 +59,8 @@ pub(crate) struct Peers {
     pub(crate) on_old_release: BTreeSet<NodeId>,
     /// All of this shard's connections with other nodes, inbound and outbound.
     links: ConnectionTable<Link>,
+    /// The inbound link that was welcomed last, and its shard, if that is a sibling.
+    link_to_move: Option<(ConnectionId, u16)>,
     /// The links through a third node to each peer that is silent, but may be running.
     relayed: BTreeMap<NodeId, RelayedLinks>,
     /// The links that this shard relays between other nodes.
@@ -98,6 +101,7 @@ impl Peers {
             pacing: Pacing::default(),
             on_old_release: BTreeSet::new(),
             links: ConnectionTable::new(ClientOrPeer::Peer),
+            link_to_move: None,
             relayed: BTreeMap::new(),
             splices: Vec::new(),
             handshake: Handshake::default(),

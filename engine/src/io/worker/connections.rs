@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mio::{Events, Interest, Poll, Token};
-use piccolo_core::shard::{ConnectionId, Shard};
+use piccolo_core::shard::{ConnectionId, MovedLink, Shard};
 use piccolo_schema::time::Moment;
 
 use super::handshakes::{Handshakes, Progress};
@@ -45,6 +45,13 @@ const TOTAL_WRITE_BYTES_PER_TURN_MAX: usize = 1 << 20;
 /// Bytes that each client is sent even after the budget is used up: enough for typical replies.
 const CONNECTION_WRITE_BYTES_MIN: usize = 16 << 10;
 
+/// A link on its way to a sibling, with its socket and TLS session.
+#[derive(Debug)]
+pub(in crate::io) struct MovedSocket {
+    pub(super) link: MovedLink,
+    socket: Socket,
+}
+
 /// The sockets of a shard, and which of them have work.
 #[derive(Debug)]
 pub(super) struct Connections {
@@ -62,6 +69,8 @@ pub(super) struct Connections {
     /// The scratch buffer for TLS records in both directions.
     ciphertext: Box<[u8]>,
     handshakes: Handshakes,
+    /// The links that the worker has yet to send to siblings.
+    pub(super) moved: Vec<MovedSocket>,
     /// The closed clients whose last replies are not sent; `None` while sockets close at once.
     lingering: Option<LingeringSockets>,
     /// When `lingering` is dropped; never, once the node has begun to stop.
@@ -80,6 +89,7 @@ impl Connections {
             buffer: buffer(),
             ciphertext: buffer(),
             handshakes: Handshakes::new(tls, clock),
+            moved: Vec::new(),
             lingering: None,
             lingering_until: Moment(0),
         }
@@ -150,11 +160,39 @@ impl Connections {
         if self.sockets.len() <= index {
             self.sockets.resize_with(index + 1, || None);
         }
-        self.handshakes.on_opened(&mut socket);
+        if matches!(socket.layer, Layer::Undecided) {
+            self.handshakes.on_opened(&mut socket);
+        }
         if socket.is_clear_text() {
             shard.use_vectored_writes(connection_id);
         }
         self.sockets[index] = Some(socket);
+    }
+
+    /// Takes over a link from a sibling.
+    #[cold]
+    pub(super) fn adopt(&mut self, shard: &mut Shard, MovedSocket { link, socket }: MovedSocket) {
+        let Some(id) = shard.adopt_link(link) else { return };
+        if socket.tcp.readable {
+            self.read_queue.push(id);
+        }
+        self.register(shard, Socket { id, is_write_queued: false, ..socket });
+    }
+
+    #[cold]
+    fn move_to_sibling(&mut self, connection_id: ConnectionId, link: MovedLink) {
+        if let Some(socket) = self.deregister(connection_id) {
+            self.moved.push(MovedSocket { link, socket });
+        }
+    }
+
+    fn deregister(&mut self, connection_id: ConnectionId) -> Option<Socket> {
+        let entry = self.sockets.get_mut(connection_id.index as usize)?;
+        let mut socket = entry.take_if(|socket| socket.id == connection_id)?;
+        if let Err(error) = self.poll.registry().deregister(&mut socket.tcp.stream) {
+            tracing::debug!("cannot deregister a connection: {error}");
+        }
+        Some(socket)
     }
 
     /// Reads once from every readable connection that is not under backpressure. If the budget runs
@@ -215,6 +253,10 @@ impl Connections {
                 }
                 let eof_follows = socket.is_eof_next(bytes < wanted);
                 shard.received(connection_id, &self.buffer[..bytes]);
+                if is_link && let Some(link) = shard.take_link_to_move(connection_id) {
+                    self.move_to_sibling(connection_id, link);
+                    return false;
+                }
                 // The shard must see EOF before it pops an element for this input.
                 if eof_follows { self.read(shard, connection_id, budget) } else { more }
             }
@@ -393,11 +435,7 @@ impl Connections {
 
     /// Closes a connection without notifying the shard.
     pub(super) fn close(&mut self, connection_id: ConnectionId) {
-        let Some(entry) = self.sockets.get_mut(connection_id.index as usize) else { return };
-        let Some(mut socket) = entry.take_if(|socket| socket.id == connection_id) else { return };
-        if let Err(error) = self.poll.registry().deregister(&mut socket.tcp.stream) {
-            tracing::debug!("cannot deregister a connection: {error}");
-        }
+        let Some(socket) = self.deregister(connection_id) else { return };
         let lingering = self.lingering.as_mut().filter(|_| !socket.is_peer_link);
         let stream = socket.finish(&mut self.ciphertext);
         if let Some(lingering) = lingering {

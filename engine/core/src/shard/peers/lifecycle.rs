@@ -140,8 +140,12 @@ impl Peers {
                     inbound.relay_to = relay_to;
                 }
                 let to = inbound.relay_to;
-                if let Some(source) = inbound.source.filter(|_| to.is_some()) {
-                    self.splice(context, (source.node, connection_id), to);
+                match inbound.source {
+                    Some(source) if to.is_some() => {
+                        self.splice(context, (source.node, connection_id), to)
+                    }
+                    Some(source) => self.choose_shard(context, connection_id, source),
+                    None => {}
                 }
                 return Ok(());
             }

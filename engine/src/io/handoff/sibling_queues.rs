@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 
 use crossbeam_queue::ArrayQueue;
 
-use super::thread_waker::ThreadWaker;
+use crate::io::thread_waker::ThreadWaker;
 
 /// The capacity of all queues to one shard, which is divided among them.
 const CAPACITY_PER_RECEIVER: usize = 512;
@@ -16,7 +16,7 @@ const WORD_BITS: usize = u64::BITS as usize;
 
 /// One shard's ends of the queues.
 #[derive(Debug)]
-pub(super) struct SiblingQueues<T> {
+pub(in crate::io) struct SiblingQueues<T> {
     index: usize,
     receivers: Arc<[Receiver<T>]>,
     /// This shard's own bitset.
@@ -39,7 +39,7 @@ struct ReadyWord(AtomicU64);
 
 impl<T> SiblingQueues<T> {
     /// Creates the ends of all shards, one for each waker.
-    pub(super) fn create(wakers: &[Arc<ThreadWaker>]) -> impl Iterator<Item = Self> {
+    pub(in crate::io) fn create(wakers: &[Arc<ThreadWaker>]) -> impl Iterator<Item = Self> {
         let senders = if wakers.len() > 1 { wakers.len() } else { 0 };
         let capacity = (CAPACITY_PER_RECEIVER / wakers.len()).max(QUEUE_CAPACITY_MIN);
         let receiver = |waker: &Arc<ThreadWaker>| Receiver {
@@ -57,17 +57,17 @@ impl<T> SiblingQueues<T> {
 
     /// Whether [`Self::receive`] has nothing to do.
     #[inline]
-    pub(super) fn is_idle(&self) -> bool {
+    pub(in crate::io) fn is_idle(&self) -> bool {
         self.ready.iter().all(|word| word.0.load(SeqCst) == 0)
     }
 
     /// Whether the queue to a sibling takes a message. If not, this shard is woken once it does.
-    pub(super) fn has_room(&self, to: u16) -> bool {
+    pub(in crate::io) fn has_room(&self, to: u16) -> bool {
         !self.receivers[usize::from(to)].queue_by_sender[self.index].is_full()
     }
 
     /// Sends a message to a sibling whose queue [has room](Self::has_room), and wakes it.
-    pub(super) fn send(&self, to: u16, message: T) {
+    pub(in crate::io) fn send(&self, to: u16, message: T) {
         let pushed = self.receivers[usize::from(to)].queue_by_sender[self.index].push(message);
         assert!(pushed.is_ok(), "only this thread fills the queue");
         self.notify(to.into());
@@ -75,7 +75,7 @@ impl<T> SiblingQueues<T> {
 
     /// Passes each waiting message to `handle`, with its sender.
     #[inline]
-    pub(super) fn receive(&self, mut handle: impl FnMut(u16, T)) {
+    pub(in crate::io) fn receive(&self, mut handle: impl FnMut(u16, T)) {
         for (word_index, ReadyWord(word)) in self.ready.iter().enumerate() {
             let mut senders = if word.load(SeqCst) == 0 { 0 } else { word.swap(0, SeqCst) };
             while senders != 0 {
