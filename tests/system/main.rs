@@ -64,6 +64,7 @@ mod scripts;
 mod scrub;
 mod security;
 mod server_commands;
+mod shard_counts;
 mod three_machines;
 mod tls;
 mod top;

@@ -17,6 +17,7 @@ mod pipelines;
 mod quorum;
 mod refused_data;
 mod round_trips;
+mod shard_counts;
 mod timing;
 
 use std::ops::Range;
