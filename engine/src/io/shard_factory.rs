@@ -22,7 +22,7 @@ use super::pin::{self, AutoPinning};
 use super::shards::{Shards, ThreadShardHandle};
 use super::thread_waker::ThreadWaker;
 use super::wal_thread::WalThread;
-use super::worker::Worker;
+use super::worker::{ProcessSampler, Worker};
 use crate::admin::Requests;
 use crate::config::{ContainerLimits, ServeConfig};
 use crate::tls::NodeTls;
@@ -150,17 +150,17 @@ impl ShardFactory<'_> {
         let wal = wal.transpose().map_err(ServeError::System)?;
         let (queues, shard_queues) =
             handoff::create_queues(&shard_wakers, reactor, requests, wal.as_ref());
+        let sampler = ProcessSampler::new(container.map(|limits| limits.resident_target));
         let (mut threads, (tid_sender, tid_receiver)) = (Vec::new(), mpsc::channel());
         for (index, (poll, own_queues)) in (0..shards).zip(polls.into_iter().zip(shard_queues)) {
             let (core, tid_sender) = (cores.get(usize::from(index)).copied(), tid_sender.clone());
-            let tls = Arc::clone(self.tls);
+            let (tls, sampler) = (Arc::clone(self.tls), sampler.clone());
             let thread = std::thread::Builder::new().name(format!("shard-{index}"));
             let spawned = thread.stack_size(piccolo_script::STACK_BYTES).spawn(move || {
                 pin::pin(core);
                 tid_sender.send(gettid()).unwrap_or_default();
                 let shard = ThreadShardHandle::new(all, index);
-                let resident_bytes_target = container.map(|limits| limits.resident_target);
-                Worker::new(shard, poll, own_queues, clock, tls, resident_bytes_target).run();
+                Worker::new(shard, poll, own_queues, clock, tls, sampler).run();
             });
             threads.push(spawned.map_err(ServeError::System)?);
         }

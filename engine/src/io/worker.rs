@@ -29,7 +29,7 @@ use crate::admin::AdminRequest;
 use crate::tls::NodeTls;
 use connections::{Connections, MovedSocket};
 use migrate::MigrateThreads;
-use process_stats::ProcessSampler;
+pub(super) use process_stats::ProcessSampler;
 use socket::Socket;
 
 /// Maximum events returned by one poll.
@@ -71,7 +71,7 @@ impl Worker {
         queues: ShardQueues,
         clock: Clock,
         tls: Arc<NodeTls>,
-        resident_bytes_target: Option<u64>,
+        process_sampler: ProcessSampler,
     ) -> Self {
         Self {
             shard,
@@ -81,7 +81,7 @@ impl Worker {
             clock,
             unsent_route_updates: Vec::new(),
             busy_since: None,
-            process_sampler: ProcessSampler::new(resident_bytes_target),
+            process_sampler,
             exit_at: None,
         }
     }

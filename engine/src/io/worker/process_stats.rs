@@ -1,6 +1,7 @@
 //! Samples the process's id, memory and CPU time from `/proc`, for INFO, and detects when the
 //! process nears the memory limit of its container.
 
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use piccolo_core::shard::ProcessStats;
@@ -19,9 +20,12 @@ const RELEASE_INTERVAL_MIN: Duration = Duration::from_millis(50);
 /// The growth after which memory is released again, so that a full but idle node does no work.
 const RELEASE_GROWTH_BYTES_MIN: u64 = 2 << 20;
 
-/// Samples the process statistics periodically.
-#[derive(Debug, Default)]
-pub(super) struct ProcessSampler {
+/// Samples the process statistics periodically. Each shard has a clone.
+#[derive(Clone, Debug, Default)]
+pub(in crate::io) struct ProcessSampler {
+    /// The last sample of any shard, and until when others use it. For each sample, the kernel
+    /// visits every thread.
+    latest: Arc<Mutex<Option<(ProcessStats, Moment)>>>,
     next_sample_at: Moment,
     next_release_at: Moment,
     /// The resident size above which memory is short, if the node has limits from a container.
@@ -31,7 +35,7 @@ pub(super) struct ProcessSampler {
 }
 
 impl ProcessSampler {
-    pub(super) fn new(resident_bytes_target: Option<u64>) -> Self {
+    pub(in crate::io) fn new(resident_bytes_target: Option<u64>) -> Self {
         Self { resident_bytes_target, ..Self::default() }
     }
 
@@ -43,7 +47,9 @@ impl ProcessSampler {
         if now < self.next_sample_at {
             return None;
         }
-        let sample = read();
+        let latest = self.latest.try_lock().ok().and_then(|latest| *latest);
+        let recent = latest.filter(|(_, until)| now < *until).map(|(sample, _)| sample);
+        let sample = recent.or_else(read);
         let resident_bytes = sample.as_ref().map_or(0, |it| it.resident_bytes);
         let interval = match self.resident_bytes_target {
             None => SAMPLE_INTERVAL,
@@ -51,6 +57,11 @@ impl ProcessSampler {
             Some(_) => CONTAINER_SAMPLE_INTERVAL,
         };
         self.next_sample_at = now + interval;
+        if recent.is_none()
+            && let Ok(mut latest) = self.latest.try_lock()
+        {
+            *latest = sample.map(|sample| (sample, now + interval / 4));
+        }
         sample
     }
 
