@@ -6,6 +6,9 @@ use piccolo_store::Tables;
 /// Limit on the entries that one turn frees.
 const TURN_ENTRIES_MAX: usize = 2048;
 
+/// The capacity that an empty list keeps. A start drops a table for every slot.
+const TABLES_KEPT: usize = 16;
+
 /// The dropped tables of a shard.
 #[derive(Debug, Default)]
 pub(crate) struct LazyFree {
@@ -21,6 +24,9 @@ impl LazyFree {
             && table.drop_step(TURN_ENTRIES_MAX)
         {
             self.tables.pop();
+            if self.tables.is_empty() {
+                self.tables.shrink_to(TABLES_KEPT);
+            }
         }
     }
 }
