@@ -320,8 +320,15 @@ impl Eviction {
             );
             self.evict_own_share_at = context.now.moment + EVICT_SHARE_INTERVAL;
         }
-        self.evict_above_grown_bytes
-            .map_or(0, |growth_threshold| bytes_grown_past_threshold(grown, growth_threshold))
+        let due_bytes = self
+            .evict_above_grown_bytes
+            .map_or(0, |growth_threshold| bytes_grown_past_threshold(grown, growth_threshold));
+        if context.shards > 1 && context.members.full.is_empty() {
+            // Siblings may have evicted for this shard's growth while it slept or searched.
+            due_bytes.min(bytes - eviction_threshold + limit / LIMIT_MARGIN_DIVISOR)
+        } else {
+            due_bytes
+        }
     }
 
     /// Bytes to evict before executing a command that still lacks memory for `uncovered` bytes.

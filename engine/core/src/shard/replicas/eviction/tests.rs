@@ -8,7 +8,7 @@ use super::*;
 use super::out_of_memory::VISITS_PER_COMMAND_MAX;
 use crate::shard::context::TICK_INTERVAL;
 use crate::shard::context::control::Control;
-use crate::shard::testing::{configure, connect, leader, wait};
+use crate::shard::testing::{configure, connect, leader, pair, wait};
 use crate::shard::transport::ConnectionId;
 use crate::shard::{Shard, protocol};
 
@@ -378,4 +378,15 @@ fn after_a_lowered_limit_only_a_lasting_excess_of_a_peer_is_evicted() {
     assert_eq!(settle(&mut shard), fitting);
     wait(&mut shard, PEER_REPORT_DELAY);
     assert!(settle(&mut shard) < fitting / 4 * 3);
+}
+
+#[test]
+fn a_shard_does_not_evict_again_what_its_sibling_has_evicted() {
+    let [mut shard, sibling] = pair(Now::default());
+    configure(&mut shard, &Setting::MemoryMax(LIMIT));
+    sibling.env.context.own_shared_counters().publish_bytes(LIMIT as u64);
+    shard.env.context.measure_memory();
+    shard.slots.eviction.lower_growth_threshold(0, LIMIT / 8);
+    let bytes = shard.slots.eviction.bytes_to_evict(&shard.env.context);
+    assert!((1..=LIMIT / 30).contains(&bytes), "{bytes} bytes in a node at its limit");
 }
