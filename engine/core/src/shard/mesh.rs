@@ -101,7 +101,7 @@ impl SiblingShardMesh {
         self.sibling_batches().for_each(|batch| batch.routes.push(Arc::clone(&routes)));
     }
 
-    /// Takes the batch for a sibling, unless it is empty. The recipients before it keep their place.
+    /// Takes the batch for a sibling, unless it is empty. Earlier recipients keep their places.
     pub(crate) fn take_outbound(&mut self, to: u16) -> Option<MeshBatch> {
         let position = self.recipients().iter().rposition(|sibling| *sibling == to)?;
         self.recipients.swap_remove(position);

@@ -142,7 +142,7 @@ impl Peers {
                 let to = inbound.relay_to;
                 match inbound.source {
                     Some(source) if to.is_some() => {
-                        self.splice(context, (source.node, connection_id), to)
+                        self.splice(context, (source.node, connection_id), to);
                     }
                     Some(source) => self.choose_shard(context, connection_id, source),
                     None => {}
