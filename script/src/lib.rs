@@ -8,6 +8,7 @@ mod header;
 mod libraries;
 mod luau;
 mod machine;
+mod memory_limit;
 mod number;
 mod preprocess;
 mod reply;
@@ -22,6 +23,7 @@ pub use machine::{
     Code, FunctionCode, Input, Machine, Registration, ResumableRun, STACK_BYTES, Script,
     SharedBytecode, TEXT_BYTES_MAX,
 };
+pub use memory_limit::MemoryLimit;
 pub use preprocess::calls::{DeclaredKeyCall, declared_key_calls};
 pub use preprocess::extensions::{luau_extension_line, server_global_line};
 pub use preprocess::functions::FunctionLiterals;

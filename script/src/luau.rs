@@ -12,4 +12,4 @@ mod tests;
 
 pub(crate) use stack::{Bytecode, DebugInfo, RegistryRef, Stack, Value};
 pub use state::MEMORY_BYTES_MAX;
-pub(crate) use state::{Embedder, HEAP_BYTES_MAX, STEPS_PER_ABORT_CHECK, State};
+pub(crate) use state::{Embedder, STEPS_PER_ABORT_CHECK, State};

@@ -8,12 +8,13 @@ mod tests;
 
 use std::collections::BTreeMap;
 
+use crate::MemoryLimit;
 use crate::header::Header;
 use crate::libraries;
-use crate::luau::{MEMORY_BYTES_MAX, RegistryRef, Stack, State, Value};
+use crate::luau::{RegistryRef, Stack, State, Value};
 use crate::number::format_like_printf_g;
 use crate::reply::{ReplyWriter, write_line};
-use crate::run::{Host, OUT_OF_MEMORY, READ_ONLY_ERROR, ScriptRun};
+use crate::run::{Host, READ_ONLY_ERROR, ScriptRun};
 use functions::LoadedLibrary;
 use library_state::LibraryState;
 
@@ -32,9 +33,6 @@ pub const STACK_BYTES: usize = 8 << 20;
 const CACHE_BYTES_MAX: usize = 4 << 20;
 /// The overhead that each cached script counts in addition to its source.
 const SCRIPT_OVERHEAD_BYTES: usize = 512;
-/// Heap bytes that a run may leave behind, which count against the next run's limit. Beyond that
-/// the VM is recreated. Function libraries do not count.
-const LEFTOVER_HEAP_BYTES_MAX: usize = MEMORY_BYTES_MAX / 4;
 /// The stack index of a run's result, above the error handler.
 const RESULT_STACK_INDEX: usize = 2;
 const FUNCTION_CHUNK_NAME: &str = "user_function";
@@ -111,6 +109,11 @@ impl Machine {
         }
     }
 
+    /// Sets the memory limit of the following runs.
+    pub fn set_memory_limit(&mut self, limit: MemoryLimit) {
+        self.state.set_memory_limit(limit);
+    }
+
     /// Bytes that the VM has allocated.
     pub fn bytes(&self) -> usize {
         self.state.allocated_bytes()
@@ -150,16 +153,24 @@ impl Machine {
     /// Recreates the VM, which drops all compiled code, if its cache or heap has grown too large.
     fn prepare_to_compile(&mut self) {
         if self.cached_script_bytes > CACHE_BYTES_MAX || self.has_excess_heap() {
-            *self = Self::new(self.random_state);
+            self.recreate();
         }
         // Luau binds a global's current value when it loads the code, unless the value is nil.
         self.clear_script_input();
     }
 
+    #[cold]
+    fn recreate(&mut self) {
+        let limit = self.state.memory_limit();
+        *self = Self::new(self.random_state);
+        self.set_memory_limit(limit);
+    }
+
     /// Whether the heap is too large to keep.
     #[inline]
     fn has_excess_heap(&mut self) -> bool {
-        self.state.counted_bytes() > LEFTOVER_HEAP_BYTES_MAX && !self.shrink_heap()
+        self.state.counted_bytes() > self.state.memory_limit().leftover_bytes_max()
+            && !self.shrink_heap()
     }
 
     /// Collects garbage if a new VM would have to load libraries. Returns whether that has freed
@@ -173,7 +184,7 @@ impl Machine {
         self.clear_script_input();
         self.state.stack().collect_garbage();
         self.state.exempt_libraries();
-        self.state.counted_bytes() <= LEFTOVER_HEAP_BYTES_MAX / 4 * 3
+        self.state.counted_bytes() <= self.state.memory_limit().leftover_bytes_max() / 4 * 3
     }
 
     fn clear_script_input(&mut self) {
@@ -209,11 +220,12 @@ impl Script<'_> {
     ) -> bool {
         let resp3 = input.resp3;
         if self.machine.push_call(self.function, self.text.is_none(), input).is_err() {
-            write_line(b'-', OUT_OF_MEMORY.as_bytes(), out);
+            write_line(b'-', self.machine.state.memory_limit().error().as_bytes(), out);
             return true;
         }
         let Machine { state, random_state, .. } = self.machine;
-        let mut run = ScriptRun::new(host, random_state, chunk_name(self.text));
+        let mut run =
+            ScriptRun::new(host, random_state, chunk_name(self.text), state.memory_limit());
         run.has_library_tables = self.library_state.has_tables;
         let error = (!state.call(Some(&mut run))).then_some(RESULT_STACK_INDEX);
         let refusal = self.library_state.end_call(state.stack(), error);
@@ -237,7 +249,7 @@ impl Machine {
         input: Input<impl ExactSizeIterator<Item = &'w [u8]>>,
     ) -> Result<(), InputTooLarge> {
         // An empty string takes a value's 16 bytes, and a short one four times that.
-        if input.keys.len().max(input.arguments.len()) > MEMORY_BYTES_MAX / 64 {
+        if input.keys.len().max(input.arguments.len()) > self.state.memory_limit().bytes() / 64 {
             return Err(InputTooLarge);
         }
         if is_function {
@@ -261,7 +273,7 @@ impl Machine {
     fn clean_up_after_run(&mut self) {
         self.state.stack().truncate(0);
         if self.has_excess_heap() {
-            *self = Self::new(self.random_state);
+            self.recreate();
         }
     }
 }
@@ -284,7 +296,7 @@ fn write_outcome(
     out: &mut Vec<u8>,
 ) -> bool {
     if state.is_out_of_memory() {
-        run.abort_reason = Some(OUT_OF_MEMORY.to_owned());
+        run.abort_reason = Some(run.memory_limit.error());
     }
     if let Some(refusal) = refusal {
         run.abort(refusal);

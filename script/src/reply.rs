@@ -5,7 +5,8 @@ use std::ffi::CStr;
 
 use piccolo_resp::double::Shortest;
 
-use crate::luau::{HEAP_BYTES_MAX, Stack, Value};
+use crate::MemoryLimit;
+use crate::luau::{Stack, Value};
 use crate::number::{parse_leading_number, truncated};
 use crate::run::{NativeError, ScriptRun, TABLE_NESTING_DEPTH_MAX};
 
@@ -19,7 +20,11 @@ pub(crate) fn push_single_field_table(stack: &mut Stack, tag: &str, value: Value
 
 /// Pushes the first value of a RESP reply, and returns the remaining bytes; `None` if out of
 /// memory, or if the reply is malformed.
-pub(crate) fn push_reply<'a>(stack: &mut Stack, reply: &'a [u8]) -> Option<&'a [u8]> {
+pub(crate) fn push_reply<'a>(
+    stack: &mut Stack,
+    reply: &'a [u8],
+    limit: MemoryLimit,
+) -> Option<&'a [u8]> {
     let end = reply.iter().position(|byte| *byte == b'\r')?;
     let (line, mut rest) = (reply.get(1..end)?, reply.get(end + 2..)?);
     let integer = || std::str::from_utf8(line).ok()?.parse::<i64>().ok();
@@ -42,11 +47,11 @@ pub(crate) fn push_reply<'a>(stack: &mut Stack, reply: &'a [u8]) -> Option<&'a [
             push_verbatim(stack, text.get(..3)?, text.get(4..)?);
             rest = after.get(2..)?;
         }
-        b'*' => rest = push_items(stack, b'*', integer()?, rest)?,
+        b'*' => rest = push_items(stack, b'*', integer()?, rest, limit)?,
         kind @ (b'%' | b'~') => {
             stack.push(Value::Table);
             stack.push(Value::Text(if kind == b'%' { b"map" } else { b"set" }));
-            rest = push_items(stack, kind, integer()?, rest)?;
+            rest = push_items(stack, kind, integer()?, rest, limit)?;
             stack.raw_set();
         }
         kind => {
@@ -69,18 +74,24 @@ fn push_verbatim(stack: &mut Stack, format: &[u8], text: &[u8]) {
 }
 
 /// Pushes a table of the items of an array, a map or a set, as [`push_reply`] does.
-fn push_items<'a>(stack: &mut Stack, kind: u8, count: i64, mut rest: &'a [u8]) -> Option<&'a [u8]> {
+fn push_items<'a>(
+    stack: &mut Stack,
+    kind: u8,
+    count: i64,
+    mut rest: &'a [u8],
+    limit: MemoryLimit,
+) -> Option<&'a [u8]> {
     stack.push(Value::Table);
     for number in 1..=count {
         match kind {
             b'*' => stack.push(Value::Number(number as f64)),
-            _ => rest = push_reply(stack, rest)?,
+            _ => rest = push_reply(stack, rest, limit)?,
         }
         match kind {
             b'~' => stack.push(Value::Boolean(true)),
-            _ => rest = push_reply(stack, rest)?,
+            _ => rest = push_reply(stack, rest, limit)?,
         }
-        if stack.memory_bytes() > HEAP_BYTES_MAX {
+        if stack.memory_bytes() > limit.heap_bytes_max() {
             return None;
         }
         stack.raw_set();

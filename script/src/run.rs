@@ -1,9 +1,7 @@
 //! The state of one script run: its host, its settings, and its abort reason.
 
-use crate::luau::{HEAP_BYTES_MAX, MEMORY_BYTES_MAX, STEPS_PER_ABORT_CHECK, Stack, Value};
-
-/// The error reply of a script that is aborted for exceeding the VM's memory limit.
-pub(crate) const OUT_OF_MEMORY: &str = "LIMIT Script aborted: it needs more than 64 MiB of memory.";
+use crate::MemoryLimit;
+use crate::luau::{STEPS_PER_ABORT_CHECK, Stack, Value};
 
 /// The error reply of a function that is aborted for a write to a frozen table.
 pub(crate) const TABLE_CHANGED: &str = "ERR Attempt to modify a readonly table: a function cannot \
@@ -109,6 +107,7 @@ pub(crate) const TABLE_NESTING_DEPTH_MAX: usize = 1000;
 /// why it is aborted.
 pub(crate) struct ScriptRun<'a> {
     pub(crate) host: &'a mut dyn Host,
+    pub(crate) memory_limit: MemoryLimit,
     /// What error messages call the running code, in front of a line number.
     pub(crate) chunk_name: &'static str,
     /// Whether commands reply to the script in RESP3.
@@ -134,10 +133,12 @@ impl<'a> ScriptRun<'a> {
         host: &'a mut dyn Host,
         random_state: &'a mut u64,
         chunk_name: &'static str,
+        memory_limit: MemoryLimit,
     ) -> Self {
         let cjson_settings = JsonSettings::default();
         Self {
             host,
+            memory_limit,
             chunk_name,
             resp3: false,
             cjson_settings,
@@ -178,9 +179,10 @@ impl<'a> ScriptRun<'a> {
     /// Counts one iteration of a native loop, and checks the time and memory limits. `bytes` is the
     /// size of the loop's own buffer.
     pub(crate) fn check_limits(&mut self, stack: &Stack, bytes: usize) -> Result<(), NativeError> {
-        let excess = stack.memory_bytes().checked_sub(HEAP_BYTES_MAX);
-        if bytes > MEMORY_BYTES_MAX || excess.is_some_and(|it| it > stack.library_bytes()) {
-            self.abort_reason = Some(OUT_OF_MEMORY.to_owned());
+        let excess = stack.memory_bytes().checked_sub(self.memory_limit.heap_bytes_max());
+        if bytes > self.memory_limit.bytes() || excess.is_some_and(|it| it > stack.library_bytes())
+        {
+            self.abort_reason = Some(self.memory_limit.error());
         }
         if self.count_step() { Err(NativeError::Abort) } else { Ok(()) }
     }

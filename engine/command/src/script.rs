@@ -47,6 +47,7 @@ pub use calls::ScriptLimits;
 pub use cross_slot::{CrossSlotScript, CrossSlotScripts, ScriptCall, ScriptProgress};
 pub use locality::{Localities, Locality, ScriptReads};
 pub(crate) use locality::{names_flush_all, uses_only_declared_keys};
+pub use piccolo_script::MemoryLimit as ScriptMemoryLimit;
 
 const SCRIPTS_DISABLED: &str =
     "ERR scripts are turned off: a node was started with --script-time-max 0";
@@ -64,6 +65,8 @@ pub struct ScriptingState {
     pub localities: Localities,
     /// Measures how long the current execution's scripts have run, against the time limit.
     pub timer: Timer,
+    /// The limit of each VM, from which those on replies and writes are derived.
+    pub memory_limit: ScriptMemoryLimit,
     /// The clock of TIME, both inside and outside scripts.
     pub time: TimeSource,
     /// The reply to LASTSAVE. The shard updates it 20 times a second.
@@ -331,8 +334,9 @@ impl ScriptingState {
             (local, _) => local.unwrap_or_default(),
         };
         let keys = declared_keys(key_count, args.len())?;
-        let script = get_or_start_vm(vm, next_random_seed, timer)?
-            .load_code(code, &mut || timer.has_expired())?;
+        let machine = get_or_start_vm(vm, next_random_seed, timer)?;
+        machine.set_memory_limit(self.memory_limit);
+        let script = machine.load_code(code, &mut || timer.has_expired())?;
         let (limits, word) = (limits.with_header(script.header)?, |index| args.get(index));
         let has_key_in_slot = !keys.is_empty();
         let input =
@@ -344,6 +348,7 @@ impl ScriptingState {
             function_call: matches!(code, Code::Function(_)).then_some(args),
             audit: &self.audit,
             limits,
+            memory_limit: self.memory_limit,
             timer,
             time: &self.time,
             lastsave_reply: self.lastsave_reply,
@@ -422,8 +427,8 @@ fn abort_warning_text(code: Code<'_>, database: Database) -> String {
     };
     format!(
         "{name} in database {database} hit a limit, and its writes were rolled back: time \
-         (--script-time-max), memory, reply length, a key in another slot, or a change to its \
-         library's state"
+         (--script-time-max), memory or reply length (--script-memory-max), a key in another \
+         slot, or a change to its library's state"
     )
 }
 

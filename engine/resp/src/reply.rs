@@ -5,7 +5,7 @@ use piccolo_schema::time::UnixMillis;
 
 use crate::double::Shortest;
 
-/// The maximum size of a reply to a script: the memory limit of its VM.
+/// The default maximum size of a reply to a script: the memory limit of its VM.
 pub const SCRIPT_REPLY_BYTES_MAX: usize = 64 << 20;
 
 /// The maximum size of a value's header: the type byte, twenty digits and CRLF.
@@ -23,7 +23,8 @@ pub const DOUBLE_BYTES_MAX: usize = bulk_bytes(Shortest::BYTES_MAX);
 pub struct Reply<'a> {
     out: &'a mut Vec<u8>,
     resp3: bool,
-    is_for_script: bool,
+    /// The memory limit of the script that reads the reply; 0 if a client does.
+    script_mebibytes: u16,
     /// A shared value and the bytes around it are sent in one write.
     has_vectored_writes: bool,
     /// The size of earlier replies that are sent together with this one.
@@ -48,7 +49,7 @@ impl<'a> Reply<'a> {
         Self {
             out,
             resp3,
-            is_for_script: false,
+            script_mebibytes: 0,
             has_vectored_writes: false,
             earlier_reply_bytes: 0,
             chunks: None,
@@ -78,12 +79,20 @@ impl<'a> Reply<'a> {
     /// memory limit.
     #[must_use]
     pub fn for_script(self) -> Self {
-        Self { is_for_script: true, ..self }
+        self.for_script_with_limit(SCRIPT_REPLY_BYTES_MAX)
+    }
+
+    /// As [`Self::for_script`], for a limit of `bytes`, rounded up to whole MiB. A limit above the
+    /// default replaces those of commands.
+    #[must_use]
+    pub fn for_script_with_limit(self, bytes: usize) -> Self {
+        let script_mebibytes = bytes.div_ceil(1 << 20).max(1).try_into().unwrap_or(u16::MAX);
+        Self { script_mebibytes, ..self }
     }
 
     /// Whether a script reads it.
     pub fn is_for_script(&self) -> bool {
-        self.is_for_script
+        self.script_mebibytes > 0
     }
 
     /// Charges `bytes` of earlier replies to the [budget](Self::budget), as in a transaction.
@@ -95,8 +104,12 @@ impl<'a> Reply<'a> {
     /// How much of `bytes_max` this reply may use. A command checks it before writing a large
     /// reply.
     pub fn budget(&self, bytes_max: usize) -> usize {
-        let taken = if self.is_for_script { SCRIPT_REPLY_BYTES_MAX } else { usize::MAX };
-        bytes_max.min(taken).saturating_sub(self.earlier_reply_bytes as usize)
+        let bytes_max = match usize::from(self.script_mebibytes) << 20 {
+            0 => bytes_max,
+            raised if raised > SCRIPT_REPLY_BYTES_MAX => raised,
+            of_script => bytes_max.min(of_script),
+        };
+        bytes_max.saturating_sub(self.earlier_reply_bytes as usize)
     }
 
     /// Whether the connection uses RESP3.

@@ -7,7 +7,7 @@ use tracing::level_filters::LevelFilter;
 use super::arguments::{ResultCount, integer_argument, return_one_value, text};
 use crate::luau::{Stack, Value};
 use crate::reply::{push_reply, push_single_field_table};
-use crate::run::{NativeError, OUT_OF_MEMORY, ScriptRun};
+use crate::run::{NativeError, ScriptRun};
 
 /// Maximum number of lines that one run of a script writes with `redis.log`.
 const LOG_LINES_PER_RUN_MAX: usize = 100;
@@ -37,8 +37,8 @@ pub(super) fn call(stack: &mut Stack, run: &mut ScriptRun<'_>) -> ResultCount {
     }
     let reply = run.host.call(&mut text_arguments(stack), run.resp3);
     let failed = reply.starts_with(b"-");
-    if push_reply(stack, reply).is_none() {
-        run.abort_reason = Some(OUT_OF_MEMORY.to_owned());
+    if push_reply(stack, reply, run.memory_limit).is_none() {
+        run.abort_reason = Some(run.memory_limit.error());
         return Err(NativeError::Abort);
     }
     if failed {

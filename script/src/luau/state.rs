@@ -10,14 +10,11 @@ use std::ptr::{self, NonNull};
 use mlua_sys as ffi;
 
 use super::stack::{Stack, Value};
+use crate::MemoryLimit;
 
-/// Memory limit for the live values and compiled scripts of one VM, in bytes.
+/// The default memory limit for the live values and compiled scripts of one VM, in bytes.
 pub const MEMORY_BYTES_MAX: usize = piccolo_resp::reply::SCRIPT_REPLY_BYTES_MAX;
-/// Heap size that forces a garbage collection, to measure the live data.
-const GC_THRESHOLD_BYTES: usize = MEMORY_BYTES_MAX / 4 * 5;
-/// Hard limit of the heap including garbage: Luau cannot collect during an allocation.
-pub(crate) const HEAP_BYTES_MAX: usize = 2 * MEMORY_BYTES_MAX;
-/// The most heap of function libraries that the limits above do not count. Compiled code takes
+/// The most heap of function libraries that the memory limits do not count. Compiled code takes
 /// about five times the size of its source.
 const EXEMPT_BYTES_MAX: usize = 128 << 20;
 /// While a larger allocation exists, every instruction counts as a step: one instruction on a long
@@ -87,6 +84,7 @@ struct CallbackContext {
     allocated_bytes: Cell<usize>,
     /// The part of `allocated_bytes` that the memory limits do not count.
     exempt_bytes: Cell<usize>,
+    memory_limit: Cell<MemoryLimit>,
     /// Set when the heap exceeds a memory limit; cleared when the next call starts.
     is_out_of_memory: Cell<bool>,
     /// The number of live allocations above `SMALL_ALLOCATION_BYTES_MAX`.
@@ -125,6 +123,7 @@ impl State {
             embedder,
             allocated_bytes,
             exempt_bytes,
+            memory_limit,
             is_out_of_memory,
             large_allocation_count,
             callbacks,
@@ -137,6 +136,7 @@ impl State {
             embedder,
             allocated_bytes,
             exempt_bytes,
+            memory_limit,
             is_out_of_memory,
             large_allocation_count,
             callbacks,
@@ -231,6 +231,14 @@ impl State {
     pub(crate) fn reset(&mut self) {
         // SAFETY: the thread is not running.
         unsafe { ffi::lua_resetthread(self.stack.thread()) }
+    }
+
+    pub(crate) fn memory_limit(&self) -> MemoryLimit {
+        self.callback_context().memory_limit.get()
+    }
+
+    pub(crate) fn set_memory_limit(&mut self, limit: MemoryLimit) {
+        self.callback_context().memory_limit.set(limit);
     }
 
     /// Whether the last call exceeded the memory limit.
@@ -333,16 +341,17 @@ unsafe extern "C" fn adapted(thread: *mut ffi::lua_State) -> Option<ffi::lua_CFu
 /// collects garbage if the heap is large and `may_collect`. Also schedules the next check.
 unsafe extern "C" fn must_end(thread: *mut ffi::lua_State, may_collect: c_int) -> c_int {
     let check = |embedder: &mut dyn Embedder, control: &CallbackContext| {
-        if control.counted_bytes() > GC_THRESHOLD_BYTES
+        let limit = control.memory_limit.get();
+        if control.counted_bytes() > limit.gc_threshold_bytes()
             && may_collect != 0
             && !control.is_out_of_memory.get()
         {
             // SAFETY: the thread is blocked in this call, and the embedder is taken out.
             unsafe { Stack::of(thread) }.collect_garbage();
-            control.is_out_of_memory.set(control.counted_bytes() > MEMORY_BYTES_MAX);
+            control.is_out_of_memory.set(control.counted_bytes() > limit.bytes());
         }
         let must_end = control.is_out_of_memory.get() || embedder.must_abort();
-        let is_urgent = must_end || control.counted_bytes() > GC_THRESHOLD_BYTES;
+        let is_urgent = must_end || control.counted_bytes() > limit.gc_threshold_bytes();
         control.steps_until_abort_check.set(if is_urgent { 0 } else { STEPS_PER_ABORT_CHECK });
         must_end
     };
@@ -364,10 +373,11 @@ unsafe extern "C" fn allocate(
     let (Ok(old), Ok(new)) = (layout(old_bytes), layout(new_bytes)) else { return ptr::null_mut() };
     let bytes = control.allocated_bytes.get() - old_bytes + new_bytes;
     let counted_bytes = bytes.saturating_sub(control.exempt_bytes.get());
-    if counted_bytes > GC_THRESHOLD_BYTES {
+    let limit = control.memory_limit.get();
+    if counted_bytes > limit.gc_threshold_bytes() {
         control.steps_until_abort_check.set(0);
     }
-    if counted_bytes > HEAP_BYTES_MAX && new_bytes > old_bytes {
+    if counted_bytes > limit.heap_bytes_max() && new_bytes > old_bytes {
         control.is_out_of_memory.set(true);
         if control.embedder.get().is_some() {
             return ptr::null_mut();

@@ -7,7 +7,7 @@ use super::{FUNCTION_CHUNK_NAME, LibraryState, Machine, RESULT_STACK_INDEX, erro
 use crate::header::{FunctionFlags, Header};
 use crate::libraries::{CompiledLibrary, compile_library};
 use crate::luau::{Bytecode, RegistryRef, Stack, Value};
-use crate::run::{Host, OUT_OF_MEMORY, ScriptRun};
+use crate::run::{Host, ScriptRun};
 
 /// The most functions in one library.
 const FUNCTIONS_MAX: usize = 10_000;
@@ -184,9 +184,11 @@ impl Machine {
             .and_then(|it| state.stack().push_function(c"@user_function", it))
             .map_err(|why| format!("ERR Error compiling function: {why}"))?;
         let mut host = TopLevelHost { has_timed_out };
-        let mut run = ScriptRun::new(&mut host, random_state, FUNCTION_CHUNK_NAME);
+        let mut run =
+            ScriptRun::new(&mut host, random_state, FUNCTION_CHUNK_NAME, state.memory_limit());
         if !state.call(Some(&mut run)) {
-            let limit = state.is_out_of_memory().then(|| OUT_OF_MEMORY.into()).or(run.abort_reason);
+            let limit =
+                state.is_out_of_memory().then(|| run.memory_limit.error()).or(run.abort_reason);
             let raised = error_text(state.stack(), RESULT_STACK_INDEX);
             let why = limit.unwrap_or_else(|| String::from_utf8_lossy(&raised).into());
             return Err(format!("ERR Error registering functions: {why}"));

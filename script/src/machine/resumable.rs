@@ -3,7 +3,7 @@
 use super::{Code, Input, LibraryState, Machine, Script, chunk_name, write_outcome};
 use crate::header::Header;
 use crate::luau::Value;
-use crate::run::{Host, JsonSettings, OUT_OF_MEMORY, ScriptRun};
+use crate::run::{Host, JsonSettings, ScriptRun};
 
 /// A script run that can be suspended while its host fetches the reply to a command. It owns its
 /// VM, which can run nothing else meanwhile.
@@ -52,7 +52,9 @@ impl ResumableRun {
         let (script, is_reply_resp3) = (machine.load_code(code, has_timed_out)?, input.resp3);
         let Script { header, function, library_state, .. } = script;
         let text = script.text.map(Box::from);
-        machine.push_call(function, text.is_none(), input).map_err(|_| OUT_OF_MEMORY)?;
+        machine
+            .push_call(function, text.is_none(), input)
+            .map_err(|_| machine.state.memory_limit().error())?;
         Ok(Self {
             header,
             machine,
@@ -70,7 +72,7 @@ impl ResumableRun {
     pub fn resume(&mut self, host: &mut dyn Host, out: &mut Vec<u8>) -> Option<bool> {
         let Machine { state, random_state, .. } = &mut self.machine;
         let text = self.text.as_deref();
-        let mut run = ScriptRun::new(host, random_state, chunk_name(text));
+        let mut run = ScriptRun::new(host, random_state, chunk_name(text), state.memory_limit());
         run.has_library_tables = self.library_state.has_tables;
         (run.resp3, run.cjson_settings, run.lines_logged, run.awaits_reply) =
             (self.resp3, self.cjson_settings, self.lines_logged, Some(false));

@@ -130,6 +130,10 @@ macro_rules! settings_table {
     "script-time-max": flag(LIMITS, "MILLIS").by_default("2000").within(0..=60_000, "milliseconds"),
         given script_time_max: u64 =
             whole("milliseconds without a unit, up to 60000, such as 2000");
+    /// Memory for a script's values, and for the reply to each of its calls
+    "script-memory-max": flag(LIMITS, "BYTES").by_default("64mb").within(8 << 20..=2 << 30, BYTES)
+        .stored(Memory), given script_memory_max: ByteCount,
+        shard ScriptMemoryMax(ScriptMemoryLimit) in script_memory_limit;
     /// Maximum number of slots that the node migrates at once [default: 64 per shard]
     "move-slots-max": flag(REBALANCING, "N").within(1..=Slot::COUNT.into(), "slots"),
         given move_slots_max: u32 = whole("slots, from 1 to 16384, such as 64");

@@ -8,7 +8,7 @@ use std::borrow::Cow;
 
 use piccolo_resp::{Args, Reply, Span};
 use piccolo_schema::ids::Slot;
-use piccolo_script::{Header, Host, MEMORY_BYTES_MAX};
+use piccolo_script::{Header, Host, MemoryLimit};
 use piccolo_store::keyspace::Keyspace;
 
 use super::caller::Caller;
@@ -30,22 +30,22 @@ use crate::{MEMBER_TOO_OLD_ERROR, databases, docs, help, lookup, missing};
 /// Bytes of each buffer that stay allocated between scripts.
 pub(super) const BUFFER_BYTES_KEPT: usize = 64 << 10;
 
-/// How many bytes the scripts of one execution may add to their slot: twice Lua's memory limit, so
-/// that a script can store all that it has read or built. Data that is only moved does not count.
-const SLOT_GROWTH_BYTES_MAX: usize = 2 * MEMORY_BYTES_MAX;
-const GROWTH_LIMIT_ERROR: &str =
-    "LIMIT Script aborted: it added more than 128 MiB. Nothing was changed.";
+/// The scripts of one execution may add this many times Lua's memory limit to their slot, so that a
+/// script can store all that it has read or built. Data that is only moved does not count.
+const SLOT_GROWTH_FACTOR: usize = 2;
+const GROWTH_LIMIT_ERROR: &str = "LIMIT Script aborted: it added more than twice \
+     script-memory-max. Nothing was changed; raise that setting, or do less in one script.";
 
-/// Bytes of old values that the undo log may copy.
-const UNDO_BYTES_MAX: usize = 256 << 20;
-const UNDO_LIMIT_ERROR: &str = "LIMIT Script aborted: it overwrote or deleted more than 256 MiB. \
-     Nothing was changed; do less in one script.";
+/// The undo log may copy old values of this many times Lua's memory limit.
+const UNDO_FACTOR: usize = 4;
+const UNDO_LIMIT_ERROR: &str = "LIMIT Script aborted: it overwrote or deleted more than four \
+     times script-memory-max. Nothing was changed; raise that setting, or do less in one script.";
 
 /// The error codes that Redis would not return. A script that fails with one is rolled back.
 const LIMIT_ERROR_CODES: [&[u8]; 2] = [b"LIMIT ", b"CROSSSLOT "];
 
 /// The start of the error of a command whose reply would not fit in Lua's memory.
-const REPLY_TOO_LONG_PREFIX: &[u8] = b"-ERR the reply is longer";
+pub(super) const REPLY_TOO_LONG_PREFIX: &[u8] = b"-ERR the reply is longer";
 
 const READ_ONLY_ERROR: &str = "ERR Write commands are not allowed from read-only scripts.";
 const CROSS_SLOT_ERROR: &str = "CROSSSLOT Script attempted to access keys that do not hash to the \
@@ -136,6 +136,7 @@ pub(super) struct ScriptRun<'a, 'k> {
     pub(super) function_call: Option<&'a Args<'a>>,
     pub(super) audit: &'a Audit,
     pub(super) limits: ScriptLimits,
+    pub(super) memory_limit: MemoryLimit,
     pub(super) timer: &'a mut Timer,
     /// The clock that TIME reads.
     pub(super) time: &'a TimeSource,
@@ -176,12 +177,13 @@ impl Host for ScriptHost<'_, '_, '_> {
     fn call(&mut self, words: &mut dyn Iterator<Item = &[u8]>, resp3: bool) -> &[u8] {
         let Self { script_run, buffers } = self;
         buffers.load_arguments(words);
-        let reply = &mut Reply::new(&mut buffers.reply, resp3).for_script();
+        let reply = &mut Reply::new(&mut buffers.reply, resp3)
+            .for_script_with_limit(script_run.memory_limit.bytes());
         let args = &Args::new(&buffers.argument_bytes, &buffers.argument_spans);
         match script_run.execute(args, reply) {
             Err(text) => reply.error(&text),
             Ok(()) if buffers.reply.starts_with(REPLY_TOO_LONG_PREFIX) => {
-                buffers.reply.splice(.."-ERR".len(), *b"-LIMIT");
+                buffers.reply = reply_limit_error(&buffers.reply);
             }
             Ok(()) => script_run.show_to_monitors(args, &mut buffers.monitor_lines),
         }
@@ -373,8 +375,8 @@ impl ScriptRun<'_, '_> {
     /// repeat one value many times.
     fn check_mget_size(&mut self, args: &Args<'_>) -> Result<(), &'static str> {
         let bytes_of = |key| self.keyspace.entry_bytes(self.keyspace.key(key));
-        if args.iter().skip(1).filter_map(bytes_of).sum::<usize>() > MEMORY_BYTES_MAX {
-            return Err("LIMIT Script requested more than 64 MiB of values at once.");
+        if args.iter().skip(1).filter_map(bytes_of).sum::<usize>() > self.memory_limit.bytes() {
+            return Err("LIMIT Script requested too many values at once: raise script-memory-max.");
         }
         Ok(())
     }
@@ -395,9 +397,10 @@ impl ScriptRun<'_, '_> {
         }
         let bytes = self.keyspace.slot_bytes();
         let before = *self.slot_bytes_before_writes.get_or_insert(bytes);
-        if command.needs_memory() && bytes > before + SLOT_GROWTH_BYTES_MAX {
+        if command.needs_memory() && bytes > before + SLOT_GROWTH_FACTOR * self.memory_limit.bytes()
+        {
             self.limit_error = Some(GROWTH_LIMIT_ERROR);
-        } else if self.keyspace.undo_bytes() > UNDO_BYTES_MAX {
+        } else if self.keyspace.undo_bytes() > UNDO_FACTOR * self.memory_limit.bytes() {
             self.limit_error = Some(UNDO_LIMIT_ERROR);
         }
         let oom_error =
@@ -416,6 +419,13 @@ impl ScriptRun<'_, '_> {
         }
         Ok(())
     }
+}
+
+/// What a script gets in place of an error that starts with [`REPLY_TOO_LONG_PREFIX`].
+#[cold]
+pub(super) fn reply_limit_error(error: &[u8]) -> Vec<u8> {
+    [b"-LIMIT", error["-ERR".len()..].trim_ascii_end(), b", or raise script-memory-max\r\n"]
+        .concat()
 }
 
 /// The error that a script gets for an unknown command, a wrong arity or too long a key.

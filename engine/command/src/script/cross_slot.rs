@@ -11,12 +11,12 @@ use piccolo_schema::ids::Version;
 use piccolo_schema::lender::Lender;
 use piccolo_schema::locator::Locator;
 use piccolo_schema::time::UnixMillis;
-use piccolo_script::{Code, Host, Input, Machine, Registration, ResumableRun};
+use piccolo_script::{Code, Host, Input, Machine, MemoryLimit, Registration, ResumableRun};
 use piccolo_store::keyspace::Keyspace;
 use piccolo_store::{KeyHasher, Tables};
 
 use super::caller::Caller;
-use super::calls::{CallBuffers, ScriptHost, ScriptRun};
+use super::calls::{CallBuffers, REPLY_TOO_LONG_PREFIX, ScriptHost, ScriptRun, reply_limit_error};
 use super::count_use::CountUses;
 use super::execution::Restart;
 use super::gauges::{Killable, ScriptGauges, ScriptKind, ScriptOrigin};
@@ -69,6 +69,7 @@ pub struct CrossSlotScripts {
     count_uses: CountUses,
     gauges: Arc<ScriptGauges>,
     time_limit: ScriptTime,
+    memory_limit: MemoryLimit,
     /// Reads the Unix time for TIME; without it, the caller's `now` is used.
     wall_clock: Option<fn() -> Duration>,
     /// What LASTSAVE returns inside a script.
@@ -103,7 +104,10 @@ impl CrossSlotScripts {
         if self.time_limit.max.is_zero() {
             return Err(SCRIPTS_DISABLED);
         }
-        Ok(self.spare_machines.lock().pop().unwrap_or_else(|| Machine::new(self.seed)))
+        let mut machine =
+            self.spare_machines.lock().pop().unwrap_or_else(|| Machine::new(self.seed));
+        machine.set_memory_limit(self.memory_limit);
+        Ok(machine)
     }
 }
 
@@ -125,6 +129,7 @@ impl ScriptingState {
             count_uses: self.count_uses.clone(),
             gauges: self.gauges.clone(),
             time_limit: self.timer.time_limit,
+            memory_limit: self.memory_limit,
             wall_clock: self.time.clock,
             lastsave_reply: self.lastsave_reply,
             durability: self.durability,
@@ -277,6 +282,7 @@ impl CrossSlotScript {
             function_call: function_call.as_ref(),
             audit: &settings.audit,
             limits: *limits,
+            memory_limit: settings.memory_limit,
             timer,
             time,
             lastsave_reply: settings.lastsave_reply,
@@ -394,6 +400,11 @@ impl Host for SuspendingHost<'_, '_, '_, '_> {
     /// Returns the awaited reply or the refusal, or else runs a command that needs no keys.
     fn call(&mut self, words: &mut dyn Iterator<Item = &[u8]>, resp3: bool) -> &[u8] {
         match self.reply.take() {
+            Some(error) if error.starts_with(REPLY_TOO_LONG_PREFIX) => {
+                self.local.script_run.has_hit_limit = true;
+                self.refusal = reply_limit_error(error);
+                &self.refusal
+            }
             Some(reply) => reply,
             None if self.refusal.is_empty() => self.local.call(words, resp3),
             None => &self.refusal,

@@ -198,7 +198,7 @@ fn a_script_that_exceeds_a_limit_names_it_and_changes_nothing() {
         ("return ('x'):rep(2^29)", "-LIMIT Script aborted: it needs more than 64 MiB"),
         (
             "local v = ('x'):rep(2^23) for i = 1, 9 do redis.pcall('set', '{a}' .. i, v) end",
-            "-LIMIT a script across slots may write at most 64 MiB",
+            "-LIMIT a script across slots may write at most script-memory-max",
         ),
         (
             "redis.call('setrange', 'c', 17 * 2^20, 'x') redis.pcall('rename', 'c', 'd')",

@@ -99,4 +99,5 @@ pub(crate) fn publish(ShardEnv { context, .. }: &ShardEnv) {
 fn apply(slots: &mut Slots, env: &mut ShardEnv, setting: &Setting) {
     env.context.change_setting(setting);
     slots.eviction.on_setting_changed(setting);
+    slots.scripts.memory_limit = env.context.settings.script_memory_limit;
 }

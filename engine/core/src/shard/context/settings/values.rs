@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use piccolo_admin_api::settings::{Row, row};
 use piccolo_admin_api::settings_table;
+use piccolo_command::script::ScriptMemoryLimit;
 use piccolo_command::script::timer::ScriptTime;
 use piccolo_resp::parse::Limits;
 use piccolo_store::Policy;

@@ -103,7 +103,7 @@ impl IncomingReply {
     /// Appends the next chunk, and returns the reply once it is complete.
     pub(super) fn add_chunk(&mut self, chunk: &[u8]) -> Option<Vec<u8>> {
         let remaining = self.total_bytes.min(BODY_BYTES_MAX).saturating_sub(self.received.len());
-        self.received.reserve_exact(remaining.max(chunk.len()));
+        self.received.reserve_exact(remaining);
         self.received.extend_from_slice(chunk);
         (self.received.len() >= self.total_bytes).then(|| std::mem::take(&mut self.received))
     }

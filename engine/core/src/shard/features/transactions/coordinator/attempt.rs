@@ -104,7 +104,7 @@ pub(super) struct Attempt {
     participants: BTreeMap<Slot, Participant>,
     /// When it last renewed its locks, or else when it started.
     renewed_at: Moment,
-    /// Renews its locks once it has many slots.
+    /// Renews its locks once a round may outlast them.
     renewal: Option<Renewal>,
     /// How many batches of requests it has sent.
     round_count: usize,
@@ -210,7 +210,7 @@ impl Attempt {
         }
         self.steps_in_turn += steps.len();
         if self.renewal.is_none() {
-            self.renewal = Renewal::start(self.id, self.participants.len());
+            self.renewal = Renewal::start(self.id, self.participants.len(), format);
         }
         let (mut replies, mut conflicts, mut failure) = (Vec::new(), Vec::new(), None);
         let sent_at = task::now().wall;

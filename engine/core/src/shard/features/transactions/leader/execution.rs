@@ -33,18 +33,16 @@ use crate::shard::protocol::Kind;
 use crate::shard::protocol::step::{AttemptId, Commands, Run, RunMode, StepAnswer, TimeReport};
 use crate::shard::replicas::local_slot::LocalSlot;
 
-/// The most bytes of an attempt's records in one slot, after a call of a script.
-const SCRIPT_RECORD_BYTES_MAX: usize = 64 << 20;
-const SCRIPT_WRITES_ERROR: &[u8] = b"-LIMIT a script across slots may write at most 64 MiB to \
-    each slot. Nothing was changed.\r\n";
+const SCRIPT_WRITES_ERROR: &[u8] = b"-LIMIT a script across slots may write at most \
+    script-memory-max to each slot. Nothing was changed; raise that setting.\r\n";
 const STEP_WRITES_ERROR: &[u8] = b"-LIMIT a transaction across slots may write at most 3.9 GiB \
     to a slot at once. Nothing was changed.\r\n";
 /// The most bytes of all attempts' records in one shard, after a call of a script. A lower memory
-/// limit lowers it. For other commands, a higher memory limit raises it.
+/// limit lowers it, and `script-memory-max` can raise it. For other commands, a higher memory limit
+/// raises it.
 const SHARD_RECORD_BYTES_MAX: usize = 512 << 20;
-const SHARD_FULL_FOR_SCRIPT_ERROR: &[u8] = b"-LIMIT scripts across slots may have at most 512 MiB \
-    of uncommitted writes in each shard, and fewer with a small maxmemory. Nothing was \
-    changed.\r\n";
+const SHARD_FULL_FOR_SCRIPT_ERROR: &[u8] = b"-LIMIT scripts across slots have too many \
+    uncommitted writes in this shard. Nothing was changed; retry, or raise script-memory-max.\r\n";
 const SHARD_FULL_ERROR: &[u8] = b"-LIMIT the uncommitted writes of transactions across slots \
     exceed both maxmemory and 512 MiB. Nothing was changed.\r\n";
 
@@ -175,7 +173,9 @@ impl Participant<'_> {
         let must_restart = self.scripts.must_restart() | !self.scripts.published.take().is_empty();
         self.scripts.subscribers.cancel_lookup();
         let is_aborted = self.scripts.end_tentative_execution();
-        if reply.len() > BODY_BYTES_MAX && requester.is_remote() {
+        // A long reply travels in chunks, so it may have any length that a script can read.
+        let script_bytes_max = self.script_bytes_max(run).unwrap_or(0);
+        if reply.len() > BODY_BYTES_MAX.max(script_bytes_max) && requester.is_remote() {
             reply = too_long::fit_into_frame(Kind::of(kind, body), &reply, format.resp3);
         }
         let prefix = match change {
@@ -201,6 +201,11 @@ impl Participant<'_> {
             }
         }
         reply
+    }
+
+    /// The limit on the reply and on the attempt's records, if a script has called the commands.
+    fn script_bytes_max(&self, run: &Run<'_>) -> Option<usize> {
+        run.commands.format.is_for_script.then(|| self.scripts.memory_limit.bytes())
     }
 
     /// The report for a step at `time`. For whole slots and for hash fields, it has only bounds.
@@ -238,18 +243,20 @@ impl Participant<'_> {
     /// Adds a change to an attempt's writes. Returns the prefix of the answer, or a whole error.
     fn keep(
         &mut self,
-        &Run { id, commands, .. }: &Run<'_>,
+        run @ &Run { id, .. }: &Run<'_>,
         change: TentativeChange,
     ) -> Result<StepAnswer, &'static [u8]> {
         let records = change.records.ok_or(STEP_WRITES_ERROR)?;
-        let (bytes, is_script) = (records.len(), commands.format.is_for_script);
+        let (bytes, script_bytes_max) = (records.len(), self.script_bytes_max(run));
         if bytes > 0 {
             let memory = &self.env.context.memory;
-            check_shard_limit(memory, self.participants.record_bytes, bytes, is_script)?;
+            check_shard_limit(memory, self.participants.record_bytes, bytes, script_bytes_max)?;
         }
         self.participants.record_bytes += bytes;
         let holder = self.locks().holder(id).ok_or(StepAnswer::Lost.encode())?;
-        if is_script && bytes > 0 && holder.writes.records.len() + bytes > SCRIPT_RECORD_BYTES_MAX {
+        if bytes > 0
+            && script_bytes_max.is_some_and(|max| holder.writes.records.len() + bytes > max)
+        {
             return Err(SCRIPT_WRITES_ERROR);
         }
         holder.events.get_or_insert_default().extend(change.events);
@@ -265,6 +272,7 @@ impl Participant<'_> {
         reply: &mut Vec<u8>,
     ) -> Option<TentativeChange> {
         let (slot, Commands { kind, format, body, .. }) = (self.slot, run.commands);
+        let script_bytes_max = self.script_bytes_max(run);
         let LocalSlot { table, group, transition_state, .. } =
             &mut self.replicas.local_slots[self.slot_index];
         let Context { hasher, locator, memory, counters, now, members, .. } = &mut self.env.context;
@@ -291,8 +299,13 @@ impl Participant<'_> {
         let budget = &mut self.replicas.held_requests.budget;
         table.modify_and_update_totals(&mut counters.entry_and_byte_totals, slot, |table| {
             table.select(database);
-            let mut execute =
-                |it: &mut Keyspace<'_>| execution.run(kind, it, &mut format.writer(reply));
+            let mut execute = |it: &mut Keyspace<'_>| {
+                let mut writer = format.writer(reply);
+                if let Some(bytes) = script_bytes_max {
+                    writer = writer.for_script_with_limit(bytes);
+                }
+                execution.run(kind, it, &mut writer);
+            };
             let hasher = *hasher;
             let mut originals = Originals { tables: table, hasher, version, applied_bytes: 0 };
             match writes.place(&reads, originals.tables, hasher) {
@@ -350,16 +363,16 @@ fn check_shard_limit(
     memory: &MemoryLimit,
     kept_bytes: usize,
     bytes: usize,
-    is_script: bool,
+    script_bytes_max: Option<usize>,
 ) -> Result<(), &'static [u8]> {
-    let script_limit = memory.limit().clamp(2 * SCRIPT_RECORD_BYTES_MAX, SHARD_RECORD_BYTES_MAX);
-    if is_script && kept_bytes + bytes > script_limit {
-        Err(SHARD_FULL_FOR_SCRIPT_ERROR)
-    } else if kept_bytes + bytes > memory.limit().max(SHARD_RECORD_BYTES_MAX) {
-        Err(SHARD_FULL_ERROR)
-    } else {
-        Ok(())
-    }
+    let (bytes_max, error) = match script_bytes_max {
+        Some(of_slot) => (
+            memory.limit().min(SHARD_RECORD_BYTES_MAX).max(2 * of_slot),
+            SHARD_FULL_FOR_SCRIPT_ERROR,
+        ),
+        None => (memory.limit().max(SHARD_RECORD_BYTES_MAX), SHARD_FULL_ERROR),
+    };
+    if kept_bytes + bytes > bytes_max { Err(error) } else { Ok(()) }
 }
 
 /// What a step's commands need to open a keyspace on some tables.
@@ -400,9 +413,9 @@ mod tests {
     #[test]
     fn one_step_cannot_keep_more_records_than_the_memory_limit() {
         let mut memory = MemoryLimit::default();
-        assert_eq!(check_shard_limit(&memory, 0, 2 << 30, false), Ok(()));
+        assert_eq!(check_shard_limit(&memory, 0, 2 << 30, None), Ok(()));
         memory.node_bytes_max = 1 << 30;
-        assert_eq!(check_shard_limit(&memory, 0, 1 << 30, false), Ok(()));
-        assert_eq!(check_shard_limit(&memory, 0, (1 << 30) + 1, false), Err(SHARD_FULL_ERROR));
+        assert_eq!(check_shard_limit(&memory, 0, 1 << 30, None), Ok(()));
+        assert_eq!(check_shard_limit(&memory, 0, (1 << 30) + 1, None), Err(SHARD_FULL_ERROR));
     }
 }

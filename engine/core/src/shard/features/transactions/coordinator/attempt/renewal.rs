@@ -1,4 +1,4 @@
-//! Renews the locks of an attempt in many slots, with one message to each shard.
+//! Renews the locks of an attempt with many slots or long replies, by one message to each shard.
 //!
 //! A task of its own sends them, because one round of such an attempt can outlast its locks. No
 //! answer matters: the commit finds out whether a slot has lost its locks.
@@ -6,11 +6,12 @@
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use piccolo_command::script::ScriptMemoryLimit;
 use piccolo_schema::features::RELEASE_0_5;
 use piccolo_schema::shard_message::ShardMessage;
 
 use crate::shard::features::transactions::coordinator::all_support;
-use crate::shard::protocol::step::AttemptId;
+use crate::shard::protocol::step::{AttemptId, ReplyFormat};
 use crate::shard::runtime::task_runner::with_shard;
 use crate::shard::runtime::{call, task, wait};
 
@@ -27,8 +28,10 @@ pub(super) struct Renewal {
 
 impl Renewal {
     /// `None` if the attempt has to renew its locks in each slot.
-    pub(super) fn start(id: AttemptId, slot_count: usize) -> Option<Self> {
-        (slot_count >= SLOTS_MIN && all_support(RELEASE_0_5)).then(|| {
+    pub(super) fn start(id: AttemptId, slot_count: usize, format: ReplyFormat) -> Option<Self> {
+        let allows_long_replies = format.is_for_script
+            && with_shard(|shard| shard.slots.scripts.memory_limit > ScriptMemoryLimit::default());
+        ((slot_count >= SLOTS_MIN || allows_long_replies) && all_support(RELEASE_0_5)).then(|| {
             let alive = Arc::new(());
             let renewal = Arc::downgrade(&alive);
             with_shard(|shard| shard.tasks().spawn(move || renew_periodically(id, renewal)));
