@@ -66,6 +66,9 @@ use shard_factory::{ShardFactory, Threads};
 use thread_waker::ThreadWaker;
 use wal_thread::WalThread;
 
+/// Enough for the highest `maxclients`.
+const OPEN_FILES_WANTED: u64 = 1 << 20;
+
 /// Runs a node until it is told to stop.
 pub(crate) fn run_node(mut config: ServeConfig) -> Result<(), NodeError> {
     abort_on_panic();
@@ -126,6 +129,8 @@ impl Startup {
         let clock = Clock::start();
         let keys = ClusterKeys::load(config.cluster_key.clone())?;
         let (access, tls) = (admin_access(config)?, Arc::new(NodeTls::load(given)?));
+        // `maxclients` can rise later. If the system refuses this, the next call asks for less.
+        _ = piccolo_program::open_files::raise(OPEN_FILES_WANTED);
         let fd_budget = FdBudget::raise_limit(config.clients_max, config.shards.get());
         config.clients_max = fd_budget.clients_max(config.clients_max);
         let mut directory = DataDirectory::open(config)?;
@@ -139,6 +144,10 @@ impl Startup {
         let (pod, me) = (Pod::discover(config, given)?, instance_id(directory.as_ref()));
         let shard_counters: Arc<[SharedCounters]> =
             (0..config.shards.get()).map(|_| SharedCounters::default()).collect();
+        shard_counters[0]
+            .client_limits
+            .clients_possible
+            .get_or_init(|| fd_budget.clients_max(u32::MAX));
         if let (Some(first), Some(second)) = (&config.requirepass, &given.alternate_password) {
             shard_counters[0].users().set_alternate_password(first.as_bytes(), second.as_bytes());
         }

@@ -62,11 +62,14 @@ pub struct ServiceStatus {
     pub are_users_unconfirmed: bool,
     /// Slots await a migration or a replica, and none has made progress for 15 s.
     pub are_moves_stalled: bool,
+    /// The limits that clients of this node have reached within about a minute.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub client_limit_warnings: Vec<String>,
 }
 
 impl Verdict {
     /// Adds failing writes as the first `Degraded` findings. During the elections after an outage,
-    /// replaces the advice to start more nodes.
+    /// replaces the advice to start more nodes. A client at a limit does not lower the grade.
     #[must_use]
     pub fn with_service(mut self, service: &ServiceStatus) -> Self {
         let outages = self.findings.partition_point(|finding| finding.state == Grade::Down);
@@ -91,6 +94,8 @@ impl Verdict {
             self.findings.insert(outages, Finding { state: Grade::Degraded, text });
             self.state = self.state.max(Grade::Degraded);
         }
+        let warnings = service.client_limit_warnings.iter().cloned();
+        self.findings.extend(warnings.map(|text| Finding { state: Grade::Ok, text }));
         self
     }
 }

@@ -209,7 +209,8 @@ pub(super) const CONFIG: &[Row] = commands! {
             machines can reach the node), `slowlog-log-slower-than` (-1 or more), \
             `slowlog-max-len` and `acllog-max-len` (up to 16384), `acl-pubsub-default`, \
             [`busy-reply-threshold`](../applications/scripts.md#long-running-scripts), \
-            `pipeline-order`, `leader-placement`. \
+            `pipeline-order`, `leader-placement`, `timeout`, `maxclients`, \
+            `client-output-buffer-limit`, `script-memory-max`. \
             `notify-keyspace-events` and \
             [stored settings](../operations/settings.md) change on all nodes. \
             `hash-max-listpack-entries` and similar settings are accepted and ignored.";

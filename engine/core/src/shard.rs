@@ -163,6 +163,7 @@ impl Shard {
     /// Sets the client listener settings. The default is [`ListenerSettings::default`].
     pub fn set_listener_settings(&mut self, listener_settings: ListenerSettings) {
         self.env.context.settings.listeners = listener_settings;
+        self.env.context.set_clients_max(listener_settings.clients_max);
         self.env.context.update_node_password();
     }
 
@@ -174,6 +175,7 @@ impl Shard {
     /// Sets the fields that the table of settings declares.
     pub fn apply_settings(&mut self, settings: &StartupSettings) {
         settings.0.iter().for_each(|setting| self.env.context.settings.assign(setting));
+        self.clients.adopt_output_limits(&self.env.context);
         self.slots.scripts.memory_limit = self.env.context.settings.script_memory_limit;
     }
 

@@ -3,6 +3,7 @@
 pub mod activity;
 pub(crate) mod call_sampler;
 pub(crate) mod calls;
+pub mod client_limits;
 pub mod clock;
 pub mod comparisons;
 pub(crate) mod counters;

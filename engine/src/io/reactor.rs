@@ -111,7 +111,6 @@ impl Reactor {
         let mut acceptor = Acceptor::new(
             listeners,
             with.fd_budget,
-            config.clients_max,
             with.shard_counters.clone(),
             TlsRefusals::start(with.tls.clone(), with.fd_budget.admin_connections_max())?,
         );

@@ -14,11 +14,12 @@ fn only_the_table_names_a_setting_that_has_a_field_in_the_shard() {
     let names = code.split(';').filter(has_field).filter_map(|row| row.trim().split_once(": "));
     let names: Vec<_> = names.map(|(name, _)| name).filter(|it| it.starts_with('"')).collect();
     assert!(names.contains(&"\"pipeline-order\""), "{names:?}");
-    // CLIENT PIPELINE-ORDER is a command.
+    // CLIENT PIPELINE-ORDER is a command, and "timeout" also labels failed TLS handshakes.
     let except = [
         TABLE,
         BACKUP_MESSAGES,
         "engine/command/",
+        "engine/src/tls/ports.rs",
         "engine/core/src/shard/server_commands/client.rs",
     ];
     forbid("engine/", &except, &names, "derive it from a column of the table");

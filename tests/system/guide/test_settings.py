@@ -18,15 +18,19 @@ EVENTS = "notify-keyspace-events"
 FLAGS = ["--shards=2", "--pin=off", "--move-steps-per-second=0"]
 VALUES = {
     "atomicity": "all",
+    "client-output-buffer-limit": "normal 0 0 0 slave 0 0 0 pubsub 1048576 0 0",
     "leader-placement": "spread",
     "loglevel": "warn",
+    "maxclients": "500",
     "maxmemory": "1073741824",
     "maxmemory-policy": "allkeys-lru",
     EVENTS: "xE",
     "pipeline-order": "strict",
     "replicas": "4",
+    "script-memory-max": "134217728",
     "slowlog-log-slower-than": "-1",
     "slowlog-max-len": "7",
+    "timeout": "600",
     "tracking-table-max-keys": "9",
 }
 
@@ -104,13 +108,27 @@ def test_a_value_has_the_units_of_the_name_that_it_is_given_under(nodes: list[No
         assert piccolo(nodes[2], "config", "unset", name).split()[-1] == "node"
 
 
+def test_a_full_node_says_so_and_gets_room_through_the_admin_port(nodes: list[Node]) -> None:
+    with contextlib.closing(nodes[0].connect()) as only:
+        only.call("CONFIG", "SET", "maxclients", "1")
+        with pytest.raises((Refused, ConnectionError)):
+            call(nodes[0], "PING")
+        assert until(PATIENCE, lambda: "raise maxclients" in piccolo(nodes[0], "status"))
+        piccolo(nodes[1], "config", "set", "maxclients", "50")
+        assert call(nodes[0], "PING") == b"PONG"
+        piccolo(nodes[1], "config", "unset", "maxclients")
+        only.call("CONFIG", "SET", "maxclients", value_of(nodes[1], "maxclients"))
+
+
 def test_a_wrong_name_or_value_is_a_usage_error(nodes: list[Node]) -> None:
     for words, hint in {
         "set requirepass x": "cannot be stored",
         "set max-memory 24x": "such as 1048576, 512m or 4g",
         "set max-memory 1k": "at least 1mb",
         "set maxmemory 1.5g": "must be a memory value",
-        "set clients-max 5": "cannot be stored",
+        "set sync always": "cannot be stored",
+        "set clients-max 0": "between 1 and 1000000",
+        "set script-memory-max 512": "between 8mb and 2gb",
         "set maxmemory 100": "at least 1mb",
         "set replicas 0": "between 1 and 5",
         "set atomicity all\nuser": "all, multi, watch",

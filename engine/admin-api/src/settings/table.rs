@@ -148,8 +148,19 @@ macro_rules! settings_table {
         given move_steps_per_second: u32 = whole("steps, such as 4000, or 0 for no limit");
     /// Maximum number of client connections
     "clients-max": flag(LIMITS, "N").by_default("10000").within(1..=1_000_000, "connections")
-        .in_config(&["maxclients"]),
-        given clients_max: u32 = whole("connections, from 1 to 1000000, such as 10000");
+        .in_config(&["maxclients"]).stored(Integer(1, 1_000_000)).only_reported(),
+        given clients_max: u32 = whole("connections, from 1 to 1000000, such as 10000"),
+        shard ClientsMax(u32);
+    /// Seconds after which an idle client is disconnected; 0 for never
+    "timeout": flag(LIMITS, "SECONDS").by_default("0").within(0..=i32::MAX as u64, "seconds")
+        .stored(Integer(0, i32::MAX.into())),
+        given idle_seconds_max: u64 = whole("seconds without a unit, such as 300, or 0 for never"),
+        shard IdleSecondsMax(u64) in idle_seconds_max;
+    /// Unread bytes at which a client is disconnected, as in Redis: CLASS HARD SOFT SECONDS, for
+    /// one or more classes
+    "client-output-buffer-limit": flag(LIMITS, "LIMITS").stored(Text)
+        .by_default("normal 0 0 0 replica 256mb 64mb 60 pubsub 32mb 8mb 60"),
+        given output_limits: String, shard OutputLimits(OutputLimits) in output_limits;
     /// off, error, warn, info, debug or trace
     "log-level": flag(PROCESS, "LEVEL").by_default("info").in_config(&["loglevel"])
         .stored(Choice(&["off", "error", "warn", "info", "debug", "trace"])),

@@ -17,6 +17,7 @@ pub(crate) mod dispatch;
 mod draining;
 mod failure;
 pub(crate) mod fast_path;
+mod idle;
 mod memory_release;
 mod monitors;
 mod native;
@@ -39,8 +40,8 @@ use crate::shard::env::ShardEnv;
 use crate::shard::features::blocking::returns::overdue_readers;
 use crate::shard::features::keyspace::migrate::connections::TargetConnections;
 use crate::shard::features::keyspace::split::dispatch::FastPathParts;
+use crate::shard::features::messaging::Messaging;
 use crate::shard::features::messaging::leader::tick_standing_requests;
-use crate::shard::features::messaging::{Disconnect, Messaging};
 use crate::shard::features::pubsub::leader::send_overdue_transfers;
 use crate::shard::features::registers::RegisterDriver;
 use crate::shard::features::settings::SettingsState;
@@ -53,6 +54,7 @@ use crate::shard::runtime::forwarding::Forwarder;
 use crate::shard::runtime::io::ShardIo;
 use crate::shard::slots::Slots;
 use crate::shard::transport::ConnectionId;
+use crate::stats::client_limits::ClientLimit;
 use crate::stats::counters::SharedCounters;
 use backpressure::Backpressure;
 use backpressure::budget::ClientMemoryBudget;
@@ -93,6 +95,7 @@ pub(crate) struct Clients {
     draining: BTreeSet<ConnectionId>,
     /// When unused capacity was last freed.
     buffers_shrunk_at: Moment,
+    idleness_checked_at: Moment,
 }
 
 /// Input and output of connections.
@@ -118,6 +121,7 @@ impl Clients {
             corked_connections: Corks::default(),
             draining: BTreeSet::new(),
             buffers_shrunk_at: context.now.moment,
+            idleness_checked_at: context.now.moment,
         }
     }
 
@@ -369,8 +373,8 @@ impl Clients {
         }
     }
 
-    /// Disconnects clients that do not read, send too slowly, or use too much memory. Also
-    /// publishes the number of paused clients, and frees unused capacity.
+    /// Disconnects clients that are idle, do not read, send too slowly, or use too much memory.
+    /// Also publishes the number of paused clients, and frees unused capacity.
     pub(crate) fn tick(&mut self, slots: &Slots, env: &mut ShardEnv) {
         let now = env.context.now.moment;
         let active = self.connections.active_ids();
@@ -387,7 +391,12 @@ impl Clients {
             self.forwarder.shrink();
             self.connections.task_queue.shrink();
         }
+        self.close_idle_clients(&active, env);
+        self.connections.check_soft_output_limits(now);
         self.enforce_budget_among(&active, slots, env);
+        for warning in env.context.own_shared_counters().client_limits.take_new_warnings(now) {
+            env.context.warn(warning);
+        }
         if env.context.is_monitored {
             self.update_monitors(env);
         }
@@ -464,10 +473,8 @@ impl Clients {
         let (messaging, mut io) = self.messaging_with_io(slots, env);
         messaging.publish_gauges(&mut io);
         let mut missed_count = 0;
-        while let Some((client, why)) = self.messaging.pop_disconnect() {
-            if why == Disconnect::Slow {
-                self.disconnect_slow_client(env, client, "does not read its messages");
-            } else if self.connections.get(client).is_some() {
+        while let Some(client) = self.messaging.pop_disconnect() {
+            if self.connections.get(client).is_some() {
                 missed_count += 1;
                 self.disconnect(env, client);
             }
@@ -544,14 +551,18 @@ impl Clients {
     /// Disconnects the `active` clients with the most unread bytes until all clients fit the memory
     /// budget. Then returns freed memory to the OS, if that is due.
     fn enforce_budget_among(&mut self, active: &[ConnectionId], slots: &Slots, env: &mut ShardEnv) {
+        self.disconnect_at_output_limit(env);
         // Recount after each disconnect: shared values are then charged to the other clients.
         while let Some((connection_id, why)) = slow_clients::client_to_disconnect_for_budget(
             &mut self.connections,
             active,
             &env.context,
         ) {
+            self.connections.report_limit(&env.context, connection_id, ClientLimit::BufferBudget);
             self.disconnect_slow_client(env, connection_id, &why);
         }
+        // The recount may have found more.
+        self.disconnect_at_output_limit(env);
         // Flushed tables are freed lazily: wait for that before returning memory to the OS.
         let entry_bytes = env.context.counters.entry_and_byte_totals.bytes();
         if !slots.has_dropped_tables()

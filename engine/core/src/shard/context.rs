@@ -198,6 +198,7 @@ impl Context {
         match setting {
             Setting::MemoryMax(bytes) => self.set_memory_limit(*bytes),
             Setting::Policy(policy) => self.memory.policy = *policy,
+            Setting::ClientsMax(count) => self.set_clients_max(*count),
             Setting::Password(password) => {
                 self.settings.password.clone_from(password);
                 self.update_node_password();
@@ -218,6 +219,21 @@ impl Context {
             with_field => self.settings.assign(with_field),
         }
         self.update_memory_limit();
+    }
+
+    /// How many clients the limit on open files allows.
+    pub(crate) fn clients_possible(&self) -> u32 {
+        self.shared[0].client_limits.clients_possible.get().copied().unwrap_or(u32::MAX)
+    }
+
+    /// A stored value may exceed what this node can accept.
+    pub(crate) fn set_clients_max(&mut self, wanted: u32) {
+        let count = wanted.min(self.clients_possible());
+        if count < wanted && self.index == 0 {
+            self.warn(format!("maxclients is {count}, not {wanted}: raise `ulimit -Hn`"));
+        }
+        self.settings.listeners.clients_max = count;
+        self.own_shared_counters().client_limits.clients_max.set(count.into());
     }
 
     pub(crate) fn update_skips_checks(&mut self) {

@@ -2,6 +2,7 @@
 
 mod backup;
 mod batches;
+mod client_limits;
 mod client_list;
 mod cluster;
 mod damage;

@@ -11,6 +11,7 @@ use piccolo_store::tally::ShardTotals;
 
 use super::activity::SharedActivity;
 use super::calls::{CommandCallCounts, SharedCalls};
+use super::client_limits::ClientLimitGauges;
 use super::clock::ClockGauges;
 use super::comparisons::ComparisonGauges;
 use super::disk::{SaveGauges, WalBufferGauges, WalWriterGauges};
@@ -227,6 +228,8 @@ pub struct SharedCounters {
     first_database_bytes: Gauge,
     /// Blocked clients, subscribers and tracking clients.
     pub messaging: MessagingGauges,
+    /// The limits that clients have reached.
+    pub client_limits: ClientLimitGauges,
     /// The counters of transactions across slots: outcomes, retries and lock waits.
     pub transactions: Arc<TransactionGauges>,
     /// The time of the cluster's last backup, in a shard that holds slot 0; otherwise 0.

@@ -162,6 +162,9 @@ impl SharedSettings {
     ///
     /// Why nothing was started.
     pub fn change(&self, name: &str, value: Option<&str>) -> Result<ChangeStatus, ChangeRefused> {
+        let current = lock(&self.state).of_shards.clone().unwrap_or_default();
+        let completed = value.and_then(|it| storable::completed_value(name, it, &current));
+        let value = completed.as_deref().or(value);
         let assignment = storable::assignment(name, value).map_err(ChangeRefused::Invalid)?;
         self.update(|State { admin_changes, has_old_member, .. }| {
             if *has_old_member && (value.is_some() || assignment.name == storable::EVENTS) {

@@ -12,6 +12,7 @@ use piccolo_command::acl::DenialReason;
 use piccolo_command::number::{NATIVE_SCAN, NATIVE_TOPOLOGY, OTHER};
 use piccolo_command::refused::OTHER_NAME;
 use piccolo_core::shard::{CallResult, Gauge, Path, Proto, SharedCounters};
+use piccolo_core::stats::client_limits::ClientLimit;
 use piccolo_core::stats::transactions::BatchGauges;
 use piccolo_gossip::{ProbeTimes, Stats};
 use piccolo_schema::database::Database;
@@ -231,6 +232,9 @@ fn add_connection_metrics(shards: &[SharedCounters], status: &Status, out: &mut 
         .with_sample(&[("reason", "leaving")], counts.clients_refused_leaving as f64);
     let help = "Clients disconnected for not reading replies or not finishing a large command.";
     out.counter("piccolo_connections_cut_off_total", help).set(sum(shards, |it| &it.cut_off));
+    let count = |limit| shards.iter().map(|it| it.client_limits.count(limit)).sum::<u64>();
+    out.counter("piccolo_client_limits_reached_total", "Times that a client has reached a limit.")
+        .set_by("limit", ClientLimit::LABELS.iter().map(|(limit, label)| (*label, count(*limit))));
     let bytes = |field: fn(&SharedCounters) -> &[Gauge], gossip| {
         let total = |proto| sum(shards, |it| &field(it)[proto as usize]);
         let others = Proto::ALL.map(|proto| (proto.label(), total(proto)));

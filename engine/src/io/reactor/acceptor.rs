@@ -1,12 +1,14 @@
 //! Accepts TCP connections, and assigns each to a shard or refuses it.
 
 use std::io::{self, ErrorKind, Write};
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use mio::net::TcpStream;
 use mio::{Interest, Registry, Token};
 use piccolo_core::shard::{ListenerKind, SharedCounters};
+use piccolo_core::stats::client_limits::ClientLimit;
 use piccolo_schema::kv::{self, PREFACE, Reason, Refusal};
 use piccolo_schema::time::Moment;
 use piccolo_text::log_limiter::LogLimiter;
@@ -30,7 +32,6 @@ pub(super) struct Acceptor {
     /// For each listener: whether connections may be waiting, or `accept` must be retried.
     readiness: [Readiness; LISTENERS_MAX],
     fd_budget: FdBudget,
-    clients_max: u64,
     shard_counters: Arc<[SharedCounters]>,
     /// Clients admitted since the start, including those that have disconnected.
     clients_accepted: u64,
@@ -63,7 +64,6 @@ impl Acceptor {
     pub(super) fn new(
         listeners: Vec<Listener>,
         fd_budget: FdBudget,
-        clients_max: u32,
         shard_counters: Arc<[SharedCounters]>,
         tls_refusals: Option<TlsRefusals>,
     ) -> Self {
@@ -71,7 +71,6 @@ impl Acceptor {
             listeners,
             readiness: Default::default(),
             fd_budget,
-            clients_max: clients_max.into(),
             shard_counters,
             clients_accepted: 0,
             has_had_cluster_clients: false,
@@ -140,7 +139,9 @@ impl Acceptor {
                     ConnectionKind::Peer => None,
                 };
                 if let Some(port) = client_port {
-                    let Some(admitted) = self.admit(stream, port, shutdown) else { continue };
+                    let Some(admitted) = self.admit(stream, address, port, shutdown) else {
+                        continue;
+                    };
                     stream = admitted;
                     shards.skip_blocked_shards(|shard| self.is_blocked_by_script(shard));
                 }
@@ -175,9 +176,11 @@ impl Acceptor {
     fn admit(
         &mut self,
         stream: TcpStream,
+        address: SocketAddr,
         kind: ListenerKind,
         shutdown: &Shutdown,
     ) -> Option<TcpStream> {
+        let limits = &self.shard_counters[0].client_limits;
         match kind {
             // Cluster clients connect lazily, possibly while this node still leads slots or can
             // redirect, so they are accepted during a drain. At the very end the connection is just
@@ -189,10 +192,11 @@ impl Acceptor {
                 self.refusals.refused_while_leaving += 1;
                 refuse(&stream, Reason::Leaving, "this node is leaving");
             }
-            _ if self.current_client_count() >= self.clients_max
+            _ if self.current_client_count() >= limits.clients_max.get()
                 || !self.fd_budget.has_room_for(&stream) =>
             {
                 self.refusals.refused_at_connection_limit += 1;
+                limits.record(ClientLimit::Connections, || address.to_string());
                 let detail = "max number of clients reached";
                 match &self.tls_refusals {
                     Some(refusals) => {

@@ -6,6 +6,7 @@ use piccolo_admin_api::status::{DiskState, DiskStatus, ReactorCounts};
 use piccolo_core::admin_status::{self, EventSubjects, RouteTable};
 use piccolo_core::node::{Node, Persistence};
 use piccolo_core::shard::SharedCounters;
+use piccolo_core::stats::client_limits::ClientLimitGauges;
 use piccolo_schema::time::Moment;
 
 use super::acceptor::RefusedClientCounts;
@@ -104,6 +105,8 @@ impl StatusPublisher {
         if let Some(wal) = wal.filter(|wal| wal.persistence == Persistence::Keys) {
             self.add_disk_status(&mut status, wal);
         }
+        let mut service = node.service_status();
+        service.client_limit_warnings = ClientLimitGauges::recent_warnings(&self.shard_counters);
         self.view.publish_diagnostics(Diagnostics {
             refused_nodes: node.refused_nodes(),
             security_warnings: self.security_warnings(node, &status.name),
@@ -117,7 +120,7 @@ impl StatusPublisher {
             handovers: node.handovers().clone(),
             home: node.home_node(),
             locator: node.locator().cloned(),
-            service: node.service_status(),
+            service,
             shared_slot: admin_status::shared_slot(node),
         });
         self.view.publish(status);

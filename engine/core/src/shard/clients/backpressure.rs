@@ -8,10 +8,14 @@
 //! | unanswered requests of the shard | `runtime::forwarding` | pipelines wait |
 //! | writes that are not durable yet | [`pause`] | writes wait |
 //! | memory of all clients | [`budget`] | [`slow_clients`] are disconnected |
+//! | unread output of a client | [`output_limiter`] | it is disconnected |
+//! | subscriptions, prefixes, transactions | [`shared_limit`] | large holders are refused |
 
 pub(crate) mod budget;
 pub(super) mod input_limiter;
+pub(super) mod output_limiter;
 pub(crate) mod pause;
+pub(crate) mod shared_limit;
 pub(super) mod slow_clients;
 
 use piccolo_schema::time::Moment;

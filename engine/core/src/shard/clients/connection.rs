@@ -7,6 +7,7 @@ use piccolo_schema::time::Moment;
 
 use super::backpressure::WAITING_CLIENT_INPUT_BYTES_MAX;
 use super::backpressure::budget::{BudgetCharge, CHARGED_CLIENT_BYTES_MIN, ClientMemoryBudget};
+use super::backpressure::output_limiter::OutputLimiter;
 use super::session::{Pause, Session};
 use crate::shard::context::slowlog::LoggedCommand;
 use crate::shard::features::tracking::noloop::Noloop;
@@ -158,6 +159,7 @@ impl Connection {
 pub(crate) struct Connections {
     pub(crate) table: ConnectionTable<Connection>,
     pub(crate) budget: ClientMemoryBudget,
+    pub(super) output_limiter: Box<OutputLimiter>,
     /// Connections with input, in order of arrival.
     ready: VecDeque<ConnectionId>,
     /// Connections whose next long reply may be due to be fetched.
@@ -179,6 +181,7 @@ impl Connections {
         Self {
             table: ConnectionTable::new(ClientOrPeer::Client),
             budget,
+            output_limiter: Box::default(),
             ready: VecDeque::new(),
             long_reply_fetches_due: Vec::new(),
             deferred_commands_due: VecDeque::new(),
@@ -275,12 +278,13 @@ impl Connections {
             .is_some_and(|connection| !connection.eof_received && connection.accepts_commands())
     }
 
-    /// Updates a client's charge to the memory budget.
+    /// Updates a client's charge to the memory budget, and checks its output limit.
     #[cold]
     pub(crate) fn update_charge(&mut self, connection_id: ConnectionId) {
         if let Some(connection) = self.table.get_mut(connection_id) {
             let bytes = connection.memory_bytes();
             self.budget.charge(&mut connection.memory_budget_charge, bytes);
+            self.check_configured_output_limit(connection_id);
         }
     }
 
@@ -290,8 +294,8 @@ impl Connections {
         for connection_id in connection_ids {
             let Some(connection) = self.table.get_mut(*connection_id) else { continue };
             let bytes = connection.memory_bytes();
-            if bytes > 0 || connection.memory_budget_charge.is_some() {
-                self.budget.charge(&mut connection.memory_budget_charge, bytes);
+            if bytes > 0 || connection.needs_memory_accounting() {
+                self.update_charge(*connection_id);
             }
         }
     }

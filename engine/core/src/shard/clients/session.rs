@@ -14,9 +14,11 @@ use piccolo_schema::time::Moment;
 
 use super::batch::{BATCH_COMMANDS_MAX, Rejection};
 use super::failure::PipelineFailure;
+use super::idle::Idleness;
 use super::monitors::Shown;
 use super::native::session::NativeSession;
 use super::reply_order::ReplyOrder;
+use crate::shard::context::settings::output_limits::ClientClass;
 use crate::shard::context::settings::{PipelineOrder, Settings};
 use crate::shard::features::blocking::returns::UnsentPops;
 use crate::shard::features::messaging::PushState;
@@ -142,6 +144,10 @@ pub(crate) struct Session {
     pub(crate) last_result: CallResult,
     /// Since when the client has read nothing although its output is over the limit.
     pub(crate) not_reading_since: Option<Moment>,
+    /// `None` restarts the time for `timeout`.
+    pub(crate) idleness: Option<Idleness>,
+    /// The client has sent a request of a backup or a restore.
+    pub(crate) is_backup_tool: bool,
     /// The replies that cannot go to the outbox yet, in the order of their commands.
     pub(crate) replies: ReplyOrder,
     /// Bytes of all input so far.
@@ -199,6 +205,8 @@ impl Session {
             running_command: None,
             last_result: CallResult::Ok,
             not_reading_since: None,
+            idleness: None,
+            is_backup_tool: false,
             replies: ReplyOrder::new(),
             received_bytes: 0,
             failure: None,
@@ -359,6 +367,16 @@ impl Session {
 
     pub(crate) fn is_subscribed(&self) -> bool {
         self.subscription_counts() != [0; 3]
+    }
+
+    pub(crate) fn class(&self) -> ClientClass {
+        if self.is_subscribed() {
+            ClientClass::Subscriber
+        } else if self.is_backup_tool {
+            ClientClass::Replica
+        } else {
+            ClientClass::Normal
+        }
     }
 
     pub(crate) fn tracking(&self) -> Option<&TrackingOptions> {

@@ -1,6 +1,7 @@
 //! Settings that an operator gives at startup or changes at run time.
 
 pub(crate) mod compared;
+pub(crate) mod output_limits;
 pub(crate) mod storable;
 #[cfg(test)]
 mod tests;

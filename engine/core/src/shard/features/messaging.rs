@@ -70,17 +70,10 @@ pub(crate) fn with_messaging<R>(access: impl FnOnce(&mut Messaging, &mut ShardIo
 pub(crate) struct PushState {
     /// The channels, patterns and shard channels to which the client is subscribed.
     pub(crate) topics: ClientTopics,
+    /// What their names count toward the shard's limit.
+    pub(crate) topic_bytes: usize,
     /// The client's CLIENT TRACKING options; `None` while tracking is off.
     pub(crate) tracking: Option<TrackingOptions>,
-}
-
-/// Why messaging disconnects a client.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Disconnect {
-    /// It has left too many pushes unread.
-    Slow,
-    /// It may have missed a push.
-    Missed,
 }
 
 /// One shard's state for blocking commands, Pub/Sub and client tracking.
@@ -132,7 +125,7 @@ impl Messaging {
         start_due_lookups(io);
         self.run_publisher(io);
         self.tracking.evict(io);
-        self.tracking.invalidations.send(io, &mut self.fan_out);
+        self.tracking.invalidations.send(io);
     }
 
     /// Whether a further round has something to do.
@@ -211,7 +204,7 @@ impl Messaging {
             }
             Some(Direct::Invalidate { client, keys }) => {
                 let invalidations = &self.tracking.invalidations;
-                reply.integer(invalidations.receive(io, &mut self.fan_out, client, keys).into());
+                reply.integer(invalidations.receive(io, client, keys).into());
             }
             Some(Direct::SetEvents { version, classes }) => {
                 self.event_setting.receive(io, version, classes);
@@ -262,7 +255,7 @@ impl Messaging {
         io.slots.free_subscriber_counts();
         self.tracking.prefixes.tick(io, &mut self.tracking.invalidations, !is_cut_off);
         self.tracking.invalidations.tick(io);
-        self.fan_out.tick(io.connections, now, |node| members.over.contains(&node));
+        self.fan_out.forget_senders(|node| members.over.contains(&node));
     }
 
     /// Sends a message to the subscribers of this shard only.
@@ -296,10 +289,9 @@ impl Messaging {
         denied.map(|(client, ..)| client).collect()
     }
 
-    /// The next client to disconnect.
-    pub(crate) fn pop_disconnect(&mut self) -> Option<(ConnectionId, Disconnect)> {
-        let slow = self.fan_out.slow_clients.pop().map(|client| (client, Disconnect::Slow));
-        slow.or_else(|| Some((self.missed.pop()?, Disconnect::Missed)))
+    /// The next client to disconnect, because it may have missed a push.
+    pub(crate) fn pop_disconnect(&mut self) -> Option<ConnectionId> {
+        self.missed.pop()
     }
 
     /// Takes over what a closed client leaves behind.

@@ -77,6 +77,7 @@ impl Clients {
         let users = env.context.users.shared.clone();
         let table = users.settings.table();
         self.settings.apply_stored(slots, env, &table);
+        self.adopt_output_limits(&env.context);
         let (messaging, mut io) = self.messaging_with_io(slots, env);
         messaging.event_setting.set_stored(&mut io, &table);
         publish(env);

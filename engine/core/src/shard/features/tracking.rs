@@ -22,15 +22,17 @@ use crate::shard::runtime::forwarding::direct::Target;
 use crate::shard::runtime::inbox::{DirectAnswer, Inbox};
 use crate::shard::runtime::io::ShardIo;
 use crate::shard::transport::ConnectionId;
+use crate::stats::client_limits::ClientLimit;
 pub(super) use invalidations::Invalidations;
 use options::TrackingOptions;
 use prefixes::Prefixes;
 
 /// The most bytes of the keys that one shard tracks.
 const KEY_BYTES_TOTAL_MAX: usize = 64 << 20;
-/// The most BCAST prefixes on one shard. Each is a request to every shard of the cluster.
+/// The shared limit on a shard's BCAST prefixes. Each is a request to every shard of the cluster.
 const PREFIXES_MAX: usize = 1000;
-const PREFIX_LIMIT_ERROR: &str = "ERR too many prefixes: a shard of a node tracks at most 1000";
+const PREFIX_LIMIT_ERROR: &str =
+    "ERR too many prefixes: this client has used its share of a shard's 1000";
 
 /// A key that clients of this shard may have cached.
 #[derive(Debug)]
@@ -74,6 +76,7 @@ impl Tracking {
     pub(super) fn enable(&mut self, io: &mut ShardIo<'_>, to: ReplyTo, options: TrackingOptions) {
         let client = to.connection_id;
         if !self.prefixes.has_room_for(&options.prefixes) {
+            io.connections.report_limit(&io.env.context, client, ClientLimit::TrackingPrefixes);
             return io.reply(to, format!("-{PREFIX_LIMIT_ERROR}\r\n").as_bytes());
         }
         let Some(session) = io.connections.session(client) else { return };

@@ -36,6 +36,9 @@ pub(super) type AuditedRuns = VecDeque<(ConnectionId, &'static str, u64)>;
 impl ServerCommandCall<'_> {
     /// Returns false if it must wait for earlier commands.
     pub(super) fn backup_or_restore(&mut self, args: &Args<'_>, restores: bool) -> bool {
+        if let Some(session) = self.session_mut() {
+            session.is_backup_tool = true;
+        }
         if restores && [args.get(1), args.get(2)] == LOCATOR_QUERY {
             let locator = self.env.context.locator.encode();
             self.send_reply(|reply| reply.bulk(locator.as_bytes()));

@@ -80,7 +80,6 @@ pub(super) fn all(context: &Context, listener_kind: ListenerKind) -> Vec<(&'stat
         ("latency-monitor-threshold", "0"),
         ("latency-tracking", "no"),
         ("save", ""),
-        ("timeout", "0"),
     ];
     let mut all = fixed.map(|(name, value)| (name, text(value))).to_vec();
     all.extend(COMPACT_ENCODING_SETTINGS.map(|(name, limit)| (name, text(limit))));
@@ -104,7 +103,6 @@ fn values_by_row(context: &Context) -> Vec<(&'static str, Vec<u8>)> {
         ("aclfile", text(users.shared.acl_file().unwrap_or_default())),
         ("acllog-max-len", text(users.shared.audit.log().entries_max)),
         ("busy-reply-threshold", text(busy_millis)),
-        ("clients-max", text(settings.listeners.clients_max)),
         ("key-groups", text(locator.key_groups())),
         ("requirepass", settings.password.clone().unwrap_or_default()),
         ("single-slot-databases", text(locator.single_slot_databases())),
@@ -218,6 +216,7 @@ fn settings(
     }
     let (mut stored, mut settings) = (Vec::new(), Vec::new());
     let mut seen: Vec<Vec<u8>> = Vec::new();
+    let current = storable::of_shard(context);
     for index in (2..args.len()).step_by(2) {
         let (name, value) = (args.get(index).to_ascii_lowercase(), args.get(index + 1));
         let given = String::from_utf8_lossy(args.get(index)).into_owned();
@@ -242,7 +241,17 @@ fn settings(
             return Err(MEMBER_TOO_OLD_ERROR.to_owned());
         }
         let storable = config_row(&given).and_then(Row::stored_name);
+        let completed =
+            storable::completed_value(&given, &String::from_utf8_lossy(value), &current);
+        let value = completed.as_ref().map_or(value, String::as_bytes);
         match parse_setting(&name, value) {
+            Some(Ok(Setting::ClientsMax(count))) if count > context.clients_possible() => {
+                return Err(failed(&format!(
+                    "The operating system is not able to handle the specified number of clients, \
+                     try with {}",
+                    context.clients_possible()
+                )));
+            }
             _ if storable.is_some_and(|name| is_stored(context, args, name)) => {
                 let assignment =
                     storable::assignment(&given, Some(&String::from_utf8_lossy(value)));

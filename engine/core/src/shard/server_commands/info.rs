@@ -24,6 +24,7 @@ use crate::shard::features::keyspace::info::KeyspaceInfo;
 use crate::shard::mesh::shard_request::ResettableStatsSnapshot;
 use crate::shard::replicas::routes::Destination;
 use crate::stats::calls::CallResult;
+use crate::stats::client_limits::ClientLimit;
 use crate::stats::counters::SharedCounters;
 use crate::stats::durations::merged_counts;
 use crate::stats::info::ProcessGauges;
@@ -68,7 +69,7 @@ const SENTINEL_PORT_SECTIONS: [&str; 4] = ["Server", "Clients", "Stats", "CPU"];
 type CounterReader = fn(&SharedCounters) -> u64;
 
 /// The counters that INFO reports since startup or since CONFIG RESETSTAT.
-const RESETTABLE_COUNTERS: [(&str, CounterReader); 23] = [
+const RESETTABLE_COUNTERS: [(&str, CounterReader); 25] = [
     ("total_connections_received", |shared| shared.accepted.get()),
     ("total_commands_processed", |shared| shared.commands.get()),
     ("total_net_input_bytes", |shared| shared.client_bytes_in_and_out()[0]),
@@ -79,6 +80,10 @@ const RESETTABLE_COUNTERS: [(&str, CounterReader); 23] = [
     ("expired_fields", |shared| shared.info().expired_fields.get()),
     ("expired_subkeys", |shared| shared.info().expired_fields.get()),
     ("evicted_keys", |shared| shared.evicted.get()),
+    ("evicted_clients", |shared| shared.client_limits.count(ClientLimit::BufferBudget)),
+    ("client_output_buffer_limit_disconnections", |shared| {
+        shared.client_limits.count(ClientLimit::OutputBuffer)
+    }),
     ("keyspace_hits", |shared| shared.hits.get()),
     ("keyspace_misses", |shared| shared.misses.get()),
     ("acl_access_denied_auth", |shared| shared.users().audit.log().count(DenialReason::Auth)),

@@ -89,6 +89,7 @@ impl ServerCommands {
             }
             ShardRequest::ChangeSettings(settings) => {
                 clients.settings.change_own(slots, env, settings);
+                clients.adopt_output_limits(&env.context);
             }
             ShardRequest::SetAnnouncements(all) => {
                 context.announcements = all.clone();

@@ -27,6 +27,7 @@ use crate::shard::features::transactions::queue::{
 };
 use crate::shard::mesh::error::ClusterError;
 use crate::shard::runtime::task::Task;
+use crate::stats::client_limits::ClientLimit;
 
 /// The reply to EXEC after a command could not be queued.
 const EXEC_ABORT_ERROR: &str = "EXECABORT Transaction discarded because of previous errors.";
@@ -238,6 +239,8 @@ impl ServerCommandCall<'_> {
             (session.listener_kind, session.database, session.watched.memory_bytes());
         let bytes = args.iter().skip(1).map(|key| key.len() + WATCHED_KEY_OVERHEAD_BYTES).sum();
         if !self.clients.connections.budget.can_queue_in_transaction(before, bytes) {
+            let (context, client) = (&self.env.context, self.connection_id);
+            self.clients.connections.report_limit(context, client, ClientLimit::Transactions);
             return self.refuse(MULTI_QUEUE_OOM_ERROR);
         }
         let key_slots = args.iter().skip(1).map(slot_of);

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use piccolo_resp::reply::REPLY_BYTES_MAX;
 
+use super::shared_limit::Usage;
 use crate::shard::clients::memory_release::MemoryRelease;
 use crate::stats::counters::SharedCounters;
 
@@ -31,7 +32,7 @@ pub(crate) struct ClientMemoryBudget {
     shard_index: u16,
     /// Overrides [`Self::bytes_max`].
     pub(crate) bytes_max_override: Option<usize>,
-    /// A client's memory grew while the budget was exhausted.
+    /// A client's memory grew while the budget was exhausted, or reached its own limit.
     pub(crate) is_overdrawn: bool,
     /// Decides when memory that clients and entries have freed is returned to the OS.
     pub(crate) release: MemoryRelease,
@@ -59,12 +60,13 @@ impl ClientMemoryBudget {
         self.shard_counters.iter().map(|shared| shared.clients_bytes.get() as usize).sum()
     }
 
-    /// Whether a client with `before` bytes queued or watched may add `more`. Half of the budget is
+    /// Whether a client with `before` bytes queued or watched may add `more`. Part of the budget is
     /// reserved for replies: a client that queues can be refused, but one that does not read
     /// cannot. A client below the counting threshold is never refused, whatever other clients leave
     /// unread.
     pub(crate) fn can_queue_in_transaction(&self, before: usize, more: usize) -> bool {
-        before + more < CHARGED_CLIENT_BYTES_MIN || self.bytes() + more <= self.bytes_max() / 2
+        before + more < CHARGED_CLIENT_BYTES_MIN
+            || Usage { of_client: before, total: self.bytes() }.allows(more, self.bytes_max() / 2)
     }
 
     /// Bytes left in the budget.

@@ -30,11 +30,16 @@ impl Clients {
     pub(crate) fn cut_off_stalled_readers(&mut self, active: &[ConnectionId], env: &mut ShardEnv) {
         let (now, mut overdue) = (env.context.now.moment, Vec::new());
         for &connection_id in active {
-            let Some(connection) = self.connections.get_mut(connection_id) else { continue };
+            let Connections { table, output_limiter, .. } = &mut self.connections;
+            let Some(connection) = table.get_mut(connection_id) else { continue };
             if let Some(since) = connection.cut_off_at {
                 overdue.extend((now.since(since) > CUT_OFF_GRACE_PERIOD).then_some(connection_id));
             } else if check_read_stall_timeout(connection, now) {
-                self.cut_off(env, connection_id);
+                // A subscriber's output keeps growing, up to its configured limit.
+                let session = &connection.session;
+                if !session.is_subscribed() || output_limiter.configured_limit(session).is_none() {
+                    self.cut_off(env, connection_id);
+                }
             }
         }
         for connection_id in overdue {

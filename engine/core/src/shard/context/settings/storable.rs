@@ -28,6 +28,7 @@ pub(crate) fn of_shard(Context { settings, memory, slowlog, .. }: &Context) -> S
     let without_field = [
         Setting::MemoryMax(memory.node_bytes_max),
         Setting::Policy(memory.policy),
+        Setting::ClientsMax(settings.listeners.clients_max),
         Setting::EventClasses(settings.event_classes),
         Setting::SlowlogSlowerThan(slowlog.slower_than_micros),
         Setting::SlowlogEntriesMax(slowlog.entries_max()),
@@ -54,6 +55,16 @@ pub(crate) fn assignment(name: &str, value: Option<&str>) -> Result<Assignment, 
     };
     let value = value.map(|value| normalize(row, value)).transpose()?;
     Ok(Assignment { name, value, made_at_millis: None })
+}
+
+/// The whole new value, if a change of this setting keeps the parts that it does not name.
+pub(crate) fn completed_value(name: &str, change: &str, current: &[Setting]) -> Option<String> {
+    current.iter().find_map(|setting| match setting {
+        Setting::OutputLimits(limits) if name.eq_ignore_ascii_case(setting.entry()?.0) => {
+            Some(format!("{limits} {change}"))
+        }
+        _ => None,
+    })
 }
 
 pub(crate) fn parse_replicas(value: &str) -> Option<u8> {

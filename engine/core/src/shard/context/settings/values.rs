@@ -14,6 +14,7 @@ use piccolo_store::Policy;
 use piccolo_store::keyspace::EventClasses;
 use piccolo_wal::DiskSettings;
 
+use super::output_limits::OutputLimits;
 use super::storable::EVENTS;
 use super::text::normalize;
 use super::{

@@ -16,6 +16,7 @@ use piccolo_resp::Reply;
 use piccolo_schema::database::Database;
 use piccolo_schema::ids::Slot;
 
+use crate::shard::clients::backpressure::shared_limit::Usage;
 use crate::shard::clients::reply_order::ReplyTo;
 use crate::shard::context::Context;
 use crate::shard::features::messaging::leader::ClientsRequest;
@@ -30,11 +31,12 @@ use crate::shard::runtime::io::ShardIo;
 use crate::shard::runtime::task_runner::queue::TaskQueue;
 use crate::shard::runtime::{call, task, wait};
 use crate::shard::transport::ConnectionId;
+use crate::stats::client_limits::ClientLimit;
 
-/// The most distinct names of each [`TopicKind`] on one shard. Every PUBLISH is matched against
-/// every pattern.
+/// The [shared limit](Usage) on the distinct names of each [`TopicKind`] on one shard. Every
+/// PUBLISH is matched against every pattern.
 const NAMES_MAX: [usize; 3] = [250_000, 10_000, 250_000];
-/// The most bytes of the names on one shard. A pattern counts once for each directory slot.
+/// The same for the bytes of the names. A pattern counts once for each directory slot.
 const NAME_BYTES_TOTAL_MAX: usize = 32 << 20;
 /// The most names in one request to the directory.
 const NAMES_PER_REQUEST: usize = 256;
@@ -44,8 +46,9 @@ const DELAYED_COUNTS_MAX: usize = 4096;
 /// What `__keyspace@` and `__keyevent@` have in common.
 const EVENT_CHANNEL_PREFIX: &[u8] = b"__key";
 
-const LIMIT_ERROR: &str = "ERR too many subscriptions: a shard of a node holds at most 250000 \
-    channels, 250000 shard channels, 10000 patterns and 32 MiB of names. Nothing was subscribed.";
+const LIMIT_ERROR: &str = "ERR too many subscriptions: this client has used its share of a \
+    shard's 250000 channels, 250000 shard channels, 10000 patterns or 32 MiB of names. Nothing \
+    was subscribed.";
 
 /// The names to which one client is subscribed, by [`TopicKind`].
 pub(crate) type ClientTopics = [BTreeSet<Bytes>; 3];
@@ -101,7 +104,7 @@ impl Subscriptions {
         names: impl Iterator<Item = &'a [u8]>,
     ) {
         let names: Vec<&[u8]> = names.collect();
-        if let Err(text) = self.check_limits(kind, &names) {
+        if let Err(text) = self.check_limits(io, client, kind, &names) {
             return io.connections.send_error(client, text);
         }
         let names: Vec<Bytes> =
@@ -182,21 +185,34 @@ impl Subscriptions {
         answer
     }
 
-    /// Fails if a name is too long, or the new names would exceed this shard's count or byte limit.
-    fn check_limits(&self, kind: TopicKind, names: &[&[u8]]) -> Result<(), &'static str> {
+    /// Fails if a name is too long, or the new names would exceed the client's share.
+    fn check_limits(
+        &self,
+        io: &ShardIo<'_>,
+        client: ConnectionId,
+        kind: TopicKind,
+        names: &[&[u8]],
+    ) -> Result<(), &'static str> {
         let bytes_max = if kind == TopicKind::Pattern { PATTERN_BYTES_MAX } else { NAME_BYTES_MAX };
         if names.iter().any(|name| name.len() > bytes_max) {
             return Err(NAME_TOO_LONG_ERROR);
         }
         let topics = &self.topics[kind as usize];
-        let (mut count, mut bytes) = (topics.len(), self.name_bytes);
-        for name in names.iter().filter(|name| !topics.contains_key(**name)) {
-            (count, bytes) = (count + 1, bytes + charged_bytes(kind, name));
-            if count > NAMES_MAX[kind as usize] || bytes > NAME_BYTES_TOTAL_MAX {
-                return Err(LIMIT_ERROR);
-            }
+        let new = names.iter().filter(|name| !topics.contains_key(**name));
+        let (own_count, own_bytes) = io
+            .connections
+            .get(client)
+            .and_then(|it| it.session.pushes.as_ref())
+            .map_or((0, 0), |it| (it.topics[kind as usize].len(), it.topic_bytes));
+        let count = Usage { of_client: own_count, total: topics.len() };
+        let bytes = Usage { of_client: own_bytes, total: self.name_bytes };
+        if count.allows(new.clone().count(), NAMES_MAX[kind as usize])
+            && bytes.allows(new.map(|name| charged_bytes(kind, name)).sum(), NAME_BYTES_TOTAL_MAX)
+        {
+            return Ok(());
         }
-        Ok(())
+        io.connections.report_limit(&io.env.context, client, ClientLimit::Subscriptions);
+        Err(LIMIT_ERROR)
     }
 
     /// Creates the topic if it is new, and keeps it while a SUBSCRIBE is pending. Returns its name.
@@ -244,7 +260,10 @@ impl Subscriptions {
             if let (None, Some(session)) = (&error, io.connections.session(client)) {
                 topic.subscribers.insert(client);
                 self.subscribers.insert(client);
-                session.pushes.get_or_insert_default().topics[kind as usize].insert(name.clone());
+                let pushes = session.pushes.get_or_insert_default();
+                if pushes.topics[kind as usize].insert(name.clone()) {
+                    pushes.topic_bytes += charged_bytes(kind, &name);
+                }
                 push_confirmation(io, client, kind, true, Some(&name));
             }
             self.drop_if_unused(io.tasks(), kind, &name);
@@ -274,7 +293,10 @@ impl Subscriptions {
         }
         for name in names {
             let pushes = io.connections.session(client).and_then(|it| it.pushes.as_mut());
-            if pushes.is_some_and(|pushes| pushes.topics[kind as usize].remove(&name)) {
+            if let Some(pushes) = pushes
+                && pushes.topics[kind as usize].remove(&name)
+            {
+                pushes.topic_bytes -= charged_bytes(kind, &name);
                 self.remove_subscriber(io.tasks(), client, kind, &name);
             }
             push_confirmation(io, client, kind, false, Some(&name));

@@ -11,7 +11,6 @@ use piccolo_command::pubsub::directory::ShardAddress;
 use piccolo_resp::Reply;
 
 use crate::shard::clients::connection::Connections;
-use crate::shard::features::pubsub::fan_out::FanOut;
 use crate::shard::protocol::direct::Direct;
 use crate::shard::protocol::encode_command;
 use crate::shard::runtime::call;
@@ -86,7 +85,7 @@ impl Invalidations {
     }
 
     /// Sends the queued invalidations; those for a REDIRECT target wait for earlier replies.
-    pub(crate) fn send(&mut self, io: &mut ShardIo<'_>, fan_out: &mut FanOut) {
+    pub(crate) fn send(&mut self, io: &mut ShardIo<'_>) {
         while let Some((client, due)) = self.due.pop_first() {
             let Some(session) = io.connections.session(client) else { continue };
             let Some(options) = session.tracking() else { continue };
@@ -105,7 +104,7 @@ impl Invalidations {
                 self.deferred.entry(client).or_default().extend(messages);
             } else if session.resp3 {
                 for keys in due.messages() {
-                    push(io, fan_out, client, &keys);
+                    push(io, client, &keys);
                 }
             }
         }
@@ -154,16 +153,10 @@ impl Invalidations {
 
     /// Pushes another client's invalidation to its REDIRECT target. Returns whether this shard
     /// still has that target.
-    pub(crate) fn receive(
-        &self,
-        io: &mut ShardIo<'_>,
-        fan_out: &mut FanOut,
-        client_id: u64,
-        keys: &[u8],
-    ) -> bool {
+    pub(crate) fn receive(&self, io: &mut ShardIo<'_>, client_id: u64, keys: &[u8]) -> bool {
         let target =
             self.redirect_targets.get(&client_id).filter(|it| io.connections.get(**it).is_some());
-        target.inspect(|target| push(io, fan_out, **target, keys)).is_some()
+        target.inspect(|target| push(io, **target, keys)).is_some()
     }
 }
 
@@ -183,8 +176,7 @@ fn report_broken_redirect(all: &mut Connections, client: ConnectionId) {
 }
 
 /// Pushes one invalidation. In RESP2 it is a Pub/Sub message, which only a subscriber gets.
-fn push(io: &mut ShardIo<'_>, fan_out: &mut FanOut, client: ConnectionId, keys: &[u8]) {
-    let now = io.now();
+fn push(io: &mut ShardIo<'_>, client: ConnectionId, keys: &[u8]) {
     let Some(session) = io.connections.session(client) else { return };
     let header: &[&[u8]] = match session.resp3 {
         true => &[b"invalidate"],
@@ -201,5 +193,7 @@ fn push(io: &mut ShardIo<'_>, fan_out: &mut FanOut, client: ConnectionId, keys: 
     } else {
         reply.raw(keys);
     }
-    fan_out.push(io.connections, now, client, (header.len() as u8 + 1, &items, None));
+    session.idleness = None;
+    io.connections.check_output_before_push(client);
+    io.connections.send_push(client, header.len() as u8 + 1, &items, None);
 }

@@ -13,6 +13,7 @@ use piccolo_resp::value;
 use piccolo_schema::time::Moment;
 
 use super::{Invalidations, PREFIXES_MAX};
+use crate::shard::clients::backpressure::shared_limit::Usage;
 use crate::shard::clients::reply_order::ReplyTo;
 use crate::shard::protocol::direct::{Direct, Notice};
 use crate::shard::runtime::forwarding::direct::Target;
@@ -61,10 +62,10 @@ impl Prefixes {
         self.by_name.len()
     }
 
-    /// Whether the shard stays within `PREFIXES_MAX` if it tracks these prefixes too.
+    /// Whether a client stays within its share of `PREFIXES_MAX` with all these prefixes.
     pub(super) fn has_room_for(&self, prefixes: &BTreeSet<Bytes>) -> bool {
-        let new = prefixes.iter().filter(|prefix| !self.by_name.contains_key(*prefix));
-        self.by_name.len() + new.count() <= PREFIXES_MAX
+        let new = prefixes.iter().filter(|prefix| !self.by_name.contains_key(*prefix)).count();
+        Usage { of_client: prefixes.len() - new, total: self.len() }.allows(new, PREFIXES_MAX)
     }
 
     /// Adds a client's prefixes, and replies OK once all shards have them.

@@ -17,6 +17,7 @@ use crate::shard::clients::dispatch::Invocation;
 use crate::shard::features::transactions::dispatch as transactions;
 use crate::shard::runtime::io::ShardIo;
 use crate::shard::transport::ConnectionId;
+use crate::stats::client_limits::ClientLimit;
 
 /// The longest request whose keys are tracked; those of a longer one are invalidated at once.
 /// A longer request may use the bulk link, where it can overtake its TRACK.
@@ -116,7 +117,11 @@ impl Tracking {
                 self.track(io, client, database, key);
             }
         }
+        let key_count = self.key_count();
         self.evict(io);
+        if self.key_count() < key_count {
+            io.connections.report_limit(&io.env.context, client, ClientLimit::TrackedKeys);
+        }
         false
     }
 

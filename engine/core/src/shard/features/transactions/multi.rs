@@ -12,6 +12,7 @@ use crate::shard::clients::dispatch::{DispatchResult, Invocation};
 use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
 use crate::shard::slots::Slots;
+use crate::stats::client_limits::ClientLimit;
 
 /// Maximum bytes of a transaction in a single-slot database. A change of twice this size forces a
 /// new snapshot of the slot.
@@ -75,6 +76,7 @@ fn refusal_to_queue(
     } else if command.is_refused_in_multi() {
         Some("ERR Command not allowed inside a transaction".to_owned())
     } else if !connections.budget.can_queue_in_transaction(bytes, resp_bytes.len()) {
+        connections.report_limit(context, connection_id, ClientLimit::Transactions);
         Some(MULTI_QUEUE_OOM_ERROR.to_owned())
     } else {
         let refusal =
