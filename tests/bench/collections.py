@@ -2,7 +2,8 @@
 
 One shard, no replication, 50 connections of redis-benchmark. Names and values have 16 bytes. Each
 round measures both servers; a ratio is the median of the rounds' ratios. Every kind and size gets
-new servers, so that no freed memory is reused.
+new servers, so that no freed memory is reused. So do the shapes of job queues, of which only the
+memory is measured.
 
   python3 -m tests.bench.collections [--rounds 5] [--elements 1000000]
 """
@@ -11,6 +12,7 @@ import argparse
 import contextlib
 import random
 import time
+from collections.abc import Iterator
 from functools import partial
 from statistics import median
 
@@ -53,6 +55,13 @@ LOADS = {
     },
 }
 
+QUEUES = "queues"
+JOB_BYTES = (50, 200, 809, 10_000)
+# The jobs of one size take at most this many bytes for each of `--elements`.
+JOB_BYTES_PER_ELEMENT = 100
+START_SECONDS = 1_800_000_000
+CONSUMER = "consumer-" + "c" * 50
+
 
 @contextlib.contextmanager
 def both(piccolo):
@@ -68,11 +77,11 @@ def filling(kind, size, elements):
     return [encode(verb, f"{{{key}}}", *lot) for key in range(elements // size) for lot in lots]
 
 
-def fill(server, commands, elements):
+def fill(server, commands, elements, pipeline=PIPELINE):
     """Runs the commands. Returns the growth of the server's resident bytes per element."""
     client, before = server.connect(), resident(server)
-    for first in range(0, len(commands), PIPELINE):
-        lot = commands[first : first + PIPELINE]
+    for first in range(0, len(commands), pipeline):
+        lot = commands[first : first + pipeline]
         client.socket.sendall(b"".join(lot))
         for _ in lot:
             client.reply()
@@ -118,16 +127,52 @@ def report(servers, kind, size, args):
             row(servers, f"{of}: {name}, pipeline {pipeline}", "cpu_us", args.rounds, measure)
 
 
+def scheduled_jobs(job_bytes: int, count: int) -> Iterator[bytes]:
+    """Commands that add jobs with a common prefix, due in whole seconds of one day."""
+    per_command = max(1, 20_000 // job_bytes)
+    for first in range(0, count, per_command):
+        words: list[object] = []
+        for _ in range(first, min(first + per_command, count)):
+            job = '{"queue":"mail","args":"' + random.randbytes(job_bytes // 2).hex()
+            words += [START_SECONDS + random.randrange(86_400), job[:job_bytes]]
+        yield encode("ZADD", KEY, *words)
+
+
+def stream_entry(number: int) -> bytes:
+    ranges = {"sensor": 5000, "celsius": 40, "humidity": 100, "hectopascal": 1100, "charge": 100}
+    fields = [word for name, end in ranges.items() for word in (name, random.randrange(end))]
+    return encode("XADD", KEY, "*", *fields, "measured_at", START_SECONDS + number)
+
+
+def report_queues(args: argparse.Namespace) -> None:
+    for job_bytes in JOB_BYTES:
+        count = min(args.elements, args.elements * JOB_BYTES_PER_ELEMENT // job_bytes)
+        measure = partial(fill, commands=list(scheduled_jobs(job_bytes, count)), elements=count)
+        with both(args.piccolo) as servers:
+            row(servers, f"sorted set: job of {job_bytes:,} bytes", "resident_bytes", 1, measure)
+    entries = [stream_entry(number) for number in range(args.elements)]
+    read = encode("XREADGROUP", "GROUP", "workers", CONSUMER, "COUNT", 100, "STREAMS", KEY, ">")
+    reads = [encode("XGROUP", "CREATE", KEY, "workers", 0), *[read] * (args.elements // 100)]
+    with both(args.piccolo) as servers:
+        measure = partial(fill, commands=entries, elements=args.elements, pipeline=200)
+        row(servers, "stream: entry of six numbers", "resident_bytes", 1, measure)
+        measure = partial(fill, commands=reads, elements=args.elements)
+        row(servers, "stream: pending entry", "resident_bytes", 1, measure)
+
+
 def main():
     parser = argparse.ArgumentParser(description=__doc__.split("\n")[0])
     parser.add_argument("--piccolo", default=PICCOLO)
     parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument("--elements", type=int, default=1_000_000)
-    parser.add_argument("--kinds", nargs="+", choices=KINDS, default=KINDS)
+    parser.add_argument("--kinds", nargs="+", choices=[*KINDS, QUEUES], default=[*KINDS, QUEUES])
     parser.add_argument("--pipelines", nargs="+", type=int, choices=CALLS, default=CALLS)
     args = parser.parse_args()
     print("| workload | unit | piccolo | redis-server | ratio |\n|---|---|---:|---:|---:|")
     for kind in args.kinds:
+        if kind == QUEUES:
+            report_queues(args)
+            continue
         for size in (SMALL, args.elements):
             with both(args.piccolo) as servers:
                 report(servers, kind, size, args)
