@@ -18,6 +18,7 @@ mod spares;
 use std::alloc::{GlobalAlloc, Layout};
 use std::ffi::{c_int, c_long, c_void};
 use std::ptr;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use mimalloc::MiMalloc;
@@ -31,6 +32,9 @@ use spares::{Mapping, SpareMappings};
 /// Allocations of at least this size get their own mapping: from four huge pages on, they are
 /// faster to fill and free than small pages. 64 MiB take 22 ms instead of 74 ms.
 const MMAP_THRESHOLD_BYTES: usize = 8 << 20;
+
+/// While memory is short, a freed allocation of at least this size is returned to the kernel.
+const DISCARDED_BYTES_MIN: usize = 512 << 10;
 
 /// The alignment of every mapping: the smallest page size.
 const MMAP_ALIGNMENT_BYTES: usize = 4096;
@@ -47,6 +51,8 @@ const MIMALLOC_ALIGNMENT_BYTES: usize = 8;
 
 /// The empty slabs that one call of [`age_spares`] returns to the kernel: 16 MiB.
 const RELEASED_SLABS_PER_CALL_MAX: usize = 256;
+
+static IS_MEMORY_SHORT: AtomicBool = AtomicBool::new(false);
 
 /// The allocator that a program declares as its `#[global_allocator]`.
 #[derive(Clone, Copy, Default, Debug)]
@@ -90,6 +96,20 @@ pub fn release_free_memory() {
     slabs::return_empty_slabs();
     slab_pool::release(usize::MAX);
     mi_collect(true);
+}
+
+/// While this is set, large allocations are not kept for reuse: a few of them, freed between two
+/// calls of [`release_free_memory`], can fill a small container.
+pub fn set_memory_short(is_short: bool) {
+    IS_MEMORY_SHORT.store(is_short, Relaxed);
+    if is_short {
+        for Mapping { address, bytes } in
+            std::iter::from_fn(|| lock_spare_mappings().take_best_fit(0))
+        {
+            // SAFETY: a spare is a mapping of that length, and taking it gives exclusive ownership.
+            unsafe { unmap(ptr::with_exposed_provenance_mut(address), bytes) };
+        }
+    }
 }
 
 /// Unmaps spare mappings that were not reused in time, and returns some empty slabs to the kernel.
@@ -206,9 +226,9 @@ unsafe impl GlobalAlloc for Allocator {
 
     #[inline]
     unsafe fn dealloc(&self, start: *mut u8, layout: Layout) {
-        if needs_own_mmap(layout.size(), layout) {
-            // SAFETY: it came from `map` with the same layout, and the caller no longer uses it.
-            unsafe { keep_spare_or_unmap(start.cast(), layout.size()) }
+        if layout.size() >= DISCARDED_BYTES_MIN {
+            // SAFETY: same contract.
+            unsafe { dealloc_large(start, layout) }
         } else {
             // SAFETY: as above; it came from mimalloc, with the same layout.
             unsafe { MiMalloc.dealloc(start, layout) }
@@ -251,6 +271,29 @@ impl Allocator {
     }
 }
 
+/// Frees an allocation of at least [`DISCARDED_BYTES_MIN`].
+///
+/// # Safety
+///
+/// As for [`GlobalAlloc::dealloc`].
+#[cold]
+unsafe fn dealloc_large(start: *mut u8, layout: Layout) {
+    if needs_own_mmap(layout.size(), layout) {
+        // SAFETY: it came from `map` with the same layout, and the caller no longer uses it.
+        return unsafe { keep_spare_or_unmap(start.cast(), layout.size()) };
+    }
+    if IS_MEMORY_SHORT.load(Relaxed) {
+        let skipped = start.addr().next_multiple_of(OS_PAGE_BYTES_MAX) - start.addr();
+        let bytes = (layout.size() - skipped) / OS_PAGE_BYTES_MAX * OS_PAGE_BYTES_MAX;
+        // SAFETY: these whole pages lie within the allocation, whose contents are no longer needed.
+        let done = unsafe { madvise(start.add(skipped).cast(), bytes, Advice::LinuxDontNeed) };
+        // Locked pages stay resident.
+        done.unwrap_or_default();
+    }
+    // SAFETY: it came from mimalloc, with the same layout.
+    unsafe { MiMalloc.dealloc(start, layout) }
+}
+
 /// Keeps a freed mapping as a spare, or unmaps it.
 ///
 /// # Safety
@@ -259,7 +302,7 @@ impl Allocator {
 #[cold]
 unsafe fn keep_spare_or_unmap(start: *mut c_void, bytes: usize) {
     let mapping = Mapping { address: start.expose_provenance(), bytes: mapped_bytes(bytes) };
-    if !lock_spare_mappings().try_insert(mapping) {
+    if IS_MEMORY_SHORT.load(Relaxed) || !lock_spare_mappings().try_insert(mapping) {
         // SAFETY: same contract.
         unsafe { unmap(start, bytes) };
     }
@@ -439,7 +482,12 @@ mod tests {
 
     fn bytes() -> impl Strategy<Value = usize> {
         let large = MMAP_THRESHOLD_BYTES;
-        prop_oneof![1_usize..10_000, large - 5_000..large + 5_000, large..3 * large]
+        prop_oneof![
+            1_usize..10_000,
+            DISCARDED_BYTES_MIN..2 * DISCARDED_BYTES_MIN,
+            large - 5_000..large + 5_000,
+            large..3 * large
+        ]
     }
 
     proptest! {
@@ -458,6 +506,7 @@ mod tests {
                     (allocation, _) => *allocation = Some(Allocation::new(bytes, fill, kind == 3)),
                 }
                 age_spares();
+                set_memory_short(fill.is_multiple_of(3));
                 for allocation in allocations.iter().flatten() {
                     allocation.check();
                 }
