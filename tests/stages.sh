@@ -219,7 +219,7 @@ stage memory-limit wide nodes "1 GB of writes and restarts within a cgroup's 256
 stage_memory_limit() {
   need unshare
   need_root
-  local cases=(--nodes 1 --value-bytes 50000)
+  local cases=(--nodes 1 --value-bytes 50000 --large-megabytes 8)
   [ "$full" = no ] || cases=()
   python3 -m tests.system.load.memory_limit "${cases[@]}"
 }

@@ -3,7 +3,7 @@
 Their peak resident memory must stay below that limit. Each node sees the files in a mount namespace
 of its own, so this needs root, but no real cgroup is created or changed.
 
-  python3 -m tests.system.load.memory_limit [--nodes 1 3] [--value-bytes 100 50000 2000000]
+  python3 -m tests.system.load.memory_limit [--nodes 1 3] [--value-bytes 100 50000 8000000]
 """
 
 import argparse
@@ -11,7 +11,7 @@ import contextlib
 import itertools
 import tempfile
 from collections.abc import Iterator, Sequence
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import ThreadPoolExecutor, wait
 from pathlib import Path
 
 from tests.harness.checks import Checks
@@ -22,6 +22,8 @@ from tests.harness.waiting import PATIENCE, until
 
 LIMIT_MIB = 256
 CLIENTS = 16
+READERS = 6
+READ_INTERVAL_SECONDS = 0.5
 PIPELINE_BYTES = 1 << 20
 PIPELINE_COMMANDS_MAX = 1000
 FLAGS = ["--shards=2", "--pin=off", "--move-steps-per-second=0", "--move-slots-max=1024"]
@@ -61,6 +63,24 @@ def write(nodes: Sequence[Node], total_bytes: int, value_bytes: int) -> set[byte
 
     with ThreadPoolExecutor(CLIENTS) as pool:
         return set().union(*pool.map(run_client, range(CLIENTS)))
+
+
+def write_while_reading(nodes: Sequence[Node], total_bytes: int, value_bytes: int) -> set[bytes]:
+    """As `write`, while other clients read the keys that exist."""
+    keys = [b"%08d:0" % number for number in range(total_bytes // value_bytes + 1)]
+
+    def read(number: int) -> None:
+        with contextlib.closing(nodes[number % len(nodes)].connect()) as client:
+            while not wait([writers], READ_INTERVAL_SECONDS).done:
+                exists = client.call_all([("EXISTS", key) for key in keys])
+                stored = [key for key, count in zip(keys, exists, strict=True) if count == b"1"]
+                value = client.call("GET", stored[number % len(stored)]) if stored else None
+                assert value in (None, bytes(value_bytes)), "a value is damaged"
+
+    with ThreadPoolExecutor(1 + READERS) as pool:
+        writers = pool.submit(write, nodes, total_bytes, value_bytes)
+        list(pool.map(read, range(READERS)))
+        return writers.result()
 
 
 def is_saved(node: Node) -> bool:
@@ -110,6 +130,16 @@ def check_full_nodes(args: argparse.Namespace, checks: Checks) -> None:
                 nodes[-1].start(nodes[0])
                 settle(nodes)
                 check_peak(nodes, "after its return", checks)
+
+
+def check_large_values(args: argparse.Namespace, checks: Checks) -> None:
+    print("three full nodes with writers and readers of large values")
+    flags = [*FLAGS, "--evict=allkeys-lru"]
+    with container(2) as inside, cluster(args.piccolo, 3, flags, inside, True) as nodes:
+        for megabytes in args.large_megabytes:
+            replies = write_while_reading(nodes, args.megabytes * 10**6 // 2, megabytes * 10**6)
+            checks.holds(f"replies: {replies}", replies == {b"+OK"})
+            check_peak(nodes, f"with values of {megabytes} MB", checks)
 
 
 def check_stored_data(args: argparse.Namespace, checks: Checks) -> None:
@@ -178,11 +208,14 @@ def main() -> None:
     parser.add_argument("--piccolo", default=PICCOLO)
     parser.add_argument("--released", help="also upgrade from this program of release 0.3.0")
     parser.add_argument("--nodes", type=int, nargs="*", default=[1, 3])
-    parser.add_argument("--value-bytes", type=int, nargs="+", default=[100, 50_000, 2_000_000])
+    parser.add_argument("--value-bytes", type=int, nargs="+", default=[100, 50_000, 8_000_000])
+    parser.add_argument("--large-megabytes", type=int, nargs="*", default=[1, 4, 8, 16])
     parser.add_argument("--evict", nargs="+", default=["noeviction", "allkeys-lru"])
     parser.add_argument("--megabytes", type=int, default=1000)
     args, checks = parser.parse_args(), Checks()
     check_full_nodes(args, checks)
+    if args.large_megabytes:
+        check_large_values(args, checks)
     if 1 in args.nodes:
         check_stored_data(args, checks)
         check_data_above_limit(args, checks)
