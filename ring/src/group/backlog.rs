@@ -30,9 +30,10 @@ const FOLLOWER_BACKLOG_SLOT_BYTES_MIN: usize = 1 << 20;
 /// size: enough for the changes in flight when a leader fails.
 const FOLLOWER_BACKLOG_DIVISOR: usize = 64;
 const FOLLOWER_BACKLOG_BYTES_MAX: usize = 8 << 20;
-/// From this length on, a long-lived backlog shares a change's records instead of copying them.
-/// Shorter records may be a part of an arena's chunk, and would keep the whole chunk allocated.
-const UNCOPIED_RECORDS_BYTES_MIN: usize = 8 << 10;
+/// If the changes that arrive together have this size, a long-lived backlog shares their records
+/// instead of copying them. Fewer records are a small part of an arena's chunk, and would keep the
+/// whole chunk allocated.
+const UNCOPIED_RECORDS_BYTES_MIN: usize = 4 << 10;
 
 /// An empty backlog up to this capacity is freed. Its slot is seldom written, and a new allocation
 /// is likelier to be in the CPU cache.
@@ -109,11 +110,19 @@ impl Group {
         Some(self.last)
     }
 
+    /// Whether this follower's backlog may share the records of the changes of one message.
+    #[inline]
+    pub(super) fn may_share_records(&self, changes: &[Change]) -> bool {
+        self.follower_backlog.is_some()
+            && changes.iter().map(change_bytes).sum::<usize>() >= UNCOPIED_RECORDS_BYTES_MIN
+    }
+
     /// Keeps a change that this follower is about to apply, if the slot is large.
     #[inline]
-    pub(super) fn keep_in_backlog(&mut self, change: &Change) {
+    pub(super) fn keep_in_backlog(&mut self, change: &Change, shares_records: bool) {
         if let Some(backlog) = &mut self.follower_backlog {
-            backlog.push_as_follower(self.last, change);
+            let kept = if shares_records { change.clone() } else { unshared(change) };
+            backlog.push_as_follower(self.last, kept);
         }
     }
 
@@ -151,12 +160,12 @@ impl Backlog {
         );
     }
 
-    /// Appends the change, copying short records, and drops the oldest beyond the follower's limit.
+    /// Appends the change, and drops the oldest beyond the follower's limit.
     /// A long newest change raises that limit, up to the leader's fraction of the slot.
-    fn push_as_follower(&mut self, prev: Version, change: &Change) {
-        self.append(prev, unshared(change));
+    fn push_as_follower(&mut self, prev: Version, change: Change) {
         // One long change is the likeliest to reach only one of the followers.
-        let newest = change_bytes(change).min(self.slot_bytes / LEADER_BACKLOG_DIVISOR);
+        let newest = change_bytes(&change).min(self.slot_bytes / LEADER_BACKLOG_DIVISOR);
+        self.append(prev, change);
         self.limit_to(self.follower_bytes_max().max(newest));
     }
 
@@ -171,6 +180,10 @@ impl Backlog {
         // An `Append` names only its first predecessor, so its receiver would not notice a gap.
         debug_assert!(self.changes.back().is_none_or(|(_, last)| last.version == prev));
         self.bytes += change_bytes(&change);
+        if self.changes.capacity() == 0 {
+            // Most slots have one change in flight at a time.
+            self.changes = VecDeque::with_capacity(1);
+        }
         self.changes.push_back((prev, change));
     }
 

@@ -24,6 +24,7 @@ impl Group {
         }
         self.accept_leader(from, out);
         let mut predecessor = prev;
+        let shares_records = self.may_share_records(&changes);
         for change in changes {
             // Skip duplicates, and changes that follow a gap.
             let version = change.version;
@@ -33,6 +34,7 @@ impl Group {
                 && is_well_formed
                 && !self.entries_discarded
             {
+                self.keep_in_backlog(&change, shares_records);
                 self.apply(change, out);
             }
             predecessor = version;
@@ -88,10 +90,9 @@ impl Group {
         out.push(Effect::Follows);
     }
 
-    /// Makes the change this follower's last, and keeps it in the backlog, if any. Records are
-    /// emitted as `Apply`; a config takes effect at once, before it is committed.
+    /// Makes the change this follower's last. Records are emitted as `Apply`; a config takes effect
+    /// at once, before it is committed.
     fn apply(&mut self, change: Change, out: &mut Vec<Effect>) {
-        self.keep_in_backlog(&change);
         self.advance_last_version(change.version);
         match change.kind {
             ChangeKind::Empty => {}

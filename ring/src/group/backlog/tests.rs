@@ -143,7 +143,7 @@ fn a_follower_keeps_a_64th_of_the_slot_and_8_mib_at_most() {
     let records = Records::from(vec![0; UNCOPIED_RECORDS_BYTES_MIN]);
     for (slot_bytes, bytes_max) in [(64 << 20, 1 << 20), (1 << 30, 8 << 20)] {
         let mut group = follower(slot_bytes);
-        (0..2000).for_each(|_| append(&mut group, &records));
+        (0..4000).for_each(|_| append(&mut group, &records));
         let kept = group.follower_backlog.unwrap().bytes;
         assert!((bytes_max - 2 * records.len()..=bytes_max).contains(&kept), "{kept}");
     }
@@ -171,4 +171,16 @@ fn the_backlog_does_not_reach_a_position_of_another_era() {
     let leader = Group::create(ME, Slot::default(), at(0), Some((Era::FIRST, TERM)));
     assert!(leader.backlog_reaches(leader.era(), leader.last()));
     assert!(!leader.backlog_reaches(Era::FIRST, leader.last()));
+}
+
+#[test]
+fn a_follower_shares_short_records_only_if_many_arrive_together() {
+    for (count, is_shared) in [(2, false), (64, true)] {
+        let (mut group, records) = (follower(LARGE), Records::from(vec![0; 100]));
+        let change = |seq| Change { version: at(seq), kind: ChangeKind::Data(records.clone()) };
+        let changes = (14..14 + count).map(change).collect();
+        let body = Body::Append { prev: at(13), committed: at(13), changes };
+        receive(&mut group, OLD_LEADER, TERM, body);
+        assert_eq!(!records.is_unique(), is_shared, "{count} changes");
+    }
 }
