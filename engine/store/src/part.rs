@@ -94,13 +94,13 @@ impl Part {
         self.buckets.prefetch(self.home_bucket_of_tag(self.tag_of_hash(hash)));
     }
 
-    /// Prefetches the first entry that a probe will compare.
+    /// Prefetches the first entry that a probe will compare, with a typical value.
     #[inline]
     pub(super) fn prefetch_entry(&self, hash: u64) {
         if let Ok(at) = self.probe(self.tag_of_hash(hash), |_| true)
             && let Some(handle) = &self.buckets[at]
         {
-            handle.prefetch();
+            handle.prefetch_for_copy();
         }
     }
 
