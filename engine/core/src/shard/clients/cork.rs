@@ -2,9 +2,9 @@
 //!
 //! Some commands of a pipeline finish at once, and others a little later on a sibling or a peer. A
 //! write costs the kernel more than ten commands cost in all, and wakes the client, which then
-//! waits for the rest anyway. Replies do not wait for replication: that takes longer, and
-//! measurements show no gain. Native clients are not corked either, since one connection may serve
-//! many users.
+//! waits for the rest anyway. Replication takes longer, so only a write's reply waits for it, and
+//! only for the writes that arrived with it. Native clients are not corked, since one connection
+//! may serve many users.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -26,7 +26,7 @@ pub(super) struct Corks(VecDeque<(Moment, ConnectionId)>);
 
 impl Corks {
     /// The next connection that has output and is not corked. Corks and skips those whose next
-    /// reply is about to come from a sibling or a peer.
+    /// reply is about to come.
     #[inline]
     pub(super) fn next_to_write(
         &mut self,

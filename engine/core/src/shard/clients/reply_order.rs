@@ -123,7 +123,8 @@ pub(crate) struct SentCommand {
     pub(crate) redirect_round: u32,
     /// The size of the command, which is kept until it is answered.
     pub(crate) bytes: usize,
-    /// A sibling or a peer answers it without waiting for replication.
+    /// Its reply comes soon after the previous one: a sibling or a peer answers it without waiting
+    /// for replication, or both are writes that are replicated at the same time.
     pub(crate) is_answered_soon: bool,
     /// Whether the command may change keys.
     pub(crate) write: bool,
@@ -174,7 +175,16 @@ impl ReplyOrder {
         reply_seq == self.first_seq
     }
 
-    /// Whether a sibling or a peer will give the next reply without waiting for replication.
+    /// Whether the last pending reply is that of a write which was sent at `now`.
+    #[inline]
+    pub(crate) fn ends_with_write_sent_at(&self, now: Moment) -> bool {
+        self.pending.back().is_some_and(|last| {
+            last.sent.is_some_and(|sent| sent.write)
+                && last.uncounted_call.is_some_and(|(_, at)| at == now)
+        })
+    }
+
+    /// Whether the next reply [is answered soon](SentCommand::is_answered_soon).
     #[inline]
     pub(super) fn is_next_answered_soon(&self) -> bool {
         let next = self.pending.front().filter(|next| matches!(next.state, ReplyState::Waiting));

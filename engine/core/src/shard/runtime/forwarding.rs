@@ -333,7 +333,7 @@ impl ShardIo<'_> {
         pipelining: Pipelining,
     ) -> bool {
         let Self { connections, env, forwarder, slots } = self;
-        let sent_command = forwarder.path_of(slots, &env.context, &request);
+        let mut sent_command = forwarder.path_of(slots, &env.context, &request);
         let reroutings = forwarder.reroute_count(slots);
         let Some(session) = connections.session(connection_id) else { return true };
         if session.replies.overtakes(&sent_command, reroutings) {
@@ -343,6 +343,8 @@ impl ShardIo<'_> {
         if session.replies.is_empty() {
             session.replies.reroute_count_when_queue_empty = reroutings;
         }
+        sent_command.is_answered_soon |=
+            request.is_write && session.replies.ends_with_write_sent_at(env.context.now.moment);
         let resp3 = session.resp3;
         let (context, state) = (&mut env.context, ReplyState::Waiting);
         let reply_seq = session.reserve_reply(context, state, Some(sent_command));

@@ -472,3 +472,18 @@ fn pushes_to_random_lists_take_only_the_rounds_that_their_order_requires() {
     }
     assert_eq!(rounds(&lines), round_of_sets + 1);
 }
+
+#[test]
+fn only_a_write_is_corked_until_the_next_write_is_replicated() {
+    for (first, is_corked) in [("SET b 1", true), ("GET b", false)] {
+        let mut cluster = cluster();
+        cluster.pause(requests(B, A));
+        let client = cluster.client(A);
+        cluster.receive(client, format!("{first}\r\nSET k 1\r\n").as_bytes());
+        cluster.run();
+        let shard = cluster.shard(A);
+        assert!(!shard.output(client.connection_id).is_empty(), "{first} is answered");
+        let written: Vec<_> = std::iter::from_fn(|| shard.next_with_output()).collect();
+        assert_eq!(!written.contains(&client.connection_id), is_corked, "{first}");
+    }
+}
