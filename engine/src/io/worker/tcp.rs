@@ -17,6 +17,9 @@ const KEEPALIVE_IDLE_TIME: Duration = Duration::from_mins(1);
 /// links reconnect as soon as the peer is back.
 const PEER_TCP_USER_TIMEOUT: Duration = Duration::from_secs(3);
 
+/// After this many reads, a link asks for delayed acknowledgments again.
+const DELAYED_ACK_RENEWAL_READS: u8 = 64;
+
 /// A connection with its readiness state, which must be tracked because events are edge-triggered.
 #[derive(Debug)]
 pub(super) struct Tcp {
@@ -31,6 +34,8 @@ pub(super) struct Tcp {
     pub(super) at_eof: bool,
     /// This node has opened it, so it carries requests to a peer.
     is_outbound_link: bool,
+    /// Counts the reads from a link, and wraps around; `None` for a client.
+    link_reads: Option<u8>,
 }
 
 /// The result of one read.
@@ -68,6 +73,7 @@ impl Tcp {
             read_closed: false,
             at_eof: false,
             is_outbound_link: connecting && is_peer_link,
+            link_reads: is_peer_link.then_some(0),
         }
     }
 
@@ -76,6 +82,19 @@ impl Tcp {
     pub(super) fn discard_requests_on_close(&self) {
         if self.is_outbound_link
             && let Err(error) = SockRef::from(&self.stream).set_linger(Some(Duration::ZERO))
+        {
+            tracing::debug!("cannot set a socket option: {error}");
+        }
+    }
+
+    /// Replication uses a link in one direction, so the kernel would acknowledge every segment with
+    /// a packet of its own, instead of every second one. It returns to that on an idle link.
+    #[inline]
+    fn keep_acks_delayed(&mut self) {
+        let Some(reads) = &mut self.link_reads else { return };
+        *reads = reads.wrapping_add(1);
+        if reads.is_multiple_of(DELAYED_ACK_RENEWAL_READS)
+            && let Err(error) = SockRef::from(&self.stream).set_tcp_quickack(false)
         {
             tracing::debug!("cannot set a socket option: {error}");
         }
@@ -112,6 +131,7 @@ impl Tcp {
         wanted: usize,
         mut receive: impl FnMut(&TcpStream) -> Result<usize, Errno>,
     ) -> ReadResult {
+        self.keep_acks_delayed();
         loop {
             match receive(&self.stream) {
                 Ok(0) => {
