@@ -25,6 +25,16 @@ pub struct SlotMessage {
     pub body: Body,
 }
 
+impl SlotMessage {
+    /// Moves the message out, and leaves one with a meaningless body. A message has 136 bytes, so
+    /// frequent callers pass it by reference until it is stored, which saves a copy per call.
+    #[inline]
+    #[must_use]
+    pub fn take(&mut self) -> Self {
+        Self { body: std::mem::replace(&mut self.body, Body::NOT_HELD), ..*self }
+    }
+}
+
 /// The content of a message between replicas.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub enum Body {

@@ -4,7 +4,7 @@ use crate::slot_message::{Body, Change, ChangeKind, SlotMessage};
 
 /// The limits of a merged append, which keep it far below the size of a frame. The receiver
 /// prefetches the entries of a whole message, so they should fit its CPU cache.
-const MERGED_CHANGES_MAX: usize = 64;
+pub(super) const MERGED_CHANGES_MAX: usize = 64;
 const MERGED_CHANGE_BYTES_MAX: usize = 1 << 10;
 
 /// Moves the change of `next` to the end of `first`, if both are appends of short data changes and

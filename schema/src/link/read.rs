@@ -1,5 +1,6 @@
 //! Decoding of link frames.
 
+use super::merge::MERGED_CHANGES_MAX;
 use super::{
     Additions, Challenge, Fetch, Hello, Item, Offer, Outcome, ROUTE_RANGES, ReplySource, Request,
     RequestKind, Welcome, packed,
@@ -144,10 +145,9 @@ fn read_batch(
         take_with_additions(Item::Route(read_route(route)?), none);
     }
     for message in batch.get_slots()? {
-        if message.which().is_ok() {
-            let additions = Additions { disk: read_disk_info(message)?, ..none };
-            take_with_additions(Item::Slot(read_slot_message(message, arena)?), additions);
-        }
+        let Ok(body) = message.which() else { continue };
+        let additions = Additions { disk: read_disk_info(message, &body)?, ..none };
+        take_with_additions(Item::Slot(read_slot_message(message, body, arena)?), additions);
     }
     let mut take = |item: Item<'_>| take_with_additions(item, none);
     let requests = batch.get_requests()?;
@@ -214,17 +214,20 @@ fn read_reply(reply: wire::reply::Reader<'_>) -> Result<(Outcome<'_>, ReplySourc
     Ok((outcome, reply_source))
 }
 
+#[inline]
 fn read_slot_message(
     message: wire::slot_message::Reader<'_>,
+    body: wire::slot_message::WhichReader<'_>,
     arena: &mut Arena,
 ) -> Result<SlotMessage, Malformed> {
     use wire::slot_message as w;
     let term = read_term(message.get_term())?;
-    let body = match message.which()? {
+    let body = match body {
         w::Append(append) => {
             let append = append?;
-            let mut changes = Changes::new();
-            for change in append.get_changes()? {
+            let list = append.get_changes()?;
+            let mut changes = Changes::with_capacity(MERGED_CHANGES_MAX.min(list.len() as usize));
+            for change in list {
                 changes.push(read_change(change, arena)?);
             }
             Body::Append {
@@ -286,13 +289,16 @@ fn read_slot_message(
 /// Decodes what a message adds for durable voters. Of an unknown kind, only the durable position of
 /// an acknowledgement is read.
 #[inline]
-fn read_disk_info(message: wire::slot_message::Reader<'_>) -> Result<DiskInfo, Malformed> {
+fn read_disk_info(
+    message: wire::slot_message::Reader<'_>,
+    body: &wire::slot_message::WhichReader<'_>,
+) -> Result<DiskInfo, Malformed> {
     Ok(match message.get_disk() {
         Ok(wire::DiskInfo::None) => DiskInfo::None,
         Ok(wire::DiskInfo::FsyncRequest) => DiskInfo::FsyncRequest,
         Ok(wire::DiskInfo::MayHaveForgotten) => DiskInfo::MayHaveForgotten,
         Ok(wire::DiskInfo::VotesSeparately) => DiskInfo::VotesSeparately,
-        kind => match message.which()? {
+        kind => match body {
             wire::slot_message::Ack(ack) if kind == Ok(wire::DiskInfo::Checksum) => {
                 DiskInfo::Checksum(ack.get_durable())
             }
@@ -301,7 +307,7 @@ fn read_disk_info(message: wire::slot_message::Reader<'_>) -> Result<DiskInfo, M
                 applied_counts: kind == Ok(wire::DiskInfo::AppliedCounts),
             },
             wire::slot_message::Close(close) if kind == Ok(wire::DiskInfo::ElectedAt) => {
-                DiskInfo::ElectedAt(Version::unpacked(close?.get_elected_at()))
+                DiskInfo::ElectedAt(Version::unpacked(close.clone()?.get_elected_at()))
             }
             _ => DiskInfo::None,
         },
@@ -309,6 +315,7 @@ fn read_disk_info(message: wire::slot_message::Reader<'_>) -> Result<DiskInfo, M
 }
 
 /// Decodes the short form of an append, with the single change that most appends have.
+#[inline]
 fn read_short_append(
     term: Term,
     follow: wire::slot_message::follow::Reader<'_>,
@@ -359,11 +366,13 @@ fn read_route(route: wire::route::Reader<'_>) -> Result<Route, Malformed> {
     })
 }
 
+#[inline]
 fn read_slot(number: u16) -> Result<Slot, Malformed> {
     Slot::new(number).ok_or(Malformed::Slot(number))
 }
 
 /// Accepts only a term that leaves room for later elections: incrementing must never overflow.
+#[inline]
 fn read_term(term: u32) -> Result<Term, Malformed> {
     let term_max = Term::MAX.0 / 2;
     if term > term_max { Err(Malformed::Number(u64::from(term))) } else { Ok(Term(term)) }
@@ -371,6 +380,7 @@ fn read_term(term: u32) -> Result<Term, Malformed> {
 
 /// Converts a number from the wire to an era. Refuses an era in the upper half of the range, so
 /// that later eras cannot overflow.
+#[inline]
 fn read_era(era: u64) -> Result<Era, Malformed> {
     if era > u64::MAX / 2 { Err(Malformed::Number(era)) } else { Ok(Era(era)) }
 }
@@ -382,6 +392,7 @@ fn read_version(from: wire::version::Reader<'_>) -> Result<Version, Malformed> {
 
 /// Builds a version from a term and a sequence number on the wire. Refuses a term or sequence
 /// number in the upper half of its range.
+#[inline]
 fn validated_version(term: u32, seq: u64) -> Result<Version, Malformed> {
     if seq >= 1 << 39 {
         return Err(Malformed::Number(seq));

@@ -46,6 +46,9 @@ pub struct Batch {
 /// The most scratch memory that a link retains: enough for a busy turn.
 const RETAINED_SCRATCH_BYTES: usize = 256 << 10;
 
+/// The header of a frame with one segment.
+const FRAME_HEADER_BYTES: usize = 8;
+
 /// A batch is packed only if it has at least this many slot messages and routes, and at most this
 /// many bytes for each. Keys and values have few zero bytes.
 const PACKED_ITEMS_MIN: usize = 4;
@@ -223,13 +226,19 @@ impl Batch {
     /// As [`Self::push_or_merge_slot`], for a message with a [`DiskInfo`].
     #[inline]
     pub fn push_slot_with_disk_info(&mut self, mut message: SlotMessage, info: DiskInfo) {
-        self.slot_message_bytes += slot_message_bytes(&message);
+        self.take_slot_message(&mut message, info);
+    }
+
+    /// As [`Self::push_slot_with_disk_info`], and [takes](SlotMessage::take) the message.
+    #[inline]
+    pub fn take_slot_message(&mut self, message: &mut SlotMessage, info: DiskInfo) {
+        self.slot_message_bytes += slot_message_bytes(message);
         let is_like = |(last, last_info): &&mut (SlotMessage, DiskInfo)| {
             last.slot == message.slot && *last_info == info
         };
         let last = self.slot_messages.last_mut().filter(is_like);
-        if !last.is_some_and(|(last, _)| merge_append(last, &mut message)) {
-            self.slot_messages.push((message, info));
+        if !last.is_some_and(|(last, _)| merge_append(last, message)) {
+            self.slot_messages.push((message.take(), info));
         }
     }
 
@@ -270,8 +279,11 @@ impl Batch {
     /// Appends `items` to `buffer` as one frame, built in `scratch`.
     fn write_frame(&self, items: &Items<'_>, scratch: &mut Vec<u8>, buffer: &mut Vec<u8>) {
         let words = self.bytes().min(FRAME_BYTES_TARGET) / 8 + 32;
-        scratch.resize(scratch.len().max(words * 8), 0);
-        let mut message = Builder::new(ScratchSpaceHeapAllocator::new(&mut scratch[..words * 8]));
+        // The segment has the offset that it will have in its frame. Both buffers tend to start on
+        // a page, and AMD processors copy several times slower to an address just ahead.
+        let segment = FRAME_HEADER_BYTES..FRAME_HEADER_BYTES + words * 8;
+        scratch.resize(scratch.len().max(segment.end), 0);
+        let mut message = Builder::new(ScratchSpaceHeapAllocator::new(&mut scratch[segment]));
         let frame = message.init_root::<wire::frame::Builder<'_>>();
         let mut batch = frame.init_batch();
         self.write_requests(items.requests, &mut batch);

@@ -466,7 +466,7 @@ DIFFS = [
            "*current == position", "*current >= position",
            DIFF_TESTS),
     Mutant("a change overtakes the parts of a diff", SHARD + "replicas/groups.rs",
-           "self.diff_applications.defer(from, message);",
+           "self.diff_applications.defer(from, message.take());",
            "self.deliver_message(env, from, message, info);",
            DIFF_TESTS),
     Mutant("a follower reports its position while it stages a change",

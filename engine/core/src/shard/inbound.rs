@@ -176,16 +176,17 @@ impl InboundHandler<'_> {
     fn deliver_messages(&mut self) {
         let Self { maintenance, slots, env, buffers, .. } = self;
         slots.prefetch_messages(&env.context, &buffers.messages);
-        for (from, message, info) in buffers.messages.drain(..) {
+        for &mut (from, ref mut message, info) in &mut buffers.messages {
             // With a disk, a member's messages are ignored until its name is durable in the roster.
             let is_known = slots.feed.disk.is_none() || env.peers.replicates_with(from);
             if is_known
                 && !env.context.members.gone.contains(&from)
-                && !maintenance.intercept_message(slots, env, from, &message, info)
+                && !maintenance.intercept_message(slots, env, from, message, info)
             {
                 slots.receive_message(env, from, message, info);
             }
         }
+        buffers.messages.clear();
     }
 
     /// Handles a batch from a sibling shard.

@@ -198,8 +198,8 @@ impl Peers {
     /// when a link opens. Messages to a silent node are dropped too: they are repeated and must not
     /// pile up.
     #[inline]
-    pub(crate) fn send(&mut self, to: NodeId, lane: Lane, message: SlotMessage) {
-        self.send_with_disk_info(to, lane, message, DiskInfo::None);
+    pub(crate) fn send(&mut self, to: NodeId, lane: Lane, mut message: SlotMessage) {
+        self.send_with_disk_info(to, lane, &mut message, DiskInfo::None);
     }
 
     /// As [`Self::send`], for a message with a [`DiskInfo`].
@@ -208,14 +208,14 @@ impl Peers {
         &mut self,
         to: NodeId,
         lane: Lane,
-        message: SlotMessage,
+        message: &mut SlotMessage,
         info: DiskInfo,
     ) {
         if !self.liveness.drops_messages_to(to)
             && !self.unstored.contains(&to)
             && let Some(outbound_batch) = self.outbound_batch(to, lane)
         {
-            outbound_batch.push_slot_with_disk_info(message, info);
+            outbound_batch.take_slot_message(message, info);
         }
     }
 

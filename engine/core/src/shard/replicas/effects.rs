@@ -62,7 +62,7 @@ impl<O: Observer> Replicas<O> {
         let mut position_to_log = logged
             .and_then(|held| self.on_replica_position_change(&mut env.context, slot_index, held));
         let mut unreadable = None;
-        for effect in effects.drain(..) {
+        for effect in &mut effects {
             if let Some(position) = position_to_log
                 .take_if(|_| matches!(effect, Effect::Send { .. } | Effect::Committed))
             {
@@ -76,6 +76,7 @@ impl<O: Observer> Replicas<O> {
                 break;
             }
         }
+        effects.clear();
         self.scratch.effects = effects;
         // A replica that waits for an fsync has neither sent nor committed anything.
         if position_to_log.is_some()
@@ -133,8 +134,8 @@ impl<O: Observer> Replicas<O> {
     }
 
     /// Runs an effect that carries no records, and so cannot fail.
-    pub(super) fn run_effect(&mut self, env: &mut ShardEnv, slot_index: usize, effect: Effect) {
-        if self.try_run_effect(env, slot_index, effect).is_err() {
+    pub(super) fn run_effect(&mut self, env: &mut ShardEnv, slot_index: usize, mut effect: Effect) {
+        if self.try_run_effect(env, slot_index, &mut effect).is_err() {
             debug_assert!(false, "an effect without records cannot fail");
         }
     }
@@ -166,13 +167,13 @@ impl<O: Observer> Replicas<O> {
         &mut self,
         env: &mut ShardEnv,
         slot_index: usize,
-        effect: Effect,
+        effect: &mut Effect,
     ) -> Result<(), record::NotARecord> {
         let slot = self.slot_at(slot_index);
         match effect {
-            Effect::Send { to, lane, message } => self.send_message(env, slot, to, lane, message),
+            Effect::Send { to, lane, message } => self.send_message(env, slot, *to, *lane, message),
             Effect::Apply(version, records) => {
-                self.apply_leader_change(env, slot_index, version, &records)?;
+                self.apply_leader_change(env, slot_index, *version, records)?;
             }
             Effect::BeginAside => {
                 self.diffs.discard(slot);
@@ -182,10 +183,10 @@ impl<O: Observer> Replicas<O> {
                 self.lazy_free.tables.push(staged);
             }
             Effect::AddAside(records) => {
-                if !self.diffs.collect(slot, &records) {
+                if !self.diffs.collect(slot, records) {
                     let staged =
                         &mut self.local_slots[slot_index].transition_state().staged_snapshot;
-                    apply(staged, env.context.hasher, &records, &mut self.lazy_free.tables)?;
+                    apply(staged, env.context.hasher, records, &mut self.lazy_free.tables)?;
                 }
             }
             Effect::DropAside => self.drop_staged_snapshot(slot_index),
@@ -237,9 +238,9 @@ impl<O: Observer> Replicas<O> {
         slot: Slot,
         to: NodeId,
         lane: Lane,
-        message: SlotMessage,
+        message: &mut SlotMessage,
     ) {
-        if !env.peers.on_old_release.is_empty() && self.withhold_undecodable(env, to, &message) {
+        if !env.peers.on_old_release.is_empty() && self.withhold_undecodable(env, to, message) {
             return;
         }
         match message.body {
@@ -256,9 +257,9 @@ impl<O: Observer> Replicas<O> {
                 if self.damaged.contains(slot) {
                     self.pause_campaigns(slot, env.context.now.moment);
                 }
-                let (now, transfer) = (env.context.now.moment, (to, lane, message));
-                if let Some((.., message)) = self.observers.delay_transfer(now, transfer) {
-                    self.send_when_durable(env, to, lane, message);
+                let (now, transfer) = (env.context.now.moment, (to, lane, message.take()));
+                if let Some((.., mut message)) = self.observers.delay_transfer(now, transfer) {
+                    self.send_when_durable(env, to, lane, &mut message);
                 }
                 return;
             }
@@ -275,18 +276,18 @@ impl<O: Observer> Replicas<O> {
         env: &mut ShardEnv,
         to: NodeId,
         lane: Lane,
-        message: SlotMessage,
+        message: &mut SlotMessage,
     ) {
         let group = self.local_slots[self.partition.slot_index(message.slot)].group.as_deref_mut();
-        let Some(group) = group else { return env.peers.send(to, lane, message) };
+        let Some(group) = group else { return env.peers.send(to, lane, message.take()) };
         if let Some(disk) = &mut self.feed.disk
             && matches!(message.body, Body::Ack { member: true, .. } | Body::Stand(_))
         {
             // The slot may have become unlogged with the change that is acknowledged.
             group.enable_disk(disk.mode_for(message.slot));
-            if env.peers.ignores_disk_info(to) && disk.must_fsync_for_old_node(&message) {
+            if env.peers.ignores_disk_info(to) && disk.must_fsync_for_old_node(message) {
                 disk.wal.log_term(message.slot, (group.era(), group.term()));
-                return disk.send_when_durable(&mut env.peers, to, message);
+                return disk.send_when_durable(&mut env.peers, to, message.take());
             }
         }
         let info = group.disk_info(to, &message.body);
@@ -399,7 +400,7 @@ mod tests {
         shard.slots.receive_message(
             &mut shard.env,
             LEADER,
-            SlotMessage { slot, era, term, body },
+            &mut SlotMessage { slot, era, term, body },
             DiskInfo::None,
         );
         let slot_index = shard.slots.slot_index(slot);
@@ -447,7 +448,7 @@ mod tests {
         shard.slots.receive_message(
             &mut shard.env,
             NodeId(3),
-            SlotMessage { slot, era: Era::FIRST, term: next, body },
+            &mut SlotMessage { slot, era: Era::FIRST, term: next, body },
             DiskInfo::None,
         );
         let group = shard.slots.local_slots[shard.slots.slot_index(slot)].group.as_ref().unwrap();

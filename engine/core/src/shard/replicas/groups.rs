@@ -70,13 +70,13 @@ impl<O: Observer> Replicas<O> {
         &mut self,
         env: &mut ShardEnv,
         from: NodeId,
-        message: SlotMessage,
+        message: &mut SlotMessage,
         info: DiskInfo,
     ) {
         let slot = message.slot;
         match message.body {
             _ if self.diff_applications.contains(slot) => {
-                self.diff_applications.defer(from, message);
+                self.diff_applications.defer(from, message.take());
             }
             Body::Append { ref changes, .. } if self.large_changes.may_delay(changes) => {
                 self.delay_or_deliver_append(env, from, message, info);
@@ -108,17 +108,17 @@ impl<O: Observer> Replicas<O> {
         &mut self,
         env: &mut ShardEnv,
         from: NodeId,
-        message: SlotMessage,
+        message: &mut SlotMessage,
         info: DiskInfo,
     ) {
         let slot_index = self.slot_index(message.slot);
         let slot = message.slot;
         let ring = env.context.target.placement.digest();
-        if self.distrusts_sender(env, from, &message) {
+        if self.distrusts_sender(env, from, message) {
             return;
         }
         if self.local_slots[slot_index].group.is_none() {
-            match self.dropped_replicas.create_replica_for(env.context.me, from, &message) {
+            match self.dropped_replicas.create_replica_for(env.context.me, from, message) {
                 Ok(mut group) => {
                     group.set_safeguards(self.replication_safeguards);
                     self.local_slots[slot_index].group = Some(Box::new(group));
@@ -134,13 +134,13 @@ impl<O: Observer> Replicas<O> {
         let opens = matches!(message.body, Body::Open { .. });
         let refuses_snapshot = opens
             && (self.refuses_snapshot(slot, env.context.now.moment)
-                || self.is_inactive_replica_newer(&message));
+                || self.is_inactive_replica_newer(message));
         let overwritten = self
-            .keys_overwritten_by(slot_index, &message, info)
+            .keys_overwritten_by(slot_index, message, info)
             .map(|keys| (keys, self.local_slots[slot_index].position()));
         self.with_group_then_run_effects(env, slot_index, |group, grants, out| {
             // Even a refused snapshot identifies its sender, which may be a new leader.
-            group.receive_with_disk_info(from, message, info, ring, grants, out);
+            group.receive_with_disk_info(from, message.take(), info, ring, grants, out);
             if refuses_snapshot {
                 group.refuse_snapshot(out);
             }

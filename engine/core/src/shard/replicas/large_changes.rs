@@ -126,10 +126,10 @@ impl<O: Observer> Replicas<O> {
         &mut self,
         env: &mut ShardEnv,
         from: NodeId,
-        message: SlotMessage,
+        message: &mut SlotMessage,
         info: DiskInfo,
     ) {
-        let SlotMessage { slot, era, term, .. } = message;
+        let SlotMessage { slot, era, term, .. } = *message;
         let follows_delayed = self.has_delayed_appends(slot);
         let follower = self.group(slot).filter(|_| is_member(env, from)).map(FollowerState::of);
         let Some(follower) = follower.filter(|it| it.leadership == (from, era, term)) else {
@@ -137,7 +137,7 @@ impl<O: Observer> Replicas<O> {
         };
         let appends = match &message.body {
             Body::Append { changes, .. } if follows_delayed || changes.iter().any(is_long) => {
-                split_append(&message, info)
+                split_append(message, info)
             }
             _ => Vec::new(),
         };
@@ -178,12 +178,12 @@ impl<O: Observer> Replicas<O> {
                 let staged = append.staged.as_mut().filter(|_| continues);
                 staged.is_none_or(|staged| delivered == 0 && !staged.step(tables, hasher))
             };
-            let Some(append) = appends.pop_front_if(is_ready) else { break };
+            let Some(mut append) = appends.pop_front_if(is_ready) else { break };
             self.large_changes.delayed_bytes -= append.bytes;
             self.large_changes.next_slot = Slot::of_hash(slot.number() + 1);
             *has_advanced |= append.staged.is_some() && append.continues(follower.last);
             self.large_changes.ready = append.staged;
-            self.deliver_message(env, follower.leadership.0, append.message, append.info);
+            self.deliver_message(env, follower.leadership.0, &mut append.message, append.info);
             self.large_changes.ready = None;
             follower.last = self.group(slot).map_or(Version::ZERO, Group::last);
         }

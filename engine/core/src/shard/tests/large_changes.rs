@@ -117,7 +117,8 @@ fn a_new_term_or_a_snapshot_discards_a_staged_change() {
         let (mut cluster, _) = cluster_while_staging();
         let (before, group) = (replica(&mut cluster, B), cluster.group(B));
         let (era, term) = (group.era(), Term(group.term().0 + later_terms));
-        let (shard, message) = (cluster.shard(B), SlotMessage { slot: slot(), era, term, body });
+        let (shard, message) =
+            (cluster.shard(B), &mut SlotMessage { slot: slot(), era, term, body });
         shard.slots.receive_message(&mut shard.env, from, message, DiskInfo::None);
         shard.turn();
         assert!(!is_staging(&mut cluster));

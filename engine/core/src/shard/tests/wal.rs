@@ -91,7 +91,7 @@ impl Follower {
     }
 
     fn deliver(&mut self, body: Body) {
-        let message = SlotMessage { slot: self.slot, era: Era::FIRST, term: TERM, body };
+        let message = &mut SlotMessage { slot: self.slot, era: Era::FIRST, term: TERM, body };
         self.shard.slots.receive_message(&mut self.shard.env, LEADER, message, DiskInfo::None);
     }
 

@@ -207,9 +207,9 @@ pub(super) fn on_publication_finished(replicas: &mut Replicas, env: &mut ShardEn
     if *count == 0 {
         unfinished.remove(&slot);
         if !no_transfer_until.contains_key(&slot)
-            && let Some(((to, lane, message), _)) = delayed_transfers.remove(&slot)
+            && let Some(((to, lane, mut message), _)) = delayed_transfers.remove(&slot)
         {
-            replicas.send_when_durable(env, to, lane, message);
+            replicas.send_when_durable(env, to, lane, &mut message);
         }
     }
 }
@@ -219,10 +219,10 @@ pub(crate) fn send_overdue_transfers(replicas: &mut Replicas, env: &mut ShardEnv
     replicas.observers.publications.no_transfer_until.retain(|_, it| *it > env.context.now.moment);
     let (now, delayed) =
         (env.context.now.moment, &mut replicas.observers.publications.delayed_transfers);
-    for (_, ((to, lane, message), _)) in
+    for (_, ((to, lane, mut message), _)) in
         delayed.extract_if(.., |_, it| it.1 <= now).collect::<Vec<_>>()
     {
-        replicas.send_when_durable(env, to, lane, message);
+        replicas.send_when_durable(env, to, lane, &mut message);
     }
 }
 

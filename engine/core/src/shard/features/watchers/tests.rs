@@ -57,7 +57,7 @@ impl Watched {
     }
 
     fn deliver(&mut self, term: Term, body: Body) {
-        let message = SlotMessage { slot: Slot::default(), era: Era::FIRST, term, body };
+        let message = &mut SlotMessage { slot: Slot::default(), era: Era::FIRST, term, body };
         self.shard.slots.receive_message(&mut self.shard.env, NodeId(2), message, DiskInfo::None);
     }
 

@@ -216,10 +216,11 @@ impl RecoveryPolls {
                 if slots.group(slot).is_some_and(|group| group.leader() == from) {
                     self.slots_with_doubtful_leader.insert(slot);
                 }
-                let answer = PollMessage::Status(replica_status(slots, slot)).message(slot, number);
+                let mut answer =
+                    PollMessage::Status(replica_status(slots, slot)).message(slot, number);
                 let checksum = self.checksums.of(slots, &env.context, slot);
                 let info = checksum.map_or(DiskInfo::None, DiskInfo::Checksum);
-                env.peers.send_with_disk_info(from, Lane::Ordinary, answer, info);
+                env.peers.send_with_disk_info(from, Lane::Ordinary, &mut answer, info);
             }
             PollMessage::Status(held) => {
                 self.in_flight_query_window.record_answer(from, slot, env.context.now.moment);

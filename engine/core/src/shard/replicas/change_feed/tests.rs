@@ -121,7 +121,7 @@ fn a_listener_on_a_follower_gets_the_snapshot_each_change_and_the_discard() {
     let mirror = Mirror::of(&mut shard);
     let (slot, term) = (Slot::default(), Term(1));
     let mut deliver = |body| {
-        let message = SlotMessage { slot, era: Era::FIRST, term, body };
+        let message = &mut SlotMessage { slot, era: Era::FIRST, term, body };
         shard.slots.receive_message(&mut shard.env, NodeId(2), message, DiskInfo::None);
         mirror.assert_matches_shard(&shard);
     };

@@ -128,11 +128,11 @@ impl<O: Observer> Replicas<O> {
         }
         for _ in 0..APPENDS_PER_STEP_MAX {
             let Some(application) = self.diff_applications.by_slot.get_mut(&slot) else { return };
-            let Some((from, append)) = application.queued_appends.pop_front() else {
+            let Some((from, mut append)) = application.queued_appends.pop_front() else {
                 self.diff_applications.by_slot.remove(&slot);
                 return self.acknowledge_diff(env, slot);
             };
-            self.deliver_message(env, from, append, DiskInfo::None);
+            self.deliver_message(env, from, &mut append, DiskInfo::None);
         }
     }
 

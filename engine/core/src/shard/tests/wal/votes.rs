@@ -98,7 +98,7 @@ fn the_first_change_of_a_term_is_logged_although_it_has_no_records() {
         let version = Version { term, ..prev.next() };
         let changes = Changes::from_iter([Change { version, kind: ChangeKind::Empty }]);
         let body = Body::Append { prev, committed: prev, changes };
-        let message = SlotMessage { slot: slot(), era: Era::FIRST, term, body };
+        let message = &mut SlotMessage { slot: slot(), era: Era::FIRST, term, body };
         let Shard { slots, env, .. } = &mut follower.shard;
         slots.receive_message(env, LEADER, message, DiskInfo::None);
         follower.settle();
