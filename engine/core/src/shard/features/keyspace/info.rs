@@ -1,7 +1,7 @@
 //! The reply to INFO with its keyspace section, which adds up the key counts of many shards.
 //!
-//! Many clients send INFO on each connect, so this queries each shard once, not each slot as
-//! DBSIZE does. A request goes to the leader of one uncounted slot, and that shard counts all
+//! Many clients send INFO on each connect, so this queries each shard once, and waits for no
+//! locked slot. A request goes to the leader of one uncounted slot, and that shard counts all
 //! requested slots that it leads. No slot is counted twice, even while leaders change.
 
 use piccolo_schema::database::Database;
