@@ -98,6 +98,8 @@ pub struct Network {
     pub large_packet_cuts: BTreeSet<(usize, usize)>,
     /// The bytes that nodes have sent to each other so far, by UDP and TCP.
     pub peer_bytes: usize,
+    /// If set, records what nodes write to each other, by connection and receiving end.
+    pub capture: Option<BTreeMap<(u64, usize), Vec<u8>>>,
     connections: BTreeMap<u64, Connection>,
     last_id: u64,
     /// The bytes of large-value padding delivered so far, by (sending host, receiving host).
@@ -117,6 +119,7 @@ impl Network {
             link_loss: BTreeMap::new(),
             large_packet_cuts: BTreeSet::new(),
             peer_bytes: 0,
+            capture: None,
             connections,
             last_id: 0,
             large_value_bytes,
@@ -250,6 +253,9 @@ impl Network {
     pub fn write(&mut self, time: &mut Timeline, id: u64, towards: usize, mut bytes: &[u8]) {
         if let Some(link) = self.link(id, towards).filter(|_| !bytes.is_empty()) {
             self.peer_bytes += bytes.len();
+            if let Some(capture) = &mut self.capture {
+                capture.entry((id, towards)).or_default().extend(bytes);
+            }
             let losses = (0..RETRANSMISSIONS_MAX).take_while(|_| self.is_lost(time, link));
             let delay: Duration =
                 losses.map(|earlier| RETRANSMISSION_TIMEOUT * (1 << earlier)).sum();

@@ -1,5 +1,7 @@
 //! The round trips that each kind of operation takes on three nodes with disks.
 
+mod many_slots;
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 

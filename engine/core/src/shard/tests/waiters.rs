@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use piccolo_schema::key_slot::slot_of;
+
 use super::cluster::{A, B, C, Cluster, Connection, replies, requests};
 use super::messaging::{call, call_at, read, submit};
 use super::transactions::cluster;
@@ -182,4 +184,37 @@ fn a_woken_pop_skips_an_earlier_key_once_its_leader_is_found_unreachable() {
     call_at(&mut cluster, A, "RPUSH k x");
     (0..27).for_each(|_| cluster.wait(Duration::from_millis(50)));
     assert_eq!(read(&mut cluster, waiter), "*2 $1 k $1 x");
+}
+
+#[test]
+fn a_waiter_on_several_slots_of_one_shard_follows_the_slot_that_changes_its_leader() {
+    for key in ["k", "c"] {
+        let mut cluster = cluster();
+        cluster.create_slot(A, slot_of(b"c"));
+        cluster.run();
+        let waiter = cluster.client(C);
+        call(&mut cluster, waiter, "BLPOP c k 0");
+        cluster.transfer(A, B);
+        cluster.wait(Duration::from_millis(100));
+        call_at(&mut cluster, B, &format!("RPUSH {key} x"));
+        assert_eq!(read(&mut cluster, waiter), format!("*2 $1 {key} $1 x"));
+        cluster.wait(Duration::from_millis(100));
+        assert!([A, B].iter().all(|it| cluster.shard(*it).slots.observers.standing.is_none()));
+    }
+}
+
+#[test]
+fn a_pop_that_leaves_an_earlier_key_to_another_client_replies_only_after_that_pop() {
+    let mut cluster = cluster();
+    call_at(&mut cluster, B, "RPUSH k 1");
+    call_at(&mut cluster, B, "RPUSH b 2");
+    let clients = [C, C].map(|node| cluster.client(node));
+    cluster.pause(requests(A, B));
+    for client in clients {
+        submit(&mut cluster, client, "BLPOP a k b 0");
+    }
+    cluster.run();
+    assert_eq!(clients.map(|it| read(&mut cluster, it)), ["", ""]);
+    cluster.resume(requests(A, B));
+    assert_eq!(clients.map(|it| read(&mut cluster, it)), ["*2 $1 k $1 1", "*2 $1 b $1 2"]);
 }

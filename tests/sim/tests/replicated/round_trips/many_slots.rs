@@ -1,0 +1,227 @@
+//! Commands on many slots send their requests to shards, so the number of keys does not matter.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use piccolo_schema::arena::Arena;
+use piccolo_schema::framing::frame_bytes;
+use piccolo_schema::link::{self, Item};
+use piccolo_sim::client::Expected;
+use piccolo_sim::reply::{Value, line};
+use piccolo_sim::world::{World, start_all};
+
+use crate::SECOND;
+
+/// Of the six shards, those on other nodes than the client's.
+const PEER_SHARDS: usize = 4;
+const KEYS: usize = 100;
+/// Long enough for a command to block.
+const PAUSE: Duration = Duration::from_millis(20);
+
+struct Cluster {
+    world: World,
+    client: usize,
+}
+
+/// The text for each number below `count`, which replaces `#`.
+fn each(text: &str, count: usize, separator: &str) -> String {
+    (0..count).map(|it| text.replace('#', &it.to_string())).collect::<Vec<_>>().join(separator)
+}
+
+impl Cluster {
+    fn new() -> Self {
+        let mut world = World::with_replicas(1, &[2; 3], 3);
+        start_all(&mut world, 3);
+        world.settle(60 * SECOND);
+        world.checkers.allow_slow_replies = true;
+        let network = &mut world.network.conditions;
+        (network.delay_micros, network.window_bytes, network.loss) = ((200, 300), 1 << 24, 0.0);
+        let client = world.add_scripted_client(0);
+        world.run(SECOND);
+        Self { world, client }
+    }
+
+    /// Connects clients to the first `hosts` hosts.
+    fn workers(&mut self, count: usize, hosts: usize) -> Vec<usize> {
+        let workers: Vec<_> =
+            (0..count).map(|it| self.world.add_scripted_client(it % hosts)).collect();
+        self.call_all(&workers, "PING");
+        workers
+    }
+
+    fn send(&mut self, clients: &[usize], commands: &str) {
+        for client in clients {
+            let script = commands.split("; ").map(|command| (line(command), Expected::Recorded));
+            self.world.clients[*client].script.extend(script);
+            self.world.schedule_client(*client, 0);
+        }
+    }
+
+    fn receive(&mut self, client: usize) -> Value {
+        let deadline = self.world.time.now + 10 * SECOND;
+        while self.world.clients[client].replies.is_empty() {
+            assert!(self.world.time.now < deadline, "client {client} has no reply");
+            self.world.run(Duration::from_micros(200));
+        }
+        let reply = self.world.clients[client].replies.remove(0);
+        assert!(!matches!(reply, Value::Error(_)), "{reply:?}");
+        reply
+    }
+
+    fn call_all(&mut self, clients: &[usize], command: &str) -> Vec<Value> {
+        self.send(clients, command);
+        clients.iter().map(|client| self.receive(*client)).collect()
+    }
+
+    /// Returns the last reply.
+    fn call(&mut self, commands: &str) -> Value {
+        self.send(&[self.client], commands);
+        let mut replies: Vec<_> = commands.split("; ").map(|_| self.receive(self.client)).collect();
+        replies.pop().expect("a command")
+    }
+
+    /// Asserts that nodes send each other at most so many requests for `action`, apart from pings.
+    fn within<R>(&mut self, requests_max: usize, action: impl FnOnce(&mut Self) -> R) -> R {
+        self.world.run(PAUSE);
+        self.world.network.capture = Some(BTreeMap::new());
+        let result = action(self);
+        self.world.run(PAUSE);
+        let mut requests = BTreeMap::<String, usize>::new();
+        for stream in self.world.network.capture.take().expect("it was set").values() {
+            let mut rest = &stream[..];
+            while let Some(frame) =
+                frame_bytes(rest).expect("frames").and_then(|it| rest.split_off(..it))
+            {
+                link::read_with_additions(frame, &mut Arena::default(), |item, _| {
+                    if let Item::Request(request) = item
+                        && !request.body.ends_with(b"PING\r\n")
+                    {
+                        let start =
+                            request.body.iter().take(22).filter(|it| it.is_ascii_alphabetic());
+                        *requests.entry(start.map(|it| char::from(*it)).collect()).or_default() +=
+                            1;
+                    }
+                })
+                .expect("a valid frame");
+            }
+        }
+        let count: usize = requests.values().sum();
+        assert!((1..=requests_max).contains(&count), "{count} > {requests_max}: {requests:?}");
+        result
+    }
+}
+
+#[test]
+#[ignore = "needs minutes, or the few-slots feature"]
+fn counting_and_listing_keys_asks_shards() {
+    let mut cluster = Cluster::new();
+    cluster.call(&format!("MSET {}", each("key# 1", 1000, " ")));
+    assert_eq!(cluster.within(PEER_SHARDS, |it| it.call("DBSIZE")), Value::Integer(1000));
+    for (command, words) in [("KEYS *", 1000), ("SCAN 0 COUNT 5000", 1001), ("KEYS key1?", 10)] {
+        let reply = cluster.within(4 * PEER_SHARDS, |it| it.call(command));
+        assert_eq!(BTreeSet::from_iter(reply.words()).len(), words, "{command}");
+    }
+}
+
+#[test]
+#[ignore = "needs minutes, or the few-slots feature"]
+fn a_job_in_one_of_many_keys_costs_a_few_requests_per_shard() {
+    let mut cluster = Cluster::new();
+    let [lists, sets, streams, new] = ["q#", "z#", "s#", ">"].map(|it| each(it, KEYS, " "));
+    let group = |options| format!("XREADGROUP GROUP g c {options} STREAMS {streams} {new}");
+    cluster.call(&each("XGROUP CREATE s# g 0 MKSTREAM", KEYS, "; "));
+    cluster.call(&group("BLOCK 1"));
+    for (push, pop) in [
+        ("XADD s90 * f job", group("BLOCK 0")),
+        ("XADD s90 * f job", group("COUNT 1")),
+        ("XADD s90 * f job", format!("XREAD STREAMS {streams} {}", each("0", KEYS, " "))),
+        ("LPUSH q90 job", format!("BRPOP {lists} 0")),
+        ("LPUSH q90 job", format!("LMPOP {KEYS} {lists} LEFT")),
+        ("ZADD z90 1 job", format!("BZMPOP 0 {KEYS} {sets} MIN")),
+        ("ZADD z90 1 job", format!("ZMPOP {KEYS} {sets} MIN")),
+    ] {
+        cluster.call(push);
+        let reply = cluster.within(5 * PEER_SHARDS, |it| it.call(&pop));
+        assert!(reply.words().contains(&"job"), "{reply:?} for {pop}");
+    }
+}
+
+#[test]
+#[ignore = "needs minutes, or the few-slots feature"]
+fn a_reader_of_many_streams_gets_only_the_entries_after_its_start() {
+    let mut cluster = Cluster::new();
+    let reader = cluster.workers(1, 1);
+    cluster.call(&each("XADD s# 1 f old", KEYS, "; "));
+    let [streams, ids] = ["s#", "$"].map(|it| each(it, KEYS, " "));
+    let reply = cluster.within(6 * PEER_SHARDS, |it| {
+        it.send(&reader, &format!("XREAD BLOCK 0 STREAMS {streams} {ids}"));
+        it.world.run(PAUSE);
+        it.call("XADD s50 2 f new");
+        it.receive(reader[0])
+    });
+    assert_eq!(reply.words(), ["s50", "2-0", "f", "new"]);
+}
+
+#[test]
+#[ignore = "needs minutes, or the few-slots feature"]
+fn workers_that_start_together_take_the_first_jobs_without_trying_each() {
+    let mut cluster = Cluster::new();
+    let workers = cluster.workers(KEYS, 3);
+    cluster.call(&each("LPUSH q# #", 2 * KEYS, "; "));
+    let pop = format!("BRPOP {} 0", each("q#", 2 * KEYS, " "));
+    let replies = cluster.within(KEYS * 10 * PEER_SHARDS, |it| it.call_all(&workers, &pop));
+    let jobs: BTreeSet<usize> = replies.iter().map(|it| it.words()[1].parse().unwrap()).collect();
+    assert_eq!(jobs, (0..KEYS).collect());
+}
+
+#[test]
+#[ignore = "needs minutes, or the few-slots feature"]
+fn a_push_wakes_only_the_oldest_worker_of_many_queues_also_at_new_leaders() {
+    for has_failover in [false, true] {
+        let mut cluster = Cluster::new();
+        let workers = cluster.workers(20, 2);
+        for worker in &workers {
+            let pop = format!("BRPOP {} 0", each("q#", KEYS, " "));
+            cluster.within(3 * PEER_SHARDS, |it| it.send(&[*worker], &pop));
+        }
+        if has_failover {
+            cluster.world.kill(2);
+            cluster.world.run(5 * SECOND);
+        }
+        for (queue, worker) in (0..KEYS).rev().zip(workers) {
+            cluster.within(5 * PEER_SHARDS, |it| it.call(&format!("LPUSH q{queue} job")));
+            assert_eq!(cluster.receive(worker).words(), [&format!("q{queue}"), "job"]);
+        }
+    }
+}
+
+#[test]
+#[ignore = "needs minutes, or the few-slots feature"]
+fn only_a_mover_that_gets_an_element_runs_a_transaction() {
+    let mut cluster = Cluster::new();
+    let workers = cluster.workers(200, 3);
+    cluster.call("LPUSH jobs first");
+    cluster.within(3 * workers.len(), |it| {
+        it.send(&workers, "BLMOVE jobs busy RIGHT LEFT 0");
+        it.world.run(5 * PAUSE);
+    });
+    cluster.within(16, |it| it.call("LPUSH jobs second"));
+    assert_eq!(cluster.call("LRANGE busy 0 -1").words(), ["second", "first"]);
+}
+
+/// One of the lists has an element at every instant.
+#[test]
+#[ignore = "needs minutes, or the few-slots feature"]
+fn a_pop_that_locks_no_empty_key_finds_an_element_that_moves_between_its_keys() {
+    let mut cluster = Cluster::new();
+    let mover = cluster.workers(2, 2)[1];
+    for round in 0..60 {
+        let (from, to) = (round % 12, (round + 5) % 12);
+        cluster.call(&format!("LPUSH q{from} job"));
+        cluster.send(&[cluster.client], &format!("LMPOP 12 {} LEFT", each("q#", 12, " ")));
+        cluster.world.run(Duration::from_micros(round * 10));
+        cluster.call_all(&[mover], &format!("LMOVE q{from} q{to} LEFT LEFT"));
+        let reply = cluster.receive(cluster.client);
+        assert!(reply.words().contains(&"job"), "{reply:?} in round {round}");
+    }
+}
