@@ -61,7 +61,7 @@ fn setbit(call: &mut Call<'_, '_, '_>) -> HandlerResult {
 }
 
 /// The bitwise operation of `BITOP`.
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Operator {
     And,
     Or,
@@ -109,54 +109,92 @@ impl Operator {
     }
 }
 
+/// The computation of `BITOP`. Each byte of the result depends only on that byte of the sources.
+#[derive(Clone, Copy, Debug)]
+pub struct BitOperation(Operator);
+
+impl BitOperation {
+    /// `None` if the word names no operator.
+    pub fn parse(word: &[u8]) -> Option<Self> {
+        Operator::parse(word).ok().map(Self)
+    }
+
+    /// The result has only zeros after this many bytes, for sources of these lengths.
+    pub fn significant_bytes(self, mut lengths: impl Iterator<Item = usize>) -> usize {
+        let bytes = match self.0 {
+            And => lengths.min(),
+            Diff => lengths.next(),
+            Diff1 => lengths.skip(1).max(),
+            AndOr => lengths.next().min(lengths.max()),
+            Or | Xor | Not | One => lengths.max(),
+        };
+        bytes.unwrap_or(0)
+    }
+
+    /// Whether the result equals the source with this index where all other sources have ended.
+    pub fn keeps_rest_of(self, index: usize) -> bool {
+        matches!((self.0, index), (Or | Xor | One, _) | (Diff, 0) | (Diff1, 1..))
+    }
+
+    /// The result, which is as long as the longest source.
+    pub fn combine<'a>(self, sources: impl Iterator<Item = &'a [u8]>) -> Vec<u8> {
+        let Self(operator) = self;
+        // The mask is applied last: the first source, or for ONE the bits that were set repeatedly.
+        let (mut result, mut mask, mut shortest) = (Vec::new(), Vec::new(), usize::MAX);
+        for (index, source) in sources.enumerate() {
+            result.resize(result.len().max(source.len()), 0);
+            shortest = shortest.min(source.len());
+            let pairs = result.iter_mut().zip(source);
+            match operator {
+                And if index > 0 => pairs.for_each(|(to, byte)| *to &= byte),
+                Diff if index > 0 => pairs.for_each(|(to, byte)| *to &= !byte),
+                Diff1 | AndOr if index == 0 => mask = source.to_vec(),
+                And | Or | Diff | Diff1 | AndOr => pairs.for_each(|(to, byte)| *to |= byte),
+                Xor => pairs.for_each(|(to, byte)| *to ^= byte),
+                Not => pairs.for_each(|(to, byte)| *to = !byte),
+                One => {
+                    mask.resize(mask.len().max(source.len()), 0);
+                    for ((to, byte), repeated) in pairs.zip(&mut mask) {
+                        *repeated |= *to & byte;
+                        *to |= byte;
+                    }
+                }
+            }
+        }
+        let pairs = result.iter_mut().zip(&mask);
+        match operator {
+            And => result.iter_mut().skip(shortest).for_each(|to| *to = 0),
+            AndOr => {
+                pairs.for_each(|(to, byte)| *to &= byte);
+                result[mask.len()..].fill(0);
+            }
+            Diff1 | One => pairs.for_each(|(to, byte)| *to &= !byte),
+            Or | Xor | Not | Diff => {}
+        }
+        result
+    }
+}
+
 /// `operator destination source [source ...]`. Shorter sources are zero-padded. An empty result
 /// deletes the destination. Replies with the result's length.
 fn bitop(call: &mut Call<'_, '_, '_>) -> HandlerResult {
     let Call { args, keyspace, reply, .. } = call;
     let operator = Operator::parse(args.get(1))?;
     operator.check_source_count(args.len() - 3)?;
-    // The mask is applied last: the first source, or for ONE the bits that were set repeatedly.
-    let (mut result, mut mask, mut shortest) = (Vec::new(), Vec::new(), usize::MAX);
-    for (index, source) in args.iter().skip(3).enumerate() {
-        let source = keyspace.key(source);
-        events::notify_if_missing(keyspace, source);
-        let source = keyspace.string(source)?.map_or(&b""[..], |entry| entry.value);
-        result.resize(result.len().max(source.len()), 0);
-        shortest = shortest.min(source.len());
-        let pairs = result.iter_mut().zip(source);
-        match operator {
-            And if index > 0 => pairs.for_each(|(to, byte)| *to &= byte),
-            Diff if index > 0 => pairs.for_each(|(to, byte)| *to &= !byte),
-            Diff1 | AndOr if index == 0 => mask = source.to_vec(),
-            And | Or | Diff | Diff1 | AndOr => pairs.for_each(|(to, byte)| *to |= byte),
-            Xor => pairs.for_each(|(to, byte)| *to ^= byte),
-            Not => pairs.for_each(|(to, byte)| *to = !byte),
-            One => {
-                mask.resize(mask.len().max(source.len()), 0);
-                for ((to, byte), repeated) in pairs.zip(&mut mask) {
-                    *repeated |= *to & byte;
-                    *to |= byte;
-                }
-            }
-        }
+    let keys: Vec<_> = args.iter().skip(3).map(|source| keyspace.key(source)).collect();
+    for &key in &keys {
+        events::notify_if_missing(keyspace, key);
+        keyspace.string(key)?;
     }
-    let pairs = result.iter_mut().zip(&mask);
-    match operator {
-        And => result[shortest..].fill(0),
-        AndOr => {
-            pairs.for_each(|(to, byte)| *to &= byte);
-            result[mask.len()..].fill(0);
-        }
-        Diff1 | One => pairs.for_each(|(to, byte)| *to &= !byte),
-        Or | Xor | Not | Diff => {}
-    }
+    let sources = keys.iter().map(|key| keyspace.peek_string(*key).unwrap_or_default());
+    let result = BitOperation(operator).combine(sources);
     let destination = key_at(args, keyspace, 2);
     reply.count(result.len());
     events::store_and_notify(keyspace, destination, (b'$', "set"), |keyspace| {
         if result.is_empty() {
             keyspace.remove(destination);
         } else {
-            keyspace.put(destination, &result, None);
+            keyspace.overwrite_string(destination, &result, b"", None);
         }
         Ok(())
     })

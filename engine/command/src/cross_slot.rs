@@ -18,6 +18,7 @@ use crate::combine::sort;
 use crate::spec::Flags;
 use crate::{Command, events, in_slot, key_at, rename};
 
+pub use crate::bits::BitOperation;
 pub use crate::combine::sort::keys_read_by_sort;
 pub use crate::strings::msetex::MultiSet;
 

@@ -130,8 +130,16 @@ fn store(keyspace: &mut Keyspace<'_>, key: Key<'_>, bytes: &[u8]) -> HandlerResu
     if bytes.len() > keyspace.value_bytes_max() {
         return Err(BadArgument::StringTooLong);
     }
-    let expires = keyspace.inspect(key).and_then(|entry| entry.expires);
-    keyspace.put_value(key, bytes, expires);
+    match keyspace.inspect(key) {
+        Some(old) if old.value.len() == HEADER_BYTES + dense::BYTES => {
+            let (meta, expires) = (old.meta.to_vec(), old.expires);
+            keyspace.overwrite_string(key, bytes, &meta, expires);
+        }
+        old => {
+            let expires = old.and_then(|entry| entry.expires);
+            keyspace.put_value(key, bytes, expires);
+        }
+    }
     Ok(())
 }
 

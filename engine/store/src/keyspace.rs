@@ -4,8 +4,10 @@
 mod bulk;
 mod changes;
 mod collections;
+mod difference;
 mod events;
 mod expiry;
+mod overwrite;
 mod rename;
 mod tentative;
 mod undo;
@@ -25,6 +27,7 @@ use crate::record::{Patch, Record};
 use crate::{Entry, KeyHasher, LONG_VALUE_BYTES_MIN, Policy, Tables};
 
 pub use changes::Changes;
+pub use difference::Difference;
 pub use events::{EventClasses, Events, KeyEvent, Observed};
 pub use piccolo_schema::key::Key;
 pub use tentative::TentativeChange;

@@ -10,6 +10,9 @@ use crate::bad_argument::BadArgument;
 /// A member and its score.
 pub(super) type Member<'a> = (&'a [u8], f64);
 
+/// A member with its new score, or `None` to remove it.
+pub(super) type Edit = (Vec<u8>, Option<f64>);
+
 /// How a command such as `SINTER` or `ZUNION` combines its sources.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Operator {
@@ -19,7 +22,7 @@ pub(super) enum Operator {
 }
 
 /// The AGGREGATE option: how a member's scores from several sources are combined.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum ScoreAggregate {
     Sum,
     Min,
@@ -28,11 +31,18 @@ pub(super) enum ScoreAggregate {
     Count,
 }
 
+/// The options WEIGHTS and AGGREGATE.
+#[derive(Debug)]
+pub(super) struct Scoring {
+    pub(super) weights: Vec<f64>,
+    pub(super) aggregate: ScoreAggregate,
+}
+
 /// A source and its factor from WEIGHTS. A member of a plain set has the score 1.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct WeightedSource<'a> {
     source: Source<'a>,
-    pub(super) weight: f64,
+    weight: f64,
     /// Every member has the score 1.
     ignores_scores: bool,
 }
@@ -40,8 +50,8 @@ pub(super) struct WeightedSource<'a> {
 /// The sources of a set operation, at least one, and how their scores are aggregated.
 #[derive(Debug)]
 pub(super) struct SetOperation<'a> {
-    pub(super) inputs: Vec<WeightedSource<'a>>,
-    pub(super) aggregate: ScoreAggregate,
+    inputs: Vec<WeightedSource<'a>>,
+    aggregate: ScoreAggregate,
 }
 
 impl<'a> SetOperation<'a> {
@@ -55,16 +65,42 @@ impl<'a> SetOperation<'a> {
         Self { inputs, aggregate: ScoreAggregate::Sum }
     }
 
+    pub(super) fn with_scoring(mut self, scoring: &Scoring) -> Self {
+        self.aggregate = scoring.aggregate;
+        for (input, weight) in self.inputs.iter_mut().zip(&scoring.weights) {
+            input.weight = *weight;
+            input.ignores_scores |= scoring.aggregate == ScoreAggregate::Count;
+        }
+        self
+    }
+
+    /// The edits that turn the source at `index` into the result, which has this `kind`. `None`
+    /// unless they are few, and are found without reading all of that source.
+    pub(super) fn edits(&self, operator: Operator, index: usize, kind: Kind) -> Option<Vec<Edit>> {
+        let (target, aggregate) = (self.inputs[index], self.aggregate);
+        let total_len = self.inputs.iter().map(|input| input.source.len()).sum();
+        if !matches!(target.source, Source::Local(it) if it.is_large() && it.kind() == kind)
+            || !operator.keeps_most_of(index, target.source.len(), total_len)
+            || !aggregate.keeps_scores(target.weight)
+        {
+            return None;
+        }
+        let mut inputs = self.inputs.clone();
+        inputs.remove(index);
+        let edit = |(name, score): Member<'_>| {
+            let new = target.score(name).map_or(score, |old| aggregate.combine_scores(score, old));
+            (name.to_vec(), (operator == Operator::Union).then_some(new))
+        };
+        Some(Self { inputs, aggregate }.union(usize::MAX).into_iter().map(edit).collect())
+    }
+
     /// The members of the result, in any order. Fails as soon as the result is known to have more
     /// than `members_max` members.
     pub(super) fn compute_result_members(
-        mut self,
+        self,
         operator: Operator,
         members_max: usize,
     ) -> Result<Vec<Member<'a>>, BadArgument> {
-        if matches!(self.aggregate, ScoreAggregate::Count) {
-            self.inputs.iter_mut().for_each(|input| input.ignores_scores = true);
-        }
         let mut lengths = self.inputs.iter().map(|input| input.source.len());
         let members_min = match operator {
             Operator::Intersection => None,
@@ -150,8 +186,22 @@ impl<'a> WeightedSource<'a> {
     }
 }
 
+impl Operator {
+    /// Whether the result differs little from the source at `index`, which has `len` of the
+    /// `total_len` members of all sources.
+    pub(super) fn keeps_most_of(self, index: usize, len: usize, total_len: usize) -> bool {
+        matches!((self, index), (Self::Union, _) | (Self::Difference, 0))
+            && total_len - len < len / 2
+    }
+}
+
 impl ScoreAggregate {
-    fn combine_scores(self, score: f64, next: f64) -> f64 {
+    /// Whether a member keeps its score if it is only in a source with this weight.
+    pub(super) fn keeps_scores(self, weight: f64) -> bool {
+        self != Self::Count && weight.to_bits() == 1_f64.to_bits()
+    }
+
+    pub(super) fn combine_scores(self, score: f64, next: f64) -> f64 {
         match self {
             Self::Sum | Self::Count => nan_to_zero(score + next),
             Self::Min if next < score => next,
@@ -162,6 +212,6 @@ impl ScoreAggregate {
 }
 
 /// As in Redis, NaN (infinity times zero, or the sum of opposite infinities) becomes zero.
-fn nan_to_zero(score: f64) -> f64 {
+pub(super) fn nan_to_zero(score: f64) -> f64 {
     if score.is_nan() { 0.0 } else { score }
 }

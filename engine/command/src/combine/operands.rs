@@ -7,6 +7,7 @@ use piccolo_resp::{Args, Reply};
 use piccolo_store::collection::{Collection, CollectionError, Element, Kind, OwnedCollection};
 use piccolo_store::keyspace::{Key, Keyspace};
 
+use super::algebra::Edit;
 use super::packed::{PackedCollection, TransferSize, pack};
 use crate::bad_argument::BadArgument;
 use crate::call::HandlerResult;
@@ -84,6 +85,38 @@ impl<'a, 'k> Operands<'a, 'k> {
         if kinds.contains(&found.kind()) { Ok(found) } else { Err(CollectionError::WrongType) }
     }
 
+    /// The position among the `sources` of the destination, which is the first argument, if it is
+    /// one of them and in this slot.
+    pub(super) fn destination_among(&self, mut sources: Range<usize>) -> Option<usize> {
+        let position = sources.position(|index| self.args.get(index) == self.args.get(1));
+        position.filter(|_| self.result_size_limit.is_none())
+    }
+
+    /// As [`Self::store`], for a result that these edits make of the destination.
+    pub(super) fn store_edits(
+        &mut self,
+        kind: Kind,
+        edits: &[Edit],
+        reply: &mut Reply<'_>,
+    ) -> HandlerResult {
+        let key = key_at(&self.args, self.keyspace, 1);
+        let command = find(self.args.get(0)).ok_or(BadArgument::Malformed)?;
+        events::store_and_notify(self.keyspace, key, events::store_event(command), |keyspace| {
+            keyspace.alter(key, kind, |editor| {
+                for (name, score) in edits {
+                    match score {
+                        None => _ = editor.remove(name),
+                        Some(_) if kind == Kind::Set => _ = editor.add(name),
+                        Some(score) => _ = editor.set_score(name, *score),
+                    }
+                }
+                reply.count(editor.read().len());
+            })?;
+            keyspace.set_expires(key, None);
+            Ok(())
+        })
+    }
+
     /// Replaces the destination's value with `result` and replies with its length. If the
     /// destination is in another slot, replies with the packed result instead: after the command's
     /// name while keyspace notifications are on, since the event is named after the command.
@@ -118,7 +151,7 @@ pub(super) fn store_result(
 ) -> HandlerResult {
     reply.integer(result.read().len() as i64);
     let key = keyspace.key(destination);
-    let store = |keyspace: &mut Keyspace<'_>| keyspace.store(key, result);
+    let store = |keyspace: &mut Keyspace<'_>| keyspace.overwrite_collection(key, result);
     Ok(match command.map(events::store_event) {
         Some(event) => events::store_and_notify(keyspace, key, event, store),
         None => store(keyspace),

@@ -34,8 +34,13 @@ pub(super) fn store(
     reply: &mut Reply<'_>,
 ) -> HandlerResult {
     let members_max = operands.stored_elements_max();
+    let target = operands.destination_among(2..operands.args.len());
     let (sources, keyspace) = operands.sources(2..operands.args.len(), &[Kind::Set])?;
-    let members = SetOperation::new(sources).compute_result_members(operator, members_max)?;
+    let operation = SetOperation::new(sources);
+    if let Some(edits) = target.and_then(|index| operation.edits(operator, index, Kind::Set)) {
+        return operands.store_edits(Kind::Set, &edits, reply);
+    }
+    let members = operation.compute_result_members(operator, members_max)?;
     let (result, ()) = keyspace.build(Kind::Set, |editor| {
         for (name, _) in members {
             editor.add(name);

@@ -8,8 +8,8 @@ use piccolo_store::collection::{Element, Kind, OwnedCollection};
 use piccolo_store::keyspace::Keyspace;
 
 use super::algebra::ScoreAggregate::{Count, Max, Min, Sum};
-use super::algebra::{Member, Operator, SetOperation};
-use super::operands::{Operands, SET_KINDS, Source};
+use super::algebra::{Member, Operator, Scoring, SetOperation};
+use super::operands::{Operands, SET_KINDS};
 use crate::arguments::{is_keyword, limit, match_keyword};
 use crate::bad_argument::{BadArgument, parse_integer};
 use crate::call::HandlerResult;
@@ -28,7 +28,9 @@ pub(super) fn write_result(
     let keys = parse_numkeys_range(&args, 1)?;
     let options = args.iter().skip(keys.end);
     let (sources, _) = operands.sources(keys, SET_KINDS)?;
-    let members = combine(operator, sources, options, Some(&mut format), usize::MAX)?;
+    let scoring = parse_options(operator, sources.len(), options, Some(&mut format))?;
+    let operation = SetOperation::new(sources).with_scoring(&scoring);
+    let members = sorted_result(operation, operator, usize::MAX)?;
     let packed: Vec<_> =
         members.into_iter().map(|(name, score)| (name, score.to_be_bytes())).collect();
     format.write(packed.iter().map(|(name, value)| Element { name, value }), reply)
@@ -44,8 +46,14 @@ pub(super) fn store(
     let keys = parse_numkeys_range(&args, 2)?;
     let options = args.iter().skip(keys.end);
     let members_max = operands.stored_elements_max();
+    let target = operands.destination_among(keys.clone());
     let (sources, keyspace) = operands.sources(keys, SET_KINDS)?;
-    let members = combine(operator, sources, options, None, members_max)?;
+    let scoring = parse_options(operator, sources.len(), options, None)?;
+    let operation = SetOperation::new(sources).with_scoring(&scoring);
+    if let Some(edits) = target.and_then(|at| operation.edits(operator, at, Kind::SortedSet)) {
+        return operands.store_edits(Kind::SortedSet, &edits, reply);
+    }
+    let members = sorted_result(operation, operator, members_max)?;
     let result = build_sorted_set(members.into_iter(), keyspace);
     operands.store(args.get(1), result, reply)
 }
@@ -88,25 +96,24 @@ fn parse_numkeys_range(args: &Args<'_>, index: usize) -> Result<Range<usize>, Ba
     keys_after_count(args, index).ok_or(BadArgument::Syntax)
 }
 
-/// Parses `[WEIGHTS weight ...] [AGGREGATE function] [WITHSCORES]` and returns the sorted
-/// result. WITHSCORES is accepted only if there is a reply `format` to update.
-fn combine<'a, 'w>(
+/// Parses `[WEIGHTS weight ...] [AGGREGATE function] [WITHSCORES]`. WITHSCORES is accepted only if
+/// there is a reply `format` to update.
+pub(super) fn parse_options<'w>(
     operator: Operator,
-    sources: Vec<Source<'a>>,
+    source_count: usize,
     mut options: impl ExactSizeIterator<Item = &'w [u8]>,
     mut format: Option<&mut ReplyFormat>,
-    members_max: usize,
-) -> Result<Vec<Member<'a>>, BadArgument> {
-    let (mut operation, aggregates) =
-        (SetOperation::new(sources), operator != Operator::Difference);
+) -> Result<Scoring, BadArgument> {
+    let mut scoring = Scoring { weights: vec![1.0; source_count], aggregate: Sum };
+    let aggregates = operator != Operator::Difference;
     while let Some(option) = options.next() {
-        if aggregates && is_keyword(option, "weights") && options.len() >= operation.inputs.len() {
-            for (input, word) in operation.inputs.iter_mut().zip(&mut options) {
-                input.weight = score::parse(word).ok_or(BadArgument::WeightNotAFloat)?;
+        if aggregates && is_keyword(option, "weights") && options.len() >= source_count {
+            for (weight, word) in scoring.weights.iter_mut().zip(&mut options) {
+                *weight = score::parse(word).ok_or(BadArgument::WeightNotAFloat)?;
             }
         } else if aggregates && is_keyword(option, "aggregate") {
             let word = options.next().ok_or(BadArgument::Syntax)?;
-            operation.aggregate =
+            scoring.aggregate =
                 match_keyword(word, [("sum", Sum), ("min", Min), ("max", Max), ("count", Count)])?;
         } else if is_keyword(option, "withscores")
             && let Some(format) = &mut format
@@ -116,6 +123,14 @@ fn combine<'a, 'w>(
             return Err(BadArgument::Syntax);
         }
     }
+    Ok(scoring)
+}
+
+fn sorted_result(
+    operation: SetOperation<'_>,
+    operator: Operator,
+    members_max: usize,
+) -> Result<Vec<Member<'_>>, BadArgument> {
     let mut members = operation.compute_result_members(operator, members_max)?;
     members.sort_unstable_by(|(one, score_of_one), (other, score_of_other)| {
         (score_of_one, one).partial_cmp(&(score_of_other, other)).unwrap_or(Ordering::Equal)

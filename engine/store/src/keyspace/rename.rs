@@ -40,7 +40,7 @@ impl Keyspace<'_> {
     }
 
     /// Writes the live entry under `from`, with its expiry and metadata, as a new value of `to`, so
-    /// that its records contain the whole value. Deletes `from` unless it `stays`.
+    /// that its records do not depend on `from`. Deletes `from` unless it `stays`.
     fn rewrite_under_new_key(
         &mut self,
         from: Key<'_>,
@@ -58,7 +58,9 @@ impl Keyspace<'_> {
         }
         self.select(database);
         match collection {
+            Some(collection) if stays && self.edit_to(to, &collection, expires) => {}
             Some(collection) => self.put_collection(to, collection, expires),
+            None if stays => self.overwrite_string(to, &value, &meta, expires),
             None => self.put_meta(to, &value, &meta, expires),
         }
         self.select(source_database);

@@ -5,7 +5,9 @@ use piccolo_schema::time::UnixMillis;
 
 use super::{Key, KeyEvent, Keyspace, UndoLog};
 use crate::LONG_VALUE_BYTES_MIN;
-use crate::collection::{Editor, Kind, edits_stream_but_no_entry};
+use crate::collection::{
+    Collection, Editor, Kind, Operation, PackedElements, edits_stream_but_no_entry,
+};
 use crate::entry::Entry;
 use crate::record::{self, Alter, NotARecord, Patch, Record, Rename};
 
@@ -16,6 +18,27 @@ pub struct TentativeChange {
     pub records: Option<Vec<u8>>,
     /// Its keyspace events.
     pub events: Vec<KeyEvent>,
+}
+
+impl Collection<'_> {
+    /// About `bytes_target` of the operations that recreate the live elements from `cursor` on, and
+    /// the next cursor. The first cursor is 0.
+    pub fn dump_page(self, cursor: u64, bytes_target: usize) -> (Vec<u8>, Option<u64>) {
+        let (mut all, mut live) = (Vec::new(), Vec::new());
+        let next = self.encode_as_operations(cursor, bytes_target, &mut all);
+        if !self.has_expiring_fields() {
+            return (all, next);
+        }
+        let mut rest = PackedElements(&all);
+        while let Some(operation) = Operation::read(self.kind(), &mut rest) {
+            match operation {
+                Operation::SetExpiring(field, _) if self.get(field.name).is_none() => {}
+                Operation::SetWatermark(_) => {}
+                _ => operation.write(&mut live),
+            }
+        }
+        (live, next)
+    }
 }
 
 impl Keyspace<'_> {
@@ -106,15 +129,49 @@ impl Keyspace<'_> {
     ///
     /// The dump is malformed.
     pub fn restore(&mut self, key: Key<'_>, dump: &[u8]) -> Result<(), NotARecord> {
-        let record = record::read(dump)?;
-        self.remove(key);
-        match record {
-            None => Ok(()),
-            Some((record @ (Record::Put(_) | Record::Alter(_)), _)) => {
-                self.without_expiry(|keyspace| keyspace.apply_record(key, &record))
+        match record::read(dump)?.map(|(record, _)| record) {
+            None => _ = self.remove(key),
+            Some(Record::Put(new)) if self.can_patch_to(key, new.value, new.meta) => {
+                self.without_expiry(|it| it.overwrite_range(key, 0, new.value, new.expires));
             }
-            Some(_) => Err(NotARecord),
+            Some(Record::Alter(Alter { kind, operations, expires, .. }))
+                if !operations.is_empty() && self.can_edit_to(key, kind) =>
+            {
+                let (new, replayed) = self.build(kind, |editor| editor.replay(operations));
+                replayed.ok_or(NotARecord)?;
+                if !self.edit_to(key, &new, expires) {
+                    self.put_collection(key, new, expires);
+                }
+            }
+            Some(record @ (Record::Put(_) | Record::Alter(_))) => {
+                self.remove(key);
+                self.without_expiry(|keyspace| keyspace.apply_record(key, &record))?;
+            }
+            Some(_) => return Err(NotARecord),
         }
+        Ok(())
+    }
+
+    /// Applies records without keys to `key`. Of a patch, only the bytes that differ are written.
+    ///
+    /// # Errors
+    ///
+    /// A record is malformed or does not fit the entry. The records before it remain applied.
+    pub fn restore_part(&mut self, key: Key<'_>, mut records: &[u8]) -> Result<(), NotARecord> {
+        self.without_expiry(|keyspace| {
+            while let Some((record, rest)) = record::read(records)? {
+                match record {
+                    Record::Patch(Patch { offset, bytes, expires, .. }) => {
+                        keyspace.peek_string(key).ok_or(NotARecord)?;
+                        keyspace.overwrite_range(key, offset, bytes, expires);
+                    }
+                    Record::Rename(_) | Record::Clear => return Err(NotARecord),
+                    record => keyspace.apply_record(key, &record)?,
+                }
+                records = rest;
+            }
+            Ok(())
+        })
     }
 
     /// Calls `run` while no key expires and no lookup is counted, then reselects the database.
@@ -162,7 +219,7 @@ impl Keyspace<'_> {
         Ok(())
     }
 
-    fn set_expires_if_different(&mut self, key: Key<'_>, expires: Option<UnixMillis>) {
+    pub(super) fn set_expires_if_different(&mut self, key: Key<'_>, expires: Option<UnixMillis>) {
         if self.get_no_touch(key).is_some_and(|entry| entry.expires != expires) {
             self.set_expires(key, expires);
         }
