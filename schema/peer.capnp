@@ -100,6 +100,40 @@ struct ShardMessage {
     slotAnswers @13 :SlotAnswers; # the answer
     keyReady @14 :Data;      # an answer to `wait`: this key has elements
     slotsNotLed @15 :List(UInt16); # an answer to `wait`: it does not stand in these slots
+    transfer @16 :Transfer;  # only inside a `Run` step, or the reply to it (feature bit 56)
+  }
+}
+
+# Parts of values, for a command whose keys are in several slots.
+struct Transfer {
+  union {
+    reads @0 :List(Read);
+    parts @1 :List(Part);  # the reply: one for each read
+    write :group {
+      key @2 :Data;
+      records @3 :Data;    # without keys
+      needsMemory @4 :Bool;
+    }
+  }
+
+  struct Read {
+    key @0 :Data;
+    bytesMax @1 :UInt64;
+    cursor @2 :UInt64;     # of a page
+    union {
+      whole @3 :Void;
+      named @4 :Data;      # packed names of elements
+      page @5 :Void;
+      pageOfRange @6 :Data; # a ZRANGESTORE, in RESP
+    }
+  }
+
+  struct Part {
+    record @0 :Data;       # without a key; empty if the key is absent
+    len @1 :UInt64;        # of the whole value
+    bytes @2 :UInt64;
+    continues @3 :Bool;
+    next @4 :UInt64;       # the next cursor, if it continues
   }
 }
 

@@ -3,9 +3,10 @@
 mod blocked_clients;
 mod commit_step;
 mod slot_query;
+mod transfer;
 
-use capnp::message::{Builder, HeapAllocator, ReaderOptions};
-use capnp::serialize;
+use capnp::message::{Builder, HeapAllocator, Reader, ReaderOptions};
+use capnp::serialize::{self, BufferSegments};
 
 use crate::features::{PARALLEL_COMMIT, RELEASE_0_5};
 use crate::ids::Slot;
@@ -14,6 +15,7 @@ pub use blocked_clients::BlockedClients;
 pub use commit_step::{AttemptBytes, CommitStep};
 pub use slot_query::{Question, SlotAnswers, SlotQuery};
 use slot_query::{read_slots, write_slots};
+pub use transfer::{Selection, Transfer, ValuePart, ValueRead};
 
 /// Enough for most messages. The default would clear 8 KiB for each.
 const FIRST_SEGMENT_WORDS: u32 = 32;
@@ -60,6 +62,8 @@ pub enum ShardMessage {
     KeyReady(Vec<u8>),
     /// An answer to [`Question::Wait`]: it stands only in its other slots.
     SlotsNotLed(Vec<Slot>),
+    /// Reads or writes parts of values, inside a step of a transaction.
+    Transfer(Transfer),
 }
 
 impl ShardMessage {
@@ -67,6 +71,7 @@ impl ShardMessage {
     pub fn feature(&self) -> u64 {
         match self {
             Self::EndRestore(_)
+            | Self::Transfer(_)
             | Self::RestoreEnded(_)
             | Self::CheckBlockedClients(..)
             | Self::BlockedClients(_)
@@ -101,6 +106,7 @@ impl ShardMessage {
             | Self::SlotsNotLed(_)
             | Self::RenewLocks(_)
             | Self::LocksRenewed => false,
+            Self::Transfer(transfer) => matches!(transfer, Transfer::Write { .. }),
             Self::CommitStep(_, step) => matches!(step, CommitStep::Stage { .. }),
         }
     }
@@ -131,6 +137,7 @@ impl ShardMessage {
             Self::SlotsNotLed(slots) => {
                 write_slots(slots, root.init_slots_not_led(slots.len() as u32));
             }
+            Self::Transfer(transfer) => transfer.write(root.init_transfer()),
             Self::CommitStep(attempt, step) => step.write(attempt, root.init_commit_step()),
             Self::CheckBlockedClients(slot, attempt) => {
                 let mut check = root.init_check_blocked_clients();
@@ -144,9 +151,7 @@ impl ShardMessage {
 
     /// `None` if the message is malformed or unknown.
     pub fn decode(bytes: &[u8]) -> Option<Self> {
-        let options = *ReaderOptions::new().traversal_limit_in_words(Some(bytes.len()));
-        let mut frame = bytes.strip_prefix(TAG)?;
-        let message = serialize::read_message_from_flat_slice(&mut frame, options).ok()?;
+        let message = open(bytes)?;
         Some(match message.get_root::<wire::Reader<'_>>().ok()?.which().ok()? {
             wire::EndRestore(id) => Self::EndRestore(id),
             wire::RestoreEnded(is_full) => Self::RestoreEnded(is_full),
@@ -165,12 +170,18 @@ impl ShardMessage {
                 Self::CheckBlockedClients(Slot::new(it.get_slot())?, attempt)
             }
             wire::BlockedClients(it) => Self::BlockedClients(BlockedClients::from_wire(it.ok()?)),
+            wire::Transfer(it) => Self::Transfer(Transfer::read(it.ok()?)?),
             wire::CommitStep(it) => {
                 let (attempt, step) = CommitStep::read(it.ok()?)?;
                 Self::CommitStep(attempt, step)
             }
         })
     }
+}
+
+fn open(bytes: &[u8]) -> Option<Reader<BufferSegments<&[u8]>>> {
+    let options = *ReaderOptions::new().traversal_limit_in_words(Some(bytes.len()));
+    serialize::read_message_from_flat_slice(&mut bytes.strip_prefix(TAG)?, options).ok()
 }
 
 #[cfg(test)]

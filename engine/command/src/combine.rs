@@ -2,14 +2,16 @@
 //! ZRANGESTORE, LMPOP and ZMPOP.
 //!
 //! Each command executes in one slot, on `Operands`. If its keys are in several slots, the
-//! other sources are first fetched into that slot: see [`gathering`].
+//! other sources are first fetched into that slot: see [`gathering`]. If they are large, or in a
+//! transaction, a coordinator reads them in pages instead.
 
 pub mod gathering;
 pub mod packed;
 
-mod algebra;
+pub(crate) mod algebra;
 pub(crate) mod operands;
 pub(crate) mod pops;
+pub(crate) mod set_command;
 mod sets;
 pub(crate) mod sort;
 pub(crate) mod sorted_sets;
@@ -131,3 +133,6 @@ fn run(mut operands: Operands<'_, '_>, reply: &mut Reply<'_>) -> HandlerResult {
     let combiner = command.and_then(|command| command.row().combiner);
     combiner.ok_or(BadArgument::Malformed)?(&mut operands, reply)
 }
+
+#[cfg(test)]
+mod tests;

@@ -1,6 +1,8 @@
 //! Commands whose keys are in several slots, inside a transaction: which plan each follows, and the
 //! parts of those plans that need the store.
 
+pub(crate) mod transfer;
+
 use std::collections::BTreeSet;
 
 use piccolo_resp::{Args, Reply};
@@ -9,6 +11,7 @@ use piccolo_schema::ids::Version;
 use piccolo_schema::limits::VALUE_BYTES_MAX;
 use piccolo_schema::locator::Locator;
 use piccolo_schema::time::UnixMillis;
+use piccolo_store::collection::OwnedCollection;
 use piccolo_store::keyspace::{Changes, EventClasses, KeyEvent, Keyspace, Lookups};
 use piccolo_store::{KeyHasher, Tables};
 
@@ -19,7 +22,10 @@ use crate::spec::Flags;
 use crate::{Command, events, in_slot, key_at, rename};
 
 pub use crate::bits::BitOperation;
+pub use crate::combine::algebra::Operator;
+pub use crate::combine::set_command::SetCommand;
 pub use crate::combine::sort::keys_read_by_sort;
+pub use crate::combine::sort::phases::{SortLookup, Sorting};
 pub use crate::strings::msetex::MultiSet;
 
 /// How a command is split into commands on single slots.
@@ -46,11 +52,11 @@ pub enum CrossSlotPlan {
     FirstNonEmpty,
     /// XREAD and XREADGROUP: a read of each stream.
     ReadStreams,
-    /// BITOP: runs on [`Copies`] of its sources.
+    /// BITOP: a [`BitOperation`] on one range of its sources after another.
     Bitop,
     /// PFMERGE: runs on [`Copies`] of its sources and its destination.
     MergeHyperLogLogs,
-    /// SORT: runs on [`Copies`] of the collection and of the keys that its patterns name.
+    /// SORT: a [`Sorting`], which reads the keys that its patterns name.
     Sort,
 }
 
@@ -161,6 +167,18 @@ impl Copies {
     pub fn insert(&mut self, key: &[u8], dump: &[u8]) {
         let mut keyspace = self.keyspace();
         _ = keyspace.restore(keyspace.key(key), dump);
+    }
+
+    /// Adds a key with a collection.
+    pub fn insert_collection(&mut self, key: &[u8], collection: OwnedCollection) {
+        let mut keyspace = self.keyspace();
+        _ = keyspace.store(keyspace.key(key), collection);
+    }
+
+    /// Removes a key's collection; `None` if it has none.
+    pub fn take_collection(&mut self, key: &[u8]) -> Option<OwnedCollection> {
+        let mut keyspace = self.keyspace();
+        keyspace.take_collection(keyspace.key(key), false)
     }
 
     /// A key's value for `VALUE.PUT`; `None` if it is too large to transfer.

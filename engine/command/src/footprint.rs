@@ -2,6 +2,7 @@
 
 use piccolo_resp::{Args, Parsed};
 use piccolo_schema::link::RequestKind;
+use piccolo_schema::shard_message::Transfer;
 
 use crate::cross_slot::CrossSlotPlan;
 use crate::run::request_parser;
@@ -20,6 +21,10 @@ pub enum Footprint<'a> {
 impl<'a> Footprint<'a> {
     /// The footprint of the commands in `body`.
     pub fn of(kind: RequestKind, body: &'a [u8]) -> Self {
+        if let Some(keys) = (kind == RequestKind::Sweep).then(|| Transfer::keys_in(body)).flatten()
+        {
+            return Self::Keys(keys);
+        }
         let (mut parser, mut at) = (request_parser(kind == RequestKind::Sweep), 0);
         let (mut spans, mut keys) = (Vec::new(), Vec::new());
         while let Ok(Parsed::Command { end, .. }) = parser.next(body, at, &mut spans) {

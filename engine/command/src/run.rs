@@ -9,6 +9,7 @@ use piccolo_schema::limits::BODY_BYTES_MAX;
 use piccolo_schema::link::RequestKind;
 use piccolo_store::keyspace::Keyspace;
 
+use super::cross_slot::transfer;
 use super::pubsub::MessagingCommand;
 use super::script::{ScriptLimits, ScriptingState};
 use super::spec::Flags;
@@ -93,6 +94,7 @@ fn map_known_commands<T>(
 #[cold]
 pub fn any_command(kind: RequestKind, body: &[u8], predicate: impl Fn(&Command) -> bool) -> bool {
     map_known_commands(kind, body, |command, _| predicate(command)).any(|matches| matches)
+        || kind == RequestKind::Sweep && transfer::equivalent_command(body).is_some_and(predicate)
 }
 
 /// The feature bits that the commands of a request [require](Command::requires_with).
@@ -207,7 +209,11 @@ impl Execution<'_> {
         let Ok(Parsed::Command { end, .. }) =
             request_parser(internal).next(body, at, argument_spans)
         else {
-            reply.error("ERR malformed request");
+            if internal {
+                transfer::execute(body, keyspace, reply);
+            } else {
+                reply.error("ERR malformed request");
+            }
             return at;
         };
         let args = Args::new(body, argument_spans);

@@ -15,9 +15,13 @@ pub(super) type Edit = (Vec<u8>, Option<f64>);
 
 /// How a command such as `SINTER` or `ZUNION` combines its sources.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Operator {
+#[non_exhaustive]
+pub enum Operator {
+    /// The members that all sources have.
     Intersection,
+    /// The members that any source has.
     Union,
+    /// The members that only the first source has.
     Difference,
 }
 

@@ -41,6 +41,22 @@ pub fn destination(command: &Command, args: &Args<'_>) -> Option<usize> {
     command.keys(args).nth(is_second.into()).filter(|_| command.is_write())
 }
 
+/// A result for `GATHER.PUT`, which reports the event of `command`. `None` if it is too large.
+pub fn pack_result(
+    command: Option<&Command>,
+    result: Collection<'_>,
+    mut size_max: TransferSize,
+) -> Option<Vec<u8>> {
+    let mut packed = pack(result, &mut size_max)?;
+    packed.splice(..0, command.map_or("", |it| it.name).bytes());
+    Some(packed)
+}
+
+/// The class and the name of the keyspace event with which `command` stores its result.
+pub fn result_event(command: &Command) -> (u8, &'static str) {
+    crate::events::store_event(command)
+}
+
 /// `GATHER.GET elements bytes key [key ...]`: replies with the total number of elements, then each
 /// key and its packed collection. If the collections exceed the given limits, replies only with
 /// their [weight](TransferSize::normalized_size).

@@ -8,7 +8,8 @@ use piccolo_store::collection::{Collection, CollectionError, Element, Kind, Owne
 use piccolo_store::keyspace::{Key, Keyspace};
 
 use super::algebra::Edit;
-use super::packed::{PackedCollection, TransferSize, pack};
+use super::gathering::pack_result;
+use super::packed::{PackedCollection, TransferSize};
 use crate::bad_argument::BadArgument;
 use crate::call::HandlerResult;
 use crate::spec::Command;
@@ -127,15 +128,11 @@ impl<'a, 'k> Operands<'a, 'k> {
         reply: &mut Reply<'_>,
     ) -> HandlerResult {
         let command = self.keyspace.collects_events().then(|| find(self.args.get(0))).flatten();
-        let Some(mut result_budget) = self.result_size_limit else {
+        let Some(size_max) = self.result_size_limit else {
             return store_result(self.keyspace, destination, result, command, reply);
         };
-        let packed =
-            pack(result.read(), &mut result_budget).ok_or(BadArgument::TransferTooLarge)?;
-        match command {
-            Some(command) => reply.bulk(&[command.name.as_bytes(), &packed].concat()),
-            None => reply.bulk(&packed),
-        }
+        let packed = pack_result(command, result.read(), size_max);
+        reply.bulk(&packed.ok_or(BadArgument::TransferTooLarge)?);
         Ok(())
     }
 }

@@ -1,5 +1,7 @@
 //! SORT and `SORT_RO`.
 
+pub(crate) mod phases;
+
 use std::cmp::Ordering;
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -28,7 +30,7 @@ const SOURCE_KINDS: &[Kind] = &[Kind::List, Kind::Set, Kind::SortedSet];
 
 /// The options of SORT:
 /// `[BY pattern] [LIMIT offset count] [GET pattern ...] [ASC | DESC] [ALPHA] [STORE destination]`
-#[derive(Default)]
+#[derive(Debug, Default)]
 struct Options<'a> {
     /// What the elements are sorted by; `None` if they are not sorted (BY with a pattern that has
     /// no `*`).
@@ -73,7 +75,8 @@ pub(super) fn sort(
         (copies.iter().map(Vec::as_slice).collect(), &mut *operands.keyspace);
     if let Some(by) = options.by_pattern {
         by.check_and_expire_keys(elements.iter().copied(), slot, keyspace)?;
-        elements = options.sort_and_limit(&elements, by, keyspace)?;
+        let pairs = elements.iter().map(|it| (*it, by.look_up_value(it, keyspace)));
+        elements = options.sort_and_limit(pairs)?;
     }
     let mut bytes = 0;
     for get in &options.get_patterns {
@@ -192,22 +195,18 @@ impl<'a> Options<'a> {
         }
     }
 
-    /// Sorts the elements and applies LIMIT.
-    fn sort_and_limit<'e>(
+    /// Sorts the elements by the value beside each, and applies LIMIT.
+    fn sort_and_limit<'e: 'v, 'v>(
         &self,
-        elements: &[&'e [u8]],
-        by_pattern: Pattern<'_>,
-        keyspace: &Keyspace<'_>,
+        elements: impl Iterator<Item = (&'e [u8], Option<&'v [u8]>)>,
     ) -> Result<Vec<&'e [u8]>, BadArgument> {
-        let keyed = elements
-            .iter()
-            .map(|it| Ok((self.sort_key(it, by_pattern.look_up_value(it, keyspace))?, *it)));
+        let keyed = elements.map(|(it, value)| Ok((self.sort_key(it, value)?, it)));
         let mut keyed = keyed.collect::<Result<Vec<_>, BadArgument>>()?;
         keyed.sort_by(|(one, _), (other, _)| {
             let order = one.partial_cmp(other).unwrap_or(Ordering::Equal);
             if self.is_descending { order.reverse() } else { order }
         });
-        Ok(keyed[self.limit_range(elements.len())].iter().map(|(_, element)| *element).collect())
+        Ok(keyed[self.limit_range(keyed.len())].iter().map(|(_, element)| *element).collect())
     }
 
     /// With ALPHA, `value` as text. Otherwise `value` as a number, 0 if it is missing or empty;

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use piccolo_core::shard::{Control, ListenerKind, Members, PeerView};
-use piccolo_schema::features::SUPPORTED;
+use piccolo_schema::features::{RELEASE_0_5, SUPPORTED};
 use piccolo_schema::ids::NodeId;
 
 use crate::{Node, send, send_with_old_member};
@@ -12,6 +12,15 @@ use crate::{Node, send, send_with_old_member};
 const TRANSFER_TOO_LARGE: &str = "-CROSSSLOT More than 250000 elements or 16 MiB would be";
 
 impl Node {
+    /// A node whose cluster has a member that cannot transfer values in pages.
+    pub(crate) fn with_transfer_limit() -> Self {
+        let mut node = Self::new(None);
+        let peers = vec![PeerView { id: NodeId(2), address: ([127, 0, 0, 1], 2).into() }];
+        let members = Members { peers, features: SUPPORTED & !RELEASE_0_5, ..Members::default() };
+        node.shard.control(Control::Members(Arc::new(members)));
+        node
+    }
+
     /// Adds `count` members of 1 MiB each to a set.
     fn fill(&mut self, key: &str, count: usize) {
         let script = format!(
@@ -34,7 +43,7 @@ fn a_pipeline_and_a_transaction_keep_their_order() {
 #[test]
 #[ignore = "needs more time than `cargo test` has"]
 fn one_source_may_exceed_the_transfer_limit_and_two_may_not() {
-    let mut node = Node::new(None);
+    let mut node = Node::with_transfer_limit();
     node.send("SADD few 1 2\nSADD a 1\nSADD b 1\nSET d old\n");
     for key in ["a", "b"] {
         node.fill(key, 17);
@@ -56,7 +65,7 @@ fn one_source_may_exceed_the_transfer_limit_and_two_may_not() {
 #[test]
 #[ignore = "needs more time than `cargo test` has"]
 fn sources_that_together_exceed_the_transfer_limit_are_refused() {
-    let mut node = Node::new(None);
+    let mut node = Node::with_transfer_limit();
     for key in ["a", "b", "c", "d"] {
         node.fill(key, 6);
     }
@@ -66,6 +75,43 @@ fn sources_that_together_exceed_the_transfer_limit_are_refused() {
         node.fill(key, 12);
         assert_eq!(node.send("SINTERCARD 3 a b c\n").0, ":6\n", "the heaviest, {key}, stays");
         node.send(&format!("SUNIONSTORE {key} d\n"));
+    }
+}
+
+#[test]
+fn a_full_node_refuses_to_store_pages_but_renames_them() {
+    let mut node = Node::new(None);
+    node.fill("a", 3);
+    node.send("SADD few 1\nSET d old\nCONFIG SET maxmemory 1mb\n");
+    for line in ["COPY a d REPLACE", "SDIFFSTORE few few a"] {
+        let (replies, _) = node.send(&format!("{line}\nGET d\n"));
+        assert!(replies.starts_with("-OOM") && replies.ends_with("old\n"), "{line}: {replies}");
+    }
+    assert_eq!(node.send("RENAME a d\nSCARD d\n").0, "+OK\n:3\n");
+}
+
+#[test]
+fn a_destination_that_is_edited_or_written_in_pages_has_the_events_of_one_write() {
+    let mut node = Node::new(None);
+    let [listener, watcher] = [(); 2].map(|()| node.connect());
+    node.fill("a", 3);
+    node.send("SETRANGE b 3000000 x\nCONFIG SET notify-keyspace-events KAn\n");
+    node.call(listener, "SUBSCRIBE __keyspace@0__:d");
+    for (line, expected) in [
+        ("SUNIONSTORE d a", "new sunionstore"),
+        ("SINTERSTORE d a", "sinterstore"),
+        ("SDIFFSTORE d d none", "sdiffstore"),
+        ("SUNIONSTORE d d", "sunionstore"),
+        ("COPY a d REPLACE", "new copy_to"),
+        ("RENAME b d", "new rename_to"),
+        ("BITOP OR d d none", "set"),
+    ] {
+        node.call(watcher, "WATCH d");
+        node.send(&format!("MULTI\n{line}\nEXEC\n"));
+        let messages = node.call(listener, "");
+        let events: Vec<_> = messages.split(' ').skip(6).step_by(7).collect();
+        assert_eq!(events.join(" "), expected, "{line}");
+        assert_eq!(node.call(watcher, "MULTI\nEXEC"), "+OK *-1", "{line}");
     }
 }
 

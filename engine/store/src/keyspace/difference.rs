@@ -20,7 +20,7 @@ pub struct Difference {
     new_index: usize,
     /// In a list: how many elements to remove and to insert before the next common one.
     hunk: (usize, usize),
-    pub(super) operation_count: usize,
+    operation_count: usize,
 }
 
 impl Difference {
@@ -28,6 +28,11 @@ impl Difference {
     /// not cost much more than writing the new value.
     pub fn is_worthwhile(old_bytes: usize, new_bytes: usize) -> bool {
         old_bytes / 4 <= new_bytes && new_bytes / 4 <= old_bytes
+    }
+
+    /// Whether the operations so far are few enough to be preferred to writing all of `new`.
+    pub fn is_short(&self, new: Collection<'_>) -> bool {
+        self.operation_count <= new.len() / 2
     }
 
     /// Appends about `bytes_target` of encoded operations at most. Returns whether more follow.

@@ -1,6 +1,8 @@
 //! Replaces a value with a computed one, and records only their difference if that is shorter.
 //! The key always counts as modified.
 
+use std::ops::Range;
+
 use piccolo_schema::time::UnixMillis;
 
 use super::difference::{Difference, changed_ranges};
@@ -42,12 +44,17 @@ impl Keyspace<'_> {
         if self.edit_to(key, &collection, None) { Ok(()) } else { self.store(key, collection) }
     }
 
-    /// No record shortens a string, or changes only its metadata.
+    /// Whether patches of at most half of `value` suffice. No record shortens a string, or changes
+    /// only its metadata.
     pub(super) fn can_patch_to(&mut self, key: Key<'_>, value: &[u8], meta: &[u8]) -> bool {
         let lengths = COMPARED_STRING_BYTES_MIN..=value.len();
         self.changes.is_some()
             && self.inspect(key).is_some_and(|old| {
-                !old.is_collection && old.meta == meta && lengths.contains(&old.value.len())
+                !old.is_collection
+                    && old.meta == meta
+                    && lengths.contains(&old.value.len())
+                    && patches(key, old.value, value).iter().map(Range::len).sum::<usize>()
+                        <= value.len() / 2
             })
     }
 
@@ -60,7 +67,7 @@ impl Keyspace<'_> {
         expires: Option<UnixMillis>,
     ) {
         let old = self.peek_string(key).and_then(|old| old.get(offset..)).unwrap_or_default();
-        let ranges = changed_ranges(old, bytes, 2 * (PATCH_RECORD_BYTES + key.bytes.len()));
+        let ranges = patches(key, old, bytes);
         // Backwards, so that the string grows only once.
         for range in ranges.into_iter().rev() {
             self.patch(key, offset + range.start, &bytes[range]);
@@ -78,7 +85,7 @@ impl Keyspace<'_> {
     }
 
     /// Edits the collection under `key` until it equals `new`. Returns false, and changes nothing,
-    /// if that would take more operations than `new` has elements.
+    /// if that would take many operations.
     pub(super) fn edit_to(
         &mut self,
         key: Key<'_>,
@@ -95,13 +102,17 @@ impl Keyspace<'_> {
         };
         let (mut difference, mut operations) = (Difference::default(), Vec::new());
         while difference.write_page((old, new), usize::MAX, &mut operations)
-            && difference.operation_count < new.len()
+            && difference.is_short(new)
         {}
-        if difference.operation_count >= new.len() {
+        if !difference.is_short(new) {
             return false;
         }
         let edited = self.alter(key, new.kind(), |editor| editor.replay_and_record(&operations));
         self.set_expires_if_different(key, expires);
         matches!(edited, Ok(Some(())))
     }
+}
+
+fn patches(key: Key<'_>, old: &[u8], new: &[u8]) -> Vec<Range<usize>> {
+    changed_ranges(old, new, PATCH_RECORD_BYTES + key.bytes.len())
 }

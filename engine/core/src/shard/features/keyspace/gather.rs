@@ -4,14 +4,18 @@
 //! Each slot is read once, atomically, and one change replaces the destination. If the destination
 //! is also a source, its slot is the home, so concurrent writes to it are not lost. Otherwise the
 //! home is the slot with the largest sources, unless the sources of all other slots are small.
+//!
+//! That needs no locks. A command that would transfer too much is left to a coordinator.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use piccolo_command::Command;
 use piccolo_command::combine::gathering;
 use piccolo_command::combine::packed::TransferSize;
+use piccolo_command::cross_slot::{Operator, SetCommand};
 use piccolo_resp::{Args, value};
 use piccolo_schema::database::Database;
+use piccolo_schema::features::{RELEASE_0_5, TRANSACTIONS};
 use piccolo_schema::ids::Slot;
 use piccolo_schema::locator::Locator;
 
@@ -20,6 +24,7 @@ use crate::shard::protocol::failure::{Failure, ReplyResult};
 use crate::shard::protocol::fields::{Encoded, Sources};
 use crate::shard::protocol::internal::Internal;
 use crate::shard::runtime::call;
+use crate::shard::runtime::task_runner::with_shard;
 
 /// Maximum slots queried at once. Each may send up to the whole remaining size budget.
 const SLOTS_IN_FLIGHT_MAX: usize = 4;
@@ -27,9 +32,36 @@ const SLOTS_IN_FLIGHT_MAX: usize = 4;
 /// Sources up to this size are fetched right away, without comparing the sizes of the slots.
 const SMALL_SOURCES_SIZE_MAX: TransferSize = TransferSize { elements: 512, bytes: 32 << 10 };
 
+/// A source is probed instead of fetched if it is this many times as large as the result can be.
+const PROBED_SIZE_FACTOR: i64 = 4;
+
+/// Runs the command. Returns `None`, and changes nothing, if it would transfer more than the limit,
+/// or much more than its result needs.
+pub(crate) async fn run(
+    command: &Command,
+    locator: &Locator,
+    database: Database,
+    args: Args<'_>,
+) -> Result<Option<Vec<u8>>, Failure> {
+    // The command itself counts towards the size limit of the request.
+    let own = TransferSize { elements: args.len(), bytes: args.iter().map(<[u8]>::len).sum() };
+    let Some(budget) = TransferSize::MAX.checked_sub(own) else { return Ok(None) };
+    match Gather::new(command, locator, database, args, budget).run().await {
+        // In the released protocol, the home has no other answer for a result that is too large.
+        Err(failure) if failure == too_large() => Ok(None),
+        result => result.map(Some),
+    }
+}
+
+/// Whether all members can transfer a value in parts.
+pub(crate) fn can_page() -> bool {
+    with_shard(|shard| shard.env.context.members.lacking(TRANSACTIONS | RELEASE_0_5) == 0)
+}
+
 /// A command that gathers its sources.
 #[derive(Debug)]
-pub(super) struct Gather<'a> {
+struct Gather<'a> {
+    command: &'a Command,
     args: Args<'a>,
     database: Database,
     /// The destination key's slot and argument index.
@@ -56,8 +88,8 @@ enum Wanted {
 }
 
 impl<'a> Gather<'a> {
-    pub(super) fn new(
-        command: &Command,
+    fn new(
+        command: &'a Command,
         locator: &Locator,
         database: Database,
         args: Args<'a>,
@@ -73,6 +105,7 @@ impl<'a> Gather<'a> {
         let destination = written.map(|index| (locator.slot(database, args.get(index)), index));
         let home = destination.and_then(|(own, _)| slots.keys().position(|slot| *slot == own));
         Self {
+            command,
             args,
             database,
             destination,
@@ -86,14 +119,21 @@ impl<'a> Gather<'a> {
     }
 
     /// Chooses the home, fetches the other sources, executes the command, and stores its result.
-    pub(super) async fn run(mut self) -> ReplyResult {
+    async fn run(mut self) -> ReplyResult {
         let parts = 0..self.source_arg_indices_by_slot.len();
-        let mut others: Vec<usize> = parts.filter(|part| *part != self.executing_part).collect();
-        if !self.is_destination_a_source {
-            let mut large = self.fetch(others, Wanted::Small).await?;
-            self.executing_part = large.pop_last().map_or(self.executing_part, |(_, part)| part);
-            others = large.into_iter().map(|(_, part)| part).collect();
+        let others = parts.filter(|part| *part != self.executing_part).collect();
+        let large = self.fetch(others, Wanted::Small).await?;
+        if let Some((_, part)) = large.last().filter(|_| !self.is_destination_a_source) {
+            self.executing_part = *part;
         }
+        let others = large.iter().filter(|(_, part)| *part != self.executing_part);
+        if let Some((size, _)) = others.clone().next_back()
+            && self.needed_size(&large).is_some_and(|needed| needed < size / PROBED_SIZE_FACTOR)
+            && can_page()
+        {
+            return Err(too_large());
+        }
+        let others = others.map(|(_, part)| *part).collect();
         self.fetch(others, Wanted::Any).await?;
         let answer = call::slot(self.execution_request()).await?;
         let Some(((slot, index), result)) = self.destination.zip(value::bulk(&answer)) else {
@@ -103,6 +143,21 @@ impl<'a> Gather<'a> {
             .to(slot, self.database);
         drop(answer);
         call::slot(request).await
+    }
+
+    /// The size of the source that bounds the result, if one does. That is 0 for a small source,
+    /// and for one whose size is only known together with others of its slot.
+    fn needed_size(&self, large: &BTreeSet<(i64, usize)>) -> Option<i64> {
+        let set = SetCommand::parse(self.command, &self.args)?;
+        let sizes: BTreeMap<_, _> = large.iter().map(|&(size, part)| (part, size)).collect();
+        let parts = self.source_arg_indices_by_slot.iter().enumerate();
+        let bounding = parts.filter(|(_, (_, keys))| match set.operator {
+            Operator::Difference => keys[0] == set.sources.start,
+            operator => operator == Operator::Intersection,
+        });
+        let known = bounding.map(|(part, (_, keys))| sizes.get(&part).filter(|_| keys.len() == 1));
+        let count_max = set.count_max.and_then(|count| i64::try_from(count).ok());
+        Some(known.min()?.copied().unwrap_or(0).min(count_max.unwrap_or(i64::MAX)))
     }
 
     /// Fetches the sources of these parts, a few at a time. Returns the parts whose sources are not
@@ -125,6 +180,11 @@ impl<'a> Gather<'a> {
                     parts.push(self.executing_part);
                 }
                 large.insert((size, part as usize));
+            } else if answer.is_ok()
+                && self.is_destination_a_source
+                && part as usize == self.executing_part
+            {
+                // The home must read the destination when it writes it.
             } else if let Err(error) = answer.and_then(|it| self.add_sources(&it)) {
                 // In a transaction, a late answer would go to the next command.
                 while call::next_answer().await.is_some() {}

@@ -14,7 +14,7 @@
 //! | [`executed`] | the replies and the Pub/Sub messages of an attempt |
 //! | [`on_copies`] | runs many commands on few keys at the coordinator |
 //! | [`time`] | the time at which all slots run an attempt |
-//! | [`values`] | fetches whole values |
+//! | [`values`] | reads and writes values, in pages if they are large |
 //! | [`resolution`] | finishes an attempt after its commit point, also without its coordinator |
 
 mod attempt;

@@ -4,6 +4,9 @@
 //! its checks before its first write.
 
 mod deferred;
+mod sets;
+mod sort;
+mod strings;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,7 +14,7 @@ use std::time::Duration;
 use piccolo_command::blocking::{Blocking, encode_with_keys};
 use piccolo_command::combine::gathering::{self, CrossSlotStrategy};
 use piccolo_command::combine::packed::TransferSize;
-use piccolo_command::cross_slot::{self, Copies, CrossSlotPlan, MultiSet};
+use piccolo_command::cross_slot::{self, Copies, CrossSlotPlan, MultiSet, SetCommand};
 use piccolo_command::databases::CROSS_SLOT_ERROR;
 use piccolo_command::script::{CrossSlotScript, ScriptCall, ScriptProgress};
 use piccolo_command::spec::Flags;
@@ -20,12 +23,14 @@ use piccolo_resp::{Args, Reply, number, value};
 use piccolo_schema::database::Database;
 use piccolo_schema::ids::Slot;
 use piccolo_schema::lender::Lender;
+use piccolo_store::collection::{Kind, OwnedCollection};
 
 use super::attempt::{Attempt, AttemptError};
 use super::executed::Executed;
+use super::values::{MESSAGE_BYTES, NEW_KEY, Pages, Value, Values};
 use super::{Coordinator, values};
 use crate::shard::features::keyspace::cross_slot::cross_slot_task;
-use crate::shard::features::keyspace::gather::too_large;
+use crate::shard::features::keyspace::gather::{self, can_page, too_large};
 use crate::shard::features::keyspace::split::Split;
 use crate::shard::features::keyspace::sweep::{Sweep, SweepKind};
 use crate::shard::features::pubsub::counting::count_subscribers;
@@ -34,7 +39,7 @@ use crate::shard::protocol::internal::Internal;
 use crate::shard::protocol::slot_request::{SlotRequest, encode_command, is_error};
 use crate::shard::protocol::step::{ReplyFormat, RunMode};
 use crate::shard::protocol::{error_reply, write_reply};
-use crate::shard::runtime::task::{Event, Progress, Task};
+use crate::shard::runtime::task::{Event, OnDisconnect, Progress, Task};
 use crate::shard::runtime::{task, wait};
 use crate::shard::slots::subscriber_lookups::NOT_COUNTED_ERROR;
 use deferred::DeferredCalls;
@@ -52,6 +57,9 @@ const CALLS_BEFORE_DEFERRING: usize = 16;
 /// further pages have at least [`LONG_SCAN_PAGE_KEYS`] keys, since COUNT is only a hint.
 const LONG_SCAN_CALLS_MIN: usize = 32;
 const LONG_SCAN_PAGE_KEYS: usize = 250;
+
+/// As in Redis, RENAME needs no free memory. But a larger value could overfill another node.
+const RENAMED_WHEN_FULL_BYTES_MAX: usize = 4 * TransferSize::MAX.bytes;
 
 /// A reply, which may be an error; or the end of the attempt.
 type Outcome = Result<Vec<u8>, AttemptError>;
@@ -174,20 +182,72 @@ impl Call<'_> {
             (_, Some(CrossSlotPlan::SetMany)) => self.set_many().await,
             (_, Some(CrossSlotPlan::ReadCopies)) => self.read_copies().await,
             (_, Some(CrossSlotPlan::ReadStreams)) => self.read_streams().await,
-            (_, Some(CrossSlotPlan::Bitop)) => self.combine_strings(3, 2, b"set").await,
-            (_, Some(CrossSlotPlan::MergeHyperLogLogs)) => {
-                self.combine_strings(1, 1, b"pfadd").await
-            }
+            (_, Some(CrossSlotPlan::Bitop)) => self.bitop().await,
+            (_, Some(CrossSlotPlan::MergeHyperLogLogs)) => self.merge_hyperloglogs().await,
             _ if has_pattern_in_other_slot => self.sort().await,
-            _ => {
-                let Some(how) = CrossSlotStrategy::of(command) else {
-                    return Ok(error_reply(CROSS_SLOT_ERROR));
-                };
-                let task =
-                    cross_slot_task(command, how, coordinator.locator.clone(), database, &args);
-                self.run_task(task, RunMode::Keep).await
-            }
+            _ => match CrossSlotStrategy::of(command) {
+                None => Ok(error_reply(CROSS_SLOT_ERROR)),
+                Some(CrossSlotStrategy::Gathered) => self.combine().await,
+                Some(how) => {
+                    let locator = coordinator.locator.clone();
+                    let task = cross_slot_task(command, how, locator, database, &args);
+                    self.run_task(task, RunMode::Keep).await
+                }
+            },
         }
+    }
+
+    /// Runs a command that combines collections. One with a single source first tries to compute
+    /// its result in that source's slot.
+    async fn combine(&mut self) -> Outcome {
+        let Self { coordinator, command, args, database, .. } = *self;
+        if let Some(set) = SetCommand::parse(command, &args).filter(|_| can_page()) {
+            return self.combine_sets(&set).await;
+        }
+        let (locator, kept) = (coordinator.locator.clone(), args.owned(&Lender::default()));
+        let task = Task::new(OnDisconnect::Continue, async move {
+            // No reply is empty.
+            Ok(gather::run(command, &locator, database, kept.args()).await?.unwrap_or_default())
+        });
+        match self.run_task(task, RunMode::Keep).await? {
+            reply if !reply.is_empty() => Ok(reply),
+            _ if !can_page() => Ok(too_large().reply),
+            _ if command.cross_slot() == Some(CrossSlotPlan::Sort) => self.sort().await,
+            _ => self.store_large_selection().await,
+        }
+    }
+
+    /// Runs ZRANGESTORE or a geo search whose result is too large for one message.
+    async fn store_large_selection(&mut self) -> Outcome {
+        let Self { command, args, .. } = *self;
+        let destination = gathering::destination(command, &args);
+        let sources = command.keys(&args).filter(|index| Some(*index) != destination);
+        let keys: Vec<_> = sources.map(|index| args.get(index)).collect();
+        let sources = self.values().open(&keys, 0).await?;
+        // A geo search may start from a member, so only the real source shows its errors.
+        let is_search =
+            command.name.starts_with("geo") && sources[0].kind() == Some(Kind::SortedSet);
+        if let Some(error) = self.find_error(&sources).filter(|_| !is_search) {
+            return Ok(error);
+        }
+        let (Some(destination), [source]) = (destination.map(|it| args.get(it)), &sources[..])
+        else {
+            return Err(AttemptError::Lost);
+        };
+        let result = if is_search {
+            let mut copies = self.empty_copies();
+            copies.insert_collection(&source.key, self.values().load(Pages::of(source)).await?);
+            let reply = self.run_on_copies(&mut copies);
+            if is_error(&reply) {
+                return Ok(reply);
+            }
+            copies.take_collection(destination).unwrap_or(OwnedCollection::new(Kind::SortedSet))
+        } else {
+            let range = encode_command(&args.iter().collect::<Vec<_>>());
+            self.values().load(Pages::of_range(source, range)).await?
+        };
+        self.values().store_result(command, destination, &result).await?;
+        Ok(count_reply(result.read().len()))
     }
 
     /// Runs a command on all slots. A script numbers such calls.
@@ -243,21 +303,26 @@ impl Call<'_> {
     /// Runs RENAME across slots; without `replaces`, RENAMENX.
     async fn rename(&mut self, replaces: bool) -> Outcome {
         let (from, to) = (self.args.get(1), self.args.get(2));
-        let dump = self.fetch(&[from]).await?.swap_remove(0).1;
-        if dump.is_empty() {
+        let is_taken = !replaces && self.exists(to).await?;
+        let source = self.values().open_one(from, if is_taken { 0 } else { MESSAGE_BYTES }).await?;
+        if !source.exists() {
             return Ok(self.run_on_copies(&mut self.empty_copies()));
         }
-        if !replaces && self.run_commands([&[b"EXISTS", to]]).await?[0] == b":1\r\n" {
+        if is_taken {
             return Ok(b":0\r\n".into());
         }
-        self.write_all(vec![
-            self.to_slot_of(
-                from,
-                &Internal::MoveValue { key: from, dump: b"", event: b"rename_from" },
-            ),
-            self.to_slot_of(to, &Internal::MoveValue { key: to, dump: &dump, event: b"rename_to" }),
-        ])
-        .await?;
+        let removal = Internal::MoveValue { key: from, dump: b"", event: b"rename_from" };
+        let mut writes = vec![self.to_slot_of(from, &removal)];
+        if source.is_complete() {
+            let (dump, event) = (&source.part.record, b"rename_to");
+            writes.push(self.to_slot_of(to, &Internal::MoveValue { key: to, dump, event }));
+        } else {
+            let mut values = self.values();
+            values.needs_memory = source.part.bytes > RENAMED_WHEN_FULL_BYTES_MAX;
+            values.copy(&source, to).await?;
+            values.notify(to, &[NEW_KEY, (b'g', "rename_to")]).await?;
+        }
+        self.write_all(writes).await?;
         Ok(if replaces { b"+OK\r\n".into() } else { b":1\r\n".into() })
     }
 
@@ -270,15 +335,29 @@ impl Call<'_> {
             Ok(options) => options,
             Err(text) => return Ok(error_reply(text)),
         };
-        let dump = self.fetch(&[from]).await?.swap_remove(0).1;
-        self.database = database;
-        if dump.is_empty()
-            || !replaces && self.run_commands([&[b"EXISTS", to]]).await?[0] == b":1\r\n"
-        {
+        let source_database = std::mem::replace(&mut self.database, database);
+        if !replaces && self.exists(to).await? {
             return Ok(b":0\r\n".into());
         }
-        self.put(to, &dump, b"copy_to").await?;
+        self.database = source_database;
+        let source = self.values().open_one(from, MESSAGE_BYTES).await?;
+        if !source.exists() {
+            return Ok(b":0\r\n".into());
+        }
+        if source.is_complete() {
+            self.database = database;
+            self.put(to, &source.part.record, b"copy_to").await?;
+        } else {
+            let mut values = self.values();
+            values.destination_database = database;
+            values.copy(&source, to).await?;
+            values.notify(to, &[NEW_KEY, (b'g', "copy_to")]).await?;
+        }
         Ok(b":1\r\n".into())
+    }
+
+    async fn exists(&mut self, key: &[u8]) -> Result<bool, AttemptError> {
+        Ok(self.run_commands([&[b"EXISTS", key]]).await?[0] == b":1\r\n")
     }
 
     /// Runs LMOVE or RPOPLPUSH between lists in different slots.
@@ -369,14 +448,6 @@ impl Call<'_> {
         Ok(b":1\r\n".into())
     }
 
-    /// Runs a read-only command on local copies of its keys.
-    async fn read_copies(&mut self) -> Outcome {
-        let (args, mut copies) = (self.args, self.empty_copies());
-        let keys: Vec<_> = self.command.keys(&args).map(|index| args.get(index)).collect();
-        self.fetch_into_copies(&mut copies, &keys).await?;
-        Ok(self.run_on_copies(&mut copies))
-    }
-
     /// Runs MSETNX across slots: sets all keys, unless one of them exists.
     async fn set_if_none_exist(&mut self) -> Outcome {
         if self.count_existing_keys().await? > 0 {
@@ -415,49 +486,6 @@ impl Call<'_> {
         Ok(merge_streams(&answers, &names, format.resp3))
     }
 
-    /// Runs BITOP or PFMERGE on local copies of its source keys, and stores the result. The keys
-    /// are given by their argument indices.
-    async fn combine_strings(
-        &mut self,
-        first_source: usize,
-        destination: usize,
-        event: &[u8],
-    ) -> Outcome {
-        let args = self.args;
-        let sources: Vec<&[u8]> = args.iter().skip(first_source).collect();
-        let mut copies = self.empty_copies();
-        self.fetch_into_copies(&mut copies, &sources).await?;
-        self.run_and_store(copies, Some((args.get(destination), event))).await
-    }
-
-    /// Runs SORT on local copies of its key and of the keys that BY and GET name in other slots.
-    async fn sort(&mut self) -> Outcome {
-        let (args, mut copies) = (self.args, self.empty_copies());
-        self.fetch_into_copies(&mut copies, &[args.get(1)]).await?;
-        let keys = copies.sort_pattern_keys(&args);
-        if keys.len() > TransferSize::MAX.elements {
-            return Err(too_large().into());
-        }
-        self.fetch_into_copies(&mut copies, &keys.iter().map(Vec::as_slice).collect::<Vec<_>>())
-            .await?;
-        let destination = gathering::destination(self.command, &args).map(|index| args.get(index));
-        self.run_and_store(copies, destination.map(|key| (key, &b"sortstore"[..]))).await
-    }
-
-    /// Runs the command on copies, and stores its `destination` with the event of that name.
-    async fn run_and_store(
-        &mut self,
-        mut copies: Copies,
-        destination: Option<(&[u8], &[u8])>,
-    ) -> Outcome {
-        let reply = self.run_on_copies(&mut copies);
-        if let Some((key, event)) = destination.filter(|_| !is_error(&reply)) {
-            let dump = copies.dump(key).ok_or_else(too_large)?;
-            self.put(key, &dump, event).await?;
-        }
-        Ok(reply)
-    }
-
     /// An empty scratch keyspace, for local copies of keys from several slots.
     fn empty_copies(&self) -> Copies {
         Copies::new(self.coordinator.hasher)
@@ -470,23 +498,17 @@ impl Call<'_> {
         bytes
     }
 
-    async fn fetch_into_copies(
-        &mut self,
-        copies: &mut Copies,
-        keys: &[&[u8]],
-    ) -> Result<(), AttemptError> {
-        self.fetch(keys).await?.iter().for_each(|(key, dump)| copies.insert(key, dump));
-        Ok(())
+    /// The command's error for its arguments, or for the types of these values.
+    fn find_error(&self, values: &[Value]) -> Option<Vec<u8>> {
+        let mut copies = self.empty_copies();
+        for value in values {
+            copies.insert(&value.key, &value.placeholder());
+        }
+        Some(self.run_on_copies(&mut copies)).filter(|reply| is_error(reply))
     }
 
-    /// Each key with its dump, which is empty if the key is absent.
-    async fn fetch<'k>(
-        &mut self,
-        keys: &[&'k [u8]],
-    ) -> Result<Vec<(&'k [u8], Vec<u8>)>, AttemptError> {
-        values::fetch(self.attempt, &self.coordinator.locator, self.database, keys)
-            .await?
-            .ok_or_else(|| too_large().into())
+    fn values(&mut self) -> Values<'_> {
+        Values::new(self.coordinator, self.attempt, self.database, self.format)
     }
 
     /// Runs commands whose first argument is their only key, in one round.
@@ -531,6 +553,10 @@ impl Call<'_> {
     fn request(&self, slot: Slot, body: Vec<u8>) -> SlotRequest<'static> {
         SlotRequest::command(slot, self.database, false, body.into())
     }
+}
+
+fn count_reply(count: usize) -> Vec<u8> {
+    write_reply(false, |reply| reply.count(count))
 }
 
 /// Merges the replies of XREAD from several slots, with the streams in the order of `names`.

@@ -1,4 +1,8 @@
-//! Fetches whole values from their slots, under the locks of an attempt.
+//! Transfers values between their slots and the coordinator, under the locks of an attempt.
+
+mod part;
+mod reads;
+mod writes;
 
 use std::collections::BTreeMap;
 
@@ -7,16 +11,126 @@ use piccolo_resp::value;
 use piccolo_schema::database::Database;
 use piccolo_schema::ids::Slot;
 use piccolo_schema::locator::Locator;
+use piccolo_schema::shard_message::{ShardMessage, Transfer};
+use piccolo_store::KeyHasher;
+use piccolo_store::collection::{Editor, OwnedCollection, PACKED_BYTES_MAX};
 
+use super::Coordinator;
 use super::attempt::{Attempt, AttemptError};
-use crate::shard::protocol::internal::Internal;
+use crate::shard::protocol::SlotRequest;
+use crate::shard::protocol::failure::{Cause, Reason};
+use crate::shard::protocol::internal::{self, Internal};
 use crate::shard::protocol::step::{ReplyFormat, RunMode};
+use crate::shard::runtime::task_runner::with_shard;
+use crate::shard::runtime::{task, wait};
+pub(super) use part::Value;
+pub(super) use reads::{Pages, pack_names};
+pub(super) use writes::{NEW_KEY, STRING_SET};
 
 /// For replies that no client or script gets.
 pub(super) const FORMAT: ReplyFormat = ReplyFormat { resp3: false, is_for_script: false };
 
 /// Each slot may answer with as much as all of them together may transfer.
 const SLOTS_AT_ONCE: usize = 32;
+
+/// A collection up to this size is read along with its type and length.
+pub(super) const SMALL_COLLECTION_BYTES: usize = PACKED_BYTES_MAX;
+/// The size of a page of elements. With one more element of any size, it still fits in a frame.
+pub(super) const PAGE_BYTES: usize = 192 << 10;
+/// The size of a page of a string, and of a value that is moved in one message.
+pub(super) const MESSAGE_BYTES: usize = 2 << 20;
+
+/// The shard serves other clients after a command has processed this much.
+const TURN_BYTES: usize = 128 << 10;
+/// A command may hold this much at its coordinator, however low the memory limit is.
+const HELD_BYTES_ALLOWED: usize = 128 << 20;
+const HELD_BYTES_ERROR: &str = "OOM this command needs more than 'maxmemory' to combine keys of \
+    several slots. Nothing was changed; raise 'maxmemory', or use fewer keys at once.";
+
+/// One command's access to values in any slots.
+pub(super) struct Values<'a> {
+    coordinator: &'a Coordinator,
+    attempt: &'a mut Attempt,
+    database: Database,
+    /// The database of all writes, which only COPY can choose.
+    pub(super) destination_database: Database,
+    format: ReplyFormat,
+    /// A full node refuses the next page that is written.
+    pub(super) needs_memory: bool,
+    /// The bytes processed since it last waited for a turn.
+    turn_bytes: usize,
+    /// The size of the copies and results at the coordinator.
+    held_bytes: usize,
+}
+
+impl<'a> Values<'a> {
+    pub(super) fn new(
+        coordinator: &'a Coordinator,
+        attempt: &'a mut Attempt,
+        database: Database,
+        format: ReplyFormat,
+    ) -> Self {
+        Self {
+            coordinator,
+            attempt,
+            database,
+            destination_database: database,
+            format,
+            needs_memory: true,
+            turn_bytes: 0,
+            held_bytes: 0,
+        }
+    }
+
+    pub(super) fn hasher(&self) -> &'a KeyHasher {
+        &self.coordinator.hasher
+    }
+
+    /// Edits a collection at the coordinator. Fails if the command then holds too much memory.
+    pub(super) fn edit(
+        &mut self,
+        collection: &mut OwnedCollection,
+        edit: impl FnOnce(&mut Editor<'_>),
+    ) -> Result<(), AttemptError> {
+        let bytes_before = collection.read().bytes();
+        edit(&mut Editor::new(collection, self.hasher(), None));
+        self.hold(collection.read().bytes().saturating_sub(bytes_before))
+    }
+
+    /// Counts work. After enough of it, lets the shard serve other clients, and renews the locks.
+    pub(super) async fn spend(&mut self, bytes: usize) -> Result<(), AttemptError> {
+        self.turn_bytes += bytes;
+        if self.turn_bytes < TURN_BYTES {
+            return Ok(());
+        }
+        self.turn_bytes = 0;
+        task::drop_answers();
+        wait::for_next_turn().await;
+        self.attempt.begin_round().await
+    }
+
+    fn can_hold(&self, more_bytes: usize) -> bool {
+        let bytes = self.held_bytes + more_bytes;
+        bytes <= HELD_BYTES_ALLOWED || bytes <= with_shard(|it| it.env.context.memory.limit())
+    }
+
+    fn hold(&mut self, bytes: usize) -> Result<(), AttemptError> {
+        if !self.can_hold(bytes) {
+            return Err(Cause::Refused(Reason::Memory).with(HELD_BYTES_ERROR).into());
+        }
+        self.held_bytes += bytes;
+        Ok(())
+    }
+
+    fn slot_of(&self, key: &[u8]) -> Slot {
+        self.coordinator.locator.slot(self.database, key)
+    }
+
+    fn request(&self, slot: Slot, transfer: Transfer) -> SlotRequest<'static> {
+        let message = ShardMessage::Transfer(transfer);
+        internal::request(slot, self.database, message.writes(), message.encode())
+    }
+}
 
 /// Each key with its dump, which is empty if the key is absent. `None` if they are too large.
 pub(super) async fn fetch<'k>(

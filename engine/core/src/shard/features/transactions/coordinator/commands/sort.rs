@@ -1,0 +1,119 @@
+//! SORT whose patterns name keys in other slots, or whose result is too large for one message.
+
+use piccolo_command::combine::gathering;
+use piccolo_command::combine::packed::TransferSize;
+use piccolo_command::cross_slot::{SortLookup, Sorting, sorts_across_slots};
+use piccolo_resp::value;
+use piccolo_schema::shard_message::{Selection, ValueRead};
+use piccolo_store::collection::{Kind, OwnedCollection};
+
+use super::{Call, Outcome, count_reply};
+use crate::shard::features::transactions::coordinator::attempt::AttemptError;
+use crate::shard::features::transactions::coordinator::values::{
+    FORMAT, Pages, SMALL_COLLECTION_BYTES, Value, Values, pack_names,
+};
+use crate::shard::protocol::step::RunMode;
+use crate::shard::protocol::{error_reply, with_args};
+
+/// So many lookups are grouped by slot, and so many elements are added to a result in one turn.
+const BATCH_LEN: usize = 32 << 10;
+/// A longer value that a pattern names takes a second round.
+const SMALL_VALUE_BYTES: usize = 1 << 10;
+
+impl Call<'_> {
+    pub(super) async fn sort(&mut self) -> Outcome {
+        let Self { command, args, format, .. } = *self;
+        let source = self.values().open_one(args.get(1), SMALL_COLLECTION_BYTES).await?;
+        let sorting =
+            Sorting::new(&args, source.kind().unwrap_or(Kind::List), format.is_for_script);
+        let mut sorting = match (self.find_error(std::slice::from_ref(&source)), sorting) {
+            (None, Some(sorting)) => sorting,
+            (error, _) => return error.ok_or(AttemptError::Lost),
+        };
+        let selected = self.select_in_slot(&source, &sorting).await?;
+        let mut values = self.values();
+        if let Some(elements) = selected {
+            sorting.set_selected(elements);
+        } else {
+            sorting.set_source(values.load(Pages::of(&source)).await?.read());
+            look_up(&mut values, &mut sorting).await?;
+            if let Err(text) = sorting.sort() {
+                return Ok(error_reply(&text));
+            }
+        }
+        look_up(&mut values, &mut sorting).await?;
+        let result = match sorting.result() {
+            Ok(result) => result,
+            Err(text) => return Ok(error_reply(&text)),
+        };
+        let Some(destination) = gathering::destination(command, &args) else {
+            let mut reply = Vec::new();
+            Sorting::write_result(&result, &mut format.writer(&mut reply));
+            return Ok(reply);
+        };
+        let mut list = OwnedCollection::new(Kind::List);
+        for batch in result.chunks(BATCH_LEN) {
+            values.edit(&mut list, |editor| {
+                for value in batch {
+                    editor.insert(editor.read().len(), value.unwrap_or_default());
+                }
+            })?;
+            values.spend(size_of_val(batch)).await?;
+        }
+        values.store_result(command, args.get(destination), &list).await?;
+        Ok(count_reply(result.len()))
+    }
+
+    /// Lets the slot of a large source sort it and apply LIMIT. `None` if the slot cannot do that,
+    /// or if the selected elements are too large for one message.
+    async fn select_in_slot(
+        &mut self,
+        source: &Value,
+        sorting: &Sorting<'_>,
+    ) -> Result<Option<Vec<Vec<u8>>>, AttemptError> {
+        let (len, locator) = (source.part.len, &self.coordinator.locator);
+        let bytes = source.part.bytes.div_ceil(len.max(1)) * sorting.selected_count(len);
+        if source.is_complete() || bytes > TransferSize::MAX.bytes {
+            return Ok(None);
+        }
+        let options = sorting.selecting_options(len);
+        let mut words = vec![&b"SORT_RO"[..], &source.key];
+        words.extend(options.iter().map(Vec::as_slice));
+        let request = self.command(&words);
+        if with_args(&request.body, |it| {
+            sorts_across_slots(locator, self.command, it, self.database)
+        }) != Some(false)
+        {
+            return Ok(None);
+        }
+        let replies = self.attempt.run(vec![request], RunMode::Keep, FORMAT).await?;
+        let items = value::array_items(&replies[0]);
+        Ok(items.map(|items| items.filter_map(value::bulk).map(<[u8]>::to_vec).collect()))
+    }
+}
+
+/// Fetches the values that the current phase needs.
+async fn look_up(values: &mut Values<'_>, sorting: &mut Sorting<'_>) -> Result<(), AttemptError> {
+    while let Some(lookups) = sorting.next_lookups(BATCH_LEN) {
+        let reads = lookups.iter().map(read_of).collect();
+        let found = values.read_strings(reads).await?;
+        for (lookup, value) in lookups.into_iter().zip(found) {
+            let bytes = match (lookup.1, value.kind()) {
+                (None, _) => value.string().map(|it| it.value),
+                (Some(field), Some(Kind::Hash)) => {
+                    value.elements().find(|it| it.name == field).map(|it| it.value)
+                }
+                _ => None,
+            };
+            if let Some(bytes) = bytes {
+                sorting.add_value(lookup, bytes);
+            }
+        }
+    }
+    Ok(())
+}
+
+fn read_of((key, field): &SortLookup<'_>) -> ValueRead {
+    let selection = field.map_or(Selection::Whole, |field| Selection::Named(pack_names([field])));
+    ValueRead::new(key, selection, SMALL_VALUE_BYTES)
+}
