@@ -207,7 +207,8 @@ fn a_script_that_exceeds_a_limit_names_it_and_changes_nothing() {
         ("pcall(coroutine.wrap(redis.call), 'get', 'a')", "cannot call a command from a coroutine"),
         ("('a'):gsub('a', function() redis.call('get', 'a') end)", "cannot call a command from"),
     ] {
-        let mut node = Node::new(None);
+        let is_transfer = limit.starts_with("-CROSSSLOT");
+        let mut node = if is_transfer { Node::with_transfer_limit() } else { Node::new(None) };
         node.shard.set_script_time(ScriptTime { max: Duration::from_millis(50), clock: None });
         let script = format!("redis.call('incr', 'a') redis.call('incr', 'b'); {rest}");
         let replies = node.run(&format!("EVAL \"{script}\" 0"));
@@ -240,7 +241,7 @@ fn a_multi_that_exceeds_a_limit_names_it_and_changes_nothing() {
         ("RENAME c d", "More than 250000 elements or 16 MiB"),
         ("BITOP NOT d c", "More than 250000 elements or 16 MiB"),
     ] {
-        let mut node = Node::new(None);
+        let mut node = Node::with_transfer_limit();
         node.run("SETRANGE c 20000000 x");
         let replies = node.run(&format!("MULTI\nINCR a\n{lines}\nMSETNX b 1 e 1\nEXEC"));
         assert!(
