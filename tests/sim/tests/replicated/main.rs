@@ -19,6 +19,7 @@ mod refused_data;
 mod round_trips;
 mod shard_counts;
 mod timing;
+mod transfers;
 
 use std::ops::Range;
 use std::time::Duration;
