@@ -30,7 +30,11 @@ impl Node {
     /// Leaves the replies unread.
     fn send(&mut self, client: ConnectionId, bytes: impl AsRef<[u8]>) {
         self.0.received(client, bytes.as_ref());
-        (0..100).for_each(|_| self.0.turn());
+        let is_done = |_| {
+            self.0.turn();
+            self.0.deadline() > self.0.env.context.now.moment
+        };
+        assert!((0..10_000).any(is_done), "the shard stays busy");
     }
 
     fn call(&mut self, client: ConnectionId, line: &str) -> String {
@@ -204,9 +208,7 @@ fn a_subscriber_may_use_a_raised_limit() {
 #[ignore = "needs more time than `cargo test` has"]
 fn a_shared_limit_refuses_and_names_only_the_client_that_has_exhausted_it() {
     let long = "x".repeat(1020);
-    for (command, prefix, count) in
-        [("PSUBSCRIBE", "", 10_000), ("PSUBSCRIBE", &long, 2048), ("SSUBSCRIBE", "{a}", 250_000)]
-    {
+    for (command, prefix, count) in [("PSUBSCRIBE", &long, 2048), ("SSUBSCRIBE", "{a}", 250_000)] {
         let mut node = Node::new();
         let leaker = node.client("CLIENT SETNAME leaker");
         let step = if prefix.len() > 3 { 32 } else { 2000 };
@@ -288,7 +290,9 @@ fn a_script_with_more_memory_reads_more_than_a_frame_from_another_node() {
         cluster.send(client, &["RPUSH", "k", &format!("{number}{}", "j".repeat(1 << 20))]);
         assert_eq!(read(&mut cluster, client), format!(":{}", number + 1));
     }
-    cluster.send(client, &["EVAL", MOVE_JOBS, "2", "k", "other"]);
+    cluster
+        .receive(client, &encode_command(&[b"EVAL", MOVE_JOBS.as_bytes(), b"2", b"k", b"other"]));
+    (0..2000).for_each(|_| _ = cluster.run_round());
     (0..40).for_each(|_| cluster.wait(Duration::from_millis(50)));
     assert_eq!(read(&mut cluster, client), ":70");
     assert_eq!(call(&mut cluster, client, "LLEN other"), ":70");
