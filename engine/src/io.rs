@@ -9,7 +9,7 @@
 //! ```
 
 mod admin_token;
-mod cgroup;
+pub(crate) mod cgroup;
 mod clock;
 mod cluster_keys;
 mod data_directory;

@@ -77,7 +77,10 @@ fn run_dev_cluster(flags: dev::DevFlags, tls: bool, out: &mut Stdout) -> Result<
 fn serve(arguments: ServeArguments, out: &mut Stdout) -> Result<ExitCode, Failure> {
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     let print_config = arguments.print_config;
-    let config = ServeConfig::load(arguments, cores)?;
+    let mut config = ServeConfig::load(arguments, cores)?;
+    if let Some(container_bytes) = io::cgroup::memory_limit_bytes() {
+        config.fit_default_shards(container_bytes);
+    }
     // Before the logger starts, since loading logs lines that describe a running node.
     if print_config {
         io::check_node_files(&config)?;

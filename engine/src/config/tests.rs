@@ -522,3 +522,25 @@ fn a_password_file_takes_the_place_of_the_password() {
     let both = password(format!("--requirepass-file {secret} --requirepass x"));
     assert_eq!(both, Err(ConfigError::TwoPasswords));
 }
+
+#[test]
+fn the_default_shards_fit_the_container_and_too_many_get_a_warning() {
+    for (line, container_mib, shards, warns) in [
+        ("", 64, 1, false),
+        ("", 256, 2, false),
+        ("", 4096, 32, false),
+        ("", 65536, 95, false),
+        ("--max-memory 3900m", 4096, 11, false),
+        ("--pin 0,1,2", 256, 3, false),
+        ("--shards 63", 256, 63, true),
+    ] {
+        let flags = flags(&format!("--create {line}"));
+        let (given_shards, added) = (flags.settings.shards, AddedSettings::default());
+        let (config, added) = Config::load_with_added(flags, added, 96).unwrap();
+        let mut config = config.with(&added);
+        config.given.shards = given_shards;
+        config.fit_default_shards(container_mib << 20);
+        let warning = config.shard_count_warning(container_mib << 20);
+        assert_eq!((config.shards.get(), warning.is_some()), (shards, warns), "{line}");
+    }
+}

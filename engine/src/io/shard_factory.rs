@@ -113,6 +113,9 @@ impl ShardFactory<'_> {
                  the node is killed: lower the flag, or leave it out"
             );
         }
+        if let Some(warning) = self.config.shard_count_warning(container_bytes) {
+            tracing::warn!("{warning}");
+        }
         ContainerLimits::derive(container_bytes, self.config)
             .inspect(|limits| tracing::info!("{limits}"))
     }
