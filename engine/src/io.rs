@@ -66,9 +66,6 @@ use shard_factory::{ShardFactory, Threads};
 use thread_waker::ThreadWaker;
 use wal_thread::WalThread;
 
-/// Enough for the highest `maxclients`.
-const OPEN_FILES_WANTED: u64 = 1 << 20;
-
 /// Runs a node until it is told to stop.
 pub(crate) fn run_node(mut config: ServeConfig) -> Result<(), NodeError> {
     abort_on_panic();
@@ -129,8 +126,6 @@ impl Startup {
         let clock = Clock::start();
         let keys = ClusterKeys::load(config.cluster_key.clone())?;
         let (access, tls) = (admin_access(config)?, Arc::new(NodeTls::load(given)?));
-        // `maxclients` can rise later. If the system refuses this, the next call asks for less.
-        _ = piccolo_program::open_files::raise(OPEN_FILES_WANTED);
         let fd_budget = FdBudget::raise_limit(config.clients_max, config.shards.get());
         config.clients_max = fd_budget.clients_max(config.clients_max);
         let mut directory = DataDirectory::open(config)?;

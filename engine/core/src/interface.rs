@@ -29,6 +29,17 @@ pub struct ClusterView {
     pub(crate) conditions: Conditions,
 }
 
+impl ClusterView {
+    /// The most direct links that a node with this many shards has: each shard on either side
+    /// opens two.
+    pub fn link_count(&self, shards: u16) -> u64 {
+        let live = self.members.nodes.iter().filter(|node| node.state.is_live());
+        let with_all: u64 = live.map(|node| u64::from(node.shards) + u64::from(shards)).sum();
+        // One of those is this node.
+        2 * with_all.saturating_sub(2 * u64::from(shards))
+    }
+}
+
 /// The inputs to elections, votes and replies beyond membership and placement. A change sends every
 /// shard a view, so they are decisions and not measurements.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]

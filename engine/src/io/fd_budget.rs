@@ -6,8 +6,12 @@ use std::os::fd::AsRawFd;
 use mio::net::TcpStream;
 use piccolo_program::open_files;
 
-/// Descriptors that clients may not use, at most. A node with four shards has 16 links with each
-/// peer of the same size, and the admin port accepts 256 connections.
+/// The soft limit that a node asks for, since members can join and `maxclients` can rise. It is the
+/// most that Linux allows by default, and unused descriptors cost nothing.
+const OPEN_FILES_WANTED: u64 = 1 << 20;
+
+/// Descriptors that clients may not use, at most: for the links of new members and of relays, and
+/// for the admin port's 256 connections.
 const RESERVED_FDS_MAX: u64 = 1024;
 
 /// Under a low limit, the reserve is the limit divided by this.
@@ -28,14 +32,16 @@ pub(super) struct FdBudget {
     reserved_fds: u64,
     /// Descriptors that the node itself keeps open.
     internal_fds: u64,
+    /// Descriptors for the links with the current members, whether or not they are open.
+    link_fds: u64,
 }
 
 impl FdBudget {
-    /// Raises the soft limit on open files to what `clients_max` clients need, as far as allowed,
-    /// and returns the budget under the resulting limit.
+    /// Raises the soft limit on open files, and returns the budget under the resulting limit.
     pub(super) fn raise_limit(clients_max: u32, shards: u16) -> Self {
-        let limit =
-            open_files::raise(required_limit(clients_max, shards)).unwrap_or_else(|refused| {
+        let limit = open_files::raise(OPEN_FILES_WANTED)
+            .or_else(|_| open_files::raise(required_limit(clients_max, shards)))
+            .unwrap_or_else(|refused| {
                 tracing::warn!("{refused}");
                 refused.allowed
             });
@@ -51,6 +57,7 @@ impl FdBudget {
             open_files_soft_limit,
             reserved_fds: RESERVED_FDS_MAX.min(open_files_soft_limit / LIMIT_TO_RESERVED_FDS_RATIO),
             internal_fds: internal_fds(shards),
+            link_fds: 0,
         }
     }
 
@@ -59,6 +66,20 @@ impl FdBudget {
         let available =
             self.open_files_soft_limit.saturating_sub(self.reserved_fds + self.internal_fds).max(1);
         u32::try_from(available).map_or(wanted, |available| available.min(wanted))
+    }
+
+    /// Sets the number of links. Returns a warning if more links leave too little for clients.
+    pub(super) fn set_link_count(&mut self, links: u64, clients_max: u64) -> Option<String> {
+        let has_grown = std::mem::replace(&mut self.link_fds, links) < links;
+        let needed = clients_max + links + self.internal_fds + self.reserved_fds;
+        // A few clients less are not worth a warning at every join.
+        (has_grown && needed > self.open_files_soft_limit + self.reserved_fds / 2).then(|| {
+            format!(
+                "{links} links and --clients-max need {needed} open files, but this process may \
+                 open {}: raise the hard limit (`ulimit -Hn`, or systemd's LimitNOFILE)",
+                self.open_files_soft_limit
+            )
+        })
     }
 
     /// Maximum number of connections to the admin port.
@@ -93,8 +114,8 @@ fn internal_fds(shards: u16) -> u64 {
     BASE_FDS + FDS_PER_SHARD * u64::from(shards)
 }
 
-/// The soft limit that `clients_max` clients need. The reserve counts twice: open links take
-/// descriptor numbers below the reserved range.
+/// The soft limit that `clients_max` clients need in a small cluster, whose links take at most
+/// as much as the reserve.
 fn required_limit(clients_max: u32, shards: u16) -> u64 {
     u64::from(clients_max) + 2 * RESERVED_FDS_MAX + internal_fds(shards)
 }
@@ -126,6 +147,16 @@ mod tests {
             assert!(files.has_room_for_fd(hard - hard / 8 - 1), "{hard}");
             assert!(!files.has_room_for_fd(hard - hard / 8), "{hard}");
         }
+    }
+
+    #[test]
+    fn links_take_no_descriptors_from_clients_without_a_warning() {
+        assert_eq!(FdBudget::new(OPEN_FILES_WANTED, 2).set_link_count(50_000, 10_000), None);
+        let mut files = budget_under(Some(12_000), 10_000);
+        assert_eq!(files.set_link_count(16, 10_000), None);
+        let warning = files.set_link_count(2268, 10_000).unwrap();
+        assert!(warning.starts_with("2268 links and --clients-max need 13320 "), "{warning}");
+        assert_eq!(files.set_link_count(2268, 10_000), None, "it is logged once");
     }
 
     #[test]

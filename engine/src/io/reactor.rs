@@ -322,6 +322,7 @@ impl Reactor {
         }
         while let Some(output) = self.node.next_output() {
             if let NodeOutput::View(view) = &output {
+                self.acceptor.count_links(view);
                 self.shards.broadcast(|| Message::View(view.clone()));
             }
             let NodeOutput::Action(action) = output else { continue };

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use mio::net::TcpStream;
 use mio::{Interest, Registry, Token};
+use piccolo_core::interface::ClusterView;
 use piccolo_core::shard::{ListenerKind, SharedCounters};
 use piccolo_core::stats::client_limits::ClientLimit;
 use piccolo_schema::kv::{self, PREFACE, Reason, Refusal};
@@ -91,6 +92,15 @@ impl Acceptor {
     pub(super) fn on_event(&mut self, Token(index): Token) {
         if let Some(readiness) = self.readiness.get_mut(index) {
             readiness.may_have_pending = true;
+        }
+    }
+
+    /// Warns if the members' links leave too few descriptors for clients.
+    pub(super) fn count_links(&mut self, view: &ClusterView) {
+        let links = view.link_count(self.shard_counters.len() as u16);
+        let clients_max = self.shard_counters[0].client_limits.clients_max.get();
+        if let Some(warning) = self.fd_budget.set_link_count(links, clients_max) {
+            tracing::warn!("{warning}");
         }
     }
 
