@@ -193,29 +193,25 @@ impl InFlightPathsBySlot {
 
 /// The current redirect round of each slot: a number that requests carry, and that rises when one
 /// is redirected, so that later requests cannot overtake it.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct RedirectRounds {
+    /// Empty until the first redirect.
     current_round_by_slot: Vec<u32>,
     /// Number of finished rounds, over all slots.
     pub(super) ended_round_count: u64,
 }
 
-impl Default for RedirectRounds {
-    fn default() -> Self {
-        Self { current_round_by_slot: vec![0; usize::from(Slot::COUNT)], ended_round_count: 0 }
-    }
-}
-
 impl RedirectRounds {
     #[inline]
     pub(super) fn current_round_of(&self, slot: Slot) -> u32 {
-        self.current_round_by_slot[slot.index()]
+        self.current_round_by_slot.get(slot.index()).copied().unwrap_or(0)
     }
 
     /// Ends the round in which a request was sent: later requests carry the next number. Further
     /// redirects from that round do not advance it again, or requests would appear to have seen a
     /// redirect that is still in flight.
     pub(super) fn end_redirect_round(&mut self, sent: &SlotRequestHeader) {
+        self.current_round_by_slot.resize(Slot::COUNT.into(), 0);
         let round = &mut self.current_round_by_slot[sent.slot.index()];
         if *round == sent.redirect_round {
             *round = round.wrapping_add(1);
