@@ -88,21 +88,21 @@ fn dump_collection(
     now: UnixMillis,
     format: Option<Format>,
 ) -> Result<Vec<u8>, PayloadError> {
-    if collection.bytes() > DECODED_BYTES_MAX {
+    if collection.uncompressed_bytes() > DECODED_BYTES_MAX {
         return Err(PayloadError::TooLarge);
     }
-    let (count, all) = (collection.len(), collection.iter());
+    let (count, all) = (collection.len(), || collection.iter());
     let payload = match collection.kind() {
-        Kind::List => payload::build(|to| encode::list(count, all.map(|it| it.name), to)),
-        Kind::Set => payload::build(|to| encode::set(count, all.map(|it| it.name), to)),
-        Kind::SortedSet => {
-            payload::build(|to| encode::sorted_set(count, all.map(|it| (it.name, it.score())), to))
-        }
+        Kind::List => payload::build(|to| encode::list(count, all().map(|it| it.name), to)),
+        Kind::Set => payload::build(|to| encode::set(count, all().map(|it| it.name), to)),
+        Kind::SortedSet => payload::build(|to| {
+            encode::sorted_set(count, all().map(|it| (it.name, it.score())), to)
+        }),
         Kind::Hash if collection.has_expiring_fields() => {
             dump_expiring_hash(collection, format.unwrap_or(Format::Valkey9))?
         }
         Kind::Hash => {
-            payload::build(|to| encode::hash(count, all.map(|it| [it.name, it.value]), to))
+            payload::build(|to| encode::hash(count, all().map(|it| [it.name, it.value]), to))
         }
         Kind::Stream => streams::dump::to_payload(collection, now, format)?,
     };

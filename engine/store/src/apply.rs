@@ -86,7 +86,9 @@ fn apply_collection_edit(
         .selected
         .take_collection_to_edit(hash, key)
         .unwrap_or_else(|| OwnedCollection::new(kind));
-    let read = Editor::new(&mut collection, &hasher, None).replay(operations);
+    let mut editor = Editor::new(&mut collection, &hasher, None);
+    let read = editor.replay(operations);
+    tables.note_range_removal(editor.has_range_removal());
     tables.put_collection(hash, key, collection, expires, version);
     read.ok_or(record::NotARecord)
 }

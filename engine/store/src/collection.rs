@@ -3,7 +3,7 @@
 //! All five are sequences of packed [`Element`]s, and differ in their order. A small collection is
 //! one run of bytes. A large one is a sequence of pages, with an index by score for a sorted set.
 //! They are read through a [`Collection`] and changed through an [`Editor`], which records the
-//! operations for replication.
+//! operations for replication. A stream is read through a [`StreamView`].
 
 mod block;
 mod defrag;
@@ -24,6 +24,7 @@ mod sharing;
 mod small;
 mod small_buffer;
 mod spare;
+mod stream;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
 #[cfg(test)]
@@ -37,12 +38,16 @@ pub(crate) use inverse::InverseOperations;
 pub use kind::{CollectionError, Kind};
 pub(super) use large::LargeCollection;
 pub use lazy_free::free_dropped_pages;
-pub use operation::{Operation, STREAM_ENTRY_TAG};
-pub(super) use operation::{edits_stream_but_no_entry, sets_field_expiry};
+pub use operation::{Operation, RangeRemoval, STREAM_ENTRY_TAG};
+pub(super) use operation::{edits_stream_but_no_entry, removes_range, sets_field_expiry};
 pub use owned::OwnedCollection;
 pub(super) use owned::SmallOrLarge;
 pub use prefetch::prefetch_collections;
 pub(super) use small::{EXPIRING_FIELDS_FLAG, kind_from_first_byte};
 pub use small::{PACKED_BYTES_MAX, PACKED_FIELDS_MAX};
 pub(super) use small_buffer::SmallBuffer;
+pub use stream::{
+    FieldValue, STREAM_CONSUMER_PENDING_TAG, STREAM_PENDING_TAG, StreamFields, StreamItem,
+    StreamItems, StreamView,
+};
 pub use view::Collection;

@@ -22,7 +22,7 @@ use piccolo_schema::limits::{KEY_BYTES_MAX, META_BYTES_MAX, VALUE_BYTES_MAX};
 use piccolo_schema::time::UnixMillis;
 
 use super::Entry;
-use super::collection::{Kind, sets_field_expiry};
+use super::collection::{Kind, removes_range, sets_field_expiry};
 
 const PUT_TAG: u8 = 1;
 const DELETE_TAG: u8 = 2;
@@ -99,6 +99,12 @@ pub struct Rename<'a> {
 }
 
 impl<'a> Record<'a> {
+    /// Whether it has a [`RangeRemoval`](crate::collection::RangeRemoval), which release 0.4.0
+    /// cannot read.
+    pub fn has_range_removal(&self) -> bool {
+        matches!(self, Self::Alter(it) if it.kind == Kind::Stream && removes_range(it.operations))
+    }
+
     /// The record's key; the source for a rename, and `None` for a clear.
     #[inline]
     pub fn key(&self) -> Option<&'a [u8]> {
@@ -251,6 +257,11 @@ pub fn has_field_expiry(mut records: &[u8]) -> bool {
         Record::Alter(Alter { kind: Kind::Hash, operations, .. }) => sets_field_expiry(operations),
         _ => false,
     })
+}
+
+/// Whether any of the records that can be read [removes a range](Record::has_range_removal).
+pub fn has_range_removal(mut records: &[u8]) -> bool {
+    std::iter::from_fn(|| take_next(&mut records).ok()?).any(|(_, it)| it.has_range_removal())
 }
 
 /// The key of the first record, for prefetching.

@@ -51,8 +51,7 @@ pub struct SlotTable {
     parts: Parts,
     /// Bytes allocated for the entries, including out-of-line values and excluding buckets.
     entry_bytes: usize,
-    /// The state of an expiry sweep in progress.
-    expiry_sweep: Option<Box<Sweep>>,
+    rare: Option<Box<RareState>>,
     /// The number of entries with a time to live.
     entries_with_ttl: u32,
     /// The number of hashes in which a field has a time to live.
@@ -60,6 +59,25 @@ pub struct SlotTable {
 }
 
 const _: () = assert!(size_of::<SlotTable>() == 48);
+
+/// What most tables do not have.
+#[derive(Default)]
+struct RareState {
+    /// The state of an expiry sweep in progress.
+    expiry_sweep: Option<Sweep>,
+    /// How much longer the records of its streams are than their pages.
+    bytes_saved_by_compression: usize,
+}
+
+impl RareState {
+    /// Accounts for an entry that is removed or overwritten.
+    #[cold]
+    fn uncount(&mut self, handle: &EntryHandle) {
+        if let Some(large) = handle.out_of_line().and_then(OutOfLine::as_large_collection) {
+            self.bytes_saved_by_compression -= large.bytes_saved_by_compression();
+        }
+    }
+}
 
 /// The buckets of a table: a single part, or a directory of parts that each hold a hash range.
 enum Parts {
@@ -73,7 +91,7 @@ impl SlotTable {
         Self {
             parts: Parts::One(Part::new(0)),
             entry_bytes: 0,
-            expiry_sweep: None,
+            rare: None,
             entries_with_ttl: 0,
             hashes_with_field_ttl: 0,
         }
@@ -101,8 +119,17 @@ impl SlotTable {
             Parts::One(part) => part.bucket_bytes(),
             Parts::Many(directory) => directory.table_bytes(),
         };
-        let sweep = if self.expiry_sweep.is_some() { size_of::<Sweep>() } else { 0 };
+        let sweep = if self.is_sweeping() { size_of::<Sweep>() } else { 0 };
         self.entry_bytes + table + sweep
+    }
+
+    #[inline]
+    fn is_sweeping(&self) -> bool {
+        self.rare.as_ref().is_some_and(|it| it.expiry_sweep.is_some())
+    }
+
+    pub(crate) fn bytes_saved_by_compression(&self) -> usize {
+        self.rare.as_ref().map_or(0, |it| it.bytes_saved_by_compression)
     }
 
     /// Prefetches the bucket that [`Self::prefetch_entry`] will read.
@@ -249,6 +276,9 @@ impl SlotTable {
         self.entry_bytes -= handle.bytes_with_out_of_line();
         self.entries_with_ttl -= u32::from(handle.has_ttl());
         self.hashes_with_field_ttl -= u32::from(handle.has_expiring_fields());
+        if let Some(rare) = &mut self.rare {
+            rare.uncount(&handle);
+        }
         if self.is_empty() {
             *self = Self::new();
         }
@@ -286,6 +316,9 @@ impl SlotTable {
                 self.entries_with_ttl -= u32::from(handle.has_ttl());
                 if self.hashes_with_field_ttl > 0 {
                     uncount_if_expiring_hash(&mut self.hashes_with_field_ttl, handle);
+                }
+                if let Some(rare) = &mut self.rare {
+                    rare.uncount(handle);
                 }
                 *handle = new;
             }

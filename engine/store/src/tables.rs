@@ -18,6 +18,9 @@ pub use checksum::Checksum;
 pub(crate) use chunks::collection_of;
 pub use listing::Listing;
 
+const FIELD_EXPIRY_BIT: u8 = 1;
+const RANGE_REMOVAL_BIT: u8 = 2;
+
 /// The tables of one slot. The table of the *selected* database is stored inline, not behind a
 /// pointer, so that a workload on one database pays nothing for the others.
 #[derive(Debug, Default)]
@@ -30,8 +33,8 @@ pub struct Tables {
     database: Database,
     /// Set when a collection is stored, and not cleared when it is deleted.
     had_collections: bool,
-    /// Likewise for a hash in which a field has an expiry time.
-    pub(crate) had_field_expiry: bool,
+    /// A bit for each kind of operation that it has had, and that needs a newer disk format.
+    newer_operations: u8,
     /// The table of the selected database.
     pub selected: SlotTable,
     /// The WATCH records of this slot's absent keys and streams.
@@ -138,6 +141,16 @@ impl Tables {
         self.iter().map(|(_, table)| table.bytes()).sum()
     }
 
+    /// How much longer the records of its streams are than their [memory](Self::bytes).
+    pub fn bytes_saved_by_compression(&self) -> usize {
+        self.iter().map(|(_, table)| table.bytes_saved_by_compression()).sum()
+    }
+
+    /// The approximate size of a checkpoint or a snapshot.
+    pub fn uncompressed_bytes(&self) -> usize {
+        self.bytes() + self.bytes_saved_by_compression()
+    }
+
     /// A lower bound on the earliest expiry in any table.
     #[inline]
     pub fn first_expiry(&self) -> Option<UnixMillis> {
@@ -173,7 +186,16 @@ impl Tables {
     ) {
         self.had_collections = true;
         self.selected.put_collection(hash, key, collection, expires, version);
-        self.had_field_expiry |= self.selected.hashes_with_field_ttl() > 0;
+        self.note_field_expiry(self.selected.hashes_with_field_ttl() > 0);
+    }
+
+    pub(crate) fn note_field_expiry(&mut self, had_one: bool) {
+        self.newer_operations |= if had_one { FIELD_EXPIRY_BIT } else { 0 };
+    }
+
+    #[inline]
+    pub(crate) fn note_range_removal(&mut self, had_one: bool) {
+        self.newer_operations |= if had_one { RANGE_REMOVAL_BIT } else { 0 };
     }
 
     /// Copies an entry, expired or not, and selects its database on both sides. A long string or a
@@ -193,7 +215,13 @@ impl Tables {
     /// Whether a hash field has ever had an expiry time, so that the slot's records may have one.
     #[inline]
     pub fn had_field_expiry(&self) -> bool {
-        self.had_field_expiry
+        self.newer_operations & FIELD_EXPIRY_BIT != 0
+    }
+
+    /// Whether the slot's records may have a [`RangeRemoval`](crate::collection::RangeRemoval).
+    #[inline]
+    pub fn had_range_removal(&self) -> bool {
+        self.newer_operations & RANGE_REMOVAL_BIT != 0
     }
 
     /// Whether any key holds a collection. May scan all entries if the slot has ever held one.

@@ -63,7 +63,8 @@ impl<'a> Relocated<'a> {
                 } else {
                     counter.add(database, record);
                 }
-                must_rewrite |= moves;
+                // The target may be too old for a range removal.
+                must_rewrite |= moves || record.has_range_removal();
             })?;
             if !replaced.contains(slot) {
                 counts += counter.counts;

@@ -1,5 +1,6 @@
 //! Replays the operations on one collection, which may be larger than memory.
 
+use std::collections::BinaryHeap;
 use std::io;
 use std::path::Path;
 
@@ -8,7 +9,7 @@ use piccolo_schema::ids::{ClusterId, Version};
 use piccolo_schema::lender::Lender;
 use piccolo_schema::time::UnixMillis;
 use piccolo_store::apply::apply_record;
-use piccolo_store::collection::{Element, Kind, Operation, PackedElements};
+use piccolo_store::collection::{Element, Kind, Operation, PackedElements, RangeRemoval};
 use piccolo_store::record::{Alter, Record};
 use piccolo_store::{KeyHasher, Tables};
 
@@ -25,8 +26,10 @@ pub(crate) struct Collection<'a> {
     /// collection in its order of insertion, which clients can see.
     in_memory: Option<Tables>,
     list: List<'a>,
-    /// For the other kinds: the encoded operations, by the name of their element.
+    /// For the other kinds: the encoded operations, by the name of their (first) element. Each ends
+    /// with `range_removal_count` as of then, unless that was zero.
     operations: Sorter<'a>,
+    range_removal_count: u64,
 }
 
 impl<'a> Collection<'a> {
@@ -36,17 +39,19 @@ impl<'a> Collection<'a> {
             in_memory: Some(Tables::new()),
             list: List::new(directory),
             operations: Sorter::new(directory),
+            range_removal_count: 0,
         }
     }
 
     pub(super) fn apply(&mut self, operations: &[u8]) -> io::Result<()> {
         let is_full = |it: &mut Tables| it.bytes() + operations.len() > MEMORY_BYTES_MAX;
         if let Some(tables) = self.in_memory.take_if(is_full) {
-            let mut encoded = Vec::new();
-            for (index, (element, expires)) in elements(&tables).enumerate() {
-                append_operation(self.kind, index, element, expires).write(&mut encoded);
-                self.apply_on_disk(encoded.drain(..).as_slice())?;
-            }
+            let (mut encoded, mut count) = (Vec::new(), 0);
+            visit_in_memory(&tables, |element, expires| {
+                append_operation(self.kind, count, element, expires).write(&mut encoded);
+                count += 1;
+                self.apply_on_disk(encoded.drain(..).as_slice())
+            })?;
         }
         let Some(tables) = &mut self.in_memory else { return self.apply_on_disk(operations) };
         let (kind, version) = (self.kind, Version::ZERO);
@@ -70,6 +75,11 @@ impl<'a> Collection<'a> {
     fn apply_on_disk(&mut self, operations: &[u8]) -> io::Result<()> {
         let mut rest = PackedElements(operations);
         while let start @ [_, ..] = rest.0 {
+            if let Some(range) = RangeRemoval::read(self.kind, &mut rest) {
+                self.range_removal_count += 1;
+                self.push_operation(range.first, &start[..start.len() - rest.0.len()])?;
+                continue;
+            }
             match Operation::read(self.kind, &mut rest).ok_or_else(malformed)? {
                 Operation::Insert(index, string) => self.list.splice(index, 0, Some(string))?,
                 Operation::Replace(index, string) => self.list.splice(index, 1, Some(string))?,
@@ -78,13 +88,20 @@ impl<'a> Collection<'a> {
                 | Operation::SetExpiring(Element { name, .. }, _)
                 | Operation::SetExpiry(name, _)
                 | Operation::Remove(name) => {
-                    self.operations.push(name, &start[..start.len() - rest.0.len()])?;
+                    self.push_operation(name, &start[..start.len() - rest.0.len()])?;
                 }
                 // The fields that it hides have expired by their own times.
                 Operation::SetWatermark(_) => {}
             }
         }
         Ok(())
+    }
+
+    fn push_operation(&mut self, name: &[u8], encoded: &[u8]) -> io::Result<()> {
+        match self.range_removal_count {
+            0 => self.operations.push(name, encoded),
+            count => self.operations.push(name, &[encoded, &count.to_le_bytes()].concat()),
+        }
     }
 
     /// Passes each element that is live at `now` to `visit`, with its expiry time. Lists, streams
@@ -95,8 +112,9 @@ impl<'a> Collection<'a> {
         mut visit: impl FnMut(Element<'_>, Option<UnixMillis>) -> io::Result<()>,
     ) -> io::Result<()> {
         if let Some(tables) = &self.in_memory {
-            let mut live = elements(tables).filter(|(_, at)| at.is_none_or(|at| at > now));
-            return live.try_for_each(|(element, at)| visit(element, at));
+            return visit_in_memory(tables, |element, at| {
+                if at.is_none_or(|at| at > now) { visit(element, at) } else { Ok(()) }
+            });
         }
         self.list.visit(|name| visit(Element { name, value: b"" }, None))?;
         let mut finish = |it: &mut CurrentElement| {
@@ -109,18 +127,26 @@ impl<'a> Collection<'a> {
         self.operations.visit(|name, encoded| {
             if name != current.name {
                 finish(&mut current)?;
-                name.clone_into(&mut current.name);
+                current.advance_to(name);
             }
-            let operation = Operation::read(self.kind, &mut PackedElements(encoded));
-            operation.map(|it| current.apply(it)).ok_or_else(malformed)
+            current.apply_encoded(self.kind, encoded).ok_or_else(malformed)
         })?;
         finish(&mut current)
     }
 }
 
-fn elements(tables: &Tables) -> impl Iterator<Item = (Element<'_>, Option<UnixMillis>)> {
-    let collection = tables.selected.collection(HASHER.hash(b""), b"").ok().flatten();
-    collection.into_iter().flat_map(piccolo_store::collection::Collection::iter_with_expiry)
+fn visit_in_memory(
+    tables: &Tables,
+    mut visit: impl FnMut(Element<'_>, Option<UnixMillis>) -> io::Result<()>,
+) -> io::Result<()> {
+    match tables.selected.collection(HASHER.hash(b""), b"") {
+        Ok(Some(stream)) if stream.kind() == Kind::Stream => {
+            let buffer = &mut Vec::new();
+            stream.as_stream().items_from(b"").try_for_each(|it| visit(it.to_element(buffer), None))
+        }
+        Ok(Some(other)) => other.iter_with_expiry().try_for_each(|(it, at)| visit(it, at)),
+        _ => Ok(()),
+    }
 }
 
 fn append_operation(
@@ -143,9 +169,31 @@ struct CurrentElement {
     value: Vec<u8>,
     expires: Option<UnixMillis>,
     exists: bool,
+    /// The numbers and last names of earlier range removals. The latest of them covers `name`.
+    ranges: BinaryHeap<(u64, Vec<u8>)>,
 }
 
 impl CurrentElement {
+    fn advance_to(&mut self, name: &[u8]) {
+        name.clone_into(&mut self.name);
+        while self.ranges.peek().is_some_and(|(_, last)| *last < self.name) {
+            self.ranges.pop();
+        }
+    }
+
+    fn apply_encoded(&mut self, kind: Kind, encoded: &[u8]) -> Option<()> {
+        let mut rest = PackedElements(encoded);
+        let removal_count = |rest: &[u8]| rest.try_into().map_or(0, u64::from_le_bytes);
+        if let Some(range) = RangeRemoval::read(kind, &mut rest) {
+            self.ranges.push((removal_count(rest.0), range.last.to_vec()));
+            self.exists = false;
+        } else {
+            self.apply(Operation::read(kind, &mut rest)?);
+            self.exists &= self.ranges.peek().is_none_or(|it| it.0 <= removal_count(rest.0));
+        }
+        Some(())
+    }
+
     fn apply(&mut self, operation: Operation<'_>) {
         if let Operation::Set(element) | Operation::SetExpiring(element, _) = operation {
             element.value.clone_into(&mut self.value);

@@ -4,7 +4,7 @@ use piccolo_rdb::payload::{self, PayloadError, StreamReader, ensure};
 use piccolo_rdb::{Format, encode, stream as rdb};
 use piccolo_schema::limits::VALUE_BYTES_MAX;
 use piccolo_schema::time::UnixMillis;
-use piccolo_store::collection::{Collection, Editor, Element};
+use piccolo_store::collection::{Collection, Editor, Element, PackedElements};
 use piccolo_store::keyspace::{Key, Keyspace};
 
 use super::id::Id;
@@ -43,8 +43,14 @@ pub(crate) fn to_payload(
     format: Option<Format>,
 ) -> Result<Vec<u8>, PayloadError> {
     let (state, stream) = (stream_state(stream, now)?, Stream(stream));
-    let entries = stream.entries(Id::ALL);
-    let entries = entries.map(|entry| (entry.id.0, entry.fields.map(|it| [it.name, it.value])));
+    let (mut packed, mut spans) = (Vec::new(), Vec::new());
+    for entry in stream.entries(Id::ALL) {
+        let start = packed.len();
+        entry.fields.write_packed(&mut packed);
+        spans.push((entry.id.0, start..packed.len()));
+    }
+    let fields = |span| PackedElements(&packed[span]).map(|it| [it.name, it.value]);
+    let entries = spans.iter().map(|(id, span)| (*id, fields(span.clone())));
     let mut strings = entries.clone().flat_map(|(_, fields)| fields.flatten());
     let format = format.unwrap_or_else(|| match state.oldest_format() {
         Format::Redis7 if !strings.all(encode::is_portable_in_stream) => Format::Valkey9,
@@ -107,7 +113,7 @@ pub(crate) fn merge(
                 "payload, MERGE cannot lower the last id",
             ));
         }
-        part.entries(Id::ALL).for_each(|entry| to.add_entry(entry.id, entry.fields));
+        part.entries(Id::ALL).for_each(|entry| to.copy_entry(entry));
         let entries_added = part.metadata().entries_added.max(to.as_stream().len() as i64);
         to.set_metadata(StreamMetadata { entries_added, ..part.metadata() });
         for group @ Group { name, .. } in part.groups() {

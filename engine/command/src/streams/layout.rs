@@ -16,22 +16,25 @@
 //!
 //! Ids take 16 bytes and numbers 8. A name in parentheses has a 2-byte length prefix. All are
 //! big-endian, so related elements are adjacent, and two binary searches count them. A truncated
-//! number reads as zero.
+//! number reads as zero. The store compresses the elements with tags 1, 4 and 5 in memory, and so
+//! decodes those.
 
 pub(super) mod producers;
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 
 use piccolo_rdb::stream::Pending;
 use piccolo_store::collection::{
-    Collection, CollectionError, Editor, Element, Kind, PackedElements, STREAM_ENTRY_TAG,
+    Collection, CollectionError, Editor, Element, Kind, STREAM_CONSUMER_PENDING_TAG,
+    STREAM_ENTRY_TAG, STREAM_PENDING_TAG, StreamFields, StreamItem, StreamView,
 };
 use piccolo_store::keyspace::{Key, Keyspace};
 use smallvec::{SmallVec, smallvec};
 
 use super::id::{Id, IdRange};
 
-/// Maximum length of a group or consumer name, in bytes: each pending entry repeats both names.
+/// Maximum length of a group or consumer name, in bytes: a pending entry's record has both.
 pub(super) const NAME_BYTES_MAX: usize = 1024;
 
 /// Stands for an unknown count or time.
@@ -49,9 +52,9 @@ const ENTRY_TAG: u8 = STREAM_ENTRY_TAG;
 const GROUP_TAG: u8 = 2;
 const CONSUMER_TAG: u8 = 3;
 /// Starts the name of an element of a group's pending entries list.
-const PENDING_TAG: u8 = 4;
+const PENDING_TAG: u8 = STREAM_PENDING_TAG;
 /// Starts the name of an element of one consumer's pending entries list.
-const CONSUMER_PENDING_TAG: u8 = 5;
+const CONSUMER_PENDING_TAG: u8 = STREAM_CONSUMER_PENDING_TAG;
 
 /// A stream's metadata, which outlives its entries. It also keeps an empty stream's key alive.
 #[derive(Clone, Copy, Debug, Default)]
@@ -68,8 +71,7 @@ pub(super) struct StreamMetadata {
 #[derive(Clone, Debug)]
 pub(super) struct Entry<'a> {
     pub(super) id: Id,
-    /// Field names and values, alternating.
-    pub(super) fields: PackedElements<'a>,
+    pub(super) fields: StreamFields<'a>,
 }
 
 /// A consumer group of a stream, and how far it has read.
@@ -149,11 +151,11 @@ pub enum StreamElement<'a> {
 impl<'a> StreamElement<'a> {
     /// Decodes an element of a stream.
     pub fn of(element: Element<'a>) -> Self {
-        let (mut name, id) = (ElementDecoder(element.name), id_of(element));
+        let (mut name, id) = (ElementDecoder(element.name), id_of(element.into()));
         match name.take() {
             [ENTRY_TAG] => Self::Entry(id.0),
             [PENDING_TAG] => {
-                let (group, it) = (name.read_owner(), decode_pending_entry(id, element.value));
+                let (group, it) = (name.read_owner(), decode_pending_entry(element.into()));
                 Self::Pending { group, entry: it.to_rdb(), is_released: it.is_released() }
             }
             [CONSUMER_PENDING_TAG] => {
@@ -181,7 +183,7 @@ impl<'a> Stream<'a> {
     }
 
     pub(super) fn metadata(self) -> StreamMetadata {
-        let mut value = ElementDecoder(self.0.get(&[METADATA_TAG]).unwrap_or_default());
+        let mut value = ElementDecoder(self.value(&[METADATA_TAG]).unwrap_or_default());
         StreamMetadata {
             last_id: value.read_id(),
             max_deleted_id: value.read_id(),
@@ -195,39 +197,40 @@ impl<'a> Stream<'a> {
     }
 
     pub(super) fn count_entries_before(self, id: Id) -> usize {
-        let name = entry_name(id);
-        self.0.partition_point(|it| it.name < &name[..]) - self.tag_start(ENTRY_TAG)
+        self.items().count_before(&entry_name(id)) - self.tag_start(ENTRY_TAG)
     }
 
     pub(super) fn entry(self, id: Id) -> Option<Entry<'a>> {
-        Some(Entry { id, fields: PackedElements(self.0.get(&entry_name(id))?) })
+        self.items().get(&entry_name(id)).map(decode_entry)
     }
 
     pub(super) fn entries(self, ids: IdRange) -> impl Iterator<Item = Entry<'a>> + Clone {
-        self.0.range(self.id_range(name_prefix(ENTRY_TAG, &[]), ids)).map(decode_entry)
+        let (first, last) = ids.into_inner();
+        let is_in_range =
+            move |it: &StreamItem<'_>| it.prefix() == [ENTRY_TAG] && id_of(*it) <= last;
+        self.items().items_from(&entry_name(first)).take_while(is_in_range).map(decode_entry)
     }
 
     /// The entries in `ids`, newest first.
     pub(super) fn entries_back(self, ids: IdRange) -> impl Iterator<Item = Entry<'a>> + Clone {
-        self.0.range_back(self.id_range(name_prefix(ENTRY_TAG, &[]), ids)).map(decode_entry)
+        self.items().range_back(self.id_range(name_prefix(ENTRY_TAG, &[]), ids)).map(decode_entry)
     }
 
     pub(super) fn group(self, name: &[u8]) -> Option<Group<'_>> {
-        Some(decode_group(name, self.0.get(&group_name(name).0)?))
+        Some(decode_group(name, self.value(&group_name(name).0)?))
     }
 
     pub(super) fn groups(self) -> impl Iterator<Item = Group<'a>> + Clone {
-        self.0.range(self.tag_range(GROUP_TAG)).map(|it| decode_group(&it.name[1..], it.value))
+        self.elements(self.tag_range(GROUP_TAG)).map(|it| decode_group(&it.name[1..], it.value))
     }
 
     pub(super) fn consumer<'n>(self, group: &[u8], name: &'n [u8]) -> Option<Consumer<'n>> {
-        Some(decode_consumer(name, self.0.get(&consumer_name(group, name).0)?))
+        Some(decode_consumer(name, self.value(&consumer_name(group, name).0)?))
     }
 
     pub(super) fn consumers(self, group: &[u8]) -> impl Iterator<Item = Consumer<'a>> + Clone {
         let ElementEncoder(prefix) = name_prefix(CONSUMER_TAG, &[group]);
-        self.0
-            .range(self.prefix_range(&prefix))
+        self.elements(self.prefix_range(&prefix))
             .map(move |it| decode_consumer(&it.name[prefix.len()..], it.value))
     }
 
@@ -240,8 +243,7 @@ impl<'a> Stream<'a> {
     pub(super) fn pending_counts(self, group: &[u8]) -> Vec<(&'a [u8], usize)> {
         let ElementEncoder(prefix) = name_prefix(CONSUMER_PENDING_TAG, &[group]);
         let (mut rest, mut counts) = (self.prefix_range(&prefix), Vec::new());
-        while let Some(Element { name, .. }) = self.0.range(rest.clone()).next() {
-            let owner = &name[..name.len().saturating_sub(size_of::<u128>())];
+        while let Some(owner) = self.items().range(rest.clone()).next().map(|it| it.prefix()) {
             let end = self.prefix_end(owner).clamp(rest.start + 1, rest.end);
             let consumer = owner.get(prefix.len() + size_of::<u16>()..).unwrap_or_default();
             counts.push((consumer, end - rest.start));
@@ -254,7 +256,7 @@ impl<'a> Stream<'a> {
 
     /// The group's pending entry with this id, whichever consumer owns it.
     pub(super) fn pending(self, group: &[u8], id: Id) -> Option<PendingEntry<'a>> {
-        Some(decode_pending_entry(id, self.0.get(&pending_name(group, None, id).0)?))
+        self.items().get(&pending_name(group, None, id).0).map(decode_pending_entry)
     }
 
     /// The pending entries in `ids`, of the whole group or of one consumer.
@@ -264,10 +266,10 @@ impl<'a> Stream<'a> {
         consumer: Option<&[u8]>,
         ids: IdRange,
     ) -> impl Iterator<Item = PendingEntry<'a>> + Clone {
-        let elements = self.0.range(self.id_range(pending_list_prefix(group, consumer), ids));
+        let elements = self.items().range(self.id_range(pending_list_prefix(group, consumer), ids));
         elements.filter_map(move |element| match consumer {
             Some(_) => self.pending(group, id_of(element)),
-            None => Some(decode_pending_entry(id_of(element), element.value)),
+            None => Some(decode_pending_entry(element)),
         })
     }
 
@@ -279,7 +281,7 @@ impl<'a> Stream<'a> {
             && range.len() <= ids.len()
         {
             return self
-                .0
+                .items()
                 .range(range)
                 .map(id_of)
                 .filter(|id| ids.binary_search(id).is_ok())
@@ -301,7 +303,22 @@ impl<'a> Stream<'a> {
     /// The smallest and the greatest pending id.
     pub(super) fn pending_bounds(self, group: &[u8]) -> Option<[Id; 2]> {
         let all = self.prefix_range(&pending_list_prefix(group, None).0);
-        Some([self.0.range(all.clone()).next()?, self.0.at(all.end - 1)?].map(id_of))
+        let first_of = |indices| self.items().range(indices).next().map(id_of);
+        Some([first_of(all.clone())?, first_of(all.end - 1..all.end)?])
+    }
+
+    fn items(self) -> StreamView<'a> {
+        self.0.as_stream()
+    }
+
+    /// The value of an element that is neither an entry nor a pending entry.
+    fn value(self, name: &[u8]) -> Option<&'a [u8]> {
+        Some(self.items().get(name)?.as_element()?.value)
+    }
+
+    /// Such elements at these indices.
+    fn elements(self, indices: Range<usize>) -> impl Iterator<Item = Element<'a>> + Clone {
+        self.items().range(indices).filter_map(|it| it.as_element())
     }
 
     /// The indices of the elements with this tag.
@@ -311,17 +328,22 @@ impl<'a> Stream<'a> {
 
     /// The number of elements with a smaller tag.
     fn tag_start(self, tag: u8) -> usize {
-        self.0.partition_point(|it| it.name.first() < Some(&tag))
+        self.items().count_before(&[tag])
     }
 
     /// The indices of the elements whose names start with `prefix`.
     fn prefix_range(self, prefix: &[u8]) -> Range<usize> {
-        self.0.partition_point(|it| it.name < prefix)..self.prefix_end(prefix)
+        self.items().count_before(prefix)..self.prefix_end(prefix)
     }
 
     /// The index after the last element whose name starts with `prefix`.
     fn prefix_end(self, prefix: &[u8]) -> usize {
-        self.0.partition_point(|it| it.name < prefix || it.name.starts_with(prefix))
+        let Some(last) = prefix.iter().rposition(|byte| *byte < u8::MAX) else {
+            return self.0.len();
+        };
+        let ElementEncoder(mut next) = ElementEncoder::default().append_bytes(&prefix[..=last]);
+        next[last] += 1;
+        self.items().count_before(&next)
     }
 
     /// The indices of the elements whose names are `prefix` followed by an id in `ids`.
@@ -329,8 +351,7 @@ impl<'a> Stream<'a> {
         let (first, last) = ids.into_inner();
         let (ElementEncoder(first), ElementEncoder(last)) =
             (prefix.clone().append_id(first), prefix.append_id(last));
-        let end = self.0.partition_point(|it| it.name <= &last[..]);
-        self.0.partition_point(|it| it.name < &first[..])..end
+        self.items().count_before(&first)..self.items().count_through(&last)
     }
 }
 
@@ -372,6 +393,13 @@ impl StreamEditor<'_, '_> {
         let mut packed = Vec::with_capacity(ENTRY_BYTES_TYPICAL);
         fields.for_each(|field| field.write(&mut packed));
         self.0.set(&entry_name(id), &packed);
+    }
+
+    /// Adds an entry of another stream.
+    pub(super) fn copy_entry(&mut self, entry: Entry<'_>) {
+        let mut packed = Vec::with_capacity(ENTRY_BYTES_TYPICAL);
+        entry.fields.write_packed(&mut packed);
+        self.0.set(&entry_name(entry.id), &packed);
     }
 
     /// Removes the entries with these ids, which must be ascending. The metadata stays.
@@ -427,7 +455,7 @@ impl StreamEditor<'_, '_> {
     pub(super) fn remove_consumer(&mut self, group: &[u8], name: &[u8]) -> usize {
         self.0.remove(&consumer_name(group, name).0);
         let own = self.as_stream().prefix_range(&pending_list_prefix(group, Some(name)).0);
-        let ids: Vec<_> = self.0.read().range(own.clone()).map(id_of).collect();
+        let ids: Vec<_> = self.as_stream().items().range(own.clone()).map(id_of).collect();
         self.0.cut(own);
         self.0.remove_all(ids.iter().map(|id| pending_name(group, None, *id).0));
         ids.len()
@@ -453,6 +481,20 @@ impl StreamEditor<'_, '_> {
     pub(super) fn remove_pending(&mut self, group: &[u8], id: Id) -> bool {
         self.remove_consumer_pending(group, id);
         self.0.remove(&pending_name(group, None, id).0)
+    }
+
+    /// As [`Self::remove_pending`] for each of the ascending `ids`, with one operation for those
+    /// that are adjacent in a list.
+    pub(super) fn remove_all_pending(&mut self, group: &[u8], ids: &[Id]) {
+        let (stream, mut by_consumer) = (self.as_stream(), BTreeMap::<_, Vec<_>>::new());
+        for pending in ids.iter().filter_map(|id| stream.pending(group, *id)) {
+            by_consumer.entry(pending.consumer).or_default().push(pending.id);
+        }
+        let lists: Vec<_> = by_consumer.into_iter().map(|(it, ids)| (it.to_vec(), ids)).collect();
+        for (consumer, ids) in lists {
+            self.0.remove_all(ids.iter().map(|id| pending_name(group, Some(&consumer), *id).0));
+        }
+        self.0.remove_all(ids.iter().map(|id| pending_name(group, None, *id).0));
     }
 
     /// Removes `id` from the pending list of the consumer that owns it, if any, but not from the
@@ -499,12 +541,12 @@ fn pending_list_prefix(group: &[u8], consumer: Option<&[u8]>) -> ElementEncoder 
 }
 
 /// The id in the last 16 bytes of the element's name; `0-0` if the name is shorter.
-fn id_of(element: Element<'_>) -> Id {
-    element.name.last_chunk().map_or(Id::ZERO, |bytes| Id(u128::from_be_bytes(*bytes)))
+fn id_of(item: StreamItem<'_>) -> Id {
+    item.id().map_or(Id::ZERO, Id)
 }
 
-fn decode_entry(element: Element<'_>) -> Entry<'_> {
-    Entry { id: id_of(element), fields: PackedElements(element.value) }
+fn decode_entry(item: StreamItem<'_>) -> Entry<'_> {
+    Entry { id: id_of(item), fields: item.fields() }
 }
 
 fn decode_group<'n>(name: &'n [u8], value: &[u8]) -> Group<'n> {
@@ -517,14 +559,9 @@ fn decode_consumer<'n>(name: &'n [u8], value: &[u8]) -> Consumer<'n> {
     Consumer { name, seen_at_ms: value.read_i64(), active_at_ms: value.read_i64() }
 }
 
-fn decode_pending_entry(id: Id, value: &[u8]) -> PendingEntry<'_> {
-    let mut value = ElementDecoder(value);
-    PendingEntry {
-        id,
-        delivered_at_ms: value.read_i64(),
-        delivery_count: value.read_i64(),
-        consumer: value.0,
-    }
+fn decode_pending_entry(item: StreamItem<'_>) -> PendingEntry<'_> {
+    let (delivered_at_ms, delivery_count, consumer) = item.delivery();
+    PendingEntry { id: id_of(item), delivered_at_ms, delivery_count, consumer }
 }
 
 /// Builds the name or the value of an element.

@@ -43,9 +43,8 @@ pub(super) fn remove_from_groups(
 ) {
     let groups: Vec<_> = stream.as_stream().groups().map(|group| group.name.to_vec()).collect();
     for group in groups {
-        for id in select(stream.as_stream(), &group) {
-            stream.remove_pending(&group, id);
-        }
+        let ids = select(stream.as_stream(), &group);
+        stream.remove_all_pending(&group, &ids);
     }
 }
 

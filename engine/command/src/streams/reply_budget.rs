@@ -59,8 +59,7 @@ impl ReplyBudget {
     /// Charges for one entry that [`write_delivered`] will write.
     pub(super) fn charge_entry(&mut self, stream: Stream<'_>, id: Id) -> HandlerResult {
         self.charge(
-            self.overhead_bytes_per_delivery
-                + stream.entry(id).map_or(0, |entry| fields_bytes(entry.fields)),
+            self.overhead_bytes_per_delivery + stream.entry(id).map_or(0, entry_fields_bytes),
         )
     }
 
@@ -85,10 +84,7 @@ impl ReplyBudget {
         entries: impl Iterator<Item = Entry<'e>> + Clone,
         reply: &mut Reply<'_>,
     ) -> HandlerResult {
-        self.charge_and_begin_array(
-            entries.clone().map(|entry| fields_bytes(entry.fields)),
-            reply,
-        )?;
+        self.charge_and_begin_array(entries.clone().map(entry_fields_bytes), reply)?;
         entries.for_each(|entry| write_entry(entry, reply));
         Ok(())
     }
@@ -99,6 +95,11 @@ pub(super) fn fields_bytes<'f>(fields: impl Iterator<Item = Element<'f>>) -> usi
     fields.map(|field| bulk_bytes(field.name.len()) + bulk_bytes(field.value.len())).sum()
 }
 
+/// As [`fields_bytes`], for a stored entry.
+fn entry_fields_bytes(entry: Entry<'_>) -> usize {
+    entry.fields.map(|(name, value)| bulk_bytes(name.len()) + bulk_bytes(value.text_bytes())).sum()
+}
+
 pub(super) fn write_entry(entry: Entry<'_>, reply: &mut Reply<'_>) {
     reply.array(2);
     write_id_and_fields(entry, reply);
@@ -107,9 +108,9 @@ pub(super) fn write_entry(entry: Entry<'_>, reply: &mut Reply<'_>) {
 pub(super) fn write_id_and_fields(entry: Entry<'_>, reply: &mut Reply<'_>) {
     entry.id.write(reply);
     reply.array(2 * entry.fields.clone().count());
-    for field in entry.fields {
-        reply.bulk(field.name);
-        reply.bulk(field.value);
+    for (name, value) in entry.fields {
+        reply.bulk(name);
+        value.with_text(|text| reply.bulk(text));
     }
 }
 

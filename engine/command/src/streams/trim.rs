@@ -127,7 +127,7 @@ impl Trim {
 
 /// Goes by the average size of the stream's `len` entries, so that no entry has to be read.
 fn entries_per_batch(stream: Stream<'_>, len: usize) -> usize {
-    (BATCH_BYTES_MAX * len / stream.0.bytes()).clamp(1, BATCH_ENTRIES_MAX)
+    (BATCH_BYTES_MAX * len / stream.0.uncompressed_bytes()).clamp(1, BATCH_ENTRIES_MAX)
 }
 
 /// As in Redis, the references to entries that were removed earlier stay.

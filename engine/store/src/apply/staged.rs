@@ -10,7 +10,8 @@ use piccolo_schema::limits::DIFF_PART_BYTES_TARGET;
 
 use super::apply;
 use crate::collection::{
-    Editor, Kind, Operation, OwnedCollection, PackedElements, SmallBuffer, SmallOrLarge,
+    Editor, Kind, Operation, OwnedCollection, PackedElements, RangeRemoval, SmallBuffer,
+    SmallOrLarge,
 };
 use crate::record::{self, Alter, NotARecord, Record};
 use crate::{KeyHasher, Tables};
@@ -46,6 +47,7 @@ struct StagedEdit {
     /// The replayed bytes of that record's operations.
     replayed_bytes: usize,
     had_field_expiry: bool,
+    had_range_removal: bool,
 }
 
 impl StagedChange {
@@ -81,6 +83,7 @@ impl StagedChange {
                 collection,
                 replayed_bytes: 0,
                 had_field_expiry: false,
+                had_range_removal: false,
             });
         }
         self.current.is_some() || !self.waiting.is_empty()
@@ -109,7 +112,8 @@ impl StagedChange {
             let hash = hasher.hash(key);
             tables.select(database).take_collection(hash, key);
             tables.put_collection(hash, key, edit.collection, expires, version);
-            tables.had_field_expiry |= edit.had_field_expiry;
+            tables.note_field_expiry(edit.had_field_expiry);
+            tables.note_range_removal(edit.had_range_removal);
             offset = edit.range.end;
         }
         Ok(apply_copy(tables, &self.records[offset..])? || has_rename)
@@ -154,7 +158,9 @@ impl StagedEdit {
             let (_, Alter { kind, operations, .. }) = take_alter(&mut later)?;
             let rest = &operations[self.replayed_bytes..];
             let (count, bytes) = measure_operations(kind, rest, budget)?;
-            Editor::new(&mut self.collection, &hasher, None).replay(&rest[..bytes])?;
+            let mut editor = Editor::new(&mut self.collection, &hasher, None);
+            editor.replay(&rest[..bytes])?;
+            self.had_range_removal |= editor.has_range_removal();
             budget -= count.max(1);
             self.replayed_bytes += bytes;
             if bytes == rest.len() {
@@ -198,7 +204,9 @@ fn large_edits(records: &[u8]) -> VecDeque<Range<usize>> {
 fn measure_operations(kind: Kind, operations: &[u8], count_max: usize) -> Option<(usize, usize)> {
     let (mut rest, mut count) = (PackedElements(operations), 0);
     while count < count_max && !rest.0.is_empty() {
-        Operation::read(kind, &mut rest)?;
+        if RangeRemoval::read(kind, &mut rest).is_none() {
+            Operation::read(kind, &mut rest)?;
+        }
         count += 1;
     }
     Some((count, operations.len() - rest.0.len()))

@@ -8,8 +8,9 @@ use piccolo_schema::time::UnixMillis;
 use super::element::{Element, PackedElements, PackedScore};
 use super::inverse::InverseOperations;
 use super::kind::Kind;
-use super::operation::{FIELD_EXPIRY_MAX, Operation};
+use super::operation::{FIELD_EXPIRY_MAX, Operation, RangeRemoval};
 use super::owned::{OwnedCollection, SmallOrLarge};
+use super::stream::StreamItem;
 use super::view::Collection;
 use crate::hash::KeyHasher;
 
@@ -25,6 +26,8 @@ pub struct Editor<'a> {
     /// Receives the inverse operations, if the edits may have to be undone.
     undo_log: Option<&'a mut InverseOperations>,
     has_changed: bool,
+    allows_range_removals: bool,
+    has_range_removal: bool,
     /// Hash fields that have expired by this time count as absent.
     now: UnixMillis,
 }
@@ -43,6 +46,8 @@ impl<'a> Editor<'a> {
             recorded_bytes_max: CHANGE_BYTES_MAX,
             undo_log: None,
             has_changed: false,
+            allows_range_removals: false,
+            has_range_removal: false,
             now: UnixMillis(0),
         }
     }
@@ -50,6 +55,11 @@ impl<'a> Editor<'a> {
     /// Records up to another limit than that of a replicated change.
     pub(crate) fn with_recorded_bytes_max(self, recorded_bytes_max: usize) -> Self {
         Self { recorded_bytes_max, ..self }
+    }
+
+    /// Whether to record the removal of adjacent stream elements as one [`RangeRemoval`].
+    pub(crate) fn with_range_removals(self, allows_range_removals: bool) -> Self {
+        Self { allows_range_removals, ..self }
     }
 
     /// Also records the inverse of each operation.
@@ -71,6 +81,11 @@ impl<'a> Editor<'a> {
     /// Whether the collection was edited or touched through this editor.
     pub(crate) fn has_changed(&self) -> bool {
         self.has_changed
+    }
+
+    /// Whether it has recorded or replayed a [`RangeRemoval`].
+    pub(crate) fn has_range_removal(&self) -> bool {
+        self.has_range_removal
     }
 
     /// Marks the collection as changed, so that its key gets a new version even without edits.
@@ -199,6 +214,9 @@ impl<'a> Editor<'a> {
             self.apply_and_record_if_resized(Operation::Cut { index: indices.start, count });
             return;
         }
+        if kind == Kind::Stream {
+            return self.remove_stream_range(indices);
+        }
         if indices.start == 0 && indices.end >= self.read().len() {
             let all = std::mem::replace(self.collection, OwnedCollection::new(kind));
             all.read().iter().for_each(|removed| self.record(Operation::Remove(removed.name)));
@@ -206,9 +224,6 @@ impl<'a> Editor<'a> {
                 inverse.collection_before_clear = Some(all);
             }
             return;
-        }
-        if kind == Kind::Stream {
-            return self.remove_stream_range(indices);
         }
         // Removed by name, because a replica may keep the elements in another order.
         let mut names = Vec::new();
@@ -224,11 +239,11 @@ impl<'a> Editor<'a> {
         debug_assert_eq!(self.read().kind(), Kind::Stream);
         let mut names = names.peekable();
         while let Some(name) = names.peek() {
-            let (stream, name) = (self.read(), name.as_ref());
-            let start = stream.partition_point(|element| element.name < name);
+            let stream = self.read().as_stream();
+            let start = stream.count_before(name.as_ref());
             let is_next =
-                |it: &Element<'_>| names.next_if(|name| name.as_ref() == it.name).is_some();
-            match stream.range(start..stream.len()).take_while(is_next).count() {
+                |it: &StreamItem<'_>| names.next_if(|name| it.has_name(name.as_ref())).is_some();
+            match stream.range(start..usize::MAX).take_while(is_next).count() {
                 0 => _ = names.next(),
                 count => self.cut(start..start + count),
             }
@@ -244,11 +259,22 @@ impl<'a> Editor<'a> {
             return;
         }
         if let Some(to) = &mut self.recorded_operations {
-            for removed in stream.range(indices.clone()) {
-                if to.len() > self.recorded_bytes_max {
-                    break;
+            let (stream, [first, last]) = (stream.as_stream(), &mut [Vec::new(), Vec::new()]);
+            let name_at = |index: usize, name: &mut Vec<u8>| {
+                stream.range(index..index + 1).for_each(|it| _ = it.to_name(name));
+            };
+            if self.allows_range_removals && count > 1 && to.len() <= self.recorded_bytes_max {
+                name_at(indices.start, first);
+                name_at(indices.start + count - 1, last);
+                RangeRemoval { first, last }.write(to);
+                self.has_range_removal = true;
+            } else {
+                for removed in stream.range(indices.clone()) {
+                    if to.len() > self.recorded_bytes_max {
+                        break;
+                    }
+                    Operation::Remove(removed.to_name(first)).write(to);
                 }
-                Operation::Remove(removed.name).write(to);
             }
         }
         self.has_changed = true;
@@ -260,6 +286,13 @@ impl<'a> Editor<'a> {
     pub(crate) fn replay(&mut self, operations: &[u8]) -> Option<()> {
         let (kind, mut rest) = (self.read().kind(), PackedElements(operations));
         while !rest.0.is_empty() {
+            if let Some(RangeRemoval { first, last }) = RangeRemoval::read(kind, &mut rest) {
+                let stream = self.read().as_stream();
+                let index = stream.count_before(first);
+                self.apply(Operation::Cut { index, count: stream.count_through(last) - index });
+                self.has_range_removal = true;
+                continue;
+            }
             let operation = Operation::read(kind, &mut rest)?;
             self.apply(operation);
             if let (Kind::Stream, Operation::Remove(name)) = (kind, operation) {
@@ -283,18 +316,19 @@ impl<'a> Editor<'a> {
         if !matches!(next, Some(Operation::Remove(next)) if next.first() == name.first()) {
             return;
         }
-        let is_removed_next = |element: &Element<'_>| {
+        let is_removed_next = |item: &StreamItem<'_>| {
             let mut after = rest.clone();
             let operation = Operation::read(Kind::Stream, &mut after);
-            let is_match = operation == Some(Operation::Remove(element.name));
+            let is_match =
+                matches!(operation, Some(Operation::Remove(name)) if item.has_name(name));
             if is_match {
                 *rest = after;
             }
             is_match
         };
-        let stream = self.read();
-        let index = stream.partition_point(|element| element.name < name);
-        let count = stream.range(index..stream.len()).take_while(is_removed_next).count();
+        let stream = self.read().as_stream();
+        let index = stream.count_before(name);
+        let count = stream.range(index..usize::MAX).take_while(is_removed_next).count();
         self.apply(Operation::Cut { index, count });
     }
 

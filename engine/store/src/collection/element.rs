@@ -37,9 +37,17 @@ impl<'a> Element<'a> {
 
     /// The packed size.
     pub(super) fn packed_bytes(self) -> usize {
+        Self::packed_bytes_for(self.name.len(), self.value.len())
+    }
+
+    /// The packed size with a name and a value of these lengths.
+    #[inline]
+    pub(super) fn packed_bytes_for(name: usize, value: usize) -> usize {
+        if name < 0x40 && value < 0x80 {
+            return 1 + usize::from(value > 0) + name + value;
+        }
         let varint_bytes =
             |number: usize| number.checked_ilog2().map_or(0, |log| log as usize / 7 + 1);
-        let (name, value) = (self.name.len(), self.value.len());
         varint_bytes(2 * name + 1) + varint_bytes(value) + name + value
     }
 

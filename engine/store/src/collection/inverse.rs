@@ -8,6 +8,7 @@ use super::kind::Kind;
 use super::large::{LargeCollection, ScanCursorCounters};
 use super::operation::Operation;
 use super::owned::{OwnedCollection, SmallOrLarge};
+use super::stream::StreamView;
 use super::view::Collection;
 use crate::hash::KeyHasher;
 
@@ -53,6 +54,9 @@ impl InverseOperations {
     /// Records the inverse of an operation that is about to be applied to `collection`.
     pub(super) fn record(&mut self, collection: Collection<'_>, operation: Operation<'_>) {
         match operation {
+            _ if self.kind == Kind::Stream => {
+                self.record_for_stream(collection.as_stream(), operation);
+            }
             Operation::SetExpiry(name, _) => {
                 if let Some((_, at)) = collection.get_with_expiry(name) {
                     self.push(Operation::SetExpiry(name, at));
@@ -73,14 +77,28 @@ impl InverseOperations {
             }),
             Operation::Cut { index, count } => {
                 for old in collection.range(index..index + count) {
-                    let is_list = self.kind == Kind::List;
-                    self.push(if is_list {
-                        Operation::Insert(index, old.name)
-                    } else {
-                        Operation::Set(old)
-                    });
+                    self.push(Operation::Insert(index, old.name));
                 }
             }
+        }
+    }
+
+    fn record_for_stream(&mut self, stream: StreamView<'_>, operation: Operation<'_>) {
+        let buffer = &mut Vec::new();
+        match operation {
+            Operation::Set(Element { name, .. }) | Operation::Remove(name) => {
+                match stream.get(name) {
+                    Some(old) => self.push(Operation::Set(old.to_element(buffer))),
+                    None if matches!(operation, Operation::Remove(_)) => {}
+                    None => self.push(Operation::Remove(name)),
+                }
+            }
+            Operation::Cut { index, count } => {
+                for old in stream.range(index..index + count) {
+                    self.push(Operation::Set(old.to_element(buffer)));
+                }
+            }
+            _ => {}
         }
     }
 

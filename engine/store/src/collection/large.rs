@@ -12,6 +12,7 @@ use super::secondary::SecondaryIndex;
 use super::sequence::{Location, Sequence};
 use super::small::EXPIRING_FIELDS_FLAG;
 use super::spare::End;
+use super::stream::StreamState;
 use crate::hash::KeyHasher;
 
 /// How many top bits of a name's hash form its place, or scan cursor. A cursor of this size
@@ -20,11 +21,6 @@ const SCAN_CURSOR_BITS: u32 = 48;
 
 /// The place of the first element of a new list. No list grows or shrinks enough to overflow it.
 const NEW_LIST_HEAD_CURSOR: u64 = 1 << 62;
-
-/// The number of places in each *section* of a stream: the elements whose names have the same first
-/// byte. Sections count separately, or each acknowledged entry would make a snapshot resend two
-/// entries.
-const CURSORS_PER_STREAM_SECTION: u64 = 1 << 55;
 
 /// The pages of a collection.
 #[derive(Clone, Debug)]
@@ -40,8 +36,8 @@ pub(crate) struct LargeCollection {
     pub(super) by_score: Option<SecondaryIndex>,
     /// The scan cursor (place) of a list's first element, adjusted so that scans miss nothing.
     list_head_cursor: u64,
-    /// For each section of a stream: the number of elements removed so far.
-    removals_by_stream_section: Box<[u64]>,
+    /// For a stream, whose `elements` are [compressed](super::stream).
+    pub(super) stream: Option<Box<StreamState>>,
 }
 
 /// The counters on which the places in a list or stream depend, besides its elements.
@@ -67,7 +63,7 @@ impl LargeCollection {
             expiring: None,
             by_score,
             list_head_cursor: NEW_LIST_HEAD_CURSOR,
-            removals_by_stream_section: Box::default(),
+            stream: (kind == Kind::Stream).then(Box::default),
         }
     }
 
@@ -79,25 +75,41 @@ impl LargeCollection {
     /// The bytes requested from the allocator.
     pub(crate) fn bytes(&self) -> usize {
         size_of::<Self>()
-            + self.removals_by_stream_section.len() * size_of::<u64>()
+            + self.stream.as_deref().map_or(0, StreamState::bytes)
             + self.elements.stored_bytes()
             + self.expiring.as_deref().map_or(0, ExpiringFields::bytes)
             + self.by_score.as_ref().map_or(0, |it| it.sequence.stored_bytes())
+    }
+
+    /// How much longer a stream's records are than its pages.
+    #[inline]
+    pub(crate) fn bytes_saved_by_compression(&self) -> usize {
+        self.stream.as_ref().map_or(0, |it| it.bytes_saved(&self.elements))
+    }
+
+    /// The elements, or a [copy](StreamState::uncompressed) of a stream's.
+    #[inline]
+    pub(super) fn uncompressed_elements(&self) -> &Sequence {
+        self.stream.as_ref().map_or(&self.elements, |it| it.uncompressed(&self.elements))
     }
 
     /// A copy of the counters on which scan cursors depend, to restore after an undo.
     pub(super) fn cursor_counters(&self) -> ScanCursorCounters {
         ScanCursorCounters {
             list_head_cursor: self.list_head_cursor,
-            removals_by_stream_section: self.removals_by_stream_section.clone(),
+            removals_by_stream_section: self
+                .stream
+                .as_ref()
+                .map(|it| it.removals_by_section.clone())
+                .unwrap_or_default(),
         }
     }
 
     pub(super) fn set_cursor_counters(&mut self, counters: ScanCursorCounters) {
-        ScanCursorCounters {
-            list_head_cursor: self.list_head_cursor,
-            removals_by_stream_section: self.removals_by_stream_section,
-        } = counters;
+        self.list_head_cursor = counters.list_head_cursor;
+        if let Some(stream) = &mut self.stream {
+            stream.removals_by_section = counters.removals_by_stream_section;
+        }
     }
 
     pub(super) fn sequences_mut(&mut self) -> impl Iterator<Item = &mut Sequence> {
@@ -109,7 +121,7 @@ impl LargeCollection {
 
     /// The sequence whose order defines the indices of the elements. It may hold references.
     pub(super) fn indexing_sequence(&self) -> &Sequence {
-        self.by_score.as_ref().map_or(&self.elements, |it| &it.sequence)
+        self.by_score.as_ref().map_or_else(|| self.uncompressed_elements(), |it| &it.sequence)
     }
 
     /// The index of a sorted set, if some of its names must be looked up.
@@ -190,7 +202,7 @@ impl LargeCollection {
         first: usize,
         mut visit: impl FnMut(Operation<'a>) -> bool,
     ) -> Option<(usize, Element<'a>)> {
-        let elements = &self.elements;
+        let elements = self.uncompressed_elements();
         let mut rest = (first..).zip(elements.elements_from(elements.location_of_index(first)));
         rest.find(|&(index, element)| {
             !visit(Operation::to_recreate_element(self.kind, index, element))
@@ -200,43 +212,28 @@ impl LargeCollection {
 
     /// For a list or stream: the number of elements before a place.
     fn index_at_cursor(&self, place: u64) -> usize {
-        if self.kind == Kind::List {
-            return place.saturating_sub(self.list_head_cursor) as usize;
+        match &self.stream {
+            Some(stream) => stream.index_at_cursor(&self.elements, place),
+            None => place.saturating_sub(self.list_head_cursor) as usize,
         }
-        let section = (place / CURSORS_PER_STREAM_SECTION) as usize;
-        let ((start, first_place), (end, _)) = (
-            self.section_start_index_and_cursor(section),
-            self.section_start_index_and_cursor(section + 1),
-        );
-        end.min(start + place.saturating_sub(first_place) as usize)
     }
 
     /// For a list or stream: the place of the element at `index`, whose name gives a stream's
     /// section.
     fn cursor_at_index(&self, index: usize, name: &[u8]) -> u64 {
-        let (start, first_place) = if self.kind == Kind::List {
-            (0, self.list_head_cursor)
-        } else {
-            self.section_start_index_and_cursor(stream_section_of(name))
-        };
-        first_place + (index - start) as u64
-    }
-
-    /// Index and place of the first element of a section.
-    fn section_start_index_and_cursor(&self, section: usize) -> (usize, u64) {
-        let start =
-            self.elements.partition_point(|element| stream_section_of(element.name) < section);
-        let removed = self.removals_by_stream_section.get(section).copied().unwrap_or(0);
-        (
-            self.elements.index_of_location(start),
-            section as u64 * CURSORS_PER_STREAM_SECTION + removed,
-        )
+        match &self.stream {
+            Some(stream) => stream.cursor_at_index(&self.elements, index, name),
+            None => self.list_head_cursor + index as u64,
+        }
     }
 
     /// Applies an operation whose indices are within bounds. Also updates the counters that keep
     /// the places of a list or stream stable.
     pub(super) fn apply(&mut self, operation: Operation<'_>) {
         let elements = &mut self.elements;
+        if let Some(stream) = &mut self.stream {
+            return stream.apply(elements, operation);
+        }
         match operation {
             Operation::Set(element) => self.put_or_remove(element.name, Some(element)),
             Operation::SetExpiring(Element { name, value }, at) => {
@@ -271,9 +268,6 @@ impl LargeCollection {
                     Element::without_value(name),
                 );
             }
-            Operation::Cut { index, count } if self.kind == Kind::Stream => {
-                self.remove_stream_range(index, count);
-            }
             Operation::Cut { index, count } => {
                 if index + count < elements.len() {
                     self.list_head_cursor += count as u64;
@@ -281,32 +275,6 @@ impl LargeCollection {
                 elements.remove_range(index, count);
             }
         }
-    }
-
-    /// Removes elements from a stream, and counts the removals per section.
-    fn remove_stream_range(&mut self, index: usize, mut count: usize) {
-        while count > 0 {
-            let location = self.elements.location_of_index(index);
-            let first = self.elements.elements_from(location).next();
-            let Some(section) = first.map(|first| stream_section_of(first.name)) else { return };
-            let in_section = match count {
-                1 => 1,
-                _ => count.min(self.section_start_index_and_cursor(section + 1).0 - index),
-            };
-            let in_page = self.elements.remove_within_page(location, in_section);
-            self.elements.remove_range(index, in_section - in_page);
-            self.record_stream_removals(section, in_section);
-            count -= in_section;
-        }
-    }
-
-    /// Counts elements removed from a stream's section, so that no scan cursor decreases.
-    fn record_stream_removals(&mut self, section: usize, count: usize) {
-        let removals = &mut self.removals_by_stream_section;
-        if removals.len() <= section {
-            *removals = (0..=section).map(|at| removals.get(at).copied().unwrap_or(0)).collect();
-        }
-        removals[section] += count as u64;
     }
 
     /// Gives a field an expiry time, and also `value` if there is one. Without a value, an absent
@@ -349,7 +317,7 @@ impl LargeCollection {
     }
 
     /// Replaces or inserts the element of that name, or removes it if `new` is `None`. Also updates
-    /// a sorted set's score order, and counts a stream's removal.
+    /// a sorted set's score order.
     fn put_or_remove(&mut self, name: &[u8], new: Option<Element<'_>>) {
         self.remove_expiring(name);
         let (location, old) = self.elements.find(Element::without_value(name));
@@ -361,18 +329,8 @@ impl LargeCollection {
         }
         match (old.is_some(), new) {
             (replaces, Some(new)) => self.elements.insert_or_replace(location, replaces, new),
-            (true, None) => {
-                self.elements.remove_within_page(location, 1);
-                if self.kind == Kind::Stream {
-                    self.record_stream_removals(stream_section_of(name), 1);
-                }
-            }
+            (true, None) => _ = self.elements.remove_within_page(location, 1),
             (false, None) => {}
         }
     }
-}
-
-/// The section of a stream's element: the first byte of its name.
-fn stream_section_of(name: &[u8]) -> usize {
-    name.first().map_or(0, |byte| usize::from(*byte))
 }

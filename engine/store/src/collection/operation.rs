@@ -16,6 +16,8 @@ const TAG_REMOVE_RANGE: u8 = 5;
 const TAG_SET_EXPIRING: u8 = 6;
 const TAG_SET_EXPIRY: u8 = 7;
 const TAG_SET_WATERMARK: u8 = 8;
+/// The first byte of an encoded [`RangeRemoval`], which needs the feature `RELEASE_0_5`.
+const TAG_REMOVE_NAME_RANGE: u8 = 9;
 
 /// The first byte of the names of a stream's entries, as opposed to its metadata and groups.
 pub const STREAM_ENTRY_TAG: u8 = 1;
@@ -127,6 +129,54 @@ impl<'a> Operation<'a> {
     }
 }
 
+/// The operation that removes a stream's elements from one name to another, both included. Only a
+/// [change that allows it](crate::keyspace::Changes::allows_range_removals) has one, and
+/// [`Operation::read`] refuses it.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub struct RangeRemoval<'a> {
+    /// The least name.
+    pub first: &'a [u8],
+    /// The greatest name.
+    pub last: &'a [u8],
+}
+
+impl<'a> RangeRemoval<'a> {
+    /// The removal of `first..=last`.
+    pub fn new(first: &'a [u8], last: &'a [u8]) -> Self {
+        Self { first, last }
+    }
+
+    /// Appends the encoded operation to `to`.
+    pub fn write(self, to: &mut Vec<u8>) {
+        to.push(TAG_REMOVE_NAME_RANGE);
+        Element { name: self.first, value: self.last }.write(to);
+    }
+
+    /// Consumes the next operation if it is a valid range removal.
+    #[inline]
+    pub fn read(kind: Kind, from: &mut PackedElements<'a>) -> Option<Self> {
+        let (Kind::Stream, [TAG_REMOVE_NAME_RANGE, rest @ ..]) = (kind, from.0) else {
+            return None;
+        };
+        let mut rest = PackedElements(rest);
+        let Element { name: first, value: last } = rest.next().filter(|it| it.name <= it.value)?;
+        *from = rest;
+        Some(Self { first, last })
+    }
+}
+
+/// Whether any of the encoded operations on a stream is a [`RangeRemoval`].
+pub(crate) fn removes_range(operations: &[u8]) -> bool {
+    let mut rest = PackedElements(operations);
+    while RangeRemoval::read(Kind::Stream, &mut rest).is_none() {
+        if Operation::read(Kind::Stream, &mut rest).is_none() {
+            return false;
+        }
+    }
+    true
+}
+
 /// Whether any of the encoded operations on a hash sets or removes an expiry time.
 pub(crate) fn sets_field_expiry(operations: &[u8]) -> bool {
     let mut rest = PackedElements(operations);
@@ -137,12 +187,18 @@ pub(crate) fn sets_field_expiry(operations: &[u8]) -> bool {
 /// Whether there are encoded operations on a stream, and none of them adds or removes an entry.
 pub(crate) fn edits_stream_but_no_entry(operations: &[u8]) -> bool {
     let mut rest = PackedElements(operations);
-    let edits_entry = |operation| {
-        matches!(operation, Operation::Set(Element { name, .. }) | Operation::Remove(name)
-            if name.first() == Some(&STREAM_ENTRY_TAG))
-    };
-    !operations.is_empty()
-        && !std::iter::from_fn(|| Operation::read(Kind::Stream, &mut rest)).any(edits_entry)
+    let mut edited_tags = std::iter::from_fn(|| {
+        if let Some(RangeRemoval { first, last }) = RangeRemoval::read(Kind::Stream, &mut rest) {
+            return Some(first.first()..=last.first());
+        }
+        match Operation::read(Kind::Stream, &mut rest)? {
+            Operation::Set(Element { name, .. }) | Operation::Remove(name) => {
+                Some(name.first()..=name.first())
+            }
+            _ => None,
+        }
+    });
+    !operations.is_empty() && !edited_tags.any(|tags| tags.contains(&Some(&STREAM_ENTRY_TAG)))
 }
 
 fn read_time(from: &mut PackedElements<'_>) -> Option<PackedExpiry> {

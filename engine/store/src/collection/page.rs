@@ -116,6 +116,17 @@ fn shared_buffer(pages: &SharedPages, index: u16) -> &[u8] {
 }
 
 impl Page {
+    /// A page of these elements, which count as `len`.
+    pub(super) fn of_packed(order: &Order, packed: Vec<u8>, len: usize) -> Self {
+        let page = Self { element_count: len as u16, buffer: packed.into(), ..Self::default() };
+        Self { sort_key: order.sort_key(page.first()), ..page }
+    }
+
+    /// Whether several elements of this total size fit in a page.
+    pub(super) fn can_hold(len: usize, bytes: usize) -> bool {
+        len <= elements_max() && bytes <= PAGE_BYTES_MAX
+    }
+
     /// A page that shares the bytes of the one at `index`, until it changes.
     pub(super) fn shared(pages: &SharedPages, index: usize) -> Self {
         Self { shared_index: index as u16, buffer: Buffer::Shared(pages.clone()), ..pages[index] }

@@ -4,6 +4,8 @@
 //! page or two and may move the page headers of one block. Nothing is ever rebalanced or rehashed
 //! as a whole.
 
+mod runs;
+
 use smallvec::SmallVec;
 
 use super::block::{Block, Elements};
@@ -573,13 +575,19 @@ mod tests {
     impl Sequence {
         /// Asserts that all cached counts match a recount.
         pub(crate) fn check(&self) {
+            let has_runs = matches!(self.order, Order::Name);
+            let count = |page: &Page| {
+                if has_runs { runs::count_items(page.packed()) } else { page.elements().count() }
+            };
             let pages = || self.blocks.iter().flat_map(|block| &*block.pages);
             for page in pages() {
                 assert_eq!(
                     (page.len(), page.sort_key),
-                    (page.elements().count(), self.order.sort_key(page.first()))
+                    (count(page), self.order.sort_key(page.first()))
                 );
-                assert!(page.len() == 1 || page.can_merge_with(&Page::default(), 1));
+                // A run that has just been split stays in its page.
+                let is_alone = page.elements().count() <= 1 + usize::from(has_runs);
+                assert!(is_alone || page.can_merge_with(&Page::default(), 1));
             }
             let mut inner = pages().skip(1).take(pages().count().saturating_sub(2));
             assert!(inner.all(|page| page.spare.bytes() == 0));

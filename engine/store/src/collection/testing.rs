@@ -16,6 +16,11 @@ pub fn use_small_pages() {
     HAS_SMALL_PAGES.set(true);
 }
 
+/// Gives this thread the limits of a node, for a test of memory use.
+pub fn use_real_pages() {
+    HAS_SMALL_PAGES.set(false);
+}
+
 /// The limit that replaces both maximums, if any.
 pub(super) fn small_limit() -> Option<usize> {
     HAS_SMALL_PAGES.get().then_some(4)

@@ -15,6 +15,7 @@ use super::operation::Operation;
 use super::secondary::resolve_all;
 use super::sequence::prefetch_searches;
 use super::small::{self, PackedExpiry};
+use super::stream::{StreamState, StreamView};
 use crate::hash::KeyHasher;
 use crate::prefetch::prefetch_slice;
 
@@ -24,6 +25,9 @@ const OPERATION_OVERHEAD_BYTES_MAX: usize = 32;
 /// The elements under one key. Each has an index: in a list or sorted set the index that clients
 /// see, in a stream its rank by name, and otherwise an arbitrary one that is valid until the next
 /// change.
+///
+/// Read a stream with [`Self::as_stream`]. The other methods that lend elements first decompress
+/// all of a large stream.
 #[derive(Clone, Copy, Debug)]
 pub struct Collection<'a> {
     kind: Kind,
@@ -84,6 +88,18 @@ impl<'a> Collection<'a> {
             .map_or(self.packed.len() + size_of_val(self.packed_expiries), LargeCollection::bytes)
     }
 
+    /// The memory that the elements would take without compression: about their size in records.
+    pub fn uncompressed_bytes(self) -> usize {
+        self.bytes() + self.large.map_or(0, LargeCollection::bytes_saved_by_compression)
+    }
+
+    /// The elements of a stream. Not for other kinds.
+    #[inline]
+    pub fn as_stream(self) -> StreamView<'a> {
+        debug_assert_eq!(self.kind, Kind::Stream);
+        StreamView { packed: self.packed, large: self.large.map(|it| &it.elements) }
+    }
+
     /// The value of a field; empty for a member of a set. Not for lists.
     pub fn get(self, name: &[u8]) -> Option<&'a [u8]> {
         self.find(name).map(|element| element.value)
@@ -97,10 +113,12 @@ impl<'a> Collection<'a> {
     fn find(self, name: &[u8]) -> Option<Element<'a>> {
         match self.large {
             Some(large) => {
-                large.elements.find_existing(Element::without_value(name)).1.or_else(|| {
-                    let (element, at) = large.expiring.as_ref()?.get(name)?;
-                    (at > self.now).then_some(element)
-                })
+                large.uncompressed_elements().find_existing(Element::without_value(name)).1.or_else(
+                    || {
+                        let (element, at) = large.expiring.as_ref()?.get(name)?;
+                        (at > self.now).then_some(element)
+                    },
+                )
             }
             None => PackedElements(self.packed).find(|element| element.has_name(name)),
         }
@@ -132,7 +150,8 @@ impl<'a> Collection<'a> {
             Some(LargeCollection { elements, by_score: Some(index), .. }) => {
                 Some(index.rank(elements, self.find(name)?))
             }
-            Some(LargeCollection { elements, .. }) => {
+            Some(large) => {
+                let elements = large.uncompressed_elements();
                 Some(elements.index_of_location(elements.find_existing(self.find(name)?).0))
             }
             None => PackedElements(self.packed).position(|element| element.has_name(name)),
@@ -245,7 +264,7 @@ impl<'a> Collection<'a> {
         bytes_target: usize,
         to: &mut Vec<u8>,
     ) -> Option<u64> {
-        self.walk(from, |operation| {
+        self.walk_without_lending(from, |operation| {
             operation.write(to);
             to.len() < bytes_target
         })
@@ -266,7 +285,7 @@ impl<'a> Collection<'a> {
     /// A digest of the elements that does not depend on their representation.
     pub(crate) fn digest(self, hasher: &KeyHasher) -> u64 {
         let (mut sum, mut bytes) = (0_u64, Vec::new());
-        self.walk(0, |operation| {
+        self.walk_without_lending(0, |operation| {
             bytes.clear();
             operation.write(&mut bytes);
             sum = sum.wrapping_add(hasher.hash(&bytes));
@@ -295,7 +314,11 @@ impl<'a> Collection<'a> {
             bytes < bytes_target
         };
         let next = match (self.large, self.kind) {
-            (Some(large), Kind::List | Kind::Stream) => large
+            (Some(large), Kind::Stream) => {
+                StreamState::walk_from_index(&large.elements, self.len.min(from as usize), add)
+                    .map(|(index, _)| index as u64)
+            }
+            (Some(large), Kind::List) => large
                 .walk_from_index(self.len.min(from as usize), add)
                 .map(|(index, _)| index as u64),
             (Some(large), _) => large.walk(from, add),
@@ -309,7 +332,25 @@ impl<'a> Collection<'a> {
         let bytes = |element: Element<'_>| {
             OPERATION_OVERHEAD_BYTES_MAX + element.name.len() + element.value.len()
         };
-        self.len <= small::PACKED_FIELDS_MAX && self.iter().map(bytes).sum::<usize>() < bytes_target
+        let total_bytes = || match self.large.and_then(|it| it.stream.as_ref()) {
+            Some(stream) => self.len * OPERATION_OVERHEAD_BYTES_MAX + stream.uncompressed_bytes,
+            None => self.iter().map(bytes).sum(),
+        };
+        self.len <= small::PACKED_FIELDS_MAX && total_bytes() < bytes_target
+    }
+
+    /// Like [`Self::walk`], but decompresses one element of a stream at a time.
+    fn walk_without_lending(
+        self,
+        from: u64,
+        visit: impl FnMut(Operation<'_>) -> bool,
+    ) -> Option<u64> {
+        let Some(LargeCollection { elements, stream: Some(stream), .. }) = self.large else {
+            return self.walk(from, visit);
+        };
+        let first = stream.index_at_cursor(elements, from);
+        let (index, next) = StreamState::walk_from_index(elements, first, visit)?;
+        Some(stream.cursor_at_index(elements, index, next.prefix()))
     }
 
     /// Like [`LargeCollection::walk`]; a small collection is visited whole. Includes hidden fields.

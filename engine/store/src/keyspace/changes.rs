@@ -35,6 +35,8 @@ pub struct Changes {
     /// Some member cannot read a [`Record::Rename`], so none is written. A setting: it outlasts
     /// [`Self::clear`].
     pub avoids_renames: bool,
+    /// Every member can read a [`RangeRemoval`](crate::collection::RangeRemoval). A setting too.
+    pub allows_range_removals: bool,
     /// The records are only kept for later, so they may have nearly 4 GiB. A setting too.
     pub is_tentative: bool,
     /// The keyspace events, which outlast [`Self::clear`]: an execution has them without a change

@@ -94,7 +94,8 @@ impl SlotTable {
         mut take: impl FnMut(u64, &[u8]),
     ) -> usize {
         let begin = Sweep { cursor: 0, first_expiry: u64::MAX };
-        let mut sweep = self.expiry_sweep.take().map_or(begin, |sweep| *sweep);
+        let mut sweep = self.rare.as_mut().and_then(|it| it.expiry_sweep.take()).unwrap_or(begin);
+        self.rare.take_if(|it| it.bytes_saved_by_compression == 0);
         let entries_max = entries_max.max(1);
         let mut left = entries_max;
         loop {
@@ -124,7 +125,7 @@ impl SlotTable {
                 break;
             }
         }
-        self.expiry_sweep = Some(Box::new(sweep));
+        self.rare.get_or_insert_default().expiry_sweep = Some(sweep);
         entries_max - left
     }
 
@@ -180,7 +181,7 @@ impl SlotTable {
         if let Parts::Many(directory) = &mut self.parts {
             directory.lower_first_expiry(at);
         }
-        if let Some(sweep) = &mut self.expiry_sweep {
+        if let Some(sweep) = self.rare.as_mut().and_then(|it| it.expiry_sweep.as_mut()) {
             sweep.first_expiry = sweep.first_expiry.min(at);
         }
     }

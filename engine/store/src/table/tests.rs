@@ -284,7 +284,7 @@ impl TableAndModel {
         if let Parts::Many(directory) = &self.table.parts {
             table += directory.cells_bytes();
         }
-        let sweep = if self.table.expiry_sweep.is_some() { 16 } else { 0 };
+        let sweep = if self.table.is_sweeping() { 16 } else { 0 };
         entries.sum::<usize>() + table + sweep
     }
 }

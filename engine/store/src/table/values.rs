@@ -75,6 +75,9 @@ impl SlotTable {
         key: &[u8],
     ) -> Option<OwnedCollection> {
         let handle = self.parts.part_mut(hash).find(hash, key).ok()?;
+        if let Some(rare) = &mut self.rare {
+            rare.uncount(handle);
+        }
         if let Some(OutOfLine::Collection(_, stored)) = handle.out_of_line_mut() {
             let collection = stored.take()?;
             self.entry_bytes -= collection.allocated_bytes();
@@ -125,12 +128,19 @@ impl SlotTable {
                 return;
             }
             small.shrink();
+        } else if let SmallOrLarge::Large(large) = &collection
+            && let saved @ 1.. = large.bytes_saved_by_compression()
+        {
+            self.rare.get_or_insert_default().bytes_saved_by_compression += saved;
         }
         // The entry from which it was taken is reused, which saves two allocations.
         if let Ok(handle) = self.parts.part_mut(hash).find(hash, key)
             && handle.entry().expires == expires
             && let Some(OutOfLine::Collection(kind, stored)) = handle.out_of_line_mut()
         {
+            if let (Some(SmallOrLarge::Large(old)), Some(rare)) = (&*stored, &mut self.rare) {
+                rare.bytes_saved_by_compression -= old.bytes_saved_by_compression();
+            }
             self.entry_bytes -= stored.as_ref().map_or(0, SmallOrLarge::allocated_bytes);
             self.entry_bytes += collection.allocated_bytes();
             (*kind, *stored) = ([collection.first_value_byte()], Some(collection));

@@ -197,8 +197,8 @@ fn hash_after_entry_bytes(
 ) -> Option<u64> {
     let mut last = None;
     table.walk(hasher, from, |hash, entry| {
-        let value_bytes =
-            collection_of(table, hasher, entry).map_or(entry.value.len(), Collection::bytes);
+        let value_bytes = collection_of(table, hasher, entry)
+            .map_or(entry.value.len(), Collection::uncompressed_bytes);
         bytes = bytes.saturating_sub(entry.key.len() + value_bytes);
         last = (bytes == 0).then_some(hash);
         last.is_none()

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use piccolo_schema::ids::{ClusterId, Version};
 use piccolo_schema::lender::Lender;
 use piccolo_store::apply::apply_record;
-use piccolo_store::collection::{Element, Kind, Operation};
+use piccolo_store::collection::{Element, Kind, Operation, RangeRemoval};
 use piccolo_store::record::Rename;
 use piccolo_store::{Entry, KeyHasher, Tables};
 use rand::rngs::Xoshiro256PlusPlus;
@@ -103,7 +103,8 @@ impl Random {
         let [key, target] = [(); 2].map(|()| &b"kkk"[self.below(4)..]);
         let [own, database] = [(); 2].map(|()| Database::of_node(self.below(2) as u8).unwrap());
         let (value, expires, version) = (&self.string(), self.time(), Version::unpacked(1));
-        let (kind, mut operations) = ([Kind::List, Kind::Hash][self.below(2)], Vec::new());
+        let (kind, mut operations) =
+            ([Kind::List, Kind::Hash, Kind::Stream][self.below(3)], Vec::new());
         let record = match self.below(100) {
             0 => Record::Clear,
             1..4 => Record::Delete(key),
@@ -132,8 +133,11 @@ impl Random {
             (Kind::List, 1) => Operation::Replace(index, value),
             (Kind::List, _) => Operation::Insert(index, value),
             (_, 0) => Operation::Remove(name),
+            (Kind::Stream, 1) => {
+                return RangeRemoval::new(name, &[0; 50][..index + self.below(9)]).write(to);
+            }
             (_, 1) => Operation::SetExpiry(name, self.time()),
-            (_, 2) => Operation::SetExpiring(Element { name, value }, UnixMillis(9)),
+            (Kind::Hash, 2) => Operation::SetExpiring(Element { name, value }, UnixMillis(9)),
             _ => Operation::Set(Element { name, value }),
         };
         operation.write(to);

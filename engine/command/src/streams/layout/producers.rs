@@ -63,13 +63,13 @@ impl<'a> Stream<'a> {
     pub(in crate::streams) fn message_records(
         self,
     ) -> impl Iterator<Item = (MessageRecord, Option<Element<'a>>)> {
-        let all = self.0.range(self.tag_range(BY_PRODUCER_TAG));
+        let all = self.elements(self.tag_range(BY_PRODUCER_TAG));
         all.map(|it| (MessageRecord::decode(it), PackedElements(it.value).next()))
     }
 
     /// `None` until the first idempotent XADD or XCFGSET.
     pub(in crate::streams) fn idempotence_state(self) -> Option<Idempotence> {
-        let mut value = ElementDecoder(self.0.get(&[STATE_TAG])?);
+        let mut value = ElementDecoder(self.value(&[STATE_TAG])?);
         Some(Idempotence {
             duration_seconds: value.read_i64(),
             ids_per_producer_max: value.read_i64(),
@@ -82,12 +82,12 @@ impl<'a> Stream<'a> {
         self,
         [producer, message]: [Fingerprint; 2],
     ) -> Option<MessageRecord> {
-        let value = self.0.get(&name(BY_MESSAGE_TAG, &[producer, message]).0)?;
+        let value = self.value(&name(BY_MESSAGE_TAG, &[producer, message]).0)?;
         Some(MessageRecord { producer, message, id: ElementDecoder(value).read_id() })
     }
 
     pub(in crate::streams) fn oldest_message_record(self) -> Option<MessageRecord> {
-        self.0.range(self.tag_range(BY_AGE_TAG)).next().map(MessageRecord::decode)
+        self.elements(self.tag_range(BY_AGE_TAG)).next().map(MessageRecord::decode)
     }
 
     /// The producer's oldest record, if the producer has at least `count` records.
@@ -97,7 +97,7 @@ impl<'a> Stream<'a> {
         producer: Fingerprint,
     ) -> Option<MessageRecord> {
         let own = self.prefix_range(&name(BY_PRODUCER_TAG, &[producer]).0);
-        (own.len() >= count).then(|| self.0.range(own).next())?.map(MessageRecord::decode)
+        (own.len() >= count).then(|| self.elements(own).next())?.map(MessageRecord::decode)
     }
 
     /// For each producer, the number of its records with an id from `first` on.
@@ -107,11 +107,11 @@ impl<'a> Stream<'a> {
     ) -> impl Iterator<Item = usize> {
         let mut rest = self.tag_range(BY_PRODUCER_TAG);
         std::iter::from_fn(move || {
-            let producer = MessageRecord::decode(self.0.range(rest.clone()).next()?).producer;
+            let producer = MessageRecord::decode(self.elements(rest.clone()).next()?).producer;
             let prefix = name(BY_PRODUCER_TAG, &[producer]);
             rest.start = self.prefix_end(&prefix.0).clamp(rest.start + 1, rest.end);
             let ElementEncoder(first) = prefix.append_id(first);
-            Some(rest.start.saturating_sub(self.0.partition_point(|it| it.name < &first[..])))
+            Some(rest.start.saturating_sub(self.items().count_before(&first)))
         })
     }
 }

@@ -24,9 +24,10 @@ impl<'a> Collection<'a> {
         };
         match self.expiring().and_then(|fields| fields.get(name)) {
             Some((element, at)) => (at > self.now).then_some((element.value, Some(at))),
-            None => {
-                Some((large.elements.find_existing(Element::without_value(name)).1?.value, None))
-            }
+            None => Some((
+                large.uncompressed_elements().find_existing(Element::without_value(name)).1?.value,
+                None,
+            )),
         }
     }
 
