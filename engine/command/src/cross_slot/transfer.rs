@@ -79,7 +79,7 @@ fn select_elements(
     collection: Collection<'_>,
     part: &mut ValuePart,
 ) -> Option<Vec<u8>> {
-    (part.len, part.bytes) = (collection.len(), collection.bytes());
+    (part.len, part.bytes) = (collection.len(), collection.uncompressed_bytes());
     let mut operations = Vec::new();
     match selection {
         Selection::Whole if part.bytes > bytes_max => part.next = Some(0),

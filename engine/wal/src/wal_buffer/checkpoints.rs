@@ -208,8 +208,8 @@ impl WalBuffer {
             match slots.state(slot) {
                 _ if self.incremental_checkpoints.contains_key(&slot) => {}
                 // The slot has grown since it became unlogged, and this node may lead it by now.
-                Some(state) if self.is_large_slot(state.table.bytes()) => {
-                    self.postpone_checkpoint(slot, state.table.bytes());
+                Some(state) if self.is_large_slot(state.table.uncompressed_bytes()) => {
+                    self.postpone_checkpoint(slot, state.table.uncompressed_bytes());
                     self.prioritize_checkpoint(slot);
                 }
                 Some(state) => written += self.write_checkpoint(&state),

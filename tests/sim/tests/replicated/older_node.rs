@@ -15,7 +15,8 @@ use piccolo_wal::{SyncPolicy, WalLoader};
 use crate::SECOND;
 
 /// Commands for which nodes have newer requests. `#` stands for a number.
-const COMMANDS: &str = "MULTI; INCR a#; INCR hot; EXEC; MULTI; INCR b#; INCR hot; EXEC; \
+const COMMANDS: &str = "XADD s * f 1; XADD s * f 2; XTRIM s MAXLEN 0; \
+    MULTI; INCR a#; INCR hot; EXEC; MULTI; INCR b#; INCR hot; EXEC; \
     MULTI; INCR a#; INCR b#; PUBLISH news 1; EXEC; BLPOP q# 0.01; CLIENT LIST; \
     BLPOP q r s t u v w x 0.01; LMPOP 8 q r s t u v w x LEFT; DBSIZE; KEYS hot";
 

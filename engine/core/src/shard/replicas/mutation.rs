@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use piccolo_ring::group::{ANY_RING, Group};
 use piccolo_schema::database::Database;
-use piccolo_schema::features::{RENAMES, SUPPORTED};
+use piccolo_schema::features::{RELEASE_0_5, RENAMES, SUPPORTED};
 use piccolo_schema::ids::{NodeId, Version};
 use piccolo_schema::limits::FRAME_BYTES_TARGET;
 use piccolo_schema::slot_message::{Body, Change, ChangeKind, Records, SlotMessage};
@@ -20,6 +20,7 @@ use super::change_feed::{Delta, SlotChange};
 use super::disk_quorum::needs_own_disk;
 use super::local_slot::LocalSlot;
 use super::observer::Observer;
+use super::system_keys::has_or_prepares_range_removal;
 use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
 
@@ -211,9 +212,10 @@ impl<O: Observer> Replicas<O> {
 /// Changes with a rename record. Snapshots in progress need different records, and older nodes
 /// cannot decode a rename.
 impl<O: Observer> Replicas<O> {
-    /// Enables rename records only while every live member can decode them.
+    /// Enables rename records and range removals only while every live member can decode them.
     pub(crate) fn update_rename_support(&mut self, context: &Context) {
         self.scratch.changes.avoids_renames = !context.members.supports(RENAMES);
+        self.scratch.changes.allows_range_removals = context.members.supports(RELEASE_0_5);
     }
 
     /// Sends a change with a rename to the followers. Each snapshot in progress gets the change's
@@ -256,9 +258,15 @@ impl<O: Observer> Replicas<O> {
         });
     }
 
-    /// Withholds a message with a rename or a field's expiry time from a node that cannot decode
-    /// it, which then needs a snapshot. Such a node counted as dead when the change was made. The
-    /// same releases lack both. Returns whether the message was withheld.
+    /// Whether [`Self::withhold_undecodable`] has anything to check.
+    #[inline]
+    pub(super) fn has_older_peer(&self, env: &ShardEnv) -> bool {
+        !self.scratch.changes.allows_range_removals || !env.peers.on_old_release.is_empty()
+    }
+
+    /// Withholds a message with a rename, a field's expiry time or a range removal from a node that
+    /// cannot decode it, which then needs a snapshot. Such a node counted as dead when the change
+    /// was made. The same releases lack the first two. Returns whether the message was withheld.
     #[cold]
     pub(super) fn withhold_undecodable(
         &mut self,
@@ -266,13 +274,17 @@ impl<O: Observer> Replicas<O> {
         to: NodeId,
         message: &SlotMessage,
     ) -> bool {
-        let is_new =
-            |records: &[u8]| record::has_rename(records) || record::has_field_expiry(records);
+        let lacks_renames = env.peers.on_old_release.contains(&to);
+        let is_new = |records: &[u8]| {
+            has_or_prepares_range_removal(records)
+                || lacks_renames
+                    && (record::has_rename(records) || record::has_field_expiry(records))
+        };
         let has_new_records = |change: &Change| match &change.kind {
             ChangeKind::Data(records) => is_new(records),
             ChangeKind::Empty | ChangeKind::Config(_) => false,
         };
-        let withholds = env.peers.on_old_release.contains(&to)
+        let withholds = (lacks_renames || env.peers.lacks(to, RELEASE_0_5))
             && match &message.body {
                 Body::Append { changes, .. } => changes.iter().any(has_new_records),
                 Body::Piece { records, .. } => is_new(records),

@@ -2,6 +2,7 @@
 //! a replica that stores one upgrades the format of its data directory.
 
 use piccolo_schema::database::Database;
+use piccolo_store::record::Record;
 use piccolo_store::{Entry, KeyHasher, Tables, record};
 use piccolo_wal::wal_buffer::WalBuffer;
 
@@ -18,13 +19,35 @@ pub(super) fn require_format_for_records(wal: &mut WalBuffer, mut records: &[u8]
     while let Ok(Some((database, record))) = record::take_next(&mut records) {
         if let Some(key) = record.key().filter(|_| database == Database::SYSTEM) {
             require_format_for_key(wal, key);
+            if prepares_range_removal(&record) {
+                wal.require_range_removal_format();
+            }
         }
     }
 }
 
 /// Likewise for those in a snapshot.
 pub(super) fn require_format_for_tables(wal: &mut WalBuffer, tables: &Tables, hasher: &KeyHasher) {
-    for_each_system_entry(tables, hasher, |entry| require_format_for_key(wal, entry.key));
+    for_each_system_entry(tables, hasher, |entry| {
+        require_format_for_key(wal, entry.key);
+        if prepares_range_removal(&Record::Put(entry)) {
+            wal.require_range_removal_format();
+        }
+    });
+}
+
+/// Whether a change removes a range of a stream, or stores an intent to.
+pub(super) fn has_or_prepares_range_removal(mut records: &[u8]) -> bool {
+    std::iter::from_fn(|| record::take_next(&mut records).ok()?).any(|(database, record)| {
+        record.has_range_removal()
+            || database == Database::SYSTEM && prepares_range_removal(&record)
+    })
+}
+
+/// For a record of the system database. An intent's records follow a slot number.
+fn prepares_range_removal(record: &Record<'_>) -> bool {
+    matches!(record, Record::Put(entry) if entry.key.starts_with(INTENT_PREFIX)
+        && entry.value.get(size_of::<u16>()..).is_some_and(record::has_range_removal))
 }
 
 fn require_format_for_key(wal: &mut WalBuffer, key: &[u8]) {

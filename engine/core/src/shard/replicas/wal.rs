@@ -1,6 +1,7 @@
 //! The slots' side of the WAL. It supplies checkpoints, makes replies and follower acknowledgements
 //! wait for an fsync, and refuses writes during a disk fault.
 
+mod compression;
 pub(crate) mod disk_probes;
 mod pending_keys;
 
@@ -36,6 +37,7 @@ use crate::shard::mesh::work::SlotWorkRequest;
 use crate::shard::peers::Peers;
 use crate::stats::counters::SharedCounters;
 use crate::stats::disk::WalBufferGauges;
+use compression::CompressionSavings;
 use disk_probes::DiskProbes;
 use pending_keys::PendingKeys;
 
@@ -63,6 +65,7 @@ pub(crate) struct WalState {
     pub(super) replica_fsyncs: ReplicaFsyncs,
     pub(crate) probes: DiskProbes,
     pending_keys: PendingKeys,
+    compression: CompressionSavings,
     /// Whether the replayed replicas resume.
     pub(crate) replayed_votes: StoredVotes,
 }
@@ -80,6 +83,7 @@ impl WalState {
             replica_fsyncs: ReplicaFsyncs::default(),
             probes: DiskProbes::default(),
             pending_keys: PendingKeys::default(),
+            compression: CompressionSavings::default(),
             replayed_votes: StoredVotes::None,
         }
     }
@@ -120,7 +124,7 @@ impl WalState {
             && !self.is_logging_config
             && !self.accepts_while_disk_lags(table, records, is_needed())
         {
-            self.wal.suspend_logging(slot, table.bytes());
+            self.wal.suspend_logging(slot, table.uncompressed_bytes());
         }
     }
 
@@ -128,7 +132,7 @@ impl WalState {
     /// slot becomes unlogged.
     pub(super) fn on_follower_snapshot(&mut self, slot: Slot, table: &Tables) {
         self.on_follower_change(slot, table, &[], || false);
-        self.wal.expect_snapshot(slot, table.bytes());
+        self.wal.expect_snapshot(slot, table.uncompressed_bytes());
     }
 
     /// Logs a part of a diff that was just applied to `table`. The last part has the diff's `end`.
@@ -418,6 +422,7 @@ impl<O: Observer> Replicas<O> {
         context.own_shared_counters().wal.publish_replica_bytes(
             context.counters.entry_and_byte_totals.bytes()
                 + disk.inactive_replicas.bytes()
+                + disk.compression.bytes(context.now.moment, &replicas)
                 + disk.wal.vote_bytes(),
         );
     }

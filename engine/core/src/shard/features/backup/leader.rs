@@ -165,7 +165,7 @@ fn advance_capture(
     }
     for tables in report.slots.iter().map(|slot| tables_of(replicas, slot)) {
         report.key_count += tables.len() as u64;
-        report.slot_bytes += tables.bytes() as u64;
+        report.slot_bytes += tables.uncompressed_bytes() as u64;
     }
     report
 }

@@ -292,7 +292,7 @@ impl Participant<'_> {
         }
         (holder.decision_slot, holder.active_at) = (Some(decision_slot), now);
         let intent = stored::encode_intent(decision_slot, &holder.writes.records);
-        self.replicas.feed.disk.iter_mut().for_each(|disk| disk.wal.require_transactions_format());
+        stored::require_format_for_intent(self.replicas, &intent);
         self.mutate(|it| stored::put_intent(it, id, &intent));
         true
     }

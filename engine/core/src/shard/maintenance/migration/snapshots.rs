@@ -155,7 +155,7 @@ impl SnapshotSender {
         env.context.counters.snapshots_sent += 1;
         let mut snapshot = env.context.counters.snapshots_sent;
         if env.peers.compares(node)
-            && slots.local_slots[slot_index].table.bytes() >= DIFFED_SLOT_BYTES_MIN
+            && slots.local_slots[slot_index].table.uncompressed_bytes() >= DIFFED_SLOT_BYTES_MIN
         {
             snapshot |= DIFF_OFFER_BIT;
             self.diffs.insert((slot, node), OutgoingDiff::new(snapshot, now));
@@ -242,12 +242,16 @@ impl SnapshotSender {
                 group.abort_snapshot(node);
             }),
             Action::Query(query) => {
-                let listed = if has_base { table.bytes().min(LISTING_BYTES_TARGET) } else { 0 };
+                let listed =
+                    if has_base { table.uncompressed_bytes().min(LISTING_BYTES_TARGET) } else { 0 };
                 self.turn_bytes_left = self.turn_bytes_left.saturating_sub(listed);
                 slots.send_comparison(env, slot, (node, Lane::Bulk), snapshot, &query);
             }
             Action::Chunk(records, next) => {
-                if has_base && next.is_none() && table.bytes() <= VERIFIED_SLOT_BYTES_MAX {
+                if has_base
+                    && next.is_none()
+                    && table.uncompressed_bytes() <= VERIFIED_SLOT_BYTES_MAX
+                {
                     let checksum = table.checksum(&env.context.hasher, ChecksumCursor::default());
                     let expected = Comparison::Expected(checksum.value);
                     slots.send_comparison(env, slot, (node, Lane::Bulk), snapshot, &expected);

@@ -176,7 +176,7 @@ impl<O: Observer> Replicas<O> {
         if let Some(disk) = &mut self.feed.disk {
             if !is_last && !env.context.members.supports(COMPARISONS) {
                 // Several parts need a format that would prevent a rollback of the upgrade.
-                disk.wal.replace_diff_by_checkpoint(slot, local_slot.table.bytes());
+                disk.wal.replace_diff_by_checkpoint(slot, local_slot.table.uncompressed_bytes());
             }
             disk.log_diff(slot, &local_slot.table, &records, end);
         }

@@ -13,12 +13,12 @@
 use std::collections::BTreeMap;
 
 use piccolo_schema::database::Database;
-use piccolo_schema::features::PARALLEL_COMMIT;
+use piccolo_schema::features::{PARALLEL_COMMIT, RELEASE_0_5};
 use piccolo_schema::ids::{NodeId, Slot};
 use piccolo_schema::limits::VALUE_BYTES_MAX;
 use piccolo_schema::time::Moment;
 use piccolo_store::keyspace::Keyspace;
-use piccolo_store::{Entry, Tables};
+use piccolo_store::{Entry, Tables, record};
 use smallvec::SmallVec;
 
 use super::locks::{Decision, EmptyIntent, LockHolder, Locks};
@@ -37,6 +37,15 @@ const INTENT_CHUNK_BYTES_MAX: usize = if cfg!(test) { 16 } else { VALUE_BYTES_MA
 /// The stored form of prepared writes: the slot that decides the commit, then the records.
 pub(super) fn encode_intent(decision_slot: Slot, records: &[u8]) -> Vec<u8> {
     [&decision_slot.number().to_le_bytes(), records].concat()
+}
+
+/// Upgrades the directory's format, before an encoded intent is logged.
+pub(super) fn require_format_for_intent(replicas: &mut Replicas, intent: &[u8]) {
+    let Some(disk) = &mut replicas.feed.disk else { return };
+    disk.wal.require_transactions_format();
+    if record::has_range_removal(&intent[size_of::<u16>()..]) {
+        disk.wal.require_range_removal_format();
+    }
 }
 
 pub(super) fn put_intent(keyspace: &mut Keyspace<'_>, id: AttemptId, intent: &[u8]) {
@@ -166,4 +175,6 @@ pub(crate) fn has_transactions_unsupported_by(
         || locks.holders.iter().any(|it| it.is_staged() || it.intent_version.is_some());
     !locks.is_empty() && env.peers.on_old_release.contains(&node)
         || has_parallel_commit && env.peers.lacks(node, PARALLEL_COMMIT)
+        || env.peers.lacks(node, RELEASE_0_5)
+            && locks.holders.iter().any(|it| record::has_range_removal(&it.writes.records))
 }
