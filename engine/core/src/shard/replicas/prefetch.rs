@@ -6,8 +6,8 @@ use piccolo_ring::group::Group;
 use piccolo_schema::ids::{NodeId, Slot};
 use piccolo_schema::slot_message::{Body, ChangeKind, DiskInfo, SlotMessage};
 use piccolo_store::collection::prefetch_collections;
+use piccolo_store::prefetch_slice;
 use piccolo_store::record::{self, Record};
-use piccolo_store::{prefetch, prefetch_slice};
 
 use super::Replicas;
 use super::observer::Observer;
@@ -80,11 +80,7 @@ impl<O: Observer> Replicas<O> {
             let slot_index = self.slot_index(message.slot);
             self.local_slots[slot_index].prefetch_self();
             self.scratch.replicas_to_prefetch.push(slot_index);
-            let Body::Append { changes, .. } = &message.body else {
-                // After the last acknowledgement, the leader compares its term with the route's.
-                prefetch(self.routes.get(message.slot));
-                continue;
-            };
+            let Body::Append { changes, .. } = &message.body else { continue };
             for change in changes {
                 if let ChangeKind::Data(records) = &change.kind
                     && let Ok(Some((_, first))) = record::take_next(&mut &records[..])
