@@ -208,7 +208,9 @@ fn a_subscriber_may_use_a_raised_limit() {
 #[ignore = "needs more time than `cargo test` has"]
 fn a_shared_limit_refuses_and_names_only_the_client_that_has_exhausted_it() {
     let long = "x".repeat(1020);
-    for (command, prefix, count) in [("PSUBSCRIBE", &long, 2048), ("SSUBSCRIBE", "{a}", 250_000)] {
+    for (command, prefix, count) in
+        [("PSUBSCRIBE", "", 10_000), ("PSUBSCRIBE", &long, 2048), ("SSUBSCRIBE", "{a}", 250_000)]
+    {
         let mut node = Node::new();
         let leaker = node.client("CLIENT SETNAME leaker");
         let step = if prefix.len() > 3 { 32 } else { 2000 };
