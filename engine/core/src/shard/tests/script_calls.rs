@@ -97,6 +97,23 @@ impl Node {
         self.call(&["EVAL", &script, "2", "k", other])
     }
 
+    /// Like [`Self::repeat`], with one script for each `i`, in a MULTI that also writes `other`.
+    /// Every 50th script turns out to need `other` after its writes.
+    fn repeat_in_multi(&mut self, count: usize, body: &str, other: &str) -> String {
+        let script = format!(
+            "local k, other, i, all = KEYS[1], '{{k}}4', ARGV[1] + 0, {{}} \
+             local function r(...) all[#all + 1] = redis.call(...) end \
+             {body} if i % 50 == 0 then r('incr','{other}') end return all"
+        );
+        self.call(&["DEL", "{k}4"]);
+        self.call(&["MULTI"]);
+        self.call(&["SET", other, "1"]);
+        for i in 1..=count {
+            self.call(&["EVAL", &script, "1", "k", &i.to_string()]);
+        }
+        self.call(&["EXEC"])
+    }
+
     fn refill(&mut self, size: usize, fill: &str) {
         self.call(&["DEL", "k", "{k}2", "{k}3", "{k}other", "other"]);
         for done in (0..size).step_by(500) {
@@ -139,6 +156,44 @@ fn a_script_across_slots_gets_the_replies_that_it_gets_in_one_slot() {
         });
         assert_eq!(across, within, "{body}");
     }
+}
+
+#[test]
+fn many_scripts_in_a_multi_across_slots_get_the_replies_that_they_get_in_one_slot() {
+    let mut node = Node::new();
+    for (fill, body) in WORKLOADS {
+        let [across, within] = ["other", "{k}other"].map(|other| {
+            node.refill(450, fill);
+            node.repeat_in_multi(60, body, other) + &node.repeat(1, "r('exists',k,'{k}3')", "k")
+        });
+        assert!(across.starts_with("*61"), "{body}: {across}");
+        assert_eq!(across, within, "{body}");
+    }
+}
+
+#[test]
+fn the_work_of_a_multi_across_slots_is_linear_in_its_scripts() {
+    let [few, many] = [100, 400].map(|count| {
+        let mut node = Node::new();
+        let (_, steps) = steps_of(|| node.repeat_in_multi(count, "r('incr',k)", "other"));
+        assert_eq!(node.call(&["GET", "k"]), format!("$3\r\n{count}\r\n"));
+        steps
+    });
+    assert!(many < few * 5, "{few}, {many}");
+}
+
+#[test]
+#[ignore = "needs more time than `cargo test` has"]
+fn the_work_of_a_script_is_linear_in_its_flushes() {
+    let body = "r('flushdb') for j = 1, 500 do r('incr','{k}'..j) end all = {all[#all]}";
+    let [few, many] = [3, 9].map(|count| {
+        let mut node = Node::new();
+        node.refill(600, "r('set','{k}'..i,7)");
+        let (reply, steps) = steps_of(|| node.repeat(count, body, "other"));
+        assert_eq!(reply + &node.call(&["DBSIZE"]), "*1\r\n:1\r\n:500\r\n");
+        steps
+    });
+    assert!(many < few * 4, "{few}, {many}");
 }
 
 #[test]

@@ -315,6 +315,7 @@ impl Participant<'_> {
                     return keyspace.run_tentatively(&records, spare, execute).ok();
                 }
                 Place::CopiesOfAllWrites => _ = writes.copy_all_writes(&mut originals)?,
+                Place::CopyOfSlot(keys) => writes.copy_slot(&keys, &mut originals)?,
                 Place::CopiesOfItsKeys => {}
             }
             let copies = writes.copy_keys(&reads, &mut originals)?;
@@ -325,7 +326,7 @@ impl Participant<'_> {
                 return Some(TentativeChange { records: Some(Vec::new()), events: Vec::new() });
             }
             let copies = &mut copies.tables;
-            if run.mode != RunMode::Keep {
+            if run.mode != RunMode::Keep || matches!(reads, Reads::AnyKeys) {
                 // The undo log saves only entries that are older than the execution.
                 let view = KeyspaceSettings { version: version.next(), ..view };
                 return view

@@ -5,6 +5,7 @@
 //! the records that it depends on are applied again.
 
 mod copies;
+mod gaps;
 mod listing;
 mod patches;
 mod reads;
@@ -33,6 +34,11 @@ pub(super) use reads::Reads;
 const SUPERSEDED_BYTES_MIN: usize = 64 << 10;
 const SUPERSEDED_SHARE_DIVISOR: usize = 16;
 
+/// A whole slot is copied once applying records again has cost more than the copy, and this much.
+const SLOT_COPY_BYTES_MIN: usize = 16 << 10;
+/// Bounds the memory of that copy, and how long it blocks the shard.
+const SLOT_COPY_BYTES_MAX: usize = 16 << 20;
+
 /// The uncommitted writes of one attempt of a transaction in one slot.
 #[derive(Debug, Default)]
 pub(crate) struct PendingWrites {
@@ -41,6 +47,8 @@ pub(crate) struct PendingWrites {
     /// Allocated once a step follows a write, which in most slots none does.
     index: Option<Box<Index>>,
     copies: Option<Box<Copies>>,
+    /// The bytes of the records that were applied again for steps that may read any key.
+    repeated_bytes: usize,
 }
 
 /// Where the records are that a step depends on. Each part is updated only when it is needed.
@@ -62,6 +70,9 @@ pub(super) enum Place {
     CopiesOfItsKeys,
     /// On copies of its keys and of all written keys.
     CopiesOfAllWrites,
+    /// On copies of all keys, of which these are not copied yet. The step is then undone, because
+    /// its script may have to restart.
+    CopyOfSlot(Vec<Vec<u8>>),
 }
 
 /// The slot's tables, from which keys are copied.
@@ -77,6 +88,9 @@ pub(super) struct Originals<'a> {
 impl PendingWrites {
     /// Adds the records of a step.
     pub(crate) fn append(&mut self, records: Vec<u8>) {
+        if let Some(missing) = self.copies.as_mut().and_then(|it| it.missing_records.as_mut()) {
+            missing.extend_from_slice(&records);
+        }
         if let Ok(Some((database, Record::Delete(key)))) = record::take_next(&mut &records[..]) {
             self.drop_superseded(database, key);
         }
@@ -138,8 +152,27 @@ impl PendingWrites {
                 None => self.place_for_locked(keys, commands, tables, hasher),
             },
             Reads::Listing(_) | Reads::Sort { .. } => Place::CopiesOfAllWrites,
+            Reads::AnyKeys => self.place_for_any_keys(tables, hasher),
             Reads::WholeSlot => self.place_in_slot(self.records.clone()),
         }
+    }
+
+    /// Applying all records again for each of many steps would take quadratic time.
+    fn place_for_any_keys(&mut self, tables: &Tables, hasher: KeyHasher) -> Place {
+        if self.copies.as_ref().is_some_and(|it| it.has_all_keys) {
+            return Place::CopyOfSlot(Vec::new());
+        }
+        let before = self.repeated_bytes.max(SLOT_COPY_BYTES_MIN - 1);
+        self.repeated_bytes += self.records.len();
+        // Finding the cost of a copy takes a walk, so it is done only when the bytes have doubled.
+        if self.repeated_bytes.ilog2() > before.ilog2()
+            && let bytes_max = self.repeated_bytes.min(SLOT_COPY_BYTES_MAX)
+            && let Some(keys) = copies::keys_of_slot(&self.records, tables, hasher, bytes_max)
+        {
+            self.repeated_bytes = 0;
+            return Place::CopyOfSlot(keys);
+        }
+        self.place_in_slot(self.records.clone())
     }
 
     fn place_in_slot(&mut self, records: Vec<u8>) -> Place {
@@ -169,7 +202,7 @@ impl PendingWrites {
         tables: &Tables,
         hasher: KeyHasher,
     ) -> Place {
-        let Self { records, index, copies } = self;
+        let Self { records, index, copies, .. } = self;
         if copies.as_ref().is_some_and(|it| it.has_all_records) {
             return Place::CopiesOfAllWrites;
         }
@@ -205,7 +238,23 @@ impl PendingWrites {
             from.apply(&self.records, &mut copies)?;
             self.copies = Some(Box::new(copies));
         }
-        self.copies.as_deref()
+        let copies = self.copies.as_deref_mut()?;
+        copies.gaps.get_mut().forget_unless_at(from.version);
+        if let Some(records) = copies.missing_records.take() {
+            from.apply(&records, copies)?;
+        }
+        Some(copies)
+    }
+
+    /// Likewise for [`Place::CopyOfSlot`].
+    pub(super) fn copy_slot(&mut self, keys: &[Vec<u8>], from: &mut Originals<'_>) -> Option<()> {
+        self.copy_all_writes(from)?;
+        let copies = self.copies.as_mut()?;
+        for key in keys {
+            copies.add(key, from.tables, from.hasher);
+        }
+        (copies.has_all_keys, copies.missing_records) = (true, Some(Vec::new()));
+        Some(())
     }
 
     /// Likewise for the keys of a step. Selects its database in the copies.
@@ -214,7 +263,7 @@ impl PendingWrites {
         reads: &Reads<'_>,
         from: &mut Originals<'_>,
     ) -> Option<&mut Copies> {
-        let Self { records, index, copies } = self;
+        let Self { records, index, copies, .. } = self;
         let (copies, hasher) = (copies.get_or_insert_default(), from.hasher);
         for key in reads.named_keys() {
             if copies.add(key, from.tables, hasher)

@@ -1,13 +1,18 @@
 //! Copy-on-write copies of locked keys, which hold an attempt's writes.
 
+use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 
 use piccolo_schema::database::Database;
 use piccolo_store::keyspace::Key;
 use piccolo_store::record::Record;
-use piccolo_store::{KeyHasher, SlotTable, Tables};
+use piccolo_store::{KeyHasher, LONG_VALUE_BYTES_MIN, SlotTable, Tables};
 
+use super::gaps::Gaps;
 use super::records_from;
+
+/// What copying an entry costs beyond its bytes.
+const ENTRY_COST_BYTES: usize = 64;
 
 /// Keys with the attempt's writes.
 #[derive(Debug, Default)]
@@ -17,6 +22,11 @@ pub(crate) struct Copies {
     keys: BTreeSet<Vec<u8>>,
     /// All records are applied, and not only those of single keys. Every later write runs here.
     pub(super) has_all_records: bool,
+    /// All keys of the slot are copied, and all records applied.
+    pub(super) has_all_keys: bool,
+    /// Set while the latest step has been undone here: its records, if they were kept.
+    pub(super) missing_records: Option<Vec<u8>>,
+    pub(super) gaps: RefCell<Gaps>,
     cleared_databases: BTreeSet<Database>,
     /// The slot's entries that were copied.
     originals: BTreeMap<Database, EntryCounts>,
@@ -83,6 +93,28 @@ impl Copies {
         }
         self.originals.get(&database).copied().unwrap_or_default()
     }
+}
+
+/// The keys in the databases that `records` do not clear. `None` if they cost over `bytes_max`.
+pub(super) fn keys_of_slot(
+    records: &[u8],
+    tables: &Tables,
+    hasher: KeyHasher,
+    bytes_max: usize,
+) -> Option<Vec<Vec<u8>>> {
+    let clears = records_from(records, 0).filter(|(_, record, _)| *record == Record::Clear);
+    let cleared: BTreeSet<_> = clears.map(|(database, ..)| database).collect();
+    let (mut keys, mut bytes) = (Vec::new(), 0);
+    for (_, table) in tables.iter().filter(|(database, _)| !cleared.contains(database)) {
+        table.walk(&hasher, 0, |_, entry| {
+            // Long strings and large collections are shared.
+            let value_bytes = Some(entry.value.len()).filter(|it| *it < LONG_VALUE_BYTES_MIN);
+            bytes += ENTRY_COST_BYTES + entry.key.len() + value_bytes.unwrap_or(0);
+            keys.push(entry.key.to_vec());
+            bytes <= bytes_max
+        });
+    }
+    (bytes <= bytes_max).then_some(keys)
 }
 
 impl EntryCounts {

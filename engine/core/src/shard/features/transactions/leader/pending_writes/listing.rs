@@ -38,8 +38,8 @@ impl MergedKeys<'_> {
     }
 
     /// Visits the entries of both sides in hash order, until `visit` returns false. It gets the
-    /// tables of each entry, or `None` for an original that has a copy.
-    fn merge(&self, from: u64, mut visit: impl FnMut(u64, Entry<'_>, Option<&Tables>) -> bool) {
+    /// tables of each entry.
+    fn merge(&self, from: u64, mut visit: impl FnMut(u64, Entry<'_>, &Tables) -> bool) {
         let Self { slot, copies, ref hasher, .. } = *self;
         let (mut next_copy, mut continues) = (Some(from), true);
         let mut advance_to = |end: u64, original: Option<Entry<'_>>| {
@@ -49,17 +49,19 @@ impl MergedKeys<'_> {
                         next_copy = Some(hash);
                         return false;
                     }
-                    continues = continues && visit(hash, entry, Some(&copies.tables));
+                    continues = continues && visit(hash, entry, &copies.tables);
                     continues
                 });
             }
             if let Some(entry) = original.filter(|_| continues) {
-                continues = visit(end, entry, (copies.count(&[entry.key]) == 0).then_some(slot));
+                continues = visit(end, entry, slot);
             }
             continues
         };
         if !copies.has_cleared(slot.database()) {
-            slot.selected.walk(hasher, from, |hash, entry| advance_to(hash, Some(entry)));
+            let is_copied = |key: &[u8]| copies.count(&[key]) > 0;
+            let mut gaps = copies.gaps.borrow_mut();
+            gaps.walk(slot, hasher, from, is_copied, |hash, entry| advance_to(hash, Some(entry)));
         }
         advance_to(u64::MAX, None);
     }
@@ -79,7 +81,6 @@ impl SlotKeys for MergedKeys<'_> {
                 next_cursor = Some(cursor);
                 return false;
             }
-            let Some(tables) = tables else { return true };
             let key = Key { bytes: entry.key, hash };
             let has_expired =
                 matches!(tables.live_collection(tables.database(), key, self.now), Ok(None));

@@ -26,6 +26,8 @@ pub(crate) enum Reads<'a> {
         body: &'a [u8],
         words: Vec<&'a [u8]>,
     },
+    /// In a locked slot: the keys that a script or a flush finds while it runs.
+    AnyKeys,
     WholeSlot,
 }
 
@@ -55,6 +57,7 @@ impl<'a> Reads<'a> {
             Some(Internal::Keys { pattern }) => Self::Listing(Listing::Keys { pattern }),
             Some(Internal::RandomKey { seed }) => Self::Listing(Listing::RandomKey { seed }),
             Some(Internal::Scan { .. }) => Self::Listing(Listing::Scan { request: body }),
+            Some(Internal::FlushDatabase | Internal::FlushAll) if is_locked => Self::AnyKeys,
             Some(
                 Internal::ReadWithSources { command, .. }
                 | Internal::StoreWithSources { command, .. },
@@ -67,7 +70,7 @@ impl<'a> Reads<'a> {
                 let word = |span: Span| &body[span.start as usize..][..span.bytes as usize];
                 with_args(body, |it| (0..it.len()).map(|at| word(it.span(at))).collect::<Vec<_>>())
                     .filter(|words| is_sort(words))
-                    .map_or(Self::WholeSlot, |words| Self::Sort { body, words })
+                    .map_or(Self::AnyKeys, |words| Self::Sort { body, words })
             }
             _ => Self::WholeSlot,
         }
@@ -79,7 +82,7 @@ impl<'a> Reads<'a> {
             Self::Keys(keys, _) => keys,
             Self::UnlockedKeys(keys, _) => keys,
             Self::Sort { words, .. } => words,
-            Self::Listing(_) | Self::WholeSlot => &[],
+            Self::Listing(_) | Self::AnyKeys | Self::WholeSlot => &[],
         }
     }
 }
