@@ -494,6 +494,14 @@ stage_instructions() {
   python3 -m tests.bench.instructions "$target/$profile/shard_count"
 }
 
+stage growth wide nodes "instructions and WAL bytes of each command, at two sizes"
+stage_growth() {
+  need valgrind cc
+  local options=()
+  [ "$full" = no ] || options=(--full)
+  python3 -m tests.bench.growth "${options[@]}"
+}
+
 stage deployed full alone "rates with 1 ms between hosts, against their floors (root)"
 stage_deployed() {
   need_root
