@@ -182,7 +182,7 @@ impl World {
         while let Some(connection_id) = shard_thread.shard.next_with_output() {
             connection_ids.insert(connection_id);
         }
-        for connection_id in connection_ids {
+        while let Some(connection_id) = connection_ids.pop_first() {
             let Some(&(connection, end)) = shard_thread.sockets.get(&connection_id) else {
                 continue;
             };
@@ -201,6 +201,8 @@ impl World {
                 self.network.close(&mut self.time, connection, end);
             } else if rest > 0 {
                 shard_thread.blocked_writes.insert(connection_id);
+            } else if !shard_thread.shard.output(connection_id).is_empty() {
+                connection_ids.insert(connection_id);
             }
         }
     }
