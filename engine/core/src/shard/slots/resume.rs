@@ -102,7 +102,11 @@ impl Slots {
             let work = held.as_slot_work_request();
             self.execute_with_subscriber_counts(env, slot_index, &work, held.requester);
         } else if serves {
+            let opened = held.long_body().map(|body| env.shared_command_buffers.open(body));
             self.execute(env, slot_index, &held.as_slot_work_request(), held.requester);
+            if let Some(opened) = opened {
+                env.shared_command_buffers.close(opened);
+            }
         } else {
             self.redirect(env, slot_index, &held.as_slot_work_request(), held.requester);
         }

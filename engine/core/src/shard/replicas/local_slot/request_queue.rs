@@ -5,6 +5,8 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
+use bytes::Bytes;
+use piccolo_schema::limits::LONG_VALUE_BYTES_MIN;
 use piccolo_schema::time::Moment;
 
 use super::lock_queue::LockQueue;
@@ -31,7 +33,7 @@ pub(crate) struct HeldRequest {
     /// Rises along its queue; 0 for a request that was put back.
     pub(super) number: u64,
     header: SlotRequestHeader,
-    body: Vec<u8>,
+    body: Bytes,
     pub(crate) requester: Requester,
     /// It was held at the last [`RequestQueue::mark_all`].
     pub(crate) is_marked: bool,
@@ -41,6 +43,11 @@ impl HeldRequest {
     /// Whether its deadline has passed, so that the requester no longer waits for it.
     pub(crate) fn is_overdue(&self, now: Moment) -> bool {
         self.header.deadline <= now
+    }
+
+    /// The body, if the store may keep it instead of copying a value.
+    pub(crate) fn long_body(&self) -> Option<Bytes> {
+        (self.body.len() >= LONG_VALUE_BYTES_MIN).then(|| self.body.clone())
     }
 
     pub(crate) fn as_slot_work_request(&self) -> SlotWorkRequest<'_> {
@@ -89,7 +96,7 @@ impl RequestQueue {
         let request = HeldRequest {
             number: self.last_number,
             header: work.head,
-            body: work.body.to_vec(),
+            body: Bytes::copy_from_slice(work.body),
             requester,
             is_marked: false,
         };
@@ -117,7 +124,7 @@ impl RequestQueue {
         is_marked: bool,
     ) {
         self.bytes += work.body.len();
-        let (header, body) = (work.head, work.body.to_vec());
+        let (header, body) = (work.head, Bytes::copy_from_slice(work.body));
         self.requests.push_front(HeldRequest { number: 0, header, body, requester, is_marked });
     }
 
