@@ -247,6 +247,7 @@ impl Shard {
         for group in self.slots.local_slots.iter_mut().filter_map(|slot| slot.group.as_mut()) {
             group.shrink_small_backlog();
         }
+        self.slots.scratch.changes.records.shrink_to_fit();
         piccolo_store::allocator::release_free_memory();
     }
 

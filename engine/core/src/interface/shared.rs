@@ -46,6 +46,10 @@ pub(crate) struct SharedMemory {
     pub(crate) limits_returns_until_micros: Gauge,
     /// Bytes of the entries that WAL replay has built.
     pub(crate) replayed_entry_bytes: Gauge,
+    /// The size of the command with which the shard queues for its container's memory, or 0.
+    pub(crate) long_command_bytes: Gauge,
+    /// Orders that command among those of the other shards.
+    pub(crate) long_command_ticket: Gauge,
     /// The entries and bytes of each database in this shard.
     pub(crate) databases: DatabaseSizes,
     /// Full rounds of the eviction clock hand over the shard's entries.

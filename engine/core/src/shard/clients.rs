@@ -382,7 +382,7 @@ impl Clients {
         let clients = active.iter().filter_map(|id| self.connections.get(*id));
         let paused = clients.filter(|client| client.awaits_unpause()).count();
         env.context.own_shared_counters().info().paused_clients.set(paused as u64);
-        if let Some(connection_id) = self.stalled_long_command_sender(now) {
+        if let Some(connection_id) = self.tick_long_commands(&env.context) {
             let why = "sends a large command too slowly while other clients wait";
             self.disconnect_slow_client(env, connection_id, why);
         }

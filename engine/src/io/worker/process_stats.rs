@@ -15,6 +15,8 @@ const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
 const CONTAINER_SAMPLE_INTERVAL: Duration = Duration::from_millis(50);
 /// The same above the target: writes can fill a small container's last eighth within 50 ms.
 const SHORTAGE_SAMPLE_INTERVAL: Duration = Duration::from_millis(5);
+/// How long a shortage outlasts a sample above the target: large values cross it often.
+const SHORTAGE_TIME_MIN: Duration = Duration::from_secs(1);
 /// Releasing memory costs far more than a sample.
 const RELEASE_INTERVAL_MIN: Duration = Duration::from_millis(50);
 /// The growth after which memory is released again, so that a full but idle node does no work.
@@ -28,6 +30,7 @@ pub(in crate::io) struct ProcessSampler {
     latest: Arc<Mutex<Option<(ProcessStats, Moment)>>>,
     next_sample_at: Moment,
     next_release_at: Moment,
+    short_until: Moment,
     /// The resident size above which memory is short, if the node has limits from a container.
     resident_bytes_target: Option<u64>,
     /// The lowest resident size since memory was last released.
@@ -51,9 +54,15 @@ impl ProcessSampler {
         let recent = latest.filter(|(_, until)| now < *until).map(|(sample, _)| sample);
         let sample = recent.or_else(read);
         let resident_bytes = sample.as_ref().map_or(0, |it| it.resident_bytes);
+        if let Some(target) = self.resident_bytes_target {
+            if resident_bytes > target {
+                self.short_until = now + SHORTAGE_TIME_MIN;
+            }
+            piccolo_store::allocator::set_memory_short(now < self.short_until);
+        }
         let interval = match self.resident_bytes_target {
             None => SAMPLE_INTERVAL,
-            Some(target) if resident_bytes > target => SHORTAGE_SAMPLE_INTERVAL,
+            Some(_) if now < self.short_until => SHORTAGE_SAMPLE_INTERVAL,
             Some(_) => CONTAINER_SAMPLE_INTERVAL,
         };
         self.next_sample_at = now + interval;

@@ -4,6 +4,7 @@
 //! |---|---|---|
 //! | input of a waiting client | [`Clients::read_limit`] | its socket is not read |
 //! | long commands being received | [`input_limiter`] | only the oldest is read |
+//! | long commands of all shards | [`container_queue`] | the shards take turns |
 //! | pending replies of a client | [`reply_order`](super::reply_order) | its commands wait |
 //! | unanswered requests of the shard | `runtime::forwarding` | pipelines wait |
 //! | writes that are not durable yet | [`pause`] | writes wait |
@@ -12,6 +13,7 @@
 //! | subscriptions, prefixes, transactions | [`shared_limit`] | large holders are refused |
 
 pub(crate) mod budget;
+mod container_queue;
 pub(super) mod input_limiter;
 pub(super) mod output_limiter;
 pub(crate) mod pause;
@@ -52,7 +54,7 @@ impl Backpressure {
 
     /// Lowers the limit on long commands that are still being received.
     pub(crate) fn limit_partial_commands(&mut self, bytes_max: usize) {
-        self.input_limiter.bytes_max = self.input_limiter.bytes_max.min(bytes_max);
+        self.input_limiter.limit_for_container(bytes_max);
     }
 
     /// Pauses writes, or with `all` every command, until `until`. This never shortens or weakens an
@@ -125,14 +127,16 @@ impl Clients {
             connection_id,
             context.now.moment,
             |connection_id| !paused && self.connections.can_be_read(connection_id),
-        )
+        ) && self.backpressure.input_limiter.fits_container(context, connection_id)
     }
 
-    /// The connection whose stalled long command blocks the long commands of others, if any.
-    pub(super) fn stalled_long_command_sender(&mut self, now: Moment) -> Option<ConnectionId> {
-        let paused = self.backpressure.pause.is_some();
+    /// Call at each tick. Returns the connection whose stalled long command blocks others, if any.
+    pub(super) fn tick_long_commands(&mut self, context: &Context) -> Option<ConnectionId> {
+        let Backpressure { input_limiter, pause, .. } = &mut self.backpressure;
+        let paused = input_limiter.tick_container_queue(context, self.forwarder.is_full())
+            || pause.is_some();
         let can_be_read = |connection_id| !paused && self.connections.can_be_read(connection_id);
-        self.backpressure.input_limiter.stalled_connection(now, can_be_read)
+        input_limiter.stalled_connection(context.now.moment, can_be_read)
     }
 }
 

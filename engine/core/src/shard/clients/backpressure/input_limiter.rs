@@ -9,6 +9,8 @@ use std::time::Duration;
 
 use piccolo_schema::time::Moment;
 
+use super::container_queue::{ContainerQueue, OversizedCommand};
+use crate::shard::context::Context;
 use crate::shard::transport::ConnectionId;
 use crate::shard::transport::inbox::Inbox;
 
@@ -32,19 +34,23 @@ const UPLOAD_PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 #[derive(Debug, Default)]
 pub(crate) struct InputLimiter {
     /// The total of `partial_command_bytes` from which only one connection is read.
-    pub(super) bytes_max: usize,
+    bytes_max: usize,
     /// Total bytes received so far of all incomplete long commands.
     partial_command_bytes: usize,
     uploads: BTreeMap<ConnectionId, LongCommandUpload>,
     /// The number of long commands ever begun, which gives each its `arrival_seq`.
     uploads_started: u64,
     exclusive_upload: Option<ExclusiveUpload>,
+    /// `None` unless the node's limits come from its container.
+    container_queue: Option<ContainerQueue>,
 }
 
 /// A long command of which a connection has received only a part.
 #[derive(Debug)]
 struct LongCommandUpload {
     received_bytes: usize,
+    /// The least size of the whole command.
+    announced_bytes: usize,
     /// Order of arrival: older commands have smaller numbers.
     arrival_seq: u64,
 }
@@ -71,25 +77,40 @@ impl InputLimiter {
         Self { bytes_max, ..Self::default() }
     }
 
+    /// Lowers the limit, and makes longer commands wait for the memory of the node's container.
+    pub(super) fn limit_for_container(&mut self, bytes_max: usize) {
+        self.bytes_max = self.bytes_max.min(bytes_max);
+        self.container_queue.get_or_insert_default();
+    }
+
     /// Reserves capacity in `inbox` for its first command, which has at least `bytes`. Called again
     /// after each read that leaves the command incomplete. A long command is also counted toward
     /// the limit.
     pub(crate) fn reserve(&mut self, connection_id: ConnectionId, inbox: &mut Inbox, bytes: usize) {
         inbox.reserve_command(bytes);
         if inbox.has_long_command() {
-            self.record_progress(connection_id, inbox.len());
+            self.record_progress(connection_id, inbox.len()).announced_bytes = bytes;
         }
     }
 
     /// Sets the total bytes `received` of a connection's long command, and registers it if new.
     #[cold]
-    fn record_progress(&mut self, connection_id: ConnectionId, received: usize) {
+    fn record_progress(
+        &mut self,
+        connection_id: ConnectionId,
+        received: usize,
+    ) -> &mut LongCommandUpload {
         let upload = self.uploads.entry(connection_id).or_insert_with(|| {
             self.uploads_started += 1;
-            LongCommandUpload { received_bytes: 0, arrival_seq: self.uploads_started }
+            LongCommandUpload {
+                received_bytes: 0,
+                announced_bytes: 0,
+                arrival_seq: self.uploads_started,
+            }
         });
         self.partial_command_bytes += received;
         self.partial_command_bytes -= std::mem::replace(&mut upload.received_bytes, received);
+        upload
     }
 
     /// Forgets a connection's long command, which is done or abandoned.
@@ -122,6 +143,34 @@ impl InputLimiter {
             });
         }
         self.exclusive_upload.is_some_and(|active| active.connection_id == connection_id)
+    }
+
+    /// Whether the container has memory for a command that [`Self::may_read`] has allowed.
+    pub(super) fn fits_container(
+        &mut self,
+        context: &Context,
+        connection_id: ConnectionId,
+    ) -> bool {
+        if self.is_over_limit()
+            && let Some(queue) = &mut self.container_queue
+            && let Some(upload) = self.uploads.get(&connection_id)
+            && upload.announced_bytes > self.bytes_max
+        {
+            let (arrival_seq, bytes) = (upload.arrival_seq, upload.announced_bytes as u64);
+            return queue.admits(context, OversizedCommand { arrival_seq, bytes });
+        }
+        true
+    }
+
+    /// Lets other shards go on once this shard's command is received and answered. Returns whether
+    /// a command waits for the container's memory.
+    pub(super) fn tick_container_queue(&mut self, context: &Context, has_unanswered: bool) -> bool {
+        self.container_queue.as_mut().is_some_and(|queue| {
+            queue.tick(context, |arrival_seq| {
+                has_unanswered || self.uploads.values().any(|it| it.arrival_seq == arrival_seq)
+            });
+            queue.is_waiting()
+        })
     }
 
     /// The connection whose stalled command has kept the others waiting for too long, if any.
