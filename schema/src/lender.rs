@@ -23,10 +23,13 @@ impl Lender {
 
     /// A shared reference to the given slice. `None` if the slice is short, is in no registered
     /// buffer, or would keep more than an eighth of its size alive as unaccounted memory.
+    #[inline]
     pub fn lend(&self, slice: &[u8]) -> Option<Bytes> {
-        if slice.len() < LONG_VALUE_BYTES_MIN {
-            return None;
-        }
+        if slice.len() < LONG_VALUE_BYTES_MIN { None } else { self.lend_long(slice) }
+    }
+
+    #[cold]
+    fn lend_long(&self, slice: &[u8]) -> Option<Bytes> {
         let wanted = slice.as_ptr_range();
         let contains_slice = |buffer: &&Bytes| {
             let range = buffer.as_ptr_range();

@@ -1,5 +1,7 @@
 //! Encoding of link frames.
 
+mod long;
+
 use std::ops::Range;
 
 use capnp::message::{Builder, ScratchSpaceHeapAllocator};

@@ -51,8 +51,13 @@ impl ShardEnv {
             self.reply(own, MALFORMED_REQUEST);
             return true;
         }
-        let link = self.peers.request_batch(node, lane);
-        link.map(|link| link.push_request(&work.request(id, self.context.now.moment))).is_some()
+        let request = work.request(id, self.context.now.moment);
+        if let Some(body) = self.shared_command_buffers.lend(work.body)
+            && self.peers.send_long_request(&self.context, (node, lane), &request, body)
+        {
+            return true;
+        }
+        self.peers.request_batch(node, lane).map(|link| link.push_request(&request)).is_some()
     }
 
     /// Sends an answer to its requester: directly on a link of this shard, or through the mesh.

@@ -73,11 +73,16 @@ impl InboundHandler<'_> {
                 inbox.reserve_frame(bytes);
                 break;
             }
-            self.buffers.change_record_arena.source =
-                inbox.has_long_command().then(|| inbox.share_buffer()).flatten();
+            if inbox.has_long_command()
+                && let Some(buffer) = inbox.share_buffer()
+            {
+                self.env.shared_command_buffers.open(buffer.clone());
+                self.buffers.change_record_arena.source = Some(buffer);
+            }
             let read = self.read_frame(connection_id, &inbox.unread()[..bytes]);
             inbox.consume(bytes);
             if self.buffers.change_record_arena.source.take().is_some() {
+                self.env.shared_command_buffers.close(0);
                 inbox.unshare_buffer();
             }
             read?;
@@ -129,7 +134,13 @@ impl InboundHandler<'_> {
                     (env.context.index, ReturnAddress::Link(connection_id, request.id));
                 match slots.partition.sibling_shard_of(request.slot) {
                     None => slots.serve(env, &work, Requester { shard, address }),
-                    Some(sibling) => env.mesh.batch_for(sibling).push_slot_request(address, &work),
+                    Some(sibling) => {
+                        let batch = env.mesh.batch_for(sibling);
+                        match env.shared_command_buffers.lend(work.body) {
+                            Some(body) => batch.push_long_slot_request(address, work.head, body),
+                            None => batch.push_slot_request(address, &work),
+                        }
+                    }
                 }
             }
             (LinkRemoteEnd::Requester(RequestingShard { node, .. }), Item::Slot(message)) => {

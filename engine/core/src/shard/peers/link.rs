@@ -178,7 +178,7 @@ impl Link {
         if let (Some(batch), _) | (None, Direction::In(InboundLink { batch, .. })) =
             (requests, &mut self.direction)
         {
-            batch.write(&mut self.outbox.bytes);
+            self.outbox.push_batch(batch);
         }
         let unsent = self.outbox.unsent_bytes();
         unsent > LINK_QUEUED_BYTES_MAX

@@ -1,6 +1,9 @@
 //! Input and output of links. Output is batched during a turn and written at its end.
 
-use piccolo_schema::link::{Fetch, Outcome, ReplySource};
+use bytes::Bytes;
+use piccolo_ring::group::Lane;
+use piccolo_schema::ids::NodeId;
+use piccolo_schema::link::{Fetch, Outcome, ReplySource, Request};
 
 use super::Peers;
 use super::link::{Direction, InboundLink, Link, LinkRemoteEnd, STUCK_LINK_REASON};
@@ -54,6 +57,28 @@ impl Peers {
         if let Some(link) = self.links.get_mut(connection_id) {
             link.inbox = inbox;
         }
+    }
+
+    /// Sends a request behind the link's batch, and shares its `body`. Returns false, and leaves the
+    /// request to the batch, unless the link is direct, connected and not stuck.
+    #[cold]
+    pub(crate) fn send_long_request(
+        &mut self,
+        context: &Context,
+        (node, lane): (NodeId, Lane),
+        request: &Request<'_>,
+        body: Bytes,
+    ) -> bool {
+        if !self.is_relayed(node)
+            && let Some(end) = self.nodes.find_mut(node).map(|peer| peer.link_state(lane))
+            && let Some(connection_id) = end.connection_id.filter(|_| end.is_open && !end.is_lazy)
+            && let Some(link) = self.links.mark_dirty(connection_id)
+            && !link.encode_batch_and_check_stuck(Some(&mut end.batch), context.now.moment)
+        {
+            link.outbox.push_long_request(request, body);
+            return true;
+        }
+        false
     }
 
     /// Answers a peer's request on the link that carried it. A long reply is only offered, for the

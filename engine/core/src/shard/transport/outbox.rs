@@ -3,6 +3,7 @@
 use bytes::Bytes;
 
 use piccolo_resp::{Reply, ValueChunk};
+use piccolo_schema::link::{Batch, Request};
 
 /// Bytes of replies that a client may leave unread before its commands stop executing
 /// (backpressure). Large, because common clients write a whole pipeline before they read.
@@ -39,6 +40,24 @@ impl Outbox {
     /// Appends bytes without copying them.
     pub(crate) fn push_shared(&mut self, value: Bytes) {
         self.shared_values.push(ValueChunk { at: self.bytes.len(), value: value.into() });
+    }
+
+    /// Appends the frames of a batch without copying long records, and clears the batch.
+    #[inline]
+    pub(crate) fn push_batch(&mut self, batch: &mut Batch) {
+        if batch.may_have_long_records() {
+            batch.write_sharing_records(&mut self.bytes, |at, records| {
+                self.shared_values.push(ValueChunk { at, value: records.into() });
+            });
+        } else {
+            batch.write(&mut self.bytes);
+        }
+    }
+
+    /// Appends the frame of a request, and shares its `body`.
+    pub(crate) fn push_long_request(&mut self, request: &Request<'_>, body: Bytes) {
+        let at = Batch::write_request_without_body(request, &mut self.bytes);
+        self.shared_values.push(ValueChunk { at, value: body.into() });
     }
 
     /// Number of bytes to be sent.
