@@ -44,6 +44,8 @@ pub(crate) struct SharedMemory {
     pub(crate) defers_until_micros: Gauge,
     /// Until when returning replicas get no more room than others, in microseconds.
     pub(crate) limits_returns_until_micros: Gauge,
+    /// The led and followed entries, while the node has a derived limit.
+    pub(crate) entries: Gauge,
     /// Bytes of the entries that WAL replay has built.
     pub(crate) replayed_entry_bytes: Gauge,
     /// The size of the command with which the shard queues for its container's memory, or 0.

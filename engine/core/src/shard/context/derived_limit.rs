@@ -4,6 +4,7 @@
 //! node may hold more. Such a node accepts writes until its process nears the container's limit.
 
 use piccolo_schema::features::ADMISSION;
+use piccolo_schema::limits::VALUE_BYTES_MAX;
 
 use super::Context;
 
@@ -11,6 +12,10 @@ use super::Context;
 const RESERVE_BYTES_MAX: u64 = 512 << 20;
 /// Writes in flight can leave a full member this far above its limit, which a restart must keep.
 const OVERSHOOT_BYTES_MAX: usize = 32 << 20;
+/// Or by this many large values, each of up to the limit divided by [`LARGE_VALUE_DIVISOR`]: each
+/// replica's node may accept one at the same time.
+const OVERSHOOT_VALUES_MAX: usize = 3;
+const LARGE_VALUE_DIVISOR: usize = 4;
 
 /// The state of a limit that comes from the node's container, and not from an operator.
 #[derive(Clone, Copy, Debug, Default)]
@@ -43,6 +48,8 @@ impl Context {
         else {
             return;
         };
+        let totals = &self.counters.entry_and_byte_totals;
+        self.own_state().memory.entries.set((totals.led() + totals.followed()) as u64);
         let (limit, ceiling) =
             (self.memory.limit(), container - (container / 8).min(RESERVE_BYTES_MAX));
         if derived.raised_from_bytes.is_none() && self.needs_higher_limit(derived, ceiling) {
@@ -69,11 +76,22 @@ impl Context {
         }
     }
 
+    /// How far writes in flight can leave a member above its derived limit.
+    fn overshoot_bytes_max(&self, derived: DerivedLimit) -> usize {
+        let limit = self.memory.limit();
+        let entries: u64 = self.shard_states().map(|it| it.memory.entries.get()).sum();
+        let value_bytes_max =
+            limit.saturating_sub(derived.stored_excess_bytes) / LARGE_VALUE_DIVISOR;
+        let value_bytes =
+            (limit / entries.max(1) as usize).min(value_bytes_max).min(VALUE_BYTES_MAX);
+        OVERSHOOT_BYTES_MAX.max(OVERSHOOT_VALUES_MAX * value_bytes) + limit / 128
+    }
+
     /// Whether the limit would refuse writes because of data that was written without it.
     fn needs_higher_limit(&self, derived: DerivedLimit, ceiling: u64) -> bool {
         let Self { members, memory, counters, .. } = self;
         let is_alone = members.nodes.len() == 1 && counters.slots_led > 0;
-        let overshoot = if is_alone { 0 } else { OVERSHOOT_BYTES_MAX + memory.limit() / 128 };
+        let overshoot = if is_alone { 0 } else { self.overshoot_bytes_max(derived) };
         // A node without a directory gets its data from its peers. The last one to be upgraded
         // sees no older release, but only raised limits.
         let is_upgrade = !members.supports(ADMISSION) || members.least_room == Some(ceiling);
