@@ -18,7 +18,7 @@ use crate::SECOND;
 const COMMANDS: &str = "XADD s * f 1; XADD s * f 2; XTRIM s MAXLEN 0; \
     MULTI; INCR a#; INCR hot; EXEC; MULTI; INCR b#; INCR hot; EXEC; \
     MULTI; INCR a#; INCR b#; PUBLISH news 1; EXEC; BLPOP q# 0.01; CLIENT LIST; \
-    BLPOP q r s t u v w x 0.01; LMPOP 8 q r s t u v w x LEFT; DBSIZE; KEYS hot";
+    BLPOP j k l m n o p q 0.01; LMPOP 8 j k l m n o p q LEFT; DBSIZE; KEYS hot";
 
 #[test]
 #[ignore = "needs minutes, or the few-slots feature"]

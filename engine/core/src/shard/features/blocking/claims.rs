@@ -47,6 +47,11 @@ impl Claims {
         self.counts.range(first..=(first.0, u64::MAX)).map(|(id, count)| (*id, *count))
     }
 
+    /// The number of open claims on some keys before this id.
+    pub(super) fn open_before(&self, id: ClaimId) -> usize {
+        self.open.range((id.0, 0)..id).count()
+    }
+
     /// Ends a claim whose take is answered. It still counts if the take was executed.
     pub(super) fn close(&mut self, tasks: &mut TaskQueue, id: ClaimId, was_executed: bool) {
         self.open.remove(&id).into_iter().flatten().for_each(|task| tasks.wake(task));

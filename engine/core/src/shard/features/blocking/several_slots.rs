@@ -135,6 +135,10 @@ fn skip_if_claimed(
     with_messaging(|messaging, shard| {
         let keys = call.hash_of_run(run, &shard.env.context.hasher);
         let claims = || messaging.blocked.claims.since((keys, first));
+        // A peek follows the earlier pops on its link, but overtakes the transaction of a move.
+        let moving =
+            if call.pops() { 0 } else { messaging.blocked.claims.open_before((keys, first)) };
+        let count = count.saturating_sub(moving);
         let is_claimed = claims().fold(count, |left, (_, it)| left.saturating_sub(it)) == 0;
         if is_claimed {
             skipped.extend(claims().map(|(id, _)| id));
