@@ -59,7 +59,7 @@ impl Peers {
         }
     }
 
-    /// Sends a request behind the link's batch, and shares its `body`. Returns false, and leaves the
+    /// Sends a request after the link's batch, and shares its `body`. Returns false, and leaves the
     /// request to the batch, unless the link is direct, connected and not stuck.
     #[cold]
     pub(crate) fn send_long_request(
