@@ -185,15 +185,12 @@ fn the_work_of_a_multi_across_slots_is_linear_in_its_scripts() {
 #[test]
 #[ignore = "needs more time than `cargo test` has"]
 fn the_work_of_a_script_is_linear_in_its_flushes() {
-    let body = "r('flushdb') for j = 1, 500 do r('incr','{k}'..j) end all = {all[#all]}";
-    let [few, many] = [3, 9].map(|count| {
-        let mut node = Node::new();
-        node.refill(600, "r('set','{k}'..i,7)");
-        let (reply, steps) = steps_of(|| node.repeat(count, body, "other"));
-        assert_eq!(reply + &node.call(&["DBSIZE"]), "*1\r\n:1\r\n:500\r\n");
-        steps
-    });
-    assert!(many < few * 4, "{few}, {many}");
+    let body = "r('flushdb') for j = 1, 1000 do r('incr','{k}'..j) end all = {all[#all]}";
+    let mut node = Node::new();
+    node.refill(1100, "r('set','{k}'..i,7)");
+    let (reply, steps) = steps_of(|| node.repeat(4, body, "other"));
+    assert_eq!(reply + &node.call(&["DBSIZE"]), "*1\r\n:1\r\n:1000\r\n");
+    assert!(steps < 2 * 4000, "4000 writes took {steps} steps");
 }
 
 #[test]
