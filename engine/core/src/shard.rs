@@ -719,6 +719,7 @@ impl Shard {
     }
 
     /// Handles a batch from a sibling shard.
+    #[inline(never)] // tests/bench/growth finds it by name.
     pub fn receive_batch(&mut self, from: u16, batch: MeshBatch) {
         self.with_peer_message_handler(|inbound| inbound.receive_batch(from, batch));
     }
