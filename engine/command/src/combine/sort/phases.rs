@@ -14,14 +14,16 @@ use crate::collections::reply_format::{reply_bytes, write_values};
 pub type SortLookup<'a> = (Vec<u8>, Option<&'a [u8]>);
 
 /// The state of a SORT between two rounds of reads.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Sorting<'a> {
     options: Options<'a>,
     elements: Vec<Vec<u8>>,
     is_sorted: bool,
-    /// How many lookups of the current phase have been listed.
-    listed_count: usize,
-    values: BTreeMap<SortLookup<'a>, Option<Vec<u8>>>,
+    /// For each element and each pattern of the current phase, as far as listed: the index of its
+    /// value. With these, the steps that take one turn need no search.
+    listed: Vec<Option<usize>>,
+    value_indices: BTreeMap<SortLookup<'a>, usize>,
+    values: Vec<Option<Vec<u8>>>,
     /// The size of the values that only GET needs.
     get_bytes: usize,
 }
@@ -31,8 +33,7 @@ impl<'a> Sorting<'a> {
     pub fn new(args: &Args<'a>, kind: Kind, is_for_script: bool) -> Option<Self> {
         let mut options = Options::parse(args, true).ok()?;
         options.adjust_for_unordered_set(kind, is_for_script);
-        let (elements, values) = Default::default();
-        Some(Self { options, elements, is_sorted: false, listed_count: 0, values, get_bytes: 0 })
+        Some(Self { options, ..Self::default() })
     }
 
     /// How many of `len` elements LIMIT selects.
@@ -74,24 +75,30 @@ impl<'a> Sorting<'a> {
     pub fn next_lookups(&mut self, count: usize) -> Option<Vec<SortLookup<'a>>> {
         let Options { by_pattern, get_patterns, .. } = &self.options;
         let patterns = if self.is_sorted { get_patterns } else { by_pattern.as_slice() };
-        let (start, total) = (self.listed_count, patterns.len() * self.elements.len());
+        let (start, total) = (self.listed.len(), patterns.len() * self.elements.len());
         if start == total || self.get_bytes > GET_RESULT_BYTES_MAX {
             return None;
         }
-        self.listed_count = total.min(start + count);
-        let lookup =
-            |at: usize| patterns[at % patterns.len()].lookup(&self.elements[at / patterns.len()]);
-        let mut lookups: Vec<_> = (start..self.listed_count).filter_map(lookup).collect();
-        lookups.retain(|it| {
-            !self.values.contains_key(it) && self.values.insert(it.clone(), None).is_none()
-        });
+        let mut lookups = Vec::new();
+        for at in start..total.min(start + count) {
+            let lookup = patterns[at % patterns.len()].lookup(&self.elements[at / patterns.len()]);
+            let add = |lookup: &SortLookup<'a>| {
+                lookups.push(lookup.clone());
+                self.values.push(None);
+                self.values.len() - 1
+            };
+            self.listed
+                .push(lookup.map(|it| *self.value_indices.entry(it).or_insert_with_key(add)));
+        }
         Some(lookups)
     }
 
     /// Adds a value that was found.
-    pub fn add_value(&mut self, lookup: SortLookup<'a>, value: &[u8]) {
+    pub fn add_value(&mut self, lookup: &SortLookup<'a>, value: &[u8]) {
         self.get_bytes += if self.is_sorted { value.len() } else { 0 };
-        self.values.insert(lookup, Some(value.to_vec()));
+        if let Some(index) = self.value_indices.get(lookup) {
+            self.values[*index] = Some(value.to_vec());
+        }
     }
 
     /// Sorts the elements, and applies LIMIT.
@@ -101,11 +108,12 @@ impl<'a> Sorting<'a> {
     /// The error for the client.
     pub fn sort(&mut self) -> Result<(), String> {
         if let Some(by) = self.options.by_pattern {
-            let pairs = self.elements.iter().map(|it| (&it[..], self.value(by, it)));
+            let pairs =
+                self.elements.iter().enumerate().map(|(at, it)| (&it[..], self.value(by, it, at)));
             let sorted = self.options.sort_and_limit(pairs).map_err(|it| it.to_string())?;
             self.elements = sorted.into_iter().map(<[u8]>::to_vec).collect();
         }
-        (self.is_sorted, self.listed_count) = (true, 0);
+        (self.is_sorted, self.listed) = (true, Vec::new());
         Ok(())
     }
 
@@ -118,7 +126,7 @@ impl<'a> Sorting<'a> {
         let (mut result, mut bytes) = (Vec::new(), 0);
         for element in &self.elements {
             for pattern in self.options.output_patterns() {
-                let value = self.value(*pattern, element);
+                let value = self.value(*pattern, element, result.len());
                 bytes += reply_bytes(value);
                 if bytes > GET_RESULT_BYTES_MAX && !self.options.get_patterns.is_empty() {
                     return Err(BadArgument::GetResultTooLarge.to_string());
@@ -134,10 +142,10 @@ impl<'a> Sorting<'a> {
         run_or_write_error(reply, |reply| write_values(result.iter().copied(), reply));
     }
 
-    fn value<'v>(&'v self, pattern: Pattern<'a>, element: &'v [u8]) -> Option<&'v [u8]> {
+    fn value<'v>(&'v self, pattern: Pattern<'a>, element: &'v [u8], at: usize) -> Option<&'v [u8]> {
         match pattern {
             Pattern::Itself => Some(element),
-            _ => self.values.get(&pattern.lookup(element)?)?.as_deref(),
+            _ => self.values[(*self.listed.get(at)?)?].as_deref(),
         }
     }
 }

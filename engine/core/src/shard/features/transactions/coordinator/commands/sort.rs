@@ -97,7 +97,7 @@ async fn look_up(values: &mut Values<'_>, sorting: &mut Sorting<'_>) -> Result<(
     while let Some(lookups) = sorting.next_lookups(BATCH_LEN) {
         let reads = lookups.iter().map(read_of).collect();
         let found = values.read_strings(reads).await?;
-        for (lookup, value) in lookups.into_iter().zip(found) {
+        for (lookup, value) in lookups.iter().zip(found) {
             let bytes = match (lookup.1, value.kind()) {
                 (None, _) => value.string().map(|it| it.value),
                 (Some(field), Some(Kind::Hash)) => {
