@@ -106,6 +106,9 @@ impl Slots {
                         waited_micros,
                     );
                 }
+                if !query.command.is_empty() {
+                    env.context.slowlog.served(&query.command);
+                }
                 Some(ShardMessage::SlotAnswers(self.answer_query(env, &query)))
             }
             request => request.and_then(|it| self.answer_message(env, it, led_slot)),

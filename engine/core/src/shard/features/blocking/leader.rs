@@ -6,10 +6,11 @@ pub(crate) mod peeks;
 pub(crate) mod waiters;
 
 use piccolo_command::blocking::take::{Receipt, Take, TakeAnswer};
-use piccolo_command::blocking::{Blocking, encode_with_keys};
+use piccolo_command::blocking::{Awaited, Blocking, encode_with_keys};
 use piccolo_resp::{Args, Reply};
 use piccolo_schema::database::Database;
 use piccolo_schema::ids::Version;
+use piccolo_store::collection::Kind;
 use piccolo_store::keyspace::{Key, Keyspace};
 
 use crate::shard::env::ShardEnv;
@@ -20,7 +21,7 @@ use crate::shard::mesh::work::{Requester, RequestingShard, SlotWorkRequest};
 use crate::shard::protocol::answer::MALFORMED_REQUEST;
 use crate::shard::protocol::fields::TakeMode;
 use crate::shard::protocol::internal::Internal;
-use crate::shard::protocol::{encode_command, spans_in, with_args};
+use crate::shard::protocol::{encode_command, spans_in, with_args, write_reply};
 
 /// Whether the client of this WAIT must let an older woken client pop first.
 pub(crate) fn is_behind_another(replicas: &Replicas, wait: RequestKey) -> bool {
@@ -63,7 +64,8 @@ pub(crate) fn run_take_request(
         let blocking = &Blocking::parse(command, &args)?;
         if mode == TakeMode::Peek {
             let keys = blocking.keys.clone().map(|index| args.get(index));
-            return Some(peek(replicas, env, (slot_index, database), keys));
+            let moves = blocking.return_place().is_none();
+            return Some(peek(replicas, env, (slot_index, database), keys, moves));
         }
         let (is_repeat, yields) = (mode != TakeMode::First, mode == TakeMode::Fence);
         let receipt = command.is_write().then_some(Receipt { key, number, is_repeat });
@@ -85,20 +87,34 @@ pub(crate) fn run_take_request(
     awaited
 }
 
-/// Answers 1 if one of the keys exists, and else 0. Unlike EXISTS, it counts no hit or miss.
+/// Answers 1 if one of the keys exists, and else 0. Unlike EXISTS, it counts no hit or miss. A
+/// command that `moves` gets the number of unreserved elements, since its empty take is costly.
 fn peek<'a>(
     replicas: &mut Replicas,
     env: &mut ShardEnv,
     (slot_index, database): (usize, Database),
     mut keys: impl Iterator<Item = &'a [u8]>,
+    moves: bool,
 ) -> (Vec<u8>, Option<Version>) {
     let (tables, context) = (&replicas.local_slots[slot_index].table, &env.context);
-    let exists = keys.any(|bytes| {
-        let key = Key { bytes, hash: context.hasher.hash(bytes) };
-        !matches!(tables.live_collection(database, key, context.now.wall), Ok(None))
+    let (slot, standing) = (replicas.slot_at(slot_index), replicas.observers.standing.as_ref());
+    let count = keys.find_map(|bytes| {
+        let hash = context.hasher.hash(bytes);
+        match tables.live_collection(database, Key { bytes, hash }, context.now.wall) {
+            Ok(None) => None,
+            Ok(Some(list)) if moves && list.kind() == Kind::List => {
+                let id = (slot, database, hash);
+                let reserved =
+                    standing.map_or(0, |it| it.waiters.reserved(id, bytes, Awaited::List));
+                Some(list.len().saturating_sub(reserved))
+            }
+            // Every move must run, to get its error.
+            _ if moves => Some(u32::MAX as usize),
+            _ => Some(1),
+        }
     });
-    let answer = if exists { b":1\r\n" } else { b":0\r\n" };
-    (answer.into(), replicas.mutate_and_replicate(env, slot_index, |_| {}))
+    let answer = write_reply(false, |reply| reply.count(count.unwrap_or(0)));
+    (answer, replicas.mutate_and_replicate(env, slot_index, |_| {}))
 }
 
 /// Answers a take from a node that has stopped, without popping: the take may have waited here

@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 
 use piccolo_resp::value;
+use piccolo_schema::features::RELEASE_0_5;
 
 use super::call::{BlockingCall, KeyRun};
 use super::claims::ClaimId;
@@ -65,7 +66,7 @@ pub(super) async fn pop_by_priority(call: &mut BlockingCall) {
         filled =
             (index..peeks.runs.len()).filter(has_elements).map(|at| peeks.runs[at].0).collect();
         if is_confirmed {
-            let claim = peeks.count(index).map(|_| claim(call, run));
+            let claim = (peeks.count(index).is_some() || !call.pops()).then(|| claim(call, run));
             take(call, run, claim, &skipped).await;
             misses[run] += 1;
         } else {
@@ -108,7 +109,12 @@ async fn first_filled(call: &mut BlockingCall, peeks: &mut Peeks) -> (Option<usi
                 if exists.is_none() {
                     on_take_answer(call, run, answer);
                 }
-                exists > Some(0)
+                let count = exists.unwrap_or(0) as usize;
+                // An older leader tells a move only whether its key exists.
+                let is_exact = !call.pops()
+                    && with_shard(|shard| shard.env.context.members.supports(RELEASE_0_5));
+                count > 0
+                    && !(is_exact && skip_if_claimed(call, (run, count), first_claim, &mut skipped))
             }),
         };
         match is_filled {
