@@ -73,16 +73,23 @@ pub(super) fn return_empty_slabs() {
 
 /// Aligned so that two arenas share no cache line.
 #[repr(align(64))]
-struct Arena(Mutex<SlabLists>);
+struct Arena {
+    lists: Mutex<SlabLists>,
+    /// The class index of the newest slab. A class that takes two slabs in a row is growing.
+    newest_class: AtomicUsize,
+}
 
 impl Arena {
     const fn new() -> Self {
-        Self(Mutex::new(SlabLists([None; CLASSES_MAX])))
+        Self {
+            lists: Mutex::new(SlabLists([None; CLASSES_MAX])),
+            newest_class: AtomicUsize::new(CLASSES_MAX),
+        }
     }
 
     #[inline]
     fn lock(&self) -> MutexGuard<'_, SlabLists> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.lists.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     #[inline]
@@ -110,7 +117,9 @@ impl Arena {
 
     #[cold]
     fn new_slab(&'static self, class: SizeClass) -> Option<&'static Slab> {
-        let start = slab_pool::take()?.as_ptr();
+        let index = usize::from(class.index);
+        let is_growing = self.newest_class.swap(index, Relaxed) == index;
+        let start = slab_pool::take(is_growing)?.as_ptr();
         // SAFETY: the slab is from the pool.
         let slab = unsafe { slab_of(start) };
         slab.arena.set(Some(self));
