@@ -62,6 +62,8 @@ impl Call<'_> {
         } else if set.count_max.is_none() {
             let mut reply = Vec::new();
             set.write_members(result.read(), &mut format.writer(&mut reply));
+            // A script needs a turn of its own to read a long reply.
+            combination.values.spend(reply.len()).await?;
             return Ok(reply);
         }
         Ok(count_reply(result.read().len().min(set.count_max.unwrap_or(usize::MAX))))

@@ -49,6 +49,7 @@ impl Call<'_> {
         let Some(destination) = gathering::destination(command, &args) else {
             let mut reply = Vec::new();
             Sorting::write_result(&result, &mut format.writer(&mut reply));
+            values.spend(reply.len()).await?;
             return Ok(reply);
         };
         let mut list = OwnedCollection::new(Kind::List);
