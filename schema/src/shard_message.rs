@@ -119,8 +119,13 @@ impl ShardMessage {
 
     /// The body of a request or of a reply.
     pub fn encode(&self) -> Vec<u8> {
-        let mut message =
-            Builder::new(HeapAllocator::new().first_segment_words(FIRST_SEGMENT_WORDS));
+        let list_bytes = match self {
+            Self::QuerySlots(query) => query.command.len() + 2 * query.slots.len(),
+            Self::SlotAnswers(answers) => 4 * answers.counts.len(),
+            _ => 0,
+        };
+        let words = FIRST_SEGMENT_WORDS + (list_bytes / 8) as u32;
+        let mut message = Builder::new(HeapAllocator::new().first_segment_words(words));
         let mut root = message.init_root::<wire::Builder<'_>>();
         match self {
             Self::EndRestore(id) => root.set_end_restore(*id),

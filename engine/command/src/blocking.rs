@@ -9,6 +9,7 @@ use std::borrow::Cow;
 use std::ops::Range;
 use std::time::Duration;
 
+use piccolo_resp::reply::bulk_bytes;
 use piccolo_resp::{Args, Reply, number};
 use piccolo_schema::features::MESSAGING;
 use piccolo_schema::time::UnixMillis;
@@ -252,7 +253,8 @@ pub fn encode_with_keys(
     kept: &[usize],
 ) -> Vec<u8> {
     let count = kept.len().to_string();
-    let mut words: Vec<&[u8]> = args.iter().take(keys.start).collect();
+    let mut words = Vec::with_capacity(keys.start + 2 * kept.len() + 2);
+    words.extend(args.iter().take(keys.start));
     if let Some(Movable::Count(at)) = command.keys.movable {
         words[usize::from(at)] = count.as_bytes();
     }
@@ -262,7 +264,8 @@ pub fn encode_with_keys(
     } else {
         words.extend((keys.end..args.len()).map(|index| args.get(index)));
     }
-    let mut encoded = Vec::new();
+    let bytes: usize = words.iter().map(|word| bulk_bytes(word.len())).sum();
+    let mut encoded = Vec::with_capacity(bytes + 64);
     Reply::new(&mut encoded, false).bulk_array(&words);
     encoded
 }

@@ -100,7 +100,9 @@ impl SlotAnswers {
     pub(super) fn read(from: slot_answers::Reader<'_>) -> Option<Self> {
         let (counts, replies) = (from.get_counts().ok()?, from.get_replies().ok()?);
         Some(Self {
-            counts: counts.iter().map(|count| (count != u32::MAX).then_some(count)).collect(),
+            counts: (0..counts.len())
+                .map(|at| Some(counts.get(at)).filter(|it| *it != u32::MAX))
+                .collect(),
             replies: replies.iter().map(|it| Some(it.ok()?.to_vec())).collect::<Option<_>>()?,
             versions: from.get_versions().ok()?.iter().collect(),
         })
@@ -112,5 +114,9 @@ pub(super) fn write_slots(slots: &[Slot], mut to: primitive_list::Builder<'_, u1
 }
 
 pub(super) fn read_slots(from: primitive_list::Reader<'_, u16>) -> Option<Vec<Slot>> {
-    from.iter().map(Slot::new).collect()
+    let mut slots = Vec::with_capacity(from.len() as usize);
+    for number in from {
+        slots.push(Slot::new(number)?);
+    }
+    Some(slots)
 }

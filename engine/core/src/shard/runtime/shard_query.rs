@@ -166,7 +166,12 @@ pub(crate) fn group_by_shard(io: &ShardIo<'_>, slots: &[Slot]) -> Vec<(ShardAddr
         let shards =
             nodes.entry(node).or_insert_with(|| vec![Vec::new(); shard_count(node).into()]);
         if let Some(shard) = slot.number().checked_rem(shards.len() as u16) {
-            shards[usize::from(shard)].push(position);
+            let (shard_count, positions) = (shards.len(), &mut shards[usize::from(shard)]);
+            if positions.is_empty() {
+                positions
+                    .reserve(2 * slots.len() / (context.members.peers.len() + 1) / shard_count);
+            }
+            positions.push(position);
         }
     }
     let groups = nodes.into_iter().flat_map(|(node, shards)| {

@@ -25,18 +25,20 @@ pub(super) struct Peeks {
 
 impl Peeks {
     pub(super) fn send(call: &BlockingCall, runs: impl Iterator<Item = usize>) -> Self {
-        let (mut keys, mut slots) = (Vec::new(), Vec::new());
+        let count = call.blocking.keys.len();
+        let (mut keys, mut slots) = (Vec::with_capacity(count), Vec::with_capacity(count));
         let add = |run: usize| {
             let start = keys.len();
             keys.extend(call.runs[run].keys.clone());
             slots.resize(keys.len(), call.runs[run].slot);
             (run, start..keys.len())
         };
-        let runs = runs.map(add).collect();
+        let mut peeked = Vec::with_capacity(call.runs.len());
+        peeked.extend(runs.map(add));
         let query = ShardQuery::send(Question::Peek, call.database, &slots, |positions| {
             call.encode_with_keys(positions.iter().map(|at| keys[*at]))
         });
-        Self { runs, query, slot_answers: BTreeMap::new() }
+        Self { runs: peeked, query, slot_answers: BTreeMap::new() }
     }
 
     pub(super) fn is_pending(&self, index: usize) -> bool {

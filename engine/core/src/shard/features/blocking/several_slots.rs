@@ -30,7 +30,7 @@ pub(super) async fn pop_by_priority(call: &mut BlockingCall) {
     }
     let mut misses = vec![0; call.runs.len()];
     // The runs with elements in the previous peek, and the one that it has chosen.
-    let (mut filled, mut candidate) = (Vec::new(), None);
+    let (mut filled, mut candidate) = (Vec::with_capacity(call.runs.len()), None);
     // The end of the runs to peek at, if the candidate has too many elements to be lost.
     let mut limit = None;
     while may_take(call) {
@@ -60,11 +60,11 @@ pub(super) async fn pop_by_priority(call: &mut BlockingCall) {
             continue;
         }
         let is_confirmed = index == 0
-            || filled.contains(&run)
+            || filled.binary_search(&run).is_ok()
             || peeks.query.is_atomic_up_to(peeks.runs[index].1.end);
         let has_elements = |at: &usize| *at == index || peeks.count(*at) > Some(0);
-        filled =
-            (index..peeks.runs.len()).filter(has_elements).map(|at| peeks.runs[at].0).collect();
+        filled.clear();
+        filled.extend((index..peeks.runs.len()).filter(has_elements).map(|at| peeks.runs[at].0));
         if is_confirmed {
             let claim = (peeks.count(index).is_some() || !call.pops()).then(|| claim(call, run));
             take(call, run, claim, &skipped).await;

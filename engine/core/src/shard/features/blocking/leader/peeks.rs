@@ -48,6 +48,7 @@ pub(crate) fn peek_keys(
     // The requester must hear of its own reservation before it finds the elements reserved.
     answer_standing_requests(replicas, env);
     let (context, mut answers) = (&env.context, SlotAnswers::default());
+    answers.counts.reserve(query.slots.len());
     with_command(query, |args, blocking| {
         for (index, &slot) in blocking.keys.clone().zip(&query.slots) {
             let found = peek_key(replicas, context, query, (args, blocking), (slot, index));
