@@ -22,9 +22,10 @@ pub(super) fn is_idle_for(pending: PendingEntry<'_>, idle_ms_min: i64, now_ms: i
 pub(super) fn xack(call: &mut Call<'_, '_, '_>) -> HandlerResult {
     let group = call.args.get(2);
     edit_groups(call.keyspace, call.key, |stream| {
-        let ids = match stream.as_stream().group(group) {
-            Some(_) => Id::parse_all(call.args.iter().skip(3))?,
-            None => Vec::new(),
+        // A missing group has no pending entries, so only an invalid id needs the lookup.
+        let ids = match Id::parse_all(call.args.iter().skip(3)) {
+            Err(_) if stream.as_stream().group(group).is_none() => Vec::new(),
+            ids => ids?,
         };
         call.reply.count(ids.into_iter().filter(|id| stream.remove_pending(group, *id)).count());
         Ok(())

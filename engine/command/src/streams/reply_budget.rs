@@ -14,6 +14,9 @@ use crate::call::HandlerResult;
 /// some numbers.
 pub(super) const ITEM_OVERHEAD_BYTES: usize = 112;
 
+/// A field with an empty name and value is stored in one byte, and expands the most.
+const REPLY_BYTES_PER_ENCODED_BYTE_MAX: usize = 2 * bulk_bytes(0);
+
 /// The number of bytes that a reply may take.
 pub(super) struct ReplyBudget {
     total_bytes: usize,
@@ -78,14 +81,27 @@ impl ReplyBudget {
         Ok(())
     }
 
-    /// Charges for all entries, then writes them as an array. Writes nothing if they do not fit.
+    /// Charges for all entries, and writes them as an array. Writes nothing if they do not fit.
     pub(super) fn write_entries<'e>(
         &mut self,
         entries: impl Iterator<Item = Entry<'e>> + Clone,
         reply: &mut Reply<'_>,
     ) -> HandlerResult {
+        // Measuring decodes every field, so it is done only near the limit.
+        let (mut count, mut bound) = (0, 0);
+        let surely_fits = entries.clone().all(|entry| {
+            count += 1;
+            bound += ITEM_OVERHEAD_BYTES
+                + REPLY_BYTES_PER_ENCODED_BYTE_MAX * entry.fields.encoded_bytes();
+            bound <= self.bytes_left
+        });
+        if surely_fits {
+            reply.array(count);
+            return self
+                .charge(entries.map(|it| ITEM_OVERHEAD_BYTES + write_entry(it, reply)).sum());
+        }
         self.charge_and_begin_array(entries.clone().map(entry_fields_bytes), reply)?;
-        entries.for_each(|entry| write_entry(entry, reply));
+        entries.for_each(|entry| _ = write_entry(entry, reply));
         Ok(())
     }
 }
@@ -100,18 +116,22 @@ fn entry_fields_bytes(entry: Entry<'_>) -> usize {
     entry.fields.map(|(name, value)| bulk_bytes(name.len()) + bulk_bytes(value.text_bytes())).sum()
 }
 
-pub(super) fn write_entry(entry: Entry<'_>, reply: &mut Reply<'_>) {
+/// Returns the [reply bytes of the fields](fields_bytes).
+pub(super) fn write_entry(entry: Entry<'_>, reply: &mut Reply<'_>) -> usize {
     reply.array(2);
-    write_id_and_fields(entry, reply);
+    write_id_and_fields(entry, reply)
 }
 
-pub(super) fn write_id_and_fields(entry: Entry<'_>, reply: &mut Reply<'_>) {
+/// Returns the same.
+pub(super) fn write_id_and_fields(entry: Entry<'_>, reply: &mut Reply<'_>) -> usize {
     entry.id.write(reply);
     reply.array(2 * entry.fields.clone().count());
+    let before = reply.written();
     for (name, value) in entry.fields {
         reply.bulk(name);
         value.with_text(|text| reply.bulk(text));
     }
+    reply.written() - before
 }
 
 /// Writes the entries with these ids. A deleted entry has null instead of its fields.

@@ -185,3 +185,14 @@ fn the_uncompressed_size_of_a_slot_follows_its_checkpoint() {
     }
     assert_eq!(slot.table.bytes_saved_by_compression(), 0);
 }
+
+#[test]
+fn a_read_is_charged_its_exact_size_whether_or_not_it_is_measured_first() {
+    let mut slot = stream(200);
+    slot.run("XADD {s}2 1 a 1");
+    let bytes = (112 + "{s}2".len()) + (112 + "s".len()) + 201 * (112 + 14);
+    for left in [bytes, bytes - 1] {
+        slot.earlier_reply_bytes = piccolo_resp::reply::REPLY_BYTES_MAX - left;
+        assert_eq!(slot.run("XREAD STREAMS {s}2 s 0 0").starts_with('*'), left == bytes);
+    }
+}

@@ -161,6 +161,12 @@ pub struct StreamFields<'a> {
 }
 
 impl StreamFields<'_> {
+    /// The size of the remaining fields as they are stored, with their shared names.
+    #[inline]
+    pub fn encoded_bytes(&self) -> usize {
+        self.names.0.len() + self.values.map_or(0, <[u8]>::len)
+    }
+
     /// Appends each field as a packed element.
     pub fn write_packed(self, to: &mut Vec<u8>) {
         self.for_each(|(name, value)| value.with_text(|value| Element { name, value }.write(to)));
