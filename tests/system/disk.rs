@@ -423,6 +423,18 @@ fn format_9_finishes_its_staged_transactions() {
     }
 }
 
+/// The fixture's stream got the ids 1 to 300. The consumer of all but the last two was deleted, and
+/// the stream was trimmed to three entries. It never changes.
+#[test]
+#[ignore = "needs tar"]
+fn format_9_replays_its_range_removals() {
+    let mut node = node_on(&unpack_fixture("format-9-ranges").join("data"), "everysec");
+    let mut client = start(&mut node);
+    for (line, count) in [("XLEN s", 3), ("XDEL s 297 298", 1), ("XACK s g 1 298 299 300", 2)] {
+        assert_eq!(call_line(&mut client, line), Reply::Integer(count), "{line}");
+    }
+}
+
 /// In both hashes of the fixture, field `gone` expired after the node had stopped, and field 0 lost
 /// its expiry time. It never changes.
 #[test]
