@@ -67,14 +67,11 @@ def write(nodes: Sequence[Node], total_bytes: int, value_bytes: int) -> set[byte
 
 def write_while_reading(nodes: Sequence[Node], total_bytes: int, value_bytes: int) -> set[bytes]:
     """As `write`, while other clients read the keys that exist."""
-    keys = [b"%08d:0" % number for number in range(total_bytes // value_bytes + 1)]
 
     def read(number: int) -> None:
         with contextlib.closing(nodes[number % len(nodes)].connect()) as client:
             while not wait([writers], READ_INTERVAL_SECONDS).done:
-                exists = client.call_all([("EXISTS", key) for key in keys])
-                stored = [key for key, count in zip(keys, exists, strict=True) if count == b"1"]
-                value = client.call("GET", stored[number % len(stored)]) if stored else None
+                value = client.call_patiently("GET", client.call_patiently("RANDOMKEY") or "none")
                 assert value in (None, bytes(value_bytes)), "a value is damaged"
 
     with ThreadPoolExecutor(1 + READERS) as pool:
@@ -137,6 +134,7 @@ def check_large_values(args: argparse.Namespace, checks: Checks) -> None:
     flags = [*FLAGS, "--evict=allkeys-lru"]
     with container(2) as inside, cluster(args.piccolo, 3, flags, inside, True) as nodes:
         for megabytes in args.large_megabytes:
+            nodes[0].connect().call_patiently("FLUSHALL")
             replies = write_while_reading(nodes, args.megabytes * 10**6 // 2, megabytes * 10**6)
             checks.holds(f"replies: {replies}", replies == {b"+OK"})
             check_peak(nodes, f"with values of {megabytes} MB", checks)
