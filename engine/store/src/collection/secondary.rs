@@ -12,9 +12,9 @@ use super::element::{Element, leading_u64};
 use super::page::Order;
 use super::sequence::{Location, Sequence, prefetch_searches};
 
-/// Up to this length, which includes UUIDs and SHA-1 in hex, two copies take less memory than a
+/// Up to this length, which includes UUIDs, two copies take about as much memory as a whole
 /// member does in Valkey.
-const COPIED_NAME_BYTES_MAX: usize = 40;
+const COPIED_NAME_BYTES_MAX: usize = 36;
 
 const KEY_BYTES: usize = size_of::<u64>();
 
