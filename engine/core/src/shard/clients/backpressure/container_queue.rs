@@ -23,6 +23,10 @@ const MEMORY_WAIT_MAX: Duration = Duration::from_secs(1);
 /// How long an admitted command keeps those of other shards waiting. Its client may be slow.
 const ADMITTED_TIME_MAX: Duration = Duration::from_secs(3);
 
+/// How long a command waits for all other shards together. Each may have a slow client, or run a
+/// script that keeps it from leaving the queue.
+const QUEUE_WAIT_MAX: Duration = MEMORY_WAIT_MAX.saturating_add(ADMITTED_TIME_MAX);
+
 /// A command that is longer than its shard's limit.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct OversizedCommand {
@@ -38,7 +42,7 @@ pub(super) struct ContainerQueue(Option<(OversizedCommand, Stage)>);
 /// How far a command is, and since when.
 #[derive(Clone, Copy, Debug)]
 enum Stage {
-    BehindOtherShards,
+    BehindOtherShards(Moment),
     AwaitsMemory(Moment),
     Admitted(Moment),
 }
@@ -51,7 +55,8 @@ impl ContainerQueue {
             let last = context.shard_states().map(|it| it.memory.long_command_ticket.get()).max();
             context.own_state().memory.long_command_ticket.set(last.unwrap_or(0) + 1);
         }
-        self.0 = Some((command, known.map_or(Stage::BehindOtherShards, |(_, stage)| stage)));
+        let stage = known.map_or(Stage::BehindOtherShards(context.now.moment), |(_, stage)| stage);
+        self.0 = Some((command, stage));
         self.advance(context);
         !self.is_waiting()
     }
@@ -72,9 +77,10 @@ impl ContainerQueue {
         let Some((OversizedCommand { bytes, .. }, stage)) = &mut self.0 else { return };
         let (now, container) =
             (context.now.moment, context.memory.container_bytes.unwrap_or(u64::MAX));
-        if let Stage::BehindOtherShards = stage {
+        if let Stage::BehindOtherShards(since) = *stage {
             let ahead = bytes_ahead(context);
-            if ahead == 0 || ahead + *bytes <= container / ADMITTED_BYTES_DIVISOR {
+            let fits = ahead == 0 || ahead + *bytes <= container / ADMITTED_BYTES_DIVISOR;
+            if fits || now.since(since) >= QUEUE_WAIT_MAX {
                 *stage = Stage::AwaitsMemory(now);
             }
         }
@@ -145,6 +151,17 @@ mod tests {
         assert!(first.read_capacity(stalled) > 0 && second.read_capacity(other) == 0);
         wait(&mut first, ADMITTED_TIME_MAX + 2 * TICK_INTERVAL);
         assert!(first.read_capacity(stalled) > 0 && second.read_capacity(other) > 0);
+    }
+
+    #[test]
+    fn a_shard_that_stays_in_the_queue_delays_others_for_a_limited_time() {
+        let [mut blocked, mut second] = pair(Now::default());
+        let (early, late) = (start_upload(&mut blocked), start_upload(&mut second));
+        assert!(blocked.read_capacity(early) > 0 && second.read_capacity(late) == 0);
+        wait(&mut second, ADMITTED_TIME_MAX);
+        assert_eq!(second.read_capacity(late), 0);
+        wait(&mut second, MEMORY_WAIT_MAX);
+        assert!(second.read_capacity(late) > 0);
     }
 
     #[test]
