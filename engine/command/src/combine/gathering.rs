@@ -52,6 +52,11 @@ pub fn pack_result(
     Some(packed)
 }
 
+/// The command's name and the packed collection in a [packed result](pack_result).
+pub fn split_result(result: &[u8]) -> (&[u8], &[u8]) {
+    result.split_at(result.iter().take_while(|byte| byte.is_ascii_lowercase()).count())
+}
+
 /// The class and the name of the keyspace event with which `command` stores its result.
 pub fn result_event(command: &Command) -> (u8, &'static str) {
     crate::events::store_event(command)
@@ -102,8 +107,7 @@ fn collection_to_transfer<'k>(key: Key<'_>, keyspace: &'k Keyspace<'_>) -> Colle
 /// of a command may precede the packed bytes, which never start with a letter.
 pub(crate) fn put(call: &mut Call<'_, '_, '_>) -> HandlerResult {
     let Call { args, keyspace, reply, .. } = call;
-    let name_bytes = args.get(2).iter().take_while(|byte| byte.is_ascii_lowercase()).count();
-    let (name, packed) = args.get(2).split_at(name_bytes);
+    let (name, packed) = split_result(args.get(2));
     let command = match name {
         [] => None,
         name => Some(find(name).ok_or(BadArgument::Malformed)?),

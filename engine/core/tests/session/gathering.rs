@@ -79,6 +79,36 @@ fn sources_that_together_exceed_the_transfer_limit_are_refused() {
 }
 
 #[test]
+fn a_small_set_is_compared_with_several_large_ones_without_locks() {
+    let mut node = Node::new(None);
+    for (key, step) in [("a", 2), ("b", 3), ("c", 5)] {
+        let members: Vec<_> = (0..600).map(|it| (it * step).to_string()).collect();
+        assert_eq!(node.send(&format!("SADD {key} {}\n", members.join(" "))).0, ":600\n");
+    }
+    node.send("SADD few 2 3 5 6 7 10 15 30\nZADD z 1 6 2 7 3 3\nSET text x\n");
+    // While events are on, a packed result starts with the name of its command.
+    for events in ["\"\"", "KA"] {
+        node.send(&format!("CONFIG SET notify-keyspace-events {events}\n"));
+        for (line, expected) in [
+            ("SINTER a few b c", "*1 $2 30"),
+            ("SINTER a b none", "*0"),
+            ("SINTERCARD 3 a b few", ":2"),
+            ("SDIFF few a none b c", "*1 $1 7"),
+            ("SDIFFSTORE d few a b", ":2"),
+            ("ZDIFF 3 z a b WITHSCORES", "*2 $1 7 $1 2"),
+            ("ZINTERCARD 3 a b z", ":1"),
+            ("SINTER a b text", "-WRONGTYPE"),
+            ("EXISTS \"\"", ":0"),
+        ] {
+            let reply = node.call(node.client, line);
+            assert!(reply.starts_with(expected), "{line}: {reply}");
+        }
+    }
+    let (info, _) = node.send("INFO stats\n");
+    assert!(info.contains("piccolo_transactions_committed:0"), "{info}");
+}
+
+#[test]
 fn a_full_node_refuses_to_store_pages_but_renames_them() {
     let mut node = Node::new(None);
     node.fill("a", 3);

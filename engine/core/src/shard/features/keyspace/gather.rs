@@ -4,6 +4,7 @@
 //! Each slot is read once, atomically, and one change replaces the destination. If the destination
 //! is also a source, its slot is the home, so concurrent writes to it are not lost. Otherwise the
 //! home is the slot with the largest sources, unless the sources of all other slots are small.
+//! Of a further large source, the home may get only the members that a small source has too.
 //!
 //! That needs no locks. A command that would transfer too much is left to a coordinator.
 
@@ -18,11 +19,13 @@ use piccolo_schema::database::Database;
 use piccolo_schema::features::{RELEASE_0_5, TRANSACTIONS};
 use piccolo_schema::ids::Slot;
 use piccolo_schema::locator::Locator;
+use piccolo_store::collection::{Kind, PackedElements};
 
 use crate::shard::protocol::SlotRequest;
 use crate::shard::protocol::failure::{Failure, ReplyResult};
 use crate::shard::protocol::fields::{Encoded, Sources};
 use crate::shard::protocol::internal::Internal;
+use crate::shard::protocol::write_reply;
 use crate::shard::runtime::call;
 use crate::shard::runtime::task_runner::with_shard;
 
@@ -127,14 +130,15 @@ impl<'a> Gather<'a> {
             self.executing_part = *part;
         }
         let others = large.iter().filter(|(_, part)| *part != self.executing_part);
+        let parts: Vec<_> = others.clone().map(|(_, part)| *part).collect();
         if let Some((size, _)) = others.clone().next_back()
             && self.needed_size(&large).is_some_and(|needed| needed < size / PROBED_SIZE_FACTOR)
             && can_page()
         {
-            return Err(too_large());
+            self.probe(&parts).await?;
+        } else {
+            self.fetch(parts, Wanted::Any).await?;
         }
-        let others = others.map(|(_, part)| *part).collect();
-        self.fetch(others, Wanted::Any).await?;
         let answer = call::slot(self.execution_request()).await?;
         let Some(((slot, index), result)) = self.destination.zip(value::bulk(&answer)) else {
             return Ok(answer);
@@ -158,6 +162,60 @@ impl<'a> Gather<'a> {
         let known = bounding.map(|(part, (_, keys))| sizes.get(&part).filter(|_| keys.len() == 1));
         let count_max = set.count_max.and_then(|count| i64::try_from(count).ok());
         Some(known.min()?.copied().unwrap_or(0).min(count_max.unwrap_or(i64::MAX)))
+    }
+
+    /// Fetches of each of these parts only the members that a small source allows in the result.
+    /// Fails as too large if that takes a coordinator, whose locks make concurrent reads wait.
+    async fn probe(&mut self, parts: &[usize]) -> Result<(), Failure> {
+        let set = SetCommand::parse(self.command, &self.args).ok_or_else(too_large)?;
+        // Scores are added in the order of the sources' lengths, which the home would not know.
+        let adds_scores = set.kind == Kind::SortedSet
+            && set.operator == Operator::Intersection
+            && set.count_max.is_none();
+        let only_key = |part: &usize| {
+            let (slot, keys) = &self.source_arg_indices_by_slot[*part];
+            (keys.len() == 1).then(|| (*slot, self.args.get(keys[0])))
+        };
+        let keys: Option<Vec<_>> = parts.iter().map(only_key).collect();
+        let (keys, (small_key, items)) =
+            keys.filter(|_| !adds_scores).zip(self.bounding_source(&set)).ok_or_else(too_large)?;
+        // The slot returns the result, and does not write the destination.
+        let intersect: &[&[u8]] = match set.kind {
+            Kind::Set => &[b"SINTERSTORE", b""],
+            _ => &[b"ZINTERSTORE", b"", b"2"],
+        };
+        for keys in keys.chunks(SLOTS_IN_FLIGHT_MAX) {
+            let request = |&(slot, key): &(Slot, &[u8])| {
+                let sources = Sources(Encoded { count: 2, items: &items });
+                let command = intersect.iter().copied().chain([&small_key[..], key]).collect();
+                Internal::ReadWithSources { sources, command }.to(slot, self.database)
+            };
+            let answers = call::slots(keys.iter().map(request).collect()).await;
+            for ((_, key), answer) in keys.iter().zip(answers) {
+                let answer = answer?;
+                let (_, packed) = gathering::split_result(value::bulk(&answer).unwrap_or_default());
+                let (_kind, elements) = packed.split_first().ok_or_else(too_large)?;
+                self.add_sources(&write_reply(false, |reply| {
+                    reply.array(3);
+                    reply.count(PackedElements(elements).count());
+                    reply.bulk(key);
+                    reply.bulk(packed);
+                }))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// The smallest fetched source that has all members of the result: its key, and its two
+    /// arguments in RESP.
+    fn bounding_source(&self, set: &SetCommand) -> Option<(Vec<u8>, Vec<u8>)> {
+        let header = write_reply(false, |reply| reply.array(self.source_arg_count));
+        let array = [&header[..], &self.sources_resp].concat();
+        let (mut words, first) = (value::array_items(&array)?, self.args.get(set.sources.start));
+        let (key, packed) = std::iter::from_fn(|| words.next().zip(words.next()))
+            .filter(|it| set.operator == Operator::Intersection || value::bulk(it.0) == Some(first))
+            .min_by_key(|(_, packed)| packed.len())?;
+        Some((value::bulk(key)?.to_vec(), [key, packed].concat()))
     }
 
     /// Fetches the sources of these parts, a few at a time. Returns the parts whose sources are not
