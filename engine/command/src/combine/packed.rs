@@ -24,7 +24,7 @@ impl TransferSize {
     pub const MAX: Self = Self { elements: 250_000, bytes: 16 << 20 };
 
     /// A single number for comparing sizes, scaled so that both limits have about equal weight.
-    pub(super) fn normalized_size(self) -> usize {
+    pub fn normalized_size(self) -> usize {
         self.bytes.max(self.elements * (Self::MAX.bytes / Self::MAX.elements))
     }
 

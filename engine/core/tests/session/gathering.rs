@@ -93,6 +93,7 @@ fn a_small_set_is_compared_with_several_large_ones_without_locks() {
             ("SINTER a few b c", "*1 $2 30"),
             ("SINTER a b none", "*0"),
             ("SINTERCARD 3 a b few", ":2"),
+            ("SINTERCARD 2 a b LIMIT 500", ":200"),
             ("SDIFF few a none b c", "*1 $1 7"),
             ("SDIFFSTORE d few a b", ":2"),
             ("ZDIFF 3 z a b WITHSCORES", "*2 $1 7 $1 2"),

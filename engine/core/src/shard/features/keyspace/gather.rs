@@ -160,8 +160,9 @@ impl<'a> Gather<'a> {
             operator => operator == Operator::Intersection,
         });
         let known = bounding.map(|(part, (_, keys))| sizes.get(&part).filter(|_| keys.len() == 1));
-        let count_max = set.count_max.and_then(|count| i64::try_from(count).ok());
-        Some(known.min()?.copied().unwrap_or(0).min(count_max.unwrap_or(i64::MAX)))
+        let elements = set.count_max.unwrap_or(usize::MAX).min(TransferSize::MAX.elements);
+        let counted_size = TransferSize { elements, bytes: 0 }.normalized_size() as i64;
+        Some(known.min()?.copied().unwrap_or(0).min(counted_size))
     }
 
     /// Fetches of each of these parts only the members that a small source allows in the result.
