@@ -4,7 +4,7 @@ use piccolo_rdb::payload::{self, PayloadError, StreamReader, ensure};
 use piccolo_rdb::{Format, encode, stream as rdb};
 use piccolo_schema::limits::VALUE_BYTES_MAX;
 use piccolo_schema::time::UnixMillis;
-use piccolo_store::collection::{Collection, Editor, Element, PackedElements};
+use piccolo_store::collection::{Collection, Editor, Element, FieldValue};
 use piccolo_store::keyspace::{Key, Keyspace};
 
 use super::id::Id;
@@ -36,6 +36,14 @@ pub fn stream_state(stream: Collection<'_>, now: UnixMillis) -> Result<rdb::Stat
     })
 }
 
+/// The text of a value. That of an integer is taken from the start of `digits`.
+fn take_text<'a>(value: FieldValue<'a>, digits: &mut &'a [u8]) -> &'a [u8] {
+    match value {
+        FieldValue::String(text) => text,
+        _ => digits.split_off(..value.text_bytes()).unwrap_or_default(),
+    }
+}
+
 /// Without a `format`, the payload has one that every server either reads correctly or refuses.
 pub(crate) fn to_payload(
     stream: Collection<'_>,
@@ -43,14 +51,19 @@ pub(crate) fn to_payload(
     format: Option<Format>,
 ) -> Result<Vec<u8>, PayloadError> {
     let (state, stream) = (stream_state(stream, now)?, Stream(stream));
-    let (mut packed, mut spans) = (Vec::new(), Vec::new());
-    for entry in stream.entries(Id::ALL) {
-        let start = packed.len();
-        entry.fields.write_packed(&mut packed);
-        spans.push((entry.id.0, start..packed.len()));
+    // Only integers need a copy. That of all fields could take many times the stream's memory.
+    let mut digits = Vec::new();
+    for (_, value) in stream.entries(Id::ALL).flat_map(|entry| entry.fields) {
+        if !matches!(value, FieldValue::String(_)) {
+            value.with_text(|text| digits.extend_from_slice(text));
+        }
     }
-    let fields = |span| PackedElements(&packed[span]).map(|it| [it.name, it.value]);
-    let entries = spans.iter().map(|(id, span)| (*id, fields(span.clone())));
+    let mut rest = &digits[..];
+    let entries = stream.entries(Id::ALL).map(move |entry| {
+        let mut own = rest;
+        entry.fields.clone().for_each(|(_, value)| _ = take_text(value, &mut rest));
+        (entry.id.0, entry.fields.map(move |(name, value)| [name, take_text(value, &mut own)]))
+    });
     let mut strings = entries.clone().flat_map(|(_, fields)| fields.flatten());
     let format = format.unwrap_or_else(|| match state.oldest_format() {
         Format::Redis7 if !strings.all(encode::is_portable_in_stream) => Format::Valkey9,

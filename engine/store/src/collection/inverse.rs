@@ -9,8 +9,14 @@ use super::large::{LargeCollection, ScanCursorCounters};
 use super::operation::Operation;
 use super::owned::{OwnedCollection, SmallOrLarge};
 use super::stream::StreamView;
+use super::stream::run::Run;
 use super::view::Collection;
 use crate::hash::KeyHasher;
+
+/// Precedes a packed [`Run`] whose items are set again. No operation starts with it.
+const RUN_TAG: u8 = u8::MAX;
+/// A shorter cut of a stream saves single items, because their run has many others.
+const SAVED_AS_RUNS_ITEMS_MIN: usize = 32;
 
 /// The inverse of all operations on one large collection since [`Self::begin`].
 #[derive(Debug)]
@@ -93,6 +99,21 @@ impl InverseOperations {
                     None => self.push(Operation::Remove(name)),
                 }
             }
+            // Uncompressed, the items could take many times the memory of the whole stream.
+            Operation::Cut { index, count: count @ SAVED_AS_RUNS_ITEMS_MIN.. }
+                if stream.large.is_some() =>
+            {
+                for stored in stream.large.iter().flat_map(|it| it.stored_in_range(index, count)) {
+                    if Run::of(stored).is_some() {
+                        self.push_with(|to| {
+                            to.push(RUN_TAG);
+                            stored.write(to);
+                        });
+                    } else {
+                        self.push(Operation::Set(stored));
+                    }
+                }
+            }
             Operation::Cut { index, count } => {
                 for old in stream.range(index..index + count) {
                     self.push(Operation::Set(old.to_element(buffer)));
@@ -113,13 +134,19 @@ impl InverseOperations {
             Some(OwnedCollection(SmallOrLarge::Large(large))) => large,
             _ => Box::new(LargeCollection::new(self.kind, hasher)),
         };
-        let mut rest = &self.operations[..];
+        let (mut rest, mut buffer) = (&self.operations[..], Vec::new());
         while let Some((front, bytes)) = rest.split_last_chunk() {
             let (front, last) = front.split_at(front.len() - u32::from_le_bytes(*bytes) as usize);
-            large.apply(
-                Operation::read(self.kind, &mut PackedElements(last))
-                    .expect("this module encoded the operation"),
-            );
+            if let Some(run) = last.strip_prefix(&[RUN_TAG]).and_then(Run::of_packed) {
+                for item in run.items_reversed(run.end().index) {
+                    large.apply(Operation::Set(item.to_element(&mut buffer)));
+                }
+            } else {
+                large.apply(
+                    Operation::read(self.kind, &mut PackedElements(last))
+                        .expect("this module encoded the operation"),
+                );
+            }
             rest = front;
         }
         large.apply(Operation::SetWatermark(self.saved_watermark));
@@ -127,10 +154,14 @@ impl InverseOperations {
         OwnedCollection(SmallOrLarge::Large(large))
     }
 
-    /// Appends the encoded operation, followed by its length.
     fn push(&mut self, operation: Operation<'_>) {
+        self.push_with(|to| operation.write(to));
+    }
+
+    /// Appends what `write` encodes, followed by its length.
+    fn push_with(&mut self, write: impl FnOnce(&mut Vec<u8>)) {
         let start = self.operations.len();
-        operation.write(&mut self.operations);
+        write(&mut self.operations);
         let bytes = (self.operations.len() - start) as u32;
         self.operations.extend(bytes.to_le_bytes());
     }

@@ -26,7 +26,7 @@ impl Tables {
         let end = if from.place > 0 {
             self.iter().for_each(|source| chunk.resume_collections(source, from));
             Some(from.below)
-        } else if from.below == 0 && self.bytes() <= bytes_target {
+        } else if from.below == 0 && self.uncompressed_bytes() <= bytes_target {
             self.iter().for_each(|source| {
                 source.1.visit_all(|entry| chunk.write_entry(source, entry, None));
             });

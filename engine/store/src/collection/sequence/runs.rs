@@ -94,6 +94,22 @@ impl Sequence {
         Some(ItemLocation { at, stored: stored?, position: position.unwrap_or_default() })
     }
 
+    /// The runs and other stored elements that hold any of the `count` items from `index` on.
+    pub(in crate::collection) fn stored_in_range(
+        &self,
+        index: usize,
+        count: usize,
+    ) -> impl Iterator<Item = Element<'_>> {
+        self.seek_index(index).into_iter().flat_map(move |first| {
+            let mut left = first.position.index + count;
+            self.elements_from(first.at).take_while(move |stored| {
+                let is_in_range = left > 0;
+                left = left.saturating_sub(Run::len_of(*stored));
+                is_in_range
+            })
+        })
+    }
+
     /// The number of items whose names are before `name`.
     pub(in crate::collection) fn count_items_before(&self, name: &[u8]) -> usize {
         let Some((ItemLocation { at, position, .. }, _)) = self.seek_name(name) else { return 0 };

@@ -2,14 +2,15 @@
 
 use std::collections::BTreeMap;
 
-use piccolo_schema::ids::ClusterId;
+use piccolo_ring::group::Cursor;
+use piccolo_schema::ids::{ClusterId, Version};
 use proptest::collection::vec;
 use proptest::prelude::*;
 
 use super::StreamItem;
-use crate::KeyHasher;
 use crate::collection::testing::{use_real_pages, use_small_pages};
-use crate::collection::{Editor, Element, Kind, Operation, OwnedCollection};
+use crate::collection::{Editor, Element, InverseOperations, Kind, Operation, OwnedCollection};
+use crate::{KeyHasher, Tables};
 
 const HASHER: KeyHasher = KeyHasher::new(ClusterId(7));
 const PREFIXES: [&[u8]; 7] = [b"\x01", b"\x01", b"\x04g", b"\x05g", b"\x01\0", b"\x02", b""];
@@ -129,6 +130,47 @@ proptest! {
         let lent = owned.read().iter().map(|it| (it.name.to_vec(), it.value.to_vec()));
         prop_assert!(lent.eq(model));
     }
+}
+
+/// A stream of about 2,400 elements, whose records are many times longer than its pages.
+fn compressible_stream() -> (OwnedCollection, Model) {
+    use_real_pages();
+    let (mut owned, mut model) = (OwnedCollection::new(Kind::Stream), Model::new());
+    let mut fields = Vec::new();
+    Element { name: &[b'f'; 500], value: b"1" }.write(&mut fields);
+    for id in 0..2000_u128 {
+        model.insert([PREFIXES[0], &id.to_be_bytes()].concat(), fields.clone());
+    }
+    model.extend((5..200).flat_map(|it| [2, 5].map(|at| (name(at, it), value(it as usize)))));
+    let mut editor = Editor::new(&mut owned, &HASHER, None);
+    for (name, value) in &model {
+        editor.set(name, value);
+    }
+    (owned, model)
+}
+
+#[test]
+fn the_undo_log_of_a_trim_stays_compressed() {
+    for cut in [0..1999_usize, 63..129, 64..128, 70..102, 1000..2300, 1..9999, 0..9999] {
+        let (mut owned, model) = compressible_stream();
+        let bytes = owned.read().bytes();
+        let mut inverse = InverseOperations::begin(owned.read()).unwrap();
+        let mut editor = Editor::new(&mut owned, &HASHER, None).with_undo_log(Some(&mut inverse));
+        let mut neighbors = model.keys().skip(cut.start.saturating_sub(2));
+        editor.set(neighbors.next().unwrap(), b"before");
+        editor.cut(cut.clone());
+        editor.set(neighbors.next().unwrap(), b"after");
+        assert!(inverse.bytes() < 2 * bytes, "{cut:?}: {} for {bytes} bytes", inverse.bytes());
+        check(&inverse.apply(Some(owned), HASHER), &model);
+    }
+}
+
+#[test]
+fn a_chunk_is_limited_by_its_records_and_not_by_the_memory_of_its_stream() {
+    let (mut tables, mut chunk) = (Tables::new(), Vec::new());
+    tables.put_collection(HASHER.hash(b"s"), b"s", compressible_stream().0, None, Version::ZERO);
+    let next = tables.write_chunk(&HASHER, Cursor::START, tables.bytes(), &mut chunk);
+    assert!(next.is_some() && chunk.len() < 2 * tables.bytes(), "{} bytes", chunk.len());
 }
 
 #[test]
