@@ -240,7 +240,7 @@ impl<O: Observer> Replicas<O> {
         lane: Lane,
         message: &mut SlotMessage,
     ) {
-        if self.has_older_peer(env) && self.withhold_undecodable(env, to, message) {
+        if Self::has_older_peer(env) && self.withhold_undecodable(env, to, message) {
             return;
         }
         match message.body {

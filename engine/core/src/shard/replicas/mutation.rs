@@ -260,8 +260,8 @@ impl<O: Observer> Replicas<O> {
 
     /// Whether [`Self::withhold_undecodable`] has anything to check.
     #[inline]
-    pub(super) fn has_older_peer(&self, env: &ShardEnv) -> bool {
-        !self.scratch.changes.allows_range_removals || !env.peers.on_old_release.is_empty()
+    pub(super) fn has_older_peer(env: &ShardEnv) -> bool {
+        !env.context.members.supports(RELEASE_0_5) || !env.peers.on_old_release.is_empty()
     }
 
     /// Withholds a message with a rename, a field's expiry time or a range removal from a node that
