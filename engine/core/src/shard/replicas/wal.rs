@@ -171,7 +171,7 @@ impl WalState {
     #[cold]
     fn accepts_while_disk_lags(&self, table: &Tables, mut records: &[u8], is_needed: bool) -> bool {
         match self.wal.fault() {
-            None => self.wal.can_log_follower_change(table.bytes()),
+            None => self.wal.can_log_follower_change(table.uncompressed_bytes()),
             Some(DiskFault::Full) => {
                 let is_in_flight = !records.is_empty() && self.wal.has_reserve_for_changes();
                 let deletes = matches!(

@@ -74,6 +74,11 @@ impl Staging {
         let (table, mut keys, mut bytes) = (&*self.tables.select(database), Vec::new(), 0);
         let next_hash = table.walk(&hasher, marker.hash, |hash, entry| {
             bytes += table.entry_bytes_of(hash, entry.key).unwrap_or_default();
+            if entry.is_collection
+                && let Ok(Some(collection)) = table.collection(hash, entry.key)
+            {
+                bytes += collection.uncompressed_bytes() - collection.bytes();
+            }
             keys.push((hash, entry.key.to_vec()));
             bytes < STEP_BYTES_TARGET && keys.len() < STEP_KEYS_TARGET
         });
