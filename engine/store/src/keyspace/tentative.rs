@@ -192,8 +192,13 @@ impl Keyspace<'_> {
             }
             Record::Patch(Patch { offset, bytes, expires, .. }) => {
                 self.string(key).ok().flatten().ok_or(NotARecord)?;
-                self.patch(key, offset, bytes);
-                self.set_expires_if_different(key, expires);
+                if offset == 0 && bytes.is_empty() {
+                    // Even an empty patch would copy a string that is shared.
+                    self.set_expires(key, expires);
+                } else {
+                    self.patch(key, offset, bytes);
+                    self.set_expires_if_different(key, expires);
+                }
             }
             Record::Alter(Alter { kind, operations, expires, .. }) => {
                 let replay = |editor: &mut Editor<'_>| editor.replay_and_record(operations);

@@ -82,3 +82,16 @@ fn a_snapshot_ends_equal_wherever_the_renames_of_a_change_cross_its_cursor() {
         );
     }
 }
+
+#[test]
+fn the_record_of_an_expiry_does_not_copy_a_shared_string() {
+    let mut group = Group::default();
+    group.execute(HASHER, |keyspace| fill(keyspace, keyspace.key(b"a"), None));
+    let changes = group.execute(HASHER, |it| _ = it.set_expires(it.key(b"a"), EXPIRY));
+    group.execute(HASHER, |it| _ = it.set_expires(it.key(b"a"), None));
+    let shared = group.leader.selected.long_value(HASHER.hash(b"a"), b"a").unwrap().clone();
+    group.execute(HASHER, |keyspace| keyspace.apply_records(&changes.records).unwrap());
+    let entry = group.leader.selected.get(HASHER.hash(b"a"), b"a").unwrap();
+    assert_eq!((entry.value.as_ptr(), entry.expires), (shared.as_ptr(), EXPIRY));
+    assert_eq!(group.leader.digest(&HASHER), group.follower.digest(&HASHER));
+}
