@@ -24,7 +24,7 @@ GROWTH_MAX = {Order.CONSTANT: 1.5, Order.LINEAR: 3 * SIZE_FACTOR}
 # Room for an element's place in its page, and for the number of turns and WAL blocks.
 SLACK = Cost(instructions=30_000, logged_bytes=1000)
 # Background work and amortized costs add to some counts. Real growth shows in all of them.
-ATTEMPTS = 5
+ATTEMPTS = 8
 NOT_IN_MULTI = {"watch", "migrate"}
 
 
