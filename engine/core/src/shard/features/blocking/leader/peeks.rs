@@ -3,11 +3,13 @@
 use std::collections::BTreeMap;
 
 use piccolo_command::blocking::{Awaited, Blocking};
+use piccolo_command::footprint::Footprint;
 use piccolo_resp::Args;
 use piccolo_schema::ids::{Slot, Version};
 use piccolo_schema::shard_message::{Question, SlotAnswers, SlotQuery};
 use piccolo_store::keyspace::Key;
 
+use super::holds::is_held;
 use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
 use crate::shard::features::keyspace::leader::sweeps::is_readable;
@@ -97,7 +99,10 @@ fn peek_key(
         let last = local_slot.group.as_ref().map(|group| (id, group.last()));
         replicas.observers.last_pops.get(&slot) == last.as_ref()
     };
-    let is_taken = || !local_slot.has_locked_keys() && (length > 0 || was_just_popped());
+    // The client that holds a key may never take its elements, so the peek must wait at the slot.
+    let is_reserved = || length > 0 && !is_held(replicas, slot, &Footprint::Keys(vec![bytes]));
+    let is_taken =
+        || !local_slot.has_locked_keys() && (is_reserved() || length == 0 && was_just_popped());
     let is_known = !has_other_type && (is_readable || free > 0 || is_taken());
     Some((u32::try_from(free).ok().filter(|_| is_known)?, Vec::new()))
 }
