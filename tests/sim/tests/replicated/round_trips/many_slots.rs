@@ -225,3 +225,22 @@ fn a_pop_that_locks_no_empty_key_finds_an_element_that_moves_between_its_keys() 
         assert!(reply.words().contains(&"job"), "{reply:?} in round {round}");
     }
 }
+
+#[test]
+#[ignore = "needs minutes, or the few-slots feature"]
+fn workers_skip_no_key_that_was_never_empty() {
+    let mut cluster = Cluster::new();
+    let (workers, pusher) = (cluster.workers(8, 1), cluster.workers(2, 2)[1]);
+    for round in 0..200 {
+        let urgent = format!("urgent{round}");
+        cluster.call(&format!("RPUSH {urgent} a; RPUSH mail {}", each("#", 8, " ")));
+        cluster.send(&workers, &format!("BLPOP empty {urgent} mail 0"));
+        cluster.world.run(Duration::from_micros(round * 10));
+        let length = cluster.call_all(&[pusher], &format!("RPUSH {urgent} {}", each("#", 8, " ")));
+        for worker in &workers {
+            let reply = cluster.receive(*worker);
+            let was_empty = length[0] == Value::Integer(8);
+            assert!(was_empty || reply.words()[0] == urgent, "{reply:?} in round {round}");
+        }
+    }
+}

@@ -3,7 +3,7 @@
 //! Clients that peek together all find the same first key. If all tried it, and then the next one,
 //! the takes would grow with the square of their number. So a client *claims* the elements of its
 //! take, and others subtract the claims that are newer than their peek. A client that skips a key
-//! for that reason replies only after those takes, so that the key has been empty by then.
+//! for that reason waits for those claims and peeks again, so such clients pop one after another.
 
 use std::collections::{BTreeMap, VecDeque};
 

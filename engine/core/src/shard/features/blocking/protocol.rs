@@ -94,7 +94,7 @@ async fn take_in_order(call: &mut BlockingCall, runs: Vec<usize>) {
         if !may_take(call) {
             break;
         }
-        take(call, run, None, &[]).await;
+        take(call, run, None).await;
     }
 }
 
@@ -103,13 +103,8 @@ pub(super) fn may_take(call: &BlockingCall) -> bool {
 }
 
 /// Tries to pop or read the keys of one run, and replies if that ends the command. Closes its
-/// `claim`, and replies only after the claims for which earlier runs were `skipped`.
-pub(super) async fn take(
-    call: &mut BlockingCall,
-    run: usize,
-    claim: Option<ClaimId>,
-    skipped: &[ClaimId],
-) {
+/// `claim`.
+pub(super) async fn take(call: &mut BlockingCall, run: usize, claim: Option<ClaimId>) {
     let close_claim = |was_executed| {
         if let Some(id) = claim {
             with_messaging(|it, shard| it.blocked.claims.close(shard.tasks(), id, was_executed));
@@ -121,7 +116,7 @@ pub(super) async fn take(
         return close_claim(false);
     }
     let local = take_here(call, run, wait);
-    let must_wait = local.is_none() || !skipped.is_empty();
+    let must_wait = local.is_none();
     let set_pops_in =
         |slot| with_messaging(|messaging, _| messaging.blocked.waiters[call.index].pops_in = slot);
     set_pops_in(call.pops().then_some(slot));
@@ -132,10 +127,6 @@ pub(super) async fn take(
         learn_outcome(call, take, call::slot(request).await).await
     };
     close_claim(matches!(answer, Some(Ok(_))));
-    if matches!(&answer, Some(Ok(it)) if matches!(TakeAnswer::parse(it), TakeAnswer::Found { .. }))
-    {
-        until_closed(call, skipped).await;
-    }
     if must_wait {
         until_user_is_confirmed(call).await;
     }
@@ -143,7 +134,7 @@ pub(super) async fn take(
     answer.inspect(|answer| on_take_answer(call, run, answer));
 }
 
-async fn until_closed(call: &BlockingCall, claims: &[ClaimId]) {
+pub(super) async fn until_closed(call: &BlockingCall, claims: &[ClaimId]) {
     let is_open =
         |id| with_messaging(|it, shard| it.blocked.claims.wake_after(id, shard.tasks().running));
     for id in claims.iter().rev() {

@@ -9,7 +9,7 @@ use piccolo_schema::features::RELEASE_0_5;
 use super::call::{BlockingCall, KeyRun};
 use super::claims::ClaimId;
 use super::peeks::Peeks;
-use super::protocol::{may_take, on_take_answer, take, take_together};
+use super::protocol::{may_take, on_take_answer, take, take_together, until_closed};
 use super::waits;
 use crate::shard::features::messaging::with_messaging;
 use crate::shard::protocol::failure::{Cause, Reason, cause_of};
@@ -26,35 +26,39 @@ const READS_AT_ONCE_MAX: usize = 256;
 pub(super) async fn pop_by_priority(call: &mut BlockingCall) {
     let first_woken = |call: &BlockingCall| call.runs.iter().position(KeyRun::is_woken);
     if first_woken(call).is_none() && call.pops() && may_take(call) {
-        take(call, 0, None, &[]).await;
+        take(call, 0, None).await;
     }
     let mut misses = vec![0; call.runs.len()];
     // The runs with elements in the previous peek, and the one that it has chosen.
     let (mut filled, mut candidate) = (Vec::with_capacity(call.runs.len()), None);
     // The end of the runs to peek at, if the candidate has too many elements to be lost.
     let mut limit = None;
+    // The claim that keeps later clients behind this one, once it has waited for earlier ones.
+    let mut place = None;
     while may_take(call) {
         let (woken, is_limited) = (first_woken(call), limit.is_some());
         let end = woken.or(limit.take()).unwrap_or(call.runs.len());
         let is_open =
             |run: &usize| misses[*run] < MISSES_PER_RUN_MAX && !call.runs[*run].is_unreachable();
         let mut peeks = Peeks::send(call, (0..end).filter(is_open));
-        let (found, skipped) = first_filled(call, &mut peeks).await;
+        let uses_claims = place.is_none() && woken.is_none();
+        let (found, skipped) = first_filled(call, &mut peeks, uses_claims).await;
         peeks.query.close();
         let found_run = found.map(|index| peeks.runs[index].0);
         if let Some(lost) = candidate.take().filter(|it| found_run.is_none_or(|run| run > *it)) {
-            misses[lost] += 1;
+            misses[lost] += u8::from(skipped.is_empty());
         }
         if !may_take(call) {
-            return;
+            break;
         }
         let Some((index, run)) = found.zip(found_run) else {
             match woken {
                 _ if first_woken(call) != woken => continue,
-                Some(run) => return take(call, run, None, &skipped).await,
+                Some(run) => take(call, run, None).await,
                 None if is_limited => continue,
-                None => return,
+                None => {}
             }
+            break;
         };
         if call.runs[run].is_woken() {
             continue;
@@ -65,9 +69,13 @@ pub(super) async fn pop_by_priority(call: &mut BlockingCall) {
         let has_elements = |at: &usize| *at == index || peeks.count(*at) > Some(0);
         filled.clear();
         filled.extend((index..peeks.runs.len()).filter(has_elements).map(|at| peeks.runs[at].0));
-        if is_confirmed {
+        if !skipped.is_empty() {
+            // A push may reach a skipped run before the claimed takes, so it needs another peek.
+            place = Some(claim(call, run));
+            until_closed(call, &skipped).await;
+        } else if is_confirmed {
             let claim = (peeks.count(index).is_some() || !call.pops()).then(|| claim(call, run));
-            take(call, run, claim, &skipped).await;
+            take(call, run, claim).await;
             misses[run] += 1;
         } else {
             let rivals = with_messaging(|messaging, _| messaging.blocked.waiters.len());
@@ -75,11 +83,18 @@ pub(super) async fn pop_by_priority(call: &mut BlockingCall) {
                 (Some(run), (peeks.count(index) >= Some(rivals)).then_some(run + 1));
         }
     }
+    if let Some(id) = place {
+        with_messaging(|it, shard| it.blocked.claims.close(shard.tasks(), id, false));
+    }
 }
 
 /// The index of the first run that is woken or has unclaimed elements, and the claims on earlier
 /// runs. Skips the runs whose leaders turn out unreachable.
-async fn first_filled(call: &mut BlockingCall, peeks: &mut Peeks) -> (Option<usize>, Vec<ClaimId>) {
+async fn first_filled(
+    call: &mut BlockingCall,
+    peeks: &mut Peeks,
+    uses_claims: bool,
+) -> (Option<usize>, Vec<ClaimId>) {
     let first_claim = with_messaging(|messaging, _| messaging.blocked.claims.next_number);
     let (mut index, mut skipped) = (0, Vec::new());
     if !peeks.runs.is_empty() && call.runs.iter().any(KeyRun::is_woken) {
@@ -97,6 +112,7 @@ async fn first_filled(call: &mut BlockingCall, peeks: &mut Peeks) -> (Option<usi
             // The peek may be waiting for a younger client, whose take waits for this one.
             _ if call.runs[run].is_woken() => Some(true),
             Some(0) => Some(false),
+            Some(_) if !uses_claims => Some(true),
             Some(count) => Some(!skip_if_claimed(call, (run, count), first_claim, &mut skipped)),
             None if call.runs[run].is_unreachable() => Some(false),
             None if peeks.is_pending(index) => None,
@@ -166,7 +182,7 @@ fn claim(call: &BlockingCall, run: usize) -> ClaimId {
 pub(super) async fn read_streams(call: &mut BlockingCall, mut runs: Vec<usize>) {
     // Only a take checks the command's options.
     if !call.runs.iter().any(KeyRun::is_woken) && may_take(call) {
-        take(call, runs.remove(0), None, &[]).await;
+        take(call, runs.remove(0), None).await;
     }
     if !may_take(call) {
         return;
