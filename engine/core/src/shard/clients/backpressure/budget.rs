@@ -69,6 +69,11 @@ impl ClientMemoryBudget {
             || Usage { of_client: before, total: self.bytes() }.allows(more, self.bytes_max() / 2)
     }
 
+    /// As [`Self::can_queue_in_transaction`], without the reserve: a pipeline can wait instead.
+    pub(crate) fn can_defer(&self, before: usize, more: usize) -> bool {
+        before + more < CHARGED_CLIENT_BYTES_MIN || self.bytes() + more <= self.bytes_max() / 2
+    }
+
     /// Bytes left in the budget.
     pub(crate) fn available_bytes(&self) -> usize {
         self.bytes_max().saturating_sub(self.bytes())

@@ -220,7 +220,7 @@ impl ReplyOrder {
     /// Whether the connection and the `budget` of all clients have space to defer a request.
     pub(crate) fn can_defer(&self, budget: &ClientMemoryBudget, request: &SlotRequest<'_>) -> bool {
         let (before, more) = (self.deferred_bytes(), memory_bytes(request));
-        before + more <= DEFERRED_BYTES_MAX && budget.can_queue_in_transaction(before, more)
+        before + more <= DEFERRED_BYTES_MAX && budget.can_defer(before, more)
     }
 
     /// Defers the command of the last pending reply.
