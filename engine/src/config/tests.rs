@@ -396,6 +396,11 @@ fn bad_sentinel_names_and_event_letters_are_refused() {
     assert!(error_text("--notify-keyspace-events EX").ends_with("such as Ex"));
 }
 
+#[test]
+fn an_incomplete_output_limit_is_refused_with_an_example() {
+    assert!(error_text("--client-output-buffer-limit pubsub").ends_with("'pubsub 64mb 16mb 60'"));
+}
+
 /// The error of clap for a command line that it cannot parse.
 fn error_text(line: &str) -> String {
     use clap::Args;
@@ -425,6 +430,7 @@ fn parse_errors_give_a_valid_example() {
         "admin-open-probes",
         "sentinel-name",
         "notify-keyspace-events",
+        "client-output-buffer-limit",
         "aclfile",
         "aclfile-watch",
         "requirepass-alternate",

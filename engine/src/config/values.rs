@@ -105,6 +105,14 @@ pub(super) fn event_classes(text: &str) -> Result<EventClasses, &'static str> {
     EventClasses::parse(text.as_bytes()).ok_or("write letters from Ag$lshzxeKEtmdn, such as Ex")
 }
 
+/// Checks only the number of words, since the shards parse the text.
+pub(super) fn output_limits(text: &str) -> Result<String, &'static str> {
+    let is_complete = text.split_ascii_whitespace().count().is_multiple_of(4);
+    is_complete
+        .then(|| text.to_owned())
+        .ok_or("write CLASS HARD SOFT SECONDS in one quoted value, such as 'pubsub 64mb 16mb 60'")
+}
+
 pub(super) fn peer_name(text: &str) -> Result<String, &'static str> {
     if let Ok(address) = text.parse::<IpAddr>() {
         return Ok(address.to_string());

@@ -160,7 +160,8 @@ macro_rules! settings_table {
     /// one or more classes
     "client-output-buffer-limit": flag(LIMITS, "LIMITS").stored(Text)
         .by_default("normal 0 0 0 replica 256mb 64mb 60 pubsub 32mb 8mb 60"),
-        given output_limits: String, shard OutputLimits(OutputLimits) in output_limits;
+        given output_limits: String = values::output_limits,
+        shard OutputLimits(OutputLimits) in output_limits;
     /// off, error, warn, info, debug or trace
     "log-level": flag(PROCESS, "LEVEL").by_default("info").in_config(&["loglevel"])
         .stored(Choice(&["off", "error", "warn", "info", "debug", "trace"])),
