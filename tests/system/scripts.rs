@@ -41,7 +41,7 @@ const RUNAWAY_SCRIPTS: &[(&str, &str)] = &[
     ("local t = {} for i = 1, 9 do t[i] = t end return cmsgpack.pack(t)", ANY_LIMIT_ERROR),
     (
         "local k = 'k' for i = 1, 9 do redis.call('setrange', k, 2^25, 'x') k = '{k}' .. i end",
-        "128 MiB",
+        "twice script-memory-max",
     ),
     (
         "redis.call('setrange', 'k', 2^25, 'x') \

@@ -170,7 +170,8 @@ fn the_memory_limit_counts_replies_but_not_garbage() {
     let mut run = |text: &str| node.send(&format!("EVAL \"{text}\" 1 k\n")).0;
     let reads = "local t = {} for i = 1, 20 do t[i % 4] = redis.call('getrange', 'k', i, -1) end";
     assert_eq!(run(reads), "$-1\n");
-    assert!(run(&format!("redis.call('mget'{})", ", 'k'".repeat(7))).contains("64 MiB"));
+    let refusal = run(&format!("redis.call('mget'{})", ", 'k'".repeat(7)));
+    assert!(refusal.contains("too many values at once: raise script-memory-max"), "{refusal}");
 }
 
 #[test]
