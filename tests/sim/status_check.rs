@@ -77,6 +77,11 @@ impl Instance {
         })
     }
 
+    /// Such a node stays ready, and its status says what is missing.
+    fn has_refused_replicas(&self) -> bool {
+        self.node.shortage().nodes.iter().any(|it| it.name == self.status().name)
+    }
+
     fn lacks_replica(&self, slot_sample: SlotSample) -> bool {
         let owners = self.node.target().placement.owners(slot_sample.slot);
         owners.contains(&self.node.me()) && !self.is_up_to_date(slot_sample)
@@ -126,7 +131,7 @@ impl World {
         let before = std::mem::take(&mut check.unready);
         for instance in self
             .responsive_instances()
-            .filter(|instance| instance.node.not_ready_because().is_none())
+            .filter(|it| it.node.not_ready_because().is_none() && !it.has_refused_replicas())
         {
             let mut candidates = before.get(&instance.id).into_iter().chain(sample).copied();
             let Some(slot_sample) =
