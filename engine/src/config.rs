@@ -19,6 +19,7 @@ mod host;
 mod password;
 mod print;
 mod resolve;
+mod standalone;
 mod tls;
 mod validate;
 mod values;

@@ -45,7 +45,7 @@ impl Exposure {
             (mode.is_none(), NO_TLS),
             (mode.is_some_and(Mode::accepts_clear_text), MIXED_MODE),
             (is_peer_port_open && config.cluster_key.is_none(), NO_CLUSTER_KEY),
-            (config.admin_token.is_none(), NO_ADMIN_TOKEN),
+            (config.has_admin_port() && config.admin_token.is_none(), NO_ADMIN_TOKEN),
         ];
         let applying = warnings.into_iter().filter(|&(applies, _)| applies && is_open);
         // A client whose certificate names a restricted user can still log in as `default`.

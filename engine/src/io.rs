@@ -70,8 +70,12 @@ use wal_thread::WalThread;
 pub(crate) fn run_node(mut config: ServeConfig) -> Result<(), NodeError> {
     abort_on_panic();
     let startup = Startup::prepare(&mut config)?;
+    if config.is_standalone() {
+        startup.directory.as_ref().map_or(Ok(()), check_has_no_other_member)?;
+    }
     let startup_message = startup_message(&config, startup.directory.as_ref());
-    let (sockets, admin_listener) = Sockets::bind(&config)?;
+    let (sockets, admin_listener) =
+        Sockets::bind(&config).map_err(|error| NodeError::from_bind_error(error, &config))?;
     let path = startup.directory.as_ref().map(|directory| &*directory.settings.path);
     let user_files = user_files::start(startup.shard_counters[0].users(), path, &config.given)?;
     let admin = startup.start_admin(&config, admin_listener)?;
@@ -113,7 +117,8 @@ struct Startup {
 
 /// The admin thread, and what it shares with the reactor.
 struct Admin {
-    handle: admin::AdminHandle,
+    /// `None` without an admin port.
+    handle: Option<admin::AdminHandle>,
     view: Arc<View>,
     requests: Arc<Requests>,
 }
@@ -163,10 +168,15 @@ impl Startup {
         })
     }
 
-    fn start_admin(&self, config: &Config, listener: TcpListener) -> Result<Admin, ServeError> {
+    fn start_admin(
+        &self,
+        config: &Config,
+        listener: Option<TcpListener>,
+    ) -> Result<Admin, ServeError> {
         let reactor = self.waker.clone();
         let requests = Arc::new(Requests::new(move || reactor.wake()));
         let view = Arc::new(View::new(starting_status(config, self.me)));
+        let Some(listener) = listener else { return Ok(Admin { handle: None, view, requests }) };
         let connections_max = self.fd_budget.admin_connections_max();
         let handle = admin::start_with_tls(
             admin::AdminSocket { listener, access: self.access.clone() },
@@ -176,7 +186,7 @@ impl Startup {
             admin::Limits { connections_max, ..admin::Limits::default() },
             self.tls.clone(),
         );
-        Ok(Admin { handle: handle.map_err(ServeError::System)?, view, requests })
+        Ok(Admin { handle: Some(handle.map_err(ServeError::System)?), view, requests })
     }
 
     /// Starts the threads of the shards, the WAL and the pod, and connects the reactor to them.
@@ -216,7 +226,7 @@ impl Startup {
             tls,
             exposure,
             keys: cluster_keys,
-            admin_token: AdminToken::new(config, &admin.handle),
+            admin_token: admin.handle.as_ref().map(|handle| AdminToken::new(config, handle)),
             admin_requests: admin.requests.clone(),
             admin_status_view: admin.view.clone(),
             shards: queues,
@@ -227,6 +237,13 @@ impl Startup {
         };
         Ok((Reactor::new(config, node, resources).map_err(ServeError::System)?, workers))
     }
+}
+
+/// Other members may have newer data, and a standalone node would wait for them forever.
+fn check_has_no_other_member(directory: &DataDirectory) -> Result<(), NodeError> {
+    let path = directory.settings.path.clone();
+    let member = directory.wal_loader.roster().expected().next().map(|it| it.name.clone());
+    member.map_or(Ok(()), |member| Err(NodeError::HasOtherMembers { path, member }))
 }
 
 /// The id with which the directory resumes, or else a new one.
@@ -278,7 +295,13 @@ fn admin_access(config: &Config) -> Result<admin::Access, NodeError> {
 }
 
 /// The startup line of the server log.
-fn startup_message(config: &Config, directory: Option<&DataDirectory>) -> String {
+fn startup_message(config: &ServeConfig, directory: Option<&DataDirectory>) -> String {
+    let Config { name, shards, client, cluster_client, advertise_peer, admin, .. } = &**config;
+    let start = format!("piccolo {} as {name}: clients at {client}", env!("CARGO_PKG_VERSION"));
+    if config.is_standalone() {
+        let admin = config.has_admin_port().then(|| format!(", admin at {admin}"));
+        return format!("{start}{}; shards: {shards}", admin.unwrap_or_default());
+    }
     let resumes = directory.is_some_and(|found| found.wal_loader.roster().cluster.is_some());
     let how = match &config.start {
         _ if resumes => "rejoining the cluster recorded in its directory".to_owned(),
@@ -294,11 +317,9 @@ fn startup_message(config: &Config, directory: Option<&DataDirectory>) -> String
             format!("joining via {}, with --expect {expect}", seeds.join(", "))
         }
     };
-    let Config { name, shards, client, cluster_client, advertise_peer, admin, .. } = config;
     format!(
-        "piccolo {} as {name}: clients at {client}, Redis Cluster clients at {cluster_client}, \
-         peers at {advertise_peer}, admin at {admin}; shards: {shards}; {how}",
-        env!("CARGO_PKG_VERSION")
+        "{start}, Redis Cluster clients at {cluster_client}, peers at {advertise_peer}, admin at \
+         {admin}; shards: {shards}; {how}"
     )
 }
 

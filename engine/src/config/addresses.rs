@@ -5,7 +5,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use super::error::ConfigError;
 use super::host::{Address, Host};
 use super::resolve::{HostResolver, wildcard_ip_of_same_family};
-use super::{Config, GivenSettings, ServeConfig};
+use super::{Config, GivenSettings, ServeConfig, standalone};
 
 const CLIENT_PORT: u16 = 7379;
 const PEER_PORT: u16 = 7380;
@@ -48,6 +48,34 @@ impl Addresses {
             given.as_ref().map_or(Ok(default), |given| lookup.resolve_listen_address(flag, given))
         };
         let client = listen("client", &settings.client, (client_ip, CLIENT_PORT).into())?;
+        check_port_is_nonzero("client", client)?;
+        let advertise = |flag, given: &Option<Address>, default| {
+            let address =
+                given.as_ref().map_or(Ok(default), |given| lookup.resolve(flag, given))?;
+            check_port_is_nonzero(flag, address).map(|()| address)
+        };
+        let advertise_client = advertise(
+            "advertise-client",
+            &settings.advertise_client,
+            reachable_address(client, host),
+        )?;
+        if settings.is_standalone() {
+            // A member's record needs every address. The node's own port leads to no other node.
+            let unused = SocketAddr::new(LOOPBACK, client.port());
+            let admin = listen("admin", &settings.admin, unused)?;
+            if settings.admin.is_some() {
+                check_distinct(&[("client", client), ("admin", admin)])?;
+            }
+            return Ok(Self {
+                client,
+                cluster_client: client,
+                peer: unused,
+                admin,
+                advertise_client,
+                advertise_cluster_client: advertise_client,
+                advertise_peer: advertise_client,
+            });
+        }
         let cluster_client = listen(
             "cluster-client",
             &settings.cluster_client,
@@ -61,16 +89,6 @@ impl Addresses {
             ("peer", peer),
             ("admin", admin),
         ])?;
-        let advertise = |flag, given: &Option<Address>, default| {
-            let address =
-                given.as_ref().map_or(Ok(default), |given| lookup.resolve(flag, given))?;
-            check_port_is_nonzero(flag, address).map(|()| address)
-        };
-        let advertise_client = advertise(
-            "advertise-client",
-            &settings.advertise_client,
-            reachable_address(client, host),
-        )?;
         // The IP address of `--advertise-client` applies to the cluster port, too.
         let cluster_default = reachable_address(cluster_client, advertise_client.ip());
         let advertise_cluster_client = advertise(
@@ -123,13 +141,15 @@ impl ServeConfig {
 
     pub(super) fn check_sentinel_port(&self) -> Result<(), ConfigError> {
         let Some(address) = self.sentinel_address() else { return Ok(()) };
-        check_distinct(&[
-            ("sentinel-port", address),
+        let others = [
             ("client", self.client),
             ("cluster-client", self.cluster_client),
             ("peer", self.peer),
             ("admin", self.admin),
-        ])
+        ];
+        others
+            .into_iter()
+            .try_for_each(|other| check_distinct(&[("sentinel-port", address), other]))
     }
 }
 
@@ -141,10 +161,12 @@ impl Config {
 
     /// Whether the node may adopt the name `stored_name` from its data directory. A default name
     /// may differ if the address has changed or was replaced by a host name; two different host
-    /// names are two nodes.
+    /// names are two nodes. A standalone node's default name stands for any address.
     pub fn can_adopt_name(&self, stored_name: &str) -> bool {
-        let is_default = self.name == default_name(self.host.as_ref(), self.advertise_peer);
-        let is_address = |name: &str| name.parse::<SocketAddr>().is_ok();
+        let is_default = self.name == standalone::NAME
+            || self.name == default_name(self.host.as_ref(), self.advertise_peer);
+        let is_address =
+            |name: &str| name == standalone::NAME || name.parse::<SocketAddr>().is_ok();
         self.name == stored_name
             || is_default && (is_address(&self.name) || is_address(stored_name))
     }
@@ -177,7 +199,8 @@ pub(super) fn missing_flags(settings: &GivenSettings) -> Vec<ConfigError> {
                 .filter(|_| settings.acl_file.is_none())
                 .map(|(flag, address)| ConfigError::OpenClient { flag, address }),
         );
-        let peer = open(&settings.peer, PEER_PORT).filter(|_| settings.cluster_key.is_none());
+        let peer = open(&settings.peer, PEER_PORT)
+            .filter(|_| settings.cluster_key.is_none() && !settings.is_standalone());
         missing_flags.extend(peer.map(|address| ConfigError::OpenPeer { address }));
     }
     let admin = settings
@@ -190,8 +213,9 @@ pub(super) fn missing_flags(settings: &GivenSettings) -> Vec<ConfigError> {
         ("cluster-client", &settings.advertise_cluster_client, &None),
         ("peer", &settings.advertise_peer, &settings.peer),
     ] {
+        let is_listener_advertised = settings.host.is_none() && !settings.is_standalone();
         let effective =
-            advertised.as_ref().or(listener.as_ref().filter(|_| settings.host.is_none()));
+            advertised.as_ref().or(listener.as_ref().filter(|_| is_listener_advertised));
         let unreachable = effective.filter(|address| address.is_wildcard()).cloned();
         missing_flags
             .extend(unreachable.map(|address| ConfigError::NotAnAddress { flag, address }));

@@ -110,6 +110,9 @@ pub enum ConfigError {
     /// Both `--create` and `--join` were given.
     #[error("--create and --join are mutually exclusive: remove one")]
     TwoStarts,
+    /// `--standalone` with a flag that only the member of a cluster can use.
+    #[error("--standalone and --{0} are mutually exclusive: remove one")]
+    NotForStandalone(&'static str),
     /// `--expect` without `--join`.
     #[error("--expect requires --join: add --join, or remove --expect")]
     ExpectWithoutJoin,

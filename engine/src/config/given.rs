@@ -85,7 +85,7 @@ impl GivenSettings {
         let [line, environment, defaults] =
             [ValueSource::CommandLine, ValueSource::EnvVariable, ValueSource::DefaultValue]
                 .map(|source| Self::from_source(matches, source));
-        line.over(environment).over(Self { create: None, ..defaults })
+        line.over(environment).over(Self { create: None, standalone: None, ..defaults })
     }
 
     /// Parses words such as `--max-memory=1g`, and ignores the environment.
@@ -95,11 +95,11 @@ impl GivenSettings {
         Ok(Self::from_matches(&command.try_get_matches_from(words)?))
     }
 
-    /// Merges two layers: `self` wins, and `lower` fills in what is unset. A layer that says to
-    /// create or to join overrides `--create`, `--join` and `--expect` together.
+    /// Merges two layers: `self` wins, and `lower` fills in what is unset. A layer that says how
+    /// to start overrides `--create`, `--join`, `--expect` and `--standalone` together.
     pub(crate) fn over(self, mut lower: Self) -> Self {
-        if self.create == Some(true) || self.join.is_some() {
-            (lower.create, lower.join, lower.expect) = (None, None, None);
+        if self.create == Some(true) || self.join.is_some() || self.is_standalone() {
+            (lower.create, lower.join, lower.expect, lower.standalone) = (None, None, None, None);
         }
         self.or(lower)
     }

@@ -77,6 +77,7 @@ impl ServeConfig {
             requirepass: it.requirepass,
             ..self.given.clone()
         }
+        .without_unused_by_standalone(&self.given)
     }
 }
 

@@ -12,7 +12,7 @@ use piccolo_wal::DiskSettings;
 use super::addresses::{self, Addresses};
 use super::error::ConfigError;
 use super::resolve::{HostResolver, SystemNetwork};
-use super::{Config, GivenSettings, Pin, Start};
+use super::{Config, GivenSettings, Pin, Start, standalone};
 
 impl GivenSettings {
     /// The values for the fields that the table declares in a shard.
@@ -62,8 +62,13 @@ impl Config {
         let lookup = HostResolver { network: &SystemNetwork, seeds: start.seeds() };
         let addresses = Addresses::resolve(&settings, &lookup)?;
         let is_seed = |host| lookup.may_be_in_seed_list(host, addresses.advertise_peer.ip());
-        let default_name =
-            || addresses::default_name(settings.host.as_ref(), addresses.advertise_peer);
+        let default_name = || {
+            if given.is_standalone() {
+                standalone::NAME.to_owned()
+            } else {
+                addresses::default_name(settings.host.as_ref(), addresses.advertise_peer)
+            }
+        };
         Ok(Self {
             is_founder: settings.expect.is_some() && settings.host.as_ref().is_none_or(is_seed),
             start,
@@ -137,9 +142,12 @@ fn validate_disk_settings(settings: &GivenSettings) -> Result<Option<DiskSetting
     }
 }
 
-/// Requires exactly one of `--create` and `--join`. `--expect` must be more than half of the seeds,
-/// and at most all of them.
+/// Requires exactly one of `--create`, `--join` and `--standalone`. `--expect` must be more than
+/// half of the seeds, and at most all of them.
 fn validate_start_flags(flags: &GivenSettings) -> Result<Start, ConfigError> {
+    if flags.is_standalone() {
+        return flags.check_standalone().map(|()| Start::Create);
+    }
     match (flags.create == Some(true), &flags.join, flags.expect) {
         (true, Some(_), _) => Err(ConfigError::TwoStarts),
         (false, None, None) => Err(ConfigError::NoStart),

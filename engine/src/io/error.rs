@@ -9,6 +9,8 @@ use piccolo_schema::locator::LocatorConflict;
 use piccolo_schema::release::Release;
 use piccolo_wal::DiskError;
 
+use crate::config::ServeConfig;
+
 /// Why a node cannot start or must exit. Each message is one line that says what to do.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum NodeError {
@@ -31,6 +33,14 @@ pub(crate) enum NodeError {
         .path.display()
     )]
     FormatTooNew { path: PathBuf, format: u16, release: Release },
+    #[error(
+        "{} belongs to a cluster with other members, such as {member}, so its node cannot run \
+         standalone: start it with `piccolo serve --join`, or use another directory",
+        .path.display()
+    )]
+    HasOtherMembers { path: PathBuf, member: String },
+    #[error("address already in use: {0} (another Redis or Piccolo?): choose another port")]
+    StandaloneAddressInUse(SocketAddr),
     #[error("--zone-label needs --stateful-set, and replaces --zone")]
     ZoneLabel,
     #[error("--stateful-set: --name must be the pod's name, such as {set}-0")]
@@ -41,7 +51,21 @@ pub(crate) enum NodeError {
 
 impl NodeError {
     pub(crate) fn exit_code(&self) -> u8 {
-        if let Self::Serve(error) = self { error.exit_code() } else { piccolo_program::exit::USAGE }
+        match self {
+            Self::Serve(error) => error.exit_code(),
+            Self::StandaloneAddressInUse(_) => 1,
+            _ => piccolo_program::exit::USAGE,
+        }
+    }
+
+    /// Leaves out the advice about ports that a standalone node does not have.
+    pub(super) fn from_bind_error(error: impl Into<Self>, config: &ServeConfig) -> Self {
+        match error.into() {
+            Self::Serve(ServeError::InUse { address, .. }) if config.is_standalone() => {
+                Self::StandaloneAddressInUse(address)
+            }
+            other => other,
+        }
     }
 }
 

@@ -38,30 +38,31 @@ pub(super) struct Listener {
 pub(super) struct Sockets {
     /// All listeners but that of the admin port.
     pub(super) listeners: Vec<Listener>,
-    pub(super) gossip: UdpSocket,
+    /// `None` on a standalone node.
+    pub(super) gossip: Option<UdpSocket>,
 }
 
 impl Sockets {
     /// Binds all addresses of a node, and also returns the admin port's listener. The error names
     /// the address that failed.
-    pub(super) fn bind(config: &ServeConfig) -> Result<(Self, std::net::TcpListener), ServeError> {
+    pub(super) fn bind(
+        config: &ServeConfig,
+    ) -> Result<(Self, Option<std::net::TcpListener>), ServeError> {
         let in_use = |address, flag| move |error| ServeError::from_bind_error(error, address, flag);
         let listener = |address, flag, kind| {
             let socket = listen(address).map_err(in_use(address, flag))?;
             Ok(Listener { socket: TcpListener::from_std(socket), kind })
         };
-        let mut sockets = Self {
-            listeners: vec![
-                listener(config.client, "client", ConnectionKind::Client(ListenerKind::Client))?,
-                listener(
-                    config.cluster_client,
-                    "cluster-client",
-                    ConnectionKind::Client(ListenerKind::Cluster),
-                )?,
-                listener(config.peer, "peer", ConnectionKind::Peer)?,
-            ],
-            gossip: UdpSocket::bind(config.peer).map_err(in_use(config.peer, "peer"))?,
-        };
+        let listeners =
+            vec![listener(config.client, "client", ConnectionKind::Client(ListenerKind::Client))?];
+        let mut sockets = Self { listeners, gossip: None };
+        if !config.is_standalone() {
+            let cluster = ConnectionKind::Client(ListenerKind::Cluster);
+            sockets.listeners.push(listener(config.cluster_client, "cluster-client", cluster)?);
+            sockets.listeners.push(listener(config.peer, "peer", ConnectionKind::Peer)?);
+            sockets.gossip =
+                Some(UdpSocket::bind(config.peer).map_err(in_use(config.peer, "peer"))?);
+        }
         if let Some(address) = config.sentinel_address() {
             sockets.listeners.push(listener(
                 address,
@@ -69,7 +70,8 @@ impl Sockets {
                 ConnectionKind::SentinelClient,
             )?);
         }
-        Ok((sockets, listen(config.admin).map_err(in_use(config.admin, "admin"))?))
+        let admin = config.has_admin_port().then(|| listen(config.admin));
+        Ok((sockets, admin.transpose().map_err(in_use(config.admin, "admin"))?))
     }
 }
 

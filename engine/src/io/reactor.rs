@@ -57,10 +57,11 @@ pub(super) struct Reactor {
     /// The node's state machine, without I/O: gossip, membership and leases.
     node: Node,
     acceptor: Acceptor,
-    gossip: GossipSocket,
+    /// `None` on a standalone node.
+    gossip: Option<GossipSocket>,
     /// The file of `--cluster-key`, to reload on SIGHUP; the keys themselves are in `node`.
     keys: ClusterKeys,
-    admin_token: AdminToken,
+    admin_token: Option<AdminToken>,
     tls: Arc<NodeTls>,
     /// Resolves the host names of the seeds in the background.
     resolver: Resolver,
@@ -92,7 +93,7 @@ pub(super) struct ReactorResources {
     pub(super) exposure: Exposure,
     /// The file of `--cluster-key` and the fingerprints of its keys, to reload on SIGHUP.
     pub(super) keys: ClusterKeys,
-    pub(super) admin_token: AdminToken,
+    pub(super) admin_token: Option<AdminToken>,
     pub(super) admin_requests: Arc<Requests>,
     pub(super) admin_status_view: Arc<View>,
     /// The queues to and from the shards' threads.
@@ -118,7 +119,7 @@ impl Reactor {
         let resolver = Resolver::new(config.start.seeds().to_vec(), with.waker.clone());
         node.set_seeds(&resolver.literal_addresses(), with.clock.now().moment);
         Ok(Self {
-            gossip: GossipSocket::new(gossip, registry, GOSSIP_TOKEN)?,
+            gossip: gossip.map(|it| GossipSocket::new(it, registry, GOSSIP_TOKEN)).transpose()?,
             // Handle SIGHUP even without a key file: a closing terminal must not kill a node and
             // lose its data.
             signals: Signals::watch(registry, STOP_SIGNAL_TOKEN, SIGHUP_TOKEN)?,
@@ -192,10 +193,12 @@ impl Reactor {
     /// Polls until an event or the node's deadline; does not block if work is pending.
     fn wait(&mut self, events: &mut Events) {
         let now = self.clock.now().moment;
-        self.gossip.set_wakes_reactor(self.poll.registry(), !self.node.batches_datagrams());
+        if let Some(gossip) = &mut self.gossip {
+            gossip.set_wakes_reactor(self.poll.registry(), !self.node.batches_datagrams());
+        }
         let due = self.node.tick_deadline().since(now);
         self.waker.sleep.announce();
-        let is_idle = !self.gossip.is_readable
+        let is_idle = self.gossip.as_ref().is_none_or(|it| !it.is_readable)
             && self.shards.is_idle()
             && self.acceptor.is_idle()
             && !self.status_publisher.view.is_in_demand();
@@ -214,7 +217,11 @@ impl Reactor {
         let now = self.clock.now().moment;
         for event in events {
             match event.token() {
-                GOSSIP_TOKEN => self.gossip.is_readable = true,
+                GOSSIP_TOKEN => {
+                    if let Some(gossip) = &mut self.gossip {
+                        gossip.is_readable = true;
+                    }
+                }
                 STOP_SIGNAL_TOKEN => {
                     if self.signals.stops() > 0 && self.shutdown.on_signal(now) {
                         match &self.pod {
@@ -225,7 +232,9 @@ impl Reactor {
                 }
                 SIGHUP_TOKEN => {
                     self.signals.clear_hangups();
-                    self.admin_token.reload();
+                    if let Some(token) = &self.admin_token {
+                        token.reload();
+                    }
                     if let Some(keys) = self.keys.reload() {
                         self.node.set_keys(keys);
                     }
@@ -238,7 +247,8 @@ impl Reactor {
     /// Passes waiting gossip datagrams to the node, and logs those that it rejects after WAL
     /// replay.
     fn receive_datagrams(&mut self) {
-        self.gossip.receive(|from, datagram| {
+        let Some(gossip) = &mut self.gossip else { return };
+        gossip.receive(|from, datagram| {
             // Read the clock again: a lease grant must not start before its request.
             let now = self.clock.now().moment;
             if is_replaying(self.wal.as_ref()) {
@@ -327,7 +337,11 @@ impl Reactor {
             }
             let NodeOutput::Action(action) = output else { continue };
             match action {
-                NodeAction::Send { to, datagram } => self.gossip.send(&datagram, to),
+                NodeAction::Send { to, datagram } => {
+                    if let Some(gossip) = &self.gossip {
+                        gossip.send(&datagram, to);
+                    }
+                }
                 NodeAction::Write(number, roster) => {
                     if let Some((wal, locator)) = self.wal.as_ref().zip(self.node.locator()) {
                         wal.write_roster(number, roster, locator.clone());

@@ -53,6 +53,8 @@ macro_rules! settings_table {
     "expect": flag(CLUSTER, "N").omitted_if_unset()
         .common("With --join: create a cluster once N nodes have met"),
         given expect: usize = whole("nodes, including this one, such as 2");
+    /// Instead of --create: run one node that listens only for clients, and on --admin if given
+    "standalone": flag(CLUSTER, "").omitted_if_unset(), given standalone: bool;
     /// This machine's host name or IP address; makes the node reachable from other machines
     "host": flag(CLUSTER, "HOST").omitted_if_unset()
         .common("Name or IP address at which others reach this node"), given host: Host;
