@@ -3,6 +3,7 @@
 The Redis Cluster has three primaries with two replicas each. It and Piccolo's cluster ports serve
 `redis-benchmark --cluster`, which puts the keys of each primary into one slot. Without `--cluster`
 the client uses all slots, through the client port of one node. CPU time covers all processes.
+Cluster clients keep leaders spread. A second cluster has none, so its leaders gather.
 
   python3 -m tests.bench.replicated [--only GET] [--rounds 7] [--baseline OTHER_PICCOLO]
 """
@@ -12,12 +13,14 @@ import contextlib
 import dataclasses
 from collections.abc import Sequence
 
+from tests.bench.deployed.warm_up import GATHERED_PERCENT_MIN
 from tests.bench.samples import Rounds
 from tests.bench.subjects import ONE_SHARD
 from tests.bench.workloads import RANDOM, VALUE, Workload, cpu_us
 from tests.harness import goals
-from tests.harness.nodes import Server, cluster, redis_cluster
+from tests.harness.nodes import Node, Server, cluster, redis_cluster
 from tests.harness.project import PICCOLO
+from tests.harness.waiting import PATIENCE, until
 
 # With --cluster, redis-benchmark replaces this with a hash tag of the connection's primary.
 TAG = "{tag}"
@@ -51,6 +54,21 @@ class Subject:
         return cpu_us(self.servers, untagged, keys, calls, flags)
 
 
+def is_home(node: Node) -> bool:
+    metrics = node.metrics()
+    return (
+        100 * metrics["piccolo_slots_led"] / metrics["piccolo_slots_held"] >= GATHERED_PERCENT_MIN
+    )
+
+
+def gather_leaders(node: Node) -> None:
+    """Keeps a light load on the node's client port until the node leads the slots."""
+    with contextlib.closing(node.connect()) as client:
+        reads = [("GET", number) for number in range(100)]
+        if not until(PATIENCE, lambda: client.call_all(reads) and is_home(node)):
+            raise SystemExit("the leaders did not gather")
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__.split("\n")[0])
     parser.add_argument("--piccolo", default=PICCOLO)
@@ -70,6 +88,9 @@ def main() -> None:
                 ports = nodes[0].ports
                 subjects[f"{prefix}cluster port"] = Subject(nodes, ports["cluster-client"], True)
                 subjects[f"{prefix}client port"] = Subject(nodes, ports["client"], False)
+        gathered = stack.enter_context(cluster(args.piccolo, 3, ONE_SHARD))
+        gather_leaders(gathered[0])
+        subjects["home node"] = Subject(gathered, gathered[0].ports["client"], False)
         for subject in subjects.values():
             subject.cpu_us(SET, args.keys, args.keys * WRITES_PER_KEY, 64)
         for _ in range(args.rounds):
@@ -77,8 +98,11 @@ def main() -> None:
                 workload, pipeline, _ = ROWS[row]
                 for name, subject in subjects.items():
                     rounds.add(row, name, subject.cpu_us(workload, args.keys, args.calls, pipeline))
+        if not is_home(gathered[0]):
+            raise SystemExit("the load has spread the leaders again; use fewer --calls")
     for row in rows:
         print(rounds.describe(row))
+        goals.at_most(f"{row}, home node", rounds.ratio(row, "home node", "redis"), ROWS[row][2][1])
         for port, goal in zip(("cluster port", "client port"), ROWS[row][2], strict=True):
             goals.at_most(f"{row}, {port}", rounds.ratio(row, port, "redis"), goal)
             if args.baseline:

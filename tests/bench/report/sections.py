@@ -62,7 +62,7 @@ SHARDS = [
     figure("two shards, us", "two shards", "cpu_us"),
     ratio("ratio", "two shards", "cpu_us", baseline="one shard"),
 ]
-PORTS = ("cluster port", "client port")
+PORTS = ("cluster port", "client port", "home node")
 REPLICATED = [
     figure("Valkey Cluster, us", "redis", "cpu_us"),
     *(figure(f"{port}, us", port, "cpu_us") for port in PORTS),
