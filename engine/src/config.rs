@@ -18,6 +18,7 @@ mod given;
 mod host;
 mod password;
 mod print;
+mod redis_files;
 mod resolve;
 mod standalone;
 mod tls;
@@ -46,6 +47,7 @@ pub use flags::Pin;
 use flags::ServeArguments;
 pub(crate) use given::{GivenSettings, impl_args};
 pub use host::{Address, Host};
+pub(crate) use redis_files::RedisFiles;
 
 /// The configuration with which a node runs.
 #[derive(Debug, Clone)]
@@ -56,6 +58,8 @@ pub(crate) struct ServeConfig {
     pub(crate) resolved: Config,
     /// The host names that `resolved` has only as IP addresses.
     pub(crate) advertised_hosts: AdvertisedHosts,
+    /// Set by `piccolo redis-server`.
+    pub(crate) redis_files: Option<RedisFiles>,
 }
 
 impl ServeConfig {
@@ -75,7 +79,7 @@ impl ServeConfig {
         let attempt = || Config::from_settings(&given, cores);
         let resolved = if print_config { attempt() } else { resolve::retry_transient(attempt) }?;
         let advertised_hosts = AdvertisedHosts::of(&given, &resolved);
-        let config = Self { given, resolved, advertised_hosts };
+        let config = Self { given, resolved, advertised_hosts, redis_files: None };
         config.check_sentinel_port().map(|()| config)
     }
 

@@ -1,0 +1,34 @@
+//! Where a Redis keeps its data, and where the node that replaces it keeps its own.
+
+use std::path::PathBuf;
+
+/// The directives of `piccolo redis-server` that have no row in the table of settings.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct RedisFiles {
+    /// An absolute path.
+    pub(crate) dir: PathBuf,
+    pub(crate) dbfilename: PathBuf,
+    pub(crate) appenddirname: PathBuf,
+    pub(crate) appendfilename: PathBuf,
+    /// `port`, or else `tls-port`. It tells apart the servers that share `dir` and `dbfilename`.
+    pub(crate) port: u16,
+    /// Further names and values for CONFIG GET.
+    pub(crate) directives: Vec<(String, String)>,
+}
+
+impl RedisFiles {
+    pub(crate) fn dump(&self) -> PathBuf {
+        self.dir.join(&self.dbfilename)
+    }
+
+    /// The node's `--data-dir`.
+    pub(crate) fn data_directory(&self) -> PathBuf {
+        let of_port = self.data_directory_of_port();
+        if of_port.exists() { of_port } else { self.dump().with_added_extension("piccolo") }
+    }
+
+    /// The directory of a node that has found the usual one in use.
+    pub(crate) fn data_directory_of_port(&self) -> PathBuf {
+        self.dump().with_added_extension(format!("piccolo-{}", self.port))
+    }
+}
