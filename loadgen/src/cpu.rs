@@ -1,7 +1,6 @@
 //! The CPU time of processes and threads, from Linux' `/proc`.
 
-use std::fs;
-
+use piccolo_os::read_proc;
 use piccolo_program::proc_stat::StatField;
 
 use crate::clock::{self, SECOND};
@@ -40,10 +39,10 @@ impl ThreadLoad {
 pub(crate) fn total_cpu_nanos(pids: &[u32]) -> Result<u64, String> {
     let mut sum = 0;
     for pid in pids {
-        let path = format!("/proc/{pid}/stat");
-        let text = fs::read_to_string(&path)
-            .map_err(|error| format!("process {pid} of --pid: {path}: {error}"))?;
-        let ticks = parse_cpu_ticks(&text).ok_or_else(|| format!("cannot parse {path}"))?;
+        let path = format!("{pid}/stat");
+        let text = read_proc(&path)
+            .map_err(|error| format!("process {pid} of --pid: /proc/{path}: {error}"))?;
+        let ticks = parse_cpu_ticks(&text).ok_or_else(|| format!("cannot parse /proc/{path}"))?;
         sum += ticks * (SECOND / TICKS_PER_SECOND);
     }
     Ok(sum)
@@ -51,7 +50,7 @@ pub(crate) fn total_cpu_nanos(pids: &[u32]) -> Result<u64, String> {
 
 /// Nanoseconds that the calling thread has waited for a core; 0 if the kernel does not count them.
 fn thread_run_queue_nanos() -> u64 {
-    let text = fs::read_to_string("/proc/thread-self/schedstat").unwrap_or_default();
+    let text = read_proc("thread-self/schedstat").unwrap_or_default();
     text.split(' ').nth(1).and_then(|nanos| nanos.parse().ok()).unwrap_or(0)
 }
 
@@ -76,7 +75,7 @@ mod tests {
 
     #[test]
     fn this_process_has_numbers_and_an_absent_one_is_named() {
-        assert!(total_cpu_nanos(&[std::process::id()]).is_ok());
+        assert_eq!(total_cpu_nanos(&[std::process::id()]).is_err(), piccolo_os::IS_PORTABLE);
         assert!(total_cpu_nanos(&[u32::MAX]).unwrap_err().contains("4294967295"));
     }
 }

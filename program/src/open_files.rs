@@ -1,8 +1,11 @@
 //! Raising the open file limit (`RLIMIT_NOFILE`). Every connection takes a descriptor, and the
-//! usual soft limit is 1024.
+//! usual soft limit is 1024, or 256 on macOS.
 
 use rustix::io::Errno;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+
+/// macOS reports no hard limit, but may refuse more than its `OPEN_MAX` (source: setrlimit(2)).
+const MACOS_OPEN_MAX: u64 = 10_240;
 
 /// The system refused a soft limit that the hard limit allows.
 #[derive(Debug, thiserror::Error)]
@@ -28,6 +31,7 @@ pub fn raise(needed: u64) -> Result<u64, NotRaised> {
     };
     match setrlimit(Resource::Nofile, Rlimit { current: Some(wanted_soft_limit), maximum }) {
         Ok(()) => Ok(wanted_soft_limit),
+        Err(Errno::INVAL) if wanted_soft_limit > MACOS_OPEN_MAX => raise(MACOS_OPEN_MAX),
         Err(error) => Err(NotRaised { allowed, wanted_soft_limit, error }),
     }
 }

@@ -1,6 +1,9 @@
 //! `piccolo dev`: a cluster with one command, a failover by the commands that it prints, and no
 //! process left behind.
 
+// These tests find processes and sockets in `/proc`.
+#![cfg(target_os = "linux")]
+
 use std::collections::BTreeSet;
 use std::fs;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};

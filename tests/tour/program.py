@@ -20,7 +20,7 @@ BUILD = (
     "-p piccolo-sim --features few-slots --bin scenario"
 )
 SOURCES = ["Cargo.*", "tests/tour/build.toml", "tests/sim"]
-SOURCES += ["engine", "gossip", "ring", "schema", "script"]
+SOURCES += ["engine", "gossip", "os", "ring", "schema", "script"]
 SOURCES += [":!*.md", ":!engine/src", ":!engine/cli"]
 
 

@@ -7,6 +7,9 @@ const LIMIT_BYTES_MAX: u64 = 1 << 50;
 
 /// The lowest limit of the process' cgroup and its ancestors; `None` if none can be read.
 pub(crate) fn memory_limit_bytes() -> Option<u64> {
+    if piccolo_os::IS_PORTABLE {
+        return None;
+    }
     lowest_limit(|path| Some(String::from_utf8_lossy(&std::fs::read(path).ok()?).into_owned()))
 }
 

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicI64, Ordering::Acquire, Ordering::Release};
 use std::time::Duration;
 
 use piccolo_core::cluster_time::Offset;
+use piccolo_os::BOOT_CLOCK;
 use piccolo_schema::time::{Moment, Now, UnixMillis};
 use rand::TryRng as _;
 use rand::rngs::SysRng;
@@ -22,14 +23,14 @@ const READ_ATTEMPTS_MAX: usize = 8;
 /// The value of [`CLUSTER_TIME_OFFSET_MILLIS`] until the node has chosen a time.
 const NO_OFFSET: i64 = i64::MIN;
 
-/// Cluster time minus `CLOCK_BOOTTIME`. It is global because TIME reads a plain function.
+/// Cluster time minus [`BOOT_CLOCK`]. It is global because TIME reads a plain function.
 static CLUSTER_TIME_OFFSET_MILLIS: AtomicI64 = AtomicI64::new(NO_OFFSET);
 
 /// Reads monotonic and wall-clock time. The monotonic time keeps running while the machine is
-/// suspended (`CLOCK_BOOTTIME`): a lease must expire even if its holder was suspended.
+/// suspended ([`BOOT_CLOCK`]): a lease must expire even if its holder was suspended.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Clock {
-    /// The `CLOCK_BOOTTIME` reading that counts as moment 0: one second before the clock's start.
+    /// The [`BOOT_CLOCK`] reading that counts as moment 0: one second before the clock's start.
     start: Duration,
 }
 
@@ -38,7 +39,7 @@ impl Clock {
     const FIRST_READING: Duration = Duration::from_secs(1);
 
     pub(super) fn start() -> Self {
-        Self { start: read(ClockId::Boottime).saturating_sub(Self::FIRST_READING) }
+        Self { start: read(BOOT_CLOCK).saturating_sub(Self::FIRST_READING) }
     }
 
     /// The time from a clock's start to its reading `now`.
@@ -48,7 +49,7 @@ impl Clock {
 
     /// The current monotonic time and cluster time.
     pub(super) fn now(self) -> Now {
-        let boot = read(ClockId::Boottime);
+        let boot = read(BOOT_CLOCK);
         Now { moment: self.moment(boot), wall: cluster_time(boot, read(ClockId::Realtime)) }
     }
 
@@ -56,8 +57,7 @@ impl Clock {
     pub(super) fn system_now(self) -> Now {
         let mut attempts = 1..READ_ATTEMPTS_MAX;
         loop {
-            let [before, system, after] =
-                [ClockId::Boottime, ClockId::Realtime, ClockId::Boottime].map(read);
+            let [before, system, after] = [BOOT_CLOCK, ClockId::Realtime, BOOT_CLOCK].map(read);
             // A pause between the readings would look like a jump.
             if after.saturating_sub(before) <= READ_TIME_MAX || attempts.next().is_none() {
                 return Now { moment: self.moment(after), wall: unix_millis(system) };
@@ -81,14 +81,14 @@ impl Clock {
 
 /// Cluster time since the Unix epoch, at the full resolution.
 pub(super) fn wall_time() -> Duration {
-    let (boot, system) = (read(ClockId::Boottime), read(ClockId::Realtime));
+    let (boot, system) = (read(BOOT_CLOCK), read(ClockId::Realtime));
     match cluster_time(boot, system) {
         time if time == unix_millis(system) => system,
         time => Duration::from_micros(time.0 * 1000 + u64::from(boot.subsec_micros() % 1000)),
     }
 }
 
-/// Cluster time at these readings of `CLOCK_BOOTTIME` and the system clock.
+/// Cluster time at these readings of [`BOOT_CLOCK`] and the system clock.
 fn cluster_time(boot: Duration, system: Duration) -> UnixMillis {
     let now = Now { moment: Moment(boot.as_micros() as u64), wall: unix_millis(system) };
     match CLUSTER_TIME_OFFSET_MILLIS.load(Acquire) {
@@ -150,8 +150,8 @@ mod tests {
 
     #[test]
     fn the_uptime_counts_from_the_start() {
-        let before = read(ClockId::Boottime);
+        let before = read(BOOT_CLOCK);
         let uptime = Clock::uptime(Clock::start().now().moment);
-        assert!(uptime <= read(ClockId::Boottime).saturating_sub(before), "{uptime:?}");
+        assert!(uptime <= read(BOOT_CLOCK).saturating_sub(before), "{uptime:?}");
     }
 }

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use piccolo_core::stats::durations::Durations;
 use piccolo_wal::{Directory, DiskError};
-use rustix::fs::{Advice, fadvise, statfs, statvfs};
+use rustix::fs::{statfs, statvfs};
 use rustix::io::Errno;
 
 use super::signals::ignore_sigxfsz;
@@ -33,7 +33,7 @@ const FILE_SYSTEM_WARNINGS: [(i128, &str); 3] = [
 /// Error numbers that mean lost data: a bad sector or a wrong checksum of btrfs and ZFS, a medium
 /// or integrity error of the block layer, and bad metadata of ext4 and XFS.
 const DATA_LOSS_ERRNOS: [Errno; 5] =
-    [Errno::IO, Errno::NODATA, Errno::ILSEQ, Errno::BADMSG, Errno::UCLEAN];
+    [Errno::IO, Errno::NODATA, Errno::ILSEQ, Errno::BADMSG, piccolo_os::BAD_METADATA_ERRNO];
 /// Advice for damage to the directory itself, not to a WAL file.
 const DAMAGED_DIRECTORY_ADVICE: &str = "the directory is damaged; repair its file system, or start \
     the node on a backup, or on an empty directory if other nodes have replicas";
@@ -146,7 +146,7 @@ impl Directory for FsDirectory {
         // A larger read-ahead halves the CPU time of reading. But it may make more bytes around a
         // bad sector unreadable, which a backup would then lack.
         if !is_read_only {
-            fadvise(file, 0, None, Advice::Sequential).unwrap_or_default();
+            piccolo_os::advise_sequential_reads(file);
         }
         Ok(file.metadata().map_err(|error| name_and_log_read_error(name, &error))?.len())
     }
@@ -304,6 +304,7 @@ mod tests {
     use super::*;
 
     #[test]
+    #[cfg(target_os = "linux")]
     fn unsupported_directory_fsync_is_not_an_error() {
         let refused = File::open("/proc").unwrap().sync_all().unwrap_err();
         assert_eq!(Errno::from_io_error(&refused), Some(Errno::INVAL));
@@ -314,7 +315,7 @@ mod tests {
     #[test]
     fn data_loss_is_permanent_and_out_of_memory_is_transient() {
         for (errno, is_transient) in
-            [(Errno::IO, false), (Errno::UCLEAN, false), (Errno::NOMEM, true)]
+            [(Errno::IO, false), (piccolo_os::BAD_METADATA_ERRNO, false), (Errno::NOMEM, true)]
         {
             for error in [
                 name_and_log_read_error("node", &errno.into()),

@@ -2,13 +2,12 @@
 
 mod policy;
 
-use std::fs;
 use std::time::Duration;
 
 use core_affinity::CoreId;
 use piccolo_program::proc_stat::StatField;
 use piccolo_schema::time::Moment;
-use rustix::thread::{CpuSet, Pid, sched_getaffinity, sched_setaffinity};
+use rustix::process::Pid;
 
 use super::error::ServeError;
 use crate::config::Pin;
@@ -49,7 +48,7 @@ pub(super) struct AutoPinning {
     /// The shards' thread ids; empty if automatic pinning is off.
     threads: Vec<Pid>,
     /// The cores that the process may use.
-    allowed_cores: CpuSet,
+    allowed_cores: Vec<usize>,
     /// Decides from the shards' waiting time when to pin and unpin them.
     policy: PinPolicy,
     /// The shards' total scheduler times at the last check.
@@ -61,8 +60,8 @@ impl AutoPinning {
     /// Starts with the shards' `threads` unpinned. It stays inactive unless `pin` is `auto` and the
     /// process has at least two cores, one for each shard, and no CPU quota.
     pub(super) fn new(pin: &Pin, mut threads: Vec<Pid>) -> Self {
-        let allowed_cores = sched_getaffinity(None).unwrap_or_else(|_| CpuSet::new());
-        let count = allowed_cores.count() as usize;
+        let allowed_cores = piccolo_os::allowed_cores();
+        let count = allowed_cores.len();
         // A CPU quota grants only part of each core's time, so no core is exclusive.
         let has_cpu_quota = std::thread::available_parallelism().is_ok_and(|own| own.get() < count);
         if *pin != Pin::Auto || count < 2 || count < threads.len() || has_cpu_quota {
@@ -98,12 +97,10 @@ impl AutoPinning {
     /// Pins each shard to the core that the scheduler has chosen for it.
     fn pin_all(&mut self) {
         let running = self.threads.iter().map(|thread| core_of(*thread)).collect::<Vec<_>>();
-        let cores = assign_cores(&running, |core| self.allowed_cores.is_set(core));
+        let cores = assign_cores(&running, &self.allowed_cores);
         tracing::debug!("pinning the shards, whose cores are uncontended: {cores:?}");
         for (thread, core) in self.threads.iter().zip(cores) {
-            let mut only = CpuSet::new();
-            only.set(core);
-            set_affinity(*thread, &only);
+            set_affinity(*thread, &[core]);
         }
     }
 
@@ -116,25 +113,24 @@ impl AutoPinning {
     }
 }
 
-fn set_affinity(thread: Pid, cores: &CpuSet) {
-    if let Err(error) = sched_setaffinity(Some(thread), cores) {
+fn set_affinity(thread: Pid, cores: &[usize]) {
+    if let Err(error) = piccolo_os::set_affinity(thread, cores) {
         tracing::debug!("cannot set a shard's CPU affinity: {error}");
     }
 }
 
 /// A distinct allowed core for each shard: the one it runs on if possible, else the lowest free
 /// one.
-fn assign_cores(running: &[Option<usize>], allowed: impl Fn(usize) -> bool) -> Vec<usize> {
+fn assign_cores(running: &[Option<usize>], allowed: &[usize]) -> Vec<usize> {
     let mut taken = vec![None; running.len()];
     for (at, core) in running.iter().enumerate() {
-        if core.is_some_and(&allowed) && !taken.contains(core) {
+        if core.is_some_and(|core| allowed.contains(&core)) && !taken.contains(core) {
             taken[at] = *core;
         }
     }
     for at in 0..taken.len() {
         if taken[at].is_none() {
-            taken[at] =
-                (0..CpuSet::MAX_CPU).find(|core| allowed(*core) && !taken.contains(&Some(*core)));
+            taken[at] = allowed.iter().copied().find(|core| !taken.contains(&Some(*core)));
         }
     }
     taken.into_iter().flatten().collect()
@@ -154,12 +150,13 @@ fn core_of(thread: Pid) -> Option<usize> {
 }
 
 fn read_task_file(thread: Pid, file: &str) -> Option<String> {
-    fs::read_to_string(format!("/proc/self/task/{thread}/{file}")).ok()
+    piccolo_os::read_proc(&format!("self/task/{thread}/{file}")).ok()
 }
 
 #[cfg(test)]
 mod tests {
-    use rustix::thread::{gettid, sched_getcpu};
+    use piccolo_os::{allowed_cores, thread_id};
+    use rustix::process::getpid;
 
     use super::*;
 
@@ -174,7 +171,7 @@ mod tests {
 
     #[test]
     fn each_shard_keeps_its_current_core_unless_it_is_taken() {
-        let allowed = |core| [1, 2, 5].contains(&core);
+        let allowed = &[1, 2, 5];
         assert_eq!(assign_cores(&[Some(5), Some(2)], allowed), [5, 2]);
         assert_eq!(assign_cores(&[Some(5), Some(5), Some(1)], allowed), [5, 2, 1]);
         assert_eq!(assign_cores(&[None, Some(0), Some(1)], allowed), [2, 5, 1]);
@@ -182,20 +179,19 @@ mod tests {
 
     #[test]
     fn proc_reports_the_core_and_run_time_of_a_thread() {
-        let thread = gettid();
-        let mut only = CpuSet::new();
-        only.set(sched_getcpu());
-        sched_setaffinity(Some(thread), &only).unwrap();
-        assert!(only.is_set(core_of(thread).unwrap()));
+        let Some(thread) = thread_id() else { return assert_eq!(core_of(getpid()), None) };
+        let core = allowed_cores().pop();
+        set_affinity(thread, core.as_slice());
+        assert_eq!(core_of(thread), core);
         let before = sched_times(thread).unwrap();
         while sched_times(thread).unwrap().run_time == before.run_time {}
     }
 
     #[test]
     fn nothing_is_pinned_with_pin_off_or_too_few_cores() {
-        let threads = || vec![gettid()];
+        let threads = || vec![getpid()];
         assert!(AutoPinning::new(&Pin::Off, threads()).threads.is_empty());
-        let cores = sched_getaffinity(None).unwrap().count() as usize;
-        assert!(AutoPinning::new(&Pin::Auto, vec![gettid(); cores + 1]).threads.is_empty());
+        let cores = allowed_cores().len();
+        assert!(AutoPinning::new(&Pin::Auto, vec![getpid(); cores + 1]).threads.is_empty());
     }
 }

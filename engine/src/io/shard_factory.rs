@@ -11,7 +11,6 @@ use piccolo_gossip::Keys;
 use piccolo_resp::parse::Limits;
 use piccolo_schema::ids::NodeId;
 use piccolo_schema::time::UnixMillis;
-use rustix::thread::gettid;
 
 use super::cgroup;
 use super::clock::{self, Clock};
@@ -161,14 +160,14 @@ impl ShardFactory<'_> {
             let thread = std::thread::Builder::new().name(format!("shard-{index}"));
             let spawned = thread.stack_size(piccolo_script::STACK_BYTES).spawn(move || {
                 pin::pin(core);
-                tid_sender.send(gettid()).unwrap_or_default();
+                tid_sender.send(piccolo_os::thread_id()).unwrap_or_default();
                 let shard = ThreadShardHandle::new(all, index);
                 Worker::new(shard, poll, own_queues, clock, tls, sampler).run();
             });
             threads.push(spawned.map_err(ServeError::System)?);
         }
-        let pinning =
-            AutoPinning::new(&config.pin, tid_receiver.iter().take(shards.into()).collect());
+        let thread_ids = tid_receiver.iter().take(shards.into()).flatten().collect();
+        let pinning = AutoPinning::new(&config.pin, thread_ids);
         Ok(Threads { shards: threads, queues, pinning, wal })
     }
 }

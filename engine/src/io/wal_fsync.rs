@@ -9,7 +9,6 @@ use std::sync::Arc;
 use std::sync::mpsc::{self, Receiver, Sender};
 use std::thread::{self, Thread};
 
-use rustix::fs::{Advice, fadvise};
 use rustix::io::Errno;
 
 use super::clock::Clock;
@@ -49,7 +48,7 @@ pub(super) fn sync(file: &File) -> io::Result<u64> {
     let took = clock.now().moment.0 - began.0;
     let chunks = (bytes / CACHED_CHUNK_BYTES).saturating_sub(1);
     if let Some(done) = NonZeroU64::new(chunks * CACHED_CHUNK_BYTES) {
-        fadvise(file, 0, Some(done), Advice::DontNeed).unwrap_or_default();
+        piccolo_os::drop_cached_pages(file, done);
     }
     Ok(took)
 }

@@ -22,9 +22,8 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use mimalloc::MiMalloc;
-use rustix::mm::{
-    Advice, MapFlags, MremapFlags, ProtFlags, madvise, mmap_anonymous, mremap, munmap,
-};
+use piccolo_os::memory;
+use rustix::mm::{MapFlags, ProtFlags, mmap_anonymous, munmap};
 
 pub(crate) use entries::EntryLayout;
 use spares::{Mapping, SpareMappings};
@@ -190,10 +189,9 @@ fn map(bytes: usize) -> *mut u8 {
         // SAFETY: the tail after the requested bytes is page-aligned and unused.
         unsafe { unmap(start.byte_add(bytes), aligned_bytes - bytes) };
     }
-    // SAFETY: the mapping is new and has this length. The advice does not change its contents.
-    let huge = unsafe { madvise(start, bytes, Advice::LinuxHugepage) };
-    // Without huge pages, small pages work too.
-    huge.map_or(start, |()| start).cast()
+    // SAFETY: the mapping is new and has this length.
+    unsafe { memory::set_huge_pages(start, bytes, true) };
+    start.cast()
 }
 
 // SAFETY: the layout alone decides which allocator owns an allocation, so it is freed where it came
@@ -286,9 +284,7 @@ unsafe fn dealloc_large(start: *mut u8, layout: Layout) {
         let skipped = start.addr().next_multiple_of(OS_PAGE_BYTES_MAX) - start.addr();
         let bytes = (layout.size() - skipped) / OS_PAGE_BYTES_MAX * OS_PAGE_BYTES_MAX;
         // SAFETY: these whole pages lie within the allocation, whose contents are no longer needed.
-        let done = unsafe { madvise(start.add(skipped).cast(), bytes, Advice::LinuxDontNeed) };
-        // Locked pages stay resident.
-        done.unwrap_or_default();
+        unsafe { memory::discard(start.add(skipped).cast(), bytes) };
     }
     // SAFETY: it came from mimalloc, with the same layout.
     unsafe { MiMalloc.dealloc(start, layout) }
@@ -321,7 +317,7 @@ unsafe fn unmap(start: *mut c_void, bytes: usize) {
     done.unwrap_or_default();
 }
 
-/// Resizes a mapping without copying, at another address if necessary.
+/// Resizes a mapping, at another address if necessary. Linux does so without copying.
 ///
 /// # Safety
 ///
@@ -329,9 +325,7 @@ unsafe fn unmap(start: *mut c_void, bytes: usize) {
 #[cold]
 unsafe fn remap(start: *mut c_void, old: usize, new: usize) -> *mut u8 {
     // SAFETY: the mapping has this length, and the caller owns it.
-    let moved =
-        unsafe { mremap(start, mapped_bytes(old), mapped_bytes(new), MremapFlags::MAYMOVE) };
-    moved.map_or(ptr::null_mut(), <*mut c_void>::cast)
+    unsafe { memory::remap(start, mapped_bytes(old), mapped_bytes(new)) }.cast()
 }
 
 /// Valgrind cannot see mimalloc's blocks, so `tests/checks/valgrind/run` switches unit tests to

@@ -147,10 +147,8 @@ impl<'a, G: Generator> Worker<'a, G> {
                 self.send_scheduled_requests(now)?;
             }
             self.reconnect(now)?;
-            self.pool.wait(
-                &mut events,
-                self.tally.window.end.saturating_sub(now).clamp(1, 20 * MILLISECOND),
-            )?;
+            let nanos_max = self.tally.window.end.saturating_sub(now).clamp(1, 20 * MILLISECOND);
+            self.pool.wait(&mut events, self.timer.poll_timeout_nanos(nanos_max))?;
             let before = self.tally.answer_count;
             self.handle_events(link_events(&events))?;
             self.mistake.take().map_or(Ok(()), Err)?;
@@ -317,7 +315,7 @@ impl<'a, G: Generator> Worker<'a, G> {
         }
         self.schedule = Some(schedule);
         if self.has_room_since.is_some() && self.is_within_run_limits(due) {
-            self.timer.arm(due).map_err(|error| format!("timerfd: {error}"))?;
+            self.timer.arm(due).map_err(|error| format!("timer: {error}"))?;
         }
         Ok(())
     }

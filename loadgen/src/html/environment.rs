@@ -1,7 +1,6 @@
 //! The command line, without its secrets, and the machine.
 
-use std::fs::read_to_string;
-
+use piccolo_os::read_proc;
 use piccolo_text::shell::quoted;
 
 const REDACTED: &str = "REDACTED";
@@ -64,18 +63,18 @@ fn redact_command(text: &str) -> String {
 /// name is left out.
 fn describe_machine() -> String {
     let field = |path: &str, name: &str| {
-        let text = read_to_string(path).ok()?;
+        let text = read_proc(path).ok()?;
         let value = text.lines().find_map(|line| line.strip_prefix(name))?;
         Some(value.trim_start_matches([' ', '\t', ':']).to_owned())
     };
-    let kibibytes = field("/proc/meminfo", "MemTotal")
+    let kibibytes = field("meminfo", "MemTotal")
         .and_then(|total| total.trim_end_matches(" kB").parse::<f64>().ok());
     let parts = [
-        field("/proc/cpuinfo", "model name"),
+        field("cpuinfo", "model name"),
         Some(std::env::consts::ARCH.to_owned()),
         std::thread::available_parallelism().ok().map(|count| format!("{count} CPU")),
         kibibytes.map(|total| format!("{:.1} GiB", total / f64::from(1 << 20))),
-        field("/proc/sys/kernel/osrelease", "").map(|release| format!("Linux {release}")),
+        field("sys/kernel/osrelease", "").map(|release| format!("Linux {release}")),
     ];
     parts.into_iter().flatten().collect::<Vec<_>>().join(", ")
 }

@@ -10,6 +10,7 @@ mod features;
 mod layers;
 mod node_interface;
 mod packages;
+mod portability;
 mod register;
 mod requests;
 mod settings;
@@ -35,6 +36,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &str)] = &[
     ("program", ""),
     ("http", ""),
     ("tls", ""),
+    ("os", ""),
     ("ring", "schema"),
     ("gossip", "schema"),
     ("client", "schema tls resp"),
@@ -42,19 +44,19 @@ const ALLOWED_DEPENDENCIES: &[(&str, &str)] = &[
     ("resp", "schema"),
     ("rdb", "schema"),
     ("script", "resp"),
-    ("store", "schema ring"),
+    ("store", "schema os ring"),
     ("wal", "schema ring gossip store"),
     ("command", "schema ring text resp rdb script store"),
     ("admin-api", "schema gossip text"),
     ("core", "schema ring gossip text resp store wal command admin-api"),
-    ("cli", "schema program tls text resp rdb store wal command admin-api"),
+    ("cli", "schema os program tls text resp rdb store wal command admin-api"),
     (
         "engine",
-        "schema program http tls ring gossip text resp rdb script store wal command core \
+        "schema os program http tls ring gossip text resp rdb script store wal command core \
          admin-api cli",
     ),
     ("cerializer", "schema program http tls client resp"),
-    ("loadgen", "schema program tls client resp text"),
+    ("loadgen", "schema os program tls client resp text"),
 ];
 
 /// The only files that may contain `unsafe`. Each has a single purpose.
@@ -66,6 +68,10 @@ const UNSAFE_FILES: &[&str] = &[
     "engine/store/src/buckets.rs",
     "engine/store/src/prefetch.rs",
     "engine/store/src/raw.rs",
+    "os/src/libc_calls.rs",
+    "os/src/linux/memory.rs",
+    "os/src/portable/memory.rs",
+    "os/src/tests/memory.rs",
     "script/src/luau/stack.rs",
     "script/src/luau/state.rs",
 ];

@@ -249,7 +249,9 @@ fn a_process_is_signalled_and_waited_for() {
     reader.args(["-c", "echo waiting; read line"]);
     let mut process = Process::start_with_stdin("sh", reader, &folder("process"));
     process.wait_for_output("waiting");
-    assert!(process.exit_status().is_none() && process.resident_bytes() > 0);
+    assert!(process.exit_status().is_none());
+    #[cfg(target_os = "linux")]
+    assert!(process.resident_bytes() > 0);
     process.signal("TERM");
     assert!(!process.wait(HANG_TIMEOUT).success());
 }

@@ -50,9 +50,12 @@ fn path_from_env(variable: &str) -> Option<PathBuf> {
 /// `cargo test --test system` does not build the programs of other packages, so they may be stale.
 fn built_path(name: &str) -> PathBuf {
     static BUILT: OnceLock<PathBuf> = OnceLock::new();
+    let is_feature_on = piccolo_os::IS_PORTABLE && cfg!(target_os = "linux");
+    let features = if is_feature_on { "--features=portable" } else { "--features=" };
     // Selecting a test enables the dev-dependencies' features, so that `cargo test` and this
     // command share every artifact.
-    BUILT.get_or_init(|| build(&["--bins", "--example", "tour", "--test", "system"])).join(name)
+    let selection = ["--bins", "--example", "tour", "--test", "system", features];
+    BUILT.get_or_init(|| build(&selection)).join(name)
 }
 
 /// Builds with the profile and the target directory of this executable. Returns the profile's

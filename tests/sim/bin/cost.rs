@@ -142,9 +142,8 @@ fn command(to: &mut String, key: u64, is_set: bool) {
 
 /// The CPU time that this thread has used, in seconds.
 fn cpu_seconds() -> f64 {
-    let schedstat = std::fs::read_to_string("/proc/thread-self/schedstat").expect("Linux tells");
-    let nanos: Option<f64> = schedstat.split(' ').next().and_then(|field| field.parse().ok());
-    nanos.expect("a number") / 1e9
+    let time = rustix::time::clock_gettime(rustix::time::ClockId::ThreadCPUTime);
+    time.tv_sec as f64 + time.tv_nsec as f64 / 1e9
 }
 
 #[expect(clippy::print_stdout, reason = "this is what it is for")]

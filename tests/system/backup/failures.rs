@@ -66,6 +66,7 @@ fn a_backup_that_is_killed_or_loses_its_disk_or_node_leaves_no_file_and_nothing_
 }
 
 #[test]
+#[cfg_attr(target_os = "macos", ignore = "needs `ulimit -v`")]
 fn a_huge_manifest_or_block_is_refused_under_a_memory_limit() {
     let path = folder("backup-huge").join("file");
     for (bytes, cause) in [(3 << 30, "is damaged"), (1 << 30, "needs more memory")] {

@@ -51,6 +51,8 @@ pub(super) fn run_raw(
             Err(error) => tool.exit_status().map(|_| None).ok_or(error.to_string()),
         })
     {
+        // On macOS, it inherits the mode of the listener.
+        client.set_nonblocking(false).unwrap();
         // An error closes the connection, which the command then sees.
         drop(relay(&client, node, &tool, &mut before));
     }

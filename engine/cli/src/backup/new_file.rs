@@ -2,15 +2,10 @@
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
-use std::os::fd::AsRawFd;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
-use rustix::fs::{AtFlags, CWD, OFlags};
-
 use super::BackupError;
-
-const DESCRIPTORS: &str = "/proc/self/fd";
 
 pub(crate) struct NewFile<'a> {
     pub(crate) file: File,
@@ -34,10 +29,7 @@ impl<'a> NewFile<'a> {
         }
         let mut options = File::options();
         options.read(true).write(true).mode(0o600);
-        let flags = OFlags::TMPFILE.bits() as i32;
-        if Path::new(DESCRIPTORS).is_dir()
-            && let Ok(file) = options.clone().custom_flags(flags).open(directory_of(path))
-        {
+        if let Some(file) = piccolo_os::create_unnamed_file(directory_of(path), options.clone()) {
             return Ok(Self { file, path, partial: None });
         }
         let partial = path.with_added_extension(format!("{}.partial", std::process::id()));
@@ -54,10 +46,7 @@ impl<'a> NewFile<'a> {
         match &self.partial {
             Some(_) if path.exists() => return Err(ErrorKind::AlreadyExists.into()),
             Some(partial) => fs::rename(partial, path)?,
-            None => {
-                let unnamed = format!("{DESCRIPTORS}/{}", self.file.as_raw_fd());
-                rustix::fs::linkat(CWD, unnamed, CWD, path, AtFlags::SYMLINK_FOLLOW)?;
-            }
+            None => piccolo_os::link_unnamed_file(&self.file, path)?,
         }
         let synced = File::open(directory_of(path)).and_then(|it| it.sync_all());
         synced.inspect_err(|_| drop(fs::remove_file(path)))

@@ -203,9 +203,9 @@ mod tests {
     use piccolo_schema::time::UnixMillis;
     use piccolo_store::record::Record;
     use piccolo_wal::cluster_backup::piece::PieceKind;
-    use rustix::fs::{MemfdFlags, memfd_create};
 
     use super::*;
+    use crate::backup::store::file_in_tmpdir;
     use crate::backup::writer::Writer;
 
     /// A backup with a change of a key of database 16, which it says is in `slot`.
@@ -222,7 +222,7 @@ mod tests {
     }
 
     fn verify(bytes: &[u8]) -> Result<(), String> {
-        let mut file = File::from(memfd_create("backup", MemfdFlags::CLOEXEC).unwrap());
+        let (mut file, _) = file_in_tmpdir().unwrap();
         file.write_all(bytes).unwrap();
         Reader::open(file, Path::new("f"))
             .and_then(|it| it.verify(|_| {}))

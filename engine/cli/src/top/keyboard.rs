@@ -10,7 +10,7 @@ use rustix::termios::{LocalModes, OptionalActions, Termios, tcgetattr, tcsetattr
 use signal_hook::consts::{SIGHUP, SIGINT, SIGQUIT, SIGTERM};
 
 use crate::deadline::pause;
-use crate::terminal::may_read_terminal;
+use crate::terminal::is_foreground;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -73,12 +73,6 @@ fn has_typed_quit() -> bool {
         && is_foreground()
         && rustix::io::read(stdin(), &mut keys[..])
             .is_ok_and(|read| keys[..read].iter().any(|key| key.eq_ignore_ascii_case(&b'q')))
-}
-
-/// Whether this process is in its terminal's foreground, or has no terminal. A background job that
-/// reads or configures its terminal is stopped.
-fn is_foreground() -> bool {
-    std::fs::read_to_string("/proc/self/stat").is_ok_and(|stat| may_read_terminal(&stat))
 }
 
 /// Applies the terminal settings, and returns whether that succeeded. Does nothing in the

@@ -5,26 +5,37 @@
 
 use std::fs;
 
+use piccolo_os::ResourceUsage;
 use piccolo_program::proc_stat::StatField;
 use rustix::param::clock_ticks_per_second;
 
 use super::families::Families;
 
-/// Without `/proc`, adds nothing rather than wrong values.
+/// Adds only what the system reports, rather than wrong values.
 pub(super) fn add_process_metrics(out: &mut Families) {
+    if piccolo_os::IS_PORTABLE
+        && let Some(usage) = ResourceUsage::read()
+    {
+        let cpu_time = usage.user_time + usage.system_time;
+        return add_cpu_and_memory(out, cpu_time.as_secs_f64(), usage.resident_bytes);
+    }
     let Some(sample) = Sample::read_from_proc() else { return };
-    out.counter("process_cpu_seconds_total", "Total user and system CPU time spent in seconds.")
-        .set_f64(sample.cpu_seconds);
+    add_cpu_and_memory(out, sample.cpu_seconds, sample.resident_bytes);
     out.gauge("process_open_fds", "Number of open file descriptors.").set(sample.open_fd_count);
     out.gauge("process_max_fds", "Maximum number of open file descriptors.")
         .set(sample.descriptors_max);
     out.gauge("process_virtual_memory_bytes", "Virtual memory size in bytes.")
         .set(sample.virtual_bytes);
-    out.gauge("process_resident_memory_bytes", "Resident memory size in bytes.")
-        .set(sample.resident_bytes);
     let help = "Start time of the process since unix epoch in seconds.";
     out.gauge("process_start_time_seconds", help).set_f64(sample.start_time_unix_seconds);
     out.gauge("process_threads", "Number of OS threads in the process.").set(sample.threads);
+}
+
+fn add_cpu_and_memory(out: &mut Families, cpu_seconds: f64, resident_bytes: u64) {
+    out.counter("process_cpu_seconds_total", "Total user and system CPU time spent in seconds.")
+        .set_f64(cpu_seconds);
+    out.gauge("process_resident_memory_bytes", "Resident memory size in bytes.")
+        .set(resident_bytes);
 }
 
 /// One reading of the process's statistics.
@@ -107,6 +118,7 @@ mod tests {
     }
 
     #[test]
+    #[cfg(target_os = "linux")]
     fn this_process_has_memory_threads_and_a_start() {
         let sample = Sample::read_from_proc().unwrap();
         assert!(sample.resident_bytes > 1 << 20 && sample.virtual_bytes > sample.resident_bytes);

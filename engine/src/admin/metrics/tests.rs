@@ -312,6 +312,10 @@ fn the_guide_has_every_family_and_no_other() {
         };
         assert!(documented.insert(name, (kind.to_owned(), labels)).is_none(), "twice: {row}");
     }
+    if piccolo_os::IS_PORTABLE {
+        let portable = ["process_cpu_seconds_total", "process_resident_memory_bytes"];
+        documented.retain(|name, _| !name.starts_with("process_") || portable.contains(&&**name));
+    }
     assert_eq!(documented, exported());
 }
 

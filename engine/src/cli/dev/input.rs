@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use piccolo_cli::CliError;
 use piccolo_cli::deadline::pause;
-use piccolo_cli::terminal::may_read_terminal;
+use piccolo_cli::terminal::is_foreground;
 
 use super::events::Event;
 use super::plan::REST_GATEWAY_PROGRAM;
@@ -110,9 +110,7 @@ impl Read for ForegroundTerminalReader {
     fn read(&mut self, buffer: &mut [u8]) -> std::io::Result<usize> {
         let stdin = std::io::stdin();
         loop {
-            if rustix::io::ioctl_fionread(&stdin)? > 0
-                && may_read_terminal(&std::fs::read_to_string("/proc/self/stat")?)
-            {
+            if rustix::io::ioctl_fionread(&stdin)? > 0 && is_foreground() {
                 // Ctrl-D gives 0 bytes, and the terminal stays usable.
                 let read = rustix::io::read(&stdin, &mut *buffer)?;
                 if read > 0 {

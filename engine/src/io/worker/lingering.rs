@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use mio::net::TcpStream;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
-use socket2::SockRef;
 
 /// The most unread input that is discarded at a time: more than a receive buffer holds.
 const DISCARDED_BYTES_MAX: u64 = 32 << 20;
@@ -70,7 +69,7 @@ fn must_stay_open(socket: &TcpStream) -> bool {
 /// writable only when all bytes are sent.
 fn has_unsent_bytes(socket: &TcpStream) -> bool {
     let mut polled = [PollFd::new(socket, PollFlags::OUT)];
-    SockRef::from(socket).set_tcp_notsent_lowat(1).is_ok()
+    piccolo_os::set_writable_only_when_sent(socket).is_ok()
         && poll(&mut polled, Some(&Timespec::default())) == Ok(0)
 }
 

@@ -1,10 +1,11 @@
-//! Samples the process's id, memory and CPU time from `/proc`, for INFO, and detects when the
-//! process nears the memory limit of its container.
+//! Samples the process's id, memory and CPU time for INFO, and detects when the process nears
+//! the memory limit of its container.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use piccolo_core::shard::ProcessStats;
+use piccolo_os::ResourceUsage;
 use piccolo_program::proc_stat::StatField;
 use piccolo_schema::time::Moment;
 use rustix::param::{clock_ticks_per_second, page_size};
@@ -89,10 +90,18 @@ impl ProcessSampler {
     }
 }
 
-/// Reads the process's id, resident memory and CPU time; `None` without /proc.
+/// Reads the process's id, resident memory and CPU time.
 #[cold]
 fn read() -> Option<ProcessStats> {
-    let stat = std::fs::read_to_string("/proc/self/stat").ok()?;
+    if piccolo_os::IS_PORTABLE {
+        return ResourceUsage::read().map(|usage| ProcessStats {
+            id: std::process::id().into(),
+            resident_bytes: usage.resident_bytes,
+            user_micros: usage.user_time.as_micros() as u64,
+            system_micros: usage.system_time.as_micros() as u64,
+        });
+    }
+    let stat = piccolo_os::read_proc("self/stat").ok()?;
     parse_stat(&stat, clock_ticks_per_second(), page_size() as u64)
 }
 

@@ -5,9 +5,10 @@ use std::io::{self, IoSlice};
 use std::time::Duration;
 
 use mio::net::TcpStream;
+use piccolo_os::SEND_FLAGS;
 use rustix::buffer::spare_capacity;
 use rustix::io::Errno;
-use rustix::net::{RecvFlags, SendAncillaryBuffer, SendFlags, recv, send, sendmsg};
+use rustix::net::{RecvFlags, SendAncillaryBuffer, recv, send, sendmsg};
 use socket2::SockRef;
 
 /// Idle time before TCP keepalive probes start.
@@ -60,7 +61,7 @@ impl Tcp {
         let options = SockRef::from(&stream);
         let mut set = stream.set_nodelay(true);
         if is_peer_link {
-            set = set.and(options.set_tcp_user_timeout(Some(PEER_TCP_USER_TIMEOUT)));
+            set = set.and(piccolo_os::set_user_timeout(&stream, PEER_TCP_USER_TIMEOUT));
         }
         let keepalive = socket2::TcpKeepalive::new().with_time(KEEPALIVE_IDLE_TIME);
         if let Err(error) = set.and(options.set_tcp_keepalive(&keepalive)) {
@@ -94,7 +95,7 @@ impl Tcp {
         let Some(reads) = &mut self.link_reads else { return };
         *reads = reads.wrapping_add(1);
         if reads.is_multiple_of(DELAYED_ACK_RENEWAL_READS)
-            && let Err(error) = SockRef::from(&self.stream).set_tcp_quickack(false)
+            && let Err(error) = piccolo_os::delay_acks(&self.stream)
         {
             tracing::debug!("cannot set a socket option: {error}");
         }
@@ -157,7 +158,7 @@ impl Tcp {
     pub(super) fn write(&mut self, bytes: &[u8]) -> Option<usize> {
         let mut written = 0;
         while self.writable && written < bytes.len() {
-            match send(&self.stream, &bytes[written..], SendFlags::NOSIGNAL) {
+            match send(&self.stream, &bytes[written..], SEND_FLAGS) {
                 Ok(0) => return None,
                 Ok(more) => written += more,
                 Err(Errno::INTR) => {}
@@ -172,12 +173,7 @@ impl Tcp {
     pub(super) fn write_vectored(&mut self, slices: [&[u8]; 3]) -> Option<usize> {
         let (mut rest, mut written) = (&mut slices.map(IoSlice::new)[..], 0);
         while self.writable && !rest.is_empty() {
-            match sendmsg(
-                &self.stream,
-                rest,
-                &mut SendAncillaryBuffer::default(),
-                SendFlags::NOSIGNAL,
-            ) {
+            match sendmsg(&self.stream, rest, &mut SendAncillaryBuffer::default(), SEND_FLAGS) {
                 Ok(0) => return None,
                 Ok(more) => {
                     written += more;

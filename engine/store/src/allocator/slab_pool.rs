@@ -7,7 +7,8 @@
 use std::ptr::{self, NonNull};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use rustix::mm::{Advice, MapFlags, ProtFlags, madvise, mmap_anonymous, munmap};
+use piccolo_os::memory;
+use rustix::mm::{MapFlags, ProtFlags, mmap_anonymous, munmap};
 
 use super::size_class::SLAB_BYTES;
 
@@ -51,10 +52,8 @@ pub(super) fn take(fills_soon: bool) -> Option<NonNull<u8>> {
     let start = ptr::with_exposed_provenance_mut(pool.released.pop()?);
     drop(pool);
     if fills_soon {
-        // SAFETY: the slab is mapped, and this advice changes no contents.
-        let done = unsafe { madvise(start, SLAB_BYTES, Advice::LinuxPopulateWrite) };
-        // Linux before 5.14 lacks the advice.
-        done.unwrap_or_default();
+        // SAFETY: the slab is mapped, and in no list.
+        unsafe { memory::populate(start, SLAB_BYTES) };
     }
     NonNull::new(start.cast())
 }
@@ -79,9 +78,7 @@ pub(super) fn release(slabs_max: usize) {
     for adjacent in slabs.chunk_by(|slab, next| slab + SLAB_BYTES == *next) {
         let start = ptr::with_exposed_provenance_mut(adjacent[0]);
         // SAFETY: these slabs are mapped and empty, and cannot be taken while they are in no list.
-        let done = unsafe { madvise(start, adjacent.len() * SLAB_BYTES, Advice::LinuxDontNeed) };
-        // Locked pages stay resident, and can be reused as well.
-        done.unwrap_or_default();
+        unsafe { memory::discard(start, adjacent.len() * SLAB_BYTES) };
     }
     lock_pool().released.append(&mut slabs);
 }
@@ -103,10 +100,10 @@ fn map_region() -> Option<usize> {
     // SAFETY: head, region and tail are whole pages of the new mapping, which nothing uses yet.
     unsafe {
         let region = start.byte_add(head);
-        // An error, as for an empty tail or a kernel without huge pages, leaves the region usable.
+        // An error, as for an empty tail, leaves the region usable.
         munmap(start, head).unwrap_or_default();
         munmap(region.byte_add(REGION_BYTES), tail).unwrap_or_default();
-        madvise(region, REGION_BYTES, Advice::LinuxNoHugepage).unwrap_or_default();
+        memory::set_huge_pages(region, REGION_BYTES, false);
         Some(region.expose_provenance())
     }
 }

@@ -65,7 +65,7 @@ impl RespSocket {
         let options = SockRef::from(self.stream.socket());
         let keepalive = TcpKeepalive::new().with_time(PROBE_TIMEOUT).with_interval(PROBE_TIMEOUT);
         options.set_tcp_keepalive(&keepalive)?;
-        options.set_tcp_user_timeout(Some(3 * PROBE_TIMEOUT))
+        piccolo_os::set_user_timeout(self.stream.socket(), 3 * PROBE_TIMEOUT)
     }
 
     /// Connects to the first resolved address that accepts within `timeout`.
