@@ -18,6 +18,7 @@
 
 mod backlog;
 mod commit;
+mod creator;
 mod disk;
 mod effect;
 mod election;
@@ -50,6 +51,7 @@ pub use progress::{Cursor, Stage};
 pub use safeguards::Safeguards;
 
 use backlog::Backlog;
+use creator::Creator;
 use disk::Disk;
 use election::Candidacy;
 use leader::LeaderState;
@@ -131,12 +133,15 @@ enum Role {
     },
     Candidate(Box<Candidacy>),
     Leader(Box<LeaderState>),
+    /// A leader too, which [is alone](Group::is_alone).
+    Creator(Creator),
 }
 
 impl Group {
     /// Creates the first replica of a slot, which is the only voter and serves at once. Its
     /// versions start at `origin`. `highest_seen` is the highest era and term seen for this slot,
     /// if any.
+    #[inline]
     pub fn create(
         me: NodeId,
         slot: Slot,
@@ -150,11 +155,8 @@ impl Group {
             }
         };
         let config = Config { version: 1, voters: vec![me], learners: Vec::new() };
-        let mut group = Self::new_empty(me, slot, era, term);
-        group.last = Version { term, ..origin };
-        group.config = config;
-        group.become_leader(NodeId::NONE, &mut Vec::new());
-        group
+        let first_change = Version { term, seq: origin.seq + 1 };
+        Self { last: first_change, committed: first_change, is_alone: true, role: Role::Creator(Creator { first_change, slot_bytes: 0 }), config, voted_for: me, ..Self::new_empty(me, slot, era, term) }
     }
 
     /// Creates an empty replica in response to a leader's [`Body::Open`]. An earlier replica on
@@ -165,6 +167,7 @@ impl Group {
     }
 
     /// Creates a follower without data, config, vote or known leader.
+    #[inline]
     fn new_empty(me: NodeId, slot: Slot, era: Era, term: Term) -> Self {
         Self {
             me,
@@ -243,7 +246,7 @@ impl Group {
                 leader_state.prefetch()
                     ^ self.config.voters.first().map_or(0, |voter| voter.0 as u64)
             }
-            Role::Follower { .. } | Role::Candidate(_) => 0,
+            Role::Follower { .. } | Role::Candidate(_) | Role::Creator(_) => 0,
         };
         // One field from each cache line.
         let lines = [
@@ -266,7 +269,7 @@ impl Group {
 
     /// Whether this replica leads the slot, serving or not.
     pub fn is_leader(&self) -> bool {
-        matches!(self.role, Role::Leader(_))
+        matches!(self.role, Role::Leader(_) | Role::Creator(_))
     }
 
     /// Whether this replica holds the slot's data and is a voter in its latest config.
@@ -281,6 +284,7 @@ impl Group {
             Role::Leader(leader_state) => {
                 leader_state.transfer.is_none() && self.committed.term == self.term
             }
+            Role::Creator(_) => true,
             Role::Follower { .. } | Role::Candidate(_) => false,
         }
     }
@@ -289,7 +293,7 @@ impl Group {
     /// the new leader.
     pub fn should_hold_commands(&self) -> bool {
         match &self.role {
-            Role::Leader(_) => !self.serves(),
+            Role::Leader(_) | Role::Creator(_) => !self.serves(),
             Role::Candidate(_) => true,
             Role::Follower { leader, .. } => {
                 !leader.is_some() && self.voted_for.is_some() && self.voted_for != self.me
@@ -300,7 +304,7 @@ impl Group {
     /// The leader, as far as this replica knows.
     pub fn leader(&self) -> NodeId {
         match &self.role {
-            Role::Leader(_) => self.me,
+            Role::Leader(_) | Role::Creator(_) => self.me,
             Role::Candidate(_) => NodeId::NONE,
             Role::Follower { leader, .. } => *leader,
         }

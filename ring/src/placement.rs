@@ -91,6 +91,7 @@ impl Placement {
             weighted.into_iter().map(|it| Member::of(it, workers)).collect();
         let table = match replicas_per_slot {
             0 => Vec::new(),
+            _ if members.len() == 1 => vec![0; Slot::COUNT.into()],
             _ => assignment::assign_slot_owners(&members, replicas_per_slot),
         };
         let owners_of = |slot: Slot, owners: &mut Vec<NodeId>| {

@@ -59,6 +59,7 @@ impl Group {
     pub fn set_slot_bytes(&mut self, bytes: usize) {
         match &mut self.role {
             Role::Leader(leader_state) => leader_state.backlog.slot_bytes = bytes,
+            Role::Creator(creator) => creator.slot_bytes = bytes,
             _ if bytes < FOLLOWER_BACKLOG_SLOT_BYTES_MIN => self.follower_backlog = None,
             _ => self.follower_backlog.get_or_insert_default().slot_bytes = bytes,
         }
@@ -67,6 +68,7 @@ impl Group {
     /// Makes a leader keep acknowledged changes, for a voter that may return with its disk. That
     /// ends when the backlog is full, or when no voter is expected back.
     pub fn retain_backlog(&mut self) {
+self.allocate_leader_state();
         if let Role::Leader(leader_state) = &mut self.role {
             leader_state.backlog.is_retained = true;
         }
@@ -96,7 +98,7 @@ impl Group {
         bytes_target: usize,
         output: &mut Vec<u8>,
     ) -> Option<Version> {
-        let Role::Leader(leader_state) = &self.role else { return None };
+        let Role::Leader(leader_state) = &self.role else { return (self.is_leader() && from == self.last).then_some(from) };
         if from != self.last {
             for (prev, change) in leader_state.backlog.entries_after(from)? {
                 if output.len() >= bytes_target {
@@ -128,6 +130,7 @@ impl Group {
 
     /// A leader that steps down keeps a follower's share of its backlog, if the slot is large.
     pub(super) fn shrink_backlog_for_follower(&mut self) {
+self.allocate_leader_state();
         if let Role::Leader(leader_state) = &mut self.role
             && leader_state.backlog.slot_bytes >= FOLLOWER_BACKLOG_SLOT_BYTES_MIN
         {

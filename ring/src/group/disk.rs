@@ -103,8 +103,9 @@ impl Group {
         if withheld_placeholder {
             self.probe_waiting(&self.config.voters, out);
         }
+self.allocate_leader_state();
         match self.role {
-            Role::Leader(_) => self.commit_majority_acked(out),
+            Role::Leader(_) | Role::Creator(_) => self.commit_majority_acked(out),
             Role::Candidate(_) => self.count_votes(grants, out),
             Role::Follower { leader, .. } if has_advanced && leader.is_some() => {
                 self.send_ack(leader, grants, out);

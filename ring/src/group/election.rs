@@ -55,7 +55,7 @@ impl Group {
         }
         let resignation = match &self.role {
             Role::Candidate(candidacy) => candidacy.resignation,
-            Role::Follower { .. } | Role::Leader(_) => Resignation::NONE,
+            Role::Follower { .. } | Role::Leader(_) | Role::Creator(_) => Resignation::NONE,
         };
         if self.lease_allows_vote(self.me, resignation.term, |leader, epoch| {
             grants.has_lapsed(leader, epoch)

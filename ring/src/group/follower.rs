@@ -85,7 +85,7 @@ impl Group {
             Role::Candidate(_) => {
                 self.role = Role::Follower { leader: from, staged_snapshot: None }
             }
-            Role::Leader(_) => return,
+            Role::Leader(_) | Role::Creator(_) => return,
         }
         out.push(Effect::Follows);
     }

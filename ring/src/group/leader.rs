@@ -109,6 +109,7 @@ impl Group {
     pub fn append_unsent(&mut self, out: &mut Vec<Effect>) {
         debug_assert!(self.serves());
         self.advance_last_version(self.next_version());
+self.allocate_leader_state();
         let Role::Leader(leader_state) = &mut self.role else { return };
         leader_state.backlog.clear();
         leader_state.followers.iter_mut().for_each(|progress| progress.stage = Stage::Lacks);
@@ -125,6 +126,7 @@ impl Group {
         mut behind_cursor: SnapshotCursorFilter<'_>,
         out: &mut Vec<Effect>,
     ) {
+self.allocate_leader_state();
         let prev = self.last;
         self.advance_last_version(change.version);
         let (era, term, slot, committed) = (self.era, self.term, self.slot, self.committed);
@@ -169,6 +171,7 @@ impl Group {
         position: Option<FollowerPosition>,
         out: &mut Vec<Effect>,
     ) {
+self.allocate_leader_state();
         let term = self.term;
         let Role::Leader(leader_state) = &mut self.role else { return };
         let Some(progress) = leader_state.followers.iter_mut().find(|p| p.node == from) else {
@@ -309,7 +312,7 @@ impl Group {
         // make the follower appear to need another.
         let lane = match &self.role {
             Role::Leader(leader_state) => leader_state.lane_to_follower(node),
-            Role::Follower { .. } | Role::Candidate(_) => Lane::Ordinary,
+            Role::Follower { .. } | Role::Candidate(_) | Role::Creator(_) => Lane::Ordinary,
         };
         self.send(node, lane, body, out);
     }
@@ -379,6 +382,7 @@ impl Group {
             Role::Follower { leader, staged_snapshot } => {
                 leader.is_some() && staged_snapshot.is_none()
             }
+            Role::Creator(_) => true,
             Role::Candidate(_) => false,
         }
     }

@@ -191,7 +191,7 @@ impl Group {
     /// The number of complete voting replicas on reachable nodes, including this leader. Zero if
     /// this replica does not lead.
     pub fn reachable_replicas(&self, is_reachable: &dyn Fn(NodeId) -> bool) -> usize {
-        let Role::Leader(leader_state) = &self.role else { return 0 };
+        let Role::Leader(leader_state) = &self.role else { return self.is_alone.into() };
         let is_complete = |progress: &&Progress| {
             progress.stage == Stage::Follows
                 && self.config.has_voter(progress.node)

@@ -14,7 +14,7 @@ impl Group {
     pub fn followers_needing_snapshot(&self) -> impl Iterator<Item = NodeId> + '_ {
         let followers = match &self.role {
             Role::Leader(leader_state) => &leader_state.followers[..],
-            Role::Follower { .. } | Role::Candidate(_) => &[],
+            Role::Follower { .. } | Role::Candidate(_) | Role::Creator(_) => &[],
         };
         let lacking = followers.iter().filter(|p| p.stage == Stage::Lacks).map(|p| p.node);
         lacking.filter(|node| !self.withholds_changes_from(*node))
@@ -34,7 +34,7 @@ impl Group {
     pub fn snapshots(&self) -> impl Iterator<Item = (NodeId, u64, Cursor)> + '_ {
         let followers = match &self.role {
             Role::Leader(leader_state) => &leader_state.followers[..],
-            Role::Follower { .. } | Role::Candidate(_) => &[],
+            Role::Follower { .. } | Role::Candidate(_) | Role::Creator(_) => &[],
         };
         followers.iter().filter_map(|progress| match progress.stage {
             Stage::Snapshot { snapshot, cursor } => Some((progress.node, snapshot, cursor)),
