@@ -30,8 +30,9 @@ const PREFETCH_ITEMS: usize = 32;
 pub struct Replay {
     hasher: KeyHasher,
     own_slots: OwnSlots,
-    /// The shard's slots, in ascending order.
-    slots: Vec<ReplayedSlot>,
+    /// The shard's slots, in ascending order. Each is freed when it is taken, so that the replicas
+    /// reuse the memory.
+    slots: Vec<Option<Box<ReplayedSlot>>>,
     /// The indexes of the current pass. Lower slots are complete, and higher slots are empty.
     pass_slots: Range<usize>,
     /// The memory of the slots of the current pass.
@@ -79,7 +80,7 @@ impl Replay {
         let own_slots = OwnSlots::new(own);
         Self {
             hasher,
-            slots: (0..own_slots.count).map(|_| ReplayedSlot::default()).collect(),
+            slots: (0..own_slots.count).map(|_| None).collect(),
             pass_slots: 0..own_slots.count,
             own_slots,
             pass_bytes: 0,
@@ -99,13 +100,14 @@ impl Replay {
             if let Some(index) = self.own_slots.index_of(slot)
                 && self.pass_slots.contains(&index)
             {
-                prefetch_slice(&self.slots[index..=index]);
+                let state: &ReplayedSlot = self.slots[index].get_or_insert_default();
+prefetch_slice(std::slice::from_ref(state));
                 next.push((index, item));
             }
             if next.len() == PREFETCH_ITEMS || rest.0.is_empty() {
                 self.prefetch(&next);
                 for (index, item) in next.drain(..) {
-                    let slot = &mut self.slots[index];
+                    let slot = self.slots[index].get_or_insert_default();
                     self.pass_bytes -= slot.bytes();
                     let applied = slot.apply_item(self.hasher, item, batch.of_rewrite);
                     self.pass_bytes += slot.bytes();
@@ -127,7 +129,7 @@ impl Replay {
         let pass_bytes_max = self.pass_bytes.saturating_sub(excess_bytes).max(pass_bytes_min);
         while self.pass_bytes > pass_bytes_max && self.pass_slots.len() > 1 {
             self.pass_slots.end -= 1;
-            self.pass_bytes -= std::mem::take(&mut self.slots[self.pass_slots.end]).bytes();
+            self.pass_bytes -= self.slots[self.pass_slots.end].take().map_or(0, |it| it.bytes());
         }
     }
 
@@ -143,7 +145,7 @@ impl Replay {
         let mut hashes = Vec::with_capacity(items.len());
         hashes.extend(items.iter().filter_map(|(index, item)| {
             let WalItem::Change { records, .. } = item else { return None };
-            let table = &self.slots[*index].table.as_ref()?.selected;
+            let table = &self.slots[*index].as_ref()?.table.as_ref()?.selected;
             Some((table, self.hasher.hash(record::first_key(records)?)))
         }));
         SlotTable::prefetch_all(&hashes);
@@ -152,7 +154,7 @@ impl Replay {
     /// Removes and returns the replayed state of a slot.
     pub fn take(&mut self, slot: Slot) -> ReplayedSlot {
         let index = self.own_slots.index_of(slot);
-        index.map(|index| std::mem::take(&mut self.slots[index])).unwrap_or_default()
+        index.and_then(|index| Some(*self.slots[index].take()?)).unwrap_or_default()
     }
 }
 

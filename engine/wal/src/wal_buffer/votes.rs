@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 
 use piccolo_schema::ids::{Era, Slot, Term};
 use piccolo_schema::slot_message::Config;
+use piccolo_store::slot_set::SlotSet;
 
 use super::WalBuffer;
 use crate::error::VOTES_FORMAT;
@@ -28,8 +29,49 @@ pub(super) struct Votes {
     terms: BTreeMap<Slot, (Era, Term)>,
     /// The sequence number of the last block with a term.
     last_term_block_seq: u64,
-    /// The encoded configs of the active replicas.
-    configs: BTreeMap<Slot, Box<[u8]>>,
+    configs: Configs,
+}
+
+/// The encoded configs of the active replicas.
+#[derive(Debug, Default)]
+struct Configs {
+    /// The first config that was set, and its encoding. On a single node every slot has that one.
+    first: Option<(Config, Box<[u8]>)>,
+    slots_with_first: SlotSet,
+    others: BTreeMap<Slot, Box<[u8]>>,
+}
+
+impl Configs {
+    fn insert(&mut self, slot: Slot, config: &Config) {
+        let (first, _) = self.first.get_or_insert_with(|| (config.clone(), encode_config(config)));
+        if first == config {
+            self.slots_with_first.insert(slot);
+            self.others.remove(&slot);
+        } else {
+            self.slots_with_first.remove(slot);
+            self.others.insert(slot, encode_config(config));
+        }
+    }
+
+    /// Returns whether the slot had a config.
+    fn remove(&mut self, slot: Slot) -> bool {
+        let had_first = self.slots_with_first.contains(slot);
+        self.slots_with_first.remove(slot);
+        self.others.remove(&slot).is_some() || had_first
+    }
+
+    /// Empty if the slot has no config.
+    fn get(&self, slot: Slot) -> &[u8] {
+        match &self.first {
+            Some((_, encoded)) if self.slots_with_first.contains(slot) => encoded,
+            _ => self.others.get(&slot).map_or(&[], |encoded| encoded),
+        }
+    }
+
+    #[inline]
+    fn len(&self) -> usize {
+        self.slots_with_first.len() + self.others.len()
+    }
 }
 
 impl WalBuffer {
@@ -86,12 +128,12 @@ impl WalBuffer {
 
     /// Sets the config that is logged with the slot's next position.
     pub fn set_config(&mut self, slot: Slot, config: &Config) {
-        self.votes.configs.insert(slot, encode_config(config));
+        self.votes.configs.insert(slot, config);
     }
 
     /// Logs that the slot's replica has no config, so that a restart leaves it inactive.
     pub fn log_inactive(&mut self, slot: Slot) {
-        if self.votes.configs.remove(&slot).is_some() {
+        if self.votes.configs.remove(slot) {
             self.write_config(slot);
         }
     }
@@ -139,7 +181,7 @@ impl WalBuffer {
 
     pub(super) fn write_config(&mut self, slot: Slot) {
         if self.stores_votes() {
-            let config = self.votes.configs.get(&slot).map_or(&[][..], |config| config);
+            let config = self.votes.configs.get(slot);
             WalItem::Config(config).write(slot, &mut self.open_block.bytes);
         }
     }
