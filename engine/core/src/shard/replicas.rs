@@ -169,6 +169,13 @@ impl<O: Observer> Replicas<O> {
         self.local_slots[slot_index].may_serve(context.now.moment, &context.members)
     }
 
+    /// The replicas that are not [alone](Group::is_alone), with their indices.
+    pub(crate) fn replicated_groups(&self) -> impl Iterator<Item = (usize, &Group)> {
+        let slots = self.partition.slots().zip(&self.local_slots).enumerate();
+        let replicated = slots.filter(|(_, (slot, _))| !self.unreplicated.contains(*slot));
+        replicated.filter_map(|(index, (_, it))| Some((index, it.group.as_deref()?)))
+    }
+
     /// The replicas in this shard that are leaders.
     pub(crate) fn led_groups(&self) -> impl Iterator<Item = &Group> {
         self.local_slots

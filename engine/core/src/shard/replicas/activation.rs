@@ -27,14 +27,14 @@ impl<O: Observer> Replicas<O> {
     /// cluster. Logs and counts as data loss each slot that lacks a complete checkpoint. A durable
     /// voter then resumes its replicas, unless it `is_only_member`.
     pub(crate) fn finish_wal_replay(&mut self, env: &mut ShardEnv, is_only_member: bool) {
-        let context = &mut env.context;
         let Some(disk) = &mut self.feed.disk else { return };
         let Some(mut replay) = disk.replay.take() else { return };
-        disk.wal.hasher = context.hasher;
+        disk.wal.hasher = env.context.hasher;
         let (mut broken, mut has_deferred_ttls) = (0, false);
         let (is_durable_voter, mut configs) =
             (disk.replayed_votes != StoredVotes::None, Vec::new());
         for slot in self.partition.slots() {
+            let Some(disk) = &mut self.feed.disk else { return };
             let read = replay.take(slot);
             disk.wal.rewritten_slots.set(slot, read.is_rewritten);
             if is_durable_voter {
@@ -47,13 +47,19 @@ impl<O: Observer> Replicas<O> {
             match read.table {
                 Some(table) => {
                     has_deferred_ttls = has_deferred_ttls
-                        || table.iter().any(|(_, it)| it.is_expiry_deferred(&context.hasher));
+                        || table.iter().any(|(_, it)| it.is_expiry_deferred(&env.context.hasher));
                     disk.inactive_replicas
                         .put(slot, InactiveReplica { position: read.position, table });
                 }
                 None => broken += usize::from(read.position.last > Version::ZERO),
             }
+            // One at a time, the slots take no memory as inactive replicas. A durable voter logs
+            // its configs, and so has to resume its votes first.
+            if is_only_member && !is_durable_voter {
+                self.create_slot_as_only_member(env, slot);
+            }
         }
+        let context = &mut env.context;
         if broken > 0 {
             context.counters.slots_with_data_loss += broken as u64;
             let slots = count_phrase(broken, "slot", "slots");
@@ -62,7 +68,7 @@ impl<O: Observer> Replicas<O> {
         if has_deferred_ttls {
             context.warn(DEFERRED_TTLS_WARNING.into());
         }
-        if is_durable_voter {
+        if is_durable_voter && let Some(disk) = &mut self.feed.disk {
             disk.wal.resume_votes();
             context.earlier_grants_end = context.started_at + LEASE_GRANT;
         }
@@ -93,15 +99,23 @@ impl<O: Observer> Replicas<O> {
         self.update_replica_state(env, slot_index);
     }
 
-    /// Creates every slot of this shard with this node as its only voter, when there is no other
-    /// member. A slot with an inactive replica keeps its entries, in a new era.
+    /// Creates the slots that this shard still lacks, when there is no other member.
     pub(crate) fn create_all_slots(&mut self, env: &mut ShardEnv) {
         for slot in self.partition.slots() {
-            let era = self.inactive_replica(slot).map(|inactive| {
-                raise_era_to_wall_clock(inactive.position.era, env.context.now.wall)
-            });
-            self.create_slot(env, slot, era.map(|era| (era, Term(0))));
+            if !self.unreplicated.contains(slot) {
+                self.create_slot_as_only_member(env, slot);
+            }
         }
+    }
+
+    /// A slot with an inactive replica keeps its entries, in a new era.
+    fn create_slot_as_only_member(&mut self, env: &mut ShardEnv, slot: Slot) {
+        // Each slot gets a route, and a list that grew would leave its smaller copies resident.
+        self.new_routes.reserve_exact(self.local_slots.len() - self.slot_index(slot));
+        let era = self.inactive_replica(slot).map(|inactive| {
+            raise_era_to_wall_clock(inactive.position.era, env.context.now.wall)
+        });
+        self.create_slot(env, slot, era.map(|era| (era, Term(0))));
     }
 
     /// Creates a slot with this node as its only voter, from its inactive replica if there is one.

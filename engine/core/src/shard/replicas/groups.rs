@@ -299,11 +299,12 @@ impl<O: Observer> Replicas<O> {
     /// migration check, and those that are not idle for retransmission.
     pub(crate) fn mark_all_for_check(&mut self, env: &ShardEnv) {
         for (slot_index, slot) in self.partition.slots().enumerate() {
+let is_alone = self.unreplicated.contains(slot);
             self.pending_checks
                 .slots_to_check_for_migration
-                .set(slot, self.group(slot).is_some_and(Group::is_leader));
+                .set(slot, is_alone || self.group(slot).is_some_and(Group::is_leader));
             // A follower may no longer be an owner, and must wait for its leader to remove it.
-            if !self.is_replica_idle(env, slot_index) {
+            if !is_alone && !self.is_replica_idle(env, slot_index) {
                 self.pending_checks.slots_to_check_for_retransmit.insert(slot);
             }
             self.pending_checks.needs_recount.insert(slot);

@@ -6,7 +6,7 @@ use piccolo_store::Tables;
 /// Limit on the entries that one turn frees.
 const TURN_ENTRIES_MAX: usize = 2048;
 
-/// The capacity that an empty list keeps. A start drops a table for every slot.
+/// The capacity that an empty list keeps. A flush may drop a table for every slot.
 const TABLES_KEPT: usize = 16;
 
 /// The dropped tables of a shard.
@@ -17,6 +17,13 @@ pub(crate) struct LazyFree {
 }
 
 impl LazyFree {
+    /// Frees an empty table at once, since each table in the list takes a turn.
+    pub(super) fn push(&mut self, table: Tables) {
+        if !table.is_empty() {
+            self.tables.push(table);
+        }
+    }
+
     /// Frees the next entries of a dropped table.
     #[inline]
     pub(crate) fn free_dropped_tables(&mut self) {

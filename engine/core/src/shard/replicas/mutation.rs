@@ -199,7 +199,7 @@ impl<O: Observer> Replicas<O> {
         with: Tables,
     ) {
         let (slot, local_slot) = (self.slot_at(slot_index), &mut self.local_slots[slot_index]);
-        self.lazy_free.tables.push(local_slot.table.replace(
+        self.lazy_free.push(local_slot.table.replace(
             &mut context.counters.entry_and_byte_totals,
             slot,
             with,

@@ -150,8 +150,7 @@ impl QuorumLossRecovery {
         let members = context.members.nodes.iter().map(|node| node.id);
         let present: BTreeSet<_> =
             members.filter(|id| !is_permanently_gone(context, *id)).collect();
-        for (slot_index, local_slot) in slots.local_slots.iter().enumerate() {
-            let Some(group) = &local_slot.group else { continue };
+        for (slot_index, group) in slots.replicated_groups() {
             let Config { voters, learners, .. } = group.config();
             let is_intact = context.members.majority
                 && !voters.is_empty()
