@@ -156,7 +156,15 @@ impl Group {
         };
         let config = Config { version: 1, voters: vec![me], learners: Vec::new() };
         let first_change = Version { term, seq: origin.seq + 1 };
-        Self { last: first_change, committed: first_change, is_alone: true, role: Role::Creator(Creator { first_change, slot_bytes: 0 }), config, voted_for: me, ..Self::new_empty(me, slot, era, term) }
+        Self {
+            last: first_change,
+            committed: first_change,
+            is_alone: true,
+            role: Role::Creator(Creator { first_change, slot_bytes: 0 }),
+            config,
+            voted_for: me,
+            ..Self::new_empty(me, slot, era, term)
+        }
     }
 
     /// Creates an empty replica in response to a leader's [`Body::Open`]. An earlier replica on

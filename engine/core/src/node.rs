@@ -202,6 +202,7 @@ impl Node {
                 last_tick: now,
                 shard_totals: Observed::default(),
                 reports: Reports::default(),
+                is_standalone: false,
                 is_leaving: false,
                 has_left: false,
             },
@@ -293,6 +294,11 @@ impl Node {
         if self.state.gossip.me().features & STORES_VOTES == 0 && !self.state.has_left {
             self.state.gossip.add_features(now, STORES_VOTES);
         }
+    }
+
+    /// Declares that no other node can join this instance, so that it waits for none.
+    pub fn set_standalone(&mut self) {
+        self.state.is_standalone = true;
     }
 
     /// Sets the machine that runs this node.
@@ -510,12 +516,17 @@ impl Node {
         let control = if is_bootstrap { Control::Found(cluster) } else { enter };
         self.outputs.push(NodeAction::Control(control));
         self.needs_view_refresh = true;
+        // The shards create every slot before they take another input, so their reports are known.
+        if created && self.state.gossip.expect() <= 1 && self.members().count() == 1 {
+            self.state.gossip.ready(now);
+            self.connect_users();
+        }
     }
 
     /// Records the member's instance, logs a change of its state, and requests a view refresh.
     fn on_member_changed(&mut self, member: &Member, was: Option<State>) {
         self.state.member_instances.observe(&member.name, member.id, member.state.is_live());
-        if was != Some(member.state) {
+        if was != Some(member.state) && !self.state.is_standalone {
             let how = match member.state {
                 _ if member.has_stopped() => "is stopped".to_owned(),
                 State::Left => "has left".to_owned(),

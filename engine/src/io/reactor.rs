@@ -48,6 +48,10 @@ const GOSSIP_TOKEN: Token = Token(LISTENERS_MAX);
 const STOP_SIGNAL_TOKEN: Token = Token(LISTENERS_MAX + 1);
 const SIGHUP_TOKEN: Token = Token(LISTENERS_MAX + 2);
 
+/// How long a cluster's only node leaves new clients in the listen backlog while it starts. After a
+/// short replay they get their replies, and during a long one they get `LOADING`.
+const ACCEPT_DELAY_MAX: Duration = Duration::from_secs(1);
+
 /// The reactor of a node. It runs on the main thread.
 #[derive(Debug)]
 pub(super) struct Reactor {
@@ -57,6 +61,10 @@ pub(super) struct Reactor {
     /// The node's state machine, without I/O: gossip, membership and leases.
     node: Node,
     acceptor: Acceptor,
+    /// Connections wait until then, or until the node has entered its cluster.
+    accepts_from: Moment,
+    /// Whether the WAL was being replayed at the node's last tick.
+    was_replaying: bool,
     /// `None` on a standalone node.
     gossip: Option<GossipSocket>,
     /// The file of `--cluster-key`, to reload on SIGHUP; the keys themselves are in `node`.
@@ -118,7 +126,18 @@ impl Reactor {
         acceptor.register(registry)?;
         let resolver = Resolver::new(config.start.seeds().to_vec(), with.waker.clone());
         node.set_seeds(&resolver.literal_addresses(), with.clock.now().moment);
+        if let Some(wal) = &with.wal {
+            wal.wake_after_replay(&with.waker);
+        }
+        let is_alone = config.start.seeds().is_empty()
+            && with.wal.as_ref().is_none_or(|wal| wal.roster.expected().next().is_none());
         Ok(Self {
+            accepts_from: if is_alone {
+                with.clock.now().moment + ACCEPT_DELAY_MAX
+            } else {
+                Moment(0)
+            },
+            was_replaying: false,
             gossip: gossip.map(|it| GossipSocket::new(it, registry, GOSSIP_TOKEN)).transpose()?,
             // Handle SIGHUP even without a key file: a closing terminal must not kill a node and
             // lose its data.
@@ -158,7 +177,9 @@ impl Reactor {
             self.receive_datagrams();
             let system = self.clock.system_now();
             let now = system.moment;
-            self.acceptor.accept(now, &self.shutdown, &mut self.shards);
+            if self.may_accept(now) {
+                self.acceptor.accept(now, &self.shutdown, &mut self.shards);
+            }
             self.receive_from_other_threads(now);
             let is_status_wanted = self.status_publisher.view.take_demand();
             if self.node.is_poll_due(now) {
@@ -190,6 +211,10 @@ impl Reactor {
         self.wal.take()
     }
 
+    fn may_accept(&self, now: Moment) -> bool {
+        now >= self.accepts_from || self.node.cluster().is_some()
+    }
+
     /// Polls until an event or the node's deadline; does not block if work is pending.
     fn wait(&mut self, events: &mut Events) {
         let now = self.clock.now().moment;
@@ -200,7 +225,8 @@ impl Reactor {
         self.waker.sleep.announce();
         let is_idle = self.gossip.as_ref().is_none_or(|it| !it.is_readable)
             && self.shards.is_idle()
-            && self.acceptor.is_idle()
+            && (self.acceptor.is_idle() || !self.may_accept(now))
+            && self.was_replaying == is_replaying(self.wal.as_ref())
             && !self.status_publisher.view.is_in_demand();
         let timeout = if is_idle { due } else { Duration::ZERO };
         if let Err(error) = self.poll.poll(events, Some(timeout))
@@ -306,6 +332,7 @@ impl Reactor {
     fn tick_node(&mut self, system: Now, is_status_wanted: bool) {
         let (now, wal, mut input) = (system.moment, self.wal.as_ref(), TickInput::default());
         input.is_replaying = is_replaying(wal);
+        self.was_replaying = input.is_replaying;
         input.written_roster = wal.map(WalThread::written_roster_number);
         input.stores_votes = wal.is_some_and(WalThread::stores_votes);
         input.visitors = self.acceptor.cluster_port_clients_bound();

@@ -1,8 +1,8 @@
 //! The WAL thread: replays the WAL into the shards at startup, then writes their changes to it.
 
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::SeqCst};
+use std::sync::{Arc, OnceLock};
 use std::thread::{self, JoinHandle, Thread};
 use std::time::Duration;
 
@@ -62,6 +62,8 @@ struct WalWorker {
     written_roster_number: AtomicU64,
     stores_votes: AtomicBool,
     is_replayed: AtomicBool,
+    /// Woken once `is_replayed` is set.
+    reactor_waker: OnceLock<Arc<ThreadWaker>>,
     should_stop: AtomicBool,
 }
 
@@ -94,6 +96,7 @@ impl WalThread {
             written_roster_number: 0.into(),
             stores_votes: (directory.wal_loader.stored_votes() != StoredVotes::None).into(),
             is_replayed: false.into(),
+            reactor_waker: OnceLock::new(),
             should_stop: false.into(),
         });
         let thread_worker = Arc::clone(&worker);
@@ -133,6 +136,10 @@ impl WalThread {
     /// Whether the shards have replayed the whole WAL.
     pub(super) fn is_replayed(&self) -> bool {
         self.worker.is_replayed.load(SeqCst)
+    }
+
+    pub(super) fn wake_after_replay(&self, reactor: &Arc<ThreadWaker>) {
+        self.worker.reactor_waker.get_or_init(|| reactor.clone());
     }
 
     /// Whether the thread has exited because the WAL cannot be read: [`Self::finish`] says why.
@@ -237,6 +244,9 @@ impl WalWorker {
             self.channels.len() as u16,
         )?;
         self.is_replayed.store(true, SeqCst);
+        if let Some(waker) = self.reactor_waker.get() {
+            waker.wake();
+        }
         self.run_write_loop(writer)
     }
 

@@ -253,7 +253,9 @@ impl Worker {
                 Action::Warn(text) => tracing::warn!("{text}"),
             }
         }
-        if self.unsent_route_updates.is_empty() { self.unsent_route_updates = self.shard.lock().take_routes(); }
+        if self.unsent_route_updates.is_empty() {
+            self.unsent_route_updates = self.shard.lock().take_routes();
+        }
         if !self.unsent_route_updates.is_empty() {
             let pending_routes = std::mem::take(&mut self.unsent_route_updates);
             if let Err(rejected) = self.queues.route_updates_to_reactor.push(pending_routes) {

@@ -101,7 +101,7 @@ impl Replay {
                 && self.pass_slots.contains(&index)
             {
                 let state: &ReplayedSlot = self.slots[index].get_or_insert_default();
-prefetch_slice(std::slice::from_ref(state));
+                prefetch_slice(std::slice::from_ref(state));
                 next.push((index, item));
             }
             if next.len() == PREFETCH_ITEMS || rest.0.is_empty() {

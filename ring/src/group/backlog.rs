@@ -68,7 +68,7 @@ impl Group {
     /// Makes a leader keep acknowledged changes, for a voter that may return with its disk. That
     /// ends when the backlog is full, or when no voter is expected back.
     pub fn retain_backlog(&mut self) {
-self.allocate_leader_state();
+        self.allocate_leader_state();
         if let Role::Leader(leader_state) = &mut self.role {
             leader_state.backlog.is_retained = true;
         }
@@ -98,7 +98,9 @@ self.allocate_leader_state();
         bytes_target: usize,
         output: &mut Vec<u8>,
     ) -> Option<Version> {
-        let Role::Leader(leader_state) = &self.role else { return (self.is_leader() && from == self.last).then_some(from) };
+        let Role::Leader(leader_state) = &self.role else {
+            return (self.is_leader() && from == self.last).then_some(from);
+        };
         if from != self.last {
             for (prev, change) in leader_state.backlog.entries_after(from)? {
                 if output.len() >= bytes_target {
@@ -130,7 +132,7 @@ self.allocate_leader_state();
 
     /// A leader that steps down keeps a follower's share of its backlog, if the slot is large.
     pub(super) fn shrink_backlog_for_follower(&mut self) {
-self.allocate_leader_state();
+        self.allocate_leader_state();
         if let Role::Leader(leader_state) = &mut self.role
             && leader_state.backlog.slot_bytes >= FOLLOWER_BACKLOG_SLOT_BYTES_MIN
         {

@@ -31,14 +31,16 @@ impl Group {
     /// The last change that this leader knows to be durable on a majority. It advances only as far
     /// as fsyncs are [requested](Self::request_fsyncs). Zero if this replica does not lead.
     pub fn durable_commit(&self) -> Version {
-match &self.role { Role::Leader(leader_state) => leader_state.durable_commit,
-Role::Creator(creator) => creator.first_change,
-Role::Follower { .. } | Role::Candidate(_) => Version::ZERO, }
+        match &self.role {
+            Role::Leader(leader_state) => leader_state.durable_commit,
+            Role::Creator(creator) => creator.first_change,
+            Role::Follower { .. } | Role::Candidate(_) => Version::ZERO,
+        }
     }
 
     /// Makes this leader's last change durable on a majority.
     pub fn request_fsyncs(&mut self, out: &mut Vec<Effect>) {
-self.allocate_leader_state();
+        self.allocate_leader_state();
         if self.raise_fsync_target() {
             self.send_fsync_requests(out);
         }

@@ -103,7 +103,7 @@ impl Group {
         if withheld_placeholder {
             self.probe_waiting(&self.config.voters, out);
         }
-self.allocate_leader_state();
+        self.allocate_leader_state();
         match self.role {
             Role::Leader(_) | Role::Creator(_) => self.commit_majority_acked(out),
             Role::Candidate(_) => self.count_votes(grants, out),

@@ -109,7 +109,7 @@ impl Group {
     pub fn append_unsent(&mut self, out: &mut Vec<Effect>) {
         debug_assert!(self.serves());
         self.advance_last_version(self.next_version());
-self.allocate_leader_state();
+        self.allocate_leader_state();
         let Role::Leader(leader_state) = &mut self.role else { return };
         leader_state.backlog.clear();
         leader_state.followers.iter_mut().for_each(|progress| progress.stage = Stage::Lacks);
@@ -126,7 +126,7 @@ self.allocate_leader_state();
         mut behind_cursor: SnapshotCursorFilter<'_>,
         out: &mut Vec<Effect>,
     ) {
-self.allocate_leader_state();
+        self.allocate_leader_state();
         let prev = self.last;
         self.advance_last_version(change.version);
         let (era, term, slot, committed) = (self.era, self.term, self.slot, self.committed);
@@ -171,7 +171,7 @@ self.allocate_leader_state();
         position: Option<FollowerPosition>,
         out: &mut Vec<Effect>,
     ) {
-self.allocate_leader_state();
+        self.allocate_leader_state();
         let term = self.term;
         let Role::Leader(leader_state) = &mut self.role else { return };
         let Some(progress) = leader_state.followers.iter_mut().find(|p| p.node == from) else {

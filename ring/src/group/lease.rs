@@ -78,7 +78,9 @@ impl Group {
     /// voter's grant under an epoch is confirmed by heartbeat replies. With one or two voters the
     /// leader needs no grant. Zero if this replica does not lead.
     pub fn leased_until(&self, until: impl Fn(NodeId, u64) -> Moment) -> Moment {
-        let Role::Leader(leader_state) = &self.role else { return if self.is_alone { Moment::NEVER } else { Moment(0) } };
+        let Role::Leader(leader_state) = &self.role else {
+            return if self.is_alone { Moment::NEVER } else { Moment(0) };
+        };
         let granted_until = |voter: &NodeId| {
             if *voter == self.me {
                 return Moment::NEVER;

@@ -32,7 +32,7 @@ impl Group {
         self.assert_single_voter_change(&voters);
         let config = Config { version: self.config.version + 1, voters, learners };
         let committed = self.config_committed();
-self.allocate_leader_state();
+        self.allocate_leader_state();
         if let Role::Leader(leader_state) = &mut self.role {
             if committed {
                 leader_state.previous_config = Some(self.config.clone());

@@ -48,7 +48,7 @@ impl Group {
     /// Whether a transfer could end without a further commit or fsync.
     pub fn has_nothing_to_commit(&self) -> bool {
         let Role::Leader(leader_state) = &self.role else { return self.is_alone };
-self.committed == self.last && !leader_state.awaits_fsyncs()
+        self.committed == self.last && !leader_state.awaits_fsyncs()
     }
 
     /// Ends this leader's term without a transfer, as a message of the next term would. That term

@@ -233,7 +233,8 @@ impl Node {
         }
         let held = (self.state.shard_totals.replicas + self.state.shard_totals.shelved) as usize;
         if self.state.config.keeps != Persistence::Keys {
-            self.outputs.extend(warning.map(NodeAction::Warn));
+            self.outputs
+                .extend(warning.filter(|_| !self.state.is_standalone).map(NodeAction::Warn));
         } else if held > 0 && !self.state.gossip.me().returns {
             self.state.gossip.stay_expected(now);
             self.outputs.push(NodeAction::Warn(advice::unfinished_leave_warning(held)));

@@ -67,7 +67,7 @@ impl Node {
         {
             let slots = count_phrase(read_only.into(), "slot has", "slots have");
             Some(format!("{slots} no second replica, which writes need"))
-        } else if !self.state.target.settled && !self.state.was_ready {
+        } else if !self.state.target.settled && !self.state.was_ready && !self.state.is_standalone {
             // A node that was ready stays ready during membership changes, unless it lacks slots.
             Some("the membership has just changed".into())
         } else if missing > 0 {
@@ -227,7 +227,7 @@ impl Node {
         }
         let late = now.since(self.state.last_tick + TICK_INTERVAL);
         self.slowness.record_timer_delay(late);
-        if late >= PROCESS_PAUSE_WARNING_AFTER {
+        if late >= PROCESS_PAUSE_WARNING_AFTER && !self.state.is_standalone {
             self.outputs.push(NodeAction::Warn(advice::process_paused_warning(late)));
         }
         if self

@@ -24,6 +24,8 @@ pub(super) struct NodeState {
     pub(super) entered_cluster_at: Option<Moment>,
     /// This node has been ready at least once since it started.
     pub(super) was_ready: bool,
+    /// No other node can join this instance.
+    pub(super) is_standalone: bool,
     /// The view of the membership that was last sent to the shards.
     pub(super) members: Arc<Members>,
     /// The peers in `members` that the roster on disk may not list yet.

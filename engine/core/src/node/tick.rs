@@ -56,6 +56,8 @@ impl Node {
         tls_error: impl Fn(SocketAddr) -> Option<String>,
     ) -> bool {
         let (now, mut observes) = (system.moment, input.is_status_wanted);
+        // The node must know the time of the WAL's last block before it enters its cluster.
+        observes |= self.polling.is_replaying && !input.is_replaying;
         self.polling.is_replaying = input.is_replaying;
         if self.is_poll_due(now) {
             self.polling.next_at = now + Self::POLL_INTERVAL;

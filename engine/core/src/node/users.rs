@@ -49,12 +49,19 @@ impl Node {
     /// The other members may change the users without those that have stopped without keys on disk.
     /// After an outage, such members learn of a leader only from the others, so the users wait too.
     pub(super) fn connect_users_once_routed(&mut self, now: Moment, unrouted_slot_count: u64) {
-        if let Some(NodeUsers { voters: voters @ None, .. }) = &mut self.users
+        if !self.are_users_connected()
             && unrouted_slot_count < u64::from(Slot::COUNT)
             && self.state.gossip.cluster().is_some()
         {
-            *voters = Some(Voters::default());
+            self.connect_users();
             self.update_user_voters(now);
+        }
+    }
+
+    /// Lets the next [`Self::update_user_voters`] give the users their voters.
+    pub(super) fn connect_users(&mut self) {
+        if let Some(users) = &mut self.users {
+            users.voters.get_or_insert_default();
         }
     }
 

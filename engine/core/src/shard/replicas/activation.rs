@@ -112,9 +112,9 @@ impl<O: Observer> Replicas<O> {
     fn create_slot_as_only_member(&mut self, env: &mut ShardEnv, slot: Slot) {
         // Each slot gets a route, and a list that grew would leave its smaller copies resident.
         self.new_routes.reserve_exact(self.local_slots.len() - self.slot_index(slot));
-        let era = self.inactive_replica(slot).map(|inactive| {
-            raise_era_to_wall_clock(inactive.position.era, env.context.now.wall)
-        });
+        let era = self
+            .inactive_replica(slot)
+            .map(|inactive| raise_era_to_wall_clock(inactive.position.era, env.context.now.wall));
         self.create_slot(env, slot, era.map(|era| (era, Term(0))));
     }
 

@@ -73,8 +73,10 @@ impl<O: Observer> Replicas<O> {
             instances.iter().any(|new| new != listed && new.directory() == listed.directory())
         };
         for (slot_index, slot) in self.partition.slots().enumerate() {
-            if self.unreplicated.contains(slot) { continue; }
-let config = self.group(slot).map(Group::config);
+            if self.unreplicated.contains(slot) {
+                continue;
+            }
+            let config = self.group(slot).map(Group::config);
             if config.is_some_and(|it| it.voters.iter().chain(&it.learners).any(is_earlier)) {
                 self.mark_unverified(slot);
                 self.pending_checks.needs_recount.insert(slot);

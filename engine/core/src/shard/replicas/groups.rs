@@ -299,7 +299,7 @@ impl<O: Observer> Replicas<O> {
     /// migration check, and those that are not idle for retransmission.
     pub(crate) fn mark_all_for_check(&mut self, env: &ShardEnv) {
         for (slot_index, slot) in self.partition.slots().enumerate() {
-let is_alone = self.unreplicated.contains(slot);
+            let is_alone = self.unreplicated.contains(slot);
             self.pending_checks
                 .slots_to_check_for_migration
                 .set(slot, is_alone || self.group(slot).is_some_and(Group::is_leader));
