@@ -53,6 +53,11 @@ BENCHMARKS = {
         python("bench.empty_store"),
         (NODE, REDIS_SERVER),
     ),
+    "startup": Benchmark(
+        "time to the first SET, and memory when empty",
+        python("bench.startup"),
+        (NODE, REDIS_SERVER),
+    ),
     "shards": Benchmark(
         "CPU with two shards beside one", python("bench.shards"), (NODE, "redis-benchmark")
     ),

@@ -65,6 +65,7 @@ mod scrub;
 mod security;
 mod server_commands;
 mod shard_counts;
+mod standalone;
 mod three_machines;
 mod tls;
 mod top;
