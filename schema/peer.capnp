@@ -148,6 +148,9 @@ struct SlotQuery {
     peek @5 :Void;
     checkEmpty @6 :Void;
     wait @7 :UInt64;       # how long the client has waited, in microseconds
+    hold @8 :Void;
+    lockRounds @9 :Void;
+    confirmEmpty @10 :Void;
   }
 }
 

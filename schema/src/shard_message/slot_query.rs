@@ -18,6 +18,12 @@ pub enum Question {
     Peek,
     /// Whether the blocking command would find nothing, and the slot's version if so.
     CheckEmpty,
+    /// As `CheckEmpty`, and counts as the command's read of its empty streams.
+    ConfirmEmpty,
+    /// As `Peek`. While it stands, other commands on the keys with elements wait.
+    Hold,
+    /// Is answered once no earlier such question stands for its only slot.
+    LockRounds,
     /// Stands until a key of the blocking command has elements.
     Wait {
         /// How long the client has waited so far.
@@ -51,6 +57,9 @@ impl SlotQuery {
             Question::List => to.set_list(()),
             Question::Peek => to.set_peek(()),
             Question::CheckEmpty => to.set_check_empty(()),
+            Question::ConfirmEmpty => to.set_confirm_empty(()),
+            Question::Hold => to.set_hold(()),
+            Question::LockRounds => to.set_lock_rounds(()),
             Question::Wait { waited_micros } => to.set_wait(waited_micros),
         }
         to.set_database(self.database.number());
@@ -65,6 +74,9 @@ impl SlotQuery {
                 wire::List(()) => Question::List,
                 wire::Peek(()) => Question::Peek,
                 wire::CheckEmpty(()) => Question::CheckEmpty,
+                wire::ConfirmEmpty(()) => Question::ConfirmEmpty,
+                wire::Hold(()) => Question::Hold,
+                wire::LockRounds(()) => Question::LockRounds,
                 wire::Wait(waited_micros) => Question::Wait { waited_micros },
             },
             database: Database::of_node(from.get_database())?,
