@@ -7,6 +7,7 @@
 //! | [`call`] | the arguments and progress of one command |
 //! | [`several_slots`] | which keys a command tries, if they are in several slots |
 //! | [`peeks`], [`claims`] | which keys have elements that no other client is about to pop |
+//! | [`rounds`] | the same for all pops on many slots that start together |
 //! | [`waits`] | the requests by which leaders report new elements |
 //! | [`receipts`], [`returns`] | what a pop leaves behind |
 //! | [`leader`] | the queues and the pops at a slot's leader |
@@ -18,6 +19,7 @@ mod peeks;
 mod protocol;
 mod receipts;
 pub(crate) mod returns;
+mod rounds;
 mod several_slots;
 mod waits;
 
@@ -84,6 +86,7 @@ pub(crate) struct BlockedClients {
     pub(crate) waiting_count: usize,
     returns: Returns,
     claims: Claims,
+    groups: rounds::Groups,
     /// The routes' count of destination changes at the last tick.
     destination_change_count: u64,
 }

@@ -30,6 +30,8 @@ struct Part {
     node: NodeId,
     /// The id of the request, until it is answered or lost.
     request: Option<u64>,
+    /// The id of a request that stands until it is canceled.
+    standing: Option<u64>,
     answers: SlotAnswers,
 }
 
@@ -52,6 +54,7 @@ impl ShardQuery {
         command_for: impl Fn(&[usize]) -> Vec<u8>,
     ) -> Self {
         let (mut parts, mut places) = (Vec::new(), vec![None; slots.len()]);
+        let stands = matches!(question, Question::Hold | Question::LockRounds);
         for (to, positions) in with_shard(|shard| group_by_shard(shard, slots)) {
             for (index, position) in (0..).zip(&positions) {
                 places[*position] = Some((parts.len() as u32, index));
@@ -59,10 +62,12 @@ impl ShardQuery {
             let slots = positions.iter().map(|at| slots[*at]).collect();
             let query = SlotQuery::new(question, database, slots, command_for(&positions));
             let own = with_shard(|it| {
-                (to == it.own_address()).then(|| it.slots.answer_query(it.env, &query))
+                (to == it.own_address() && !stands).then(|| it.slots.answer_query(it.env, &query))
             });
-            let request = if own.is_none() { send(TAG, Target::Once(to), query) } else { None };
-            parts.push(Part { node: to.node, request, answers: own.unwrap_or_default() });
+            let target = if stands { Target::Shard(to) } else { Target::Once(to) };
+            let request = if own.is_none() { send(TAG, target, query) } else { None };
+            let standing = request.filter(|_| stands);
+            parts.push(Part { node: to.node, request, standing, answers: own.unwrap_or_default() });
         }
         let timeout = SHARD_QUERY_TIMEOUT.min(with_shard(|shard| shard.slots.leader_wait / 4));
         Self { parts, places, sent_at: task::now().moment, timeout }
@@ -74,6 +79,11 @@ impl ShardQuery {
             self.wait().await;
         }
         self
+    }
+
+    /// As [`Self::complete`], with a shorter timeout.
+    pub(crate) async fn complete_within(self, timeout: Duration) -> Self {
+        Self { timeout: timeout.min(self.timeout), ..self }.complete().await
     }
 
     /// Waits until the task is woken, and takes the answers that have arrived.
@@ -101,7 +111,7 @@ impl ShardQuery {
         if is_late { self.timeout } else { Duration::ZERO }
     }
 
-    /// Gives up the answers that have not arrived.
+    /// Gives up the answers that have not arrived, and cancels the standing requests.
     pub(crate) fn close(&mut self) {
         self.parts.iter_mut().for_each(Part::forget_request);
     }
@@ -140,6 +150,9 @@ impl ShardQuery {
 
 impl Part {
     fn forget_request(&mut self) {
+        if let Some(request) = self.standing.take() {
+            with_shard(|shard| shard.cancel(request));
+        }
         if let Some(request) = self.request.take() {
             with_shard(|shard| shard.forwarder.direct.forget(request));
         }

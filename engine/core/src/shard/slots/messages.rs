@@ -6,6 +6,7 @@ use piccolo_schema::shard_message::{CommitStep, Question, ShardMessage, SlotAnsw
 use super::Slots;
 use crate::shard::env::ShardEnv;
 use crate::shard::features::blocking::leader::peeks::peek_keys;
+use crate::shard::features::blocking::leader::rounds::add_round_request;
 use crate::shard::features::blocking::leader::waiters::WaitingBatch;
 use crate::shard::features::keyspace::leader::sweeps::{count_keys, list_keys};
 use crate::shard::features::messaging::leader::add_wait_in_slots;
@@ -22,7 +23,9 @@ impl Slots {
         let answers = match query.question {
             Question::Count => Some(count_keys(self, &env.context, query)),
             Question::List => list_keys(self, env, query),
-            Question::Peek | Question::CheckEmpty => peek_keys(self, env, query),
+            Question::Peek | Question::CheckEmpty | Question::ConfirmEmpty => {
+                peek_keys(self, env, query)
+            }
             _ => None,
         };
         answers.unwrap_or_default()
@@ -105,6 +108,9 @@ impl Slots {
                         &query,
                         waited_micros,
                     );
+                }
+                if matches!(query.question, Question::Hold | Question::LockRounds) {
+                    return add_round_request(self, env, (work.head.source, requester), &query);
                 }
                 if !query.command.is_empty() {
                     env.context.slowlog.served(&query.command);

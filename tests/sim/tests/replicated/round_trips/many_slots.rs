@@ -169,7 +169,7 @@ fn workers_that_start_together_take_the_first_jobs_without_trying_each() {
     let workers = cluster.workers(KEYS, 3);
     cluster.call(&each("LPUSH q# #", 2 * KEYS, "; "));
     let pop = format!("BRPOP {} 0", each("q#", 2 * KEYS, " "));
-    let replies = cluster.within(KEYS * 10 * PEER_SHARDS, |it| it.call_all(&workers, &pop));
+    let replies = cluster.within(KEYS * PEER_SHARDS, |it| it.call_all(&workers, &pop));
     let jobs: BTreeSet<usize> = replies.iter().map(|it| it.words()[1].parse().unwrap()).collect();
     assert_eq!(jobs, (0..KEYS).collect());
 }
@@ -242,5 +242,66 @@ fn workers_skip_no_key_that_was_never_empty() {
             let was_empty = length[0] == Value::Integer(8);
             assert!(was_empty || reply.words()[0] == urgent, "{reply:?} in round {round}");
         }
+    }
+}
+
+/// The push comes at every stage of the rounds.
+#[test]
+#[ignore = "needs minutes, or the few-slots feature"]
+fn workers_that_pop_in_parallel_skip_no_key_that_was_never_empty() {
+    let mut cluster = Cluster::new();
+    let (workers, pusher) = (cluster.workers(12, 1), cluster.workers(2, 2)[1]);
+    let mut lengths = BTreeSet::new();
+    for round in 0..200 {
+        let (queue, urgent) = (format!("q{round}:#"), format!("q{round}:2"));
+        cluster.call(&each(&format!("RPUSH {queue} #"), 12, "; "));
+        cluster.send(&workers, &format!("BLPOP empty {} 0", each(&queue, 12, " ")));
+        cluster.world.run(Duration::from_micros(round * 30));
+        let length = cluster.call_all(&[pusher], &format!("RPUSH {urgent} {}", each("2", 12, " ")));
+        let was_empty = length[0] == Value::Integer(12);
+        lengths.insert(was_empty);
+        for worker in &workers {
+            let reply = cluster.receive(*worker);
+            let is_early = ["0", "1", "2"].contains(&reply.words()[1]);
+            assert!(was_empty || is_early, "{reply:?} in round {round}");
+        }
+    }
+    assert_eq!(lengths.len(), 2, "pushes must come before and after the pops");
+}
+
+#[test]
+#[ignore = "needs minutes, or the few-slots feature"]
+fn workers_with_different_keys_and_counts_share_rounds() {
+    let mut cluster = Cluster::new();
+    let workers = cluster.workers(KEYS, 3);
+    cluster.call(&each("ZADD z# 1 a 2 b", KEYS, "; "));
+    let keys: BTreeSet<_> = cluster.within(2 * KEYS * PEER_SHARDS, |it| {
+        for (at, worker) in workers.iter().enumerate() {
+            let keys: Vec<_> = (0..KEYS).map(|key| format!("z{}", (key + at % 7) % KEYS)).collect();
+            let (keys, count) = (keys.join(" "), 2 + at % 3);
+            it.send(&[*worker], &format!("BZMPOP 0 {} own{at} {keys} MIN COUNT {count}", KEYS + 1));
+        }
+        workers.iter().map(|worker| it.receive(*worker).words()[0].to_string()).collect()
+    });
+    assert_eq!(keys.len(), KEYS);
+}
+
+#[test]
+#[ignore = "needs minutes, or the few-slots feature"]
+fn a_node_that_dies_during_a_round_leaves_no_key_held() {
+    for delay_micros in (1500..6000).step_by(750) {
+        let mut cluster = Cluster::new();
+        let workers = cluster.workers(60, 3);
+        cluster.call(&each("LPUSH q# #", KEYS, "; "));
+        cluster.send(&workers, &format!("BRPOP {} 0", each("q#", KEYS, " ")));
+        cluster.world.run(Duration::from_micros(delay_micros));
+        cluster.world.kill(2);
+        let survivors = workers.chunks(3).flat_map(|it| &it[..2]);
+        let jobs: BTreeSet<_> = survivors.map(|it| cluster.receive(*it).words().concat()).collect();
+        assert_eq!(jobs.len(), 40, "after {delay_micros} microseconds");
+        cluster.world.run(3 * SECOND);
+        let start = cluster.world.time.now;
+        cluster.call(&each("LPUSH q# #", KEYS, "; "));
+        assert!(cluster.world.time.now < start + SECOND / 2, "the pushes have waited");
     }
 }

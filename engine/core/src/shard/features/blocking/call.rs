@@ -96,7 +96,7 @@ pub(super) struct BlockingCall {
     /// The index of the command's [`Waiter`](super::Waiter).
     pub(super) index: usize,
     pub(super) command: &'static Command,
-    args: OwnedArgs,
+    pub(super) args: OwnedArgs,
     /// The command's parsed keys, timeout and count.
     pub(super) blocking: Blocking,
     pub(super) database: Database,

@@ -1,4 +1,5 @@
-//! Keeps the clients of one shard from competing for the same element.
+//! Keeps the clients of one shard that are in no [round](super::rounds) from competing for the same
+//! element.
 //!
 //! Clients that peek together all find the same first key. If all tried it, and then the next one,
 //! the takes would grow with the square of their number. So a client *claims* the elements of its

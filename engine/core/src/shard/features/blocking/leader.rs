@@ -3,6 +3,7 @@
 
 pub(crate) mod holds;
 pub(crate) mod peeks;
+pub(crate) mod rounds;
 pub(crate) mod waiters;
 
 use piccolo_command::blocking::take::{Receipt, Take, TakeAnswer};
@@ -143,6 +144,7 @@ pub(crate) fn run_take(
     wait: Option<RequestKey>,
 ) -> (Vec<u8>, Option<Version>) {
     answer_standing_requests(replicas, env);
+    let wait = wait.filter(|(.., id)| *id != rounds::ROUND_WAIT_ID);
     let remove_wait = |replicas: &mut Replicas| replicas.observers.standing.as_mut()?.remove(wait?);
     let is_from_batch = take.blocking.return_place().is_some()
         && wait.is_some_and(|wait| end_reservation_of_batch(replicas, wait));
@@ -161,11 +163,12 @@ pub(crate) fn run_take(
         has_written = keyspace.dirty();
     });
     if let Some(version) = awaited.filter(|_| has_written && take.blocking.keys.len() == 1)
+        && env.context.now.moment < replicas.observers.last_pops.needed_until
         && matches!(TakeAnswer::parse(&answer), TakeAnswer::Found { .. })
     {
         let slot = replicas.slot_at(slot_index);
         let hash = env.context.hasher.hash(take.args.get(take.blocking.keys.start));
-        replicas.observers.last_pops.insert(slot, ((slot, database, hash), version));
+        replicas.observers.last_pops.by_slot.insert(slot, ((slot, database, hash), version));
     }
     // An aborted batch may run again, so the key stays held until the client waits again.
     if is_from_batch && !matches!(TakeAnswer::parse(&answer), TakeAnswer::Empty(_)) {

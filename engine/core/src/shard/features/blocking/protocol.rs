@@ -105,33 +105,41 @@ pub(super) fn may_take(call: &BlockingCall) -> bool {
 /// Tries to pop or read the keys of one run, and replies if that ends the command. Closes its
 /// `claim`.
 pub(super) async fn take(call: &mut BlockingCall, run: usize, claim: Option<ClaimId>) {
-    let close_claim = |was_executed| {
-        if let Some(id) = claim {
-            with_messaging(|it, shard| it.blocked.claims.close(shard.tasks(), id, was_executed));
-        }
-    };
-    let (slot, wait) = (call.runs[run].slot, waits::end_for_take(call, run));
+    let wait = waits::end_for_take(call, run);
     if with_shard(|shard| call.moves_across_slots(&shard.env.context.locator)) {
         move_across_slots(call, wait).await;
-        return close_claim(false);
+        close_claim(claim, false);
+    } else {
+        pop_or_read(call, run, wait, claim).await;
     }
-    let local = take_here(call, run, wait);
-    let must_wait = local.is_none();
+}
+
+/// A take within one slot, which ends the WAIT with id `wait`.
+pub(super) async fn pop_or_read(
+    call: &mut BlockingCall,
+    run: usize,
+    wait: u64,
+    claim: Option<ClaimId>,
+) {
+    if let Some(answer) = take_here(call, run, wait) {
+        close_claim(claim, answer.is_ok());
+        return on_take_answer(call, run, &answer);
+    }
     let set_pops_in =
         |slot| with_messaging(|messaging, _| messaging.blocked.waiters[call.index].pops_in = slot);
-    set_pops_in(call.pops().then_some(slot));
-    let answer = if local.is_some() {
-        local
-    } else {
-        let (take, request) = ForwardedTake::new(call, run, wait);
-        learn_outcome(call, take, call::slot(request).await).await
-    };
-    close_claim(matches!(answer, Some(Ok(_))));
-    if must_wait {
-        until_user_is_confirmed(call).await;
-    }
+    set_pops_in(call.pops().then_some(call.runs[run].slot));
+    let (take, request) = ForwardedTake::new(call, run, wait);
+    let answer = learn_outcome(call, take, call::slot(request).await).await;
+    close_claim(claim, matches!(answer, Some(Ok(_))));
+    until_user_is_confirmed(call).await;
     set_pops_in(None);
     answer.inspect(|answer| on_take_answer(call, run, answer));
+}
+
+pub(super) fn close_claim(claim: Option<ClaimId>, was_executed: bool) {
+    if let Some(id) = claim {
+        with_messaging(|it, shard| it.blocked.claims.close(shard.tasks(), id, was_executed));
+    }
 }
 
 pub(super) async fn until_closed(call: &BlockingCall, claims: &[ClaimId]) {

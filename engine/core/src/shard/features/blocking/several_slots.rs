@@ -9,8 +9,8 @@ use piccolo_schema::features::RELEASE_0_5;
 use super::call::{BlockingCall, KeyRun};
 use super::claims::ClaimId;
 use super::peeks::Peeks;
-use super::protocol::{may_take, on_take_answer, take, take_together, until_closed};
-use super::waits;
+use super::protocol::{close_claim, may_take, on_take_answer, take, take_together, until_closed};
+use super::{rounds, waits};
 use crate::shard::features::messaging::with_messaging;
 use crate::shard::protocol::failure::{Cause, Reason, cause_of};
 use crate::shard::runtime::task_runner::with_shard;
@@ -25,8 +25,8 @@ const READS_AT_ONCE_MAX: usize = 256;
 /// it could return the later of two pushes, although the first was to an earlier key.
 pub(super) async fn pop_by_priority(call: &mut BlockingCall) {
     let first_woken = |call: &BlockingCall| call.runs.iter().position(KeyRun::is_woken);
-    if first_woken(call).is_none() && call.pops() && may_take(call) {
-        take(call, 0, None).await;
+    if first_woken(call).is_none() && call.pops() && Box::pin(rounds::try_pop(call)).await {
+        return;
     }
     let mut misses = vec![0; call.runs.len()];
     // The runs with elements in the previous peek, and the one that it has chosen.
@@ -83,9 +83,7 @@ pub(super) async fn pop_by_priority(call: &mut BlockingCall) {
                 (Some(run), (peeks.count(index) >= Some(rivals)).then_some(run + 1));
         }
     }
-    if let Some(id) = place {
-        with_messaging(|it, shard| it.blocked.claims.close(shard.tasks(), id, false));
-    }
+    close_claim(place, false);
 }
 
 /// The index of the first run that is woken or has unclaimed elements, and the claims on earlier

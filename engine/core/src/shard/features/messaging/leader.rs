@@ -20,6 +20,7 @@ use piccolo_store::{KeyHasher, record};
 
 use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
+use crate::shard::features::blocking::leader::rounds::RoundRequests;
 use crate::shard::features::blocking::leader::waiters::AwaitedKey;
 use crate::shard::features::blocking::leader::{holds, peeks};
 use crate::shard::features::leader::Replicas;
@@ -82,6 +83,8 @@ enum Subject {
     Key(KeyId),
     /// Any change of a key with a prefix, for the BCAST mode of tracking (PREFIX).
     Prefix,
+    /// The end of a round of pops, for which it has a lock or holds keys.
+    Round,
 }
 
 /// The requests that wait at one shard for keys to change: those of blocked clients and of client
@@ -94,6 +97,7 @@ pub(crate) struct StandingRequests {
     requests: BTreeMap<RequestKey, StandingRequest>,
     /// The requests of blocked clients (WAIT).
     pub(crate) waiters: Waiters,
+    pub(crate) rounds: RoundRequests,
     /// The requests for single cached keys (TRACK), ordered by key.
     trackers: BTreeSet<(KeyId, RequestKey)>,
     /// The requests of the BCAST mode of tracking (PREFIX), each with its key prefix.
@@ -112,6 +116,7 @@ impl StandingRequests {
             hasher,
             requests: BTreeMap::new(),
             waiters: Waiters::default(),
+            rounds: RoundRequests::default(),
             trackers: BTreeSet::new(),
             prefixes: BTreeMap::new(),
             is_flush_due: false,
@@ -233,6 +238,13 @@ impl StandingRequests {
             }
             Subject::Key(id) => _ = self.trackers.remove(&(id, request)),
             Subject::Prefix => _ = self.prefixes.remove(&request),
+            Subject::Round => {
+                if let Some((next, answer)) =
+                    self.rounds.remove(request, &mut self.waiters.held_keys)
+                {
+                    self.answers.push((self.requests[&next].requester, Some(answer.into())));
+                }
+            }
         }
         Some(requester)
     }
@@ -266,6 +278,12 @@ impl StandingRequests {
                 self.remove_and_answer(request, None);
             }
         }
+    }
+
+    /// Adds a request that the caller also adds to [`Self::rounds`].
+    pub(crate) fn insert_for_round(&mut self, request: RequestKey, requester: Requester) {
+        self.remove(request);
+        self.requests.insert(request, StandingRequest { requester, subject: Subject::Round });
     }
 
     /// Adds a WAIT, TRACK or PREFIX request, unless it is there already.
@@ -371,7 +389,7 @@ pub(crate) fn add_wait_in_slots(
     }
 }
 
-fn standing_requests<'a>(
+pub(crate) fn standing_requests<'a>(
     replicas: &'a mut Replicas,
     context: &Context,
 ) -> &'a mut StandingRequests {
@@ -426,6 +444,7 @@ pub(super) fn has_standing_work(replicas: &Replicas) -> bool {
         it.is_flush_due
             || !it.answers.is_empty()
             || it.waiters.has_changed_keys()
+            || it.waiters.held_keys.has_changed()
             || !it.waiters.due_takes.is_empty()
     })
 }
@@ -457,6 +476,9 @@ pub(crate) fn tick_standing_requests(replicas: &mut Replicas, env: &ShardEnv, si
             .is_some_and(|locks| locks.holders.iter().any(|it| it.id == id))
     };
     while let Some(request) = standing.waiters.overdue_reservation(now, has_locks) {
+        standing.remove(request);
+    }
+    for request in standing.rounds.overdue(now) {
         standing.remove(request);
     }
     if standing.requests.is_empty()

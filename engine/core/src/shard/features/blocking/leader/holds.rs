@@ -44,6 +44,11 @@ impl HeldKeys {
         }
     }
 
+    /// Whether [`update_slots`] has something to do.
+    pub(crate) fn has_changed(&self) -> bool {
+        !self.changed_slots.is_empty()
+    }
+
     fn has_key_in(&self, slot: Slot) -> bool {
         self.counts.range((slot, 0)..=(slot, u64::MAX)).next().is_some()
     }
@@ -86,7 +91,7 @@ pub(crate) fn slot_index_if_only_held(
     (is_only_held && replicas.feed.allows_fast_path(slot, true)).then_some(index)
 }
 
-/// Whether a request is the take of a client that has waited in its slot.
+/// Whether a request is the take of a client that has waited in its slot, or whose round holds keys.
 pub(crate) fn is_take_of_waiter(work: &SlotWorkRequest<'_>) -> bool {
     use Internal::{Read, Take};
     work.head.kind == Kind::Take

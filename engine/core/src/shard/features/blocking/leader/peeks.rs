@@ -1,12 +1,14 @@
 //! Tells what a blocking command would find in each of its keys at this shard.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use piccolo_command::blocking::{Awaited, Blocking};
 use piccolo_command::footprint::Footprint;
 use piccolo_resp::Args;
 use piccolo_schema::ids::{Slot, Version};
 use piccolo_schema::shard_message::{Question, SlotAnswers, SlotQuery};
+use piccolo_schema::time::Moment;
 use piccolo_store::keyspace::Key;
 
 use super::holds::is_held;
@@ -19,7 +21,15 @@ use crate::shard::protocol::with_args;
 
 /// The key and the version of each slot's last blocking pop. A key that such a pop has emptied
 /// counts as empty before the commit, because the pop is repeated if it is lost.
-pub(crate) type LastPops = BTreeMap<Slot, (KeyId, Version)>;
+#[derive(Debug, Default)]
+pub(crate) struct LastPops {
+    pub(super) by_slot: BTreeMap<Slot, (KeyId, Version)>,
+    /// Later pops are not recorded, since nobody has peeked for a while.
+    pub(super) needed_until: Moment,
+}
+
+/// For how long after a peek pops are recorded.
+const RECORDING_TIME: Duration = Duration::from_secs(1);
 
 /// Calls `use_command` if the query has a blocking command, and a slot for each of its keys.
 pub(crate) fn with_command<R>(
@@ -49,13 +59,14 @@ pub(crate) fn peek_keys(
 ) -> Option<SlotAnswers> {
     // The requester must hear of its own reservation before it finds the elements reserved.
     answer_standing_requests(replicas, env);
+    replicas.observers.last_pops.needed_until = env.context.now.moment + RECORDING_TIME;
     let (context, mut answers) = (&env.context, SlotAnswers::default());
     answers.counts.reserve(query.slots.len());
     with_command(query, |args, blocking| {
         for (index, &slot) in blocking.keys.clone().zip(&query.slots) {
             let found = peek_key(replicas, context, query, (args, blocking), (slot, index));
             answers.counts.push(found.as_ref().map(|(count, _)| *count));
-            if query.question == Question::CheckEmpty {
+            if is_for_transaction(query.question) {
                 let group = found.and_then(|_| replicas.group(slot));
                 answers.versions.push(group.map_or(0, |it| it.last().packed()));
             } else if blocking.awaited == Awaited::Entries {
@@ -64,6 +75,10 @@ pub(crate) fn peek_keys(
         }
         answers
     })
+}
+
+fn is_for_transaction(question: Question) -> bool {
+    matches!(question, Question::CheckEmpty | Question::ConfirmEmpty)
 }
 
 /// The count for the key at argument index `index`, and what its `$` stands for.
@@ -75,7 +90,7 @@ fn peek_key(
     (slot, index): (Slot, usize),
 ) -> Option<(u32, Vec<u8>)> {
     let is_readable = is_readable(replicas, context, slot);
-    if !is_readable && (question == Question::CheckEmpty || !is_served(replicas, context, slot)) {
+    if !is_readable && (is_for_transaction(question) || !is_served(replicas, context, slot)) {
         return None;
     }
     let (bytes, now) = (args.get(index), context.now.wall);
@@ -91,13 +106,16 @@ fn peek_key(
     let (id, (length, _)) =
         ((slot, database, hash), blocking.awaited.available(b"", Ok(value), now));
     let has_other_type = value.is_some() && length == 0;
-    let standing =
-        replicas.observers.standing.as_ref().filter(|_| length > 0 && question == Question::Peek);
+    let standing = replicas
+        .observers
+        .standing
+        .as_ref()
+        .filter(|_| length > 0 && !is_for_transaction(question));
     let free = length
         .saturating_sub(standing.map_or(0, |it| it.waiters.reserved(id, bytes, blocking.awaited)));
     let was_just_popped = || {
         let last = local_slot.group.as_ref().map(|group| (id, group.last()));
-        replicas.observers.last_pops.get(&slot) == last.as_ref()
+        replicas.observers.last_pops.by_slot.get(&slot) == last.as_ref()
     };
     // The client that holds a key may never take its elements, so the peek must wait at the slot.
     let is_reserved = || length > 0 && !is_held(replicas, slot, &Footprint::Keys(vec![bytes]));

@@ -110,7 +110,7 @@ pub(crate) struct Waiters {
     timers: BTreeSet<(UnixMillis, usize)>,
     /// When each reservation ends, in order.
     reservations: VecDeque<(Moment, usize)>,
-    pub(super) held_keys: HeldKeys,
+    pub(crate) held_keys: HeldKeys,
     /// At most one for each woken waiter, by its index.
     deferred_takes: BTreeMap<usize, DeferredTake>,
     /// The waiters that were woken for uncommitted elements, each with its batch, and

@@ -1,0 +1,283 @@
+//! Chooses the keys for all pops on many slots that start together at one shard.
+//!
+//! A *round* peeks for all its members, and [assigns](plan) the elements. A member may skip a key
+//! whose last elements go to others only if no push can precede their takes. So if many keys run
+//! empty, the leaders [hold](super::leader::rounds) them until all takes are answered. If leaders
+//! are slow or decline, the members [search alone](super::several_slots).
+
+mod plan;
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use piccolo_command::blocking::Awaited;
+use piccolo_resp::OwnedArgs;
+use piccolo_schema::database::Database;
+use piccolo_schema::features::RELEASE_0_5;
+use piccolo_schema::ids::Slot;
+use piccolo_schema::shard_message::Question;
+use piccolo_schema::time::Moment;
+
+use super::call::BlockingCall;
+use super::leader::rounds::{HOLD_TIME, ROUND_WAIT_ID};
+use super::protocol::{may_take, pop_or_read, take};
+use crate::shard::features::messaging::with_messaging;
+use crate::shard::mesh::shard_request::TaskId;
+use crate::shard::protocol::encode_command;
+use crate::shard::runtime::shard_query::ShardQuery;
+use crate::shard::runtime::task_runner::with_shard;
+use crate::shard::runtime::{task, wait};
+use plan::{Choice, Demand, Plan};
+
+/// With fewer runs, clients that search alone wait for only a few takes of others.
+const RUNS_MIN: usize = 8;
+/// A round admits members until they name so many keys: about a millisecond of work.
+const KEYS_MAX: usize = 32 << 10;
+/// If fewer keys are skipped, a further round for each costs less than holding them.
+const SKIPPED_KEYS_TO_HOLD: usize = 3;
+/// So many empty takes of one client show that other shards compete for the elements.
+const MISSES_TO_HOLD: u8 = 2;
+/// A client searches alone after so many empty takes, or rounds that cannot decide.
+const ATTEMPTS_MAX: u8 = 4;
+/// Leaves most of [`HOLD_TIME`] for the takes.
+const ANSWER_TIMEOUT: Duration = Duration::from_millis(100);
+
+/// Clients share rounds if they have the same lowest slot. That is likely if they share most keys,
+/// in any order, and needs no agreement between shards.
+type GroupId = (Database, Awaited, Slot);
+
+/// The groups of one shard that have a task.
+pub(super) type Groups = BTreeMap<GroupId, Group>;
+
+#[derive(Debug, Default)]
+pub(super) struct Group {
+    /// The members of the next rounds, oldest first.
+    waiting: VecDeque<Member>,
+    /// The next round holds its keys.
+    is_contended: bool,
+}
+
+#[derive(Debug)]
+struct Member {
+    /// The index of its [`Waiter`](super::Waiter).
+    waiter: usize,
+    args: OwnedArgs,
+    /// The argument index and slot of each key.
+    keys: Vec<(usize, Slot)>,
+    count: usize,
+    undecided_rounds: u8,
+    /// The client's task drops its reference once its take is answered.
+    decision: Arc<OnceLock<Decision>>,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Decision {
+    /// From the key with this argument index. `holder` is the task that holds it.
+    Take {
+        key: usize,
+        holder: Option<TaskId>,
+    },
+    Wait,
+    SearchAlone,
+}
+
+/// The first attempt of a pop in several slots. Returns false if the client must search alone.
+pub(super) async fn try_pop(call: &mut BlockingCall) -> bool {
+    let id = group_of(call);
+    let is_contended =
+        |id| with_messaging(|it, _| it.blocked.groups.get(&id).is_some_and(|it| it.is_contended));
+    if may_take(call) && !id.is_some_and(is_contended) {
+        take(call, 0, None).await;
+    }
+    let Some(id) = id.filter(|_| !call.runs[0].is_unreachable()) else { return false };
+    for misses in 0..ATTEMPTS_MAX {
+        if !may_take(call) {
+            return true;
+        }
+        let decision = join(call, id, misses >= MISSES_TO_HOLD);
+        let (key, holder) = loop {
+            match decision.get() {
+                None => wait::until_woken(Moment::NEVER).await,
+                Some(&Decision::Take { key, holder }) => break (key, holder),
+                Some(Decision::Wait) => return true,
+                Some(Decision::SearchAlone) => return false,
+            }
+        };
+        let run = call.runs.partition_point(|run| run.keys.end <= key);
+        if may_take(call) {
+            pop_or_read(call, run, holder.map_or(0, |_| ROUND_WAIT_ID), None).await;
+        }
+        holder.inspect(|task| with_shard(|shard| shard.tasks().wake(*task)));
+    }
+    false
+}
+
+fn group_of(call: &BlockingCall) -> Option<GroupId> {
+    let has_other_leaders = with_shard(|shard| {
+        let context = &shard.env.context;
+        context.members.supports(RELEASE_0_5)
+            && (context.shards > 1 || !context.members.peers.is_empty())
+    });
+    let id = (call.database, call.blocking.awaited, call.runs.iter().map(|it| it.slot).min()?);
+    (has_other_leaders && call.runs.len() >= RUNS_MIN).then_some(id)
+}
+
+fn join(call: &BlockingCall, id: GroupId, is_contended: bool) -> Arc<OnceLock<Decision>> {
+    let decision = Arc::default();
+    let member = Member {
+        waiter: call.index,
+        args: call.args.clone(),
+        keys: call.runs.iter().flat_map(|it| it.keys.clone().map(|at| (at, it.slot))).collect(),
+        count: call.blocking.count,
+        undecided_rounds: 0,
+        decision: Arc::clone(&decision),
+    };
+    with_messaging(|messaging, shard| {
+        let group = messaging.blocked.groups.entry(id).or_insert_with(|| {
+            shard.tasks().spawn(move || run_rounds(id));
+            Group::default()
+        });
+        group.waiting.push_back(member);
+        group.is_contended |= is_contended;
+    });
+    decision
+}
+
+fn with_group<R>(id: GroupId, access: impl FnOnce(&mut Group) -> R) -> R {
+    with_messaging(|it, _| access(it.blocked.groups.get_mut(&id).expect("its task removes it")))
+}
+
+async fn run_rounds(id @ (database, _, slot): GroupId) {
+    while with_group(id, |it| !it.waiting.is_empty()) {
+        if with_group(id, |it| it.is_contended) {
+            // Otherwise each competing shard would hold some keys, and none could skip many.
+            let lock = ShardQuery::send(Question::LockRounds, database, &[slot], |_| Vec::new());
+            let mut lock = lock.complete_within(HOLD_TIME).await;
+            run_round(id, true).await;
+            lock.close();
+        } else {
+            run_round(id, false).await;
+        }
+        // The next peeks must follow the takes.
+        wait::for_spawned_tasks().await;
+    }
+    with_messaging(|messaging, _| messaging.blocked.groups.remove(&id));
+}
+
+async fn run_round(id: GroupId, holds: bool) {
+    let members = with_group(id, Group::admit);
+    let (keys, mut demands) = distinct_keys(&members);
+    let mut query = ask(Question::Peek, id, &keys).await;
+    let counts_in = |it: &ShardQuery| (0..keys.len()).map(|at| it.count(at)).collect::<Vec<_>>();
+    let first = counts_in(&query);
+    let mut plan = Plan::new(&demands, &first, &first);
+    let is_contended = plan.skipped_key_count >= SKIPPED_KEYS_TO_HOLD;
+    with_group(id, |it| it.is_contended = is_contended);
+    if is_contended && !holds {
+        return with_group(id, |it| it.put_back(members));
+    }
+    if plan.has_takes() && query.lost_time().is_zero() {
+        query = ask(if holds { Question::Hold } else { Question::Peek }, id, &keys).await;
+        // No member may count on the take of a client that has gone.
+        for (member, demand) in members.iter().zip(&mut demands) {
+            if with_messaging(|it, _| it.blocked.waiters[member.waiter].client.is_none()) {
+                demand.keys.clear();
+            }
+        }
+        plan = Plan::new(&demands, &first, &counts_in(&query));
+    }
+    if query.lost_time().is_zero() {
+        let holder = holds.then(|| with_shard(|shard| shard.tasks().running));
+        let (takers, deadline) = (apply(id, members, plan, holder), task::now().moment + HOLD_TIME);
+        for taker in takers {
+            while holds && Arc::strong_count(&taker.decision) > 1 && task::now().moment < deadline {
+                wait::until_woken(deadline).await;
+            }
+        }
+    } else {
+        let waiting = with_group(id, |it| std::mem::take(&mut it.waiting));
+        members.iter().chain(&waiting).for_each(|it| it.decide(Decision::SearchAlone));
+    }
+    query.close();
+}
+
+/// The keys of all members, and what each member wants of them.
+fn distinct_keys(members: &[Member]) -> (Vec<(Slot, &[u8])>, Vec<Demand>) {
+    let (mut keys, mut indices, mut demands) = (Vec::new(), BTreeMap::new(), Vec::new());
+    for member in members {
+        let index_of = |(position, &(at, slot))| {
+            let key = (slot, member.args.args().get(at));
+            // Most workers name the same keys in the same order.
+            if keys.get(position) == Some(&key) {
+                return position;
+            }
+            *indices.entry(key).or_insert_with(|| {
+                keys.push(key);
+                keys.len() - 1
+            })
+        };
+        let keys = member.keys.iter().enumerate().map(index_of).collect();
+        demands.push(Demand { keys, count: member.count });
+    }
+    (keys, demands)
+}
+
+async fn ask(
+    question: Question,
+    (database, awaited, _): GroupId,
+    keys: &[(Slot, &[u8])],
+) -> ShardQuery {
+    let name: &[u8] = if awaited == Awaited::List { b"BLPOP" } else { b"BZPOPMIN" };
+    let slots: Vec<_> = keys.iter().map(|(slot, _)| *slot).collect();
+    let query = ShardQuery::send(question, database, &slots, |positions| {
+        let names = positions.iter().map(|at| keys[*at].1);
+        encode_command(&[name].into_iter().chain(names).chain([&b"0"[..]]).collect::<Vec<_>>())
+    });
+    query.complete_within(ANSWER_TIMEOUT).await
+}
+
+/// Tells each member what to do, or keeps it for the next round. Returns those that take.
+fn apply(id: GroupId, members: Vec<Member>, plan: Plan, holder: Option<TaskId>) -> Vec<Member> {
+    let (mut takers, mut kept, has_rivals) = (Vec::new(), Vec::new(), members.len() > 1);
+    for (mut member, choice) in members.into_iter().zip(plan.choices) {
+        match choice {
+            Choice::Take { skips: true, .. } if holder.is_none() => kept.push(member),
+            Choice::Take { position, .. } => {
+                member.decide(Decision::Take { key: member.keys[position].0, holder });
+                takers.push(member);
+            }
+            Choice::Nothing => member.decide(Decision::Wait),
+            Choice::Undecided if has_rivals && member.undecided_rounds < ATTEMPTS_MAX => {
+                member.undecided_rounds += u8::from(takers.is_empty());
+                kept.push(member);
+            }
+            Choice::Undecided => member.decide(Decision::SearchAlone),
+        }
+    }
+    with_group(id, |it| it.put_back(kept));
+    takers
+}
+
+impl Group {
+    /// Removes the members of the next round.
+    fn admit(&mut self) -> Vec<Member> {
+        let (mut members, mut key_count) = (Vec::new(), 0);
+        while let Some(member) = self.waiting.pop_front_if(|_| key_count < KEYS_MAX) {
+            key_count += member.keys.len();
+            members.push(member);
+        }
+        members
+    }
+
+    fn put_back(&mut self, members: Vec<Member>) {
+        members.into_iter().rev().for_each(|member| self.waiting.push_front(member));
+    }
+}
+
+impl Member {
+    fn decide(&self, decision: Decision) {
+        self.decision.get_or_init(|| decision);
+        with_messaging(|it, shard| shard.tasks().wake(it.blocked.waiters[self.waiter].task));
+    }
+}
