@@ -7,6 +7,8 @@
 use piccolo_schema::database::Database;
 use piccolo_schema::key::Key;
 
+use crate::seen_times::SeenTimes;
+
 /// The most bytes that are kept of a key's name.
 pub const NAME_BYTES_MAX: usize = 128;
 
@@ -35,6 +37,8 @@ pub struct HotKeys {
     /// Empty until the first sample.
     sets: Vec<[Candidate; KEYS_PER_SET]>,
     accesses_of_all_keys: f64,
+    /// The shard's other record of accesses. A reference of its own would cost every command.
+    pub seen_times: SeenTimes,
 }
 
 #[derive(Debug, Default)]

@@ -24,6 +24,7 @@ use piccolo_schema::time::UnixMillis;
 
 use crate::hot_keys::HotKeys;
 use crate::record::{Patch, Record};
+use crate::seen_times::SeenTimesReader;
 use crate::{Entry, KeyHasher, LONG_VALUE_BYTES_MIN, Policy, Tables};
 
 pub use changes::Changes;
@@ -204,6 +205,12 @@ impl<'a> Keyspace<'a> {
     /// The estimated recent accesses of `key`; 0 unless it is hot.
     pub fn recent_accesses(&self, key: Key<'_>) -> u64 {
         self.hot_keys.map_or(0, |hot_keys| hot_keys.accesses(self.database(), key))
+    }
+
+    /// The times at which consumers were seen, but that their streams do not store.
+    pub fn seen_times(&self) -> SeenTimesReader<'a> {
+        let times = self.hot_keys.map(|it| &it.seen_times);
+        SeenTimesReader { times, hasher: self.hasher, database: self.database() }
     }
 
     /// Sets whether the next commands are read-only. Only their lookups are counted.

@@ -29,6 +29,7 @@ mod raw;
 pub mod record;
 #[cfg(test)]
 mod replica_testing;
+pub mod seen_times;
 mod shape;
 pub mod sizes;
 pub mod slot_set;

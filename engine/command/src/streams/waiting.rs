@@ -12,9 +12,9 @@ use crate::arguments::is_keyword;
 use crate::blocking::{Awaited, Blocking, Timeout};
 use crate::key_spec::Movable;
 
-/// How stale a consumer's seen time may be in a stream that its read skips. An update is a
-/// replicated write in each of the consumer's slots.
-const SKIPPED_SEEN_TIME_AGE_MS_MAX: u64 = 1000;
+/// How stale a consumer's stored seen time may be in a stream that its read skips. The leader
+/// [remembers](piccolo_store::seen_times) the exact time.
+pub(super) const SKIPPED_SEEN_TIME_AGE_MS_MAX: u64 = 1000;
 
 impl Blocking {
     /// Whether this XREAD or XREADGROUP would neither return nor change anything in `value`, which
@@ -41,6 +41,11 @@ impl Blocking {
         let consumer = stream.consumer(args.get(self.group), args.get(self.group + 1));
         let age_ms = consumer.map_or(u64::MAX, |it| it.seen_at_ms.abs_diff(now.0 as i64));
         Some(is_special && available == 0 && age_ms < SKIPPED_SEEN_TIME_AGE_MS_MAX)
+    }
+
+    /// The group and the consumer of an XREADGROUP.
+    pub fn group_and_consumer<'a>(&self, args: &Args<'a>) -> Option<[&'a [u8]; 2]> {
+        self.awaited.is_in_group().then(|| [args.get(self.group), args.get(self.group + 1)])
     }
 
     /// If the id for the stream at argument index `key` is `$`: what that stands for, in RESP.

@@ -305,3 +305,30 @@ fn a_node_that_dies_during_a_round_leaves_no_key_held() {
         assert!(cluster.world.time.now < start + SECOND / 2, "the pushes have waited");
     }
 }
+
+#[test]
+#[ignore = "needs minutes, or the few-slots feature"]
+fn a_skipped_stream_counts_as_read() {
+    let mut cluster = Cluster::new();
+    let nodes = cluster.workers(3, 3);
+    let [streams, new, first] = ["s#", ">", "0"].map(|it| each(it, KEYS, " "));
+    cluster.call(&each("XGROUP CREATE s# g 0 MKSTREAM", KEYS, "; "));
+    let hits = |cluster: &mut Cluster| -> usize {
+        cluster.world.run(SECOND);
+        let pages = cluster.call_all(&nodes, "INFO stats");
+        let lines = pages.iter().flat_map(|it| it.words()[0].lines());
+        lines.filter_map(|it| it.strip_prefix("keyspace_hits:")?.parse::<usize>().ok()).sum()
+    };
+    for option in ["BLOCK 1", "COUNT 1"] {
+        let before = hits(&mut cluster);
+        cluster.call(&format!("XREAD {option} STREAMS {streams} {first}"));
+        assert_eq!(hits(&mut cluster) - before, KEYS, "{option}");
+        let read = format!("XREADGROUP GROUP g c {option} STREAMS {streams} {new}");
+        cluster.call(&read);
+        cluster.world.run(SECOND / 2);
+        cluster.within(5 * PEER_SHARDS, |it| it.call(&read));
+        let Value::Array(Some(all)) = cluster.call("XINFO CONSUMERS s50 g") else { panic!() };
+        let Value::Array(Some(fields)) = &all[0] else { panic!("{all:?}") };
+        assert!(matches!(fields[5], Value::Integer(..100)), "{fields:?} after {option}");
+    }
+}

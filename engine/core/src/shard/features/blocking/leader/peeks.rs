@@ -10,6 +10,7 @@ use piccolo_schema::ids::{Slot, Version};
 use piccolo_schema::shard_message::{Question, SlotAnswers, SlotQuery};
 use piccolo_schema::time::Moment;
 use piccolo_store::keyspace::Key;
+use piccolo_store::seen_times::ConsumerId;
 
 use super::holds::is_held;
 use crate::shard::context::Context;
@@ -60,7 +61,7 @@ pub(crate) fn peek_keys(
     // The requester must hear of its own reservation before it finds the elements reserved.
     answer_standing_requests(replicas, env);
     replicas.observers.last_pops.needed_until = env.context.now.moment + RECORDING_TIME;
-    let (context, mut answers) = (&env.context, SlotAnswers::default());
+    let (context, mut answers) = (&mut env.context, SlotAnswers::default());
     answers.counts.reserve(query.slots.len());
     with_command(query, |args, blocking| {
         for (index, &slot) in blocking.keys.clone().zip(&query.slots) {
@@ -73,8 +74,55 @@ pub(crate) fn peek_keys(
                 answers.replies.push(found.unwrap_or_default().1);
             }
         }
+        if blocking.reads_streams() && query.question != Question::CheckEmpty {
+            record_skipped_streams(replicas, context, query, (args, blocking), &mut answers.counts);
+        }
         answers
     })
+}
+
+/// Has the effects of a read on the streams that the command will skip: a hit or miss, a use for
+/// eviction, and the consumer's seen time.
+fn record_skipped_streams(
+    replicas: &mut Replicas,
+    context: &mut Context,
+    &SlotQuery { database, ref slots, .. }: &SlotQuery,
+    (args, blocking): (&Args<'_>, &Blocking),
+    counts: &mut [Option<u32>],
+) {
+    let (Context { hasher, counters, memory, now, .. }, mut end) = (context, 0);
+    for run in slots.chunk_by(Slot::eq) {
+        let positions = end..end + run.len();
+        end = positions.end;
+        let counts = &mut counts[positions.clone()];
+        // A take reads all streams of its run, so none of them is skipped.
+        if counts.iter().any(|count| *count != Some(0)) {
+            counts.iter_mut().flatten().for_each(|count| *count = 1);
+            continue;
+        }
+        let tables = &mut replicas.local_slots[replicas.partition.slot_index(run[0])].table;
+        for bytes in positions.map(|at| args.get(blocking.keys.start + at)) {
+            let key = Key { bytes, hash: hasher.hash(bytes) };
+            if let Some([group, consumer]) = blocking.group_and_consumer(args) {
+                let id = ConsumerId::new(hasher, database, [bytes, group, consumer]);
+                counters.key_sampler.hot_keys.seen_times.record(id, now.wall);
+            } else if let Ok(Some(_)) = tables.live_collection(database, key, now.wall) {
+                counters.key_hits_and_misses.hits += 1;
+            } else {
+                counters.key_hits_and_misses.misses += 1;
+            }
+            if memory.policy.counts_uses() {
+                tables.modify_and_update_totals(
+                    &mut counters.entry_and_byte_totals,
+                    run[0],
+                    |it| {
+                        it.select(database);
+                        it.selected.count_use(key.hash, bytes);
+                    },
+                );
+            }
+        }
+    }
 }
 
 fn is_for_transaction(question: Question) -> bool {

@@ -60,7 +60,7 @@ impl<'a> EmptyKeys<'a> {
         let all: Vec<_> = whole.with_args(|args| {
             command.keys(args).map(|at| (at, locator.slot(database, args.get(at)))).collect()
         });
-        let query = check(whole, &all).await;
+        let query = check(Question::CheckEmpty, whole, &all).await;
         // A pop locks no key after the first one with elements. One key stays to check the options.
         let filled = (0..all.len()).find(|at| query.count(*at) > Some(0));
         let end = filled.map_or(all.len() - 1, |at| if pops(whole) { at } else { all.len() });
@@ -79,7 +79,7 @@ impl<'a> EmptyKeys<'a> {
 
     /// Fails with the slots that may have changed.
     pub(super) async fn confirm(&self) -> Result<(), AttemptError> {
-        let query = check(self.whole, &self.keys).await;
+        let query = check(Question::ConfirmEmpty, self.whole, &self.keys).await;
         let changed = (0..self.keys.len()).filter(|at| query.version(*at) != self.versions[*at]);
         let slots: Vec<_> = changed.map(|at| self.keys[at].1).collect();
         if slots.is_empty() { Ok(()) } else { Err(AttemptError::Conflict(slots)) }
@@ -90,11 +90,11 @@ fn pops(queued: &QueuedCommand) -> bool {
     queued.command.cross_slot() == Some(CrossSlotPlan::FirstNonEmpty)
 }
 
-async fn check(queued: &QueuedCommand, keys: &[(usize, Slot)]) -> ShardQuery {
+async fn check(question: Question, queued: &QueuedCommand, keys: &[(usize, Slot)]) -> ShardQuery {
     let slots: Vec<_> = keys.iter().map(|(_, slot)| *slot).collect();
     let query = queued.with_args(|args| {
         let blocking = Blocking::parse(queued.command, args);
-        ShardQuery::send(Question::CheckEmpty, queued.database, &slots, |positions| {
+        ShardQuery::send(question, queued.database, &slots, |positions| {
             let kept: Vec<_> = positions.iter().map(|at| keys[*at].0).collect();
             if let Some(blocking) = &blocking {
                 return encode_with_keys(queued.command, args, blocking.keys.clone(), &kept);
