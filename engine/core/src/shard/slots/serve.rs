@@ -165,35 +165,49 @@ impl Slots {
             if !chunks.is_empty() {
                 reply = reply::concatenated(&reply, &chunks);
             }
-            if reply.len() > BODY_BYTES_MAX && requester.is_remote() {
-                reply = too_long::fit_into_frame(kind, &reply, resp3);
-            }
-            self.charge_turn(reply.len());
-            let is_refused = refusal.is_some_and(|it| passes_on(&reply, it));
-            if !self.scripts.published.is_empty() {
-                let target =
-                    if is_refused { ReplyTarget::RefusedRequester } else { ReplyTarget::Requester };
-                self.publish_before_reply(
-                    env,
-                    slot_index,
-                    awaited,
-                    target(requester),
-                    reply.clone(),
-                );
-            } else if is_refused {
-                self.fail_when_committed(env, slot_index, awaited, requester, &reply);
-            } else if let Some(version) = awaited {
-                self.reply_when_committed(slot_index, version, requester, &reply);
-            } else if reply.len() > RETAINED_REPLY_BYTES_MAX {
-                env.reply_long(requester, std::mem::take(&mut reply));
-            } else {
-                env.reply(requester, &reply);
-            }
+            self.send_or_queue_reply(
+                env,
+                slot_index,
+                (&work.head, requester),
+                (awaited, refusal),
+                &mut reply,
+            );
         }
         chunks.clear();
         self.scratch.long_reply_value_chunks = chunks;
         self.scratch.recycle_reply(reply);
         !must_restart
+    }
+
+    /// Sends a reply once the `awaited` version is committed, and its messages are delivered.
+    #[expect(clippy::inline_always, reason = "a call would cost every replicated write")]
+    #[inline(always)]
+    fn send_or_queue_reply(
+        &mut self,
+        env: &mut ShardEnv,
+        slot_index: usize,
+        (head, requester): (&SlotRequestHeader, Requester),
+        (awaited, refusal): (Option<Version>, Option<&'static str>),
+        reply: &mut Vec<u8>,
+    ) {
+        if reply.len() > BODY_BYTES_MAX && requester.is_remote() {
+            *reply = too_long::fit_into_frame(head.kind, reply, head.resp3);
+        }
+        self.charge_turn(reply.len());
+        let is_refused = refusal.is_some_and(|it| passes_on(reply, it));
+        if !self.scripts.published.is_empty() {
+            let target =
+                if is_refused { ReplyTarget::RefusedRequester } else { ReplyTarget::Requester };
+            self.publish_before_reply(env, slot_index, awaited, target(requester), reply.clone());
+        } else if is_refused {
+            self.fail_when_committed(env, slot_index, awaited, requester, reply);
+        } else if let Some(version) = awaited {
+            self.reply_when_committed(slot_index, version, requester, reply);
+        } else if reply.len() > RETAINED_REPLY_BYTES_MAX {
+            env.reply_long(requester, std::mem::take(reply));
+        } else {
+            env.reply(requester, reply);
+        }
     }
 
     /// Answers a request that was rolled back in order to start again: as a transaction, or once
