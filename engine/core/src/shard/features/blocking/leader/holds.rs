@@ -91,7 +91,7 @@ pub(crate) fn slot_index_if_only_held(
     (is_only_held && replicas.feed.allows_fast_path(slot, true)).then_some(index)
 }
 
-/// Whether a request is the take of a client that has waited in its slot, or whose round holds keys.
+/// Whether a request is the take of a client that has waited in its slot, or of a round.
 pub(crate) fn is_take_of_waiter(work: &SlotWorkRequest<'_>) -> bool {
     use Internal::{Read, Take};
     work.head.kind == Kind::Take
