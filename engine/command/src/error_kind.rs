@@ -4,6 +4,7 @@
 use std::sync::LazyLock;
 
 use super::bad_argument::BadArgument;
+use super::combine::packed::TransferSize;
 
 /// The error when a member lacks a feature that a command [requires](super::Command::requires).
 pub const MEMBER_TOO_OLD_ERROR: &str = "ERR a member of the cluster runs a version without this \
@@ -14,6 +15,9 @@ const OLD_MEMBER_ERROR_PREFIX: &str = "ERR a member of the cluster runs a versio
 
 /// The start of the error for a request that does not fit in a frame between nodes.
 pub const REQUEST_TOO_LONG_PREFIX: &str = "ERR a request of";
+
+/// The start of each error for a reply that exceeds its limit.
+const REPLY_TOO_LONG_PREFIX: &[u8] = b"-ERR the reply is longer";
 
 /// The kinds of error reply that callers distinguish.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -72,6 +76,28 @@ impl ReplyErrorKind {
     }
 }
 
+/// What was too large for a command. [`ReplyErrorKind`] is released, and has no variants for these.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub enum SizeError {
+    /// Its reply.
+    Reply,
+    /// What it would transfer to another slot.
+    Transfer,
+}
+
+impl SizeError {
+    /// Classifies a complete RESP reply; `None` if it is no such error.
+    #[inline]
+    pub fn of(reply: &[u8]) -> Option<Self> {
+        if reply.starts_with(REPLY_TOO_LONG_PREFIX) {
+            return Some(Self::Reply);
+        }
+        (reply.starts_with(b"-CROSSSLOT") && reply == TransferSize::too_large_reply())
+            .then_some(Self::Transfer)
+    }
+}
+
 /// The errors that have only the generic code `ERR`. They are matched by their full text.
 static GENERIC_ERROR_KINDS: LazyLock<[(String, ReplyErrorKind); 4]> = LazyLock::new(|| {
     [
@@ -98,6 +124,15 @@ mod tests {
             let kind = ReplyErrorKind::of(format!("-{text}\r\n").as_bytes());
             assert_eq!(kind, Some(ReplyErrorKind::UpgradeNeeded), "{text}");
         }
+    }
+
+    #[test]
+    fn a_size_error_is_told_from_others_with_its_code() {
+        let of = |text: String| SizeError::of(format!("-{text}\r\n").as_bytes());
+        assert_eq!(of(BadArgument::ReplyTooLong(1).to_string()), Some(SizeError::Reply));
+        assert_eq!(of(BadArgument::TransferTooLarge.to_string()), Some(SizeError::Transfer));
+        assert_eq!(of(BadArgument::StringTooLong.to_string()), None);
+        assert_eq!(of(crate::databases::CROSS_SLOT_ERROR.into()), None);
     }
 
     #[test]

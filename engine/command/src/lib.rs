@@ -60,7 +60,7 @@ mod tests;
 mod time;
 mod transaction;
 
-pub use error_kind::{MEMBER_TOO_OLD_ERROR, REQUEST_TOO_LONG_PREFIX, ReplyErrorKind};
+pub use error_kind::{MEMBER_TOO_OLD_ERROR, REQUEST_TOO_LONG_PREFIX, ReplyErrorKind, SizeError};
 pub use executor::Executor;
 pub use hyperloglog::hyperloglog_registers;
 pub use lookup::{

@@ -25,7 +25,7 @@ use crate::pubsub::{MessagingCommand, TopicKind, UncommittedMessages};
 use crate::script::gauges::{ScriptGauges, ScriptKind};
 use crate::spec::{Command, Flags, Group, Merge, Place, ResolveError, SessionCommand};
 use crate::time::TimeSource;
-use crate::{MEMBER_TOO_OLD_ERROR, databases, docs, help, lookup, missing};
+use crate::{MEMBER_TOO_OLD_ERROR, SizeError, databases, docs, help, lookup, missing};
 
 /// Bytes of each buffer that stay allocated between scripts.
 pub(super) const BUFFER_BYTES_KEPT: usize = 64 << 10;
@@ -43,9 +43,6 @@ const UNDO_LIMIT_ERROR: &str = "LIMIT Script aborted: it overwrote or deleted mo
 
 /// The error codes that Redis would not return. A script that fails with one is rolled back.
 const LIMIT_ERROR_CODES: [&[u8]; 2] = [b"LIMIT ", b"CROSSSLOT "];
-
-/// The start of the error of a command whose reply would not fit in Lua's memory.
-pub(super) const REPLY_TOO_LONG_PREFIX: &[u8] = b"-ERR the reply is longer";
 
 const READ_ONLY_ERROR: &str = "ERR Write commands are not allowed from read-only scripts.";
 const CROSS_SLOT_ERROR: &str = "CROSSSLOT Script attempted to access keys that do not hash to the \
@@ -182,7 +179,7 @@ impl Host for ScriptHost<'_, '_, '_> {
         let args = &Args::new(&buffers.argument_bytes, &buffers.argument_spans);
         match script_run.execute(args, reply) {
             Err(text) => reply.error(&text),
-            Ok(()) if buffers.reply.starts_with(REPLY_TOO_LONG_PREFIX) => {
+            Ok(()) if SizeError::of(&buffers.reply) == Some(SizeError::Reply) => {
                 buffers.reply = reply_limit_error(&buffers.reply);
             }
             Ok(()) => script_run.show_to_monitors(args, &mut buffers.monitor_lines),
@@ -421,7 +418,7 @@ impl ScriptRun<'_, '_> {
     }
 }
 
-/// What a script gets in place of an error that starts with [`REPLY_TOO_LONG_PREFIX`].
+/// What a script gets in place of a [`SizeError::Reply`].
 #[cold]
 pub(super) fn reply_limit_error(error: &[u8]) -> Vec<u8> {
     [b"-LIMIT", error["-ERR".len()..].trim_ascii_end(), b", or raise script-memory-max\r\n"]

@@ -16,7 +16,7 @@ use piccolo_store::keyspace::Keyspace;
 use piccolo_store::{KeyHasher, Tables};
 
 use super::caller::Caller;
-use super::calls::{CallBuffers, REPLY_TOO_LONG_PREFIX, ScriptHost, ScriptRun, reply_limit_error};
+use super::calls::{CallBuffers, ScriptHost, ScriptRun, reply_limit_error};
 use super::count_use::CountUses;
 use super::execution::Restart;
 use super::gauges::{Killable, ScriptGauges, ScriptKind, ScriptOrigin};
@@ -28,7 +28,7 @@ use crate::function::{FUNCTION_NOT_FOUND_ERROR, Function, SharedCatalog};
 use crate::pubsub::counts::SubscriberCounts;
 use crate::pubsub::{Message, UncommittedMessages};
 use crate::time::TimeSource;
-use crate::{Command, Place, lookup};
+use crate::{Command, Place, SizeError, lookup};
 
 /// The most idle VMs that a shard keeps. Each takes about 400 KiB, and a millisecond to create.
 const SPARE_MACHINES_MAX: usize = 32;
@@ -400,7 +400,7 @@ impl Host for SuspendingHost<'_, '_, '_, '_> {
     /// Returns the awaited reply or the refusal, or else runs a command that needs no keys.
     fn call(&mut self, words: &mut dyn Iterator<Item = &[u8]>, resp3: bool) -> &[u8] {
         match self.reply.take() {
-            Some(error) if error.starts_with(REPLY_TOO_LONG_PREFIX) => {
+            Some(error) if SizeError::of(error) == Some(SizeError::Reply) => {
                 self.local.script_run.has_hit_limit = true;
                 self.refusal = reply_limit_error(error);
                 &self.refusal

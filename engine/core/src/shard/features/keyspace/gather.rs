@@ -10,10 +10,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use piccolo_command::Command;
 use piccolo_command::combine::gathering;
 use piccolo_command::combine::packed::TransferSize;
 use piccolo_command::cross_slot::{Operator, SetCommand};
+use piccolo_command::{Command, SizeError};
 use piccolo_resp::{Args, value};
 use piccolo_schema::database::Database;
 use piccolo_schema::features::{RELEASE_0_5, TRANSACTIONS};
@@ -22,7 +22,7 @@ use piccolo_schema::locator::Locator;
 use piccolo_store::collection::{Kind, PackedElements};
 
 use crate::shard::protocol::SlotRequest;
-use crate::shard::protocol::failure::{Failure, ReplyResult};
+use crate::shard::protocol::failure::Failure;
 use crate::shard::protocol::fields::{Encoded, Sources};
 use crate::shard::protocol::internal::Internal;
 use crate::shard::protocol::write_reply;
@@ -50,15 +50,31 @@ pub(crate) async fn run(
     let own = TransferSize { elements: args.len(), bytes: args.iter().map(<[u8]>::len).sum() };
     let Some(budget) = TransferSize::MAX.checked_sub(own) else { return Ok(None) };
     match Gather::new(command, locator, database, args, budget).run().await {
-        // In the released protocol, the home has no other answer for a result that is too large.
-        Err(failure) if failure == too_large() => Ok(None),
-        result => result.map(Some),
+        Ok(reply) => Ok(Some(reply)),
+        Err(GatherError::NeedsCoordinator) => Ok(None),
+        Err(GatherError::Failed(failure)) => Err(failure),
     }
 }
 
 /// Whether all members can transfer a value in parts.
 pub(crate) fn can_page() -> bool {
     with_shard(|shard| shard.env.context.members.lacking(TRANSACTIONS | RELEASE_0_5) == 0)
+}
+
+/// Why gathering has no reply.
+enum GatherError {
+    NeedsCoordinator,
+    Failed(Failure),
+}
+
+impl From<Failure> for GatherError {
+    fn from(failure: Failure) -> Self {
+        // In the released protocol, the home has no other answer for a result that is too large.
+        match SizeError::of(&failure.reply) {
+            Some(SizeError::Transfer) => Self::NeedsCoordinator,
+            _ => Self::Failed(failure),
+        }
+    }
 }
 
 /// A command that gathers its sources.
@@ -74,7 +90,7 @@ struct Gather<'a> {
     source_arg_indices_by_slot: Vec<(Slot, Vec<usize>)>,
     /// The part number of the home, the slot that executes the command.
     executing_part: usize,
-    /// How much more may be fetched before the command fails as too large.
+    /// How much more may be fetched before the command needs a coordinator.
     transfer_budget: TransferSize,
     /// The fetched keys and their serialized collections, as arguments in RESP.
     sources_resp: Vec<u8>,
@@ -122,7 +138,7 @@ impl<'a> Gather<'a> {
     }
 
     /// Chooses the home, fetches the other sources, executes the command, and stores its result.
-    async fn run(mut self) -> ReplyResult {
+    async fn run(mut self) -> Result<Vec<u8>, GatherError> {
         let parts = 0..self.source_arg_indices_by_slot.len();
         let others = parts.filter(|part| *part != self.executing_part).collect();
         let large = self.fetch(others, Wanted::Small).await?;
@@ -132,10 +148,13 @@ impl<'a> Gather<'a> {
         let others = large.iter().filter(|(_, part)| *part != self.executing_part);
         let parts: Vec<_> = others.clone().map(|(_, part)| *part).collect();
         if let Some((size, _)) = others.clone().next_back()
-            && self.needed_size(&large).is_some_and(|needed| needed < size / PROBED_SIZE_FACTOR)
+            && let Some(set) = &SetCommand::parse(self.command, &self.args)
+            && self
+                .needed_size(set, &large)
+                .is_some_and(|needed| needed < size / PROBED_SIZE_FACTOR)
             && can_page()
         {
-            self.probe(&parts).await?;
+            self.probe(set, &parts).await?;
         } else {
             self.fetch(parts, Wanted::Any).await?;
         }
@@ -146,13 +165,12 @@ impl<'a> Gather<'a> {
         let request = Internal::PutResult { key: self.args.get(index), parcel: result }
             .to(slot, self.database);
         drop(answer);
-        call::slot(request).await
+        Ok(call::slot(request).await?)
     }
 
     /// The size of the source that bounds the result, if one does. That is 0 for a small source,
     /// and for one whose size is only known together with others of its slot.
-    fn needed_size(&self, large: &BTreeSet<(i64, usize)>) -> Option<i64> {
-        let set = SetCommand::parse(self.command, &self.args)?;
+    fn needed_size(&self, set: &SetCommand, large: &BTreeSet<(i64, usize)>) -> Option<i64> {
         let sizes: BTreeMap<_, _> = large.iter().map(|&(size, part)| (part, size)).collect();
         let parts = self.source_arg_indices_by_slot.iter().enumerate();
         let bounding = parts.filter(|(_, (_, keys))| match set.operator {
@@ -166,9 +184,8 @@ impl<'a> Gather<'a> {
     }
 
     /// Fetches of each of these parts only the members that a small source allows in the result.
-    /// Fails as too large if that takes a coordinator, whose locks make concurrent reads wait.
-    async fn probe(&mut self, parts: &[usize]) -> Result<(), Failure> {
-        let set = SetCommand::parse(self.command, &self.args).ok_or_else(too_large)?;
+    /// A coordinator can probe in more cases, but its locks make concurrent reads wait.
+    async fn probe(&mut self, set: &SetCommand, parts: &[usize]) -> Result<(), GatherError> {
         // Scores are added in the order of the sources' lengths, which the home would not know.
         let adds_scores = set.kind == Kind::SortedSet
             && set.operator == Operator::Intersection
@@ -178,8 +195,10 @@ impl<'a> Gather<'a> {
             (keys.len() == 1).then(|| (*slot, self.args.get(keys[0])))
         };
         let keys: Option<Vec<_>> = parts.iter().map(only_key).collect();
-        let (keys, (small_key, items)) =
-            keys.filter(|_| !adds_scores).zip(self.bounding_source(&set)).ok_or_else(too_large)?;
+        let (keys, (small_key, items)) = keys
+            .filter(|_| !adds_scores)
+            .zip(self.bounding_source(set))
+            .ok_or(GatherError::NeedsCoordinator)?;
         // The slot returns the result, and does not write the destination.
         let intersect: &[&[u8]] = match set.kind {
             Kind::Set => &[b"SINTERSTORE", b""],
@@ -195,7 +214,8 @@ impl<'a> Gather<'a> {
             for ((_, key), answer) in keys.iter().zip(answers) {
                 let answer = answer?;
                 let (_, packed) = gathering::split_result(value::bulk(&answer).unwrap_or_default());
-                let (_kind, elements) = packed.split_first().ok_or_else(too_large)?;
+                let (_kind, elements) =
+                    packed.split_first().ok_or(GatherError::NeedsCoordinator)?;
                 self.add_sources(&write_reply(false, |reply| {
                     reply.array(3);
                     reply.count(PackedElements(elements).count());
@@ -225,7 +245,7 @@ impl<'a> Gather<'a> {
         &mut self,
         mut parts: Vec<usize>,
         wanted: Wanted,
-    ) -> Result<BTreeSet<(i64, usize)>, Failure> {
+    ) -> Result<BTreeSet<(i64, usize)>, GatherError> {
         let mut large = BTreeSet::new();
         loop {
             let room = SLOTS_IN_FLIGHT_MAX - call::awaited_answer_count();
@@ -244,7 +264,9 @@ impl<'a> Gather<'a> {
                 && part as usize == self.executing_part
             {
                 // The home must read the destination when it writes it.
-            } else if let Err(error) = answer.and_then(|it| self.add_sources(&it)) {
+            } else if let Err(error) =
+                answer.map_err(GatherError::from).and_then(|it| self.add_sources(&it))
+            {
                 // In a transaction, a late answer would go to the next command.
                 while call::next_answer().await.is_some() {}
                 return Err(error);
@@ -267,11 +289,11 @@ impl<'a> Gather<'a> {
 
     /// Adds a slot's sources to those for the home. Fails if they exceed the transfer budget, or if
     /// the answer is their size.
-    fn add_sources(&mut self, answer: &[u8]) -> Result<(), Failure> {
-        let mut words = value::array_items(answer).ok_or_else(too_large)?;
+    fn add_sources(&mut self, answer: &[u8]) -> Result<(), GatherError> {
+        let mut words = value::array_items(answer).ok_or(GatherError::NeedsCoordinator)?;
         let elements = words.next().and_then(value::integer).unwrap_or(0) as usize;
         let left = self.transfer_budget.checked_sub(TransferSize { elements, bytes: answer.len() });
-        self.transfer_budget = left.ok_or_else(too_large)?;
+        self.transfer_budget = left.ok_or(GatherError::NeedsCoordinator)?;
         for word in words {
             self.sources_resp.extend_from_slice(word);
             self.source_arg_count += 1;
