@@ -64,7 +64,8 @@ pub fn result_event(command: &Command) -> (u8, &'static str) {
 
 /// `GATHER.GET elements bytes key [key ...]`: replies with the total number of elements, then each
 /// key and its packed collection. If the collections exceed the given limits, replies only with
-/// their [weight](TransferSize::normalized_size).
+/// their [weight](TransferSize::normalized_size). That counts as no lookup, since the keys are read
+/// again. With a limit of 0 elements it does so even for absent keys.
 pub(crate) fn get(call: &mut Call<'_, '_, '_>) -> HandlerResult {
     let Call { args, keyspace, reply, .. } = call;
     let mut budget = TransferSize {
@@ -73,21 +74,23 @@ pub(crate) fn get(call: &mut Call<'_, '_, '_>) -> HandlerResult {
     };
     let keys: Vec<_> = args.iter().skip(3).map(|key| keyspace.key(key)).collect();
     for key in &keys {
-        keyspace.get(*key);
+        keyspace.inspect(*key);
     }
-    let sources: Vec<_> =
-        keys.into_iter().map(|key| collection_to_transfer(key, keyspace)).collect();
+    let sources: Vec<_> = keys.iter().map(|key| collection_to_transfer(*key, keyspace)).collect();
     let elements = sources.iter().map(|source| source.len()).sum();
+    let is_wanted = budget.elements > 0;
     let packed_sources = sources.iter().map(|source| pack(*source, &mut budget));
-    let Some(packed_sources) = packed_sources.collect::<Option<Vec<_>>>() else {
+    let Some(packed_sources) = packed_sources.collect::<Option<Vec<_>>>().filter(|_| is_wanted)
+    else {
         let bytes = sources.iter().map(|source| source.bytes()).sum();
         reply.integer(TransferSize { elements, bytes }.normalized_size() as i64);
         return Ok(());
     };
     reply.array(1 + 2 * packed_sources.len());
     reply.integer(elements as i64);
-    for (key, packed) in args.iter().skip(3).zip(packed_sources) {
-        reply.bulk(key);
+    for (key, packed) in keys.into_iter().zip(packed_sources) {
+        keyspace.get(key);
+        reply.bulk(key.bytes);
         reply.bulk(&packed);
     }
     Ok(())

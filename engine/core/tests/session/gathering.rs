@@ -109,6 +109,38 @@ fn a_small_set_is_compared_with_several_large_ones_without_locks() {
     assert!(info.contains("piccolo_transactions_committed:0"), "{info}");
 }
 
+/// Asserts that each command reports one `keymiss`, and adds one miss to INFO.
+fn assert_one_miss(node: &mut Node, lines: &[&str]) {
+    let listener = node.connect();
+    node.send("CONFIG SET notify-keyspace-events Em\n");
+    node.call(listener, "SUBSCRIBE __keyevent@0__:keymiss");
+    for line in lines {
+        node.send("CONFIG RESETSTAT\n");
+        assert!(!node.send(&format!("{line}\n")).0.starts_with('-'), "{line}");
+        assert_eq!(node.call(listener, "").matches("keymiss").count(), 1, "{line}");
+        let (info, _) = node.send("INFO stats\n");
+        assert!(info.contains("keyspace_misses:1\n"), "{line}: {info}");
+    }
+}
+
+#[test]
+fn an_absent_source_beside_large_ones_is_missed_once() {
+    let mut node = Node::new(None);
+    let members: Vec<_> = (0..600).map(|it| it.to_string()).collect();
+    node.send(&format!("SADD a {0}\nSADD b {0}\nSADD few 1\n", members.join(" ")));
+    let in_transaction = ["ZINTER 3 a b none", "ZINTER 4 a b few {a}none", "SINTERSTORE d d a"];
+    assert_one_miss(&mut node, &in_transaction);
+    assert_one_miss(&mut node, &["SINTER a b none", "SUNION a b {a}none", "SUNION a b {b}none"]);
+}
+
+#[test]
+#[ignore = "needs more time than `cargo test` has"]
+fn an_absent_source_of_a_result_above_the_transfer_limit_is_missed_once() {
+    let mut node = Node::new(None);
+    node.fill("a", 17);
+    assert_one_miss(&mut node, &["SUNIONSTORE d a none", "SUNIONSTORE d a {a}none"]);
+}
+
 #[test]
 fn a_full_node_refuses_to_store_pages_but_renames_them() {
     let mut node = Node::new(None);

@@ -1,5 +1,7 @@
 //! A command on collections in several slots, such as SUNIONSTORE or LMPOP.
 
+use std::collections::BTreeSet;
+
 use piccolo_command::Command;
 use piccolo_command::blocking::encode_with_keys;
 use piccolo_command::combine::gathering::CrossSlotStrategy;
@@ -8,7 +10,7 @@ use piccolo_schema::database::Database;
 use piccolo_schema::lender::Lender;
 use piccolo_schema::locator::Locator;
 
-use super::gather::{self, can_page, too_large};
+use super::gather::{self, Gathered, can_page, too_large};
 use crate::shard::features::transactions::dispatch::coordinator;
 use crate::shard::features::transactions::queue::QueuedCommand;
 use crate::shard::protocol::failure::ReplyResult;
@@ -30,11 +32,11 @@ pub(crate) fn cross_slot_task(
         // Even a read may come to hold locks.
         CrossSlotStrategy::Gathered => Task::new(OnDisconnect::Continue, async move {
             match gather::run(command, &locator, database, kept.args()).await? {
-                Some(reply) => Ok(reply),
-                None if can_page() => {
-                    Box::pin(run_as_transaction(command, database, kept.args())).await
+                Gathered::Reply(reply) => Ok(reply),
+                Gathered::NeedsCoordinator(reported) if can_page() => {
+                    Box::pin(run_as_transaction(command, database, kept.args(), reported)).await
                 }
-                None => Err(too_large()),
+                Gathered::NeedsCoordinator(_) => Err(too_large()),
             }
         }),
         // Without a client, the popped elements would be lost.
@@ -49,6 +51,7 @@ async fn run_as_transaction(
     command: &'static Command,
     database: Database,
     args: Args<'_>,
+    reported_sources: BTreeSet<Vec<u8>>,
 ) -> ReplyResult {
     let encoded_resp = encode_command(&args.iter().collect::<Vec<_>>());
     let queued = QueuedCommand {
@@ -58,10 +61,11 @@ async fn run_as_transaction(
         database,
         precomputed_reply: Vec::new(),
     };
-    let coordinator = with_shard(|shard| {
+    let mut coordinator = with_shard(|shard| {
         let client = shard.tasks().running.0;
         coordinator(shard, client)
     });
+    coordinator.reported_sources = reported_sources;
     coordinator.execute_command(queued).await
 }
 

@@ -22,7 +22,7 @@ use piccolo_schema::locator::Locator;
 use piccolo_store::collection::{Kind, PackedElements};
 
 use crate::shard::protocol::SlotRequest;
-use crate::shard::protocol::failure::Failure;
+use crate::shard::protocol::failure::{Failure, ReplyResult};
 use crate::shard::protocol::fields::{Encoded, Sources};
 use crate::shard::protocol::internal::Internal;
 use crate::shard::protocol::write_reply;
@@ -38,20 +38,32 @@ const SMALL_SOURCES_SIZE_MAX: TransferSize = TransferSize { elements: 512, bytes
 /// A source is probed instead of fetched if it is this many times as large as the result can be.
 const PROBED_SIZE_FACTOR: i64 = 4;
 
-/// Runs the command. Returns `None`, and changes nothing, if it would transfer more than the limit,
-/// or much more than its result needs.
+/// How gathering has ended.
+pub(crate) enum Gathered {
+    Reply(Vec<u8>),
+    /// The command would transfer more than the limit, or much more than its result needs. Nothing
+    /// was changed. The misses of these sources, if any, have been counted and reported.
+    NeedsCoordinator(BTreeSet<Vec<u8>>),
+}
+
+/// Runs the command, unless it needs a coordinator.
 pub(crate) async fn run(
     command: &Command,
     locator: &Locator,
     database: Database,
     args: Args<'_>,
-) -> Result<Option<Vec<u8>>, Failure> {
+) -> Result<Gathered, Failure> {
     // The command itself counts towards the size limit of the request.
     let own = TransferSize { elements: args.len(), bytes: args.iter().map(<[u8]>::len).sum() };
-    let Some(budget) = TransferSize::MAX.checked_sub(own) else { return Ok(None) };
-    match Gather::new(command, locator, database, args, budget).run().await {
-        Ok(reply) => Ok(Some(reply)),
-        Err(GatherError::NeedsCoordinator) => Ok(None),
+    let Some(budget) = TransferSize::MAX.checked_sub(own) else {
+        return Ok(Gathered::NeedsCoordinator(BTreeSet::new()));
+    };
+    let mut gather = Gather::new(command, locator, database, args, budget);
+    match gather.run().await {
+        Ok(reply) => Ok(Gathered::Reply(reply)),
+        Err(GatherError::NeedsCoordinator) => {
+            Ok(Gathered::NeedsCoordinator(gather.reported_sources))
+        }
         Err(GatherError::Failed(failure)) => Err(failure),
     }
 }
@@ -96,6 +108,8 @@ struct Gather<'a> {
     sources_resp: Vec<u8>,
     /// The number of arguments in `sources_resp`.
     source_arg_count: usize,
+    /// The sources for which a slot may have reported a miss.
+    reported_sources: BTreeSet<Vec<u8>>,
 }
 
 /// Which sources a slot is asked for.
@@ -134,11 +148,12 @@ impl<'a> Gather<'a> {
             transfer_budget,
             sources_resp: Vec::new(),
             source_arg_count: 0,
+            reported_sources: BTreeSet::new(),
         }
     }
 
     /// Chooses the home, fetches the other sources, executes the command, and stores its result.
-    async fn run(mut self) -> Result<Vec<u8>, GatherError> {
+    async fn run(&mut self) -> Result<Vec<u8>, GatherError> {
         let parts = 0..self.source_arg_indices_by_slot.len();
         let others = parts.filter(|part| *part != self.executing_part).collect();
         let large = self.fetch(others, Wanted::Small).await?;
@@ -157,6 +172,12 @@ impl<'a> Gather<'a> {
             self.probe(set, &parts).await?;
         } else {
             self.fetch(parts, Wanted::Any).await?;
+        }
+        // If its result is too large, the home does not say which of several sources it lacks.
+        if let (_, keys) = &self.source_arg_indices_by_slot[self.executing_part]
+            && keys.len() > 1
+        {
+            self.reported_sources.extend(keys.iter().map(|index| self.args.get(*index).to_vec()));
         }
         let answer = call::slot(self.execution_request()).await?;
         let Some(((slot, index), result)) = self.destination.zip(value::bulk(&answer)) else {
@@ -251,7 +272,7 @@ impl<'a> Gather<'a> {
             let room = SLOTS_IN_FLIGHT_MAX - call::awaited_answer_count();
             let next_parts = parts.drain(parts.len().saturating_sub(room)..);
             call::send(next_parts.map(|part| self.fetch_request(part, wanted)));
-            let Some((part, answer)) = call::next_answer().await else { return Ok(large) };
+            let Some((part, answer)) = self.next_answer().await else { return Ok(large) };
             let size = answer.as_deref().ok().and_then(value::integer);
             if let Some(size) = size.filter(|_| wanted == Wanted::Small) {
                 if large.is_empty() {
@@ -263,21 +284,39 @@ impl<'a> Gather<'a> {
                 && self.is_destination_a_source
                 && part as usize == self.executing_part
             {
-                // The home must read the destination when it writes it.
+                // An older home has sent absent sources, which it must read when it writes.
             } else if let Err(error) =
                 answer.map_err(GatherError::from).and_then(|it| self.add_sources(&it))
             {
                 // In a transaction, a late answer would go to the next command.
-                while call::next_answer().await.is_some() {}
+                while self.next_answer().await.is_some() {}
                 return Err(error);
             }
         }
+    }
+
+    /// The next answer to a fetch. Notes its absent sources, which arrive as empty sets.
+    async fn next_answer(&mut self) -> Option<(u32, ReplyResult)> {
+        let (part, answer) = call::next_answer().await?;
+        if let Some(items) = answer.as_deref().ok().and_then(value::array_items) {
+            let mut words = items.filter_map(value::bulk);
+            while let Some((key, packed)) = words.next().zip(words.next()) {
+                if packed == [Kind::Set as u8] {
+                    self.reported_sources.insert(key.to_vec());
+                }
+            }
+        }
+        Some((part, answer))
     }
 
     /// The request for one slot's sources.
     fn fetch_request(&self, part: usize, wanted: Wanted) -> SlotRequest<'static> {
         let (slot, keys) = &self.source_arg_indices_by_slot[part];
         let budget = match wanted {
+            // Only the size, because the home looks up its sources when it executes the command.
+            _ if self.is_destination_a_source && part == self.executing_part => {
+                TransferSize { elements: 0, bytes: 0 }
+            }
             Wanted::Small => SMALL_SOURCES_SIZE_MAX,
             Wanted::Any => self.transfer_budget,
         };

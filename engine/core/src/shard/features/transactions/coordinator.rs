@@ -32,7 +32,7 @@ pub(crate) mod submit;
 mod time;
 mod values;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -109,6 +109,8 @@ pub(crate) struct Coordinator {
     /// The client's reply waits until every slot has applied the writes. Locks hide the old values
     /// from commands, but not from the client's own cache or from the key counts of INFO.
     pub(crate) awaits_apply: bool,
+    /// The sources whose misses were reported before their command became a transaction.
+    pub(crate) reported_sources: BTreeSet<Vec<u8>>,
     /// Set if another node has forwarded the transaction.
     pub(crate) forwarded: Option<forwarded::Deadlines>,
 }

@@ -30,7 +30,7 @@ use super::executed::Executed;
 use super::values::{MESSAGE_BYTES, NEW_KEY, Pages, Value, Values};
 use super::{Coordinator, values};
 use crate::shard::features::keyspace::cross_slot::cross_slot_task;
-use crate::shard::features::keyspace::gather::{self, can_page, too_large};
+use crate::shard::features::keyspace::gather::{self, Gathered, can_page, too_large};
 use crate::shard::features::keyspace::split::Split;
 use crate::shard::features::keyspace::sweep::{Sweep, SweepKind};
 use crate::shard::features::pubsub::counting::count_subscribers;
@@ -206,8 +206,11 @@ impl Call<'_> {
         }
         let (locator, kept) = (coordinator.locator.clone(), args.owned(&Lender::default()));
         let task = Task::new(OnDisconnect::Continue, async move {
-            // No reply is empty.
-            Ok(gather::run(command, &locator, database, kept.args()).await?.unwrap_or_default())
+            Ok(match gather::run(command, &locator, database, kept.args()).await? {
+                Gathered::Reply(reply) => reply,
+                // No reply is empty.
+                Gathered::NeedsCoordinator(_) => Vec::new(),
+            })
         });
         match self.run_task(task, RunMode::Keep).await? {
             reply if !reply.is_empty() => Ok(reply),

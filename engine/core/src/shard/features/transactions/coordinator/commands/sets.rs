@@ -26,7 +26,9 @@ impl Call<'_> {
         let mut sources: Vec<Source<'_>> = opened.iter().enumerate().collect();
         for (_, source) in &sources {
             if !source.exists() {
-                self.values().notify(&source.key, &[(b'm', "keymiss")]).await?;
+                if !self.coordinator.reported_sources.contains(&source.key) {
+                    self.values().notify(&source.key, &[(b'm', "keymiss")]).await?;
+                }
             } else if source.kind() != Some(Kind::Set) && source.kind() != Some(set.kind) {
                 break;
             }

@@ -49,7 +49,11 @@ impl Values<'_> {
         keys: &[&[u8]],
         bytes_max: usize,
     ) -> Result<Vec<Value>, AttemptError> {
-        let reads = keys.iter().map(|key| ValueRead::new(key, Selection::Whole, bytes_max));
+        let reads = keys.iter().map(|key| {
+            // A read of no bytes counts no miss.
+            let is_reported = self.coordinator.reported_sources.contains(*key);
+            ValueRead::new(key, Selection::Whole, if is_reported { 0 } else { bytes_max })
+        });
         self.read_and_hold(reads.collect()).await
     }
 
