@@ -37,7 +37,7 @@ pub struct ConfigFlags {
     name: Option<String>,
     /// Its value, as for that flag or for CONFIG SET: max-memory 1g is 2^30, maxmemory 1g is 10^9
     #[arg(allow_negative_numbers = true)]
-    value: Option<String>,
+    value: Vec<String>,
     #[command(flatten)]
     ask: QueryFlags,
 }
@@ -100,6 +100,7 @@ impl ConfigError {
 /// If an argument is wrong, a request or the change fails, or the output cannot be written.
 pub fn run(flags: &ConfigFlags, out: &mut dyn Write) -> Result<(), ConfigError> {
     let ConfigFlags { action, name, value, ask: QueryFlags { admin, output } } = flags;
+    let value = (!value.is_empty()).then(|| value.join(" "));
     let value = name.as_ref().zip(value.as_ref()).map(|(name, value)| config_value(name, value));
     let value = value.transpose()?;
     let name = name.as_deref().map(|it| flag_row(it).and_then(Row::stored_name).unwrap_or(it));

@@ -5,8 +5,9 @@ use std::num::NonZeroU16;
 use std::path::PathBuf;
 
 use log::LevelFilter;
+use piccolo_admin_api::settings::row;
 use piccolo_cli::kubernetes::shortened_name;
-use piccolo_core::shard::{Acks, Atomicity, LeaderPlacement, PipelineOrder};
+use piccolo_core::shard::{Acks, Atomicity, LeaderPlacement, PipelineOrder, StartupSettings};
 use piccolo_gossip::WorkerName;
 use piccolo_program::byte_count::{BadByteCount, ByteCount};
 use piccolo_program::logger::LogFormat;
@@ -105,12 +106,14 @@ pub(super) fn event_classes(text: &str) -> Result<EventClasses, &'static str> {
     EventClasses::parse(text.as_bytes()).ok_or("write letters from Ag$lshzxeKEtmdn, such as Ex")
 }
 
-/// Checks only the number of words, since the shards parse the text.
 pub(super) fn output_limits(text: &str) -> Result<String, &'static str> {
-    let is_complete = text.split_ascii_whitespace().count().is_multiple_of(4);
-    is_complete
-        .then(|| text.to_owned())
-        .ok_or("write CLASS HARD SOFT SECONDS in one quoted value, such as 'pubsub 64mb 16mb 60'")
+    row("client-output-buffer-limit")
+        .and_then(|row| StartupSettings::default().add(row, text).ok())
+        .map(|()| text.to_owned())
+        .ok_or(
+            "write normal, replica or pubsub and HARD SOFT SECONDS in one quoted value, such as \
+             'pubsub 64mb 16mb 60'",
+        )
 }
 
 pub(super) fn peer_name(text: &str) -> Result<String, &'static str> {

@@ -165,6 +165,16 @@ fn a_hard_limit_closes_only_the_clients_of_its_class() {
     }
 }
 
+/// As in Redis 7 and 8. Valkey 9 spares only the strings that it sends without a copy.
+#[test]
+fn one_reply_above_the_hard_limit_closes_its_client() {
+    let mut node = Node::new();
+    node.client("CONFIG SET client-output-buffer-limit 'normal 100kb 0 0'");
+    let client = node.client("SETRANGE k 200000 x");
+    node.send(client, "GET k\r\n");
+    assert!(!node.is_open(client));
+}
+
 #[test]
 fn a_pop_beyond_the_hard_limit_loses_no_element() {
     let mut node = Node::new();
