@@ -175,8 +175,7 @@ impl Shard {
     /// Sets the fields that the table of settings declares.
     pub fn apply_settings(&mut self, settings: &StartupSettings) {
         settings.0.iter().for_each(|setting| self.env.context.settings.assign(setting));
-        self.clients.adopt_output_limits(&self.env.context);
-        self.slots.scripts.memory_limit = self.env.context.settings.script_memory_limit;
+        self.clients.on_settings_changed(&mut self.slots, &self.env);
     }
 
     /// Sets which commands run as transactions across slots. The default is [`Atomicity::Multi`].

@@ -136,7 +136,7 @@ impl Clients {
                 continue;
             };
             if let (Register::Settings(of_node), Ok(_)) = (register, &outcome) {
-                self.settings.change_own(slots, env, &of_node);
+                self.change_own_settings(slots, env, &of_node);
                 env.mesh.broadcast(&ShardRequest::ChangeSettings(of_node));
             }
             let bytes = write_reply(false, |reply| match outcome {

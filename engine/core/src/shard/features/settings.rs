@@ -23,16 +23,6 @@ pub(crate) struct SettingsState {
 }
 
 impl SettingsState {
-    /// Changes the node's own values on this shard. A stored value keeps its precedence.
-    pub(crate) fn change_own(&mut self, slots: &mut Slots, env: &mut ShardEnv, all: &[Setting]) {
-        for setting in all {
-            match setting.to_stored().and_then(|(name, _)| self.overridden.get_mut(name)) {
-                Some(own) => own.clone_from(setting),
-                None => apply(slots, env, setting),
-            }
-        }
-    }
-
     fn apply_stored(&mut self, slots: &mut Slots, env: &mut ShardEnv, stored: &StoredSettings) {
         for current in storable::of_shard(&env.context) {
             let named = current.to_stored().filter(|(name, _)| *name != storable::EVENTS);
@@ -52,6 +42,29 @@ impl SettingsState {
 }
 
 impl Clients {
+    /// Changes the node's own values on this shard. A stored value keeps its precedence.
+    pub(crate) fn change_own_settings(
+        &mut self,
+        slots: &mut Slots,
+        env: &mut ShardEnv,
+        all: &[Setting],
+    ) {
+        for setting in all {
+            match setting.to_stored().and_then(|(name, _)| self.settings.overridden.get_mut(name)) {
+                Some(own) => own.clone_from(setting),
+                None => apply(slots, env, setting),
+            }
+        }
+        self.on_settings_changed(slots, env);
+    }
+
+    /// Updates the parts of the shard that keep a copy of a setting.
+    pub(crate) fn on_settings_changed(&mut self, slots: &mut Slots, env: &ShardEnv) {
+        let settings = &env.context.settings;
+        self.connections.output_limiter.set_limits(settings.output_limits);
+        slots.scripts.memory_limit = settings.script_memory_limit;
+    }
+
     /// Starts a CONFIG SET of stored settings. Returns false if it must wait for earlier commands.
     pub(crate) fn store_settings(
         &mut self,
@@ -77,7 +90,7 @@ impl Clients {
         let users = env.context.users.shared.clone();
         let table = users.settings.table();
         self.settings.apply_stored(slots, env, &table);
-        self.adopt_output_limits(&env.context);
+        self.on_settings_changed(slots, env);
         let (messaging, mut io) = self.messaging_with_io(slots, env);
         messaging.event_setting.set_stored(&mut io, &table);
         publish(env);
@@ -100,5 +113,4 @@ pub(crate) fn publish(ShardEnv { context, .. }: &ShardEnv) {
 fn apply(slots: &mut Slots, env: &mut ShardEnv, setting: &Setting) {
     env.context.change_setting(setting);
     slots.eviction.on_setting_changed(setting);
-    slots.scripts.memory_limit = env.context.settings.script_memory_limit;
 }

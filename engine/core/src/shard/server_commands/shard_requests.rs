@@ -88,8 +88,7 @@ impl ServerCommands {
                 clients.backpressure.unpause(&mut clients.connections, context);
             }
             ShardRequest::ChangeSettings(settings) => {
-                clients.settings.change_own(slots, env, settings);
-                clients.adopt_output_limits(&env.context);
+                clients.change_own_settings(slots, env, settings);
             }
             ShardRequest::SetAnnouncements(all) => {
                 context.announcements = all.clone();

@@ -12,7 +12,6 @@ use super::budget::CHARGED_CLIENT_BYTES_MIN;
 use crate::shard::clients::Clients;
 use crate::shard::clients::connection::{Connection, Connections};
 use crate::shard::clients::session::Session;
-use crate::shard::context::Context;
 use crate::shard::context::settings::output_limits::{OutputLimit, OutputLimits};
 use crate::shard::env::ShardEnv;
 use crate::shard::transport::ConnectionId;
@@ -28,6 +27,12 @@ pub(crate) struct OutputLimiter {
 }
 
 impl OutputLimiter {
+    pub(crate) fn set_limits(&mut self, limits: OutputLimits) {
+        if std::mem::replace(&mut self.limits, limits) != limits {
+            self.at_soft_limit.clear();
+        }
+    }
+
     /// A native connection has none, because it carries the requests of many callers.
     pub(crate) fn configured_limit(&self, session: &Session) -> Option<OutputLimit> {
         self.limits.configured(session.class()).filter(|_| session.native.is_none())
@@ -94,15 +99,6 @@ impl Connections {
 }
 
 impl Clients {
-    /// Call this after the settings have changed.
-    pub(crate) fn adopt_output_limits(&mut self, context: &Context) {
-        let limiter = &mut self.connections.output_limiter;
-        if limiter.limits != context.settings.output_limits {
-            limiter.limits = context.settings.output_limits;
-            limiter.at_soft_limit.clear();
-        }
-    }
-
     pub(crate) fn disconnect_at_output_limit(&mut self, env: &mut ShardEnv) {
         while let Some(client) = self.connections.output_limiter.to_disconnect.pop_first() {
             if self.connections.get(client).is_some() {
