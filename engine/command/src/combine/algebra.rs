@@ -47,8 +47,7 @@ pub(super) struct Scoring {
 pub(super) struct WeightedSource<'a> {
     source: Source<'a>,
     weight: f64,
-    /// Every member has the score 1.
-    ignores_scores: bool,
+    aggregate: ScoreAggregate,
 }
 
 /// The sources of a set operation, at least one, and how their scores are aggregated.
@@ -63,7 +62,7 @@ impl<'a> SetOperation<'a> {
         let weighted = |source: Source<'a>| WeightedSource {
             source,
             weight: 1.0,
-            ignores_scores: source.kind() == Kind::Set,
+            aggregate: ScoreAggregate::Sum,
         };
         let inputs = sources.into_iter().map(weighted).collect();
         Self { inputs, aggregate: ScoreAggregate::Sum }
@@ -73,7 +72,7 @@ impl<'a> SetOperation<'a> {
         self.aggregate = scoring.aggregate;
         for (input, weight) in self.inputs.iter_mut().zip(&scoring.weights) {
             input.weight = *weight;
-            input.ignores_scores |= scoring.aggregate == ScoreAggregate::Count;
+            input.aggregate = scoring.aggregate;
         }
         self
     }
@@ -186,7 +185,7 @@ impl<'a> WeightedSource<'a> {
     }
 
     fn weighted_score(self, element: Element<'_>) -> f64 {
-        if self.ignores_scores { self.weight } else { self.weight * element.score() }
+        self.aggregate.weighted_score(self.source.kind(), self.weight, element)
     }
 }
 
@@ -200,6 +199,11 @@ impl Operator {
 }
 
 impl ScoreAggregate {
+    /// The score that an element contributes from a source of this kind and weight.
+    pub(super) fn weighted_score(self, kind: Kind, weight: f64, element: Element<'_>) -> f64 {
+        if kind == Kind::Set || self == Self::Count { weight } else { weight * element.score() }
+    }
+
     /// Whether a member keeps its score if it is only in a source with this weight.
     pub(super) fn keeps_scores(self, weight: f64) -> bool {
         self != Self::Count && weight.to_bits() == 1_f64.to_bits()

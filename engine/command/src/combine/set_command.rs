@@ -5,7 +5,7 @@ use std::ops::Range;
 use piccolo_resp::{Args, Reply, number};
 use piccolo_store::collection::{Collection, Element, Kind};
 
-use super::algebra::{Operator, ScoreAggregate, Scoring, nan_to_zero};
+use super::algebra::{Operator, Scoring, nan_to_zero};
 use super::sorted_sets::parse_options;
 use crate::Command;
 use crate::arguments::limit;
@@ -67,8 +67,7 @@ impl SetCommand {
         element: Element<'_>,
     ) -> f64 {
         let (weight, aggregate) = (self.scoring.weights[source], self.scoring.aggregate);
-        let ignores_scores = kind == Kind::Set || aggregate == ScoreAggregate::Count;
-        let own = if ignores_scores { weight } else { weight * element.score() };
+        let own = aggregate.weighted_score(kind, weight, element);
         match (earlier, self.operator) {
             (None, _) => nan_to_zero(own),
             (Some(score), Operator::Union) => aggregate.combine_scores(score, nan_to_zero(own)),

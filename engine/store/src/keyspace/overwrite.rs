@@ -23,9 +23,9 @@ impl Keyspace<'_> {
         meta: &[u8],
         expires: Option<UnixMillis>,
     ) {
-        if self.can_patch_to(key, value, meta) {
+        if let Some(ranges) = self.short_patches_to(key, value, meta) {
             self.count_use(key);
-            self.overwrite_range(key, 0, value, expires);
+            self.patch_ranges(key, 0, value, ranges, expires);
         } else {
             self.put_meta(key, value, meta, expires);
         }
@@ -44,18 +44,19 @@ impl Keyspace<'_> {
         if self.edit_to(key, &collection, None) { Ok(()) } else { self.store(key, collection) }
     }
 
-    /// Whether patches of at most half of `value` suffice. No record shortens a string, or changes
-    /// only its metadata.
-    pub(super) fn can_patch_to(&mut self, key: Key<'_>, value: &[u8], meta: &[u8]) -> bool {
-        let lengths = COMPARED_STRING_BYTES_MIN..=value.len();
-        self.changes.is_some()
-            && self.inspect(key).is_some_and(|old| {
-                !old.is_collection
-                    && old.meta == meta
-                    && lengths.contains(&old.value.len())
-                    && patches(key, old.value, value).iter().map(Range::len).sum::<usize>()
-                        <= value.len() / 2
-            })
+    /// The ranges to patch, if they cover at most half of `value`. No record shortens a string, or
+    /// changes only its metadata.
+    pub(super) fn short_patches_to(
+        &mut self,
+        key: Key<'_>,
+        value: &[u8],
+        meta: &[u8],
+    ) -> Option<Vec<Range<usize>>> {
+        self.changes.as_ref()?;
+        let (old, lengths) = (self.inspect(key)?, COMPARED_STRING_BYTES_MIN..=value.len());
+        (!old.is_collection && old.meta == meta && lengths.contains(&old.value.len()))
+            .then(|| patches(key, old.value, value))
+            .filter(|ranges| ranges.iter().map(Range::len).sum::<usize>() <= value.len() / 2)
     }
 
     /// Writes `bytes` at `offset` of an existing string, and sets its expiry.
@@ -68,6 +69,18 @@ impl Keyspace<'_> {
     ) {
         let old = self.peek_string(key).and_then(|old| old.get(offset..)).unwrap_or_default();
         let ranges = patches(key, old, bytes);
+        self.patch_ranges(key, offset, bytes, ranges, expires);
+    }
+
+    /// As [`Self::overwrite_range`], if only these `ranges` of `bytes` differ.
+    pub(super) fn patch_ranges(
+        &mut self,
+        key: Key<'_>,
+        offset: usize,
+        bytes: &[u8],
+        ranges: Vec<Range<usize>>,
+        expires: Option<UnixMillis>,
+    ) {
         // Backwards, so that the string grows only once.
         for range in ranges.into_iter().rev() {
             self.patch(key, offset + range.start, &bytes[range]);

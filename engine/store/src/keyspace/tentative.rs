@@ -131,8 +131,10 @@ impl Keyspace<'_> {
     pub fn restore(&mut self, key: Key<'_>, dump: &[u8]) -> Result<(), NotARecord> {
         match record::read(dump)?.map(|(record, _)| record) {
             None => _ = self.remove(key),
-            Some(Record::Put(new)) if self.can_patch_to(key, new.value, new.meta) => {
-                self.without_expiry(|it| it.overwrite_range(key, 0, new.value, new.expires));
+            Some(Record::Put(new))
+                if let Some(ranges) = self.short_patches_to(key, new.value, new.meta) =>
+            {
+                self.without_expiry(|it| it.patch_ranges(key, 0, new.value, ranges, new.expires));
             }
             Some(Record::Alter(Alter { kind, operations, expires, .. }))
                 if !operations.is_empty() && self.can_edit_to(key, kind) =>

@@ -159,7 +159,7 @@ impl Connection {
 pub(crate) struct Connections {
     pub(crate) table: ConnectionTable<Connection>,
     pub(crate) budget: ClientMemoryBudget,
-    pub(super) output_limiter: Box<OutputLimiter>,
+    pub(crate) output_limiter: Box<OutputLimiter>,
     /// Connections with input, in order of arrival.
     ready: VecDeque<ConnectionId>,
     /// Connections whose next long reply may be due to be fetched.

@@ -44,10 +44,15 @@ pub(super) fn has_or_prepares_range_removal(mut records: &[u8]) -> bool {
     })
 }
 
-/// For a record of the system database. An intent's records follow a slot number.
+/// An intent's records follow a slot number.
+pub(crate) fn intent_has_range_removal(intent: &[u8]) -> bool {
+    intent.get(size_of::<u16>()..).is_some_and(record::has_range_removal)
+}
+
+/// For a record of the system database.
 fn prepares_range_removal(record: &Record<'_>) -> bool {
     matches!(record, Record::Put(entry) if entry.key.starts_with(INTENT_PREFIX)
-        && entry.value.get(size_of::<u16>()..).is_some_and(record::has_range_removal))
+        && intent_has_range_removal(entry.value))
 }
 
 fn require_format_for_key(wal: &mut WalBuffer, key: &[u8]) {

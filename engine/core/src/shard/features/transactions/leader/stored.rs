@@ -28,7 +28,8 @@ use crate::shard::features::leader::Replicas;
 use crate::shard::protocol::step::AttemptId;
 use crate::shard::replicas::locks::SlotLocks;
 use crate::shard::replicas::system_keys::{
-    DECISION_PREFIX, INTENT_PREFIX, STAGED_PREFIX, for_each_system_entry, is_transaction_key,
+    DECISION_PREFIX, INTENT_PREFIX, STAGED_PREFIX, for_each_system_entry, intent_has_range_removal,
+    is_transaction_key,
 };
 
 /// Small in unit tests, so that all their intents have several chunks.
@@ -43,7 +44,7 @@ pub(super) fn encode_intent(decision_slot: Slot, records: &[u8]) -> Vec<u8> {
 pub(super) fn require_format_for_intent(replicas: &mut Replicas, intent: &[u8]) {
     let Some(disk) = &mut replicas.feed.disk else { return };
     disk.wal.require_transactions_format();
-    if record::has_range_removal(&intent[size_of::<u16>()..]) {
+    if intent_has_range_removal(intent) {
         disk.wal.require_range_removal_format();
     }
 }
