@@ -85,6 +85,14 @@ def test_config_set_changes_one_node_until_the_setting_is_stored(nodes: list[Nod
     call(nodes[0], "CONFIG", "SET", name, "128")
 
 
+def test_a_value_of_several_words_needs_no_quotes(nodes: list[Node]) -> None:
+    name = "client-output-buffer-limit"
+    piccolo(nodes[0], "config", "set", name, "pubsub", "1mb", "0", "0")
+    assert value_of(nodes[1], name).endswith("pubsub 1048576 0 0")
+    piccolo(nodes[0], "config", "unset", name)
+    piccolo(nodes[0], "config", "set", "timeout", "1", "2", code=2)
+
+
 def test_equal_changes_at_all_nodes_all_succeed(nodes: list[Node]) -> None:
     with ThreadPoolExecutor(9) as pool:
         for letters in ("lK", "xE", ""):
