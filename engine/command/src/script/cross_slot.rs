@@ -258,18 +258,7 @@ impl CrossSlotScript {
                 format!("-{}\r\n", self.kind.killed_error()).into_bytes(),
             );
         }
-        let Self {
-            settings,
-            run,
-            limits,
-            tables,
-            timer,
-            time,
-            published,
-            buffers,
-            ignores_memory,
-            ..
-        } = self;
+        let Self { settings, run, limits, tables, timer, time, published, buffers, .. } = self;
         // Scripts that run in one turn must not get the same TIME.
         let now = time.clock.map_or(now, |clock| UnixMillis(clock().as_millis() as u64));
         let keyspace = &mut Keyspace::new(tables, settings.hasher, now, Version::ZERO, None)
@@ -308,6 +297,17 @@ impl CrossSlotScript {
         let call = host.call;
         let is_aborted = is_aborted.map(|it| it || script_run.has_failed_at_limit(&out));
         self.has_hit_limit = script_run.has_hit_limit;
+        self.end_resume(is_aborted, call, out)
+    }
+
+    /// Accounts for the time since the script has resumed. `is_aborted` is `None` until it ends.
+    fn end_resume(
+        &mut self,
+        is_aborted: Option<bool>,
+        call: Option<ScriptCall>,
+        out: Vec<u8>,
+    ) -> ScriptProgress {
+        let Self { settings, timer, published, buffers, ignores_memory, .. } = self;
         if is_aborted.is_some() {
             buffers.end_run(&settings.audit, || false);
         }

@@ -265,13 +265,7 @@ impl Coordinator {
                 }
                 Err(error) => error,
             };
-            let elapsed = task::now().moment.since(started_at);
-            let is_unreachable = matches!(error, AttemptError::Unreachable);
-            let may_retry = match self.forwarded {
-                Some(deadlines) if is_unreachable || call::has_passed(deadlines.execution) => false,
-                None if is_unreachable => elapsed < UNREACHABLE_RETRY_TIME_MAX,
-                _ => elapsed < RETRY_TIME_MAX,
-            };
+            let may_retry = self.may_retry(&error, task::now().moment.since(started_at));
             match error {
                 AttemptError::Unknown(failure) => {
                     self.count_outcome(&self.gauges.unknown);
@@ -298,6 +292,16 @@ impl Coordinator {
                 }
                 error => return Err(self.give_up(attempt, program, error)),
             }
+        }
+    }
+
+    /// Whether there is time for another attempt.
+    fn may_retry(&self, error: &AttemptError, elapsed: Duration) -> bool {
+        let is_unreachable = matches!(error, AttemptError::Unreachable);
+        match self.forwarded {
+            Some(deadlines) if is_unreachable || call::has_passed(deadlines.execution) => false,
+            None if is_unreachable => elapsed < UNREACHABLE_RETRY_TIME_MAX,
+            _ => elapsed < RETRY_TIME_MAX,
         }
     }
 
