@@ -11,6 +11,9 @@ use crate::arguments::End;
 use crate::bad_argument::BadArgument;
 use crate::call::HandlerResult;
 
+/// Limits the temporary list of the elements of a range to 2 MiB.
+const COLLECTED_ELEMENTS_MAX: usize = 64 << 10;
+
 /// Maximum size of a reply with popped elements. The longest element fits, and the reply fits in
 /// one frame between nodes. A longer reply would be lost, and its elements with it.
 const POPPED_BYTES_MAX: usize = COMMAND_BYTES_MAX;
@@ -86,6 +89,15 @@ impl ReplyFormat {
         from: End,
         reply: &mut Reply<'_>,
     ) -> HandlerResult {
+        // Writing takes two passes, each of which would look the members up.
+        if collection.has_references() && indices.len() <= COLLECTED_ELEMENTS_MAX {
+            let mut elements = Vec::with_capacity(indices.len());
+            match from {
+                End::Head => elements.extend(collection.range(indices)),
+                End::Tail => elements.extend(collection.range_back(indices)),
+            }
+            return self.write(elements.iter().copied(), reply);
+        }
         match from {
             End::Head => self.write(collection.range(indices), reply),
             End::Tail => self.write(collection.range_back(indices), reply),

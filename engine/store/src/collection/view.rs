@@ -82,6 +82,12 @@ impl<'a> Collection<'a> {
         self.large.is_some()
     }
 
+    /// Whether reading a range takes a lookup for some elements: the long members of a sorted set.
+    #[inline]
+    pub fn has_references(self) -> bool {
+        self.large.is_some_and(|it| it.index_with_references().is_some())
+    }
+
     /// The memory that the elements take.
     pub fn bytes(self) -> usize {
         self.large
