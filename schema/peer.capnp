@@ -370,8 +370,11 @@ struct Comparison {
 # docs/internals/rebalancing.md).
 struct RoomRequest {
   purpose @0 :Purpose;
-  bytes @1 :UInt64;          # the size of the leader's replica
+  bytes @1 :UInt64;          # the size of the leader's replica, with its streams uncompressed
   unevictableBytes @2 :UInt64;
+  # A receiver that compresses streams subtracts these from the two sizes. 0.4.0 does neither.
+  savedBytes @3 :UInt64;
+  savedUnevictableBytes @4 :UInt64;
 
   enum Purpose {
     placement @0;            # repair or rebalancing

@@ -25,6 +25,10 @@ pub struct RoomRequest {
     pub bytes: u64,
     /// The part of `bytes` that the leader cannot evict.
     pub unevictable_bytes: u64,
+    /// What a node that does not compress streams needs on top of `bytes`.
+    pub saved_bytes: u64,
+    /// The same for `unevictable_bytes`.
+    pub saved_unevictable_bytes: u64,
 }
 
 /// The answer to a [`RoomRequest`].
@@ -42,7 +46,7 @@ pub enum RoomAnswer {
 impl RoomRequest {
     /// A request with these fields.
     pub const fn new(purpose: Purpose, bytes: u64, unevictable_bytes: u64) -> Self {
-        Self { purpose, bytes, unevictable_bytes }
+        Self { purpose, bytes, unevictable_bytes, saved_bytes: 0, saved_unevictable_bytes: 0 }
     }
 
     pub(crate) fn read(from: room_request::Reader<'_>) -> Self {
@@ -51,7 +55,15 @@ impl RoomRequest {
             Ok(room_request::Purpose::SecondVoter) => Purpose::SecondVoter,
             Ok(room_request::Purpose::Return) => Purpose::Return,
         };
-        Self::new(purpose, from.get_bytes(), from.get_unevictable_bytes())
+        let (saved_bytes, saved_unevictable_bytes) =
+            (from.get_saved_bytes(), from.get_saved_unevictable_bytes());
+        Self {
+            purpose,
+            bytes: from.get_bytes().saturating_sub(saved_bytes),
+            unevictable_bytes: from.get_unevictable_bytes().saturating_sub(saved_unevictable_bytes),
+            saved_bytes,
+            saved_unevictable_bytes,
+        }
     }
 
     pub(crate) fn write(self, mut to: room_request::Builder<'_>) {
@@ -60,8 +72,12 @@ impl RoomRequest {
             Purpose::SecondVoter => room_request::Purpose::SecondVoter,
             Purpose::Return => room_request::Purpose::Return,
         });
-        to.set_bytes(self.bytes);
-        to.set_unevictable_bytes(self.unevictable_bytes);
+        to.set_bytes(self.bytes.saturating_add(self.saved_bytes));
+        to.set_unevictable_bytes(
+            self.unevictable_bytes.saturating_add(self.saved_unevictable_bytes),
+        );
+        to.set_saved_bytes(self.saved_bytes);
+        to.set_saved_unevictable_bytes(self.saved_unevictable_bytes);
     }
 }
 
@@ -80,5 +96,21 @@ impl RoomAnswer {
             Self::Refused => to.set_refused(()),
             Self::Deferred => to.set_deferred(()),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_receiver_of_an_older_release_reads_the_uncompressed_sizes() {
+        let mut request = RoomRequest::new(Purpose::Placement, 2, 1);
+        (request.saved_bytes, request.saved_unevictable_bytes) = (40, 30);
+        let mut message = capnp::message::Builder::new_default();
+        request.write(message.init_root());
+        let wire: room_request::Reader<'_> = message.get_root_as_reader().unwrap();
+        assert_eq!((wire.get_bytes(), wire.get_unevictable_bytes()), (42, 31));
+        assert_eq!(RoomRequest::read(wire), request);
     }
 }

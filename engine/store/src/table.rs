@@ -128,7 +128,7 @@ impl SlotTable {
         self.rare.as_ref().is_some_and(|it| it.expiry_sweep.is_some())
     }
 
-    pub(crate) fn bytes_saved_by_compression(&self) -> usize {
+    pub fn bytes_saved_by_compression(&self) -> usize {
         self.rare.as_ref().map_or(0, |it| it.bytes_saved_by_compression)
     }
 

@@ -13,11 +13,12 @@ use piccolo_schema::comparison::Comparison;
 use piccolo_schema::features::ADMISSION;
 use piccolo_schema::ids::{NodeId, Slot};
 use piccolo_schema::time::Moment;
+use piccolo_store::SlotTable;
 use piccolo_store::slot_set::SlotSet;
 
 use super::Replicas;
 use super::observer::Observer;
-use super::reservations::unevictable_bytes;
+use super::reservations::{unevictable_bytes, unevictable_part};
 use super::substitutes::is_same_member;
 use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
@@ -109,7 +110,11 @@ impl<O: Observer> Replicas<O> {
             Purpose::Placement
         };
         let unevictable = unevictable_bytes(tables, context.memory.policy);
-        Some(RoomRequest::new(purpose, tables.bytes() as u64, unevictable))
+        let mut request = RoomRequest::new(purpose, tables.bytes() as u64, unevictable);
+        request.saved_bytes = tables.bytes_saved_by_compression() as u64;
+        request.saved_unevictable_bytes =
+            unevictable_part(tables, context.memory.policy, SlotTable::bytes_saved_by_compression);
+        Some(request)
     }
 
     /// Whether this node has no disk, and is stopping. A stop during a leave shows only in
