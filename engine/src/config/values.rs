@@ -5,7 +5,6 @@ use std::num::NonZeroU16;
 use std::path::PathBuf;
 
 use log::LevelFilter;
-use piccolo_admin_api::settings::row;
 use piccolo_cli::kubernetes::shortened_name;
 use piccolo_core::shard::{Acks, Atomicity, LeaderPlacement, PipelineOrder, StartupSettings};
 use piccolo_gossip::WorkerName;
@@ -107,13 +106,10 @@ pub(super) fn event_classes(text: &str) -> Result<EventClasses, &'static str> {
 }
 
 pub(super) fn output_limits(text: &str) -> Result<String, &'static str> {
-    row("client-output-buffer-limit")
-        .and_then(|row| StartupSettings::default().add(row, text).ok())
-        .map(|()| text.to_owned())
-        .ok_or(
-            "write normal, replica or pubsub and HARD SOFT SECONDS in one quoted value, such as \
+    StartupSettings::accepts_output_limits(text).then(|| text.to_owned()).ok_or(
+        "write normal, replica or pubsub and HARD SOFT SECONDS in one quoted value, such as \
              'pubsub 64mb 16mb 60'",
-        )
+    )
 }
 
 pub(super) fn peer_name(text: &str) -> Result<String, &'static str> {
