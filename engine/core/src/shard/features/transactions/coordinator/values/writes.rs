@@ -139,14 +139,10 @@ impl Values<'_> {
         if !can_page() {
             return Err(too_large().into());
         }
-        self.in_destination_database(async |values| values.open_one(key, 0).await).await
-    }
-
-    async fn in_destination_database<T>(&mut self, read: impl AsyncFnOnce(&mut Self) -> T) -> T {
         let database = std::mem::replace(&mut self.database, self.destination_database);
-        let result = read(self).await;
+        let old = self.open_one(key, 0).await;
         self.database = database;
-        result
+        old
     }
 
     /// Empties the destination, unless patches can turn it into `new` with `len` bytes.
@@ -198,8 +194,10 @@ impl Values<'_> {
         if !self.is_worth_comparing(old, new.read().kind(), new.read().bytes()) {
             return Ok(None);
         }
-        let old = self.in_destination_database(async |it| it.load(Pages::of(old)).await).await?;
-        let (mut difference, mut pages) = (Difference::default(), Vec::new());
+        let database = std::mem::replace(&mut self.database, self.destination_database);
+        let old = self.load(Pages::of(old)).await;
+        self.database = database;
+        let (old, mut difference, mut pages) = (old?, Difference::default(), Vec::new());
         loop {
             let mut page = Vec::new();
             let has_more = difference.write_page((old.read(), new.read()), PAGE_BYTES, &mut page);
