@@ -400,7 +400,7 @@ fn bad_sentinel_names_and_event_letters_are_refused() {
 fn a_bad_output_limit_is_refused_with_an_example() {
     assert!(error_text("--client-output-buffer-limit pubsub").ends_with("'pubsub 64mb 16mb 60'"));
     for value in ["pubsub 1x 0 0", "other 0 0 0"] {
-        assert!(super::values::output_limits(value).is_err_and(|it| it.contains("such as")));
+        assert!(values::output_limits(value).is_err_and(|it| it.contains("such as")));
     }
 }
 

@@ -128,6 +128,7 @@ impl SlotTable {
         self.rare.as_ref().is_some_and(|it| it.expiry_sweep.is_some())
     }
 
+    /// How much longer the records of its streams are than their memory.
     pub fn bytes_saved_by_compression(&self) -> usize {
         self.rare.as_ref().map_or(0, |it| it.bytes_saved_by_compression)
     }

@@ -3,6 +3,7 @@
 use std::fmt;
 use std::str::FromStr;
 
+use super::StartupSettings;
 use super::text::parse_memory_size;
 
 /// Redis' classes of clients.
@@ -45,6 +46,13 @@ impl OutputLimits {
     /// The limit of a class, unless it is the default.
     pub(crate) fn configured(&self, class: ClientClass) -> Option<OutputLimit> {
         Some(self.0[class as usize]).filter(|it| *it != Self::default().0[class as usize])
+    }
+}
+
+impl StartupSettings {
+    /// Whether `text` is a valid value for the limits on the output of clients.
+    pub fn accepts_output_limits(text: &str) -> bool {
+        text.parse::<OutputLimits>().is_ok()
     }
 }
 
