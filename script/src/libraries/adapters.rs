@@ -227,12 +227,52 @@ fn check_search_cost(stack: &Stack) -> Result<(), NativeError> {
     Ok(())
 }
 
-/// Cuts a short `%s` argument at its first NUL byte, and makes `%c` of zero print nothing: in Lua
-/// 5.1 their output is a C string.
 fn adapt_string_format_arguments(
     stack: &mut Stack,
     _: &mut ScriptRun<'_>,
 ) -> Result<(), NativeError> {
+    replace_integers_out_of_range(stack);
+    format_as_c_strings(stack)
+}
+
+/// C++ leaves their conversion to the compiler and the processor. Every node gives the results of
+/// Redis on x86-64.
+fn replace_integers_out_of_range(stack: &mut Stack) {
+    const SIGNED_MIN: f64 = i64::MIN as f64;
+    const UNSIGNED_END: f64 = u64::MAX as f64;
+    let mut at = 0;
+    for stack_index in 2..=stack.top_index() {
+        let Value::Text(form) = stack.at(1) else { return };
+        let is_signed = match next_conversion(form, &mut at) {
+            Some(b'd' | b'i') => true,
+            Some(b'o' | b'u' | b'x' | b'X') => false,
+            Some(_) => continue,
+            None => return,
+        };
+        let end = if is_signed { -SIGNED_MIN } else { UNSIGNED_END };
+        if let Some(number) = stack.number(stack_index)
+            && !(SIGNED_MIN..end).contains(&number)
+        {
+            let converted = if !is_signed && number >= end { 0.0 } else { SIGNED_MIN };
+            stack.replace(stack_index, Value::Number(converted));
+        }
+    }
+}
+
+/// Advances `at` past the next conversion that takes an argument, and returns its letter.
+fn next_conversion(form: &[u8], at: &mut usize) -> Option<u8> {
+    loop {
+        *at += form[*at..].iter().position(|byte| *byte == b'%')? + 1;
+        *at += form[*at..].iter().position(|byte| !b"-+ #.0123456789".contains(byte))? + 1;
+        if form[*at - 1] != b'%' {
+            return Some(form[*at - 1]);
+        }
+    }
+}
+
+/// Cuts a short `%s` argument at its first NUL byte, and makes `%c` of zero print nothing: in Lua
+/// 5.1 their output is a C string.
+fn format_as_c_strings(stack: &mut Stack) -> Result<(), NativeError> {
     let has_zero = |stack_index| match stack.at(stack_index) {
         Value::Text(text) => text.len() < VERBATIM_STRING_BYTES_MIN && text.contains(&0),
         _ => false,
