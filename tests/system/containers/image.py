@@ -35,7 +35,7 @@ def build(programs: Path, name: str = NAME) -> None:
         save --change 'ENTRYPOINT ["/pause", "-P"]' - {PAUSE}
 
         rm pause; mkdir -p etc var/lib usr/local/bin; mkdir -m 1777 tmp
-        tools=(/bin/sh /usr/bin/{{cat,install,ls,sleep}})
+        tools=(/bin/sh /usr/bin/{{cat,id,install,ln,ls,sleep,stat}})
         # Debian's image has the libraries of apt, and the programs must need no others.
         ldd "${{tools[@]}}" /usr/bin/apt | grep -o '/lib[^ ]*' | sort -u |
           xargs cp -L --parents -t . "${{tools[@]}}"
@@ -45,9 +45,14 @@ def build(programs: Path, name: str = NAME) -> None:
         install -Ds -t built '{programs}'/{{piccolo,cerializer,loadgen}}
         echo 'install -D -t target/release /built/*' | install /dev/stdin usr/bin/cargo
         save - docker.io/library/rust:{RUST_VERSION}-bookworm
+    """)
+    build_containerfile(name)
 
+
+def build_containerfile(name: str, flags: str = "") -> None:
+    shell(f"""
         cd '{ROOT}'
         podman build --pull-never --layers=false --isolation chroot --ulimit {",".join(LIMITS)} \\
           --ignorefile deploy/container/Containerfile.dockerignore \\
-          --file deploy/container/Containerfile --tag {name} .
+          --file deploy/container/Containerfile --tag {name} {flags} .
     """)
