@@ -75,9 +75,11 @@ group checks
 stage format wide cpu "rustfmt"
 stage_format() { cargo fmt --all --check; }
 
-stage lint wide cpu "clippy on every target"
+stage lint wide cpu "clippy on every target, and actionlint"
 stage_lint() {
-  local workspace
+  local workspace actionlint=$target/tools/actionlint/bin/actionlint
+  need "$actionlint"
+  "$actionlint" -shellcheck "$target/python/bin/shellcheck" .github/workflows/*.yml
   # Each of these has a lock file of its own.
   for workspace in tests/fuzz deploy/cargo; do
     cargo metadata --locked --format-version 1 --manifest-path "$workspace/Cargo.toml" >/dev/null
@@ -340,6 +342,22 @@ stage installing full nodes "cargo install, packed crates, Debian packages and s
 stage_installing() {
   need_root
   python3 -m tests.system.packaging.installing
+}
+
+stage packing wide cpu "what the release command packs and refuses"
+stage_packing() { pytest tests/system/packaging/test_release.py; }
+
+stage archive full nodes "the x86-64 release archive, also on glibc 2.28"
+stage_archive() {
+  "$PICCOLO_PYTHON" -m deploy.release --arch x86_64
+  python3 -m tests.system.packaging.archives native x86_64
+}
+
+stage aarch64 full nodes "the aarch64 archive under qemu, beside x86-64 nodes (needs Rust's target)"
+stage_aarch64() {
+  need qemu-aarch64
+  "$PICCOLO_PYTHON" -m deploy.release
+  python3 -m tests.system.packaging.archives aarch64
 }
 
 stage chart wide nodes "what the Helm chart renders, and the values that it rejects"

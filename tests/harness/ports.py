@@ -28,6 +28,18 @@ def reserved_ports(count: int) -> Iterator[list[int]]:
         yield ports
 
 
+@contextlib.contextmanager
+def reserved_range(count: int) -> Iterator[int]:
+    """The first of `count` consecutive ports, for `piccolo dev`."""
+    for first in PORTS[:-count:count]:
+        with contextlib.ExitStack() as locks:
+            ports = range(first, first + count)
+            if all((lock := _lock(port)) and locks.enter_context(lock) for port in ports):
+                yield first
+                return
+    raise RuntimeError(f"no {count} consecutive ports are free in {PORTS}")
+
+
 def _lock(port: int) -> socket.socket | None:
     """Locks a port by an abstract socket: per network namespace, and freed on process exit."""
     lock = socket.socket(socket.AF_UNIX)
