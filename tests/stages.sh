@@ -159,6 +159,19 @@ stage_valgrind() {
   tests/checks/valgrind/run
 }
 
+stage macos full cpu "the Rust code of the programs and tests type-checks for macOS on ARM"
+stage_macos() {
+  PATH=$target/tools/rust-macos/bin:$PATH CARGO_TARGET_DIR=$target/macos \
+    tests/checks/macos "${TESTED_PACKAGES[@]}" --all-targets
+}
+
+stage portable full alone "\`cargo test\` with the system calls that macOS has too"
+stage_portable() {
+  # These name programs with the variant for Linux.
+  unset PICCOLO_BIN PICCOLO_LOADGEN PICCOLO_CERIALIZER PICCOLO_TOUR PICCOLO_WIDE
+  CARGO_TARGET_DIR=$target/portable cargo test --locked --features portable
+}
+
 stage mutants full cpu "each planted fault is caught by a test"
 stage_mutants() { python3 -m tests.checks.mutants "$target/mutants"; }
 

@@ -95,6 +95,7 @@ mod tests {
 
     /// Beyond its backlog a listener drops connection attempts, which are retried after a second.
     #[test]
+    #[cfg_attr(target_os = "macos", ignore = "needs `kern.ipc.somaxconn` above 128")]
     fn the_backlog_holds_hundreds_of_connections() {
         let listener = listen("127.0.0.1:0".parse().unwrap()).unwrap();
         let address = listener.local_addr().unwrap();
