@@ -21,6 +21,7 @@ mod listeners;
 mod pin;
 mod pod;
 mod reactor;
+mod redis_directory;
 mod shard_factory;
 mod shards;
 mod signals;
@@ -62,6 +63,7 @@ use fd_budget::FdBudget;
 use listeners::Sockets;
 use pod::Pod;
 use reactor::{Reactor, ReactorResources};
+use redis_directory::PendingLoad;
 use shard_factory::{ShardFactory, Threads};
 use thread_waker::ThreadWaker;
 use wal_thread::WalThread;
@@ -83,9 +85,13 @@ pub(crate) fn run_node(mut config: ServeConfig) -> Result<(), NodeError> {
     tracing::info!("{startup_message}");
     let result = run_until_exit(&mut reactor, workers);
     drop(admin.handle);
+    drop(user_files);
+    if let Some(disk) = config.disk.as_ref().filter(|_| result.is_err()) {
+        // This only frees the space early: the next start erases those keys too.
+        drop(redis_directory::erase_partial_load(&disk.path));
+    }
     result?;
     if config.given.stateful_set.is_some() && pod::has_left(&admin.view, &admin.requests) {
-        drop(user_files);
         pod::volume::erase(&config)?;
     }
     Ok(())
@@ -108,6 +114,7 @@ struct Startup {
     tls: Arc<NodeTls>,
     fd_budget: FdBudget,
     directory: Option<DataDirectory>,
+    load: Option<PendingLoad>,
     pod: Option<Pod>,
     me: NodeId,
     shard_counters: Arc<[SharedCounters]>,
@@ -127,13 +134,13 @@ impl Startup {
     /// Reads the node's files. Completes `config` with the name that the directory records, the
     /// number of clients that can be opened, and the settings from Kubernetes.
     fn prepare(config: &mut ServeConfig) -> Result<Self, NodeError> {
-        let ServeConfig { given, resolved: config, .. } = config;
+        let ServeConfig { given, resolved: config, redis_files, .. } = config;
         let clock = Clock::start();
         let keys = ClusterKeys::load(config.cluster_key.clone())?;
         let (access, tls) = (admin_access(config)?, Arc::new(NodeTls::load(given)?));
         let fd_budget = FdBudget::raise_limit(config.clients_max, config.shards.get());
         config.clients_max = fd_budget.clients_max(config.clients_max);
-        let mut directory = DataDirectory::open(config)?;
+        let (mut directory, load) = redis_directory::open(config, redis_files.as_ref())?;
         if let Some((directory, release)) = directory.as_mut().zip(given.compatible_with) {
             directory.keep_compatible_with(release)?;
         }
@@ -160,6 +167,7 @@ impl Startup {
             tls,
             fd_budget,
             directory,
+            load,
             pod,
             me,
             shard_counters,
@@ -220,6 +228,7 @@ impl Startup {
             node.set_worker(worker);
         }
         let pod = self.pod.map(|pod| pod.spawn(admin.view.clone(), admin.requests.clone(), clock));
+        let dump_load = self.load.map(|load| load.start(self.waker.clone()));
         let resources = ReactorResources {
             clock,
             poll: self.poll,
@@ -236,6 +245,7 @@ impl Startup {
             shard_counters,
             pinning,
             wal,
+            dump_load: dump_load.transpose().map_err(ServeError::System)?,
             pod: pod.transpose().map_err(ServeError::System)?,
         };
         Ok((Reactor::new(config, node, resources).map_err(ServeError::System)?, workers))

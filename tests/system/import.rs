@@ -2,6 +2,7 @@
 //!
 //! `PICCOLO_IMPORT_KEYS=1000000` runs the first test at full size.
 
+mod at_startup;
 mod collections;
 mod sources;
 mod streams;

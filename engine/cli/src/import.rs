@@ -3,6 +3,7 @@
 //! The layers, each of which uses only those below it:
 //!
 //! * `mode` chooses between one copy, `follow` and `verify`. The last two connect both `sides`.
+//!   `startup` is one copy into a node of this process.
 //! * A `source` reads keys, and `target_cluster` writes them. Neither uses the other.
 //! * `keys` is the stream between them. `remote` talks to one server, and alone waits and retries.
 //! * `digest`, `error` and `progress` serve all layers.
@@ -16,6 +17,7 @@ pub(crate) mod progress;
 pub(crate) mod remote;
 mod sides;
 mod source;
+pub mod startup;
 pub(crate) mod target_cluster;
 mod tls;
 mod verify;

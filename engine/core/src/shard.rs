@@ -53,6 +53,7 @@ pub use builder::ShardBuilder;
 pub use clients::session::{ListenerKind, NewClient};
 pub use context::control::{Action, Control, ShardConfig};
 pub use context::members::{Members, NodeView, PeerView, PollMembers, PollMode, TargetPlacement};
+pub use context::settings::redis::RedisSettings;
 pub use context::settings::{
     Acks, Atomicity, DEFAULT_SENTINEL_NAME, LeaderPlacement, ListenerSettings, PipelineOrder,
     StartupSettings,
@@ -204,6 +205,11 @@ impl Shard {
     /// of any member.
     pub fn set_sentinel_port(&mut self, port: Option<std::num::NonZeroU16>) {
         self.env.context.settings.endpoints.sentinel_port = port;
+    }
+
+    /// Makes the commands about settings and files answer for the Redis that this node replaces.
+    pub fn set_redis_settings(&mut self, settings: RedisSettings) {
+        self.env.context.settings.redis = Some(settings);
     }
 
     /// Sets `notify-keyspace-events` until a CONFIG SET, or until a node starts later with its own
@@ -563,6 +569,15 @@ impl Shard {
         if let Some(session) = self.clients.connections.session(connection_id) {
             session.set_certificate_user(&self.env.context, user);
         }
+    }
+
+    /// Registers a connection of this process that loads keys. It may run every command.
+    pub fn accept_loader(&mut self, new_client: NewClient) -> ConnectionId {
+        let connection_id = self.accept(new_client);
+        if let Some(session) = self.clients.connections.session(connection_id) {
+            session.log_in_as_loader();
+        }
+        connection_id
     }
 
     /// Registers a new client that has no socket.

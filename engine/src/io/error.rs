@@ -9,6 +9,7 @@ use piccolo_schema::locator::LocatorConflict;
 use piccolo_schema::release::Release;
 use piccolo_wal::DiskError;
 
+use super::redis_directory::RedisDirectoryError;
 use crate::config::ServeConfig;
 
 /// Why a node cannot start or must exit. Each message is one line that says what to do.
@@ -22,6 +23,8 @@ pub(crate) enum NodeError {
     Tls(#[from] piccolo_tls::Error),
     #[error(transparent)]
     Locator(#[from] LocatorConflict),
+    #[error(transparent)]
+    RedisDirectory(#[from] RedisDirectoryError),
     #[error("--aclfile {path}: {1}", path = .0.display())]
     AclFile(PathBuf, io::Error),
     /// The users or the settings in this directory cannot be read.

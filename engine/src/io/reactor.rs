@@ -27,6 +27,7 @@ use super::handoff::{ReactorQueues, ReactorToShardMessage as Message};
 use super::listeners::{LISTENERS_MAX, Sockets};
 use super::pin::AutoPinning;
 use super::pod::PodThread;
+use super::redis_directory::DumpLoad;
 use super::signals::Signals;
 use super::thread_waker::ThreadWaker;
 use super::wal_thread::WalThread;
@@ -61,6 +62,8 @@ pub(super) struct Reactor {
     /// The node's state machine, without I/O: gossip, membership and leases.
     node: Node,
     acceptor: Acceptor,
+    /// While an RDB file is loaded, clients wait in the listeners' backlogs.
+    dump_load: Option<DumpLoad>,
     /// Connections wait until then, or until the node has entered its cluster.
     accepts_from: Moment,
     /// Whether the WAL was being replayed at the node's last tick.
@@ -109,6 +112,7 @@ pub(super) struct ReactorResources {
     pub(super) shard_counters: Arc<[SharedCounters]>,
     pub(super) pinning: AutoPinning,
     pub(super) wal: Option<WalThread>,
+    pub(super) dump_load: Option<DumpLoad>,
     pub(super) pod: Option<PodThread>,
 }
 
@@ -163,6 +167,7 @@ impl Reactor {
             shard_counters: with.shard_counters,
             pinning: with.pinning,
             wal: with.wal,
+            dump_load: with.dump_load,
             pod: with.pod,
         })
     }
@@ -177,6 +182,7 @@ impl Reactor {
             self.receive_datagrams();
             let system = self.clock.system_now();
             let now = system.moment;
+            self.poll_dump_load()?;
             if self.may_accept(now) {
                 self.acceptor.accept(now, &self.shutdown, &mut self.shards);
             }
@@ -212,7 +218,17 @@ impl Reactor {
     }
 
     fn may_accept(&self, now: Moment) -> bool {
-        now >= self.accepts_from || self.node.cluster().is_some()
+        self.dump_load.is_none() && (now >= self.accepts_from || self.node.cluster().is_some())
+    }
+
+    /// A load that fails because the node stops is no error, and is repeated at the next start.
+    fn poll_dump_load(&mut self) -> Result<(), NodeError> {
+        let load = self.dump_load.as_ref().filter(|_| !self.shutdown.is_requested());
+        if let Some(outcome) = load.and_then(|load| load.poll(&mut self.shards)) {
+            outcome?;
+            self.dump_load = None;
+        }
+        Ok(())
     }
 
     /// Polls until an event or the node's deadline; does not block if work is pending.

@@ -18,6 +18,7 @@ use super::data_directory::DataDirectory;
 use super::error::ServeError;
 use super::handoff::{self, ReactorQueues};
 use super::pin::{self, AutoPinning};
+use super::redis_directory;
 use super::shards::{Shards, ThreadShardHandle};
 use super::thread_waker::ThreadWaker;
 use super::wal_thread::WalThread;
@@ -144,7 +145,14 @@ impl ShardFactory<'_> {
         {
             wal_loader.segment_bytes = wal_loader.segment_bytes.min(limits.wal);
         }
-        let build = |index| self.build_shard(index, directory.as_ref(), container_bytes, container);
+        let redis_settings = config.redis_files.as_ref().map(redis_directory::settings);
+        let build = |index| {
+            let mut shard = self.build_shard(index, directory.as_ref(), container_bytes, container);
+            if let Some(settings) = &redis_settings {
+                shard.set_redis_settings(settings.clone());
+            }
+            shard
+        };
         let all = Shards::leak((0..shards).map(build));
         let wal = directory.map(|directory| {
             WalThread::start(directory, me, &shard_wakers, shard_counters.clone(), clock)

@@ -25,9 +25,14 @@ impl ThreadWaker {
 
     /// Wakes the thread if it sleeps. Call this after pushing to one of its queues.
     pub(super) fn wake(&self) {
-        if self.sleep.must_wake()
-            && let Err(error) = self.waker.wake()
-        {
+        if self.sleep.must_wake() {
+            self.wake_unconditionally();
+        }
+    }
+
+    /// For a queue that the thread does not check again before it sleeps.
+    pub(super) fn wake_unconditionally(&self) {
+        if let Err(error) = self.waker.wake() {
             // The eventfd is our own; if it fails, the thread cannot be reached any more.
             panic!("cannot wake a thread: {error}");
         }

@@ -195,6 +195,13 @@ impl Worker {
                     let is_link = matches!(kind, ConnectionKind::Peer);
                     self.register(Socket::new(connection_id, stream, address, false, is_link));
                 }
+                ReactorToShardMessage::Loader(stream) => {
+                    let address = ([127, 0, 0, 1], 0).into();
+                    let client = new_client(&stream, address, ListenerKind::Client);
+                    let connection_id = self.shard.lock().accept_loader(client);
+                    let socket = Socket::new(connection_id, stream, address, false, false);
+                    self.connections.register_without_tls(self.shard.lock(), socket);
+                }
                 ReactorToShardMessage::Control(control) => self.shard.lock().control(control),
                 ReactorToShardMessage::View(view) => self.shard.lock().set_view(view),
                 ReactorToShardMessage::Stop(deadline) => self.exit_at = Some(deadline),

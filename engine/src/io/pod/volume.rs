@@ -35,9 +35,15 @@ pub(in crate::io) fn finish_erasure(directory: &mut FsDirectory) -> io::Result<(
     if !names.iter().any(|name| name == MARKER_NAME) {
         return Ok(());
     }
-    names.iter().filter(|name| is_node_file(name)).try_for_each(|name| directory.remove(name))?;
-    directory.sync_names()?;
+    erase_directory(directory)?;
     directory.remove(MARKER_NAME)?;
+    directory.sync_names()
+}
+
+/// Durably deletes the node's files. The caller needs a marker to repeat this after a crash.
+pub(in crate::io) fn erase_directory(directory: &mut FsDirectory) -> io::Result<()> {
+    let names = directory.names()?;
+    names.iter().filter(|name| is_node_file(name)).try_for_each(|name| directory.remove(name))?;
     directory.sync_names()
 }
 

@@ -167,7 +167,7 @@ impl Handshakes {
         self.fail(socket, why)
     }
 
-    fn use_clear_text(&self, socket: &mut Socket) -> Progress {
+    pub(super) fn use_clear_text(&self, socket: &mut Socket) -> Progress {
         socket.layer = Layer::Clear { _counted: self.tls.counters.on_clear_text(socket.port()) };
         Progress::Done { user: None }
     }

@@ -1,8 +1,9 @@
 //! The address and credentials of an import's source or target, parsed from a `redis://` URL.
 
 use std::ffi::OsStr;
-use std::fmt;
+use std::os::unix::net::UnixStream;
 use std::sync::Arc;
+use std::{fmt, io};
 
 use percent_encoding::percent_decode_str;
 use piccolo_program::value::is_host_and_port;
@@ -15,6 +16,9 @@ const DEFAULT_SOURCE_PORT: u16 = 6379;
 const DEFAULT_TARGET_PORT: u16 = 7379;
 const MALFORMED_ADDRESS_MESSAGE: &str =
     "is not a valid address: write redis://[[USER]:PASSWORD@]HOST[:PORT][/DB]";
+
+/// Opens a connection to a node of this process.
+pub(crate) type Connector = Arc<dyn Fn() -> io::Result<UnixStream> + Send + Sync>;
 
 /// The server that an import reads or writes: its host and port, credentials and database.
 /// Not `Debug`, so that the password is never printed.
@@ -30,9 +34,23 @@ pub(crate) struct Address {
     pub(crate) is_tls_scheme: Option<bool>,
     /// Set by [`ImportTlsFlags`](crate::import::ImportTlsFlags).
     pub(crate) tls: Option<Arc<ClientConfig>>,
+    /// Replaces `host_and_port`.
+    pub(crate) connector: Option<Connector>,
 }
 
 impl Address {
+    pub(crate) fn in_process(connector: Connector) -> Self {
+        Self {
+            source_or_target_label: "the node",
+            host_and_port: "in this process".to_owned(),
+            credentials: Vec::new(),
+            database: None,
+            is_tls_scheme: None,
+            tls: None,
+            connector: Some(connector),
+        }
+    }
+
     /// Parses the source URL; `None` if `text` names a file. `database` is `--database`: it applies
     /// if the URL names none, and must not contradict it.
     pub(crate) fn parse_source(
@@ -102,6 +120,7 @@ impl Address {
             database,
             is_tls_scheme,
             tls: None,
+            connector: None,
         })
     }
 }

@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 use std::fmt;
 use std::io::{self, BufWriter, Read, Write};
+use std::os::fd::OwnedFd;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -45,7 +46,18 @@ impl fmt::Debug for RespSocket {
 
 impl RespSocket {
     /// Connects with the timeouts and the limit of an import.
-    pub(crate) fn connect(Address { host_and_port, tls, .. }: &Address) -> io::Result<Self> {
+    pub(crate) fn connect(
+        Address { host_and_port, tls, connector, .. }: &Address,
+    ) -> io::Result<Self> {
+        if let Some(connect) = connector {
+            // Reads and writes are the same system calls for every stream socket.
+            let stream = Stream::Clear(OwnedFd::from(connect()?).into());
+            return Ok(Self {
+                stream,
+                session: Session::with_limit(REPLY_BYTES_MAX),
+                probed: None,
+            });
+        }
         let socket = Self::open(host_and_port, tls.clone(), CONNECT_TIMEOUT, REPLY_BYTES_MAX)?;
         let timeout = if interrupt::is_requested() { CLEAN_UP_TIMEOUT } else { IO_TIMEOUT };
         socket.set_timeout(timeout).map(|()| socket)

@@ -2,6 +2,7 @@
 
 pub(crate) mod compared;
 pub(crate) mod output_limits;
+pub(crate) mod redis;
 pub(crate) mod storable;
 #[cfg(test)]
 mod tests;

@@ -1,5 +1,7 @@
 //! The CONFIG command: reads a node's settings, and changes some of them at run time.
 
+use std::collections::BTreeMap;
+
 use piccolo_admin_api::settings::{Row, config_row, row};
 use piccolo_command::acl::DEFAULT_USER;
 use piccolo_command::{MEMBER_TOO_OLD_ERROR, glob};
@@ -13,6 +15,7 @@ use super::info;
 use crate::shard::clients::session::{ListenerKind, Session};
 use crate::shard::context::Context;
 use crate::shard::context::settings::Setting;
+use crate::shard::context::settings::redis::parse_persistence;
 use crate::shard::context::settings::storable::{self, EVENTS};
 use crate::shard::context::settings::text::{
     NOT_AN_INTEGER_ERROR, parse_memory_size, parse_setting,
@@ -55,9 +58,24 @@ pub(crate) fn write_config_get_reply(
     reply: &mut Reply<'_>,
 ) {
     let patterns: Vec<Vec<u8>> = args.iter().skip(2).map(<[u8]>::to_ascii_lowercase).collect();
-    let mut found = all(context, listener_kind);
-    found.retain(|(name, _)| patterns.iter().any(|p| glob::matches(p, name.as_bytes())));
-    write_settings(found, reply);
+    let mut found = with_directives(context, listener_kind);
+    found.retain(|name, _| patterns.iter().any(|p| glob::matches(p, name.as_bytes())));
+    write_settings(found.iter().map(|(name, it)| (name.as_str(), it.clone())).collect(), reply);
+}
+
+/// As [`all`], with the directives of `piccolo redis-server`. Where both have a name, the node's
+/// current value wins, except for the directives that describe Redis' files.
+fn with_directives(context: &Context, listener_kind: ListenerKind) -> BTreeMap<String, Vec<u8>> {
+    let own = all(context, listener_kind).into_iter();
+    let mut all: BTreeMap<_, _> = own.map(|(name, value)| (name.to_owned(), value)).collect();
+    if let Some(redis) = &context.settings.redis {
+        for (name, value) in redis.directives().iter() {
+            if matches!(name.as_str(), "dir" | "save" | "appendonly") || !all.contains_key(name) {
+                all.insert(name.clone(), text(value));
+            }
+        }
+    }
+    all
 }
 
 pub(super) fn write_settings(mut found: Vec<(&str, Vec<u8>)>, reply: &mut Reply<'_>) {
@@ -154,6 +172,10 @@ impl ServerCommandCall<'_> {
                 let is_secret = args.get(at).eq_ignore_ascii_case(b"requirepass");
                 let value = if is_secret { b"(redacted)" } else { args.get(at + 1) };
                 self.audit("config-set", &[args.get(at), value].join(&b' '));
+                if let Some(redis) = &self.env.context.settings.redis {
+                    let directive = parse_directive(&self.env.context, args.get(at), value);
+                    redis.directives().extend(directive.and_then(Result::ok));
+                }
             }
         }
         is_begun
@@ -184,6 +206,15 @@ impl ServerCommandCall<'_> {
         let rule = password.map_or(b"nopass".to_vec(), |password| [b">", password].concat());
         self.set_user(DEFAULT_USER, vec![b"resetpass".to_vec(), rule])
     }
+}
+
+/// `None` unless `name` is a directive of `piccolo redis-server` that CONFIG SET only records.
+fn parse_directive(
+    Context { settings, .. }: &Context,
+    name: &[u8],
+    value: &[u8],
+) -> Option<Result<(String, String), &'static str>> {
+    settings.redis.as_ref().and_then(|_| parse_persistence(name, value, settings.disk.is_some()))
 }
 
 /// Whether a rule has given the default user passwords, which replace each node's `requirepass`.
@@ -240,6 +271,11 @@ fn settings(
         if name == b"notify-keyspace-events" && !context.members.supports(MESSAGING) {
             return Err(MEMBER_TOO_OLD_ERROR.to_owned());
         }
+        if let Some(directive) = parse_directive(context, &name, value) {
+            directive.map_err(failed)?;
+            seen.push(name);
+            continue;
+        }
         let storable = config_row(&given).and_then(Row::stored_name);
         let completed =
             storable::completed_value(&given, &String::from_utf8_lossy(value), &current);
@@ -263,20 +299,17 @@ fn settings(
                     return Err(failed(NOT_AN_INTEGER_ERROR));
                 }
             }
-            None => {
-                match all(context, listener_kind).iter().find(|(known, _)| known.as_bytes() == name)
-                {
-                    Some((_, same)) if same == value => {}
-                    Some(_) if storable.is_some() => {
-                        return Err(failed("use `piccolo config set`"));
-                    }
-                    Some(_) => return Err(failed("can't set immutable config")),
-                    None => {
-                        let what = "Unknown option or number of arguments for CONFIG SET";
-                        return Err(format!("ERR {what} - '{given}'"));
-                    }
+            None => match with_directives(context, listener_kind).get(&given.to_lowercase()) {
+                Some(same) if same == value => {}
+                Some(_) if storable.is_some() => {
+                    return Err(failed("use `piccolo config set`"));
                 }
-            }
+                Some(_) => return Err(failed("can't set immutable config")),
+                None => {
+                    let what = "Unknown option or number of arguments for CONFIG SET";
+                    return Err(format!("ERR {what} - '{given}'"));
+                }
+            },
         }
         seen.push(name);
     }

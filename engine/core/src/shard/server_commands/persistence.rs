@@ -16,13 +16,23 @@ use crate::shard::slots::Slots;
 use crate::stats::counters::SharedCounters;
 
 const NO_DISK_ERROR: &str = "ERR nothing can be saved: this node has no --data-dir";
+const NO_PERSISTENCE_ERROR: &str = "ERR nothing can be saved, because `save` and `appendonly` are \
+    off: use `piccolo export` to write an RDB file";
+const STALE_DUMP_ERROR: &str = "ERR Piccolo never updates the RDB file in `dir`: back up with \
+    `piccolo export`. To use this command to sync the WAL, move that file away and restart";
 
 impl ServerCommandCall<'_> {
     /// Replies with `status` once the WALs are fsynced. Returns false if it must wait for earlier
     /// commands.
     pub(super) fn save(&mut self, status: &'static str) -> bool {
         if self.env.context.settings.disk.is_none() {
-            return self.refuse(NO_DISK_ERROR);
+            return self.refuse(no_disk_error(&self.env.context));
+        }
+        // After an OK, a backup script would copy the old file.
+        let is_loader = self.session().is_some_and(|it| it.login.is_loader);
+        if stale_dump_unix_seconds(&self.env.context).is_some() && !is_loader {
+            self.env.context.shared[0].saving.has_save_failed.set(1);
+            return self.refuse(STALE_DUMP_ERROR);
         }
         save(&mut self.clients.io(self.slots, self.env), self.connection_id, status)
     }
@@ -43,7 +53,7 @@ impl ServerCommandCall<'_> {
 pub(super) fn request_rewrite(context: &Context, reply: &mut Reply<'_>) {
     let saving = &context.shared[0].saving;
     if context.settings.disk.is_none() {
-        reply.error(NO_DISK_ERROR);
+        reply.error(no_disk_error(context));
     } else if is_rewriting(context) {
         reply.error("ERR Background append only file rewriting already in progress");
     } else if SharedCounters::disk_fault(&context.shared) != 0 {
@@ -52,6 +62,15 @@ pub(super) fn request_rewrite(context: &Context, reply: &mut Reply<'_>) {
         saving.requested_rewrite.set(saving.finished_rewrites.get() + 1);
         reply.status("Background append only file rewriting started");
     }
+}
+
+fn no_disk_error(context: &Context) -> &'static str {
+    if context.settings.redis.is_some() { NO_PERSISTENCE_ERROR } else { NO_DISK_ERROR }
+}
+
+/// When the Redis that this node replaces wrote its RDB file, if that is still in `dir`.
+fn stale_dump_unix_seconds(context: &Context) -> Option<u64> {
+    context.settings.redis.as_ref()?.dump_unix_seconds
 }
 
 /// Whether a WAL rewrite is requested or in progress.
@@ -108,8 +127,11 @@ pub(super) fn fields(context: &Context) -> Vec<(&'static str, String)> {
 }
 
 /// The Unix time in seconds up to which all of the node's data is durable; without a disk, the
-/// start time.
+/// start time. While `dir` has an RDB file, it is the time of that file.
 pub(crate) fn last_save_unix_seconds(context: &Context) -> u64 {
+    if let Some(seconds) = stale_dump_unix_seconds(context) {
+        return seconds;
+    }
     let saved = context.shared.iter().map(|shared| shared.wal.durable_until_unix_millis.get());
     saved.min().unwrap_or(0).max(context.started_at_wall.0) / 1000
 }

@@ -55,6 +55,8 @@ fn check_options(args: &Args<'_>, context: &Context) -> Result<(), &'static str>
         (true, _, _) if args.len() > 2 => Err(SYNTAX_ERROR),
         (_, true, true) => Err(SYNTAX_ERROR),
         (true, ..) => Err(ABORT_UNSUPPORTED_ERROR),
+        // Redis exits with FORCE even if the save fails.
+        _ if force && context.settings.redis.is_some() => Ok(()),
         (_, true, _) if context.settings.disk.is_none() => Err(SAVE_NEEDS_DATA_DIR_ERROR),
         _ if safe && !force => check_safety(context),
         _ => Ok(()),

@@ -15,6 +15,7 @@ use piccolo_store::keyspace::EventClasses;
 use piccolo_wal::DiskSettings;
 
 use super::output_limits::OutputLimits;
+use super::redis::RedisSettings;
 use super::storable::EVENTS;
 use super::text::normalize;
 use super::{
@@ -40,6 +41,8 @@ macro_rules! shard_settings {
             pub(crate) acks: Acks,
             /// The data directory and fsync policy; `None` if the keys are only in memory.
             pub(crate) disk: Option<DiskSettings>,
+            /// Set if the node was started as `redis-server`.
+            pub(crate) redis: Option<RedisSettings>,
             /// Which keyspace notifications are published (`notify-keyspace-events`).
             pub(crate) event_classes: EventClasses,
             /// The names by which Sentinel clients ask for the master.
@@ -62,6 +65,7 @@ macro_rules! shard_settings {
                     listeners: ListenerSettings::default(),
                     acks,
                     disk: None,
+                    redis: None,
                     event_classes: EventClasses::default(),
                     sentinel_names: [DEFAULT_SENTINEL_NAME.to_owned()].into(),
                     endpoints: Endpoints::default(),

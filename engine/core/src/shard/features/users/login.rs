@@ -49,6 +49,8 @@ pub(crate) struct Login {
     pub(super) provisional: Option<Box<Credentials>>,
     /// Since when the client's commands wait for the lease.
     pub(super) held_since: Option<Moment>,
+    /// The node itself loads keys over this connection, which no user's rules restrict.
+    pub(crate) is_loader: bool,
 }
 
 impl Login {
@@ -102,6 +104,10 @@ impl Session {
         (self.authenticated, self.login.user, self.login.incarnation) = (user.is_some(), None, 0);
         user.inspect(|user| self.login.set_user(view, user));
         self.login.provisional = (!view.is_confirmed).then(|| credentials.into());
+    }
+
+    pub(crate) fn log_in_as_loader(&mut self) {
+        (self.authenticated, self.login) = (true, Login { is_loader: true, ..Login::default() });
     }
 
     pub(crate) fn set_certificate_user(&mut self, context: &Context, name: &[u8]) {

@@ -106,6 +106,9 @@ fn update(session: &mut Session, view: &UserView) -> bool {
     if view.is_confirmed {
         session.login.held_since = None;
     }
+    if session.login.is_loader {
+        return true;
+    }
     if let Some(credentials) = session.login.provisional.take() {
         session.set_credentials(view, *credentials);
         return session.authenticated || !session.has_native_hello();

@@ -1,0 +1,53 @@
+//! The settings of the Redis that a node replaces, as far as its commands report them.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+const NO_PERSISTENCE_ERROR: &str =
+    "persistence cannot be turned on at run time: restart the server with this setting";
+
+/// The directives of `piccolo redis-server`. Clones share their values.
+#[derive(Clone, Debug)]
+pub struct RedisSettings {
+    directives: Arc<Mutex<BTreeMap<String, String>>>,
+    /// When the RDB file in `dir` was written, if there was one at the start.
+    pub(crate) dump_unix_seconds: Option<u64>,
+}
+
+impl RedisSettings {
+    /// `directives` has names in lower case, with their values for CONFIG GET.
+    pub fn new(
+        directives: impl IntoIterator<Item = (String, String)>,
+        dump_unix_seconds: Option<u64>,
+    ) -> Self {
+        Self {
+            directives: Arc::new(Mutex::new(directives.into_iter().collect())),
+            dump_unix_seconds,
+        }
+    }
+
+    pub(crate) fn directives(&self) -> MutexGuard<'_, BTreeMap<String, String>> {
+        self.directives.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Checks a CONFIG SET of `save` or `appendonly`; `None` for other names. A WAL keeps at least what
+/// any value of them asks for.
+pub(crate) fn parse_persistence(
+    name: &[u8],
+    value: &[u8],
+    has_disk: bool,
+) -> Option<Result<(String, String), &'static str>> {
+    let [name, value] = [name, value].map(|it| String::from_utf8_lossy(it).to_lowercase());
+    let words = || value.split_whitespace();
+    let is_on = match (name.as_str(), value.as_str()) {
+        ("appendonly", "yes" | "no") => value == "yes",
+        ("appendonly", _) => return Some(Err("argument must be 'yes' or 'no'")),
+        ("save", _) if words().count() % 2 == 1 || words().any(|it| it.parse::<u64>().is_err()) => {
+            return Some(Err("Invalid save parameters"));
+        }
+        ("save", _) => words().next().is_some(),
+        _ => return None,
+    };
+    Some(if is_on && !has_disk { Err(NO_PERSISTENCE_ERROR) } else { Ok((name, value)) })
+}

@@ -1,0 +1,180 @@
+//! Takes over the `dir` of a Redis: chooses the data directory, and decides whether to load the RDB
+//! file. Redis' own files are only read.
+//!
+//! The file's fingerprint is written to [`LOADING_FILE_NAME`] before the first key, and renamed to
+//! [`LOADED_FILE_NAME`] once all keys are durable. Clients are accepted only after that, so a
+//! directory with the first name has no client's write, and can be erased.
+
+mod dump;
+mod error;
+mod load;
+
+use std::fs::{self, DirBuilder, File, TryLockError};
+use std::io::{self, ErrorKind, Write};
+use std::os::unix::fs::DirBuilderExt;
+use std::path::{Path, PathBuf};
+
+use piccolo_core::shard::RedisSettings;
+
+use self::dump::Dump;
+pub(super) use self::error::RedisDirectoryError;
+use self::error::at;
+pub(super) use self::load::{DumpLoad, PendingLoad};
+use super::data_directory::DataDirectory;
+use super::error::NodeError;
+use super::pod::volume::erase_directory;
+use super::wal_fsync::sync_directory;
+use crate::config::{Config, RedisFiles};
+
+const LOADING_FILE_NAME: &str = "rdb.loading";
+const LOADED_FILE_NAME: &str = "rdb.loaded";
+/// Has the port of the last node that locked the directory.
+const PORT_FILE_NAME: &str = "port";
+
+/// Opens the node's directory, if it has one. With `files`, it may change the path in `config`.
+pub(super) fn open(
+    config: &mut Config,
+    files: Option<&RedisFiles>,
+) -> Result<(Option<DataDirectory>, Option<PendingLoad>), NodeError> {
+    let Some(files) = files else {
+        if let Some(disk) = config.disk.as_ref().filter(|it| has_partial_load(&it.path)) {
+            return Err(RedisDirectoryError::PartialLoad(disk.path.clone()).into());
+        }
+        return Ok((DataDirectory::open(config)?, None));
+    };
+    if let Some(aof) = find_append_only_file(files)? {
+        return Err(RedisDirectoryError::AppendOnly(aof).into());
+    }
+    let dump = Dump::find(&files.dump()).map_err(at(&files.dump()))?;
+    let Some(disk) = &mut config.disk else {
+        if files.data_directory().exists() {
+            tracing::warn!(
+                "the data in {} is not loaded, because `save` and `appendonly` are off",
+                files.data_directory().display()
+            );
+        }
+        let load = dump.map(|dump| PendingLoad { dump: dump.path, directory: None });
+        return Ok((DataDirectory::open(config)?, load));
+    };
+    let _startup_lock = lock_out_starting_nodes(&disk.path).map_err(at(&disk.path))?;
+    if let Some(port) = port_of_running_node(&disk.path).filter(|port| *port != files.port) {
+        let usual = std::mem::replace(&mut disk.path, files.data_directory_of_port());
+        tracing::warn!(
+            "the server on port {port} has {}, so this one keeps separate data in {}: give each \
+             server its own `dir` or `dbfilename`",
+            usual.display(),
+            disk.path.display()
+        );
+    }
+    let path = disk.path.clone();
+    erase_partial_load(&path)?;
+    let directory = DataDirectory::open(config)?.expect("the node has a disk");
+    // A node must also start on a full disk. Without the file, others wait for this directory.
+    drop(fs::write(path.join(PORT_FILE_NAME), files.port.to_string()));
+    let load = plan_load(dump, &directory)?;
+    Ok((Some(directory), load))
+}
+
+/// Erases the keys of an unfinished load. No thread of this process may have the directory open.
+pub(super) fn erase_partial_load(path: &Path) -> Result<(), RedisDirectoryError> {
+    if !has_partial_load(path) {
+        return Ok(());
+    }
+    let erase = || {
+        let mut directory = super::FsDirectory::lock(path).map_err(io::Error::other)?;
+        // The previous holder of the lock may have finished the load.
+        if has_partial_load(path) { erase_directory(&mut directory) } else { Ok(()) }
+    };
+    erase().map_err(at(path))
+}
+
+/// What the node's commands report about Redis' settings and files.
+pub(super) fn settings(files: &RedisFiles) -> RedisSettings {
+    let paths = [("dir", &files.dir), ("dbfilename", &files.dbfilename)];
+    let paths = paths.map(|(name, path)| (name.to_owned(), path.display().to_string()));
+    let directives = files.directives.iter().cloned().chain(paths);
+    RedisSettings::new(directives, dump::modified_unix_seconds(&files.dump()))
+}
+
+fn has_partial_load(path: &Path) -> bool {
+    path.join(LOADING_FILE_NAME).exists()
+}
+
+/// The AOF of Redis 6, or the directory with that of a later version, unless it is empty.
+fn find_append_only_file(files: &RedisFiles) -> Result<Option<PathBuf>, RedisDirectoryError> {
+    let has_data = |path: &Path| path.metadata().is_ok_and(|it| it.len() > 0);
+    let single = files.dir.join(&files.appendfilename);
+    if has_data(&single) {
+        return Ok(Some(single));
+    }
+    let directory = files.dir.join(&files.appenddirname);
+    let Some(entries) = if_exists(fs::read_dir(&directory)).map_err(at(&directory))? else {
+        return Ok(None);
+    };
+    let prefix = files.appendfilename.as_os_str().as_encoded_bytes();
+    for entry in entries {
+        let entry = entry.map_err(at(&directory))?;
+        if entry.file_name().as_encoded_bytes().starts_with(prefix) && has_data(&entry.path()) {
+            return Ok(Some(directory));
+        }
+    }
+    Ok(None)
+}
+
+/// Creates the data directory. Until the result is dropped, no other node can choose it.
+fn lock_out_starting_nodes(path: &Path) -> io::Result<File> {
+    if !path.exists() {
+        DirBuilder::new().recursive(true).mode(0o700).create(path)?;
+        path.parent().map_or(Ok(()), sync_directory)?;
+    }
+    let directory = File::open(path)?;
+    // NFS cannot lock a directory. The lock file still keeps a second node out.
+    drop(directory.lock());
+    Ok(directory)
+}
+
+fn port_of_running_node(path: &Path) -> Option<u16> {
+    let attempt = File::open(path.join("lock")).ok()?.try_lock_shared();
+    let port = fs::read_to_string(path.join(PORT_FILE_NAME)).ok()?.parse().ok();
+    port.filter(|_| matches!(attempt, Err(TryLockError::WouldBlock)))
+}
+
+/// Marks a new directory for the load. Any other must have started from this very `dump`.
+fn plan_load(
+    dump: Option<Dump>,
+    DataDirectory { settings, wal_loader, .. }: &DataDirectory,
+) -> Result<Option<PendingLoad>, RedisDirectoryError> {
+    let directory = settings.path.clone();
+    let [loading, loaded] = [LOADING_FILE_NAME, LOADED_FILE_NAME].map(|it| directory.join(it));
+    let Some(Dump { path: dump, fingerprint }) = dump else {
+        if if_exists(fs::remove_file(&loading)).map_err(at(&loading))?.is_some() {
+            sync_directory(&directory).map_err(at(&directory))?;
+        }
+        return Ok(None);
+    };
+    let is_new = wal_loader.reader.bytes() == 0 && !wal_loader.roster().cluster.is_some();
+    match if_exists(fs::read(&loaded)).map_err(at(&loaded))? {
+        Some(known) if known == fingerprint => {
+            tracing::info!("{} is out of date, and is not loaded again", dump.display());
+            Ok(None)
+        }
+        None if is_new => {
+            let mark = || {
+                let mut file = File::create(&loading)?;
+                file.write_all(&fingerprint)?;
+                file.sync_all()?;
+                sync_directory(&directory)
+            };
+            mark().map_err(at(&loading))?;
+            Ok(Some(PendingLoad { dump, directory: Some(directory) }))
+        }
+        _ => Err(RedisDirectoryError::OtherDump { dump, directory }),
+    }
+}
+
+fn if_exists<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+    match result {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+        other => other.map(Some),
+    }
+}

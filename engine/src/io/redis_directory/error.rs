@@ -1,0 +1,54 @@
+//! Why a node does not take over the `dir` of a Redis.
+
+use std::io;
+use std::path::{Path, PathBuf};
+
+use piccolo_cli::import::startup::LoadError;
+
+/// Each message is one line that says what to do.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum RedisDirectoryError {
+    #[error("cannot use {path}: {1} (see `dir` and `dbfilename`)", path = .0.display())]
+    Io(PathBuf, io::Error),
+    #[error(
+        "{path} holds an append-only file (AOF), which Piccolo does not read: run Redis once more \
+         with its usual settings, stop it with `redis-cli SHUTDOWN SAVE`, and move {path} away, so \
+         that Piccolo loads the new RDB file",
+        path = .0.display()
+    )]
+    AppendOnly(PathBuf),
+    #[error(
+        "{} is new or has changed since the first start with {}, so either may have the newer \
+         data: move the file away to keep Piccolo's data, or the directory to load the file",
+        .dump.display(),
+        .directory.display()
+    )]
+    OtherDump { dump: PathBuf, directory: PathBuf },
+    #[error(
+        "--data-dir {}: an RDB file was not loaded to its end: run `piccolo redis-server` until it \
+         is ready, or delete the directory",
+        .0.display()
+    )]
+    PartialLoad(PathBuf),
+    #[error("{}", describe_failed_load(.0, .1))]
+    Load(PathBuf, LoadError),
+}
+
+pub(super) fn at(path: &Path) -> impl Fn(io::Error) -> RedisDirectoryError {
+    move |error| RedisDirectoryError::Io(path.to_owned(), error)
+}
+
+fn describe_failed_load(dump: &Path, error: &LoadError) -> String {
+    let dump = dump.display();
+    match error {
+        LoadError::File(why) => format!("{why}; to start without its keys, move the file away"),
+        LoadError::Unsupported(what) => format!(
+            "cannot load all of {dump} ({what}): to load the rest, move the file away, start \
+             again, and run `piccolo import FILE --partial --to HOST:PORT`"
+        ),
+        why => format!(
+            "cannot load {dump} ({why}): make room for it in `maxmemory` and on the disk, or move \
+             the file away to start without its keys"
+        ),
+    }
+}

@@ -1,0 +1,93 @@
+//! The thread that imports the RDB file. It reaches the shards over socket pairs, so it needs no
+//! listener, password or certificate, and no other process can use its connections.
+
+use std::os::fd::OwnedFd;
+use std::os::unix::net::UnixStream;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::mpsc::{self, Receiver, SyncSender};
+use std::{fs, io, thread};
+
+use mio::net::TcpStream;
+use piccolo_cli::import::startup;
+
+use super::error::{RedisDirectoryError, at};
+use super::{LOADED_FILE_NAME, LOADING_FILE_NAME};
+use crate::io::handoff::{ReactorQueues, ReactorToShardMessage};
+use crate::io::thread_waker::ThreadWaker;
+use crate::io::wal_fsync::sync_directory;
+
+/// A load that starts once the shards run.
+#[derive(Debug)]
+pub(in crate::io) struct PendingLoad {
+    pub(super) dump: PathBuf,
+    /// `None` without persistence.
+    pub(super) directory: Option<PathBuf>,
+}
+
+/// The reactor's end of a running load. A node that stops does not wait for the thread.
+#[derive(Debug)]
+pub(in crate::io) struct DumpLoad(Receiver<Event>);
+
+enum Event {
+    Connected(UnixStream),
+    Finished(Result<(), RedisDirectoryError>),
+}
+
+#[derive(Clone)]
+struct ToReactor(SyncSender<Event>, Arc<ThreadWaker>);
+
+impl PendingLoad {
+    pub(in crate::io) fn start(self, reactor: Arc<ThreadWaker>) -> io::Result<DumpLoad> {
+        let (sender, receiver) = mpsc::sync_channel(1);
+        let reactor = ToReactor(sender, reactor);
+        let run = move || reactor.send(Event::Finished(self.run(reactor.clone())));
+        thread::Builder::new().name("rdb-load".into()).spawn(run).map(|_| DumpLoad(receiver))
+    }
+
+    fn run(self, reactor: ToReactor) -> Result<(), RedisDirectoryError> {
+        let Self { dump, directory } = self;
+        tracing::info!("loading {}: clients wait until that is done", dump.display());
+        let connect = move || {
+            let (ours, theirs) = UnixStream::pair()?;
+            theirs.set_nonblocking(true)?;
+            reactor.send(Event::Connected(theirs));
+            Ok(ours)
+        };
+        let summary = startup::load(&dump, directory.is_some(), connect)
+            .map_err(|error| RedisDirectoryError::Load(dump.clone(), error))?;
+        if let Some(path) = directory {
+            fs::rename(path.join(LOADING_FILE_NAME), path.join(LOADED_FILE_NAME))
+                .and_then(|()| sync_directory(&path))
+                .map_err(at(&path))?;
+        }
+        tracing::info!("loaded {}, which Piccolo never updates: {summary}", dump.display());
+        Ok(())
+    }
+}
+
+impl DumpLoad {
+    /// Passes the thread's new connections to shards. Returns the outcome once there is one.
+    pub(in crate::io) fn poll(
+        &self,
+        shards: &mut ReactorQueues,
+    ) -> Option<Result<(), RedisDirectoryError>> {
+        loop {
+            match self.0.try_recv().ok()? {
+                Event::Connected(stream) => {
+                    let stream = TcpStream::from_std(OwnedFd::from(stream).into());
+                    shards.assign_to_next_shard(ReactorToShardMessage::Loader(stream));
+                }
+                Event::Finished(outcome) => return Some(outcome),
+            }
+        }
+    }
+}
+
+impl ToReactor {
+    fn send(&self, event: Event) {
+        // It fails only while the process exits.
+        drop(self.0.send(event));
+        self.1.wake_unconditionally();
+    }
+}
