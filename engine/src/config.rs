@@ -16,6 +16,7 @@ pub mod file;
 pub mod flags;
 mod given;
 mod host;
+mod listen;
 mod password;
 mod print;
 mod redis_files;
@@ -47,6 +48,7 @@ pub use flags::Pin;
 use flags::ServeArguments;
 pub(crate) use given::{GivenSettings, impl_args};
 pub use host::{Address, Host};
+pub(crate) use listen::{ClientPort, LISTEN_ADDRESSES_MAX, ListenAddress, SocketMode};
 pub(crate) use redis_files::RedisFiles;
 
 /// The configuration with which a node runs.
@@ -80,6 +82,7 @@ impl ServeConfig {
         let resolved = if print_config { attempt() } else { resolve::retry_transient(attempt) }?;
         let advertised_hosts = AdvertisedHosts::of(&given, &resolved);
         let config = Self { given, resolved, advertised_hosts, redis_files: None };
+        config.check_client_listeners()?;
         config.check_sentinel_port().map(|()| config)
     }
 

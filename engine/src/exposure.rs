@@ -10,6 +10,8 @@ const NO_TLS: &str =
     "sends keys, values and passwords in clear text: give it --tls-cert and --tls-key";
 const MIXED_MODE: &str =
     "also accepts clear text: set --tls-mode require once all nodes and clients use TLS";
+const CLEAR_PORT: &str =
+    "also accepts clear text: remove the clear: addresses of --listen once all clients use TLS";
 const NO_CLUSTER_KEY: &str = "has no --cluster-key, so any host that reaches its peer port can \
     forge gossip: give all nodes the same key";
 const NO_PASSWORD: &str = "serves clients without a password: set --requirepass, and give a \
@@ -44,6 +46,7 @@ impl Exposure {
         let warnings = [
             (mode.is_none(), NO_TLS),
             (mode.is_some_and(Mode::accepts_clear_text), MIXED_MODE),
+            (mode == Some(Mode::Require) && has_open_clear_port(&config.given), CLEAR_PORT),
             (is_peer_port_open && config.cluster_key.is_none(), NO_CLUSTER_KEY),
             (config.has_admin_port() && config.admin_token.is_none(), NO_ADMIN_TOKEN),
         ];
@@ -102,6 +105,11 @@ impl Exposure {
 fn requires_certificates(given: &GivenSettings) -> bool {
     given.effective_tls_mode() == Some(Mode::Require)
         && given.tls_auth_clients == Some(AuthClients::Yes)
+        && !has_open_clear_port(given)
+}
+
+fn has_open_clear_port(given: &GivenSettings) -> bool {
+    given.open_listed_ports().any(|port| port.is_exempt_from_tls)
 }
 
 #[cfg(test)]
@@ -140,6 +148,11 @@ mod tests {
                 &[NO_PASSWORD, MIXED_MODE, NO_ADMIN_TOKEN],
             ),
             (&format!("{mutual} --admin-token=t"), true, &[]),
+            (
+                &format!("{mutual} --listen=0.0.0.0:7379,clear:0.0.0.0:1"),
+                true,
+                &[NO_PASSWORD, CLEAR_PORT, NO_ADMIN_TOKEN],
+            ),
             (&format!("{mutual} --tls-auth-clients-user=CN"), true, &[NO_PASSWORD, NO_ADMIN_TOKEN]),
         ] {
             let expected: Vec<_> = expected.iter().map(|text| format!("a {text}")).collect();

@@ -78,6 +78,9 @@ pub(crate) fn run_node(mut config: ServeConfig) -> Result<(), NodeError> {
     let startup_message = startup_message(&config, startup.directory.as_ref());
     let (sockets, admin_listener) =
         Sockets::bind(&config).map_err(|error| NodeError::from_bind_error(error, &config))?;
+    for (name, value) in config.redis_listener_settings() {
+        startup.shard_counters[0].users().settings.publish(name, value);
+    }
     let path = startup.directory.as_ref().map(|directory| &*directory.settings.path);
     let user_files = user_files::start(startup.shard_counters[0].users(), path, &config.given)?;
     let admin = startup.start_admin(&config, admin_listener)?;
@@ -309,7 +312,8 @@ fn admin_access(config: &Config) -> Result<admin::Access, NodeError> {
 
 /// The startup line of the server log.
 fn startup_message(config: &ServeConfig, directory: Option<&DataDirectory>) -> String {
-    let Config { name, shards, client, cluster_client, advertise_peer, admin, .. } = &**config;
+    let Config { name, shards, cluster_client, advertise_peer, admin, .. } = &**config;
+    let client = config.client_endpoints();
     let start = format!("piccolo {} as {name}: clients at {client}", env!("CARGO_PKG_VERSION"));
     if config.is_standalone() {
         let admin = config.has_admin_port().then(|| format!(", admin at {admin}"));

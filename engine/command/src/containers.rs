@@ -206,7 +206,8 @@ pub(super) const CONFIG: &[Row] = commands! {
         tips: &[tip::ALL_NODES, tip::ALL_SUCCEEDED],
         secrets: &[("requirepass", 1), ("masterauth", 1)],
         note: "`atomicity`, `maxmemory`, `maxmemory-policy`, `requirepass` (not empty if other \
-            machines can reach the node), `slowlog-log-slower-than` (-1 or more), \
+            machines can reach the node, unless it has `--protected-mode`), `protected-mode`, \
+            `slowlog-log-slower-than` (-1 or more), \
             `slowlog-max-len` and `acllog-max-len` (up to 16384), `acl-pubsub-default`, \
             [`busy-reply-threshold`](../applications/scripts.md#long-running-scripts), \
             `pipeline-order`, `leader-placement`, `timeout`, `maxclients`, \

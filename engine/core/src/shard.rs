@@ -56,7 +56,7 @@ pub use context::members::{Members, NodeView, PeerView, PollMembers, PollMode, T
 pub use context::settings::redis::RedisSettings;
 pub use context::settings::{
     Acks, Atomicity, DEFAULT_SENTINEL_NAME, LeaderPlacement, ListenerSettings, PipelineOrder,
-    StartupSettings,
+    ProtectedMode, StartupSettings,
 };
 pub(crate) use context::settings::{Setting, compared, storable};
 pub use features::keyspace::migrate::target::{TARGET_CONNECTIONS_MAX, TargetRequest};
@@ -176,6 +176,7 @@ impl Shard {
     /// Sets the fields that the table of settings declares.
     pub fn apply_settings(&mut self, settings: &StartupSettings) {
         settings.0.iter().for_each(|setting| self.env.context.settings.assign(setting));
+        self.env.context.publish_protected_mode();
         self.clients.on_settings_changed(&mut self.slots, &self.env);
     }
 
@@ -560,6 +561,16 @@ impl Shard {
     pub fn accept_at_sentinel_port(&mut self, new_client: NewClient) -> ConnectionId {
         self.clients.update_registers(&mut self.slots, &mut self.env);
         self.clients.accept_at_sentinel_port(&mut self.env.context, new_client)
+    }
+
+    /// Registers a new client of the Unix socket at `path`. Its addresses must be on loopback, and
+    /// the local one has the port that INFO reports.
+    pub fn accept_at_unix_socket(&mut self, new_client: NewClient, path: Arc<str>) -> ConnectionId {
+        let connection_id = self.accept(new_client);
+        if let Some(session) = self.clients.connections.session(connection_id) {
+            session.info.unix_socket = Some(path);
+        }
+        connection_id
     }
 
     /// Logs a client in as the `user` that its verified certificate names. Call it before passing

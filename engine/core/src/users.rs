@@ -22,7 +22,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use piccolo_command::acl::audit::Audit;
-use piccolo_command::acl::{Passwords, Sha256};
+use piccolo_command::acl::{DEFAULT_USER, Passwords, Sha256, User};
 use piccolo_schema::time::Moment;
 
 pub use crate::register::Vote;
@@ -53,6 +53,8 @@ pub struct SharedUsers {
     confirmed_until: AtomicU64,
     /// The node has no `requirepass`.
     lacks_password: AtomicBool,
+    /// `protected-mode` is `yes`.
+    is_protected: AtomicBool,
     /// `--requirepass` and `--requirepass-alternate`.
     password_pair: OnceLock<[Sha256; 2]>,
     replica: Mutex<Replica<Users>>,
@@ -71,6 +73,7 @@ impl Default for SharedUsers {
             generation: 0.into(),
             confirmed_until: Moment::NEVER.0.into(),
             lacks_password: true.into(),
+            is_protected: false.into(),
             password_pair: OnceLock::new(),
             files: OnceLock::new(),
         }
@@ -80,8 +83,19 @@ impl Default for SharedUsers {
 impl SharedUsers {
     /// Whether a client can log in as some user without knowing a password.
     pub fn allows_anonymous_clients(&self) -> bool {
+        self.current().users().any(|user| self.needs_no_password(user))
+    }
+
+    /// The same for a client on another machine, which protected mode may deny.
+    pub fn allows_anonymous_remote_clients(&self) -> bool {
+        let is_denied = self.is_protected.load(Acquire)
+            && self.current().user(DEFAULT_USER).is_some_and(|user| self.needs_no_password(user));
+        !is_denied && self.allows_anonymous_clients()
+    }
+
+    fn needs_no_password(&self, user: &User) -> bool {
         let own = if self.lacks_password.load(Acquire) { Passwords::Any } else { Passwords::NONE };
-        self.current().users().any(|it| it.is_enabled() && it.passwords(&own).accept(None))
+        user.is_enabled() && user.passwords(&own).accept(None)
     }
 
     /// Whether the node has a password, or the cluster has users.
@@ -132,6 +146,10 @@ impl SharedUsers {
 
     pub(crate) fn set_node_passwords(&self, passwords: &Passwords) {
         self.lacks_password.store(*passwords == Passwords::Any, Release);
+    }
+
+    pub(crate) fn set_protected(&self, is_protected: bool) {
+        self.is_protected.store(is_protected, Release);
     }
 
     /// Calls the replica, and publishes its new state to the shards and the file thread.

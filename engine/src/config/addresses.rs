@@ -193,10 +193,13 @@ pub(super) fn missing_flags(settings: &GivenSettings) -> Vec<ConfigError> {
     if settings.requirepass.is_none() {
         let client = open(&settings.client, CLIENT_PORT).map(|address| ("client", address));
         let cluster = settings.cluster_client.clone().filter(Address::is_non_loopback);
-        let open_listener = client.or(cluster.map(|address| ("cluster-client", address)));
+        let listed = settings.open_listed_ports().next();
+        let open_listener = client
+            .or(cluster.map(|address| ("cluster-client", address)))
+            .or(listed.map(|port| ("listen", Address::Known(port.address))));
         missing_flags.extend(
             open_listener
-                .filter(|_| settings.acl_file.is_none())
+                .filter(|_| settings.acl_file.is_none() && settings.protected_mode.is_none())
                 .map(|(flag, address)| ConfigError::OpenClient { flag, address }),
         );
         let peer = open(&settings.peer, PEER_PORT)

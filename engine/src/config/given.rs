@@ -11,7 +11,7 @@ use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches};
 use log::LevelFilter;
 use piccolo_admin_api::settings::{self, FIRST_HEADINGS, Row, rows};
 use piccolo_admin_api::settings_table;
-use piccolo_core::shard::{Acks, Atomicity, LeaderPlacement, PipelineOrder};
+use piccolo_core::shard::{Acks, Atomicity, LeaderPlacement, PipelineOrder, ProtectedMode};
 use piccolo_gossip::WorkerName;
 use piccolo_program::byte_count::ByteCount;
 use piccolo_program::logger::LogFormat;
@@ -25,7 +25,7 @@ use piccolo_wal::SyncPolicy;
 use toml::Value;
 
 use super::values::{self, FlagValue};
-use super::{Address, Host, Pin};
+use super::{Address, Host, ListenAddress, Pin, SocketMode};
 use crate::deprecated::settings::{argument_id, reads_empty_variable};
 
 /// The value name of a flag that means `true` if it has no value.

@@ -6,7 +6,9 @@ use std::path::PathBuf;
 
 use log::LevelFilter;
 use piccolo_cli::kubernetes::shortened_name;
-use piccolo_core::shard::{Acks, Atomicity, LeaderPlacement, PipelineOrder, StartupSettings};
+use piccolo_core::shard::{
+    Acks, Atomicity, LeaderPlacement, PipelineOrder, ProtectedMode, StartupSettings,
+};
 use piccolo_gossip::WorkerName;
 use piccolo_program::byte_count::{BadByteCount, ByteCount};
 use piccolo_program::logger::LogFormat;
@@ -19,7 +21,7 @@ use piccolo_tls::{AuthClients, CertificateUser, Mode};
 use piccolo_wal::SyncPolicy;
 use toml::Value;
 
-use super::{Address, Host, Pin};
+use super::{Address, Host, Pin, SocketMode};
 
 const SENTINEL_NAME_BYTES_MAX: usize = 64;
 
@@ -35,8 +37,8 @@ pub(super) trait FlagValue: Sized {
     fn toml_value(&self) -> Value;
 }
 
-impl FlagValue for Vec<String> {
-    type Item = String;
+impl<T: ToString + Clone + Send + Sync + 'static> FlagValue for Vec<T> {
+    type Item = T;
     const IS_LIST: bool = true;
 
     fn from_items(items: Self) -> Option<Self> {
@@ -44,7 +46,7 @@ impl FlagValue for Vec<String> {
     }
 
     fn toml_value(&self) -> Value {
-        self.clone().into()
+        self.iter().map(T::to_string).collect::<Vec<_>>().into()
     }
 }
 
@@ -76,7 +78,7 @@ single_values! {
     LevelFilter => |it| it.as_str().to_lowercase();
     Acks, Address, Atomicity, AuthClients, CertificateUser, EventClasses, Host, KeyGroups,
     LeaderPlacement, LogFormat, Mode, Pin, PipelineOrder, Policy, Release, SingleSlotDatabases,
-    SyncPolicy
+    ProtectedMode, SocketMode, SyncPolicy
         => |it| it.to_string();
 }
 

@@ -9,6 +9,7 @@ use piccolo_schema::locator::LocatorConflict;
 use piccolo_schema::release::Release;
 use piccolo_wal::DiskError;
 
+use super::listeners::UnixSocketError;
 use super::redis_directory::RedisDirectoryError;
 use crate::config::ServeConfig;
 
@@ -44,6 +45,10 @@ pub(crate) enum NodeError {
     HasOtherMembers { path: PathBuf, member: String },
     #[error("address already in use: {0} (another Redis or Piccolo?): choose another port")]
     StandaloneAddressInUse(SocketAddr),
+    #[error("cannot listen on the Unix socket {path}: {1}", path = .0.display())]
+    UnixSocket(PathBuf, UnixSocketError),
+    #[error("this machine has none of the addresses for clients ({0}): give one that it has")]
+    NoClientAddress(String),
     #[error("--zone-label needs --stateful-set, and replaces --zone")]
     ZoneLabel,
     #[error("--stateful-set: --name must be the pod's name, such as {set}-0")]
@@ -56,7 +61,9 @@ impl NodeError {
     pub(crate) fn exit_code(&self) -> u8 {
         match self {
             Self::Serve(error) => error.exit_code(),
-            Self::StandaloneAddressInUse(_) => 1,
+            Self::StandaloneAddressInUse(_)
+            | Self::NoClientAddress(_)
+            | Self::UnixSocket(_, UnixSocketError::InUse) => 1,
             _ => piccolo_program::exit::USAGE,
         }
     }

@@ -78,7 +78,8 @@ impl ShardFactory<'_> {
         let mut shard = builder.build(index, wal, clock.now());
         shard.set_listener_settings(ListenerSettings {
             clients_max: config.clients_max,
-            open: config.is_open(),
+            // With `--protected-mode`, Redis' rules replace the need for a password.
+            open: config.is_open() && config.given.protected_mode.is_none(),
         });
         shard.enable_migrate();
         shard.set_leader_wait(config.leader_wait);

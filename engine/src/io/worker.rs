@@ -184,23 +184,14 @@ impl Worker {
         while let Some(handoff) = self.queues.from_reactor.pop() {
             match handoff {
                 ReactorToShardMessage::Accepted(stream, address, kind) => {
-                    let client = |port| new_client(&stream, address, port);
-                    let connection_id = match kind {
-                        ConnectionKind::Client(port) => self.shard.lock().accept(client(port)),
-                        ConnectionKind::SentinelClient => {
-                            self.shard.lock().accept_at_sentinel_port(client(ListenerKind::Client))
-                        }
-                        ConnectionKind::Peer => self.shard.lock().accept_link(),
-                    };
-                    let is_link = matches!(kind, ConnectionKind::Peer);
-                    self.register(Socket::new(connection_id, stream, address, false, is_link));
+                    self.accept(stream, address, kind);
                 }
                 ReactorToShardMessage::Loader(stream) => {
                     let address = ([127, 0, 0, 1], 0).into();
                     let client = new_client(&stream, address, ListenerKind::Client);
                     let connection_id = self.shard.lock().accept_loader(client);
                     let socket = Socket::new(connection_id, stream, address, false, false);
-                    self.connections.register_without_tls(self.shard.lock(), socket);
+                    self.register(Socket { is_exempt_from_tls: true, ..socket });
                 }
                 ReactorToShardMessage::Control(control) => self.shard.lock().control(control),
                 ReactorToShardMessage::View(view) => self.shard.lock().set_view(view),
@@ -210,6 +201,32 @@ impl Worker {
                 self.connections.linger_on_close();
             }
         }
+    }
+
+    /// Gives a new connection to the shard, and polls it.
+    #[cold]
+    fn accept(&mut self, stream: TcpStream, address: SocketAddr, kind: ConnectionKind) {
+        let is_link = matches!(kind, ConnectionKind::Peer);
+        let is_exempt_from_tls =
+            matches!(kind, ConnectionKind::ClearTextClient | ConnectionKind::UnixClient { .. });
+        let (shard, client) = (self.shard.lock(), |port| new_client(&stream, address, port));
+        let connection_id = match kind {
+            ConnectionKind::Client(port) => shard.accept(client(port)),
+            ConnectionKind::ClearTextClient => shard.accept(client(ListenerKind::Client)),
+            ConnectionKind::UnixClient { path, tcp_port } => {
+                let local = SocketAddr::new(address.ip(), tcp_port);
+                shard.accept_at_unix_socket(
+                    NewClient { local, ..client(ListenerKind::Client) },
+                    path,
+                )
+            }
+            ConnectionKind::SentinelClient => {
+                shard.accept_at_sentinel_port(client(ListenerKind::Client))
+            }
+            ConnectionKind::Peer => shard.accept_link(),
+        };
+        let socket = Socket::new(connection_id, stream, address, false, is_link);
+        self.register(Socket { is_exempt_from_tls, ..socket });
     }
 
     /// Updates the shard's clock. Input must be handled with a time read after it arrived: a lease

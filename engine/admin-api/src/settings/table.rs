@@ -64,6 +64,10 @@ macro_rules! settings_table {
     /// Listen here for Redis clients, TCP [default: 127.0.0.1:7379]
     "client": flag(ADDRESSES, "ADDR").common("Address for Redis clients [default: 127.0.0.1:7379]"),
         given client: Address;
+    /// All addresses for Redis clients, including --client, or none; the prefix - makes one
+    /// optional, and clear: exempts it from TLS
+    "listen": flag(ADDRESSES, "ADDR,..").omitted_if_unset(),
+        given listen: Vec<ListenAddress> = ListenAddress::from_str;
     /// Listen here for Redis Cluster clients, TCP [default: --client, port + 3]
     "cluster-client": flag(ADDRESSES, "ADDR"), given cluster_client: Address;
     /// Listen here for other nodes, TCP and UDP [default: 127.0.0.1:7380]
@@ -195,6 +199,10 @@ macro_rules! settings_table {
         given sentinel_names: Vec<String> = values::sentinel_name;
     /// Port that acts only as a Sentinel, at the address of --client [default: none]
     "sentinel-port": flag(CLIENTS, "PORT"), given sentinel_port: NonZeroU16 = values::port;
+    /// Also listen for Redis clients on this Unix socket
+    "unixsocket": flag(CLIENTS, "PATH").omitted_if_unset(), given unix_socket: PathBuf;
+    /// Permissions of that socket, such as 770 [default: from the umask]
+    "unixsocketperm": flag(CLIENTS, "OCTAL").omitted_if_unset(), given unix_socket_mode: SocketMode;
     /// Keyspace notifications to publish, as in Redis, such as Ex [default: none]
     "notify-keyspace-events": flag(CLIENTS, "LETTERS").stored(Text),
         given event_classes: EventClasses = values::event_classes;
@@ -215,6 +223,11 @@ macro_rules! settings_table {
     /// Second accepted password, during a rotation
     "requirepass-alternate": flag(ACCESS, "PASSWORD").secret("is set"),
         given alternate_password: String;
+    /// While the default user has no password, yes denies clients of other machines, and no admits
+    /// them [default: refuse to start if they could connect]
+    "protected-mode": flag(ACCESS, "yes|no").by_default("no").omitted_if_unset()
+        .mutable(Choice(&["yes", "no"])), given protected_mode: ProtectedMode,
+        shard ProtectedMode(ProtectedMode) in protected_mode;
     /// Users for the whole cluster, in the format of Redis' ACL file
     "aclfile": flag(ACCESS, "FILE"), given acl_file: PathBuf;
     /// Load --aclfile whenever it changes

@@ -23,6 +23,7 @@ mod monitors;
 mod native;
 pub(crate) mod parse;
 mod prefetch;
+mod protected_mode;
 pub(crate) mod reply_order;
 pub(crate) mod session;
 pub(crate) mod topology;
@@ -127,10 +128,8 @@ impl Clients {
 
     /// Registers a new client. Its first commands may follow.
     pub(crate) fn accept(&mut self, context: &mut Context, new_client: NewClient) -> ConnectionId {
-        let port = &context.own_shared_counters().info().client_and_cluster_ports
-            [new_client.door as usize];
-        port.set(new_client.local.port().into());
-        self.connections.open(Self::new_session(context, new_client))
+        let session = Self::new_session(context, new_client);
+        self.open_or_deny(context, session)
     }
 
     pub(crate) fn accept_at_sentinel_port(
@@ -140,7 +139,7 @@ impl Clients {
     ) -> ConnectionId {
         let mut session = Self::new_session(context, new_client);
         session.is_at_sentinel_port = true;
-        self.connections.open(session)
+        self.open_or_deny(context, session)
     }
 
     /// Counts a new client, and gives it an id and the default user.

@@ -203,6 +203,10 @@ impl Context {
                 self.settings.password.clone_from(password);
                 self.update_node_password();
             }
+            Setting::ProtectedMode(mode) => {
+                self.settings.protected_mode = *mode;
+                self.publish_protected_mode();
+            }
             Setting::AclLogEntriesMax(entries) => {
                 self.users.shared.audit.log().entries_max = *entries;
             }
@@ -248,6 +252,12 @@ impl Context {
         threshold.into_iter().flat_map(|threshold| {
             self.shared.iter().filter_map(move |it| it.scripts.running_for(threshold))
         })
+    }
+
+    pub(crate) fn publish_protected_mode(&self) {
+        self.users
+            .shared
+            .set_protected(self.settings.protected_mode == settings::ProtectedMode::Yes);
     }
 
     /// Derives the default user's password from the settings.

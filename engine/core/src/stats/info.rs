@@ -21,8 +21,6 @@ pub(crate) struct InfoGauges {
     /// Hash fields that have expired in slots led here.
     pub(crate) expired_fields: Arc<Gauge>,
     pub(crate) process: ProcessGauges,
-    /// The node's client port and cluster port, as clients see them.
-    pub(crate) client_and_cluster_ports: [Gauge; 2],
     /// Clients whose commands wait for the end of CLIENT PAUSE.
     pub(crate) paused_clients: Gauge,
     /// The shard's counts of error replies, by error code.

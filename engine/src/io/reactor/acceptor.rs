@@ -1,4 +1,4 @@
-//! Accepts TCP connections, and assigns each to a shard or refuses it.
+//! Accepts connections, and assigns each to a shard or refuses it.
 
 use std::io::{self, ErrorKind, Write};
 use std::net::SocketAddr;
@@ -18,7 +18,7 @@ use super::shutdown::Shutdown;
 use super::tls_refusals::TlsRefusals;
 use crate::io::fd_budget::FdBudget;
 use crate::io::handoff::{ReactorQueues, ReactorToShardMessage};
-use crate::io::listeners::{ConnectionKind, LISTENERS_MAX, Listener};
+use crate::io::listeners::{ConnectionKind, Listener};
 
 /// Maximum connections accepted per listener in one pass, so that gossip is not starved.
 const ACCEPTS_PER_PASS_MAX: usize = 256;
@@ -31,7 +31,7 @@ const BLOCKING_SCRIPT_TIME_MIN: Duration = Duration::from_millis(10);
 pub(super) struct Acceptor {
     listeners: Vec<Listener>,
     /// For each listener: whether connections may be waiting, or `accept` must be retried.
-    readiness: [Readiness; LISTENERS_MAX],
+    readiness: Vec<Readiness>,
     fd_budget: FdBudget,
     shard_counters: Arc<[SharedCounters]>,
     /// Clients admitted since the start, including those that have disconnected.
@@ -69,8 +69,8 @@ impl Acceptor {
         tls_refusals: Option<TlsRefusals>,
     ) -> Self {
         Self {
+            readiness: vec![Readiness::default(); listeners.len()],
             listeners,
-            readiness: Default::default(),
             fd_budget,
             shard_counters,
             clients_accepted: 0,
@@ -84,7 +84,7 @@ impl Acceptor {
     /// Registers each listener with its index as the token.
     pub(super) fn register(&mut self, registry: &Registry) -> io::Result<()> {
         self.listeners.iter_mut().enumerate().try_for_each(|(index, listener)| {
-            registry.register(&mut listener.socket, Token(index), Interest::READABLE)
+            registry.register(listener.source(), Token(index), Interest::READABLE)
         })
     }
 
@@ -135,8 +135,8 @@ impl Acceptor {
                 if !self.readiness[index].may_have_pending {
                     break;
                 }
-                let Listener { ref socket, kind } = self.listeners[index];
-                let (mut stream, address) = match socket.accept() {
+                let kind = self.listeners[index].kind.clone();
+                let (mut stream, address) = match self.listeners[index].accept() {
                     Ok(accepted) => accepted,
                     Err(error) => {
                         self.readiness[index] = self.readiness_after_accept_error(now, &error);
@@ -145,7 +145,9 @@ impl Acceptor {
                 };
                 let client_port = match kind {
                     ConnectionKind::Client(port) => Some(port),
-                    ConnectionKind::SentinelClient => Some(ListenerKind::Client),
+                    ConnectionKind::ClearTextClient
+                    | ConnectionKind::UnixClient { .. }
+                    | ConnectionKind::SentinelClient => Some(ListenerKind::Client),
                     ConnectionKind::Peer => None,
                 };
                 if let Some(port) = client_port {

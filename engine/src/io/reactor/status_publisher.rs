@@ -66,7 +66,7 @@ impl StatusPublisher {
         self.view.set_unavailable_because(node.unavailable_because());
         let rejected = refusals.refused_at_connection_limit + refusals.refused_while_leaving;
         admin_status::publish_rejected_connections(&self.shard_counters, rejected);
-        let is_anonymous = self.shard_counters[0].users().allows_anonymous_clients();
+        let is_anonymous = self.shard_counters[0].users().allows_anonymous_remote_clients();
         let warnings = self.exposure.own_warnings(node.name(), is_anonymous);
         for warning in warnings.iter().filter(|it| !self.logged_warnings.contains(it)) {
             tracing::warn!("unprotected: {warning}");

@@ -169,12 +169,6 @@ impl Connections {
         self.sockets[index] = Some(socket);
     }
 
-    /// Registers a connection that is in clear text even if the node requires TLS.
-    pub(super) fn register_without_tls(&mut self, shard: &mut Shard, mut socket: Socket) {
-        self.handshakes.use_clear_text(&mut socket);
-        self.register(shard, socket);
-    }
-
     /// Takes over a link from a sibling.
     #[cold]
     pub(super) fn adopt(&mut self, shard: &mut Shard, MovedSocket { link, socket }: MovedSocket) {

@@ -67,7 +67,7 @@ impl Handshakes {
     /// Starts the timeout of a new connection. Where clear text is accepted, a client may stay
     /// silent, so its timeout starts with its first byte.
     pub(super) fn on_opened(&mut self, socket: &mut Socket) {
-        if !self.tls.accepts_clear_text() {
+        if !self.accepts_clear_text(socket) {
             self.start_timeout(socket);
         }
     }
@@ -157,7 +157,7 @@ impl Handshakes {
                 return self.use_tls(socket, TlsStream::new(|_| Session::server(config.clone())));
             }
             Some(None) => (NO_TLS_REPLY, Failure::Error("this node has no --tls-cert")),
-            None if self.tls.accepts_clear_text() => return self.use_clear_text(socket),
+            None if self.accepts_clear_text(socket) => return self.use_clear_text(socket),
             None if socket.is_peer_link => (&b""[..], Failure::ClearText),
             None => (TLS_REQUIRED_REPLY, Failure::ClearText),
         };
@@ -167,7 +167,11 @@ impl Handshakes {
         self.fail(socket, why)
     }
 
-    pub(super) fn use_clear_text(&self, socket: &mut Socket) -> Progress {
+    fn accepts_clear_text(&self, socket: &Socket) -> bool {
+        socket.is_exempt_from_tls || self.tls.accepts_clear_text()
+    }
+
+    fn use_clear_text(&self, socket: &mut Socket) -> Progress {
         socket.layer = Layer::Clear { _counted: self.tls.counters.on_clear_text(socket.port()) };
         Progress::Done { user: None }
     }

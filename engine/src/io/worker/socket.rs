@@ -21,6 +21,8 @@ pub(super) struct Socket {
     pub(super) handshake_deadline: Moment,
     /// It is a link to another node.
     pub(super) is_peer_link: bool,
+    /// It may use clear text in every `--tls-mode`.
+    pub(super) is_exempt_from_tls: bool,
     /// It is queued for a write at the end of this turn or the next.
     pub(super) is_write_queued: bool,
     /// Its last read suggests that it sends large commands.
@@ -56,6 +58,7 @@ impl Socket {
             remote,
             handshake_deadline: Moment::NEVER,
             is_peer_link,
+            is_exempt_from_tls: false,
             is_write_queued: false,
             has_large_input: false,
             connecting,

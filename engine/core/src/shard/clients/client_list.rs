@@ -25,9 +25,11 @@ pub(crate) fn matches_filter(filter: &ClientFilter, session: &Session, now: Mome
     filter.selects(info.id, |condition| match condition {
         Condition::Id(ids) => ids.contains(&info.id),
         Condition::Type(is_subscriber) => *is_subscriber == Some(session.is_subscribed()),
-        Condition::Address(address) => address == info.address.to_string().as_bytes(),
-        Condition::LocalAddress(address) => address == info.local_address.to_string().as_bytes(),
-        Condition::Ip(ip) => ip == info.address.ip().to_string().as_bytes(),
+        Condition::Address(address) => address == info.shown_address().as_bytes(),
+        Condition::LocalAddress(address) => address == info.shown_local_address().as_bytes(),
+        Condition::Ip(ip) => {
+            info.unix_socket.is_none() && ip == info.address.ip().to_string().as_bytes()
+        }
         Condition::User(user) => user == session.login.user_name(),
         Condition::Name(name) => is_set_to(&info.name, name),
         Condition::LibraryName(name) => is_set_to(&info.library_name_and_version.0, name),
@@ -59,8 +61,8 @@ fn format_line(session: &Session, inbox: &Inbox, outbox: &Outbox, now: Moment) -
          rbp={output_capacity} obl={unsent} oll={} omem={waiting} tot-mem={} events={} cmd={} \
          user={} redir={redirect} resp={} lib-name={} lib-ver={} watch={} capa={}{}\n",
         session.info.id,
-        session.info.address,
-        session.info.local_address,
+        session.info.shown_address(),
+        session.info.shown_local_address(),
         session.info.descriptor,
         text(&session.info.name),
         now.since(session.info.opened_at).as_secs(),
@@ -96,6 +98,7 @@ fn client_list_flags(session: &Session) -> String {
         (tracking.is_some(), 't'),
         (tracking.and_then(|it| it.redirect).is_some_and(|to| to.is_broken), 'R'),
         (tracking.is_some_and(TrackingOptions::is_broadcast), 'B'),
+        (session.info.unix_socket.is_some(), 'U'),
         mode(b'r'),
         mode(b'e'),
         mode(b'T'),

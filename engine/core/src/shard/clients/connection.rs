@@ -52,8 +52,8 @@ pub(crate) struct Connection {
     pub(crate) is_blocked: bool,
     /// To be closed once everything is sent.
     pub(crate) is_closing: bool,
-    /// When the client was cut off for not reading or for a missed push, or last read after that.
-    /// Its input is discarded.
+    /// When the client was cut off for not reading, for a missed push or by protected mode, or
+    /// last read after that. Its input is discarded.
     pub(crate) cut_off_at: Option<Moment>,
     /// The client sends nothing more: close the connection once everything is answered.
     pub(crate) eof_received: bool,
@@ -150,7 +150,7 @@ impl Connection {
         let (session, command) = (&self.session, self.inbox.last_command());
         let command =
             if command.is_empty() { session.info.last_command.as_bytes() } else { command };
-        LoggedCommand::new(command, session.info.address, &session.info.name)
+        LoggedCommand::new(command, session.info.shown_address(), &session.info.name)
     }
 }
 

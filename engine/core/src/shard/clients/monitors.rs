@@ -136,9 +136,9 @@ pub(super) fn origin(
     context: &Context,
     session: &Session,
     database: Database,
-) -> Origin<std::net::SocketAddr> {
+) -> Origin<impl std::fmt::Display> {
     let time = slots.scripts.time.since_epoch(context.now.wall);
-    Origin { time, database, client: session.info.address }
+    Origin { time, database, client: session.info.monitored_address() }
 }
 
 fn may_monitor(session: &Session) -> bool {

@@ -1,7 +1,9 @@
 //! The session: a client's settings and the state of its connection.
 
 use std::collections::BTreeSet;
+use std::fmt;
 use std::net::SocketAddr;
+use std::sync::Arc;
 
 use piccolo_command::number::CommandNumber;
 use piccolo_command::run::execabort_error;
@@ -83,6 +85,8 @@ pub(crate) struct ClientInfo {
     pub(crate) address: SocketAddr,
     /// The local address that the client connected to.
     pub(crate) local_address: SocketAddr,
+    /// The path that is shown in place of both addresses.
+    pub(crate) unix_socket: Option<Arc<str>>,
     /// The socket's file descriptor.
     pub(crate) descriptor: i32,
     pub(crate) name: Vec<u8>,
@@ -98,6 +102,30 @@ pub(crate) struct ClientInfo {
     pub(crate) mode_flags: BTreeSet<u8>,
     /// The letters for the capabilities from CLIENT CAPA.
     pub(crate) capabilities: &'static str,
+}
+
+impl ClientInfo {
+    /// `addr` in CLIENT LIST.
+    pub(crate) fn shown_address(&self) -> String {
+        self.show(self.address)
+    }
+
+    /// `laddr` in CLIENT LIST.
+    pub(crate) fn shown_local_address(&self) -> String {
+        self.show(self.local_address)
+    }
+
+    /// The client in a line of MONITOR.
+    pub(crate) fn monitored_address(&self) -> impl fmt::Display {
+        fmt::from_fn(|f| match &self.unix_socket {
+            Some(path) => write!(f, "unix:{path}"),
+            None => write!(f, "{}", self.address),
+        })
+    }
+
+    fn show(&self, address: SocketAddr) -> String {
+        self.unix_socket.as_ref().map_or_else(|| address.to_string(), |path| format!("{path}:0"))
+    }
 }
 
 /// The state of one client.
@@ -164,6 +192,7 @@ impl Session {
             id,
             address,
             local_address,
+            unix_socket: None,
             descriptor,
             name: Vec::new(),
             library_name_and_version: (Vec::new(), Vec::new()),

@@ -80,6 +80,16 @@ pub enum LeaderPlacement {
     Spread,
 }
 
+/// Whether clients of other machines are denied while the default user needs no password.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub enum ProtectedMode {
+    /// They get the error `DENIED`.
+    Yes,
+    /// They are admitted.
+    No,
+}
+
 /// Implements `FromStr` and `Display` from the words of an enum, their comparison, and the error.
 macro_rules! spelled {
     ($($Type:ty { $($Variant:ident = $word:literal),+ } $is_equal:ident, $error:literal;)*) => {$(
@@ -108,4 +118,5 @@ spelled! {
         eq_ignore_ascii_case, "write all, multi or watch, such as multi";
     LeaderPlacement { Auto = "auto", Spread = "spread" }
         eq_ignore_ascii_case, "write auto or spread, such as spread";
+    ProtectedMode { Yes = "yes", No = "no" } eq_ignore_ascii_case, "write yes or no, such as yes";
 }

@@ -4,7 +4,6 @@
 //! 0.4 us. An entry has the duration of a whole turn, and says so if the turn ran several commands.
 
 use std::collections::VecDeque;
-use std::net::SocketAddr;
 
 use piccolo_command::find;
 use piccolo_resp::{Reply, number};
@@ -63,9 +62,9 @@ pub(crate) struct LoggedCommand {
 
 impl LoggedCommand {
     /// A command from the client with this address and name, truncated and with passwords redacted.
-    pub(crate) fn new(command: &[u8], address: SocketAddr, name: &[u8]) -> Self {
+    pub(crate) fn new(command: &[u8], address: String, name: &[u8]) -> Self {
         let words = redacted_words_of(&command[..command.len().min(COMMAND_BYTES_MAX)]);
-        Self { words, address: address.to_string(), name: name.to_vec() }
+        Self { words, address, name: name.to_vec() }
     }
 }
 

@@ -244,7 +244,6 @@ pub(super) fn sum_over_shards(context: &Context, field: impl Fn(&SharedCounters)
 }
 
 fn write_server_section(&InfoInput { context, session, .. }: &InfoInput<'_>, text: &mut String) {
-    let Session { listener_kind, is_at_sentinel_port, .. } = *session;
     let system = if cfg!(target_os = "linux") { "Linux" } else { "other" };
     let uptime = context.now.moment.since(context.started_at).as_secs();
     field(text, "redis_version", REDIS_VERSION);
@@ -257,10 +256,7 @@ fn write_server_section(&InfoInput { context, session, .. }: &InfoInput<'_>, tex
     field(text, "arch_bits", usize::BITS);
     field(text, "process_id", process_gauges(context).pid.get());
     line(text, format_args!("run_id:{:032x}{:08x}", context.me.0, context.me.0 as u32));
-    let ports = &context.own_shared_counters().info().client_and_cluster_ports;
-    let sentinel_port = context.settings.endpoints.sentinel_port.filter(|_| is_at_sentinel_port);
-    let port = sentinel_port.map_or(ports[listener_kind as usize].get(), |it| it.get().into());
-    field(text, "tcp_port", port);
+    field(text, "tcp_port", session.info.local_address.port());
     field(text, "server_time_usec", context.now.wall.0 * 1000);
     field(text, "uptime_in_seconds", uptime);
     field(text, "uptime_in_days", uptime / SECONDS_PER_DAY);

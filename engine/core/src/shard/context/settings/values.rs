@@ -20,6 +20,7 @@ use super::storable::EVENTS;
 use super::text::normalize;
 use super::{
     Acks, Atomicity, DEFAULT_SENTINEL_NAME, LeaderPlacement, ListenerSettings, PipelineOrder,
+    ProtectedMode,
 };
 use crate::shard::protocol::announcement::Endpoints;
 
