@@ -59,7 +59,7 @@ fn admin(command: &str) -> Admin {
 }
 
 #[test]
-#[ignore = "needs redis-cli, curl and the default ports"]
+#[ignore = "needs curl and the default ports"]
 fn the_getting_started_examples_work() {
     let folder = folder("guide");
     let examples = examples("start/getting-started.md");
@@ -71,13 +71,17 @@ fn the_getting_started_examples_work() {
     let mut dev = Process::start_with_stdin("dev", shell("piccolo dev", &folder), &folder);
     dev.wait_for_output("Ctrl-C ends it.");
     assert!(dev.printed().starts_with("Watch the cluster at http://127.0.0.1:7381/\n"));
-    let tries = [with("redis-cli"), with("curl http://127.0.0.1:8080")].concat();
+    let tries = [with("piccolo call"), with("curl http://127.0.0.1:8080")].concat();
     assert!(tries.len() >= 4, "{examples:?}");
     for command in tries {
         let output = run_ok(&mut shell(command, &folder));
         let expected = ["OK", "good day", "greeting"];
         assert!(expected.iter().any(|text| output.starts_with(text)), "{command} said {output}");
     }
+    let demo = self::examples("../README.md");
+    let demo = demo.iter().filter(|line| !line.starts_with("cargo "));
+    let run = |line: &String| run_ok(&mut shell(line.trim_start_matches("target/quick/"), &folder));
+    assert_eq!(demo.map(run).collect::<Vec<_>>(), ["OK\n", "Lisbon\n", "Lisbon"]);
     for (start, outcome) in
         [("kill", "Failover complete"), ("restart", "node-2 is ready"), ("add", "node-4 is ready")]
     {

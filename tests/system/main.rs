@@ -12,6 +12,7 @@
 mod acceptance;
 mod backup;
 mod bad_input;
+mod call;
 mod chaos;
 mod clients;
 mod clients_under_change;
@@ -36,6 +37,7 @@ mod idle;
 mod import;
 mod keys;
 mod kubernetes;
+mod listeners;
 mod loadgen;
 mod locator;
 mod logging;

@@ -15,6 +15,7 @@
 //! ```
 #![forbid(unsafe_code)]
 
+mod any_name;
 #[cfg(feature = "tokio")]
 pub mod asynchronous;
 #[cfg(any(test, feature = "authority"))]

@@ -5,6 +5,7 @@
 //! * [`top`]: the load of each node, live.
 //! * [`leave`], [`remove`], [`recover`]: decommission a node; remove a dead member, or all dead
 //!   members after a quorum loss.
+//! * [`call`]: send one Redis command.
 //! * [`config`]: show and store the settings of the cluster.
 //! * [`import`]: copy the keys of Redis, from a file or a server.
 //! * [`backup`]: back up a cluster into a file, and restore it.
@@ -15,6 +16,7 @@
 #![forbid(unsafe_code)]
 
 pub mod backup;
+pub mod call;
 pub mod config;
 pub mod deadline;
 pub mod error;

@@ -81,6 +81,12 @@ impl CommandLineBuilder {
         self.transport.client_command(&line, "--tls-ca")
     }
 
+    /// The start of a shell line that sends a command to a node.
+    pub(super) fn call_command_line(&self) -> String {
+        let line = format!("{} call", self.program_as_typed_in_shell);
+        self.transport.client_command(&line, "--tls-ca")
+    }
+
     /// The arguments of `piccolo serve`, with `--create` if `seeds` is empty and `--join`
     /// otherwise.
     fn serve_arguments(&self, index: usize, ports: Ports, seeds: &[SocketAddr]) -> Vec<OsString> {

@@ -26,13 +26,14 @@ pub(super) fn greeting(cluster: &Cluster) -> String {
     }
     let (first, last) = (nodes[0].ports, nodes[nodes.len() - 1].ports);
     let transport = &cluster.planner.transport;
+    let call = cluster.planner.call_command_line();
     let redis_cli = transport.client_command("redis-cli", "--tls --cacert");
     if transport.is_tls() {
         put!(text, "The certificate is deleted at exit. Browsers do not know its authority.");
     }
     put!(text, "\nOpen {}, and try in another terminal:", transport.url(first.admin()));
-    put!(text, "  {redis_cli} -p {} set greeting hello", first.client().port());
-    put!(text, "  {redis_cli} -p {} get greeting", last.client().port());
+    put!(text, "  {call} -p {} set greeting hello", first.client().port());
+    put!(text, "  {call} -p {} get greeting", last.client().port());
     put!(text, "  {redis_cli} -c -p {} get greeting", first.cluster_client().port());
     if let Some(rest) = cluster.planner.rest_address().filter(|_| cluster.rest_gateway.is_some()) {
         let curl = transport.client_command("curl", "--cacert");
