@@ -10,9 +10,10 @@ pub mod backup;
 pub mod cluster_backup;
 pub mod dev;
 mod node_config;
+mod redis_server;
 mod run;
 
-use std::ffi::OsStr;
+use std::ffi::{OsStr, OsString};
 
 use clap::{CommandFactory, Parser};
 use piccolo_cli::QueryFlags;
@@ -42,6 +43,13 @@ pub use run::run;
 pub(crate) enum CommandLine {
     /// Run a node: create a cluster, or join one
     Serve(Box<ServeArguments>),
+    /// Run one node in place of redis-server, with its file and options
+    #[command(override_help = redis_server::HELP)]
+    RedisServer {
+        /// An optional redis.conf, and directives such as --port 6380
+        #[arg(allow_hyphen_values = true)]
+        arguments: Vec<OsString>,
+    },
     /// Run a development cluster on this machine
     ///
     /// While it runs, type `kill 2`, `restart 2` or `add` to see a failover or a join; `help` lists

@@ -19,6 +19,7 @@ mod host;
 mod listen;
 mod password;
 mod print;
+pub(crate) mod redis;
 mod redis_files;
 mod resolve;
 mod standalone;
@@ -62,6 +63,8 @@ pub(crate) struct ServeConfig {
     pub(crate) advertised_hosts: AdvertisedHosts,
     /// Set by `piccolo redis-server`.
     pub(crate) redis_files: Option<RedisFiles>,
+    /// Also set by `piccolo redis-server`, whose configuration replaces stored users and settings.
+    pub(crate) redis_extras: Option<redis::ExtraSettings>,
 }
 
 impl ServeConfig {
@@ -81,7 +84,8 @@ impl ServeConfig {
         let attempt = || Config::from_settings(&given, cores);
         let resolved = if print_config { attempt() } else { resolve::retry_transient(attempt) }?;
         let advertised_hosts = AdvertisedHosts::of(&given, &resolved);
-        let config = Self { given, resolved, advertised_hosts, redis_files: None };
+        let config =
+            Self { given, resolved, advertised_hosts, redis_files: None, redis_extras: None };
         config.check_client_listeners()?;
         config.check_sentinel_port().map(|()| config)
     }

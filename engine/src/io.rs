@@ -68,8 +68,25 @@ use shard_factory::{ShardFactory, Threads};
 use thread_waker::ThreadWaker;
 use wal_thread::WalThread;
 
+/// How far a node has started.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Progress {
+    /// It has its directory and its ports, and handles signals.
+    Listening,
+    /// It has loaded its keys, and every slot has a leader.
+    Ready,
+}
+
 /// Runs a node until it is told to stop.
-pub(crate) fn run_node(mut config: ServeConfig) -> Result<(), NodeError> {
+pub(crate) fn run_node(config: ServeConfig) -> Result<(), NodeError> {
+    run_node_reporting(config, &mut drop)
+}
+
+/// As [`run_node`]. The reactor calls `report`, once for each step.
+pub(crate) fn run_node_reporting(
+    mut config: ServeConfig,
+    report: &mut dyn FnMut(Progress),
+) -> Result<(), NodeError> {
     abort_on_panic();
     let startup = Startup::prepare(&mut config)?;
     if config.is_standalone() {
@@ -82,11 +99,11 @@ pub(crate) fn run_node(mut config: ServeConfig) -> Result<(), NodeError> {
         startup.shard_counters[0].users().settings.publish(name, value);
     }
     let path = startup.directory.as_ref().map(|directory| &*directory.settings.path);
-    let user_files = user_files::start(startup.shard_counters[0].users(), path, &config.given)?;
+    let user_files = user_files::start(startup.shard_counters[0].users(), path, &config)?;
     let admin = startup.start_admin(&config, admin_listener)?;
     let (mut reactor, workers) = startup.start_threads(&config, sockets, &admin)?;
     tracing::info!("{startup_message}");
-    let result = run_until_exit(&mut reactor, workers);
+    let result = run_until_exit(&mut reactor, workers, report);
     drop(admin.handle);
     drop(user_files);
     if let Some(disk) = config.disk.as_ref().filter(|_| result.is_err()) {
@@ -269,8 +286,12 @@ fn instance_id(directory: Option<&DataDirectory>) -> NodeId {
 }
 
 /// Runs the reactor until the node stops, then waits for the shards and the WAL.
-fn run_until_exit(reactor: &mut Reactor, workers: Vec<JoinHandle<()>>) -> Result<(), NodeError> {
-    let result = reactor.run();
+fn run_until_exit(
+    reactor: &mut Reactor,
+    workers: Vec<JoinHandle<()>>,
+    report: &mut dyn FnMut(Progress),
+) -> Result<(), NodeError> {
+    let result = reactor.run(report);
     let wal = reactor.stop_shards();
     for worker in workers {
         // A panic in a shard would have aborted the process already.

@@ -55,10 +55,19 @@ impl Drop for FlushGuard {
 /// blocked and the queue is full, lines are dropped and counted. Only the first start counts. Also
 /// spawns the writer thread, and replaces the panic hook by one that uses the queue.
 pub fn start_nonblocking(level: LevelFilter, format: LogFormat) -> FlushGuard {
+    start_nonblocking_to(io::stderr(), level, format)
+}
+
+/// As [`start_nonblocking`], with `output` in place of standard error.
+pub fn start_nonblocking_to(
+    output: impl io::Write + Send + 'static,
+    level: LevelFilter,
+    format: LogFormat,
+) -> FlushGuard {
     let queue = Arc::new(Queue::new(format));
     let (producer, consumer) = (queue.clone(), queue.clone());
     let writer = thread::Builder::new().name("logger".into());
-    if writer.spawn(move || consumer.write_forever(io::stderr())).is_err() {
+    if writer.spawn(move || consumer.write_forever(output)).is_err() {
         // The program cannot start its other threads either, and will report that.
         install_global_subscriber(level, LineLayer { format, write_line: write_blocking });
     } else if install_global_subscriber(

@@ -58,6 +58,7 @@ mod prometheus;
 mod protocols;
 mod real_input;
 mod recovery;
+mod redis_server;
 mod released_data;
 mod removal;
 mod rest;

@@ -45,6 +45,11 @@ impl RouteTable {
         std::mem::replace(&mut self.leaders[route.slot.index()], route.leader)
     }
 
+    /// Whether every slot has a leader.
+    pub fn is_complete(&self) -> bool {
+        !self.leaders.contains(&NodeId::NONE)
+    }
+
     fn named_leader_ranges(&self, names: &BTreeMap<NodeId, String>) -> Vec<SlotRangeStatus> {
         let range = |&(first, last): &(u16, u16)| {
             let leader = self.leaders[usize::from(first)];

@@ -54,6 +54,7 @@ pub use clients::session::{ListenerKind, NewClient};
 pub use context::control::{Action, Control, ShardConfig};
 pub use context::members::{Members, NodeView, PeerView, PollMembers, PollMode, TargetPlacement};
 pub use context::settings::redis::RedisSettings;
+pub use context::settings::text::normalize as normalize_setting;
 pub use context::settings::{
     Acks, Atomicity, DEFAULT_SENTINEL_NAME, LeaderPlacement, ListenerSettings, PipelineOrder,
     ProtectedMode, StartupSettings,
@@ -175,7 +176,7 @@ impl Shard {
 
     /// Sets the fields that the table of settings declares.
     pub fn apply_settings(&mut self, settings: &StartupSettings) {
-        settings.0.iter().for_each(|setting| self.env.context.settings.assign(setting));
+        settings.0.iter().for_each(|setting| self.env.context.change_setting(setting));
         self.env.context.publish_protected_mode();
         self.clients.on_settings_changed(&mut self.slots, &self.env);
     }

@@ -38,6 +38,15 @@ pub(super) fn split(line: &[u8]) -> Result<Words, ProtocolError> {
     if !line.iter().any(|byte| matches!(byte, b'"' | b'\'')) {
         return Ok(Words::InPlace(split_in_place(line)));
     }
+    words(line).map(Words::Owned)
+}
+
+/// The unquoted words of an inline command, or of a line in `redis.conf`.
+///
+/// # Errors
+///
+/// [`ProtocolError::Quotes`] if a quote is not closed, or is closed inside a word.
+pub fn words(line: &[u8]) -> Result<Vec<Vec<u8>>, ProtocolError> {
     let mut words = Vec::new();
     let mut rest = trim_start(line);
     while !rest.is_empty() {
@@ -46,7 +55,7 @@ pub(super) fn split(line: &[u8]) -> Result<Words, ProtocolError> {
         words.push(word);
         rest = trim_start(rest);
     }
-    Ok(Words::Owned(words))
+    Ok(words)
 }
 
 /// Encodes the words as a RESP array of bulk strings.

@@ -9,6 +9,7 @@ use piccolo_cli::{CliError, config, terminal};
 use piccolo_program::exit::{USAGE, fail, one_line, print_stderr};
 use piccolo_program::{logger, variables};
 
+use super::redis_server::{self, hints};
 use super::{CommandLine, backup, cluster_backup, dev, help_of, parse_arguments};
 use crate::config::ServeConfig;
 use crate::config::flags::ServeArguments;
@@ -30,9 +31,14 @@ pub fn run() -> ExitCode {
 }
 
 fn dispatch(out: &mut Stdout) -> Result<ExitCode, Failure> {
-    let matches = parse_arguments(std::env::args_os().collect())?;
+    let words: Vec<_> = std::env::args_os().collect();
+    if let Some(arguments) = redis_server::arguments_in(&words) {
+        return Ok(redis_server::run(arguments));
+    }
+    let matches = parse_arguments(words)?;
     match CommandLine::from_arg_matches(&matches)? {
         CommandLine::Serve(arguments) => return serve(*arguments, out),
+        CommandLine::RedisServer { arguments } => return Ok(redis_server::run(&arguments)),
         CommandLine::Dev { flags, tls } => return run_dev_cluster(flags, tls, out),
         CommandLine::Status { flags, mode } => {
             return Ok(mode.run(&flags, terminal::is_colored(), out)?.into());
@@ -76,8 +82,11 @@ fn run_dev_cluster(flags: dev::DevFlags, tls: bool, out: &mut Stdout) -> Result<
 /// `--print-config`, prints the configuration instead of running.
 fn serve(arguments: ServeArguments, out: &mut Stdout) -> Result<ExitCode, Failure> {
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
-    let print_config = arguments.print_config;
-    let mut config = ServeConfig::load(arguments, cores)?;
+    let (print_config, file) = (arguments.print_config, arguments.config.clone());
+    let mut config = ServeConfig::load(arguments, cores).map_err(|error| {
+        let hint = file.as_deref().and_then(hints::for_file);
+        hint.map_or_else(|| error.into(), |hint| Failure::Error(hint, USAGE))
+    })?;
     if let Some(container_bytes) = io::cgroup::memory_limit_bytes() {
         config.fit_default_shards(container_bytes);
     }
@@ -125,8 +134,12 @@ impl Failure {
                 ExitCode::from(USAGE)
             }
             Self::Parser(error) => {
-                let help = help_of(std::env::args_os().nth(1).as_deref());
-                Self::Error(format!("{} (see `{help}`)", one_line(&error)), USAGE).report()
+                let command = std::env::args_os().nth(1);
+                let help = help_of(command.as_deref());
+                let hint =
+                    command.filter(|it| it == "serve").and_then(|_| hints::for_argument(&error));
+                let message = hint.unwrap_or_else(|| one_line(&error));
+                Self::Error(format!("{message} (see `{help}`)"), USAGE).report()
             }
         }
     }

@@ -26,7 +26,7 @@ impl GivenSettings {
         Ok(settings)
     }
 
-    fn check_ranges(&self) -> Result<(), ConfigError> {
+    pub(super) fn check_ranges(&self) -> Result<(), ConfigError> {
         for (row, value, _) in self.values() {
             if let (Some((range, unit)), Some(toml::Value::Integer(number))) = (&row.range, value)
                 && (number != 0 || !row.allows_zero)

@@ -210,7 +210,13 @@ impl Config {
         let max_memory = (!added.rest.derives_limits).then_some(ByteCount(self.max_memory));
         let given = GivenSettings { max_memory, ..added.clone().into_given() };
         let advertised_hosts = added.rest.advertised_hosts.clone();
-        ServeConfig { given, resolved: self.clone(), advertised_hosts, redis_files: None }
+        ServeConfig {
+            given,
+            resolved: self.clone(),
+            advertised_hosts,
+            redis_files: None,
+            redis_extras: None,
+        }
     }
 }
 

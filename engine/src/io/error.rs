@@ -28,6 +28,8 @@ pub(crate) enum NodeError {
     RedisDirectory(#[from] RedisDirectoryError),
     #[error("--aclfile {path}: {1}", path = .0.display())]
     AclFile(PathBuf, io::Error),
+    #[error("the `user` directives: {0}")]
+    UserDirectives(String),
     /// The users or the settings in this directory cannot be read.
     #[error("{path}: {1}", path = .0.display())]
     StoredTable(PathBuf, io::Error),
@@ -43,7 +45,7 @@ pub(crate) enum NodeError {
         .path.display()
     )]
     HasOtherMembers { path: PathBuf, member: String },
-    #[error("address already in use: {0} (another Redis or Piccolo?): choose another port")]
+    #[error("Address already in use: {0} (another Redis or Piccolo?): choose another port")]
     StandaloneAddressInUse(SocketAddr),
     #[error("cannot listen on the Unix socket {path}: {1}", path = .0.display())]
     UnixSocket(PathBuf, UnixSocketError),

@@ -18,6 +18,7 @@ use piccolo_core::node::{Node, NodeAction, NodeOutput, Persistence, Stop, TickIn
 use piccolo_core::shard::{Control, SharedCounters};
 use piccolo_schema::time::{Moment, Now};
 
+use super::Progress;
 use super::admin_token::AdminToken;
 use super::clock::Clock;
 use super::cluster_keys::ClusterKeys;
@@ -174,7 +175,9 @@ impl Reactor {
 
     /// Runs until the node is to stop, or its WAL cannot be read. The latter returns `Ok`:
     /// `WalThread::finish` has the error.
-    pub(super) fn run(&mut self) -> Result<(), NodeError> {
+    pub(super) fn run(&mut self, report: &mut dyn FnMut(Progress)) -> Result<(), NodeError> {
+        report(Progress::Listening);
+        let mut was_ready = false;
         let mut events = Events::with_capacity(64);
         loop {
             self.wait(&mut events);
@@ -203,6 +206,10 @@ impl Reactor {
             if let Some(conflict) = self.node.locator_conflict() {
                 return Err(conflict.clone().into());
             }
+            if !was_ready && self.is_ready(now) {
+                was_ready = true;
+                report(Progress::Ready);
+            }
             if let Some(stop) = self.poll_exit(now) {
                 return Ok(ServeError::result_for_stop_reason(stop)?);
             }
@@ -229,6 +236,13 @@ impl Reactor {
             self.dump_load = None;
         }
         Ok(())
+    }
+
+    fn is_ready(&self, now: Moment) -> bool {
+        !is_replaying(self.wal.as_ref())
+            && self.may_accept(now)
+            && self.shard_counters[0].users().confirmed_until() > now
+            && self.status_publisher.routes.is_complete()
     }
 
     /// Polls until an event or the node's deadline; does not block if work is pending.

@@ -94,6 +94,9 @@ impl ShardFactory<'_> {
             shard.set_scrub_rate(bytes_per_second);
         }
         shard.apply_settings(&config.given.of_shards().expect("the settings are validated"));
+        if let Some(extras) = &config.redis_extras {
+            shard.apply_settings(&extras.of_shards);
+        }
         let hosts = config.advertised_hosts.clone();
         shard.set_host_names(hosts.client, hosts.cluster_client);
         shard.set_sentinel_port(config.given.sentinel_port);

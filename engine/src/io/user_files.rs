@@ -21,7 +21,7 @@ use piccolo_program::audit;
 use super::error::{NodeError, ServeError};
 use super::signals::ignore_sigxfsz;
 use super::wal_fsync::sync_directory;
-use crate::config::GivenSettings;
+use crate::config::ServeConfig;
 use watch::AclFileWatch;
 
 /// The node's vote. It has no copy: a node that loses it becomes a new voter.
@@ -66,12 +66,16 @@ pub(super) struct UserFileThread {
 pub(super) fn start(
     users: &Arc<SharedUsers>,
     directory: Option<&Path>,
-    given: &GivenSettings,
+    config: &ServeConfig,
 ) -> Result<Option<UserFileThread>, NodeError> {
+    let ServeConfig { given, redis_extras, .. } = config;
     let acl_file = given.acl_file.as_deref();
     users.audit.set_sink(log_audit_event);
     if let Some(directory) = directory {
         let failed = |error| NodeError::StoredTable(directory.to_owned(), error);
+        if redis_extras.is_some() {
+            discard_tables(directory).map_err(failed)?;
+        }
         users.restore(read_table(directory, TableKind::Users).map_err(failed)?.unwrap_or_default());
         let settings = read_table(directory, TableKind::Settings).map_err(failed)?;
         users.settings.restore(settings.unwrap_or_else(UserTable::for_settings));
@@ -80,6 +84,9 @@ pub(super) fn start(
         );
     }
     load_acl_file(users, acl_file)?;
+    if let Some(extras) = redis_extras {
+        users.load_at_startup(extras.users.as_bytes()).map_err(NodeError::UserDirectives)?;
+    }
     if directory.or(acl_file).is_none() {
         return Ok(None);
     }
@@ -139,6 +146,18 @@ pub(crate) fn read_table(directory: &Path, kind: TableKind) -> io::Result<Option
 /// Durably replaces a table in a node's directory.
 pub(crate) fn write_table(directory: &Path, kind: TableKind, table: &UserTable) -> io::Result<()> {
     kind.file_names().iter().try_for_each(|name| replace(&directory.join(name), table.encoded()))
+}
+
+/// Redis takes its users and settings only from its configuration, so a removed directive must not
+/// live on in the directory. This is safe only on a standalone node, whose vote no peer has counted.
+fn discard_tables(directory: &Path) -> io::Result<()> {
+    let tables = [TableKind::Users, TableKind::Settings].map(TableKind::file_names);
+    tables.into_iter().flatten().chain([VOTE_FILE_NAME]).try_for_each(|name| match fs::remove_file(
+        directory.join(name),
+    ) {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
+        removed => removed,
+    })
 }
 
 /// The state of the thread. A path is empty if the node lacks that file, which then gets no work.

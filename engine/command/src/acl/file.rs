@@ -13,6 +13,13 @@ pub struct FileError {
     message: String,
 }
 
+impl FileError {
+    /// The mistake, without its line.
+    pub fn message(&self) -> &str {
+        &self.message
+    }
+}
+
 /// A valid ACL file.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct AclFile {

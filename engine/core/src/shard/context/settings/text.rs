@@ -13,8 +13,12 @@ pub(crate) fn parse_setting(name: &[u8], value: &[u8]) -> Option<Result<Setting,
     Setting::parse(row, value)
 }
 
-/// Spells a value in the way that its type parses, or returns Redis' error.
-pub(super) fn normalize(syntax: Syntax, value: &[u8]) -> Result<String, String> {
+/// Spells a value in the way that its type parses.
+///
+/// # Errors
+///
+/// Redis' message for an invalid value.
+pub fn normalize(syntax: Syntax, value: &[u8]) -> Result<String, String> {
     match syntax {
         Syntax::Choice(words) => {
             let word = words.iter().find(|word| word.as_bytes().eq_ignore_ascii_case(value));

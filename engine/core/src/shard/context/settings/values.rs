@@ -131,13 +131,14 @@ settings_table!(shard_settings);
 pub struct StartupSettings(pub(crate) Vec<Setting>);
 
 impl StartupSettings {
-    /// Adds a value in the form of CONFIG SET, if `row` declares such a field.
+    /// Adds a value in the form of CONFIG SET, if `row` declares such a field or has no flag.
     ///
     /// # Errors
     ///
     /// Why the value is invalid.
     pub fn add(&mut self, row: &Row, value: &str) -> Result<(), String> {
-        if Settings::NAMES_WITH_FIELD.iter().any(|(name, _)| *name == row.name) {
+        let has_field = Settings::NAMES_WITH_FIELD.iter().any(|(name, _)| *name == row.name);
+        if has_field || row.heading.is_empty() {
             self.0.extend(Setting::parse(row, value.as_bytes()).transpose()?);
         }
         Ok(())

@@ -1,0 +1,92 @@
+//! Translates `user` and `rename-command` into the text of an ACL file.
+
+use std::collections::BTreeMap;
+
+use piccolo_command::acl::{RuleDefaults, file};
+
+use super::table::is_among;
+use super::translate::Translator;
+use super::{Directive, Refusal};
+
+/// The default user of a node that has no others.
+const DEFAULT_RULES: &str = "on requirepass ~* &* +@all";
+
+impl Translator<'_> {
+    pub(super) fn set_users(&mut self) -> Result<(), Refusal> {
+        let (users, renames) = (self.each("user"), self.each("rename-command"));
+        let all_channels = self.nonempty("acl-pubsub-default");
+        let all_channels =
+            all_channels.filter(|it| it.values[0].eq_ignore_ascii_case("allchannels"));
+        if self.given.acl_file.is_some() {
+            let conflicts = [
+                (users.first(), "move the user into that file"),
+                (renames.first(), "give each user there a rule such as -flushall"),
+                (all_channels.as_ref(), "give each user there the rule &*"),
+            ];
+            return conflicts.into_iter().try_for_each(|(directive, advice)| {
+                directive.map_or(Ok(()), |it| Err(it.refuse(format!("with aclfile, {advice}"))))
+            });
+        }
+        let mut rules_by_name = BTreeMap::new();
+        for user in users {
+            let (name, rules) = name_and_rules(user, all_channels.is_some())?;
+            if !renames.is_empty() && user.values.iter().any(|rule| rule.starts_with('(')) {
+                return Err(user.refuse("with selectors, replace rename-command by ACL rules"));
+            }
+            if rules_by_name.insert(name, rules).is_some() {
+                return Err(user.refuse("this user is defined twice: keep one line"));
+            }
+        }
+        let mut denials = renames.iter().copied().map(denial).collect::<Result<String, _>>()?;
+        if let Some(first) = renames.first() {
+            denials += " -acl|setuser";
+            rules_by_name.entry("default").or_insert_with(|| DEFAULT_RULES.to_owned());
+            self.warn(
+                first,
+                "disabled commands get NOPERM, as does ACL SETUSER, which could enable them",
+            );
+        }
+        let lines = rules_by_name.iter().map(|(name, it)| format!("user {name} {it}{denials}\n"));
+        self.settings.users.extend(lines);
+        Ok(())
+    }
+}
+
+fn name_and_rules(user: &Directive, has_all_channels: bool) -> Result<(&str, String), Refusal> {
+    let [name, rules @ ..] = &user.values[..] else {
+        return Err(user.refuse("give a name and rules"));
+    };
+    // An ACL file has no quotes, so the rest of such a value would become further rules.
+    let would_split = |it: &String| {
+        it.contains(char::is_control) || it.contains(' ') && (it == name || !it.starts_with('('))
+    };
+    if name.is_empty() || user.values.iter().any(would_split) {
+        return Err(user.refuse("give each rule as one word; a password with spaces as #SHA256"));
+    }
+    let rules = format!("{}{}", if has_all_channels { "&* " } else { "" }, rules.join(" "));
+    check(user, name, &rules).map(|()| (name.as_str(), rules))
+}
+
+/// The rule that disables a command, after a space.
+fn denial(rename: &Directive) -> Result<String, Refusal> {
+    let [command, new_name] = &rename.values[..] else {
+        return Err(rename.refuse("give a command, and \"\" to disable it"));
+    };
+    if !new_name.is_empty() {
+        return Err(rename.refuse(
+            "a command cannot get another name: disable it with \"\", or allow it to one ACL user",
+        ));
+    }
+    let command = command.to_ascii_lowercase();
+    // ACLs do not apply to these.
+    if is_among("auth hello quit reset", &command) || command.contains(char::is_whitespace) {
+        return Err(rename.refuse("this command cannot be disabled: remove the directive"));
+    }
+    let rule = format!(" -{command}");
+    check(rename, "default", &rule).map(|()| rule)
+}
+
+fn check(source: &Directive, name: &str, rules: &str) -> Result<(), Refusal> {
+    let parsed = file::parse(format!("user {name} {rules}").as_bytes(), &RuleDefaults::default());
+    parsed.map(drop).map_err(|error| source.refuse(error.message()))
+}

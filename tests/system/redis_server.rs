@@ -1,0 +1,155 @@
+//! `piccolo redis-server`: a real process with Redis' configuration.
+
+use std::fs;
+use std::os::unix::net::UnixDatagram;
+use std::path::PathBuf;
+use std::process::Command;
+
+use crate::harness::process::{folder, piccolo, run, run_ok};
+use crate::harness::{Client, HANG_TIMEOUT, Process, Reply, ports, until};
+
+const READY: &str = "Ready to accept connections";
+
+/// A directory with the link `redis-server`, and a port.
+struct Server {
+    folder: PathBuf,
+    port: u16,
+}
+
+impl Server {
+    fn new(test: &str) -> Self {
+        let folder = folder(test);
+        std::os::unix::fs::symlink(piccolo(), folder.join("redis-server")).unwrap();
+        Self { folder, port: ports::free() }
+    }
+
+    fn command(&self, directives: &str) -> Command {
+        fs::write(self.folder.join("redis.conf"), directives).unwrap();
+        let mut command = Command::new(self.folder.join("redis-server"));
+        command.args(["redis.conf", "--bind", "127.0.0.1", &format!("--port {}", self.port)]);
+        command.current_dir(&self.folder);
+        command
+    }
+
+    fn connect(&self) -> Client {
+        Client::connect(([127, 0, 0, 1], self.port).into())
+    }
+
+    /// Runs the server for the duration of `check`.
+    fn with(&self, name: &str, directives: &str, check: impl FnOnce(&mut Client)) {
+        let mut process = Process::start(name, self.command(directives), &self.folder);
+        process.wait_for_output(READY);
+        check(&mut self.connect());
+        process.signal("TERM");
+        assert!(process.wait(HANG_TIMEOUT).success(), "{}", process.printed());
+    }
+}
+
+/// Stops a daemon, even if the test fails.
+struct Daemon(Client);
+
+impl Drop for Daemon {
+    fn drop(&mut self) {
+        drop(self.0.try_call(&["SHUTDOWN"]));
+    }
+}
+
+fn setting(client: &mut Client, name: &str) -> String {
+    let Reply::Array(pair) = client.call(&["CONFIG", "GET", name]) else { panic!("{name}") };
+    pair[1].text()
+}
+
+#[test]
+fn a_restart_keeps_the_keys_and_follows_the_edited_file() {
+    let server = Server::new("redis-server-restart");
+    server.with("first", "user old on >p +@all\nrename-command KEYS ''", |client| {
+        assert_eq!(client.call(&["SET", "k", "v"]), Reply::ok());
+        assert!(client.call(&["KEYS", "*"]).error().unwrap().starts_with("NOPERM"));
+        assert_eq!(client.call(&["CONFIG", "SET", "notify-keyspace-events", "Kg"]), Reply::ok());
+        assert_eq!(client.call(&["AUTH", "old", "p"]), Reply::ok());
+    });
+    let edited = "requirepass new\nnotify-keyspace-events Ex\nslowlog-max-len 7";
+    server.with("second", edited, |client| {
+        assert!(client.call(&["AUTH", "old", "p"]).error().is_some());
+        assert_eq!(client.call(&["AUTH", "new"]), Reply::ok());
+        assert_eq!(client.call(&["KEYS", "*"]), Reply::Array(vec![Reply::bulk(b"k")]));
+        assert_eq!(setting(client, "notify-keyspace-events"), "xE");
+        assert_eq!(setting(client, "slowlog-max-len"), "7");
+    });
+}
+
+#[test]
+fn a_daemon_serves_once_its_parent_exits_and_a_second_one_fails() {
+    let server = Server::new("redis-server-daemon");
+    let mut command = server.command("daemonize yes\npidfile pid\nlogfile log\nsave ''");
+    let read = |name| fs::read_to_string(server.folder.join(name)).unwrap_or_default();
+    run_ok(&mut command);
+    let mut daemon = Daemon(server.connect());
+    assert_eq!(daemon.0.call(&["SET", "k", "v"]), Reply::ok());
+    let (status, text) = run(&mut command);
+    assert!(status.code() == Some(1) && text.contains("Address already in use"), "{text}");
+    let info = daemon.0.call(&["INFO", "server"]).text();
+    assert!(info.contains(&format!("process_id:{}\r", read("pid").trim())), "{info}");
+    fs::remove_file(server.folder.join("log")).unwrap();
+    drop(daemon);
+    until(HANG_TIMEOUT, "a new log file and no pid file", || {
+        (read("pid").is_empty() && !read("log").is_empty()).then_some(()).ok_or_else(|| read("log"))
+    });
+}
+
+#[test]
+fn under_systemd_the_server_stays_in_the_foreground_and_reports_readiness() {
+    let server = Server::new("redis-server-systemd");
+    // The folder's path may be too long for a socket.
+    let path = std::env::temp_dir().join(format!("piccolo-notify-{}", std::process::id()));
+    let (systemd, mut message) = (UnixDatagram::bind(&path).unwrap(), [0; 100]);
+    systemd.set_read_timeout(Some(HANG_TIMEOUT)).unwrap();
+    let mut command = server.command("daemonize yes\nsupervised auto");
+    command.env("NOTIFY_SOCKET", &path);
+    let process = Process::start("server", command, &server.folder);
+    let received = systemd.recv(&mut message);
+    fs::remove_file(path).unwrap();
+    assert!(message[..received.unwrap()].ends_with(b"\nREADY=1\n"));
+    let info = Daemon(server.connect()).0.call(&["INFO", "server"]).text();
+    assert!(info.contains(&format!("process_id:{}\r", process.pid())), "{info}");
+}
+
+#[test]
+fn includes_apply_in_order_and_serve_accepts_the_printed_file() {
+    let server = Server::new("redis-server-print");
+    for (name, text) in [("1.part", "timeout 1\nmaxclients 5"), ("2.part", "timeout 2")] {
+        fs::write(server.folder.join(name), text).unwrap();
+    }
+    let printed = run_ok(server.command("include *.part\ninclude none/*").arg("--print-config"));
+    assert!(printed.contains("\nclients-max = 5\ntimeout = 2\n"), "{printed}");
+    let file = server.folder.join("piccolo.toml");
+    fs::write(&file, &printed).unwrap();
+    let again =
+        run_ok(Command::new(piccolo()).args(["serve", "--print-config", "--config"]).arg(file));
+    assert!(printed.starts_with(&again), "{printed}\n{again}");
+}
+
+#[test]
+fn a_missing_file_or_a_cycle_exits_with_1_and_names_the_line() {
+    let server = Server::new("redis-server-refused");
+    for directive in ["include redis.conf", "include none", "dir none"] {
+        let (status, text) = run(&mut server.command(directive));
+        assert!(status.code() == Some(1) && text.contains("redis.conf line 1: "), "{text}");
+    }
+}
+
+#[test]
+fn serve_points_from_redis_options_and_files_to_their_replacement() {
+    let folder = folder("redis-server-hints");
+    fs::write(folder.join("r.conf"), "port 1").unwrap();
+    for (words, hint) in [
+        ("--bind ::1", "use --client ADDR"),
+        ("--daemonize yes", "`piccolo redis-server`"),
+        ("--config r.conf", "`piccolo redis-server r.conf`"),
+        ("r.conf", "`piccolo redis-server r.conf`"),
+    ] {
+        let mut serve = Command::new(piccolo());
+        let (status, text) = run(serve.arg("serve").args(words.split(' ')).current_dir(&folder));
+        assert!(status.code() == Some(2) && text.contains(hint), "{text}");
+    }
+}
