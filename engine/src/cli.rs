@@ -61,6 +61,7 @@ pub(crate) enum CommandLine {
         #[arg(id = dev::TLS_FLAG, long)]
         tls: bool,
     },
+    Call(piccolo_cli::call::CallArguments),
     /// Show the cluster's health (OK, DEGRADED or DOWN), and what to do first
     Status {
         #[command(flatten)]

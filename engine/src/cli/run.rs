@@ -1,6 +1,7 @@
 //! Runs a command line, and turns its outcome into an exit code.
 
 use std::io::{Stdout, Write};
+use std::path::Path;
 use std::process::ExitCode;
 
 use clap::error::ErrorKind;
@@ -32,6 +33,10 @@ pub fn run() -> ExitCode {
 
 fn dispatch(out: &mut Stdout) -> Result<ExitCode, Failure> {
     let words: Vec<_> = std::env::args_os().collect();
+    let program = words.first().and_then(|path| Path::new(path).file_name());
+    if program.is_some_and(|name| name == "redis-cli" || name == "valkey-cli") {
+        return Ok(piccolo_cli::call::run_as_redis_cli(words.into_iter().skip(1)));
+    }
     if let Some(arguments) = redis_server::arguments_in(&words) {
         return Ok(redis_server::run(arguments));
     }
@@ -40,6 +45,7 @@ fn dispatch(out: &mut Stdout) -> Result<ExitCode, Failure> {
         CommandLine::Serve(arguments) => return serve(*arguments, out),
         CommandLine::RedisServer { arguments } => return Ok(redis_server::run(&arguments)),
         CommandLine::Dev { flags, tls } => return run_dev_cluster(flags, tls, out),
+        CommandLine::Call(arguments) => return Ok(piccolo_cli::call::run(arguments)),
         CommandLine::Status { flags, mode } => {
             return Ok(mode.run(&flags, terminal::is_colored(), out)?.into());
         }
