@@ -50,7 +50,7 @@ use flags::ServeArguments;
 pub(crate) use given::{GivenSettings, impl_args};
 pub use host::{Address, Host};
 pub(crate) use listen::{ClientPort, LISTEN_ADDRESSES_MAX, ListenAddress, SocketMode};
-pub(crate) use redis_files::RedisFiles;
+pub(crate) use redis_files::{DumpLoader, RedisFiles, ShardConnector};
 
 /// The configuration with which a node runs.
 #[derive(Debug, Clone)]
@@ -62,7 +62,7 @@ pub(crate) struct ServeConfig {
     /// The host names that `resolved` has only as IP addresses.
     pub(crate) advertised_hosts: AdvertisedHosts,
     /// Set by `piccolo redis-server`.
-    pub(crate) redis_files: Option<RedisFiles>,
+    pub(crate) redis_files: Option<(RedisFiles, DumpLoader)>,
     /// Also set by `piccolo redis-server`, whose configuration replaces stored users and settings.
     pub(crate) redis_extras: Option<redis::ExtraSettings>,
 }

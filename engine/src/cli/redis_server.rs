@@ -1,6 +1,7 @@
 //! `piccolo redis-server`: runs a standalone node from Redis' configuration.
 
 mod daemon;
+mod dump;
 pub(super) mod hints;
 mod log_output;
 mod sources;
@@ -75,7 +76,8 @@ fn configure_and_run(words: &[OsString]) -> Result<ExitCode, Box<dyn Error>> {
         translate(&directives, &dir, cores)?;
     let mut config =
         ServeConfig::load(ServeArguments { given, config: None, print_config }, cores)?;
-    (config.redis_files, config.redis_extras) = (Some(files), Some(settings));
+    config.redis_files = Some((files, dump::load));
+    config.redis_extras = Some(settings);
     if print_config {
         io::check_node_files(&config)?;
         return Ok(print(PROGRAM, equivalent_file(&config, &notes, &dir)));

@@ -1,6 +1,14 @@
 //! Where a Redis keeps its data, and where the node that replaces it keeps its own.
 
-use std::path::PathBuf;
+use std::io;
+use std::os::unix::net::UnixStream;
+use std::path::{Path, PathBuf};
+
+/// Opens a connection to a shard of this process, which may run every command.
+pub(crate) type ShardConnector = Box<dyn Fn() -> io::Result<UnixStream> + Send + Sync>;
+
+/// Writes all keys of an RDB file to the node. Either outcome is one line for the log.
+pub(crate) type DumpLoader = fn(&Path, must_sync: bool, ShardConnector) -> Result<String, String>;
 
 /// The directives of `piccolo redis-server` that have no row in the table of settings.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -24,7 +24,7 @@ use super::data_directory::DataDirectory;
 use super::error::NodeError;
 use super::pod::volume::erase_directory;
 use super::wal_fsync::sync_directory;
-use crate::config::{Config, RedisFiles};
+use crate::config::{Config, DumpLoader, RedisFiles};
 
 const LOADING_FILE_NAME: &str = "rdb.loading";
 const LOADED_FILE_NAME: &str = "rdb.loaded";
@@ -34,9 +34,9 @@ const PORT_FILE_NAME: &str = "port";
 /// Opens the node's directory, if it has one. With `files`, it may change the path in `config`.
 pub(super) fn open(
     config: &mut Config,
-    files: Option<&RedisFiles>,
+    files: Option<&(RedisFiles, DumpLoader)>,
 ) -> Result<(Option<DataDirectory>, Option<PendingLoad>), NodeError> {
-    let Some(files) = files else {
+    let Some(&(ref files, loader)) = files else {
         if let Some(disk) = config.disk.as_ref().filter(|it| has_partial_load(&it.path)) {
             return Err(RedisDirectoryError::PartialLoad(disk.path.clone()).into());
         }
@@ -53,7 +53,7 @@ pub(super) fn open(
                 files.data_directory().display()
             );
         }
-        let load = dump.map(|dump| PendingLoad { dump: dump.path, directory: None });
+        let load = dump.map(|dump| PendingLoad { dump: dump.path, directory: None, loader });
         return Ok((DataDirectory::open(config)?, load));
     };
     let _startup_lock = lock_out_starting_nodes(&disk.path).map_err(at(&disk.path))?;
@@ -71,7 +71,7 @@ pub(super) fn open(
     let directory = DataDirectory::open(config)?.expect("the node has a disk");
     // A node must also start on a full disk. Without the file, others wait for this directory.
     drop(fs::write(path.join(PORT_FILE_NAME), files.port.to_string()));
-    let load = plan_load(dump, &directory)?;
+    let load = plan_load(dump, loader, &directory)?;
     Ok((Some(directory), load))
 }
 
@@ -142,6 +142,7 @@ fn port_of_running_node(path: &Path) -> Option<u16> {
 /// Marks a new directory for the load. Any other must have started from this very `dump`.
 fn plan_load(
     dump: Option<Dump>,
+    loader: DumpLoader,
     DataDirectory { settings, wal_loader, .. }: &DataDirectory,
 ) -> Result<Option<PendingLoad>, RedisDirectoryError> {
     let directory = settings.path.clone();
@@ -166,7 +167,7 @@ fn plan_load(
                 sync_directory(&directory)
             };
             mark().map_err(at(&loading))?;
-            Ok(Some(PendingLoad { dump, directory: Some(directory) }))
+            Ok(Some(PendingLoad { dump, directory: Some(directory), loader }))
         }
         _ => Err(RedisDirectoryError::OtherDump { dump, directory }),
     }

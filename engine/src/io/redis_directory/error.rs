@@ -3,8 +3,6 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use piccolo_cli::import::startup::LoadError;
-
 /// Each message is one line that says what to do.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum RedisDirectoryError {
@@ -30,25 +28,10 @@ pub(crate) enum RedisDirectoryError {
         .0.display()
     )]
     PartialLoad(PathBuf),
-    #[error("{}", describe_failed_load(.0, .1))]
-    Load(PathBuf, LoadError),
+    #[error("{0}")]
+    Load(String),
 }
 
 pub(super) fn at(path: &Path) -> impl Fn(io::Error) -> RedisDirectoryError {
     move |error| RedisDirectoryError::Io(path.to_owned(), error)
-}
-
-fn describe_failed_load(dump: &Path, error: &LoadError) -> String {
-    let dump = dump.display();
-    match error {
-        LoadError::File(why) => format!("{why}; to start without its keys, move the file away"),
-        LoadError::Unsupported(what) => format!(
-            "cannot load all of {dump} ({what}): to load the rest, move the file away, start \
-             again, and run `piccolo import FILE --partial --to HOST:PORT`"
-        ),
-        why => format!(
-            "cannot load {dump} ({why}): make room for it in `maxmemory` and on the disk, or move \
-             the file away to start without its keys"
-        ),
-    }
 }

@@ -9,10 +9,10 @@ use std::sync::mpsc::{self, Receiver, SyncSender};
 use std::{fs, io, thread};
 
 use mio::net::TcpStream;
-use piccolo_cli::import::startup;
 
 use super::error::{RedisDirectoryError, at};
 use super::{LOADED_FILE_NAME, LOADING_FILE_NAME};
+use crate::config::DumpLoader;
 use crate::io::handoff::{ReactorQueues, ReactorToShardMessage};
 use crate::io::thread_waker::ThreadWaker;
 use crate::io::wal_fsync::sync_directory;
@@ -23,6 +23,7 @@ pub(in crate::io) struct PendingLoad {
     pub(super) dump: PathBuf,
     /// `None` without persistence.
     pub(super) directory: Option<PathBuf>,
+    pub(super) loader: DumpLoader,
 }
 
 /// The reactor's end of a running load. A node that stops does not wait for the thread.
@@ -46,7 +47,7 @@ impl PendingLoad {
     }
 
     fn run(self, reactor: ToReactor) -> Result<(), RedisDirectoryError> {
-        let Self { dump, directory } = self;
+        let Self { dump, directory, loader } = self;
         tracing::info!("loading {}: clients wait until that is done", dump.display());
         let connect = move || {
             let (ours, theirs) = UnixStream::pair()?;
@@ -54,8 +55,8 @@ impl PendingLoad {
             reactor.send(Event::Connected(theirs));
             Ok(ours)
         };
-        let summary = startup::load(&dump, directory.is_some(), connect)
-            .map_err(|error| RedisDirectoryError::Load(dump.clone(), error))?;
+        let summary = loader(&dump, directory.is_some(), Box::new(connect))
+            .map_err(RedisDirectoryError::Load)?;
         if let Some(path) = directory {
             fs::rename(path.join(LOADING_FILE_NAME), path.join(LOADED_FILE_NAME))
                 .and_then(|()| sync_directory(&path))
