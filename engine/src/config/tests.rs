@@ -329,7 +329,9 @@ fn a_printed_configuration_gives_the_same_one() {
 fn a_printed_configuration_has_every_key_but_no_password() {
     let printed = config("--create --requirepass hush --data-dir d --host 10.0.0.1").to_toml();
     assert!(!printed.contains("hush") && printed.contains("# requirepass is set"), "{printed}");
+    let local = "--standalone --listen none --unixsocket s --unixsocketperm 7 --protected-mode no";
     let both = printed
+        + &GivenSettings::from_matches(&matches(local)).to_toml(|name| local.contains(name))
         + &AddedSettings::default().to_toml()
         + &config("--join a:1 --expect 1 --cluster-key k --admin-token t --members-dir m")
             .to_toml();
@@ -429,6 +431,8 @@ fn parse_errors_give_a_valid_example() {
         "data-dir",
         "members-dir",
         "create",
+        "standalone",
+        "unixsocket",
         "admin-token",
         "admin-open-probes",
         "sentinel-name",
