@@ -19,6 +19,8 @@ fn only_the_table_names_a_setting_that_has_a_field_in_the_shard() {
         TABLE,
         BACKUP_MESSAGES,
         "engine/command/",
+        // The directives of redis.conf, some of which have the name of a setting.
+        "engine/src/config/redis/",
         "engine/src/tls/ports.rs",
         "engine/core/src/shard/server_commands/client.rs",
     ];
