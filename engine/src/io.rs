@@ -88,13 +88,17 @@ pub(crate) fn run_node_reporting(
     report: &mut dyn FnMut(Progress),
 ) -> Result<(), NodeError> {
     abort_on_panic();
+    let bind = |config: &ServeConfig| {
+        Sockets::bind(config).map_err(|error| NodeError::from_bind_error(error, config))
+    };
+    // A second redis-server must report the port at once, and not wait for the first's directory.
+    let bound = config.redis_files.is_some().then(|| bind(&config)).transpose()?;
     let startup = Startup::prepare(&mut config)?;
     if config.is_standalone() {
         startup.directory.as_ref().map_or(Ok(()), check_has_no_other_member)?;
     }
     let startup_message = startup_message(&config, startup.directory.as_ref());
-    let (sockets, admin_listener) =
-        Sockets::bind(&config).map_err(|error| NodeError::from_bind_error(error, &config))?;
+    let (sockets, admin_listener) = bound.map_or_else(|| bind(&config), Ok)?;
     for (name, value) in config.redis_listener_settings() {
         startup.shard_counters[0].users().settings.publish(name, value);
     }
@@ -154,7 +158,7 @@ impl Startup {
     /// Reads the node's files. Completes `config` with the name that the directory records, the
     /// number of clients that can be opened, and the settings from Kubernetes.
     fn prepare(config: &mut ServeConfig) -> Result<Self, NodeError> {
-        let ServeConfig { given, resolved: config, redis_files, .. } = config;
+        let ServeConfig { given, resolved: config, redis_files, redis_extras, .. } = config;
         let clock = Clock::start();
         let keys = ClusterKeys::load(config.cluster_key.clone())?;
         let (access, tls) = (admin_access(config)?, Arc::new(NodeTls::load(given)?));
@@ -165,6 +169,11 @@ impl Startup {
             directory.keep_compatible_with(release)?;
         }
         if let Some(DataDirectory { wal_loader, .. }) = &directory {
+            let is_created = wal_loader.roster().cluster.is_some();
+            if is_created && redis_extras.as_ref().is_some_and(|it| !it.names_single_slot_databases)
+            {
+                given.single_slot_databases = None;
+            }
             wal_loader.locator().map_or(Ok(()), |stored| given.locator_request().check(stored))?;
             config.name.clone_from(&wal_loader.node_file.name);
         }

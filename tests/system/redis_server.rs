@@ -79,9 +79,20 @@ fn a_restart_keeps_the_keys_and_follows_the_edited_file() {
 }
 
 #[test]
+fn the_location_of_keys_is_needed_only_at_the_first_start() {
+    let server = Server::new("redis-server-spread");
+    for (name, directives) in [("first", "piccolo-single-slot-databases none"), ("second", "")] {
+        server.with(name, directives, |client| {
+            assert_eq!(client.call(&["SET", "k", "v"]), Reply::ok());
+            assert_eq!(setting(client, "single-slot-databases"), "none");
+        });
+    }
+}
+
+#[test]
 fn a_daemon_serves_once_its_parent_exits_and_a_second_one_fails() {
     let server = Server::new("redis-server-daemon");
-    let mut command = server.command("daemonize yes\npidfile pid\nlogfile log\nsave ''");
+    let mut command = server.command("daemonize yes\npidfile pid\nlogfile log");
     let read = |name| fs::read_to_string(server.folder.join(name)).unwrap_or_default();
     run_ok(&mut command);
     let mut daemon = Daemon(server.connect());

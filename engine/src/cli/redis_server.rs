@@ -19,7 +19,7 @@ use piccolo_program::{logger, text};
 use crate::config::ServeConfig;
 use crate::config::flags::ServeArguments;
 use crate::config::redis::{Notes, ProcessSettings, Translation, syntax, translate};
-use crate::io::{self, Progress};
+use crate::io::{self, NodeError, Progress, ServeError};
 use log_output::LogOutput;
 use supervisor::Supervisor;
 
@@ -108,7 +108,12 @@ fn serve(
         }
     });
     let Err(error) = outcome else { return Ok(ExitCode::SUCCESS) };
-    let message = error.to_string();
+    let message = match error {
+        NodeError::Serve(ServeError::Listen { address, flag: "listen" | "client", error }) => {
+            format!("cannot listen on {address}: {error}: change bind or port")
+        }
+        error => error.to_string(),
+    };
     if process.log_file.is_some() || daemon::is_this_process() {
         print_stderr(&format!("{PROGRAM}: {}\n", text::escaped(&message)));
     }

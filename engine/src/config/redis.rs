@@ -29,6 +29,8 @@ pub(crate) struct ExtraSettings {
     /// In the format of an ACL file; empty if the configuration defines none.
     pub(crate) users: String,
     pub(crate) of_shards: StartupSettings,
+    /// If not, the default of `--single-slot-databases` is only for a new directory.
+    pub(crate) names_single_slot_databases: bool,
 }
 
 /// A line of `redis.conf`, or an option with its values.

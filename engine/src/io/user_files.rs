@@ -149,7 +149,7 @@ pub(crate) fn write_table(directory: &Path, kind: TableKind, table: &UserTable) 
 }
 
 /// Redis takes its users and settings only from its configuration, so a removed directive must not
-/// live on in the directory. This is safe only on a standalone node, whose vote no peer has counted.
+/// live on in the directory. Only a standalone node may do this, since no peer counts its vote.
 fn discard_tables(directory: &Path) -> io::Result<()> {
     let tables = [TableKind::Users, TableKind::Settings].map(TableKind::file_names);
     tables.into_iter().flatten().chain([VOTE_FILE_NAME]).try_for_each(|name| match fs::remove_file(

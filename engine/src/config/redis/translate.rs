@@ -312,6 +312,7 @@ impl<'a> Translator<'a> {
                 return Err(directive.refuse("run the nodes of a cluster with `piccolo serve`"));
             }
             self.set(directive, flag, directive.value()?)?;
+            self.settings.names_single_slot_databases |= flag == "single-slot-databases";
         }
         Ok(())
     }
