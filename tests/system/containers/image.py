@@ -29,7 +29,7 @@ def build(programs: Path, name: str = NAME) -> None:
     """)
     shell(f"""
         cd $(mktemp -d -p {STATE}); chmod 755 .
-        save() {{ tar -c . | podman import --change 'ENV PATH=/usr/local/bin:/usr/bin' "$@"; }}
+        save() {{ tar -c . | podman import --change 'ENV PATH=/usr/local/bin:/usr/bin:/bin' "$@"; }}
 
         cp -L /usr/bin/catatonit pause
         save --change 'ENTRYPOINT ["/pause", "-P"]' - {PAUSE}

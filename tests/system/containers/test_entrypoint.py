@@ -86,7 +86,9 @@ def test_the_arguments_of_piccolo_reach_piccolo(arguments: str) -> None:
     inside, outside = (
         attempt(f"{it} {arguments} 2>&1") for it in (f"{RUN} {image.NAME}", "piccolo")
     )
-    assert (inside.returncode, inside.stdout) == (outside.returncode, outside.stdout)
+    assert inside.returncode == outside.returncode
+    # The width of the help depends on the environment.
+    assert inside.stdout.split() == outside.stdout.split()
 
 
 def test_piccolo_runs_as_7379_in_the_root_directory(tmp_path: Path) -> None:
