@@ -125,7 +125,7 @@ macro_rules! settings_table {
     "drain": flag(PROCESS, "SECONDS").by_default("30").within(0..=3600, "seconds"),
         given drain: u64 = whole("seconds without a unit, from 0 to 3600, such as 30");
     /// Seconds before a dead node's replicas are recreated on other nodes
-    "down-grace": flag(CLUSTER, "SECONDS").by_default("30").within(1..=3600, "seconds"),
+    "down-grace": flag(REBALANCING, "SECONDS").by_default("30").within(1..=3600, "seconds"),
         given down_grace: u64 = whole("seconds without a unit, from 1 to 3600, such as 30");
     /// Use no format or message that this earlier release lacks, so that the node can return to it
     "compatible-with": flag(PROCESS, "RELEASE"), given compatible_with: Release;
