@@ -57,6 +57,13 @@ EMPTY_STORE = [
     figure("Piccolo, ms", "piccolo", "latency_ms"),
     figure("Valkey, ms", "redis", "latency_ms"),
 ]
+STARTUP = [
+    figure("Piccolo, ms", "piccolo", "latency_ms", 1),
+    figure("Valkey, ms", "redis", "latency_ms", 1),
+    ratio("time ratio", "piccolo", "latency_ms"),
+    figure("Piccolo, MiB", "piccolo", "resident_mib", 1),
+    figure("Valkey, MiB", "redis", "resident_mib", 1),
+]
 SHARDS = [
     figure("one shard, us", "one shard", "cpu_us"),
     figure("two shards, us", "two shards", "cpu_us"),
@@ -208,6 +215,7 @@ SECTIONS = {
         [Run("memory", "--rounds 5", "--keys 20000 --sizes 100")],
         [Table("value size", RESIDENT)],
     ),
+    "startup": Section([Run("startup", "--rounds 15", "--rounds 1")], [Table("start", STARTUP)]),
     "tls": Section(
         [Run("tls", "--keys 1000000 --calls 600000 --rounds 5", f"{TINY} --connections 50")],
         [Table("workload", CPU), Table("idle connection", RESIDENT)],
