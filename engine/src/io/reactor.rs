@@ -69,6 +69,9 @@ pub(super) struct Reactor {
     accepts_from: Moment,
     /// Whether the WAL was being replayed at the node's last tick.
     was_replaying: bool,
+    /// The memory that the start has freed is yet to be returned to the OS. That may take long
+    /// after a large replay, so a node with leases to renew leaves it to the allocator.
+    releases_memory_when_ready: bool,
     /// `None` on a standalone node.
     gossip: Option<GossipSocket>,
     /// The file of `--cluster-key`, to reload on SIGHUP; the keys themselves are in `node`.
@@ -143,6 +146,7 @@ impl Reactor {
                 Moment(0)
             },
             was_replaying: false,
+            releases_memory_when_ready: is_alone,
             gossip: gossip.map(|it| GossipSocket::new(it, registry, GOSSIP_TOKEN)).transpose()?,
             // Handle SIGHUP even without a key file: a closing terminal must not kill a node and
             // lose its data.
@@ -354,6 +358,12 @@ impl Reactor {
     fn tick(&mut self, now: Moment) {
         self.pinning.tick(now);
         piccolo_store::allocator::age_spares();
+        if self.releases_memory_when_ready && self.node.not_ready_because().is_none() {
+            self.releases_memory_when_ready = false;
+            if self.node.members().count() == 1 {
+                piccolo_store::allocator::release_free_memory();
+            }
+        }
         self.acceptor.retry_failed_listeners();
         self.status_publisher.view.mark_stale();
     }
