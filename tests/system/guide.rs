@@ -80,7 +80,10 @@ fn the_getting_started_examples_work() {
     }
     let demo = self::examples("../README.md");
     let demo = demo.iter().filter(|line| !line.starts_with("cargo "));
-    let run = |line: &String| run_ok(&mut shell(line.trim_start_matches("target/quick/"), &folder));
+    let run = |line: &String| {
+        let line = format!("{} 2>/dev/null", line.trim_start_matches("target/quick/"));
+        run_ok(&mut shell(&line, &folder))
+    };
     assert_eq!(demo.map(run).collect::<Vec<_>>(), ["OK\n", "Lisbon\n", "Lisbon"]);
     for (start, outcome) in
         [("kill", "Failover complete"), ("restart", "node-2 is ready"), ("add", "node-4 is ready")]
