@@ -373,6 +373,7 @@ impl Reactor {
         let (now, wal, mut input) = (system.moment, self.wal.as_ref(), TickInput::default());
         input.is_replaying = is_replaying(wal);
         self.was_replaying = input.is_replaying;
+        input.is_loading_dump = self.dump_load.is_some();
         input.written_roster = wal.map(WalThread::written_roster_number);
         input.stores_votes = wal.is_some_and(WalThread::stores_votes);
         input.visitors = self.acceptor.cluster_port_clients_bound();

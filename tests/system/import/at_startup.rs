@@ -57,7 +57,10 @@ fn command(dir: &Path, port: u16, flags: &[&str]) -> Command {
 #[track_caller]
 fn assert_refused(dir: &Path, flags: &[&str], words: &str) {
     let log = Server::spawn(dir, flags).ready().err().expect("the server must not start");
-    assert!(log.contains(words) && !log.contains(READY), "{words}: {log}");
+    assert!(
+        log.contains(words) && !log.contains(READY) && !log.contains("is ready"),
+        "{words}: {log}"
+    );
 }
 
 fn redis_with(commands: &str) -> RedisServer {
@@ -214,6 +217,7 @@ fn a_save_fails_while_a_script_could_copy_the_old_file() {
     for command in ["SAVE", "BGSAVE"] {
         assert!(server.call(command).error().unwrap().contains("piccolo export"));
     }
+    server.process.wait_for_output("a save was refused");
     assert_eq!(server.call("LASTSAVE"), Reply::Integer(0));
     assert!(server.call("INFO persistence").text().contains("rdb_last_bgsave_status:err"));
     server.stop();

@@ -38,6 +38,8 @@ impl Node {
             Some("no cluster found yet".into())
         } else if self.state.is_leaving {
             Some("leaving".into())
+        } else if self.polling.is_loading_dump {
+            Some("loading an RDB file".into())
         } else if self.links.has_stalled_shard {
             Some("a shard has not run for seconds: see `SLOWLOG GET` and the load".into())
         } else if let Some(awaited_members_reason) = self.awaited_members_reason() {

@@ -22,6 +22,8 @@ use crate::stats::load::LoadMeter;
 pub struct TickInput {
     /// The WAL is being replayed. The node joins its cluster only afterward.
     pub is_replaying: bool,
+    /// An RDB file is being loaded, so the node accepts no clients.
+    pub is_loading_dump: bool,
     /// The number of the last roster that is durable; `None` without a directory.
     pub written_roster: Option<u64>,
     /// See [`Node::on_votes_stored`].
@@ -36,6 +38,7 @@ pub struct TickInput {
 #[derive(Debug, Default)]
 pub(super) struct Polling {
     pub(super) next_at: Moment,
+    pub(super) is_loading_dump: bool,
     is_replaying: bool,
     migration_progress: Progress,
     load: LoadMeter,
@@ -59,6 +62,7 @@ impl Node {
         // The node must know the time of the WAL's last block before it enters its cluster.
         observes |= self.polling.is_replaying && !input.is_replaying;
         self.polling.is_replaying = input.is_replaying;
+        self.polling.is_loading_dump = input.is_loading_dump;
         if self.is_poll_due(now) {
             self.polling.next_at = now + Self::POLL_INTERVAL;
             observes |= self.take_due_observation(now, shared);

@@ -31,6 +31,10 @@ impl ServerCommandCall<'_> {
         // After an OK, a backup script would copy the old file.
         let is_loader = self.session().is_some_and(|it| it.login.is_loader);
         if stale_dump_unix_seconds(&self.env.context).is_some() && !is_loader {
+            // `redis-cli` exits with 0 after an error reply, so a script may not notice it.
+            if self.env.context.shared[0].saving.has_save_failed.get() == 0 {
+                self.env.context.warn(format!("a save was refused: {STALE_DUMP_ERROR}"));
+            }
             self.env.context.shared[0].saving.has_save_failed.set(1);
             return self.refuse(STALE_DUMP_ERROR);
         }
