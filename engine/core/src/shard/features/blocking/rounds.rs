@@ -109,6 +109,9 @@ pub(super) async fn try_pop(call: &mut BlockingCall) -> bool {
             pop_or_read(call, run, holder.map_or(0, |_| ROUND_WAIT_ID), None).await;
         }
         holder.inspect(|task| with_shard(|shard| shard.tasks().wake(*task)));
+        if call.runs[run].is_unreachable() {
+            break;
+        }
     }
     false
 }
