@@ -370,9 +370,9 @@ struct Comparison {
 # docs/internals/rebalancing.md).
 struct RoomRequest {
   purpose @0 :Purpose;
-  bytes @1 :UInt64;          # the size of the leader's replica, with its streams uncompressed
+  bytes @1 :UInt64;          # the size of the leader's replica, as 0.4.0 would store it
   unevictableBytes @2 :UInt64;
-  # A receiver that compresses streams subtracts these from the two sizes. 0.4.0 does neither.
+  # A later release needs less for streams and long members, and subtracts these from the sizes.
   savedBytes @3 :UInt64;
   savedUnevictableBytes @4 :UInt64;
 

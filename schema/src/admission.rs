@@ -25,7 +25,7 @@ pub struct RoomRequest {
     pub bytes: u64,
     /// The part of `bytes` that the leader cannot evict.
     pub unevictable_bytes: u64,
-    /// What a node that does not compress streams needs on top of `bytes`.
+    /// What a node of 0.4.0 needs on top of `bytes`.
     pub saved_bytes: u64,
     /// The same for `unevictable_bytes`.
     pub saved_unevictable_bytes: u64,

@@ -14,6 +14,7 @@ use piccolo_schema::long_value::LongValue;
 use piccolo_schema::time::UnixMillis;
 
 use super::Entry;
+use super::collection::LargeCollection;
 use super::content::{Content, Meta, Value};
 use super::directory::Directory;
 use super::out_of_line::OutOfLine;
@@ -67,6 +68,8 @@ struct RareState {
     expiry_sweep: Option<Sweep>,
     /// How much longer the records of its streams are than their pages.
     bytes_saved_by_compression: usize,
+    /// What a second copy of its long members and expiring fields would add.
+    bytes_saved_by_references: usize,
 }
 
 impl RareState {
@@ -74,8 +77,17 @@ impl RareState {
     #[cold]
     fn uncount(&mut self, handle: &EntryHandle) {
         if let Some(large) = handle.out_of_line().and_then(OutOfLine::as_large_collection) {
-            self.bytes_saved_by_compression -= large.bytes_saved_by_compression();
+            self.uncount_collection(large);
         }
+    }
+
+    fn uncount_collection(&mut self, large: &LargeCollection) {
+        self.bytes_saved_by_compression -= large.bytes_saved_by_compression();
+        self.bytes_saved_by_references -= large.bytes_saved_by_references();
+    }
+
+    fn saved_bytes(&self) -> usize {
+        self.bytes_saved_by_compression + self.bytes_saved_by_references
     }
 }
 
@@ -128,8 +140,13 @@ impl SlotTable {
         self.rare.as_ref().is_some_and(|it| it.expiry_sweep.is_some())
     }
 
+    /// How much more memory it takes in 0.4.0, which compresses no stream and stores names twice.
+    pub fn saved_bytes(&self) -> usize {
+        self.rare.as_deref().map_or(0, RareState::saved_bytes)
+    }
+
     /// How much longer the records of its streams are than their memory.
-    pub fn bytes_saved_by_compression(&self) -> usize {
+    pub(crate) fn bytes_saved_by_compression(&self) -> usize {
         self.rare.as_ref().map_or(0, |it| it.bytes_saved_by_compression)
     }
 

@@ -187,6 +187,26 @@ fn the_uncompressed_size_of_a_slot_follows_its_checkpoint() {
 }
 
 #[test]
+fn a_slot_knows_what_second_copies_of_long_names_would_take() {
+    let mut slot = slot_with_real_pages();
+    for number in 0..200 {
+        slot.run(&format!("ZADD z {number} {number:0108}"));
+        slot.run(&format!("HSETEX {{z}}h EX 99 FIELDS 1 {number:0108} v"));
+    }
+    for (line, names) in [
+        ("EXPIRE z 99", 400),
+        ("DEL {z}h", 200),
+        ("COPY z {z}2", 400),
+        ("ZREMRANGEBYRANK z 0 49", 350),
+        ("RENAME z {z}2", 150),
+        ("SET {z}2 1", 0),
+    ] {
+        assert!(!slot.run(line).starts_with('-'), "{line}");
+        assert_eq!(slot.table.selected.saved_bytes(), 100 * names, "{line}");
+    }
+}
+
+#[test]
 fn a_read_is_charged_its_exact_size_whether_or_not_it_is_measured_first() {
     let mut slot = stream(200);
     slot.run("XADD {s}2 1 a 1");

@@ -25,18 +25,19 @@ type Reference = [u8; 2 * KEY_BYTES];
 #[derive(Clone, Debug)]
 pub(super) struct SecondaryIndex {
     pub(super) sequence: Sequence,
-    reference_count: usize,
+    /// How much longer copies would be than its references.
+    pub(super) saved_bytes: usize,
 }
 
 impl SecondaryIndex {
     pub(super) fn new(order: Order) -> Self {
-        Self { sequence: Sequence::new(order), reference_count: 0 }
+        Self { sequence: Sequence::new(order), saved_bytes: 0 }
     }
 
     /// Without references, the sequence can be searched and read like any other.
     #[inline]
     pub(super) fn has_references(&self) -> bool {
-        self.reference_count > 0
+        self.saved_bytes > 0
     }
 
     /// Removes `old`, which must still be in `primary`, and inserts `new`, whose value is its key.
@@ -97,7 +98,7 @@ impl SecondaryIndex {
     #[inline(never)]
     fn remove(&mut self, primary: &Sequence, element: Element<'_>) {
         let (location, stored) = self.find_existing(primary, element);
-        self.reference_count -= usize::from(stored.and_then(referenced_hash).is_some());
+        self.saved_bytes -= stored.and_then(referenced_hash).map_or(0, |_| saving_of(element));
         self.sequence.remove_within_page(location, 1);
     }
 
@@ -114,7 +115,7 @@ impl SecondaryIndex {
             self.insert_as(primary, element, element);
         } else {
             self.insert_as(primary, element, reference);
-            self.reference_count += 1;
+            self.saved_bytes += saving_of(element);
         }
     }
 
@@ -180,6 +181,11 @@ fn has_long_name(element: Element<'_>) -> bool {
     element.name.len() > COPIED_NAME_BYTES_MAX
 }
 
+/// How much shorter the reference to an element with a long name is than its copy. Never 0.
+fn saving_of(element: Element<'_>) -> usize {
+    element.name.len() + KEY_BYTES - size_of::<Reference>()
+}
+
 /// `None` for a short name.
 fn reference_to(primary: &Sequence, element: Element<'_>) -> Option<Reference> {
     has_long_name(element).then(|| {
@@ -223,7 +229,9 @@ mod tests {
         pub(crate) fn check(&self, primary: &Sequence) {
             self.sequence.check();
             let stored = self.sequence.elements_from(Location::default());
-            assert_eq!(stored.clone().filter_map(referenced_hash).count(), self.reference_count);
+            let references = stored.clone().filter(|it| referenced_hash(*it).is_some());
+            let saved_bytes: usize = references.map(|it| saving_of(resolve(primary, it))).sum();
+            assert_eq!(saved_bytes, self.saved_bytes);
             let position = |it: Element<'_>| (self.sequence.order.sort_key(it), it.name.to_vec());
             let mut all: Vec<_> =
                 primary.elements_from(Location::default()).map(position).collect();

@@ -129,9 +129,12 @@ impl SlotTable {
             }
             small.shrink();
         } else if let SmallOrLarge::Large(large) = &collection
-            && let saved @ 1.. = large.bytes_saved_by_compression()
+            && let saved = (large.bytes_saved_by_compression(), large.bytes_saved_by_references())
+            && saved != (0, 0)
         {
-            self.rare.get_or_insert_default().bytes_saved_by_compression += saved;
+            let rare = self.rare.get_or_insert_default();
+            rare.bytes_saved_by_compression += saved.0;
+            rare.bytes_saved_by_references += saved.1;
         }
         // The entry from which it was taken is reused, which saves two allocations.
         if let Ok(handle) = self.parts.part_mut(hash).find(hash, key)
@@ -139,7 +142,7 @@ impl SlotTable {
             && let Some(OutOfLine::Collection(kind, stored)) = handle.out_of_line_mut()
         {
             if let (Some(SmallOrLarge::Large(old)), Some(rare)) = (&*stored, &mut self.rare) {
-                rare.bytes_saved_by_compression -= old.bytes_saved_by_compression();
+                rare.uncount_collection(old);
             }
             self.entry_bytes -= stored.as_ref().map_or(0, SmallOrLarge::allocated_bytes);
             self.entry_bytes += collection.allocated_bytes();

@@ -111,9 +111,9 @@ impl<O: Observer> Replicas<O> {
         };
         let unevictable = unevictable_bytes(tables, context.memory.policy);
         let mut request = RoomRequest::new(purpose, tables.bytes() as u64, unevictable);
-        request.saved_bytes = tables.bytes_saved_by_compression() as u64;
+        request.saved_bytes = tables.iter().map(|(_, table)| table.saved_bytes() as u64).sum();
         request.saved_unevictable_bytes =
-            unevictable_part(tables, context.memory.policy, SlotTable::bytes_saved_by_compression);
+            unevictable_part(tables, context.memory.policy, SlotTable::saved_bytes);
         Some(request)
     }
 
