@@ -20,7 +20,7 @@ pub enum Question {
     CheckEmpty,
     /// As `CheckEmpty`, and counts as the command's read of its empty streams.
     ConfirmEmpty,
-    /// As `Peek`. While it stands, other commands on the keys with elements wait.
+    /// As `Peek`. While it stands, other commands in the slots with elements wait.
     Hold,
     /// Is answered once no earlier such question stands for its only slot.
     LockRounds,

@@ -332,3 +332,29 @@ fn a_skipped_stream_counts_as_read() {
         assert!(matches!(fields[5], Value::Integer(..100)), "{fields:?} after {option}");
     }
 }
+
+#[test]
+#[ignore = "needs minutes, or the few-slots feature"]
+fn a_woken_move_does_not_fill_a_key_that_a_round_skips() {
+    let mut cluster = Cluster::new();
+    let (workers, mut outcomes) = (cluster.workers(12, 1), BTreeSet::new());
+    let others = cluster.workers(6, 3);
+    for round in 0..200 {
+        let (mover, pusher) = (others[round % 3], others[3 + round % 3]);
+        let (queue, urgent) = (format!("q{round}:#"), format!("q{round}:2"));
+        cluster.send(&[mover], &format!("BLMOVE {{{urgent}}}x {urgent} LEFT RIGHT 0"));
+        cluster.call(&each(&format!("RPUSH {queue} #"), 12, "; "));
+        cluster.send(&workers, &format!("BLPOP empty {} 0", each(&queue, 12, " ")));
+        cluster.world.run(Duration::from_micros(round as u64 * 30));
+        cluster.send(&[pusher], &format!("RPUSH {{{urgent}}}x 2"));
+        cluster.send(&[pusher], &format!("LLEN {urgent}"));
+        let [.., length] = [mover, pusher, pusher].map(|it| cluster.receive(it));
+        let had_two = length == Value::Integer(2);
+        outcomes.insert(had_two);
+        for worker in &workers {
+            let is_last = cluster.receive(*worker).words()[1] == "11";
+            assert!(!(had_two && is_last), "an urgent job was skipped in round {round}");
+        }
+    }
+    assert_eq!(outcomes.len(), 2, "moves must come before and after the pops");
+}

@@ -1,7 +1,7 @@
 //! Serves a woken client before later commands: its keys are *held* until its take arrives, or its
 //! reservation ends. A request on a held key waits in its slot's queue, which the take overtakes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use piccolo_command::footprint::Footprint;
 use piccolo_schema::database::Database;
@@ -23,6 +23,8 @@ pub(crate) type HeldKey = (Slot, u64);
 pub(crate) struct HeldKeys {
     /// The number of holds on each key.
     counts: BTreeMap<HeldKey, usize>,
+    /// The slots of which a [round](super::rounds) holds every key.
+    whole_slots: BTreeSet<Slot>,
     /// The slots for [`update_slots`].
     changed_slots: Vec<Slot>,
 }
@@ -44,13 +46,26 @@ impl HeldKeys {
         }
     }
 
+    pub(super) fn hold_slots(&mut self, slots: &BTreeSet<Slot>) {
+        self.changed_slots.extend(slots);
+        self.whole_slots.extend(slots);
+    }
+
+    pub(super) fn release_slots(&mut self, slots: &BTreeSet<Slot>) {
+        self.changed_slots.extend(slots);
+        for slot in slots {
+            self.whole_slots.remove(slot);
+        }
+    }
+
     /// Whether [`update_slots`] has something to do.
     pub(crate) fn has_changed(&self) -> bool {
         !self.changed_slots.is_empty()
     }
 
     fn has_key_in(&self, slot: Slot) -> bool {
-        self.counts.range((slot, 0)..=(slot, u64::MAX)).next().is_some()
+        self.whole_slots.contains(&slot)
+            || self.counts.range((slot, 0)..=(slot, u64::MAX)).next().is_some()
     }
 }
 
@@ -134,6 +149,7 @@ pub(crate) fn is_held(replicas: &Replicas, slot: Slot, footprint: &Footprint<'_>
     let held = &standing.waiters.held_keys;
     match footprint {
         Footprint::WholeSlot => held.has_key_in(slot),
+        Footprint::Keys(_) if held.whole_slots.contains(&slot) => true,
         Footprint::Keys(keys) => {
             keys.iter().any(|key| held.counts.contains_key(&(slot, standing.hasher.hash(key))))
         }

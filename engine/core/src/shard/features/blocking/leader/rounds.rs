@@ -1,7 +1,7 @@
 //! The standing requests of [rounds](crate::shard::features::blocking::rounds).
 //!
-//! They cannot deadlock: a round waits for its lock before it holds any key, and a key that cannot
-//! be held at once is declined. The lock only prevents such conflicts, so losing it does no harm.
+//! They cannot deadlock: a round waits for its lock before it holds any slot, and a slot that is not
+//! free at once is declined. The lock only prevents such conflicts, so losing it does no harm.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -10,8 +10,8 @@ use piccolo_schema::ids::Slot;
 use piccolo_schema::shard_message::{Question, ShardMessage, SlotAnswers, SlotQuery};
 use piccolo_schema::time::Moment;
 
-use super::holds::{self, HeldKey, HeldKeys};
-use super::peeks::{peek_keys, with_command};
+use super::holds::{self, HeldKeys};
+use super::peeks::peek_keys;
 use crate::shard::env::ShardEnv;
 use crate::shard::features::leader::Replicas;
 use crate::shard::features::messaging::leader::{RequestKey, standing_requests};
@@ -35,7 +35,7 @@ pub(crate) struct RoundRequests {
 #[derive(Debug)]
 enum Resource {
     Lock(Slot),
-    Keys(Vec<HeldKey>),
+    Slots(BTreeSet<Slot>),
 }
 
 impl RoundRequests {
@@ -53,8 +53,8 @@ impl RoundRequests {
                 queue.push(request);
                 queue.len() == 1
             }
-            Resource::Keys(keys) => {
-                keys.chunks(1).for_each(|key| held.hold(key));
+            Resource::Slots(slots) => {
+                held.hold_slots(slots);
                 true
             }
         };
@@ -78,8 +78,8 @@ impl RoundRequests {
                 }
                 Some((next?, ShardMessage::SlotAnswers(SlotAnswers::default()).encode()))
             }
-            Resource::Keys(keys) => {
-                keys.chunks(1).for_each(|key| held.release(key));
+            Resource::Slots(slots) => {
+                held.release_slots(&slots);
                 None
             }
         }
@@ -102,8 +102,8 @@ pub(crate) fn add_round_request(
         if let (Question::LockRounds, &[slot]) = (query.question, &query.slots[..]) {
             (Resource::Lock(slot), SlotAnswers::default())
         } else {
-            let (keys, answers) = keys_to_hold(replicas, env, query).unwrap_or_default();
-            (Resource::Keys(keys), answers)
+            let mut answers = peek_keys(replicas, env, query).unwrap_or_default();
+            (Resource::Slots(slots_to_hold(replicas, query, &mut answers)), answers)
         };
     let request = (source.node, source.shard, requester.address.request_id());
     let (standing, now) = (standing_requests(replicas, &env.context), env.context.now.moment);
@@ -115,27 +115,21 @@ pub(crate) fn add_round_request(
     replicas.update_has_consumers();
 }
 
-/// Peeks, and returns the keys in the slots that have elements. That includes empty keys, since a
-/// take pops from the first key of its run that has any.
-fn keys_to_hold(
-    replicas: &mut Replicas,
-    env: &mut ShardEnv,
+/// The slots with elements. They are held whole, since a push to any key can wake a BLMOVE, whose
+/// take overtakes every hold.
+fn slots_to_hold(
+    replicas: &Replicas,
     query: &SlotQuery,
-) -> Option<(Vec<HeldKey>, SlotAnswers)> {
-    let (mut answers, mut keys) = (peek_keys(replicas, env, query)?, Vec::new());
+    answers: &mut SlotAnswers,
+) -> BTreeSet<Slot> {
     let filled = query.slots.iter().zip(&answers.counts).filter(|(_, count)| **count > Some(0));
-    let filled: BTreeSet<_> = filled.map(|(slot, _)| *slot).collect();
-    with_command(query, |args, blocking| {
-        let all = query.slots.iter().zip(blocking.keys.clone()).zip(&mut answers.counts);
-        for ((&slot, at), count) in all.filter(|((slot, _), _)| filled.contains(slot)) {
-            let it = &replicas.local_slots[replicas.slot_index(slot)];
-            // Requests that wait go first, or successive rounds could starve them.
-            if it.has_locked_keys() || it.may_have_held_keys() || it.has_held_requests() {
-                *count = None;
-            } else {
-                keys.push((slot, env.context.hasher.hash(args.get(at))));
-            }
-        }
-    })?;
-    Some((keys, answers))
+    // Requests that wait go first, or successive rounds could starve them.
+    let (declined, free): (BTreeSet<Slot>, _) = filled.map(|(slot, _)| *slot).partition(|slot| {
+        let it = &replicas.local_slots[replicas.slot_index(*slot)];
+        it.has_locked_keys() || it.may_have_held_keys() || it.has_held_requests()
+    });
+    for (slot, count) in query.slots.iter().zip(&mut answers.counts) {
+        count.take_if(|_| declined.contains(slot));
+    }
+    free
 }
