@@ -7,6 +7,10 @@ const SEGMENT_BYTES_MIN: u64 = 2 << 20;
 const SEGMENTS_MIN: u64 = 32;
 /// Extra segments tolerated beyond what the WAL's size needs: each start of the node adds one.
 const EXTRA_SEGMENTS_MAX: u64 = 256;
+const EXTRA_SEGMENTS_MIN: u64 = 8;
+/// Between those bounds, one is tolerated for this much data. A start logs every slot's position,
+/// so the starts of a small node would soon take longer to replay than its data.
+const DATA_BYTES_PER_EXTRA_SEGMENT: u64 = 1 << 20;
 
 /// Largest ratio of WAL size to data size when space is plentiful: twice what a rewrite under load
 /// leaves.
@@ -41,8 +45,10 @@ impl Space {
     /// disk.
     pub(super) fn wants_rewrite(&self, files: u64) -> bool {
         let Self { segment_bytes, change_bytes_max, wal_bytes, free_bytes, data_bytes, .. } = *self;
+        let extra_segments = (data_bytes / DATA_BYTES_PER_EXTRA_SEGMENT)
+            .clamp(EXTRA_SEGMENTS_MIN, EXTRA_SEGMENTS_MAX);
         let is_long = wal_bytes > WAL_TO_DATA_RATIO_MAX * data_bytes.max(segment_bytes)
-            || files > wal_bytes / segment_bytes + EXTRA_SEGMENTS_MAX;
+            || files > wal_bytes / segment_bytes + extra_segments;
         let is_space_low = free_bytes
             < data_bytes + data_bytes / 2 + 6 * segment_bytes + 3 * change_bytes_max
             && wal_bytes > data_bytes + data_bytes / 4 + segment_bytes;
@@ -107,6 +113,22 @@ mod tests {
         };
         assert!(wants_rewrite(300, 140));
         assert!(!wants_rewrite(300, 160) && !wants_rewrite(60, 0));
+    }
+
+    #[test]
+    fn little_data_is_rewritten_after_few_starts() {
+        let starts = [0, 100 << 20, 1 << 30].map(|data_bytes| {
+            let space = Space {
+                segment_bytes: SEGMENT_BYTES_MAX,
+                change_bytes_max: 0,
+                wal_bytes: data_bytes,
+                free_bytes: 1 << 40,
+                data_bytes,
+                data_bytes_peak: data_bytes,
+            };
+            (1..1000).find(|starts| space.wants_rewrite(data_bytes / SEGMENT_BYTES_MAX + starts))
+        });
+        assert_eq!(starts, [9, 101, 257].map(Some));
     }
 
     #[test]
