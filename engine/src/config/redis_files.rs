@@ -15,6 +15,7 @@ pub(crate) type DumpLoader = fn(&Path, must_sync: bool, ShardConnector) -> Resul
 pub(crate) struct RedisFiles {
     /// An absolute path.
     pub(crate) dir: PathBuf,
+    /// Empty if there is no RDB file to load.
     pub(crate) dbfilename: PathBuf,
     pub(crate) appenddirname: PathBuf,
     pub(crate) appendfilename: PathBuf,
@@ -32,11 +33,15 @@ impl RedisFiles {
     /// The node's `--data-dir`.
     pub(crate) fn data_directory(&self) -> PathBuf {
         let of_port = self.data_directory_of_port();
-        if of_port.exists() { of_port } else { self.dump().with_added_extension("piccolo") }
+        if of_port.exists() { of_port } else { self.usual_data_directory() }
+    }
+
+    pub(crate) fn usual_data_directory(&self) -> PathBuf {
+        self.dir.join(format!("{}.piccolo", self.dbfilename.display()))
     }
 
     /// The directory of a node that has found the usual one in use.
     pub(crate) fn data_directory_of_port(&self) -> PathBuf {
-        self.dump().with_added_extension(format!("piccolo-{}", self.port))
+        self.dir.join(format!("{}.piccolo-{}", self.dbfilename.display(), self.port))
     }
 }

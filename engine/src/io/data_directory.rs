@@ -11,6 +11,10 @@ use super::fs_directory::{FsDirectory, explain_permission_error};
 use super::pod::volume::finish_erasure;
 use crate::config::Config;
 
+/// See [`DataDirectory::has_many_short_segments`].
+const SHORT_SEGMENTS_MAX: u64 = 4;
+const SHORT_SEGMENT_BYTES: u64 = 1 << 20;
+
 /// A locked directory that belongs to this node. Its WAL is not replayed yet.
 #[derive(Debug)]
 pub(super) struct DataDirectory {
@@ -20,6 +24,7 @@ pub(super) struct DataDirectory {
     pub(super) persistence: Persistence,
     /// Has the stored identity and roster, and reads the WAL for replay.
     pub(super) wal_loader: WalLoader<FsDirectory>,
+    segment_count: u64,
 }
 
 impl DataDirectory {
@@ -41,6 +46,13 @@ impl DataDirectory {
         self.wal_loader.node_file.limit_format(release.directory_format).map_err(|format| {
             NodeError::FormatTooNew { path: self.settings.path.clone(), format, release }
         })
+    }
+
+    /// Each start of a single node adds a segment with a record for every slot. In a short WAL,
+    /// those soon take most of the time to start, and a rewrite is cheap.
+    pub(super) fn has_many_short_segments(&self) -> bool {
+        self.segment_count > SHORT_SEGMENTS_MAX
+            && self.wal_loader.reader.bytes() < self.segment_count * SHORT_SEGMENT_BYTES
     }
 
     /// Creates and locks the directory, and opens its WAL. Fails if it belongs to a node of another
@@ -67,7 +79,8 @@ impl DataDirectory {
             _ => {}
         }
         let sync = config.disk.as_ref().map(|disk| disk.sync).unwrap_or_default();
-        Ok(Self { settings: DiskSettings { path, sync }, persistence, wal_loader })
+        let segment_count = names.iter().filter(|it| it.ends_with(".segment")).count() as u64;
+        Ok(Self { settings: DiskSettings { path, sync }, persistence, wal_loader, segment_count })
     }
 }
 

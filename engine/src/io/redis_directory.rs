@@ -37,33 +37,35 @@ pub(super) fn open(
     files: Option<&(RedisFiles, DumpLoader)>,
 ) -> Result<(Option<DataDirectory>, Option<PendingLoad>), NodeError> {
     let Some(&(ref files, loader)) = files else {
-        if let Some(disk) = config.disk.as_ref().filter(|it| has_partial_load(&it.path)) {
-            return Err(RedisDirectoryError::PartialLoad(disk.path.clone()).into());
-        }
+        config.disk.as_ref().map_or(Ok(()), |disk| check_without_loader(&disk.path))?;
         return Ok((DataDirectory::open(config)?, None));
     };
     if let Some(aof) = find_append_only_file(files)? {
         return Err(RedisDirectoryError::AppendOnly(aof).into());
     }
-    let dump = Dump::find(&files.dump()).map_err(at(&files.dump()))?;
+    let dump = if files.dbfilename.as_os_str().is_empty() {
+        None
+    } else {
+        Dump::find(&files.dump()).map_err(at(&files.dump()))?
+    };
     let Some(disk) = &mut config.disk else {
-        if files.data_directory().exists() {
-            tracing::warn!(
-                "the data in {} is not loaded, because `save` and `appendonly` are off",
-                files.data_directory().display()
-            );
-        }
+        check_unused_directory(files.data_directory(), dump.as_ref())?;
         let load = dump.map(|dump| PendingLoad { dump: dump.path, directory: None, loader });
         return Ok((DataDirectory::open(config)?, load));
     };
-    let _startup_lock = lock_out_starting_nodes(&disk.path).map_err(at(&disk.path))?;
-    if let Some(port) = port_of_running_node(&disk.path).filter(|port| *port != files.port) {
-        let usual = std::mem::replace(&mut disk.path, files.data_directory_of_port());
+    let _startup_lock = lock_out_starting_nodes(&disk.path)
+        .map_err(|error| RedisDirectoryError::NoDataDirectory(disk.path.clone(), error))?;
+    let (usual, of_port) = (files.usual_data_directory(), files.data_directory_of_port());
+    if disk.path == usual && port_of_running_node(&usual).is_some_and(|port| port != files.port) {
+        disk.path.clone_from(&of_port);
+    }
+    // At every start, because the keys that the operator expects may be in the usual directory.
+    if disk.path == of_port {
         tracing::warn!(
-            "the server on port {port} has {}, so this one keeps separate data in {}: give each \
-             server its own `dir` or `dbfilename`",
-            usual.display(),
-            disk.path.display()
+            "this server keeps separate data in {}, because one on another port was using {}: give \
+             each server its own `dir` or `dbfilename`",
+            of_port.display(),
+            usual.display()
         );
     }
     let path = disk.path.clone();
@@ -73,6 +75,39 @@ pub(super) fn open(
     drop(fs::write(path.join(PORT_FILE_NAME), files.port.to_string()));
     let load = plan_load(dump, loader, &directory)?;
     Ok((Some(directory), load))
+}
+
+/// `piccolo serve` may get its directory from `redis-server --print-config`, but loads no RDB file.
+fn check_without_loader(path: &Path) -> Result<(), RedisDirectoryError> {
+    if has_partial_load(path) {
+        return Err(RedisDirectoryError::PartialLoad(path.to_owned()));
+    }
+    let dump = path.with_extension("");
+    if path.extension().is_some_and(|it| it == "piccolo") && !path.exists() && dump.is_file() {
+        tracing::warn!("{} is not loaded: use `piccolo import` to load its keys", dump.display());
+    }
+    Ok(())
+}
+
+/// A node without persistence must not serve an RDB file whose keys have since changed in
+/// `directory`.
+fn check_unused_directory(
+    directory: PathBuf,
+    dump: Option<&Dump>,
+) -> Result<(), RedisDirectoryError> {
+    if let Some(Dump { path, fingerprint }) = dump {
+        let loaded = directory.join(LOADED_FILE_NAME);
+        if if_exists(fs::read(&loaded)).map_err(at(&loaded))?.as_ref() == Some(fingerprint) {
+            return Err(RedisDirectoryError::StaleDump { dump: path.clone(), directory });
+        }
+    }
+    if directory.exists() {
+        tracing::warn!(
+            "the data in {} is not loaded, because `save` and `appendonly` are off",
+            directory.display()
+        );
+    }
+    Ok(())
 }
 
 /// Erases the keys of an unfinished load. No thread of this process may have the directory open.

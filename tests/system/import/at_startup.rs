@@ -121,12 +121,13 @@ fn a_replaced_redis_grows_to_three_nodes_and_survives_the_loss_of_the_first() {
 fn the_file_is_loaded_once_and_another_one_is_refused() {
     let mut redis = redis_with("SET k old");
     let dir = &redis.folder.clone();
-    for (flags, expected) in [(&[][..], 1), (&[], 0), (&["--save", ""], 1), (&["--save", ""], 1)] {
+    for (flags, expected) in [(&["--save", ""][..], 1), (&["--save", ""], 1), (&[], 1), (&[], 0)] {
         let server = Server::start(dir, flags);
         assert_eq!(server.call("DBSIZE"), Reply::Integer(expected), "{flags:?}");
         assert_eq!(server.call("FLUSHALL"), Reply::ok());
         server.stop();
     }
+    assert_refused(dir, &["--save", ""], "is older than the data");
     redis.run_commands("SET k new");
     redis.save();
     assert_refused(dir, &[], "is new or has changed");
@@ -245,4 +246,45 @@ fn servers_share_a_dir_and_report_their_own_directives() {
             assert_eq!(server.call(&format!("CONFIG GET {}", pair[0])), expected);
         }
     }
+}
+
+#[test]
+fn a_server_with_a_directory_of_its_port_warns_at_every_start() {
+    let (dir, port) = (folder("of-port"), ports::free().to_string());
+    fs::create_dir(dir.join(format!("dump.rdb.piccolo-{port}"))).unwrap();
+    let log = Server::start(&dir, &["--port", &port]).process.printed();
+    assert!(log.contains("keeps separate data"), "{log}");
+}
+
+#[test]
+fn an_empty_file_name_means_no_rdb_file() {
+    let dir = folder("no-file");
+    assert_eq!(Server::start(&dir, &["--dbfilename", ""]).call("SAVE"), Reply::ok());
+    assert!(dir.join(".piccolo").is_dir());
+    let server = Server::start(&dir, &["--dbfilename", "", "--save", ""]);
+    assert!(server.call("SHUTDOWN SAVE").error().unwrap().contains("`appendonly` are off"));
+}
+
+#[test]
+fn serve_warns_of_a_file_that_redis_server_would_have_loaded() {
+    let dir = folder("not-loaded");
+    fs::write(dir.join("dump.rdb"), "REDIS").unwrap();
+    let mut serve = Node::new("a", &dir).flags(["--create", "--data-dir"]).command();
+    serve.arg(dir.join("dump.rdb.piccolo"));
+    Process::start("serve", serve, &dir).wait_for_output("dump.rdb is not loaded");
+}
+
+#[test]
+fn restarts_do_not_lengthen_a_short_wal() {
+    let dir = folder("restarts");
+    for count in 1..=7 {
+        let server = Server::start(&dir, &[]);
+        assert_eq!(server.call("INCR n"), Reply::Integer(count));
+        until(HANG_TIMEOUT, "no rewrite is in progress", || {
+            let info = server.call("INFO persistence").text();
+            info.contains("aof_rewrite_in_progress:0").then_some(()).ok_or(info)
+        });
+        server.stop();
+    }
+    assert!(!dir.join("dump.rdb.piccolo/0000000000000001.segment").exists());
 }

@@ -103,6 +103,12 @@ fn sizes_have_redis_units() {
 }
 
 #[test]
+fn an_fsync_policy_that_does_not_apply_gets_a_warning() {
+    let count = |text| translated(text).unwrap().notes.warnings.len();
+    assert_eq!(count("appendfsync always"), count("appendfsync always\nappendonly yes") + 1);
+}
+
+#[test]
 fn keys_are_on_disk_whenever_redis_would_save_them() {
     for (text, is_on_disk, sync) in [
         ("", true, None),

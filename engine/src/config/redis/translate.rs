@@ -216,6 +216,8 @@ impl<'a> Translator<'a> {
         let appends = self.is_yes("appendonly")?;
         if appends {
             self.set(fsync, "sync", if policy == "no" { "never" } else { &policy })?;
+        } else if policy == "always" {
+            self.warn(fsync, "applies only if the server starts with `appendonly yes`");
         }
         if self.saves_at_shutdown()? || appends || !save_points.is_empty() {
             self.given.data_dir = Some(files.data_directory());

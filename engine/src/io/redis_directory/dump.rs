@@ -1,6 +1,6 @@
 //! Recognizes an RDB file without reading all of it.
 
-use std::fs::File;
+use std::fs::{File, Metadata};
 use std::io;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
@@ -37,5 +37,5 @@ impl Dump {
 }
 
 pub(super) fn modified_unix_seconds(path: &Path) -> Option<u64> {
-    path.metadata().ok().map(|it| it.mtime().max(0) as u64)
+    path.metadata().ok().filter(Metadata::is_file).map(|it| it.mtime().max(0) as u64)
 }

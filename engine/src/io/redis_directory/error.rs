@@ -9,6 +9,12 @@ pub(crate) enum RedisDirectoryError {
     #[error("cannot use {path}: {1} (see `dir` and `dbfilename`)", path = .0.display())]
     Io(PathBuf, io::Error),
     #[error(
+        "cannot use {path}: {1}: choose a writable `dir`, or keep no keys on disk with `--save '' \
+         --appendonly no`",
+        path = .0.display()
+    )]
+    NoDataDirectory(PathBuf, io::Error),
+    #[error(
         "{path} holds an append-only file (AOF), which Piccolo does not read: run Redis once more \
          with its usual settings, stop it with `redis-cli SHUTDOWN SAVE`, and move {path} away, so \
          that Piccolo loads the new RDB file",
@@ -22,6 +28,13 @@ pub(crate) enum RedisDirectoryError {
         .directory.display()
     )]
     OtherDump { dump: PathBuf, directory: PathBuf },
+    #[error(
+        "{} is older than the data in {}, which needs `save` or `appendonly`: turn one on to keep \
+         that data, move the file away to start empty, or move the directory away to load the file",
+        .dump.display(),
+        .directory.display()
+    )]
+    StaleDump { dump: PathBuf, directory: PathBuf },
     #[error(
         "--data-dir {}: an RDB file was not loaded to its end: run `piccolo redis-server` until it \
          is ready, or delete the directory",

@@ -16,8 +16,8 @@ use crate::shard::slots::Slots;
 use crate::stats::counters::SharedCounters;
 
 const NO_DISK_ERROR: &str = "ERR nothing can be saved: this node has no --data-dir";
-const NO_PERSISTENCE_ERROR: &str = "ERR nothing can be saved, because `save` and `appendonly` are \
-    off: use `piccolo export` to write an RDB file";
+pub(super) const NO_PERSISTENCE_ERROR: &str = "ERR nothing can be saved, because `save` and \
+    `appendonly` are off: use `piccolo export` to write an RDB file";
 const STALE_DUMP_ERROR: &str = "ERR Piccolo never updates the RDB file in `dir`: back up with \
     `piccolo export`. To use this command to sync the WAL, move that file away and restart";
 

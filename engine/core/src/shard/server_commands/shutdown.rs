@@ -5,6 +5,7 @@ use piccolo_resp::Args;
 
 use super::dispatch::ServerCommandCall;
 use super::info::sum_over_shards;
+use super::persistence::NO_PERSISTENCE_ERROR;
 use crate::shard::context::Context;
 use crate::shard::context::control::Action;
 use crate::stats::counters::SharedCounters;
@@ -57,7 +58,10 @@ fn check_options(args: &Args<'_>, context: &Context) -> Result<(), &'static str>
         (true, ..) => Err(ABORT_UNSUPPORTED_ERROR),
         // Redis exits with FORCE even if the save fails.
         _ if force && context.settings.redis.is_some() => Ok(()),
-        (_, true, _) if context.settings.disk.is_none() => Err(SAVE_NEEDS_DATA_DIR_ERROR),
+        (_, true, _) if context.settings.disk.is_none() => match context.settings.redis {
+            Some(_) => Err(NO_PERSISTENCE_ERROR),
+            None => Err(SAVE_NEEDS_DATA_DIR_ERROR),
+        },
         _ if safe && !force => check_safety(context),
         _ => Ok(()),
     }
