@@ -1,13 +1,15 @@
 //! Locks the node's data directory at startup, and checks that it belongs to this node.
 
 use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 use piccolo_core::node::Persistence;
 use piccolo_schema::release::Release;
 use piccolo_wal::{Directory, DiskError, DiskSettings, WalLoader};
 
 use super::error::{NodeError, ServeError};
-use super::fs_directory::{FsDirectory, explain_permission_error};
+use super::fs_directory::{FsDirectory, explain_permission_error, is_segment};
 use super::pod::volume::finish_erasure;
 use crate::config::Config;
 
@@ -25,6 +27,8 @@ pub(super) struct DataDirectory {
     /// Has the stored identity and roster, and reads the WAL for replay.
     pub(super) wal_loader: WalLoader<FsDirectory>,
     segment_count: u64,
+    /// See [`FsDirectory::skips_wal_fsyncs`].
+    pub(super) skips_wal_fsyncs: Arc<AtomicBool>,
 }
 
 impl DataDirectory {
@@ -68,7 +72,7 @@ impl DataDirectory {
             tracing::warn!("{} {caveat}", path.display());
         }
         finish_erasure(&mut folder)?;
-        let names = folder.names()?;
+        let (names, skips_wal_fsyncs) = (folder.names()?, folder.skips_wal_fsyncs.clone());
         let wal_loader = WalLoader::new(folder, &config.name)?;
         if !config.can_adopt_name(&wal_loader.node_file.name) {
             return Err(DiskError::OtherNode(wal_loader.node_file.name));
@@ -79,8 +83,14 @@ impl DataDirectory {
             _ => {}
         }
         let sync = config.disk.as_ref().map(|disk| disk.sync).unwrap_or_default();
-        let segment_count = names.iter().filter(|it| it.ends_with(".segment")).count() as u64;
-        Ok(Self { settings: DiskSettings { path, sync }, persistence, wal_loader, segment_count })
+        let segment_count = names.iter().filter(|it| is_segment(it)).count() as u64;
+        Ok(Self {
+            settings: DiskSettings { path, sync },
+            persistence,
+            wal_loader,
+            segment_count,
+            skips_wal_fsyncs,
+        })
     }
 }
 

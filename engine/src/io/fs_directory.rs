@@ -6,6 +6,7 @@ use std::io::{self, ErrorKind};
 use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::thread;
 use std::time::Duration;
 
@@ -52,6 +53,8 @@ pub(crate) struct FsDirectory {
     fsync_thread: Option<FsyncThread>,
     /// A histogram of how long the fsyncs of files took.
     pub(super) fsync_durations: Durations,
+    /// While set, `sync` skips the WAL's segments. Whoever clears it must then fsync them.
+    pub(super) skips_wal_fsyncs: Arc<AtomicBool>,
 }
 
 impl FsDirectory {
@@ -132,6 +135,10 @@ impl FsDirectory {
     }
 }
 
+pub(super) fn is_segment(name: &str) -> bool {
+    name.ends_with(".segment")
+}
+
 impl Directory for FsDirectory {
     fn names(&mut self) -> io::Result<Vec<String>> {
         self.verify_lock()?;
@@ -178,6 +185,9 @@ impl Directory for FsDirectory {
     }
 
     fn sync(&mut self, name: &str) -> io::Result<()> {
+        if self.skips_wal_fsyncs.load(SeqCst) && is_segment(name) {
+            return Ok(());
+        }
         sync(self.get_or_open_file(name, false)?).map(|took| self.fsync_durations.add(took, 1))
     }
 

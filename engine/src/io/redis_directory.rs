@@ -83,8 +83,13 @@ fn check_without_loader(path: &Path) -> Result<(), RedisDirectoryError> {
         return Err(RedisDirectoryError::PartialLoad(path.to_owned()));
     }
     let dump = path.with_extension("");
-    if path.extension().is_some_and(|it| it == "piccolo") && !path.exists() && dump.is_file() {
-        tracing::warn!("{} is not loaded: use `piccolo import` to load its keys", dump.display());
+    if path.extension().is_some_and(|it| it == "piccolo") && dump.is_file() {
+        let advice = if path.join(LOADED_FILE_NAME).exists() {
+            "is out of date, even after SAVE: move it away, and use `piccolo backup`"
+        } else {
+            "is not loaded: use `piccolo import` to load its keys"
+        };
+        tracing::warn!("{} {advice}", dump.display());
     }
     Ok(())
 }
@@ -178,7 +183,7 @@ fn port_of_running_node(path: &Path) -> Option<u16> {
 fn plan_load(
     dump: Option<Dump>,
     loader: DumpLoader,
-    DataDirectory { settings, wal_loader, .. }: &DataDirectory,
+    DataDirectory { settings, wal_loader, skips_wal_fsyncs, .. }: &DataDirectory,
 ) -> Result<Option<PendingLoad>, RedisDirectoryError> {
     let directory = settings.path.clone();
     let [loading, loaded] = [LOADING_FILE_NAME, LOADED_FILE_NAME].map(|it| directory.join(it));
@@ -202,7 +207,11 @@ fn plan_load(
                 sync_directory(&directory)
             };
             mark().map_err(at(&loading))?;
-            Ok(Some(PendingLoad { dump, directory: Some(directory), loader }))
+            Ok(Some(PendingLoad {
+                dump,
+                directory: Some((directory, skips_wal_fsyncs.clone())),
+                loader,
+            }))
         }
         _ => Err(RedisDirectoryError::OtherDump { dump, directory }),
     }

@@ -288,3 +288,27 @@ fn restarts_do_not_lengthen_a_short_wal() {
     }
     assert!(!dir.join("dump.rdb.piccolo/0000000000000001.segment").exists());
 }
+
+#[test]
+#[ignore = "needs redis-server"]
+fn a_load_needs_no_fsync_per_collection_but_later_writes_do() {
+    let hashes: Vec<_> = (0..500).map(|it| format!("HSET h{it} f v")).collect();
+    let (redis, admin) = (redis_with(&hashes.join("; ")), format!("127.0.0.1:{}", ports::free()));
+    let flags = ["--appendonly", "yes", "--appendfsync", "always", "--piccolo-admin", &admin];
+    let server = Server::start(&redis.folder, &flags);
+    let fsyncs = || -> u64 {
+        let mut stream = std::net::TcpStream::connect(&admin).unwrap();
+        let request = format!("GET /metrics HTTP/1.0\r\nHost: {admin}\r\n\r\n");
+        std::io::Write::write_all(&mut stream, request.as_bytes()).unwrap();
+        let text = std::io::read_to_string(stream).unwrap();
+        let count = text.lines().find_map(|it| it.strip_prefix("piccolo_log_sync_seconds_count "));
+        count.expect(&text).parse().unwrap()
+    };
+    for count in 1..=100 {
+        assert_eq!(server.call("INCR n"), Reply::Integer(count));
+    }
+    until(HANG_TIMEOUT, "there are about as many fsyncs as writes", || match fsyncs() {
+        100..200 => Ok(()),
+        count => Err(count.to_string()),
+    });
+}

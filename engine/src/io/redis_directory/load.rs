@@ -3,26 +3,28 @@
 
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::sync::mpsc::{self, Receiver, SyncSender};
 use std::{fs, io, thread};
 
 use mio::net::TcpStream;
 
 use super::error::{RedisDirectoryError, at};
-use super::{LOADED_FILE_NAME, LOADING_FILE_NAME};
+use super::{LOADED_FILE_NAME, LOADING_FILE_NAME, if_exists};
 use crate::config::DumpLoader;
+use crate::io::fs_directory::is_segment;
 use crate::io::handoff::{ReactorQueues, ReactorToShardMessage};
 use crate::io::thread_waker::ThreadWaker;
-use crate::io::wal_fsync::sync_directory;
+use crate::io::wal_fsync::{sync, sync_directory};
 
 /// A load that starts once the shards run.
 #[derive(Debug)]
 pub(in crate::io) struct PendingLoad {
     pub(super) dump: PathBuf,
-    /// `None` without persistence.
-    pub(super) directory: Option<PathBuf>,
+    /// The data directory, and whether it skips WAL fsyncs. `None` without persistence.
+    pub(super) directory: Option<(PathBuf, Arc<AtomicBool>)>,
     pub(super) loader: DumpLoader,
 }
 
@@ -55,9 +57,18 @@ impl PendingLoad {
             reactor.send(Event::Connected(theirs));
             Ok(ours)
         };
+        // With `--sync always`, each collection would wait for an fsync. None is needed, since a
+        // crash erases the directory.
+        if let Some((_, skips_fsyncs)) = &directory {
+            skips_fsyncs.store(true, SeqCst);
+        }
         let summary = loader(&dump, directory.is_some(), Box::new(connect))
             .map_err(RedisDirectoryError::Load)?;
-        if let Some(path) = directory {
+        if let Some((path, skips_fsyncs)) = directory {
+            // The first pass does the long work, which would look like a stall to the WAL thread.
+            sync_segments(&path).map_err(at(&path))?;
+            skips_fsyncs.store(false, SeqCst);
+            sync_segments(&path).map_err(at(&path))?;
             fs::rename(path.join(LOADING_FILE_NAME), path.join(LOADED_FILE_NAME))
                 .and_then(|()| sync_directory(&path))
                 .map_err(at(&path))?;
@@ -65,6 +76,19 @@ impl PendingLoad {
         tracing::info!("loaded {}, which Piccolo never updates: {summary}", dump.display());
         Ok(())
     }
+}
+
+fn sync_segments(directory: &Path) -> io::Result<()> {
+    for entry in fs::read_dir(directory)? {
+        let entry = entry?;
+        // A rewrite may delete a segment meanwhile.
+        if entry.file_name().to_str().is_some_and(is_segment)
+            && let Some(file) = if_exists(fs::File::open(entry.path()))?
+        {
+            sync(&file)?;
+        }
+    }
+    Ok(())
 }
 
 impl DumpLoad {
