@@ -83,7 +83,7 @@ impl Default for SharedUsers {
 impl SharedUsers {
     /// Whether a client can log in as some user without knowing a password.
     pub fn allows_anonymous_clients(&self) -> bool {
-        self.current().users().any(|user| self.needs_no_password(user))
+        self.current().users().any(|user| user.is_enabled() && self.needs_no_password(user))
     }
 
     /// The same for a client on another machine, which protected mode may deny.
@@ -95,7 +95,7 @@ impl SharedUsers {
 
     fn needs_no_password(&self, user: &User) -> bool {
         let own = if self.lacks_password.load(Acquire) { Passwords::Any } else { Passwords::NONE };
-        user.is_enabled() && user.passwords(&own).accept(None)
+        user.passwords(&own).accept(None)
     }
 
     /// Whether the node has a password, or the cluster has users.

@@ -2,6 +2,8 @@
 
 use std::net::IpAddr;
 
+use piccolo_command::acl::{DEFAULT_USER, User};
+
 use super::Clients;
 use super::session::Session;
 use crate::shard::context::Context;
@@ -15,11 +17,14 @@ const DENIED_ERROR: &str = "DENIED Redis is running in protected mode: the defau
     protected-mode no over loopback.";
 
 impl Clients {
-    /// Opens the connection of a session that has just got its implicit login. If protected mode
-    /// denies it, its input is discarded, and it is closed after the error.
+    /// Opens the connection of a new session. If protected mode denies it, its input is discarded,
+    /// and it is closed after the error.
     pub(super) fn open_or_deny(&mut self, context: &Context, session: Session) -> ConnectionId {
+        let users = &context.users;
+        // As in Redis, disabling the user does not replace its password.
+        let is_nopass = |user: &User| user.passwords(&users.defaults.node_passwords).accept(None);
         let is_denied = context.settings.protected_mode == ProtectedMode::Yes
-            && session.authenticated
+            && users.table.user(DEFAULT_USER).is_some_and(|user| is_nopass(user))
             && !is_local(session.info.address.ip());
         let connection_id = self.connections.open(session);
         if is_denied && let Some(connection) = self.connections.get_mut(connection_id) {
@@ -74,6 +79,18 @@ mod tests {
             assert!(reply.starts_with(expected), "{change} ({changed}): {reply}");
             assert_eq!(is_closed, expected == "-DENIED", "{change}");
         }
+    }
+
+    #[test]
+    fn disabling_the_default_user_admits_no_other_host() {
+        let shard = &mut leader(Now::default());
+        for line in
+            ["CONFIG SET protected-mode yes", "ACL SETUSER a on nopass", "ACL SETUSER default off"]
+        {
+            call(shard, LOCAL, line);
+        }
+        assert!(call(shard, LOCAL, "PING").0.starts_with("-NOAUTH"));
+        assert!(call(shard, REMOTE, "AUTH a any").0.starts_with("-DENIED"));
     }
 
     #[test]
