@@ -141,6 +141,20 @@ fn includes_apply_in_order_and_serve_accepts_the_printed_file() {
 }
 
 #[test]
+fn the_printed_file_hides_the_password_and_is_refused_without_it() {
+    let server = Server::new("redis-server-print-password");
+    let printed = run_ok(server.command("requirepass hunter2").arg("--print-config"));
+    assert!(!printed.contains("hunter2"), "{printed}");
+    fs::write(server.folder.join("piccolo.toml"), printed).unwrap();
+    let mut serve = Command::new(piccolo());
+    serve.args(["serve", "--print-config", "--config=piccolo.toml"]).current_dir(&server.folder);
+    let (status, text) = run(&mut serve);
+    assert!(!status.success() && text.contains("holds the password"), "{text}");
+    fs::write(server.folder.join("password"), "hunter2").unwrap();
+    run_ok(&mut serve);
+}
+
+#[test]
 fn a_missing_file_or_a_cycle_exits_with_1_and_names_the_line() {
     let server = Server::new("redis-server-refused");
     for directive in ["include redis.conf", "include none", "dir none"] {

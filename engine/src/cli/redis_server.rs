@@ -145,7 +145,11 @@ fn equivalent_file(config: &ServeConfig, notes: &Notes, dir: &Path) -> String {
     let mut settings = config.effective_settings();
     settings.unix_socket = settings.unix_socket.map(|path| dir.join(path));
     let mut comments = notes.warnings.clone();
-    // With this key, a node cannot start without its users.
+    // With these keys, a node cannot start without its password and its users.
+    if settings.requirepass.is_some() && settings.password_file.is_none() {
+        settings.password_file = Some(dir.join("password"));
+        comments.push("write the password into requirepass-file".to_owned());
+    }
     if config.redis_extras.as_ref().is_some_and(|it| !it.users.is_empty()) {
         settings.acl_file = Some(dir.join("users.acl"));
         comments.push("write the reply to ACL LIST into aclfile".to_owned());
