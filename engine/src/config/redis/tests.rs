@@ -58,6 +58,7 @@ fn an_option_without_a_value_does_not_hide_the_password() {
         &["--requirepass", "--port", "1"],
         &["--hz", "--requirepass", "secret", "--hz", "1"],
         &["--oom-score-adj-values", "--requirepass secret"],
+        &["--oom-score-adj-values 0 1 2 --requirepass secret"],
     ] {
         let Refusal(message) = translate(&options(words), Path::new("/"), 1).unwrap_err();
         assert!(message.contains("give a value") && !message.contains("secret"), "{message}");
@@ -136,6 +137,14 @@ fn what_is_not_applied_is_named() {
     let notes = translated("hz 1\ntls-key-file k\nenable-debug-command yes").unwrap().notes;
     assert_eq!(Vec::from_iter(notes.irrelevant), ["hz", "tls-key-file"]);
     assert_eq!(notes.warnings, ["r.conf line 3: enable-debug-command: there is no DEBUG command"]);
+}
+
+#[test]
+fn a_password_that_the_default_user_overrides_gets_a_warning() {
+    for (user, count) in [("default on nopass", 1), ("default on requirepass", 0), ("a on", 0)] {
+        let notes = translated(&format!("requirepass p\nuser {user}")).unwrap().notes;
+        assert_eq!(notes.warnings.len(), count, "{user}");
+    }
 }
 
 #[test]

@@ -344,9 +344,9 @@ fn check_form(directive: &Directive) -> Result<(), Refusal> {
     if !is_among(LISTS, name) {
         directive.value()?;
     }
-    let has_option = directive.values.first().is_some_and(|it| it.starts_with("--"));
+    let has_option = directive.values.iter().any(|it| it.starts_with("--"));
     if has_option && !is_among("requirepass masterauth primaryauth sentinel", name) {
-        return Err(directive.refuse("give a value before the next option"));
+        return Err(directive.refuse("give a value, and the next option as its own argument"));
     }
     Ok(())
 }

@@ -37,6 +37,11 @@ impl Translator<'_> {
                 return Err(user.refuse("this user is defined twice: keep one line"));
             }
         }
+        if let Some(password) = self.nonempty("requirepass")
+            && rules_by_name.get("default").is_some_and(|rules| !is_among(rules, "requirepass"))
+        {
+            self.warn(password, "has no effect: as in Redis, `user default` sets the passwords");
+        }
         let mut denials = renames.iter().copied().map(denial).collect::<Result<String, _>>()?;
         if let Some(first) = renames.first() {
             denials += " -acl|setuser";
