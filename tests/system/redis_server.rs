@@ -109,6 +109,20 @@ fn a_daemon_serves_once_its_parent_exits_and_a_second_one_fails() {
 }
 
 #[test]
+fn the_process_list_has_the_name_of_the_link_and_no_password() {
+    let server = Server::new("redis-server-title");
+    let mut command = server.command("daemonize yes\npidfile pid");
+    run_ok(command.args(["--requirepass", "hunter2", "--user a on >hunter2"]));
+    let mut daemon = Daemon(server.connect());
+    assert_eq!(daemon.0.call(&["AUTH", "hunter2"]), Reply::ok());
+    let pid = fs::read_to_string(server.folder.join("pid")).unwrap();
+    let [name, line] = ["comm=", "args="]
+        .map(|column| run_ok(Command::new("ps").args(["-ww", "-o", column, "-p", pid.trim()])));
+    assert!(name.trim().ends_with("redis-server"), "{name}");
+    assert!(line.contains("redis.conf --bind") && !line.contains("hunter2"), "{line}");
+}
+
+#[test]
 fn under_systemd_the_server_stays_in_the_foreground_and_reports_readiness() {
     let server = Server::new("redis-server-systemd");
     // The folder's path may be too long for a socket.

@@ -4,6 +4,7 @@ mod daemon;
 mod dump;
 pub(super) mod hints;
 mod log_output;
+mod process_title;
 mod sources;
 mod supervisor;
 
@@ -66,8 +67,7 @@ fn version() -> String {
 }
 
 fn configure_and_run(words: &[OsString]) -> Result<ExitCode, Box<dyn Error>> {
-    let words: Option<Vec<_>> = words.iter().map(|it| it.to_str().map(String::from)).collect();
-    let arguments = syntax::parse_arguments(&words.ok_or("write the arguments in UTF-8")?)?;
+    let arguments = read_arguments(words)?;
     let (print_config, is_daemon) = (arguments.print_config, daemon::is_this_process());
     let directives = if is_daemon { daemon::detach()? } else { sources::load(arguments)? };
     let dir = std::env::current_dir().map_err(|why| format!("the working directory: {why}"))?;
@@ -87,6 +87,17 @@ fn configure_and_run(words: &[OsString]) -> Result<ExitCode, Box<dyn Error>> {
         return Ok(daemon::start(&directives).map_err(|why| format!("cannot daemonize: {why}"))?);
     }
     serve(config, &process, notes, &supervisor)
+}
+
+fn read_arguments(words: &[OsString]) -> Result<syntax::Arguments, Box<dyn Error>> {
+    let shown = || words.iter().map(|it| it.to_str().map(String::from)).collect();
+    let words = process_title::hidden_arguments().transpose()?.or_else(shown);
+    let words = words.ok_or("write the arguments in UTF-8")?;
+    let arguments = syntax::parse_arguments(&words)?;
+    process_title::hide_passwords(&words, &arguments).map_err(|why| {
+        format!("cannot hide a password from the process list: {why}: give it in a file")
+    })?;
+    Ok(arguments)
 }
 
 fn serve(

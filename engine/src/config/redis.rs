@@ -48,6 +48,11 @@ impl Directive {
         Refusal(format!("{}: {}: {why}", self.place, self.name.escape_debug()))
     }
 
+    /// Whether its values may include a password.
+    pub(crate) fn is_secret(&self) -> bool {
+        table::is_among(table::SECRETS, self.name.trim_start_matches(table::FLAG_PREFIX))
+    }
+
     /// The only value.
     pub(crate) fn value(&self) -> Result<&str, Refusal> {
         let advice = match &self.values[..] {

@@ -5,8 +5,7 @@
 
 use std::env;
 use std::io::{self, BufRead, BufReader, Write};
-use std::os::unix::process::CommandExt;
-use std::process::{Command, ExitCode, Stdio};
+use std::process::{ExitCode, Stdio};
 
 use piccolo_program::exit::print_stderr;
 
@@ -23,8 +22,8 @@ pub(super) fn is_this_process() -> bool {
 
 /// In the parent: starts the daemon, and waits until it is ready or has failed.
 pub(super) fn start(directives: &[Directive]) -> io::Result<ExitCode> {
-    let (mut command, mut words) = (Command::new(env::current_exe()?), env::args_os());
-    command.arg0(words.next().unwrap_or_default()).args(words).env(VARIABLE, "1");
+    let mut command = super::process_title::this_program()?;
+    command.args(env::args_os().skip(1)).env(VARIABLE, "1");
     command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::piped());
     let mut daemon = command.spawn()?;
     daemon.stdin.take().expect("it is piped").write_all(&serde_json::to_vec(directives)?)?;
