@@ -64,6 +64,8 @@ fn every_word_after_the_command_is_an_argument() {
         ("piccolo call -p PORT LRANGE -- 0 -1", 0, "-1\n--help\n\n-p\n--\n--config=x\n"),
         (r#"piccolo call -s s ECHO "$(printf '\377')" | od -An -to1"#, 0, "377 012"),
         ("piccolo call -s s --nonsense PING", 2, "unexpected argument"),
+        ("piccolo call -h localhost -p PORT PING", 2, "use --address"),
+        ("piccolo call -s s RPUSH list -h x", 0, "2"),
     ]);
 }
 
@@ -87,6 +89,7 @@ fn the_login_comes_from_flags_variables_or_the_url() {
     Server::start(&folder("call-login"), "").check(&[
         ("piccolo call -s s CONFIG SET requirepass p", 0, "OK"),
         ("piccolo call -s s PING", 1, "NOAUTH"),
+        ("piccolo call -s s -a p PING", 0, "PONG"),
         ("piccolo call -s s --password p ACL SETUSER ann on '>q' +@all", 0, "OK"),
         ("PICCOLO_CALL_USER=ann PICCOLO_CALL_PASSWORD=q piccolo call -s s ACL WHOAMI", 0, "ann"),
         ("piccolo call --address redis://ann:q@127.0.0.1:PORT/3 CLIENT INFO", 0, " db=3 "),

@@ -47,6 +47,7 @@ pub struct CallArguments {
     #[arg(long, env = "PICCOLO_CALL_USER", value_name = "NAME")]
     user: Option<OsString>,
     #[arg(
+        short = 'a',
         long,
         env = "PICCOLO_CALL_PASSWORD",
         hide_env_values = true,

@@ -40,7 +40,15 @@ fn dispatch(out: &mut Stdout) -> Result<ExitCode, Failure> {
     if let Some(arguments) = redis_server::arguments_in(&words) {
         return Ok(redis_server::run(arguments));
     }
-    let matches = parse_arguments(words)?;
+    let may_name_host = words.get(1).is_some_and(|it| it == "call")
+        && words.iter().rev().skip(1).any(|it| it == "-h");
+    let matches = parse_arguments(words).map_err(|error| match Failure::from(error) {
+        // With redis-cli's `-h HOST`, a health check would print the help and always pass.
+        Failure::Parser(help) if may_name_host && !help.use_stderr() => {
+            Failure::Error("-h takes no host: use --address HOST:PORT".into(), USAGE)
+        }
+        failure => failure,
+    })?;
     match CommandLine::from_arg_matches(&matches)? {
         CommandLine::Serve(arguments) => return serve(*arguments, out),
         CommandLine::RedisServer { arguments } => return Ok(redis_server::run(&arguments)),
