@@ -269,8 +269,8 @@ impl<'a> Translator<'a> {
         self.given.shards = Some(threads.min(cores as u64) as u16);
         let databases = self.last["databases"];
         match databases.number(Integer(1, i32::MAX.into()))? {
-            ..16 => _ = self.notes.irrelevant.insert(databases.name.clone()),
-            16 => {}
+            ..=16 if self.each("databases").is_empty() => {}
+            ..=16 => _ = self.notes.irrelevant.insert(databases.name.clone()),
             17..=32 => self.warn(databases, "keys in databases 16 to 31 are never evicted"),
             _ => return Err(databases.refuse("the maximum is 32: separate keys by prefixes")),
         }

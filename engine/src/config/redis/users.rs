@@ -18,6 +18,9 @@ impl Translator<'_> {
         let all_channels =
             all_channels.filter(|it| it.values[0].eq_ignore_ascii_case("allchannels"));
         if self.given.acl_file.is_some() {
+            if let Some(password) = self.nonempty("requirepass") {
+                self.warn(password, "has no effect if aclfile sets the passwords of `default`");
+            }
             let conflicts = [
                 (users.first(), "move the user into that file"),
                 (renames.first(), "give each user there a rule such as -flushall"),
