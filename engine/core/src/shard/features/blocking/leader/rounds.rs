@@ -1,7 +1,7 @@
 //! The standing requests of [rounds](crate::shard::features::blocking::rounds).
 //!
-//! They cannot deadlock: a round waits for its lock before it holds any slot, and a slot that is not
-//! free at once is declined. The lock only prevents such conflicts, so losing it does no harm.
+//! They cannot deadlock: a round waits for its lock before it holds any slot, and a busy slot is
+//! declined. The lock only prevents such conflicts, so losing it does no harm.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
