@@ -96,9 +96,6 @@ pub(crate) fn run_node_reporting(
     let startup = Startup::prepare(&mut config)?;
     if let Some(directory) = startup.directory.as_ref().filter(|_| config.is_standalone()) {
         check_has_no_other_member(directory)?;
-        if directory.has_many_short_segments() {
-            startup.shard_counters[0].saving.requested_rewrite.set(1);
-        }
     }
     let startup_message = startup_message(&config, startup.directory.as_ref());
     let (sockets, admin_listener) = bound.map_or_else(|| bind(&config), Ok)?;

@@ -9,13 +9,9 @@ use piccolo_schema::release::Release;
 use piccolo_wal::{Directory, DiskError, DiskSettings, WalLoader};
 
 use super::error::{NodeError, ServeError};
-use super::fs_directory::{FsDirectory, explain_permission_error, is_segment};
+use super::fs_directory::{FsDirectory, explain_permission_error};
 use super::pod::volume::finish_erasure;
 use crate::config::Config;
-
-/// See [`DataDirectory::has_many_short_segments`].
-const SHORT_SEGMENTS_MAX: u64 = 4;
-const SHORT_SEGMENT_BYTES: u64 = 1 << 20;
 
 /// A locked directory that belongs to this node. Its WAL is not replayed yet.
 #[derive(Debug)]
@@ -26,7 +22,6 @@ pub(super) struct DataDirectory {
     pub(super) persistence: Persistence,
     /// Has the stored identity and roster, and reads the WAL for replay.
     pub(super) wal_loader: WalLoader<FsDirectory>,
-    segment_count: u64,
     /// See [`FsDirectory::skips_wal_fsyncs`].
     pub(super) skips_wal_fsyncs: Arc<AtomicBool>,
 }
@@ -50,13 +45,6 @@ impl DataDirectory {
         self.wal_loader.node_file.limit_format(release.directory_format).map_err(|format| {
             NodeError::FormatTooNew { path: self.settings.path.clone(), format, release }
         })
-    }
-
-    /// Each start of a single node adds a segment with a record for every slot. In a short WAL,
-    /// those soon take most of the time to start, and a rewrite is cheap.
-    pub(super) fn has_many_short_segments(&self) -> bool {
-        self.segment_count > SHORT_SEGMENTS_MAX
-            && self.wal_loader.reader.bytes() < self.segment_count * SHORT_SEGMENT_BYTES
     }
 
     /// Creates and locks the directory, and opens its WAL. Fails if it belongs to a node of another
@@ -83,12 +71,10 @@ impl DataDirectory {
             _ => {}
         }
         let sync = config.disk.as_ref().map(|disk| disk.sync).unwrap_or_default();
-        let segment_count = names.iter().filter(|it| is_segment(it)).count() as u64;
         Ok(Self {
             settings: DiskSettings { path, sync },
             persistence,
             wal_loader,
-            segment_count,
             skips_wal_fsyncs,
         })
     }

@@ -277,16 +277,16 @@ fn serve_warns_of_a_file_that_redis_server_would_have_loaded() {
 #[test]
 fn restarts_do_not_lengthen_a_short_wal() {
     let dir = folder("restarts");
-    for count in 1..=7 {
+    for count in 1..=9 {
         let server = Server::start(&dir, &[]);
         assert_eq!(server.call("INCR n"), Reply::Integer(count));
-        until(HANG_TIMEOUT, "no rewrite is in progress", || {
-            let info = server.call("INFO persistence").text();
-            info.contains("aof_rewrite_in_progress:0").then_some(()).ok_or(info)
-        });
         server.stop();
     }
-    assert!(!dir.join("dump.rdb.piccolo/0000000000000001.segment").exists());
+    let _server = Server::start(&dir, &[]);
+    let first = dir.join("dump.rdb.piccolo/0000000000000001.segment");
+    until(HANG_TIMEOUT, "the first segment is deleted", || {
+        (!first.exists()).then_some(()).ok_or(first.display().to_string())
+    });
 }
 
 #[test]
