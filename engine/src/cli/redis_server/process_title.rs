@@ -37,9 +37,11 @@ pub(super) fn hide_passwords(words: &[String], parsed: &Arguments) -> io::Result
 pub(super) fn this_program() -> io::Result<Command> {
     let (file, name) = (env::current_exe()?, env::args_os().next().unwrap_or_default());
     let search_path = env::var_os("PATH").unwrap_or_default();
-    let link = iter::once(PathBuf::from("."))
+    // The working directory may be one in which other users can replace a link.
+    let link = iter::once(PathBuf::new())
         .chain(env::split_paths(&search_path))
         .map(|directory| directory.join(&name))
+        .filter(|path| path.is_absolute())
         .find(|path| path.canonicalize().is_ok_and(|target| target == file));
     let mut command = Command::new(link.unwrap_or(file));
     command.arg0(name);
