@@ -24,7 +24,7 @@ use super::data_directory::DataDirectory;
 use super::error::NodeError;
 use super::pod::volume::erase_directory;
 use super::wal_fsync::sync_directory;
-use crate::config::{Config, DumpLoader, RedisFiles};
+use crate::config::{Config, DumpLoader, RedisFiles, ServeConfig};
 
 const LOADING_FILE_NAME: &str = "rdb.loading";
 const LOADED_FILE_NAME: &str = "rdb.loaded";
@@ -82,16 +82,21 @@ fn check_without_loader(path: &Path) -> Result<(), RedisDirectoryError> {
     if has_partial_load(path) {
         return Err(RedisDirectoryError::PartialLoad(path.to_owned()));
     }
-    let dump = path.with_extension("");
-    if path.extension().is_some_and(|it| it == "piccolo") && dump.is_file() {
+    if let Some(dump) = dump_beside(path) {
         let advice = if path.join(LOADED_FILE_NAME).exists() {
-            "is out of date, even after SAVE: move it away, and use `piccolo backup`"
+            "is out of date: move it away, and use `piccolo backup`"
         } else {
             "is not loaded: use `piccolo import` to load its keys"
         };
         tracing::warn!("{} {advice}", dump.display());
     }
     Ok(())
+}
+
+/// The RDB file after which `piccolo redis-server` has named a data directory, if it exists.
+fn dump_beside(directory: &Path) -> Option<PathBuf> {
+    let is_named_so = directory.extension()?.to_str()?.split('-').next() == Some("piccolo");
+    Some(directory.with_extension("")).filter(|dump| is_named_so && dump.is_file())
 }
 
 /// A node without persistence must not serve an RDB file whose keys have since changed in
@@ -129,11 +134,19 @@ pub(super) fn erase_partial_load(path: &Path) -> Result<(), RedisDirectoryError>
 }
 
 /// What the node's commands report about Redis' settings and files.
-pub(super) fn settings(files: &RedisFiles) -> RedisSettings {
+pub(super) fn settings(config: &ServeConfig) -> Option<RedisSettings> {
+    let Some((files, _)) = &config.redis_files else {
+        // Scripts that copy the RDB file after SAVE may outlive the switch to `piccolo serve`.
+        let disk = config.disk.as_ref().filter(|it| it.path.join(LOADED_FILE_NAME).exists())?;
+        return Some(RedisSettings::new(
+            [],
+            dump::modified_unix_seconds(&dump_beside(&disk.path)?),
+        ));
+    };
     let paths = [("dir", &files.dir), ("dbfilename", &files.dbfilename)];
     let paths = paths.map(|(name, path)| (name.to_owned(), path.display().to_string()));
     let directives = files.directives.iter().cloned().chain(paths);
-    RedisSettings::new(directives, dump::modified_unix_seconds(&files.dump()))
+    Some(RedisSettings::new(directives, dump::modified_unix_seconds(&files.dump())))
 }
 
 fn has_partial_load(path: &Path) -> bool {

@@ -149,8 +149,7 @@ impl ShardFactory<'_> {
         {
             wal_loader.segment_bytes = wal_loader.segment_bytes.min(limits.wal);
         }
-        let redis_settings =
-            config.redis_files.as_ref().map(|(files, _)| redis_directory::settings(files));
+        let redis_settings = redis_directory::settings(config);
         let build = |index| {
             let mut shard = self.build_shard(index, directory.as_ref(), container_bytes, container);
             if let Some(settings) = &redis_settings {

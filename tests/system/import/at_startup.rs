@@ -106,6 +106,8 @@ fn a_replaced_redis_grows_to_three_nodes_and_survives_the_loss_of_the_first() {
     }
     let mut cluster = Cluster { nodes: nodes.into(), folder };
     cluster.settle();
+    let saved = cluster.nodes[0].connect().call(&["SAVE"]);
+    assert!(saved.error().is_some_and(|it| it.contains("never updates")), "{saved:?}");
     cluster.nodes[0].kill();
     assert_eq!(cluster.nodes[2].connect().call_retrying(&["SET", "later", "1"]), Reply::ok());
     assert_output(
