@@ -314,3 +314,14 @@ fn a_load_needs_no_fsync_per_collection_but_later_writes_do() {
         count => Err(count.to_string()),
     });
 }
+
+/// The file is no valid RDB file, so the server starts only if it recognizes the fingerprint.
+#[test]
+fn the_stored_fingerprint_keeps_its_format() {
+    let dir = folder("fingerprint");
+    Server::start(&dir, &[]).stop();
+    fs::write(dir.join("dump.rdb"), [[b'a'; 70_000], [b'z'; 70_000]].concat()).unwrap();
+    let line = "140000 f3f17b5868a6b68b3f0316e471d2e1469bc2691205ca43b8084eab0c185aa6b3\n";
+    fs::write(dir.join("dump.rdb.piccolo/rdb.loaded"), line).unwrap();
+    assert!(Server::start(&dir, &[]).process.printed().contains("is not loaded again"));
+}
