@@ -320,7 +320,7 @@ fn a_load_needs_no_fsync_per_collection_but_later_writes_do() {
 fn the_stored_fingerprint_keeps_its_format() {
     let dir = folder("fingerprint");
     Server::start(&dir, &[]).stop();
-    fs::write(dir.join("dump.rdb"), [[b'a'; 70_000], [b'z'; 70_000]].concat()).unwrap();
+    fs::write(dir.join("dump.rdb"), "a".repeat(70_000) + &"z".repeat(70_000)).unwrap();
     let line = "140000 f3f17b5868a6b68b3f0316e471d2e1469bc2691205ca43b8084eab0c185aa6b3\n";
     fs::write(dir.join("dump.rdb.piccolo/rdb.loaded"), line).unwrap();
     assert!(Server::start(&dir, &[]).process.printed().contains("is not loaded again"));
