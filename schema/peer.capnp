@@ -101,7 +101,33 @@ struct ShardMessage {
     keyReady @14 :Data;      # an answer to `wait`: this key has elements
     slotsNotLed @15 :List(UInt16); # an answer to `wait`: it does not stand in these slots
     transfer @16 :Transfer;  # only inside a `Run` step, or the reply to it (feature bit 56)
+    permitRequest @17 :PermitRequest; # unanswered (feature bit 56)
+    permitGrant @18 :PermitGrant;     # unanswered (feature bit 56)
   }
+}
+
+# From a follower's shard to a leader's shard; see docs/internals/read-permits.md.
+struct PermitRequest {
+  epoch @0 :UInt64;        # the sender has ended its leases of all earlier epochs
+  renewal @1 :UInt64;      # the sender's clock in microseconds; 0 if it requests no renewal
+  ends @2 :Bool;           # the sender has ended this lease too
+  wanted @3 :List(UInt16); # slots in which a read found no permit
+  returned @4 :List(Permit);
+}
+
+# From a leader's shard to a follower's shard.
+struct PermitGrant {
+  epoch @0 :UInt64;
+  renewal @1 :UInt64;      # echoes a request, from whose time the lease counts; or 0
+  ends @2 :Bool;           # the lease will not be renewed, and the receiver should end it
+  issued @3 :List(Permit);
+  revoked @4 :List(Permit);
+}
+
+struct Permit {
+  slot @0 :UInt16;
+  revocations @1 :UInt32;  # tells the permit from a revoked one of the same version
+  version @2 :UInt64;      # packed
 }
 
 # Parts of values, for a command whose keys are in several slots.

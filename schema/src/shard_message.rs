@@ -2,6 +2,7 @@
 
 mod blocked_clients;
 mod commit_step;
+mod permits;
 mod slot_query;
 mod transfer;
 
@@ -13,6 +14,7 @@ use crate::ids::Slot;
 use crate::peer_capnp::shard_message as wire;
 pub use blocked_clients::BlockedClients;
 pub use commit_step::{AttemptBytes, CommitStep};
+pub use permits::{Permit, PermitGrant, PermitRequest};
 pub use slot_query::{Question, SlotAnswers, SlotQuery};
 use slot_query::{read_slots, write_slots};
 pub use transfer::{Selection, Transfer, ValuePart, ValueRead};
@@ -64,6 +66,10 @@ pub enum ShardMessage {
     SlotsNotLed(Vec<Slot>),
     /// Reads or writes parts of values, inside a step of a transaction.
     Transfer(Transfer),
+    /// Asks for read permits, or returns them. It has no answer.
+    PermitRequest(PermitRequest),
+    /// Issues or revokes read permits. It has no answer.
+    PermitGrant(PermitGrant),
 }
 
 impl ShardMessage {
@@ -83,6 +89,8 @@ impl ShardMessage {
             | Self::SlotAnswers(_)
             | Self::KeyReady(_)
             | Self::SlotsNotLed(_)
+            | Self::PermitRequest(_)
+            | Self::PermitGrant(_)
             | Self::RenewLocks(_)
             | Self::LocksRenewed => RELEASE_0_5,
             Self::CommitStep(..) => PARALLEL_COMMIT,
@@ -104,6 +112,8 @@ impl ShardMessage {
             | Self::SlotAnswers(_)
             | Self::KeyReady(_)
             | Self::SlotsNotLed(_)
+            | Self::PermitRequest(_)
+            | Self::PermitGrant(_)
             | Self::RenewLocks(_)
             | Self::LocksRenewed => false,
             Self::Transfer(transfer) => matches!(transfer, Transfer::Write { .. }),
@@ -142,6 +152,8 @@ impl ShardMessage {
             Self::SlotsNotLed(slots) => {
                 write_slots(slots, root.init_slots_not_led(slots.len() as u32));
             }
+            Self::PermitRequest(request) => request.write(root.init_permit_request()),
+            Self::PermitGrant(grant) => grant.write(root.init_permit_grant()),
             Self::Transfer(transfer) => transfer.write(root.init_transfer()),
             Self::CommitStep(attempt, step) => step.write(attempt, root.init_commit_step()),
             Self::CheckBlockedClients(slot, attempt) => {
@@ -175,6 +187,8 @@ impl ShardMessage {
                 Self::CheckBlockedClients(Slot::new(it.get_slot())?, attempt)
             }
             wire::BlockedClients(it) => Self::BlockedClients(BlockedClients::from_wire(it.ok()?)),
+            wire::PermitRequest(it) => Self::PermitRequest(PermitRequest::read(it.ok()?)?),
+            wire::PermitGrant(it) => Self::PermitGrant(PermitGrant::read(it.ok()?)?),
             wire::Transfer(it) => Self::Transfer(Transfer::read(it.ok()?)?),
             wire::CommitStep(it) => {
                 let (attempt, step) = CommitStep::read(it.ok()?)?;
@@ -192,10 +206,27 @@ fn open(bytes: &[u8]) -> Option<Reader<BufferSegments<&[u8]>>> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::ids::{Term, Version};
+    use crate::time::Moment;
 
     #[test]
     fn each_message_decodes_to_what_was_encoded_and_only_as_a_whole() {
+        let permit = Permit::new(Slot::new(7).unwrap(), Version { term: Term(3), seq: 4 }, 5);
         for message in [
+            ShardMessage::PermitRequest(PermitRequest {
+                epoch: 1,
+                renewal: Some(Moment(2)),
+                ends: false,
+                wanted: vec![permit.slot],
+                returned: vec![permit],
+            }),
+            ShardMessage::PermitGrant(PermitGrant {
+                epoch: 1,
+                renewal: None,
+                ends: true,
+                issued: vec![permit; 2],
+                revoked: vec![permit],
+            }),
             ShardMessage::EndRestore(u64::MAX),
             ShardMessage::RestoreEnded(true),
             ShardMessage::RenewLocks([7; 26]),
