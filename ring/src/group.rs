@@ -28,6 +28,7 @@ mod lease;
 mod membership;
 mod migration;
 mod monotonic;
+mod permits;
 mod placeholder;
 mod progress;
 mod receive;
@@ -46,6 +47,7 @@ pub use lease::LeaseGrants;
 #[cfg(test)]
 pub(crate) use lease::NeverExpiringGrants;
 pub use migration::{Presence, Step};
+pub use permits::PermitWait;
 pub use placeholder::{is_placeholder, placeholder_for};
 pub use progress::{Cursor, Stage};
 pub use safeguards::Safeguards;
@@ -56,6 +58,7 @@ use disk::Disk;
 use election::Candidacy;
 use leader::LeaderState;
 use lease::AcknowledgedLeader;
+use permits::Permits;
 use piccolo_schema::ids::{Era, NodeId, Slot, Term, Version};
 use piccolo_schema::slot_message::{Body, Change, ChangeKind, Config, Route, SlotMessage};
 use piccolo_schema::time::Moment;
@@ -100,6 +103,8 @@ pub struct Group {
     era: Era,
     /// The latest config known, committed or not.
     config: Config,
+    /// Allocated with the first read permit.
+    permits: Option<Box<Permits>>,
     /// The leader to which this replica last acknowledged a change. Kept when the term rises,
     /// because that leader's lease may still rely on this replica.
     acknowledged_leader: Option<AcknowledgedLeader>,
@@ -188,6 +193,7 @@ impl Group {
             last: Version::ZERO,
             committed: Version::ZERO,
             config: Config::default(),
+            permits: None,
             config_at: Version::ZERO,
             role: Role::Follower { leader: NodeId::NONE, staged_snapshot: None },
             is_alone: false,

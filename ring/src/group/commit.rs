@@ -6,6 +6,8 @@
 //! A change of entries is also committed once an *applied quorum* has it in memory: so many voters
 //! that every majority includes two of them, of which one may forget the change in a crash. So a
 //! healthy group waits for no fsync.
+//!
+//! Either way, a commit also waits for each follower with a [read permit](super::permits).
 
 use piccolo_schema::ids::{NodeId, Version};
 
@@ -87,6 +89,9 @@ impl Group {
     /// a leader transfer that is ready.
     pub(super) fn commit_majority_acked(&mut self, out: &mut Vec<Effect>) {
         if !self.is_leader() {
+            return;
+        }
+        if self.permits.is_some() && self.awaits_permit_holder() {
             return;
         }
         let mut version = self.update_durable_commit().max(self.committed);

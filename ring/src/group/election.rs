@@ -159,13 +159,16 @@ impl Group {
 
     /// Whether a vote for `candidate` cannot break the lease of the leader that this replica last
     /// acknowledged. True if there is no such leader, it is the candidate, it resigned, or its
-    /// grant has expired.
+    /// grant has expired. A read permit that this replica has issued forbids any vote.
     fn lease_allows_vote(
         &self,
         candidate: NodeId,
         resigned_term: Term,
         has_expired: impl Fn(NodeId, u64) -> bool,
     ) -> bool {
+        if self.has_issued_permits() {
+            return false;
+        }
         let Some(AcknowledgedLeader { leader, term, epoch }) = self.acknowledged_leader else {
             return true;
         };

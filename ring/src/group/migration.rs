@@ -167,6 +167,8 @@ impl Group {
             // It is a successor that is not on the ring yet.
             Presence::Here => None,
             Presence::Away if informs => None,
+            // The other follower and the successor could elect without issuer and holder.
+            _ if self.permit_of(node).is_some() => Some(Step::Wait),
             Presence::Away | Presence::Leaving => Some(Step::Reserve { node, informs }),
         }
     }

@@ -93,7 +93,8 @@ impl Group {
         let ready = leader_state
             .progress_mut(transfer_target)
             .is_some_and(|target| target.stage == Stage::Follows && target.acked == self.last)
-            && !leader_state.awaits_fsyncs();
+            && !leader_state.awaits_fsyncs()
+            && !self.has_issued_permits();
         if !ready || self.committed != self.last || self.config_at > self.committed {
             return;
         }
