@@ -85,6 +85,8 @@ pub struct Host {
     pub replicates_users: bool,
     /// The setting of its next process. It is `Spread` at first, so that a test knows who leads.
     pub leader_placement: LeaderPlacement,
+    /// The value of `--local-reads`.
+    pub has_local_reads: bool,
 }
 
 impl Host {
@@ -115,6 +117,7 @@ impl Host {
             locator_request: None,
             replicates_users: false,
             leader_placement: LeaderPlacement::Spread,
+            has_local_reads: false,
         }
     }
 
@@ -132,8 +135,13 @@ impl Host {
         }
         let wal = self.drive.as_ref().and_then(|drive| drive.wal_for(self.shards));
         let wal = wal.as_ref().map(|(settings, loader)| (settings, loader));
-        let (mut settings, row) = (StartupSettings::default(), row("leader-placement"));
-        settings.add(row.expect("a row"), &self.leader_placement.to_string()).expect("a value");
+        let mut settings = StartupSettings::default();
+        for (name, value) in [
+            ("leader-placement", self.leader_placement.to_string()),
+            ("local-reads", if self.has_local_reads { "yes" } else { "no" }.to_owned()),
+        ] {
+            settings.add(row(name).expect("a row"), &value).expect("a value");
+        }
         let mut shards: Vec<_> = (0..self.shards).map(|it| builder.build(it, wal, now)).collect();
         for shard in &mut shards {
             shard.apply_settings(&settings);

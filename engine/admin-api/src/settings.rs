@@ -1,11 +1,13 @@
 //! The [table of settings](crate::settings_table), and the replies about the stored ones.
 
 mod row;
+mod switch;
 mod table;
 
 use serde::{Deserialize, Serialize};
 
 pub use row::{Row, Scope, Syntax};
+pub use switch::Switch;
 pub use table::{FIRST_HEADINGS, backed_up_names, config_row, restored_names, row, rows};
 
 /// The reply of `GET /v1/cluster/settings`.

@@ -210,7 +210,7 @@ pub(super) const CONFIG: &[Row] = commands! {
             `slowlog-log-slower-than` (-1 or more), \
             `slowlog-max-len` and `acllog-max-len` (up to 16384), `acl-pubsub-default`, \
             [`busy-reply-threshold`](../applications/scripts.md#long-running-scripts), \
-            `pipeline-order`, `leader-placement`, `timeout`, `maxclients`, \
+            `pipeline-order`, `leader-placement`, `local-reads`, `timeout`, `maxclients`, \
             `client-output-buffer-limit`, `script-memory-max`. \
             `notify-keyspace-events` and \
             [stored settings](../operations/settings.md) change on all nodes. \

@@ -14,6 +14,7 @@ pub(crate) mod gauge;
 pub(crate) mod info;
 pub(crate) mod key_sampler;
 pub mod load;
+pub mod local_reads;
 pub mod messaging;
 pub(crate) mod peers;
 pub(crate) mod slot_load;

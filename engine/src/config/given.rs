@@ -9,7 +9,7 @@ use clap::builder::{TypedValueParser, ValueParser};
 use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches};
 use log::LevelFilter;
-use piccolo_admin_api::settings::{self, FIRST_HEADINGS, Row, rows};
+use piccolo_admin_api::settings::{self, FIRST_HEADINGS, Row, Switch, rows};
 use piccolo_admin_api::settings_table;
 use piccolo_core::shard::{Acks, Atomicity, LeaderPlacement, PipelineOrder, ProtectedMode};
 use piccolo_gossip::WorkerName;

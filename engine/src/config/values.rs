@@ -5,6 +5,7 @@ use std::num::NonZeroU16;
 use std::path::PathBuf;
 
 use log::LevelFilter;
+use piccolo_admin_api::settings::Switch;
 use piccolo_cli::kubernetes::shortened_name;
 use piccolo_core::shard::{
     Acks, Atomicity, LeaderPlacement, PipelineOrder, ProtectedMode, StartupSettings,
@@ -78,7 +79,7 @@ single_values! {
     LevelFilter => |it| it.as_str().to_lowercase();
     Acks, Address, Atomicity, AuthClients, CertificateUser, EventClasses, Host, KeyGroups,
     LeaderPlacement, LogFormat, Mode, Pin, PipelineOrder, Policy, Release, SingleSlotDatabases,
-    ProtectedMode, SocketMode, SyncPolicy
+    ProtectedMode, SocketMode, Switch, SyncPolicy
         => |it| it.to_string();
 }
 

@@ -20,6 +20,7 @@ VALUES = {
     "atomicity": "all",
     "client-output-buffer-limit": "normal 0 0 0 slave 0 0 0 pubsub 1048576 0 0",
     "leader-placement": "spread",
+    "local-reads": "yes",
     "loglevel": "warn",
     "maxclients": "500",
     "maxmemory": "1073741824",

@@ -217,6 +217,10 @@ macro_rules! settings_table {
         .stored(Choice(&["acquire-release", "strict", "slot"]))
         .compared(4, &["slot", "acquire-release", "strict"]),
         given pipeline_order: PipelineOrder, shard PipelineOrder(PipelineOrder) in pipeline_order;
+    /// Let followers serve linearizable reads; a failed follower then delays writes for about 1 s
+    "local-reads": flag(CLIENTS, "yes|no").by_default("no").stored(Choice(&["yes", "no"]))
+        .compared(5, &["no", "yes"]),
+        given local_reads: Switch, shard LocalReads(Switch) in local_reads;
 
     /// File with the password, in place of --requirepass
     "requirepass-file": flag(ACCESS, "FILE"), given password_file: PathBuf;

@@ -19,6 +19,7 @@ use super::durations::{Durations, Path, SharedDurations};
 use super::gauge::Gauge;
 use super::info::InfoGauges;
 use super::key_sampler::KeySampler;
+use super::local_reads::LocalReadGauges;
 use super::messaging::MessagingGauges;
 use super::peers::PeerList;
 use super::slowlog::SharedSlowlog;
@@ -93,6 +94,14 @@ pub(crate) struct Counters {
     pub(crate) forwarded_commands: u64,
     /// Forwarded commands that came back because their slot's leader had changed.
     pub(crate) redirected_commands: u64,
+    /// Reads executed here under a read permit.
+    pub(crate) follower_reads: u64,
+    /// Clients' plain reads that were sent to another node.
+    pub(crate) forwarded_reads: u64,
+    /// The time for which late holders of permits have delayed writes.
+    pub(crate) permit_stall_micros: u64,
+    /// How often a holder has lost its permits for that.
+    pub(crate) permit_suspensions: u64,
     /// Pub/Sub messages published so far, keyspace notifications included.
     pub(crate) published_messages: u64,
     /// Links to other nodes that were closed because of a fault of the peer.
@@ -228,6 +237,8 @@ pub struct SharedCounters {
     first_database_bytes: Gauge,
     /// Blocked clients, subscribers and tracking clients.
     pub messaging: MessagingGauges,
+    /// Where reads execute, and what read permits cost.
+    pub local_reads: LocalReadGauges,
     /// The limits that clients have reached.
     pub client_limits: ClientLimitGauges,
     /// The counters of transactions across slots: outcomes, retries and lock waits.
@@ -389,6 +400,7 @@ impl SharedCounters {
         }
         self.busy.set(counters.busy_micros);
         self.slow_turns.set(counters.slow_turns);
+        self.local_reads.publish(counters);
         self.calls.publish(&counters.calls);
         for (shared, durations) in self.durations.iter().zip(&counters.command_latency_by_path) {
             shared.publish(durations);

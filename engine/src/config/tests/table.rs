@@ -23,7 +23,7 @@ fn the_defaults_of_the_table_are_those_of_the_libraries() {
     assert!(is_default(it.sync) && is_default(it.log_format) && is_default(it.tls_mode));
     assert!(is_default(it.tls_auth_clients) && is_default(it.tls_auth_clients_user));
     assert!(is_default(it.atomicity) && is_default(it.pipeline_order));
-    assert!(is_default(it.leader_placement));
+    assert!(is_default(it.leader_placement) && is_default(it.local_reads));
 }
 
 #[test]

@@ -5,7 +5,7 @@ use std::fmt::Display;
 use std::str::FromStr;
 use std::time::Duration;
 
-use piccolo_admin_api::settings::{Row, row};
+use piccolo_admin_api::settings::{Row, Switch, row};
 use piccolo_admin_api::settings_table;
 use piccolo_command::script::ScriptMemoryLimit;
 use piccolo_command::script::timer::ScriptTime;
@@ -125,6 +125,14 @@ macro_rules! shard_settings {
 }
 
 settings_table!(shard_settings);
+
+impl Settings {
+    /// Whether the setting is on at this node. Other members may differ, or lack the feature.
+    #[inline]
+    pub(crate) fn has_local_reads(&self) -> bool {
+        self.local_reads.is_on()
+    }
+}
 
 /// The values of a node's flags for the fields that the table of settings declares in a shard.
 #[derive(Clone, Debug, Default)]

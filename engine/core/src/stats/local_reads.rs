@@ -1,0 +1,27 @@
+//! Where reads execute, and what read permits cost.
+
+use super::counters::Counters;
+use super::gauge::Gauge;
+
+/// One shard's counters of local reads.
+#[derive(Debug, Default)]
+#[non_exhaustive]
+pub struct LocalReadGauges {
+    /// Reads executed here under a read permit.
+    pub follower_reads: Gauge,
+    /// Clients' plain reads that were sent to another node.
+    pub forwarded_reads: Gauge,
+    /// The time for which late holders of permits have delayed writes.
+    pub stall_micros: Gauge,
+    /// How often a holder has lost its permits for that.
+    pub suspensions: Gauge,
+}
+
+impl LocalReadGauges {
+    pub(super) fn publish(&self, counters: &Counters) {
+        self.follower_reads.set(counters.follower_reads);
+        self.forwarded_reads.set(counters.forwarded_reads);
+        self.stall_micros.set(counters.permit_stall_micros);
+        self.suspensions.set(counters.permit_suspensions);
+    }
+}
