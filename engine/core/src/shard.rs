@@ -441,6 +441,9 @@ impl Shard {
         slots.update_rename_support(&env.context);
         slots.scripts.published.is_refused = !env.context.members.supports(MESSAGING);
         slots.update_safeguards(&env.context);
+        if slots.read_permits.are_in_use() {
+            slots.read_permits.schedule_update();
+        }
         server_commands.on_members_changed(env);
         clients.pause_or_resume_pops(slots, env);
     }

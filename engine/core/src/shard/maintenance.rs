@@ -26,7 +26,7 @@ use crate::shard::context::members::Members;
 use crate::shard::env::ShardEnv;
 use crate::shard::features::leader::Replicas;
 use crate::shard::peers::silence::LivenessChanges;
-use crate::shard::protocol::replica::ReplicaMessage;
+use crate::shard::protocol::replica::{PollMessage, ReplicaMessage};
 use crate::shard::replicas::pending_checks::ReplicaEvent;
 use census::Census;
 use census::slot_count::SlotCounter;
@@ -148,7 +148,12 @@ impl Maintenance {
                 self.elections.on_vote(message.slot, pre);
             }
             ReplicaMessage::Consensus(_) => {}
-            ReplicaMessage::Poll(poll_message, number) => poll = Some((poll_message, number)),
+            ReplicaMessage::Poll(poll_message, number) => {
+                if matches!(poll_message, PollMessage::StatusQuery(_)) {
+                    slots.end_read_lease_for(&env.context, message.slot);
+                }
+                poll = Some((poll_message, number));
+            }
             ReplicaMessage::Comparison(decoded) => {
                 self.on_comparison(slots, env, from, message, decoded);
                 return true;

@@ -3,6 +3,7 @@
 //! | to | call |
 //! |---|---|
 //! | check that this node leads a slot | [`Replicas::may_serve`] |
+//! | check that a follower may read | [`Replicas::has_read_permit`] |
 //! | execute a command at once | [`Replicas::run_fast_path`] |
 //! | change a slot's entries | [`Replicas::mutate_and_replicate`] |
 //! | reply once a change is committed | [`Replicas::reply_when_committed`] |
@@ -35,6 +36,7 @@ pub(crate) mod observer;
 pub(crate) mod partition;
 pub(crate) mod pending_checks;
 mod prefetch;
+mod read_permits;
 mod replica_fsyncs;
 mod reservations;
 pub(crate) mod routes;
@@ -68,6 +70,7 @@ use local_slot::LocalSlot;
 use observer::Observer;
 use partition::SlotPartition;
 use pending_checks::PendingChecks;
+use read_permits::ReadPermits;
 use reservations::Reservations;
 use routes::Routes;
 use scratch::Scratch;
@@ -97,6 +100,7 @@ pub(crate) struct Replicas<O> {
     /// The replies that are held back until their change is committed, and durable if required.
     pending_replies: PendingReplies,
     pub(crate) late_voters: LateVoters,
+    pub(crate) read_permits: ReadPermits,
     /// Which slots resume their waiting requests next. The requests are queued in the slots.
     pub(crate) held_requests: HeldRequests,
     /// The era and term of the replicas that this shard has dropped.

@@ -23,6 +23,7 @@ use crate::shard::features::{disk_probes, settings};
 use crate::shard::mesh::shard_request::ShardRequest;
 use crate::shard::peers::LinkEvent;
 use crate::shard::peers::silence::LivenessChanges;
+use crate::shard::runtime::forwarding::direct::send_unanswered;
 use crate::shard::slots::siblings::{NoSiblings, Siblings};
 use crate::shard::transport::ConnectionId;
 use crate::stats::durations::Path;
@@ -52,6 +53,9 @@ impl Shard {
             self.tick();
         }
         self.maintenance.continue_due_jobs(&mut self.slots, &mut self.env);
+        if self.env.context.now.moment >= self.slots.read_permits.deadline() {
+            self.update_read_permits();
+        }
         self.slots.resume_held_requests(&mut self.env);
         self.slots.send_durable_votes(&mut self.env);
         self.dispatch_events();
@@ -84,6 +88,13 @@ impl Shard {
             self.clients
                 .backpressure
                 .pause_writes(context.now.moment + DISK_BACKPRESSURE_RETRY_DELAY);
+        }
+    }
+
+    #[inline(never)]
+    fn update_read_permits(&mut self) {
+        for (to, message) in self.slots.update_read_permits(&mut self.env) {
+            send_unanswered(&mut self.slots, &mut self.env, to, &message.encode());
         }
     }
 
@@ -241,7 +252,8 @@ impl Shard {
             self.tick_deadline
         };
         let own = self.slots.feed.disk.as_ref().map_or(own, |disk| own.min(disk.wal.deadline()));
-        let own = own.min(self.slots.late_voters.deadline());
+        let own =
+            own.min(self.slots.late_voters.deadline()).min(self.slots.read_permits.deadline());
         own.min(self.clients.deadline(now)).min(self.maintenance.deadline(&self.slots, context))
     }
 

@@ -44,6 +44,9 @@ impl<O: Observer> Replicas<O> {
             }
             let grants = members.bonds.at(now.moment).with_earlier_grants(*earlier_grants_end);
             act(group, &grants, &mut effects);
+            if self.read_permits.are_in_use() {
+                self.read_permits.on_replica_change(group);
+            }
             if group.take_fsync_request()
                 && let Some(disk) = &mut self.feed.disk
             {

@@ -145,8 +145,13 @@ impl LocalSlot {
     /// serving leader can then answer reads immediately.
     #[inline]
     pub(crate) fn is_quiescent(&self, wall: UnixMillis) -> bool {
+        self.has_nothing_pending() && self.table.selected.first_expiry().is_none_or(|at| at > wall)
+    }
+
+    /// Whether all changes are committed, and the slot has no locks and nothing that waits.
+    #[inline]
+    pub(super) fn has_nothing_pending(&self) -> bool {
         self.group.as_ref().is_some_and(|group| group.committed() == group.last())
-            && self.table.selected.first_expiry().is_none_or(|at| at > wall)
             && self.pending_replies.is_empty()
             && self.transition_state.as_ref().is_none_or(|transition| transition.is_idle())
     }

@@ -1,5 +1,6 @@
 //! Answers the requests that are [`ShardMessage`]s.
 
+use piccolo_command::pubsub::directory::ShardAddress;
 use piccolo_schema::ids::Slot;
 use piccolo_schema::shard_message::{CommitStep, Question, ShardMessage, SlotAnswers, SlotQuery};
 
@@ -90,7 +91,14 @@ impl Slots {
                 return env.answer(requester, Answer::Failure(&failure.reply));
             }
         }
+        let sender = ShardAddress { node: work.head.source.node, shard: work.head.source.shard };
         let answer = match ShardMessage::decode(work.body) {
+            Some(ShardMessage::PermitRequest(request)) if led_slot.is_none() => {
+                return self.on_permit_request(env, sender, &request);
+            }
+            Some(ShardMessage::PermitGrant(grant)) if led_slot.is_none() => {
+                return self.on_permit_grant(env.context.now.moment, sender, &grant);
+            }
             Some(it @ (ShardMessage::RenewRequest(_) | ShardMessage::KillScripts { .. })) => {
                 return self.submissions.add_message(env, it, work.head.source.node, requester);
             }
