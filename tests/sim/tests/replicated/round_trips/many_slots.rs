@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use piccolo_schema::arena::Arena;
 use piccolo_schema::framing::frame_bytes;
+use piccolo_schema::key_slot::slot_of;
 use piccolo_schema::link::{self, Item};
 use piccolo_sim::client::Expected;
 use piccolo_sim::reply::{Value, line};
@@ -81,6 +82,7 @@ impl Cluster {
     }
 
     /// Asserts that nodes send each other at most so many requests for `action`, apart from pings.
+    #[expect(clippy::print_stdout, reason = "--nocapture shows the counts")]
     fn within<R>(&mut self, requests_max: usize, action: impl FnOnce(&mut Self) -> R) -> R {
         self.world.run(PAUSE);
         self.world.network.capture = Some(BTreeMap::new());
@@ -106,6 +108,7 @@ impl Cluster {
             }
         }
         let count: usize = requests.values().sum();
+        println!("{count} requests: {requests:?}");
         assert!((1..=requests_max).contains(&count), "{count} > {requests_max}: {requests:?}");
         result
     }
@@ -357,4 +360,55 @@ fn a_woken_move_does_not_fill_a_key_that_a_round_skips() {
         }
     }
     assert_eq!(outcomes.len(), 2, "moves must come before and after the pops");
+}
+
+/// Workers at host 0 compete for two jobs per queue. After `delay`, host 2 dies, and
+/// another client refills its first queue. Returns whether that queue was never empty.
+fn refill_during_failover(keys: &[String], worker_count: usize, delay: Duration) -> bool {
+    let mut cluster = Cluster::new();
+    let (workers, others) = (cluster.workers(worker_count, 1), cluster.workers(4, 2));
+    let (pusher, reader) = (others[1], others[3]);
+    let (urgent, later) = (&keys[1], &keys[2..]);
+    for key in &keys[1..] {
+        cluster.call(&format!("RPUSH {key} a b"));
+    }
+    cluster.send(&workers, &format!("BLPOP {} 0", keys.join(" ")));
+    cluster.world.run(delay);
+    cluster.world.kill(2);
+    cluster.world.run(PAUSE);
+    cluster.send(&[reader], &format!("LLEN {}", later[0]));
+    let push = format!("RPUSH {urgent} {}", each("#", worker_count, " "));
+    let was_never_empty =
+        cluster.call_all(&[pusher], &push) != [Value::Integer(worker_count as i64)];
+    let replies: Vec<_> = workers.iter().map(|it| cluster.receive(*it)).collect();
+    if was_never_empty {
+        assert!(replies.iter().all(|it| it.words()[0] == urgent), "{replies:?} after {delay:?}");
+        assert_eq!(cluster.receive(reader), Value::Integer(2), "a pop was seen after {delay:?}");
+        for key in later {
+            let jobs = cluster.call(&format!("LRANGE {key} 0 -1"));
+            assert_eq!(jobs.words(), ["a", "b"], "{key} after {delay:?}");
+        }
+    }
+    was_never_empty
+}
+
+#[test]
+#[ignore = "needs minutes, or the few-slots feature"]
+fn workers_skip_no_key_whose_pops_are_lost_with_its_leader() {
+    let mut world = Cluster::new().world;
+    let before = world.served_by();
+    world.kill(2);
+    world.run(5 * SECOND);
+    let (after, mut names) = (world.served_by(), (0..1000).map(|it| format!("q{it}")));
+    // The pusher's node takes over, so that a push can precede the repeated pops.
+    let keys = [0, 2, 1, 0, 2, 1, 0, 1, 2].map(|host| {
+        let fits = |slot: usize| (before[slot], after[slot]) == (Some(host), Some(host.min(1)));
+        names.find(|it| fits(slot_of(it.as_bytes()).index())).expect("a key")
+    });
+    // Only the larger group holds its keys.
+    for worker_count in [16, 3] {
+        let delays = (500..6000).step_by(250).map(Duration::from_micros);
+        let refills = delays.filter(|it| refill_during_failover(&keys, worker_count, *it)).count();
+        assert!(refills > 0, "no push came before the pops of {worker_count} workers");
+    }
 }
