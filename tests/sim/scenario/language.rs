@@ -4,6 +4,7 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use clap::ValueEnum;
+use piccolo_admin_api::settings::Switch;
 use piccolo_wal::SyncPolicy;
 
 pub(super) const NODES_MAX: usize = 9;
@@ -57,6 +58,7 @@ pub(super) struct Cluster {
     pub(super) shards: u16,
     pub(super) replicas: usize,
     pub(super) disk: Option<SyncPolicy>,
+    pub(super) has_local_reads: bool,
     pub(super) seed: u64,
 }
 
@@ -68,6 +70,7 @@ pub(super) enum Topic {
     Migration,
     Transactions,
     Leases,
+    Permits,
     Frames,
     Resp,
     Queues,
@@ -203,7 +206,8 @@ fn send(host: usize, mut commands: Vec<Vec<String>>, waits: bool) -> Result<Step
 
 fn cluster(nodes: &str, options: &[String]) -> Result<Cluster, String> {
     let nodes = number("nodes", nodes, 1..=NODES_MAX as u64)? as usize;
-    let mut cluster = Cluster { nodes, shards: 1, replicas: 3, disk: None, seed: 1 };
+    let mut cluster =
+        Cluster { nodes, shards: 1, replicas: 3, disk: None, has_local_reads: false, seed: 1 };
     for option in options {
         match option.split_once('=') {
             Some((name @ "shards", text)) => cluster.shards = number(name, text, 1..=8)? as u16,
@@ -214,8 +218,12 @@ fn cluster(nodes: &str, options: &[String]) -> Result<Cluster, String> {
             Some(("disk", text)) => {
                 cluster.disk = Some(text.parse().map_err(|help| format!("`{option}`: {help}"))?);
             }
+            Some(("local-reads", text)) => {
+                let switch = text.parse().map_err(|help| format!("`{option}`: {help}"));
+                cluster.has_local_reads = switch.map(Switch::is_on)?;
+            }
             _ => {
-                let known = "shards=2, replicas=3, disk=always or seed=1";
+                let known = "shards=2, replicas=3, disk=always, local-reads=yes or seed=1";
                 return Err(format!("unknown option `{option}`; write it like {known}"));
             }
         }

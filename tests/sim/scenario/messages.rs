@@ -7,7 +7,7 @@ use piccolo_schema::database::Database;
 use piccolo_schema::gossip_capnp::datagram::{self, Which};
 use piccolo_schema::ids::{NodeId, Slot, Term, Version};
 use piccolo_schema::link::Outcome;
-use piccolo_schema::shard_message::ShardMessage;
+use piccolo_schema::shard_message::{Permit, ShardMessage};
 use piccolo_schema::slot_message::{Body, Change, ChangeKind, Config, DiskInfo, SlotMessage};
 use piccolo_store::record::{self, Record};
 
@@ -138,6 +138,22 @@ pub(super) fn request(body: &[u8]) -> (Topic, String) {
             (Topic::Transactions, text.trim_end().into())
         }
         _ => (Topic::Forwarding, format!("Request {}", resp::pipeline(&commands))),
+    }
+}
+
+/// What a message says about the permit of `slot`. It omits the renewals of leases.
+pub(super) fn permit(message: &ShardMessage, slot: Slot, names: &Names) -> Option<String> {
+    let find = |name: &str, permits: &[Permit]| {
+        let permit = permits.iter().find(|it| it.slot == slot)?;
+        Some(format!("{name} {}", names.version(slot, permit.version)))
+    };
+    match message {
+        ShardMessage::PermitRequest(it) => find("ReturnPermit", &it.returned)
+            .or_else(|| it.wanted.contains(&slot).then(|| "RequestPermit".into())),
+        ShardMessage::PermitGrant(it) => {
+            find("RevokePermit", &it.revoked).or_else(|| find("Permit", &it.issued))
+        }
+        _ => None,
     }
 }
 

@@ -6,6 +6,7 @@ use piccolo_schema::arena::Arena;
 use piccolo_schema::framing::frame_bytes;
 use piccolo_schema::ids::Slot;
 use piccolo_schema::link::{self, Item, Outcome};
+use piccolo_schema::shard_message::ShardMessage::{self, PermitGrant, PermitRequest};
 use piccolo_schema::slot_message::DiskInfo;
 use piccolo_schema::time::Moment;
 
@@ -130,7 +131,10 @@ impl Observer {
     ) {
         let before = out.len();
         link::read_with_additions(frame, &mut Arena::default(), |item, additions| {
-            if let Some((slot, text)) = self.describe(connection, &item, additions.disk) {
+            let texts = self.describe_permits(&item).unwrap_or_else(|| {
+                self.describe(connection, &item, additions.disk).into_iter().collect()
+            });
+            for (slot, text) in texts {
                 let key = self.key_of(slot).filter(|_| self.watched.len() > 1);
                 let label = key.map(|key| format!("[{key}] ")).unwrap_or_default();
                 out.message(now, arrow, label + &text);
@@ -144,6 +148,16 @@ impl Observer {
 
     fn key_of(&self, slot: Slot) -> Option<&String> {
         self.watched.iter().find_map(|(key, it)| (*it == slot).then_some(key))
+    }
+
+    /// Returns `None` if the item is not about permits. One such item can concern several slots.
+    fn describe_permits(&self, item: &Item<'_>) -> Option<Vec<(Slot, String)>> {
+        let Item::Request(request) = item else { return None };
+        let message = ShardMessage::decode(request.body)
+            .filter(|it| matches!(it, PermitRequest(_) | PermitGrant(_)))?;
+        let slots = self.watched.iter().map(|it| it.1).filter(|_| self.shows(Topic::Permits));
+        let describe = |slot| Some((slot, messages::permit(&message, slot, &self.names)?));
+        Some(slots.filter_map(describe).collect())
     }
 
     /// Returns `None` if the item is not shown.

@@ -47,6 +47,7 @@ impl<'a> Runner<'a> {
         for host in 0..NODES_MAX {
             // The observer cannot read encrypted datagrams.
             world.hosts[host].keys = None;
+            world.hosts[host].has_local_reads = cluster.has_local_reads;
             if let Some(sync) = cluster.disk {
                 world.give_drive(host, Persistence::Keys, sync);
             }
@@ -240,11 +241,15 @@ impl<'a> Runner<'a> {
     }
 
     fn show(&mut self, topics: &[Topic]) -> Result<(), Error> {
-        use Topic::{Frames, Members, Nothing, Probes, Queues, Resp, Wal};
+        use Topic::{Frames, Members, Nothing, Permits, Probes, Queues, Resp, Wal};
         require(topics != [Frames], "name the messages too, as in `show forwarding frames`")?;
         let host = &self.world.hosts[0];
         if topics.contains(&Wal) {
             require(host.drive.is_some(), "a WAL needs disks, as in `start 3 disk=always`")?;
+        }
+        if topics.contains(&Permits) {
+            let is_on = host.has_local_reads;
+            require(is_on, "permits need the setting, as in `start 3 local-reads=yes`")?;
         }
         if topics.contains(&Queues) {
             require(host.shards > 1, "queues need several shards, as in `start 3 shards=2`")?;
