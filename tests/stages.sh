@@ -455,7 +455,13 @@ stage_simulator() {
   "$target/debug/sim" transactions --seeds 1 --from 916
   "$target/debug/sim" capacity --seeds 8
   # Each commit gets another sample. Its hash is known even in a shallow clone.
-  "$target/debug/sim" pairs --sample 64 --rotation "$((16#$(git rev-parse HEAD | cut -c 1-7)))"
+  local rotation=$((16#$(git rev-parse HEAD | cut -c 1-7)))
+  "$target/debug/sim" pairs --sample 56 --rotation "$rotation"
+  "$target/debug/sim" pairs --local-reads --sample 8 --rotation "$rotation"
+  "$target/debug/sim" slots --local-reads --seeds 8
+  "$target/debug/sim" transactions --local-reads --seeds 4
+  "$target/debug/sim" messaging --local-reads --seeds 2
+  "$target/debug/sim" capacity --local-reads --seeds 2 --from 1
 }
 
 stage assertions wide nodes "real and simulated clusters with all slots and debug assertions"
@@ -487,10 +493,10 @@ stage_seeds() {
   PICCOLO_SEEDS=$(((seeds + 15) / 16)) "${tests[@]}" --test replicated -- --include-ignored
 }
 
-# simulate SCENARIO SEEDS
+# simulate SCENARIO SEEDS [FLAG...]
 simulate() {
   cargo run --locked --profile "$profile" -p piccolo-sim --features few-slots --bin sim -- \
-    "$1" --seeds "${PICCOLO_SEEDS:-$2}"
+    "$1" --seeds "${PICCOLO_SEEDS:-$2}" "${@:3}"
 }
 
 stage linearizability full cpu "10,000 random clusters under faults (PICCOLO_SEEDS)"
@@ -510,6 +516,20 @@ stage_pairs() {
   # A release build would abort at the first case that panics.
   build_simulator
   "$target/debug/sim" pairs
+}
+
+stage local-read-seeds full cpu "1000 clusters whose followers serve reads (PICCOLO_SEEDS)"
+stage_local_read_seeds() {
+  simulate slots 500 --local-reads
+  simulate transactions 300 --local-reads
+  simulate messaging 150 --local-reads
+  simulate capacity 50 --local-reads
+}
+
+stage local-read-pairs full cpu "every pair of faults and operations, while followers serve reads"
+stage_local_read_pairs() {
+  build_simulator
+  "$target/debug/sim" pairs --local-reads
 }
 
 group fuzz

@@ -193,6 +193,17 @@ impl FullCluster {
         self.findings.count("leaves", 1);
     }
 
+    /// Checks the keys of `--local-reads`, and deletes them, since the last audit counts keys.
+    fn audit_local_reads(&mut self) {
+        let registers = &self.world.local_reads.registers;
+        self.findings.violations.extend(registers.violation());
+        self.findings.reads = self.world.read_counts();
+        let keys: Vec<&str> = registers.keys().map(String::as_str).collect();
+        if !keys.is_empty() {
+            self.call(0, &[&format!("DEL {}", keys.join(" "))]);
+        }
+    }
+
     fn evicts(&self) -> bool {
         self.world.hosts[0].memory.1 == Policy::AllLru
     }
@@ -203,7 +214,7 @@ impl FullCluster {
 /// # Panics
 ///
 /// If an invariant is violated.
-pub fn run_seed(seed: u64) -> Findings {
+pub fn run_seed(seed: u64, has_local_reads: bool) -> Findings {
     let zones: &[&str] = match seed % 5 {
         0 => &[""; 7],
         1 => &["", "", "", "", "a", ""],
@@ -224,6 +235,9 @@ pub fn run_seed(seed: u64) -> Findings {
         is_active: !policy.evicts(),
     };
     cluster.world.add_client(&[0], workload);
+    if has_local_reads {
+        cluster.world.start_local_reads();
+    }
     for _ in 0..2 {
         let may_join = cluster.world.hosts[members].instance_count == 0;
         if may_join && cluster.world.time.chance(0.4) {
@@ -236,6 +250,7 @@ pub fn run_seed(seed: u64) -> Findings {
         cluster.leave(members + 1);
     }
     cluster.world.drain_clients();
+    cluster.audit_local_reads();
     assert_eq!(cluster.call(0, &["SELECT 16", "STRLEN large"]), Value::Integer(large.len() as i64));
     if !policy.evicts() {
         cluster.world.audit();

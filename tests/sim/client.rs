@@ -9,6 +9,7 @@ use piccolo_schema::time::Moment;
 
 use crate::cluster::{PEER_PORT, host_at};
 use crate::history::Kind;
+use crate::local_reads::CallId;
 use crate::network::End;
 use crate::reply::{self, Value};
 use crate::timeline::Event;
@@ -50,6 +51,8 @@ pub enum Expected {
     ReadPair(usize, u64),
     /// The reply to a call on a shared key: (key number, call number).
     Shared(usize, usize),
+    /// The reply to a command of [`crate::local_reads`], with one call for each register.
+    Calls(Vec<CallId>),
     /// DBSIZE.
     Size,
     /// SCAN.
@@ -172,12 +175,21 @@ impl World {
     /// Connects a new client to a host, and sends these commands at once. It never reconnects.
     pub(crate) fn open_pipeline(&mut self, host: usize, commands: &[String]) -> usize {
         let index = self.add_scripted_client(host);
-        let connection = self.network.open(&mut self.time, End::Client(index), host);
-        self.clients[index].connection = Some(connection);
-        self.expect_replies(index, commands.len());
-        let bytes = commands.iter().map(|words| reply::line(words)).collect::<Vec<_>>().concat();
-        self.network.write(&mut self.time, connection, 1, &bytes);
+        let commands = commands.iter().map(|words| (words.clone(), Expected::Recorded));
+        self.send_pipeline_now(index, commands.collect());
         index
+    }
+
+    /// Sends commands in one packet. A client without a connection first opens one.
+    pub(crate) fn send_pipeline_now(&mut self, index: usize, commands: Vec<(String, Expected)>) {
+        let Client { connection, host, sent, .. } = &mut self.clients[index];
+        let open = || self.network.open(&mut self.time, End::Client(index), *host);
+        let (connection, mut bytes) = (*connection.get_or_insert_with(open), Vec::new());
+        for (words, expected) in commands {
+            bytes.extend(reply::line(&words));
+            sent.push_back((expected, self.time.now));
+        }
+        self.network.write(&mut self.time, connection, 1, &bytes);
     }
 
     /// Makes a connected client record this many more replies or messages.
@@ -206,6 +218,7 @@ impl World {
 
     /// Stops the workload of all clients, and runs until every command has its reply.
     pub fn drain_clients(&mut self) {
+        self.stop_local_reads();
         for client in &mut self.clients {
             client.workload.is_active = false;
         }
@@ -346,7 +359,7 @@ impl World {
         if *expected == Expected::Recorded {
             return self.clients[index].replies.push(value);
         }
-        let shared = matches!(expected, Expected::Shared(..));
+        let shared = matches!(expected, Expected::Shared(..) | Expected::Calls(_));
         if let Value::Error(text) = &value
             && !shared
         {
@@ -396,6 +409,7 @@ impl World {
                 let violation = self.shared_keys.record_reply(*key, *call, &value, self.time.now.0);
                 violation.or_else(|| self.check_replicas((*key, *call)))
             }
+            (Expected::Calls(calls), value) => self.on_calls_answered(calls, &value),
             (Expected::Size, Value::Integer(size)) => {
                 self.clients[index].sizes.push(size);
                 None

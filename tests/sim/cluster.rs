@@ -12,8 +12,8 @@ use piccolo_admin_api::status::ReactorCounts;
 use piccolo_core::admin_status::{self, RouteTable};
 use piccolo_core::node::{Node, NodeConfig, NodeOutput, Persistence, TickInput};
 use piccolo_core::shard::{
-    ConnectionId, LeaderPlacement, MeshBatch, Shard, ShardBuilder, ShardConfig, SharedCounters,
-    StartupSettings,
+    Acks, ConnectionId, LeaderPlacement, MeshBatch, Shard, ShardBuilder, ShardConfig,
+    SharedCounters, StartupSettings,
 };
 use piccolo_gossip::{Config, Gossip, Keys, Me, Start, WorkerName};
 use piccolo_schema::features;
@@ -47,6 +47,8 @@ pub struct Host {
     pub keys: Option<Keys>,
     /// Replicas per slot.
     pub replicas: usize,
+    /// The `--acks` of its next process.
+    pub acks: Acks,
     /// The grace period of its next process.
     pub down_grace: Duration,
     /// The zone of its next process.
@@ -69,6 +71,8 @@ pub struct Host {
     pub paused_until: Moment,
     /// No shard runs before this time, but the reactor does.
     pub stalled_until: Moment,
+    /// Limits that stall to one shard.
+    pub(crate) stalled_shard: Option<usize>,
     /// Time that a process takes to replay its WAL.
     pub replay_duration: Duration,
     /// How far its system clock is ahead of the true time.
@@ -98,6 +102,7 @@ impl Host {
             instance: None,
             keys,
             replicas,
+            acks: Acks::default(),
             down_grace: Duration::from_secs(30),
             zone: String::new(),
             worker: None,
@@ -109,6 +114,7 @@ impl Host {
             instance_count: 0,
             paused_until: Moment(0),
             stalled_until: Moment(0),
+            stalled_shard: None,
             replay_duration: Duration::ZERO,
             clock_ahead_millis: 0,
             has_cluster_time: true,
@@ -122,8 +128,9 @@ impl Host {
     }
 
     fn build_shards(&self, me: NodeId, shared: &Arc<[SharedCounters]>, now: Now) -> Vec<Shard> {
-        let (memory_max, policy) = self.memory;
-        let config = ShardConfig { memory_max, policy, ..ShardConfig::new(0, me, shared.clone()) };
+        let ((memory_max, policy), acks) = (self.memory, self.acks);
+        let config =
+            ShardConfig { memory_max, policy, acks, ..ShardConfig::new(0, me, shared.clone()) };
         let mut builder = ShardBuilder::new(config);
         builder.keys.clone_from(&self.keys);
         builder.compatible_with = self.compatible_with;
@@ -147,6 +154,12 @@ impl Host {
             shard.apply_settings(&settings);
         }
         shards
+    }
+
+    /// When a shard can run again, or with `None`, when any shard can.
+    pub(crate) fn stall_end(&self, shard: Option<usize>) -> Moment {
+        let is_affected = self.stalled_shard.is_none() || self.stalled_shard == shard;
+        if is_affected { self.stalled_until } else { Moment(0) }
     }
 
     fn missing_features(&self) -> u64 {

@@ -14,6 +14,7 @@ pub mod drive;
 mod durability;
 pub mod history;
 pub mod linearizable;
+pub mod local_reads;
 pub mod membership;
 pub mod messaging;
 pub mod model;

@@ -39,6 +39,8 @@ pub enum Event {
     Arrival(u64, usize),
     /// A client wakes up to connect or send.
     Client(usize),
+    /// The load of [`crate::local_reads`] sends an operation.
+    LocalReads,
     /// A stopping process checks whether it can exit.
     Stopping(InstanceId),
 }

@@ -91,7 +91,7 @@ fn own_register(world: &mut World, index: usize) -> usize {
 }
 
 /// Sets a register to its next value with a blind write: never a DEL or an INCR.
-pub(crate) fn overwrite(world: &mut World, register: usize) -> (Vec<u8>, Expected) {
+pub fn overwrite(world: &mut World, register: usize) -> (Vec<u8>, Expected) {
     let state = &mut world.history.registers[register];
     let next_number = state.attempted + 1;
     state.attempted =

@@ -102,7 +102,8 @@ impl World {
 
     pub(crate) fn turn(&mut self, host: usize, shard: usize) {
         let now = self.time.now;
-        let are_asleep = self.time.chance(0.5);
+        // A stalled sibling cannot be borrowed.
+        let are_asleep = self.time.chance(0.5) && self.hosts[host].stalled_until <= now;
         if self.instance(host).node.leaving() {
             self.record_positions(host);
         }

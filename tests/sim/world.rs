@@ -13,6 +13,7 @@ use crate::client::Client;
 use crate::cluster::{Host, Instance, StartMode, host_at};
 use crate::conditions::NetworkConditions;
 use crate::history::History;
+use crate::local_reads::{self, ReadCounts};
 use crate::messaging::{self, FIRST_CLIENT};
 use crate::network::{End, Network, Segment};
 use crate::shared_keys::SharedKeys;
@@ -62,6 +63,7 @@ pub struct World {
     pub stops: Vec<(usize, Stop)>,
     pub(crate) messaging: messaging::Clients,
     pub(crate) transactions: transactions::Workload,
+    pub(crate) local_reads: local_reads::Load,
     /// Whether the invariants include that leaders have the true time.
     pub(crate) expects_true_time: bool,
     pub(crate) trace: Trace,
@@ -101,6 +103,7 @@ impl World {
             stops: Vec::new(),
             messaging: messaging::Clients::default(),
             transactions: transactions::Workload::default(),
+            local_reads: local_reads::Load::default(),
         }
     }
 
@@ -139,6 +142,7 @@ impl World {
         self.record_exit(host);
         self.hosts[host].check_durable_states();
         let Some(instance) = self.hosts[host].instance.take() else { return };
+        self.local_reads.past_counts += ReadCounts::of(&instance);
         for shard_thread in &instance.shards {
             for (id, end) in shard_thread.sockets.values() {
                 self.network.close(&mut self.time, *id, *end);
@@ -155,6 +159,13 @@ impl World {
     /// running.
     pub fn stall_shards(&mut self, host: usize, span: Duration) {
         self.hosts[host].stalled_until = self.time.now + span;
+        self.hosts[host].stalled_shard = None;
+    }
+
+    /// Stalls only one shard of a host for `span`, as a slow command does.
+    pub fn stall_shard(&mut self, host: usize, shard: usize, span: Duration) {
+        self.stall_shards(host, span);
+        self.hosts[host].stalled_shard = Some(shard);
     }
 
     pub(crate) fn warn(&mut self, host: usize, text: String) {
@@ -252,7 +263,10 @@ impl World {
                 consider(wal.at.max(drive.stalled_until), Thread::Wal);
             }
             for (shard, shard_thread) in instance.shards.iter().enumerate() {
-                consider(shard_thread.turn_at.max(host.stalled_until), Thread::Shard(shard));
+                consider(
+                    shard_thread.turn_at.max(host.stall_end(Some(shard))),
+                    Thread::Shard(shard),
+                );
             }
         }
         first
@@ -262,10 +276,10 @@ impl World {
         if let Event::Opening(id) = event {
             self.complete_handshake(id);
         }
-        if let Some(host) = self.host_of(&event) {
-            let Host { mut paused_until, stalled_until, .. } = self.hosts[host];
+        if let Some((host, shard)) = self.target_of(&event) {
+            let mut paused_until = self.hosts[host].paused_until;
             if !matches!(event, Event::Datagram { .. }) {
-                paused_until = paused_until.max(stalled_until);
+                paused_until = paused_until.max(self.hosts[host].stall_end(shard.map(usize::from)));
             }
             if paused_until > self.time.now {
                 self.messaging.were_links_slow = true;
@@ -282,24 +296,27 @@ impl World {
                 self.wake_messaging_client(index - FIRST_CLIENT);
             }
             Event::Client(index) => self.wake_client(index),
+            Event::LocalReads => self.wake_local_reads(),
             Event::Stopping(instance) => self.advance_shutdown(instance),
         }
     }
 
-    fn host_of(&mut self, event: &Event) -> Option<usize> {
-        let host_of_end = |end: &End| match end {
-            End::Shard(instance, ..) => Some(instance.host),
-            End::Opening(host) => Some(*host),
+    /// The host that handles an event, and the shard if it is for a certain one.
+    fn target_of(&mut self, event: &Event) -> Option<(usize, Option<u16>)> {
+        let owner = |end: &End| match end {
+            End::Shard(instance, shard, _) => Some((instance.host, Some(*shard))),
+            End::Opening(host) => Some((*host, None)),
             End::Client(_) | End::Closed => None,
         };
         match event {
-            Event::Datagram { to, .. } => host_at(*to),
-            Event::Control(instance, _) | Event::Mesh(instance, ..) | Event::Stopping(instance) => {
-                Some(instance.host)
+            Event::Datagram { to, .. } => Some((host_at(*to)?, None)),
+            Event::Control(instance, shard) | Event::Mesh(instance, _, shard) => {
+                Some((instance.host, Some(*shard)))
             }
-            Event::Opening(id) => host_of_end(&self.network.get_mut(*id)?.ends[1]),
-            Event::Arrival(id, end) => host_of_end(&self.network.get_mut(*id)?.ends[*end]),
-            Event::Client(_) => None,
+            Event::Stopping(instance) => Some((instance.host, None)),
+            Event::Opening(id) => owner(&self.network.get_mut(*id)?.ends[1]),
+            Event::Arrival(id, end) => owner(&self.network.get_mut(*id)?.ends[*end]),
+            Event::Client(_) | Event::LocalReads => None,
         }
     }
 

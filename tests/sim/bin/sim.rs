@@ -7,11 +7,13 @@ use std::ops::RangeInclusive;
 use std::process::ExitCode;
 use std::str::FromStr;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use clap::{Parser, Subcommand, ValueEnum};
 use piccolo_gossip::Config;
 use piccolo_schema::database::Database;
+use piccolo_sim::local_reads::ReadCounts;
 use piccolo_sim::membership::report::{self, Plan, Scenario};
 use piccolo_sim::membership::scenarios::Setting;
 use piccolo_sim::messaging::{self, Findings};
@@ -57,6 +59,40 @@ enum Command {
 }
 
 #[derive(clap::Args)]
+struct Reads {
+    /// Let followers serve reads, and add clients that would notice a stale one. Fails unless a
+    /// follower has served a read.
+    #[arg(long = "local-reads")]
+    are_local: bool,
+    #[arg(skip)]
+    totals: Mutex<ReadCounts>,
+}
+
+impl Reads {
+    /// The flag in a replay line.
+    fn flag(&self) -> &'static str {
+        if self.are_local { " --local-reads" } else { "" }
+    }
+
+    fn add(&self, counts: ReadCounts) {
+        *self.totals.lock().unwrap_or_else(PoisonError::into_inner) += counts;
+    }
+
+    /// Adds the totals to the rows and the failures of a run.
+    fn report(&self, (mut rows, mut failures): (Vec<Row>, usize)) -> (Vec<Row>, usize) {
+        if self.are_local {
+            let totals = *self.totals.lock().unwrap_or_else(PoisonError::into_inner);
+            rows.extend(totals.rows());
+            if totals.at_followers == 0 {
+                eprintln!("no follower has served a read");
+                failures += 1;
+            }
+        }
+        (rows, failures)
+    }
+}
+
+#[derive(clap::Args)]
 struct Pairs {
     /// Cases such as crash+dead-link/different/3; all, unless given. A single case also prints its
     /// events, logs, failed commands and verdicts.
@@ -85,6 +121,8 @@ struct Pairs {
     /// Cases run at a time; as many as there are cores, unless given.
     #[arg(long, value_parser = within(JOBS, "cases at a time", 2))]
     jobs: Option<usize>,
+    #[command(flatten)]
+    reads: Reads,
 }
 
 impl Pairs {
@@ -126,6 +164,8 @@ struct Slots {
     /// Seeds played at a time; as many as there are cores, unless given.
     #[arg(long, value_parser = within(JOBS, "seeds at a time", 2))]
     jobs: Option<usize>,
+    #[command(flatten)]
+    reads: Reads,
 }
 
 #[derive(clap::Args)]
@@ -205,27 +245,11 @@ fn database(text: &str) -> Result<Database, &'static str> {
 fn main() -> ExitCode {
     #[expect(clippy::disallowed_methods, reason = "how long the program itself took")]
     let began = Instant::now();
-    let mut failed_seeds = 0;
-    let rows = match Cli::parse().what {
-        Command::Membership(options) => membership(&options),
-        Command::Slots(Slots { seeds, from, jobs }) => {
-            print_replay_on_panic("slots");
-            slots::report::rows(from..from + seeds, jobs.unwrap_or_else(cores), |finished| {
-                if finished.is_multiple_of(PROGRESS_INTERVAL) {
-                    eprintln!("{finished} of {seeds} seeds played, no violation");
-                }
-            })
-        }
-        Command::Messaging(options) => {
-            let rows;
-            (rows, failed_seeds) = run_checked("messaging", &options, messaging::run_seed);
-            rows
-        }
-        Command::Capacity(options) => {
-            let rows;
-            (rows, failed_seeds) = run_checked("capacity", &options, capacity::run_seed);
-            rows
-        }
+    let (rows, failed_seeds) = match Cli::parse().what {
+        Command::Membership(options) => (membership(&options), 0),
+        Command::Slots(options) => run_slots(&options),
+        Command::Messaging(options) => run_checked("messaging", &options, messaging::run_seed),
+        Command::Capacity(options) => run_checked("capacity", &options, capacity::run_seed),
         Command::Pairs(options) if options.selected().is_empty() => {
             eprintln!("sim: no case matches these options; `sim pairs --list` prints all cases");
             return ExitCode::from(2);
@@ -234,16 +258,8 @@ fn main() -> ExitCode {
             options.selected().iter().for_each(|case| println!("{case}"));
             return ExitCode::SUCCESS;
         }
-        Command::Pairs(options) => {
-            let rows;
-            (rows, failed_seeds) = run_pairs(&options);
-            rows
-        }
-        Command::Transactions(options) => {
-            let rows;
-            (rows, failed_seeds) = run_transactions(options);
-            rows
-        }
+        Command::Pairs(options) => run_pairs(&options),
+        Command::Transactions(options) => run_transactions(options),
     };
     for row in rows {
         println!("{:<44} {}", row.label, row.value);
@@ -252,10 +268,27 @@ fn main() -> ExitCode {
     if failed_seeds == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
+/// The first violation ends the program.
+fn run_slots(&Slots { seeds, from, jobs, ref reads }: &Slots) -> (Vec<Row>, usize) {
+    print_replay_on_panic(&format!("slots{}", reads.flag()));
+    let run_seed = |seed| {
+        let outcome = slots::run_seed(seed, reads.are_local);
+        reads.add(outcome.reads);
+        outcome
+    };
+    let jobs = jobs.unwrap_or_else(cores);
+    let rows = slots::report::rows(from..from + seeds, jobs, run_seed, |finished| {
+        if finished.is_multiple_of(PROGRESS_INTERVAL) {
+            eprintln!("{finished} of {seeds} seeds played, no violation");
+        }
+    });
+    reads.report((rows, 0))
+}
+
 /// Prints each violation after the arguments that replay its case.
 fn run_pairs(options: &Pairs) -> (Vec<Row>, usize) {
-    let (cases, seed) = (options.selected(), options.seed);
-    let arguments = move |case: Case| format!("pairs {case} --seed {seed}");
+    let (cases, seed, flag) = (options.selected(), options.seed, options.reads.flag());
+    let arguments = move |case: Case| format!("pairs {case} --seed {seed}{flag}");
     let (default, by_thread) = (std::panic::take_hook(), cases.clone());
     std::panic::set_hook(Box::new(move |panic| {
         let index = std::thread::current().name().and_then(|name| name.parse::<usize>().ok());
@@ -269,7 +302,8 @@ fn run_pairs(options: &Pairs) -> (Vec<Row>, usize) {
     }));
     let outcomes = run_seeds(0..cases.len() as u64, options.jobs.unwrap_or_else(cores), |index| {
         let case = cases[index as usize];
-        let mut outcome = pairs::run_case(case, seed);
+        let mut outcome = pairs::run_case(case, seed, options.reads.are_local);
+        options.reads.add(outcome.reads);
         let journal = std::mem::take(&mut outcome.journal);
         if cases.len() == 1 {
             println!("{}", journal.join("\n"));
@@ -285,7 +319,7 @@ fn run_pairs(options: &Pairs) -> (Vec<Row>, usize) {
             arguments(*case)
         );
     }
-    (pairs::rows(&outcomes), failed.len())
+    options.reads.report((pairs::rows(&outcomes), failed.len()))
 }
 
 fn run_transactions(Transactions { seeds, database, kinds }: Transactions) -> (Vec<Row>, usize) {
@@ -294,8 +328,8 @@ fn run_transactions(Transactions { seeds, database, kinds }: Transactions) -> (V
     let scenario = format!("transactions --database {database} --kinds {names}");
     let options = transactions::Options { database, kinds };
     let formed = BATCH_KINDS.map(|name| (name, AtomicBool::new(false)));
-    let (rows, mut failures) = run_checked(&scenario, &seeds, |seed| {
-        let findings = transactions::run_seed(seed, &options);
+    let (rows, mut failures) = run_checked(&scenario, &seeds, |seed, has_local_reads| {
+        let findings = transactions::run_seed(seed, &options, has_local_reads);
         for (name, has_formed) in &formed {
             has_formed
                 .fetch_or(findings.counts.get(*name).is_some_and(|it| *it > 0), Ordering::Relaxed);
@@ -317,12 +351,15 @@ fn run_transactions(Transactions { seeds, database, kinds }: Transactions) -> (V
 /// Prints the violations of each seed, and continues with the next.
 fn run_checked(
     scenario: &str,
-    &Slots { seeds, from, jobs }: &Slots,
-    run_seed: impl Fn(u64) -> Findings + Sync,
+    &Slots { seeds, from, jobs, ref reads }: &Slots,
+    run_seed: impl Fn(u64, bool) -> Findings + Sync,
 ) -> (Vec<Row>, usize) {
+    let scenario = &format!("{scenario}{}", reads.flag());
     print_replay_on_panic(scenario);
+    let run_seed = |seed| run_seed(seed, reads.are_local);
     let jobs = jobs.unwrap_or_else(cores);
-    messaging::report::rows(from..from + seeds, jobs, run_seed, |seed, findings| {
+    reads.report(messaging::report::rows(from..from + seeds, jobs, run_seed, |seed, findings| {
+        reads.add(findings.reads);
         if !findings.violations.is_empty() {
             let (log, shown) =
                 if seeds == 1 { (&findings.log[..], usize::MAX) } else { (&[][..], 3) };
@@ -333,7 +370,7 @@ fn run_checked(
         if (seed + 1).is_multiple_of(PROGRESS_INTERVAL) {
             eprintln!("seed {seed} played");
         }
-    })
+    }))
 }
 
 fn membership(options: &Membership) -> Vec<Row> {

@@ -6,6 +6,7 @@ pub(super) mod staleness;
 
 use std::collections::BTreeMap;
 
+use crate::local_reads::ReadCounts;
 use crate::reply::Value;
 use crate::shared_keys::is_refusal;
 
@@ -16,6 +17,8 @@ pub struct Findings {
     pub violations: Vec<String>,
     /// How often each event happened.
     pub counts: BTreeMap<String, u64>,
+    /// Where reads were executed.
+    pub reads: ReadCounts,
     /// The faults and the log lines of all nodes, if there is a violation.
     pub log: Vec<String>,
 }

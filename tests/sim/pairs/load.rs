@@ -80,9 +80,9 @@ impl Load {
 
     pub(super) fn start(&mut self, world: &mut World, may_evict: bool) {
         let (hosts, first) = ((0..world.hosts.len()).collect::<Vec<_>>(), world.clients.len());
+        world.shared_keys.clock_error_millis = CLOCK_ERROR_MILLIS;
         // Some shared keys have a TTL, and their model knows no eviction.
         if !may_evict {
-            world.shared_keys.clock_error_millis = CLOCK_ERROR_MILLIS;
             world.shared_keys.has_collections = world.time.chance(0.5);
             world.add_shared_key_clients(3, &hosts, 4);
         }
@@ -130,6 +130,7 @@ impl Load {
         let mut slots: BTreeSet<Slot> = Slot::all().step_by(LARGE_SLOT_STEP).collect();
         slots.extend(self.hot_slots.iter().map(|it| it.1));
         slots.extend(world.transactions.slots());
+        slots.extend(world.local_reads.registers.slots());
         slots.extend((0..world.shared_keys.keys()).map(|key| world.shared_keys.slot(key)));
         slots.extend(messaging::written_keys().iter().map(|key| slot_of(key.as_bytes())));
         slots
@@ -141,6 +142,7 @@ impl Load {
         }
         world.clients.iter_mut().for_each(|client| client.workload.is_active = false);
         world.messaging.is_paused = true;
+        world.stop_local_reads();
     }
 
     /// Checks all histories in a healed cluster, and returns their violations.
@@ -153,6 +155,7 @@ impl Load {
         Slot::all().for_each(|slot| world.check_contents(slot));
         let mut violations = std::mem::take(&mut world.messaging.findings.violations);
         violations.extend(world.shared_keys.check().err());
+        violations.extend(world.local_reads.registers.violation());
         violations
     }
 }

@@ -32,9 +32,9 @@ const IDLE_SAMPLE_TIME: Duration = SECOND;
 const IDLE_RATIO_MAX: usize = 2;
 
 /// Runs one case. A panic becomes a violation, unless the build aborts on panics.
-pub fn run_case(case: Case, seed: u64) -> Outcome {
+pub fn run_case(case: Case, seed: u64, has_local_reads: bool) -> Outcome {
     let plan = Plan::new(case, seed);
-    Run::new(plan.setup.clone()).finish(|run| run.pair(case, &plan))
+    Run::new(Setup { has_local_reads, ..plan.setup.clone() }).finish(|run| run.pair(case, &plan))
 }
 
 /// Runs a cluster of three or five nodes without faults under the load of the pairs, with the
@@ -68,6 +68,7 @@ impl Run {
             self.testbed.report(Kind::Panic, text.to_owned());
         }
         let Testbed { world, mut outcome, .. } = self.testbed;
+        outcome.reads = world.read_counts();
         outcome.count("simulated seconds", (world.time.now.0 / 1_000_000) as usize);
         outcome.count("calls on shared keys", world.shared_keys.calls());
         for event in ["elements delivered", "messages received", "MULTI: Acknowledged"] {
@@ -88,6 +89,10 @@ impl Run {
         self.testbed.run(SECOND);
         let idle_bytes = self.bytes_per_link();
         self.testbed.load.start(&mut self.testbed.world, fills_memory && setup.evicts);
+        if setup.has_local_reads {
+            self.testbed.world.start_local_reads();
+            self.testbed.run(SECOND);
+        }
         self.testbed.run(SECOND / 2);
         idle_bytes
     }

@@ -28,6 +28,7 @@ pub(super) struct Setup {
     pub(super) down_grace: Duration,
     /// The host on which leaders gather before the load starts. Otherwise they stay spread.
     pub(super) home: Option<usize>,
+    pub(super) has_local_reads: bool,
 }
 
 impl Setup {
@@ -44,6 +45,7 @@ impl Setup {
             // With the shorter one, a dead node's replicas are recreated during the case.
             down_grace: [2 * SECOND, 30 * SECOND][rng.random_range(0..2)],
             home: None,
+            has_local_reads: false,
         }
     }
 }

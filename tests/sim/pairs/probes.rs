@@ -67,6 +67,7 @@ impl<'a> Round<'a> {
                 .transactions
                 .slots()
                 .into_iter()
+                .chain(testbed.world.local_reads.registers.locked_slots())
                 .filter(|_| lacks_any_majority)
                 .collect(),
             lacks_any_majority,

@@ -6,6 +6,7 @@ use std::fmt;
 use piccolo_schema::time::Moment;
 
 use super::Case;
+use crate::local_reads::ReadCounts;
 use crate::table::{Row, row};
 
 /// The characters of a violation's line. The journal has its whole text.
@@ -66,6 +67,8 @@ pub struct Outcome {
     pub violations: Vec<Violation>,
     /// The injected events, the nodes' logs, the failed probes and the verdicts, with their times.
     pub journal: Vec<String>,
+    /// Where reads were executed.
+    pub reads: ReadCounts,
     pub(super) phase: Phase,
     counts: BTreeMap<String, usize>,
 }

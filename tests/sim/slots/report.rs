@@ -4,13 +4,18 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use super::{Outcome, run_seed};
+use super::Outcome;
 use crate::seeds::run_seeds;
 use crate::table::{Row, row};
 
 /// Runs every seed, `jobs` at a time, and returns the totals. After each seed, `on_progress` gets
 /// the number of finished seeds.
-pub fn rows(seeds: Range<u64>, jobs: usize, on_progress: impl Fn(u64) + Sync) -> Vec<Row> {
+pub fn rows(
+    seeds: Range<u64>,
+    jobs: usize,
+    run_seed: impl Fn(u64) -> Outcome + Sync,
+    on_progress: impl Fn(u64) + Sync,
+) -> Vec<Row> {
     let count = AtomicU64::new(0);
     let outcomes = run_seeds(seeds, jobs, |seed| {
         let outcome = run_seed(seed);

@@ -20,6 +20,7 @@ use rand::{RngExt, SeedableRng};
 use super::Fault;
 use crate::cluster::StartMode;
 use crate::conditions::NetworkConditions;
+use crate::local_reads::ReadCounts;
 use crate::status_check::StatusCheck;
 use crate::world::{World, start_all};
 
@@ -65,6 +66,8 @@ pub struct Outcome {
     pub outage: Duration,
     /// The virtual time that the run took.
     pub simulated: Duration,
+    /// Where reads were executed.
+    pub reads: ReadCounts,
 }
 
 /// Which clients run.
@@ -77,6 +80,7 @@ enum Scenario {
 
 struct Simulation {
     scenario: Scenario,
+    has_local_reads: bool,
     world: World,
     /// Draws the clock jumps, so that they take no numbers from the other faults.
     clock_rng: Xoshiro256PlusPlus,
@@ -98,8 +102,8 @@ struct Simulation {
 /// # Panics
 ///
 /// If an invariant is violated.
-pub fn run_seed(seed: u64) -> Outcome {
-    let mut simulation = Simulation::new(seed, Scenario::SharedKeys);
+pub fn run_seed(seed: u64, has_local_reads: bool) -> Outcome {
+    let mut simulation = Simulation::new(seed, Scenario::SharedKeys, has_local_reads);
     for _ in 0..3 + simulation.world.time.random_below(3) {
         simulation.inject_round();
         if simulation.must_settle() {
@@ -110,14 +114,17 @@ pub fn run_seed(seed: u64) -> Outcome {
 }
 
 impl Simulation {
-    fn new(seed: u64, scenario: Scenario) -> Self {
+    fn new(seed: u64, scenario: Scenario, has_local_reads: bool) -> Self {
         // A separate generator: the world needs the sizes before its own generator exists.
         let mut rng = Xoshiro256PlusPlus::seed_from_u64(!seed);
         let nodes = rng.random_range(3..=5);
-        let replicas = [1, 2, 3, 3, 3, 3][rng.random_range(0..6)];
+        let replicas = [if has_local_reads { 3 } else { 1 }, 2, 3, 3, 3, 3][rng.random_range(0..6)];
         // One more host for a node that joins later.
         let shards: Vec<u16> = (0..=nodes).map(|_| rng.random_range(1..=3)).collect();
         let mut world = World::with_replicas(seed, &shards, replicas);
+        if has_local_reads && replicas == 3 && rng.random_bool(0.5) {
+            world.hosts.iter_mut().for_each(|it| it.zone.push_str(["a", "b", "c"][it.index % 3]));
+        }
         let (always, everysec) = (Some(SyncPolicy::Always), Some(SyncPolicy::EverySecond));
         let sync = [None, everysec, always, always][rng.random_range(0..4)];
         // The promises of messaging assume that no acknowledged write is lost.
@@ -146,9 +153,13 @@ impl Simulation {
             world.add_shared_key_clients(rng.random_range(4..=8), &hosts, rng.random_range(keys));
             world.status_check = Some(StatusCheck::default());
         }
+        if has_local_reads {
+            world.start_local_reads();
+        }
         let (outcome, resets_links, is_under_replicated) = (Outcome::default(), false, false);
         let mut simulation = Self {
             scenario,
+            has_local_reads,
             world,
             clock_rng: rng,
             replicas,
@@ -335,7 +346,12 @@ impl Simulation {
         }
         if fault == Fault::ShardStall {
             let span = self.world.time.random_micros(200_000..=most * 1000);
-            self.world.stall_shards(victim, span);
+            if self.has_local_reads && self.world.time.chance(0.5) {
+                let shard = self.world.time.random_below(self.world.hosts[victim].shards.into());
+                self.world.stall_shard(victim, shard, span);
+            } else {
+                self.world.stall_shards(victim, span);
+            }
         }
         self.world.network.cuts.extend(fault.cuts(victim, others));
         if matches!(fault, Fault::TcpCut | Fault::UdpCut) {
@@ -372,6 +388,10 @@ impl Simulation {
             Ok(undecided) => outcome.undecided = undecided,
             Err(details) => panic!("{details}\n{}", world.describe()),
         }
+        if let Some(details) = world.local_reads.registers.violation() {
+            panic!("{details}\n{}", world.describe());
+        }
+        outcome.reads = world.read_counts();
         outcome.replicated = world.checkers.replicas.checked;
         outcome.diffs = world.checkers.diffs();
         outcome.keys = world.shared_keys.keys();

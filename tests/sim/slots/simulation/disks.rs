@@ -67,6 +67,9 @@ impl Simulation {
                 self.pause_writers();
             }
         }
+        if !self.syncs_always() {
+            self.world.local_reads.registers.retire();
+        }
         for host in affected {
             self.world.cut_power(*host);
         }

@@ -20,8 +20,8 @@ const TRANSACTION_BURST_MICROS: RangeInclusive<u64> = 4000..=60_000;
 /// # Panics
 ///
 /// If an invariant of replication is violated, or the cluster does not heal.
-pub fn run_seed(seed: u64) -> Findings {
-    let mut simulation = Simulation::new(seed, Scenario::Messaging);
+pub fn run_seed(seed: u64, has_local_reads: bool) -> Findings {
+    let mut simulation = Simulation::new(seed, Scenario::Messaging, has_local_reads);
     simulation.world.prepare_messaging();
     simulation.world.resume_messaging();
     simulation.inject_round();
@@ -31,6 +31,7 @@ pub fn run_seed(seed: u64) -> Findings {
         simulation.world.resume_messaging();
     }
     simulation.inject_round();
+    simulation.world.stop_local_reads();
     simulation.settle();
     simulation.world.audit_messaging();
     simulation.world.count_batches();
@@ -42,7 +43,8 @@ impl Simulation {
     /// The findings of the clients, with the faults, and with the log if there is a violation.
     pub(super) fn into_findings(self) -> Findings {
         let Self { world, outcome, .. } = self;
-        let mut findings = world.messaging.findings;
+        let mut findings = Findings { reads: world.read_counts(), ..world.messaging.findings };
+        findings.violations.extend(world.local_reads.registers.violation());
         for (fault, count) in outcome.faults {
             findings.count(&format!("fault: {fault:?}"), count as u64);
         }

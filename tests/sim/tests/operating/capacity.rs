@@ -125,7 +125,7 @@ fn a_refused_slot_that_loses_its_second_voter_is_admitted_up_to_98_percent() {
 #[ignore = "needs minutes, or the few-slots feature"]
 fn a_stopping_node_keeps_the_room_of_the_replicas_that_will_return() {
     for_seeds("a_stopping_node_keeps_the_room_of_the_replicas_that_will_return", 89..90, |seed| {
-        run_seed(seed);
+        run_seed(seed, false);
     });
 }
 

@@ -472,7 +472,7 @@ fn every_slot_recovers_after_two_of_three_nodes_restart_empty() {
 #[ignore = "needs minutes, or the few-slots feature"]
 fn calls_on_shared_keys_are_linearizable() {
     for_seeds("calls_on_shared_keys_are_linearizable", 0..1, |seed| {
-        slots::run_seed(seed);
+        slots::run_seed(seed, false);
     });
 }
 

@@ -481,5 +481,5 @@ fn a_slot_that_goes_on_with_one_copy_of_three_is_counted_and_logged() {
 #[test]
 #[ignore = "needs minutes, or the few-slots feature"]
 fn a_node_is_not_ready_while_a_new_leader_cannot_reach_its_replica() {
-    piccolo_sim::slots::run_seed(194);
+    piccolo_sim::slots::run_seed(194, false);
 }
