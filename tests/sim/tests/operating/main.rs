@@ -14,6 +14,7 @@ mod leaving;
 mod links;
 mod log;
 mod members;
+mod read_permits;
 mod relays;
 mod signals;
 mod slot_map;
