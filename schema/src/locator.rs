@@ -10,6 +10,8 @@ mod single_slot;
 #[cfg(test)]
 mod tests;
 
+use std::num::NonZeroU8;
+
 pub use key_groups::{KEY_GROUPS_BYTES_MAX, KeyGroups};
 pub use request::{LocatorConflict, LocatorRequest};
 pub use single_slot::SingleSlotDatabases;
@@ -25,6 +27,7 @@ const NONE: &str = "none";
 pub struct Locator {
     key_groups: KeyGroups,
     single_slot_databases: SingleSlotDatabases,
+    database_count: Option<NonZeroU8>,
 }
 
 /// Why the text of a setting is invalid.
@@ -54,7 +57,19 @@ pub enum SettingError {
 impl Locator {
     /// The locator with these settings.
     pub const fn new(key_groups: KeyGroups, single_slot_databases: SingleSlotDatabases) -> Self {
-        Self { key_groups, single_slot_databases }
+        Self { key_groups, single_slot_databases, database_count: None }
+    }
+
+    /// Lets commands name only the first `count` databases. This is for the shards of a standalone
+    /// node: it changes no slot, and is not [encoded](Self::encode).
+    #[must_use]
+    pub fn with_database_count(self, count: Option<NonZeroU8>) -> Self {
+        Self { database_count: count, ..self }
+    }
+
+    /// How many databases commands may name; `None` for all.
+    pub fn database_count(&self) -> Option<NonZeroU8> {
+        self.database_count
     }
 
     /// The locator whose settings are both empty: the only one that releases up to 0.3.0 have.

@@ -90,6 +90,40 @@ fn the_location_of_keys_is_needed_only_at_the_first_start() {
 }
 
 #[test]
+fn no_command_reaches_a_database_beyond_the_configured_number() {
+    let server = Server::new("redis-server-databases");
+    for (directives, count) in [("", 16), ("databases 2", 2), ("databases 20", 20)] {
+        server.with(&format!("with-{count}"), directives, |client| {
+            assert_eq!(setting(client, "databases"), count.to_string());
+            assert_eq!(client.call(&["SELECT", &(count - 1).to_string()]), Reply::ok());
+            assert_eq!(client.call(&["SET", "k", "v"]), Reply::ok());
+            let script = "EVAL redis.call('SELECT',ARGV[1]) 0";
+            for start in ["SELECT", "MOVE k", "COPY k other DB", script] {
+                let line = format!("{start} {count}");
+                let reply = client.call(&line.split(' ').collect::<Vec<_>>());
+                let error = reply.error().unwrap_or_default();
+                assert!(error.contains("DB index is out of range"), "{line}: {reply:?}");
+            }
+        });
+    }
+}
+
+#[test]
+fn an_import_selects_only_the_databases_that_each_side_has() {
+    let [source, target] = ["redis-server-source", "redis-server-target"].map(Server::new);
+    let [from, to] = [&source, &target].map(|it| format!("redis://127.0.0.1:{}", it.port));
+    source.with("source", "", |client| {
+        assert_eq!(client.call(&["SET", "k", "v"]), Reply::ok());
+        target.with("target", "databases 2\nrename-command CONFIG ''", |client| {
+            for mode in [None, Some("--verify"), Some("--restore-ttls")] {
+                run_ok(Command::new(piccolo()).args(["import", &from, "--to", &to]).args(mode));
+            }
+            assert_eq!(client.call(&["GET", "k"]).text(), "v");
+        });
+    });
+}
+
+#[test]
 fn a_daemon_serves_once_its_parent_exits_and_a_second_one_fails() {
     let server = Server::new("redis-server-daemon");
     let mut command = server.command("daemonize yes\npidfile pid\nlogfile log");

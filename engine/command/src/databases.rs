@@ -28,6 +28,8 @@ const CROSS_SLOT_DATABASE_ERROR: &str = "CROSSSLOT Each single-slot database (16
 const UNLISTED_DATABASE_ERROR: &str = "CROSSSLOT MOVE, COPY and a script's SELECT need both \
      databases in --single-slot-databases, or neither";
 
+const OUT_OF_RANGE_ERROR: &str = "ERR DB index is out of range";
+
 /// Parses a database number.
 ///
 /// # Errors
@@ -35,16 +37,29 @@ const UNLISTED_DATABASE_ERROR: &str = "CROSSSLOT MOVE, COPY and a script's SELEC
 /// The error reply for the client.
 pub fn parse(text: &[u8]) -> Result<Database, &'static str> {
     let number = number::parse_i64(text).ok_or("ERR value is not an integer or out of range")?;
-    Database::new(number).ok_or("ERR DB index is out of range")
+    Database::new(number).ok_or(OUT_OF_RANGE_ERROR)
 }
 
-/// Like [`parse`], but fails unless keys map to the same slots there as in `other`.
+/// Like [`parse`], but only for the first [`Locator::database_count`] databases.
+///
+/// # Errors
+///
+/// The error reply for the client.
+pub fn parse_configured(locator: &Locator, text: &[u8]) -> Result<Database, &'static str> {
+    let database = parse(text)?;
+    match locator.database_count() {
+        Some(count) if database.number() >= count.get() => Err(OUT_OF_RANGE_ERROR),
+        _ => Ok(database),
+    }
+}
+
+/// Like [`parse_configured`], but fails unless keys map to the same slots there as in `other`.
 pub(super) fn parse_in_same_slot(
     locator: &Locator,
     other: Database,
     text: &[u8],
 ) -> Result<Database, &'static str> {
-    let database = parse(text)?;
+    let database = parse_configured(locator, text)?;
     if locator.database_slot(database) == locator.database_slot(other) {
         Ok(database)
     } else if database.is_cache() && other.is_cache() {

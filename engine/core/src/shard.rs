@@ -209,6 +209,12 @@ impl Shard {
         self.env.context.settings.endpoints.sentinel_port = port;
     }
 
+    /// Sets Redis' `databases`. Only a standalone node may have this limit.
+    pub fn set_database_count(&mut self, count: Option<std::num::NonZeroU8>) {
+        let locator = &mut self.env.context.locator;
+        *locator = locator.clone().with_database_count(count);
+    }
+
     /// Makes the commands about settings and files answer for the Redis that this node replaces.
     pub fn set_redis_settings(&mut self, settings: RedisSettings) {
         self.env.context.settings.redis = Some(settings);

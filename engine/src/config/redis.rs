@@ -11,6 +11,7 @@ mod translate;
 mod users;
 
 use std::fmt::Display;
+use std::num::NonZeroU8;
 
 use piccolo_admin_api::settings::Syntax;
 use piccolo_core::shard::{StartupSettings, normalize_setting};
@@ -29,6 +30,7 @@ pub(crate) struct ExtraSettings {
     /// In the format of an ACL file; empty if the configuration defines none.
     pub(crate) users: String,
     pub(crate) of_shards: StartupSettings,
+    pub(crate) database_count: Option<NonZeroU8>,
     /// If not, the default of `--single-slot-databases` is only for a new directory.
     pub(crate) names_single_slot_databases: bool,
 }

@@ -96,6 +96,7 @@ impl ShardFactory<'_> {
         shard.apply_settings(&config.given.of_shards().expect("the settings are validated"));
         if let Some(extras) = &config.redis_extras {
             shard.apply_settings(&extras.of_shards);
+            shard.set_database_count(extras.database_count);
         }
         let hosts = config.advertised_hosts.clone();
         shard.set_host_names(hosts.client, hosts.cluster_client);

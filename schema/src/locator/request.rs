@@ -74,7 +74,7 @@ impl LocatorRequest {
 
     /// The inverse of [`Self::encode`]; `None` if the text is malformed.
     pub fn decode(text: &[u8]) -> Option<Self> {
-        let Locator { key_groups, single_slot_databases } = Locator::decode(text)?;
+        let Locator { key_groups, single_slot_databases, .. } = Locator::decode(text)?;
         Some(Self::new(
             (!text.starts_with(b" ")).then_some(key_groups),
             (!text.ends_with(b" ")).then_some(single_slot_databases),

@@ -90,4 +90,10 @@ impl Databases {
             Self::One { target, .. } => target..target + 1,
         }
     }
+
+    /// Those of [`Self::targets`] that the target has.
+    pub(super) fn existing_targets(self, target: &Info) -> std::ops::Range<u64> {
+        let all = self.targets();
+        all.start..all.end.min(target.database_count() as u64)
+    }
 }

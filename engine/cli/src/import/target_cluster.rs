@@ -9,7 +9,6 @@ use std::time::Duration;
 
 use piccolo_resp::{number, value};
 use piccolo_schema::collection::Kind;
-use piccolo_schema::database::Database;
 use piccolo_schema::limits::VALUE_BYTES_MAX;
 
 use self::collection::CollectionWriter;
@@ -69,7 +68,7 @@ impl Target {
             return Err(connection.address.unusable_error(why));
         }
         let string_bytes_max = string_bytes_max(&mut connection)?;
-        let mut databases = Database::COUNT;
+        let mut databases = info_at_start.database_count();
         if !info_at_start.is_piccolo() {
             let reply = connection.call(&[b"CONFIG", b"GET", b"databases"])?;
             databases = parse_config_number(&reply).unwrap_or(databases);

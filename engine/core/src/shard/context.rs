@@ -167,7 +167,7 @@ impl Context {
 
     pub(crate) fn set_locator(&mut self, locator: Locator) {
         self.counters.key_sampler.locator.clone_from(&locator);
-        self.locator = locator;
+        self.locator = locator.with_database_count(self.locator.database_count());
     }
 
     /// Whether the node has not entered a cluster yet. This corresponds to Redis' LOADING state.

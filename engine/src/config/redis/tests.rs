@@ -148,10 +148,9 @@ fn a_password_that_the_default_user_overrides_gets_a_warning() {
 }
 
 #[test]
-fn a_password_beside_an_acl_file_and_the_usual_number_of_databases_are_named() {
-    let notes = translated("requirepass p\naclfile a\ndatabases 16").unwrap().notes;
+fn a_password_beside_an_acl_file_gets_a_warning() {
+    let notes = translated("requirepass p\naclfile a").unwrap().notes;
     assert!(notes.warnings[0].contains("requirepass: has no effect if aclfile"), "{notes:?}");
-    assert_eq!(Vec::from_iter(notes.irrelevant), ["databases"]);
 }
 
 #[test]

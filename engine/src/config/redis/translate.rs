@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
+use std::num::NonZeroU8;
 use std::path::{Path, PathBuf};
 
 use piccolo_admin_api::settings::Syntax::{self, Choice, Integer, Memory};
@@ -268,12 +269,13 @@ impl<'a> Translator<'a> {
         let threads = self.last["io-threads"].number(Integer(1, 256))?;
         self.given.shards = Some(threads.min(cores as u64) as u16);
         let databases = self.last["databases"];
-        match databases.number(Integer(1, i32::MAX.into()))? {
-            ..=16 if self.each("databases").is_empty() => {}
-            ..=16 => _ = self.notes.irrelevant.insert(databases.name.clone()),
+        let count = databases.number(Integer(1, i32::MAX.into()))?;
+        match count {
+            ..=16 => {}
             17..=32 => self.warn(databases, "keys in databases 16 to 31 are never evicted"),
             _ => return Err(databases.refuse("the maximum is 32: separate keys by prefixes")),
         }
+        self.settings.database_count = NonZeroU8::new(count as u8);
         if let Some(length) = self.nonempty("proto-max-bulk-len") {
             match length.number(Memory)? {
                 bytes if bytes > VALUE_BYTES_MAX as u64 => {

@@ -71,11 +71,12 @@ impl Applier {
             let what = format!("{}: an argument is too long for the target", describe(write));
             return Err(FollowError::Unsupported(what));
         }
-        let databases = self.sides.databases().targets();
+        let databases = self.sides.databases().existing_targets(&self.baseline);
         if let Some(Write { database, .. }) =
             writes.iter().find(|write| !databases.contains(&write.database))
         {
-            let what = format!("database {database}: the target has only databases 0 to 31");
+            let last = self.baseline.database_count().saturating_sub(1);
+            let what = format!("database {database}: the target has only databases 0 to {last}");
             return Err(FollowError::Unsupported(what));
         }
         let sets_field_ttl =
@@ -91,7 +92,8 @@ impl Applier {
         databases: Range<u64>,
         slots: &Slots,
     ) -> Result<(), ImportError> {
-        for database in databases.filter(|it| self.sides.databases().targets().contains(it)) {
+        let existing = self.sides.databases().existing_targets(&self.baseline);
+        for database in databases.filter(|it| existing.contains(it)) {
             self.control.select(database);
             if slots.is_all() {
                 bulk::write(&mut self.control, &[encode_command(&[b"FLUSHDB"])])?;
@@ -152,7 +154,7 @@ impl Applier {
     }
 
     pub(super) fn key_count(&mut self) -> Result<usize, ImportError> {
-        self.sides.databases().targets().try_fold(0, |count, database| {
+        self.sides.databases().existing_targets(&self.baseline).try_fold(0, |count, database| {
             self.control.select(database);
             Ok(count + database_size(&mut self.control)?)
         })

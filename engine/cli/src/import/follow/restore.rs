@@ -10,6 +10,7 @@ use crate::import::progress::Progress;
 use crate::import::remote::bulk;
 use crate::import::remote::connection::RetryingConnection;
 use crate::import::remote::content::{Item, Read};
+use crate::import::remote::info::Info;
 use crate::import::remote::socket::encode_command;
 use crate::import::sides::Sides;
 
@@ -19,7 +20,7 @@ pub(in crate::import) fn restore_expiry(
     has_field_expiry: bool,
 ) -> Result<(), ImportError> {
     let mut target = sides.connect_target();
-    for database in sides.databases().targets() {
+    for database in sides.databases().existing_targets(&Info::fetch(&mut target)?) {
         target.select(database);
         let size @ 1.. = database_size(&mut target)? else { continue };
         let mut progress = Progress::start("restoring TTLs", size as u64);

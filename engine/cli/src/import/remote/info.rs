@@ -4,6 +4,7 @@
 //! replication offset is no substitute: Redis advances it only with replicas, and Piccolo has none.
 
 use piccolo_resp::value;
+use piccolo_schema::database::Database;
 
 use super::connection::RetryingConnection;
 use crate::import::error::ImportError;
@@ -32,6 +33,11 @@ impl Info {
 
     pub(crate) fn is_piccolo(&self) -> bool {
         self.field("piccolo_version").is_some()
+    }
+
+    /// How many databases a Piccolo node lets clients select.
+    pub(crate) fn database_count(&self) -> usize {
+        self.field("piccolo_databases").and_then(|it| it.parse().ok()).unwrap_or(Database::COUNT)
     }
 
     /// Whether both are the same server, or nodes of the same Piccolo cluster.

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use piccolo_resp::value;
-use piccolo_schema::database::Database;
 use piccolo_text::plural::count_phrase;
 
 use super::libraries;
@@ -144,7 +143,7 @@ impl SourceDeployment {
             let info = Info::fetch(connection)?;
             let mut own: BTreeMap<u64, usize> = info.key_counts_by_database().collect();
             if info.is_piccolo() && !info.is_cluster() {
-                own.extend(piccolo_key_counts(connection)?);
+                own.extend(piccolo_key_counts(connection, &info)?);
             }
             for (database, keys) in own {
                 *key_counts.entry(database).or_default() += keys;
@@ -223,9 +222,10 @@ fn check_source_not_stale_replica(
 /// respond.
 fn piccolo_key_counts(
     connection: &mut RetryingConnection,
+    info: &Info,
 ) -> Result<Vec<(u64, usize)>, ImportError> {
     let (mut sizes, selected) = (Vec::new(), connection.database());
-    for database in 0..Database::COUNT as u64 {
+    for database in 0..info.database_count() as u64 {
         connection.select(database);
         let reply = match connection.call(&[b"DBSIZE"]) {
             // A cluster with a member of release 0.1.0 has only database 0.

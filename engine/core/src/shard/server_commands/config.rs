@@ -94,12 +94,13 @@ pub(super) fn all(context: &Context, listener_kind: ListenerKind) -> Vec<(&'stat
         ("appendonly", if context.settings.disk.is_some() { "yes" } else { "no" }),
         ("cluster-enabled", if is_cluster { "yes" } else { "no" }),
         ("cluster-databases", "16"),
-        ("databases", if is_cluster { "16" } else { "32" }),
         ("latency-monitor-threshold", "0"),
         ("latency-tracking", "no"),
         ("save", ""),
     ];
     let mut all = fixed.map(|(name, value)| (name, text(value))).to_vec();
+    let of_port = if is_cluster { 16 } else { 32 };
+    all.push(("databases", text(context.locator.database_count().map_or(of_port, u8::from))));
     all.extend(COMPACT_ENCODING_SETTINGS.map(|(name, limit)| (name, text(limit))));
     for (name, value) in shared.settings.of_node() {
         all.push((name, text(shared.settings.stored(name).unwrap_or(value))));

@@ -252,6 +252,10 @@ fn write_server_section(&InfoInput { context, session, .. }: &InfoInput<'_>, tex
     field(text, "piccolo_node", context.me);
     line(text, format_args!("piccolo_cluster:{:032x}", context.cluster.0));
     field(text, "piccolo_shards", context.shards);
+    // For `piccolo import`, which may be denied CONFIG GET.
+    if let Some(count) = context.locator.database_count() {
+        field(text, "piccolo_databases", count);
+    }
     field(text, "os", system);
     field(text, "arch_bits", usize::BITS);
     field(text, "process_id", process_gauges(context).pid.get());

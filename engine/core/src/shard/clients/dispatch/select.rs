@@ -14,7 +14,7 @@ pub(crate) fn selectable_database(
     listener_kind: ListenerKind,
     word: &[u8],
 ) -> Result<Database, String> {
-    let database = databases::parse(word)?;
+    let database = databases::parse_configured(&context.locator, word)?;
     if listener_kind == ListenerKind::Cluster && Database::whole().any(|it| it == database) {
         let own = context.members.node(context.me);
         let address = own.map(|node| format!(", {}", node.client)).unwrap_or_default();
