@@ -124,6 +124,21 @@ fn an_import_selects_only_the_databases_that_each_side_has() {
 }
 
 #[test]
+fn each_save_looks_for_an_rdb_file() {
+    let server = Server::new("redis-server-late-dump");
+    let dump = server.folder.join("dump.rdb");
+    server.with("server", "", |client| {
+        assert_eq!(client.call(&["SAVE"]), Reply::ok());
+        fs::File::create(&dump).unwrap().set_modified(std::time::UNIX_EPOCH).unwrap();
+        assert!(client.call(&["SAVE"]).error().unwrap().contains("never updates"));
+        assert_eq!(client.call(&["LASTSAVE"]), Reply::Integer(0));
+        fs::remove_file(&dump).unwrap();
+        assert_eq!(client.call(&["SAVE"]), Reply::ok());
+        assert_ne!(client.call(&["LASTSAVE"]), Reply::Integer(0));
+    });
+}
+
+#[test]
 fn a_daemon_serves_once_its_parent_exits_and_a_second_one_fails() {
     let server = Server::new("redis-server-daemon");
     let mut command = server.command("daemonize yes\npidfile pid\nlogfile log");

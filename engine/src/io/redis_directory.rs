@@ -138,15 +138,13 @@ pub(super) fn settings(config: &ServeConfig) -> Option<RedisSettings> {
     let Some((files, _)) = &config.redis_files else {
         // Scripts that copy the RDB file after SAVE may outlive the switch to `piccolo serve`.
         let disk = config.disk.as_ref().filter(|it| it.path.join(LOADED_FILE_NAME).exists())?;
-        return Some(RedisSettings::new(
-            [],
-            dump::modified_unix_seconds(&dump_beside(&disk.path)?),
-        ));
+        let dump = dump_beside(&disk.path)?;
+        return Some(RedisSettings::new(None, dump, dump::modified_unix_seconds));
     };
     let paths = [("dir", &files.dir), ("dbfilename", &files.dbfilename)];
     let paths = paths.map(|(name, path)| (name.to_owned(), path.display().to_string()));
-    let directives = files.directives.iter().cloned().chain(paths);
-    Some(RedisSettings::new(directives, dump::modified_unix_seconds(&files.dump())))
+    let directives = files.directives.iter().cloned().chain(paths).collect();
+    Some(RedisSettings::new(Some(directives), files.dump(), dump::modified_unix_seconds))
 }
 
 fn has_partial_load(path: &Path) -> bool {

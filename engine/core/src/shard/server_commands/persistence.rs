@@ -10,6 +10,7 @@ use piccolo_wal::message::DiskFault;
 use super::dispatch::ServerCommandCall;
 use super::info::sum_over_shards;
 use crate::shard::context::Context;
+use crate::shard::context::settings::redis::RedisSettings;
 use crate::shard::env::ShardEnv;
 use crate::shard::features::backup::save::save;
 use crate::shard::slots::Slots;
@@ -19,7 +20,7 @@ const NO_DISK_ERROR: &str = "ERR nothing can be saved: this node has no --data-d
 pub(super) const NO_PERSISTENCE_ERROR: &str = "ERR nothing can be saved, because `save` and \
     `appendonly` are off: use `piccolo export` to write an RDB file";
 const STALE_DUMP_ERROR: &str = "ERR Piccolo never updates the RDB file in `dir`: back up with \
-    `piccolo export`. To use this command to sync the WAL, move that file away and restart";
+    `piccolo export`. To use this command to sync the WAL, move that file away";
 
 impl ServerCommandCall<'_> {
     /// Replies with `status` once the WALs are fsynced. Returns false if it must wait for earlier
@@ -30,7 +31,8 @@ impl ServerCommandCall<'_> {
         }
         // After an OK, a backup script would copy the old file.
         let is_loader = self.session().is_some_and(|it| it.login.is_loader);
-        if stale_dump_unix_seconds(&self.env.context).is_some() && !is_loader {
+        let redis = self.env.context.settings.redis.as_ref();
+        if !is_loader && redis.is_some_and(RedisSettings::look_for_dump) {
             // `redis-cli` exits with 0 after an error reply, so a script may not notice it.
             if self.env.context.shared[0].saving.has_save_failed.get() == 0 {
                 self.env.context.warn(format!("a save was refused: {STALE_DUMP_ERROR}"));
@@ -74,7 +76,7 @@ fn no_disk_error(context: &Context) -> &'static str {
 
 /// When the Redis that this node replaces wrote its RDB file, if that is still in `dir`.
 fn stale_dump_unix_seconds(context: &Context) -> Option<u64> {
-    context.settings.redis.as_ref()?.dump_unix_seconds
+    context.settings.redis.as_ref()?.dump_unix_seconds()
 }
 
 /// Whether a WAL rewrite is requested or in progress.

@@ -1,6 +1,7 @@
 //! The settings of the Redis that a node replaces, as far as its commands report them.
 
 use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 const NO_PERSISTENCE_ERROR: &str =
@@ -10,20 +11,40 @@ const NO_PERSISTENCE_ERROR: &str =
 #[derive(Clone, Debug)]
 pub struct RedisSettings {
     directives: Arc<Mutex<BTreeMap<String, String>>>,
-    /// When the RDB file in `dir` was written, if there was one at the start.
-    pub(crate) dump_unix_seconds: Option<u64>,
+    /// False once `piccolo serve` has taken over the data directory.
+    pub(crate) is_redis_server: bool,
+    dump: PathBuf,
+    modified_unix_seconds: fn(&Path) -> Option<u64>,
+    dump_unix_seconds: Arc<Mutex<Option<u64>>>,
 }
 
 impl RedisSettings {
-    /// `directives` has names in lower case, with their values for CONFIG GET.
+    /// `directives` has names in lower case, with their values for CONFIG GET; `piccolo serve` has
+    /// none. `modified_unix_seconds` tells when the RDB file `dump` was written, if it exists.
     pub fn new(
-        directives: impl IntoIterator<Item = (String, String)>,
-        dump_unix_seconds: Option<u64>,
+        directives: Option<BTreeMap<String, String>>,
+        dump: PathBuf,
+        modified_unix_seconds: fn(&Path) -> Option<u64>,
     ) -> Self {
         Self {
-            directives: Arc::new(Mutex::new(directives.into_iter().collect())),
-            dump_unix_seconds,
+            is_redis_server: directives.is_some(),
+            directives: Arc::new(Mutex::new(directives.unwrap_or_default())),
+            dump_unix_seconds: Arc::new(Mutex::new(modified_unix_seconds(&dump))),
+            dump,
+            modified_unix_seconds,
         }
+    }
+
+    /// Whether the RDB file exists now. This asks the file system, so only a save calls it.
+    pub(crate) fn look_for_dump(&self) -> bool {
+        let seconds = (self.modified_unix_seconds)(&self.dump);
+        *self.dump_unix_seconds.lock().unwrap_or_else(PoisonError::into_inner) = seconds;
+        seconds.is_some()
+    }
+
+    /// When the RDB file was written, if there was one at the latest save, or else at the start.
+    pub(crate) fn dump_unix_seconds(&self) -> Option<u64> {
+        *self.dump_unix_seconds.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(crate) fn directives(&self) -> MutexGuard<'_, BTreeMap<String, String>> {
