@@ -139,6 +139,27 @@ fn each_save_looks_for_an_rdb_file() {
 }
 
 #[test]
+fn info_reports_the_latest_save_with_and_without_persistence() {
+    let server = Server::new("redis-server-info");
+    let report = |client: &mut Client| {
+        let info = client.call(&["INFO", "persistence"]).text();
+        ["rdb_saves:", "rdb_last_bgsave_status:", "rdb_last_bgsave_time_sec:"]
+            .map(|name| info.lines().find_map(|it| it.strip_prefix(name)).expect(name).to_owned())
+    };
+    server.with("off", "save ''", |client| {
+        assert_eq!(report(client), ["0", "ok", "-1"]);
+        assert!(client.call(&["BGSAVE"]).error().is_some());
+        assert_eq!(report(client), ["0", "err", "-1"]);
+    });
+    server.with("on", "", |client| {
+        assert_eq!(client.call(&["SAVE"]), Reply::ok());
+        let [saves, status, seconds] = report(client);
+        assert_eq!([saves, status], ["1", "ok"]);
+        assert!(seconds.parse::<u64>().is_ok(), "{seconds}");
+    });
+}
+
+#[test]
 fn a_daemon_serves_once_its_parent_exits_and_a_second_one_fails() {
     let server = Server::new("redis-server-daemon");
     let mut command = server.command("daemonize yes\npidfile pid\nlogfile log");

@@ -42,6 +42,8 @@ pub struct SaveGauges {
     pub(crate) saves: Gauge,
     /// 1 if the latest SAVE or BGSAVE of any client of the node has failed.
     pub(crate) has_save_failed: Gauge,
+    /// How long the node's latest save waited for fsyncs, plus one; zero before the first.
+    pub(crate) save_seconds_plus_one: Gauge,
 }
 
 /// The metrics of one shard's WAL buffer.

@@ -27,6 +27,7 @@ impl ServerCommandCall<'_> {
     /// commands.
     pub(super) fn save(&mut self, status: &'static str) -> bool {
         if self.env.context.settings.disk.is_none() {
+            self.env.context.shared[0].saving.has_save_failed.set(1);
             return self.refuse(no_disk_error(&self.env.context));
         }
         // After an OK, a backup script would copy the old file.
@@ -89,29 +90,35 @@ fn is_rewriting(context: &Context) -> bool {
 /// The fields of INFO persistence.
 pub(super) fn fields(context: &Context) -> Vec<(&'static str, String)> {
     let (is_loading, has_disk) = (context.is_loading(), context.settings.disk.is_some());
+    let SharedCounters { saving, wal_writer: wal, .. } = &context.shared[0];
+    let wal_buffers = || context.shared.iter().map(|shared| &shared.wal);
+    let fails =
+        has_disk && wal_buffers().any(|it| it.fault_code.get() > DiskFault::Stalled.metric_value());
+    let is_rewriting = has_disk && is_rewriting(context);
+    let status = |has_failed| if has_failed { "err" } else { "ok" }.to_owned();
+    let rewrites = saving.finished_rewrites.get() + u64::from(is_rewriting);
+    let save_seconds = saving.save_seconds_plus_one.get().cast_signed() - 1;
+    // Nothing counts `rdb_changes_since_last_save`, and an import would take 0 for an idle source.
     let mut fields = vec![
         ("loading", u8::from(is_loading).to_string()),
+        ("async_loading", "0".into()),
         ("rdb_bgsave_in_progress", "0".into()),
         ("aof_enabled", u8::from(has_disk).to_string()),
         ("rdb_last_save_time", last_save_unix_seconds(context).to_string()),
+        ("rdb_saves", sum_over_shards(context, |it| it.saving.saves.get()).to_string()),
+        ("rdb_last_bgsave_status", status(saving.has_save_failed.get() != 0)),
+        ("rdb_last_bgsave_time_sec", save_seconds.to_string()),
+        ("rdb_current_bgsave_time_sec", "-1".into()),
+        ("rdb_last_cow_size", "0".into()),
+        ("aof_rewrite_in_progress", u8::from(is_rewriting).to_string()),
+        ("aof_rewrite_scheduled", "0".into()),
+        ("aof_rewrites", rewrites.to_string()),
+        ("aof_last_bgrewrite_status", status(is_rewriting && fails)),
+        ("aof_last_write_status", status(fails)),
     ];
-    let (wal, wal_buffers) =
-        (&context.shared[0].wal_writer, || context.shared.iter().map(|shared| &shared.wal));
     if has_disk {
-        let fails = wal_buffers()
-            .any(|wal_buffer| wal_buffer.fault_code.get() > DiskFault::Stalled.metric_value());
         let delays: u64 = wal_buffers().map(|wal_buffer| wal_buffer.backpressure_count.get()).sum();
-        let (saving, is_rewriting) = (&context.shared[0].saving, is_rewriting(context));
-        let status = |has_failed| if has_failed { "err" } else { "ok" }.to_owned();
-        let rewrites = saving.finished_rewrites.get() + u64::from(is_rewriting);
         fields.extend([
-            ("rdb_saves", sum_over_shards(context, |it| it.saving.saves.get()).to_string()),
-            ("rdb_last_bgsave_status", status(saving.has_save_failed.get() != 0)),
-            ("aof_rewrite_in_progress", u8::from(is_rewriting).to_string()),
-            ("aof_rewrite_scheduled", "0".into()),
-            ("aof_rewrites", rewrites.to_string()),
-            ("aof_last_bgrewrite_status", status(is_rewriting && fails)),
-            ("aof_last_write_status", status(fails)),
             ("aof_current_size", wal.size_on_disk_bytes.get().to_string()),
             ("aof_delayed_fsync", delays.to_string()),
         ]);

@@ -45,7 +45,10 @@ pub(crate) fn save(io: &mut ShardIo<'_>, client: ConnectionId, status: &str) -> 
     }
     io.env.context.uses_messaging = true;
     let saved = format!("+{status}\r\n");
+    let started_at = io.env.context.now.moment;
     query_then(io, client, shards, &Direct::Fsync, move |_, io, to, answers| {
+        let seconds = io.env.context.now.moment.since(started_at).as_secs();
+        io.env.context.shared[0].saving.save_seconds_plus_one.set(seconds + 1);
         let lost = answers.is_incomplete.then_some(UNANSWERED_ERROR);
         finish(io, to, answers.error.as_deref().or(lost).unwrap_or(saved.as_bytes()));
     });
