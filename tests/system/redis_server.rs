@@ -160,6 +160,20 @@ fn info_reports_the_latest_save_with_and_without_persistence() {
 }
 
 #[test]
+fn config_needs_and_recommends_no_admin_port() {
+    let server = Server::new("redis-server-config");
+    server.with("first", "", |client| {
+        assert_eq!(client.call(&["CONFIG", "SET", "loglevel", "debug"]), Reply::ok());
+        assert_eq!(setting(client, "loglevel"), "debug");
+        for words in [&["CONFIG", "REWRITE"][..], &["CONFIG", "SET", "replicas", "2"]] {
+            let reply = client.call(words);
+            assert!(reply.error().is_some_and(|it| !it.contains("piccolo config")), "{reply:?}");
+        }
+    });
+    server.with("second", "", |client| assert_eq!(setting(client, "loglevel"), "info"));
+}
+
+#[test]
 fn a_daemon_serves_once_its_parent_exits_and_a_second_one_fails() {
     let server = Server::new("redis-server-daemon");
     let mut command = server.command("daemonize yes\npidfile pid\nlogfile log");

@@ -10,6 +10,7 @@ use piccolo_text::plural::{count_phrase, names_phrase};
 use piccolo_wal::DiskError;
 
 use super::import::ImportError;
+use super::nodes::DEFAULT_ADMIN_ADDRESS;
 use super::tls::advice_unless_tls;
 
 /// Why a command failed. Each message is one line for the user.
@@ -29,7 +30,7 @@ pub enum CliError {
     Tls(#[from] piccolo_tls::Error),
     /// No node answers there.
     #[error("cannot reach a node at {address}: {reason}{}",
-        advice_unless_tls(.reason, " (is it running? use --admin ADDR)"))]
+        advice_unless_tls(.reason, unreachable_advice(.address)))]
     Unreachable {
         /// Address as given.
         address: String,
@@ -347,5 +348,27 @@ impl CliError {
             Self::Import(error) => error.exit_code(),
             _ => 1,
         }
+    }
+}
+
+/// Many replies and warnings name `piccolo status`, even on a node without an admin port.
+fn unreachable_advice(address: &str) -> &'static str {
+    if address == DEFAULT_ADMIN_ADDRESS {
+        " (is it running? use --admin ADDR); to get an admin port, `redis-server` needs \
+         --piccolo-admin ADDR, and `serve --standalone` needs --admin ADDR"
+    } else {
+        " (is it running? use --admin ADDR)"
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_unreachable_default_address_gets_advice_on_opening_an_admin_port() {
+        let (address, reason) = (DEFAULT_ADMIN_ADDRESS.into(), "connection refused".into());
+        let message = CliError::Unreachable { address, reason, closed: true }.to_string();
+        assert!(message.contains("--piccolo-admin"), "{message}");
     }
 }

@@ -18,7 +18,7 @@ use super::error::CliError;
 use super::tls::TlsFlags;
 
 /// The default admin address.
-const DEFAULT_ADMIN_ADDRESS: &str = "127.0.0.1:7381";
+pub(crate) const DEFAULT_ADMIN_ADDRESS: &str = "127.0.0.1:7381";
 
 const HTTP: &str = "http://";
 const HTTPS: &str = "https://";

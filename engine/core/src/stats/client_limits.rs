@@ -51,8 +51,8 @@ impl ClientLimit {
             // The first is routine, and the second is logged for each client.
             Self::IdleTime | Self::BufferBudget => return None,
             Self::Connections => {
-                "was refused, because the node has too many clients: use `piccolo config set` to \
-                 raise maxclients, or to close idle clients after a timeout"
+                "was refused, because the node has too many clients: raise maxclients or set a \
+                 timeout for idle clients, with CONFIG SET or, for a cluster, `piccolo config set`"
             }
             Self::OutputBuffer => {
                 "was disconnected for unread output: let it read faster, or raise \

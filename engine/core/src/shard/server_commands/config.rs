@@ -25,8 +25,8 @@ use crate::shard::mesh::shard_request::ShardRequest;
 use crate::shard::runtime::broadcast::AnswerMergeFormat;
 use crate::users::Assignment;
 
-const REWRITE_UNSUPPORTED_ERROR: &str = "ERR Rewriting config file: not supported, edit the file \
-     instead, or store a setting for the cluster with `piccolo config set`";
+const REWRITE_UNSUPPORTED_ERROR: &str =
+    "ERR Rewriting config file: not supported, edit the file instead";
 
 /// Redis' settings for the compact encoding of collections (listpack, ziplist, intset). Here the
 /// limits are fixed. No reply about elements depends on them, so CONFIG SET accepts any number to
@@ -154,7 +154,11 @@ impl ServerCommandCall<'_> {
                 let baseline = info::snapshot_resettable_stats(&self.env.context);
                 self.broadcast(&ShardRequest::SetBaseline(baseline), AnswerMergeFormat::Ok)
             }
-            _ => self.refuse(REWRITE_UNSUPPORTED_ERROR),
+            _ if is_redis_server(&self.env.context) => self.refuse(REWRITE_UNSUPPORTED_ERROR),
+            _ => self.refuse(&format!(
+                "{REWRITE_UNSUPPORTED_ERROR}, or store a setting for the cluster with `piccolo \
+                 config set`"
+            )),
         }
     }
 
@@ -218,6 +222,11 @@ fn parse_directive(
     settings.redis.as_ref().and_then(|_| parse_persistence(name, value, settings.disk.is_some()))
 }
 
+/// Such a node has no admin port by default, and discards its stored settings at each start.
+fn is_redis_server(context: &Context) -> bool {
+    context.settings.redis.as_ref().is_some_and(|it| it.is_redis_server)
+}
+
 /// Whether a rule has given the default user passwords, which replace each node's `requirepass`.
 fn has_cluster_password(context: &Context) -> bool {
     context.users.table.user(DEFAULT_USER).is_some_and(|user| !user.uses_node_passwords())
@@ -225,14 +234,18 @@ fn has_cluster_password(context: &Context) -> bool {
 
 /// Whether the CONFIG SET with `args` changes the cluster's value of `name`, and not this node's.
 fn is_stored(context: &Context, args: &Args<'_>, name: &str) -> bool {
-    let has_value = |name: &str| context.users.shared.settings.stored(name).is_some();
+    // The log's level changes only through its stored value.
+    let must_store = |name: &str| {
+        context.users.shared.settings.stored(name).is_some()
+            || name == "loglevel" && is_redis_server(context)
+    };
     if name != EVENTS {
-        return has_value(name);
+        return must_store(name);
     }
     // With a timestamp, the value could not be set atomically with other stored ones.
     let mut names =
         args.iter().skip(2).step_by(2).map(|it| String::from_utf8_lossy(it).to_lowercase());
-    !needs_timestamps(context) || names.any(|other| other != EVENTS && has_value(&other))
+    !needs_timestamps(context) || names.any(|other| other != EVENTS && must_store(&other))
 }
 
 /// Parses the name-value pairs of CONFIG SET. Either all of them apply, or none. Accepts but omits
@@ -302,7 +315,7 @@ fn settings(
             }
             None => match with_directives(context, listener_kind).get(&given.to_lowercase()) {
                 Some(same) if same == value => {}
-                Some(_) if storable.is_some() => {
+                Some(_) if storable.is_some() && !is_redis_server(context) => {
                     return Err(failed("use `piccolo config set`"));
                 }
                 Some(_) => return Err(failed("can't set immutable config")),
