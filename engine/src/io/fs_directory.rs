@@ -53,7 +53,8 @@ pub(crate) struct FsDirectory {
     fsync_thread: Option<FsyncThread>,
     /// A histogram of how long the fsyncs of files took.
     pub(super) fsync_durations: Durations,
-    /// While set, `sync` skips the WAL's segments. Whoever clears it must then fsync them.
+    /// While set, `sync` skips the WAL's segments. The thread that loads an RDB file at the first
+    /// start sets it, and fsyncs the segments itself after clearing it.
     pub(super) skips_wal_fsyncs: Arc<AtomicBool>,
 }
 

@@ -7,6 +7,7 @@ use piccolo_admin_api::settings::Syntax::{Choice, Integer};
 use super::translate::Translator;
 use super::{Directive, Refusal};
 use crate::config::resolve::{Network, SystemNetwork};
+use crate::config::{ClientPort, ListenAddress};
 
 /// What a server with a TLS port cannot do, and what to do instead.
 const UNSUPPORTED_WITH_TLS: [(&str, &str); 4] = [
@@ -32,11 +33,12 @@ impl Translator<'_> {
             self.set_tls()?;
         }
         let (ips, mut items, mut main) = (bound_ips(bind)?, Vec::new(), None);
-        for (port, kind) in [(tls_port, ""), (port, if tls_port == 0 { "" } else { "clear:" })] {
+        for (port, is_exempt_from_tls) in [(tls_port, false), (port, tls_port != 0)] {
             for &(is_optional, ip) in ips.iter().filter(|_| port != 0) {
                 let address = SocketAddr::new(ip, port);
                 main.get_or_insert(address);
-                items.push(format!("{}{kind}{address}", if is_optional { "-" } else { "" }));
+                let item = ClientPort { address, is_optional, is_exempt_from_tls };
+                items.push(ListenAddress::Tcp(item).to_string());
             }
         }
         match main {
@@ -44,7 +46,9 @@ impl Translator<'_> {
                 self.set(bind, "client", address)?;
                 self.set(bind, "listen", items.join(","))?;
             }
-            None if self.nonempty("unixsocket").is_some() => self.set(bind, "listen", "none")?,
+            None if self.nonempty("unixsocket").is_some() => {
+                self.set(bind, "listen", ListenAddress::None)?;
+            }
             None => {
                 let cause = if ips.is_empty() { bind } else { self.last["port"] };
                 return Err(cause.refuse("the server would not listen anywhere: add unixsocket"));

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 
 use piccolo_admin_api::settings::Syntax::{self, Choice, Integer, Memory};
 use piccolo_admin_api::settings::{Row, row};
+use piccolo_core::shard::RedisSettings;
 use piccolo_program::exit::one_line;
 use piccolo_schema::limits::VALUE_BYTES_MAX;
 
@@ -230,7 +231,7 @@ impl<'a> Translator<'a> {
         let (all, mut points) = (self.each("save"), Vec::new());
         for save in &all {
             let list = save.list()?;
-            if list.len() % 2 == 1 || list.iter().any(|it| it.parse::<u64>().is_err()) {
+            if !RedisSettings::are_save_points(&list) {
                 return Err(save.refuse("write pairs of seconds and changes, or \"\" for none"));
             }
             if list.is_empty() && !save.values.is_empty() {

@@ -35,6 +35,11 @@ impl RedisSettings {
         }
     }
 
+    /// Whether `words` are a valid value of `save`: pairs of seconds and changes.
+    pub fn are_save_points(words: &[impl AsRef<str>]) -> bool {
+        words.len().is_multiple_of(2) && words.iter().all(|it| it.as_ref().parse::<u64>().is_ok())
+    }
+
     /// Whether the RDB file exists now. This asks the file system, so only a save calls it.
     pub(crate) fn look_for_dump(&self) -> bool {
         let seconds = (self.modified_unix_seconds)(&self.dump);
@@ -60,14 +65,12 @@ pub(crate) fn parse_persistence(
     has_disk: bool,
 ) -> Option<Result<(String, String), &'static str>> {
     let [name, value] = [name, value].map(|it| String::from_utf8_lossy(it).to_lowercase());
-    let words = || value.split_whitespace();
+    let words: Vec<&str> = value.split_whitespace().collect();
     let is_on = match (name.as_str(), value.as_str()) {
         ("appendonly", "yes" | "no") => value == "yes",
         ("appendonly", _) => return Some(Err("argument must be 'yes' or 'no'")),
-        ("save", _) if words().count() % 2 == 1 || words().any(|it| it.parse::<u64>().is_err()) => {
-            return Some(Err("Invalid save parameters"));
-        }
-        ("save", _) => words().next().is_some(),
+        ("save", _) if RedisSettings::are_save_points(&words) => !words.is_empty(),
+        ("save", _) => return Some(Err("Invalid save parameters")),
         _ => return None,
     };
     Some(if is_on && !has_disk { Err(NO_PERSISTENCE_ERROR) } else { Ok((name, value)) })
