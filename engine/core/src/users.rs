@@ -95,7 +95,7 @@ impl SharedUsers {
 
     fn needs_no_password(&self, user: &User) -> bool {
         let own = if self.lacks_password.load(Acquire) { Passwords::Any } else { Passwords::NONE };
-        user.passwords(&own).accept(None)
+        user.needs_no_password(&own)
     }
 
     /// Whether the node has a password, or the cluster has users.

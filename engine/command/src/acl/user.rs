@@ -199,6 +199,11 @@ impl User {
         self.passwords.is_none()
     }
 
+    /// Whether the user is `nopass` on a node that has `node_passwords`, even while it is disabled.
+    pub fn needs_no_password(&self, node_passwords: &Passwords) -> bool {
+        self.passwords(node_passwords).accept(None)
+    }
+
     /// The user's passwords on a node that has `node_passwords` as its `requirepass`.
     pub fn passwords<'a>(&'a self, node_passwords: &'a Passwords) -> &'a Passwords {
         self.passwords.as_ref().unwrap_or(node_passwords)

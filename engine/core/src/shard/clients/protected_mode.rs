@@ -2,8 +2,6 @@
 
 use std::net::IpAddr;
 
-use piccolo_command::acl::{DEFAULT_USER, User};
-
 use super::Clients;
 use super::session::Session;
 use crate::shard::context::Context;
@@ -20,11 +18,8 @@ impl Clients {
     /// Opens the connection of a new session. If protected mode denies it, its input is discarded,
     /// and it is closed after the error.
     pub(super) fn open_or_deny(&mut self, context: &Context, session: Session) -> ConnectionId {
-        let users = &context.users;
-        // As in Redis, disabling the user does not replace its password.
-        let is_nopass = |user: &User| user.passwords(&users.defaults.node_passwords).accept(None);
         let is_denied = context.settings.protected_mode == ProtectedMode::Yes
-            && users.table.user(DEFAULT_USER).is_some_and(|user| is_nopass(user))
+            && context.users.is_default_user_nopass()
             && !is_local(session.info.address.ip());
         let connection_id = self.connections.open(session);
         if is_denied && let Some(connection) = self.connections.get_mut(connection_id) {

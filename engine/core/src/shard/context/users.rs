@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use piccolo_command::acl::{Passwords, RuleDefaults};
+use piccolo_command::acl::{DEFAULT_USER, Passwords, RuleDefaults};
 
 use crate::register::Table;
 use crate::users::{SharedUsers, Users};
@@ -46,6 +46,12 @@ impl UserView {
     #[inline]
     pub(crate) fn needs_update(&self) -> bool {
         self.is_active || self.shared.is_active()
+    }
+
+    /// As in Redis, disabling the user does not replace its password.
+    pub(crate) fn is_default_user_nopass(&self) -> bool {
+        let user = self.table.user(DEFAULT_USER);
+        user.is_some_and(|user| user.needs_no_password(&self.defaults.node_passwords))
     }
 
     /// Sets `requirepass`. A node that `is_open` to other machines may have an ACL file instead,

@@ -1,6 +1,6 @@
 //! HELLO and AUTH: authentication and the choice of RESP version.
 
-use piccolo_command::acl::{DEFAULT_USER, User};
+use piccolo_command::acl::DEFAULT_USER;
 use piccolo_resp::{Args, Reply};
 
 use super::client::INVALID_CLIENT_NAME_ERROR;
@@ -69,11 +69,8 @@ impl ServerCommandCall<'_> {
             return true;
         };
         let view = &self.env.context.users;
-        let has_nopass = |user: &User| user.passwords(&view.defaults.node_passwords).accept(None);
         let credentials = match args.len() {
-            2 if view.is_confirmed
-                && view.table.user(DEFAULT_USER).is_some_and(|it| has_nopass(it)) =>
-            {
+            2 if view.is_confirmed && view.is_default_user_nopass() => {
                 return self.refuse(NO_PASSWORD_CONFIGURED_ERROR);
             }
             2 => Credentials::password(DEFAULT_USER, args.get(1)),
