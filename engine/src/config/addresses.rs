@@ -60,21 +60,9 @@ impl Addresses {
             reachable_address(client, host),
         )?;
         if settings.is_standalone() {
-            // A member's record needs every address. The node's own port leads to no other node.
-            let unused = SocketAddr::new(LOOPBACK, client.port());
-            let admin = listen("admin", &settings.admin, unused)?;
-            if settings.admin.is_some() {
-                check_distinct(&[("client", client), ("admin", admin)])?;
-            }
-            return Ok(Self {
-                client,
-                cluster_client: client,
-                peer: unused,
-                admin,
-                advertise_client,
-                advertise_cluster_client: advertise_client,
-                advertise_peer: advertise_client,
-            });
+            let admin =
+                settings.admin.as_ref().map(|it| lookup.resolve_listen_address("admin", it));
+            return Self::standalone(client, advertise_client, admin.transpose()?);
         }
         let cluster_client = listen(
             "cluster-client",
@@ -106,6 +94,27 @@ impl Addresses {
             advertise_client,
             advertise_cluster_client,
             advertise_peer,
+        })
+    }
+
+    /// A member's record needs every address. The node's own port leads to no other node.
+    fn standalone(
+        client: SocketAddr,
+        advertise_client: SocketAddr,
+        admin: Option<SocketAddr>,
+    ) -> Result<Self, ConfigError> {
+        if let Some(admin) = admin {
+            check_distinct(&[("client", client), ("admin", admin)])?;
+        }
+        let unused = SocketAddr::new(LOOPBACK, client.port());
+        Ok(Self {
+            client,
+            cluster_client: client,
+            peer: unused,
+            admin: admin.unwrap_or(unused),
+            advertise_client,
+            advertise_cluster_client: advertise_client,
+            advertise_peer: advertise_client,
         })
     }
 }

@@ -248,9 +248,8 @@ fn is_stored(context: &Context, args: &Args<'_>, name: &str) -> bool {
     !needs_timestamps(context) || names.any(|other| other != EVENTS && must_store(&other))
 }
 
-/// Parses the name-value pairs of CONFIG SET. Either all of them apply, or none. Accepts but omits
-/// the compact-encoding settings, and an immutable setting that is given its current value.
-/// Returns the changes of the stored settings, and the others.
+/// Parses the name-value pairs of CONFIG SET. Either all of them apply, or none. Returns the
+/// changes of the stored settings, and the others.
 fn settings(
     context: &Context,
     args: &Args<'_>,
@@ -272,15 +271,8 @@ fn settings(
         if seen.contains(&name) {
             return Err(failed("duplicate parameter"));
         }
-        if context.settings.listeners.open && name == b"requirepass" && value.is_empty() {
-            return Err(failed(
-                "this node is reachable from other machines, so it needs a password",
-            ));
-        }
-        if name == b"requirepass" && args.len() > 4 && has_cluster_password(context) {
-            return Err(failed(
-                "it changes the default user of the whole cluster, so set it alone",
-            ));
+        if name == b"requirepass" {
+            check_password(context, value, args.len() == 4).map_err(failed)?;
         }
         if name == b"notify-keyspace-events" && !context.members.supports(MESSAGING) {
             return Err(MEMBER_TOO_OLD_ERROR.to_owned());
@@ -308,24 +300,45 @@ fn settings(
                 stored.push(assignment.map_err(|why| failed(&why))?);
             }
             Some(setting) => settings.push(setting.map_err(|why| failed(&why))?),
-            None if COMPACT_ENCODING_SETTINGS.iter().any(|(known, _)| known.as_bytes() == name) => {
-                if number::parse_i64(value).is_none() && parse_memory_size(value).is_none() {
-                    return Err(failed(NOT_AN_INTEGER_ERROR));
-                }
+            None => {
+                let what = "Unknown option or number of arguments for CONFIG SET";
+                let checked = check_fixed(context, listener_kind, &given.to_lowercase(), value);
+                checked.ok_or_else(|| format!("ERR {what} - '{given}'"))?.map_err(failed)?;
             }
-            None => match with_directives(context, listener_kind).get(&given.to_lowercase()) {
-                Some(same) if same == value => {}
-                Some(_) if storable.is_some() && !is_redis_server(context) => {
-                    return Err(failed("use `piccolo config set`"));
-                }
-                Some(_) => return Err(failed("can't set immutable config")),
-                None => {
-                    let what = "Unknown option or number of arguments for CONFIG SET";
-                    return Err(format!("ERR {what} - '{given}'"));
-                }
-            },
         }
         seen.push(name);
     }
     Ok((stored, settings))
+}
+
+/// Checks a new `requirepass`, which `is_alone` if its CONFIG SET names no other setting.
+fn check_password(context: &Context, value: &[u8], is_alone: bool) -> Result<(), &'static str> {
+    if context.settings.listeners.open && value.is_empty() {
+        Err("this node is reachable from other machines, so it needs a password")
+    } else if !is_alone && has_cluster_password(context) {
+        Err("it changes the default user of the whole cluster, so set it alone")
+    } else {
+        Ok(())
+    }
+}
+
+/// Checks a setting that CONFIG SET leaves unchanged; `None` if the name is unknown. Accepts any
+/// number for a compact-encoding setting, and the current value for the others.
+fn check_fixed(
+    context: &Context,
+    listener_kind: ListenerKind,
+    name: &str,
+    value: &[u8],
+) -> Option<Result<(), &'static str>> {
+    if COMPACT_ENCODING_SETTINGS.iter().any(|(known, _)| *known == name) {
+        let is_number = number::parse_i64(value).is_some() || parse_memory_size(value).is_some();
+        return Some(if is_number { Ok(()) } else { Err(NOT_AN_INTEGER_ERROR) });
+    }
+    Some(if with_directives(context, listener_kind).get(name)? == value {
+        Ok(())
+    } else if config_row(name).and_then(Row::stored_name).is_some() && !is_redis_server(context) {
+        Err("use `piccolo config set`")
+    } else {
+        Err("can't set immutable config")
+    })
 }
