@@ -152,6 +152,7 @@ struct Transfer {
       page @5 :Void;
       pageOfRange @6 :Data; # a ZRANGESTORE, in RESP
     }
+    isLookup @7 :Bool;     # counts as a hit or miss
   }
 
   struct Part {

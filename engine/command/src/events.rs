@@ -86,7 +86,7 @@ pub(crate) fn run_and_notify(
     keyspace: &mut Keyspace<'_>,
     reply: &mut Reply<'_>,
 ) {
-    if command.row().combiner.is_some() {
+    if command.row().combiner.is_some() || command.keys(args).next().is_none() {
         return handler(args, keyspace, reply);
     }
     // This deletes the expired keys first, so that any later change is the command's own.
@@ -106,7 +106,7 @@ pub(crate) fn run_and_notify(
     }
     match row.event {
         Event::SetWithOptions => executed.notify_set_with_options(observed.has_changed),
-        event if observed.has_changed && !keys.is_empty() => executed.notify_change(event),
+        event if observed.has_changed => executed.notify_change(event),
         _ => {}
     }
     keyspace.notify_all(observed.events);

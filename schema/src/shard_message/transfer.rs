@@ -31,6 +31,8 @@ pub struct ValueRead {
     pub selection: Selection,
     /// The size of the part. A page may exceed it by one element.
     pub bytes_max: usize,
+    /// Whether it counts as a hit or miss, and as a use for eviction.
+    pub is_lookup: bool,
 }
 
 /// A part of a value.
@@ -62,14 +64,21 @@ pub struct ValuePart {
 }
 
 impl ValueRead {
-    /// The request with these fields.
+    /// The request with these fields, which counts as no lookup.
     pub fn new(key: &[u8], selection: Selection, bytes_max: usize) -> Self {
-        Self { key: key.to_vec(), selection, bytes_max }
+        Self { key: key.to_vec(), selection, bytes_max, is_lookup: false }
+    }
+
+    /// Sets [`Self::is_lookup`].
+    #[must_use]
+    pub fn with_lookup(self, is_lookup: bool) -> Self {
+        Self { is_lookup, ..self }
     }
 
     fn write(&self, mut to: wire::read::Builder<'_>) {
         to.set_key(&self.key);
         to.set_bytes_max(self.bytes_max as u64);
+        to.set_is_lookup(self.is_lookup);
         match &self.selection {
             Selection::Whole => to.set_whole(()),
             Selection::Named(names) => to.set_named(names),
@@ -92,7 +101,8 @@ impl ValueRead {
             wire::read::Page(()) => Selection::Page(cursor),
             wire::read::PageOfRange(it) => Selection::PageOfRange(cursor, it.ok()?.to_vec()),
         };
-        Some(Self::new(from.get_key().ok()?, selection, from.get_bytes_max() as usize))
+        let read = Self::new(from.get_key().ok()?, selection, from.get_bytes_max() as usize);
+        Some(read.with_lookup(from.get_is_lookup()))
     }
 }
 
@@ -179,7 +189,7 @@ mod tests {
     #[test]
     fn each_transfer_decodes_to_what_was_encoded_and_names_its_keys() {
         let reads = [
-            ValueRead::new(b"", Selection::Whole, 1),
+            ValueRead::new(b"", Selection::Whole, 1).with_lookup(true),
             ValueRead::new(b"a", Selection::Named(vec![2]), 3),
             ValueRead::new(b"b", Selection::Page(u64::MAX), 4),
             ValueRead::new(b"c", Selection::PageOfRange(5, vec![6]), usize::MAX),

@@ -65,14 +65,16 @@ pub fn result_event(command: &Command) -> (u8, &'static str) {
 /// `GATHER.GET elements bytes key [key ...]`: replies with the total number of elements, then each
 /// key and its packed collection. If the collections exceed the given limits, replies only with
 /// their [weight](TransferSize::normalized_size). That counts as no lookup, since the keys are read
-/// again. With a limit of 0 elements it does so even for absent keys.
+/// again. With a limit of 0 elements it does so even for absent keys. Adjacent repetitions of a key
+/// count as lookups, but are sent once.
 pub(crate) fn get(call: &mut Call<'_, '_, '_>) -> HandlerResult {
     let Call { args, keyspace, reply, .. } = call;
     let mut budget = TransferSize {
         elements: parse_count_argument(args, 1)?,
         bytes: parse_count_argument(args, 2)?,
     };
-    let keys: Vec<_> = args.iter().skip(3).map(|key| keyspace.key(key)).collect();
+    let mut keys: Vec<_> = args.iter().skip(3).map(|key| keyspace.key(key)).collect();
+    keys.dedup_by_key(|key| key.bytes);
     for key in &keys {
         keyspace.inspect(*key);
     }
@@ -89,9 +91,11 @@ pub(crate) fn get(call: &mut Call<'_, '_, '_>) -> HandlerResult {
     reply.array(1 + 2 * packed_sources.len());
     reply.integer(elements as i64);
     for (key, packed) in keys.into_iter().zip(packed_sources) {
-        keyspace.get(key);
         reply.bulk(key.bytes);
         reply.bulk(&packed);
+    }
+    for key in args.iter().skip(3) {
+        keyspace.get(keyspace.key(key));
     }
     Ok(())
 }
@@ -134,6 +138,8 @@ pub(crate) fn run_with_gathered_sources(
     let opened = |index| Ok((args.get(index), PackedCollection::parse(args.get(index + 1))?));
     let fetched_sources = (2..name).step_by(2).map(opened).collect::<Result<_, BadArgument>>()?;
     let result_size_limit = (!stores).then_some(TransferSize::MAX);
+    // The sources in this slot count as lookups, like those that were fetched.
+    keyspace.set_reading(true);
     super::run(
         Operands { args: args.starting_at(name), keyspace, fetched_sources, result_size_limit },
         reply,
@@ -157,7 +163,7 @@ mod tests {
         let (mut slot, packed) = (slot(), "\x03\x02a\x02b");
         assert_eq!(slot.run(&format!("GATHER.PUT k {packed}")), ":2");
         assert!(slot.run("GATHER.GET 2 2 k").ends_with(packed));
-        for line in ["GATHER.GET 1 2 k", "GATHER.GET 2 1 k", "GATHER.GET 3 99 k k"] {
+        for line in ["GATHER.GET 1 2 k", "GATHER.GET 2 1 k", "GATHER.GET 3 99 k none k"] {
             assert!(slot.run(line).starts_with(':'), "{line}");
         }
     }

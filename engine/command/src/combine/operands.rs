@@ -42,17 +42,18 @@ impl<'a, 'k> Operands<'a, 'k> {
         kinds: &[Kind],
     ) -> Result<(Vec<Source<'_>>, &Keyspace<'k>), CollectionError> {
         let keys: Vec<_> = indices.map(|index| key_at(&self.args, self.keyspace, index)).collect();
-        for key in keys.iter().filter(|key| !self.fetched_sources.contains_key(key.bytes)) {
-            self.keyspace.get(*key);
-            if self.keyspace.collects_events() {
+        for key in &keys {
+            // Redis looks up no key after one of the wrong type.
+            if let Some(packed) = self.fetched_sources.get(key.bytes) {
+                kinds.contains(&packed.kind).then_some(()).ok_or(CollectionError::WrongType)?;
+            } else {
+                self.keyspace.get(*key);
                 events::notify_if_missing(self.keyspace, *key);
-                // Redis looks up no key after one of the wrong type.
                 self.collection_of_kinds(*key, kinds)?;
             }
         }
         let source = |key: Key<'_>| match self.fetched_sources.get(key.bytes) {
-            Some(packed) if kinds.contains(&packed.kind) => Ok(Source::Fetched(packed)),
-            Some(_) => Err(CollectionError::WrongType),
+            Some(packed) => Ok(Source::Fetched(packed)),
             None => self.collection_of_kinds(key, kinds).map(Source::Local),
         };
         Ok((keys.into_iter().map(source).collect::<Result<_, _>>()?, self.keyspace))
@@ -100,6 +101,7 @@ impl<'a, 'k> Operands<'a, 'k> {
         edits: &[Edit],
         reply: &mut Reply<'_>,
     ) -> HandlerResult {
+        self.keyspace.set_reading(false);
         let key = key_at(&self.args, self.keyspace, 1);
         let command = find(self.args.get(0)).ok_or(BadArgument::Malformed)?;
         events::store_and_notify(self.keyspace, key, events::store_event(command), |keyspace| {
@@ -147,6 +149,7 @@ pub(super) fn store_result(
     reply: &mut Reply<'_>,
 ) -> HandlerResult {
     reply.integer(result.read().len() as i64);
+    keyspace.set_reading(false);
     let key = keyspace.key(destination);
     let store = |keyspace: &mut Keyspace<'_>| keyspace.overwrite_collection(key, result);
     Ok(match command.map(events::store_event) {

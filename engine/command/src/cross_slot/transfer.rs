@@ -45,9 +45,7 @@ pub(crate) fn execute(body: &[u8], keyspace: &mut Keyspace<'_>, reply: &mut Repl
 /// `None` if the request is malformed.
 fn read_part(read: &ValueRead, keyspace: &mut Keyspace<'_>) -> Option<ValuePart> {
     let (key, mut part) = (keyspace.key(&read.key), ValuePart::default());
-    // Only a command's first read of a source counts as a lookup.
-    let is_lookup = read.selection == Selection::Whole && read.bytes_max > 0;
-    let entry = if is_lookup { keyspace.get(key) } else { keyspace.inspect(key) };
+    let entry = if read.is_lookup { keyspace.get(key) } else { keyspace.inspect(key) };
     let Some(entry @ Entry { expires, version, .. }) = entry else { return Some(part) };
     if entry.is_collection {
         let collection = keyspace.peek(key).ok()??;

@@ -14,6 +14,7 @@ mod generate;
 mod geo;
 mod grammar;
 mod hyperloglog;
+mod lookups;
 mod lua;
 mod newer_options;
 mod ours;

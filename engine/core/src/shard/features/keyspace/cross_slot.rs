@@ -1,7 +1,5 @@
 //! A command on collections in several slots, such as SUNIONSTORE or LMPOP.
 
-use std::collections::BTreeSet;
-
 use piccolo_command::Command;
 use piccolo_command::blocking::encode_with_keys;
 use piccolo_command::combine::gathering::CrossSlotStrategy;
@@ -33,10 +31,10 @@ pub(crate) fn cross_slot_task(
         CrossSlotStrategy::Gathered => Task::new(OnDisconnect::Continue, async move {
             match gather::run(command, &locator, database, kept.args()).await? {
                 Gathered::Reply(reply) => Ok(reply),
-                Gathered::NeedsCoordinator(reported) if can_page() => {
-                    Box::pin(run_as_transaction(command, database, kept.args(), reported)).await
+                Gathered::NeedsCoordinator if can_page() => {
+                    Box::pin(run_as_transaction(command, database, kept.args())).await
                 }
-                Gathered::NeedsCoordinator(_) => Err(too_large()),
+                Gathered::NeedsCoordinator => Err(too_large()),
             }
         }),
         // Without a client, the popped elements would be lost.
@@ -51,7 +49,6 @@ async fn run_as_transaction(
     command: &'static Command,
     database: Database,
     args: Args<'_>,
-    reported_sources: BTreeSet<Vec<u8>>,
 ) -> ReplyResult {
     let encoded_resp = encode_command(&args.iter().collect::<Vec<_>>());
     let queued = QueuedCommand {
@@ -61,11 +58,10 @@ async fn run_as_transaction(
         database,
         precomputed_reply: Vec::new(),
     };
-    let mut coordinator = with_shard(|shard| {
+    let coordinator = with_shard(|shard| {
         let client = shard.tasks().running.0;
         coordinator(shard, client)
     });
-    coordinator.reported_sources = reported_sources;
     coordinator.execute_command(queued).await
 }
 

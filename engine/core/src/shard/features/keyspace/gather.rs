@@ -7,6 +7,7 @@
 //! Of a further large source, the home may get only the members that a small source has too.
 //!
 //! That needs no locks. A command that would transfer too much is left to a coordinator.
+//! Its hits and misses are counted here even then, since the coordinator may be on another node.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -25,6 +26,7 @@ use crate::shard::protocol::SlotRequest;
 use crate::shard::protocol::failure::{Failure, ReplyResult};
 use crate::shard::protocol::fields::{Encoded, Sources};
 use crate::shard::protocol::internal::Internal;
+use crate::shard::protocol::slot_request::encode_command;
 use crate::shard::protocol::write_reply;
 use crate::shard::runtime::call;
 use crate::shard::runtime::task_runner::with_shard;
@@ -38,12 +40,15 @@ const SMALL_SOURCES_SIZE_MAX: TransferSize = TransferSize { elements: 512, bytes
 /// A source is probed instead of fetched if it is this many times as large as the result can be.
 const PROBED_SIZE_FACTOR: i64 = 4;
 
+/// The most keys in one TOUCH, which keeps the request small.
+const TOUCHED_KEYS_MAX: usize = 64;
+
 /// How gathering has ended.
 pub(crate) enum Gathered {
     Reply(Vec<u8>),
     /// The command would transfer more than the limit, or much more than its result needs. Nothing
-    /// was changed. The misses of these sources, if any, have been counted and reported.
-    NeedsCoordinator(BTreeSet<Vec<u8>>),
+    /// was changed. Each source has been counted as a hit or miss.
+    NeedsCoordinator,
 }
 
 /// Runs the command, unless it needs a coordinator.
@@ -55,14 +60,15 @@ pub(crate) async fn run(
 ) -> Result<Gathered, Failure> {
     // The command itself counts towards the size limit of the request.
     let own = TransferSize { elements: args.len(), bytes: args.iter().map(<[u8]>::len).sum() };
-    let Some(budget) = TransferSize::MAX.checked_sub(own) else {
-        return Ok(Gathered::NeedsCoordinator(BTreeSet::new()));
-    };
-    let mut gather = Gather::new(command, locator, database, args, budget);
-    match gather.run().await {
+    let budget = TransferSize::MAX.checked_sub(own);
+    let mut gather = Gather::new(command, locator, database, args, budget.unwrap_or(own));
+    let result =
+        if budget.is_some() { gather.run().await } else { Err(GatherError::NeedsCoordinator) };
+    match result {
         Ok(reply) => Ok(Gathered::Reply(reply)),
         Err(GatherError::NeedsCoordinator) => {
-            Ok(Gathered::NeedsCoordinator(gather.reported_sources))
+            gather.look_up_unread_sources().await?;
+            Ok(Gathered::NeedsCoordinator)
         }
         Err(GatherError::Failed(failure)) => Err(failure),
     }
@@ -108,8 +114,10 @@ struct Gather<'a> {
     sources_resp: Vec<u8>,
     /// The number of arguments in `sources_resp`.
     source_arg_count: usize,
-    /// The sources for which a slot may have reported a miss.
-    reported_sources: BTreeSet<Vec<u8>>,
+    /// How often the command names each source. Redis counts a lookup for each time.
+    occurrences: BTreeMap<&'a [u8], usize>,
+    /// The parts whose slots have counted their sources as hits or misses.
+    looked_up_parts: BTreeSet<usize>,
 }
 
 /// Which sources a slot is asked for.
@@ -129,9 +137,11 @@ impl<'a> Gather<'a> {
         transfer_budget: TransferSize,
     ) -> Self {
         let written = gathering::destination(command, &args);
-        let (mut sources, mut slots) = (BTreeSet::new(), BTreeMap::<_, Vec<_>>::new());
-        for index in command.keys(&args) {
-            if Some(index) != written && sources.insert(args.get(index)) {
+        let (mut occurrences, mut slots) = (BTreeMap::new(), BTreeMap::<_, Vec<_>>::new());
+        for index in command.keys(&args).filter(|index| Some(*index) != written) {
+            let count = occurrences.entry(args.get(index)).or_insert(0);
+            *count += 1;
+            if *count == 1 {
                 slots.entry(locator.slot(database, args.get(index))).or_default().push(index);
             }
         }
@@ -142,13 +152,15 @@ impl<'a> Gather<'a> {
             args,
             database,
             destination,
-            is_destination_a_source: written.is_some_and(|index| sources.contains(args.get(index))),
+            is_destination_a_source: written
+                .is_some_and(|index| occurrences.contains_key(args.get(index))),
             source_arg_indices_by_slot: slots.into_iter().collect(),
             executing_part: home.unwrap_or(0),
             transfer_budget,
             sources_resp: Vec::new(),
             source_arg_count: 0,
-            reported_sources: BTreeSet::new(),
+            occurrences,
+            looked_up_parts: BTreeSet::new(),
         }
     }
 
@@ -173,12 +185,7 @@ impl<'a> Gather<'a> {
         } else {
             self.fetch(parts, Wanted::Any).await?;
         }
-        // If its result is too large, the home does not say which of several sources it lacks.
-        if let (_, keys) = &self.source_arg_indices_by_slot[self.executing_part]
-            && keys.len() > 1
-        {
-            self.reported_sources.extend(keys.iter().map(|index| self.args.get(*index).to_vec()));
-        }
+        self.looked_up_parts.insert(self.executing_part);
         let answer = call::slot(self.execution_request()).await?;
         let Some(((slot, index), result)) = self.destination.zip(value::bulk(&answer)) else {
             return Ok(answer);
@@ -187,6 +194,26 @@ impl<'a> Gather<'a> {
             .to(slot, self.database);
         drop(answer);
         Ok(call::slot(request).await?)
+    }
+
+    /// Counts a hit or miss for the sources of which no slot has sent more than the size.
+    async fn look_up_unread_sources(&self) -> Result<(), Failure> {
+        let mut requests = Vec::new();
+        for (part, (slot, _)) in self.source_arg_indices_by_slot.iter().enumerate() {
+            if !self.looked_up_parts.contains(&part) {
+                requests.extend(self.keys_of(part).chunks(TOUCHED_KEYS_MAX).map(|keys| {
+                    let body = encode_command(&[&[&b"TOUCH"[..]], keys].concat());
+                    SlotRequest::command(*slot, self.database, false, body.into())
+                }));
+            }
+        }
+        call::slots(requests).await.into_iter().try_for_each(|answer| answer.map(drop))
+    }
+
+    /// The keys of a part, each as often as the command names it.
+    fn keys_of(&self, part: usize) -> Vec<&'a [u8]> {
+        let keys = self.source_arg_indices_by_slot[part].1.iter().map(|at| self.args.get(*at));
+        keys.flat_map(|key| std::iter::repeat_n(key, self.occurrences[key])).collect()
     }
 
     /// The size of the source that bounds the result, if one does. That is 0 for a small source,
@@ -211,28 +238,28 @@ impl<'a> Gather<'a> {
         let adds_scores = set.kind == Kind::SortedSet
             && set.operator == Operator::Intersection
             && set.count_max.is_none();
-        let only_key = |part: &usize| {
-            let (slot, keys) = &self.source_arg_indices_by_slot[*part];
-            (keys.len() == 1).then(|| (*slot, self.args.get(keys[0])))
-        };
-        let keys: Option<Vec<_>> = parts.iter().map(only_key).collect();
-        let (keys, (small_key, items)) = keys
-            .filter(|_| !adds_scores)
-            .zip(self.bounding_source(set))
+        let has_one_key = |part: &usize| self.source_arg_indices_by_slot[*part].1.len() == 1;
+        let (small_key, items) = self
+            .bounding_source(set)
+            .filter(|_| !adds_scores && parts.iter().all(has_one_key))
             .ok_or(GatherError::NeedsCoordinator)?;
-        // The slot returns the result, and does not write the destination.
-        let intersect: &[&[u8]] = match set.kind {
-            Kind::Set => &[b"SINTERSTORE", b""],
-            _ => &[b"ZINTERSTORE", b"", b"2"],
-        };
-        for keys in keys.chunks(SLOTS_IN_FLIGHT_MAX) {
-            let request = |&(slot, key): &(Slot, &[u8])| {
+        for parts in parts.chunks(SLOTS_IN_FLIGHT_MAX) {
+            let request = |part: &usize| {
+                let (slot, keys) = (self.source_arg_indices_by_slot[*part].0, self.keys_of(*part));
+                let key_count = (1 + keys.len()).to_string();
+                // The slot returns the result, and does not write the destination.
+                let intersect: &[&[u8]] = match set.kind {
+                    Kind::Set => &[b"SINTERSTORE", b"", &small_key],
+                    _ => &[b"ZINTERSTORE", b"", key_count.as_bytes(), &small_key],
+                };
                 let sources = Sources(Encoded { count: 2, items: &items });
-                let command = intersect.iter().copied().chain([&small_key[..], key]).collect();
+                let command = intersect.iter().chain(&keys).copied().collect();
                 Internal::ReadWithSources { sources, command }.to(slot, self.database)
             };
-            let answers = call::slots(keys.iter().map(request).collect()).await;
-            for ((_, key), answer) in keys.iter().zip(answers) {
+            let answers = call::slots(parts.iter().map(request).collect()).await;
+            self.looked_up_parts.extend(parts);
+            for (part, answer) in parts.iter().zip(answers) {
+                let key = self.keys_of(*part)[0];
                 let answer = answer?;
                 let (_, packed) = gathering::split_result(value::bulk(&answer).unwrap_or_default());
                 let (_kind, elements) =
@@ -295,23 +322,18 @@ impl<'a> Gather<'a> {
         }
     }
 
-    /// The next answer to a fetch. Notes its absent sources, which arrive as empty sets.
+    /// The next answer to a fetch. A slot that sends its sources has looked them up.
     async fn next_answer(&mut self) -> Option<(u32, ReplyResult)> {
         let (part, answer) = call::next_answer().await?;
-        if let Some(items) = answer.as_deref().ok().and_then(value::array_items) {
-            let mut words = items.filter_map(value::bulk);
-            while let Some((key, packed)) = words.next().zip(words.next()) {
-                if packed == [Kind::Set as u8] {
-                    self.reported_sources.insert(key.to_vec());
-                }
-            }
+        if answer.as_deref().ok().and_then(value::array_items).is_some() {
+            self.looked_up_parts.insert(part as usize);
         }
         Some((part, answer))
     }
 
     /// The request for one slot's sources.
     fn fetch_request(&self, part: usize, wanted: Wanted) -> SlotRequest<'static> {
-        let (slot, keys) = &self.source_arg_indices_by_slot[part];
+        let (slot, _) = &self.source_arg_indices_by_slot[part];
         let budget = match wanted {
             // Only the size, because the home looks up its sources when it executes the command.
             _ if self.is_destination_a_source && part == self.executing_part => {
@@ -320,7 +342,12 @@ impl<'a> Gather<'a> {
             Wanted::Small => SMALL_SOURCES_SIZE_MAX,
             Wanted::Any => self.transfer_budget,
         };
-        let keys = keys.iter().map(|index| self.args.get(*index)).collect();
+        let mut keys = self.keys_of(part);
+        if !can_page() {
+            // An older member would send a repeated source again.
+            keys.dedup();
+        }
+        let keys = keys.into_iter().collect();
         let request =
             Internal::GetSources { elements_max: budget.elements, bytes_max: budget.bytes, keys };
         SlotRequest { task_part_id: part as u32, ..request.to(*slot, self.database) }

@@ -109,8 +109,6 @@ pub(crate) struct Coordinator {
     /// The client's reply waits until every slot has applied the writes. Locks hide the old values
     /// from commands, but not from the client's own cache or from the key counts of INFO.
     pub(crate) awaits_apply: bool,
-    /// The sources whose misses were reported before their command became a transaction.
-    pub(crate) reported_sources: BTreeSet<Vec<u8>>,
     /// Set if another node has forwarded the transaction.
     pub(crate) forwarded: Option<forwarded::Deadlines>,
 }
@@ -463,9 +461,8 @@ impl Coordinator {
                 return Err(Cause::Command.with(REPLIES_TOO_LONG_ERROR).into());
             }
             let Some(queued) = rest.split_off_first() else { break };
-            // A script that is alone has been tried in its slot already.
-            let slot = only_slot(&self.locator, queued).filter(|_| program.has_several_parts());
-            let reply = self.run_script_or_multi_slot(attempt, queued, slot, &mut executed).await?;
+            let reply =
+                self.run_script_or_multi_slot(attempt, program, queued, &mut executed).await?;
             executed.add(reply);
         }
         Ok(executed)
@@ -496,16 +493,18 @@ impl Coordinator {
             .or(Err(AttemptError::MustRunAlone))
     }
 
-    /// Runs a script, or a command on several slots. A script is first tried as a whole in `slot`.
+    /// Runs a script, or a command on several slots. A script is first tried in its slot.
     async fn run_script_or_multi_slot(
         &self,
         attempt: &mut Attempt,
+        program: &Program<'_>,
         queued: &QueuedCommand,
-        slot: Option<Slot>,
         executed: &mut Executed,
     ) -> Result<Vec<u8>, AttemptError> {
         let format = ReplyFormat { resp3: self.resp3, is_for_script: false };
-        if let Some(slot) = slot {
+        // A script that is alone has been tried there already.
+        if let Some(slot) = only_slot(&self.locator, queued).filter(|_| program.has_several_parts())
+        {
             let request = command_request(queued, slot);
             let reply = attempt.run(vec![request], RunMode::Keep, format).await?.swap_remove(0);
             if StepAnswer::in_place_of(&reply).is_none() {
@@ -518,6 +517,9 @@ impl Coordinator {
             Call { coordinator: self, attempt, command, args: args.args(), database, format };
         match command.place {
             Place::Script(_) => call.run_script(executed).await,
+            _ if !program.is_exec && queued.slot.is_none() && call.is_gathered_first() => {
+                call.combine_in_pages().await
+            }
             _ => call.run().await,
         }
     }

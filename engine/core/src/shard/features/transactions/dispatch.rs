@@ -146,7 +146,6 @@ pub(super) fn coordinator_as(
         resp3: session.is_some_and(|session| session.resp3),
         tracks_reads: session.is_some_and(|session| session.tracks_reads()),
         awaits_apply: session.is_some_and(|session| session.pushes.is_some()),
-        reported_sources: [].into(),
         forwarded: None,
     }
 }

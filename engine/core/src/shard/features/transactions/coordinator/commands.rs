@@ -27,19 +27,21 @@ use piccolo_store::collection::{Kind, OwnedCollection};
 
 use super::attempt::{Attempt, AttemptError};
 use super::executed::Executed;
-use super::values::{MESSAGE_BYTES, NEW_KEY, Pages, Value, Values};
+use super::values::{Lookup, MESSAGE_BYTES, NEW_KEY, Pages, Value, Values};
 use super::{Coordinator, values};
 use crate::shard::features::keyspace::cross_slot::cross_slot_task;
 use crate::shard::features::keyspace::gather::{self, Gathered, can_page, too_large};
 use crate::shard::features::keyspace::split::Split;
 use crate::shard::features::keyspace::sweep::{Sweep, SweepKind};
 use crate::shard::features::pubsub::counting::count_subscribers;
+use crate::shard::features::transactions::dispatch::command_needs_coordinator;
 use crate::shard::protocol::failure::{Cause, Failure, Reason, into_reply};
 use crate::shard::protocol::internal::Internal;
 use crate::shard::protocol::slot_request::{SlotRequest, encode_command, is_error};
 use crate::shard::protocol::step::{ReplyFormat, RunMode};
 use crate::shard::protocol::{error_reply, write_reply};
 use crate::shard::runtime::task::{Event, OnDisconnect, Progress, Task};
+use crate::shard::runtime::task_runner::with_shard;
 use crate::shard::runtime::{task, wait};
 use crate::shard::slots::subscriber_lookups::NOT_COUNTED_ERROR;
 use deferred::DeferredCalls;
@@ -184,7 +186,7 @@ impl Call<'_> {
             (_, Some(CrossSlotPlan::ReadStreams)) => self.read_streams().await,
             (_, Some(CrossSlotPlan::Bitop)) => self.bitop().await,
             (_, Some(CrossSlotPlan::MergeHyperLogLogs)) => self.merge_hyperloglogs().await,
-            _ if has_pattern_in_other_slot => self.sort().await,
+            _ if has_pattern_in_other_slot => self.sort(Lookup::Counted).await,
             _ => match CrossSlotStrategy::of(command) {
                 None => Ok(error_reply(CROSS_SLOT_ERROR)),
                 Some(CrossSlotStrategy::Gathered) => self.combine().await,
@@ -202,21 +204,40 @@ impl Call<'_> {
     async fn combine(&mut self) -> Outcome {
         let Self { coordinator, command, args, database, .. } = *self;
         if let Some(set) = SetCommand::parse(command, &args).filter(|_| can_page()) {
-            return self.combine_sets(&set).await;
+            return self.combine_sets(&set, Lookup::Counted).await;
         }
         let (locator, kept) = (coordinator.locator.clone(), args.owned(&Lender::default()));
         let task = Task::new(OnDisconnect::Continue, async move {
             Ok(match gather::run(command, &locator, database, kept.args()).await? {
                 Gathered::Reply(reply) => reply,
                 // No reply is empty.
-                Gathered::NeedsCoordinator(_) => Vec::new(),
+                Gathered::NeedsCoordinator => Vec::new(),
             })
         });
-        match self.run_task(task, RunMode::Keep).await? {
-            reply if !reply.is_empty() => Ok(reply),
-            _ if !can_page() => Ok(too_large().reply),
-            _ if command.cross_slot() == Some(CrossSlotPlan::Sort) => self.sort().await,
-            _ => self.store_large_selection().await,
+        let reply = self.run_task(task, RunMode::Keep).await?;
+        if reply.is_empty() { self.combine_in_pages().await } else { Ok(reply) }
+    }
+
+    /// Whether this command, outside MULTI and scripts, gets a coordinator only from [`gather`].
+    pub(super) fn is_gathered_first(&self) -> bool {
+        let Self { command, ref args, database, .. } = *self;
+        CrossSlotStrategy::of(command) == Some(CrossSlotStrategy::Gathered)
+            && can_page()
+            && !with_shard(|shard| {
+                command_needs_coordinator(&shard.env.context, (command, args), database, false)
+            })
+    }
+
+    /// Runs a command for which gathering has ended with [`Gathered::NeedsCoordinator`].
+    pub(super) async fn combine_in_pages(&mut self) -> Outcome {
+        if !can_page() {
+            Ok(too_large().reply)
+        } else if let Some(set) = SetCommand::parse(self.command, &self.args) {
+            self.combine_sets(&set, Lookup::Uncounted).await
+        } else if self.command.cross_slot() == Some(CrossSlotPlan::Sort) {
+            self.sort(Lookup::Uncounted).await
+        } else {
+            self.store_large_selection().await
         }
     }
 
@@ -226,7 +247,7 @@ impl Call<'_> {
         let destination = gathering::destination(command, &args);
         let sources = command.keys(&args).filter(|index| Some(*index) != destination);
         let keys: Vec<_> = sources.map(|index| args.get(index)).collect();
-        let sources = self.values().open(&keys, 0).await?;
+        let sources = self.values().open(&keys, 0, Lookup::Uncounted).await?;
         // A geo search may start from a member, so only the real source shows its errors.
         let is_search =
             command.name.starts_with("geo") && sources[0].kind() == Some(Kind::SortedSet);
@@ -307,7 +328,8 @@ impl Call<'_> {
     async fn rename(&mut self, replaces: bool) -> Outcome {
         let (from, to) = (self.args.get(1), self.args.get(2));
         let is_taken = !replaces && self.exists(to).await?;
-        let source = self.values().open_one(from, if is_taken { 0 } else { MESSAGE_BYTES }).await?;
+        let bytes_max = if is_taken { 0 } else { MESSAGE_BYTES };
+        let source = self.values().open_one(from, bytes_max, Lookup::Uncounted).await?;
         if !source.exists() {
             return Ok(self.run_on_copies(&mut self.empty_copies()));
         }
@@ -343,7 +365,7 @@ impl Call<'_> {
             return Ok(b":0\r\n".into());
         }
         self.database = source_database;
-        let source = self.values().open_one(from, MESSAGE_BYTES).await?;
+        let source = self.values().open_one(from, MESSAGE_BYTES, Lookup::Counted).await?;
         if !source.exists() {
             return Ok(b":0\r\n".into());
         }

@@ -63,9 +63,7 @@ impl Coordinator {
     ) -> Option<Slot> {
         let (commands, watched) = (program.commands.iter().copied(), program.watched);
         let bytes = size(commands.clone(), watched);
-        let has_local_state =
-            self.awaits_apply || self.tracks_reads || !self.reported_sources.is_empty();
-        if has_local_state || bytes > FORWARDED_BYTES_MAX {
+        if self.awaits_apply || self.tracks_reads || bytes > FORWARDED_BYTES_MAX {
             return None;
         }
         if program.script().is_some() && self.must_keep_scripts() {

@@ -24,7 +24,7 @@ use crate::shard::protocol::step::{ReplyFormat, RunMode};
 use crate::shard::runtime::task_runner::with_shard;
 use crate::shard::runtime::{task, wait};
 pub(super) use part::Value;
-pub(super) use reads::{Pages, pack_names};
+pub(super) use reads::{Lookup, Pages, pack_names};
 pub(super) use writes::{NEW_KEY, STRING_SET};
 
 /// For replies that no client or script gets.

@@ -12,21 +12,21 @@ use piccolo_store::collection::{
 use super::{Call, Outcome, count_reply};
 use crate::shard::features::transactions::coordinator::attempt::AttemptError;
 use crate::shard::features::transactions::coordinator::values::{
-    PAGE_BYTES, Pages, SMALL_COLLECTION_BYTES, Value, Values, pack_names,
+    Lookup, PAGE_BYTES, Pages, SMALL_COLLECTION_BYTES, Value, Values, pack_names,
 };
 
 /// A source with its number among the command's sources.
 type Source<'a> = (usize, &'a Value);
 
 impl Call<'_> {
-    pub(super) async fn combine_sets(&mut self, set: &SetCommand) -> Outcome {
+    pub(super) async fn combine_sets(&mut self, set: &SetCommand, lookup: Lookup) -> Outcome {
         let Self { command, args, format, .. } = *self;
         let keys: Vec<_> = set.sources.clone().map(|index| args.get(index)).collect();
-        let opened = self.values().open(&keys, SMALL_COLLECTION_BYTES).await?;
+        let opened = self.values().open(&keys, SMALL_COLLECTION_BYTES, lookup).await?;
         let mut sources: Vec<Source<'_>> = opened.iter().enumerate().collect();
         for (_, source) in &sources {
             if !source.exists() {
-                if !self.coordinator.reported_sources.contains(&source.key) {
+                if lookup == Lookup::Counted {
                     self.values().notify(&source.key, &[(b'm', "keymiss")]).await?;
                 }
             } else if source.kind() != Some(Kind::Set) && source.kind() != Some(set.kind) {

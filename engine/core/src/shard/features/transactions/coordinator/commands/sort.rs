@@ -10,7 +10,7 @@ use piccolo_store::collection::{Kind, OwnedCollection};
 use super::{Call, Outcome, count_reply};
 use crate::shard::features::transactions::coordinator::attempt::AttemptError;
 use crate::shard::features::transactions::coordinator::values::{
-    FORMAT, Pages, SMALL_COLLECTION_BYTES, Value, Values, pack_names,
+    FORMAT, Lookup, Pages, SMALL_COLLECTION_BYTES, Value, Values, pack_names,
 };
 use crate::shard::protocol::step::RunMode;
 use crate::shard::protocol::{error_reply, with_args};
@@ -21,9 +21,9 @@ const BATCH_LEN: usize = 32 << 10;
 const SMALL_VALUE_BYTES: usize = 1 << 10;
 
 impl Call<'_> {
-    pub(super) async fn sort(&mut self) -> Outcome {
+    pub(super) async fn sort(&mut self, lookup: Lookup) -> Outcome {
         let Self { command, args, format, .. } = *self;
-        let source = self.values().open_one(args.get(1), SMALL_COLLECTION_BYTES).await?;
+        let source = self.values().open_one(args.get(1), SMALL_COLLECTION_BYTES, lookup).await?;
         let sorting =
             Sorting::new(&args, source.kind().unwrap_or(Kind::List), format.is_for_script);
         let mut sorting = match (self.find_error(std::slice::from_ref(&source)), sorting) {

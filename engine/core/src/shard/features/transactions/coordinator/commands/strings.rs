@@ -7,7 +7,7 @@ use super::{Call, Outcome, count_reply};
 use crate::shard::features::keyspace::gather::too_large;
 use crate::shard::features::transactions::coordinator::attempt::AttemptError;
 use crate::shard::features::transactions::coordinator::values::{
-    MESSAGE_BYTES, STRING_SET, Value, Values,
+    Lookup, MESSAGE_BYTES, STRING_SET, Value, Values,
 };
 use crate::shard::protocol::slot_request::is_error;
 
@@ -22,7 +22,7 @@ impl Call<'_> {
             return Ok(self.run_on_copies(&mut self.empty_copies()));
         };
         let (key, keys) = (args.get(2), args.iter().skip(3).collect::<Vec<_>>());
-        let sources = self.values().open(&keys, SMALL_STRING_BYTES).await?;
+        let sources = self.values().open(&keys, SMALL_STRING_BYTES, Lookup::Counted).await?;
         if let Some(error) = self.find_error(&sources) {
             return Ok(error);
         }

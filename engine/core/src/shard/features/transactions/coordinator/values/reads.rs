@@ -18,6 +18,20 @@ const ROUND_BYTES_MAX: usize = 2 * MESSAGE_BYTES;
 /// What a read costs besides its key and its result.
 const READ_OVERHEAD_BYTES: usize = 256;
 
+/// Whether opening a key counts as a hit or miss.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Lookup {
+    Counted,
+    /// The command writes the key, or has looked it up before.
+    Uncounted,
+}
+
+impl Lookup {
+    fn read(self, key: &[u8], bytes_max: usize) -> ValueRead {
+        ValueRead::new(key, Selection::Whole, bytes_max).with_lookup(self == Self::Counted)
+    }
+}
+
 /// The position in a collection that is read a page at a time.
 pub(crate) struct Pages<'v> {
     of: &'v Value,
@@ -48,30 +62,28 @@ impl Values<'_> {
         &mut self,
         keys: &[&[u8]],
         bytes_max: usize,
+        lookup: Lookup,
     ) -> Result<Vec<Value>, AttemptError> {
-        let reads = keys.iter().map(|key| {
-            // A read of no bytes counts no miss.
-            let is_reported = self.coordinator.reported_sources.contains(*key);
-            ValueRead::new(key, Selection::Whole, if is_reported { 0 } else { bytes_max })
-        });
-        self.read_and_hold(reads.collect()).await
+        self.read_and_hold(keys.iter().map(|key| lookup.read(key, bytes_max)).collect()).await
     }
 
     pub(crate) async fn open_one(
         &mut self,
         key: &[u8],
         bytes_max: usize,
+        lookup: Lookup,
     ) -> Result<Value, AttemptError> {
-        self.read_one(ValueRead::new(key, Selection::Whole, bytes_max)).await
+        self.read_one(lookup.read(key, bytes_max)).await
     }
 
     /// Reads strings, and named fields of hashes, even those above their `bytes_max`. Of a large
-    /// value of another type it reads only the type.
+    /// value of another type it reads only the type. Each read counts as one lookup.
     pub(crate) async fn read_strings(
         &mut self,
         reads: Vec<ValueRead>,
     ) -> Result<Vec<Value>, AttemptError> {
-        let mut values = self.read_and_hold(reads.clone()).await?;
+        let lookups = reads.iter().map(|it| it.clone().with_lookup(true)).collect();
+        let mut values = self.read_and_hold(lookups).await?;
         let (mut indices, mut repeated) = (Vec::new(), Vec::new());
         for (index, (mut read, value)) in reads.into_iter().zip(&values).enumerate() {
             let wanted_kind = (read.selection != Selection::Whole).then_some(Kind::Hash);

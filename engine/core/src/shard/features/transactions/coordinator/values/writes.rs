@@ -13,7 +13,7 @@ use piccolo_store::keyspace::Difference;
 use piccolo_store::record::{Patch, Record};
 
 use super::part::{encode, encode_operations};
-use super::{MESSAGE_BYTES, PAGE_BYTES, Pages, Value, Values};
+use super::{Lookup, MESSAGE_BYTES, PAGE_BYTES, Pages, Value, Values};
 use crate::shard::features::keyspace::gather::{can_page, too_large};
 use crate::shard::features::transactions::coordinator::attempt::AttemptError;
 use crate::shard::protocol::internal::Internal;
@@ -140,7 +140,7 @@ impl Values<'_> {
             return Err(too_large().into());
         }
         let database = std::mem::replace(&mut self.database, self.destination_database);
-        let old = self.open_one(key, 0).await;
+        let old = self.open_one(key, 0, Lookup::Uncounted).await;
         self.database = database;
         old
     }
