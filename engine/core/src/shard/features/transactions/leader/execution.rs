@@ -15,13 +15,13 @@ use piccolo_schema::limits::BODY_BYTES_MAX;
 use piccolo_schema::locator::Locator;
 use piccolo_schema::time::{Moment, UnixMillis};
 use piccolo_store::hot_keys::HotKeys;
-use piccolo_store::keyspace::{Changes, Keyspace, Lookups, TentativeChange};
+use piccolo_store::keyspace::{Changes, Keyspace, Lookups, TentativeChange, UndoLog};
 use piccolo_store::{KeyHasher, Tables};
 use piccolo_text::log_limiter::LogLimiter;
 
 use super::Participant;
 use super::locks::{LockHolder, Locks, locks_mut};
-use super::pending_writes::{MergedKeys, Originals, Place, Reads};
+use super::pending_writes::{MergedKeys, Originals, PendingWrites, Place, Reads};
 use crate::shard::context::Context;
 use crate::shard::context::memory::MemoryLimit;
 use crate::shard::features::blocking::leader::holds::is_held;
@@ -293,51 +293,80 @@ impl Participant<'_> {
         };
         let spans = &mut self.replicas.scratch.argument_spans;
         let mut execution = execution(slot, body, spans, self.scripts);
-        let (changes, lookups) =
-            (Some(&mut self.replicas.scratch.changes), Some(&mut counters.key_hits_and_misses));
-        let (spare, reads) = (&mut self.participants.spare_undo_log, Reads::of(run, footprint));
-        let budget = &mut self.replicas.held_requests.budget;
-        table.modify_and_update_totals(&mut counters.entry_and_byte_totals, slot, |table| {
-            table.select(database);
-            let mut execute = |it: &mut Keyspace<'_>| {
-                let mut writer = format.writer(reply);
-                if let Some(bytes) = script_bytes_max {
-                    writer = writer.for_script_with_limit(bytes);
-                }
-                execution.run(kind, it, &mut writer);
-            };
-            let hasher = *hasher;
-            let mut originals = Originals { tables: table, hasher, version, applied_bytes: 0 };
-            match writes.place(&reads, originals.tables, hasher) {
-                Place::Slot(records) => {
-                    budget.spend(records.len());
-                    let mut keyspace = view.open(table, changes, lookups);
-                    return keyspace.run_tentatively(&records, spare, execute).ok();
-                }
-                Place::CopiesOfAllWrites => _ = writes.copy_all_writes(&mut originals)?,
-                Place::CopyOfSlot(keys) => writes.copy_slot(&keys, &mut originals)?,
-                Place::CopiesOfItsKeys => {}
+        let step = TentativeStep {
+            run,
+            reads: Reads::of(run, footprint),
+            view,
+            writes,
+            changes: &mut self.replicas.scratch.changes,
+            lookups: &mut counters.key_hits_and_misses,
+            spare: &mut self.participants.spare_undo_log,
+        };
+        let execute = |keyspace: &mut Keyspace<'_>, reply: &mut Vec<u8>| {
+            let mut writer = format.writer(reply);
+            if let Some(bytes) = script_bytes_max {
+                writer = writer.for_script_with_limit(bytes);
             }
-            let copies = writes.copy_keys(&reads, &mut originals)?;
-            budget.spend(originals.applied_bytes);
-            if let Reads::Listing(listing) = reads {
-                let keys = MergedKeys { slot: table, copies, hasher, now: view.wall };
-                keys.answer(listing, &mut format.writer(reply));
-                return Some(TentativeChange { records: Some(Vec::new()), events: Vec::new() });
+            execution.run(kind, keyspace, &mut writer);
+        };
+        let totals = &mut counters.entry_and_byte_totals;
+        let (change, applied_bytes) = table
+            .modify_and_update_totals(totals, slot, |table| step.run(table, reply, execute))?;
+        self.replicas.held_requests.budget.spend(applied_bytes);
+        Some(change)
+    }
+}
+
+/// Chooses the tables on which a step sees its attempt's earlier writes: the slot's, or copies.
+struct TentativeStep<'a> {
+    run: &'a Run<'a>,
+    reads: Reads<'a>,
+    view: KeyspaceSettings<'a>,
+    writes: &'a mut PendingWrites,
+    changes: &'a mut Changes,
+    lookups: &'a mut Lookups,
+    spare: &'a mut Option<Box<UndoLog>>,
+}
+
+impl TentativeStep<'_> {
+    /// Returns the step's change, and how many bytes of earlier writes had to be applied for it.
+    fn run(
+        self,
+        table: &mut Tables,
+        reply: &mut Vec<u8>,
+        execute: impl FnOnce(&mut Keyspace<'_>, &mut Vec<u8>),
+    ) -> Option<(TentativeChange, usize)> {
+        let Self { run, reads, view, writes, changes, lookups, spare } = self;
+        let KeyspaceSettings { hasher, version, .. } = view;
+        table.select(view.database);
+        let mut originals = Originals { tables: table, hasher, version, applied_bytes: 0 };
+        match writes.place(&reads, originals.tables, hasher) {
+            Place::Slot(records) => {
+                let mut keyspace = view.open(table, changes, lookups);
+                let change = keyspace.run_tentatively(&records, spare, |it| execute(it, reply));
+                return Some((change.ok()?, records.len()));
             }
-            let copies = &mut copies.tables;
-            if run.mode != RunMode::Keep || matches!(reads, Reads::AnyKeys) {
-                // The undo log saves only entries that are older than the execution.
-                let view = KeyspaceSettings { version: version.next(), ..view };
-                return view
-                    .open(copies, changes, lookups)
-                    .run_tentatively(&[], spare, execute)
-                    .ok();
-            }
-            let mut keyspace = view.open(copies, changes, lookups);
-            execute(&mut keyspace);
-            Some(keyspace.take_change())
-        })
+            Place::CopiesOfAllWrites => _ = writes.copy_all_writes(&mut originals)?,
+            Place::CopyOfSlot(keys) => writes.copy_slot(&keys, &mut originals)?,
+            Place::CopiesOfItsKeys => {}
+        }
+        let copies = writes.copy_keys(&reads, &mut originals)?;
+        let applied_bytes = originals.applied_bytes;
+        let change = if let Reads::Listing(listing) = reads {
+            let keys = MergedKeys { slot: table, copies, hasher, now: view.wall };
+            keys.answer(listing, &mut run.commands.format.writer(reply));
+            TentativeChange { records: Some(Vec::new()), events: Vec::new() }
+        } else if run.mode != RunMode::Keep || matches!(reads, Reads::AnyKeys) {
+            // The undo log saves only entries that are older than the execution.
+            let view = KeyspaceSettings { version: version.next(), ..view };
+            let mut keyspace = view.open(&mut copies.tables, changes, lookups);
+            keyspace.run_tentatively(&[], spare, |it| execute(it, reply)).ok()?
+        } else {
+            let mut keyspace = view.open(&mut copies.tables, changes, lookups);
+            execute(&mut keyspace, reply);
+            keyspace.take_change()
+        };
+        Some((change, applied_bytes))
     }
 }
 
@@ -393,15 +422,15 @@ impl KeyspaceSettings<'_> {
     fn open<'k>(
         &'k self,
         tables: &'k mut Tables,
-        changes: Option<&'k mut Changes>,
-        lookups: Option<&'k mut Lookups>,
+        changes: &'k mut Changes,
+        lookups: &'k mut Lookups,
     ) -> Keyspace<'k> {
         tables.select(self.database);
-        Keyspace::new(tables, self.hasher, self.wall, self.version, changes)
+        Keyspace::new(tables, self.hasher, self.wall, self.version, Some(changes))
             .with_locator(self.locator)
             .with_size_limits(self.memory.size_limits.get())
             .with_policy(self.memory.policy)
-            .with_lookups(lookups)
+            .with_lookups(Some(lookups))
             .with_hot_keys(self.hot_keys)
             .with_lacking_features(self.lacking_features)
     }
