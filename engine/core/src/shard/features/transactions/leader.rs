@@ -319,9 +319,10 @@ impl Participant<'_> {
     /// Applies an attempt's records, and calls `and`, as one change. Publishes their events.
     fn apply_writes(
         &mut self,
-        LockHolder { writes, events, .. }: LockHolder,
+        LockHolder { writes, events, lookups, .. }: LockHolder,
         and: impl FnOnce(&mut Keyspace<'_>),
     ) {
+        lookups.add_to(&mut self.env.context.counters.key_hits_and_misses);
         let (mut applied, has_lost_events) = (Ok(()), events.is_none());
         self.mutate(|keyspace| {
             applied = keyspace.apply_records(&writes.records);

@@ -12,7 +12,7 @@ use super::{
     wait_millis,
 };
 use crate::shard::features::transactions::coordinator::queues::QUEUED_TRANSACTIONS_MAX;
-use crate::shard::testing::{connect, exchange, pair};
+use crate::shard::testing::{connect, exchange, lookups, pair};
 use crate::shard::tests::cluster::{A, B, C, Cluster, Connection, replies, requests};
 use crate::shard::tests::transactions::BOTH_COMMITS;
 
@@ -74,6 +74,21 @@ fn only_the_first_transactions_on_hot_keys_conflict() {
     let conflicts: u64 =
         [A, B, C].map(|it| gauges(&mut cluster, it).conflict_retries.get()).iter().sum();
     assert!(conflicts <= 24, "{conflicts}");
+}
+
+#[test]
+fn the_lookups_of_a_retried_transaction_count_once() {
+    let mut cluster = cluster();
+    let all_lookups =
+        |it: &mut Cluster| [A, B, C].map(|at| lookups(it.shard(at))).iter().sum::<u64>();
+    let before = all_lookups(&mut cluster);
+    let clients = [B, C, B, C].map(|at| begin(&mut cluster, at, "<SUNION a b c; INCR k>"));
+    settle(&mut cluster);
+    for client in clients {
+        assert!(results(&mut cluster, client).starts_with("*2 *0 :"));
+    }
+    assert!([B, C].iter().any(|it| gauges(&mut cluster, *it).conflict_retries.get() > 0));
+    assert_eq!(all_lookups(&mut cluster) - before, 4 * 3);
 }
 
 #[test]

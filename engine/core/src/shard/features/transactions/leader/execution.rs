@@ -20,7 +20,7 @@ use piccolo_store::{KeyHasher, Tables};
 use piccolo_text::log_limiter::LogLimiter;
 
 use super::Participant;
-use super::locks::{LockHolder, Locks, locks_mut};
+use super::locks::{LockHolder, Locks, PendingLookups, locks_mut};
 use super::pending_writes::{MergedKeys, Originals, PendingWrites, Place, Reads};
 use crate::shard::context::Context;
 use crate::shard::context::memory::MemoryLimit;
@@ -118,7 +118,9 @@ impl Participant<'_> {
         if locks.holder(id).is_none() {
             // A holder is large, and a slot rarely has a second.
             locks.holders.reserve_exact(1);
-            locks.holders.push(LockHolder::new(id, now.wall, now.moment));
+            let mut holder = LockHolder::new(id, now.wall, now.moment);
+            holder.lookups = PendingLookups::after(self.env.context.counters.key_hits_and_misses);
+            locks.holders.push(holder);
         }
         let holder = locks
             .holder(id)
@@ -276,15 +278,18 @@ impl Participant<'_> {
         let LocalSlot { table, group, transition_state, .. } =
             &mut self.replicas.local_slots[self.slot_index];
         let Context { hasher, locator, memory, counters, now, members, .. } = &mut self.env.context;
-        let mut no_locks = LockHolder::new(run.id, now.wall, now.moment);
         let holder = Locks::of_mut(transition_state).and_then(|locks| locks.holder(run.id));
-        let LockHolder { writes, wall, .. } = holder.unwrap_or(&mut no_locks);
+        let mut no_writes = PendingWrites::default();
+        let (writes, wall, lookups) = match holder {
+            Some(LockHolder { writes, wall, lookups, .. }) => (writes, *wall, &mut lookups.current),
+            None => (&mut no_writes, now.wall, &mut counters.key_hits_and_misses),
+        };
         let version = group.as_ref()?.next_version();
         let hot_keys = &counters.key_sampler.hot_keys;
         let view = KeyspaceSettings {
             hasher: *hasher,
             locator,
-            wall: run.time.unwrap_or(*wall),
+            wall: run.time.unwrap_or(wall),
             version,
             database,
             memory,
@@ -299,7 +304,7 @@ impl Participant<'_> {
             view,
             writes,
             changes: &mut self.replicas.scratch.changes,
-            lookups: &mut counters.key_hits_and_misses,
+            lookups,
             spare: &mut self.participants.spare_undo_log,
         };
         let execute = |keyspace: &mut Keyspace<'_>, reply: &mut Vec<u8>| {

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use piccolo_command::footprint::Footprint;
 use piccolo_schema::ids::{Slot, Version};
 use piccolo_schema::time::{Moment, UnixMillis};
-use piccolo_store::keyspace::KeyEvent;
+use piccolo_store::keyspace::{KeyEvent, Lookups};
 use piccolo_store::record::{self, Record};
 
 use super::pending_writes::PendingWrites;
@@ -39,6 +39,7 @@ pub(crate) struct LockHolder {
     pub(crate) writes: PendingWrites,
     /// The events of those writes; `None` if an earlier leader had them.
     pub(crate) events: Option<Vec<KeyEvent>>,
+    pub(super) lookups: PendingLookups,
     /// The time at which all its commands run, unless its coordinator has chosen one.
     pub(crate) wall: UnixMillis,
     /// When it last had a step, or last asked for its outcome.
@@ -53,6 +54,25 @@ pub(crate) struct LockHolder {
     pub(crate) release: Release,
     /// How often the slot has asked for the outcome of its intent.
     resolution_count: u32,
+}
+
+/// An attempt's hits and misses. They count when it commits, so that a retry does not repeat them.
+#[derive(Debug, Default)]
+pub(super) struct PendingLookups {
+    initial: Lookups,
+    pub(super) current: Lookups,
+}
+
+impl PendingLookups {
+    /// Counts on from the shard's numbers, because the hits seed commands such as SRANDMEMBER.
+    pub(super) fn after(initial: Lookups) -> Self {
+        Self { initial, current: initial }
+    }
+
+    pub(super) fn add_to(self, total: &mut Lookups) {
+        total.hits += self.current.hits - self.initial.hits;
+        total.misses += self.current.misses - self.initial.misses;
+    }
 }
 
 /// When the locks of an attempt are released.
