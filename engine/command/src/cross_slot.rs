@@ -19,6 +19,7 @@ use crate::bad_argument::BadArgument;
 use crate::combine::packed::TransferSize;
 use crate::combine::sort;
 use crate::spec::Flags;
+use crate::streams::SkippedReads;
 use crate::{Command, events, in_slot, key_at, rename};
 
 pub use crate::bits::BitOperation;
@@ -206,7 +207,9 @@ impl Copies {
 pub(crate) fn get_values(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
     let mut budget = TransferSize::MAX;
     let dump = |index| {
-        let (dump, elements) = keyspace.dump(key_at(args, keyspace, index), budget.bytes)?;
+        let key = key_at(args, keyspace, index);
+        let (mut dump, elements) = keyspace.dump(key, budget.bytes)?;
+        SkippedReads::of(keyspace, key).update_record(&mut dump);
         budget = budget.checked_sub(TransferSize { elements, bytes: dump.len() })?;
         Some(dump)
     };

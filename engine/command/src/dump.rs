@@ -69,7 +69,12 @@ pub(crate) fn write_payload(call: &mut Call<'_, '_, '_>, format: Option<Format>)
     let payload = if let Some(string) = keyspace.peek_string(key) {
         payload::build(|to| encode::string(string, to))
     } else if let Some(collection) = keyspace.peek(key)?.filter(|it| !it.is_empty()) {
-        dump_collection(collection, keyspace.now(), format)?
+        dump_collection(
+            collection,
+            streams::SkippedReads::of(keyspace, key),
+            keyspace.now(),
+            format,
+        )?
     } else {
         reply.null();
         return Ok(());
@@ -85,6 +90,7 @@ pub(crate) fn write_payload(call: &mut Call<'_, '_, '_>, format: Option<Format>)
 
 fn dump_collection(
     collection: Collection<'_>,
+    skipped: streams::SkippedReads<'_>,
     now: UnixMillis,
     format: Option<Format>,
 ) -> Result<Vec<u8>, PayloadError> {
@@ -104,7 +110,7 @@ fn dump_collection(
         Kind::Hash => {
             payload::build(|to| encode::hash(count, all().map(|it| [it.name, it.value]), to))
         }
-        Kind::Stream => streams::dump::to_payload(collection, now, format)?,
+        Kind::Stream => streams::dump::to_payload(collection, skipped, now, format)?,
     };
     payload::check_total_size(&payload, collection.kind(), count, DECODED_BYTES_MAX)?;
     Ok(payload)

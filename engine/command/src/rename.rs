@@ -6,6 +6,7 @@ use piccolo_schema::locator::Locator;
 use piccolo_store::keyspace::{Key, Keyspace};
 
 use super::bad_argument::BadArgument;
+use super::streams::SkippedReads;
 use super::{databases, events, key_at};
 
 pub(super) fn rename(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
@@ -15,6 +16,7 @@ pub(super) fn rename(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut R
     }
     if from.bytes != to.bytes {
         keyspace.rename(from, keyspace.database(), to);
+        SkippedReads::of(keyspace, from).store_at(keyspace, to);
     }
     reply.ok();
 }
@@ -27,6 +29,7 @@ pub(super) fn renamenx(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut
     let free = keyspace.get(to).is_none();
     if free {
         keyspace.rename(from, keyspace.database(), to);
+        SkippedReads::of(keyspace, from).store_at(keyspace, to);
     }
     reply.integer(i64::from(free));
 }
@@ -100,6 +103,12 @@ fn move_or_copy_if_allowed(
             keyspace.notify(b'g', "copy_to", database, to.bytes);
         }
         MoveOrCopy::Move | MoveOrCopy::Copy { .. } => {}
+    }
+    if can_transfer {
+        let skipped = SkippedReads::of(keyspace, from);
+        keyspace.select(database);
+        skipped.store_at(keyspace, to);
+        keyspace.select(current);
     }
     reply.integer(can_transfer.into());
 }

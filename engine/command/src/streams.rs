@@ -18,9 +18,11 @@ mod pending;
 mod read;
 mod references;
 mod reply_budget;
+mod seen;
 mod trim;
 mod waiting;
 
+pub(crate) use seen::SkippedReads;
 pub(crate) use waiting::{
     claimable_count, has_entries_after, parse_blocking, undelivered_count, write_last_id,
 };

@@ -14,12 +14,12 @@ const GENERATION_LENGTH_MAX: usize = 32 << 10;
 
 /// The database, and the hashes of a stream's key, a group and a consumer.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub struct ConsumerId([u64; 3], Database);
+pub struct ConsumerId(Database, [u64; 3]);
 
 impl ConsumerId {
     /// `names` are the key, the group and the consumer.
     pub fn new(hasher: &KeyHasher, database: Database, names: [&[u8]; 3]) -> Self {
-        Self(names.map(|name| hasher.hash(name)), database)
+        Self(database, names.map(|name| hasher.hash(name)))
     }
 }
 
@@ -53,6 +53,14 @@ pub struct SeenTimesReader<'a> {
 }
 
 impl SeenTimesReader<'_> {
+    /// Whether any consumer of the stream at `key` has a time.
+    pub fn has_stream(&self, key: &[u8]) -> bool {
+        let hash = self.hasher.hash(key);
+        let [first, last] = [0, u64::MAX].map(|it| ConsumerId(self.database, [hash, it, it]));
+        let mut generations = self.times.into_iter().flat_map(|it| [&it.recent, &it.older]);
+        generations.any(|it| it.range(first..=last).next().is_some())
+    }
+
     /// `names` are the key, the group and the consumer.
     pub fn get(&self, names: [&[u8]; 3]) -> Option<UnixMillis> {
         self.times?.get(ConsumerId::new(&self.hasher, self.database, names))

@@ -10,6 +10,7 @@ use piccolo_store::record::{Alter, Record};
 use crate::bad_argument::BadArgument;
 use crate::collections::zrange::RangeQuery;
 use crate::run::request_parser;
+use crate::streams::SkippedReads;
 use crate::{Command, find_internal};
 
 /// The internal command whose flags apply to `body`, if that is a transfer.
@@ -53,6 +54,7 @@ fn read_part(read: &ValueRead, keyspace: &mut Keyspace<'_>) -> Option<ValuePart>
             (&select_elements(read, collection, &mut part)?, collection.kind());
         Record::Alter(Alter { key: b"", kind, operations, expires, version })
             .write(&mut part.record);
+        SkippedReads::of(keyspace, key).update_record(&mut part.record);
     } else {
         let value = select_bytes(read, entry.value, &mut part);
         Record::Put(Entry { key: b"", value, ..entry }).write(&mut part.record);

@@ -15,6 +15,7 @@ use super::layout::{
     edit_stream,
 };
 use super::reply_budget::fields_bytes;
+use super::seen::SkippedReads;
 use crate::bad_argument::BadArgument;
 use crate::call::HandlerResult;
 
@@ -47,10 +48,16 @@ fn take_text<'a>(value: FieldValue<'a>, digits: &mut &'a [u8]) -> &'a [u8] {
 /// Without a `format`, the payload has one that every server either reads correctly or refuses.
 pub(crate) fn to_payload(
     stream: Collection<'_>,
+    skipped: SkippedReads<'_>,
     now: UnixMillis,
     format: Option<Format>,
 ) -> Result<Vec<u8>, PayloadError> {
-    let (state, stream) = (stream_state(stream, now)?, Stream(stream));
+    let (mut state, stream) = (stream_state(stream, now)?, Stream(stream));
+    for group in &mut state.groups {
+        for it in &mut group.consumers {
+            it.seen_at_ms = skipped.seen_at_ms(&group.name, &it.name, it.seen_at_ms);
+        }
+    }
     // Only integers need a copy. That of all fields could take many times the stream's memory.
     let mut digits = Vec::new();
     for (_, value) in stream.entries(Id::ALL).flat_map(|entry| entry.fields) {

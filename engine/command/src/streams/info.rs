@@ -1,16 +1,15 @@
 //! XINFO STREAM, XINFO GROUPS and XINFO CONSUMERS.
 
 use piccolo_resp::{Args, Reply};
-use piccolo_store::seen_times::SeenTimesReader;
 
 use super::groups::{group_of_subcommand, unknown_subcommand};
 use super::id::Id;
 use super::idempotence;
 use super::lag::StreamStats;
-use super::layout::{Consumer, Group, Stream, UNKNOWN_COUNT_OR_TIME};
+use super::layout::{Group, Stream, UNKNOWN_COUNT_OR_TIME};
 use super::pending::idle_ms;
 use super::reply_budget::{ReplyBudget, write_entry};
-use super::waiting::SKIPPED_SEEN_TIME_AGE_MS_MAX;
+use super::seen::SkippedReads;
 use crate::arguments::is_keyword;
 use crate::bad_argument::{BadArgument, parse_integer};
 use crate::call::{Call, HandlerResult};
@@ -57,7 +56,7 @@ pub(super) fn consumers(call: &mut Call<'_, '_, '_>) -> HandlerResult {
         info.reply.map(4);
         info.reply.field("name").bulk(consumer.name);
         info.reply.field("pending").count(stream.pending_count(group, Some(consumer.name)));
-        let seen_at_ms = info.seen_at_ms(group, &consumer);
+        let seen_at_ms = info.skipped.seen_at_ms(group, consumer.name, consumer.seen_at_ms);
         info.reply.field("idle").integer(since(seen_at_ms));
         info.reply.field("inactive").integer(since(consumer.active_at_ms));
     }
@@ -108,9 +107,8 @@ fn parse_full_count(args: &Args<'_>) -> Result<Option<usize>, BadArgument> {
 
 /// Writes an XINFO reply for an existing stream.
 struct InfoWriter<'a, 'r> {
-    key: &'a [u8],
     stream: Stream<'a>,
-    seen_times: SeenTimesReader<'a>,
+    skipped: SkippedReads<'a>,
     /// The stream's metadata, first id and length, from which the groups' lag is computed.
     stats: StreamStats,
     budget: ReplyBudget,
@@ -120,21 +118,12 @@ struct InfoWriter<'a, 'r> {
 impl<'a, 'r> InfoWriter<'a, 'r> {
     /// Looks up the stream that the subcommand names. Fails if it does not exist.
     fn of(call: &'a mut Call<'_, '_, 'r>) -> Result<Self, BadArgument> {
-        let (key, seen_times) = (key_at(call.args, call.keyspace, 2), call.keyspace.seen_times());
+        let key = key_at(call.args, call.keyspace, 2);
+        let skipped = SkippedReads::of(call.keyspace, key);
         let stream = Stream::look_up(call.keyspace, key)?;
         let (stats, budget) = (StreamStats::of(stream), ReplyBudget::for_read(call.reply));
-        let info = Self { key: key.bytes, stream, seen_times, stats, budget, reply: call.reply };
+        let info = Self { stream, skipped, stats, budget, reply: call.reply };
         if stream.exists() { Ok(info) } else { Err(BadArgument::NoSuchKey) }
-    }
-
-    /// Includes the reads that have skipped the stream. A time that is not shortly after the stored
-    /// one is outdated, or belongs to a stream that was replaced.
-    fn seen_at_ms(&self, group: &[u8], consumer: &Consumer<'_>) -> i64 {
-        let stored = consumer.seen_at_ms;
-        let skipped = self.seen_times.get([self.key, group, consumer.name]).map(|at| at.0 as i64);
-        let is_current =
-            |at: &i64| *at > stored && at.abs_diff(stored) < SKIPPED_SEEN_TIME_AGE_MS_MAX;
-        skipped.filter(is_current).unwrap_or(stored)
     }
 
     /// Writes the array header for the groups or consumers with these names, if they fit the reply.
@@ -192,7 +181,8 @@ impl<'a, 'r> InfoWriter<'a, 'r> {
         for consumer in self.stream.consumers(group.name) {
             self.reply.map(5);
             self.reply.field("name").bulk(consumer.name);
-            let seen_at_ms = self.seen_at_ms(group.name, &consumer);
+            let seen_at_ms =
+                self.skipped.seen_at_ms(group.name, consumer.name, consumer.seen_at_ms);
             self.reply.field("seen-time").integer(seen_at_ms);
             self.reply.field("active-time").integer(consumer.active_at_ms);
             self.write_pending_entries(group.name, Some(consumer.name), count)?;

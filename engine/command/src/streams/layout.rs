@@ -95,6 +95,21 @@ pub(super) struct Consumer<'a> {
     pub(super) active_at_ms: i64,
 }
 
+impl<'a> Consumer<'a> {
+    /// The group's name and the consumer, if the element stores one.
+    pub(super) fn of_element(element: Element<'a>) -> Option<(&'a [u8], Self)> {
+        let mut name = ElementDecoder(element.name.strip_prefix(&[CONSUMER_TAG])?);
+        Some((name.read_owner(), decode_consumer(name.0, element.value)))
+    }
+
+    /// Lends the element that stores it.
+    pub(super) fn with_element(self, group: &[u8], use_element: impl FnOnce(Element<'_>)) {
+        let value =
+            ElementEncoder::default().append_i64(self.seen_at_ms).append_i64(self.active_at_ms);
+        use_element(Element { name: &consumer_name(group, self.name).0, value: &value.0 });
+    }
+}
+
 /// An entry that was delivered and not acknowledged. It may have been deleted since.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct PendingEntry<'a> {
@@ -444,10 +459,7 @@ impl StreamEditor<'_, '_> {
     }
 
     pub(super) fn set_consumer(&mut self, group: &[u8], consumer: Consumer<'_>) {
-        let value = ElementEncoder::default()
-            .append_i64(consumer.seen_at_ms)
-            .append_i64(consumer.active_at_ms);
-        self.0.set(&consumer_name(group, consumer.name).0, &value.0);
+        consumer.with_element(group, |it| _ = self.0.set(it.name, it.value));
     }
 
     /// Removes the consumer and its pending entries, also from the group's list. Returns how many
