@@ -32,7 +32,7 @@ pub(crate) mod submit;
 mod time;
 mod values;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
