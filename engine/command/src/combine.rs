@@ -26,6 +26,7 @@ use super::call::{HandlerResult, run_or_write_error, slot};
 use super::events::Event;
 use super::executor::Executor::{Across, Slot};
 use super::lookup::find;
+use super::plain_read::AtFollower;
 use super::row::{Row, commands, tip};
 use crate::cross_slot::CrossSlotPlan;
 use algebra::Operator::{Difference, Intersection, Union};
@@ -119,7 +120,8 @@ pub(super) const ROWS: &[Row] = commands! {
         combiner: combiner!(sort::sort, false), key_flags: &["RO access", "RO access"],
         categories: "@read @slow @dangerous @set @sortedset @list",
         note: "As `SORT`.",
-        cross_slot: Some(CrossSlotPlan::Sort);
+        cross_slot: Some(CrossSlotPlan::Sort),
+        at_follower: AtFollower::WithPatterns;
 };
 
 /// The handler of every command with a combiner, when its keys are in one slot.

@@ -16,6 +16,7 @@ use crate::cross_slot::CrossSlotPlan;
 use crate::events::{self, Event};
 use crate::key_at;
 use crate::order::Order;
+use crate::plain_read::AtFollower;
 use crate::row::{Row, commands};
 use register::Register;
 pub use sketch::hyperloglog_registers;
@@ -33,7 +34,8 @@ pub(super) const ROWS: &[Row] = commands! {
         "Estimate the number of distinct elements in HyperLogLogs",
         key_flags: &["RW access"],
         cross_slot: Some(CrossSlotPlan::ReadCopies),
-        note: "[Counts as a write](../applications/data-types.md#hyperloglog).";
+        note: "[Counts as a write](../applications/data-types.md#hyperloglog).",
+        at_follower: AtFollower::WithCachedCount;
     "pfmerge" -2 [WRITE DENYOOM MAY_TAKE_LONG] (1 -1 1) HyperLogLog "2.8.9" slot!(pfmerge),
         "Merge HyperLogLogs into the first",
         key_flags: &["RW access insert", "RO access"],
@@ -80,6 +82,11 @@ fn pfcount(call: &mut Call<'_, '_, '_>) -> HandlerResult {
     };
     call.reply.integer(count);
     Ok(())
+}
+
+/// Whether PFCOUNT of this value alone would store its count.
+pub(super) fn has_stale_count(value: &[u8]) -> bool {
+    Sketch::parse(value).is_ok_and(|it| it.cached_count().is_none())
 }
 
 /// `destination [source ...]`. The destination is a source too.

@@ -17,6 +17,7 @@ pub mod monitor;
 pub mod native;
 pub mod number;
 pub mod page;
+pub mod plain_read;
 pub mod pubsub;
 pub mod refused;
 pub mod sentinel;

@@ -10,6 +10,7 @@ use super::events::Event;
 use super::executor::Executor;
 use super::group::CommandGroup;
 use super::order::Order;
+use super::plain_read::AtFollower;
 use super::spec::{Command, Flags, Place};
 
 /// Everything about a command: its row in the command table. The named columns are not fields of
@@ -38,6 +39,8 @@ pub(super) struct Row {
     pub(super) cross_slot: Option<CrossSlotPlan>,
     /// Its order in a pipeline. By default a script is a barrier, and any other command is plain.
     pub(super) order: Order,
+    /// What a follower checks before it executes the command. See [`AtFollower::default_for`].
+    pub(super) at_follower: AtFollower,
     /// The syntax of a command that may block.
     pub(super) blocks: Option<Syntax>,
     /// The keyspace events of a change. For the default, see [`Event::default_for`].
@@ -84,6 +87,7 @@ impl Row {
             combiner: None,
             cross_slot: None,
             order: Order::default_for(&command),
+            at_follower: AtFollower::default_for(&command),
             blocks: None,
             event: Event::default_for(&command),
             keymiss: command.flags.contains(Flags::READONLY),

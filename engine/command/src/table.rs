@@ -20,6 +20,7 @@ use super::executor::Executor::{self, Across, Container, Script, Session, Slot, 
 use super::function::{self, stored::compare_and_swap};
 use super::options::ExpiryUnit::{Millis, Seconds, UnixMillis, UnixSeconds};
 use super::order::Order;
+use super::plain_read::AtFollower;
 use super::pubsub::{self, MessagingCommand, directory};
 use super::row::{self, Row, commands, tip};
 use super::sentinel::{self, SentinelCommand};
@@ -70,7 +71,7 @@ pub(super) const ROW_COUNT: usize = TOP_LEVEL_COUNT + SUBCOMMAND_COUNT;
 
 /// Every row, at the index of its command's number: client commands, internal commands, and then
 /// subcommands.
-static ROWS: [Row; ROW_COUNT] = row::flatten(COMMAND_TABLES);
+pub(super) static ROWS: [Row; ROW_COUNT] = row::flatten(COMMAND_TABLES);
 
 /// The commands that clients can call.
 pub(super) static CLIENT_COMMANDS: [Command; CLIENT_COMMAND_COUNT] =
@@ -286,7 +287,8 @@ const BASIC: &[Row] = commands! {
         key_flags: &["RO"];
     "touch" -2 [READONLY FAST] (1 -1 1) Generic "3.2.1" Split(multi_key::touch, Sum),
         "Count the keys that exist and mark them as used",
-        key_flags: &["RO"];
+        key_flags: &["RO"],
+        at_follower: AtFollower::Never;
     "expire" -3 [WRITE FAST] (1 1 1) Generic "1.0.0" slot!(expiry::expire, Seconds, "expire"),
         "Set a key's time to live in seconds",
         key_flags: &["RW update"], event: Event::Expiry, order: Order::EXPIRE;
@@ -531,11 +533,13 @@ const INTERNAL_ROWS: &[Row] = commands! {
         "Select the database for the following commands of a transaction";
     "gather.get" -4 [READONLY MAY_TAKE_LONG] (3 -1 1) Internal "0.2.0" slot!(gathering::get),
         "Sets and sorted sets, packed for another slot",
-        requires: COLLECTIONS;
+        requires: COLLECTIONS,
+        at_follower: AtFollower::Keys;
     "gather.read" -4 [READONLY MAY_TAKE_LONG] (0 0 0) Internal "0.2.0"
         slot!(gathering::run_with_gathered_sources, false),
         "Combine operands from other slots with local keys, and return the result",
-        requires: COLLECTIONS;
+        requires: COLLECTIONS,
+        at_follower: AtFollower::AnyArgument;
     "gather.store" -4 [WRITE DENYOOM MAY_TAKE_LONG] (0 0 0) Internal "0.2.0"
         slot!(gathering::run_with_gathered_sources, true),
         "Combine operands from other slots with local keys, and store the result",
@@ -596,7 +600,8 @@ const INTERNAL_ROWS: &[Row] = commands! {
         requires: EXTENDED_COMMANDS, event: Event::ByHandler;
     "n.get" 3 [READONLY FAST] (1 1 1) Internal "0.1.0" Slot(native::get),
         "An entry, with or without its value",
-        native_op: "get";
+        native_op: "get",
+        at_follower: AtFollower::Keys;
     "n.set" 6 [WRITE DENYOOM FAST] (1 1 1) Internal "0.1.0" Slot(native::set),
         "Write an entry under a condition",
         native_op: "set", event: Event::NativeSet;

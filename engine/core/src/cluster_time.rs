@@ -15,7 +15,7 @@ use piccolo_schema::time::{Moment, Now, UnixMillis};
 use crate::lease_grants::LEASE_GRANT;
 
 /// Clocks agree if they differ by at most this much. A larger change of one clock is a jump.
-const SKEW_MILLIS_MAX: u64 = 1000;
+pub(crate) const SKEW_MILLIS_MAX: u64 = 1000;
 
 /// A rejected system clock is used again once it is this close, so that the choice does not flap.
 const RECOVERED_SKEW_MILLIS_MAX: u64 = SKEW_MILLIS_MAX / 2;

@@ -203,6 +203,14 @@ impl CountedTable {
         changed
     }
 
+    /// Runs a command that changes nothing.
+    #[inline]
+    pub fn run_read(&mut self, run: impl FnOnce(&mut Tables)) {
+        let before = table_size(&self.0.selected);
+        run(&mut self.0);
+        debug_assert!(before == table_size(&self.0.selected), "a read has changed the table");
+    }
+
     /// Selects a database in this slot's tables, so that `selected` is its table.
     #[inline]
     pub fn select(&mut self, database: Database) {

@@ -124,7 +124,10 @@ impl HomeClaims {
         let busy = busy.max().filter(|percent| *percent >= REPORTED_BUSY_PERCENT_MIN);
         let (commands, mut report) = (sum(|it| it.commands), HomeReport::default());
         let routed = sum(|it| it.routed_commands).min(commands);
-        report.commands = commands as u32;
+        // A local read gains nothing from a leader on its node.
+        let are_reads_local = self.totals.iter().any(|(_, it)| it.are_reads_local);
+        let local_reads = if are_reads_local { sum(|it| it.plain_reads) } else { 0 };
+        report.commands = commands.saturating_sub(local_reads) as u32;
         report.routed_percent = (100 * routed / commands.max(1)) as u8;
         report.transactions = sum(|it| it.transactions) as u32;
         report.conflicts = sum(|it| it.conflicts) as u32;

@@ -42,6 +42,9 @@ use internal::Internal;
 pub(crate) use slot_request::{SlotRequest, encode_command, error_reply, write_reply};
 use step::Step;
 
+/// Marks a plain read for a follower, which executes it under a permit or returns it at once.
+pub(crate) const NO_REDIRECT_ROUND: u32 = u32::MAX;
+
 /// What a request is, which decides how its shard handles it. It is determined once: when the
 /// request is sent, or when it arrives from another node.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -64,7 +67,7 @@ pub(crate) enum Kind {
     Message,
     /// Any other [`Internal`] request. A row of the command table executes it.
     Internal,
-    /// A [`Direct`] request.
+    /// A request for one particular shard: a [`Direct`], or a read with [`NO_REDIRECT_ROUND`].
     Direct,
 }
 
@@ -88,6 +91,7 @@ impl Kind {
     pub(crate) fn of_request(request: &Request<'_>) -> Self {
         match request.kind {
             RequestKind::Sweep if request.id & DIRECT_REQUEST_BIT != 0 => Self::Direct,
+            RequestKind::Sweep if request.fence == NO_REDIRECT_ROUND => Self::Direct,
             kind => Self::of(kind, request.body),
         }
     }

@@ -5,6 +5,7 @@
 
 mod admission;
 mod dispatch;
+mod follower_reads;
 mod messages;
 mod resume;
 mod serve;

@@ -10,7 +10,7 @@ use piccolo_resp::{Args, Span};
 use piccolo_schema::time::Moment;
 
 use crate::shard::Shard;
-use crate::shard::clients::batch::{Batch, ParsedCommand};
+use crate::shard::clients::batch::{Batch, KeyLocation, ParsedCommand};
 use crate::shard::clients::connection::Connection;
 use crate::shard::clients::dispatch::{DispatchResult, Invocation};
 use crate::shard::clients::fast_path::run_fast_path;
@@ -119,6 +119,7 @@ impl Shard {
             server_commands.quorum_loss.tick(clients, env);
         }
         clients.tick(slots, env);
+        clients.io(slots, env).tick_follower_reads();
         clients.submissions.return_expired(env);
         clients.submissions.forwarded.renew_due(&mut clients.connections, &env.context);
         clients.tick_library_lease(slots, env);
@@ -128,6 +129,7 @@ impl Shard {
             LivenessChanges::default()
         };
         for node in &liveness_changes.newly_silent_or_removed {
+            clients.io(slots, env).recall_reads_at(*node);
             clients.forwarder.retry_reads_sent_to(&mut clients.connections, env, *node);
         }
         if checks_peers {
@@ -210,6 +212,7 @@ impl Shard {
                 }
                 LinkEvent::Lost(node, lane) => {
                     server_commands.announcer.on_link_lost(node);
+                    clients.io(slots, env).recall_reads_at(node);
                     clients.forwarder.on_link_lost(&mut clients.connections, env, node, lane);
                 }
             }
@@ -303,6 +306,10 @@ impl Shard {
         }
         if !self.env.context.members.peers.is_empty() {
             self.slots.prefetch_replicas(batch.led_slot_indices_of_writes());
+            if self.env.context.settings.has_local_reads() && batch.commands.len() > 1 {
+                let keys = batch.key_locations().filter_map(KeyLocation::unless_led);
+                self.slots.prefetch_followed(&self.env.context, keys);
+            }
         }
         let mut begin = 0;
         for (connection_id, end) in batch.connection_end_indices.drain(..) {

@@ -1,10 +1,11 @@
-//! Samples the commands that a shard executes as leader, to find its hot keys and slots.
+//! Samples the commands that a shard executes, to find its hot keys and slots.
 
 use std::time::Duration;
 
 use super::slot_load::SlotLoadMeter;
 use crate::shard::protocol::Kind;
 use crate::shard::protocol::internal::Internal;
+use piccolo_command::plain_read::is_plain_read;
 use piccolo_command::script::forwarded_keys;
 use piccolo_command::{Command, Place, find_internal, resolve};
 use piccolo_resp::Args;
@@ -36,6 +37,8 @@ pub(crate) struct KeySampler {
     pub(crate) slots: SlotLoadMeter,
     /// A copy of the shard's, so that the fast path keeps no slot for a rare sample.
     pub(crate) locator: Locator,
+    /// Plain reads run at any replica, so they are no load that a change of leader would move.
+    pub(crate) are_reads_local: bool,
     /// The slot of the sample that is being taken, and the number of its keys so far.
     sampled_keys: Option<(Slot, u32)>,
     /// The commands of this window, once `commands_left` reaches zero.
@@ -53,6 +56,7 @@ impl Default for KeySampler {
             hot_keys: HotKeys::default(),
             slots: SlotLoadMeter::default(),
             locator: Locator::default(),
+            are_reads_local: false,
             sampled_keys: None,
             commands_at_next_sample: PERIOD_MIN.into(),
             commands_left: PERIOD_MIN,
@@ -73,7 +77,7 @@ impl KeySampler {
 
     #[cold]
     pub(crate) fn sample_key(&mut self, database: Database, key: Key<'_>) {
-        self.record_key(database, key);
+        self.record_key(database, key, true);
         self.end_sample();
     }
 
@@ -138,9 +142,10 @@ impl KeySampler {
         if command.name.starts_with("object|") || Database::new(database.number()).is_none() {
             return;
         }
+        let is_plain_read = is_plain_read(command.number);
         let record = |index| {
             let bytes = args.get(index);
-            self.record_key(database, Key { bytes, hash: hasher.hash(bytes) });
+            self.record_key(database, Key { bytes, hash: hasher.hash(bytes) }, is_plain_read);
         };
         if !matches!(command.place, Place::Script(_)) {
             command.keys(args).take(SAMPLE_ITEMS_MAX).for_each(record);
@@ -149,8 +154,11 @@ impl KeySampler {
         }
     }
 
-    fn record_key(&mut self, database: Database, key: Key<'_>) {
+    fn record_key(&mut self, database: Database, key: Key<'_>, is_plain_read: bool) {
         self.hot_keys.record(database, key, self.period);
+        if is_plain_read && self.are_reads_local {
+            return;
+        }
         let first = || (self.locator.slot(database, key.bytes), 0);
         self.sampled_keys.get_or_insert_with(first).1 += 1;
     }

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::LazyLock;
 
 use piccolo_command::number::CommandNumber;
+use piccolo_command::plain_read::is_plain_read;
 use piccolo_command::{Command, Place};
 
 use super::counters::Counters;
@@ -22,6 +23,9 @@ static KEY_COMMANDS: LazyLock<BTreeSet<CommandNumber>> = LazyLock::new(|| {
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct WorkTotals {
     pub(crate) commands: u64,
+    /// The part of `commands` that followers can execute.
+    pub(crate) plain_reads: u64,
+    pub(crate) are_reads_local: bool,
     pub(crate) routed_commands: u64,
     pub(crate) transactions: u64,
     pub(crate) conflicts: u64,
@@ -31,9 +35,15 @@ pub(crate) struct WorkTotals {
 impl WorkTotals {
     pub(crate) fn of(counters: &Counters, gauges: &TransactionGauges) -> Self {
         let calls = counters.calls.successes.commands();
-        let on_keys = calls.filter(|(number, ..)| KEY_COMMANDS.contains(number));
+        let (mut commands, mut plain_reads) = (0, 0);
+        for (number, count, _) in calls.filter(|(number, ..)| KEY_COMMANDS.contains(number)) {
+            commands += count;
+            plain_reads += if is_plain_read(number) { count } else { 0 };
+        }
         Self {
-            commands: on_keys.map(|(_, count, _)| count).sum(),
+            commands,
+            plain_reads,
+            are_reads_local: counters.key_sampler.are_reads_local,
             routed_commands: counters.routed_commands,
             transactions: gauges.committed.get() + gauges.aborted.get(),
             // Group commit hides the conflicts that its members would have.

@@ -41,6 +41,13 @@ impl SlotTable {
                 .is_some_and(|it| it.overdue_field_count(now) == it.len())
     }
 
+    /// The earliest time at which one of its entries, or a field of that entry, expires.
+    #[inline]
+    pub fn first_expiry_of(&self, hash: u64, entry: &Entry<'_>) -> Option<UnixMillis> {
+        let of_field = self.expiring_hash(|| hash, entry).and_then(Collection::first_field_expiry);
+        entry.expires.into_iter().chain(of_field).min()
+    }
+
     /// The fields of one of its entries, if any of them has an expiry time.
     #[inline]
     pub(crate) fn expiring_hash(

@@ -64,6 +64,13 @@ pub(crate) struct KeyLocation {
     pub(crate) hash: u64,
 }
 
+impl KeyLocation {
+    /// The slot and the hash, unless this shard leads the slot.
+    pub(crate) fn unless_led(self) -> Option<(Slot, u64)> {
+        self.slot_index.is_none().then_some((self.slot, self.hash))
+    }
+}
+
 /// Why parsed input is not executed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Rejection {

@@ -7,12 +7,15 @@
 use std::ops::ControlFlow::{self, Break, Continue};
 
 use piccolo_command::number::CommandNumber;
+use piccolo_command::plain_read::is_plain_read;
 use piccolo_command::{OrderClass, Pipelining, Place};
 use piccolo_resp::{Args, Reply, Span};
+use piccolo_schema::ids::Slot;
 
 use super::Clients;
 use super::batch::{KeyLocation, ParsedCommand};
 use super::connection::{Connection, Connections};
+use super::session::Session;
 use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
 use crate::shard::features::users::checks;
@@ -71,6 +74,10 @@ pub(crate) fn run_fast_path(
         let mut reply = outbox.reply_writer(session.resp3);
         let is_executed = if let Some(slot_index) = key_location.slot_index {
             slots.run_fast_path(context, slot_index as usize, context.now, &call, &mut reply)
+        } else if context.settings.has_local_reads()
+            && is_for_follower(slots, context, session, call.slot)
+        {
+            slots.read_at_follower(context, siblings, &call, &mut reply)
         } else {
             let sibling = slots.partition.sibling_shard_of(key_location.slot);
             sibling.is_some_and(|at| run_at_sibling(siblings, at, context, &call, &mut reply))
@@ -96,7 +103,7 @@ pub(crate) fn run_fast_path(
 }
 
 impl Clients {
-    /// Executes a command in a slot that this shard leads, while earlier replies of its client are
+    /// Executes a command in a slot of this shard, while earlier replies of its client are
     /// pending, and queues its reply behind them. If the fast path does not apply, continues with
     /// the command's pipelining, if that is known by then.
     #[inline]
@@ -108,11 +115,17 @@ impl Clients {
         item: &ParsedCommand,
         spans: &[Span],
     ) -> ControlFlow<(), Option<Pipelining>> {
-        let (Some(KeyLocation { slot, slot_index: slot_index @ Some(_), hash }), Ok(command)) =
+        let (Some(KeyLocation { slot, slot_index, hash }), Ok(command)) =
             (item.key_location, &item.command)
         else {
             return Continue(None);
         };
+        if slot_index.is_none()
+            && !(env.context.settings.has_local_reads()
+                && self.may_read_behind_pending_replies(slots, connection_id, command.number, slot))
+        {
+            return Continue(None);
+        }
         let Some(Connection { inbox, outbox, session, .. }) =
             self.connections.get_mut(connection_id)
         else {
@@ -150,7 +163,13 @@ impl Clients {
         let call = FastPathCommand { command, args, slot, database, shared_command_buffers };
         let bytes = &mut self.reply_buffer;
         let reply = &mut Reply::new(bytes, session.resp3);
-        if !slots.run_here_or_at_sibling(context, &mut NoSiblings, slot_index, &call, reply) {
+        let is_executed = match slot_index {
+            Some(_) => {
+                slots.run_here_or_at_sibling(context, &mut NoSiblings, slot_index, &call, reply)
+            }
+            None => slots.read_at_follower(context, &mut NoSiblings, &call, reply),
+        };
+        if !is_executed {
             return declined;
         }
         session.replies.update_estimate(bytes.len());
@@ -165,6 +184,28 @@ impl Clients {
         bytes.shrink_to(QUEUED_REPLY_BYTES_MAX);
         Break(())
     }
+
+    /// Whether a command is a plain read in this shard that would overtake nothing in its slot.
+    #[inline(never)]
+    fn may_read_behind_pending_replies(
+        &mut self,
+        slots: &Slots,
+        connection_id: ConnectionId,
+        command: CommandNumber,
+        slot: Slot,
+    ) -> bool {
+        is_plain_read(command)
+            && slots.partition.sibling_shard_of(slot).is_none()
+            && self.connections.session(connection_id).is_some_and(|it| {
+                it.allows_follower_reads()
+                    && it.replies.last_unanswered_in(slot, it.replies.next_seq()).is_none()
+            })
+    }
+}
+
+#[inline(never)]
+fn is_for_follower(slots: &Slots, context: &Context, session: &Session, slot: Slot) -> bool {
+    session.allows_follower_reads() && slots.routes.get(slot).leader != context.me
 }
 
 #[cold]

@@ -1,12 +1,14 @@
 //! Keeps a connection's replies in the order of its commands. A reply that is not known at once
 //! reserves a position here, and all later replies wait for it.
 
+mod by_slot;
 pub(crate) mod dependencies;
 
 use std::collections::VecDeque;
 
 use piccolo_command::OrderClass;
 use piccolo_command::number::CommandNumber;
+use piccolo_command::plain_read::is_plain_read;
 use piccolo_schema::ids::Slot;
 use piccolo_schema::link::Offer;
 use piccolo_schema::time::Moment;
@@ -19,6 +21,7 @@ use crate::shard::transport::ConnectionId;
 use crate::shard::transport::outbox::{OUTPUT_BYTES_MAX, Outbox};
 use crate::stats::calls::CallResult;
 use crate::stats::durations::Path;
+use by_slot::CommandsBySlot;
 use dependencies::Dependencies;
 
 /// Maximum pending replies per connection. Further commands wait in the inbox.
@@ -51,6 +54,7 @@ pub(crate) struct ReplyOrder {
     /// The pending replies that are known to be short, and need no estimate.
     short_reply_count: usize,
     dependencies: Dependencies,
+    by_slot: Option<Box<CommandsBySlot>>,
     /// The count of destination changes and finished redirect rounds when the queue was last empty.
     /// While it is unchanged, a command can overtake another on its slot only if one of the two
     /// uses a bulk link.
@@ -77,6 +81,8 @@ pub(crate) struct QueuedReply {
     /// The class of the command, if later commands may have to wait for it.
     class: Option<OrderClass>,
     has_short_reply: bool,
+    /// It is a plain read of several slots, and a part of it went to another node.
+    pub(crate) has_forwarded_part: bool,
     /// The request is a transaction of the previous command and this one.
     pub(crate) answers_previous_command: bool,
     /// The client does not want this reply (CLIENT REPLY).
@@ -99,14 +105,25 @@ impl QueuedReply {
         )
     }
 
+    /// Whether its unanswered command is a plain read.
+    pub(crate) fn is_plain_read(&self) -> bool {
+        self.uncounted_call.is_some_and(|(number, _)| is_plain_read(number))
+    }
+
     /// Counts the command's result and duration, now that its reply is known.
     pub(crate) fn record_call(&mut self, context: &mut Context, result: CallResult) {
         let Some((number, at)) = self.uncounted_call.take() else { return };
         let path = match self.sent.map(|sent| sent.to) {
             Some(Destination::Sibling(_)) => Path::Sibling,
-            Some(Destination::Peer(..)) => Path::Forwarded,
+            Some(Destination::Peer(..)) => {
+                context.counters.forwarded_reads += u64::from(is_plain_read(number));
+                Path::Forwarded
+            }
             Some(Destination::Here | Destination::Unknown) => Path::Local,
-            None => Path::Gathered,
+            None => {
+                context.counters.forwarded_reads += u64::from(self.has_forwarded_part);
+                Path::Gathered
+            }
         };
         let took = context.now.moment.since(at).as_micros() as u64;
         context.counters.calls.count_deferred(number, result, took);
@@ -213,6 +230,7 @@ impl ReplyOrder {
             is_rerouted: false,
             class: None,
             has_short_reply: false,
+            has_forwarded_part: false,
             answers_previous_command: false,
             is_muted_by_client,
             uncounted_call: None,

@@ -354,6 +354,15 @@ impl Session {
         self.tracking().is_some_and(TrackingOptions::tracks_reads)
     }
 
+    /// Whether followers may answer its plain reads. Only leaders track and watch keys, and a
+    /// cluster client expects MOVED.
+    #[inline]
+    pub(crate) fn allows_follower_reads(&self) -> bool {
+        self.listener_kind == ListenerKind::Client
+            && self.tracking().is_none()
+            && self.watched.len() == 0
+    }
+
     /// Whether a command may write its reply straight to the outbox.
     #[inline]
     pub(crate) fn allows_fast_path(&self) -> bool {

@@ -67,7 +67,7 @@ impl ChangeFeed {
     /// Whether a command may cause a keyspace event, which only the slow path publishes. A read
     /// does if it finds an expired key, or none.
     #[inline]
-    pub(super) fn may_notify(&self, writes: bool, has_expired_keys: impl Fn() -> bool) -> bool {
+    pub(crate) fn may_notify(&self, writes: bool, has_expired_keys: impl Fn() -> bool) -> bool {
         self.event_classes.is_some_and(|it| writes || it.contains(b'm') || has_expired_keys())
     }
 

@@ -2,6 +2,7 @@
 //! retried after a redirect, and after a node failure if that is safe.
 
 pub(crate) mod direct;
+mod follower_reads;
 mod long_replies;
 mod mixed_versions;
 mod pipeline;
@@ -47,6 +48,7 @@ use crate::shard::runtime::io::ShardIo;
 use crate::shard::slots::Slots;
 use crate::shard::transport::ConnectionId;
 use direct::DirectRequests;
+use follower_reads::FollowerReads;
 use long_replies::LongReplyFetches;
 use requests::{InFlightPathsBySlot, PARKED_RETRY_DELAY, PendingRequest, RequestTimeout, Requests};
 
@@ -66,6 +68,7 @@ pub(crate) struct Forwarder {
     long_reply_fetches: LongReplyFetches,
     /// The requests that go to one particular shard, not to whichever node leads a slot.
     pub(crate) direct: DirectRequests,
+    follower_reads: FollowerReads,
 }
 
 impl Forwarder {
@@ -354,7 +357,8 @@ impl ShardIo<'_> {
         true
     }
 
-    /// Sends a request to the slot's leader, now or once the leader is known.
+    /// Sends a request to the slot's leader, now or once the leader is known. A plain read may go
+    /// to a follower first.
     pub(super) fn forward(&mut self, request: SlotRequest<'_>, resp3: bool, reply_to: ReplyTo) {
         let Self { connections, env, forwarder, .. } = self;
         let SlotRequest { slot, database, kind, is_write, body, .. } = request;
@@ -384,6 +388,9 @@ impl ShardIo<'_> {
         // A transaction applies its writes by internal commands.
         if connections.noloop.has_clients() && (is_write || !kind.is_from_client()) {
             connections.noloop.record_write(id, reply_to.connection_id);
+        }
+        if forwarder.follower_reads.is_active {
+            return self.send_to_follower_or_leader(id);
         }
         self.send_or_park(id, None);
     }
@@ -432,7 +439,7 @@ impl ShardIo<'_> {
         }
         let Some(request) = forwarder.requests.get_mut(id) else { return };
         (request.destination, request.head.redirect_round) = (Some(to), fence);
-        transmit(slots, env, id, request);
+        transmit(slots, env, id, request.head, request);
         self.deliver_same_shard_answers();
     }
 
@@ -495,6 +502,10 @@ impl ShardIo<'_> {
                 let Some(request) = forwarder.requests.remove(id) else { return };
                 connections.deliver_value(&mut env.context, request.reply_to, value);
             }
+            Answer::Redirect(route) if forwarder.is_at_follower(id) => {
+                slots.learn_route(env, &route, true);
+                self.recall_with_later_reads(id);
+            }
             Answer::Redirect(route) => forwarder.on_redirect(slots, env, id, &route),
             Answer::Unknown => forwarder.fail_lost_request(connections, &mut env.context, id),
         }
@@ -551,9 +562,16 @@ fn on_script_left_slot(
 
 /// Passes a request to its destination. A local slot answers by request id like any other, so that
 /// a redirect finds the request again.
-fn transmit(slots: &mut Slots, env: &mut ShardEnv, id: u64, request: &PendingRequest) {
-    let (work, address) =
-        (SlotWorkRequest { head: request.head, body: &request.body }, ReturnAddress::Own(id));
+#[expect(clippy::inline_always, reason = "a call would cost every forwarded command")]
+#[inline(always)]
+fn transmit(
+    slots: &mut Slots,
+    env: &mut ShardEnv,
+    id: u64,
+    head: SlotRequestHeader,
+    request: &PendingRequest,
+) {
+    let (work, address) = (SlotWorkRequest { head, body: &request.body }, ReturnAddress::Own(id));
     let long = (request.body.len() >= LONG_VALUE_BYTES_MIN).then(|| request.body.clone());
     match request.destination {
         Some(Destination::Here) => {
@@ -572,7 +590,8 @@ fn transmit(slots: &mut Slots, env: &mut ShardEnv, id: u64, request: &PendingReq
         Some(Destination::Peer(node, lane)) => {
             env.send_request(node, lane, id, &work);
             // A sweep over all slots is one command, not thousands.
-            env.context.counters.forwarded_commands += u64::from(work.head.kind.is_from_client());
+            env.context.counters.forwarded_commands +=
+                u64::from(request.head.kind.is_from_client());
         }
         Some(Destination::Unknown) | None => {
             debug_assert!(false, "a request without a destination must be parked");

@@ -75,6 +75,7 @@ impl Clients {
             connections.task_queue.next_turn.push(id);
         }
         self.io(slots, env).with_timeout(deadline.map(|it| it.since(now.moment)), |io| {
+            io.note_forwarded_parts(id, &requests);
             for request in requests {
                 let reply_to =
                     ReplyTo { connection_id, reply_seq, task_part_index: request.task_part_id };

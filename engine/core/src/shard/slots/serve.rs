@@ -25,11 +25,11 @@ use crate::shard::features::scripts::leader::{lacks_lease_for, raise_format_if_s
 use crate::shard::mesh::error::ClusterError;
 use crate::shard::mesh::too_long;
 use crate::shard::mesh::work::{Requester, RequestingShard, SlotRequestHeader, SlotWorkRequest};
-use crate::shard::protocol::Kind;
 use crate::shard::protocol::answer::Answer;
 use crate::shard::protocol::failure::passes_on;
 use crate::shard::protocol::slot_request::is_error;
 use crate::shard::protocol::step::StepAnswer;
+use crate::shard::protocol::{Kind, NO_REDIRECT_ROUND};
 use crate::shard::replicas::locks::Admission;
 use crate::shard::replicas::scratch::RETAINED_REPLY_BYTES_MAX;
 
@@ -43,7 +43,10 @@ impl Slots {
         requester: Requester,
     ) {
         if work.head.kind == Kind::Direct {
-            return self.serve_direct(env, work, requester);
+            return match work.head.redirect_round {
+                NO_REDIRECT_ROUND => self.serve_follower_read(env, work, requester),
+                _ => self.serve_direct(env, work, requester),
+            };
         }
         if work.head.deadline <= env.context.now.moment {
             // Past its deadline, and the client already got UNKNOWN: do not execute.
@@ -182,7 +185,7 @@ impl Slots {
     /// Sends a reply once the `awaited` version is committed, and its messages are delivered.
     #[expect(clippy::inline_always, reason = "a call would cost every replicated write")]
     #[inline(always)]
-    fn send_or_queue_reply(
+    pub(super) fn send_or_queue_reply(
         &mut self,
         env: &mut ShardEnv,
         slot_index: usize,

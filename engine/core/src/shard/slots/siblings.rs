@@ -62,7 +62,7 @@ impl Slots {
         sibling.is_some_and(|at| run_at_sibling(siblings, at, context, call, reply))
     }
 
-    /// Prefetches the keys that siblings lead, in each sibling that can be borrowed: first the
+    /// Prefetches the keys that siblings serve, in each sibling that can be borrowed: first the
     /// slots, then the buckets and replicas, then the entries.
     pub(crate) fn prefetch_at_siblings(
         &self,
@@ -70,7 +70,8 @@ impl Slots {
         keys: &(impl Iterator<Item = (Slot, u64)> + Clone),
         siblings: &mut dyn Siblings,
     ) {
-        let is_led = |slot| self.routes.get(slot).leader == context.me;
+        let is_served =
+            |slot| self.routes.get(slot).leader == context.me || context.settings.has_local_reads();
         // A bit for each shard of the largest node.
         let (mut visited, mut rest) = ([0_u64; 4], keys.clone());
         let mut unvisited_count = context.shards - 1;
@@ -79,13 +80,13 @@ impl Slots {
         {
             let Some(index) = self.partition.sibling_shard_of(slot) else { continue };
             let (word, bit) = (usize::from(index / 64) % visited.len(), 1 << (index % 64));
-            if visited[word] & bit != 0 || !is_led(slot) {
+            if visited[word] & bit != 0 || !is_served(slot) {
                 continue;
             }
             visited[word] |= bit;
             unvisited_count -= 1;
             let others =
-                rest.clone().filter(|(slot, _)| self.shard_of(*slot) == index && is_led(*slot));
+                rest.clone().filter(|(slot, _)| self.shard_of(*slot) == index && is_served(*slot));
             let keys = std::iter::once(first).chain(others);
             let Some(Sibling { slots, .. }) = siblings.take(index) else { continue };
             for (slot, _) in keys.clone() {

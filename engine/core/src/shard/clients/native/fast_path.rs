@@ -139,12 +139,20 @@ fn look_up_for_fast_get<'a>(
     kind: GetKind,
 ) -> Option<Answer<'a>> {
     let slot = context.locator.database_slot(database).unwrap_or(slot);
-    let slot_index = slots.slot_index_if_fast_path(context, slot, database, false)?;
-    let local_slot = &mut slots.local_slots[slot_index];
-    if context.memory.policy.counts_uses() {
-        local_slot.table.modify_without_totals(database, |table| table.count_use(hash, key));
-    }
-    let entry = local_slot.table.selected.get(hash, key);
+    let slot_index = match slots.slot_index_if_fast_path(context, slot, database, false) {
+        Some(slot_index) => {
+            if context.memory.policy.counts_uses() {
+                let tables = &mut slots.local_slots[slot_index].table;
+                tables.modify_without_totals(database, |table| table.count_use(hash, key));
+            }
+            slot_index
+        }
+        None if context.settings.has_local_reads() => {
+            slots.begin_follower_lookup(context, (slot, database), Key { bytes: key, hash })?
+        }
+        None => return None,
+    };
+    let entry = slots.local_slots[slot_index].table.selected.get(hash, key);
     let has_expired =
         |entry: store::Entry<'_>| entry.expires.is_some_and(|at| at <= context.now.wall);
     if entry.is_some_and(|entry| entry.is_collection || has_expired(entry)) {

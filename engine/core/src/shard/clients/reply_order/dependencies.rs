@@ -298,6 +298,7 @@ impl ReplyOrder {
             (pending.state, pending.sent) = (ReplyState::Waiting, Some(sent));
             pending.class = pending.class.filter(|_| first.refusal.is_none());
             self.add_in_flight(sent);
+            self.index_deferred_command(sent.slot, first.reply_seq);
             queue.pop_front()
         });
         if let Some(DeferredCommand { reply_seq, request, .. }) = &ready {

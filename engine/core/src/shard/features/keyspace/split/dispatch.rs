@@ -7,7 +7,6 @@ use std::ops::Range;
 
 use piccolo_command::Merge;
 use piccolo_resp::{Reply, Span, value};
-use piccolo_schema::database::Database;
 use piccolo_schema::ids::Slot;
 use piccolo_store::LONG_VALUE_BYTES_MIN;
 
@@ -16,6 +15,7 @@ use crate::shard::clients::Clients;
 use crate::shard::clients::batch::KeyLocation;
 use crate::shard::clients::dispatch::Invocation;
 use crate::shard::clients::parse::locate_key;
+use crate::shard::clients::session::Session;
 use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
 use crate::shard::replicas::fast_path::FastPathCommand;
@@ -72,7 +72,7 @@ impl Clients {
         if is_short && session.allows_fast_path() {
             parts.group_keys(slots, &env.context, call);
             parts.prefetch(slots, &env.context, siblings);
-            parts.execute((slots, env, siblings), call, database, session.resp3);
+            parts.execute((slots, env, siblings), call, session);
             let is_too_long = merge == Merge::Values && parts.answers.len() > bytes_max;
             if is_too_long || parts.have_all_succeeded() && parts.answers.len() <= ANSWER_BYTES_MAX
             {
@@ -117,9 +117,12 @@ impl FastPathParts {
         }
     }
 
-    fn prefetch(&self, slots: &Slots, context: &Context, siblings: &mut dyn Siblings) {
+    fn prefetch(&self, slots: &mut Slots, context: &Context, siblings: &mut dyn Siblings) {
         let locations = self.parts.iter().map(|part| part.location);
         slots.prefetch(locations.clone().filter_map(|it| Some((it.slot_index? as usize, it.hash))));
+        if context.settings.has_local_reads() {
+            slots.prefetch_followed(context, locations.clone().filter_map(KeyLocation::unless_led));
+        }
         if context.shards > 1 {
             slots.prefetch_at_siblings(context, &locations.map(|it| (it.slot, it.hash)), siblings);
         }
@@ -131,8 +134,7 @@ impl FastPathParts {
         &mut self,
         (slots, env, siblings): (&mut Slots, &mut ShardEnv, &mut dyn Siblings),
         &Invocation { command, ref args, .. }: &Invocation<'_>,
-        database: Database,
-        resp3: bool,
+        session @ &Session { database, resp3, .. }: &Session,
     ) {
         let ShardEnv { context, shared_command_buffers, .. } = env;
         let (first, step) = (usize::from(command.keys.first), usize::from(command.keys.step));
@@ -153,7 +155,12 @@ impl FastPathParts {
             let args = args.with_spans(&self.spans).with_hash(1, hash);
             let call = FastPathCommand { command, args, slot, database, shared_command_buffers };
             let reply = &mut Reply::new(&mut self.answers, resp3);
-            slots.run_here_or_at_sibling(context, siblings, slot_index, &call, reply);
+            if !slots.run_here_or_at_sibling(context, siblings, slot_index, &call, reply)
+                && context.settings.has_local_reads()
+                && session.allows_follower_reads()
+            {
+                slots.read_at_follower(context, siblings, &call, reply);
+            }
             part.answer = start..self.answers.len();
         }
     }
