@@ -22,6 +22,7 @@ pub mod channel;
 pub mod cluster;
 pub(crate) mod connector;
 pub mod lane;
+mod local_reads;
 pub mod node;
 pub mod redis;
 mod routing;

@@ -15,12 +15,13 @@ pub(crate) struct Attempts<'a> {
     /// The last connection error, which the calls without a result get in the end.
     pub(crate) failure: Option<Error>,
     remaining: u32,
+    started: u32,
 }
 
 impl<'a> Attempts<'a> {
     pub(crate) fn new(calls: &'a [Call<'a>], attempts_max: u32) -> Self {
         let (todo, results) = ((0..calls.len()).collect(), vec![None; calls.len()]);
-        Self { calls, todo, results, failure: None, remaining: attempts_max.max(1) }
+        Self { calls, todo, results, failure: None, remaining: attempts_max.max(1), started: 0 }
     }
 
     /// Selects the calls of the next attempt. Returns whether there is one.
@@ -29,7 +30,12 @@ impl<'a> Attempts<'a> {
         self.todo.retain(|index| self.results[*index].is_none());
         let has_next = self.remaining > 0 && !self.todo.is_empty();
         self.remaining -= u32::from(has_next);
+        self.started += u32::from(has_next);
         has_next
+    }
+
+    pub(crate) fn is_retry(&self) -> bool {
+        self.started > 1
     }
 
     pub(crate) fn into_results(self) -> Vec<Result<Outcome, Error>> {

@@ -108,6 +108,13 @@ impl Client {
         self.database = database;
     }
 
+    /// Sends gets, and batches of only gets, to the first seed instead of the leaders. That saves
+    /// time if the seed is in this zone and the cluster has `local-reads` on. Reads stay
+    /// linearizable, and are retried at the leaders if the seed fails.
+    pub fn set_local_reads(&mut self, is_enabled: bool) {
+        self.routing.has_local_reads = is_enabled;
+    }
+
     /// Reads an entry.
     ///
     /// # Errors
@@ -322,8 +329,15 @@ impl Client {
         let mut calls_by_node: BTreeMap<String, NodeCalls> = BTreeMap::new();
         self.fallback_address = None;
         self.links.values_mut().for_each(Link::invalidate_open_check);
+        let mut local = self.routing.local_address(attempts);
+        if let Some(address) = local.take_if(|it| self.ensure_link(it).is_err()) {
+            self.routing.mark_unreachable(address);
+        }
         for index in attempts.todo.iter().rev() {
-            let address = self.connect_to_node_for(&attempts.calls[*index])?;
+            let address = match &local {
+                Some(address) => address.clone(),
+                None => self.connect_to_node_for(&attempts.calls[*index])?,
+            };
             calls_by_node.entry(address).or_default().unsent_call_indexes.push(*index);
         }
         let mut outcome = Ok(());

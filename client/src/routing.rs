@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use piccolo_schema::database::Database;
 
+use crate::attempts::Attempts;
 use crate::call::{Call, Outcome};
 use crate::ring::Ring;
 
@@ -24,6 +25,7 @@ pub(crate) struct Routing {
     unreachable_addresses: BTreeSet<String>,
     calls_until_ring_refresh: u64,
     rotation: usize,
+    pub(crate) has_local_reads: bool,
 }
 
 impl Routing {
@@ -33,6 +35,18 @@ impl Routing {
 
     pub(crate) fn ring(&self) -> &Ring {
         &self.ring
+    }
+
+    /// The first seed, if it gets this attempt instead of the leaders. A batch with a write goes to
+    /// the leaders as a whole, which keeps the calls on one key in order.
+    pub(crate) fn local_address(&mut self, attempts: &Attempts<'_>) -> Option<String> {
+        let only_reads = || attempts.calls.iter().all(|it| it.is_keyed() && !it.is_write());
+        let seed = self.seeds.first().filter(|_| self.has_local_reads && only_reads())?.clone();
+        if attempts.is_retry() {
+            self.mark_unreachable(seed);
+            return None;
+        }
+        (!self.unreachable_addresses.contains(&seed)).then_some(seed)
     }
 
     /// The leader of the key of `call`, unless it is unknown or unreachable.

@@ -244,3 +244,22 @@ fn calls_fall_back_to_another_node_if_the_leader_is_unreachable() {
         assert!(matches!(result, Ok(Outcome::Entry(entry)) if entry.value == b"good"));
     }
 }
+
+#[test]
+fn local_reads_go_to_the_first_seed_unless_their_batch_writes_or_the_seed_fails() {
+    fn seed(op: &Op<'_>) -> Option<Answer<'static>> {
+        let Op::Topology = op else { return Some(entry(b"seed")) };
+        let nodes = vec![Node { client: node(vec![good]), ..Node::default() }];
+        let leaders = vec![Range { first: 0, last: 16_383, node: 0 }];
+        Some(Answer::Topology(Topology { nodes, leaders }))
+    }
+    let failing: Behavior = |op| seed(op).filter(|_| matches!(op, Op::Topology));
+    for (behavior, value) in [(seed as Behavior, b"seed"), (failing, b"good")] {
+        let mut client = Client::connect(&[node(vec![behavior])], Options::default()).unwrap();
+        assert_eq!(client.get(b"k").unwrap().unwrap().value, b"good");
+        client.set_local_reads(true);
+        assert_eq!(client.get(b"k").unwrap().unwrap().value, value);
+        let outcomes = client.batch(&[Call::set(b"k", b"v", SetHow::default()), Call::get(b"k")]);
+        assert!(matches!(&outcomes[1], Ok(Outcome::Entry(it)) if it.value == b"good"));
+    }
+}

@@ -1,5 +1,5 @@
-//! The settings for users and TLS. They are no fields of [`Settings`] and [`Config`], because users
-//! of the released library may build those with literals.
+//! The settings for users, TLS and local reads. They are no fields of [`Settings`] and [`Config`],
+//! because users of the released library may build those with literals.
 
 use std::fmt::Write as _;
 use std::net::IpAddr;
@@ -21,6 +21,12 @@ pub(crate) enum UsersMode {
     Off,
     Allow,
     Require,
+}
+
+#[derive(ValueEnum, Clone, Copy, Debug, PartialEq, Eq)]
+enum LocalReads {
+    No,
+    Yes,
 }
 
 /// The flags for users and TLS as given, before anything is checked.
@@ -50,6 +56,9 @@ pub(super) struct SecuritySettings {
     /// allow (HTTP too, clear text to nodes), prefer (HTTP too) or require [default: require]
     #[arg(long, env = "CERIALIZER_TLS_MODE", value_name = "MODE")]
     tls_mode: Option<Mode>,
+    /// Send reads to the first of --nodes, not to the leaders [default: no]
+    #[arg(long, env = "CERIALIZER_LOCAL_READS", value_name = "WHETHER")]
+    local_reads: Option<LocalReads>,
 }
 
 impl SecuritySettings {
@@ -64,6 +73,7 @@ impl SecuritySettings {
             tls_ca: self.tls_ca.or(lower.tls_ca),
             tls_auth_clients: self.tls_auth_clients.or(lower.tls_auth_clients),
             tls_mode: self.tls_mode.or(lower.tls_mode),
+            local_reads: self.local_reads.or(lower.local_reads),
         }
     }
 
@@ -145,6 +155,7 @@ impl Security {
         let mut text = Config { nodes, ..config.clone() }.to_toml();
         let path = |path: &Option<PathBuf>| path.as_ref().map(|path| path.display().to_string());
         let users = given.users.and_then(|mode| mode.to_possible_value());
+        let local_reads = given.local_reads.and_then(|it| it.to_possible_value());
         for (key, value) in [
             ("users", users.map(|mode| mode.get_name().to_owned())),
             ("node-user", given.node_user.clone()),
@@ -153,6 +164,7 @@ impl Security {
             ("tls-ca", path(&given.tls_ca)),
             ("tls-auth-clients", given.tls_auth_clients.map(|auth| auth.to_string())),
             ("tls-mode", given.tls_mode.map(|mode| mode.to_string())),
+            ("local-reads", local_reads.map(|it| it.get_name().to_owned())),
         ] {
             if let Some(value) = value {
                 writeln!(text, "{key} = {}", Value::String(value)).unwrap_or_default();
@@ -174,6 +186,10 @@ impl Security {
 
     pub(crate) fn node_user(&self) -> Option<&str> {
         self.given.node_user.as_deref()
+    }
+
+    pub(crate) fn has_local_reads(&self) -> bool {
+        self.given.local_reads == Some(LocalReads::Yes)
     }
 
     pub(crate) fn tls_mode(&self) -> Mode {

@@ -46,7 +46,7 @@ impl Service {
         };
         let permit = self.admission.acquire_body_permit().await?;
         // The cluster counts its own failures to connect.
-        let connected = self.cluster.body_connection(key).await;
+        let connected = self.cluster.download_connection(key).await;
         let (node, mut connection) = connected.map_err(|why| problem_from_failure(&why, false))?;
         let answer = tokio::time::timeout(self.node_timeout, connection.get(key)).await;
         let mut entry = match answer.unwrap_or(Err(Failure::Timeout)).map_err(failed)? {

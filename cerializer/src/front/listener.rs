@@ -115,6 +115,7 @@ fn start_handler(
     let connector =
         Connector::new(security.node_user(), config.node_password.as_deref(), client_tls);
     let cluster = Cluster::with_connector(config, connector, clock.clone());
+    cluster.local_reads().set_enabled(security.has_local_reads());
     let service =
         Service::with_security(config, security, Rc::clone(&cluster), Rc::clone(connections))?;
     if let Some(tls) = &server_tls {

@@ -9,8 +9,9 @@ use piccolo_schema::kv::Op;
 pub use self::answers::Answers;
 use self::answers::{AnswerCollector, RequestIndexAndSlot};
 use super::answer::{Answer, Failure};
-use super::cluster::{Cluster, NODES_TRIED_MAX, is_read};
+use super::cluster::{Cluster, NODES_TRIED_MAX, is_local_read, is_read};
 use super::lane::Lane;
+use super::local_reads::needs_leader;
 use super::node::Node;
 use super::routing::is_among;
 use crate::key::Key;
@@ -55,6 +56,12 @@ impl Cluster {
     /// Like [`Cluster::call`] for each of `calls`. All calls are sent before any is awaited, so
     /// that the calls for one node share a frame. They are executed in any order.
     pub async fn call_all(&self, calls: &[impl Call]) -> Answers {
+        if let Some(node) = self.local_node()
+            && calls.iter().all(|call| is_local_read(&call.op()))
+            && let Some(answers) = Box::pin(self.try_local_node(read_all_at(node, calls))).await
+        {
+            return answers;
+        }
         let mut answers = Answers::all_unanswered(calls.len());
         let mut unanswered: Vec<usize> = (0..calls.len()).collect();
         let mut failed = Vec::new();
@@ -125,4 +132,13 @@ impl Cluster {
         self.record_whether_slot_is_served(call.key(), answer);
         self.should_fail_over(answer, is_read(&call.op()))
     }
+}
+
+/// The answers of one node, if it has served all reads.
+async fn read_all_at(node: Rc<Node>, calls: &[impl Call]) -> Option<Answers> {
+    let collector = AnswerCollector::new(Answers::all_unanswered(calls.len()));
+    let requests = (0..calls.len()).map(|at| RequestIndexAndSlot::new(at, None)).collect();
+    CallsForConnection { node, lane: Lane::Forwarded, requests }.send(calls, &collector).await;
+    let answers = collector.wait_for_all().await;
+    (!(0..calls.len()).filter_map(|at| answers.other(at)).any(needs_leader)).then_some(answers)
 }

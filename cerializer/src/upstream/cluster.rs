@@ -16,6 +16,7 @@ use super::body_connection::BodyConnection;
 use super::channel::Endpoint;
 use super::connector::Connector;
 use super::lane::Lane;
+use super::local_reads::{LOCAL_READ_TIMEOUT, LocalReads, needs_leader};
 use super::node::Node;
 use super::redis;
 use super::routing::{RoutingTable, is_among};
@@ -60,6 +61,7 @@ pub struct Cluster {
 struct SharedState {
     topology: RefCell<Rc<Topology>>,
     topology_refresh_needed: Notify,
+    local_reads: LocalReads,
     /// The number of failed requests to nodes, by [`Failure::kind`].
     failures: RefCell<BTreeMap<&'static str, u64>>,
 }
@@ -132,6 +134,18 @@ impl Cluster {
     /// The failure of the last node tried.
     pub async fn call(&self, key: Key<'_>, op: Op<'_>) -> Result<Answer, Failure> {
         let slot = key.slot();
+        if let Some(node) = self.local_node().filter(|_| is_local_read(&op)) {
+            let read = async {
+                let answer =
+                    node.call(self.choose_connection_lane(key, false), key, slot, op).await;
+                self.record_whether_slot_is_served(key, &answer);
+                Some(answer).filter(|it| !needs_leader(it))
+            };
+            // Boxed, or every request's future would contain a timer.
+            if let Some(answer) = Box::pin(self.try_local_node(read)).await {
+                return answer;
+            }
+        }
         let leader = self.leader(slot);
         let mut node = leader.clone().unwrap_or_else(|| self.pick_untried_node(&[]));
         let mut tried = Vec::new();
@@ -167,7 +181,43 @@ impl Cluster {
         self.connect_with_failover(self.leader(key.slot()), connect).await
     }
 
-    /// A RESP connection in the database of `key`, to its leader or else to another node.
+    /// As [`Self::body_connection`], but prefers the local node.
+    pub(crate) async fn download_connection(
+        &self,
+        key: Key<'_>,
+    ) -> Result<(Rc<Node>, BodyConnection), Failure> {
+        let connect = async |node: &Node| node.body_connection().await;
+        self.connect_with_failover(self.local_node_or_leader(key), connect).await
+    }
+
+    pub(crate) fn local_reads(&self) -> &LocalReads {
+        &self.shared.local_reads
+    }
+
+    /// The node that gets reads in place of the leaders, if any.
+    #[inline]
+    pub(super) fn local_node(&self) -> Option<Rc<Node>> {
+        self.local_reads().is_in_use(&self.clock).then(|| self.routing.borrow().first_seed())?
+    }
+
+    fn local_node_or_leader(&self, key: Key<'_>) -> Option<Rc<Node>> {
+        self.local_node().or_else(|| self.leader(key.slot()))
+    }
+
+    /// Awaits reads at the local node. Without a result in time, the leaders get the next reads.
+    pub(super) async fn try_local_node<T>(
+        &self,
+        reads: impl Future<Output = Option<T>>,
+    ) -> Option<T> {
+        let result = tokio::time::timeout(LOCAL_READ_TIMEOUT, reads).await.ok().flatten();
+        if result.is_none() {
+            self.local_reads().record_failure(&self.clock);
+        }
+        result
+    }
+
+    /// A RESP connection in the database of `key`: to the local node, the key's leader, or else to
+    /// another node.
     ///
     /// # Errors
     ///
@@ -177,7 +227,7 @@ impl Cluster {
             self.idle.shrink_to(0);
         }
         let connect = async |node: &Node| node.redis(&self.idle).await?.select(key.database).await;
-        Ok(self.connect_with_failover(self.leader(key.slot()), connect).await?.1)
+        Ok(self.connect_with_failover(self.local_node_or_leader(key), connect).await?.1)
     }
 
     /// A new, authenticated RESP connection that never enters the pool, to any node. Prefers
@@ -418,4 +468,9 @@ impl Cluster {
 /// Whether `op` changes nothing, and so is safe to retry: a get, a scan or a topology request.
 pub(super) fn is_read(op: &Op<'_>) -> bool {
     matches!(op, Op::Get(_) | Op::Scan(_) | Op::Topology)
+}
+
+/// Whether a follower can execute `op`.
+pub(super) fn is_local_read(op: &Op<'_>) -> bool {
+    matches!(op, Op::Get(_))
 }

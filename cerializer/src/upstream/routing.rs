@@ -90,6 +90,12 @@ impl RoutingTable {
         self.live_nodes_by_ring_index.get(self.ring.owner_at(slot)?)?.clone()
     }
 
+    /// The first seed, unless it is known to hang.
+    pub(super) fn first_seed(&self) -> Option<Rc<Node>> {
+        let node = self.nodes_by_address.get(self.seeds.first()?)?;
+        (!node.has_stalled_connections() && !self.is_dead(node)).then(|| Rc::clone(node))
+    }
+
     /// Picks an untried node round-robin, a connected one if possible. If all nodes were tried,
     /// returns the first of `tried`.
     pub(super) fn pick_untried_node(&self, tried: &[Rc<Node>]) -> Rc<Node> {

@@ -49,6 +49,11 @@ impl Client {
         self.database = database;
     }
 
+    /// [Sends gets to the first seed](crate::Client::set_local_reads), for all clones.
+    pub fn set_local_reads(&self, is_enabled: bool) {
+        self.cluster.set_local_reads(is_enabled);
+    }
+
     /// A copy of the slot leaders, as last fetched.
     pub fn ring(&self) -> Ring {
         self.cluster.ring()

@@ -39,6 +39,10 @@ impl Cluster {
         self.nodes().routing.ring().clone()
     }
 
+    pub(super) fn set_local_reads(&self, is_enabled: bool) {
+        self.nodes().routing.has_local_reads = is_enabled;
+    }
+
     /// Refreshes the ring when due, in a task, so that no caller waits for it or cancels it.
     pub(super) fn count_calls(self: &Arc<Self>, calls: usize) {
         if self.nodes().routing.count_calls(calls) {
@@ -91,12 +95,14 @@ impl Cluster {
     async fn links_for(
         &self,
         database: Database,
-        Attempts { calls, todo, .. }: &Attempts<'_>,
+        attempts @ Attempts { calls, todo, .. }: &Attempts<'_>,
     ) -> Result<Vec<Arc<Link>>, Error> {
         let leaders: Vec<_> = {
             let Nodes { routing, links } = &mut *self.nodes();
-            let addresses =
-                todo.iter().map(|index| routing.leader_address(database, &calls[*index]));
+            let local = routing.local_address(attempts);
+            let addresses = todo.iter().map(|index| {
+                local.as_deref().or_else(|| routing.leader_address(database, &calls[*index]))
+            });
             addresses.map(|address| Some(self.link_to(address?, links))).collect()
         };
         let (mut links, mut fallback) = (Vec::with_capacity(todo.len()), None);
