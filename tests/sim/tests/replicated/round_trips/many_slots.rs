@@ -362,18 +362,25 @@ fn a_woken_move_does_not_fill_a_key_that_a_round_skips() {
     assert_eq!(outcomes.len(), 2, "moves must come before and after the pops");
 }
 
-/// Workers at host 0 compete for two jobs per queue. After `delay`, host 2 dies, and
-/// another client refills its first queue. Returns whether that queue was never empty.
-fn refill_during_failover(keys: &[String], worker_count: usize, delay: Duration) -> bool {
+/// Workers at `host` compete for two jobs per queue. After `delay`, the first queue's leader dies,
+/// and a client of the third host refills that queue. Returns whether a pop was undone.
+fn refill_during_failover(worker_count: usize, host: usize, delay: Duration) -> bool {
     let mut cluster = Cluster::new();
-    let (workers, others) = (cluster.workers(worker_count, 1), cluster.workers(4, 2));
-    let (pusher, reader) = (others[1], others[3]);
+    let clients = cluster.workers(2 * worker_count, 2);
+    let workers: Vec<_> = clients.chunks(2).map(|it| it[host]).collect();
+    let (pusher, reader) = (clients[1 - host], clients[3 - host]);
+    let mut names = (0..1000).map(|it| format!("q{it}"));
+    let keys = [0, 2, 1, 0, 2, 1, 0, 1, 2].map(|leader| {
+        let fits = |key: &String| cluster.world.server_of(slot_of(key.as_bytes())) == Some(leader);
+        names.find(fits).expect("each host leads slots")
+    });
     let (urgent, later) = (&keys[1], &keys[2..]);
     for key in &keys[1..] {
         cluster.call(&format!("RPUSH {key} a b"));
     }
     cluster.send(&workers, &format!("BLPOP {} 0", keys.join(" ")));
     cluster.world.run(delay);
+    cluster.world.network.capture = Some(BTreeMap::new());
     cluster.world.kill(2);
     cluster.world.run(PAUSE);
     cluster.send(&[reader], &format!("LLEN {}", later[0]));
@@ -389,26 +396,18 @@ fn refill_during_failover(keys: &[String], worker_count: usize, delay: Duration)
             assert_eq!(jobs.words(), ["a", "b"], "{key} after {delay:?}");
         }
     }
-    was_never_empty
+    let streams = cluster.world.network.capture.take().expect("it was set");
+    streams.values().any(|it| String::from_utf8_lossy(it).contains("BLOCKED.RETURN"))
 }
 
 #[test]
 #[ignore = "needs minutes, or the few-slots feature"]
 fn workers_skip_no_key_whose_pops_are_lost_with_its_leader() {
-    let mut world = Cluster::new().world;
-    let before = world.served_by();
-    world.kill(2);
-    world.run(5 * SECOND);
-    let (after, mut names) = (world.served_by(), (0..1000).map(|it| format!("q{it}")));
-    // The pusher's node takes over, so that a push can precede the repeated pops.
-    let keys = [0, 2, 1, 0, 2, 1, 0, 1, 2].map(|host| {
-        let fits = |slot: usize| (before[slot], after[slot]) == (Some(host), Some(host.min(1)));
-        names.find(|it| fits(slot_of(it.as_bytes()).index())).expect("a key")
-    });
     // Only the larger group holds its keys.
-    for worker_count in [16, 3] {
-        let delays = (500..6000).step_by(250).map(Duration::from_micros);
-        let refills = delays.filter(|it| refill_during_failover(&keys, worker_count, *it)).count();
-        assert!(refills > 0, "no push came before the pops of {worker_count} workers");
+    for worker_count in [3, 16] {
+        // The push comes first if its own host takes over.
+        let cases = (1000..6000).step_by(200).map(Duration::from_micros).zip([0, 1].repeat(13));
+        let undone = cases.filter(|it| refill_during_failover(worker_count, it.1, it.0)).count();
+        assert!(undone > 0 || worker_count == 3, "no failure came between a hold and its pops");
     }
 }
