@@ -6,7 +6,6 @@ use piccolo_store::Tables;
 
 use super::backup::leader::capture::Capture;
 use super::blocking::leader::holds::leave_fast_path_if_awaited;
-use super::blocking::leader::peeks::LastPops;
 use super::messaging::leader::StandingRequests;
 use super::pubsub::leader::{Publications, publish_events};
 use super::transactions::leader::stored::load_locks;
@@ -29,7 +28,6 @@ pub(crate) struct Observers {
     pub(super) history: Option<Box<WatcherHistory>>,
     /// The requests of blocked and tracking clients that wait for keys to change.
     pub(crate) standing: Option<Box<StandingRequests>>,
-    pub(super) last_pops: LastPops,
     /// The backups that are running.
     pub(super) captures: Vec<Capture>,
     /// The Pub/Sub messages of scripts, transactions and keyspace events, until they are delivered.

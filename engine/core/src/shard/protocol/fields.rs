@@ -48,7 +48,7 @@ pub(crate) enum TakeMode {
     First = 0,
     /// The take was sent before, with an unknown outcome.
     Repeat = 1,
-    /// A repeat without a client. It gets the stored answer, or else keeps the take from popping.
+    /// Gets the stored answer, or else stops the take. It pops only under the hold of its round.
     Fence = 2,
     /// Only asks whether one of the keys exists. All members must have `HELD_KEYS`.
     Peek = 3,

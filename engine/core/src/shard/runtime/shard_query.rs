@@ -116,6 +116,11 @@ impl ShardQuery {
         self.parts.iter_mut().for_each(Part::forget_request);
     }
 
+    /// The id of the request that stands for a slot.
+    pub(crate) fn standing_request(&self, position: usize) -> Option<u64> {
+        self.place(position)?.0.standing
+    }
+
     pub(crate) fn is_pending(&self, position: usize) -> bool {
         self.place(position).is_some_and(|(part, _)| part.request.is_some())
     }

@@ -68,7 +68,8 @@ impl Slots {
         slot_index: usize,
         work: &SlotWorkRequest<'_>,
     ) -> bool {
-        self.local_slots[slot_index].may_have_held_keys() && holds::is_take_of_waiter(work)
+        self.local_slots[slot_index].may_have_held_keys()
+            && (holds::is_take_of_waiter(work) || holds::is_return_in_round(self, work))
             || is_for_directory(work)
             || only_publishes(work)
     }
@@ -89,6 +90,7 @@ impl Slots {
         self.local_slots[slot_index].may_have_held_keys()
             && (work.head.deadline > env.context.now.moment + self.leader_wait / 2 || takes_locks())
             && holds::footprint_of(work).is_some_and(|it| holds::is_held(self, work.head.slot, &it))
+            && !holds::is_return_in_round(self, work)
     }
 }
 

@@ -68,7 +68,11 @@ pub(crate) fn run_take_request(
             let moves = blocking.return_place().is_none();
             return Some(peek(replicas, env, (slot_index, database), keys, moves));
         }
-        let (is_repeat, yields) = (mode != TakeMode::First, mode == TakeMode::Fence);
+        let wait = (wait != 0).then_some((source.node, source.shard, wait));
+        let is_repeat = mode != TakeMode::First;
+        let yields = mode == TakeMode::Fence
+            && !wait
+                .is_some_and(|it| rounds::is_held_by(replicas, replicas.slot_at(slot_index), it));
         let receipt = command.is_write().then_some(Receipt { key, number, is_repeat });
         if let Some(receipt) = receipt
             && env.context.members.over.contains(&source.node)
@@ -77,7 +81,6 @@ pub(crate) fn run_take_request(
         }
         let resp3 = reply.resp3();
         let take = Take { command, args, blocking, resp3, receipt, oom_error, yields };
-        let wait = (wait != 0).then_some((source.node, source.shard, wait));
         Some(run_take(replicas, env, slot_index, database, &take, wait))
     });
     let Some((answer, awaited)) = executed else {
@@ -134,7 +137,7 @@ fn answer_stopped_node(
 }
 
 /// Executes a take, and returns its answer and the version that the answer must wait for.
-/// `wait` is the request by which its client was woken.
+/// `wait` is the request by which its client was woken, or by which its round holds the slot.
 pub(crate) fn run_take(
     replicas: &mut Replicas,
     env: &mut ShardEnv,
@@ -144,8 +147,11 @@ pub(crate) fn run_take(
     wait: Option<RequestKey>,
 ) -> (Vec<u8>, Option<Version>) {
     answer_standing_requests(replicas, env);
-    let wait = wait.filter(|(.., id)| *id != rounds::ROUND_WAIT_ID);
-    let remove_wait = |replicas: &mut Replicas| replicas.observers.standing.as_mut()?.remove(wait?);
+    let remove_wait = |replicas: &mut Replicas| {
+        let standing = replicas.observers.standing.as_mut()?;
+        standing.waiter_of(wait?)?;
+        standing.remove(wait?)
+    };
     let is_from_batch = take.blocking.return_place().is_some()
         && wait.is_some_and(|wait| end_reservation_of_batch(replicas, wait));
     // A client whose reservation has ended yields to none, or on a slow link all would.
@@ -153,23 +159,14 @@ pub(crate) fn run_take(
     let unreserved = (!is_late && !take.blocking.reads_streams())
         .then(|| find_unreserved(replicas, env, slot_index, database, take))
         .flatten();
-    let (mut answer, mut has_written) = (Vec::new(), false);
+    let mut answer = Vec::new();
     let awaited = replicas.mutate_and_replicate(env, slot_index, |keyspace| {
         keyspace.select(database);
         answer = match unreserved {
             Some(part) => part.run(take, keyspace).expect("the command was just encoded"),
             None => take.run(keyspace),
         };
-        has_written = keyspace.dirty();
     });
-    if let Some(version) = awaited.filter(|_| has_written && take.blocking.keys.len() == 1)
-        && env.context.now.moment < replicas.observers.last_pops.needed_until
-        && matches!(TakeAnswer::parse(&answer), TakeAnswer::Found { .. })
-    {
-        let slot = replicas.slot_at(slot_index);
-        let hash = env.context.hasher.hash(take.args.get(take.blocking.keys.start));
-        replicas.observers.last_pops.by_slot.insert(slot, ((slot, database, hash), version));
-    }
     // An aborted batch may run again, so the key stays held until the client waits again.
     if is_from_batch && !matches!(TakeAnswer::parse(&answer), TakeAnswer::Empty(_)) {
         remove_wait(replicas);

@@ -110,11 +110,12 @@ pub(super) async fn take(call: &mut BlockingCall, run: usize, claim: Option<Clai
         move_across_slots(call, wait).await;
         close_claim(claim, false);
     } else {
+        forget_wait(call, wait);
         pop_or_read(call, run, wait, claim).await;
     }
 }
 
-/// A take within one slot, which ends the WAIT with id `wait`.
+/// A take within one slot, under the WAIT or the hold with id `wait`.
 pub(super) async fn pop_or_read(
     call: &mut BlockingCall,
     run: usize,
@@ -125,15 +126,49 @@ pub(super) async fn pop_or_read(
         close_claim(claim, answer.is_ok());
         return on_take_answer(call, run, &answer);
     }
-    let set_pops_in =
-        |slot| with_messaging(|messaging, _| messaging.blocked.waiters[call.index].pops_in = slot);
-    set_pops_in(call.pops().then_some(call.runs[run].slot));
-    let (take, request) = ForwardedTake::new(call, run, wait);
-    let answer = learn_outcome(call, take, call::slot(request).await).await;
+    let answer = forward(call, run, wait, Condition::Always).await;
     close_claim(claim, matches!(answer, Some(Ok(_))));
+    end_forwarded(call, run, answer).await;
+}
+
+/// When a forwarded take may pop.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Condition {
+    Always,
+    /// Only while its round holds the slot.
+    WhileHeld,
+}
+
+impl Condition {
+    fn restrict(self, mode: TakeMode) -> TakeMode {
+        if self == Self::WhileHeld { TakeMode::Fence } else { mode }
+    }
+}
+
+/// Sends a take to its leader, and learns its outcome. [`end_forwarded`] must follow.
+pub(super) async fn forward(
+    call: &BlockingCall,
+    run: usize,
+    wait: u64,
+    condition: Condition,
+) -> Option<ReplyResult> {
+    set_pops_in(call, call.pops().then_some(call.runs[run].slot));
+    let (take, request) = ForwardedTake::new(call, run, wait, condition);
+    learn_outcome(call, take, call::slot(request).await).await
+}
+
+pub(super) async fn end_forwarded(
+    call: &mut BlockingCall,
+    run: usize,
+    answer: Option<ReplyResult>,
+) {
     until_user_is_confirmed(call).await;
-    set_pops_in(None);
+    set_pops_in(call, None);
     answer.inspect(|answer| on_take_answer(call, run, answer));
+}
+
+fn set_pops_in(call: &BlockingCall, slot: Option<Slot>) {
+    with_messaging(|messaging, _| messaging.blocked.waiters[call.index].pops_in = slot);
 }
 
 pub(super) fn close_claim(claim: Option<ClaimId>, was_executed: bool) {
@@ -158,9 +193,10 @@ pub(super) async fn take_together(call: &mut BlockingCall, runs: Vec<usize>) {
     let (mut answers, mut forwarded) = (Vec::new(), (Vec::new(), Vec::new()));
     for run in runs {
         let wait = waits::end_for_take(call, run);
+        forget_wait(call, wait);
         match take_here(call, run, wait) {
             Some(answer) => answers.push((run, answer)),
-            None => forwarded.extend([ForwardedTake::new(call, run, wait)]),
+            None => forwarded.extend([ForwardedTake::new(call, run, wait, Condition::Always)]),
         }
     }
     for (take, first) in forwarded.0.into_iter().zip(call::slots(forwarded.1).await) {
@@ -175,15 +211,19 @@ pub(super) async fn take_together(call: &mut BlockingCall, runs: Vec<usize>) {
     }
 }
 
-/// Executes a take that ends the WAIT with id `wait`, unless it must be forwarded.
-fn take_here(call: &mut BlockingCall, run: usize, wait: u64) -> Option<ReplyResult> {
+/// Precedes the take that ends the WAIT with id `wait`.
+fn forget_wait(call: &mut BlockingCall, wait: u64) {
+    if call.runs.len() == 1 && call.pops() {
+        call.previous_wait = wait;
+    } else {
+        // The take removes the WAIT at the leader.
+        with_shard(|shard| shard.forwarder.direct.forget(wait));
+    }
+}
+
+/// Executes a take, unless it must be forwarded.
+fn take_here(call: &BlockingCall, run: usize, wait: u64) -> Option<ReplyResult> {
     let answer = with_shard(|shard| {
-        if call.runs.len() == 1 && call.pops() {
-            call.previous_wait = wait;
-        } else {
-            // The take removes the WAIT at the leader.
-            shard.forwarder.direct.forget(wait);
-        }
         call.with_args_of_run(run, |args, blocking| {
             let take = (call.command, *args, blocking, call.resp3);
             take_on_fast_path(shard, call.runs[run].slot, call.database, take, wait)
@@ -196,6 +236,7 @@ fn take_here(call: &mut BlockingCall, run: usize, wait: u64) -> Option<ReplyResu
 struct ForwardedTake {
     run: usize,
     wait: u64,
+    condition: Condition,
     receipt: Vec<u8>,
     number: u64,
     first_sent_at: Moment,
@@ -203,13 +244,19 @@ struct ForwardedTake {
 
 impl ForwardedTake {
     /// Also returns its first request.
-    fn new(call: &BlockingCall, run: usize, wait: u64) -> (Self, SlotRequest<'static>) {
+    fn new(
+        call: &BlockingCall,
+        run: usize,
+        wait: u64,
+        condition: Condition,
+    ) -> (Self, SlotRequest<'static>) {
         let (receipt, number) = with_messaging(|messaging, shard| {
             messaging.blocked.last_take_number += 1;
             (call.receipt().key(shard), messaging.blocked.last_take_number)
         });
-        let request = call.take_request(run, &receipt, number, TakeMode::First, wait);
-        (Self { run, wait, receipt, number, first_sent_at: task::now().moment }, request)
+        let request =
+            call.take_request(run, &receipt, number, condition.restrict(TakeMode::First), wait);
+        (Self { run, wait, condition, receipt, number, first_sent_at: task::now().moment }, request)
     }
 }
 
@@ -220,7 +267,7 @@ async fn learn_outcome(
     take: ForwardedTake,
     mut answer: ReplyResult,
 ) -> Option<ReplyResult> {
-    let ForwardedTake { run, wait, receipt, number, first_sent_at } = take;
+    let ForwardedTake { run, wait, condition, receipt, number, first_sent_at } = take;
     let (mut mode, mut was_repeated) = (TakeMode::First, false);
     loop {
         let cause = cause_of(&answer);
@@ -251,13 +298,15 @@ async fn learn_outcome(
             // A fence pops nothing. It only learns whether elements must be put back.
             with_messaging(|messaging, _| messaging.blocked.pops_in_doubt += 1);
         }
-        answer = call::slot(call.take_request(run, &receipt, number, mode, wait)).await;
+        answer =
+            call::slot(call.take_request(run, &receipt, number, condition.restrict(mode), wait))
+                .await;
     }
     with_messaging(|messaging, shard| {
         messaging.blocked.pops_in_doubt -= usize::from(mode == TakeMode::Fence);
         let answer = answer.as_deref().unwrap_or(&[]);
         let is_found = matches!(TakeAnswer::parse(answer), TakeAnswer::Found { .. });
-        if call.command.is_write() && (is_found || mode != TakeMode::First) {
+        if call.command.is_write() && (is_found || condition.restrict(mode) != TakeMode::First) {
             let (slot, id, answer_bytes) = (call.runs[run].slot, call.receipt(), answer.len());
             let receipt = AnsweredReceipt { slot, id, number, answer_bytes, was_repeated };
             messaging.blocked.acknowledgments.schedule(receipt, shard.now());

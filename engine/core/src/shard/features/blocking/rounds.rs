@@ -1,11 +1,13 @@
 //! Chooses the keys for all pops on many slots that start together at one shard.
 //!
 //! A *round* peeks for all its members, and [assigns](plan) the elements. A member may skip a key
-//! whose last elements go to others only if no push can precede their takes. So if many keys run
-//! empty, the leaders [hold](super::leader::rounds) them until all takes are answered. If leaders
-//! are slow or decline, the members [search alone](super::several_slots).
+//! whose last elements go to others only once that key is found empty, normally in a later round.
+//! But if many keys run empty, the leaders [hold](super::leader::rounds) their slots, and the
+//! members [pop in parallel](takes). If leaders are slow or decline, the members
+//! [search alone](super::several_slots).
 
 mod plan;
+mod takes;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, OnceLock};
@@ -20,15 +22,15 @@ use piccolo_schema::shard_message::Question;
 use piccolo_schema::time::Moment;
 
 use super::call::BlockingCall;
-use super::leader::rounds::{HOLD_TIME, ROUND_WAIT_ID};
-use super::protocol::{may_take, pop_or_read, take};
+use super::leader::rounds::LOCK_TIME;
+use super::protocol::{may_take, take};
 use crate::shard::features::messaging::with_messaging;
-use crate::shard::mesh::shard_request::TaskId;
 use crate::shard::protocol::encode_command;
 use crate::shard::runtime::shard_query::ShardQuery;
 use crate::shard::runtime::task_runner::with_shard;
-use crate::shard::runtime::{task, wait};
+use crate::shard::runtime::wait;
 use plan::{Choice, Demand, Plan};
+use takes::{Assignment, SkippedKey, Takes};
 
 /// With fewer runs, clients that search alone wait for only a few takes of others.
 const RUNS_MIN: usize = 8;
@@ -40,7 +42,7 @@ const SKIPPED_KEYS_TO_HOLD: usize = 3;
 const MISSES_TO_HOLD: u8 = 2;
 /// A client searches alone after so many empty takes, or rounds that cannot decide.
 const ATTEMPTS_MAX: u8 = 4;
-/// Leaves most of [`HOLD_TIME`] for the takes.
+/// Leaves most of [`LOCK_TIME`] for the takes.
 const ANSWER_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// Clients share rounds if they have the same lowest slot. That is likely if they share most keys,
@@ -54,7 +56,7 @@ pub(super) type Groups = BTreeMap<GroupId, Group>;
 pub(super) struct Group {
     /// The members of the next rounds, oldest first.
     waiting: VecDeque<Member>,
-    /// The next round holds its keys.
+    /// The next round waits for those of other shards, and may hold its keys.
     is_contended: bool,
 }
 
@@ -67,17 +69,12 @@ struct Member {
     keys: Vec<(usize, Slot)>,
     count: usize,
     undecided_rounds: u8,
-    /// The client's task drops its reference once its take is answered.
     decision: Arc<OnceLock<Decision>>,
 }
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Debug)]
 enum Decision {
-    /// From the key with this argument index. `holder` is the task that holds it.
-    Take {
-        key: usize,
-        holder: Option<TaskId>,
-    },
+    Take(Arc<Assignment>),
     Wait,
     SearchAlone,
 }
@@ -96,19 +93,16 @@ pub(super) async fn try_pop(call: &mut BlockingCall) -> bool {
             return true;
         }
         let decision = join(call, id, misses >= MISSES_TO_HOLD);
-        let (key, holder) = loop {
+        let assignment = loop {
             match decision.get() {
                 None => wait::until_woken(Moment::NEVER).await,
-                Some(&Decision::Take { key, holder }) => break (key, holder),
+                Some(Decision::Take(assignment)) => break assignment,
                 Some(Decision::Wait) => return true,
                 Some(Decision::SearchAlone) => return false,
             }
         };
-        let run = call.runs.partition_point(|run| run.keys.end <= key);
-        if may_take(call) {
-            pop_or_read(call, run, holder.map_or(0, |_| ROUND_WAIT_ID), None).await;
-        }
-        holder.inspect(|task| with_shard(|shard| shard.tasks().wake(*task)));
+        let run = call.runs.partition_point(|run| run.keys.end <= assignment.argument);
+        assignment.pop(call, run).await;
         if call.runs[run].is_unreachable() {
             break;
         }
@@ -156,7 +150,7 @@ async fn run_rounds(id @ (database, _, slot): GroupId) {
         if with_group(id, |it| it.is_contended) {
             // Otherwise each competing shard would hold some keys, and none could skip many.
             let lock = ShardQuery::send(Question::LockRounds, database, &[slot], |_| Vec::new());
-            let mut lock = lock.complete_within(HOLD_TIME).await;
+            let mut lock = lock.complete_within(LOCK_TIME).await;
             run_round(id, true).await;
             lock.close();
         } else {
@@ -168,16 +162,19 @@ async fn run_rounds(id @ (database, _, slot): GroupId) {
     with_messaging(|messaging, _| messaging.blocked.groups.remove(&id));
 }
 
-async fn run_round(id: GroupId, holds: bool) {
+async fn run_round(id: GroupId, has_lock: bool) {
     let members = with_group(id, Group::admit);
     let (keys, mut demands) = distinct_keys(&members);
     let mut query = ask(Question::Peek, id, &keys).await;
     let counts_in = |it: &ShardQuery| (0..keys.len()).map(|at| it.count(at)).collect::<Vec<_>>();
     let first = counts_in(&query);
     let mut plan = Plan::new(&demands, &first, &first);
-    let is_contended = plan.skipped_key_count >= SKIPPED_KEYS_TO_HOLD;
+    // The keys that another shard's round is emptying have no count.
+    let is_contended = plan.skipped_keys.len() >= SKIPPED_KEYS_TO_HOLD
+        || !has_lock && plan.has_undecided() && !plan.has_takes();
+    let holds = has_lock && !plan.skipped_keys.is_empty();
     with_group(id, |it| it.is_contended = is_contended);
-    if is_contended && !holds {
+    if is_contended && !has_lock && query.lost_time().is_zero() {
         return with_group(id, |it| it.put_back(members));
     }
     if plan.has_takes() && query.lost_time().is_zero() {
@@ -191,18 +188,30 @@ async fn run_round(id: GroupId, holds: bool) {
         plan = Plan::new(&demands, &first, &counts_in(&query));
     }
     if query.lost_time().is_zero() {
-        let holder = holds.then(|| with_shard(|shard| shard.tasks().running));
-        let (takers, deadline) = (apply(id, members, plan, holder), task::now().moment + HOLD_TIME);
-        for taker in takers {
-            while holds && Arc::strong_count(&taker.decision) > 1 && task::now().moment < deadline {
-                wait::until_woken(deadline).await;
-            }
+        let hold_of = |key| query.standing_request(key);
+        let skipped = plan.skipped_keys.iter().filter_map(|&(member, key)| {
+            Some(SkippedKey::new(id, member, keys[key], hold_of(key)?))
+        });
+        let skipped = skipped.collect();
+        let takes = apply(id, members, (&demands, &plan), hold_of);
+        if holds {
+            takes.confirm(skipped).await;
+        } else if has_lock || takes.len() < plan.choices.len() {
+            // A key counts as empty only after the commit.
+            takes.until_ended(ANSWER_TIMEOUT).await;
         }
     } else {
-        let waiting = with_group(id, |it| std::mem::take(&mut it.waiting));
-        members.iter().chain(&waiting).for_each(|it| it.decide(Decision::SearchAlone));
+        with_group(id, |it| it.put_back(members));
+        let_search_alone(id);
     }
     query.close();
+}
+
+/// Keeps the members of later rounds from waiting for a slow leader.
+fn let_search_alone(id: GroupId) {
+    for member in with_group(id, |it| std::mem::take(&mut it.waiting)) {
+        member.decide(Decision::SearchAlone);
+    }
 }
 
 /// The keys of all members, and what each member wants of them.
@@ -240,26 +249,32 @@ async fn ask(
     query.complete_within(ANSWER_TIMEOUT).await
 }
 
-/// Tells each member what to do, or keeps it for the next round. Returns those that take.
-fn apply(id: GroupId, members: Vec<Member>, plan: Plan, holder: Option<TaskId>) -> Vec<Member> {
-    let (mut takers, mut kept, has_rivals) = (Vec::new(), Vec::new(), members.len() > 1);
-    for (mut member, choice) in members.into_iter().zip(plan.choices) {
-        match choice {
-            Choice::Take { skips: true, .. } if holder.is_none() => kept.push(member),
-            Choice::Take { position, .. } => {
-                member.decide(Decision::Take { key: member.keys[position].0, holder });
-                takers.push(member);
-            }
+/// Tells each member what to do, or keeps it for the next round.
+fn apply(
+    id: GroupId,
+    members: Vec<Member>,
+    (demands, plan): (&[Demand], &Plan),
+    hold_of: impl Fn(usize) -> Option<u64>,
+) -> Takes {
+    let (mut takes, mut kept, has_rivals) = (Takes::new(id), Vec::new(), members.len() > 1);
+    for (index, mut member) in members.into_iter().enumerate() {
+        match plan.choices[index] {
+            Choice::Take { position, skips } => match hold_of(demands[index].keys[position]) {
+                None if skips => kept.push(member),
+                hold => member.decide(Decision::Take(takes.add((index, &member), position, hold))),
+            },
+            // It could time out while a take that fails leaves elements.
+            Choice::Nothing if !takes.is_empty() => kept.push(member),
             Choice::Nothing => member.decide(Decision::Wait),
             Choice::Undecided if has_rivals && member.undecided_rounds < ATTEMPTS_MAX => {
-                member.undecided_rounds += u8::from(takers.is_empty());
+                member.undecided_rounds += u8::from(takes.is_empty());
                 kept.push(member);
             }
             Choice::Undecided => member.decide(Decision::SearchAlone),
         }
     }
     with_group(id, |it| it.put_back(kept));
-    takers
+    takes
 }
 
 impl Group {

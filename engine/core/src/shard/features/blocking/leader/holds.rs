@@ -116,6 +116,15 @@ pub(crate) fn is_take_of_waiter(work: &SlotWorkRequest<'_>) -> bool {
         )
 }
 
+/// Whether a request puts elements back into a slot that a round holds. It goes first, so that no
+/// command sees a pop that the round undoes.
+pub(crate) fn is_return_in_round(replicas: &Replicas, work: &SlotWorkRequest<'_>) -> bool {
+    let Some(standing) = &replicas.observers.standing else { return false };
+    work.head.kind == Kind::Internal
+        && standing.waiters.held_keys.whole_slots.contains(&work.head.slot)
+        && matches!(Internal::decode(work.body), Some(Internal::Return { .. }))
+}
+
 /// What a request must not touch while it is held; `None` if the request never waits for a client.
 pub(crate) fn footprint_of<'a>(work: &SlotWorkRequest<'a>) -> Option<Footprint<'a>> {
     match work.head.kind {

@@ -1,14 +1,10 @@
 //! Tells what a blocking command would find in each of its keys at this shard.
 
-use std::collections::BTreeMap;
-use std::time::Duration;
-
 use piccolo_command::blocking::{Awaited, Blocking};
 use piccolo_command::footprint::Footprint;
 use piccolo_resp::Args;
-use piccolo_schema::ids::{Slot, Version};
+use piccolo_schema::ids::Slot;
 use piccolo_schema::shard_message::{Question, SlotAnswers, SlotQuery};
-use piccolo_schema::time::Moment;
 use piccolo_store::keyspace::Key;
 use piccolo_store::seen_times::ConsumerId;
 
@@ -17,20 +13,8 @@ use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
 use crate::shard::features::keyspace::leader::sweeps::is_readable;
 use crate::shard::features::leader::Replicas;
-use crate::shard::features::messaging::leader::{KeyId, answer_standing_requests};
+use crate::shard::features::messaging::leader::answer_standing_requests;
 use crate::shard::protocol::with_args;
-
-/// The key and the version of each slot's last blocking pop. A key that such a pop has emptied
-/// counts as empty before the commit, because the pop is repeated if it is lost.
-#[derive(Debug, Default)]
-pub(crate) struct LastPops {
-    pub(super) by_slot: BTreeMap<Slot, (KeyId, Version)>,
-    /// Later pops are not recorded, since nobody has peeked for a while.
-    pub(super) needed_until: Moment,
-}
-
-/// For how long after a peek pops are recorded.
-const RECORDING_TIME: Duration = Duration::from_secs(1);
 
 /// Calls `use_command` if the query has a blocking command, and a slot for each of its keys.
 pub(crate) fn with_command<R>(
@@ -60,7 +44,6 @@ pub(crate) fn peek_keys(
 ) -> Option<SlotAnswers> {
     // The requester must hear of its own reservation before it finds the elements reserved.
     answer_standing_requests(replicas, env);
-    replicas.observers.last_pops.needed_until = env.context.now.moment + RECORDING_TIME;
     let (context, mut answers) = (&mut env.context, SlotAnswers::default());
     answers.counts.reserve(query.slots.len());
     with_command(query, |args, blocking| {
@@ -161,14 +144,13 @@ fn peek_key(
         .filter(|_| length > 0 && !is_for_transaction(question));
     let free = length
         .saturating_sub(standing.map_or(0, |it| it.waiters.reserved(id, bytes, blocking.awaited)));
-    let was_just_popped = || {
-        let last = local_slot.group.as_ref().map(|group| (id, group.last()));
-        replicas.observers.last_pops.by_slot.get(&slot) == last.as_ref()
-    };
+    // A take under a hold ignores reservations.
+    if question == Question::Hold && free < length {
+        return None;
+    }
     // The client that holds a key may never take its elements, so the peek must wait at the slot.
     let is_reserved = || length > 0 && !is_held(replicas, slot, &Footprint::Keys(vec![bytes]));
-    let is_taken =
-        || !local_slot.has_locked_keys() && (is_reserved() || length == 0 && was_just_popped());
+    let is_taken = || !local_slot.has_locked_keys() && is_reserved();
     let is_known = !has_other_type && (is_readable || free > 0 || is_taken());
     Some((u32::try_from(free).ok().filter(|_| is_known)?, Vec::new()))
 }

@@ -17,11 +17,10 @@ use crate::shard::features::leader::Replicas;
 use crate::shard::features::messaging::leader::{RequestKey, standing_requests};
 use crate::shard::mesh::work::{Requester, RequestingShard};
 
-/// How long a request stands if its shard fails to cancel it.
-pub(crate) const HOLD_TIME: Duration = Duration::from_millis(250);
-
-/// Given as the id of a take's WAIT, it lets the take use held keys. No request has this id.
-pub(crate) const ROUND_WAIT_ID: u64 = u32::MAX as u64;
+/// How long a lock stands at most.
+pub(crate) const LOCK_TIME: Duration = Duration::from_millis(250);
+/// How long a hold stands at most. It outlasts the failover of another slot of its round.
+pub(crate) const HOLD_TIME: Duration = Duration::from_secs(2);
 
 /// The requests of rounds at one shard.
 #[derive(Debug, Default)]
@@ -47,18 +46,18 @@ impl RoundRequests {
         now: Moment,
         held: &mut HeldKeys,
     ) -> bool {
-        let is_granted = match &it {
+        let (is_granted, time) = match &it {
             Resource::Lock(slot) => {
                 let queue = self.lock_queues.entry(*slot).or_default();
                 queue.push(request);
-                queue.len() == 1
+                (queue.len() == 1, LOCK_TIME)
             }
             Resource::Slots(slots) => {
                 held.hold_slots(slots);
-                true
+                (true, HOLD_TIME)
             }
         };
-        self.all.insert(request, (now + HOLD_TIME, it));
+        self.all.insert(request, (now + time, it));
         is_granted
     }
 
@@ -88,6 +87,12 @@ impl RoundRequests {
     pub(crate) fn overdue(&self, now: Moment) -> Vec<RequestKey> {
         self.all.iter().filter(|(_, (end, _))| *end <= now).map(|(request, _)| *request).collect()
     }
+}
+
+/// Whether `request` is a hold on this slot, and still stands.
+pub(super) fn is_held_by(replicas: &Replicas, slot: Slot, request: RequestKey) -> bool {
+    let found = replicas.observers.standing.as_ref().and_then(|it| it.rounds.all.get(&request));
+    matches!(found, Some((_, Resource::Slots(slots))) if slots.contains(&slot))
 }
 
 /// Serves [`Question::LockRounds`] or [`Question::Hold`].

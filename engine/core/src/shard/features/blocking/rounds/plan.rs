@@ -23,8 +23,8 @@ pub(super) enum Choice {
 pub(super) struct Plan {
     /// One for each demand.
     pub(super) choices: Vec<Choice>,
-    /// The number of keys with elements that some take skips.
-    pub(super) skipped_key_count: usize,
+    /// The keys with elements that some take skips, each after the index of the first such demand.
+    pub(super) skipped_keys: Vec<(usize, usize)>,
 }
 
 impl Plan {
@@ -35,7 +35,8 @@ impl Plan {
         counts: &[Option<u32>],
     ) -> Self {
         let (mut left, mut is_skipped) = (counts.to_vec(), vec![false; counts.len()]);
-        let choose = |Demand { keys, count }: &Demand| {
+        let mut skipped_keys = Vec::new();
+        let choose = |(index, Demand { keys, count }): (usize, &Demand)| {
             let Some(position) = keys.iter().position(|key| left[*key] != Some(0)) else {
                 return Choice::Nothing;
             };
@@ -45,12 +46,19 @@ impl Plan {
             };
             *left = (*left as usize).saturating_sub(*count) as u32;
             for key in keys[..position].iter().filter(|key| counts[**key] != Some(0)) {
-                (is_skipped[*key], skips) = (true, true);
+                skips = true;
+                if !std::mem::replace(&mut is_skipped[*key], true) {
+                    skipped_keys.push((index, *key));
+                }
             }
             Choice::Take { position, skips }
         };
-        let choices = demands.iter().map(choose).collect();
-        Self { choices, skipped_key_count: is_skipped.iter().filter(|it| **it).count() }
+        let choices = demands.iter().enumerate().map(choose).collect();
+        Self { choices, skipped_keys }
+    }
+
+    pub(super) fn has_undecided(&self) -> bool {
+        self.choices.contains(&Choice::Undecided)
     }
 
     pub(super) fn has_takes(&self) -> bool {
@@ -79,6 +87,6 @@ mod tests {
         .map(|(keys, count, choice)| (Demand { keys: keys.into(), count }, choice))
         .unzip();
         let plan = Plan::new(&demands, &earlier, &counts);
-        assert_eq!((plan.choices, plan.skipped_key_count), (expected, 1));
+        assert_eq!((plan.choices, plan.skipped_keys), (expected, vec![(4, 1)]));
     }
 }

@@ -1,0 +1,252 @@
+//! The takes of one round.
+//!
+//! Under a hold, all members pop at once. But a take can fail, or reach a new leader after a push.
+//! So a member replies only once each key that it skips is found empty. If one is not, that member
+//! and all later ones put their elements back, which the hold hides, and try again. A take that
+//! finds its hold lost pops nothing, and is sent again once the skipped keys are found empty.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use piccolo_command::blocking::take::TakeAnswer;
+use piccolo_resp::value;
+use piccolo_schema::ids::Slot;
+use piccolo_schema::time::Moment;
+
+use super::{GroupId, Member, let_search_alone};
+use crate::shard::features::blocking::call::BlockingCall;
+use crate::shard::features::blocking::leader::rounds::{HOLD_TIME, LOCK_TIME};
+use crate::shard::features::blocking::protocol::{
+    Condition, end_forwarded, forward, may_take, pop_or_read,
+};
+use crate::shard::features::blocking::returns::Popped;
+use crate::shard::features::messaging::with_messaging;
+use crate::shard::mesh::shard_request::TaskId;
+use crate::shard::protocol::SlotRequest;
+use crate::shard::protocol::failure::{Cause, Reason, cause_of};
+use crate::shard::protocol::fields::TakeMode;
+use crate::shard::protocol::internal::Internal;
+use crate::shard::runtime::task_runner::with_shard;
+use crate::shard::runtime::{call, task, wait};
+
+/// One member's take, which its task shares with that of the round.
+#[derive(Debug)]
+pub(super) struct Assignment {
+    /// The argument index of the key.
+    pub(super) argument: usize,
+    slot: Slot,
+    /// The id of the request that holds the slot.
+    hold: Option<u64>,
+    client_task: TaskId,
+    round_task: TaskId,
+    /// Under a hold: whether the keys that it skips were found empty.
+    may_reply: OnceLock<bool>,
+    /// Set once its elements are delivered or queued for their return, or it has none.
+    has_ended: OnceLock<()>,
+}
+
+impl Assignment {
+    /// Runs in the member's task.
+    pub(super) async fn pop(&self, call: &mut BlockingCall, run: usize) {
+        match self.hold {
+            _ if !may_take(call) => {}
+            Some(hold) => self.pop_under(hold, call, run).await,
+            None => pop_or_read(call, run, 0, None).await,
+        }
+        self.has_ended.get_or_init(|| ());
+        with_shard(|shard| shard.tasks().wake(self.round_task));
+        if self.may_reply.get() == Some(&false) {
+            // Its next attempt must find the elements that are put back.
+            until_returned().await;
+        }
+    }
+
+    async fn pop_under(&self, hold: u64, call: &mut BlockingCall, run: usize) {
+        let mut answer = forward(call, run, hold, Condition::WhileHeld).await;
+        while self.may_reply.get().is_none() && may_take(call) {
+            wait::until_woken(Moment::NEVER).await;
+        }
+        let may_reply = self.may_reply.get() == Some(&true);
+        match answer.as_ref().and_then(|it| it.as_deref().ok()).map(TakeAnswer::parse) {
+            Some(TakeAnswer::Found { expiry, reply }) if !may_reply => {
+                let popped = Popped::new(&call.blocking, self.slot, call.database, expiry, reply);
+                with_messaging(|it, shard| it.blocked.returns.queue(shard.tasks(), popped));
+                answer = None;
+            }
+            Some(TakeAnswer::Empty(_)) if may_reply && may_take(call) => {
+                answer = forward(call, run, hold, Condition::Always).await;
+            }
+            _ => {}
+        }
+        end_forwarded(call, run, answer).await;
+    }
+
+    fn set_may_reply(&self, may_reply: bool) {
+        self.may_reply.get_or_init(|| may_reply);
+        with_shard(|shard| shard.tasks().wake(self.client_task));
+    }
+}
+
+/// A key that some takes must empty, because a later member skips it.
+pub(super) struct SkippedKey {
+    /// The index of the first member that skips it.
+    member: usize,
+    peek: SlotRequest<'static>,
+}
+
+impl SkippedKey {
+    pub(super) fn new(
+        (database, ..): GroupId,
+        member: usize,
+        (slot, key): (Slot, &[u8]),
+        hold: u64,
+    ) -> Self {
+        let (mode, command) = (TakeMode::Peek, [b"BLPOP", key, b"0"].into_iter().collect());
+        let peek = Internal::Read { receipt: b"", number: 0, mode, wait: hold, command };
+        Self { member, peek: peek.to(slot, database) }
+    }
+}
+
+/// The takes of a round, in the order of its plan.
+pub(super) struct Takes {
+    group: GroupId,
+    started_at: Moment,
+    /// Each with the index of its member.
+    all: Vec<(usize, Arc<Assignment>)>,
+}
+
+impl Takes {
+    pub(super) fn new(group: GroupId) -> Self {
+        Self { group, started_at: task::now().moment, all: Vec::new() }
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.all.len()
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.all.is_empty()
+    }
+
+    /// Adds the take from a member's key at `position`.
+    pub(super) fn add(
+        &mut self,
+        (index, member): (usize, &Member),
+        position: usize,
+        hold: Option<u64>,
+    ) -> Arc<Assignment> {
+        let (argument, slot) = member.keys[position];
+        let (client_task, round_task) = with_messaging(|it, shard| {
+            (it.blocked.waiters[member.waiter].task, shard.tasks().running)
+        });
+        let (may_reply, has_ended) = Default::default();
+        let take = Arc::new(Assignment {
+            argument,
+            slot,
+            hold,
+            client_task,
+            round_task,
+            may_reply,
+            has_ended,
+        });
+        self.all.push((index, Arc::clone(&take)));
+        take
+    }
+
+    /// Lets the members reply in turn, as the keys that they skip are found empty. Returns when the
+    /// hold may end.
+    pub(super) async fn confirm(&self, skipped: Vec<SkippedKey>) {
+        let answers = send_peeks(&skipped);
+        let mut peeks = skipped.iter().zip(&*answers).peekable();
+        let mut ended_count = 0;
+        for (at, (member, take)) in self.all.iter().enumerate() {
+            while let Some((key, may_skip)) = peeks.next_if(|(key, _)| key.member == *member) {
+                if self.until_set(may_skip, Moment::NEVER).await == Some(true) {
+                    continue;
+                }
+                // The peek may have overtaken a take that was sent again.
+                self.until_all_ended(&self.all[ended_count..at], HOLD_TIME).await;
+                ended_count = at;
+                let again = send_peeks(std::slice::from_ref(key));
+                if self.until_set(&again[0], Moment::NEVER).await != Some(true) {
+                    return self.undo_from(at).await;
+                }
+            }
+            take.set_may_reply(true);
+        }
+        self.until_ended(LOCK_TIME).await;
+    }
+
+    pub(super) async fn until_ended(&self, timeout: Duration) {
+        self.until_all_ended(&self.all, timeout).await;
+    }
+
+    /// Within a slot, the latest pop is undone first, so that a list regains its order.
+    async fn undo_from(&self, first: usize) {
+        let (mut latest, deadline) = (BTreeMap::new(), task::now().moment + HOLD_TIME);
+        for (_, take) in self.all[first..].iter().rev() {
+            if let Some(later) = latest.insert(take.slot, take) {
+                self.until_set(&later.has_ended, deadline).await;
+            }
+            take.set_may_reply(false);
+        }
+        self.until_ended(HOLD_TIME).await;
+        until_returned().await;
+    }
+
+    async fn until_all_ended(&self, takes: &[(usize, Arc<Assignment>)], timeout: Duration) {
+        let deadline = task::now().moment + timeout;
+        for (_, take) in takes {
+            self.until_set(&take.has_ended, deadline).await;
+        }
+    }
+
+    async fn until_set<T: Copy>(&self, value: &OnceLock<T>, deadline: Moment) -> Option<T> {
+        while value.get().is_none() && task::now().moment < deadline {
+            if task::now().moment.since(self.started_at) >= LOCK_TIME {
+                let_search_alone(self.group);
+            }
+            wait::until_woken(deadline.min(wait::retry_time(task::now().moment))).await;
+        }
+        value.get().copied()
+    }
+}
+
+/// Asks whether each key may be skipped: it is empty, or its leader is unreachable. The peeks follow
+/// the takes on their links and share their commits. Each answer wakes the running task.
+fn send_peeks(keys: &[SkippedKey]) -> Arc<[OnceLock<bool>]> {
+    let answers: Arc<[_]> = keys.iter().map(|_| OnceLock::new()).collect();
+    let numbered = (0..).zip(keys).map(|(task_part_id, SkippedKey { peek, .. })| SlotRequest {
+        task_part_id,
+        body: peek.body.clone(),
+        ..*peek
+    });
+    let requests: Vec<_> = numbered.collect();
+    with_shard(|shard| {
+        let (round, answers) = (shard.tasks().running, Arc::clone(&answers));
+        shard.tasks().spawn(move || async move {
+            call::send(requests);
+            while let Some((part, answer)) = call::next_answer().await {
+                answers[part as usize].get_or_init(|| {
+                    answer.as_deref().ok().and_then(value::integer) == Some(0)
+                        || cause_of(&answer) == Some(Cause::Refused(Reason::Unreachable))
+                });
+                with_shard(|shard| shard.tasks().wake(round));
+            }
+        });
+    });
+    answers
+}
+
+/// Waits until this shard has put back all elements, but not for an unreachable slot.
+async fn until_returned() {
+    let deadline = task::now().moment + HOLD_TIME;
+    loop {
+        wait::until_retry().await;
+        if with_messaging(|it, _| it.blocked.returns.count()) == 0 || task::now().moment >= deadline
+        {
+            return;
+        }
+    }
+}
