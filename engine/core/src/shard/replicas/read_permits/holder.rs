@@ -184,7 +184,7 @@ impl Lease {
         let Some(requested_at) = grant.renewal.filter(|it| *it <= now) else { return };
         let (until, wanted) = (requested_at + LEASE, std::mem::take(&mut self.wanted));
         match self.state {
-            // Permits are requested only now: lost ones would delay writes for nothing.
+            // Permits are requested only now, because an earlier grant may have expired unnoticed.
             State::Requested => {
                 self.unsent.wanted.extend(wanted);
                 self.state = State::HeldUntil(until);
