@@ -6,6 +6,7 @@ use piccolo_schema::ids::NodeId;
 use crate::budget::Budget;
 use crate::diff::Diff;
 use crate::disk::{CallerRule, Disk};
+use crate::read_leases::PermitBounds;
 use crate::replica::{Event, Interner, Replica};
 use crate::script::Script;
 use crate::world::{Action, SLOTS, World};
@@ -24,7 +25,7 @@ const SCRIPT_BUDGET: Budget = Budget::each(200);
 const ROUNDS: u8 = 40;
 
 /// The write that every replica holds in the initial state.
-const INITIAL_WRITE: u8 = 7;
+pub(crate) const INITIAL_WRITE: u8 = 7;
 
 /// The initial state of a model and the bounds of its state space.
 #[derive(Clone, Copy, Debug)]
@@ -56,6 +57,8 @@ pub(crate) struct Bounds {
     /// The nodes that may restart from their disk, or whose disk may stall.
     pub(crate) may_restart: &'static [NodeId],
     pub(crate) broken_rule: Option<CallerRule>,
+    /// `None` if followers serve no reads. Models with permits have one slot.
+    pub(crate) permits: Option<PermitBounds>,
     /// What happens before the search begins, outside the budget.
     pub(crate) script: fn(&mut Script<'_>),
     pub(crate) budget: Budget,
@@ -64,6 +67,10 @@ pub(crate) struct Bounds {
 impl Bounds {
     pub(crate) fn has_disks(&self) -> bool {
         self.disks.iter().any(Option::is_some)
+    }
+
+    pub(crate) fn checks_liveness(&self) -> bool {
+        self.has_disks() || self.permits.is_some()
     }
 
     /// The world after the script. Before it, the first node leads every slot, and all others are
@@ -88,9 +95,18 @@ impl Bounds {
             enable_diffs(&mut world, interner);
         }
         world.set_budget(SCRIPT_BUDGET, self.needs_two_voters);
+        if let Some(PermitBounds { broken_rule, .. }) = self.permits {
+            world.set_permit_bounds(
+                interner,
+                PermitBounds { broken_rule, ..PermitBounds::each(u8::MAX) },
+            );
+        }
         let mut script = Script { world, interner };
         (self.script)(&mut script);
         script.world.budget = self.budget;
+        if let Some(permits) = self.permits {
+            script.world.set_permit_bounds(interner, permits);
+        }
         script.world
     }
 }

@@ -92,6 +92,8 @@ impl Budget {
             Event::RequestFsyncs => Some(&mut self.fsync_requests),
             Event::Receive(_)
             | Event::Fsync
+            | Event::Permit(_)
+            | Event::StepDown
             | Event::RepairDisk
             | Event::Rebind { .. }
             | Event::CampaignWithoutMoreVoters

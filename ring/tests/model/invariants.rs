@@ -21,6 +21,10 @@ pub(crate) enum Violation {
     TwoServe,
     /// A serving replica lacks a write that clients have observed.
     StaleRead,
+    /// A follower with a valid permit lacks a write that clients have observed.
+    StaleLocalRead,
+    /// A follower with a valid permit has a write that no leader has committed.
+    UncommittedRead,
     /// A node dropped its replica, though it is a voter in the last committed config.
     VoterDropped,
     /// Two replicas have the same last version and different entries.
@@ -80,7 +84,7 @@ impl World {
     }
 
     /// The writes that every later leader of a slot must have.
-    fn required_writes(&self, slot: usize) -> Writes {
+    pub(crate) fn required_writes(&self, slot: usize) -> Writes {
         self.slots[slot].observed & !self.durability.losable | self.durability.durable
     }
 
@@ -94,7 +98,7 @@ impl World {
         }
     }
 
-    fn flag_if(&mut self, is_violated: bool, violation: Violation) {
+    pub(crate) fn flag_if(&mut self, is_violated: bool, violation: Violation) {
         if is_violated {
             self.violation.get_or_insert(violation);
         }

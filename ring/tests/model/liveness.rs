@@ -2,7 +2,7 @@
 //! leader and commits a write, under one fair order of events.
 
 use piccolo_ring::group::{Group, is_placeholder};
-use piccolo_schema::ids::NodeId;
+use piccolo_schema::ids::{NodeId, Version};
 
 use crate::budget::Budget;
 use crate::interned::fingerprint;
@@ -30,7 +30,7 @@ impl World {
 
     /// Tries each set of nodes that should be able to serve without the others.
     pub(crate) fn check_liveness(&mut self, interner: &Interner) {
-        let key = fingerprint(&(self.slots, self.epochs, self.durability));
+        let key = fingerprint(&(self.slots, self.epochs, self.durability, self.read_leases));
         let check = || {
             let sets = (1..1 << NODES).map(nodes_in);
             sets.filter(|it| self.has_majority(it)).find_map(|it| self.recover(interner, &it))
@@ -54,6 +54,7 @@ impl World {
             !is_placeholder(**voter)
                 && nodes.iter().any(|node| node.directory() == voter.directory())
                 && !self.is_stalled(**voter)
+                && !self.group(**voter).is_some_and(has_discarded_entries)
         };
         let is_majority =
             |voters: &[NodeId]| voters.iter().filter(works).count() > voters.len() / 2;
@@ -85,6 +86,11 @@ impl World {
         }
         script.rebind(nodes).settle(nodes);
         for &node in nodes.iter().cycle().take(nodes.len() * ROUNDS_PER_NODE) {
+            if self.read_leases.is_some() {
+                script.world.run_permit_timers(interner);
+                // A deposed leader may hear of the next term only from a placeholder's successor.
+                script.at(node, Event::PassVote);
+            }
             run_timers(&mut script, node, nodes);
             if script.world.slots[0].observed >> FINAL_WRITE & 1 == 1 {
                 return script.world.violation;
@@ -113,6 +119,10 @@ fn run_timers(script: &mut Script<'_>, candidate: NodeId, nodes: &[NodeId]) {
             script.at(node, Event::Tick).settle(nodes);
         }
     }
+}
+
+fn has_discarded_entries(group: &Group) -> bool {
+    group.last() == Version::ZERO && !group.config().voters.is_empty()
 }
 
 /// The nodes whose bits are set.

@@ -15,6 +15,8 @@ mod interned;
 mod invariants;
 mod liveness;
 mod parallel_commit;
+mod read_leases;
+mod read_permits;
 mod replica;
 mod safety_rules;
 mod script;
@@ -60,7 +62,7 @@ impl Model for SlotModel {
 
     fn init_states(&self) -> Vec<World> {
         let mut world = self.bounds.initial_state(&self.interner);
-        if self.bounds.has_disks() {
+        if self.bounds.checks_liveness() {
             world.check_liveness(&self.interner);
         }
         vec![world]
@@ -79,7 +81,7 @@ impl Model for SlotModel {
 
     fn next_state(&self, world: &World, action: Action) -> Option<World> {
         let mut next = world.after(&self.interner, action)?;
-        if self.bounds.has_disks() && next.is_liveness_sample() {
+        if self.bounds.checks_liveness() && next.is_liveness_sample() {
             next.check_liveness(&self.interner);
         }
         Some(next)
@@ -99,6 +101,10 @@ impl Model for SlotModel {
                 world.budget.is_spent()
                     && world.serves_in(model.bounds.term_max)
                     && model.bounds.has_diffs == diffs.any(|diff| diff.has_changed_base)
+            }),
+            Property::sometimes("a follower serves a new write", |model: &Self, world: &World| {
+                model.bounds.permits.is_none_or(|it| it.permits == 0)
+                    || world.serves_new_write_locally()
             }),
         ]
     }
@@ -165,6 +171,7 @@ const SETTLED: Bounds = Bounds {
     disks: [None; NODES],
     may_restart: &IDS,
     broken_rule: None,
+    permits: None,
     script: |_| {},
     budget: Budget::NONE,
 };

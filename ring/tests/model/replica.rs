@@ -4,6 +4,7 @@ use std::cell::Cell;
 
 use piccolo_ring::group::{Effect, Group, Lane, Presence, Safeguards, Step};
 use piccolo_schema::ids::{Era, NodeId, Slot, Term, Version};
+use piccolo_schema::shard_message::Permit;
 use piccolo_schema::slot_message::{Body, DiskInfo, Records, SlotMessage};
 use piccolo_schema::time::Moment;
 
@@ -13,6 +14,7 @@ use crate::disk::{CallerRule, Disk, Stop};
 use crate::grants::{Epochs, FIRST_EPOCH, ModelGrants};
 use crate::interned::{InternTable, Interned, fingerprint};
 use crate::invariants::Violation;
+use crate::read_leases::{PermitCall, ReadLeases};
 use crate::{IDS, NODES, Node, id, instance_id, node_of};
 
 /// Both ends of every snapshot see the same ring.
@@ -59,6 +61,9 @@ pub(crate) struct Replica {
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(crate) enum Event {
     Receive(Interned<Envelope>),
+    Permit(Interned<PermitCall>),
+    /// A leader ends its term without a transfer. Only scripts do this.
+    StepDown,
     Campaign,
     /// A candidate has waited long enough for a voter that has not crashed.
     CampaignWithoutMoreVoters,
@@ -136,6 +141,8 @@ pub(crate) struct Outcome {
     pub(crate) acknowledged: Writes,
     /// In a model with disks: the writes that this leader knows to be durable on a majority.
     pub(crate) durable: Writes,
+    /// The permit that the replica has issued or revoked.
+    pub(crate) permit: Option<Permit>,
 }
 
 /// The interned replicas, messages and outcomes of a model.
@@ -143,6 +150,8 @@ pub(crate) struct Interner {
     replicas: InternTable<Replica>,
     messages: InternTable<Envelope>,
     outcomes: InternTable<Outcome>,
+    pub(crate) read_leases: InternTable<ReadLeases>,
+    pub(crate) permit_calls: InternTable<PermitCall>,
     /// The results of the liveness check.
     pub(crate) liveness: InternTable<Option<Violation>>,
     pub(crate) has_disks: bool,
@@ -157,7 +166,17 @@ impl Interner {
         let (replicas, messages, outcomes) =
             (InternTable::new(), InternTable::new(), InternTable::new());
         let (liveness, has_disks) = (InternTable::new(), bounds.has_disks());
-        Self { replicas, messages, outcomes, liveness, has_disks, has_large_slots, safeguards }
+        Self {
+            replicas,
+            messages,
+            outcomes,
+            read_leases: InternTable::new(),
+            permit_calls: InternTable::new(),
+            liveness,
+            has_disks,
+            has_large_slots,
+            safeguards,
+        }
     }
 
     pub(crate) fn intern(&self, replica: Replica) -> Interned<Replica> {
@@ -178,8 +197,13 @@ impl Interner {
         self.outcomes.get_or_insert_with(key, || {
             let earlier = Cell::new(replica.earlier_grants);
             let grants = ModelGrants { epochs: Cell::new(epochs), earlier, expired };
-            let mut event_run =
-                EventRun { node, replica: (*replica).clone(), led: None, acknowledged: 0 };
+            let mut event_run = EventRun {
+                node,
+                replica: (*replica).clone(),
+                led: None,
+                acknowledged: 0,
+                permit: None,
+            };
             let mut sent = Vec::new();
             for effect in event_run.handle(event, &grants, self.safeguards) {
                 if let Effect::Send { to, lane, message } = effect {
@@ -189,7 +213,7 @@ impl Interner {
                     event_run.apply_effect(effect);
                 }
             }
-            let EventRun { mut replica, led, acknowledged, .. } = event_run;
+            let EventRun { mut replica, led, acknowledged, permit, .. } = event_run;
             if let Some(group) = replica.group.as_mut().filter(|_| self.has_large_slots) {
                 group.set_slot_bytes(LARGE_SLOT_BYTES);
             }
@@ -207,6 +231,7 @@ impl Interner {
                 sent,
                 led,
                 acknowledged,
+                permit,
             }
         })
     }
@@ -218,6 +243,7 @@ struct EventRun {
     replica: Replica,
     led: Option<Term>,
     acknowledged: Writes,
+    permit: Option<Permit>,
 }
 
 impl EventRun {
@@ -288,6 +314,8 @@ impl EventRun {
         let id = |node: Node| instance_id(node, instances[usize::from(node)]);
         match event {
             Event::Receive(envelope) => self.replica.receive(&envelope, grants, &mut out),
+            Event::Permit(call) => self.permit = call.run(group, &mut out),
+            Event::StepDown => group.step_down(grants, &mut out),
             Event::Campaign => group.campaign(grants, &mut out),
             Event::CampaignWithoutMoreVoters if group.awaits_more_voters() => {
                 group.campaign_without_more_voters(grants, &mut out);
@@ -390,7 +418,19 @@ fn may_reserve(group: &Group) -> bool {
     let config = group.config();
     let is_third =
         config.has_voter(STOPPED) && config.voters.len() == 3 && group.leader() != STOPPED;
-    group.serves() && group.config_committed() && is_third && config.learners.is_empty()
+    group.serves()
+        && group.config_committed()
+        && is_third
+        && config.learners.is_empty()
+        && (!group.has_issued_permits() || chooses_to_reserve(group.clone()))
+}
+
+fn chooses_to_reserve(mut group: Group) -> bool {
+    group.set_safeguards(Safeguards { reserves_votes: true, ..Safeguards::default() });
+    let others: Vec<_> =
+        group.config().voters.iter().copied().filter(|it| *it != STOPPED).collect();
+    let presence = |node| if node == STOPPED { Presence::Away } else { Presence::Here };
+    matches!(group.next_step(&others, &presence), Step::Reserve { .. })
 }
 
 fn records(writes: Writes) -> Records {
@@ -473,6 +513,13 @@ impl Replica {
         let Some(commit) = commit.filter(|commit| *commit > Version::ZERO) else { return 0 };
         self.undurable.retain(|(version, _)| *version > commit);
         self.undurable.iter().fold(self.entries, |durable, (_, write)| durable & !write)
+    }
+
+    /// The writes that this replica has committed, if it leads.
+    pub(crate) fn committed_writes(&self) -> Writes {
+        let has_committed = |it: &Group| it.is_leader() && it.committed().term == it.term();
+        let entries = if self.group.as_ref().is_some_and(has_committed) { self.entries } else { 0 };
+        self.pending.iter().fold(entries, |committed, (_, write)| committed & !write)
     }
 
     pub(crate) fn term(&self) -> Option<Term> {

@@ -12,6 +12,7 @@ use rand::{RngExt, SeedableRng};
 use crate::bounds::Bounds;
 use crate::budget::Budget;
 use crate::durable_voters::{DURABLE, MIXED_DISKS};
+use crate::read_leases::{PermitAction, PermitBounds};
 use crate::replica::{Event, Interner};
 use crate::script::{A, B, C, D, E};
 use crate::world::{Action, World};
@@ -70,20 +71,30 @@ impl SlowNodes {
                 Event::Restart(_) => 6,
                 _ => 3,
             },
+            Action::Permit(action) => match action {
+                PermitAction::Grant { .. }
+                | PermitAction::ReceiveGrant { .. }
+                | PermitAction::Issue { .. } => 200,
+                PermitAction::Deliver { .. } | PermitAction::Install { .. } => 100,
+                PermitAction::RequestLease { holder } if !world.has_read_lease(holder) => 200,
+                PermitAction::Revoke { .. } | PermitAction::Prepare { .. } => 10,
+                PermitAction::Expire { .. } | PermitAction::RequestLease { .. } => 2,
+            },
             Action::Lose { .. } | Action::Reconnect(_) => 3,
             Action::Crash(_) => u32::from(world.budget.restarts < BUDGET.restarts / 2),
         }
     }
 }
 
-/// Takes one walk, in which the target placement changes among `placements`.
+/// Takes one walk, in which the target placement changes among `placements`. Returns in how many of
+/// its states a follower serves a new write.
 fn walk(
     mut world: World,
     mut bounds: Bounds,
     placements: &[&'static [NodeId]],
     interner: &Interner,
     seed: u64,
-) {
+) -> usize {
     let mut rng = Xoshiro256PlusPlus::seed_from_u64(seed);
     let (mut slow, mut actions, mut path) = (SlowNodes::default(), Vec::new(), Vec::new());
     for step in 0..rng.random_range(STEPS) {
@@ -113,7 +124,9 @@ fn walk(
         }
     }
     world.check_liveness(interner);
-    let Some(violation) = world.violation else { return };
+    let Some(violation) = world.violation else {
+        return path.iter().filter(|(it, _)| it.serves_new_write_locally()).count();
+    };
     for (world, action) in &path {
         match *action {
             Action::Deliver { at, .. } => {
@@ -131,8 +144,13 @@ fn check_walks(bounds: Bounds, placements: &[&'static [NodeId]]) {
     let number = |name| std::env::var(name).ok().map(|text| text.parse::<u64>().unwrap());
     // Interned values are never freed, so each walk keeps about 350 KB.
     let all = 0..number("PICCOLO_SEEDS").unwrap_or(bound(100, 500));
+    let mut local_reads = 0;
     for seed in number("PICCOLO_SEED").map_or(all, |seed| seed..seed + 1) {
-        walk(world.clone(), bounds, placements, &interner, seed);
+        local_reads += walk(world.clone(), bounds, placements, &interner, seed);
+    }
+    if bounds.permits.is_some() && number("PICCOLO_SEED").is_none() {
+        println!("a follower serves a new write in {local_reads} states");
+        assert!(local_reads > 0);
     }
 }
 
@@ -175,4 +193,28 @@ fn mixed_policies() {
 fn placeholder() {
     let budget = Budget { reservations: 1, successions: 4, steps: 0, ..BUDGET };
     check_walks(Bounds { disks: MIXED_DISKS, desired: &[D], budget, ..WALK }, &[&[A, B, D]]);
+}
+
+/// The transaction takes the keys of two writes.
+const PERMITS: Bounds = Bounds {
+    permits: Some(PermitBounds::each(48)),
+    script: |it| _ = it.permit(B).permit(C),
+    budget: Budget { writes: 4, ..BUDGET },
+    ..WALK
+};
+
+#[test]
+fn read_permits_in_small_groups() {
+    check_walks(PERMITS, &[&[A, B, C], &[B, C, A], &[C, A], &[A]]);
+}
+
+#[test]
+fn read_permits_in_migrations() {
+    check_walks(Bounds { desired: &IDS, ..PERMITS }, &[&[A, B, C], &[C, D, E], &[A, B, D], &IDS]);
+}
+
+#[test]
+fn read_permits_with_a_placeholder() {
+    let budget = Budget { reservations: 1, successions: 4, steps: 0, ..PERMITS.budget };
+    check_walks(Bounds { disks: MIXED_DISKS, desired: &[D], budget, ..PERMITS }, &[&[A, B, D]]);
 }

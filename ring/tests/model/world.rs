@@ -7,6 +7,7 @@ use crate::budget::Budget;
 use crate::grants::{self, Epochs};
 use crate::interned::Interned;
 use crate::invariants::{Durability, Violation};
+use crate::read_leases::{PermitAction, ReadLeases};
 use crate::replica::{Event, Interner, Replica, Sent, Writes};
 use crate::{NODES, Node, id, node_of};
 
@@ -28,6 +29,8 @@ pub(crate) struct World {
     /// Whether no write may be acknowledged by one replica.
     pub(crate) needs_two_voters: bool,
     pub(crate) durability: Durability,
+    /// `None` in a model without read permits.
+    pub(crate) read_leases: Option<Interned<ReadLeases>>,
     pub(crate) violation: Option<Violation>,
 }
 
@@ -81,6 +84,8 @@ pub(crate) enum Action {
     Reconnect(Node),
     /// A node crashes and loses its state, including any disk. Its directory id never returns.
     Crash(Node),
+    /// A step of read leases, permits or the transaction.
+    Permit(PermitAction),
 }
 
 impl World {
@@ -107,6 +112,7 @@ impl World {
             written: 0,
             needs_two_voters: false,
             durability: Durability::default(),
+            read_leases: None,
             violation: None,
         }
     }
@@ -168,11 +174,15 @@ impl World {
             }
             Action::Reconnect(node) => next.reconnect(interner, node),
             Action::Crash(node) => next.crash(interner, node),
+            Action::Permit(action) => next.apply_permit_action(interner, action)?,
         }
         if interner.has_disks {
             next.record_permitted_losses();
         }
         next.check_invariants();
+        if next.read_leases.is_some() {
+            next.check_local_reads(interner);
+        }
         Some(next)
     }
 
@@ -187,7 +197,7 @@ impl World {
 
     /// Applies an event. Returns whether it had an effect and, with `expired`, whether the expiry
     /// made a difference.
-    fn apply_event(
+    pub(crate) fn apply_event(
         &mut self,
         interner: &Interner,
         slot: u8,
@@ -344,6 +354,7 @@ impl World {
                 self.disk_actions(bounds, node, actions);
             }
         }
+        self.permit_actions(actions);
     }
 
     /// Adds the enabled actions of a live node that only models with disks have.

@@ -43,6 +43,10 @@ def safety_rule(test: str) -> Check:
     return model(f"safety_rules::{test}")
 
 
+def permit_rule(test: str) -> Check:
+    return model(f"read_permits::{test}")
+
+
 CONSENSUS = [
     Mutant("vote twice in a term", GROUP + "election.rs",
            "pre_vote || !self.voted_for.is_some() || self.voted_for == from;", "true;",
@@ -687,6 +691,90 @@ PARALLEL_COMMIT = [
            commit_rule("recovery_installs_nothing")),
 ]
 
+READ_PERMITS = [
+    Mutant("a permit names an uncommitted version", GROUP + "permits.rs",
+           "self.serves() && self.committed == self.last", "self.serves()",
+           permit_rule("transaction")),
+    Mutant("a permit goes to a follower that is behind", GROUP + "permits.rs",
+           "progress.stage == Stage::Follows && progress.acked == self.last",
+           "progress.stage == Stage::Follows",
+           permit_rule("leases_and_revocations")),
+    Mutant("a permit outlives a later change", GROUP + "permits.rs",
+           "version == self.last() && version.term == self.term", "version.term == self.term",
+           permit_rule("leases_and_revocations")),
+    Mutant("a permit outlives its term", GROUP + "permits.rs",
+           "version.term == self.term", "true",
+           permit_rule("election")),
+    Mutant("a permit outlives discarded entries", GROUP + "permits.rs",
+           "version == self.last() && version.term == self.term",
+           "version == self.last && version.term == self.term",
+           permit_rule("discarded_entries")),
+    Mutant("a commit does not wait for the holder", GROUP + "commit.rs",
+           "self.awaits_permit_holder()", "self.awaits_permit_holder() && false",
+           permit_rule("leases_and_revocations")),
+    Mutant("durable_commit does not wait for the holder", GROUP + "commit.rs",
+           "self.awaits_permit_holder()",
+           "{ self.update_durable_commit(); self.awaits_permit_holder() }",
+           permit_rule("transaction")),
+    Mutant("the holder's removal does not wait for it", GROUP + "permits.rs",
+           "it.permit.version < self.last",
+           "it.permit.version < self.last && self.config.has_voter(it.holder)",
+           permit_rule("removal")),
+    Mutant("any follower's ack ends a permit", GROUP + "permits.rs",
+           "it.node == *holder", "holder.is_some()",
+           permit_rule("two_holders")),
+    Mutant("an ack of its own version ends a permit", GROUP + "permits.rs",
+           "it.acked > permit.version", "it.acked >= permit.version",
+           permit_rule("leases_and_revocations")),
+    Mutant("no ack ends a permit", GROUP + "permits.rs",
+           "it.acked > permit.version", "it.acked > permit.version && false",
+           permit_rule("a_write_needs_no_revocation")),
+    Mutant("one holder's expiry ends all permits", GROUP + "permits.rs",
+           "it.holder != holder", "it.holder != holder && false",
+           permit_rule("two_holders")),
+    Mutant("the issuer votes", GROUP + "election.rs",
+           "self.has_issued_permits()", "self.has_issued_permits() && candidate == self.me",
+           permit_rule("deposed_issuer")),
+    Mutant("the issuer campaigns", GROUP + "election.rs",
+           "self.has_issued_permits()", "self.has_issued_permits() && candidate != self.me",
+           permit_rule("the_issuer_campaigns")),
+    Mutant("the issuer resigns", GROUP + "transfer.rs",
+           "!self.has_issued_permits()", "true",
+           permit_rule("transfer")),
+    Mutant("a placeholder replaces a holder", GROUP + "migration.rs",
+           "self.permit_of(node).is_some()", "false",
+           permit_rule("a_successor")),
+    Mutant("permits with four voters", GROUP + "permits.rs",
+           "self.config.voters.len() <= VOTERS_WITH_PERMITS_MAX",
+           "self.config.voters.len() <= 4",
+           permit_rule("four_and_five_voters")),
+    Mutant("permits with five voters", GROUP + "permits.rs",
+           "self.config.voters.len() <= VOTERS_WITH_PERMITS_MAX",
+           "self.config.voters.len() != 4",
+           permit_rule("four_and_five_voters")),
+    Mutant("a learner gets a permit", GROUP + "permits.rs",
+           "self.config.has_voter(holder)", "self.config.has(holder)",
+           permit_rule("promotion")),
+    Mutant("a returned permit is accepted again", GROUP + "permits.rs",
+           "Some(permit) > permits.returned", "true",
+           permit_rule("leases_and_revocations")),
+    Mutant("a returned permit stays valid", GROUP + "permits.rs",
+           "permits.held = None", "()",
+           permit_rule("leases_and_revocations")),
+    Mutant("a late revocation makes a later one forgotten", GROUP + "permits.rs",
+           "permits.returned.max(Some(permit))", "Some(permit)",
+           permit_rule("leases_and_revocations")),
+    Mutant("a late return ends a later permit", GROUP + "permits.rs",
+           "self.permit_of(holder) == Some(permit)", "self.permit_of(holder) >= Some(permit)",
+           permit_rule("leases_and_revocations")),
+    Mutant("a revocation is ignored while the entries are discarded", GROUP + "permits.rs",
+           "if permit.version == self.last {", "if permit.version == self.last() {",
+           permit_rule("discarded_entries")),
+    Mutant("a permit that blocks a vote is not revoked", GROUP + "permits.rs",
+           "!self.serves()", "false",
+           permit_rule("deposed_issuer")),
+]
+
 # The tour's other exercises use mutants from above: see tests/tour/exercises.py.
 TOUR = [
     Mutant("a reply overtakes a pending one", SHARD + "clients/fast_path.rs",
@@ -711,5 +799,5 @@ TOUR = [
 
 MUTANTS = [
     *CONSENSUS, *DURABLE_VOTERS, *DURABILITY, *ORDERING, *COLLECTIONS, *TRANSACTIONS, *BACKUPS,
-    *DIFFS, *BATCHES, *PARALLEL_COMMIT, *TOUR,
+    *DIFFS, *BATCHES, *PARALLEL_COMMIT, *READ_PERMITS, *TOUR,
 ]
