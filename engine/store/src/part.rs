@@ -94,6 +94,12 @@ impl Part {
         self.buckets.prefetch(self.home_bucket_of_tag(self.tag_of_hash(hash)));
     }
 
+    /// The address of the bucket where probing starts, only for prefetching.
+    #[inline]
+    pub(super) fn bucket_address(&self, hash: u64) -> *const u8 {
+        self.buckets.as_ptr().wrapping_add(self.home_bucket_of_tag(self.tag_of_hash(hash))).cast()
+    }
+
     /// Prefetches the first entry that a probe will compare, with a typical value.
     #[inline]
     pub(super) fn prefetch_entry(&self, hash: u64) {

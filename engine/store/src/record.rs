@@ -270,6 +270,16 @@ pub fn first_key(mut bytes: &[u8]) -> Option<&[u8]> {
     take_next(&mut bytes).ok()??.1.key()
 }
 
+/// The entry, if the bytes are exactly one [`Record::Put`] in the first database, as from a SET.
+#[expect(clippy::inline_always, reason = "copying the result takes longer than decoding it")]
+#[inline(always)]
+pub fn single_put(bytes: &[u8]) -> Option<Entry<'_>> {
+    match read_put(bytes.strip_prefix(&[PUT_TAG])?) {
+        Ok((Record::Put(entry), [])) => Some(entry),
+        _ => None,
+    }
+}
+
 /// Decodes a record of the first database and returns it with the remaining bytes; `None` at the
 /// end.
 ///
@@ -297,6 +307,7 @@ pub fn read(bytes: &[u8]) -> Result<Option<(Record<'_>, &[u8])>, NotARecord> {
 /// The flags, version and expiry with which most records start, and the remaining bytes.
 type RecordHeader<'a> = (u8, Version, Option<UnixMillis>, &'a [u8]);
 
+#[inline]
 fn read_header(bytes: &[u8]) -> Result<RecordHeader<'_>, NotARecord> {
     let (flags, rest) = bytes.split_first().ok_or(NotARecord)?;
     let (version, mut rest) = take_u64(rest)?;
@@ -356,6 +367,8 @@ fn read_rename(bytes: &[u8]) -> Result<(Record<'_>, &[u8]), NotARecord> {
 }
 
 /// Decodes a put whose tag is already consumed. Returns it with the remaining bytes.
+#[expect(clippy::inline_always, reason = "copying the result takes longer than decoding it")]
+#[inline(always)]
 fn read_put(bytes: &[u8]) -> Result<(Record<'_>, &[u8]), NotARecord> {
     let (flags, version, expires, rest) = read_header(bytes)?;
     let (key_length, rest) = take_u32(rest)?;
@@ -374,15 +387,18 @@ fn read_put(bytes: &[u8]) -> Result<(Record<'_>, &[u8]), NotARecord> {
     Ok((Record::Put(Entry { key, value, is_collection: false, meta, expires, version }), rest))
 }
 
+#[inline]
 fn split_off_bytes(bytes: &[u8], length: u32) -> Result<(&[u8], &[u8]), NotARecord> {
     bytes.split_at_checked(length as usize).ok_or(NotARecord)
 }
 
+#[inline]
 fn take_u32(bytes: &[u8]) -> Result<(u32, &[u8]), NotARecord> {
     let (head, rest) = bytes.split_first_chunk().ok_or(NotARecord)?;
     Ok((u32::from_le_bytes(*head), rest))
 }
 
+#[inline]
 fn take_u64(bytes: &[u8]) -> Result<(u64, &[u8]), NotARecord> {
     let (head, rest) = bytes.split_first_chunk().ok_or(NotARecord)?;
     Ok((u64::from_le_bytes(*head), rest))

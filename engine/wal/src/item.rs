@@ -100,7 +100,8 @@ impl<'a> WalItem<'a> {
     }
 
     /// Decodes the next item; `None` if the bytes are not a valid item.
-    #[inline]
+    #[expect(clippy::inline_always, reason = "copying the result takes longer than decoding it")]
+    #[inline(always)]
     pub(super) fn read(from: &mut FieldReader<'a>) -> Option<(Slot, Self)> {
         let (kind, slot) = (from.u8()?, Slot::new(from.u16()?)?);
         from.u8().filter(|database| *database == UNUSED_DATABASE_BYTE)?;

@@ -8,12 +8,13 @@ mod splitter;
 
 use std::ops::Range;
 
-use piccolo_schema::ids::{Era, Slot, Term};
+use piccolo_schema::database::Database;
+use piccolo_schema::ids::{Era, Slot, Term, Version};
 use piccolo_schema::lender::Lender;
 use piccolo_schema::slot_message::Config;
 use piccolo_store::apply::apply_record;
 use piccolo_store::record::{self, NotARecord};
-use piccolo_store::{KeyHasher, SlotTable, Tables, prefetch_slice};
+use piccolo_store::{KeyHasher, SlotTable, Tables, prefetch, prefetch_slice};
 
 use super::bytes::FieldReader;
 use super::item::{WalItem, decode_config};
@@ -22,8 +23,10 @@ use super::position::SlotPosition;
 use own_slots::OwnSlots;
 pub use splitter::Splitter;
 
-/// Number of items whose keys are prefetched together: each is in a different slot, and uncached.
-const PREFETCH_ITEMS: usize = 32;
+/// Number of changes whose keys are prefetched together: each is in a different slot, and uncached.
+const PREFETCH_CHANGES: usize = 64;
+/// How far ahead of decoding a batch is prefetched: another core has written it.
+const PREFETCH_DISTANCE_BYTES: usize = 2048;
 
 /// The replay state of one shard's slots.
 #[derive(Debug)]
@@ -43,16 +46,17 @@ pub struct Replay {
 
 /// The replay state of one slot.
 #[derive(Debug, Default)]
+#[repr(C)] // A change uses only the first three fields.
 pub struct ReplayedSlot {
     /// The slot's entries, once a checkpoint has completed: changes alone do not determine them.
     pub table: Option<Tables>,
     /// The era and last version that the entries reflect.
     pub position: SlotPosition,
+    partial_checkpoint: Option<Box<PartialCheckpoint>>,
     /// The config at that position, if it is stored and the replica was active.
     pub config: Option<Config>,
     /// The era and term up to which the node may have voted, as far as they are stored.
     pub era_and_term: (Era, Term),
-    partial_checkpoint: Option<Box<PartialCheckpoint>>,
     /// The parts of a diff that has not completed, and may never complete.
     diff_parts: Vec<Vec<u8>>,
     /// Whether a checkpoint has started in a rewrite that must be resumed.
@@ -72,6 +76,15 @@ struct PartialCheckpoint {
     replaces_state: bool,
     /// A change with a rename was skipped: the next chunk carries its effect on the checkpoint.
     awaits_chunk: bool,
+}
+
+/// A [`WalItem::Change`] that waits for its memory to be prefetched.
+struct PendingChange<'a> {
+    slot_index: usize,
+    version: Version,
+    records: &'a [u8],
+    /// Zero if the first record has no key.
+    first_key_hash: u64,
 }
 
 impl Replay {
@@ -94,28 +107,32 @@ impl Replay {
     ///
     /// An item holds a malformed record.
     pub fn apply_batch(&mut self, batch: &ReplayBatch) -> Result<(), NotARecord> {
-        let (mut rest, mut next) = (FieldReader(&batch.items), Vec::with_capacity(PREFETCH_ITEMS));
+        let mut rest = FieldReader(&batch.items);
+        let mut changes = Vec::with_capacity(PREFETCH_CHANGES);
         while !rest.0.is_empty() {
+            let ahead = rest.0.get(PREFETCH_DISTANCE_BYTES..).unwrap_or_default();
+            let bytes_left = rest.0.len();
             let (slot, item) = WalItem::read(&mut rest).ok_or(NotARecord)?;
-            if let Some(index) = self.own_slots.index_of(slot)
-                && self.pass_slots.contains(&index)
-            {
-                let state: &ReplayedSlot = self.slots[index].get_or_insert_default();
-                prefetch_slice(std::slice::from_ref(state));
-                next.push((index, item));
-            }
-            if next.len() == PREFETCH_ITEMS || rest.0.is_empty() {
-                self.prefetch(&next);
-                for (index, item) in next.drain(..) {
-                    let slot = self.slots[index].get_or_insert_default();
-                    self.pass_bytes -= slot.bytes();
-                    let applied = slot.apply_item(self.hasher, item, batch.of_rewrite);
-                    self.pass_bytes += slot.bytes();
-                    applied?;
+            prefetch_slice(&ahead[..ahead.len().min(bytes_left - rest.0.len())]);
+            let index = self.own_slots.index_of(slot).filter(|it| self.pass_slots.contains(it));
+            let Some(slot_index) = index else { continue };
+            if let WalItem::Change { version, records } = item {
+                prefetch(&self.slots[slot_index]);
+                let key = match record::single_put(records) {
+                    Some(entry) => Some(entry.key),
+                    None => record::first_key(records),
+                };
+                let first_key_hash = key.map_or(0, |key| self.hasher.hash(key));
+                changes.push(PendingChange { slot_index, version, records, first_key_hash });
+                if changes.len() == PREFETCH_CHANGES {
+                    self.apply_changes(&mut changes)?;
                 }
+            } else {
+                self.apply_changes(&mut changes)?;
+                self.apply_item(slot_index, item, batch.of_rewrite)?;
             }
         }
-        Ok(())
+        self.apply_changes(&mut changes)
     }
 
     /// The memory of all replayed entries.
@@ -140,13 +157,56 @@ impl Replay {
         !self.pass_slots.is_empty()
     }
 
-    /// Prefetches into the CPU cache the bucket and entry of each change's first key.
-    fn prefetch(&self, items: &[(usize, WalItem<'_>)]) {
-        let mut hashes = Vec::with_capacity(items.len());
-        hashes.extend(items.iter().filter_map(|(index, item)| {
-            let WalItem::Change { records, .. } = item else { return None };
-            let table = &self.slots[*index].as_ref()?.table.as_ref()?.selected;
-            Some((table, self.hasher.hash(record::first_key(records)?)))
+    /// Applies the changes in order, and removes them. That of a plain SET has a fast path.
+    fn apply_changes(&mut self, changes: &mut Vec<PendingChange<'_>>) -> Result<(), NotARecord> {
+        if changes.len() > 1 {
+            self.prefetch(changes);
+        }
+        for PendingChange { slot_index, version, records, first_key_hash } in changes.drain(..) {
+            if let Some(ReplayedSlot {
+                table: Some(tables),
+                position,
+                partial_checkpoint: None,
+                ..
+            }) = self.slots[slot_index].as_deref_mut()
+                && let Some(entry) = record::single_put(records)
+            {
+                position.last = version;
+                let table = tables.select(Database::FIRST);
+                self.pass_bytes -= table.bytes();
+                table.put(first_key_hash, &entry);
+                self.pass_bytes += table.bytes();
+            } else {
+                self.apply_item(slot_index, WalItem::Change { version, records }, false)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn apply_item(
+        &mut self,
+        slot_index: usize,
+        item: WalItem<'_>,
+        of_rewrite: bool,
+    ) -> Result<(), NotARecord> {
+        let slot = self.slots[slot_index].get_or_insert_default();
+        self.pass_bytes -= slot.bytes();
+        let applied = slot.apply_item(self.hasher, item, of_rewrite);
+        self.pass_bytes += slot.bytes();
+        applied
+    }
+
+    /// Prefetches into the CPU cache each change's slot, and the bucket and entry of its first key.
+    fn prefetch(&self, changes: &[PendingChange<'_>]) {
+        let slot_of = |change: &PendingChange<'_>| self.slots[change.slot_index].as_deref();
+        for slot in changes.iter().filter_map(slot_of) {
+            prefetch(&slot.table);
+            prefetch(&slot.position);
+            prefetch(&slot.partial_checkpoint);
+        }
+        let mut hashes = Vec::with_capacity(changes.len());
+        hashes.extend(changes.iter().filter_map(|change| {
+            Some((&slot_of(change)?.table.as_ref()?.selected, change.first_key_hash))
         }));
         SlotTable::prefetch_all(&hashes);
     }

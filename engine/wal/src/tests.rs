@@ -162,6 +162,39 @@ fn the_parts_of_an_abandoned_diff_do_not_join_the_next_diff() {
     assert_eq!([b"a", b"b", b"c"].map(exists), [false, true, true]);
 }
 
+#[test]
+fn single_puts_keep_their_order_and_database_among_other_changes() {
+    let (slot, mut items) = (Slot::default(), Vec::new());
+    WalItem::CheckpointBegin { replaces_state: true }.write(slot, &mut items);
+    WalItem::CheckpointEnd(SlotPosition::default()).write(slot, &mut items);
+    let (first, second) = (Database::FIRST, Database::of_node(1).unwrap());
+    let put = |key: &'static [u8]| Record::Put(Entry::new(key, b"", Version::ZERO));
+    let changes = [
+        (first, vec![put(b"a")]),
+        (first, vec![put(b"b"), Record::Delete(b"a")]),
+        (second, vec![put(b"c")]),
+        (first, vec![put(b"d")]),
+    ];
+    for ((database, change), number) in changes.iter().cycle().zip(1..=100) {
+        let mut records = Vec::new();
+        for record in change {
+            record.write_in(*database, &mut records);
+        }
+        let version = Version::unpacked(number);
+        WalItem::Change { version, records: &records }.write(slot, &mut items);
+    }
+    let hasher = KeyHasher::new(CLUSTER);
+    let mut replay = Replay::new(hasher, |own| own == slot);
+    replay.apply_batch(&ReplayBatch { items: items.into(), of_rewrite: false }).unwrap();
+    let (counted_bytes, replayed) = (replay.bytes(), replay.take(slot));
+    let tables = replayed.table.unwrap();
+    let databases = [b"a", b"b", b"c", b"d"].map(|key| {
+        tables.iter().find_map(|(database, it)| it.get(hasher.hash(key), key).map(|_| database))
+    });
+    assert_eq!(databases, [None, Some(first), Some(second), Some(first)]);
+    assert_eq!((counted_bytes, replayed.position.last), (tables.bytes(), Version::unpacked(100)));
+}
+
 /// A fully durable WAL from two instances, with short values.
 fn short_wal() -> (Disk, Instance) {
     let disk = Disk::default();
