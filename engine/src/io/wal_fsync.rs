@@ -15,7 +15,7 @@ use super::clock::Clock;
 
 /// The last one or two chunks of this size stay in the page cache. More is written there, and a
 /// write to a part of an uncached page has to read it first.
-const CACHED_CHUNK_BYTES: u64 = 1 << 20;
+pub(super) const CACHED_CHUNK_BYTES: u64 = 1 << 20;
 
 /// The background thread that calls fsync while the WAL thread keeps writing.
 #[derive(Debug)]
@@ -46,11 +46,16 @@ pub(super) fn sync(file: &File) -> io::Result<u64> {
     let began = clock.now().moment;
     file.sync_data()?;
     let took = clock.now().moment.0 - began.0;
+    drop_cached_chunks(file, bytes);
+    Ok(took)
+}
+
+/// Drops a file's first `bytes` from the page cache, except for their last chunks.
+pub(super) fn drop_cached_chunks(file: &File, bytes: u64) {
     let chunks = (bytes / CACHED_CHUNK_BYTES).saturating_sub(1);
     if let Some(done) = NonZeroU64::new(chunks * CACHED_CHUNK_BYTES) {
         piccolo_os::drop_cached_pages(file, done);
     }
-    Ok(took)
 }
 
 /// Fsyncs a directory. Some file systems do not support that and return EINVAL or EBADF: nothing

@@ -1,6 +1,7 @@
 //! The WAL thread: replays the WAL into the shards at startup, then writes their changes to it.
 
-use std::path::PathBuf;
+use std::fs::File;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::SeqCst};
 use std::sync::{Arc, OnceLock};
 use std::thread::{self, JoinHandle, Thread};
@@ -12,6 +13,7 @@ use piccolo_core::shard::{Shard, ShardBuilder, SharedCounters};
 use piccolo_gossip::Roster;
 use piccolo_schema::ids::NodeId;
 use piccolo_schema::locator::Locator;
+use piccolo_store::allocator::populate_spare_slab;
 use piccolo_text::log_limiter::LogLimiter;
 use piccolo_wal::message::{DiskFault, DiskStatus, ReplayBatch};
 use piccolo_wal::{DiskError, StoredVotes, WalLoader, Writer};
@@ -21,6 +23,7 @@ use super::data_directory::DataDirectory;
 use super::error::ServeError;
 use super::fs_directory::FsDirectory;
 use super::thread_waker::ThreadWaker;
+use super::wal_fsync::{CACHED_CHUNK_BYTES, drop_cached_chunks};
 use super::wal_queue::{BlockQueue, PollPolicy};
 
 /// Interval between two log lines on the progress of replay.
@@ -255,7 +258,9 @@ impl WalWorker {
     fn replay(&self, directory: &mut DataDirectory) -> Result<(), DiskError> {
         let DataDirectory { settings, wal_loader, .. } = directory;
         let (gauges, began) = (&self.shard_counters[0].wal_writer, self.clock.now().moment);
-        while self.replay_pass(wal_loader)? && !self.should_stop.load(SeqCst) {
+        // If there is a second pass, more may follow, and they profit from the page cache.
+        let mut evictor = Some(PageCacheEvictor { directory: &settings.path, chunks_left: 0 });
+        while self.replay_pass(wal_loader, evictor.take())? && !self.should_stop.load(SeqCst) {
             tracing::info!("reading the WAL again, for the slots that exceeded the memory limit");
             wal_loader.rewind()?;
         }
@@ -277,7 +282,11 @@ impl WalWorker {
     }
 
     /// Reads the WAL once. Returns whether a shard needs another pass.
-    fn replay_pass(&self, wal_loader: &mut WalLoader<FsDirectory>) -> Result<bool, DiskError> {
+    fn replay_pass(
+        &self,
+        wal_loader: &mut WalLoader<FsDirectory>,
+        mut evictor: Option<PageCacheEvictor<'_>>,
+    ) -> Result<bool, DiskError> {
         let gauges = &self.shard_counters[0].wal_writer;
         let wal_time = &self.shard_counters[0].clock().wal_unix_millis;
         let mut last_logged = self.clock.now().moment;
@@ -287,6 +296,9 @@ impl WalWorker {
         {
             self.send_to_shard(&self.channels[shard], Some(&batch));
             drop(batch);
+            if let Some(evictor) = &mut evictor {
+                evictor.evict_read_pages(wal_loader);
+            }
             self.wait_until(|| self.replay_bytes_pending.load(SeqCst) < READ_AHEAD_BYTES_LIMIT);
             wal_time.set(wal_loader.reader.last_block_time().0);
             gauges.replayed_bytes.set(wal_loader.reader.bytes() - wal_loader.reader.bytes_left());
@@ -314,10 +326,12 @@ impl WalWorker {
         channel.shard_waker.wake();
     }
 
-    /// Parks the thread until `is_done`, or until it is told to stop.
+    /// Waits until `is_done`, or until told to stop. Meanwhile prepares memory for the shards.
     fn wait_until(&self, mut is_done: impl FnMut() -> bool) {
         while !is_done() && !self.should_stop.load(SeqCst) {
-            thread::park();
+            if !populate_spare_slab() {
+                thread::park();
+            }
         }
     }
 
@@ -388,6 +402,26 @@ impl WalWorker {
             }
             (Some(_), None) => tracing::info!("the disk accepts writes again"),
             _ => {}
+        }
+    }
+}
+
+/// Drops what replay has read from the page cache, so that the kernel reuses a few pages. In a
+/// virtual machine, the first use of a page can take much longer than reading it.
+struct PageCacheEvictor<'a> {
+    directory: &'a Path,
+    /// How much of the WAL was unread at the last call.
+    chunks_left: u64,
+}
+
+impl PageCacheEvictor<'_> {
+    fn evict_read_pages(&mut self, wal_loader: &WalLoader<FsDirectory>) {
+        let chunks_left = wal_loader.reader.bytes_left() / CACHED_CHUNK_BYTES;
+        if std::mem::replace(&mut self.chunks_left, chunks_left) != chunks_left
+            && let Some((name, read_bytes)) = wal_loader.reader.position()
+            && let Ok(file) = File::open(self.directory.join(name))
+        {
+            drop_cached_chunks(&file, read_bytes);
         }
     }
 }

@@ -26,6 +26,7 @@ use piccolo_os::memory;
 use rustix::mm::{MapFlags, ProtFlags, mmap_anonymous, munmap};
 
 pub(crate) use entries::EntryLayout;
+pub use slab_pool::populate_spare_slab;
 use spares::{Mapping, SpareMappings};
 
 /// Allocations of at least this size get their own mapping: from four huge pages on, they are

@@ -113,6 +113,12 @@ impl Reader {
         left.saturating_sub(self.offset_in_segment)
     }
 
+    /// The name of the current segment, and how many of its bytes have been read.
+    pub fn position(&self) -> Option<(String, u64)> {
+        let segment = self.segments.get(self.segment_index)?;
+        Some((segment_name(segment.header.number), self.offset_in_segment))
+    }
+
     /// The items of the next blocks of one segment; `None` at the end of the WAL.
     pub(crate) fn next_batch(
         &mut self,
