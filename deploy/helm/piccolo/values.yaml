@@ -66,6 +66,10 @@ zones:
   enabled: false
   label: topology.kubernetes.io/zone
 
+# Serves reads in the client's zone, but a failed node then delays writes for about a second:
+# docs/operations/local-reads.md. Implies zones.enabled, and needs Kubernetes 1.31.
+localReads: false
+
 rest:
   enabled: true
   replicas: 2

@@ -15,7 +15,7 @@ def test_all_clients_work_with_a_certificate_that_has_only_dns_names(namespace: 
     folder = credentials(*(f"DNS:{name}.{domain}" for name in ("db", "db-rest", "*.db-nodes")))
     shell(f"kubectl create secret generic own --from-file {folder}")
     tls = {"enabled": True, "existingSecret": "own"}
-    release = Release(namespace, existingSecret="own", tls=tls, zones={"enabled": True})
+    release = Release(namespace, existingSecret="own", tls=tls, localReads=True)
     options = client_options(release.password, release.authority)
 
     write_keys(release.client())
@@ -27,6 +27,8 @@ def test_all_clients_work_with_a_certificate_that_has_only_dns_names(namespace: 
     assert has_keys(sentinel.master_for("mymaster"))
     assert release.rest("key:7") == "7"
     assert [member["zone"] for member in release.members()] == [ZONE] * 3
+    assert release.client().config_get("local-reads") == {"local-reads": "yes"}
+    assert get("service/db")["spec"]["trafficDistribution"] == "PreferSameZone"
     assert "unprotected" not in shell("kubectl exec db-0 -- piccolo status")
 
 

@@ -70,6 +70,10 @@ def test_the_container_files_have_the_versions_of_the_project() -> None:
         ("settings.max-memory=512", "/settings/max-memory"),
         ("settings.evict=lru", "/settings/evict"),
         ("settings.sync=always,persistence.enabled=false", "needs persistence"),
+        ("localReads=on", "/localReads"),
+        ("localReads=true,settings.acks=leader", "acks=majority"),
+        ("localReads=true,settings.replicas=4", "at most 3"),
+        ("localReads=true,zones.label=rack", "needs zones.label"),
         ("tls.existingSecret=own", "needs tls.enabled"),
         ("users.shop=shop:*", "/users/shop"),
         ("users.default=off", "reserved"),
@@ -120,6 +124,28 @@ def test_piccolo_accepts_the_generated_secrets(tmp_path: Path, step: str) -> Non
 def test_with_existing_secrets_nothing_is_random() -> None:
     values = "existingSecret=a,existingUsersSecret=b,tls.enabled=true,tls.existingSecret=c"
     assert render(values) == render(values)
+
+
+@pytest.mark.parametrize(
+    ("version", "distribution"),
+    [("1.31.0", "PreferClose"), ("1.33.9", "PreferClose"), ("1.34.0-gke.1", "PreferSameZone")],
+)
+def test_local_reads_add_zones_routing_and_the_setting(version: str, distribution: str) -> None:
+    secrets, flags = "existingSecret=a,existingUsersSecret=b", f"--kube-version={version}"
+    objects = render(f"{secrets},localReads=true", flags)
+    for service in ("Service/db", "Service/db-rest"):
+        assert objects[service]["spec"].pop("trafficDistribution") == distribution
+    [container] = pod(objects["StatefulSet/db"])["containers"]
+    container["env"].remove({"name": "PICCOLO_LOCAL_READS", "value": "yes"})
+    assert "--zone-label=topology.kubernetes.io/zone" in container["args"]
+    [gateway] = pod(objects["Deployment/db-rest"])["containers"]
+    gateway["env"].remove({"name": "CERIALIZER_LOCAL_READS", "value": "yes"})
+    assert objects == render(f"{secrets},zones.enabled=true", flags)
+
+
+def test_local_reads_are_refused_where_services_cannot_prefer_a_zone() -> None:
+    result = helm("template db --kube-version=1.30.9", "localReads=true")
+    assert "needs Kubernetes 1.31" in result.stderr
 
 
 def test_scaling_restarts_no_pod() -> None:
@@ -188,6 +214,8 @@ def test_the_defaults_of_the_released_chart_give_the_same_objects(tmp_path: Path
         ("settings.max-memory=8g", ["settings.max-memory"]),
         ("settings.max-memory=3000000000", ["settings.max-memory"]),
         ("settings.shards=8,resources.limits.cpu=1", ["settings.shards"]),
+        ("localReads=true", ["rest.replicas"]),
+        ("localReads=true,rest.replicas=3", []),
         ("terminationGracePeriodSeconds=30", ["terminationGracePeriodSeconds"]),
         ("resources=null,podAnnotations=null,podSecurityContext=null,users=null", []),
     ],

@@ -117,6 +117,16 @@ spec:
   {{ $field }}: {{ toJson $value }}
   {{- end }}
   {{- end }}
+  {{- if (first .).Values.localReads }}
+  {{- /* Both mean the same. Kubernetes 1.34 accepts the new name, and deprecates the old one. */}}
+  {{- $isNew := semverCompare ">=1.34.0-0" (first .).Capabilities.KubeVersion.Version }}
+  trafficDistribution: {{ ternary "PreferSameZone" "PreferClose" $isNew }}
+  {{- end }}
+{{- end }}
+
+{{/* Not empty if the pods are spread over zones, and the nodes know theirs. */}}
+{{- define "piccolo.hasZones" -}}
+{{ if or .Values.zones.enabled .Values.localReads }}true{{ end }}
 {{- end }}
 
 {{/* Not empty if the nodes' Service is reachable from outside. It then omits the admin port. */}}

@@ -96,15 +96,16 @@ files of features that are off.
 
 {{/* Takes (list $ COMPONENT). */}}
 {{- define "piccolo.spread" -}}
-{{- $zones := (first .).Values.zones -}}
+{{- $zones := (first .).Values.zones }}
+{{- $hasZones := include "piccolo.hasZones" (first .) -}}
 topologySpreadConstraints:
-  {{- if not (and $zones.enabled (eq $zones.label "kubernetes.io/hostname")) }}
+  {{- if not (and $hasZones (eq $zones.label "kubernetes.io/hostname")) }}
   - labelSelector: {matchLabels: {{ include "piccolo.selector" . }}}
     topologyKey: kubernetes.io/hostname
     maxSkew: 1
     whenUnsatisfiable: ScheduleAnyway
   {{- end }}
-  {{- if $zones.enabled }}
+  {{- if $hasZones }}
   - labelSelector: {matchLabels: {{ include "piccolo.selector" . }}}
     topologyKey: {{ $zones.label }}
     maxSkew: 1

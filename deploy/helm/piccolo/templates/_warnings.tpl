@@ -65,6 +65,10 @@ WARNING: terminationGracePeriodSeconds allows less than a minute for each pod's 
   may be killed while they wait for their turn. Raise it.
 {{- end }}
 {{- end }}
+{{- if and .Values.localReads .Values.rest.enabled (lt (int .Values.rest.replicas) 3) }}
+WARNING: rest.replicas is below 3, and the REST clients of a zone without a gateway use another
+  zone. Raise it to the number of zones.
+{{- end }}
 {{- if not (or .Chart.IsRoot .Values.fullnameOverride .Values.nameSuffix) }}
 WARNING: Piccolo's Service has the release's name, which the parent chart may use too. Set
   nameSuffix in new releases. An installed release would get new, empty volumes.

@@ -29,6 +29,18 @@
 {{- if and .Values.settings.sync (not .Values.persistence.enabled) }}
 {{- fail "settings.sync needs persistence.enabled=true" }}
 {{- end }}
+{{- if .Values.localReads }}
+{{- if or (eq (toString .Values.settings.acks) "leader") (gt (int .Values.settings.replicas) 3) }}
+{{- fail "localReads needs settings.acks=majority, and settings.replicas of at most 3" }}
+{{- end }}
+{{- if ne .Values.zones.label "topology.kubernetes.io/zone" }}
+{{- fail "localReads needs zones.label=topology.kubernetes.io/zone, by which Services route" }}
+{{- end }}
+{{- /* Kubernetes 1.30 drops trafficDistribution without an error. */}}
+{{- if semverCompare "<1.31.0-0" .Capabilities.KubeVersion.Version }}
+{{- fail "localReads needs Kubernetes 1.31: upgrade, or run `piccolo config set local-reads yes`" }}
+{{- end }}
+{{- end }}
 {{- if and $backup.location (not (regexMatch "^s3://[^/ ]+/(.+/)?$" $backup.location)) }}
 {{- fail "backup.location must be s3://BUCKET/PREFIX/, with the last slash" }}
 {{- end }}

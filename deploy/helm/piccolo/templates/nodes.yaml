@@ -84,7 +84,7 @@ spec:
             {{- if .Values.persistence.enabled }}
             - --data-dir=/var/lib/piccolo/data
             {{- end }}
-            {{- if .Values.zones.enabled }}
+            {{- if include "piccolo.hasZones" . }}
             - --zone-label={{ .Values.zones.label }}
             {{- end }}
             - --aclfile=/etc/piccolo/users.acl
@@ -117,6 +117,9 @@ spec:
               valueFrom: {fieldRef: {fieldPath: spec.nodeName}}
             {{- with .Values.compatibleWith }}
             - {name: PICCOLO_COMPATIBLE_WITH, value: {{ quote . }}}
+            {{- end }}
+            {{- if .Values.localReads }}
+            - {name: PICCOLO_LOCAL_READS, value: "yes"}
             {{- end }}
             - {name: PICCOLO_ACLFILE_WATCH, value: "true"}
             - {name: PICCOLO_ADMIN, value: "$(PICCOLO_NAME).{{ $nodes }}:7381"}

@@ -19,7 +19,7 @@ kind: RoleBinding
 {{ include "piccolo.metadata" (list . "") }}
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: {{ quote $name }}}
 subjects: [{{ toJson $account }}]
-{{- if .Values.zones.enabled }}
+{{- if include "piccolo.hasZones" . }}
 {{- $role := printf "piccolo:%s:%s" .Release.Namespace $name | quote }}
 ---
 # A node reads its zone from the labels of its worker.

@@ -54,6 +54,9 @@ spec:
               {{ include "piccolo.fromSecret" (list . "rest.token") }}
             - name: CERIALIZER_TOKEN_ALTERNATE
               {{ include "piccolo.fromSecret" (list . "rest.token.alternate") }}
+            {{- if .Values.localReads }}
+            - {name: CERIALIZER_LOCAL_READS, value: "yes"}
+            {{- end }}
           ports: [{name: rest, containerPort: 8080}]
           resources: {{ toJson .Values.rest.resources }}
           readinessProbe:
