@@ -12,6 +12,7 @@ mod hot_slots;
 mod leaders;
 mod lease_peers;
 mod links;
+mod local_reads;
 mod member_disks;
 mod operator_log;
 mod outputs;

@@ -137,7 +137,7 @@ fn handle_read<B>(request: &Request<B>, view: &View, metrics: &Metrics) -> Optio
             let survival = Forecast::of(status, &diagnostics).survival();
             let mut reply = diagnostics.into_cluster_reply(status);
             reply.survival = survival;
-            reply.hints = metrics.hints();
+            reply.hints.extend(metrics.hints());
             json(ok, &reply)
         }
         "/v1/cluster/activity" => {

@@ -69,6 +69,7 @@ pub(crate) struct Diagnostics {
     pub(crate) are_workers_vetoed: bool,
     pub(crate) slow_nodes: Vec<SlowNode>,
     pub(crate) handovers: Handovers,
+    pub(crate) local_reads_obstacle: Option<String>,
     pub(crate) home: Option<Home>,
     /// `None` while the node is in no cluster.
     pub(crate) locator: Option<Locator>,
@@ -77,7 +78,7 @@ pub(crate) struct Diagnostics {
 }
 
 impl Diagnostics {
-    /// The reply of `GET /v1/cluster`, without forecasts and hints, which no verdict needs.
+    /// The reply of `GET /v1/cluster`, without forecasts and load hints, which no verdict needs.
     pub(super) fn into_cluster_reply(self, status: &Status) -> ExtendedClusterReply {
         let mut reply = ExtendedClusterReply::of(status, self.security_warnings);
         (reply.service, reply.shared_slot) = (self.service, self.shared_slot);
@@ -88,6 +89,7 @@ impl Diagnostics {
         (reply.slow_disks, reply.slow_nodes) =
             self.slow_nodes.into_iter().partition(|node| node.cause == SlowCause::Disk);
         reply.handovers = self.handovers.iter().cloned().collect();
+        reply.hints.extend(self.local_reads_obstacle);
         reply.home = self.home;
         reply.refused_nodes = self.refused_nodes;
         reply

@@ -8,6 +8,9 @@ use std::str::FromStr;
 pub struct Switch(bool);
 
 impl Switch {
+    /// The value `yes`.
+    pub const ON: Self = Self(true);
+
     /// Whether it is `yes`.
     #[inline]
     pub fn is_on(self) -> bool {

@@ -106,6 +106,11 @@ impl Node {
         differences::differences(&self.state)
     }
 
+    /// Why `local-reads` has no effect although it is on at this node, and what to change.
+    pub fn local_reads_obstacle(&self) -> Option<String> {
+        super::local_reads::obstacle(&self.state)
+    }
+
     /// What the cluster lacks, by the reports of the live members.
     pub fn shortage(&self) -> Shortage {
         shortage::shortage(&self.state)

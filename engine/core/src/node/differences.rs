@@ -9,7 +9,7 @@ use piccolo_schema::features::STORED_SETTINGS;
 use piccolo_schema::release::Release;
 use piccolo_schema::time::Moment;
 
-use super::{NodeAction, NodeState, Outputs};
+use super::{NodeAction, NodeState, Outputs, local_reads};
 use crate::shard::compared;
 
 /// A difference is logged if two checks in a row find it, so not while a change spreads.
@@ -17,12 +17,13 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// Machines of one type derive slightly different memory limits.
 const MEMORY_TOLERANCE_PERCENT: u64 = 10;
 
-/// What the log says about differences.
+/// What the log says about differences, and about settings that have no effect.
 #[derive(Debug, Default)]
 pub(super) struct DifferenceLog {
     next_check_at: Moment,
     /// How many checks in a row have found each setting to differ.
     check_counts: BTreeMap<String, u8>,
+    has_logged_obstacle: bool,
 }
 
 impl DifferenceLog {
@@ -36,6 +37,10 @@ impl DifferenceLog {
             let count = before.get(&difference.name).map_or(1, |count| count.saturating_add(1));
             log.extend((count == 2).then(|| NodeAction::Warn(difference.to_string())));
             self.check_counts.insert(difference.name, count);
+        }
+        let obstacle = local_reads::obstacle(state);
+        if !std::mem::replace(&mut self.has_logged_obstacle, obstacle.is_some()) {
+            log.extend(obstacle.map(NodeAction::Warn));
         }
     }
 }

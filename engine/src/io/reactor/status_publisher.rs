@@ -118,6 +118,7 @@ impl StatusPublisher {
             are_workers_vetoed: node.are_workers_vetoed(),
             slow_nodes: node.slow_nodes(),
             handovers: node.handovers().clone(),
+            local_reads_obstacle: node.local_reads_obstacle(),
             home: node.home_node(),
             locator: node.locator().cloned(),
             service,

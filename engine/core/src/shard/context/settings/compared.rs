@@ -2,9 +2,9 @@
 
 use std::fmt::Display;
 
-use piccolo_admin_api::settings::{Row, row, rows};
+use piccolo_admin_api::settings::{Row, Switch, row, rows};
 
-use super::{Setting, storable};
+use super::{Acks, Setting, storable};
 use crate::shard::context::Context;
 
 /// For each flag, 1 plus the position of its value in `Row::compared`; 0 if it does not apply.
@@ -32,4 +32,16 @@ pub(crate) fn decode(codes: Codes) -> Vec<(&'static str, Option<String>)> {
         Some((row.name, value.map(ToString::to_string)))
     };
     rows().filter_map(decode).collect()
+}
+
+pub(crate) fn has_local_reads(codes: Codes) -> bool {
+    Setting::LocalReads(Switch::ON).entry().is_some_and(|(name, on)| has_value(codes, name, on))
+}
+
+pub(crate) fn has_leader_acks(codes: Codes) -> bool {
+    has_value(codes, "acks", &Acks::Leader)
+}
+
+fn has_value(codes: Codes, name: &str, value: &dyn Display) -> bool {
+    decode(codes).contains(&(name, Some(value.to_string())))
 }
