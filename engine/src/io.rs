@@ -102,6 +102,7 @@ pub(crate) fn run_node_reporting(
     for (name, value) in config.redis_listener_settings() {
         startup.shard_counters[0].users().settings.publish(name, value);
     }
+    startup.shard_counters[0].users().settings.publish_zone(&config.zone);
     let path = startup.directory.as_ref().map(|directory| &*directory.settings.path);
     let user_files = user_files::start(startup.shard_counters[0].users(), path, &config)?;
     let admin = startup.start_admin(&config, admin_listener)?;

@@ -15,6 +15,31 @@ pub struct ClusterActivity {
     /// The most accessed slots, in descending order.
     #[serde(default)]
     pub hot_slots: Vec<HotSlotStatus>,
+    /// The queried node's traffic in the last second.
+    #[serde(default)]
+    pub node_per_second: TrafficCounts,
+    /// Its traffic since it started.
+    #[serde(default)]
+    pub node_total: TrafficCounts,
+}
+
+/// How much of a node's work involves other nodes and zones.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct TrafficCounts {
+    /// Its clients' reads of the kinds that a follower can serve.
+    pub reads: u64,
+    /// Those of them that needed another node.
+    pub forwarded_reads: u64,
+    /// The bytes that it has sent to nodes in other zones.
+    pub cross_zone_sent_bytes: u64,
+}
+
+impl TrafficCounts {
+    /// Counts with these fields.
+    pub fn new(reads: u64, forwarded_reads: u64, cross_zone_sent_bytes: u64) -> Self {
+        Self { reads, forwarded_reads, cross_zone_sent_bytes }
+    }
 }
 
 /// The hits, evictions, errors and hot keys of the cluster.

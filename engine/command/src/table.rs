@@ -488,7 +488,7 @@ const BASIC: &[Row] = commands! {
         "A container for cluster commands, on the cluster port",
         subcommands: containers::CLUSTER, help: help::CLUSTER;
     "readonly" 1 [LOADING STALE FAST] (0 0 0) Cluster "3.0.0" Session(Readonly),
-        "Accepted and ignored: only leaders serve reads",
+        "Accepted and ignored: followers serve reads only with local-reads",
         categories: "@connection @fast";
     "readwrite" 1 [LOADING STALE FAST] (0 0 0) Cluster "3.0.0" Session(Readwrite),
         "Accepted and ignored, like READONLY",

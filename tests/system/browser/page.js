@@ -156,6 +156,9 @@ async function showsHitsErrorsAndHotKeysAsText(page) {
   const repeat = (times, ...words) => run("redis-cli", "-p", port(2), "-r", times, ...words);
   await sees(page, "#hits", "all nodes: 100.0%");
   await sees(page, "#evictions", /started: 0$/);
+  redis("get", "user:1000");
+  await sees(page, "#local", /this node: .*started: [\d.]+%$/);
+  await sees(page, "#egress", /started: 0\sB$/);
   repeat(7, "incrby", "k", "no number");
   await sees(page, "#errors", /started: [1-9]/);
   const keys = ["<script>alert(1)</script>", "report:".repeat(30), "user:1000"];

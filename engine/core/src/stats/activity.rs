@@ -15,14 +15,14 @@ use std::time::Duration;
 
 use piccolo_admin_api::Status;
 use piccolo_admin_api::activity::{
-    ActivityCounts, ActivityReply, ClusterActivity, HotKeyStatus, HotSlotStatus,
+    ActivityCounts, ActivityReply, ClusterActivity, HotKeyStatus, HotSlotStatus, TrafficCounts,
 };
 use piccolo_schema::ids::NodeId;
 use piccolo_schema::time::Moment;
 use piccolo_text::escape::escape_unprintable;
 
 use super::counters::{Counters, SharedCounters};
-use report::{Counts, HOT_KEYS_MAX, HOT_SLOTS_MAX, Report};
+use report::{Counts, HOT_KEYS_MAX, HOT_SLOTS_MAX, Report, Traffic};
 
 const WINDOW: Duration = Duration::from_secs(1);
 const REQUEST_INTERVAL_MIN: Duration = Duration::from_millis(500);
@@ -70,7 +70,7 @@ impl ActivityMeter {
             counters.key_sampler.end_window(window);
             let total = shared.transactions.conflict_retries.get();
             let before = std::mem::replace(&mut self.conflicts_at_window_start, total);
-            *own = measure(counters, own.total, total.saturating_sub(before), window);
+            *own = measure(counters, &own, total.saturating_sub(before), window);
         }
     }
 
@@ -171,6 +171,10 @@ pub fn collect(status: &Status, shards: &[SharedCounters]) -> ClusterActivity {
     let mut reply = ClusterActivity::default();
     reply.hot_key_texts = keys.iter().map(|(_, it)| escape_unprintable(&it.name_prefix)).collect();
     reply.hot_slots = hottest_slots(&reports, all.load.total);
+    let traffic = |[reads, forwarded, bytes]: Traffic| TrafficCounts::new(reads, forwarded, bytes);
+    let own = &reports[&status.name];
+    reply.node_per_second = traffic(own.traffic_per_second);
+    reply.node_total = traffic(own.traffic_total);
     reply.base = ActivityReply {
         per_second: named(all.per_second),
         total: named(all.total),
@@ -209,16 +213,21 @@ fn hottest_slots(reports: &BTreeMap<String, Report>, total: u64) -> Vec<HotSlotS
     slots
 }
 
-/// A shard's report at the end of a window that began with the counts `before`.
-fn measure(counters: &Counters, before: Counts, conflicts: u64, window: Duration) -> Report {
+/// A shard's report at the end of a window that began with the report `before`.
+fn measure(counters: &Counters, before: &Report, conflicts: u64, window: Duration) -> Report {
     let (lookups, hot_keys) = (counters.key_hits_and_misses, &counters.key_sampler.hot_keys);
     let total = [lookups.hits, lookups.misses, counters.evicted_keys, counters.calls.failure_total];
-    let rate = |at: usize| total[at].saturating_sub(before[at]) as f64 / window.as_secs_f64();
+    let traffic =
+        [counters.calls.plain_reads(), counters.forwarded_reads, counters.cross_zone_sent_bytes];
+    let rate =
+        |now: u64, from| (now.saturating_sub(from) as f64 / window.as_secs_f64()).round() as u64;
     Report {
-        per_second: from_fn(|at| rate(at).round() as u64),
+        per_second: from_fn(|at| rate(total[at], before.total[at])),
         total,
+        traffic_per_second: from_fn(|at| rate(traffic[at], before.traffic_total[at])),
+        traffic_total: traffic,
         accesses: hot_keys.accesses_of_all_keys(),
-        conflicts_per_second: (conflicts as f64 / window.as_secs_f64()).round() as u64,
+        conflicts_per_second: rate(conflicts, 0),
         hot_keys: hot_keys.hottest(HOT_KEYS_MAX),
         load: counters.key_sampler.slots.load.clone(),
     }

@@ -4,6 +4,7 @@ use std::sync::OnceLock;
 
 use piccolo_command::ReplyErrorKind;
 use piccolo_command::number::{COMMAND_NUMBER_COUNT, CommandNumber};
+use piccolo_command::plain_read::is_plain_read;
 use piccolo_schema::link::ReplySource;
 
 use super::call_sampler::CallSampler;
@@ -63,6 +64,9 @@ pub(crate) struct CommandCallCounts {
     failures_by_command: Box<[[u64; CallResult::ALL.len()]; COMMAND_NUMBER_COUNT]>,
     /// The total of all results other than `Ok`.
     pub(super) failure_total: u64,
+    failed_reads: u64,
+    /// The plain reads among the successes that were only queued in a MULTI.
+    queued_reads: u64,
     /// Samples for the per-second rates in INFO.
     pub(crate) rate_meter: RateMeter,
 }
@@ -93,8 +97,21 @@ impl CommandCallCounts {
             other => {
                 self.failures_by_command[usize::from(number)][other as usize] += 1;
                 self.failure_total += 1;
+                self.failed_reads += u64::from(is_plain_read(number));
             }
         }
+    }
+
+    /// Notes that a command, which also counts as a success, was queued in a MULTI.
+    pub(crate) fn note_queued(&mut self, number: CommandNumber) {
+        self.queued_reads += u64::from(is_plain_read(number));
+    }
+
+    /// The plain reads outside transactions. They are derived, so that a read pays for no counter.
+    pub(super) fn plain_reads(&self) -> u64 {
+        let reads = self.successes.commands().filter(|(number, ..)| is_plain_read(*number));
+        let successes: u64 = reads.map(|(_, count, _)| count).sum();
+        (successes + self.failed_reads).saturating_sub(self.queued_reads)
     }
 }
 
@@ -105,6 +122,8 @@ impl Default for CommandCallCounts {
             successes: CallSampler::default(),
             failures_by_command,
             failure_total: 0,
+            failed_reads: 0,
+            queued_reads: 0,
             rate_meter: RateMeter::default(),
         }
     }

@@ -124,6 +124,8 @@ pub(crate) struct Counters {
     /// Bytes received from the network, by [`Proto`].
     pub(crate) received_bytes: [u64; Proto::ALL.len()],
     pub(crate) sent_bytes: [u64; Proto::ALL.len()],
+    /// The bytes sent on links to nodes in other zones.
+    pub(crate) cross_zone_sent_bytes: u64,
     /// Microseconds spent in turns.
     pub(crate) busy_micros: u64,
     /// Turns that reached the threshold of the slow log.

@@ -7,6 +7,8 @@ use super::gauge::Gauge;
 #[derive(Debug, Default)]
 #[non_exhaustive]
 pub struct LocalReadGauges {
+    /// The plain reads of this shard's clients, outside transactions.
+    pub reads: Gauge,
     /// Reads executed here under a read permit.
     pub follower_reads: Gauge,
     /// Clients' plain reads that were sent to another node.
@@ -15,10 +17,14 @@ pub struct LocalReadGauges {
     pub stall_micros: Gauge,
     /// How often a holder has lost its permits for that.
     pub suspensions: Gauge,
+    /// The bytes sent on links to nodes in other zones.
+    pub cross_zone_sent_bytes: Gauge,
 }
 
 impl LocalReadGauges {
     pub(super) fn publish(&self, counters: &Counters) {
+        self.reads.set(counters.calls.plain_reads());
+        self.cross_zone_sent_bytes.set(counters.cross_zone_sent_bytes);
         self.follower_reads.set(counters.follower_reads);
         self.forwarded_reads.set(counters.forwarded_reads);
         self.stall_micros.set(counters.permit_stall_micros);

@@ -18,6 +18,9 @@ use crate::shard::storable::{self, ShardSettings};
 /// How many changes from the admin port a node remembers, finished or not.
 const ADMIN_CHANGES_MAX: usize = 64;
 
+/// Valkey's name for `--zone` in CONFIG.
+const ZONE: &str = "availability-zone";
+
 /// Why a change from the admin port was not started.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[non_exhaustive]
@@ -86,6 +89,16 @@ impl SharedSettings {
     /// Records the flag's value of a setting that no shard has.
     pub fn publish(&self, name: &'static str, value: String) {
         lock(&self.state).of_node.insert(name, value);
+    }
+
+    /// Records the node's zone, for which clients may ask before the shards know any member.
+    pub fn publish_zone(&self, zone: &str) {
+        self.publish(ZONE, zone.to_owned());
+    }
+
+    /// Empty if the node has none.
+    pub(crate) fn zone(&self) -> String {
+        lock(&self.state).of_node.get(ZONE).cloned().unwrap_or_default()
     }
 
     pub(crate) fn of_node(&self) -> BTreeMap<&'static str, String> {

@@ -55,6 +55,7 @@ impl NodeCollector {
         let help = "1 if the node can serve clients (see /servez), else 0.";
         out.gauge("piccolo_serving", help).set(self.view.unavailable_because().is_none().into());
         add_command_metrics(shards, &mut out);
+        add_local_read_metrics(shards, &mut out);
         add_keyspace_metrics(shards, &mut out);
         add_connection_metrics(shards, &status, &mut out);
         add_shard_metrics(shards, &mut out);
@@ -163,6 +164,23 @@ fn add_command_metrics(shards: &[SharedCounters], out: &mut Families) {
     out.counter("piccolo_bounced_commands_total", help).set(sum(shards, |it| &it.bounced));
     let help = "Commands waiting for another shard, another node or a leader.";
     out.gauge("piccolo_commands_waiting", help).set(sum(shards, |it| &it.asking));
+}
+
+fn add_local_read_metrics(shards: &[SharedCounters], out: &mut Families) {
+    let help = "Reads by this node's clients, of the kinds that a follower can serve.";
+    out.counter("piccolo_reads_total", help).set(sum(shards, |it| &it.local_reads.reads));
+    out.counter("piccolo_forwarded_reads_total", "Reads by clients that needed another node.")
+        .set(sum(shards, |it| &it.local_reads.forwarded_reads));
+    out.counter("piccolo_follower_reads_total", "Reads of a slot executed here as a follower.")
+        .set(sum(shards, |it| &it.local_reads.follower_reads));
+    out.counter("piccolo_cross_zone_sent_bytes_total", "Bytes sent to nodes in other zones.")
+        .set(sum(shards, |it| &it.local_reads.cross_zone_sent_bytes));
+    let help = "Time for which late followers with read permits delayed writes, over all shards.";
+    out.counter("piccolo_read_permit_stall_seconds_total", help)
+        .set_f64(sum(shards, |it| &it.local_reads.stall_micros) as f64 / MICROS_PER_SECOND);
+    let help = "Times that a shard stopped giving read permits to a follower that delayed writes.";
+    out.counter("piccolo_read_permit_suspensions_total", help)
+        .set(sum(shards, |it| &it.local_reads.suspensions));
 }
 
 fn add_refused_commands(shards: &[SharedCounters], out: &mut Families) {

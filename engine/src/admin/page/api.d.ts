@@ -42,6 +42,9 @@ interface ClusterReply {
 interface ActivityReply {
   per_second: ActivityCounts;
   total: ActivityCounts;
+  /** Absent if a load balancer has chosen a node of an older release. */
+  node_per_second?: TrafficCounts;
+  node_total?: TrafficCounts;
   hot_keys: HotKeyStatus[];
   hot_key_texts: string[];
   hot_slots: HotSlotStatus[];
@@ -50,6 +53,8 @@ interface ActivityReply {
 }
 
 type ActivityCounts = Record<"hits" | "misses" | "evictions" | "errors", number>;
+
+type TrafficCounts = Record<"reads" | "forwarded_reads" | "cross_zone_sent_bytes", number>;
 
 interface HotKeyStatus {
   key: string;

@@ -2,7 +2,7 @@
 
 /* global assignColours, byId, drawActivity, drawDatabases, drawDisk, drawHealth, drawHistory,
    drawHotKeys, drawLoad, drawLocated, drawMembers, drawMoves, drawRing, drawVerdict, hitRatio,
-   drawHotSlots, latestOf, prose, show, sum */
+   drawHotSlots, latestOf, prose, show, sum, trafficSeries */
 
 const ASK_EVERY_MILLIS = 1_000;
 const PATIENCE_MILLIS = 5_000;
@@ -75,7 +75,8 @@ function remember(seen) {
   if (page.seen && page.seen.activity.missing.length > seen.activity.missing.length) {
     Object.assign(page.samples.at(-1) ?? {}, { hits: NaN, evictions: NaN, errors: NaN });
   }
-  page.samples.push({ at, rate, p50, p99, hits: 100 * hitRatio(counts), evictions, errors });
+  const [hits, traffic] = [100 * hitRatio(counts), trafficSeries(seen.activity.node_per_second)];
+  page.samples.push({ at, rate, p50, p99, hits, evictions, errors, ...traffic });
   page.seen = seen;
   assignColours(seen.members.map(({ name }) => name));
   if (!seen.members.some(({ name }) => name === page.chosen)) page.chosen = null;

@@ -16,7 +16,7 @@ type PlainId =
   | "asked" | "cluster" | "consequence" | "databases" | "disk" | "events" | "failure" | "findings"
   | "latency" | "located" | "members" | "moves" | "no" | "origin" | "pause" | "rate" | "refusal"
   | "slowlog" | "state" | "totals" | "verdict" | "yes" | "errors" | "evictions" | "hits" | "hot"
-  | "hot-slots" | "survival";
+  | "hot-slots" | "survival" | "local" | "egress";
 
 type Attributes = Record<string, string | number | boolean>;
 
@@ -42,9 +42,9 @@ interface Survey {
   slowlog: SlowEntry[];
 }
 
-type Series = "rate" | "p50" | "p99" | "hits" | "evictions" | "errors";
+type Series = "rate" | "p50" | "p99" | "hits" | "evictions" | "errors" | "local" | "egress";
 
-/** The load of the cluster at `at`, in Unix milliseconds. `hits` is in percent, or NaN. */
+/** The load at `at`, in Unix milliseconds. `hits` and `local` are in percent, or NaN. */
 interface Sample extends Record<Series, number> {
   at: number;
 }

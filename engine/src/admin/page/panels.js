@@ -3,7 +3,8 @@
 /* global ago, byId, bytes, chart, colourOf, count, duration, fact, facts, html, latency, latestOf,
    ledBy, percent, prose, ringPicture, shareOf, show, sum, tableParts */
 /* exported drawActivity, drawDatabases, drawDisk, drawHealth, drawHistory, drawHotKeys, drawLoad,
-   drawHotSlots, drawLocated, drawMembers, drawMoves, drawRing, drawVerdict, hitRatio */
+   drawHotSlots, drawLocated, drawMembers, drawMoves, drawRing, drawVerdict, hitRatio,
+   trafficSeries */
 
 const LIST_ROWS_SHOWN = 6;
 // A cluster with more members than the first number lists only as many as the second.
@@ -73,8 +74,17 @@ function drawLoad({ cluster: { nodes, copies, moves }, members }, samples) {
 /** @type {(counts: ActivityCounts) => number} */
 const hitRatio = ({ hits, misses }) => hits / (hits + misses);
 
+/** @type {(percentage: number) => string} */
+const shareOfReads = (of) => (Number.isNaN(of) ? "no reads" : percent(of / 100));
+
+/** @type {(counts?: TrafficCounts) => Pick<Sample, "local" | "egress">} */
+const trafficSeries = (counts) => ({
+  local: counts?.reads ? 100 * Math.max(0, 1 - counts.forwarded_reads / counts.reads) : NaN,
+  egress: counts?.cross_zone_sent_bytes ?? 0,
+});
+
 /** @type {(activity: ActivityReply, samples: Sample[]) => void} */
-function drawActivity({ total, missing }, samples) {
+function drawActivity({ total, missing, node_total }, samples) {
   const absent = missing.length > 3 ? `${missing.length} nodes` : missing.join(", ");
   const label = absent ? `\u2014 without ${absent}:` : "\u2014 all nodes:";
   /** @type {(id: keyof Elements & Series, format: typeof count, overall: number) => void} */
@@ -82,9 +92,17 @@ function drawActivity({ total, missing }, samples) {
     const note = html("div", { class: "soft" }, `Since the nodes started: ${format(overall)}`);
     show(id, chart(samples, { [id]: label }, format), note);
   };
-  panel("hits", (of) => (Number.isNaN(of) ? "no reads" : percent(of / 100)), 100 * hitRatio(total));
+  panel("hits", shareOfReads, 100 * hitRatio(total));
   panel("evictions", count, total.evictions);
   panel("errors", count, total.errors);
+  /** @type {(id: "local" | "egress", format: typeof count) => void} */
+  const nodePanel = (id, format) => {
+    const overall = format(trafficSeries(node_total)[id]);
+    const note = html("div", { class: "soft" }, `Since it started: ${overall}`);
+    show(id, chart(samples, { [id]: "\u2014 this node:" }, format), note);
+  };
+  nodePanel("local", shareOfReads);
+  nodePanel("egress", bytes);
 }
 
 /** @type {(activity: ActivityReply) => void} */

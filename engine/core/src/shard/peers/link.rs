@@ -10,6 +10,7 @@ use piccolo_schema::time::Moment;
 
 use super::offers::{LongReply, PendingLongReplies};
 use crate::lease_grants::SMALL_CLUSTER_PEERS_MAX;
+use crate::shard::context::Context;
 use crate::shard::mesh::error::ClusterError;
 use crate::shard::mesh::work::RequestingShard;
 use crate::shard::protocol::direct::DIRECT_REQUEST_BIT;
@@ -59,6 +60,8 @@ pub(super) struct Link {
     pub(super) is_closing: bool,
     /// The other side sends nothing more.
     pub(super) eof_received: bool,
+    /// Whether the other side is in another zone; `None` until that is known.
+    crosses_zones: Option<bool>,
 }
 
 /// Which side opened a link. The link carries that side's requests and their answers.
@@ -137,6 +140,7 @@ impl Link {
             last_progress: now,
             is_closing: false,
             eof_received: false,
+            crosses_zones: None,
         }
     }
 
@@ -159,6 +163,25 @@ impl Link {
             Direction::Spliced(_) => LinkRemoteEnd::Spliced,
             Direction::In(_) | Direction::Out(_) => LinkRemoteEnd::Unauthenticated,
         }
+    }
+
+    /// Whether the link is known to end in another zone. A relayed link counts only at its ends.
+    #[inline]
+    pub(super) fn crosses_zones(&mut self, context: &Context) -> bool {
+        self.crosses_zones.or_else(|| self.compare_zones(context)) == Some(true)
+    }
+
+    /// The result is kept, because a node changes its zone only with a restart.
+    #[cold]
+    fn compare_zones(&mut self, context: &Context) -> Option<bool> {
+        let node = match self.remote() {
+            LinkRemoteEnd::Requester(source) => source.node,
+            LinkRemoteEnd::Responder(node, _) => node,
+            LinkRemoteEnd::Unauthenticated | LinkRemoteEnd::Spliced => return None,
+        };
+        let zone_of = |id| context.members.node(id).map(|it| &it.zone);
+        self.crosses_zones = Some(zone_of(node)? != zone_of(context.me)?);
+        self.crosses_zones
     }
 
     pub(super) fn is_inbound(&self) -> bool {

@@ -214,6 +214,9 @@ impl Peers {
         let Some(link) = self.links.get_mut(connection_id) else { return false };
         link.on_sent(bytes, context.now.moment);
         context.counters.sent_bytes[Proto::Peer as usize] += bytes as u64;
+        if link.crosses_zones(context) {
+            context.counters.cross_zone_sent_bytes += bytes as u64;
+        }
         if link.has_chunks_due() {
             self.links_with_chunks_due.push(connection_id);
         }

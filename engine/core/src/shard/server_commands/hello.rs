@@ -59,7 +59,8 @@ impl ServerCommandCall<'_> {
             session.info.name = name.to_vec();
         }
         let (id, resp3, mode) = (session.info.id, session.resp3, session.server_mode());
-        self.send_reply(|reply| write_hello(id, resp3, mode, reply));
+        let zone = context.users.shared.settings.zone();
+        self.send_reply(|reply| write_hello(id, resp3, mode, &zone, reply));
         true
     }
 
@@ -127,8 +128,8 @@ fn hello_option_syntax_error(option: &[u8]) -> String {
     format!("ERR Syntax error in HELLO option '{option}'")
 }
 
-fn write_hello(id: u64, resp3: bool, mode: &str, reply: &mut Reply<'_>) {
-    reply.map(7);
+fn write_hello(id: u64, resp3: bool, mode: &str, zone: &str, reply: &mut Reply<'_>) {
+    reply.map(7 + usize::from(!zone.is_empty()));
     reply.field("server").bulk(b"redis");
     reply.field("version").bulk(HELLO_VERSION.as_bytes());
     reply.field("proto").integer(if resp3 { 3 } else { 2 });
@@ -136,4 +137,7 @@ fn write_hello(id: u64, resp3: bool, mode: &str, reply: &mut Reply<'_>) {
     reply.field("mode").bulk(mode.as_bytes());
     reply.field("role").bulk(b"master");
     reply.field("modules").array(0);
+    if !zone.is_empty() {
+        reply.field("availability_zone").bulk(zone.as_bytes());
+    }
 }

@@ -69,7 +69,7 @@ const SENTINEL_PORT_SECTIONS: [&str; 4] = ["Server", "Clients", "Stats", "CPU"];
 type CounterReader = fn(&SharedCounters) -> u64;
 
 /// The counters that INFO reports since startup or since CONFIG RESETSTAT.
-const RESETTABLE_COUNTERS: [(&str, CounterReader); 25] = [
+const RESETTABLE_COUNTERS: [(&str, CounterReader); 29] = [
     ("total_connections_received", |shared| shared.accepted.get()),
     ("total_commands_processed", |shared| shared.commands.get()),
     ("total_net_input_bytes", |shared| shared.client_bytes_in_and_out()[0]),
@@ -92,6 +92,10 @@ const RESETTABLE_COUNTERS: [(&str, CounterReader); 25] = [
     ("acl_access_denied_channel", |shared| shared.users().audit.log().count(DenialReason::Channel)),
     ("piccolo_forwarded_commands", |shared| shared.forwarded.get()),
     ("piccolo_bounced_commands", |shared| shared.bounced.get()),
+    ("piccolo_reads", |shared| shared.local_reads.reads.get()),
+    ("piccolo_forwarded_reads", |shared| shared.local_reads.forwarded_reads.get()),
+    ("piccolo_follower_reads", |shared| shared.local_reads.follower_reads.get()),
+    ("piccolo_cross_zone_sent_bytes", |shared| shared.local_reads.cross_zone_sent_bytes.get()),
     ("piccolo_transactions_committed", |shared| shared.transactions.committed.get()),
     ("piccolo_transactions_aborted", |shared| shared.transactions.aborted.get()),
     ("piccolo_transactions_unknown", |shared| shared.transactions.unknown.get()),
@@ -264,6 +268,7 @@ fn write_server_section(&InfoInput { context, session, .. }: &InfoInput<'_>, tex
     field(text, "server_time_usec", context.now.wall.0 * 1000);
     field(text, "uptime_in_seconds", uptime);
     field(text, "uptime_in_days", uptime / SECONDS_PER_DAY);
+    field(text, "availability_zone", context.users.shared.settings.zone());
 }
 
 /// The process id, resident size and CPU times of the whole process.

@@ -59,7 +59,7 @@ impl ServerCommandCall<'_> {
             SessionCommand::LastSave => {
                 reply.integer(persistence::last_save_unix_seconds(&self.env.context) as i64);
             }
-            // No client is ever sent here by ASK, and only leaders answer commands.
+            // No client is ever sent here by ASK, and no follower is listed to clients.
             SessionCommand::Asking if listener_kind == ListenerKind::Client => {
                 reply.error(CLUSTER_DISABLED_ERROR);
             }

@@ -24,6 +24,9 @@ pub(super) const HOT_SLOTS_MAX: usize = 16;
 /// Hits, misses, evictions and errors.
 pub(super) type Counts = [u64; 4];
 
+/// Plain reads, those of them that were forwarded, and the bytes sent to other zones.
+pub(super) type Traffic = [u64; 3];
+
 #[derive(Clone, Debug, Default)]
 pub(super) struct Report {
     pub(super) per_second: Counts,
@@ -34,6 +37,9 @@ pub(super) struct Report {
     pub(super) conflicts_per_second: u64,
     pub(super) hot_keys: Vec<HotKey>,
     pub(super) load: LeaderLoad,
+    /// Like `traffic_total`, it is not sent to other nodes.
+    pub(super) traffic_per_second: Traffic,
+    pub(super) traffic_total: Traffic,
 }
 
 impl Report {
@@ -74,17 +80,19 @@ impl Report {
             conflicts_per_second: next().unwrap_or(0),
             load: decode_load(next).unwrap_or_default(),
             hot_keys: keys.take(HOT_KEYS_MAX).map(decode_key).collect::<Option<_>>()?,
+            ..Self::default()
         })
     }
 }
 
 impl Sum for Report {
     fn sum<I: Iterator<Item = Self>>(reports: I) -> Self {
-        let add = |a: Counts, b: Counts| from_fn(|at| a[at].saturating_add(b[at]));
         let mut sum = Self::default();
         for report in reports {
             sum.per_second = add(sum.per_second, report.per_second);
             sum.total = add(sum.total, report.total);
+            sum.traffic_per_second = add(sum.traffic_per_second, report.traffic_per_second);
+            sum.traffic_total = add(sum.traffic_total, report.traffic_total);
             sum.accesses = sum.accesses.saturating_add(report.accesses);
             sum.conflicts_per_second =
                 sum.conflicts_per_second.saturating_add(report.conflicts_per_second);
@@ -95,6 +103,10 @@ impl Sum for Report {
         sum.hot_keys.truncate(HOT_KEYS_MAX);
         sum
     }
+}
+
+fn add<const N: usize>(a: [u64; N], b: [u64; N]) -> [u64; N] {
+    from_fn(|at| a[at].saturating_add(b[at]))
 }
 
 fn decode_load(mut next: impl FnMut() -> Option<u64>) -> Option<LeaderLoad> {

@@ -24,7 +24,7 @@ impl Clients {
     pub(crate) fn queue(
         &mut self,
         slots: &Slots,
-        env: &ShardEnv,
+        env: &mut ShardEnv,
         call: &Invocation<'_>,
         precomputed_reply: Vec<u8>,
     ) -> DispatchResult {
@@ -50,6 +50,7 @@ impl Clients {
             queued.commands.push(QueuedCommand { precomputed_reply, ..call.to_queued(database) });
             connections.update_charge(connection_id);
         }
+        env.context.counters.calls.note_queued(command.number);
         connections.send_reply(connection_id, |reply| reply.status("QUEUED"));
         DispatchResult::Accepted
     }
