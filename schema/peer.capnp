@@ -67,7 +67,8 @@ struct Request {
   kind @2 :Kind;
   resp3 @3 :Bool;          # encode the reply in RESP3
   body @4 :Data;           # complete commands in RESP, or a `ShardMessage`
-  fence @5 :UInt32;        # the requester's redirect round for this slot, which preserves order
+  fence @5 :UInt32;        # the requester's redirect round for this slot, which preserves order;
+                           # 0xffffffff makes a `sweep` a read for a follower (feature bit 56)
   patienceMs @6 :UInt16;   # the requester's remaining timeout; do not execute after it
   database @7 :UInt8;      # the initially selected database
 
@@ -103,7 +104,14 @@ struct ShardMessage {
     transfer @16 :Transfer;  # only inside a `Run` step, or the reply to it (feature bit 56)
     permitRequest @17 :PermitRequest; # unanswered (feature bit 56)
     permitGrant @18 :PermitGrant;     # unanswered (feature bit 56)
+    keysUsed @19 :KeysUsed;  # from a follower; it has no answer (feature bit 56)
   }
+}
+
+# Keys that were read under read permits, for the leader's use counts.
+struct KeysUsed {
+  database @0 :UInt8;
+  keys @1 :List(Data);
 }
 
 # From a follower's shard to a leader's shard; see docs/internals/read-permits.md.

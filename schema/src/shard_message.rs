@@ -9,6 +9,7 @@ mod transfer;
 use capnp::message::{Builder, HeapAllocator, Reader, ReaderOptions};
 use capnp::serialize::{self, BufferSegments};
 
+use crate::database::Database;
 use crate::features::{PARALLEL_COMMIT, RELEASE_0_5};
 use crate::ids::Slot;
 use crate::peer_capnp::shard_message as wire;
@@ -66,6 +67,8 @@ pub enum ShardMessage {
     SlotsNotLed(Vec<Slot>),
     /// Reads or writes parts of values, inside a step of a transaction.
     Transfer(Transfer),
+    /// A follower has read these keys, so eviction should spare them.
+    KeysUsed(Database, Vec<Vec<u8>>),
     /// Asks for read permits, or returns them. It has no answer.
     PermitRequest(PermitRequest),
     /// Issues or revokes read permits. It has no answer.
@@ -88,6 +91,7 @@ impl ShardMessage {
             | Self::QuerySlots(_)
             | Self::SlotAnswers(_)
             | Self::KeyReady(_)
+            | Self::KeysUsed(..)
             | Self::SlotsNotLed(_)
             | Self::PermitRequest(_)
             | Self::PermitGrant(_)
@@ -111,6 +115,7 @@ impl ShardMessage {
             | Self::QuerySlots(_)
             | Self::SlotAnswers(_)
             | Self::KeyReady(_)
+            | Self::KeysUsed(..)
             | Self::SlotsNotLed(_)
             | Self::PermitRequest(_)
             | Self::PermitGrant(_)
@@ -148,6 +153,12 @@ impl ShardMessage {
             Self::ScriptsKilled(has_killed) => root.set_scripts_killed(*has_killed),
             Self::QuerySlots(query) => query.write(root.init_query_slots()),
             Self::SlotAnswers(answers) => answers.write(root.init_slot_answers()),
+            Self::KeysUsed(database, keys) => {
+                let mut used = root.init_keys_used();
+                used.set_database(database.number());
+                let mut list = used.init_keys(keys.len() as u32);
+                (0..).zip(keys).for_each(|(at, key)| list.set(at, key));
+            }
             Self::KeyReady(key) => root.set_key_ready(key),
             Self::SlotsNotLed(slots) => {
                 write_slots(slots, root.init_slots_not_led(slots.len() as u32));
@@ -180,6 +191,11 @@ impl ShardMessage {
             wire::ScriptsKilled(has_killed) => Self::ScriptsKilled(has_killed),
             wire::QuerySlots(it) => Self::QuerySlots(SlotQuery::read(it.ok()?)?),
             wire::SlotAnswers(it) => Self::SlotAnswers(SlotAnswers::read(it.ok()?)?),
+            wire::KeysUsed(used) => {
+                let used = used.ok()?;
+                let keys = used.get_keys().ok()?.iter().map(|it| Some(it.ok()?.to_vec()));
+                Self::KeysUsed(Database::new(used.get_database())?, keys.collect::<Option<_>>()?)
+            }
             wire::KeyReady(key) => Self::KeyReady(key.ok()?.to_vec()),
             wire::SlotsNotLed(slots) => Self::SlotsNotLed(read_slots(slots.ok()?)?),
             wire::CheckBlockedClients(it) => {
@@ -229,11 +245,12 @@ mod tests {
             }),
             ShardMessage::EndRestore(u64::MAX),
             ShardMessage::RestoreEnded(true),
+            ShardMessage::KeysUsed(Database::FIRST, vec![b"key".into(), Vec::new()]),
             ShardMessage::RenewLocks([7; 26]),
             ShardMessage::LocksRenewed,
             ShardMessage::QuerySlots(SlotQuery::new(
                 Question::Wait { waited_micros: 5 },
-                crate::database::Database::FIRST,
+                Database::FIRST,
                 Slot::all().take(3).collect(),
                 b"command".into(),
             )),

@@ -11,6 +11,7 @@ mod resume;
 mod serve;
 pub(crate) mod siblings;
 pub(crate) mod subscriber_lookups;
+mod used_keys;
 
 use std::collections::VecDeque;
 use std::ops::{Deref, DerefMut};
@@ -30,6 +31,7 @@ use crate::shard::features::transactions::leader::submissions::Submissions;
 use crate::shard::features::transactions::leader::{Participants, Unresolved};
 use crate::shard::mesh::work::DEADLINE;
 use subscriber_lookups::SubscriberLookups;
+use used_keys::UsedKeys;
 
 /// The slots of one shard. It dereferences to its replicas.
 #[derive(Debug)]
@@ -51,6 +53,7 @@ pub(crate) struct Slots {
     pub(crate) submissions: Box<Submissions>,
     sequences: Box<Sequences>,
     backups: Backups,
+    pub(crate) used_keys: UsedKeys,
     /// The timeout of requests: `--leader-wait`.
     pub(crate) leader_wait: Duration,
 }
@@ -76,6 +79,7 @@ impl Slots {
             submissions: Box::default(),
             sequences: Box::default(),
             backups: Backups::default(),
+            used_keys: UsedKeys::default(),
             leader_wait: DEADLINE,
         }
     }

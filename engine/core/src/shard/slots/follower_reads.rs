@@ -103,6 +103,9 @@ impl Slots {
         if entry.is_some_and(|it| it.is_collection) {
             return None;
         }
+        if entry.is_some() && self.used_keys.is_needed() {
+            self.used_keys.record(database, key.bytes);
+        }
         context.counters.follower_reads += 1;
         Some(slot_index)
     }
@@ -152,6 +155,12 @@ impl Slots {
         counters.follower_reads += 1;
         if counters.key_sampler.is_due() {
             counters.key_sampler.sample_command(*hasher, database, command, args);
+        }
+        if self.used_keys.is_needed() {
+            // A miss must not count for the key that the client stores next.
+            let keys = command.used_keys(args).map(|at| args.key(at, |it| hasher.hash(it)));
+            keys.filter(|key| tables.selected.get(key.hash, key.bytes).is_some())
+                .for_each(|key| self.used_keys.record(database, key.bytes));
         }
         true
     }

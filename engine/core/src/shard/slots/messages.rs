@@ -102,6 +102,9 @@ impl Slots {
             Some(it @ (ShardMessage::RenewRequest(_) | ShardMessage::KillScripts { .. })) => {
                 return self.submissions.add_message(env, it, work.head.source.node, requester);
             }
+            Some(ShardMessage::KeysUsed(database, keys)) if led_slot.is_none() => {
+                return self.count_reported_uses(&env.context, database, &keys);
+            }
             Some(ShardMessage::CheckBlockedClients(slot, id)) if led_slot.is_none() => {
                 let batch = WaitingBatch { id: AttemptId(id), coordinator: requester };
                 return self.backups_with_leader(env, slot).1.serve_blocked_clients(batch);

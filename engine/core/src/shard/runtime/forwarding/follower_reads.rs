@@ -14,6 +14,7 @@ use piccolo_schema::features::RELEASE_0_5;
 use piccolo_schema::ids::{NodeId, Slot};
 use piccolo_schema::time::Moment;
 
+use super::direct::send_unanswered;
 use super::requests::PendingRequest;
 use super::{Forwarder, transmit};
 use crate::shard::clients::reply_order::{ReplyState, ReplyTo};
@@ -142,6 +143,9 @@ impl ShardIo<'_> {
         self.forwarder.follower_reads.configure(&self.env.context);
         self.env.context.counters.key_sampler.are_reads_local =
             self.forwarder.follower_reads.is_enabled;
+        for (leader, report) in self.slots.take_use_reports(&self.env.context) {
+            send_unanswered(self.slots, self.env, leader, &report.encode());
+        }
     }
 
     /// Recalls the reads at a node whose link has closed, or that has become silent.
