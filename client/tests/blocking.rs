@@ -247,6 +247,7 @@ fn calls_fall_back_to_another_node_if_the_leader_is_unreachable() {
 
 #[test]
 fn local_reads_go_to_the_first_seed_unless_their_batch_writes_or_the_seed_fails() {
+    #[expect(clippy::unnecessary_wraps, reason = "it is a `Behavior`")]
     fn seed(op: &Op<'_>) -> Option<Answer<'static>> {
         let Op::Topology = op else { return Some(entry(b"seed")) };
         let nodes = vec![Node { client: node(vec![good]), ..Node::default() }];

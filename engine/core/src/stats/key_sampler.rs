@@ -190,3 +190,31 @@ fn client_command(kind: Kind, args: &Args<'_>) -> Option<&'static Command> {
     }
     find_internal(args.get(0)).filter(|it| it.native_op().is_some() && it.arity_ok(args.len()))
 }
+
+#[cfg(test)]
+mod tests {
+    use piccolo_schema::ids::ClusterId;
+
+    use super::*;
+    use crate::shard::protocol::encode_command;
+    use crate::stats::slot_load::WINDOW;
+
+    #[test]
+    fn local_reads_make_a_key_hot_but_not_its_slot() {
+        for (name, are_reads_local, hot_slots) in
+            [("GET", false, 1), ("GET", true, 0), ("INCR", true, 1)]
+        {
+            let mut sampler = KeySampler { are_reads_local, ..KeySampler::default() };
+            let (hasher, body) =
+                (KeyHasher::new(ClusterId(7)), encode_command(&[name.as_bytes(), b"k"]));
+            for _ in 0..1000 {
+                if sampler.is_due() {
+                    sampler.sample_request(hasher, Database::FIRST, Kind::Command, &body);
+                }
+            }
+            sampler.end_window(WINDOW);
+            let hot = (sampler.hot_keys.hottest(9).len(), sampler.slots.load.hot_slots.len());
+            assert_eq!(hot, (1, hot_slots), "{name}");
+        }
+    }
+}

@@ -4,6 +4,7 @@
 mod capacity;
 mod clocks;
 mod cuts;
+mod follower_reads;
 mod forwarded;
 mod handovers;
 mod healthy;
