@@ -213,7 +213,7 @@ impl Takes {
     }
 }
 
-/// Asks whether each key may be skipped: it is empty, or its leader is unreachable. The peeks follow
+/// Asks whether each key may be skipped: it is empty, or its leader is unreachable. Peeks follow
 /// the takes on their links and share their commits. Each answer wakes the running task.
 fn send_peeks(keys: &[SkippedKey]) -> Arc<[OnceLock<bool>]> {
     let answers: Arc<[_]> = keys.iter().map(|_| OnceLock::new()).collect();
