@@ -177,8 +177,7 @@ fn promotion() {
         name: "permits and a promotion",
         members: FOUR,
         desired: FOUR,
-        in_flight_max: bound(1, 2),
-        permits: Some(EXPIRES),
+        permits: Some(bound(EXPIRES, ENDS)),
         script: |it| _ = it.permit(C).permit(D),
         budget: Budget { steps: 1, ..ELECTION },
         ..HELD
