@@ -109,7 +109,7 @@ BENCHMARKS = {
         "CPU and latency of MULTI across slots", python("bench.transactions"), (NODE, REDIS_SERVER)
     ),
     "deployed": Benchmark(
-        "rates, job queues and overload with 1 ms between hosts; needs root",
+        "rates, local reads, job queues and overload with 1 ms between hosts; needs root",
         python("bench.deployed", "--exit-zero"),
         (NODE, REDIS_SERVER, "cc", "ip"),
     ),

@@ -3,6 +3,7 @@
 import pytest
 
 from tests.bench.deployed import cells, results, runs
+from tests.bench.deployed.local_read_results import IN_ZONES, KILLED, OFF, ON
 from tests.bench.deployed.operations import ORDER, VALUE, WORKLOADS, Operation, Outcome, Replies
 from tests.bench.deployed.runs import CHAINS, Run
 from tests.bench.deployed.servers import Deployment
@@ -145,3 +146,17 @@ def test_a_warm_up_ends_once_the_last_leader_has_moved() -> None:
     assert percents == [100, 34] and not warm_up.is_undone()
     percents.pop(0)
     assert warm_up.is_undone()
+
+
+def test_one_long_write_misses_the_floor_even_if_it_ends_after_the_measurement() -> None:
+    tally = Tally(10, 12)
+    tally.add(Outcome.SUCCESS, 11, 14)
+    rounds = [{"longest_seconds": seconds} for seconds in (1, tally.longest_seconds, 1)]
+    assert verdicts([Sample(workload=KILLED, server=ON, figures=one) for one in rounds]) == [False]
+
+
+@pytest.mark.parametrize(("off", "is_met"), [(1000, True), (999, False), (0, False)])
+def test_bytes_between_zones_are_compared_with_the_setting_off(off: int, is_met: bool) -> None:
+    sent = {ON: 350, OFF: off}
+    measured = [Sample(workload=IN_ZONES[6], server=it, figures={"bytes": sent[it]}) for it in sent]
+    assert verdicts(measured) == [is_met]

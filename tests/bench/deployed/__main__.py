@@ -4,6 +4,7 @@
   workloads    rates and latencies beside one Valkey, and beside Valkey with replicas and WAIT 1
   queues       job queues in database 0 beside database 16; needs `tests/setup --full`
   overload     transactions on one hot key from 16 and from 400 clients
+  local-reads  95 % reads in three zones, with the setting on and off; always 3 and 6 nodes
 
 Exits with 1 if a figure misses its floor. The floors assume the default options, and an
 otherwise idle machine. The data directories are in TMPDIR.
@@ -22,7 +23,17 @@ from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 
 from tests.bench import samples
-from tests.bench.deployed import cells, clients, overload, queues, results, round_trips, servers
+from tests.bench.deployed import (
+    cells,
+    clients,
+    local_read_results,
+    local_reads,
+    overload,
+    queues,
+    results,
+    round_trips,
+    servers,
+)
 from tests.bench.deployed.network import Host, delayed_network
 from tests.bench.deployed.operations import WORKLOADS
 from tests.bench.deployed.queues import LIBRARIES
@@ -41,6 +52,7 @@ PARTS = {
     "workloads": [*WORKLOADS],
     "queues": [*LIBRARIES],
     "overload": ["overload"],
+    "local-reads": ["local-reads"],
 }
 
 
@@ -60,7 +72,8 @@ def parse() -> argparse.Namespace:
     add("--nodes", type=int, choices=range(REPLICAS, 10), default=REPLICAS, help="default: 3")
     add("--round-trip-us", type=int, default=1000, help="default: %(default)s")
     add("--rounds", type=int, default=5, help="default: %(default)s")
-    add("--seconds", type=float, help="of one measurement; default: 0.4, queues 1, overload 2")
+    seconds = "of one measurement; default: 0.4, local-reads 0.6, queues 1, overload 2"
+    add("--seconds", type=float, help=seconds)
     add("--exit-zero", action="store_true", help="only print a missed floor")
     add = parser.add_argument_group("round-trips and queues").add_argument
     add("--fsync-ms", type=int, default=2, help="least time of an fsync; default: %(default)s")
@@ -70,6 +83,8 @@ def parse() -> argparse.Namespace:
     add("--clients", choices=cells.PLACEMENTS, help="on one node, or spread; default: both")
     add("--baselines", action="store_true", help="also measure Valkey and Redis with WAIT 1")
     add("--redis", default=SECOND_REDIS_SERVER or "redis-server", metavar="PROGRAM")
+    add = parser.add_argument_group("local-reads").add_argument
+    add("--keys", type=int, default=100_000, help="at least 100; default: %(default)s")
     args = parser.parse_args()
     if unknown := [name for name in args.names if name not in known]:
         parser.error(f"nothing is called {unknown[0]}: see --help")
@@ -77,6 +92,8 @@ def parse() -> argparse.Namespace:
         parser.error("--rounds and --seconds must be positive")
     if min(args.round_trip_us, args.fsync_ms, args.warm_up_seconds) < 0:
         parser.error("--round-trip-us, --fsync-ms and --warm-up-seconds must not be negative")
+    if args.keys < 100:
+        parser.error("--keys must be at least 100")
     args.names = {one for name in args.names or PARTS for one in PARTS.get(name, [name])}
     args.workloads = [WORKLOADS[name] for name in WORKLOADS if name in args.names]
     args.rows = [name for name in cells.ROWS if name in args.rows]
@@ -161,7 +178,9 @@ def require_delayed_fsyncs(disk: Preload) -> None:
         raise SystemExit("no fsync was delayed: use a dynamically linked piccolo")
 
 
-def measure(args: argparse.Namespace, hosts: Sequence[Host], folder: Path) -> Iterator[Sample]:
+def measure_without_zones(
+    args: argparse.Namespace, hosts: Sequence[Host], folder: Path
+) -> Iterator[Sample]:
     programs = {name: queues.command(name, args.target) for name in LIBRARIES if name in args.names}
     disk = Preload(folder / "preload.so")
     disk.fsync_millis_min.value = args.fsync_ms
@@ -177,22 +196,39 @@ def measure(args: argparse.Namespace, hosts: Sequence[Host], folder: Path) -> It
             yield from overload.measure(cluster, args.rounds, args.seconds or 2)
 
 
+def measure(args: argparse.Namespace) -> Iterator[Sample]:
+    if args.names - {"local-reads"}:
+        with (
+            tempfile.TemporaryDirectory() as folder,
+            delayed_network(args.nodes, args.round_trip_us) as network,
+        ):
+            yield from measure_without_zones(args, network.servers, Path(folder))
+    if "local-reads" in args.names:
+        options = local_reads.Options(
+            piccolo=args.piccolo,
+            valkey=args.valkey,
+            shards=args.shards[0],
+            round_trip_us=args.round_trip_us,
+            keys=args.keys,
+            rounds=args.rounds,
+            seconds=args.seconds or 0.6,
+        )
+        yield from local_reads.measure(options)
+
+
 def main() -> None:
     args, measured = parse(), []
-    require_programs("cc", "ip", args.piccolo, *([args.valkey] if args.workloads else []))
+    needs_valkey = args.workloads or "local-reads" in args.names
+    require_programs("cc", "ip", args.piccolo, *([args.valkey] if needs_valkey else []))
     if args.baselines:
         require_programs(args.valkey, args.redis)
-    with (
-        tempfile.TemporaryDirectory() as folder,
-        delayed_network(args.nodes, args.round_trip_us, Path(folder)) as hosts,
-    ):
-        for sample in measure(args, hosts, Path(folder)):
-            measured.append(sample)
-            workload, server, figures = sample["workload"], sample["server"], sample["figures"]
-            samples.record(workload, server, **figures)
-            shown = (f"{name} {value:.1f}" for name, value in figures.items() if value)
-            print(f"{workload} ({server}): {', '.join(shown)}", file=sys.stderr)
-    tables = [*results.ROUND_TRIP_TABLES, *results.WORKLOAD_TABLES]
+    for sample in measure(args):
+        measured.append(sample)
+        workload, server, figures = sample["workload"], sample["server"], sample["figures"]
+        samples.record(workload, server, **figures)
+        shown = (f"{name} {value:.2f}" for name, value in figures.items() if value)
+        print(f"{workload} ({server}): {', '.join(shown)}", file=sys.stderr)
+    tables = [*results.ROUND_TRIP_TABLES, *local_read_results.TABLES, *results.WORKLOAD_TABLES]
     for table in (*tables, results.QUEUE_TABLE, results.OVERLOAD_TABLE):
         if table.rows(measured):
             print(table.render(measured), end="\n\n")

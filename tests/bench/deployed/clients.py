@@ -1,13 +1,15 @@
 """Closed-loop clients in one thread: each sends its next operation when the last has ended."""
 
+import contextlib
 import dataclasses
 import selectors
 import socket
 import sys
 import time
-from collections import deque
-from collections.abc import Sequence
+from collections import defaultdict, deque
+from collections.abc import Callable, Sequence
 
+from tests.bench.deployed.network import Host
 from tests.bench.deployed.operations import OK, Operation, Outcome, Replies
 from tests.bench.deployed.servers import PASSWORD, Address
 from tests.bench.deployed.tally import Tally
@@ -16,7 +18,22 @@ from tests.harness.waiting import PATIENCE
 BUSY_PAUSE_SECONDS = 0.05
 # The resolution of pauses and timeouts.
 POLL_SECONDS = 0.005
-AUTH = Operation("AUTH", lambda _: [("AUTH", PASSWORD)], OK)
+
+
+@dataclasses.dataclass(frozen=True)
+class Plan:
+    """What one client does."""
+
+    address: Address
+    next_operation: Callable[[], Operation]
+    # By default, the caller's.
+    host: Host | None = None
+    database: int = 0
+
+    def login(self) -> Operation:
+        select = [("SELECT", self.database)] if self.database else []
+        commands = [("AUTH", PASSWORD), *select]
+        return Operation("AUTH", lambda _: commands, OK * len(commands))
 
 
 def run(
@@ -29,17 +46,33 @@ def run(
     """Runs one client for each address. A client pauses after BUSY, and reconnects on a timeout."""
     start = time.monotonic() + warm_up_seconds
     tally = Tally(start, start + seconds)
+    plans = [Plan(address, lambda: operation) for address in addresses]
+    _run(plans, lambda _: tally, tally.end, timeout_seconds)
+    return tally.figures()
+
+
+def run_plans(plans: Sequence[Plan], seconds: float) -> Sequence[defaultdict[str, Tally]]:
+    """Returns each client's tallies, by the titles of its operations."""
+    end = time.monotonic() + seconds
+    tallies = [defaultdict[str, Tally](lambda: Tally(end - seconds, end)) for _ in plans]
+    _run(plans, lambda client: tallies[client.number][client.operation.title], end, PATIENCE)
+    return tallies
+
+
+def _run(
+    plans: Sequence[Plan], tally: Callable[["_Client"], Tally], end: float, timeout_seconds: float
+) -> None:
     with selectors.DefaultSelector() as selector:
-        clients = _Clients(operation, addresses, selector, tally)
+        clients = _Clients(plans, selector, tally, end)
         while selector.get_map():
             clients.poll(timeout_seconds)
-    return tally.figures()
 
 
 @dataclasses.dataclass(eq=False)
 class _Client:
     number: int
     connection: socket.socket
+    operation: Operation
     replies: Replies
     is_authenticated: bool = False
 
@@ -47,24 +80,24 @@ class _Client:
 class _Clients:
     def __init__(
         self,
-        operation: Operation,
-        addresses: Sequence[Address],
+        plans: Sequence[Plan],
         selector: selectors.BaseSelector,
-        tally: Tally,
+        tally: Callable[[_Client], Tally],
+        end: float,
     ) -> None:
-        self._operation, self._addresses = operation, addresses
+        self._plans, self._end = plans, end
         self._selector, self._tally = selector, tally
         # Both hold the time at which a client began to wait, the oldest first.
         self._waiting: dict[_Client, float] = {}
         self._paused: deque[tuple[_Client, float]] = deque()
         self._has_shown_failure = False
-        for number in range(len(addresses)):
+        for number in range(len(plans)):
             self._connect(number)
 
     def poll(self, timeout_seconds: float) -> None:
         for key, _ in self._selector.select(POLL_SECONDS):
             if key.events == selectors.EVENT_WRITE:
-                key.data.connection.sendall(AUTH.request(key.data.number))
+                key.data.connection.sendall(key.data.operation.request(key.data.number))
                 self._selector.modify(key.fileobj, selectors.EVENT_READ, key.data)
             else:
                 self._receive(key.data)
@@ -73,25 +106,28 @@ class _Clients:
             self._send(self._paused.popleft()[0])
         while self._waiting and next(iter(self._waiting.values())) + timeout_seconds <= now:
             client = next(iter(self._waiting))
-            self._tally.add(Outcome.TIMEOUT, self._waiting.pop(client), now)
+            self._tally(client).add(Outcome.TIMEOUT, self._waiting.pop(client), now)
             self._close(client)
-            if now < self._tally.end:
+            if now < self._end:
                 self._connect(client.number)
 
     def _connect(self, number: int) -> None:
         """Does not block, since a handshake would stall all other clients."""
-        client = _Client(number, socket.socket(), Replies(AUTH))
+        plan = self._plans[number]
+        with plan.host.entered() if plan.host else contextlib.nullcontext():
+            client = _Client(number, socket.socket(), plan.login(), Replies(plan.login()))
         client.connection.setblocking(False)
         client.connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        client.connection.connect_ex(self._addresses[number])
+        client.connection.connect_ex(plan.address)
         self._selector.register(client.connection, selectors.EVENT_WRITE, client)
         self._waiting[client] = time.monotonic()
 
     def _send(self, client: _Client) -> None:
-        if time.monotonic() >= self._tally.end:
+        if time.monotonic() >= self._end:
             self._close(client)
             return
-        request, client.replies = self._operation.request(client.number), Replies(self._operation)
+        client.operation = operation = self._plans[client.number].next_operation()
+        request, client.replies = operation.request(client.number), Replies(operation)
         self._waiting[client] = time.monotonic()
         client.connection.sendall(request)
 
@@ -111,10 +147,10 @@ class _Clients:
 
     def _finish(self, client: _Client, outcome: Outcome) -> None:
         now = time.monotonic()
-        self._tally.add(outcome, self._waiting.pop(client), now)
+        self._tally(client).add(outcome, self._waiting.pop(client), now)
         if outcome is Outcome.FAILURE and not self._has_shown_failure:
             self._has_shown_failure = True
-            print(f"{self._operation.title} failed: {client.replies.received!r}", file=sys.stderr)
+            print(f"{client.operation.title} failed: {client.replies.received!r}", file=sys.stderr)
         if outcome is Outcome.BUSY:
             self._paused.append((client, now))
         else:

@@ -2,6 +2,7 @@
 
 from collections.abc import Iterator, Sequence
 
+from tests.bench.deployed import local_read_results
 from tests.bench.deployed.cells import PLACEMENTS, ROWS
 from tests.bench.deployed.operations import WORKLOADS
 from tests.bench.report.tables import Column, Table, figure, ratio
@@ -58,6 +59,7 @@ def floors(samples: Sequence[Sample]) -> Iterator[tuple[str, bool]]:
             value = column.value([one for one in samples if one["workload"] == workload]) or 0
             yield f"{workload} ({server}): {value:.3f}, floor {floor}", value >= floor
     yield from _round_trip_floors(samples)
+    yield from local_read_results.floors(samples)
     if (wait := _UNRELATED.value(samples)) is not None:
         text = f"longest wait of other keys: {wait:.0f} ms, limit {UNRELATED_MS_MAX}"
         yield text, wait < UNRELATED_MS_MAX

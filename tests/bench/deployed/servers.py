@@ -69,6 +69,7 @@ def piccolo(
     shards: int,
     count: int = 1,
     flags: Sequence[str] = (),
+    has_zones: bool = False,
 ) -> Iterator[list[Deployment]]:
     """`count` settled clusters."""
     command = [*program, "serve", f"--shards={shards}", "--pin=off", f"--requirepass={PASSWORD}"]
@@ -76,7 +77,7 @@ def piccolo(
         clusters: list[Deployment] = []
         while starts := min(CONCURRENT_STARTS, count - len(clusters)):
             for _ in range(starts):
-                clusters.append(stack.enter_context(_started([*command, *flags], hosts)))
+                clusters.append(stack.enter_context(_started([*command, *flags], hosts, has_zones)))
             for cluster in clusters[-starts:]:
                 settle(cluster.nodes)
         if not until(PATIENCE, lambda: not any(cluster.slow_nodes() for cluster in clusters)):
@@ -85,13 +86,17 @@ def piccolo(
 
 
 @contextlib.contextmanager
-def _started(command: Sequence[Word], hosts: Sequence[Host]) -> Iterator[Deployment]:
+def _started(
+    command: Sequence[Word], hosts: Sequence[Host], has_zones: bool
+) -> Iterator[Deployment]:
     port = next(_PORTS)
     with tempfile.TemporaryDirectory() as folder, contextlib.ExitStack() as stack:
         nodes: list[Node] = []
         for number, host in enumerate(hosts, 1):
             node = HostedNode(f"n{number}", command, host, port, Path(folder))
             node.command.append(f"--data-dir={folder}/{node.name}")
+            if has_zones:
+                node.command.append(f"--zone=zone-{host.zone}")
             node.start(nodes[0] if nodes else None)
             nodes.append(stack.enter_context(supervised(node)))
         yield Deployment([(node.ip, node.port) for node in nodes], nodes=nodes)

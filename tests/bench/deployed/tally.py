@@ -1,6 +1,7 @@
 """The figures of one measurement. No I/O."""
 
 import math
+import statistics
 from collections import Counter
 
 from tests.bench.deployed.operations import Outcome
@@ -11,14 +12,21 @@ class Tally:
 
     def __init__(self, start: float, end: float) -> None:
         self.start, self.end = start, end
+        # Of the operations that end at any time, with any outcome.
+        self.total, self.longest_seconds = 0, 0.0
         self._counts: Counter[Outcome] = Counter()
         self._latencies: list[float] = []
 
     def add(self, outcome: Outcome, sent: float, now: float) -> None:
+        self.longest_seconds = max(self.longest_seconds, now - sent)
+        self.total += 1
         if outcome is Outcome.FAILURE or self.start <= now < self.end:
             self._counts[outcome] += 1
             if outcome is Outcome.SUCCESS:
                 self._latencies.append(now - sent)
+
+    def mean_success_ms(self) -> float:
+        return statistics.fmean(self._latencies) * 1000 if self._latencies else math.inf
 
     def figures(self) -> dict[str, float]:
         """The percentiles are those of the successes, and are absent if there were none."""

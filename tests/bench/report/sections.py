@@ -4,6 +4,7 @@ import dataclasses
 import shlex
 from collections.abc import Sequence
 
+from tests.bench.deployed import local_read_results
 from tests.bench.deployed.results import (
     OVERLOAD_TABLE,
     QUEUE_TABLE,
@@ -142,6 +143,10 @@ SECTIONS = {
     ),
     "deployed": Section(
         [Run("deployed", "workloads --rounds 5 --seconds 0.4", BRIEF)], WORKLOAD_TABLES
+    ),
+    "local-reads": Section(
+        [Run("deployed", "local-reads --keys 100000 --rounds 5", "--keys 2000 --rounds 1")],
+        local_read_results.TABLES,
     ),
     "job-queues": Section([Run("deployed", "queues --rounds 5 --seconds 1", BRIEF)], [QUEUE_TABLE]),
     "overload": Section(
