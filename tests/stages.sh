@@ -199,6 +199,14 @@ stage_verify() {
   pytest tests/system/loadgen
 }
 
+stage local-reads wide nodes "no stale read at followers during pauses, partitions and kills (root)"
+stage_local_reads() {
+  need_root
+  need cc ip
+  if [ "$full" = yes ]; then export PICCOLO_FULL=1; fi
+  pytest -s tests/system/load/test_local_reads.py
+}
+
 stage guide wide nodes "tests/system/guide: the examples of the guide (root)"
 stage_guide() {
   need_root
@@ -266,7 +274,7 @@ stage_upgrade() {
       python3 -m tests.system.load.transactions --released "$PICCOLO_RELEASED" \
         --kills 0 --outages 0 --joins 0
     [[ $PICCOLO_RELEASED_VERSION = 0.[12].0 ]] ||
-      python3 -m tests.system.load.mixed_cluster "$PICCOLO_RELEASED"
+      python3 -m tests.system.load.mixed_cluster "$PICCOLO_RELEASED" --local-reads
     [[ $PICCOLO_RELEASED_VERSION = 0.[123].0 ]] ||
       python3 -m tests.system.load.downgrade "$PICCOLO_RELEASED" "$PICCOLO_RELEASED_VERSION"
     # The last release that derives no memory limit from its cgroup.
@@ -319,6 +327,9 @@ stage_full_zones() { python3 -m tests.system.load.full_zones; }
 
 stage fault-pairs full nodes "30 minutes of random pairs of faults under loadgen verify (root)"
 stage_fault_pairs() { python3 -m tests.system.load.fault_pairs; }
+
+stage local-pairs full nodes "10 minutes of such pairs with local reads (root)"
+stage_local_pairs() { python3 -m tests.system.load.fault_pairs --local-reads yes --minutes 10; }
 
 stage restarts full nodes "traffic, time and memory of nodes that return to 1 GB of data"
 stage_restarts() {

@@ -5,9 +5,10 @@ transactions  loadgen's transfers across slots
 messaging     numbered jobs for BRPOP workers, and numbered messages for subscribers, on every node
 
 Keys of a default key group must be found after each step of the upgrade, and in a new cluster that
-is restored from the release's backup.
+is restored from the release's backup. With --local-reads, the new nodes have that setting, and
+followers must serve reads only after the last upgrade.
 
-  python3 -m tests.system.load.mixed_cluster RELEASED_PICCOLO [--seconds 20]
+  python3 -m tests.system.load.mixed_cluster RELEASED_PICCOLO [--seconds 20] [--local-reads]
 """
 
 import argparse
@@ -17,15 +18,20 @@ import tempfile
 import time
 from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 
 from tests.harness.checks import Checks
 from tests.harness.nodes import Node, cluster, settle
 from tests.harness.project import LOADGEN, PICCOLO
+from tests.harness.reads import count_reads
 from tests.harness.resp import Client, Reply
+from tests.harness.waiting import PATIENCE, until
+from tests.system.loadgen.program import await_commands, finish, url, verifying
 
 QUEUES = [f"jobs:{number}" for number in range(12)]
 CHANNELS = [f"news:{number}" for number in range(12)]
 END = -1
+LOCAL_SHARE_MIN = 0.9
 GROUPED_KEYS = [f"bull:queue{number % 7}:{number}" for number in range(2000)]
 
 
@@ -95,24 +101,51 @@ def check_backup(released: str, source: Node, checks: Checks) -> None:
         check_grouped_keys(nodes, "restored", checks)
 
 
+def check_local_reads(nodes: Sequence[Node], checks: Checks) -> None:
+    def is_local(node: Node) -> bool:
+        before = count_reads([node])
+        with contextlib.closing(node.connect()) as client:
+            client.call_all([("GET", key) for key in GROUPED_KEYS])
+        added = count_reads([node]) - before
+        return added.at_followers > 0 and added.local_share() > LOCAL_SHARE_MIN
+
+    for node in nodes:
+        checks.holds(f"{node.name} reads locally", until(PATIENCE, partial(is_local, node)))
+
+
+def upgrade(nodes: Sequence[Node], args: argparse.Namespace, checks: Checks) -> None:
+    for upgraded, node in enumerate(nodes, start=1):
+        node.stop()
+        node.command[0] = PICCOLO
+        node.command += ["--local-reads=yes"] if args.local_reads else []
+        node.start(nodes[upgraded % 3])
+        settle(nodes)
+        title, is_mixed = f"{upgraded} of 3 upgraded", upgraded < len(nodes)
+        check_grouped_keys(nodes, title, checks)
+        if args.local_reads and not is_mixed:
+            check_local_reads(nodes, checks)
+        if args.local_reads or is_mixed:
+            before = count_reads(nodes[:upgraded])
+            run_loads(nodes, args.seconds, title, checks)
+            reads = count_reads(nodes[:upgraded]) - before
+            checks.holds(f"{title}: {reads}", (reads.at_followers == 0) == is_mixed)
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__.split("\n")[0])
     parser.add_argument("released")
     parser.add_argument("--seconds", type=int, default=20)
+    parser.add_argument("--local-reads", action="store_true")
     args, checks = parser.parse_args(), Checks()
     with cluster(args.released, 3, has_disks=True) as nodes:
         with contextlib.closing(Client(nodes[0].port)) as client:
             client.call_all([("SET", key, key) for key in GROUPED_KEYS])
         check_backup(args.released, nodes[0], checks)
-        for upgraded, node in enumerate(nodes, start=1):
-            node.stop()
-            node.command[0] = PICCOLO
-            node.start(nodes[upgraded % 3])
-            settle(nodes)
-            title = f"{upgraded} of 3 upgraded"
-            check_grouped_keys(nodes, title, checks)
-            if upgraded < 3:
-                run_loads(nodes, args.seconds, title, checks)
+        with verifying(*map(url, nodes), "-c3") as verify:
+            await_commands(nodes[0], 100)
+            upgrade(nodes, args, checks)
+            code, found = finish(verify)
+        checks.holds(f"no violation across the restarts: {found['faults']}", code == 0)
     checks.end()
 
 

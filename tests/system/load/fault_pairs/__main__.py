@@ -27,6 +27,7 @@ from pathlib import Path
 from tests.harness.checks import Checks
 from tests.harness.namespaces import isolate_mounts
 from tests.harness.project import LOADGEN, PICCOLO
+from tests.harness.reads import count_reads
 from tests.system.load.fault_pairs.cluster import Cluster, member_names, started_cluster
 from tests.system.load.fault_pairs.faults import FAULTS
 from tests.system.load.fault_pairs.growth import Figure, Growth
@@ -48,6 +49,7 @@ def parse_arguments() -> argparse.Namespace:
     parser.add_argument("--pair", action="append", default=[], help="run only this; repeatable")
     parser.add_argument("--nodes", type=int, choices=(3, 5), default=3, help="5 are in zones")
     parser.add_argument("--shards", type=int, default=1)
+    parser.add_argument("--local-reads", choices=("yes", "no"), default="no")
     parser.add_argument("--kilobits", type=int, default=600, help="of requests per second")
     args = parser.parse_args()
     known = pairs_by_name(member_names(args.nodes))
@@ -91,6 +93,11 @@ class Run:
                 break
             facts = [f"OK after {outcome.seconds_until_ok:.1f} s"]
             facts += [f"{outcome.counts['acknowledged']} writes", growth.sample()]
+            if self._args.local_reads == "yes":
+                reads = count_reads(cluster.members())
+                facts.append(f"since the nodes started, {reads}")
+                if not reads.at_followers:
+                    outcome.failures.append("no follower has served a read")
             self._print_pair(pair, outcome, facts)
         self._figures += growth.figures()
 
@@ -101,6 +108,7 @@ class Run:
         self.checks.holds(f"{pair}: {'; '.join([*facts, *notes])}", not outcome.failures)
         flags = (f"--{it} {vars(self._args)[it]}" for it in ("nodes", "shards", "kilobits", "seed"))
         replay = f"python3 -m {__package__} {' '.join(flags)} --pair {pair}"
+        replay += f" --local-reads {self._args.local_reads}"
         for line in (*outcome.failures, replay):
             print(f"{'':6} {line}", flush=True)
 
@@ -142,11 +150,12 @@ def main() -> None:
     root = Path(tempfile.mkdtemp(prefix="piccolo-fault-pairs-"))
     print(f"seed {args.seed}; the logs are in {root}, and stay if the run fails", flush=True)
     run, pairs = Run(args), chosen_pairs(args)
+    settings = [f"--shards={args.shards}", f"--local-reads={args.local_reads}"]
     try:
         for number, first in enumerate(pairs):
             folder = root / f"cluster-{number}"
             folder.mkdir()
-            with started_cluster(folder, args.nodes, args.shards) as cluster:
+            with started_cluster(folder, args.nodes, settings) as cluster:
                 run.try_pairs(cluster, itertools.chain([first], pairs))
     finally:
         run.summarize()

@@ -181,12 +181,12 @@ class Cluster:
 
 
 @contextlib.contextmanager
-def started_cluster(folder: Path, count: int, shards: int) -> Iterator[Cluster]:
+def started_cluster(folder: Path, count: int, settings: Sequence[str]) -> Iterator[Cluster]:
     """A cluster that is OK. More than three nodes are spread over zones."""
     names = [*member_names(count), JOINER, LEAVER]
     addresses = [f"{SUBNET}.{1 + number}" for number in range(len(names))]
     seeds = ",".join(f"{it}:{PORT + PORT_FLAGS.index('peer')}" for it in addresses[:count])
-    flags = [f"--shards={shards}", "--pin=off", f"--join={seeds}"]
+    flags = [*settings, "--pin=off", f"--join={seeds}"]
     flags += _write_credentials(folder, addresses)
     with contextlib.ExitStack() as stack:
         clients = stack.enter_context(contextlib.closing(NetworkNamespace(CLIENTS_ADDRESS)))
