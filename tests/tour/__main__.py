@@ -14,7 +14,16 @@ from tests.checks.mutants.sandbox import ROOT
 
 from . import new_command, pages
 from .excerpts import excerpt
-from .exercises import CHAPTERS, EXERCISES, NEW_COMMAND, chapter, diff, mutant_of, scenario_file
+from .exercises import (
+    CHAPTER_COUNT,
+    CHAPTERS,
+    EXERCISES,
+    NEW_COMMAND,
+    chapter,
+    diff,
+    mutant_of,
+    scenario_file,
+)
 from .program import files, program
 
 # The exit status of `scenario` if an expectation or an invariant fails.
@@ -68,7 +77,7 @@ def run(file: str, flags: list[str]) -> int:
     name = chapter(file)
     path = scenario_file(name) if name else Path(file)
     if not path.exists():
-        raise ValueError(f"{file} is neither a file nor a chapter from 1 to {len(CHAPTERS)}")
+        raise ValueError(f"{file} is neither a file nor a chapter from 1 to {CHAPTER_COUNT}")
     return subprocess.call([str(program()), os.path.relpath(path), *flags])
 
 
@@ -86,7 +95,8 @@ def exercise(name: str, file: str | None, flags: list[str]) -> int:
     if status != FAILED:
         return status
     print("\nThe scenario fails with the mutant. Your sources are unchanged. Compare with:")
-    print(f"python3 -m tests.tour run {file or int(name[:2])}")
+    short_name = int(name[:2]) if chapter(name[:2]) == name else name
+    print(f"python3 -m tests.tour run {file or short_name}")
     return 0
 
 
@@ -96,7 +106,7 @@ def main() -> int:
     runs = commands.add_parser("run", help="run a scenario (docs/tour/scenarios.md)")
     runs.add_argument("file", help="a scenario file, or a chapter's number")
     mutates = commands.add_parser("exercise", help="run a chapter's scenario with its mutant")
-    mutates.add_argument("chapter", help="a chapter's number, or `all`")
+    mutates.add_argument("chapter", help="a chapter's number, a scenario's name, or `all`")
     mutates.add_argument("file", nargs="?", help="your own scenario, in place of the chapter's")
     for command in runs, mutates:
         command.add_argument("--diagram", action="store_true", help="draw a sequence diagram")

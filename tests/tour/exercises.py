@@ -15,6 +15,7 @@ EXERCISES = {
     "05-gossip": "a suspect does not refute",
     "06-replication": "reply to a write before its commit",
     "07-leases": "serve without a lease",
+    "07-permits": "a commit does not wait for the holder",
     "08-wal": "reply before the leader's fsync",
     "09-rebalancing": "a snapshot omits its entries",
     "10-transactions": "a plain command ignores locks",
@@ -23,10 +24,11 @@ EXERCISES = {
 # The chapter that adds code, and so has no mutant.
 NEW_COMMAND = "12-add-a-command"
 CHAPTERS = [*EXERCISES, NEW_COMMAND]
+CHAPTER_COUNT = int(NEW_COMMAND[:2])
 
 
 def chapter(text: str) -> str | None:
-    """The chapter with this number or name."""
+    """The scenario with this name, or the first one of the chapter with this number."""
     return next((name for name in CHAPTERS if text.zfill(2) in (name, name[:2])), None)
 
 
@@ -38,7 +40,7 @@ def mutant_of(name: str) -> Mutant:
     for mutant in MUTANTS:
         if mutant.name == EXERCISES.get(name):
             return mutant
-    raise ValueError(f"there is no exercise {name}; choose from 1 to {len(CHAPTERS)}")
+    raise ValueError(f"there is no exercise {name}; choose from 1 to {CHAPTER_COUNT}")
 
 
 def diff(mutant: Mutant) -> str:

@@ -32,6 +32,8 @@ class ToolTests(unittest.TestCase):
         for text, error in {
             "": ":1: a scenario begins with",
             "start 0": ":1: nodes must be a number from 1 to 9",
+            "start 1 local-reads=on": ":1: `local-reads=on`: write yes or no",
+            "start 1\nshow permits": ":2: permits need the setting",
             "start 1 disks": ":1: unknown option `disks`",
             "start 1\n\nSET k v": ":3: unknown step `SET`",
             "start 1\nstart 1": ":2: the cluster has started already",
