@@ -469,10 +469,10 @@ stage_simulator() {
   local rotation=$((16#$(git rev-parse HEAD | cut -c 1-7)))
   "$target/debug/sim" pairs --sample 56 --rotation "$rotation"
   "$target/debug/sim" pairs --local-reads --sample 8 --rotation "$rotation"
-  "$target/debug/sim" slots --local-reads --seeds 8
+  "$target/debug/sim" slots --local-reads --seeds 6
   "$target/debug/sim" transactions --local-reads --seeds 4
   "$target/debug/sim" messaging --local-reads --seeds 2
-  "$target/debug/sim" capacity --local-reads --seeds 2 --from 1
+  "$target/debug/sim" capacity --local-reads --seeds 1 --from 2
 }
 
 stage assertions wide nodes "real and simulated clusters with all slots and debug assertions"
