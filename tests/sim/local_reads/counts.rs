@@ -2,9 +2,6 @@
 
 use std::ops::AddAssign;
 
-use piccolo_command::spec::Flags;
-use piccolo_core::shard::CallResult;
-
 use crate::cluster::Instance;
 use crate::table::{Row, row};
 use crate::world::World;
@@ -23,11 +20,8 @@ pub struct ReadCounts {
 impl ReadCounts {
     pub(crate) fn of(instance: &Instance) -> Self {
         let shards = || instance.shared.iter();
-        let reads = piccolo_command::all().iter().filter(|it| it.flags.contains(Flags::READONLY));
-        let calls = |(number, result)| shards().map(move |it| it.calls.get(number, result));
-        let results = reads.flat_map(|it| CallResult::ALL.map(|result| (it.number, result)));
         Self {
-            all: results.flat_map(calls).sum(),
+            all: shards().map(|it| it.local_reads.reads.get()).sum(),
             forwarded: shards().map(|it| it.local_reads.forwarded_reads.get()).sum(),
             at_followers: shards().map(|it| it.local_reads.follower_reads.get()).sum(),
         }
