@@ -236,13 +236,32 @@ fn a_graceful_stop_waits_for_no_lease() {
 
 #[test]
 #[ignore = "needs minutes, or the few-slots feature"]
-fn a_handover_waits_for_no_lease() {
-    for_seeds("a_handover_waits_for_no_lease", SEEDS, |seed| {
-        let mut it = Scenario::new(2 * seed);
-        it.world.drive(LEADER).stalled_until = it.world.time.now + 100 * SECOND;
-        it.assert_wait("a handover for a stalled disk", 10 * SECOND, &SHORT_WAIT);
-        assert_eq!(leased_by(&mut it.world, &[LEADER]), 0);
+fn a_handover_to_a_home_node_waits_for_no_lease() {
+    for_seeds("a_handover_to_a_home_node_waits_for_no_lease", SEEDS, |seed| {
+        let mut world = hosts(seed, 3);
+        world.allow_gathering();
+        let mut it = Scenario::start(world);
+        it.assert_permits(true);
+        it.assert_wait("the leaders gather", 25 * SECOND, &SHORT_WAIT);
+        assert_eq!(leased_by(&mut it.world, &[ENTRY]), usize::from(Slot::COUNT));
+        it.assert_permits(true);
     });
+}
+
+#[test]
+#[ignore = "needs minutes, or the few-slots feature"]
+fn permits_do_not_prolong_the_handover_for_a_stalled_disk() {
+    let [with, without] = [true, false].map(|has_permits| {
+        let mut world = hosts(0, 3);
+        world.hosts.iter_mut().for_each(|host| host.has_local_reads = has_permits);
+        let mut it = Scenario::start(world);
+        it.assert_permits(has_permits);
+        it.world.drive(LEADER).stalled_until = it.world.time.now + 100 * SECOND;
+        let wait = it.load(8 * SECOND);
+        assert_eq!(leased_by(&mut it.world, &[LEADER]), 0);
+        wait
+    });
+    assert!(with < without + LEASE_WAIT.start, "writes wait {with:?}, and otherwise {without:?}");
 }
 
 #[test]
