@@ -67,8 +67,7 @@ struct Request {
   kind @2 :Kind;
   resp3 @3 :Bool;          # encode the reply in RESP3
   body @4 :Data;           # complete commands in RESP, or a `ShardMessage`
-  fence @5 :UInt32;        # the requester's redirect round for this slot, which preserves order;
-                           # 0xffffffff makes a `sweep` a read for a follower (feature bit 56)
+  fence @5 :UInt32;        # the requester's redirect round for this slot, which preserves order
   patienceMs @6 :UInt16;   # the requester's remaining timeout; do not execute after it
   database @7 :UInt8;      # the initially selected database
 
@@ -76,6 +75,7 @@ struct Request {
     command @0;            # one client command
     unit @1;               # a transaction: several commands of one slot, executed as one change
     sweep @2;              # an internal request (docs/internals/protocol.md)
+    followerRead @3;       # one read, executed under a permit or else bounced (feature bit 56)
   }
 }
 

@@ -133,6 +133,8 @@ pub struct Additions {
     pub reply_source: ReplySource,
     /// Of an [`Item::Hello`]: the node to which the link is to be relayed, or `NodeId::NONE`.
     pub relay_to: NodeId,
+    /// Of an [`Item::Request`]: its command is for a follower with a read permit.
+    pub is_follower_read: bool,
 }
 
 /// Sent instead of a long reply, which stays on the replying node until it is fetched.

@@ -3619,6 +3619,7 @@ pub mod request {
         Command = 0,
         Unit = 1,
         Sweep = 2,
+        FollowerRead = 3,
     }
 
     impl ::capnp::introspect::Introspect for Kind {
@@ -3649,6 +3650,7 @@ pub mod request {
                 0 => ::core::result::Result::Ok(Self::Command),
                 1 => ::core::result::Result::Ok(Self::Unit),
                 2 => ::core::result::Result::Ok(Self::Sweep),
+                3 => ::core::result::Result::Ok(Self::FollowerRead),
                 n => ::core::result::Result::Err(::capnp::NotInSchema(n)),
             }
         }
@@ -3663,7 +3665,7 @@ pub mod request {
         const TYPE_ID: u64 = 0xb5ef_d58c_2d70_371cu64;
     }
     mod kind {
-        pub(crate) static ENCODED_NODE: [::capnp::Word; 29] = [
+        pub(crate) static ENCODED_NODE: [::capnp::Word; 34] = [
             ::capnp::word(0, 0, 0, 0, 5, 0, 6, 0),
             ::capnp::word(28, 55, 112, 45, 140, 213, 239, 181),
             ::capnp::word(19, 0, 0, 0, 2, 0, 0, 0),
@@ -3673,26 +3675,31 @@ pub mod request {
             ::capnp::word(21, 0, 0, 0, 194, 0, 0, 0),
             ::capnp::word(29, 0, 0, 0, 7, 0, 0, 0),
             ::capnp::word(0, 0, 0, 0, 0, 0, 0, 0),
-            ::capnp::word(25, 0, 0, 0, 79, 0, 0, 0),
+            ::capnp::word(25, 0, 0, 0, 103, 0, 0, 0),
             ::capnp::word(0, 0, 0, 0, 0, 0, 0, 0),
             ::capnp::word(0, 0, 0, 0, 0, 0, 0, 0),
             ::capnp::word(112, 101, 101, 114, 46, 99, 97, 112),
             ::capnp::word(110, 112, 58, 82, 101, 113, 117, 101),
             ::capnp::word(115, 116, 46, 75, 105, 110, 100, 0),
             ::capnp::word(0, 0, 0, 0, 1, 0, 1, 0),
-            ::capnp::word(12, 0, 0, 0, 1, 0, 2, 0),
+            ::capnp::word(16, 0, 0, 0, 1, 0, 2, 0),
             ::capnp::word(0, 0, 0, 0, 0, 0, 0, 0),
-            ::capnp::word(29, 0, 0, 0, 66, 0, 0, 0),
+            ::capnp::word(41, 0, 0, 0, 66, 0, 0, 0),
             ::capnp::word(0, 0, 0, 0, 0, 0, 0, 0),
             ::capnp::word(1, 0, 0, 0, 0, 0, 0, 0),
-            ::capnp::word(21, 0, 0, 0, 42, 0, 0, 0),
+            ::capnp::word(33, 0, 0, 0, 42, 0, 0, 0),
             ::capnp::word(0, 0, 0, 0, 0, 0, 0, 0),
             ::capnp::word(2, 0, 0, 0, 0, 0, 0, 0),
-            ::capnp::word(13, 0, 0, 0, 50, 0, 0, 0),
+            ::capnp::word(25, 0, 0, 0, 50, 0, 0, 0),
+            ::capnp::word(0, 0, 0, 0, 0, 0, 0, 0),
+            ::capnp::word(3, 0, 0, 0, 0, 0, 0, 0),
+            ::capnp::word(17, 0, 0, 0, 106, 0, 0, 0),
             ::capnp::word(0, 0, 0, 0, 0, 0, 0, 0),
             ::capnp::word(99, 111, 109, 109, 97, 110, 100, 0),
             ::capnp::word(117, 110, 105, 116, 0, 0, 0, 0),
             ::capnp::word(115, 119, 101, 101, 112, 0, 0, 0),
+            ::capnp::word(102, 111, 108, 108, 111, 119, 101, 114),
+            ::capnp::word(82, 101, 97, 100, 0, 0, 0, 0),
         ];
         pub(crate) fn get_annotation_types(
             child_index: Option<u16>,

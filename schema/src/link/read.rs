@@ -156,11 +156,13 @@ fn read_batch(
     }
     for request in requests {
         let Ok(kind) = request.get_kind() else { continue };
-        take(Item::Request(Request {
+        let request = Request {
             id: request.get_id(),
             slot: read_slot(request.get_slot())?,
             kind: match kind {
-                wire::request::Kind::Command => RequestKind::Command,
+                wire::request::Kind::Command | wire::request::Kind::FollowerRead => {
+                    RequestKind::Command
+                }
                 wire::request::Kind::Unit => RequestKind::Unit,
                 wire::request::Kind::Sweep => RequestKind::Sweep,
             },
@@ -170,7 +172,9 @@ fn read_batch(
             fence: request.get_fence(),
             patience_ms: request.get_patience_ms(),
             body: request.get_body()?,
-        }));
+        };
+        let is_follower_read = kind == wire::request::Kind::FollowerRead;
+        take_with_additions(Item::Request(request), Additions { is_follower_read, ..none });
     }
     for reply in batch.get_replies()? {
         let (outcome, reply_source) = read_reply(reply)?;

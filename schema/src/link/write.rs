@@ -62,7 +62,7 @@ struct BufferedRequest {
     id: u64,
     slot: Slot,
     database: Database,
-    kind: RequestKind,
+    kind: wire::request::Kind,
     resp3: bool,
     /// The requester's redirect round for this slot.
     fence: u32,
@@ -163,8 +163,23 @@ impl Batch {
 
     /// Adds a request; its body is copied.
     pub fn push_request(&mut self, request: &Request<'_>) {
+        let kind = match request.kind {
+            RequestKind::Command => wire::request::Kind::Command,
+            RequestKind::Unit => wire::request::Kind::Unit,
+            RequestKind::Sweep => wire::request::Kind::Sweep,
+        };
+        self.push_request_as(kind, request);
+    }
+
+    /// Adds a request whose command is for a follower with a read permit.
+    pub fn push_follower_read(&mut self, request: &Request<'_>) {
+        self.push_request_as(wire::request::Kind::FollowerRead, request);
+    }
+
+    #[inline]
+    fn push_request_as(&mut self, kind: wire::request::Kind, request: &Request<'_>) {
         let body = self.copy_body(request.body);
-        let Request { id, slot, database, kind, resp3, fence, patience_ms, body: _ } = *request;
+        let Request { id, slot, database, kind: _, resp3, fence, patience_ms, body: _ } = *request;
         self.requests.push(BufferedRequest {
             id,
             slot,
@@ -358,11 +373,7 @@ impl Batch {
             let mut request = list.reborrow().get(i as u32);
             request.set_id(head.id);
             request.set_slot(head.slot.number());
-            request.set_kind(match head.kind {
-                RequestKind::Command => wire::request::Kind::Command,
-                RequestKind::Unit => wire::request::Kind::Unit,
-                RequestKind::Sweep => wire::request::Kind::Sweep,
-            });
+            request.set_kind(head.kind);
             request.set_database(head.database.number());
             request.set_resp3(head.resp3);
             request.set_fence(head.fence);

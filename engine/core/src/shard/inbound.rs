@@ -15,6 +15,7 @@ use crate::shard::mesh::batch::{MeshBatch, MeshMessages};
 use crate::shard::mesh::work::{Requester, RequestingShard, ReturnAddress, SlotWorkRequest};
 use crate::shard::peers::link::LinkRemoteEnd;
 use crate::shard::peers::unauthenticated::UNAUTHENTICATED_FRAME_BYTES_MAX;
+use crate::shard::protocol::Kind;
 use crate::shard::protocol::answer::Answer;
 use crate::shard::server_commands::ServerCommands;
 use crate::shard::slots::Slots;
@@ -116,7 +117,7 @@ impl InboundHandler<'_> {
         &mut self,
         connection_id: ConnectionId,
         item: Item<'_>,
-        Additions { disk: info, reply_source, relay_to, .. }: Additions,
+        Additions { disk: info, reply_source, relay_to, is_follower_read, .. }: Additions,
     ) -> Result<(), String> {
         let Self { clients: Clients { forwarder, connections, .. }, slots, env, .. } = self;
         let Some(remote) = env.peers.link_remote_end(connection_id) else { return Ok(()) };
@@ -128,7 +129,11 @@ impl InboundHandler<'_> {
             }
             (LinkRemoteEnd::Requester(source), Item::Request(request)) => {
                 slots.finish_prefetch();
-                let work = SlotWorkRequest::from_request(&request, source, env.context.now.moment);
+                let mut work =
+                    SlotWorkRequest::from_request(&request, source, env.context.now.moment);
+                if is_follower_read {
+                    work.head.kind = Kind::FollowerRead;
+                }
                 env.peers.assert_readable(work.head.kind, work.body);
                 let (shard, address) =
                     (env.context.index, ReturnAddress::Link(connection_id, request.id));

@@ -32,7 +32,7 @@ pub(crate) mod step;
 #[cfg(test)]
 mod tests;
 
-use piccolo_schema::features::{BACKUPS, MERGES};
+use piccolo_schema::features::{BACKUPS, MERGES, RELEASE_0_5};
 use piccolo_schema::link::{Request, RequestKind};
 use piccolo_schema::shard_message::ShardMessage;
 
@@ -41,9 +41,6 @@ use direct::{DIRECT_REQUEST_BIT, Direct};
 use internal::Internal;
 pub(crate) use slot_request::{SlotRequest, encode_command, error_reply, write_reply};
 use step::Step;
-
-/// Marks a plain read for a follower, which executes it under a permit or returns it at once.
-pub(crate) const NO_REDIRECT_ROUND: u32 = u32::MAX;
 
 /// What a request is, which decides how its shard handles it. It is determined once: when the
 /// request is sent, or when it arrives from another node.
@@ -67,8 +64,10 @@ pub(crate) enum Kind {
     Message,
     /// Any other [`Internal`] request. A row of the command table executes it.
     Internal,
-    /// A request for one particular shard: a [`Direct`], or a read with [`NO_REDIRECT_ROUND`].
+    /// A [`Direct`] request.
     Direct,
+    /// A plain read, which a follower executes under its permit or else returns at once.
+    FollowerRead,
 }
 
 impl Kind {
@@ -91,7 +90,6 @@ impl Kind {
     pub(crate) fn of_request(request: &Request<'_>) -> Self {
         match request.kind {
             RequestKind::Sweep if request.id & DIRECT_REQUEST_BIT != 0 => Self::Direct,
-            RequestKind::Sweep if request.fence == NO_REDIRECT_ROUND => Self::Direct,
             kind => Self::of(kind, request.body),
         }
     }
@@ -101,6 +99,7 @@ impl Kind {
     pub(crate) fn required_feature(self, body: &[u8]) -> u64 {
         let feature = match self {
             Self::Command | Self::Transaction => None,
+            Self::FollowerRead => Some(RELEASE_0_5),
             _ if ShardMessage::has_tag(body) => ShardMessage::decode(body).map(|it| it.feature()),
             Self::Step => Step::decode(body).map(|it| it.feature()),
             Self::Backup => Some(if backup::is_merge(body) { MERGES } else { BACKUPS }),

@@ -439,7 +439,7 @@ impl ShardIo<'_> {
         }
         let Some(request) = forwarder.requests.get_mut(id) else { return };
         (request.destination, request.head.redirect_round) = (Some(to), fence);
-        transmit(slots, env, id, request.head, request);
+        transmit(slots, env, id, request);
         self.deliver_same_shard_answers();
     }
 
@@ -562,16 +562,9 @@ fn on_script_left_slot(
 
 /// Passes a request to its destination. A local slot answers by request id like any other, so that
 /// a redirect finds the request again.
-#[expect(clippy::inline_always, reason = "a call would cost every forwarded command")]
-#[inline(always)]
-fn transmit(
-    slots: &mut Slots,
-    env: &mut ShardEnv,
-    id: u64,
-    head: SlotRequestHeader,
-    request: &PendingRequest,
-) {
-    let (work, address) = (SlotWorkRequest { head, body: &request.body }, ReturnAddress::Own(id));
+fn transmit(slots: &mut Slots, env: &mut ShardEnv, id: u64, request: &PendingRequest) {
+    let (work, address) =
+        (SlotWorkRequest { head: request.head, body: &request.body }, ReturnAddress::Own(id));
     let long = (request.body.len() >= LONG_VALUE_BYTES_MIN).then(|| request.body.clone());
     match request.destination {
         Some(Destination::Here) => {
@@ -590,8 +583,7 @@ fn transmit(
         Some(Destination::Peer(node, lane)) => {
             env.send_request(node, lane, id, &work);
             // A sweep over all slots is one command, not thousands.
-            env.context.counters.forwarded_commands +=
-                u64::from(request.head.kind.is_from_client());
+            env.context.counters.forwarded_commands += u64::from(work.head.kind.is_from_client());
         }
         Some(Destination::Unknown) | None => {
             debug_assert!(false, "a request without a destination must be parked");

@@ -25,11 +25,11 @@ use crate::shard::features::scripts::leader::{lacks_lease_for, raise_format_if_s
 use crate::shard::mesh::error::ClusterError;
 use crate::shard::mesh::too_long;
 use crate::shard::mesh::work::{Requester, RequestingShard, SlotRequestHeader, SlotWorkRequest};
+use crate::shard::protocol::Kind;
 use crate::shard::protocol::answer::Answer;
 use crate::shard::protocol::failure::passes_on;
 use crate::shard::protocol::slot_request::is_error;
 use crate::shard::protocol::step::StepAnswer;
-use crate::shard::protocol::{Kind, NO_REDIRECT_ROUND};
 use crate::shard::replicas::locks::Admission;
 use crate::shard::replicas::scratch::RETAINED_REPLY_BYTES_MAX;
 
@@ -42,9 +42,9 @@ impl Slots {
         work: &SlotWorkRequest<'_>,
         requester: Requester,
     ) {
-        if work.head.kind == Kind::Direct {
-            return match work.head.redirect_round {
-                NO_REDIRECT_ROUND => self.serve_follower_read(env, work, requester),
+        if matches!(work.head.kind, Kind::Direct | Kind::FollowerRead) {
+            return match work.head.kind {
+                Kind::FollowerRead => self.serve_follower_read(env, work, requester),
                 _ => self.serve_direct(env, work, requester),
             };
         }

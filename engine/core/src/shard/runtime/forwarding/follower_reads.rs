@@ -14,16 +14,16 @@ use piccolo_schema::features::RELEASE_0_5;
 use piccolo_schema::ids::{NodeId, Slot};
 use piccolo_schema::time::Moment;
 
+use super::Forwarder;
 use super::direct::send_unanswered;
 use super::requests::PendingRequest;
-use super::{Forwarder, transmit};
 use crate::shard::clients::reply_order::{ReplyState, ReplyTo};
 use crate::shard::clients::session::Pause;
 use crate::shard::context::Context;
 use crate::shard::context::settings::Acks;
 use crate::shard::mesh::shard_request::TaskId;
-use crate::shard::mesh::work::SlotRequestHeader;
-use crate::shard::protocol::{Kind, NO_REDIRECT_ROUND, SlotRequest};
+use crate::shard::mesh::work::{Requester, ReturnAddress, SlotRequestHeader, SlotWorkRequest};
+use crate::shard::protocol::{Kind, SlotRequest};
 use crate::shard::replicas::routes::Destination;
 use crate::shard::runtime::io::ShardIo;
 use crate::shard::transport::ConnectionId;
@@ -181,14 +181,22 @@ impl ShardIo<'_> {
             id,
         ));
         request.destination = Some(to);
-        let (kind, redirect_round) = (Kind::Direct, NO_REDIRECT_ROUND);
-        transmit(
-            slots,
-            env,
-            id,
-            SlotRequestHeader { kind, redirect_round, ..request.head },
-            request,
-        );
+        let head = SlotRequestHeader { kind: Kind::FollowerRead, ..request.head };
+        let (work, address) =
+            (SlotWorkRequest { head, body: &request.body }, ReturnAddress::Own(id));
+        match to {
+            Destination::Sibling(shard) => {
+                env.mesh.batch_for(shard).push_slot_request(address, &work);
+            }
+            Destination::Peer(node, lane) => {
+                if let Some(batch) = env.peers.request_batch(node, lane) {
+                    batch.push_follower_read(&work.request(id, env.context.now.moment));
+                }
+                env.context.counters.forwarded_commands +=
+                    u64::from(request.head.kind.is_from_client());
+            }
+            _ => slots.serve(env, &work, Requester { shard: env.context.index, address }),
+        }
         self.deliver_same_shard_answers();
     }
 

@@ -148,7 +148,7 @@ pub(crate) fn footprint_of<'a>(work: &SlotWorkRequest<'a>) -> Option<Footprint<'
         },
         Kind::Backup => is_merge(work.body).then_some(Footprint::WholeSlot),
         Kind::Message => Some(Footprint::WholeSlot),
-        Kind::CommitStep | Kind::ShardQuery | Kind::Direct => None,
+        Kind::CommitStep | Kind::ShardQuery | Kind::Direct | Kind::FollowerRead => None,
     }
 }
 
