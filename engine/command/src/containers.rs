@@ -210,9 +210,9 @@ pub(super) const CONFIG: &[Row] = commands! {
             `slowlog-log-slower-than` (-1 or more), \
             `slowlog-max-len` and `acllog-max-len` (up to 16384), `acl-pubsub-default`, \
             [`busy-reply-threshold`](../applications/scripts.md#long-running-scripts), \
-            `pipeline-order`, `leader-placement`, `local-reads`, `timeout`, `maxclients`, \
+            `pipeline-order`, `leader-placement`, `timeout`, `maxclients`, \
             `client-output-buffer-limit`, `script-memory-max`. \
-            `notify-keyspace-events` and \
+            `notify-keyspace-events`, `local-reads` and \
             [stored settings](../operations/settings.md) change on all nodes. \
             `hash-max-listpack-entries` and similar settings are accepted and ignored.";
 };

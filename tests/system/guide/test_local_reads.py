@@ -86,7 +86,7 @@ def test_an_mget_is_one_read_and_a_transaction_is_none(nodes: list[Node]) -> Non
 
 def test_the_metrics_and_the_admin_api_follow_the_setting(nodes: list[Node]) -> None:
     node = nodes[0]
-    piccolo(node, "config", "set", "local-reads", "yes")
+    call(nodes[1], "CONFIG", "SET", "local-reads", "yes")
     assert until(PATIENCE, lambda: increase([node], *READS)[0]["forwarded_reads"] == 0)
     assert "no effect" not in piccolo(node, "status")
     piccolo(node, "config", "unset", "local-reads")

@@ -6,7 +6,7 @@ use piccolo_admin_api::settings::{Row, config_row, row};
 use piccolo_command::acl::DEFAULT_USER;
 use piccolo_command::{MEMBER_TOO_OLD_ERROR, glob};
 use piccolo_resp::{Args, Reply, number};
-use piccolo_schema::features::MESSAGING;
+use piccolo_schema::features::{MESSAGING, RELEASE_0_5};
 use piccolo_schema::limits::PACKED_ELEMENTS_MAX;
 use piccolo_store::collection::{PACKED_BYTES_MAX, PACKED_FIELDS_MAX};
 
@@ -234,10 +234,11 @@ fn has_cluster_password(context: &Context) -> bool {
 
 /// Whether the CONFIG SET with `args` changes the cluster's value of `name`, and not this node's.
 fn is_stored(context: &Context, args: &Args<'_>, name: &str) -> bool {
-    // The log's level changes only through its stored value.
+    // The log's level changes only through its stored value, and local reads take two nodes.
     let must_store = |name: &str| {
         context.users.shared.settings.stored(name).is_some()
             || name == "loglevel" && is_redis_server(context)
+            || name == "local-reads" && context.members.supports(RELEASE_0_5)
     };
     if name != EVENTS {
         return must_store(name);
