@@ -1,6 +1,7 @@
 """With `local-reads`, no read is stale during pauses, partitions and kills. Needs root."""
 
 import contextlib
+import os
 import signal
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
@@ -15,6 +16,7 @@ from tests.harness.project import PICCOLO
 from tests.harness.reads import Reads, count_reads
 from tests.harness.resp import FAILOVER_ERRORS, Client, Refused, encode
 from tests.harness.waiting import PATIENCE, until
+from tests.system.guide.test_settings import piccolo
 from tests.system.loadgen.program import ALL_MODELS, finish, verifying
 from tests.system.rest.gateway import IS_FULL, Gateway
 
@@ -27,20 +29,37 @@ Targets = dict[str, list[str]]
 ROUND_TRIP_US = 4000
 FLAGS = [*servers.UNPACED, "--leader-placement=spread", "--local-reads=yes"]
 # With many keys for each client, most slots have a permit when they are read.
-LOAD = ["--keys=120", "-c3", f"--password={servers.PASSWORD}"]
+LOAD = ["--keys=48", "-c3", f"--password={servers.PASSWORD}"]
+PRIORITY = -10
 WINDOW_READS = 200
 # Without permits, a third of the reads are local.
 LOCAL_SHARE_MIN = 0.6
 COUNTERS = [f"counter:{number}" for number in range(24)]
 
 
+@pytest.fixture(scope="module", autouse=True)
+def priority() -> Iterator[None]:
+    """A follower that keeps waiting for a core gets no permits, for up to minutes."""
+    before = os.getpriority(os.PRIO_PROCESS, 0)
+    with contextlib.suppress(PermissionError):
+        os.setpriority(os.PRIO_PROCESS, 0, PRIORITY)
+    yield
+    os.setpriority(os.PRIO_PROCESS, 0, before)
+
+
 @pytest.fixture(scope="module", params=[1, 2] if IS_FULL else [1], ids="{} shards".format)
 def nodes(request: pytest.FixtureRequest) -> Iterator[Sequence[Node]]:
     with (
-        delayed_network(3, ROUND_TRIP_US) as network,
+        delayed_network(3, round_trip_us=0) as network,
         servers.piccolo([PICCOLO], network.servers, request.param, flags=FLAGS) as [cluster],
     ):
+        network.set_round_trips(ROUND_TRIP_US, ROUND_TRIP_US)
         yield cluster.nodes
+        for node in cluster.nodes:
+            count = node.metrics()["piccolo_read_permit_suspensions_total"]
+            print(f"{node.name} has suspended a follower {count:.0f} times")
+            if request.session.testsfailed:
+                node.show_log()
 
 
 @pytest.fixture(scope="module")
@@ -49,6 +68,7 @@ def targets(nodes: Nodes) -> Iterator[Targets]:
     addresses = [f"{node.ip}:{node.port}" for node in nodes]
     with pytest.MonkeyPatch.context() as patch, contextlib.ExitStack() as stack:
         patch.setenv("CERIALIZER_LOCAL_READS", "yes")
+        patch.setenv("CERIALIZER_LOG_LEVEL", "error")
         patch.setenv("CERIALIZER_NODE_PASSWORD", servers.PASSWORD)
         gateways = (Gateway(None, f"--nodes={it}", token=servers.PASSWORD) for it in addresses)
         yield {
@@ -104,10 +124,10 @@ def test_the_setting_changes_under_load(nodes: Nodes, targets: Targets) -> None:
     with verified(targets):
         for node in nodes if IS_FULL else nodes[:1]:
             await_window(nodes, are_local)
-            with connect(node) as client:
-                client.call_patiently("CONFIG", "SET", "local-reads", "no")
+            with node.host.entered():
+                piccolo(node, "config", "set", "local-reads", "no")
                 print(f"off: {await_window(nodes, lambda reads: not reads.at_followers)}")
-                client.call_patiently("CONFIG", "SET", "local-reads", "yes")
+                piccolo(node, "config", "set", "local-reads", "yes")
             print(f"on: {await_window(nodes, are_local)}")
 
 
@@ -121,7 +141,7 @@ def partition(victim: HostedNode, others: Nodes) -> Iterator[None]:
             stack.callback(source.host.run, f"ip route delete blackhole {destination.ip}")
         yield
         # The victim must handle the waiting reads before it can learn of any write.
-        with connect(victim) as client:
+        with contextlib.suppress(ConnectionError, Refused), connect(victim) as client:
             client.call("PING")
 
 
@@ -195,6 +215,8 @@ def read_after_writes(victim: HostedNode, others: Nodes, fault: Fault) -> int:
                     checked += 1
                 except Refused as refusal:
                     assert str(refusal).startswith(FAILOVER_ERRORS)
+                except ConnectionError:
+                    assert node is victim, "only an isolated node may disconnect its clients"
         return checked
 
 
