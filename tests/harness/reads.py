@@ -10,6 +10,7 @@ from tests.harness.nodes import Node
 class Reads:
     total: float = 0
     forwarded: float = 0
+    # An MGET counts once per slot.
     at_followers: float = 0
 
     def __add__(self, other: "Reads") -> "Reads":
@@ -19,8 +20,8 @@ class Reads:
         return Reads(*(vars(self)[name] - count for name, count in vars(other).items()))
 
     def __str__(self) -> str:
-        local, followers = self.local_share(), self.at_followers / max(self.total, 1)
-        return f"{self.total:.0f} reads, {local:.1%} local, {followers:.1%} at followers"
+        local, followers = self.local_share(), self.at_followers
+        return f"{self.total:.0f} reads, {local:.1%} local, {followers:.0f} at followers"
 
     def local_share(self) -> float:
         return (self.total - self.forwarded) / max(self.total, 1)
