@@ -200,8 +200,8 @@ impl World {
         }
     }
 
-    /// Disconnects a client of [`Self::open_pipeline`], and returns its replies so far.
-    pub(crate) fn close_pipeline(&mut self, index: usize) -> Vec<Value> {
+    /// Disconnects a scripted client, and returns its replies so far.
+    pub fn close_pipeline(&mut self, index: usize) -> Vec<Value> {
         if let Some(connection) = self.clients[index].connection {
             self.network.close(&mut self.time, connection, 0);
             self.client_closed(index, connection);

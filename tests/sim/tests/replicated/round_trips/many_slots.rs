@@ -362,19 +362,21 @@ fn a_woken_move_does_not_fill_a_key_that_a_round_skips() {
     assert_eq!(outcomes.len(), 2, "moves must come before and after the pops");
 }
 
-/// Workers at `host` compete for two jobs per queue. After `delay`, the first queue's leader dies,
-/// and a client of the third host refills that queue. Returns whether a pop was undone.
-fn refill_during_failover(worker_count: usize, host: usize, delay: Duration) -> bool {
+/// Workers at `host` compete for two jobs per queue. After `delay`, the first queue's leader dies.
+/// Returns the keys, the workers, and two idle clients of the third host.
+fn kill_during_pops(
+    worker_count: usize,
+    host: usize,
+    delay: Duration,
+) -> (Cluster, [String; 9], Vec<usize>, [usize; 2]) {
     let mut cluster = Cluster::new();
     let clients = cluster.workers(2 * worker_count, 2);
     let workers: Vec<_> = clients.chunks(2).map(|it| it[host]).collect();
-    let (pusher, reader) = (clients[1 - host], clients[3 - host]);
     let mut names = (0..1000).map(|it| format!("q{it}"));
     let keys = [0, 2, 1, 0, 2, 1, 0, 1, 2].map(|leader| {
         let fits = |key: &String| cluster.world.server_of(slot_of(key.as_bytes())) == Some(leader);
         names.find(fits).expect("each host leads slots")
     });
-    let (urgent, later) = (&keys[1], &keys[2..]);
     for key in &keys[1..] {
         cluster.call(&format!("RPUSH {key} a b"));
     }
@@ -383,6 +385,27 @@ fn refill_during_failover(worker_count: usize, host: usize, delay: Duration) -> 
     cluster.world.network.capture = Some(BTreeMap::new());
     cluster.world.kill(2);
     cluster.world.run(PAUSE);
+    (cluster, keys, workers, [clients[1 - host], clients[3 - host]])
+}
+
+/// The pops of the first queue are lost, and all workers disconnect before they learn that.
+fn disconnect_during_failover(worker_count: usize, host: usize, delay: Duration) {
+    let (mut cluster, keys, workers, _) = kill_during_pops(worker_count, host, delay);
+    for worker in workers {
+        cluster.world.close_pipeline(worker);
+    }
+    cluster.world.run(3 * SECOND);
+    for key in &keys[2..] {
+        let jobs = cluster.call(&format!("LRANGE {key} 0 -1"));
+        assert_eq!(jobs.words(), ["a", "b"], "{key} without workers, after {delay:?}");
+    }
+}
+
+/// A client of the third host refills the first queue. Returns whether a pop was undone.
+fn refill_during_failover(worker_count: usize, host: usize, delay: Duration) -> bool {
+    let (mut cluster, keys, workers, [pusher, reader]) =
+        kill_during_pops(worker_count, host, delay);
+    let (urgent, later) = (&keys[1], &keys[2..]);
     cluster.send(&[reader], &format!("LLEN {}", later[0]));
     let push = format!("RPUSH {urgent} {}", each("#", worker_count, " "));
     let was_never_empty =
@@ -397,7 +420,12 @@ fn refill_during_failover(worker_count: usize, host: usize, delay: Duration) -> 
         }
     }
     let streams = cluster.world.network.capture.take().expect("it was set");
-    streams.values().any(|it| String::from_utf8_lossy(it).contains("BLOCKED.RETURN"))
+    let was_undone =
+        streams.values().any(|it| String::from_utf8_lossy(it).contains("BLOCKED.RETURN"));
+    if was_undone && was_never_empty {
+        disconnect_during_failover(worker_count, host, delay);
+    }
+    was_undone
 }
 
 #[test]

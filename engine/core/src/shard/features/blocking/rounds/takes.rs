@@ -64,7 +64,8 @@ impl Assignment {
 
     async fn pop_under(&self, hold: u64, call: &mut BlockingCall, run: usize) {
         let mut answer = forward(call, run, hold, Condition::WhileHeld).await;
-        while self.may_reply.get().is_none() && may_take(call) {
+        // Even if the client has gone: later pops of its key may have to be undone first.
+        while self.may_reply.get().is_none() {
             wait::until_woken(Moment::NEVER).await;
         }
         let may_reply = self.may_reply.get() == Some(&true);
@@ -82,9 +83,14 @@ impl Assignment {
         end_forwarded(call, run, answer).await;
     }
 
+    fn has_ended(&self) -> bool {
+        self.has_ended.get().is_some()
+    }
+
     fn set_may_reply(&self, may_reply: bool) {
-        self.may_reply.get_or_init(|| may_reply);
-        with_shard(|shard| shard.tasks().wake(self.client_task));
+        if self.may_reply.set(may_reply).is_ok() {
+            with_shard(|shard| shard.tasks().wake(self.client_task));
+        }
     }
 }
 
@@ -162,14 +168,14 @@ impl Takes {
         let mut ended_count = 0;
         for (at, (member, take)) in self.all.iter().enumerate() {
             while let Some((key, may_skip)) = peeks.next_if(|(key, _)| key.member == *member) {
-                if self.until_set(may_skip, Moment::NEVER).await == Some(true) {
+                if self.is_confirmed(may_skip).await {
                     continue;
                 }
                 // The peek may have overtaken a take that was sent again.
                 self.until_all_ended(&self.all[ended_count..at], HOLD_TIME).await;
                 ended_count = at;
                 let again = send_peeks(std::slice::from_ref(key));
-                if self.until_set(&again[0], Moment::NEVER).await != Some(true) {
+                if !self.is_confirmed(&again[0]).await {
                     return self.undo_from(at).await;
                 }
             }
@@ -178,38 +184,57 @@ impl Takes {
         self.until_ended(LOCK_TIME).await;
     }
 
+    async fn is_confirmed(&self, may_skip: &OnceLock<bool>) -> bool {
+        self.until(Moment::NEVER, || may_skip.get().is_some() || self.must_give_up()).await;
+        may_skip.get() == Some(&true)
+    }
+
+    /// A stopping node must put the elements back before it exits.
+    fn must_give_up(&self) -> bool {
+        self.is_slow() && with_shard(|shard| shard.env.context.pops_paused_at.is_some())
+    }
+
+    fn is_slow(&self) -> bool {
+        task::now().moment.since(self.started_at) >= LOCK_TIME
+    }
+
     pub(super) async fn until_ended(&self, timeout: Duration) {
         self.until_all_ended(&self.all, timeout).await;
     }
 
-    /// Within a slot, the latest pop is undone first, so that a list regains its order.
+    /// Within a slot, the latest pop is undone first, so that a list regains its order. No slot
+    /// waits for another, since its hold could end meanwhile.
     async fn undo_from(&self, first: usize) {
-        let (mut latest, deadline) = (BTreeMap::new(), task::now().moment + HOLD_TIME);
-        for (_, take) in self.all[first..].iter().rev() {
-            if let Some(later) = latest.insert(take.slot, take) {
-                self.until_set(&later.has_ended, deadline).await;
-            }
-            take.set_may_reply(false);
+        let mut by_slot = BTreeMap::<_, Vec<_>>::new();
+        for (_, take) in &self.all[first..] {
+            by_slot.entry(take.slot).or_default().push(take);
         }
-        self.until_ended(HOLD_TIME).await;
+        let undo_latest = || {
+            by_slot.retain(|_, takes| {
+                while takes.pop_if(|it| it.has_ended()).is_some() {}
+                takes.last().inspect(|it| it.set_may_reply(false)).is_some()
+            });
+            by_slot.is_empty()
+        };
+        self.until(task::now().moment + HOLD_TIME, undo_latest).await;
+        self.all[first..].iter().rev().for_each(|(_, take)| take.set_may_reply(false));
         until_returned().await;
     }
 
     async fn until_all_ended(&self, takes: &[(usize, Arc<Assignment>)], timeout: Duration) {
         let deadline = task::now().moment + timeout;
         for (_, take) in takes {
-            self.until_set(&take.has_ended, deadline).await;
+            self.until(deadline, || take.has_ended() || self.must_give_up()).await;
         }
     }
 
-    async fn until_set<T: Copy>(&self, value: &OnceLock<T>, deadline: Moment) -> Option<T> {
-        while value.get().is_none() && task::now().moment < deadline {
-            if task::now().moment.since(self.started_at) >= LOCK_TIME {
+    async fn until(&self, deadline: Moment, mut is_done: impl FnMut() -> bool) {
+        while !is_done() && task::now().moment < deadline {
+            if self.is_slow() {
                 let_search_alone(self.group);
             }
             wait::until_woken(deadline.min(wait::retry_time(task::now().moment))).await;
         }
-        value.get().copied()
     }
 }
 
