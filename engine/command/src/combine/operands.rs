@@ -60,15 +60,20 @@ impl<'a, 'k> Operands<'a, 'k> {
     }
 
     /// Like [`Self::sources`], for one key of this slot. A command with a single source always
-    /// executes in that source's slot.
+    /// executes in that source's slot. If the key is also among the fetched sources, its lookup has
+    /// been counted already.
     pub(crate) fn local_source(
         &mut self,
         index: usize,
         kinds: &[Kind],
     ) -> Result<(Collection<'_>, &Keyspace<'k>), CollectionError> {
         let key = key_at(&self.args, self.keyspace, index);
-        self.keyspace.get(key);
-        events::notify_if_missing(self.keyspace, key);
+        if self.fetched_sources.contains_key(key.bytes) {
+            self.keyspace.inspect(key);
+        } else {
+            self.keyspace.get(key);
+            events::notify_if_missing(self.keyspace, key);
+        }
         Ok((self.collection_of_kinds(key, kinds)?, self.keyspace))
     }
 

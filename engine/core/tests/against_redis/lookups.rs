@@ -19,6 +19,9 @@ const COMMANDS: &[&str] = &[
     "ZRANGESTORE d none 0 9",
     "SORT few STORE d",
     "SORT few BY weight* GET hash*->field",
+    // The slot of a large source sorts it.
+    "SORT a LIMIT 0 3 GET hash*->field",
+    "SORT_RO z BY {z}weight* LIMIT 0 3 GET name*",
     // Large sources are probed.
     "SINTER a few b c",
     "SINTER a a b b few",

@@ -7,7 +7,7 @@ use piccolo_schema::key_slot::slot_of;
 use piccolo_schema::locator::Locator;
 use piccolo_schema::time::Now;
 
-use crate::shard::testing::{exchange, send_line};
+use crate::shard::testing::{exchange, lookups, send_line};
 use crate::shard::{Control, ListenerKind, Shard, ShardConfig, SharedCounters};
 
 struct Node([Shard; 2]);
@@ -146,6 +146,17 @@ fn colliding_key() -> String {
 
 fn call_with_colliding_key(node: &mut Node, lines: &str) -> String {
     node.call_at(0, ListenerKind::Cluster, &lines.replace('#', &colliding_key()))
+}
+
+#[test]
+fn sources_in_one_hash_slot_count_once_on_both_ports() {
+    for port in [ListenerKind::Cluster, ListenerKind::Client] {
+        let mut node = Node::new("{q:*}: none");
+        assert_eq!(node.call_at(0, port, &format!("SUNION q:a:1 {}", colliding_key())), "*0");
+        // The commit follows the reply.
+        (0..4).for_each(|_| exchange(&mut node.0));
+        assert_eq!(node.0.iter().map(lookups).sum::<u64>(), 2, "{port:?}");
+    }
 }
 
 #[test]

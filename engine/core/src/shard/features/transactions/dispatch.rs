@@ -1,5 +1,6 @@
 //! Decides which commands run as transactions across slots, and starts their coordinators.
 
+use piccolo_command::combine::gathering::CrossSlotStrategy;
 use piccolo_command::script::{Caller, ScriptingState};
 use piccolo_command::{Command, Place, cross_slot};
 use piccolo_resp::{Args, Reply};
@@ -10,6 +11,7 @@ use super::coordinator::{Coordinator, is_single_slot_command};
 use super::exec::QueueIndexAndReply;
 use super::pipeline;
 use super::queue::{QueuedCommand, WatchedKey};
+use crate::shard::clients::dispatch::moved::{differ, hash_slots};
 use crate::shard::clients::dispatch::{DispatchResult, Invocation};
 use crate::shard::clients::session::ListenerKind;
 use crate::shard::context::Context;
@@ -44,7 +46,17 @@ pub(crate) fn command_needs_coordinator(
         return cross_slot::sorts_across_slots(&context.locator, command, args, database);
     }
     let has_keys = matches!(command.place, Place::Slot(_) | Place::Split(..) | Place::Across(_));
-    command.cross_slot().is_some() || has_keys && context.settings.atomicity == Atomicity::All
+    command.cross_slot().is_some()
+        || has_keys && context.settings.atomicity == Atomicity::All
+        || combines_in_one_hash_slot(command, args)
+}
+
+/// The cluster port runs such a command as a transaction. The client port does so too, because a
+/// coordinator on another node must know whether gathering has counted the hits and misses.
+#[inline(never)]
+fn combines_in_one_hash_slot(command: &Command, args: &Args<'_>) -> bool {
+    CrossSlotStrategy::of(command) == Some(CrossSlotStrategy::Gathered)
+        && !differ(hash_slots(command, args))
 }
 
 /// Whether a script's database lets it use other slots. In one of `--single-slot-databases`, only

@@ -12,8 +12,10 @@ use crate::shard::features::transactions::coordinator::attempt::AttemptError;
 use crate::shard::features::transactions::coordinator::values::{
     FORMAT, Lookup, Pages, SMALL_COLLECTION_BYTES, Value, Values, pack_names,
 };
+use crate::shard::protocol::fields::{Encoded, Sources};
+use crate::shard::protocol::internal::Internal;
 use crate::shard::protocol::step::RunMode;
-use crate::shard::protocol::{error_reply, with_args};
+use crate::shard::protocol::{encode_command, error_reply, with_args, write_reply};
 
 /// So many lookups are grouped by slot, and so many elements are added to a result in one turn.
 const BATCH_LEN: usize = 32 << 10;
@@ -80,13 +82,20 @@ impl Call<'_> {
         let options = sorting.selecting_options(len);
         let mut words = vec![&b"SORT_RO"[..], &source.key];
         words.extend(options.iter().map(Vec::as_slice));
-        let request = self.command(&words);
-        if with_args(&request.body, |it| {
+        if with_args(&encode_command(&words), |it| {
             sorts_across_slots(locator, self.command, it, self.database)
         }) != Some(false)
         {
             return Ok(None);
         }
+        // Listed as fetched, without elements, the source counts no second hit.
+        let items = &write_reply(false, |reply| {
+            reply.bulk(&source.key);
+            reply.bulk(&[Kind::List as u8]);
+        });
+        let (sources, command) =
+            (Sources(Encoded { count: 2, items }), words.into_iter().collect());
+        let request = self.to_slot_of(&source.key, &Internal::ReadWithSources { sources, command });
         let replies = self.attempt.run(vec![request], RunMode::Keep, FORMAT).await?;
         let items = value::array_items(&replies[0]);
         Ok(items.map(|items| items.filter_map(value::bulk).map(<[u8]>::to_vec).collect()))
