@@ -92,7 +92,7 @@ fn the_location_of_keys_is_needed_only_at_the_first_start() {
 #[test]
 fn no_command_reaches_a_database_beyond_the_configured_number() {
     let server = Server::new("redis-server-databases");
-    for (directives, count) in [("", 16), ("databases 2", 2), ("databases 20", 20)] {
+    for (directives, count) in [("databases 2", 2), ("", 16), ("databases 20", 20)] {
         server.with(&format!("with-{count}"), directives, |client| {
             assert_eq!(setting(client, "databases"), count.to_string());
             assert_eq!(client.call(&["SELECT", &(count - 1).to_string()]), Reply::ok());
@@ -106,6 +106,24 @@ fn no_command_reaches_a_database_beyond_the_configured_number() {
             }
         });
     }
+}
+
+#[test]
+fn keys_in_an_excluded_database_prevent_the_start() {
+    let server = Server::new("redis-server-excluded");
+    // One string in database 5, and no checksum.
+    let dump = b"REDIS0009\xfe\x05\0\x01k\x01v\xff\0\0\0\0\0\0\0\0";
+    fs::write(server.folder.join("dump.rdb"), dump).unwrap();
+    for (source, command) in [("rdb", "EXISTS"), ("wal", "DEL")] {
+        let (status, text) = run(&mut server.command("databases 5"));
+        assert!(!status.success() && !text.contains(READY), "{source}: {text}");
+        assert!(text.contains("keys in database 5") && text.contains("to 6 or more"), "{text}");
+        server.with(source, "databases 6", |client| {
+            assert_eq!(client.call(&["SELECT", "5"]), Reply::ok());
+            assert_eq!(client.call(&[command, "k"]), Reply::Integer(1));
+        });
+    }
+    server.with("emptied", "databases 5", |client| assert_eq!(setting(client, "databases"), "5"));
 }
 
 #[test]

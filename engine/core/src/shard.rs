@@ -519,6 +519,13 @@ impl Shard {
         replay.is_some_and(Replay::end_pass)
     }
 
+    /// The highest replayed database with keys, if [`Self::set_database_count`] excludes it.
+    pub fn excluded_database(&self) -> Option<u8> {
+        let count = self.env.context.locator.database_count()?;
+        let last = self.slots.feed.disk.as_ref()?.replay.as_ref()?.last_database()?;
+        Some(last.number()).filter(|it| *it >= count.get())
+    }
+
     /// Handles a status report from the WAL writer: how much is durable, and any fault.
     pub fn on_disk_status(&mut self, status: DiskStatus) {
         self.slots.on_disk_status(&mut self.env, status);

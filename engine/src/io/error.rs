@@ -45,6 +45,12 @@ pub(crate) enum NodeError {
         .path.display()
     )]
     HasOtherMembers { path: PathBuf, member: String },
+    #[error(
+        "{} has keys in database {database}, which `databases` excludes: set it to {} or more",
+        .path.display(),
+        .database + 1
+    )]
+    ExcludedDatabase { path: PathBuf, database: u8 },
     #[error("Address already in use: {0} (another Redis or Piccolo?): choose another port")]
     StandaloneAddressInUse(SocketAddr),
     #[error("cannot listen on the Unix socket {path}: {1}", path = .0.display())]

@@ -2,7 +2,7 @@
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::SeqCst};
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, AtomicUsize, Ordering::SeqCst};
 use std::sync::{Arc, OnceLock};
 use std::thread::{self, JoinHandle, Thread};
 use std::time::Duration;
@@ -20,7 +20,7 @@ use piccolo_wal::{DiskError, StoredVotes, WalLoader, Writer};
 
 use super::clock::Clock;
 use super::data_directory::DataDirectory;
-use super::error::ServeError;
+use super::error::{NodeError, ServeError};
 use super::fs_directory::FsDirectory;
 use super::thread_waker::ThreadWaker;
 use super::wal_fsync::{CACHED_CHUNK_BYTES, drop_cached_chunks};
@@ -64,6 +64,8 @@ struct WalWorker {
     /// The number of the last roster that is on disk.
     written_roster_number: AtomicU64,
     stores_votes: AtomicBool,
+    /// The highest [`Shard::excluded_database`]; 0 for none.
+    excluded_database: AtomicU8,
     is_replayed: AtomicBool,
     /// Woken once `is_replayed` is set.
     reactor_waker: OnceLock<Arc<ThreadWaker>>,
@@ -98,6 +100,7 @@ impl WalThread {
             pending_roster: ArrayQueue::new(1),
             written_roster_number: 0.into(),
             stores_votes: (directory.wal_loader.stored_votes() != StoredVotes::None).into(),
+            excluded_database: 0.into(),
             is_replayed: false.into(),
             reactor_waker: OnceLock::new(),
             should_stop: false.into(),
@@ -152,14 +155,18 @@ impl WalThread {
 
     /// Stops the thread once all blocks from the shards are on disk, and returns its error, if any,
     /// including that of a failed replay. The shard threads must have exited.
-    pub(super) fn finish(self) -> Result<(), ServeError> {
+    pub(super) fn finish(self) -> Result<(), NodeError> {
         self.worker.should_stop.store(true, SeqCst);
         self.thread.thread().unpark();
         // A panic would have aborted the process already.
         self.thread
             .join()
             .unwrap_or(Ok(()))
-            .map_err(|error| ServeError::from_disk_error(self.persistence, &self.path, error))
+            .map_err(|error| ServeError::from_disk_error(self.persistence, &self.path, error))?;
+        match self.worker.excluded_database.load(SeqCst) {
+            0 => Ok(()),
+            database => Err(NodeError::ExcludedDatabase { path: self.path, database }),
+        }
     }
 }
 
@@ -214,6 +221,8 @@ impl ShardWalChannelEnd {
                 shard.limit_replay_memory();
             } else {
                 self.channel.needs_another_pass.store(shard.end_replay_pass(), SeqCst);
+                let excluded = shard.excluded_database().unwrap_or(0);
+                self.worker.excluded_database.fetch_max(excluded, SeqCst);
             }
             self.worker.replay_bytes_pending.fetch_sub(bytes, SeqCst);
             self.wal_thread.unpark();
@@ -238,7 +247,7 @@ impl WalWorker {
         if directory.persistence == Persistence::Keys {
             self.replay(&mut directory)?;
         }
-        if self.should_stop.load(SeqCst) {
+        if self.should_stop.load(SeqCst) || self.excluded_database.load(SeqCst) > 0 {
             return Ok(());
         }
         let writer = directory.wal_loader.into_writer(

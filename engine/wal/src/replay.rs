@@ -140,6 +140,13 @@ impl Replay {
         self.completed_bytes + self.pass_bytes
     }
 
+    /// The highest database in which a replayed slot has a client's key.
+    pub fn last_database(&self) -> Option<Database> {
+        let tables = self.slots.iter().flatten().filter_map(|slot| slot.table.as_ref());
+        let databases = tables.flat_map(Tables::iter).map(|(database, _)| database);
+        databases.filter(|it| *it != Database::SYSTEM).max()
+    }
+
     /// Frees `excess_bytes` by leaving the highest slots to a later pass. So that the passes are
     /// few, this one keeps at least one slot, and may always use `pass_bytes_min`.
     pub fn defer_slots(&mut self, excess_bytes: usize, pass_bytes_min: usize) {

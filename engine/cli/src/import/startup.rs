@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use piccolo_resp::value;
+use piccolo_schema::database::Database;
 
 use super::error::ImportError;
 use super::remote::address::Address;
@@ -32,6 +33,9 @@ pub enum LoadError {
     /// The file has data that a node cannot hold, as this summary says.
     #[error("{0}")]
     Unsupported(String),
+    /// The file has keys in this database, which only the node's configuration excludes.
+    #[error("it has keys in database {0}, which `databases` excludes")]
+    ExcludedDatabase(Database),
     /// The node has refused writes for this reason.
     #[error("{0}")]
     Refused(String),
@@ -63,6 +67,9 @@ pub fn load(
         call(&[b"CONFIG", b"SET", POLICY, NO_EVICTION])?;
     }
     let summary = Target::open(address, None, TIMEOUT)?.run_import(|to| file.import_into(to))?;
+    if let Some(database) = summary.last_skipped_database().and_then(Database::new) {
+        return Err(LoadError::ExcludedDatabase(database));
+    }
     let text = summary.to_string();
     let lines: Vec<&str> = text.lines().collect();
     if summary.missed(false) + summary.skipped_library_count > 0 {

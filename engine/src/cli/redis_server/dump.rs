@@ -22,6 +22,9 @@ fn describe_failed_load(dump: &Path, error: &LoadError) -> String {
             "cannot load all of {dump} ({what}): to load the rest, move the file away, start \
              again, and run `piccolo import FILE --partial --to HOST:PORT`"
         ),
+        LoadError::ExcludedDatabase(last) => {
+            format!("cannot load {dump}: {error}: set that to {} or more", last.number() + 1)
+        }
         why => format!(
             "cannot load {dump} ({why}): make room for it in `maxmemory` and on the disk, or move \
              the file away to start without its keys"

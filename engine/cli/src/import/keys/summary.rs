@@ -75,6 +75,14 @@ impl Summary {
             .or_default() += keys;
     }
 
+    /// The highest database whose keys were skipped.
+    pub(crate) fn last_skipped_database(&self) -> Option<u64> {
+        self.skipped_keys_by_reason.keys().rev().find_map(|reason| match reason {
+            SkipReason::Database(number) => Some(*number),
+            _ => None,
+        })
+    }
+
     /// The number of skipped keys that count as a loss. Expired keys do not, nor do keys of other
     /// databases if the user chose one.
     pub(crate) fn missed(&self, database_is_chosen: bool) -> usize {
