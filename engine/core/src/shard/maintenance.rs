@@ -150,7 +150,7 @@ impl Maintenance {
             ReplicaMessage::Consensus(_) => {}
             ReplicaMessage::Poll(poll_message, number) => {
                 if matches!(poll_message, PollMessage::StatusQuery(_)) {
-                    slots.end_read_lease_for(&env.context, message.slot);
+                    slots.end_read_lease_for(message.slot);
                 }
                 poll = Some((poll_message, number));
             }

@@ -97,11 +97,16 @@ impl<O: Observer> Replicas<O> {
     /// Call before answering a node that may recover `slot` in a new era. Such a recovery takes no
     /// vote, so it would not void the permits of a leader that has just died.
     #[cold]
-    pub(crate) fn end_read_lease_for(&mut self, context: &Context, slot: Slot) {
-        let issuer = self.group(slot).and_then(|group| issuer_of(context, group));
-        let mut leases = self.read_permits.leases.by_epoch.values_mut();
-        if let Some(lease) = leases.find(|it| Some(it.issuer) == issuer) {
-            lease.end();
+    pub(crate) fn end_read_lease_for(&mut self, slot: Slot) {
+        let Some(group) = self.group(slot) else { return };
+        // The issuer may be no member any more, and a candidate has a permit but no leader.
+        let (leader, permit_epoch) = (group.leader(), group.permit_epoch());
+        for (epoch, lease) in &mut self.read_permits.leases.by_epoch {
+            if lease.issuer.node == leader || Some(*epoch) == permit_epoch {
+                lease.end();
+            }
+        }
+        if self.read_permits.are_in_use() {
             self.read_permits.schedule_update();
         }
     }
