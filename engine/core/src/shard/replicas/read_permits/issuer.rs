@@ -53,10 +53,13 @@ struct Grant {
     is_closed: bool,
     /// A bit for each range of slots that gets permits.
     ranges: u64,
-    /// Since when each of these permits has delayed its slot, oldest first.
+    /// Since when each of these permits has delayed a commit, oldest first.
     waits: VecDeque<(Moment, Permit)>,
     /// How many of the `waits` have lasted long enough to be revoked.
     stalled_count: usize,
+    /// When each of these permits was revoked without a wait, as before a transfer. The round trip
+    /// is no stall, or a rebalancing would suspend every distant holder.
+    awaited_returns: VecDeque<(Moment, Permit)>,
     unsent: PermitGrant,
 }
 
@@ -152,9 +155,11 @@ impl<O: Observer> Replicas<O> {
         let grants = &mut self.read_permits.grants;
         for (holder, permit, wait) in group.awaited_permits().collect::<SmallVec<[_; 2]>>() {
             let Some(grant) = grants.covering(holder, slot) else { continue };
-            grant.waits.push_back((context.now.moment, permit));
             if wait == PermitWait::Return {
+                grant.awaited_returns.push_back((context.now.moment, permit));
                 grant.unsent.revoked.extend(group.revoke_permit(holder));
+            } else {
+                grant.waits.push_back((context.now.moment, permit));
             }
         }
         if is_readable {
@@ -247,10 +252,11 @@ impl Grant {
     /// Forgets the waits that are over, and acts on those that last too long.
     fn check_waits(&mut self, own: SlotPartition, slots: &mut [LocalSlot], now: Moment) {
         let holder = self.holder;
-        while let Some(&(_, permit)) = self.waits.front()
-            && group_bound_by(&mut slots[own.slot_index(permit.slot)], holder, permit).is_none()
-        {
-            self.waits.pop_front();
+        let mut is_over = |&mut (_, permit): &mut (Moment, Permit)| {
+            group_bound_by(&mut slots[own.slot_index(permit.slot)], holder, permit).is_none()
+        };
+        while self.awaited_returns.pop_front_if(&mut is_over).is_some() {}
+        while self.waits.pop_front_if(&mut is_over).is_some() {
             self.stalled_count = self.stalled_count.saturating_sub(1);
         }
         while let Some(&(since, permit)) = self.waits.get(self.stalled_count)
@@ -266,7 +272,8 @@ impl Grant {
     }
 
     fn closes_at(&self) -> Option<Moment> {
-        self.waits.front().filter(|_| !self.is_closed).map(|(since, _)| *since + CLOSE_AFTER)
+        let oldest = self.waits.front().into_iter().chain(self.awaited_returns.front()).min();
+        oldest.filter(|_| !self.is_closed).map(|(since, _)| *since + CLOSE_AFTER)
     }
 
     fn deadline(&self) -> Moment {
