@@ -27,6 +27,7 @@ mod overload;
 mod parallel_commit;
 mod pipelines;
 mod quorum_loss;
+mod read_permits;
 mod rename;
 mod script_calls;
 mod script_errors;

@@ -7,6 +7,7 @@ use piccolo_store::Tables;
 use super::backup::leader::capture::Capture;
 use super::blocking::leader::holds::leave_fast_path_if_awaited;
 use super::messaging::leader::StandingRequests;
+use super::messaging::leader::delayed_notices::release_notices;
 use super::pubsub::leader::{Publications, publish_events};
 use super::transactions::leader::stored::load_locks;
 use super::watchers::WatcherHistory;
@@ -61,8 +62,11 @@ impl Observer for Observers {
             history.record_change(change, local_slot);
         }
         if let Some(standing) = &mut self.standing
-            && local_slot.group.as_ref().is_some_and(|group| group.is_leader())
+            && let Some(group) = local_slot.group.as_ref().filter(|group| group.is_leader())
         {
+            if group.has_issued_permits() {
+                standing.delay_notices(change.slot);
+            }
             standing.on_change(change);
         }
         for capture in &mut self.captures {
@@ -77,6 +81,9 @@ impl Observer for Observers {
         }
         if replicas.observers.standing.is_some() {
             leave_fast_path_if_awaited(replicas, slot_index);
+            if replicas.read_permits.are_in_use() {
+                release_notices(replicas, replicas.slot_at(slot_index));
+            }
         }
     }
 

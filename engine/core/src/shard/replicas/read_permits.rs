@@ -12,7 +12,7 @@ use std::time::Duration;
 use piccolo_command::pubsub::directory::ShardAddress;
 use piccolo_ring::group::Group;
 use piccolo_schema::features::RELEASE_0_5;
-use piccolo_schema::ids::Slot;
+use piccolo_schema::ids::{Slot, Version};
 use piccolo_schema::shard_message::ShardMessage;
 use piccolo_schema::time::Moment;
 
@@ -84,6 +84,13 @@ impl<O: Observer> Replicas<O> {
             permits.last_sent_at = env.context.now.moment;
         }
         outgoing
+    }
+
+    /// The slot's last change, while the holder of a permit may still read an earlier version. No
+    /// client may learn of that change yet.
+    pub(crate) fn change_awaiting_holder(&self, slot: Slot) -> Option<Version> {
+        let group = self.group(slot).filter(|it| it.has_issued_permits())?;
+        (group.committed() < group.last()).then(|| group.last())
     }
 
     /// The index of a slot that a peer has named, if it belongs to this shard.

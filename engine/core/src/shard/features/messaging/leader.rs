@@ -5,6 +5,8 @@
 //! of their slot. The requester then sends them again. While there are none, the change feed skips
 //! this module.
 
+pub(crate) mod delayed_notices;
+
 use std::borrow::Cow;
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -33,6 +35,7 @@ use crate::shard::protocol::internal::Internal;
 use crate::shard::protocol::write_reply;
 use crate::shard::replicas::change_feed::{Delta, SlotChange};
 use crate::shard::transport::ConnectionId;
+use delayed_notices::{DelayedNotices, PrefixNotice, confirm_prefix, release_all_notices};
 
 pub(super) use crate::shard::features::blocking::leader::waiters::Waiters;
 
@@ -104,6 +107,7 @@ pub(crate) struct StandingRequests {
     prefixes: BTreeMap<RequestKey, Box<[u8]>>,
     /// A slot was flushed in this turn, which is reported once to each request in `prefixes`.
     is_flush_due: bool,
+    delayed: DelayedNotices,
     /// The request that is being executed. Answers name it, so that NOLOOP can skip its client.
     pub(crate) writer: Option<RequestKey>,
     /// Answers to send in this turn. `None` says that the request was dropped.
@@ -120,6 +124,7 @@ impl StandingRequests {
             trackers: BTreeSet::new(),
             prefixes: BTreeMap::new(),
             is_flush_due: false,
+            delayed: DelayedNotices::default(),
             writer: None,
             answers: Vec::new(),
         }
@@ -153,7 +158,7 @@ impl StandingRequests {
         Some(index)
     }
 
-    /// Queues the answer to the WAIT of a woken waiter.
+    /// Queues the answer to the WAIT of a woken waiter, or the confirmation of a PREFIX.
     pub(crate) fn answer_ready(&mut self, wait: RequestKey) {
         self.answers.push((self.requests[&wait].requester, Some(READY.into())));
     }
@@ -208,23 +213,24 @@ impl StandingRequests {
                 self.answers.push((self.requests[&tracker].requester, Some(answer.into())));
             }
         }
-        for (tracker, _) in self.prefixes.iter().filter(|(_, prefix)| key.starts_with(prefix)) {
+        let matching = self.prefixes.iter().filter(|(_, prefix)| key.starts_with(prefix));
+        for tracker in matching.map(|(tracker, _)| *tracker).collect::<Vec<_>>() {
             let mut answer = Vec::new();
             let mut reply = Reply::new(&mut answer, false);
             reply.array(2);
-            reply.integer(writer_for(*tracker));
+            reply.integer(writer_for(tracker));
             reply.bulk(key);
-            self.answers.push((self.requests[tracker].requester, Some(answer.into())));
+            self.notify(slot, PrefixNotice::Key(tracker, answer));
         }
     }
 
     /// Queues a flush notice for the requests that track these keys, and marks their waiters.
     fn on_flush(&mut self, keys: RangeInclusive<KeyId>) {
+        self.notify(keys.start().0, PrefixNotice::Flush);
         self.waiters.mark_changed(keys.clone());
         for tracker in self.trackers_in(keys).collect::<Vec<_>>() {
             self.remove_and_answer(tracker, Some(FLUSHED.into()));
         }
-        self.is_flush_due = true;
     }
 
     /// Removes a request without answering it.
@@ -322,7 +328,6 @@ impl StandingRequests {
             }
             Direct::Prefix { prefix } => {
                 self.prefixes.insert(request, prefix.into());
-                self.answers.push((requester, Some(READY.into())));
                 Subject::Prefix
             }
             _ => return self.answers.push((requester, Some(MALFORMED_REQUEST.into()))),
@@ -339,9 +344,8 @@ pub(crate) fn add_standing_request(
     direct: Direct<'_>,
     requester: Requester,
 ) {
-    if !matches!(direct, Direct::Prefix { .. })
-        && !replicas.may_serve(&env.context, replicas.slot_index(head.slot))
-    {
+    let is_prefix = matches!(direct, Direct::Prefix { .. });
+    if !is_prefix && !replicas.may_serve(&env.context, replicas.slot_index(head.slot)) {
         return env.answer(requester, Answer::Unknown);
     }
     standing_requests(replicas, &env.context).insert(
@@ -350,6 +354,10 @@ pub(crate) fn add_standing_request(
         requester,
         env.context.now.moment,
     );
+    if is_prefix {
+        let RequestingShard { node, shard } = head.source;
+        confirm_prefix(replicas, (node, shard, requester.address.request_id()));
+    }
     replicas.update_has_consumers();
 }
 
@@ -452,6 +460,7 @@ pub(super) fn has_standing_work(replicas: &Replicas) -> bool {
 /// Drops the requests of silent nodes and of tracked slots without a lease, and reservations
 /// that were not used in time. Marks the waiters for which pending entries have become idle.
 pub(crate) fn tick_standing_requests(replicas: &mut Replicas, env: &ShardEnv, silent: &[NodeId]) {
+    release_all_notices(replicas);
     let Some(standing) = &mut replicas.observers.standing else { return };
     let (now, members) = (env.context.now.moment, &env.context.members);
     let mut tracked: Vec<Slot> = Vec::new();

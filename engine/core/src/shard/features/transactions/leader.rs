@@ -43,7 +43,7 @@ use crate::shard::mesh::error::ClusterError;
 use crate::shard::mesh::work::{Requester, SlotRequestHeader};
 use crate::shard::protocol::error_reply;
 use crate::shard::protocol::step::StepAnswer::{self, Done, Lost, Running};
-use crate::shard::protocol::step::{AttemptId, Step};
+use crate::shard::protocol::step::{AttemptId, RunMode, Step};
 use crate::shard::replicas::local_slot::LocalSlot;
 use crate::shard::replicas::locks::SlotLocks;
 use crate::shard::replicas::scratch::RETAINED_REPLY_BYTES_MAX;
@@ -99,6 +99,13 @@ impl Participant<'_> {
             (Step::Run(run), _) => {
                 let answer = self.run_step(head.database, &run, requester);
                 self.local_slot().free_idle_transition();
+                // No later step of the attempt waits for this slot's commit.
+                if run.mode == RunMode::Unlocked
+                    && let Some(version) = self.replicas.change_awaiting_holder(self.slot)
+                {
+                    let Self { replicas, slot_index, .. } = self;
+                    return replicas.reply_when_committed(*slot_index, version, requester, &answer);
+                }
                 if answer.len() > RETAINED_REPLY_BYTES_MAX {
                     return self.env.reply_long(requester, answer);
                 }
