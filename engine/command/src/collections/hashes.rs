@@ -13,6 +13,7 @@ use crate::call::{Call, HandlerResult, slot};
 use crate::events::Event;
 use crate::long_double::LongDouble;
 use crate::order::Order;
+use crate::plain_read::AtFollower;
 use crate::row::{Row, commands, tip};
 
 pub(crate) const ROWS: &[Row] = commands! {
@@ -33,12 +34,14 @@ pub(crate) const ROWS: &[Row] = commands! {
     "hgetall" 2 [READONLY] (1 1 1) Hash "2.0.0" slot!(get_all, Hash, ReplyFormat::MAP),
         "Get all fields with their values",
         tips: &[tip::UNORDERED];
+    // Clients pair the replies of these two by position. Replicas may order the fields of a hash
+    // that has shrunk differently, because one may have it large and another small.
     "hkeys" 2 [READONLY] (1 1 1) Hash "2.0.0" slot!(get_all, Hash, ReplyFormat::NAMES),
         "Get the names of all fields",
-        tips: &[tip::UNORDERED];
+        tips: &[tip::UNORDERED], at_follower: AtFollower::Never;
     "hvals" 2 [READONLY] (1 1 1) Hash "2.0.0" slot!(get_all, Hash, ReplyFormat::VALUES),
         "Get the values of all fields",
-        tips: &[tip::UNORDERED];
+        tips: &[tip::UNORDERED], at_follower: AtFollower::Never;
     "hlen" 2 [READONLY FAST] (1 1 1) Hash "2.0.0" slot!(len, Hash),
         "Count the fields of a hash",
         key_flags: &["RO"];

@@ -35,7 +35,7 @@ const PLAIN_READS: &str = "get @s; strlen @s; getrange @s 0 1; substr @s 0 1; mg
     zrevrank @z m; zcount @z 0 1; zlexcount @z - +; zrange @z 0 1; zrevrange @z 0 1; \
     zrangebyscore @z 0 1; zrevrangebyscore @z 1 0; zrangebylex @z - +; zrevrangebylex @z + -; \
     zrandmember @z; zscan @z 0; hexpiretime @h FIELDS 1 f; hpexpiretime @h FIELDS 1 f; hget @h f; \
-    hmget @h f; hgetall @h; hkeys @h; hvals @h; hlen @h; hexists @h f; hstrlen @h f; \
+    hmget @h f; hgetall @h; hlen @h; hexists @h f; hstrlen @h f; \
     hrandfield @h; hscan @h 0; ttl @s; pttl @s; httl @h FIELDS 1 f; hpttl @h FIELDS 1 f; \
     xpending @x g; dump @x; piccolo.dump @h redis-7.0";
 
@@ -169,6 +169,7 @@ fn reads_that_need_the_leader_go_there() {
         it.call(it.leader, "PFADD @p b");
         for commands in [
             "PFCOUNT @p",
+            "HKEYS @h; HVALS @h",
             "TOUCH @s; OBJECT FREQ @s; OBJECT ENCODING @s",
             "XINFO CONSUMERS @x g; MEMORY USAGE @s; XREAD BLOCK 1 STREAMS @x 0",
             "MULTI; GET @s; EXEC; EVAL_RO return(redis.call('get',KEYS[1])) 1 @s",
@@ -290,6 +291,30 @@ fn a_failed_replica_in_the_zone_delays_reads_only_briefly() {
             it.world.run(PAUSE);
         }
     });
+}
+
+#[test]
+#[ignore = "needs minutes, or the few-slots feature"]
+fn a_follower_shares_long_values_and_copies_only_within_the_budget_of_a_turn() {
+    let mut it = Scenario::new(0, 6, 0);
+    it.call(it.leader, "SETRANGE @long 3000000 x");
+    let shared = it.assert_follower_reads(&["GET @long"; 10].join("; "), 10);
+    it.request_permits();
+    let (before, copied) =
+        (it.counts().0, it.call(READER, &["GETRANGE @long 0 -1"; 10].join("; ")));
+    let (count, are_equal) = (it.counts().0 - before, copied == shared);
+    assert!(are_equal && (1..10).contains(&count), "{count} copies at the follower");
+}
+
+#[test]
+#[ignore = "needs minutes, or the few-slots feature"]
+fn reads_at_followers_count_as_uses_long_before_the_memory_is_full() {
+    let mut it = Scenario::new(0, 3, 64 << 20);
+    for _ in 0..3 {
+        it.assert_follower_reads("GET @s", 1);
+    }
+    let uses = it.call(it.leader, "OBJECT FREQ @s")[0].number();
+    assert!(uses >= Some(3), "{uses:?}");
 }
 
 #[test]

@@ -51,7 +51,8 @@ impl Slots {
     }
 
     /// Answers a forwarded plain read, or returns it with the slot's route. That raises no fence:
-    /// the requester itself keeps the order.
+    /// the requester itself keeps the order. Past the turn's reply budget it returns every read,
+    /// because only a leader can hold requests.
     #[inline(never)]
     pub(super) fn serve_follower_read(
         &mut self,
@@ -62,15 +63,18 @@ impl Slots {
         let SlotRequestHeader { slot, database, resp3, source, .. } = work.head;
         let mut spans = std::mem::take(&mut self.scratch.argument_spans);
         let mut reply = std::mem::take(&mut self.scratch.reply);
+        let mut chunks = std::mem::take(&mut self.scratch.long_reply_value_chunks);
         let parsed = Parser::new(Limits::default()).next(work.body, 0, &mut spans);
-        let is_executed = matches!(parsed, Ok(Parsed::Command { .. })) && {
+        let may_run =
+            matches!(parsed, Ok(Parsed::Command { .. })) && !self.is_turn_budget_exhausted();
+        let is_executed = may_run && {
             let args = Args::new(work.body, &spans);
             let internal = find_internal(args.get(0)).filter(|it| it.arity_ok(args.len()));
             internal.or_else(|| resolve(&args).ok()).is_some_and(|command| {
                 let ShardEnv { context, shared_command_buffers, .. } = env;
                 let call =
                     FastPathCommand { command, args, slot, database, shared_command_buffers };
-                let reply = &mut Reply::new(&mut reply, resp3);
+                let reply = &mut Reply::new(&mut reply, resp3).with_chunks(&mut chunks);
                 self.read_under_permit(context, context.now, &call, reply)
             })
         };
@@ -78,11 +82,18 @@ impl Slots {
             if source != env.request_source() {
                 env.context.slowlog.served(work.body);
             }
-            let (slot_index, to) = (self.slot_index(slot), (&work.head, requester));
-            self.send_or_queue_reply(env, slot_index, to, (None, None), &mut reply);
+            if let Some(chunk) = chunks.first() {
+                // Only a reply of one value has a chunk.
+                env.answer(requester, Answer::Value(&chunk.value));
+            } else {
+                let (slot_index, to) = (self.slot_index(slot), (&work.head, requester));
+                self.send_or_queue_reply(env, slot_index, to, (None, None), &mut reply);
+            }
         } else {
             env.answer(requester, Answer::Redirect(self.routes.get(slot)));
         }
+        chunks.clear();
+        self.scratch.long_reply_value_chunks = chunks;
         self.scratch.recycle_reply(reply);
         self.scratch.recycle_spans(spans);
     }

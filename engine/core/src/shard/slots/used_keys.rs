@@ -16,6 +16,10 @@ use crate::shard::replicas::partition::SlotPartition;
 /// The bytes that a shard reports per tick. With more reads, it reports a random sample.
 const REPORT_BYTES_TARGET: u64 = 32 << 10;
 
+/// The same until the memory is three quarters full. A bulk load can fill the rest before the
+/// popular keys are read again, so their earlier uses must count.
+const EARLY_REPORT_BYTES_TARGET: u64 = 2 << 10;
+
 /// The size of a key in a report, beyond its name.
 const KEY_OVERHEAD_BYTES: u64 = 12;
 
@@ -23,6 +27,7 @@ const KEY_OVERHEAD_BYTES: u64 = 12;
 #[derive(Debug, Default)]
 pub(crate) struct UsedKeys {
     is_needed: bool,
+    is_far_from_limit: bool,
     sample: BTreeSet<(Database, Vec<u8>)>,
     sampled_bytes: u64,
     /// The size of a report of every read.
@@ -38,6 +43,10 @@ impl UsedKeys {
         self.is_needed
     }
 
+    fn bytes_target(&self) -> u64 {
+        if self.is_far_from_limit { EARLY_REPORT_BYTES_TARGET } else { REPORT_BYTES_TARGET }
+    }
+
     #[inline(never)]
     pub(super) fn record(&mut self, database: Database, key: &[u8]) {
         let bytes = key.len() as u64 + KEY_OVERHEAD_BYTES;
@@ -45,7 +54,7 @@ impl UsedKeys {
         self.read_count += 1;
         // A burst lowers the rate within its tick, so that a report grows only logarithmically.
         let period =
-            (self.skipped_per_sample + 1) << (self.sampled_bytes / REPORT_BYTES_TARGET).min(32);
+            (self.skipped_per_sample + 1) << (self.sampled_bytes / self.bytes_target()).min(32);
         if rapidhash_v3(&self.read_count.to_le_bytes()).is_multiple_of(period) {
             self.sampled_bytes += bytes;
             self.sample.insert((database, key.to_vec()));
@@ -53,22 +62,23 @@ impl UsedKeys {
     }
 
     fn take_sample(&mut self) -> BTreeSet<(Database, Vec<u8>)> {
-        self.skipped_per_sample = std::mem::take(&mut self.read_bytes) / REPORT_BYTES_TARGET;
+        self.skipped_per_sample = std::mem::take(&mut self.read_bytes) / self.bytes_target();
         self.sampled_bytes = 0;
         std::mem::take(&mut self.sample)
     }
 }
 
 impl Slots {
-    /// The reports of this tick. Uses are recorded once the memory is three quarters full.
+    /// The reports of this tick.
     pub(crate) fn take_use_reports(
         &mut self,
         context: &Context,
     ) -> Vec<(ShardAddress, ShardMessage)> {
         let Context { memory, members, locator, .. } = context;
-        self.used_keys.is_needed = memory.policy.counts_uses()
-            && (context.node_bytes() >= memory.smallest_node_limit_bytes / 4 * 3
-                || !members.full.is_empty());
+        let limit = memory.smallest_node_limit_bytes;
+        self.used_keys.is_needed = memory.policy.counts_uses() && limit != usize::MAX;
+        self.used_keys.is_far_from_limit =
+            context.node_bytes() < limit / 4 * 3 && members.full.is_empty();
         let mut keys_by_leader = BTreeMap::<_, Vec<_>>::new();
         for (database, key) in self.used_keys.take_sample() {
             let slot = locator.slot(database, &key);
