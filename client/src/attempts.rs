@@ -2,6 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use piccolo_schema::kv::Reason;
+
 use crate::call::{Call, Outcome};
 use crate::error::Error;
 
@@ -14,6 +16,8 @@ pub(crate) struct Attempts<'a> {
     pub(crate) results: Vec<Option<Result<Outcome, Error>>>,
     /// The last connection error, which the calls without a result get in the end.
     pub(crate) failure: Option<Error>,
+    /// The current attempt goes to the first seed instead of the leaders.
+    pub(crate) is_at_first_seed: bool,
     remaining: u32,
     started: u32,
 }
@@ -21,12 +25,23 @@ pub(crate) struct Attempts<'a> {
 impl<'a> Attempts<'a> {
     pub(crate) fn new(calls: &'a [Call<'a>], attempts_max: u32) -> Self {
         let (todo, results) = ((0..calls.len()).collect(), vec![None; calls.len()]);
-        Self { calls, todo, results, failure: None, remaining: attempts_max.max(1), started: 0 }
+        Self {
+            calls,
+            todo,
+            results,
+            failure: None,
+            is_at_first_seed: false,
+            remaining: attempts_max.max(1),
+            started: 0,
+        }
     }
 
     /// Selects the calls of the next attempt. Returns whether there is one.
     pub(crate) fn advance(&mut self) -> bool {
         self.fail_calls_after_unknown_write();
+        if std::mem::take(&mut self.is_at_first_seed) && self.remaining > 0 {
+            self.retry_unserved_calls();
+        }
         self.todo.retain(|index| self.results[*index].is_none());
         let has_next = self.remaining > 0 && !self.todo.is_empty();
         self.remaining -= u32::from(has_next);
@@ -41,6 +56,18 @@ impl<'a> Attempts<'a> {
     pub(crate) fn into_results(self) -> Vec<Result<Outcome, Error>> {
         let failure = || Err(self.failure.clone().unwrap_or_else(Error::no_address));
         self.results.into_iter().map(|result| result.unwrap_or_else(failure)).collect()
+    }
+
+    /// A seed that is cut off from the cluster refuses reads that the leaders can serve.
+    fn retry_unserved_calls(&mut self) {
+        for result in &mut self.results {
+            result.take_if(|it| {
+                matches!(
+                    it,
+                    Err(Error::Refused { reason: Reason::NotServed | Reason::Leaving, .. })
+                )
+            });
+        }
     }
 
     /// Fails the calls whose retry might overtake a write on the same key with an unknown outcome.

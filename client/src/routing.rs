@@ -39,14 +39,15 @@ impl Routing {
 
     /// The first seed, if it gets this attempt instead of the leaders. A batch with a write goes to
     /// the leaders as a whole, which keeps the calls on one key in order.
-    pub(crate) fn local_address(&mut self, attempts: &Attempts<'_>) -> Option<String> {
+    pub(crate) fn local_address(&mut self, attempts: &mut Attempts<'_>) -> Option<String> {
         let only_reads = || attempts.calls.iter().all(|it| it.is_keyed() && !it.is_write());
         let seed = self.seeds.first().filter(|_| self.has_local_reads && only_reads())?.clone();
         if attempts.is_retry() {
             self.mark_unreachable(seed);
             return None;
         }
-        (!self.unreachable_addresses.contains(&seed)).then_some(seed)
+        attempts.is_at_first_seed = !self.unreachable_addresses.contains(&seed);
+        attempts.is_at_first_seed.then_some(seed)
     }
 
     /// The leader of the key of `call`, unless it is unknown or unreachable.

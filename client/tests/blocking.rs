@@ -255,7 +255,11 @@ fn local_reads_go_to_the_first_seed_unless_their_batch_writes_or_the_seed_fails(
         Some(Answer::Topology(Topology { nodes, leaders }))
     }
     let failing: Behavior = |op| seed(op).filter(|_| matches!(op, Op::Topology));
-    for (behavior, value) in [(seed as Behavior, b"seed"), (failing, b"good")] {
+    let cut_off: Behavior = |op| match op {
+        Op::Topology => seed(op),
+        _ => Some(Answer::Refused(Refusal { reason: Reason::NotServed, detail: "no quorum" })),
+    };
+    for (behavior, value) in [(seed as Behavior, b"seed"), (failing, b"good"), (cut_off, b"good")] {
         let mut client = Client::connect(&[node(vec![behavior])], Options::default()).unwrap();
         assert_eq!(client.get(b"k").unwrap().unwrap().value, b"good");
         client.set_local_reads(true);

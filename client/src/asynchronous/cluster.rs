@@ -58,7 +58,7 @@ impl Cluster {
     ) -> Vec<Result<Outcome, Error>> {
         let mut attempts = Attempts::new(calls, self.settings.options.attempts);
         while attempts.advance() {
-            match self.links_for(database, &attempts).await {
+            match self.links_for(database, &mut attempts).await {
                 Ok(links) => attempt(&links, database, &mut attempts).await,
                 Err(error) => attempts.failure = Some(error),
             }
@@ -95,17 +95,18 @@ impl Cluster {
     async fn links_for(
         &self,
         database: Database,
-        attempts @ Attempts { calls, todo, .. }: &Attempts<'_>,
+        attempts: &mut Attempts<'_>,
     ) -> Result<Vec<Arc<Link>>, Error> {
         let leaders: Vec<_> = {
             let Nodes { routing, links } = &mut *self.nodes();
             let local = routing.local_address(attempts);
+            let Attempts { calls, todo, .. } = &*attempts;
             let addresses = todo.iter().map(|index| {
                 local.as_deref().or_else(|| routing.leader_address(database, &calls[*index]))
             });
             addresses.map(|address| Some(self.link_to(address?, links))).collect()
         };
-        let (mut links, mut fallback) = (Vec::with_capacity(todo.len()), None);
+        let (mut links, mut fallback) = (Vec::with_capacity(leaders.len()), None);
         for leader in leaders {
             links.push(match (leader, &fallback) {
                 (Some(leader), _) if leader.wait_for_handshake().await.is_ok() => leader,
