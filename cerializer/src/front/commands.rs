@@ -62,7 +62,7 @@ impl Service {
     }
 
     /// As [`Self::execute_resp_commands`], for commands that change nothing. They are sent again if
-    /// the connection breaks, as when a node leaves.
+    /// the connection breaks, as when a node leaves, or if the local node does not serve them soon.
     pub(super) async fn execute_resp_reads(
         &self,
         key: Key<'_>,
@@ -70,6 +70,22 @@ impl Service {
         reservation: &mut MemoryReservation<'_>,
     ) -> Result<Vec<u8>, Problem> {
         let _permit = self.admission.acquire_body_permit().await?;
+        if self.cluster.local_node().is_some() {
+            let read = async {
+                let connection = match self.cluster.redis(key).await {
+                    Err(failure) if failure.is_permission_denied() => {
+                        return Some(Err(problem_from_failure(&failure, false)));
+                    }
+                    other => other.ok()?,
+                };
+                let replies = self.try_exchange(&connection, commands, reservation).await.ok()?;
+                let replies = replies.inspect(|_| self.cluster.idle.put_back(connection));
+                Some(replies).filter(|it| !it.as_deref().is_ok_and(is_not_served))
+            };
+            if let Some(replies) = Box::pin(self.cluster.try_local_node(read)).await {
+                return replies;
+            }
+        }
         let mut may_retry = true;
         loop {
             let connection = self.resp_connection_for(key).await?;
@@ -174,7 +190,12 @@ impl Service {
         };
         let replies = tokio::time::timeout(self.node_timeout, connection.exchange(commands, fits));
         let failure = match replies.await {
-            Ok(Ok(Some(replies))) => return Ok(Ok(replies)),
+            Ok(Ok(Some(replies))) => {
+                if self.cluster.local_node().is_some() && is_not_served(&replies) {
+                    self.cluster.on_commands_not_served(connection);
+                }
+                return Ok(Ok(replies));
+            }
             Ok(Ok(None)) => {
                 let too_long = Problem::new(Kind::NotAcceptable, "the replies exceed 16 MiB");
                 return Ok(Err(shortage.unwrap_or(too_long)));
@@ -183,8 +204,17 @@ impl Service {
             Err(_) => Failure::Timeout,
         };
         self.cluster.record_failure(&failure);
+        self.cluster.on_commands_not_served(connection);
         Err(failure)
     }
+}
+
+/// Whether the node has refused a command that another node might serve.
+fn is_not_served(replies: &[u8]) -> bool {
+    resp::tokens(replies).any(|token| {
+        let Token::Error(why) = token else { return false };
+        matches!(ServerError::of(why), ServerError::ClusterDown | ServerError::Loading)
+    })
 }
 
 /// The `OutcomeUnknown` problem for commands that were sent, but whose replies do not fit.

@@ -196,8 +196,15 @@ impl Cluster {
 
     /// The node that gets reads in place of the leaders, if any.
     #[inline]
-    pub(super) fn local_node(&self) -> Option<Rc<Node>> {
+    pub(crate) fn local_node(&self) -> Option<Rc<Node>> {
         self.local_reads().is_in_use(&self.clock).then(|| self.routing.borrow().first_seed())?
+    }
+
+    /// Avoids the local node for a while, if this connection leads to it.
+    pub(crate) fn on_commands_not_served(&self, connection: &redis::Connection) {
+        if self.local_node().is_some_and(|it| it.address() == connection.address) {
+            self.local_reads().record_failure(&self.clock);
+        }
     }
 
     fn local_node_or_leader(&self, key: Key<'_>) -> Option<Rc<Node>> {
@@ -205,7 +212,7 @@ impl Cluster {
     }
 
     /// Awaits reads at the local node. Without a result in time, the leaders get the next reads.
-    pub(super) async fn try_local_node<T>(
+    pub(crate) async fn try_local_node<T>(
         &self,
         reads: impl Future<Output = Option<T>>,
     ) -> Option<T> {

@@ -28,7 +28,7 @@ const READ_BUFFER_BYTES: usize = 4 << 10;
 /// An authenticated RESP connection.
 #[derive(Debug)]
 pub struct Connection {
-    address: String,
+    pub(super) address: String,
     stream: Mutex<Stream>,
     database: Database,
     /// Whether the node has ever accepted `MULTI` on this connection.

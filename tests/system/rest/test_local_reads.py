@@ -1,5 +1,6 @@
 """`--local-reads` at the gateway."""
 
+import json
 import signal
 
 from tests.harness.nodes import Node
@@ -14,9 +15,19 @@ def hits(node: Node) -> int:
     return int(info.split(b"keyspace_hits:")[1].split()[0])
 
 
+def leads(node: Node, key: str) -> bool:
+    location = json.loads(node.admin(f"/v1/cluster/ring/locate?key={key}")[1])
+    return node.name in (location["leader"], location["desired"])
+
+
 def read_all(rest: Gateway) -> None:
     assert [it["value"] for it in rest.batch([op("get", key) for key in KEYS])] == KEYS
     assert [rest.get(key).body.decode() for key in KEYS] == KEYS
+
+
+def read_hashes(rest: Gateway) -> None:
+    for key in KEYS:
+        assert rest.ask("GET", f"/v1/hash/hash-{key}").json == {"name": key}
 
 
 def test_the_first_node_executes_all_reads_until_it_freezes() -> None:
@@ -29,10 +40,14 @@ def test_the_first_node_executes_all_reads_until_it_freezes() -> None:
         def are_reads_local() -> bool:
             before = [hits(node) for node in members[1:]]
             read_all(rest)
-            for key in KEYS:
-                assert rest.ask("GET", f"/v1/hash/hash-{key}").json == {"name": key}
+            read_hashes(rest)
             return [hits(node) for node in members[1:]] == before
 
         assert until(PATIENCE, are_reads_local)
-        members[0].process.send_signal(signal.SIGSTOP)
+        # Each gateway must notice the frozen node by itself, through one kind of read.
+        with Gateway(members[0], flag) as other:
+            name = next(it for it in KEYS if not leads(members[0], f"hash-{it}"))
+            read_hashes(other)
+            members[0].process.send_signal(signal.SIGSTOP)
+            assert other.ask("GET", f"/v1/hash/hash-{name}").json == {"name": name}
         read_all(rest)
