@@ -41,6 +41,8 @@ pub struct Row {
     pub compared: Option<(usize, &'static [&'static str])>,
     /// It depends on a cluster's machines or layout, so a restore only reports it.
     pub is_only_reported: bool,
+    /// It has no effect on one node alone, so CONFIG SET stores it for the cluster.
+    pub is_always_stored: bool,
 }
 
 /// When and where a setting can be changed.
@@ -115,4 +117,5 @@ setters! {
     stored(syntax: Syntax) { scope: Scope::Cluster, syntax }
     compared(index: usize, values: &'static [&'static str]) { compared: Some((index, values)) }
     only_reported() { is_only_reported: true }
+    always_stored() { is_always_stored: true }
 }

@@ -219,7 +219,7 @@ macro_rules! settings_table {
         given pipeline_order: PipelineOrder, shard PipelineOrder(PipelineOrder) in pipeline_order;
     /// Let followers serve linearizable reads; a failed follower then delays writes for about 1 s
     "local-reads": flag(CLIENTS, "yes|no").by_default("no").stored(Choice(&["yes", "no"]))
-        .compared(5, &["no", "yes"]),
+        .always_stored().compared(5, &["no", "yes"]),
         given local_reads: Switch, shard LocalReads(Switch) in local_reads;
 
     /// File with the password, in place of --requirepass

@@ -234,11 +234,12 @@ fn has_cluster_password(context: &Context) -> bool {
 
 /// Whether the CONFIG SET with `args` changes the cluster's value of `name`, and not this node's.
 fn is_stored(context: &Context, args: &Args<'_>, name: &str) -> bool {
-    // The log's level changes only through its stored value, and local reads take two nodes.
+    // The log's level changes only through its stored value.
     let must_store = |name: &str| {
         context.users.shared.settings.stored(name).is_some()
             || name == "loglevel" && is_redis_server(context)
-            || name == "local-reads" && context.members.supports(RELEASE_0_5)
+            || config_row(name).is_some_and(|it| it.is_always_stored)
+                && context.members.supports(RELEASE_0_5)
     };
     if name != EVENTS {
         return must_store(name);
