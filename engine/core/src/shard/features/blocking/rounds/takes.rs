@@ -38,6 +38,7 @@ pub(super) struct Assignment {
     slot: Slot,
     /// The id of the request that holds the slot.
     hold: Option<u64>,
+    waiter: usize,
     client_task: TaskId,
     round_task: TaskId,
     /// Under a hold: whether the keys that it skips were found empty.
@@ -85,6 +86,15 @@ impl Assignment {
 
     fn has_ended(&self) -> bool {
         self.has_ended.get().is_some()
+    }
+
+    fn is_undecided(&self) -> bool {
+        self.hold.is_some() && self.may_reply.get().is_none() && !self.has_ended()
+    }
+
+    fn has_lost_client(&self) -> bool {
+        self.is_undecided()
+            && with_messaging(|it, _| it.blocked.waiters[self.waiter].client.is_none())
     }
 
     fn set_may_reply(&self, may_reply: bool) {
@@ -151,6 +161,7 @@ impl Takes {
             argument,
             slot,
             hold,
+            waiter: member.waiter,
             client_task,
             round_task,
             may_reply,
@@ -176,10 +187,16 @@ impl Takes {
                 ended_count = at;
                 let again = send_peeks(std::slice::from_ref(key));
                 if !self.is_confirmed(&again[0]).await {
-                    return self.undo_from(at).await;
+                    return self.undo_undecided().await;
                 }
             }
-            take.set_may_reply(true);
+            // Put back in the order of their pops, the elements of a list would be reversed.
+            if !take.has_lost_client() {
+                take.set_may_reply(true);
+            }
+        }
+        if self.all.iter().any(|(_, take)| take.is_undecided()) {
+            self.undo_undecided().await;
         }
         self.until_ended(LOCK_TIME).await;
     }
@@ -204,9 +221,9 @@ impl Takes {
 
     /// Within a slot, the latest pop is undone first, so that a list regains its order. No slot
     /// waits for another, since its hold could end meanwhile.
-    async fn undo_from(&self, first: usize) {
+    async fn undo_undecided(&self) {
         let mut by_slot = BTreeMap::<_, Vec<_>>::new();
-        for (_, take) in &self.all[first..] {
+        for (_, take) in self.all.iter().filter(|(_, take)| take.is_undecided()) {
             by_slot.entry(take.slot).or_default().push(take);
         }
         let undo_latest = || {
@@ -217,13 +234,13 @@ impl Takes {
             by_slot.is_empty()
         };
         self.until(task::now().moment + HOLD_TIME, undo_latest).await;
-        self.all[first..].iter().rev().for_each(|(_, take)| take.set_may_reply(false));
+        self.all.iter().rev().for_each(|(_, take)| take.set_may_reply(false));
         until_returned().await;
     }
 
     async fn until_all_ended(&self, takes: &[(usize, Arc<Assignment>)], timeout: Duration) {
         let deadline = task::now().moment + timeout;
-        for (_, take) in takes {
+        for (_, take) in takes.iter().filter(|(_, take)| !take.is_undecided()) {
             self.until(deadline, || take.has_ended() || self.must_give_up()).await;
         }
     }
