@@ -224,6 +224,12 @@ impl<'a> Keyspace<'a> {
         self.tables.database()
     }
 
+    /// The counts of hits and misses, if it has any.
+    #[inline]
+    pub fn lookups_mut(&mut self) -> Option<&mut Lookups> {
+        self.lookups.as_deref_mut().or(self.paused_lookups.as_deref_mut())
+    }
+
     /// Selects the database for further lookups and writes.
     #[inline]
     pub fn select(&mut self, database: Database) {

@@ -1,6 +1,6 @@
 //! The state that the scripts of one execution share: one EVAL, or all scripts of a transaction.
 
-use piccolo_store::keyspace::{Keyspace, UndoLog};
+use piccolo_store::keyspace::{Keyspace, Lookups, UndoLog};
 
 /// The state that the scripts of one request share: one script, or all of a transaction.
 #[derive(Debug, Default)]
@@ -13,6 +13,8 @@ pub(crate) struct ScriptExecution {
     pub(super) slot_bytes_before_writes: Option<usize>,
     /// Whether the request starts again as a transaction if a script needs another slot.
     pub(super) restart: Restart,
+    /// The counts at [`Self::begin`]. A request that starts again repeats its lookups.
+    lookups_before: Lookups,
     /// Kept between executions to reuse its allocation.
     spare_undo_log: Option<Box<UndoLog>>,
 }
@@ -33,6 +35,7 @@ impl ScriptExecution {
     /// Starts the undo log. Call before a script, or before the first command of a transaction that
     /// has a script.
     pub(crate) fn begin(&mut self, keyspace: &mut Keyspace<'_>) {
+        self.lookups_before = keyspace.lookups_mut().copied().unwrap_or_default();
         keyspace.begin_undo_log(self.spare_undo_log.take());
     }
 
@@ -41,6 +44,11 @@ impl ScriptExecution {
     pub(crate) fn finish(&mut self, keyspace: &mut Keyspace<'_>) {
         if std::mem::take(&mut self.is_aborted) {
             keyspace.undo();
+            if let Some(lookups) =
+                keyspace.lookups_mut().filter(|_| self.restart == Restart::Needed)
+            {
+                *lookups = self.lookups_before;
+            }
         }
         self.spare_undo_log = keyspace.end_undo_log();
         self.slot_bytes_before_writes = None;
