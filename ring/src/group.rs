@@ -47,7 +47,7 @@ pub use lease::LeaseGrants;
 #[cfg(test)]
 pub(crate) use lease::NeverExpiringGrants;
 pub use migration::{Presence, Step};
-pub use permits::PermitWait;
+pub use permits::{PermitWait, VOTERS_WITH_PERMITS_MAX};
 pub use placeholder::{is_placeholder, placeholder_for};
 pub use progress::{Cursor, Stage};
 pub use safeguards::Safeguards;

@@ -12,8 +12,9 @@ use smallvec::SmallVec;
 use super::progress::Stage;
 use super::{Effect, Group, Role};
 
-/// With more voters, a config change could leave a majority without issuer and holder.
-const VOTERS_WITH_PERMITS_MAX: usize = 3;
+/// The most voters of a slot with read permits. With more, a config change could leave a majority
+/// without issuer and holder.
+pub const VOTERS_WITH_PERMITS_MAX: usize = 3;
 
 /// The permits that a replica has issued or holds.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]

@@ -1,12 +1,10 @@
 //! Explains why `local-reads` is on, but followers get no read permits.
 
+use piccolo_ring::group::VOTERS_WITH_PERMITS_MAX;
 use piccolo_schema::features::{RELEASE_0_5, has};
 
 use super::NodeState;
 use crate::shard::compared;
-
-/// With more voters, a majority could elect a leader without a permit's issuer and its holder.
-const REPLICAS_MAX: u8 = 3;
 
 /// What to change; `None` if the setting works, or is off at this node.
 pub(super) fn obstacle(state: &NodeState) -> Option<String> {
@@ -17,10 +15,9 @@ pub(super) fn obstacle(state: &NodeState) -> Option<String> {
     let live = || state.members().filter(|member| member.state.is_live());
     let reason = if compared::has_leader_acks(own.settings) {
         "with --acks leader: restart the nodes with --acks majority".to_owned()
-    } else if live().any(|it| it.copies > REPLICAS_MAX) {
-        format!(
-            "with over {REPLICAS_MAX} replicas: run `piccolo config set replicas {REPLICAS_MAX}`"
-        )
+    } else if live().any(|it| usize::from(it.copies) > VOTERS_WITH_PERMITS_MAX) {
+        let max = VOTERS_WITH_PERMITS_MAX;
+        format!("with over {max} replicas: run `piccolo config set replicas {max}`")
     } else {
         let name = &live().find(|it| !has(it.features, RELEASE_0_5))?.name;
         format!("while {name} runs an older release or has --compatible-with: finish the upgrade")
