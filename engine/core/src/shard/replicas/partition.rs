@@ -1,6 +1,9 @@
 //! Partitions the slots among the shards: shard `i` owns the slots where `slot % shards == i`.
 
-use piccolo_schema::ids::Slot;
+use piccolo_command::pubsub::directory::ShardAddress;
+use piccolo_schema::ids::{NodeId, Slot};
+
+use crate::shard::context::members::Members;
 
 /// The slots of one shard, and the mapping between a slot and its index within the shard.
 #[derive(Clone, Copy, Debug, Default)]
@@ -61,6 +64,12 @@ impl SlotPartition {
             (slot_index * usize::from(self.shards) + usize::from(self.shard_index)) as u16,
         )
     }
+}
+
+/// The shard that owns `slot` on `node`; `None` if that node is no member.
+pub(crate) fn shard_on(members: &Members, node: NodeId, slot: Slot) -> Option<ShardAddress> {
+    let shards = members.node(node)?.shards.max(1);
+    Some(ShardAddress { node, shard: SlotPartition::new(0, shards).shard_of(slot) })
 }
 
 #[cfg(test)]

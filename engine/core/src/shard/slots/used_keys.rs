@@ -11,7 +11,7 @@ use rapidhash::v3::rapidhash_v3;
 
 use super::Slots;
 use crate::shard::context::Context;
-use crate::shard::replicas::partition::SlotPartition;
+use crate::shard::replicas::partition::shard_on;
 
 /// The bytes that a shard reports per tick. With more reads, it reports a random sample.
 const REPORT_BYTES_TARGET: u64 = 32 << 10;
@@ -82,9 +82,7 @@ impl Slots {
         let mut keys_by_leader = BTreeMap::<_, Vec<_>>::new();
         for (database, key) in self.used_keys.take_sample() {
             let slot = locator.slot(database, &key);
-            let Some(leader) = members.node(self.routes.get(slot).leader) else { continue };
-            let shard = SlotPartition::new(0, leader.shards.max(1)).shard_of(slot);
-            let to = ShardAddress { node: leader.id, shard };
+            let Some(to) = shard_on(members, self.routes.get(slot).leader, slot) else { continue };
             keys_by_leader.entry((to, database)).or_default().push(key);
         }
         let report = |((to, database), keys)| (to, ShardMessage::KeysUsed(database, keys));

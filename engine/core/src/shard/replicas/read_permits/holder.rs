@@ -14,7 +14,7 @@ use crate::lease_grants::LEASE;
 use crate::shard::context::Context;
 use crate::shard::replicas::Replicas;
 use crate::shard::replicas::observer::Observer;
-use crate::shard::replicas::partition::SlotPartition;
+use crate::shard::replicas::partition::shard_on;
 
 /// A lease outlasts two lost renewals.
 const RENEWAL_INTERVAL: Duration = Duration::from_millis(250);
@@ -202,9 +202,7 @@ impl Lease {
 
 /// The shard that could issue a permit to this follower.
 fn issuer_of(context: &Context, group: &Group) -> Option<ShardAddress> {
-    let leader = context.members.node(group.permit_issuer()?)?;
-    let shard = SlotPartition::new(0, leader.shards.max(1)).shard_of(group.slot());
-    Some(ShardAddress { node: leader.id, shard })
+    shard_on(&context.members, group.permit_issuer()?, group.slot())
 }
 
 #[cfg(test)]
