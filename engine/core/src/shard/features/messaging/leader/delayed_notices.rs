@@ -1,7 +1,7 @@
 //! Delays the answers to PREFIX requests while a follower can still read the old value.
 //!
 //! With BCAST, a client may fill its cache through untracked connections, whose reads followers
-//! serve. After an early invalidation it would cache the old value for good.
+//! serve. After an early invalidation it would cache the old value permanently.
 
 use std::collections::BTreeMap;
 
