@@ -2,11 +2,13 @@
 //! reads pages with a [`PageCursor`], and writes each [`Chunk`] separately.
 
 mod chunk;
+mod collection_type;
 mod field_expiry;
 mod page_cursor;
 
 pub use crate::deprecated::collection::*;
 pub use chunk::Chunk;
+pub use collection_type::CollectionType;
 pub use page_cursor::PageCursor;
 
 /// The target number of elements in one page or chunk.
@@ -15,7 +17,8 @@ pub const CHUNK_ELEMENTS_TARGET: usize = 512;
 /// The target size of one page or chunk, in bytes.
 pub const CHUNK_BYTES_TARGET: usize = 512 << 10;
 
-/// The type of a collection. The numbers appear on the wire and on disk.
+/// One of the five data structures of Redis itself. [`CollectionType`] also has the types that are
+/// built on them. The numbers appear on the wire and on disk.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Kind {
     /// Fields with values.

@@ -178,6 +178,9 @@ pub const WORKERS: u64 = RELEASE_0_5;
 /// The node sends a script's `OOM` or `MISCONF` as its own error if it has refused the script.
 pub const SCRIPT_REFUSALS: u64 = RELEASE_0_5;
 
+/// The node stores JSON documents and Bloom filters, and has their commands.
+pub const MODULE_TYPES: u64 = RELEASE_0_5;
+
 /// The feature bits that every node of this build has, whatever its settings and history.
 pub const SUPPORTED: u64 = DATABASES
     | SCRIPT_TEXTS
