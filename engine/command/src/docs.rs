@@ -47,7 +47,8 @@ fn write_details(command: &Command, reply: &mut Reply<'_>) {
     reply.integer(i64::from(command.arity));
     // The flag of the PUBSUB container only names its group.
     let hidden = if command.subcommands().is_empty() { Flags::empty() } else { Flags::PUBSUB };
-    write_simple_string_set(command.flags.difference(hidden).names(), reply);
+    let module = command.row().group.module().map(|_| "module");
+    write_simple_string_set(command.flags.difference(hidden).names().chain(module), reply);
     reply.integer(i64::from(keys.first));
     reply.integer(i64::from(keys.last));
     reply.integer(i64::from(keys.step));
@@ -231,8 +232,9 @@ fn list(args: &Args<'_>, reply: &mut Reply<'_>) {
             match kind.to_ascii_lowercase().as_slice() {
                 b"pattern" => names(&|c| glob::matches(value, c.name.as_bytes())),
                 b"aclcat" => names(&|c| is_in(c, value)),
-                // There are no modules, so no command belongs to one.
-                b"module" => Vec::new(),
+                b"module" => {
+                    names(&|c| c.row().group.module().is_some_and(|it| it.name.as_bytes() == value))
+                }
                 _ => return BadArgument::Syntax.write(reply),
             }
         }

@@ -17,6 +17,9 @@ use crate::options::{Expiry, Options};
 use crate::spec::{Command, Flags, Group, Handler};
 use crate::strings::msetex;
 
+/// The class of the events of documents and Bloom filters.
+pub(crate) const MODULE_CLASS: u8 = b'd';
+
 /// Which keyspace notifications a command causes if it has changed something. Unless a variant
 /// names a class, the class is that of the command's group.
 #[derive(Clone, Copy)]
@@ -65,9 +68,10 @@ impl Event {
     }
 }
 
-/// The class of the events of this group's commands. Native operations work on strings.
-fn class_of(group: Group) -> u8 {
-    match group {
+/// The class of the events of this command. Native operations work on strings.
+fn class_of(command: &Command) -> u8 {
+    match command.group {
+        _ if command.row().group.module().is_some() => MODULE_CLASS,
         Group::Hash => b'h',
         Group::List => b'l',
         Group::Set => b's',
@@ -96,7 +100,7 @@ pub(crate) fn run_and_notify(
     };
     let keys: Vec<_> = command.keys(args).map(look_up).collect();
     let observed = keyspace.observe(|keyspace| handler(args, keyspace, reply));
-    let (row, class) = (command.row(), class_of(command.group));
+    let (row, class) = (command.row(), class_of(command));
     let mut executed = Executed { args, keys: &keys, class, keyspace };
     if row.keymiss {
         // A command that fails has not looked up all of its keys.
@@ -282,8 +286,8 @@ pub(crate) fn store_and_notify<E>(
 pub(crate) fn store_event(command: &Command) -> (u8, &'static str) {
     match (command.group, command.row().event) {
         (Group::Generic, _) => (b'l', "sortstore"),
-        (group, Event::Edit(name)) => (class_of(group), name),
-        (group, _) => (class_of(group), command.name),
+        (_, Event::Edit(name)) => (class_of(command), name),
+        _ => (class_of(command), command.name),
     }
 }
 

@@ -1,9 +1,10 @@
 //! Redis' command groups, as the command table names them.
 
+use crate::modules::{MODULES, Module};
 use crate::spec::Group;
 
 /// A command's group, as clients see it. The released [`Group`] is a coarser view of it.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum CommandGroup {
     Generic,
     String,
@@ -15,6 +16,8 @@ pub(crate) enum CommandGroup {
     SortedSet,
     Geo,
     Stream,
+    Json,
+    Bloom,
     PubSub,
     Connection,
     Server,
@@ -25,7 +28,7 @@ pub(crate) enum CommandGroup {
 }
 
 impl CommandGroup {
-    /// The nearest [`Group`]. For a command on keys, it names the type of the stored value.
+    /// The nearest [`Group`]. For a command on keys, it names the layout of the stored value.
     pub(crate) const fn released(self) -> Group {
         self.columns().0
     }
@@ -35,6 +38,8 @@ impl CommandGroup {
         match self {
             Self::HyperLogLog => "hyperloglog",
             Self::Geo => "geo",
+            Self::Json => "json",
+            Self::Bloom => "bloom",
             Self::PubSub => "pubsub",
             _ => self.released().name(),
         }
@@ -43,6 +48,11 @@ impl CommandGroup {
     /// The ACL category of its commands.
     pub(crate) fn category(self) -> Option<&'static str> {
         self.columns().1
+    }
+
+    /// The module that has its commands in Redis.
+    pub(crate) fn module(self) -> Option<&'static Module> {
+        MODULES.iter().find(|module| module.group == self)
     }
 
     const fn columns(self) -> (Group, Option<&'static str>) {
@@ -57,6 +67,8 @@ impl CommandGroup {
             Self::SortedSet => (Group::SortedSet, Some("@sortedset")),
             Self::Geo => (Group::SortedSet, Some("@geo")),
             Self::Stream => (Group::Stream, Some("@stream")),
+            Self::Json => (Group::List, Some("@json")),
+            Self::Bloom => (Group::Hash, Some("@bloom")),
             Self::PubSub => (Group::Server, Some("@pubsub")),
             Self::Connection => (Group::Connection, Some("@connection")),
             Self::Server => (Group::Server, None),

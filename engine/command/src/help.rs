@@ -170,7 +170,7 @@ pub(super) const MEMORY: &[&str] = &[
     "    Return memory in bytes used by <key> and its value.",
 ];
 
-pub(super) const MODULE: &[&str] = &["LIST", "    Return an empty list: there are no modules."];
+pub(super) const MODULE: &[&str] = &["LIST", "    Return the modules that are built in."];
 
 pub(super) const OBJECT: &[&str] = &[
     "ENCODING <key>",

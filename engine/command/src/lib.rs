@@ -13,6 +13,7 @@ pub mod help;
 pub mod key_spec;
 pub mod lookup;
 pub mod migrate;
+pub mod modules;
 pub mod monitor;
 pub mod native;
 pub mod number;

@@ -289,9 +289,8 @@ mod tests {
             "ERR unknown command 'foo', with args beginning with: 'a' 'b' "
         );
         assert_eq!(
-            resolve_error(b"Bf.Add k x\n"),
-            "ERR unknown command 'Bf.Add'. There are no Bloom or cuckoo filters: use a set, or \
-             build a filter with BITFIELD"
+            resolve_error(b"Cf.Add k x\n"),
+            "ERR unknown command 'Cf.Add'. There are no cuckoo filters: use a Bloom filter or a set"
         );
         assert_eq!(
             resolve_error(b"memory MALLOC-STATS\n"),

@@ -21,11 +21,6 @@ pub(super) const ABSENT: &[Absent] = &[
         hint: "There is no vector set type: keep vectors in a vector database",
     },
     Absent {
-        names: "json.*",
-        hint: "There is no JSON type: store the text with SET, or the fields with HSET; scripts \
-            have cjson",
-    },
-    Absent {
         names: "ft.* _ft.* search.*",
         hint: "There are no search indexes: maintain indexes in sets or sorted sets, or use a \
             search engine",
@@ -34,10 +29,7 @@ pub(super) const ABSENT: &[Absent] = &[
         names: "ts.* timeseries.*",
         hint: "There is no time series type: use a stream, or a sorted set with times as scores",
     },
-    Absent {
-        names: "bf.* cf.*",
-        hint: "There are no Bloom or cuckoo filters: use a set, or build a filter with BITFIELD",
-    },
+    Absent { names: "cf.*", hint: "There are no cuckoo filters: use a Bloom filter or a set" },
     Absent {
         names: "cms.* tdigest.* topk.*",
         hint: "There are no count-min, t-digest or top-k sketches: count exactly with HINCRBY \
@@ -82,7 +74,8 @@ pub(super) const ABSENT: &[Absent] = &[
     },
     Absent {
         names: "module|load module|loadex module|unload",
-        hint: "There is no module API: use scripts or functions",
+        hint: "There is no module API, but JSON and Bloom filters are built in: use scripts or \
+            functions",
     },
     Absent {
         names: "debug pfdebug pfselftest",

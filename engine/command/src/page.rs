@@ -70,6 +70,8 @@ pub fn page() -> String {
         ("Streams", Group::Stream.name()),
         ("HyperLogLog", "hyperloglog"),
         ("Geo indexes", "geo"),
+        ("JSON", "json"),
+        ("Bloom filters", "bloom"),
         ("Pub/Sub", "pubsub"),
         ("Keys", Group::Generic.name()),
         ("Transactions", Group::Transactions.name()),

@@ -10,11 +10,10 @@ use crate::{docs, find, find_full, lookup, missing};
 /// Redis' categories, in the order of ACL CAT.
 pub(super) const CATEGORIES: &str = "keyspace read write set sortedset list hash string bitmap \
     hyperloglog geo stream pubsub admin fast slow blocking dangerous connection transaction \
-    scripting";
+    scripting json bloom";
 
 /// The categories of Redis 8 and its modules of which Piccolo has no command.
-const EMPTY_CATEGORIES: &str =
-    "@array @bloom @cms @cuckoo @json @search @tdigest @timeseries @topk";
+const EMPTY_CATEGORIES: &str = "@array @cms @cuckoo @search @tdigest @timeseries @topk";
 
 /// A set of commands, as one bit for each command number.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
