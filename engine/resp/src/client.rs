@@ -5,12 +5,14 @@
 //! [`ServerError`] says what an error reply means.
 
 mod commands;
+mod document_error;
 mod error;
 mod handshake;
 mod incoming;
 mod session;
 
 pub use commands::{Commands, encode};
+pub use document_error::DocumentError;
 pub use error::{Cause, ServerError, abort_cause, error_text, split_code};
 pub use handshake::Handshake;
 pub use incoming::Incoming;
