@@ -90,7 +90,7 @@ pub enum Cause {
 }
 
 /// How the details of each cause start. The first match counts.
-const CAUSES: [(&str, Cause); 19] = [
+const CAUSES: [(&str, Cause); 20] = [
     ("unknown command", Cause::UnknownCommand),
     ("unknown subcommand", Cause::UnknownSubcommand),
     ("syntax error", Cause::Syntax),
@@ -100,6 +100,7 @@ const CAUSES: [(&str, Cause); 19] = [
     ("Invalid arguments specified", Cause::NoKeyArguments),
     ("Invalid number of arguments specified", Cause::NoKeyArguments),
     ("no such key", Cause::NoSuchKey),
+    ("not found", Cause::NoSuchKey),
     ("The XGROUP subcommand requires the key to exist", Cause::NoSuchKey),
     ("Library not found", Cause::NoSuchLibrary),
     ("DUMP payload", Cause::BadPayload),
