@@ -1,1 +1,46 @@
 //! JSON documents as compact text in pieces, and the paths and patches that read and edit them.
+//!
+//! [`Text`] validates and normalizes input, and splits it into the elements of a [`List`]. A
+//! [`Value`] reads a part of either without parsing the rest. [`Edits`] turns edits of values into
+//! the replacement of a few elements. `docs/internals/documents.md` describes the stored format.
+//!
+//! ```
+//! use piccolo_json::{Edits, Text, Value};
+//!
+//! let mut list = Text::parse(br#"{ "tags": [1.50] }"#)?.to_list();
+//! let mut edits = Edits::new(&list, 1 << 20);
+//! edits.insert(Value::root(&list).member("tags").unwrap(), 0, &[Value::TRUE]);
+//! edits.finish()?.apply(&mut list);
+//! assert_eq!(Value::root(&list).to_text().to_string(), r#"{"tags":[true,1.5]}"#);
+//! # Ok::<(), Box<dyn std::error::Error>>(())
+//! ```
+
+mod cursor;
+mod duplicates;
+mod edits;
+mod equality;
+mod format;
+mod limits;
+mod list;
+mod normalize;
+mod number;
+mod rewrite;
+mod scan;
+mod split;
+mod string;
+mod summary;
+#[cfg(test)]
+mod tests;
+mod text;
+mod tree;
+mod value;
+
+pub use edits::{Changes, Edits};
+pub use format::Format;
+pub use limits::{DEPTH_MAX, LimitError};
+pub use list::{List, ListMut};
+pub use normalize::ParseError;
+pub use number::Number;
+pub use string::write_string;
+pub use text::Text;
+pub use value::{Children, Members, Type, Value};

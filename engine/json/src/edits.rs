@@ -1,0 +1,308 @@
+//! Collects edits of values, validates them together, and turns them into splices of the text.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use crate::limits::{DEPTH_MAX, LimitError};
+use crate::list::{List, ListMut};
+use crate::rewrite::{Replacement, Splices, rewrite};
+use crate::scan::Scanner;
+use crate::split::Capacity;
+use crate::string::write_string;
+use crate::tree::Tree;
+use crate::value::{Delimiter, Type, Value};
+
+/// A batch of edits of one document, in any order.
+///
+/// Targets and indices refer to the unchanged document. A target of the wrong type is ignored, as
+/// is an edit inside a replaced or removed value. A removal overrides a replacement, and the last
+/// of repeated replacements wins. Insertions at one position keep the order of the calls.
+#[derive(Debug)]
+pub struct Edits<'a> {
+    list: &'a dyn List,
+    bytes_max: usize,
+    pending: Vec<Edit>,
+    /// The new text of all edits.
+    text: Vec<u8>,
+    /// Indices into `pending`, by the offset of the object and the name.
+    added_members: BTreeMap<(usize, String), usize>,
+}
+
+/// The list operations that carry out a batch of [`Edits`].
+#[derive(Debug)]
+#[must_use]
+pub struct Changes {
+    replacements: Vec<Replacement>,
+    removed_count: usize,
+}
+
+#[derive(Debug)]
+struct Edit {
+    target: Target,
+    /// In [`Edits::text`]. It is empty only for a removal, or an empty suffix.
+    new: Range<usize>,
+    is_too_deep: bool,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Target {
+    /// A value, or the empty range before the closing quote of a string.
+    Text { start: usize, end: usize },
+    /// The children between two delimiters of one container. An insertion has none between them.
+    Children { left: Delimiter, right: Delimiter },
+}
+
+impl<'a> Edits<'a> {
+    /// An empty batch, which may not grow the text of the document beyond `bytes_max`.
+    pub fn new(list: &'a dyn List, bytes_max: usize) -> Self {
+        let bytes_max = bytes_max.min(u32::MAX as usize);
+        let added_members = BTreeMap::new();
+        Self { list, bytes_max, pending: Vec::new(), text: Vec::new(), added_members }
+    }
+
+    /// Replaces any value, including the root.
+    pub fn replace(&mut self, target: Value<'a>, new: Value<'_>) {
+        let (start, end) = (target.offset(), target.offset() + target.text_bytes());
+        self.push(Target::Text { start, end }, target.depth(), None, &[new]);
+    }
+
+    /// Removes a member or an element. The root is ignored.
+    pub fn remove(&mut self, target: Value<'a>) {
+        if target.depth() > 0 {
+            self.remove_with_siblings(target, 0);
+        }
+    }
+
+    /// Removes the elements at these indices, as far as they exist.
+    pub fn remove_elements(&mut self, array: Value<'a>, indices: Range<usize>) {
+        if array.is_array()
+            && !indices.is_empty()
+            && let Some(first) = array.children().nth(indices.start)
+        {
+            self.remove_with_siblings(first, indices.len() - 1);
+        }
+    }
+
+    /// Appends a member. The object must not have one of that name, unless the batch removes it.
+    pub fn add_member(&mut self, object: Value<'a>, name: &str, new: Value<'_>) {
+        if !object.is_object() || self.is_too_large() {
+            return;
+        }
+        let index = self.pending.len();
+        self.push(Target::at_end_of(object), object.depth() + 1, Some(name), &[new]);
+        let first = *self.added_members.entry((object.offset(), name.into())).or_insert(index);
+        if first != index {
+            self.pending.swap_remove(first);
+        }
+    }
+
+    /// Inserts elements before `index`, or at the end if the array is shorter.
+    pub fn insert(&mut self, array: Value<'a>, index: usize, new: &[Value<'_>]) {
+        if !array.is_array() || new.is_empty() {
+            return;
+        }
+        let target = match array.children().next() {
+            Some(first) => Target::at(match index {
+                0 => first.delimiter_before(),
+                _ => first.delimiter_after(index - 1),
+            }),
+            None => Target::at_end_of(array),
+        };
+        self.push(target, array.depth() + 1, None, new);
+    }
+
+    /// Appends to the content of a string.
+    pub fn append_to_string(&mut self, string: Value<'a>, suffix: &str) {
+        if string.value_type() != Type::String || self.is_too_large() {
+            return;
+        }
+        let (quote, start) = (string.offset() + string.text_bytes() - 1, self.text.len());
+        write_string(suffix, &mut self.text);
+        let target = Target::Text { start: quote, end: quote };
+        self.pending.push(Edit { target, new: start + 1..self.text.len() - 1, is_too_deep: false });
+    }
+
+    /// Validates the batch, and computes the new elements.
+    ///
+    /// # Errors
+    ///
+    /// If the document would become too deep, or if it or the batch's new text would be too large.
+    pub fn finish(self) -> Result<Changes, LimitError> {
+        self.finish_with(Capacity::DEFAULT)
+    }
+
+    pub(crate) fn finish_with(mut self, capacity: Capacity) -> Result<Changes, LimitError> {
+        let too_large = LimitError::TooLarge { bytes_max: self.bytes_max };
+        if self.is_too_large() {
+            return Err(too_large);
+        }
+        self.pending.sort_by_key(Edit::sort_key);
+        self.pending.dedup_by(|next, kept| kept.absorb(next));
+        if self.pending.iter().any(|edit| edit.is_too_deep) {
+            return Err(LimitError::TooDeep);
+        }
+        let (tree, mut splices) = (Tree::new(self.list), Splices::default());
+        for run in self.pending.chunk_by(Edit::shares_delimiter_with) {
+            splices.push(|out| self.write_run(run, out));
+        }
+        // A document that exceeds a lowered limit can still shrink.
+        if splices.bytes_after(tree.text_bytes()) > self.bytes_max.max(tree.text_bytes()) {
+            return Err(too_large);
+        }
+        let removed_count = self.pending.iter().filter(|edit| edit.is_removal()).count();
+        Ok(Changes { replacements: rewrite(tree, splices, capacity), removed_count })
+    }
+
+    /// Once this holds, nothing more is copied.
+    fn is_too_large(&self) -> bool {
+        self.text.len() > self.bytes_max
+    }
+
+    fn remove_with_siblings(&mut self, first: Value<'a>, siblings: usize) {
+        let (left, right) = (first.delimiter_before(), first.delimiter_after(siblings));
+        self.push(Target::Children { left, right }, first.depth(), None, &[]);
+    }
+
+    fn push(&mut self, target: Target, depth: usize, name: Option<&str>, values: &[Value<'_>]) {
+        let start = self.text.len();
+        if let Some(name) = name {
+            write_string(name, &mut self.text);
+            self.text.push(b':');
+        }
+        for (index, value) in values.iter().enumerate() {
+            if self.is_too_large() {
+                break;
+            }
+            self.text.extend((index > 0).then_some(b','));
+            value.write(&mut self.text);
+        }
+        let is_too_deep = is_deeper_than(&self.text[start..], DEPTH_MAX - depth);
+        self.pending.push(Edit { target, new: start..self.text.len(), is_too_deep });
+    }
+
+    /// Writes the new text of edits that share delimiters. Returns the range that it replaces.
+    fn write_run(&self, run: &[Edit], out: &mut Vec<u8>) -> Range<usize> {
+        let new = run.iter().map(|edit| &self.text[edit.new.clone()]).filter(|it| !it.is_empty());
+        match (run[0].target, run[run.len() - 1].target) {
+            (Target::Children { left, .. }, Target::Children { right, .. }) => {
+                write_children(left, new, right, out)
+            }
+            (target, _) => {
+                new.for_each(|text| out.extend_from_slice(text));
+                target.range()
+            }
+        }
+    }
+}
+
+impl Changes {
+    /// Changes the list that the edits were made for, which must not have changed since. Edits that
+    /// keep the text as it is may cause no operation.
+    pub fn apply(&self, list: &mut dyn ListMut) {
+        // From last to first, so that the remaining indices stay valid.
+        self.replacements.iter().rev().for_each(|it| it.apply(list));
+    }
+
+    /// The number of removals, without those that another edit includes.
+    pub fn removed_count(&self) -> usize {
+        self.removed_count
+    }
+
+    /// The total length of the new elements.
+    pub fn written_bytes(&self) -> usize {
+        self.replacements.iter().map(|it| it.bytes.len()).sum()
+    }
+}
+
+impl Edit {
+    fn is_removal(&self) -> bool {
+        matches!(self.target, Target::Children { .. }) && self.new.is_empty()
+    }
+
+    /// At one offset, a container's replacement precedes insertions, which precede removals.
+    fn sort_key(&self) -> (usize, bool, bool) {
+        let is_inside = matches!(self.target, Target::Children { .. });
+        (self.target.range().start, is_inside, self.is_removal())
+    }
+
+    /// Takes the place of the next edit in the order, if that starts in text that this one deletes.
+    fn absorb(&mut self, next: &mut Self) -> bool {
+        let (range, next_range) = (self.target.range(), next.target.range());
+        if next_range.start >= range.end {
+            return false;
+        }
+        match (&mut self.target, next.target) {
+            // The range of an insertion into an empty container is its opening bracket.
+            (Target::Children { .. }, _) if !self.new.is_empty() => return false,
+            (Target::Children { right, .. }, Target::Children { right: further, .. })
+                if next_range.end > range.end =>
+            {
+                *right = further;
+            }
+            (Target::Text { .. }, Target::Text { .. }) if next_range == range => {
+                std::mem::swap(self, next);
+            }
+            _ => {}
+        }
+        true
+    }
+
+    fn shares_delimiter_with(&self, next: &Self) -> bool {
+        matches!(
+            (self.target, next.target),
+            (Target::Children { right, .. }, Target::Children { left, .. })
+                if left.offset() <= right.offset()
+        )
+    }
+}
+
+impl Target {
+    fn at(delimiter: Delimiter) -> Self {
+        Self::Children { left: delimiter, right: delimiter }
+    }
+
+    fn at_end_of(container: Value<'_>) -> Self {
+        let right = Delimiter::Closing(container.offset() + container.text_bytes() - 1);
+        if container.has_children() {
+            Self::at(right)
+        } else {
+            Self::Children { left: Delimiter::Opening(container.offset()), right }
+        }
+    }
+
+    fn range(self) -> Range<usize> {
+        match self {
+            Self::Text { start, end } => start..end,
+            Self::Children { left, right } => left.offset()..right.offset(),
+        }
+    }
+}
+
+/// Writes children with the commas that they and their neighbors need. Returns the replaced range,
+/// which includes `left` and `right` if they are commas.
+fn write_children<'a>(
+    left: Delimiter,
+    children: impl Iterator<Item = &'a [u8]>,
+    right: Delimiter,
+    out: &mut Vec<u8>,
+) -> Range<usize> {
+    let has_previous = !matches!(left, Delimiter::Opening(_));
+    let has_next = !matches!(right, Delimiter::Closing(_));
+    let mut needs_comma = has_previous;
+    for child in children {
+        out.extend(needs_comma.then_some(b','));
+        out.extend_from_slice(child);
+        needs_comma = true;
+    }
+    out.extend((needs_comma && has_next).then_some(b','));
+    left.offset() + usize::from(!has_previous)..right.offset() + usize::from(has_next)
+}
+
+fn is_deeper_than(text: &[u8], depth_max: usize) -> bool {
+    let mut deepest = 0;
+    // Each level takes two brackets.
+    if text.len() > 2 * depth_max {
+        Scanner::default().for_each(text, |_, depth| deepest = deepest.max(depth));
+    }
+    usize::from(deepest) > depth_max
+}
