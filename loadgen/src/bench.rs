@@ -15,12 +15,14 @@ use crate::protocol::{Http, NativeProtocol, Protocol, Resp};
 use crate::series::SeriesWriter;
 use crate::slot_map::SlotMap;
 use crate::target::ProtocolKind;
+use crate::workload::json::{Documents, JsonMix};
 use crate::workload::template::Template;
 use crate::workload::{Messaging, WorkloadKind};
 use crate::{clock, cpu};
 use consumer::Consumers;
 use generator::Generator;
 use generator::commands::{CommandGenerator, query_key_position};
+use generator::json::{self, JsonGenerator};
 use generator::key_value::KeyValueGenerator;
 use generator::producer::{Producer, Topics};
 use generator::ycsb::{Inserts, YcsbGenerator};
@@ -50,6 +52,7 @@ pub(crate) fn run(plan: &Plan) -> Result<Report, LoadgenError> {
         WorkloadKind::Commands(templates) => run.commands(templates),
         WorkloadKind::Ycsb { is_load_phase } => run.ycsb(*is_load_phase),
         WorkloadKind::Messaging(messaging) => run.messaging(*messaging),
+        WorkloadKind::Json(mix) => run.json(*mix),
     };
     Ok(Report::new(plan, &measured.map_err(LoadgenError::Runtime)?))
 }
@@ -81,6 +84,13 @@ impl Run<'_> {
         let plan = self.plan;
         let inserts = if is_load_phase { None } else { Some(Inserts::query(plan, &self.slots)?) };
         self.measure(|worker| Ok(YcsbGenerator::new(plan, inserts.as_ref(), worker)))
+    }
+
+    fn json(self, mix: JsonMix) -> Result<Measurements, String> {
+        let plan = self.plan;
+        json::check_target(plan, mix, &self.slots)?;
+        let documents = Documents::new(plan.value_size.bytes_max);
+        self.measure(|worker| JsonGenerator::new(plan, &documents, worker))
     }
 
     /// Consumers have threads of their own, so that sending does not delay their timestamps.

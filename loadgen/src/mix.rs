@@ -58,21 +58,28 @@ impl FromStr for OperationMix {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let shape = |part: &str| {
-            format!("{part:?} is not OP=N: use e.g. get=9,set=1 (get, set, incr, del)")
-        };
-        let mut sample_table = Vec::new();
-        for part in text.split(',') {
-            let (name, count) = part.split_once('=').ok_or_else(|| shape(part))?;
-            let op = Op::ALL.into_iter().find(|op| op.name() == name).ok_or_else(|| shape(part))?;
-            let count: usize = count.parse().map_err(|_| shape(part))?;
-            if sample_table.len().saturating_add(count) > RATIO_SUM_MAX {
-                return Err(format!("the weights must add up to at most {RATIO_SUM_MAX}"));
-            }
-            sample_table.extend(std::iter::repeat_n(op, count));
-        }
-        if sample_table.is_empty() { Err(shape(text)) } else { Ok(Self { sample_table }) }
+        let indexes = parse_ratio(text, &Op::ALL.map(Op::name))?;
+        Ok(Self { sample_table: indexes.into_iter().map(|op| Op::ALL[op]).collect() })
     }
+}
+
+/// Parses `NAME=N,...` into indexes of `names`, each repeated as often as its weight.
+pub(crate) fn parse_ratio(text: &str, names: &[&str]) -> Result<Vec<usize>, String> {
+    let shape = |part: &str| {
+        let all = names.join(", ");
+        format!("{part:?} is not OP=N: use e.g. {}=9,{}=1 ({all})", names[0], names[1])
+    };
+    let mut indexes = Vec::new();
+    for part in text.split(',') {
+        let (name, count) = part.split_once('=').ok_or_else(|| shape(part))?;
+        let op = names.iter().position(|known| *known == name).ok_or_else(|| shape(part))?;
+        let count: usize = count.parse().map_err(|_| shape(part))?;
+        if indexes.len().saturating_add(count) > RATIO_SUM_MAX {
+            return Err(format!("the weights must add up to at most {RATIO_SUM_MAX}"));
+        }
+        indexes.extend(std::iter::repeat_n(op, count));
+    }
+    if indexes.is_empty() { Err(shape(text)) } else { Ok(indexes) }
 }
 
 /// Maximum sum of a ratio's parts. Each takes one byte, so the table fits the L1 cache.

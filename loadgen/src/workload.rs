@@ -1,9 +1,11 @@
 //! What a benchmark sends. `bench::generator` turns a workload into requests.
 
 pub(crate) mod flags;
+pub(crate) mod json;
 pub(crate) mod template;
 
 use crate::mix::{Op, OperationMix};
+use json::{JsonMix, JsonOp};
 use piccolo_resp::client::{Cause, ServerError};
 use template::Template;
 
@@ -30,6 +32,7 @@ pub(crate) enum WorkloadKind {
         is_load_phase: bool,
     },
     Messaging(Messaging),
+    Json(JsonMix),
 }
 
 /// An operation of YCSB's core workloads.
@@ -94,6 +97,11 @@ impl Workload {
         let weight = |op| weights.iter().find(|(of, _)| *of == op).map_or(0, |(_, weight)| *weight);
         let operations = YcsbOp::ALL.map(|op| (op.name().to_owned(), weight(op))).into();
         Self { kind: WorkloadKind::Ycsb { is_load_phase }, operations }
+    }
+
+    fn json(mix: JsonMix) -> Self {
+        let operations = JsonOp::NAMES.map(str::to_owned).into_iter().zip(mix.0).collect();
+        Self { kind: WorkloadKind::Json(mix), operations }
     }
 
     pub(crate) fn messaging(&self) -> Option<Messaging> {

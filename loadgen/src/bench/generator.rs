@@ -1,6 +1,7 @@
 //! Generates the requests of one worker, with a generator for each kind of workload.
 
 pub(super) mod commands;
+pub(super) mod json;
 pub(super) mod key_value;
 pub(super) mod producer;
 pub(super) mod ycsb;

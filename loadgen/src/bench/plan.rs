@@ -115,7 +115,9 @@ impl Plan {
 
     /// The key formats for values and for counters.
     pub(crate) fn key_formatters(&self) -> Result<[KeyFormatter; 2], String> {
-        let prefix = self.key_prefix.as_deref().unwrap_or("key:");
+        // Documents need their own keys: JSON.SET fails on a string.
+        let is_json = matches!(self.workload.kind, WorkloadKind::Json(_));
+        let prefix = self.key_prefix.as_deref().unwrap_or(if is_json { "doc:" } else { "key:" });
         let size = self.key_size.unwrap_or(prefix.len() + KEY_DIGITS_DEFAULT);
         let has_counters = match &self.workload.kind {
             WorkloadKind::KeyValue(mix) => mix.weight_of(Op::Increment) > 0,

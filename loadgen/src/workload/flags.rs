@@ -2,6 +2,7 @@
 
 use clap::{Args, ValueEnum};
 
+use super::json::{DOCUMENT_BYTES_MIN, JsonMix};
 use super::template::{Part, Template};
 use super::{Messaging, OPERATIONS_MAX, Workload, WorkloadKind, YcsbOp};
 use crate::cli::{number, one_to};
@@ -21,13 +22,14 @@ pub(crate) struct DataFlags {
     /// Number of keys, records, queues or channels [default: 1m; 1 for queue and pubsub]
     #[arg(short = 'r', long, value_name = "N", value_parser = number)]
     keys: Option<u64>,
-    /// Start of every key [default: "key:"; none with --workload]
+    /// Start of every key [default: "key:"; "doc:" for json; none for other --workload]
     #[arg(long, value_name = "TEXT")]
     pub(crate) key_prefix: Option<String>,
     /// Key size [default: the prefix and 12 digits]
     #[arg(long, value_name = "BYTES", value_parser = one_to(4096))]
     pub(crate) key_size: Option<u32>,
-    /// Size of a value, field or message, or a range such as 64..4096 [default: 100]
+    /// Size of a value, field, message or document, or a range such as 64..4096 [default: 100;
+    /// 1000 for json]
     #[arg(short = 'd', long, value_name = "BYTES")]
     value_size: Option<ValueSizeRange>,
     /// TTL of written keys; 0 for none
@@ -48,6 +50,9 @@ pub(crate) struct MixFlags {
     #[arg(long, value_name = "N", value_delimiter = ',')]
     #[arg(value_parser = one_to(RATIO_SUM_MAX as u32))]
     command_ratio: Vec<u32>,
+    /// Weights for --workload json [default: get-field=4,set-field=4,get-root=1,set-root=1]
+    #[arg(long, value_name = "OP=N,...", value_parser = JsonMix::parse)]
+    json_ratio: Option<JsonMix>,
     /// Key distribution: uniform, zipf:EXPONENT, scrambled, latest or seq [default: uniform, or
     /// YCSB's]
     #[arg(long)]
@@ -75,6 +80,8 @@ enum Preset {
     Queue,
     /// PUBLISH and SUBSCRIBE, with end-to-end latency
     Pubsub,
+    /// JSON.GET and JSON.SET of single fields and whole documents
+    Json,
 }
 
 impl Preset {
@@ -87,7 +94,7 @@ impl Preset {
             Self::D => &[(Read, 95), (Insert, 5)],
             Self::E => &[(Scan, 95), (Insert, 5)],
             Self::F => &[(Read, 50), (ReadModifyWrite, 50)],
-            Self::Queue | Self::Pubsub => return None,
+            Self::Queue | Self::Pubsub | Self::Json => return None,
         })
     }
 }
@@ -99,12 +106,13 @@ impl DataFlags {
     }
 
     pub(crate) fn value_size(&self) -> ValueSizeRange {
-        self.value_size.unwrap_or(ValueSizeRange { bytes_min: 100, bytes_max: 100 })
+        let bytes = if self.is_json() { 1000 } else { 100 };
+        self.value_size.unwrap_or(ValueSizeRange { bytes_min: bytes, bytes_max: bytes })
     }
 
     pub(crate) fn key_distribution(&self, mix: &MixFlags) -> KeyDistribution {
         mix.dist.unwrap_or(match self.workload {
-            None | Some(Preset::Queue | Preset::Pubsub) => KeyDistribution::Uniform,
+            None | Some(Preset::Queue | Preset::Pubsub | Preset::Json) => KeyDistribution::Uniform,
             Some(Preset::D) => KeyDistribution::Latest,
             Some(_) => KeyDistribution::Scrambled,
         })
@@ -114,6 +122,7 @@ impl DataFlags {
     pub(crate) fn workload(&self, mix: &MixFlags, clients: u32) -> Result<Workload, String> {
         let workload = match self.workload.map(Preset::ycsb_weights) {
             Some(Some(weights)) => Workload::ycsb(weights, false),
+            Some(None) if self.is_json() => self.json(mix)?,
             Some(None) => self.messaging(mix, clients),
             None if self.command.is_empty() => {
                 Workload::key_value(mix.ratio.clone().map_or_else(|| "get=9,set=1".parse(), Ok)?)
@@ -135,8 +144,20 @@ impl DataFlags {
                 let wrong = "load takes one --command, with one __key__ or __rand_int__";
                 if (templates.len(), draws) == (1, 1) { Ok(workload) } else { Err(wrong.into()) }
             }
+            WorkloadKind::Json(_) => Ok(Workload::json(JsonMix::LOAD)),
             WorkloadKind::Messaging(_) => Err("queue and pubsub need no load: use run".to_owned()),
         }
+    }
+
+    fn is_json(&self) -> bool {
+        self.workload == Some(Preset::Json)
+    }
+
+    fn json(&self, mix: &MixFlags) -> Result<Workload, String> {
+        if self.value_size().bytes_min < DOCUMENT_BYTES_MIN {
+            return Err(format!("--value-size must be at least {DOCUMENT_BYTES_MIN} for json"));
+        }
+        Ok(Workload::json(mix.json_ratio.unwrap_or(JsonMix::DEFAULT)))
     }
 
     fn messaging(&self, mix: &MixFlags, clients: u32) -> Workload {
@@ -186,16 +207,18 @@ impl DataFlags {
         let preset = (self.workload.is_some(), "with --workload");
         let commands = (!self.command.is_empty(), "with --command");
         let no_messages = (workload.messaging().is_none(), "without --workload queue or pubsub");
+        let no_json = (!self.is_json(), "without --workload json");
         let rules = [
             ("--keys", self.keys.is_some(), no_draw),
             ("--dist", mix.dist.is_some(), no_draw),
             ("--key-prefix", self.key_prefix.is_some(), no_key),
             ("--key-size", self.key_size.is_some(), no_key),
-            ("--key-size", self.key_size.is_some(), preset),
+            ("--key-size", self.key_size.is_some() && !self.is_json(), preset),
             ("--value-size", self.value_size.is_some(), no_data),
             ("--ttl", self.ttl > 0, preset),
             ("--ttl", self.ttl > 0, commands),
             ("--command-ratio", !mix.command_ratio.is_empty(), (!commands.0, "without --command")),
+            ("--json-ratio", mix.json_ratio.is_some(), no_json),
             ("--consumers", mix.consumers.is_some(), no_messages),
         ];
         match rules.iter().find(|(_, is_given, (is_ignored, _))| *is_given && *is_ignored) {

@@ -194,6 +194,7 @@ fn a_workload_that_the_server_rejects_ends_with_one_line() {
         ("--command 'LPUSH text a'", "rejects lpush: WRONGTYPE"),
         ("--db 99", "DB index is out of range"),
         ("--workload a", "has 0 of 1000000 YCSB records"),
+        ("--workload json", "has no JSON commands"),
         ("--workload queue --rate 10 --user app", "rejects a consumer: NOPERM"),
     ] {
         assert_fails(&format!("{} -t 2 --duration 2m {flags}", server.url()), 1, cause);
@@ -226,6 +227,10 @@ fn a_wrong_workload_is_refused_before_connecting() {
         ("@ --workload queue", "need --rate"),
         ("@ --workload queue --rate 1 -d 15", "at least 16"),
         ("@ --workload pubsub --rate 1 -r 1m", "at most 10000"),
+        ("@ --workload json -d 64..1000", "at least 65"),
+        ("@ --workload json --json-ratio get=1", "e.g. get-field=9,set-field=1"),
+        ("@ --json-ratio get-root=1", "without --workload json"),
+        ("http://@ --workload json", "need RESP"),
         ("@/1 --db 2", "different databases"),
         ("@ --series out.txt", ".csv"),
         ("@ --interval 150ms", "multiple of 100ms"),
