@@ -20,6 +20,8 @@ FLOOR = _path("PICCOLO_FLOOR", "release/examples/floor")
 REDIS_SERVER = os.environ.get("PICCOLO_REDIS_SERVER") or "redis-server"
 # A second baseline for the benchmark of commands, such as a current Redis beside Valkey.
 SECOND_REDIS_SERVER = os.environ.get("PICCOLO_SECOND_REDIS_SERVER")
+# The library of valkey-json, which the benchmark of documents loads into REDIS_SERVER.
+JSON_MODULE = os.environ.get("PICCOLO_JSON_MODULE")
 WEED = _path("PICCOLO_WEED", "tools/seaweedfs/bin/weed")
 NODE_MODULES = _path("PICCOLO_NODE_MODULES", "node/node_modules")
 
