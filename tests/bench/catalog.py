@@ -42,17 +42,6 @@ BENCHMARKS = {
     "more-commands": Benchmark(
         "CPU of PFADD, GEOADD, HEXPIRE, FCALL", python("bench.more_commands"), (NODE, *REDIS)
     ),
-    "tail-latency": Benchmark(
-        "p99 of each common command", python("bench.tail_latency"), (NODE, LOADGEN, *REDIS)
-    ),
-    "chart": Benchmark(
-        "a chart by `loadgen compare`", python("bench.chart"), (NODE, LOADGEN, REDIS_SERVER)
-    ),
-    "empty-store": Benchmark(
-        "latency of DBSIZE, FLUSHALL, KEYS and SCAN without keys",
-        python("bench.empty_store"),
-        (NODE, REDIS_SERVER),
-    ),
     "startup": Benchmark(
         "time to the first SET, and memory when empty",
         python("bench.startup"),
@@ -64,7 +53,6 @@ BENCHMARKS = {
     "replicated": Benchmark(
         "CPU with three replicas beside a Redis Cluster", python("bench.replicated"), (NODE, *REDIS)
     ),
-    "forwarded": Benchmark("CPU of a forwarded GET", python("bench.forwarded"), (NODE, *REDIS)),
     "cluster": Benchmark(
         "CPU and latency with three replicas", python("bench.cluster"), (NODE, LOADGEN, *REDIS)
     ),
@@ -86,6 +74,11 @@ BENCHMARKS = {
     ),
     "collections": Benchmark(
         "CPU and memory of collections", python("bench.collections"), (NODE, *REDIS)
+    ),
+    "documents": Benchmark(
+        "CPU, memory and WAL bytes of JSON beside valkey-json",
+        python("bench.documents", "--exit-zero"),
+        (NODE, REDIS_SERVER),
     ),
     "sizes": Benchmark("CPU of a replicated SET of 1 and 10 MiB", python("bench.sizes"), (NODE,)),
     "large-values": Benchmark(

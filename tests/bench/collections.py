@@ -114,6 +114,8 @@ def report(servers, kind, size, args):
     of, commands = f"{kind} of {size:,}", filling(kind, size, args.elements)
     measure = partial(fill, commands=commands, elements=args.elements)
     row(servers, of, "resident_bytes", 1, measure)
+    if args.memory_only:
+        return
     if size > SMALL:
         for command in (f"RENAME {KEY}copy {KEY}renamed", f"DEL {KEY}copy"):
             measure = partial(milliseconds, command=command)
@@ -167,6 +169,7 @@ def main():
     parser.add_argument("--elements", type=int, default=1_000_000)
     parser.add_argument("--kinds", nargs="+", choices=[*KINDS, QUEUES], default=[*KINDS, QUEUES])
     parser.add_argument("--pipelines", nargs="+", type=int, choices=CALLS, default=CALLS)
+    parser.add_argument("--memory-only", action="store_true")
     args = parser.parse_args()
     print("| workload | unit | piccolo | redis-server | ratio |\n|---|---|---:|---:|---:|")
     for kind in args.kinds:

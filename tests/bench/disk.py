@@ -35,7 +35,7 @@ from tests.harness.waiting import until
 
 # By pipeline depth: the share of --calls in one measurement, and the maximum CPU ratio to a node
 # without a disk and to redis-server.
-COST_GOALS = {1: (0.1, 1.05, 0.85), 16: (1, 1.6, 0.50)}
+COST_GOALS = {1: (0.03, 1.05, 0.85), 16: (1, 1.6, 0.50)}
 STILL_SECONDS = 3
 
 

@@ -117,7 +117,8 @@ def main():
     parser.add_argument("--rate", type=int, default=2000)
     parser.add_argument("--seconds", type=int, default=25)
     options = parser.parse_args()
-    flags = [*ONE_SHARD, f"--replicas={options.replicas}"]
+    # Otherwise the leaders would gather on the first node during a measurement.
+    flags = [*ONE_SHARD, f"--replicas={options.replicas}", "--leader-placement=spread"]
     with cluster(options.piccolo, 3, flags) as nodes, contextlib.ExitStack() as stack:
 
         def join():

@@ -63,10 +63,11 @@ def main():
     parser.add_argument("--piccolo", default=PICCOLO)
     parser.add_argument("--nodes", type=int, nargs="+", default=[3, 12], help="3 or more each")
     parser.add_argument("--seconds", type=float, default=30)
+    parser.add_argument("--calm-seconds", type=float, default=CALM_SECONDS, help="before measuring")
     args = parser.parse_args()
     for count in args.nodes:
         with cluster(args.piccolo, count) as nodes:
-            time.sleep(CALM_SECONDS)
+            time.sleep(args.calm_seconds)
             datagrams, links, percent = rates(nodes, args.seconds)
             print(
                 f"one of {count} nodes: {datagrams:.1f} kB/s of datagrams, {links:.1f} on links,"

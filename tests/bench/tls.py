@@ -97,7 +97,7 @@ def idle_bytes(server: Server, port: int, pem: Path, value: bytes, connections: 
 
 
 def measure_memory(args: argparse.Namespace, pem: Path) -> None:
-    for size in VALUE_BYTES:
+    for size in args.sizes:
         workload, found = f"after a value of {size:,} bytes", {}
         # New servers, so that no freed memory is reused.
         with both_servers(args.piccolo, pem) as servers:
@@ -115,6 +115,7 @@ def main() -> None:
     parser.add_argument("--keys", type=int, default=1_000_000)
     parser.add_argument("--calls", type=int, default=600_000, help="per round at pipeline 16")
     parser.add_argument("--connections", type=int, default=800, help="idle ones")
+    parser.add_argument("--sizes", type=int, nargs="+", default=VALUE_BYTES, help="of their values")
     args = parser.parse_args()
     with tempfile.TemporaryDirectory() as folder:
         pem = make_certificate(Path(folder))

@@ -9,7 +9,7 @@ from tests.bench.catalog import BENCHMARKS
 from tests.bench.deployed.cells import ONE_NODE, SPREAD
 from tests.bench.report import pages
 from tests.bench.report.cli import TEMPLATE
-from tests.bench.report.results import Result, Setup
+from tests.bench.report.results import Result, SavedResults, Setup
 from tests.bench.report.sections import CPU, SECTIONS
 from tests.bench.report.tables import Table
 from tests.bench.samples import Sample
@@ -61,8 +61,8 @@ def test_a_missing_figure_leaves_its_cell_empty_and_a_row_without_figures_is_dro
 def test_the_page_names_the_run_and_has_every_section() -> None:
     page = pages.performance(TEMPLATE.read_text(), whole_run())
     for fact in ("2026-01-02", "0123abcd", "Some CPU, 2 cores", "8 GiB", "Linux 6.1", "9.1.0"):
-        assert fact in page
-    assert page.count("```\ntests/bench/run some\n```") == page.count("\n## ") == len(SECTIONS)
+        assert fact in page.replace("\n", " ")
+    assert page.count("```\ntests/bench/run some\n```") == len(SECTIONS)
 
 
 def test_every_section_runs_a_listed_benchmark() -> None:
@@ -103,20 +103,11 @@ def test_sections_of_different_builds_are_refused() -> None:
         pages.performance("", results)
 
 
-def test_an_update_replaces_only_its_section_and_names_its_run() -> None:
-    template = TEMPLATE.read_text()
-    old = pages.performance(template, whole_run())
-    new = pages.updated_performance(template, old, {"rest": result(8, began="2026-05-06T07:00")})
-    pairs = zip(old.split("\n## "), new.split("\n## "), strict=True)
-    [changed] = [after for before, after in pairs if after != before]
-    assert changed.startswith("REST") and "| GET | 8.00 |" in changed and "2026-05-06" in changed
-
-
-def test_an_update_that_would_leave_out_a_section_is_refused() -> None:
-    results = whole_run()
-    del results["rest"]
-    with pytest.raises(pages.RenderError, match=r"measure it too: rest$"):
-        pages.updated_performance(TEMPLATE.read_text(), "# Performance\n", results)
+def test_a_resumed_run_keeps_only_the_results_of_its_own_build(tmp_path: Path) -> None:
+    SavedResults(tmp_path).save("rest", result(build="new"))
+    SavedResults(tmp_path).save("tls", result(build="old"))
+    setup = result(build="new")["setup"]
+    assert SavedResults(tmp_path).missing(["json", "rest", "tls"], setup) == ["json", "tls"]
 
 
 def test_recorded_samples_are_read_back_in_order(

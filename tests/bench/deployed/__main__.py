@@ -75,6 +75,8 @@ def parse() -> argparse.Namespace:
     seconds = "of one measurement; default: 0.4, local-reads 0.6, queues 1, overload 2"
     add("--seconds", type=float, help=seconds)
     add("--exit-zero", action="store_true", help="only print a missed floor")
+    add = parser.add_argument_group("workloads").add_argument
+    add("--spread", action="store_true", help="keep the leaders from gathering between rounds")
     add = parser.add_argument_group("round-trips and queues").add_argument
     add("--fsync-ms", type=int, default=2, help="least time of an fsync; default: %(default)s")
     add("--warm-up-seconds", type=int, default=30, help="at most; default: %(default)s")
@@ -116,8 +118,9 @@ def measure_disk() -> Sample:
 def measure_workloads(args: argparse.Namespace, hosts: Sequence[Host]) -> Iterator[Sample]:
     with contextlib.ExitStack() as stack:
         started = []
+        flags = [*servers.UNPACED, *(["--leader-placement=spread"] if args.spread else [])]
         for shards in args.shards:
-            launcher = servers.piccolo([args.piccolo], hosts, shards, flags=servers.UNPACED)
+            launcher = servers.piccolo([args.piccolo], hosts, shards, flags=flags)
             started.append((results.SHARDS[shards], stack.enter_context(launcher)[0]))
         for name, used in ((results.VALKEY, hosts[:1]), (results.VALKEY_WAIT, hosts[:REPLICAS])):
             started.append((name, stack.enter_context(servers.valkey([args.valkey], used))))

@@ -1,4 +1,8 @@
-"""Transactions on one hot key from few and from too many clients, beside writes of other keys."""
+"""Transactions on one hot key from few and from too many clients, beside writes of other keys.
+
+Each transaction increments the hot key and its client's own key. A client pauses after BUSY, and
+reconnects after a timeout. Percentiles cover only the successful attempts.
+"""
 
 import contextlib
 import threading

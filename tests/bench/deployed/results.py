@@ -109,6 +109,16 @@ def _latencies(clients: int) -> Table:
     return Table(f"ms with {_counted(clients)}", columns)
 
 
+def _summary(clients: int) -> Table:
+    servers = {"Piccolo": SHARDS[1], VALKEY: VALKEY, VALKEY_WAIT: VALKEY_WAIT}
+    columns = [rate(f"{name}, ops/s", server, clients) for name, server in servers.items()]
+    columns += [
+        figure(f"{name}, p99, ms", subject(server, clients), "p99_ms", 1)
+        for name, server in servers.items()
+    ]
+    return Table(_counted(clients), columns)
+
+
 _QUEUE_RATIO = ratio("ratio", "database 0", "per_second", "database 16")
 _OVERLOAD_RATIO = figure("ratio", "overload", "ratio")
 _UNRELATED = figure("other keys, maximum, ms", "overload", "unrelated_ms", 0, summary=max)
@@ -121,6 +131,7 @@ ROUND_TRIP_TABLES = [
     Table("slots led, %", [figure(name, name, "led_percent", 0) for name in PLACEMENTS.values()]),
 ]
 WORKLOAD_TABLES = [*map(_rates, CLIENTS), *map(_latencies, CLIENTS), _DISK]
+WORKLOAD_SUMMARIES = [*map(_summary, CLIENTS), _DISK]
 QUEUE_TABLE = Table(
     "library",
     [

@@ -1,20 +1,20 @@
 """Runs fixed benchmarks, and rewrites docs/reference/performance.md and the README's table.
 
-Takes about 35 minutes on two cores, which must be otherwise idle. It needs root, Valkey and Redis:
+Takes about 20 minutes on two cores, which must be otherwise idle. It needs root, Valkey, Redis,
+and a build of the module valkey-json:
 
   micromamba create -p DIR -c conda-forge valkey-server=9.1
   micromamba create -p OTHER -c conda-forge redis-server=8.8
   tests/bench/run report --valkey DIR/bin/valkey-server --redis OTHER/bin/redis-server
+    --json-module libjson.so
 
 Each section's results are saved when it finishes, and a failed section does not stop the others.
 The pages are written only if all sections have results from the same build and machine.
-With --keep, only the named sections are replaced, and each says which run it is from.
 """
 
 import argparse
 import contextlib
 import datetime
-import json
 import os
 import shlex
 import shutil
@@ -28,10 +28,17 @@ from pathlib import Path
 from tests.bench import samples
 from tests.bench.catalog import BENCHMARKS, BUILDS, build
 from tests.bench.report import pages
-from tests.bench.report.results import Result, Setup, current_commit, current_setup, output
+from tests.bench.report.results import (
+    Result,
+    SavedResults,
+    Setup,
+    current_commit,
+    current_setup,
+    output,
+)
 from tests.bench.report.sections import SECTIONS
 from tests.harness.packages import require_programs
-from tests.harness.project import REDIS_SERVER, ROOT, TARGET
+from tests.harness.project import JSON_MODULE, REDIS_SERVER, ROOT, TARGET
 from tests.harness.usage import stolen_s
 
 TEMPLATE = Path(__file__).with_name("performance.template")
@@ -44,11 +51,11 @@ CLEANUP_SECONDS = 5
 def main(words: list[str]) -> None:
     args = _parse(words)
     folder = args.results or TARGET / "bench" / ("quick" if args.quick else "report")
-    folder.mkdir(parents=True, exist_ok=True)
+    saved = SavedResults(folder)
     if not args.render:
-        _run_sections(args, folder)
+        _run_sections(args, saved)
     try:
-        _write_pages(folder, args.sections if args.keep else [])
+        _write_pages(saved)
     except pages.RenderError as error:
         raise SystemExit(f"no page was written; {error}") from None
 
@@ -63,45 +70,51 @@ def _parse(words: list[str]) -> argparse.Namespace:
     add("sections", nargs="*", metavar="SECTION", help=f"run only these: {', '.join(SECTIONS)}")
     add("--valkey", default="valkey-server", metavar="PROGRAM", help="default: on the PATH")
     add("--redis", default="redis-server", metavar="PROGRAM", help="default: on the PATH")
+    add("--json-module", type=Path, default=JSON_MODULE, metavar="FILE", help="of valkey-json")
+    add("--resume", action="store_true", help="skip sections that have results from this build")
     add("--render", action="store_true", help="run nothing, and use the saved results")
-    add("--keep", action="store_true", help="leave the other sections of the page as they are")
     add("--quick", action="store_true", help="tiny sizes; writes the pages beside the results")
     add("--results", type=Path, metavar="DIR", help="default: target/bench/report or quick")
     args = parser.parse_args(words)
     if unknown := [name for name in args.sections if name not in SECTIONS]:
         parser.error(f"no section is called {unknown[0]}: see --help")
-    if args.keep and not args.sections:
-        parser.error("--keep needs a SECTION to replace")
-    if args.render and args.sections and not args.keep:
-        parser.error("--render takes a SECTION only with --keep")
+    if args.render and (args.sections or args.resume):
+        parser.error("--render takes neither a SECTION nor --resume")
+    needs_module = not args.render and "json" in (args.sections or SECTIONS)
+    if needs_module and not (args.json_module and args.json_module.is_file()):
+        parser.error("--json-module must name valkey-json's libjson.so")
     return args
 
 
-def _run_sections(args: argparse.Namespace, folder: Path) -> None:
-    valkey = _prepare(args.valkey, args.sections if args.keep else [*SECTIONS])
+def _run_sections(args: argparse.Namespace, saved: SavedResults) -> None:
+    names = args.sections or [*SECTIONS]
+    valkey = _prepare(args.valkey)
     setup = current_setup(valkey, args.redis, args.quick)
     servers = {"PICCOLO_REDIS_SERVER": valkey, "PICCOLO_SECOND_REDIS_SERVER": args.redis}
-    if not args.sections:
+    if args.json_module:
+        servers["PICCOLO_JSON_MODULE"] = str(args.json_module.resolve())
+    if args.resume:
+        names = saved.missing(names, setup)
+    elif not args.sections:
         # If this run is interrupted, an earlier run must not fill its gaps.
-        for name in SECTIONS:
-            (folder / f"{name}.json").unlink(missing_ok=True)
+        saved.discard(names)
     failed = []
-    for name in args.sections or SECTIONS:
+    for name in names:
         print(f"\n==== {name}", flush=True)
         if result := _measure(name, setup, servers):
-            (folder / f"{name}.json").write_text(json.dumps(result, indent=1))
+            saved.save(name, result)
         else:
             failed.append(name)
     if failed:
         raise SystemExit(f"no page was written; repeat the failed sections: {' '.join(failed)}")
 
 
-def _prepare(valkey: str, sections: list[str]) -> str:
+def _prepare(valkey: str) -> str:
     """Exits at once if any section would lack a program. Returns the path of Valkey."""
     path = shutil.which(valkey)
     if not path or not output(path, "--version").startswith("Valkey"):
         raise SystemExit(f"{valkey} is missing or is not Valkey: see tests/bench/run report --help")
-    runs = (run for name in sections for run in SECTIONS[name].runs)
+    runs = (run for section in SECTIONS.values() for run in section.runs)
     benchmarks = [BENCHMARKS[run.benchmark] for run in runs]
     needs = {need for benchmark in benchmarks for need in benchmark.needs}
     require_programs(*sorted(needs - {*BUILDS, REDIS_SERVER}))
@@ -146,23 +159,14 @@ def _succeeds(command: list[str], variables: dict[str, str]) -> bool:
         process.wait()
 
 
-def _write_pages(folder: Path, only: list[str]) -> None:
-    """Writes all sections if `only` is empty."""
-    files = {name: folder / f"{name}.json" for name in only or SECTIONS}
-    results: dict[str, Result] = {
-        name: json.loads(file.read_text()) for name, file in files.items() if file.exists()
+def _write_pages(saved: SavedResults) -> None:
+    results = saved.load(SECTIONS)
+    texts = {
+        PAGE: pages.performance(TEMPLATE.read_text(), results),
+        README: pages.readme((ROOT / README).read_text(), results[pages.HEADLINE_SECTION]),
     }
-    if missing := [name for name in only if name not in results]:
-        raise pages.RenderError(f"sections without results: {' '.join(missing)}")
-    template = TEMPLATE.read_text()
-    if only:
-        texts = {PAGE: pages.updated_performance(template, (ROOT / PAGE).read_text(), results)}
-    else:
-        texts = {PAGE: pages.performance(template, results)}
-    if headline := results.get(pages.HEADLINE_SECTION):
-        texts[README] = pages.readme((ROOT / README).read_text(), headline)
     is_quick = any(result["setup"]["is_quick"] for result in results.values())
     for name, text in texts.items():
-        path = folder / Path(name).name if is_quick else ROOT / name
+        path = saved.folder / Path(name).name if is_quick else ROOT / name
         path.write_text(text)
         print(f"wrote {path}")

@@ -1,6 +1,5 @@
 """Renders the pages from saved results, without any I/O."""
 
-import re
 import string
 import textwrap
 from collections.abc import Mapping, Sequence
@@ -30,23 +29,6 @@ def performance(template: str, results: Mapping[str, Result]) -> str:
     _require_one_run(results)
     sections = {name: _section(name, results[name]) for name in SECTIONS}
     return _Template(template).substitute(sections, run=_run(results))
-
-
-def updated_performance(template: str, page: str, results: Mapping[str, Result]) -> str:
-    """`page` with these sections replaced. The others keep the text that fits their figures."""
-    old, parts = _by_heading(page), []
-    sections = {
-        name: f"{_section(name, one)}\n\n{_separate_run(one)}" for name, one in results.items()
-    }
-    for heading, text in _by_heading(template).items():
-        [name] = _Template(text).get_identifiers()
-        if name in sections:
-            parts.append(_Template(text).substitute(sections))
-        elif heading in old:
-            parts.append(old[heading])
-        else:
-            raise RenderError(f"the page has no such section yet, so measure it too: {name}")
-    return "\n\n".join(parts) + "\n"
 
 
 def readme(text: str, deployed: Result) -> str:
@@ -89,22 +71,6 @@ def _filled(text: str) -> str:
     return textwrap.fill(text, LINE_COLUMNS_MAX, break_on_hyphens=False)
 
 
-def _by_heading(page: str) -> dict[str, str]:
-    return {part.partition("\n")[0]: part.strip() for part in re.split(r"\n(?=## )", page)}
-
-
-def _separate_run(result: Result) -> str:
-    setup = result["setup"]
-    speed = " (nearly `release` speed)" if setup["profile"] == "cases" else ""
-    return _filled(
-        f"This section is from a separate run on {result['began'][:10]}: commit {result['commit']},"
-        f" Cargo profile `{setup['profile']}`{speed},"
-        f" Valkey {setup['versions']['Valkey']}, Redis {setup['versions']['Redis']},"
-        f" {setup['cores']} cores of {setup['cpu']},"
-        f" {result['seconds']:.0f} s with {result['stolen_seconds']:.1f} s of CPU steal."
-    )
-
-
 def _require_one_run(results: Mapping[str, Result]) -> None:
     if missing := [name for name in SECTIONS if name not in results]:
         raise RenderError(f"sections without results: {' '.join(missing)}")
@@ -118,18 +84,14 @@ def _run(results: Mapping[str, Result]) -> str:
     setup = first["setup"]
     seconds = sum(result["seconds"] for result in results.values())
     stolen = sum(result["stolen_seconds"] for result in results.values())
-    rows = {
-        "date": first["began"][:10],
-        "commit": first["commit"],
-        "CPU": f"{setup['cpu']}, {setup['cores']} cores",
-        "memory": f"{setup['memory_gib']} GiB",
-        "kernel": setup["kernel"],
-        "versions": ", ".join(f"{name} {number}" for name, number in setup["versions"].items()),
-        "duration": f"{seconds:.0f} s, with {stolen:.1f} s of CPU steal",
-    }
-    if setup["is_quick"]:
-        rows["sizes"] = "**`--quick`: the figures mean nothing**"
-    return "\n".join(["| | |", "|---|---|", *(f"| {name} | {rows[name]} |" for name in rows)])
+    versions = ", ".join(f"{name} {number}" for name, number in setup["versions"].items())
+    warning = " **With `--quick`, the figures mean nothing.**" if setup["is_quick"] else ""
+    return _filled(
+        f"All figures are from a `{setup['profile']}` build of commit {first['commit']}, measured"
+        f" on {first['began'][:10]} in {seconds:.0f} s with {stolen:.1f} s of CPU steal"
+        f" ({setup['cpu']}, {setup['cores']} cores, {setup['memory_gib']} GiB, {setup['kernel']};"
+        f" {versions}).{warning}"
+    )
 
 
 def _section(name: str, result: Result) -> str:

@@ -1,10 +1,12 @@
 """What is saved of each section: its samples, and the machine and programs that produced them."""
 
 import hashlib
+import json
 import os
 import platform
 import re
 import subprocess
+from collections.abc import Iterable
 from pathlib import Path
 from typing import TypedDict
 
@@ -35,6 +37,36 @@ class Result(TypedDict):
     stolen_seconds: float
     commands: list[str]
     samples: list[Sample]
+
+
+class SavedResults:
+    """A folder with a file for each finished section."""
+
+    def __init__(self, folder: Path) -> None:
+        folder.mkdir(parents=True, exist_ok=True)
+        self.folder = folder
+
+    def save(self, name: str, result: Result) -> None:
+        # An interruption must not leave half a file.
+        partial = self._file(name).with_suffix(".partial")
+        partial.write_text(json.dumps(result, indent=1))
+        partial.replace(self._file(name))
+
+    def discard(self, names: Iterable[str]) -> None:
+        for name in names:
+            self._file(name).unlink(missing_ok=True)
+
+    def load(self, names: Iterable[str]) -> dict[str, Result]:
+        files = {name: self._file(name) for name in names}
+        return {name: json.loads(file.read_text()) for name, file in files.items() if file.exists()}
+
+    def missing(self, names: list[str], setup: Setup) -> list[str]:
+        """The sections without a result from this build and machine."""
+        saved = self.load(names)
+        return [name for name in names if name not in saved or saved[name]["setup"] != setup]
+
+    def _file(self, name: str) -> Path:
+        return self.folder / f"{name}.json"
 
 
 def current_setup(valkey: str, redis: str, is_quick: bool) -> Setup:

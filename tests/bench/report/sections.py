@@ -5,12 +5,7 @@ import shlex
 from collections.abc import Sequence
 
 from tests.bench.deployed import local_read_results
-from tests.bench.deployed.results import (
-    OVERLOAD_TABLE,
-    QUEUE_TABLE,
-    ROUND_TRIP_TABLES,
-    WORKLOAD_TABLES,
-)
+from tests.bench.deployed.results import QUEUE_TABLE, ROUND_TRIP_TABLES, WORKLOAD_SUMMARIES
 from tests.bench.report.tables import Table, figure, ratio
 
 
@@ -49,56 +44,20 @@ COMMANDS = [
     ratio("ratio to Valkey", "piccolo", "cpu_us"),
     ratio("ratio to Redis", "piccolo", "cpu_us", baseline="second redis"),
 ]
-TAIL_LATENCY = [
-    figure("Piccolo, us", "piccolo", "latency_us", 0),
-    figure("Valkey, us", "redis", "latency_us", 0),
-    ratio("ratio", "piccolo", "latency_us"),
-]
-EMPTY_STORE = [
-    figure("Piccolo, ms", "piccolo", "latency_ms"),
-    figure("Valkey, ms", "redis", "latency_ms"),
-]
-STARTUP = [
-    figure("Piccolo, ms", "piccolo", "latency_ms", 1),
-    figure("Valkey, ms", "redis", "latency_ms", 1),
-    ratio("time ratio", "piccolo", "latency_ms"),
-    figure("Piccolo, MiB", "piccolo", "resident_mib", 1),
-    figure("Valkey, MiB", "redis", "resident_mib", 1),
-]
-SHARDS = [
-    figure("one shard, us", "one shard", "cpu_us"),
-    figure("two shards, us", "two shards", "cpu_us"),
-    ratio("ratio", "two shards", "cpu_us", baseline="one shard"),
-]
 PORTS = ("cluster port", "client port", "home node")
 REPLICATED = [
     figure("Valkey Cluster, us", "redis", "cpu_us"),
     *(figure(f"{port}, us", port, "cpu_us") for port in PORTS),
     *(ratio(f"{port}, ratio", port, "cpu_us") for port in PORTS),
 ]
-IDLE_NODES = [
-    figure("Piccolo, % of a core", "piccolo", "core_percent"),
-    figure("Valkey, % of a core", "redis", "core_percent"),
-    ratio("CPU ratio", "piccolo", "core_percent"),
-    figure("Piccolo, MiB", "piccolo", "private_mib", 1),
-    figure("Valkey, MiB", "redis", "private_mib", 1),
-    figure("datagrams/s", "piccolo", "datagrams", 0),
-]
-SIMULATED = [
-    figure("datagrams/s", "simulated", "datagrams", 0),
-    figure("bytes/s", "simulated", "bytes", 0),
-]
-ELASTIC = [
-    figure("seconds", "piccolo", "seconds", 1),
-    figure("replicas copied / minimum", "piccolo", "over_minimum"),
-    figure("acknowledged writes", "piccolo", "acknowledged", 0),
-    figure("errors", "piccolo", "errors", 0),
-    figure("lost", "piccolo", "lost", 0),
-]
 RESIDENT = [
     figure("Piccolo, bytes", "piccolo", "resident_bytes", 0),
     figure("Valkey, bytes", "redis", "resident_bytes", 0),
     ratio("ratio", "piccolo", "resident_bytes"),
+]
+LOGGED = [
+    figure("median, bytes", "piccolo", "logged_bytes", 0),
+    figure("maximum, bytes", "piccolo", "logged_bytes", 0, summary=max),
 ]
 WITHOUT_DISK = [
     figure("Piccolo without disk, us", "no disk", "cpu_us"),
@@ -126,7 +85,7 @@ REBALANCING = [
     figure("maximum, ms", "piccolo", "max_ms", 0),
     figure("CPU steal, ms", "piccolo", "stolen_ms", 0),
 ]
-TINY = "--rounds 1 --keys 10000 --calls 20000"
+TINY = "--rounds 1 --keys 2000 --calls 5000"
 BRIEF = "--rounds 1 --seconds 0.1 --warm-up-seconds 0"
 
 # Each name is a placeholder in performance.template.
@@ -142,101 +101,105 @@ SECTIONS = {
         ROUND_TRIP_TABLES,
     ),
     "deployed": Section(
-        [Run("deployed", "workloads --rounds 5 --seconds 0.4", BRIEF)], WORKLOAD_TABLES
+        [
+            Run(
+                "deployed",
+                "get set multi-2 job --spread --shards 1 --rounds 3 --seconds 0.4",
+                BRIEF,
+            )
+        ],
+        WORKLOAD_SUMMARIES,
     ),
     "local-reads": Section(
-        [Run("deployed", "local-reads --keys 100000 --rounds 5", "--keys 2000 --rounds 1")],
+        [
+            Run(
+                "deployed",
+                "local-reads --keys 30000 --rounds 3 --seconds 0.4",
+                "--keys 2000 --rounds 1",
+            )
+        ],
         local_read_results.TABLES,
     ),
-    "job-queues": Section([Run("deployed", "queues --rounds 5 --seconds 1", BRIEF)], [QUEUE_TABLE]),
-    "overload": Section(
-        [Run("deployed", "overload --rounds 5 --seconds 2", BRIEF)], [OVERLOAD_TABLE]
+    "job-queues": Section(
+        [
+            Run("deployed", "celery rq --rounds 3 --seconds 1", BRIEF),
+            Run("deployed", "sidekiq bullmq --rounds 3 --seconds 1 --warm-up-seconds 1", BRIEF),
+        ],
+        [QUEUE_TABLE],
     ),
     "one-node": Section(
-        [Run("cluster", "--nodes 1 --replicas 1 --keys 1000000 --calls 600000 --rounds 5", TINY)],
+        [Run("cluster", "--nodes 1 --replicas 1 --keys 1000000 --calls 150000 --rounds 3", TINY)],
         [Table("workload", CPU + THROUGHPUT)],
-    ),
-    "chart": Section(
-        [
-            Run(
-                "chart",
-                "--keys 1000000 --rounds 7 --output docs/pictures/comparison.svg",
-                "--keys 10000 --rounds 1 --output target/comparison.svg",
-            )
-        ],
-        [],
     ),
     "commands": Section(
-        [Run("commands", "--keys 1000000 --calls 200000 --rounds 7", TINY)],
+        [Run("commands", "--keys 100000 --calls 48000 --rounds 3", TINY)],
         [Table("command", COMMANDS)],
     ),
-    "tail-latency": Section(
-        [Run("tail-latency", "--keys 1000000 --rate 20000 --rounds 7", "--keys 10000 --rounds 1")],
-        [Table("p99 of", TAIL_LATENCY)],
-    ),
-    "large-values": Section(
-        [Run("large-values", "--rounds 5", "--rounds 1 --mb 50")], [Table("workload", CPU)]
-    ),
-    "empty-store": Section(
-        [Run("empty-store", "--rounds 7", "--rounds 1")], [Table("command", EMPTY_STORE)]
-    ),
-    "shards": Section(
-        [Run("shards", "--keys 1000000 --calls 500000 --rounds 7", TINY)],
-        [Table("workload", SHARDS)],
-    ),
     "replicated": Section(
-        [Run("replicated", "--keys 300000 --calls 200000 --rounds 7", TINY)],
+        [Run("replicated", "--keys 30000 --calls 48000 --rounds 3", TINY)],
         [Table("workload", REPLICATED)],
     ),
-    "three-replicas": Section(
-        [Run("cluster", "--nodes 3 --replicas 3 --keys 1000000 --calls 600000 --rounds 5", TINY)],
-        [Table("workload", CPU + THROUGHPUT)],
-    ),
     "persistence": Section(
-        [Run("disk", "cost --rounds 3", "--rounds 1 --set-keys 10000 --calls 20000")],
+        # Fewer calls would not fill the WAL enough to start a rewrite.
+        [Run("disk", "cost --calls 2500000 --rounds 1", "--set-keys 2000 --calls 5000")],
         [Table("workload", CPU + WITHOUT_DISK)],
-    ),
-    "forwarding": Section(
-        [
-            Run(
-                "forwarded",
-                "--pipeline 16 --batches 30000 --rounds 5",
-                "--rounds 1 --keys 2000 --batches 1000",
-            )
-        ],
-        [Table("workload", CPU)],
     ),
     "latency": Section(
         [
             Run(
                 "latency",
-                "--keys 100000 --rate 10000 --seconds 2 --rounds 5",
-                "--rounds 1 --rate 500 --keys 10000",
+                "--keys 100000 --rate 5000 --seconds 2 --rounds 3",
+                "--rounds 1 --rate 200 --keys 2000",
             )
         ],
         [Table("command, percentile", LATENCY)],
     ),
     "memory": Section(
-        [Run("memory", "--rounds 5", "--keys 20000 --sizes 100")],
+        [
+            Run(
+                "memory",
+                "--sizes 8 42 216 1120 5815 --rounds 3",
+                "--keys 20000 --sizes 100 --rounds 1",
+            )
+        ],
         [Table("value size", RESIDENT)],
     ),
-    "startup": Section([Run("startup", "--rounds 15", "--rounds 1")], [Table("start", STARTUP)]),
-    "tls": Section(
-        [Run("tls", "--keys 1000000 --calls 600000 --rounds 5", f"{TINY} --connections 50")],
-        [Table("workload", CPU), Table("idle connection", RESIDENT)],
-    ),
     "collections": Section(
-        [Run("collections", "--pipelines 16 --rounds 1", "--elements 10000")],
+        [
+            Run(
+                "collections",
+                "--memory-only --kinds hash list set 'sorted set'",
+                "--elements 10000",
+            )
+        ],
         [Table("memory per element", RESIDENT)],
     ),
+    "json": Section(
+        [Run("documents", "--rounds 5", "--rounds 1 --calls 100 --stored-mb 2")],
+        [
+            Table("operation", CPU),
+            Table("memory per document", RESIDENT),
+            Table("WAL per changed field", LOGGED),
+        ],
+    ),
+    "tls": Section(
+        [
+            Run(
+                "tls",
+                "--keys 100000 --calls 200000 --rounds 3 --sizes 4000",
+                f"{TINY} --connections 50",
+            )
+        ],
+        [Table("workload", CPU), Table("idle connection", RESIDENT)],
+    ),
     "rest": Section(
-        [Run("rest", "--secs 1 --rounds 5", "--rounds 1")],
+        [Run("rest", "--secs 1 --rounds 3", "--rounds 1")],
         [Table("request", CPU + THROUGHPUT)],
     ),
     "failover": Section(
         [
-            Run("quiet", "--nodes 3 3 3 --seconds 1", "--nodes 3"),
-            Run("failover", "--keys 100000 --kills 3", "--keys 2000 --kills 1"),
+            Run("quiet", "--nodes 3 3 3 --calm-seconds 1 --seconds 1", "--nodes 3"),
+            Run("failover", "--keys 20000 --kills 3", "--keys 2000 --kills 1"),
         ],
         [Table("killed node", FAILOVER)],
     ),
@@ -244,17 +207,10 @@ SECTIONS = {
         [
             Run(
                 "moves",
-                "--keys 1000000 --rate 2000 --seconds 20",
+                "--keys 500000 --rate 2000 --seconds 18",
                 "--keys 20000 --rate 200 --seconds 40",
             )
         ],
         [Table("change", REBALANCING)],
-    ),
-    "cluster-size": Section(
-        [
-            Run("idle-nodes", "--simulated", "--nodes 3 --seconds 1 --no-simulated"),
-            Run("elastic", "--nodes 100 --keys 1000000", "--nodes 5 --keys 2000"),
-        ],
-        [Table("nodes", IDLE_NODES), Table("simulated nodes", SIMULATED), Table("step", ELASTIC)],
     ),
 }
