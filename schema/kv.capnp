@@ -268,6 +268,6 @@ struct Edit {
 }
 
 struct Collection {
-  kind @0 :UInt8;              # 1 hash, 2 list, 3 set, 4 sorted set, 5 stream
+  kind @0 :UInt8;              # 1 hash, 2 list, 3 set, 4 sorted set, 5 stream, 6 JSON, 7 Bloom
   expiresAtMs @1 :UInt64;      # Unix time; 0: never
 }

@@ -11,6 +11,6 @@ mod watcher;
 
 pub use blocking::Watch;
 pub use notice::{Cause, Change, Notice};
-pub use piccolo_schema::collection::Kind;
+pub use piccolo_schema::collection::{CollectionType, Kind};
 pub use piccolo_schema::watch::{Stored, TOLD_VALUE_BYTES_MAX};
 pub use watcher::{ROUND, Watcher};

@@ -8,6 +8,7 @@ pub(crate) mod settings;
 
 use crate::config::Config;
 
+#[allow(deprecated, reason = "`store::record` is deprecated in its own crate too")]
 pub(crate) mod root {
     piccolo_schema::aliases! {
         mod long = piccolo_schema::long_value {

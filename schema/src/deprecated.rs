@@ -3,7 +3,6 @@
 //! Each module below is re-exported by the module of the same path, so that old imports resolve.
 
 use crate::collection::{Chunk, PageCursor};
-use crate::watch::{Poll, Step};
 
 pub(crate) mod collection {
     crate::aliases! {
@@ -27,9 +26,7 @@ pub(crate) mod limits {
     crate::aliases! { const FRAME_BYTES_AIM: usize = crate::limits::FRAME_BYTES_TARGET; }
 }
 
-pub(crate) mod watch {
-    crate::aliases! { type News = crate::watch::PollReply; }
-}
+pub(crate) mod watch;
 
 impl Chunk<'_> {
     crate::aliases! {
@@ -50,10 +47,6 @@ impl PageCursor {
     pub fn ask<T>(&self, key: &[u8], send: impl FnOnce(&[&[u8]]) -> T) -> T {
         self.next_page_command(key, send)
     }
-}
-
-impl Poll {
-    crate::aliases! { fn part_of(&self, step: &Step) -> Option<Step> = Self::filter_step; }
 }
 
 impl crate::long_value::LongValue {

@@ -1,5 +1,6 @@
 //! The events that a watch delivers.
 
+use piccolo_schema::collection::CollectionType;
 use piccolo_schema::watch::Stored;
 
 /// An event of a watch.
@@ -24,6 +25,9 @@ pub struct Change {
     pub version: u64,
     /// The key's new content; `None` if it was deleted, has expired or was evicted.
     pub stored: Option<Stored>,
+    /// The type of the new content, unless it is a string. Of a JSON document or a Bloom filter,
+    /// `stored` has only the expiry.
+    pub collection_type: Option<CollectionType>,
 }
 
 /// Why changes were missed.

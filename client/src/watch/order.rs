@@ -8,7 +8,8 @@ use std::collections::{BTreeMap, VecDeque};
 
 use piccolo_schema::database::Database;
 use piccolo_schema::ids::{Era, Slot, Version};
-use piccolo_schema::watch::{EditKind, Step};
+use piccolo_schema::watch::Stored;
+use piccolo_schema::watch::reply::{EditKind, Step};
 
 use super::notice::{Cause, Change, Notice};
 
@@ -99,14 +100,19 @@ impl ReorderBuffer {
             self.start_resync(Cause::Gap);
         }
         for edit in step.edits {
-            let stored = match edit.kind {
-                EditKind::Put(stored) => Some(stored),
-                EditKind::Delete => None,
+            let (collection_type, stored) = match edit.kind {
+                EditKind::Put(stored) => (stored.collection.map(Into::into), Some(stored)),
+                EditKind::PutModuleType { kind, expires_at_ms } => {
+                    let layout = Stored::of_collection(kind.layout(), expires_at_ms);
+                    (Some(kind), Some(Stored { collection: None, ..layout }))
+                }
+                EditKind::Delete => (None, None),
                 EditKind::Clear => return self.start_resync(Cause::Flushed),
-                EditKind::Untold => return self.start_resync(Cause::Gap),
+                _ => return self.start_resync(Cause::Gap),
             };
             if self.resync.is_none() {
-                let change = Change { key: edit.key, version: step.to.packed(), stored };
+                let change =
+                    Change { key: edit.key, version: step.to.packed(), stored, collection_type };
                 self.notices.push_back(Notice::Change(change));
             }
         }
@@ -183,7 +189,7 @@ impl ReorderBuffer {
 
 #[cfg(test)]
 mod tests {
-    use piccolo_schema::watch::Edit;
+    use piccolo_schema::watch::reply::Edit;
     use proptest::prelude::*;
 
     use super::*;

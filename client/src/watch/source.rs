@@ -4,7 +4,8 @@ use piccolo_schema::features::WATCHING;
 use piccolo_schema::framing::frame_bytes;
 use piccolo_schema::ids::NodeId;
 use piccolo_schema::kv::{self, Item, Malformed, Reason};
-use piccolo_schema::watch::{Poll, PollReply};
+use piccolo_schema::watch::Poll;
+use piccolo_schema::watch::reply::PollReply;
 
 use crate::conversation::{Broken, parse_resp_refusal};
 use crate::greeting::{Greeting, is_named_user, require_users};

@@ -7,7 +7,8 @@ use std::time::Duration;
 use piccolo_schema::database::Database;
 use piccolo_schema::ids::NodeId;
 use piccolo_schema::kv::Reason;
-use piccolo_schema::watch::{Poll, PollReply};
+use piccolo_schema::watch::Poll;
+use piccolo_schema::watch::reply::PollReply;
 
 use super::notice::Notice;
 use super::order::ReorderBuffer;

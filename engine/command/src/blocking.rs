@@ -124,7 +124,8 @@ impl Awaited {
         value: Result<Option<Collection<'_>>, CollectionError>,
         now: UnixMillis,
     ) -> (usize, Option<UnixMillis>) {
-        let of_kind = |kind| value.ok().flatten().filter(|found| found.kind() == kind);
+        let of_kind =
+            |kind: Kind| value.ok().flatten().filter(|found| found.collection_type() == kind);
         let count = match self {
             Self::List => of_kind(Kind::List).map_or(0, Collection::len),
             Self::SortedSet => of_kind(Kind::SortedSet).map_or(0, Collection::len),

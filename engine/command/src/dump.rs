@@ -98,7 +98,9 @@ fn dump_collection(
         return Err(PayloadError::TooLarge);
     }
     let (count, all) = (collection.len(), || collection.iter());
-    let payload = match collection.kind() {
+    let of_type = collection.collection_type();
+    let kind = of_type.kind().ok_or(PayloadError::UnsupportedType(of_type.name()))?;
+    let payload = match kind {
         Kind::List => payload::build(|to| encode::list(count, all().map(|it| it.name), to)),
         Kind::Set => payload::build(|to| encode::set(count, all().map(|it| it.name), to)),
         Kind::SortedSet => payload::build(|to| {
@@ -112,7 +114,7 @@ fn dump_collection(
         }
         Kind::Stream => streams::dump::to_payload(collection, skipped, now, format)?,
     };
-    payload::check_total_size(&payload, collection.kind(), count, DECODED_BYTES_MAX)?;
+    payload::check_total_size(&payload, kind, count, DECODED_BYTES_MAX)?;
     Ok(payload)
 }
 
@@ -174,7 +176,7 @@ fn merge(call: &mut Call<'_, '_, '_>) -> HandlerResult {
         return Err(BadArgument::InvalidRestoreValue("TTL value, must be 0 with MERGE"));
     }
     match decode(call.args.get(3), call.keyspace)? {
-        Decoded::Collection(part) if part.read().kind() == Kind::Stream => {
+        Decoded::Collection(part) if part.read().collection_type() == Kind::Stream => {
             streams::dump::merge(part.read(), call.keyspace, call.key)?;
         }
         _ => return Err(BadArgument::InvalidRestoreValue("payload, MERGE needs a stream")),

@@ -35,7 +35,8 @@ pub(super) fn encoding(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut
 /// The name of the encoding that Redis 7.2 uses for a small or a large collection of this type.
 fn encoding_of(collection: Collection<'_>) -> &'static str {
     let are_integers = || collection.iter().all(|member| number::parse_i64(member.name).is_some());
-    match (collection.kind(), collection.is_large()) {
+    let Some(kind) = collection.collection_type().kind() else { return "raw" };
+    match (kind, collection.is_large()) {
         (Kind::Set, false) if are_integers() => "intset",
         (Kind::Stream, _) => "stream",
         (_, false) => "listpack",

@@ -3,7 +3,7 @@
 
 use piccolo_resp::{Args, Reply};
 use piccolo_schema::features::{
-    COLLECTIONS, EXTENDED_COMMANDS, FIELD_EXPIRY, FUNCTIONS, MESSAGING, TRANSACTIONS,
+    COLLECTIONS, EXTENDED_COMMANDS, FIELD_EXPIRY, FUNCTIONS, MESSAGING, MODULE_TYPES, TRANSACTIONS,
 };
 use piccolo_store::keyspace::Keyspace;
 
@@ -109,7 +109,7 @@ impl Command {
     /// of the other features check for themselves, and have errors of their own.
     #[inline]
     pub fn needs_upgrade(&self, args: &Args<'_>, lacking: u64) -> bool {
-        let lacking = lacking & (EXTENDED_COMMANDS | FIELD_EXPIRY | FUNCTIONS);
+        let lacking = lacking & (EXTENDED_COMMANDS | FIELD_EXPIRY | FUNCTIONS | MODULE_TYPES);
         lacking != 0 && lacking & self.requires_with(args) != 0
     }
 

@@ -10,7 +10,7 @@ use fixture::{Slot, slot};
 use piccolo_schema::limits::COMMAND_BYTES_MAX;
 use piccolo_schema::time::UnixMillis;
 use piccolo_store::keyspace::Changes;
-use piccolo_store::{Tables, record};
+use piccolo_store::{Tables, records};
 
 use super::*;
 
@@ -98,7 +98,7 @@ fn a_changed_value_keeps_its_metadata_also_on_followers() {
         let mut slot = slot();
         assert_eq!(slot.meta_after(line), "text/html", "{line}");
         let (mut rest, mut sent_meta) = (&slot.changes.records[..], Vec::new());
-        while let Some((record::Record::Put(entry), after)) = record::read(rest).unwrap() {
+        while let Some((records::Record::Put(entry), after)) = records::read(rest).unwrap() {
             (sent_meta, rest) = (entry.meta.to_vec(), after);
         }
         assert_eq!((&sent_meta[..], rest.len()), (&b"text/html"[..], 0), "{line}");
@@ -137,8 +137,8 @@ fn an_expired_key_is_deleted_by_a_replicated_change() {
     slot.now.0 += 5;
     slot.changes = Changes::default();
     slot.run("EXISTS k");
-    let (record, rest) = record::read(&slot.changes.records).unwrap().unwrap();
-    assert_eq!((record, rest.len()), (record::Record::Delete(b"k"), 0));
+    let (record, rest) = records::read(&slot.changes.records).unwrap().unwrap();
+    assert_eq!((record, rest.len()), (records::Record::Delete(b"k"), 0));
 }
 
 #[test]
@@ -292,10 +292,10 @@ fn a_renamed_key_is_a_deletion_and_an_entry() {
     slot.run("SET a v");
     slot.changes = Changes::default();
     slot.run("RENAME a b");
-    let (record, rest) = record::read(&slot.changes.records).unwrap().unwrap();
-    assert_eq!(record, record::Record::Delete(b"a"));
-    let (record, rest) = record::read(rest).unwrap().unwrap();
-    assert!(matches!(record, record::Record::Put(entry) if entry.key == b"b"), "{record:?}");
+    let (record, rest) = records::read(&slot.changes.records).unwrap().unwrap();
+    assert_eq!(record, records::Record::Delete(b"a"));
+    let (record, rest) = records::read(rest).unwrap().unwrap();
+    assert!(matches!(record, records::Record::Put(entry) if entry.key == b"b"), "{record:?}");
     assert!(rest.is_empty());
 }
 

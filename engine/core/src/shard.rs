@@ -83,7 +83,7 @@ use piccolo_schema::slot_message::Route;
 use piccolo_schema::time::{Moment, Now, UnixMillis};
 use piccolo_store::KeyHasher;
 use piccolo_store::keyspace::EventClasses;
-use piccolo_store::record::NotARecord;
+use piccolo_store::records::NotARecord;
 use piccolo_wal::message::{Block, DiskStatus, ReplayBatch};
 use piccolo_wal::replay::Replay;
 use piccolo_wal::wal_buffer::WalBuffer;

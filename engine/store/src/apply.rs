@@ -7,8 +7,9 @@ use piccolo_schema::database::Database;
 use piccolo_schema::lender::Lender;
 
 use super::collection::{Editor, OwnedCollection};
-use super::record::{self, Alter, Patch, Record, Rename};
+use super::records::{self, Alter, Patch, Record, Rename};
 use super::{KeyHasher, LONG_VALUE_BYTES_MIN, SlotTable, Tables};
+pub use crate::deprecated::apply::*;
 pub use staged::StagedChange;
 
 /// Applies records to a slot. Cleared tables are added to `cleared`, to be freed lazily. A value
@@ -22,15 +23,15 @@ pub fn apply(
     hasher: KeyHasher,
     all: &Bytes,
     cleared: &mut Vec<Tables>,
-) -> Result<bool, record::NotARecord> {
+) -> Result<bool, records::NotARecord> {
     let mut lender = Lender::default();
     if all.len() >= LONG_VALUE_BYTES_MIN {
         lender.open(all.clone());
     }
     let (mut records, mut has_rename) = (&all[..], false);
-    while let Some((database, record)) = record::take_next(&mut records)? {
+    while let Some((database, record)) = records::take_next(&mut records)? {
         has_rename |= matches!(record, Record::Rename(_));
-        cleared.extend(apply_record(table, hasher, database, &record, &lender)?);
+        cleared.extend(apply_one(table, hasher, database, &record, &lender)?);
     }
     Ok(has_rename)
 }
@@ -43,13 +44,13 @@ pub fn apply(
 ///
 /// The record does not fit the entry that it changes.
 #[inline]
-pub fn apply_record(
+pub fn apply_one(
     tables: &mut Tables,
     hasher: KeyHasher,
     database: Database,
     record: &Record<'_>,
     lender: &Lender,
-) -> Result<Option<Tables>, record::NotARecord> {
+) -> Result<Option<Tables>, records::NotARecord> {
     let table = tables.select(database);
     match record {
         Record::Put(entry) => {
@@ -76,21 +77,21 @@ fn apply_collection_edit(
     tables: &mut Tables,
     hasher: KeyHasher,
     alter: &Alter<'_>,
-) -> Result<(), record::NotARecord> {
+) -> Result<(), records::NotARecord> {
     let Alter { key, kind, operations, expires, version } = *alter;
     let hash = hasher.hash(key);
-    if tables.selected.get(hash, key).is_some_and(|entry| entry.kind() != Some(kind)) {
-        return Err(record::NotARecord);
+    if tables.selected.get(hash, key).is_some_and(|entry| entry.collection_type() != Some(kind)) {
+        return Err(records::NotARecord);
     }
     let mut collection = tables
         .selected
         .take_collection_to_edit(hash, key)
-        .unwrap_or_else(|| OwnedCollection::new(kind));
+        .unwrap_or_else(|| OwnedCollection::of_type(kind));
     let mut editor = Editor::new(&mut collection, &hasher, None);
     let read = editor.replay(operations);
     tables.note_range_removal(editor.has_range_removal());
     tables.put_collection(hash, key, collection, expires, version);
-    read.ok_or(record::NotARecord)
+    read.ok_or(records::NotARecord)
 }
 
 /// Moves the value, replacing the target's, and leaves the target's database selected. Fails if the
@@ -100,7 +101,7 @@ fn apply_rename(
     tables: &mut Tables,
     hasher: KeyHasher,
     rename: &Rename<'_>,
-) -> Result<(), record::NotARecord> {
+) -> Result<(), records::NotARecord> {
     let Rename { key, database, target, expires, version } = *rename;
     let (hash, target_hash) = (hasher.hash(key), hasher.hash(target));
     if let Some(collection) = tables.selected.take_collection(hash, key) {
@@ -108,7 +109,7 @@ fn apply_rename(
         tables.select(database).remove(target_hash, target);
         tables.put_collection(target_hash, target, collection, expires, version);
     } else {
-        let string = tables.selected.share_string(hash, key).ok_or(record::NotARecord)?;
+        let string = tables.selected.share_string(hash, key).ok_or(records::NotARecord)?;
         tables.selected.remove(hash, key);
         tables.select(database).put_string(target_hash, target, string, expires, version);
     }
@@ -121,16 +122,16 @@ fn apply_partial_write(
     table: &mut SlotTable,
     hasher: KeyHasher,
     patch: &Patch<'_>,
-) -> Result<(), record::NotARecord> {
+) -> Result<(), records::NotARecord> {
     let Patch { key, bytes, expires, version, .. } = *patch;
     let hash = hasher.hash(key);
     if bytes.is_empty() {
         return table
             .set_expires(hash, key, expires, version)
             .then_some(())
-            .ok_or(record::NotARecord);
+            .ok_or(records::NotARecord);
     }
-    table.get(hash, key).filter(|entry| !entry.is_collection).ok_or(record::NotARecord)?;
+    table.get(hash, key).filter(|entry| !entry.is_collection).ok_or(records::NotARecord)?;
     table.patch(hash, patch);
     Ok(())
 }

@@ -4,6 +4,9 @@
 //! one run of bytes. A large one is a sequence of pages, with an index by score for a sorted set.
 //! They are read through a [`Collection`] and changed through an [`Editor`], which records the
 //! operations for replication. A stream is read through a [`StreamView`].
+//!
+//! JSON documents and Bloom filters are types of their own, in the [layout](CollectionType::layout)
+//! of a list and of a hash. The store does not interpret their elements.
 
 mod block;
 mod defrag;
@@ -35,7 +38,7 @@ pub(crate) use defrag::PageCursor;
 pub use editor::Editor;
 pub use element::{Element, PackedElements};
 pub(crate) use inverse::InverseOperations;
-pub use kind::{CollectionError, Kind};
+pub use kind::{CollectionError, CollectionType, Kind};
 pub(super) use large::LargeCollection;
 pub use lazy_free::free_dropped_pages;
 pub use operation::{Operation, RangeRemoval, STREAM_ENTRY_TAG};

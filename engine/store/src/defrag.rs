@@ -94,7 +94,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::record::Patch;
+    use crate::records::Patch;
     use crate::{Entry, KeyHasher, LONG_VALUE_BYTES_MIN};
 
     const HASHER: KeyHasher = KeyHasher::new(ClusterId(7));

@@ -1,9 +1,51 @@
-//! Aliases for the methods of releases 0.1.0 and 0.2.0 that have been renamed.
+//! Aliases for renamed items of earlier releases, and views for those that know no module types.
+#![allow(deprecated, reason = "the views refer to each other")]
+
+#[deprecated = "moved to `records`"]
+#[doc(hidden)]
+pub mod record;
 
 use piccolo_schema::long_value::LongValue;
 
+use crate::collection::{Collection, Kind};
 use crate::keyspace::{Key, Keyspace};
 use crate::{ClockHand, Defragmenter, Entry, KeyHasher, Policy, SlotTable, Victims};
+
+pub(crate) mod apply {
+    use piccolo_schema::database::Database;
+    use piccolo_schema::lender::Lender;
+
+    use super::record::{NotARecord, Record};
+    use crate::{KeyHasher, Tables};
+
+    #[deprecated = "use `apply_one`"]
+    #[doc(hidden)]
+    pub fn apply_record(
+        tables: &mut Tables,
+        hasher: KeyHasher,
+        database: Database,
+        record: &Record<'_>,
+        lender: &Lender,
+    ) -> Result<Option<Tables>, NotARecord> {
+        crate::apply::apply_one(tables, hasher, database, &(*record).into(), lender)
+    }
+}
+
+impl Entry<'_> {
+    #[deprecated = "use `collection_type`: this is `None` for a module type too"]
+    #[doc(hidden)]
+    pub fn kind(&self) -> Option<Kind> {
+        self.collection_type()?.kind()
+    }
+}
+
+impl Collection<'_> {
+    #[deprecated = "use `collection_type`: this is only the layout of a module type"]
+    #[doc(hidden)]
+    pub fn kind(self) -> Kind {
+        self.layout()
+    }
+}
 
 impl Keyspace<'_> {
     piccolo_schema::aliases! {

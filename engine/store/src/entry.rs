@@ -3,7 +3,7 @@
 use piccolo_schema::ids::Version;
 use piccolo_schema::time::UnixMillis;
 
-use super::collection::{EXPIRING_FIELDS_FLAG, Kind, kind_from_first_byte};
+use super::collection::{CollectionType, EXPIRING_FIELDS_FLAG, kind_from_first_byte};
 
 /// A key with its value, metadata, expiry and version.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -12,7 +12,7 @@ pub struct Entry<'a> {
     pub key: &'a [u8],
     /// A string of up to 64 MiB. For a collection these bytes are internal to the store.
     pub value: &'a [u8],
-    /// Whether the value is a hash, list, set, sorted set or stream.
+    /// Whether the value is of any type but a string.
     pub is_collection: bool,
     /// Metadata, which only the native protocol sees and sets: up to 255 bytes, empty if none.
     pub meta: &'a [u8],
@@ -29,9 +29,9 @@ impl<'a> Entry<'a> {
         Self { key, value, is_collection: false, meta: b"", expires: None, version }
     }
 
-    /// The kind of its collection; `None` for a string.
+    /// The type of its collection; `None` for a string.
     #[inline]
-    pub fn kind(&self) -> Option<Kind> {
+    pub fn collection_type(&self) -> Option<CollectionType> {
         self.is_collection.then(|| kind_from_first_byte(self.value[0]))?
     }
 
@@ -43,6 +43,6 @@ impl<'a> Entry<'a> {
 
     /// The type name that TYPE returns.
     pub fn type_name(&self) -> &'static str {
-        self.kind().map_or("string", Kind::name)
+        self.collection_type().map_or("string", CollectionType::name)
     }
 }

@@ -23,7 +23,7 @@ use piccolo_schema::long_value::LongValue;
 use piccolo_schema::time::UnixMillis;
 
 use crate::hot_keys::HotKeys;
-use crate::record::{Patch, Record};
+use crate::records::{Patch, Record};
 use crate::seen_times::SeenTimesReader;
 use crate::{Entry, KeyHasher, LONG_VALUE_BYTES_MIN, Policy, Tables};
 

@@ -26,7 +26,7 @@ mod part;
 mod policy;
 mod prefetch;
 mod raw;
-pub mod record;
+pub mod records;
 #[cfg(test)]
 mod replica_testing;
 pub mod seen_times;
@@ -41,6 +41,7 @@ pub(crate) mod watches;
 
 pub use clock_hand::{ClockHand, Victims};
 pub use defrag::Defragmenter;
+pub use deprecated::*;
 pub use entry::Entry;
 pub use hash::KeyHasher;
 pub use piccolo_schema::limits::LONG_VALUE_BYTES_MIN;

@@ -5,7 +5,7 @@ use piccolo_schema::ids::{ClusterId, Version};
 use piccolo_schema::time::UnixMillis;
 
 use crate::apply::apply;
-use crate::collection::{Editor, Kind};
+use crate::collection::{CollectionType, Editor, Kind};
 use crate::keyspace::{Changes, Key, Keyspace};
 use crate::{KeyHasher, LONG_VALUE_BYTES_MIN, Tables};
 
@@ -14,7 +14,7 @@ pub(crate) const EXPIRY: Option<UnixMillis> = Some(UnixMillis(9));
 
 pub(crate) fn add(editor: &mut Editor<'_>, number: usize) {
     let name = format!("{number:0200}").into_bytes();
-    match editor.read().kind() {
+    match editor.read().layout() {
         Kind::Hash | Kind::Stream => _ = editor.set(&name, b"value"),
         Kind::Set => _ = editor.add(&name),
         Kind::SortedSet => _ = editor.set_score(&name, number as f64),
@@ -23,9 +23,12 @@ pub(crate) fn add(editor: &mut Editor<'_>, number: usize) {
 }
 
 /// Writes a large collection of this kind, or a long string for `None`.
-pub(crate) fn fill(keyspace: &mut Keyspace<'_>, key: Key<'_>, kind: Option<Kind>) {
+pub(crate) fn fill(keyspace: &mut Keyspace<'_>, key: Key<'_>, kind: Option<CollectionType>) {
     match kind {
-        Some(kind) => keyspace.replace(key, kind, |it| (0..30).for_each(|n| add(it, n))).unwrap(),
+        Some(kind) => {
+            let (new, ()) = keyspace.build_of_type(kind, |it| (0..30).for_each(|n| add(it, n)));
+            keyspace.store(key, new).unwrap();
+        }
         None => keyspace.put_meta(key, &vec![7; LONG_VALUE_BYTES_MIN], b"text/plain", None),
     }
 }
@@ -72,18 +75,22 @@ pub(crate) fn step(keyspace: &mut Keyspace<'_>, rng: &mut Rng) {
     let names = [(); 2].map(|()| [rng.below(4) as u8]);
     let [key, other] = names.each_ref().map(|name| keyspace.key(name));
     keyspace.select(own);
-    match (rng.below(40), keyspace.get_no_touch(key).map(|entry| entry.kind())) {
+    match (rng.below(40), keyspace.get_no_touch(key).map(|entry| entry.collection_type())) {
         (0, _) => keyspace.clear_and_keep(),
         (1, _) => _ = keyspace.remove(key),
         (2, _) => keyspace.put(key, b"short", None),
         (3, _) => fill(keyspace, key, None),
-        (_, None) => fill(keyspace, key, Some(Kind::ALL[rng.below(Kind::ALL.len())])),
+        (_, None) => {
+            fill(keyspace, key, Some(CollectionType::ALL[rng.below(CollectionType::ALL.len())]))
+        }
         (4..8, _) => _ = keyspace.set_expires(key, EXPIRY),
         (8..22, _) if (own, key.bytes) != (database, other.bytes) => {
             keyspace.rename(key, database, other);
         }
         (_, Some(None)) => keyspace.patch(key, 1, &[rng.below(256) as u8]),
-        (22..28, Some(Some(kind))) => keyspace.alter(key, kind, |it| it.cut(0..1)).unwrap(),
-        (_, Some(Some(kind))) => keyspace.alter(key, kind, |it| add(it, rng.below(99))).unwrap(),
+        (22..28, Some(Some(kind))) => keyspace.alter_of_type(key, kind, |it| it.cut(0..1)).unwrap(),
+        (_, Some(Some(kind))) => {
+            keyspace.alter_of_type(key, kind, |it| add(it, rng.below(99))).unwrap()
+        }
     }
 }

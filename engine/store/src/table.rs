@@ -20,7 +20,7 @@ use super::directory::Directory;
 use super::out_of_line::OutOfLine;
 use super::part::{DEPTH_MAX, ENTRIES_MAX, Part, VacantBucket};
 use super::raw::EntryHandle;
-use super::record::Patch;
+use super::records::Patch;
 use super::use_count::USES_MAX;
 use expiry::Sweep;
 

@@ -10,7 +10,9 @@ use piccolo_schema::database::Database;
 use piccolo_schema::ids::Version;
 use piccolo_schema::time::UnixMillis;
 
-use super::collection::{Collection, CollectionError, OwnedCollection};
+use super::collection::{
+    Collection, CollectionError, CollectionType, OwnedCollection, kind_from_first_byte,
+};
 use super::keyspace::Key;
 use super::watches::Watches;
 use super::{Entry, KeyHasher, SlotTable};
@@ -20,6 +22,7 @@ pub use listing::Listing;
 
 const FIELD_EXPIRY_BIT: u8 = 1;
 const RANGE_REMOVAL_BIT: u8 = 2;
+const MODULE_TYPE_BIT: u8 = 4;
 
 /// The tables of one slot. The table of the *selected* database is stored inline, not behind a
 /// pointer, so that a workload on one database pays nothing for the others.
@@ -185,6 +188,11 @@ impl Tables {
         version: Version,
     ) {
         self.had_collections = true;
+        if kind_from_first_byte(collection.0.first_value_byte())
+            .is_some_and(CollectionType::is_module_type)
+        {
+            self.newer_operations |= MODULE_TYPE_BIT;
+        }
         self.selected.put_collection(hash, key, collection, expires, version);
         self.note_field_expiry(self.selected.hashes_with_field_ttl() > 0);
     }
@@ -218,10 +226,18 @@ impl Tables {
         self.newer_operations & FIELD_EXPIRY_BIT != 0
     }
 
-    /// Whether the slot's records may have a [`RangeRemoval`](crate::collection::RangeRemoval).
+    /// Whether the slot's records may [need 0.5.0](crate::records::Record::needs_release_0_5).
     #[inline]
-    pub fn had_range_removal(&self) -> bool {
-        self.newer_operations & RANGE_REMOVAL_BIT != 0
+    pub fn may_need_release_0_5(&self) -> bool {
+        self.newer_operations & (RANGE_REMOVAL_BIT | MODULE_TYPE_BIT) != 0
+    }
+
+    /// As [`Self::has_collections`], for JSON documents and Bloom filters.
+    pub fn has_module_types(&self, hasher: &KeyHasher) -> bool {
+        let is_one =
+            |it: Entry<'_>| it.collection_type().is_some_and(CollectionType::is_module_type);
+        self.newer_operations & MODULE_TYPE_BIT != 0
+            && self.iter().any(|(_, table)| table.any_entry(hasher, is_one))
     }
 
     /// Whether any key holds a collection. May scan all entries if the slot has ever held one.

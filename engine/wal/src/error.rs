@@ -19,8 +19,8 @@ pub(super) const VOTES_FORMAT: u16 = 7;
 pub(super) const LOCATOR_FORMAT: u16 = 8;
 /// The first format with staged transactions, which need the feature `PARALLEL_COMMIT`.
 pub(super) const STAGING_FORMAT: u16 = 9;
-/// The first format with range removals in streams, which need the feature `RELEASE_0_5`.
-pub(super) const RANGE_REMOVAL_FORMAT: u16 = 9;
+/// The first format with range removals and module types, which need the feature `RELEASE_0_5`.
+pub(super) const RELEASE_0_5_FORMAT: u16 = 9;
 /// The newest format version of a data directory that this build reads.
 pub(super) const FORMAT: u16 = STAGING_FORMAT;
 

@@ -12,8 +12,8 @@ use piccolo_schema::database::Database;
 use piccolo_schema::ids::{Era, Slot, Term, Version};
 use piccolo_schema::lender::Lender;
 use piccolo_schema::slot_message::Config;
-use piccolo_store::apply::apply_record;
-use piccolo_store::record::{self, NotARecord};
+use piccolo_store::apply::apply_one;
+use piccolo_store::records::{self, NotARecord};
 use piccolo_store::{KeyHasher, SlotTable, Tables, prefetch, prefetch_slice};
 
 use super::bytes::FieldReader;
@@ -118,9 +118,9 @@ impl Replay {
             let Some(slot_index) = index else { continue };
             if let WalItem::Change { version, records } = item {
                 prefetch(&self.slots[slot_index]);
-                let key = match record::single_put(records) {
+                let key = match records::single_put(records) {
                     Some(entry) => Some(entry.key),
-                    None => record::first_key(records),
+                    None => records::first_key(records),
                 };
                 let first_key_hash = key.map_or(0, |key| self.hasher.hash(key));
                 changes.push(PendingChange { slot_index, version, records, first_key_hash });
@@ -176,7 +176,7 @@ impl Replay {
                 partial_checkpoint: None,
                 ..
             }) = self.slots[slot_index].as_deref_mut()
-                && let Some(entry) = record::single_put(records)
+                && let Some(entry) = records::single_put(records)
             {
                 position.last = version;
                 let table = tables.select(Database::FIRST);
@@ -296,7 +296,7 @@ impl ReplayedSlot {
         if let Some(table) = &mut self.table {
             apply_records_below_hash(table, hasher, records, None)?;
         } else if let Some(checkpoint) = &mut self.partial_checkpoint {
-            checkpoint.awaits_chunk = record::has_rename(records);
+            checkpoint.awaits_chunk = records::has_rename(records);
             if !checkpoint.awaits_chunk {
                 let below = Some(checkpoint.hash_cursor);
                 apply_records_below_hash(&mut checkpoint.table, hasher, records, below)?;
@@ -313,9 +313,9 @@ fn apply_records_below_hash(
     mut records: &[u8],
     below: Option<u64>,
 ) -> Result<(), NotARecord> {
-    while let Some((database, record)) = record::take_next(&mut records)? {
+    while let Some((database, record)) = records::take_next(&mut records)? {
         if below.zip(record.key()).is_none_or(|(cursor, key)| hasher.hash(key) < cursor) {
-            apply_record(table, hasher, database, &record, &Lender::default())?;
+            apply_one(table, hasher, database, &record, &Lender::default())?;
         }
     }
     Ok(())

@@ -9,7 +9,7 @@ use std::time::Duration;
 use piccolo_gossip::{RosterEntry, RosterStatus};
 use piccolo_schema::database::Database;
 use piccolo_schema::ids::{ClusterId, NodeId, Slot, Version};
-use piccolo_store::record::{Patch, Record, Rename};
+use piccolo_store::records::{Patch, Record, Rename};
 use piccolo_store::{Entry, KeyHasher};
 use proptest::prelude::*;
 

@@ -16,8 +16,7 @@ use piccolo_store::slot_set::SlotSet;
 use piccolo_store::{KeyHasher, Tables};
 
 use super::error::{
-    FIELD_EXPIRY_FORMAT, LIBRARIES_FORMAT, RANGE_REMOVAL_FORMAT, STAGING_FORMAT,
-    TRANSACTIONS_FORMAT,
+    FIELD_EXPIRY_FORMAT, LIBRARIES_FORMAT, RELEASE_0_5_FORMAT, STAGING_FORMAT, TRANSACTIONS_FORMAT,
 };
 use super::item::WalItem;
 use super::message::{Block, DiskFault, DiskStatus};
@@ -292,18 +291,21 @@ impl WalBuffer {
         self.open_block.format_min = self.open_block.format_min.max(LIBRARIES_FORMAT);
     }
 
-    /// Likewise before an intent to remove a range of a stream is logged.
-    pub fn require_range_removal_format(&mut self) {
-        self.open_block.format_min = self.open_block.format_min.max(RANGE_REMOVAL_FORMAT);
+    /// Likewise before an intent with a range removal or a module type is logged.
+    pub fn require_release_0_5_format(&mut self) {
+        self.open_block.format_min = self.open_block.format_min.max(RELEASE_0_5_FORMAT);
     }
 
     /// Upgrades the directory's format if the records of these tables may have expiry times of
-    /// hash fields, or range removals. Call this before they are logged.
+    /// hash fields, range removals or module types. Call this before they are logged.
     #[inline]
     pub fn require_format_for(&mut self, tables: &Tables) {
-        if tables.had_field_expiry() || tables.had_range_removal() {
-            let format =
-                if tables.had_range_removal() { RANGE_REMOVAL_FORMAT } else { FIELD_EXPIRY_FORMAT };
+        if tables.had_field_expiry() || tables.may_need_release_0_5() {
+            let format = if tables.may_need_release_0_5() {
+                RELEASE_0_5_FORMAT
+            } else {
+                FIELD_EXPIRY_FORMAT
+            };
             self.open_block.format_min = self.open_block.format_min.max(format);
         }
     }

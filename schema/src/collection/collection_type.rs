@@ -102,3 +102,11 @@ impl From<Kind> for CollectionType {
         }
     }
 }
+
+/// A module type equals no [`Kind`], not even its layout.
+impl PartialEq<Kind> for CollectionType {
+    #[inline]
+    fn eq(&self, kind: &Kind) -> bool {
+        *self == Self::from(*kind)
+    }
+}

@@ -2,8 +2,9 @@
 
 use capnp::message::Builder;
 
-use super::{Edit, EditKind, Poll, PollReply, Step, Stored};
-use crate::collection::Kind;
+use super::reply::{Edit, EditKind, PollReply, Step};
+use super::{Poll, Stored};
+use crate::collection::CollectionType;
 use crate::database::Database;
 use crate::framing;
 use crate::ids::{Era, NodeId, Slot, Version};
@@ -124,9 +125,10 @@ fn put_edit(mut to: wire::edit::Builder<'_>, edit: &Edit) {
         EditKind::Untold => to.set_untold(()),
         EditKind::Delete => to.set_delete(()),
         EditKind::Put(Stored { collection: Some(kind), expires_at_ms, .. }) => {
-            let mut collection = to.init_collection();
-            collection.set_kind(*kind as u8);
-            collection.set_expires_at_ms(expires_at_ms.unwrap_or(0));
+            put_collection(to, (*kind).into(), *expires_at_ms);
+        }
+        EditKind::PutModuleType { kind, expires_at_ms } => {
+            put_collection(to, *kind, *expires_at_ms);
         }
         EditKind::Put(stored) => {
             let mut entry = to.init_put();
@@ -137,6 +139,12 @@ fn put_edit(mut to: wire::edit::Builder<'_>, edit: &Edit) {
             entry.set_value(stored.value.as_deref().unwrap_or_default());
         }
     }
+}
+
+fn put_collection(to: wire::edit::Builder<'_>, kind: CollectionType, expires_at_ms: Option<u64>) {
+    let mut collection = to.init_collection();
+    collection.set_kind(kind as u8);
+    collection.set_expires_at_ms(expires_at_ms.unwrap_or(0));
 }
 
 fn read_id(id: wire::id::Reader<'_>) -> NodeId {
@@ -169,8 +177,8 @@ fn read_edit(edit: wire::edit::Reader<'_>) -> Result<Edit, Malformed> {
         Ok(wire::edit::Collection(collection)) => {
             let collection = collection?;
             let expires_at_ms = Some(collection.get_expires_at_ms()).filter(|at| *at > 0);
-            let put = |kind| EditKind::Put(Stored::of_collection(kind, expires_at_ms));
-            Kind::of_number(collection.get_kind()).map_or(EditKind::Untold, put)
+            let put = |kind| EditKind::of_collection(kind, expires_at_ms);
+            CollectionType::of_number(collection.get_kind()).map_or(EditKind::Untold, put)
         }
         Ok(wire::edit::Put(entry)) => {
             let entry = entry?;
@@ -199,6 +207,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+    use crate::collection::Kind;
 
     proptest! {
         #[test]
@@ -209,7 +218,8 @@ mod tests {
             let list = Stored::of_collection(Kind::List, Some(number));
             let text = Stored { collection: None, value, value_bytes: 7, meta: vec![1], ..list };
             let [list, text] = [list, text].map(EditKind::Put);
-            let edits = [list, text, EditKind::Delete, EditKind::Clear, EditKind::Untold];
+            let json = EditKind::of_collection(CollectionType::Json, Some(number));
+            let edits = [list, text, json, EditKind::Delete, EditKind::Clear, EditKind::Untold];
             let edits = edits.map(|kind| Edit { database, key: key.clone(), kind }).into();
             let [from, to] = [number - 1, number].map(Version::unpacked);
             let steps = vec![Step { slot: Slot::of_hash(9), era: Era(number), from, to, edits }];

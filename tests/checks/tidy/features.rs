@@ -19,7 +19,7 @@ const STORED_KINDS_OF_0_4: [(&str, usize); 10] = [
     ("engine/core/src/users/table.rs", 7),
     ("engine/core/src/users/vote.rs", 1),
     ("engine/store/src/collection/operation.rs", 9),
-    ("engine/store/src/record.rs", 9),
+    ("engine/store/src/records.rs", 9),
     ("engine/wal/src/error.rs", 7),
     ("engine/wal/src/item.rs", 11),
     ("engine/wal/src/node_file.rs", 2),

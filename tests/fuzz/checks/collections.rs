@@ -10,7 +10,7 @@ use piccolo_sim::reply::{self, Value};
 use piccolo_store::apply::apply;
 use piccolo_store::collection::Kind;
 use piccolo_store::keyspace::{Changes, Keyspace};
-use piccolo_store::record::{Alter, Record};
+use piccolo_store::records::{Alter, Record};
 use piccolo_store::{KeyHasher, Tables};
 
 /// The keys of a small and a large collection of each kind, in the order of `Kind::PLAIN`.
@@ -111,7 +111,8 @@ impl Slot {
     /// the resulting state.
     fn alter(&mut self, key: &str, kind: Kind, operations: &[u8]) {
         let (key, version, mut record) = (key.as_bytes(), self.version, Vec::new());
-        Record::Alter(Alter { key, kind, operations, expires: None, version }).write(&mut record);
+        Record::Alter(Alter { key, kind: kind.into(), operations, expires: None, version })
+            .write(&mut record);
         let record = record.into();
         let [one, other] = [&mut self.leader, &mut self.replica]
             .map(|tables| apply(tables, hasher(), &record, &mut Vec::new()));

@@ -17,8 +17,8 @@ mod wal;
 use piccolo_schema::database::Database;
 use piccolo_schema::ids::Version;
 use piccolo_sim::for_seeds;
-use piccolo_store::collection::Kind;
-use piccolo_store::record::{Alter, Record, Rename};
+use piccolo_store::collection::{CollectionType, Kind};
+use piccolo_store::records::{Alter, Record, Rename};
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{Rng, RngExt, SeedableRng};
 
@@ -77,9 +77,9 @@ fn wal_items_survive_corruption() {
     let change = |record: &[u8]| {
         [&[1, 0, 0, 0][..], &[1; 8], &(record.len() as u32).to_le_bytes(), record].concat()
     };
-    let alter = |kind: Kind| {
+    let alter = |&kind: &CollectionType| {
         // Every operation that this kind of collection supports.
-        let operations: &[u8] = match kind {
+        let operations: &[u8] = match kind.layout() {
             Kind::List => &[3, 0, 2, b'a', 4, 1, 2, b'b', 5, 0, 1],
             Kind::Set => &[1, 2, b'a', 1, 2, b'b', 2, 2, b'a'],
             Kind::Hash | Kind::SortedSet | Kind::Stream => {
@@ -90,7 +90,7 @@ fn wal_items_survive_corruption() {
         Record::Alter(Alter { key, kind, operations, expires: None, version }).write(&mut record);
         change(&record)
     };
-    let mut items = Kind::ALL.map(alter).to_vec();
+    let mut items: Vec<_> = CollectionType::ALL.iter().map(alter).collect();
     let rename = |key: &[u8]| {
         let (database, version, mut record) = (Database::FIRST, Version::ZERO, Vec::new());
         Record::Rename(Rename { key, database, target: b"set", expires: None, version })

@@ -9,7 +9,7 @@ use piccolo_schema::ids::{NodeId, Slot, Term, Version};
 use piccolo_schema::link::Outcome;
 use piccolo_schema::shard_message::{Permit, ShardMessage};
 use piccolo_schema::slot_message::{Body, Change, ChangeKind, Config, DiskInfo, SlotMessage};
-use piccolo_store::record::{self, Record};
+use piccolo_store::records::{self, Record};
 
 use super::language::Topic;
 use super::resp;
@@ -113,7 +113,7 @@ fn change(slot: Slot, change: &Change, names: &Names) -> String {
 
 fn entries(mut records: &[u8]) -> String {
     let mut texts = Vec::new();
-    while let Ok(Some((database, record))) = record::take_next(&mut records) {
+    while let Ok(Some((database, record))) = records::take_next(&mut records) {
         let key = record.key().unwrap_or_default().escape_ascii();
         texts.push(match record {
             _ if database == Database::SYSTEM => "(internal record)".into(),

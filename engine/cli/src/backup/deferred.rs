@@ -3,14 +3,14 @@
 
 use piccolo_schema::time::UnixMillis;
 use piccolo_store::collection::{Kind, Operation, PackedElements};
-use piccolo_store::record::{self, Record};
+use piccolo_store::records::{self, Record};
 
 use super::BackupError;
 use crate::import::error::quote;
 
 /// Fails if a record gives a key or a field such a time.
 pub(super) fn check(mut records: &[u8]) -> Result<(), BackupError> {
-    while let Ok(Some((database, record))) = record::take_next(&mut records) {
+    while let Ok(Some((database, record))) = records::take_next(&mut records) {
         if let Some(key) = record.key().filter(|_| has_deferred_time(&record)) {
             return Err(BackupError::DeferredTtl(quote(key), database.number()));
         }

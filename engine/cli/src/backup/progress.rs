@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use piccolo_schema::ids::Slot;
-use piccolo_store::record::{self, Record};
+use piccolo_store::records::{self, Record};
 use piccolo_wal::cluster_backup::piece::{Piece, PieceKind};
 
 use crate::import::progress::Progress;
@@ -26,7 +26,7 @@ impl PieceProgress {
 
     fn count_new_keys(&mut self, &Piece { slot, mut records, .. }: &Piece<'_>) -> usize {
         let (continued, mut count) = (self.last_keys.remove(&slot), 0);
-        while let Ok(Some((_, record))) = record::take_next(&mut records) {
+        while let Ok(Some((_, record))) = records::take_next(&mut records) {
             count += usize::from(record.key() != continued.as_deref());
             if let (Record::Alter(last), []) = (record, records) {
                 self.last_keys.insert(slot, last.key.to_vec());

@@ -6,11 +6,11 @@ use std::path::{Path, PathBuf};
 
 use piccolo_schema::ids::Slot;
 use piccolo_schema::limits::CHANGE_BYTES_MAX;
-use piccolo_store::record;
+use piccolo_store::records;
 use piccolo_wal::cluster_backup::file::{
     Extent, FORMAT as FORMAT_1, MAGIC, Manifest, TRAILER_BYTES,
 };
-use piccolo_wal::cluster_backup::piece::{Piece, may_belong_to};
+use piccolo_wal::cluster_backup::piece::{Piece, may_be_in_slot};
 
 use super::compression::{FRAME_HEADER_BYTES, checked_block, decompress, frame_bytes};
 use super::progress::PieceProgress;
@@ -188,8 +188,8 @@ impl Input {
 fn check_block(slot: Slot, mut block: &[u8]) -> Option<()> {
     while !block.is_empty() {
         let mut records = Piece::take_next(&mut block).ok()??.records;
-        while let Some((database, record)) = record::take_next(&mut records).ok()? {
-            may_belong_to(slot, database, &record).then_some(())?;
+        while let Some((database, record)) = records::take_next(&mut records).ok()? {
+            may_be_in_slot(slot, database, &record).then_some(())?;
         }
     }
     Some(())
@@ -201,7 +201,7 @@ mod tests {
 
     use piccolo_schema::database::Database;
     use piccolo_schema::time::UnixMillis;
-    use piccolo_store::record::Record;
+    use piccolo_store::records::Record;
     use piccolo_wal::cluster_backup::piece::PieceKind;
 
     use super::*;

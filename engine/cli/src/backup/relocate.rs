@@ -13,10 +13,10 @@ use piccolo_schema::ids::{Slot, Version};
 use piccolo_schema::locator::Locator;
 use piccolo_schema::time::UnixMillis;
 use piccolo_store::Entry;
-use piccolo_store::record::{self, Alter, Record};
+use piccolo_store::records::{self, Alter, Record};
 use piccolo_store::slot_set::SlotSet;
 use piccolo_wal::cluster_backup::file::Manifest;
-use piccolo_wal::cluster_backup::piece::{Piece, PieceKind, is_located_in};
+use piccolo_wal::cluster_backup::piece::{Piece, PieceKind, is_in_slot};
 
 use self::key_counts::{KeyCounter, KeyCounts};
 use super::new_file::directory_of;
@@ -56,7 +56,7 @@ impl<'a> Relocated<'a> {
         for &slot in original.manifest.blocks.keys() {
             let mut counter = KeyCounter::new(now);
             visit_records(original, slot, |kind, database, record| {
-                let moves = !is_located_in(locator, slot, database, record);
+                let moves = !is_in_slot(locator, slot, database, record);
                 let is_selected = |key| selection.has_key(database.number(), key);
                 if moves || kind != PieceKind::Chunk || !record.key().is_some_and(is_selected) {
                     replaced.insert(slot);
@@ -64,7 +64,7 @@ impl<'a> Relocated<'a> {
                     counter.add(database, record);
                 }
                 // The target may be too old for a range removal.
-                must_rewrite |= moves || record.has_range_removal();
+                must_rewrite |= moves || record.needs_release_0_5() && !record.has_module_type();
             })?;
             if !replaced.contains(slot) {
                 counts += counter.counts;
@@ -189,7 +189,7 @@ fn visit_records(
 ) -> Result<(), BackupError> {
     for block in backup.blocks(slot) {
         for Piece { kind, mut records, .. } in block?.pieces() {
-            while let Ok(Some((database, record))) = record::take_next(&mut records) {
+            while let Ok(Some((database, record))) = records::take_next(&mut records) {
                 visit(kind, database, &record);
             }
         }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use piccolo_store::record::NotARecord;
+use piccolo_store::records::NotARecord;
 use piccolo_wal::cluster_backup::message::Report;
 use piccolo_wal::cluster_backup::piece::Piece;
 

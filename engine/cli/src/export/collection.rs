@@ -8,9 +8,11 @@ use piccolo_schema::database::Database;
 use piccolo_schema::ids::{ClusterId, Version};
 use piccolo_schema::lender::Lender;
 use piccolo_schema::time::UnixMillis;
-use piccolo_store::apply::apply_record;
-use piccolo_store::collection::{Element, Kind, Operation, PackedElements, RangeRemoval};
-use piccolo_store::record::{Alter, Record};
+use piccolo_store::apply::apply_one;
+use piccolo_store::collection::{
+    CollectionType, Element, Kind, Operation, PackedElements, RangeRemoval,
+};
+use piccolo_store::records::{Alter, Record};
 use piccolo_store::{KeyHasher, Tables};
 
 use super::list::List;
@@ -21,7 +23,7 @@ const MEMORY_BYTES_MAX: usize = if cfg!(test) { 512 } else { 16 << 20 };
 const HASHER: KeyHasher = KeyHasher::new(ClusterId(1));
 
 pub(crate) struct Collection<'a> {
-    pub(crate) kind: Kind,
+    pub(crate) kind: CollectionType,
     /// The collection under the empty key, until it outgrows memory. The store keeps a small
     /// collection in its order of insertion, which clients can see.
     in_memory: Option<Tables>,
@@ -33,7 +35,7 @@ pub(crate) struct Collection<'a> {
 }
 
 impl<'a> Collection<'a> {
-    pub(super) fn new(kind: Kind, directory: &'a Path) -> Self {
+    pub(super) fn new(kind: CollectionType, directory: &'a Path) -> Self {
         Self {
             kind,
             in_memory: Some(Tables::new()),
@@ -48,7 +50,7 @@ impl<'a> Collection<'a> {
         if let Some(tables) = self.in_memory.take_if(is_full) {
             let (mut encoded, mut count) = (Vec::new(), 0);
             visit_in_memory(&tables, |element, expires| {
-                append_operation(self.kind, count, element, expires).write(&mut encoded);
+                append_operation(self.kind.layout(), count, element, expires).write(&mut encoded);
                 count += 1;
                 self.apply_on_disk(encoded.drain(..).as_slice())
             })?;
@@ -56,7 +58,7 @@ impl<'a> Collection<'a> {
         let Some(tables) = &mut self.in_memory else { return self.apply_on_disk(operations) };
         let (kind, version) = (self.kind, Version::ZERO);
         let record = Record::Alter(Alter { key: b"", kind, operations, expires: None, version });
-        let applied = apply_record(tables, HASHER, Database::FIRST, &record, &Lender::default());
+        let applied = apply_one(tables, HASHER, Database::FIRST, &record, &Lender::default());
         applied.map(drop).map_err(|_| malformed())
     }
 
@@ -65,7 +67,7 @@ impl<'a> Collection<'a> {
         &mut self,
         mut visit: impl FnMut(Operation<'_>) -> io::Result<()>,
     ) -> io::Result<()> {
-        let (kind, mut count) = (self.kind, 0);
+        let (kind, mut count) = (self.kind.layout(), 0);
         self.visit(UnixMillis(0), |element, expires| {
             count += 1;
             visit(append_operation(kind, count - 1, element, expires))
@@ -75,12 +77,12 @@ impl<'a> Collection<'a> {
     fn apply_on_disk(&mut self, operations: &[u8]) -> io::Result<()> {
         let mut rest = PackedElements(operations);
         while let start @ [_, ..] = rest.0 {
-            if let Some(range) = RangeRemoval::read(self.kind, &mut rest) {
+            if let Some(range) = RangeRemoval::read(self.kind.layout(), &mut rest) {
                 self.range_removal_count += 1;
                 self.push_operation(range.first, &start[..start.len() - rest.0.len()])?;
                 continue;
             }
-            match Operation::read(self.kind, &mut rest).ok_or_else(malformed)? {
+            match Operation::read(self.kind.layout(), &mut rest).ok_or_else(malformed)? {
                 Operation::Insert(index, string) => self.list.splice(index, 0, Some(string))?,
                 Operation::Replace(index, string) => self.list.splice(index, 1, Some(string))?,
                 Operation::Cut { index, count } => self.list.splice(index, count, None)?,
@@ -129,7 +131,7 @@ impl<'a> Collection<'a> {
                 finish(&mut current)?;
                 current.advance_to(name);
             }
-            current.apply_encoded(self.kind, encoded).ok_or_else(malformed)
+            current.apply_encoded(self.kind.layout(), encoded).ok_or_else(malformed)
         })?;
         finish(&mut current)
     }
@@ -140,7 +142,7 @@ fn visit_in_memory(
     mut visit: impl FnMut(Element<'_>, Option<UnixMillis>) -> io::Result<()>,
 ) -> io::Result<()> {
     match tables.selected.collection(HASHER.hash(b""), b"") {
-        Ok(Some(stream)) if stream.kind() == Kind::Stream => {
+        Ok(Some(stream)) if stream.collection_type() == Kind::Stream => {
             let buffer = &mut Vec::new();
             stream.as_stream().items_from(b"").try_for_each(|it| visit(it.to_element(buffer), None))
         }

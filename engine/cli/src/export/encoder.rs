@@ -79,7 +79,8 @@ impl<'a, W: Write> Encoder<'a, W> {
 
     /// Takes two passes, because the type and the count precede the elements.
     fn add_collection(&mut self, key: Key<'_>, collection: &mut Collection<'_>) -> io::Result<()> {
-        let (kind, mut count, mut first, mut last) = (collection.kind, 0, u64::MAX, None);
+        let kind = collection.kind.kind().ok_or(io::ErrorKind::Unsupported)?;
+        let (mut count, mut first, mut last) = (0, u64::MAX, None);
         collection.visit(self.now, |_, at| {
             (count, first, last) =
                 (count + 1, at.map_or(first, |at| first.min(at.0)), last.max(at));

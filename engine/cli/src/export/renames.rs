@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use piccolo_schema::database::Database;
-use piccolo_store::record::Record;
+use piccolo_store::records::Record;
 
 /// The number of a database, followed by a key.
 pub(super) type Name = Vec<u8>;

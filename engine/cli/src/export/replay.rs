@@ -6,7 +6,7 @@ use std::path::Path;
 
 use piccolo_schema::database::Database;
 use piccolo_schema::time::UnixMillis;
-use piccolo_store::record::{self, Alter, Patch, Record};
+use piccolo_store::records::{self, Alter, Patch, Record};
 
 use super::collection::Collection;
 use super::renames::{self, Name, Renames};
@@ -107,7 +107,7 @@ fn visit_records(
 }
 
 fn take_record<'a>(bytes: &mut &'a [u8]) -> io::Result<(Database, Record<'a>)> {
-    record::take_next(bytes).ok().flatten().ok_or_else(malformed)
+    records::take_next(bytes).ok().flatten().ok_or_else(malformed)
 }
 
 /// The result of the records so far of one key.

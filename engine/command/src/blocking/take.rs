@@ -13,7 +13,7 @@ use piccolo_schema::time::UnixMillis;
 use piccolo_store::Entry;
 use piccolo_store::collection::{Editor, Kind};
 use piccolo_store::keyspace::Keyspace;
-use piccolo_store::record::Record;
+use piccolo_store::records::Record;
 
 use super::{Awaited, Blocking};
 use crate::arguments::End;

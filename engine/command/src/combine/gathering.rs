@@ -9,7 +9,7 @@ use piccolo_resp::Args;
 use piccolo_store::collection::{Collection, Kind};
 use piccolo_store::keyspace::{Key, Keyspace};
 
-use super::operands::{Operands, SET_KINDS, store_result};
+use super::operands::{Operands, SET_KINDS, is_one_of, store_result};
 use super::packed::{PackedCollection, TransferSize, pack};
 use crate::arguments::parse_non_negative;
 use crate::bad_argument::BadArgument;
@@ -105,7 +105,7 @@ pub(crate) fn get(call: &mut Call<'_, '_, '_>) -> HandlerResult {
 fn collection_to_transfer<'k>(key: Key<'_>, keyspace: &'k Keyspace<'_>) -> Collection<'k> {
     match keyspace.peek(key) {
         Ok(None) => Collection::empty(Kind::Set),
-        Ok(Some(set)) if SET_KINDS.contains(&set.kind()) => set,
+        Ok(Some(set)) if is_one_of(set, SET_KINDS) => set,
         _ => Collection::empty(Kind::List),
     }
 }

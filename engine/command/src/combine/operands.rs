@@ -18,6 +18,10 @@ use crate::{events, find, key_at};
 /// The source types of the sorted set operations. No other type is fetched from another slot.
 pub(super) const SET_KINDS: &[Kind] = &[Kind::Set, Kind::SortedSet];
 
+pub(super) fn is_one_of(collection: Collection<'_>, kinds: &[Kind]) -> bool {
+    kinds.iter().any(|kind| collection.collection_type() == *kind)
+}
+
 /// A command's arguments, its slot's keyspace, and the sources fetched from other slots.
 pub(crate) struct Operands<'a, 'k> {
     pub(crate) args: Args<'a>,
@@ -89,7 +93,7 @@ impl<'a, 'k> Operands<'a, 'k> {
         kinds: &[Kind],
     ) -> Result<Collection<'_>, CollectionError> {
         let found = self.keyspace.peek(key)?.unwrap_or(Collection::empty(kinds[0]));
-        if kinds.contains(&found.kind()) { Ok(found) } else { Err(CollectionError::WrongType) }
+        if is_one_of(found, kinds) { Ok(found) } else { Err(CollectionError::WrongType) }
     }
 
     /// The position among the `sources` of the destination, which is the first argument, if it is
@@ -173,7 +177,7 @@ pub(super) enum Source<'a> {
 impl<'a> Source<'a> {
     pub(super) fn kind(self) -> Kind {
         match self {
-            Self::Local(collection) => collection.kind(),
+            Self::Local(collection) => collection.layout(),
             Self::Fetched(packed) => packed.kind,
         }
     }

@@ -45,7 +45,7 @@ impl TransferSize {
 /// Serializes a collection and subtracts its size from `budget`; `None` if it does not fit.
 pub(super) fn pack(collection: Collection<'_>, budget: &mut TransferSize) -> Option<Vec<u8>> {
     *budget = budget.checked_sub(TransferSize { elements: collection.len(), bytes: 0 })?;
-    let mut packed = vec![collection.kind() as u8];
+    let mut packed = vec![collection.collection_type() as u8];
     for element in collection.iter() {
         budget.bytes = budget.bytes.checked_sub(element.name.len() + element.value.len())?;
         element.write(&mut packed);

@@ -14,7 +14,7 @@ use piccolo_schema::locator::Locator;
 use piccolo_store::collection::{Collection, Element, Kind};
 use piccolo_store::keyspace::Keyspace;
 
-use super::operands::Operands;
+use super::operands::{Operands, is_one_of};
 use crate::arguments::is_keyword;
 use crate::bad_argument::{BadArgument, parse_integer};
 use crate::call::HandlerResult;
@@ -68,7 +68,7 @@ pub(super) fn sort(
     {
         return Err(BadArgument::TransferTooLarge);
     }
-    options.adjust_for_unordered_set(source.kind(), reply.is_for_script());
+    options.adjust_for_unordered_set(source.layout(), reply.is_for_script());
     // Copy the elements: looking up another key may delete it as expired, which moves this entry.
     let copies = options.copy_candidate_elements(source);
     let (mut elements, keyspace): (Vec<_>, _) =
@@ -114,10 +114,10 @@ pub(crate) fn has_pattern_in_other_slot(
 /// The keys that the BY and GET patterns of a SORT may read, if its key holds `source`.
 pub fn keys_read_by_sort(args: &Args<'_>, source: Collection<'_>) -> BTreeSet<Vec<u8>> {
     let Ok(mut options) = Options::parse(args, true) else { return BTreeSet::new() };
-    if !SOURCE_KINDS.contains(&source.kind()) {
+    if !is_one_of(source, SOURCE_KINDS) {
         return BTreeSet::new();
     }
-    options.adjust_for_unordered_set(source.kind(), true);
+    options.adjust_for_unordered_set(source.layout(), true);
     pattern_keys(args, options.copy_candidate_elements(source).iter().map(Vec::as_slice))
 }
 
@@ -282,7 +282,7 @@ impl<'a> Pattern<'a> {
         let key = self.key_for_element(element)?;
         let key = keyspace.key(&key);
         let Some(field) = field else { return keyspace.peek_string(key) };
-        keyspace.peek(key).ok()?.filter(|found| found.kind() == Kind::Hash)?.get(field)
+        keyspace.peek(key).ok()?.filter(|found| found.collection_type() == Kind::Hash)?.get(field)
     }
 
     /// The pattern's key with `element` in place of `*`. `None` if the pattern has no `*`, or the

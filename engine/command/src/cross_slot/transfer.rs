@@ -5,7 +5,7 @@ use piccolo_schema::shard_message::{Selection, ShardMessage, Transfer, ValuePart
 use piccolo_store::Entry;
 use piccolo_store::collection::{Collection, Element, Kind, Operation, PackedElements};
 use piccolo_store::keyspace::Keyspace;
-use piccolo_store::record::{Alter, Record};
+use piccolo_store::records::{Alter, Record};
 
 use crate::bad_argument::BadArgument;
 use crate::collections::zrange::RangeQuery;
@@ -51,7 +51,7 @@ fn read_part(read: &ValueRead, keyspace: &mut Keyspace<'_>) -> Option<ValuePart>
     if entry.is_collection {
         let collection = keyspace.peek(key).ok()??;
         let (operations, kind) =
-            (&select_elements(read, collection, &mut part)?, collection.kind());
+            (&select_elements(read, collection, &mut part)?, collection.collection_type());
         Record::Alter(Alter { key: b"", kind, operations, expires, version })
             .write(&mut part.record);
         SkippedReads::of(keyspace, key).update_record(&mut part.record);
@@ -85,7 +85,11 @@ fn select_elements(
         Selection::Whole if part.bytes > bytes_max => part.next = Some(0),
         Selection::Whole => (operations, part.next) = collection.dump_page(0, usize::MAX),
         Selection::Page(at) => (operations, part.next) = collection.dump_page(*at, bytes_max),
-        Selection::Named(_) if matches!(collection.kind(), Kind::List | Kind::Stream) => {}
+        Selection::Named(_)
+            if matches!(
+                collection.collection_type().kind(),
+                None | Some(Kind::List | Kind::Stream)
+            ) => {}
         Selection::Named(names) => {
             let find = |Element { name, .. }| Some(Element { name, value: collection.get(name)? });
             let found: Vec<_> = PackedElements(names).filter_map(find).collect();
@@ -102,7 +106,7 @@ fn select_elements(
             let mut spans = Vec::new();
             let parsed = request_parser(false).next(command, 0, &mut spans);
             (matches!(parsed, Ok(Parsed::Command { .. })) && spans.len() >= 5).then_some(())?;
-            (collection.kind() == Kind::SortedSet).then_some(())?;
+            (collection.collection_type() == Kind::SortedSet).then_some(())?;
             let query = RangeQuery::parse_zrangestore(&Args::new(command, &spans)).ok()?;
             let ranks = query.ranks(collection);
             let ranks = ranks.start.max(*cursor as usize).min(ranks.end)..ranks.end;

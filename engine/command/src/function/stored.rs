@@ -6,7 +6,7 @@ use piccolo_schema::database::Database;
 use piccolo_schema::ids::{Slot, Version};
 use piccolo_schema::time::UnixMillis;
 use piccolo_store::keyspace::Keyspace;
-use piccolo_store::{KeyHasher, Tables, record};
+use piccolo_store::{KeyHasher, Tables, records};
 use rapidhash::v3::rapidhash_v3;
 
 use super::message::Update;
@@ -54,7 +54,7 @@ pub fn has_libraries(tables: &Tables, hasher: &KeyHasher) -> bool {
 
 /// Whether the records of a change store or delete a library.
 pub fn changes_libraries(mut records: &[u8]) -> bool {
-    std::iter::from_fn(|| record::take_next(&mut records).ok()?)
+    std::iter::from_fn(|| records::take_next(&mut records).ok()?)
         .any(|(database, record)| database == Database::SYSTEM && record.key() == Some(HEAD_KEY))
 }
 

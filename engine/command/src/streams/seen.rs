@@ -1,9 +1,9 @@
 //! Adds the [times that only the leader has](piccolo_store::seen_times) to a stream's consumers,
 //! when the stream is shown, dumped, or gets another key.
 
-use piccolo_store::collection::{Kind, Operation, PackedElements};
+use piccolo_store::collection::{CollectionType, Kind, Operation, PackedElements};
 use piccolo_store::keyspace::{Key, Keyspace};
-use piccolo_store::record::{self, Alter, Record};
+use piccolo_store::records::{self, Alter, Record};
 use piccolo_store::seen_times::SeenTimesReader;
 
 use super::layout::{Consumer, Stream, edit_groups};
@@ -37,7 +37,10 @@ impl<'a> SkippedReads<'a> {
             return;
         }
         let value = keyspace.peek(key).ok().flatten();
-        let Some(stream) = value.filter(|it| it.kind() == Kind::Stream).map(Stream) else { return };
+        let Some(stream) = value.filter(|it| it.collection_type() == Kind::Stream).map(Stream)
+        else {
+            return;
+        };
         let mut changed = Vec::new();
         for group in stream.groups() {
             for it in stream.consumers(group.name) {
@@ -70,8 +73,8 @@ impl<'a> SkippedReads<'a> {
     }
 
     fn updated_record(self, encoded: &[u8]) -> Option<Vec<u8>> {
-        let (Record::Alter(alter @ Alter { kind: Kind::Stream, .. }), _) =
-            record::read(encoded).ok()??
+        let (Record::Alter(alter @ Alter { kind: CollectionType::Stream, .. }), _) =
+            records::read(encoded).ok()??
         else {
             return None;
         };

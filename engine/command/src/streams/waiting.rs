@@ -28,7 +28,7 @@ impl Blocking {
     ) -> Option<bool> {
         let (id, in_group) = (args.get(key + self.keys.len()), self.awaited.is_in_group());
         let is_special = matches!((id, in_group), (b">", true) | (b"$" | b"+", false));
-        if value.is_some_and(|it| it.kind() != Kind::Stream)
+        if value.is_some_and(|it| it.collection_type() != Kind::Stream)
             || !is_special && Id::parse(id).is_err()
         {
             return None;

@@ -4,7 +4,7 @@
 use piccolo_schema::ids::ClusterId;
 use piccolo_store::apply::apply;
 use piccolo_store::collection::testing::{steps_of, use_real_pages};
-use piccolo_store::record::has_range_removal;
+use piccolo_store::records::need_release_0_5;
 use piccolo_store::{KeyHasher, Tables};
 
 use super::fixture::{Slot, slot};
@@ -84,10 +84,13 @@ fn a_removed_range_is_logged_as_such_only_if_every_member_can_read_that() {
             leader.run(line);
             let records = leader.changes.records;
             assert_eq!(records.len() - before < 200, is_allowed, "{line}");
-            assert_eq!(has_range_removal(&records), is_allowed, "{line}");
+            assert_eq!(need_release_0_5(&records), is_allowed, "{line}");
             apply(&mut follower, hasher, &records.into(), &mut vec![]).unwrap();
             assert_eq!(follower.digest(&hasher), leader.table.digest(&hasher), "{line}");
-            assert_eq!([follower, leader.table].map(|it| it.had_range_removal()), [is_allowed; 2]);
+            assert_eq!(
+                [follower, leader.table].map(|it| it.may_need_release_0_5()),
+                [is_allowed; 2]
+            );
         }
     }
 }

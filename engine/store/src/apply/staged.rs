@@ -13,7 +13,7 @@ use crate::collection::{
     Editor, Kind, Operation, OwnedCollection, PackedElements, RangeRemoval, SmallBuffer,
     SmallOrLarge,
 };
-use crate::record::{self, Alter, NotARecord, Record};
+use crate::records::{self, Alter, NotARecord, Record};
 use crate::{KeyHasher, Tables};
 
 /// The operations of one step: about 2 ms in a large sorted set. Like the parts of a diff, steps
@@ -134,9 +134,9 @@ impl StagedChange {
         };
         let hash = hasher.hash(key);
         let Some((table, entry)) = table.and_then(|(_, it)| Some((it, it.get(hash, key)?))) else {
-            return Some(OwnedCollection::new(kind));
+            return Some(OwnedCollection::of_type(kind));
         };
-        let stored = table.collection(hash, key).ok()?.filter(|it| it.kind() == kind)?;
+        let stored = table.collection(hash, key).ok()?.filter(|it| it.collection_type() == kind)?;
         let bytes_max = edit.len() * COPIED_BYTES_PER_EDIT_BYTE_MAX;
         if stored.bytes() > bytes_max.min(COPIED_BYTES_MAX - self.copied_bytes) {
             return None;
@@ -157,7 +157,7 @@ impl StagedEdit {
             let mut later = &records[self.record_offset..self.range.end];
             let (_, Alter { kind, operations, .. }) = take_alter(&mut later)?;
             let rest = &operations[self.replayed_bytes..];
-            let (count, bytes) = measure_operations(kind, rest, budget)?;
+            let (count, bytes) = measure_operations(kind.layout(), rest, budget)?;
             let mut editor = Editor::new(&mut self.collection, &hasher, None);
             editor.replay(&rest[..bytes])?;
             self.had_range_removal |= editor.has_range_removal();
@@ -180,11 +180,12 @@ fn large_edits(records: &[u8]) -> VecDeque<Range<usize>> {
     let (mut edits, mut rest) = (VecDeque::new(), records);
     loop {
         let start = records.len() - rest.len();
-        let Ok(Some((database, record))) = record::take_next(&mut rest) else { return edits };
+        let Ok(Some((database, record))) = records::take_next(&mut rest) else { return edits };
         let Record::Alter(first) = record else { continue };
         let mut lacking = EDIT_OPERATIONS_MIN;
         let mut count = |operations| {
-            lacking -= measure_operations(first.kind, operations, lacking).unwrap_or_default().0;
+            lacking -=
+                measure_operations(first.kind.layout(), operations, lacking).unwrap_or_default().0;
         };
         count(first.operations);
         let mut later = rest;
@@ -213,7 +214,7 @@ fn measure_operations(kind: Kind, operations: &[u8], count_max: usize) -> Option
 }
 
 fn take_alter<'a>(records: &mut &'a [u8]) -> Option<(Database, Alter<'a>)> {
-    match record::take_next(records) {
+    match records::take_next(records) {
         Ok(Some((database, Record::Alter(alter)))) => Some((database, alter)),
         _ => None,
     }
@@ -224,7 +225,7 @@ fn last_write_to<'a>(database: Database, key: &[u8], mut records: &'a [u8]) -> O
         *of == database && record.key().is_none_or(|written| written == key)
             || matches!(record, Record::Rename(it) if (it.database, it.target) == (database, key))
     };
-    let all = std::iter::from_fn(|| record::take_next(&mut records).ok()?);
+    let all = std::iter::from_fn(|| records::take_next(&mut records).ok()?);
     all.filter(writes_key).last().map(|(_, record)| record)
 }
 

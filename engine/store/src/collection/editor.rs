@@ -208,8 +208,8 @@ impl<'a> Editor<'a> {
 
     /// Removes the elements in this index range, clamped to the collection.
     pub fn cut(&mut self, indices: Range<usize>) {
-        let kind = self.read().kind();
-        if kind == Kind::List {
+        let kind = self.read().collection_type();
+        if kind.layout() == Kind::List {
             let count = indices.end.min(self.read().len()).saturating_sub(indices.start);
             self.apply_and_record_if_resized(Operation::Cut { index: indices.start, count });
             return;
@@ -218,7 +218,7 @@ impl<'a> Editor<'a> {
             return self.remove_stream_range(indices);
         }
         if indices.start == 0 && indices.end >= self.read().len() {
-            let all = std::mem::replace(self.collection, OwnedCollection::new(kind));
+            let all = std::mem::replace(self.collection, OwnedCollection::of_type(kind));
             all.read().iter().for_each(|removed| self.record(Operation::Remove(removed.name)));
             if let Some(inverse) = self.undo_log.take() {
                 inverse.collection_before_clear = Some(all);
@@ -236,7 +236,7 @@ impl<'a> Editor<'a> {
     /// Removes the named elements from a stream. Consecutive names of adjacent elements are removed
     /// a page at a time.
     pub fn remove_all(&mut self, names: impl Iterator<Item = impl AsRef<[u8]>>) {
-        debug_assert_eq!(self.read().kind(), Kind::Stream);
+        debug_assert_eq!(self.read().layout(), Kind::Stream);
         let mut names = names.peekable();
         while let Some(name) = names.peek() {
             let stream = self.read().as_stream();
@@ -284,7 +284,7 @@ impl<'a> Editor<'a> {
     /// Replays the operations that another editor has recorded; `None` if they are malformed. The
     /// operations before a malformed one remain applied.
     pub(crate) fn replay(&mut self, operations: &[u8]) -> Option<()> {
-        let (kind, mut rest) = (self.read().kind(), PackedElements(operations));
+        let (kind, mut rest) = (self.read().layout(), PackedElements(operations));
         while !rest.0.is_empty() {
             if let Some(RangeRemoval { first, last }) = RangeRemoval::read(kind, &mut rest) {
                 let stream = self.read().as_stream();

@@ -4,7 +4,7 @@
 use piccolo_schema::time::UnixMillis;
 
 use super::element::{Element, PackedElements};
-use super::kind::Kind;
+use super::kind::{CollectionType, Kind};
 use super::large::{LargeCollection, ScanCursorCounters};
 use super::operation::Operation;
 use super::owned::{OwnedCollection, SmallOrLarge};
@@ -21,7 +21,7 @@ const SAVED_AS_RUNS_ITEMS_MIN: usize = 32;
 /// The inverse of all operations on one large collection since [`Self::begin`].
 #[derive(Debug)]
 pub(crate) struct InverseOperations {
-    kind: Kind,
+    kind: CollectionType,
     /// The scan cursor counters from before the edits, which an undo restores: a snapshot's cursor
     /// depends on them, and the snapshot never learns of undone edits.
     saved_cursor_counters: ScanCursorCounters,
@@ -39,7 +39,7 @@ impl InverseOperations {
     pub(crate) fn begin(collection: Collection<'_>) -> Option<Self> {
         let saved_cursor_counters = collection.large?.cursor_counters();
         Some(Self {
-            kind: collection.kind(),
+            kind: collection.collection_type(),
             saved_cursor_counters,
             saved_watermark: collection.watermark(),
             operations: Vec::new(),
@@ -143,7 +143,7 @@ impl InverseOperations {
                 }
             } else {
                 large.apply(
-                    Operation::read(self.kind, &mut PackedElements(last))
+                    Operation::read(self.kind.layout(), &mut PackedElements(last))
                         .expect("this module encoded the operation"),
                 );
             }

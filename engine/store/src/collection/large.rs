@@ -5,7 +5,7 @@ use piccolo_schema::time::UnixMillis;
 use super::block::{Cursor, Elements};
 use super::element::Element;
 use super::expiring::{self, ExpiringFields};
-use super::kind::Kind;
+use super::kind::{CollectionType, Kind};
 use super::operation::Operation;
 use super::page::Order;
 use super::secondary::SecondaryIndex;
@@ -25,7 +25,7 @@ const NEW_LIST_HEAD_CURSOR: u64 = 1 << 62;
 /// The pages of a collection.
 #[derive(Clone, Debug)]
 pub(crate) struct LargeCollection {
-    pub(super) kind: Kind,
+    pub(super) kind: CollectionType,
     /// It [shares pages](super::sharing) with a stored collection.
     pub(super) is_temporary_copy: bool,
     /// The elements: a list in list order, a stream by name, and the rest by the name's hash.
@@ -49,8 +49,8 @@ pub(super) struct ScanCursorCounters {
 }
 
 impl LargeCollection {
-    pub(super) fn new(kind: Kind, hasher: KeyHasher) -> Self {
-        let order = match kind {
+    pub(super) fn new(kind: CollectionType, hasher: KeyHasher) -> Self {
+        let order = match kind.layout() {
             Kind::List => Order::Insertion,
             Kind::Stream => Order::Name,
             Kind::Hash | Kind::Set | Kind::SortedSet => Order::Hash(hasher),
@@ -167,7 +167,7 @@ impl LargeCollection {
         mut visit: impl FnMut(Operation<'a>) -> bool,
     ) -> Option<u64> {
         let elements = &self.elements;
-        if matches!(self.kind, Kind::List | Kind::Stream) {
+        if matches!(self.kind.layout(), Kind::List | Kind::Stream) {
             let (index, element) = self.walk_from_index(self.index_at_cursor(from), visit)?;
             return Some(self.cursor_at_index(index, element.name));
         }
@@ -212,7 +212,7 @@ impl LargeCollection {
         let elements = self.uncompressed_elements();
         let mut rest = (first..).zip(elements.elements_from(elements.location_of_index(first)));
         rest.find(|&(index, element)| {
-            !visit(Operation::to_recreate_element(self.kind, index, element))
+            !visit(Operation::to_recreate_element(self.kind.layout(), index, element))
         });
         rest.next()
     }

@@ -1,6 +1,6 @@
 //! A collection outside of any table, while it is built, edited or moved to another key.
 
-use super::kind::Kind;
+use super::kind::{CollectionType, Kind};
 use super::large::LargeCollection;
 use super::operation::Operation;
 use super::small_buffer::SmallBuffer;
@@ -42,6 +42,11 @@ impl SmallOrLarge {
 impl OwnedCollection {
     /// An empty collection.
     pub fn new(kind: Kind) -> Self {
+        Self::of_type(kind.into())
+    }
+
+    /// As [`Self::new`], for any type.
+    pub fn of_type(kind: CollectionType) -> Self {
         Self(SmallOrLarge::Small(SmallBuffer::new(kind)))
     }
 
@@ -71,7 +76,7 @@ impl OwnedCollection {
     /// Moves the elements of a small collection into pages.
     #[cold]
     fn convert_to_large(&mut self, hasher: &KeyHasher) {
-        let mut large = Box::new(LargeCollection::new(self.read().kind(), *hasher));
+        let mut large = Box::new(LargeCollection::new(self.read().collection_type(), *hasher));
         self.read().walk(0, |operation| {
             large.apply(operation);
             true

@@ -2,7 +2,6 @@
 
 use smallvec::SmallVec;
 
-use super::kind::Kind;
 use super::owned::SmallOrLarge;
 use super::spare::End;
 use crate::SlotTable;
@@ -41,7 +40,7 @@ fn prefetch_values(values: &[&OutOfLine]) {
     let mut lists = Group::new();
     for value in values {
         let OutOfLine::Collection([first_byte], Some(collection)) = value else { continue };
-        let is_list = super::kind_from_first_byte(*first_byte) == Some(Kind::List);
+        let is_list = super::small::has_list_layout(*first_byte);
         match collection {
             SmallOrLarge::Small(small) if is_list => {
                 prefetch_slice(small.spare.around(&small.buffer, End::Front));

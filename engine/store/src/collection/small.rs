@@ -10,7 +10,7 @@ use piccolo_schema::limits::PACKED_ELEMENTS_MAX;
 use piccolo_schema::time::UnixMillis;
 
 use super::element::{Element, PackedElements};
-use super::kind::Kind;
+use super::kind::{CollectionType, Kind};
 use super::operation::Operation;
 
 /// The maximum size of a small collection other than a hash.
@@ -33,15 +33,22 @@ pub(crate) const EXPIRING_FIELDS_FLAG: u8 = 1 << (KIND_BITS - 1);
 pub(super) type PackedExpiry = [u8; 8];
 
 const _: () = assert!(PACKED_FIELDS_MAX < 1 << (u16::BITS - KIND_BITS));
+const _: () = assert!(CollectionType::ALL.len() < EXPIRING_FIELDS_FLAG as usize);
 
 /// Decodes the kind from the first value byte of a collection's entry, small or large.
 #[inline]
-pub(crate) fn kind_from_first_byte(first: u8) -> Option<Kind> {
-    Kind::of_number(first & (EXPIRING_FIELDS_FLAG - 1))
+pub(crate) fn kind_from_first_byte(first: u8) -> Option<CollectionType> {
+    CollectionType::of_number(first & (EXPIRING_FIELDS_FLAG - 1))
+}
+
+/// Whether that byte is of a type with the layout of a list.
+#[inline]
+pub(super) fn has_list_layout(first: u8) -> bool {
+    kind_from_first_byte(first).is_some_and(|it| it.layout() == Kind::List)
 }
 
 /// The encoding of an empty small collection: only its header.
-pub(super) fn empty_packed(kind: Kind) -> Vec<u8> {
+pub(super) fn empty_packed(kind: CollectionType) -> Vec<u8> {
     vec![kind as u8, 0]
 }
 
@@ -56,7 +63,9 @@ pub(super) fn decode_expiry(packed: PackedExpiry) -> Option<UnixMillis> {
 
 /// Decodes the kind, the length, the elements and their expiry times, if any.
 #[inline]
-pub(super) fn decode_packed(packed: &[u8]) -> (Kind, usize, PackedElements<'_>, &[PackedExpiry]) {
+pub(super) fn decode_packed(
+    packed: &[u8],
+) -> (CollectionType, usize, PackedElements<'_>, &[PackedExpiry]) {
     let kind = kind_from_first_byte(packed[0]).expect("this module packed the collection");
     let len = u16::from_le_bytes([packed[0], packed[1]]) >> KIND_BITS;
     let (len, rest) = (usize::from(len), &packed[HEADER_BYTES..]);
@@ -110,7 +119,7 @@ pub(super) fn apply_if_stays_small(packed: &mut Vec<u8>, operation: Operation<'_
         return false;
     }
     write_header(packed, kind, len);
-    if let (Kind::Hash | Kind::List, Some(new)) = (kind, new) {
+    if let (Kind::Hash | Kind::List, Some(new)) = (kind.layout(), new) {
         new.splice_into(removed, packed);
         return true;
     }
@@ -127,15 +136,20 @@ pub(super) fn apply_if_stays_small(packed: &mut Vec<u8>, operation: Operation<'_
 /// Whether a collection stays small with this length and size, which include the element `new` but
 /// no expiry times.
 #[inline]
-pub(super) fn is_small(kind: Kind, len: usize, bytes: usize, new: Option<Element<'_>>) -> bool {
+pub(super) fn is_small(
+    kind: CollectionType,
+    len: usize,
+    bytes: usize,
+    new: Option<Element<'_>>,
+) -> bool {
     let is_short = |new: Element<'_>| new.name.len().max(new.value.len()) <= FIELD_BYTES_MAX;
     len <= PACKED_ELEMENTS_MAX && bytes <= PACKED_BYTES_MAX
-        || kind == Kind::Hash && len <= PACKED_FIELDS_MAX && new.is_none_or(is_short)
+        || kind.layout() == Kind::Hash && len <= PACKED_FIELDS_MAX && new.is_none_or(is_short)
 }
 
 /// Clears [`EXPIRING_FIELDS_FLAG`].
 #[inline]
-pub(super) fn write_header(packed: &mut [u8], kind: Kind, len: usize) {
+pub(super) fn write_header(packed: &mut [u8], kind: CollectionType, len: usize) {
     let header = (len as u16) << KIND_BITS | kind as u16;
     packed[..HEADER_BYTES].copy_from_slice(&header.to_le_bytes());
 }
@@ -198,12 +212,12 @@ fn flag_or_drop_expiries(packed: &mut Vec<u8>, start: usize) {
 
 /// The offset at which an element belongs; `None` if it is kept in insertion order.
 fn sorted_insertion_offset(
-    kind: Kind,
+    kind: CollectionType,
     elements: PackedElements<'_>,
     new: Element<'_>,
 ) -> Option<usize> {
     let integer = |element: Element<'_>| str::from_utf8(element.name).ok()?.parse::<i64>().ok();
-    match kind {
+    match kind.layout() {
         Kind::Hash | Kind::List => None,
         Kind::Stream => Some(elements.find_with_offset(|other| other.name > new.name).0),
         Kind::Set => {

@@ -4,7 +4,7 @@
 use std::ops::Range;
 
 use super::element::Element;
-use super::kind::Kind;
+use super::kind::CollectionType;
 use super::operation::Operation;
 use super::small::{self, HEADER_BYTES, PACKED_BYTES_MAX};
 use super::spare::{End, Spare};
@@ -27,7 +27,7 @@ pub(crate) struct SmallBuffer {
 }
 
 impl SmallBuffer {
-    pub(super) fn new(kind: Kind) -> Self {
+    pub(super) fn new(kind: CollectionType) -> Self {
         Self { buffer: small::empty_packed(kind), spare: Spare::default() }
     }
 
@@ -93,7 +93,7 @@ impl SmallBuffer {
 
     #[inline]
     fn is_list(&self) -> bool {
-        small::kind_from_first_byte(self.packed()[0]) == Some(Kind::List)
+        small::has_list_layout(self.packed()[0])
     }
 
     /// Replaces the elements at these indices, as far as they exist, if the list stays small.

@@ -8,7 +8,7 @@ use proptest::sample::select;
 use super::block::Block;
 use super::element::{PackedElements, PackedScore};
 use super::page::Page;
-use super::{Collection, Editor, Element, Kind, OwnedCollection, SmallOrLarge};
+use super::{Collection, CollectionType, Editor, Element, Kind, OwnedCollection, SmallOrLarge};
 use crate::KeyHasher;
 
 const HASHER: KeyHasher = KeyHasher::new(ClusterId(7));
@@ -49,7 +49,7 @@ fn edit_named((action, name, number): Step, editor: &mut Editor<'_>, model: &mut
     let name = text(name);
     let old = model.iter().position(|pair| pair.0 == name).map(|at| model.remove(at));
     assert_eq!(editor.read().get(&name), old.as_ref().map(|old| &old.1[..]));
-    let value = match editor.read().kind() {
+    let value = match editor.read().layout() {
         _ if action < 2 => return assert_eq!(editor.remove(&name), old.is_some()),
         Kind::SortedSet => {
             let (old, new) = (old.as_ref().map(score), SCORES[number % SCORES.len()]);
@@ -84,7 +84,7 @@ fn check(owned: &OwnedCollection, mut model: Vec<Pair>) {
         part.reverse();
         assert_eq!(pairs(read.range_back(start..start + 9)), part);
     }
-    match read.kind() {
+    match read.layout() {
         Kind::List => {}
         Kind::Stream => {
             model.sort();
@@ -121,13 +121,13 @@ proptest! {
 
     #[test]
     fn a_collection_and_its_replica_match_a_model_as_they_grow_and_shrink(
-        kind in select(&Kind::ALL),
+        kind in select(CollectionType::ALL),
         hash_bits in select(&[u64::MAX, 7 << 61, 0]),
         steps in vec((0..8_u8, 0..300_usize, 0..1000_usize), 0..500),
     ) {
         let hasher = HASHER.with_hash_mask(hash_bits);
-        let (mut owned, mut replica) = (OwnedCollection::new(kind), OwnedCollection::new(kind));
-        let edit = if kind == Kind::List { edit_list } else { edit_named };
+        let [mut owned, mut replica] = [kind; 2].map(OwnedCollection::of_type);
+        let edit = if kind.layout() == Kind::List { edit_list } else { edit_named };
         let removals: Vec<_> = steps.iter().map(|step| (0, step.1, step.2)).collect();
         let mut model = Vec::new();
         for steps in [steps, removals].concat().chunks(50) {

@@ -9,7 +9,7 @@ use smallvec::SmallVec;
 
 use super::block::{Cursor, Elements};
 use super::element::{Element, PackedElements};
-use super::kind::Kind;
+use super::kind::{CollectionType, Kind};
 use super::large::LargeCollection;
 use super::operation::Operation;
 use super::secondary::resolve_all;
@@ -30,7 +30,7 @@ const OPERATION_OVERHEAD_BYTES_MAX: usize = 32;
 /// all of a large stream.
 #[derive(Clone, Copy, Debug)]
 pub struct Collection<'a> {
-    kind: Kind,
+    kind: CollectionType,
     len: usize,
     /// The packed elements; empty if the collection is large.
     packed: &'a [u8],
@@ -45,6 +45,12 @@ pub struct Collection<'a> {
 impl<'a> Collection<'a> {
     /// The empty collection, which stands for an absent key.
     pub fn empty(kind: Kind) -> Self {
+        Self::empty_of_type(kind.into())
+    }
+
+    /// As [`Self::empty`], for any type.
+    #[inline]
+    pub fn empty_of_type(kind: CollectionType) -> Self {
         Self { kind, len: 0, packed: b"", packed_expiries: &[], now: UnixMillis(0), large: None }
     }
 
@@ -52,19 +58,26 @@ impl<'a> Collection<'a> {
     #[inline]
     pub(crate) fn small(packed: &'a [u8]) -> Self {
         let (kind, len, PackedElements(packed), packed_expiries) = small::decode_packed(packed);
-        Self { len, packed, packed_expiries, ..Self::empty(kind) }
+        Self { len, packed, packed_expiries, ..Self::empty_of_type(kind) }
     }
 
     /// A view of a collection that is stored in pages.
     #[inline]
     pub(crate) fn large(large: &'a LargeCollection) -> Self {
         let len = large.elements.len() + large.expiring.as_ref().map_or(0, |fields| fields.len());
-        Self { len, large: Some(large), ..Self::empty(large.kind) }
+        Self { len, large: Some(large), ..Self::empty_of_type(large.kind) }
     }
 
-    /// The kind of the collection.
-    pub fn kind(self) -> Kind {
+    /// The type, which decides the commands that accept its key.
+    #[inline]
+    pub fn collection_type(self) -> CollectionType {
         self.kind
+    }
+
+    /// The [data structure](CollectionType::layout) that holds the elements.
+    #[inline]
+    pub fn layout(self) -> Kind {
+        self.kind.layout()
     }
 
     /// The number of elements.
@@ -319,7 +332,7 @@ impl<'a> Collection<'a> {
             bytes += encoded.len();
             bytes < bytes_target
         };
-        let next = match (self.large, self.kind) {
+        let next = match (self.large, self.layout()) {
             (Some(large), Kind::Stream) => {
                 StreamState::walk_from_index(&large.elements, self.len.min(from as usize), add)
                     .map(|(index, _)| index as u64)
@@ -368,7 +381,7 @@ impl<'a> Collection<'a> {
         for (index, element) in PackedElements(self.packed).enumerate() {
             visit(match self.packed_expiry(index) {
                 Some(at) => Operation::SetExpiring(element, at),
-                None => Operation::to_recreate_element(self.kind, index, element),
+                None => Operation::to_recreate_element(self.layout(), index, element),
             });
         }
         let next = self.large?.walk(from, &mut visit);

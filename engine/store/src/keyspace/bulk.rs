@@ -3,7 +3,7 @@
 use piccolo_schema::database::Database;
 
 use super::{Key, Keyspace};
-use crate::record::Record;
+use crate::records::Record;
 use crate::table::SWEEP_FIELDS_MAX;
 use crate::{Entry, Policy, Tables};
 

@@ -7,8 +7,8 @@ use piccolo_schema::limits::CHANGE_BYTES_MAX;
 use piccolo_schema::time::UnixMillis;
 
 use super::{Key, Keyspace};
-use crate::collection::Kind;
-use crate::record::{Alter, Patch, Record};
+use crate::collection::CollectionType;
+use crate::records::{Alter, Patch, Record};
 use crate::{Entry, Tables};
 
 /// For values of at least this size, only the modified bytes are replicated.
@@ -105,7 +105,7 @@ impl Keyspace<'_> {
         self.dirty = true;
         let Some(changes) = &mut self.changes else { return };
         let Some(entry) = self.tables.selected.get(key.hash, key.bytes) else { return };
-        if let Some(kind) = entry.kind() {
+        if let Some(kind) = entry.collection_type() {
             return self.record_collection_edit(key, kind, entry.expires);
         }
         if entry.value.len() < PATCHABLE_VALUE_BYTES_MIN {
@@ -125,7 +125,7 @@ impl Keyspace<'_> {
     pub(super) fn record_collection_edit(
         &mut self,
         key: Key<'_>,
-        kind: Kind,
+        kind: CollectionType,
         expires: Option<UnixMillis>,
     ) {
         self.dirty = true;

@@ -1,14 +1,16 @@
 //! The keyspace methods with which commands read and edit collections.
 
-use piccolo_schema::features::COLLECTIONS;
+use piccolo_schema::features::{COLLECTIONS, MODULE_TYPES};
 use piccolo_schema::ids::Version;
 use piccolo_schema::limits::CHANGE_BYTES_MAX;
 use piccolo_schema::time::UnixMillis;
 
 use super::{Key, Keyspace};
 use crate::Entry;
-use crate::collection::{Collection, CollectionError, Editor, Kind, OwnedCollection};
-use crate::record::Record;
+use crate::collection::{
+    Collection, CollectionError, CollectionType, Editor, Kind, OwnedCollection,
+};
+use crate::records::Record;
 
 #[expect(clippy::missing_errors_doc, reason = "see `CollectionError`; an error changes nothing")]
 impl Keyspace<'_> {
@@ -23,10 +25,20 @@ impl Keyspace<'_> {
 
     /// The live collection under `key`, or an empty one if the key is absent. Counts a use. Fails
     /// if the key holds another type.
+    #[inline]
     pub fn collection(
         &mut self,
         key: Key<'_>,
         kind: Kind,
+    ) -> Result<Collection<'_>, CollectionError> {
+        self.collection_of_type(key, kind.into())
+    }
+
+    /// As [`Self::collection`], for any type.
+    pub fn collection_of_type(
+        &mut self,
+        key: Key<'_>,
+        kind: CollectionType,
     ) -> Result<Collection<'_>, CollectionError> {
         if self.policy.counts_uses() {
             self.count_use(key);
@@ -39,8 +51,8 @@ impl Keyspace<'_> {
                 _ => lookups.hits += 1,
             }
         }
-        let found = found?.unwrap_or(Collection::empty(kind));
-        if found.kind() == kind {
+        let found = found?.unwrap_or(Collection::empty_of_type(kind));
+        if found.collection_type() == kind {
             Ok(found.live_at(self.now))
         } else {
             Err(CollectionError::WrongType)
@@ -63,7 +75,7 @@ impl Keyspace<'_> {
     /// while collections may be created. Counts a use.
     pub fn may_alter(&mut self, key: Key<'_>, kind: Kind) -> Result<(), CollectionError> {
         if self.collection(key, kind)?.is_empty() {
-            self.check_collections_allowed()
+            self.check_type_allowed(kind.into())
         } else {
             Ok(())
         }
@@ -72,16 +84,30 @@ impl Keyspace<'_> {
     /// Runs `edit` on the live collection under `key`, or on an empty one if the key is absent. The
     /// key is deleted if the result is empty. If `edit` changes nothing, the version stays and
     /// nothing is recorded.
+    #[inline]
     pub fn alter<R>(
         &mut self,
         key: Key<'_>,
         kind: Kind,
         edit: impl FnOnce(&mut Editor<'_>) -> R,
     ) -> Result<R, CollectionError> {
+        self.alter_of_type(key, kind.into(), edit)
+    }
+
+    /// As [`Self::alter`], for any type.
+    pub fn alter_of_type<R>(
+        &mut self,
+        key: Key<'_>,
+        kind: CollectionType,
+        edit: impl FnOnce(&mut Editor<'_>) -> R,
+    ) -> Result<R, CollectionError> {
         let (expires, version) = match self.get(key) {
-            Some(entry) if entry.kind() == Some(kind) => (entry.expires, entry.version),
+            Some(entry) if entry.collection_type() == Some(kind) => (entry.expires, entry.version),
             Some(_) => return Err(CollectionError::WrongType),
-            None => return self.replace(key, kind, edit),
+            None => {
+                let (collection, result) = self.build_of_type(kind, edit);
+                return self.store(key, collection).map(|()| result);
+            }
         };
         self.edit_stored(key, expires, version, edit).ok_or(CollectionError::WrongType)
     }
@@ -147,7 +173,16 @@ impl Keyspace<'_> {
         kind: Kind,
         edit: impl FnOnce(&mut Editor<'_>) -> R,
     ) -> (OwnedCollection, R) {
-        let mut collection = OwnedCollection::new(kind);
+        self.build_of_type(kind.into(), edit)
+    }
+
+    /// As [`Self::build`], for any type.
+    pub fn build_of_type<R>(
+        &self,
+        kind: CollectionType,
+        edit: impl FnOnce(&mut Editor<'_>) -> R,
+    ) -> (OwnedCollection, R) {
+        let mut collection = OwnedCollection::of_type(kind);
         let result = edit(&mut Editor::new(&mut collection, &self.hasher, None));
         (collection, result)
     }
@@ -162,7 +197,7 @@ impl Keyspace<'_> {
         if collection.read().is_empty() {
             self.remove(key);
         } else {
-            self.check_collections_allowed()?;
+            self.check_type_allowed(collection.read().collection_type())?;
             self.put_collection(key, collection, None);
         }
         Ok(())
@@ -215,9 +250,10 @@ impl Keyspace<'_> {
         self.hasher.hash(words.map(u64::to_le_bytes).as_flattened())
     }
 
-    /// Fails if no collection may be created, because a member is too old to replicate it.
-    fn check_collections_allowed(&self) -> Result<(), CollectionError> {
-        let is_allowed = self.lacking_features & COLLECTIONS == 0;
+    /// Fails if no value of this type may be created, because a member is too old to replicate it.
+    pub fn check_type_allowed(&self, kind: CollectionType) -> Result<(), CollectionError> {
+        let feature = if kind.is_module_type() { MODULE_TYPES } else { COLLECTIONS };
+        let is_allowed = self.lacking_features & feature == 0;
         if is_allowed { Ok(()) } else { Err(CollectionError::OldMember) }
     }
 
@@ -229,7 +265,7 @@ impl Keyspace<'_> {
         collection: OwnedCollection,
         expires: Option<UnixMillis>,
     ) {
-        let (kind, is_empty) = (collection.read().kind(), collection.read().is_empty());
+        let (kind, is_empty) = (collection.read().collection_type(), collection.read().is_empty());
         self.tables.put_collection(key.hash, key.bytes, collection, expires, self.version);
         self.invalidate_watch(key.hash);
         if is_empty {

@@ -49,10 +49,10 @@ impl Difference {
             let index = self.new_index;
             let (old_count, new_count, operation) = match (olds.peek(), news.peek(), self.hunk) {
                 (None, None, _) => return false,
-                (_, Some(&it), _) if new.kind() != Kind::List => {
+                (_, Some(&it), _) if new.layout() != Kind::List => {
                     (0, 1, (old.get(it.name) != Some(it.value)).then_some(Operation::Set(it)))
                 }
-                (Some(it), ..) if new.kind() != Kind::List => {
+                (Some(it), ..) if new.layout() != Kind::List => {
                     (1, 0, new.get(it.name).is_none().then_some(Operation::Remove(it.name)))
                 }
                 (_, Some(it), (_, 1..)) => {

@@ -7,7 +7,7 @@ use piccolo_schema::time::UnixMillis;
 
 use super::difference::{Difference, changed_ranges};
 use super::{Key, Keyspace};
-use crate::collection::{CollectionError, Kind, OwnedCollection};
+use crate::collection::{CollectionError, CollectionType, OwnedCollection};
 
 /// A shorter string is written whole.
 const COMPARED_STRING_BYTES_MIN: usize = 256;
@@ -90,11 +90,13 @@ impl Keyspace<'_> {
 
     /// Whether `key` holds a collection that edits may turn into another of this kind. A small one
     /// does not qualify, because edits would not give it the other's order.
-    pub(super) fn can_edit_to(&mut self, key: Key<'_>, kind: Kind) -> bool {
+    pub(super) fn can_edit_to(&mut self, key: Key<'_>, kind: CollectionType) -> bool {
         self.expire(key);
         let old = self.peek(key).ok().flatten().filter(|_| self.changes.is_some());
-        kind != Kind::Stream
-            && old.is_some_and(|it| it.kind() == kind && it.is_large() && !it.has_expiring_fields())
+        kind != CollectionType::Stream
+            && old.is_some_and(|it| {
+                it.collection_type() == kind && it.is_large() && !it.has_expiring_fields()
+            })
     }
 
     /// Edits the collection under `key` until it equals `new`. Returns false, and changes nothing,
@@ -106,7 +108,10 @@ impl Keyspace<'_> {
         expires: Option<UnixMillis>,
     ) -> bool {
         let new = new.read();
-        if !new.is_large() || new.has_expiring_fields() || !self.can_edit_to(key, new.kind()) {
+        if !new.is_large()
+            || new.has_expiring_fields()
+            || !self.can_edit_to(key, new.collection_type())
+        {
             return false;
         }
         let old = self.peek(key).ok().flatten();
@@ -120,7 +125,9 @@ impl Keyspace<'_> {
         if !difference.is_short(new) {
             return false;
         }
-        let edited = self.alter(key, new.kind(), |editor| editor.replay_and_record(&operations));
+        let edited = self.alter_of_type(key, new.collection_type(), |editor| {
+            editor.replay_and_record(&operations)
+        });
         self.set_expires_if_different(key, expires);
         matches!(edited, Ok(Some(())))
     }

@@ -5,7 +5,7 @@ use piccolo_schema::database::Database;
 use super::{Key, Keyspace};
 use crate::LONG_VALUE_BYTES_MIN;
 use crate::collection::Collection;
-use crate::record::{Record, Rename};
+use crate::records::{Record, Rename};
 
 impl Keyspace<'_> {
     /// Moves the live entry under `from` to a different key, replacing any value there. The cost

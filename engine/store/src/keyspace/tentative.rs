@@ -9,7 +9,7 @@ use crate::collection::{
     Collection, Editor, Kind, Operation, PackedElements, edits_stream_but_no_entry,
 };
 use crate::entry::Entry;
-use crate::record::{self, Alter, NotARecord, Patch, Record, Rename};
+use crate::records::{self, Alter, NotARecord, Patch, Record, Rename};
 
 /// What an execution would have changed.
 #[derive(Debug)]
@@ -30,7 +30,7 @@ impl Collection<'_> {
             return (all, next);
         }
         let mut rest = PackedElements(&all);
-        while let Some(operation) = Operation::read(self.kind(), &mut rest) {
+        while let Some(operation) = Operation::read(self.layout(), &mut rest) {
             match operation {
                 Operation::SetExpiring(field, _) if self.get(field.name).is_none() => {}
                 Operation::SetWatermark(_) => {}
@@ -91,7 +91,7 @@ impl Keyspace<'_> {
     /// A record is malformed or does not fit its entry. The records before it remain applied.
     pub fn apply_records(&mut self, mut records: &[u8]) -> Result<(), NotARecord> {
         self.without_expiry(|keyspace| {
-            while let Some((database, record)) = record::take_next(&mut records)? {
+            while let Some((database, record)) = records::take_next(&mut records)? {
                 #[cfg(any(test, feature = "testing"))]
                 crate::collection::testing::count_steps(1);
                 keyspace.select(database);
@@ -117,7 +117,7 @@ impl Keyspace<'_> {
         if !collection.encode_live_elements(bytes_max, &mut operations) {
             return None;
         }
-        let (Entry { expires, version, .. }, kind) = (entry, collection.kind());
+        let (Entry { expires, version, .. }, kind) = (entry, collection.collection_type());
         Record::Alter(Alter { key: b"", kind, operations: &operations, expires, version })
             .write(&mut dump);
         Some((dump, collection.len()))
@@ -129,7 +129,7 @@ impl Keyspace<'_> {
     ///
     /// The dump is malformed.
     pub fn restore(&mut self, key: Key<'_>, dump: &[u8]) -> Result<(), NotARecord> {
-        match record::read(dump)?.map(|(record, _)| record) {
+        match records::read(dump)?.map(|(record, _)| record) {
             None => _ = self.remove(key),
             Some(Record::Put(new))
                 if let Some(ranges) = self.short_patches_to(key, new.value, new.meta) =>
@@ -139,7 +139,7 @@ impl Keyspace<'_> {
             Some(Record::Alter(Alter { kind, operations, expires, .. }))
                 if !operations.is_empty() && self.can_edit_to(key, kind) =>
             {
-                let (new, replayed) = self.build(kind, |editor| editor.replay(operations));
+                let (new, replayed) = self.build_of_type(kind, |editor| editor.replay(operations));
                 replayed.ok_or(NotARecord)?;
                 if !self.edit_to(key, &new, expires) {
                     self.put_collection(key, new, expires);
@@ -161,7 +161,7 @@ impl Keyspace<'_> {
     /// A record is malformed or does not fit the entry. The records before it remain applied.
     pub fn restore_part(&mut self, key: Key<'_>, mut records: &[u8]) -> Result<(), NotARecord> {
         self.without_expiry(|keyspace| {
-            while let Some((record, rest)) = record::read(records)? {
+            while let Some((record, rest)) = records::read(records)? {
                 match record {
                     Record::Patch(Patch { offset, bytes, expires, .. }) => {
                         keyspace.peek_string(key).ok_or(NotARecord)?;
@@ -176,12 +176,13 @@ impl Keyspace<'_> {
         })
     }
 
-    /// Calls `run` while no key expires and no lookup is counted, then reselects the database.
+    /// Calls `run` while no key expires and no lookup is counted, then reselects the database. Any
+    /// type may be created: a transaction must commit even if an old member has joined meanwhile.
     fn without_expiry<R>(&mut self, run: impl FnOnce(&mut Self) -> R) -> R {
         let (now, database) = (std::mem::replace(&mut self.now, UnixMillis(0)), self.database());
-        let lookups = self.lookups.take();
+        let (lookups, lacking) = (self.lookups.take(), std::mem::take(&mut self.lacking_features));
         let result = run(self);
-        (self.now, self.lookups) = (now, lookups);
+        (self.now, self.lookups, self.lacking_features) = (now, lookups, lacking);
         self.select(database);
         result
     }
@@ -206,9 +207,9 @@ impl Keyspace<'_> {
                 let replay = |editor: &mut Editor<'_>| editor.replay_and_record(operations);
                 // A record without operations sets the expiry, which WATCH does count.
                 let replayed = if kind == Kind::Stream && edits_stream_but_no_entry(operations) {
-                    self.edit_unwatched(key, kind, replay)
+                    self.edit_unwatched(key, Kind::Stream, replay)
                 } else {
-                    self.alter(key, kind, replay)
+                    self.alter_of_type(key, kind, replay)
                 };
                 replayed.ok().flatten().ok_or(NotARecord)?;
                 self.set_expires_if_different(key, expires);

@@ -6,7 +6,7 @@
 //! deletion drops the record.
 
 use super::{Key, Keyspace};
-use crate::collection::{CollectionError, Editor, Kind};
+use crate::collection::{CollectionError, CollectionType, Editor, Kind};
 
 /// Set in the token of an absent key, whose other bits are the slot's next version. Without this
 /// bit the token could equal the version that the key gets next.
@@ -91,6 +91,8 @@ impl Keyspace<'_> {
     fn watch_token_and_needs_record(&mut self, key: Key<'_>) -> (u64, bool) {
         let absent = (ABSENT_KEY_FLAG | self.version.packed(), true);
         let entry = self.get(key);
-        entry.map_or(absent, |entry| (entry.version.packed(), entry.kind() == Some(Kind::Stream)))
+        entry.map_or(absent, |entry| {
+            (entry.version.packed(), entry.collection_type() == Some(CollectionType::Stream))
+        })
     }
 }

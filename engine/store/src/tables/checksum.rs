@@ -7,7 +7,7 @@ use piccolo_schema::database::Database;
 use super::Tables;
 use super::chunks::collection_of;
 use super::listing::ENTRY_COST_BYTES;
-use crate::record::Record;
+use crate::records::Record;
 use crate::{Entry, KeyHasher, SlotTable};
 
 /// The bytes after which a checksum ends. It is part of the protocol between nodes. It exceeds any
@@ -80,7 +80,7 @@ pub(super) fn entry_fingerprint(
     scratch: &mut Vec<u8>,
 ) -> u64 {
     scratch.clear();
-    scratch.push(entry.kind().map_or(0, |kind| kind as u8));
+    scratch.push(entry.collection_type().map_or(0, |kind| kind as u8));
     let value = &value_digest.to_le_bytes();
     Record::Put(Entry { value, is_collection: false, ..entry }).write_in(database, scratch);
     hasher.hash(scratch)

@@ -9,7 +9,7 @@ use piccolo_schema::database::Database;
 
 use super::Tables;
 use crate::collection::Collection;
-use crate::record::{Alter, Record};
+use crate::records::{Alter, Record};
 use crate::{Entry, KeyHasher, SlotTable};
 
 impl Tables {
@@ -175,7 +175,7 @@ pub(super) fn collection_edit_record<'a>(
     operations: &'a [u8],
 ) -> Record<'a> {
     let Entry { key, expires, version, .. } = entry;
-    Record::Alter(Alter { key, kind: collection.kind(), operations, expires, version })
+    Record::Alter(Alter { key, kind: collection.collection_type(), operations, expires, version })
 }
 
 /// The collection that `entry` holds, looked up in `table`; `None` for a string.

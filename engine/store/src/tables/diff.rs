@@ -8,7 +8,7 @@ use piccolo_ring::group::Cursor;
 use super::Tables;
 use super::listing::{ListedEntry, Listing};
 use crate::KeyHasher;
-use crate::record::Record;
+use crate::records::Record;
 
 impl Tables {
     /// As [`Self::write_chunk`], for a receiver that has the entries in `base`, which must cover

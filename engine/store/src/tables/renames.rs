@@ -19,7 +19,7 @@ use piccolo_schema::limits::CHANGE_BYTES_MAX;
 use super::Tables;
 use super::chunks::{collection_edit_record, collection_of};
 use crate::KeyHasher;
-use crate::record::{self, Record};
+use crate::records::{self, Record};
 
 impl Tables {
     /// The part of `records`, the latest change of these tables, that a receiver at `cursor` needs.
@@ -35,7 +35,7 @@ impl Tables {
         let is_whole = |key| hasher.hash(key) < cursor.below - u64::from(cursor.place > 0);
         // Keys behind the cursor whose values the receiver lacks. They are absent at the receiver.
         let (mut behind, mut lacking) = (Vec::new(), BTreeSet::new());
-        while let Some((database, record)) = record::take_next(&mut records).ok()? {
+        while let Some((database, record)) = records::take_next(&mut records).ok()? {
             let has = |key| is_behind(key) && !lacking.contains(&(database, key));
             let Record::Rename(rename) = record else {
                 if record.key().map_or(cursor.below > 0, has) {

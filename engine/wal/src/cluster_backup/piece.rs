@@ -3,7 +3,9 @@
 use piccolo_schema::database::Database;
 use piccolo_schema::ids::Slot;
 use piccolo_schema::locator::Locator;
-use piccolo_store::record::{NotARecord, Record};
+use piccolo_store::records::{NotARecord, Record};
+
+pub use crate::deprecated::piece::*;
 
 /// The origin of a piece's records.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -55,23 +57,13 @@ impl<'a> Piece<'a> {
     }
 }
 
-/// Whether a record changes nothing but clients' keys in `slot`, by the plain locator.
-pub fn belongs_to(slot: Slot, database: Database, record: &Record<'_>) -> bool {
-    is_located_in(Locator::plain(), slot, database, record)
-}
-
 /// Whether a record changes nothing but clients' keys that `locator` puts in `slot`.
-pub fn is_located_in(
-    locator: &Locator,
-    slot: Slot,
-    database: Database,
-    record: &Record<'_>,
-) -> bool {
+pub fn is_in_slot(locator: &Locator, slot: Slot, database: Database, record: &Record<'_>) -> bool {
     has_only_keys(database, record, |database, key| locator.slot(database, key) == slot)
 }
 
-/// As [`is_located_in`], for a cluster whose locator is unknown.
-pub fn may_belong_to(slot: Slot, database: Database, record: &Record<'_>) -> bool {
+/// As [`is_in_slot`], for a cluster whose locator is unknown.
+pub fn may_be_in_slot(slot: Slot, database: Database, record: &Record<'_>) -> bool {
     has_only_keys(database, record, |database, key| Locator::is_possible_slot(database, key, slot))
 }
 

@@ -8,9 +8,9 @@ use piccolo_schema::database::Database;
 use piccolo_schema::ids::{ClusterId, Era, NodeId, Slot, Term, Version};
 use piccolo_schema::lender::Lender;
 use piccolo_schema::time::Now;
-use piccolo_store::apply::apply_record;
+use piccolo_store::apply::apply_one;
 use piccolo_store::collection::{Editor, Kind, OwnedCollection};
-use piccolo_store::record::{Alter, Patch, Record, Rename};
+use piccolo_store::records::{Alter, Patch, Record, Rename};
 use piccolo_store::{Entry, KeyHasher, Tables};
 
 use crate::bytes::checksum;
@@ -169,7 +169,7 @@ impl Instance {
             }
             _ if LISTS.contains(key) => {
                 operations = pushes(value);
-                let (kind, operations) = (Kind::List, &operations);
+                let (kind, operations) = (Kind::List.into(), &operations);
                 Record::Alter(Alter { key, kind, operations, expires: None, version })
             }
             10..30 if exists => Record::Patch(Patch {
@@ -181,7 +181,7 @@ impl Instance {
             }),
             _ => Record::Put(Entry::new(key, value, version)),
         };
-        apply_record(&mut history.table, HASHER, database, &record, &Lender::default()).unwrap();
+        apply_one(&mut history.table, HASHER, database, &record, &Lender::default()).unwrap();
         let mut records = Vec::new();
         record.write_in(database, &mut records);
         let slot = history.state(index).slot;

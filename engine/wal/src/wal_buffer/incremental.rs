@@ -10,7 +10,7 @@
 use piccolo_ring::group::Cursor;
 use piccolo_schema::ids::Slot;
 use piccolo_schema::time::Moment;
-use piccolo_store::record;
+use piccolo_store::records;
 
 use super::checkpoints::CHUNK_BYTES_TARGET;
 use super::{UNSYNCED_AGE_MAX, WalBuffer};
@@ -164,7 +164,7 @@ impl WalBuffer {
         let (mut rest, mut behind) = (records, Vec::new());
         while !rest.is_empty() {
             let before = rest;
-            let Ok(Some((_, record))) = record::take_next(&mut rest) else {
+            let Ok(Some((_, record))) = records::take_next(&mut rest) else {
                 return self.restart_checkpoint(slot);
             };
             if record.key().is_none_or(|key| self.hasher.hash(key) < below) {

@@ -2,7 +2,7 @@
 //! consecutive segments.
 
 use piccolo_schema::time::UnixMillis;
-use piccolo_store::record::{self, Record};
+use piccolo_store::records::{self, Record};
 use piccolo_store::slot_set::SlotSet;
 
 const SUFFIX: &str = ".changes";
@@ -93,7 +93,7 @@ pub(in crate::backup) struct FlushedDatabases(pub(super) u64);
 
 impl FlushedDatabases {
     pub(in crate::backup) fn observe(&mut self, mut records: &[u8]) {
-        while let Ok(Some((database, record))) = record::take_next(&mut records) {
+        while let Ok(Some((database, record))) = records::take_next(&mut records) {
             self.0 |= u64::from(matches!(record, Record::Clear)) << database.number();
         }
     }

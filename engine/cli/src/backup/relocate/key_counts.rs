@@ -6,7 +6,7 @@ use std::ops::AddAssign;
 use piccolo_schema::database::Database;
 use piccolo_schema::time::UnixMillis;
 use piccolo_store::collection::{Operation, PackedElements};
-use piccolo_store::record::{Alter, Record};
+use piccolo_store::records::{Alter, Record};
 
 #[derive(Clone, Copy, Default)]
 pub(in crate::backup) struct KeyCounts {
@@ -61,7 +61,7 @@ impl KeyCounter {
 
     fn has_live_element(&self, alter: &Alter<'_>) -> bool {
         let mut rest = PackedElements(alter.operations);
-        std::iter::from_fn(|| Operation::read(alter.kind, &mut rest)).any(|it| match it {
+        std::iter::from_fn(|| Operation::read(alter.kind.layout(), &mut rest)).any(|it| match it {
             Operation::SetExpiring(_, at) => at > self.now,
             Operation::SetWatermark(_) => false,
             _ => true,

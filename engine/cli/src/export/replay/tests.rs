@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 use piccolo_schema::ids::{ClusterId, Version};
 use piccolo_schema::lender::Lender;
-use piccolo_store::apply::apply_record;
-use piccolo_store::collection::{Element, Kind, Operation, RangeRemoval};
-use piccolo_store::record::Rename;
+use piccolo_store::apply::apply_one;
+use piccolo_store::collection::{CollectionType, Element, Kind, Operation, RangeRemoval};
+use piccolo_store::records::Rename;
 use piccolo_store::{Entry, KeyHasher, Tables};
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{Rng, SeedableRng};
@@ -16,7 +16,7 @@ use super::*;
 const HASHER: KeyHasher = KeyHasher::new(ClusterId(1));
 
 type Item = (Vec<u8>, Vec<u8>, Option<UnixMillis>);
-type Contents = BTreeMap<(u8, Vec<u8>), (Option<Kind>, Option<UnixMillis>, Vec<Item>)>;
+type Contents = BTreeMap<(u8, Vec<u8>), (Option<CollectionType>, Option<UnixMillis>, Vec<Item>)>;
 
 #[test]
 fn any_records_give_the_keys_that_a_replica_has() {
@@ -26,7 +26,7 @@ fn any_records_give_the_keys_that_a_replica_has() {
         for _ in 0..400 {
             let encoded = random.record();
             let (database, record) = take_record(&mut &encoded[..]).unwrap();
-            if apply_record(&mut tables, HASHER, database, &record, &Lender::default()).is_ok() {
+            if apply_one(&mut tables, HASHER, database, &record, &Lender::default()).is_ok() {
                 records.extend(&encoded);
             }
         }
@@ -52,7 +52,7 @@ fn replayed(records: &[u8]) -> Contents {
                 })?;
             }
         }
-        if kind == Some(Kind::Hash) {
+        if kind == Some(CollectionType::Hash) {
             items.sort();
         }
         let name = (key.database, key.name.to_vec());
@@ -71,12 +71,12 @@ fn stored(tables: &Tables) -> Contents {
                 Ok(it) => it.unwrap().iter_with_expiry().map(|(it, at)| item(it, at)).collect(),
                 Err(_) => vec![(entry.value.to_vec(), Vec::new(), None)],
             };
-            if entry.kind() == Some(Kind::Hash) {
+            if entry.collection_type() == Some(CollectionType::Hash) {
                 items.sort();
             }
             if !items.is_empty() {
                 let name = (database.number(), entry.key.to_vec());
-                contents.insert(name, (entry.kind(), entry.expires, items));
+                contents.insert(name, (entry.collection_type(), entry.expires, items));
             }
             true
         });
@@ -117,7 +117,13 @@ impl Random {
             }
             _ => {
                 (0..20).for_each(|_| self.operation(kind, &mut operations));
-                Record::Alter(Alter { key, kind, operations: &operations, expires, version })
+                Record::Alter(Alter {
+                    key,
+                    kind: kind.into(),
+                    operations: &operations,
+                    expires,
+                    version,
+                })
             }
         };
         let mut encoded = Vec::new();

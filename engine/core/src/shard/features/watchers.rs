@@ -14,7 +14,8 @@ use std::collections::VecDeque;
 
 use piccolo_schema::ids::{Slot, Version};
 use piccolo_schema::time::Moment;
-use piccolo_schema::watch::{Poll, PollReply, Step};
+use piccolo_schema::watch::Poll;
+use piccolo_schema::watch::reply::{PollReply, Step};
 use piccolo_store::{KeyHasher, Tables};
 use piccolo_wal::position::SlotPosition;
 
@@ -206,7 +207,7 @@ impl WatcherHistory {
                 self.partition.slots().zip(&self.change_chain_by_slot_index).filter_map(
                     |(slot, chain)| {
                         let chain = chain.as_ref().filter(|chain| chain.is_visible_to_watchers)?;
-                        poll.filter_step(&chain.step_without_key_edits(slot, chain.position.last))
+                        poll.select_edits(&chain.step_without_key_edits(slot, chain.position.last))
                     },
                 );
             response.steps.extend(positions);

@@ -7,7 +7,7 @@ use piccolo_ring::group::{Effect, Group, Lane, LeaseGrants};
 use piccolo_schema::ids::{Era, NodeId, Slot, Version};
 use piccolo_schema::slot_message::{Body, SlotMessage};
 use piccolo_store::apply::apply;
-use piccolo_store::{Tables, record};
+use piccolo_store::{Tables, records};
 use piccolo_wal::position::SlotPosition;
 
 use super::Replicas;
@@ -171,7 +171,7 @@ impl<O: Observer> Replicas<O> {
         env: &mut ShardEnv,
         slot_index: usize,
         effect: &mut Effect,
-    ) -> Result<(), record::NotARecord> {
+    ) -> Result<(), records::NotARecord> {
         let slot = self.slot_at(slot_index);
         match effect {
             Effect::Send { to, lane, message } => self.send_message(env, slot, *to, *lane, message),
@@ -389,7 +389,7 @@ mod tests {
     use piccolo_schema::slot_message::{Change, ChangeKind, Changes as Sent, Config, DiskInfo};
     use piccolo_schema::time::Now;
     use piccolo_store::Entry;
-    use piccolo_store::record::Record;
+    use piccolo_store::records::Record;
 
     use super::*;
     use crate::shard::Shard;

@@ -11,8 +11,8 @@ use piccolo_schema::limits::FRAME_BYTES_TARGET;
 use piccolo_schema::slot_message::{Body, Change, ChangeKind, Records, SlotMessage};
 use piccolo_store::apply::apply;
 use piccolo_store::keyspace::Keyspace;
-use piccolo_store::record::NotARecord;
-use piccolo_store::{LONG_VALUE_BYTES_MIN, Tables, record};
+use piccolo_store::records::NotARecord;
+use piccolo_store::{LONG_VALUE_BYTES_MIN, Tables, records};
 
 use super::Replicas;
 use super::acknowledgement::version_required_for_reply;
@@ -20,7 +20,7 @@ use super::change_feed::{Delta, SlotChange};
 use super::disk_quorum::needs_own_disk;
 use super::local_slot::LocalSlot;
 use super::observer::Observer;
-use super::system_keys::has_or_prepares_range_removal;
+use super::system_keys::change_needs_release_0_5;
 use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
 
@@ -244,7 +244,7 @@ impl<O: Observer> Replicas<O> {
                     group.abort_snapshot(node);
                     continue;
                 };
-                while let Some(bytes) = record::split_offset(&passed_records, FRAME_BYTES_TARGET) {
+                while let Some(bytes) = records::split_offset(&passed_records, FRAME_BYTES_TARGET) {
                     group.send_snapshot_chunk(
                         node,
                         passed_records.split_to(bytes),
@@ -264,9 +264,9 @@ impl<O: Observer> Replicas<O> {
         !env.context.members.supports(RELEASE_0_5) || !env.peers.on_old_release.is_empty()
     }
 
-    /// Withholds a message with a rename, a field's expiry time or a range removal from a node that
-    /// cannot decode it, which then needs a snapshot. Such a node counted as dead when the change
-    /// was made. The same releases lack the first two. Returns whether the message was withheld.
+    /// Withholds a message from a node that cannot decode its records, and then needs a snapshot.
+    /// Such a node counted as dead when the change was made. The releases without renames also lack
+    /// the expiry times of fields. Returns whether the message was withheld.
     #[cold]
     pub(super) fn withhold_undecodable(
         &mut self,
@@ -276,9 +276,9 @@ impl<O: Observer> Replicas<O> {
     ) -> bool {
         let lacks_renames = env.peers.on_old_release.contains(&to);
         let is_new = |records: &[u8]| {
-            has_or_prepares_range_removal(records)
+            change_needs_release_0_5(records)
                 || lacks_renames
-                    && (record::has_rename(records) || record::has_field_expiry(records))
+                    && (records::has_rename(records) || records::has_field_expiry(records))
         };
         let has_new_records = |change: &Change| match &change.kind {
             ChangeKind::Data(records) => is_new(records),

@@ -7,7 +7,7 @@ use piccolo_schema::ids::{NodeId, Slot};
 use piccolo_schema::slot_message::{Body, ChangeKind, DiskInfo, SlotMessage};
 use piccolo_store::collection::prefetch_collections;
 use piccolo_store::prefetch_slice;
-use piccolo_store::record::{self, Record};
+use piccolo_store::records::{self, Record};
 
 use super::Replicas;
 use super::observer::Observer;
@@ -83,7 +83,7 @@ impl<O: Observer> Replicas<O> {
             let Body::Append { changes, .. } = &message.body else { continue };
             for change in changes {
                 if let ChangeKind::Data(records) = &change.kind
-                    && let Ok(Some((_, first))) = record::take_next(&mut &records[..])
+                    && let Ok(Some((_, first))) = records::take_next(&mut &records[..])
                     && let Some(key) = first.key()
                 {
                     let key = (slot_index, context.hasher.hash(key));

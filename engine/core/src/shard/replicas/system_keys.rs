@@ -2,8 +2,8 @@
 //! a replica that stores one upgrades the format of its data directory.
 
 use piccolo_schema::database::Database;
-use piccolo_store::record::Record;
-use piccolo_store::{Entry, KeyHasher, Tables, record};
+use piccolo_store::records::Record;
+use piccolo_store::{Entry, KeyHasher, Tables, records};
 use piccolo_wal::wal_buffer::WalBuffer;
 
 pub(crate) const INTENT_PREFIX: &[u8] = b"intent:";
@@ -16,11 +16,11 @@ pub(crate) fn is_transaction_key(key: &[u8]) -> bool {
 
 /// Upgrades the format for the transactions in a change from the leader.
 pub(super) fn require_format_for_records(wal: &mut WalBuffer, mut records: &[u8]) {
-    while let Ok(Some((database, record))) = record::take_next(&mut records) {
+    while let Ok(Some((database, record))) = records::take_next(&mut records) {
         if let Some(key) = record.key().filter(|_| database == Database::SYSTEM) {
             require_format_for_key(wal, key);
-            if prepares_range_removal(&record) {
-                wal.require_range_removal_format();
+            if is_intent_of_release_0_5(&record) {
+                wal.require_release_0_5_format();
             }
         }
     }
@@ -30,29 +30,29 @@ pub(super) fn require_format_for_records(wal: &mut WalBuffer, mut records: &[u8]
 pub(super) fn require_format_for_tables(wal: &mut WalBuffer, tables: &Tables, hasher: &KeyHasher) {
     for_each_system_entry(tables, hasher, |entry| {
         require_format_for_key(wal, entry.key);
-        if prepares_range_removal(&Record::Put(entry)) {
-            wal.require_range_removal_format();
+        if is_intent_of_release_0_5(&Record::Put(entry)) {
+            wal.require_release_0_5_format();
         }
     });
 }
 
-/// Whether a change removes a range of a stream, or stores an intent to.
-pub(super) fn has_or_prepares_range_removal(mut records: &[u8]) -> bool {
-    std::iter::from_fn(|| record::take_next(&mut records).ok()?).any(|(database, record)| {
-        record.has_range_removal()
-            || database == Database::SYSTEM && prepares_range_removal(&record)
+/// Whether release 0.4.0 cannot read a record of a change, or of an intent that it stores.
+pub(super) fn change_needs_release_0_5(mut records: &[u8]) -> bool {
+    std::iter::from_fn(|| records::take_next(&mut records).ok()?).any(|(database, record)| {
+        record.needs_release_0_5()
+            || database == Database::SYSTEM && is_intent_of_release_0_5(&record)
     })
 }
 
 /// An intent's records follow a slot number.
-pub(crate) fn intent_has_range_removal(intent: &[u8]) -> bool {
-    intent.get(size_of::<u16>()..).is_some_and(record::has_range_removal)
+pub(crate) fn intent_needs_release_0_5(intent: &[u8]) -> bool {
+    intent.get(size_of::<u16>()..).is_some_and(records::need_release_0_5)
 }
 
 /// For a record of the system database.
-fn prepares_range_removal(record: &Record<'_>) -> bool {
+fn is_intent_of_release_0_5(record: &Record<'_>) -> bool {
     matches!(record, Record::Put(entry) if entry.key.starts_with(INTENT_PREFIX)
-        && intent_has_range_removal(entry.value))
+        && intent_needs_release_0_5(entry.value))
 }
 
 fn require_format_for_key(wal: &mut WalBuffer, key: &[u8]) {

@@ -16,8 +16,8 @@ use piccolo_schema::ids::{NodeId, Slot};
 use piccolo_schema::link::RequestKind;
 use piccolo_schema::slot_message::{Body, SlotMessage};
 use piccolo_schema::time::Now;
-use piccolo_store::record::Record;
-use piccolo_store::{Tables, record};
+use piccolo_store::records::Record;
+use piccolo_store::{Tables, records};
 use piccolo_wal::inactive_replicas::InactiveReplicas;
 use piccolo_wal::message::{DiskFault, DiskStatus};
 use piccolo_wal::position::{SlotPosition, SlotSource, SlotState};
@@ -146,7 +146,7 @@ impl WalState {
     ) {
         self.on_follower_change(slot, table, &[], || false);
         self.wal.require_format_for(table);
-        if record::has_rename(records) {
+        if records::has_rename(records) {
             self.wal.require_transactions_format();
         }
         self.require_format_for_system_records(slot, records);
@@ -175,7 +175,7 @@ impl WalState {
             Some(DiskFault::Full) => {
                 let is_in_flight = !records.is_empty() && self.wal.has_reserve_for_changes();
                 let deletes = matches!(
-                    record::take_next(&mut records),
+                    records::take_next(&mut records),
                     Ok(Some((_, Record::Delete(_) | Record::Rename(_) | Record::Clear)))
                 );
                 (deletes || is_needed || is_in_flight) && !self.wal.is_over_unsynced_limit()

@@ -16,7 +16,7 @@ use piccolo_schema::slot_message::{
     Body, Change, ChangeKind, Changes, Config, DiskInfo, SlotMessage,
 };
 use piccolo_schema::time::Now;
-use piccolo_store::record::{Patch, Record, Rename};
+use piccolo_store::records::{Patch, Record, Rename};
 use piccolo_store::{Entry, KeyHasher};
 use piccolo_wal::message::DiskFault;
 use piccolo_wal::replay::{Replay, ReplayedSlot};

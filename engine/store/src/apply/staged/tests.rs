@@ -6,7 +6,7 @@ use piccolo_schema::time::UnixMillis;
 use super::*;
 use crate::Entry;
 use crate::collection::Element;
-use crate::record::Rename;
+use crate::records::Rename;
 
 const LARGE: usize = EDIT_OPERATIONS_MIN + 1;
 
@@ -19,7 +19,7 @@ fn encode(database: u8, record: &Record<'_>) -> Vec<u8> {
 fn alter(database: u8, key: &[u8], kind: Kind, operations: &[u8]) -> Vec<u8> {
     let seq = operations.len() as u64;
     let (expires, version) = (Some(UnixMillis(seq)), Version { term: Term(1), seq });
-    encode(database, &Record::Alter(Alter { key, kind, operations, expires, version }))
+    encode(database, &Record::Alter(Alter { key, kind: kind.into(), operations, expires, version }))
 }
 
 /// Pushes to a list, in which an operation that is lost, repeated or reordered shows.

@@ -9,7 +9,7 @@ use proptest::prelude::*;
 use proptest::sample::select;
 
 use crate::apply::apply;
-use crate::collection::{CollectionError, Editor, Kind};
+use crate::collection::{CollectionError, CollectionType, Editor, Kind};
 use crate::keyspace::{Changes, Keyspace};
 use crate::{KeyHasher, Tables};
 
@@ -17,7 +17,7 @@ const HASHER: KeyHasher = KeyHasher::new(ClusterId(7));
 
 fn add(editor: &mut Editor<'_>, number: usize) {
     let (name, len) = (number.to_string().into_bytes(), editor.read().len());
-    match editor.read().kind() {
+    match editor.read().layout() {
         Kind::Hash | Kind::Stream => _ = editor.set(&name, &len.to_le_bytes()),
         Kind::Set => _ = editor.add(&name),
         Kind::SortedSet => _ = editor.set_score(&name, len as f64),
@@ -36,20 +36,24 @@ fn change(keyspace: &mut Keyspace<'_>, action: u8, key: u8, number: usize) {
     keyspace.select(Database::of_node(key / 2).unwrap());
     let names = [[key % 2], [1 - key % 2]];
     let [key, other] = names.each_ref().map(|name| keyspace.key(name));
-    let any = Kind::ALL[number % Kind::ALL.len()];
-    let kind = keyspace.get_no_touch(key).and_then(|entry| entry.kind());
+    let any = CollectionType::ALL[number % CollectionType::ALL.len()];
+    let kind = keyspace.get_no_touch(key).and_then(|entry| entry.collection_type());
     match (action, kind) {
-        (0, _) | (_, None) => keyspace
-            .replace(key, any, |editor| (0..200).for_each(|number| add(editor, number)))
-            .unwrap(),
+        (0, _) | (_, None) => {
+            let (new, ()) = keyspace
+                .build_of_type(any, |editor| (0..200).for_each(|number| add(editor, number)));
+            keyspace.store(key, new).unwrap();
+        }
         (1, _) if number % 5 == 1 => keyspace.clear_and_keep(),
         (1, _) => keyspace.put(key, b"string", None),
         (2, _) => _ = keyspace.remove(key),
         (3, _) if number % 2 == 1 => keyspace.copy(key, keyspace.database(), other),
         (3, _) => keyspace.rename(key, keyspace.database(), other),
         (4..20, _) => _ = keyspace.set_expires(key, (number % 2 == 1).then_some(UnixMillis(9))),
-        (20..80, Some(kind)) => keyspace.alter(key, kind, |editor| cut(editor, number)).unwrap(),
-        (_, Some(kind)) => keyspace.alter(key, kind, |editor| add(editor, number)).unwrap(),
+        (20..80, Some(kind)) => {
+            keyspace.alter_of_type(key, kind, |editor| cut(editor, number)).unwrap()
+        }
+        (_, Some(kind)) => keyspace.alter_of_type(key, kind, |editor| add(editor, number)).unwrap(),
     }
 }
 
@@ -98,15 +102,15 @@ fn table_size_tracks_collections_as_they_grow_and_shrink() {
     let key = keyspace.key(b"k");
     keyspace.put(keyspace.key(b"stays"), b"", None);
     let before = keyspace.slot_bytes();
-    for kind in Kind::ALL {
+    for &kind in CollectionType::ALL {
         for number in 0..1200 {
             let edit = if number % 20 == 19 { cut } else { add };
-            keyspace.alter(key, kind, |editor| edit(editor, number)).unwrap();
+            keyspace.alter_of_type(key, kind, |editor| edit(editor, number)).unwrap();
             keyspace.set_expires(key, (number % 2 == 1).then_some(UnixMillis(9)));
             assert_eq!(keyspace.slot_bytes(), before + keyspace.entry_bytes(key).unwrap());
         }
-        assert!(keyspace.collection(key, kind).unwrap().is_large());
-        keyspace.alter(key, kind, |editor| editor.cut(0..1200)).unwrap();
+        assert!(keyspace.collection_of_type(key, kind).unwrap().is_large());
+        keyspace.alter_of_type(key, kind, |editor| editor.cut(0..1200)).unwrap();
         assert_eq!((keyspace.len(), keyspace.slot_bytes()), (1, before));
     }
 }

@@ -3,13 +3,13 @@
 use piccolo_ring::group::Cursor;
 use piccolo_schema::database::Database;
 
-use crate::collection::Kind;
+use crate::collection::CollectionType;
 use crate::replica_testing::{EXPIRY, Group, HASHER, Rng, fill, receive, step};
-use crate::{Tables, record};
+use crate::{Tables, records};
 
 #[test]
 fn a_rename_record_has_the_same_effect_as_records_of_the_whole_value() {
-    let kinds = || Kind::ALL.map(Some).into_iter().chain([None]);
+    let kinds = || CollectionType::ALL.iter().copied().map(Some).chain([None]);
     for (source, target) in kinds().flat_map(|one| kinds().map(move |other| (one, other))) {
         let run_rename = |avoids_renames| {
             let mut group = Group { avoids_renames, ..Group::default() };
@@ -22,7 +22,7 @@ fn a_rename_record_has_the_same_effect_as_records_of_the_whole_value() {
             let changes = group.execute(HASHER, |keyspace| {
                 keyspace.rename(keyspace.key(b"a"), Database::FIRST, keyspace.key(b"b"));
             });
-            assert_eq!(record::has_rename(&changes.records), !avoids_renames);
+            assert_eq!(records::has_rename(&changes.records), !avoids_renames);
             assert_eq!(changes.records.len() < 50, !avoids_renames);
             assert_eq!(group.leader.digest(&HASHER), group.follower.digest(&HASHER));
             (group.leader.digest(&HASHER), group.follower.bytes())

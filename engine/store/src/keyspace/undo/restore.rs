@@ -3,7 +3,7 @@
 use super::{OldValue, UndoLog, UndoStep};
 use crate::collection::OwnedCollection;
 use crate::keyspace::Keyspace;
-use crate::record::Patch;
+use crate::records::Patch;
 use crate::{Entry, KeyHasher, SlotTable, Tables};
 
 impl Keyspace<'_> {

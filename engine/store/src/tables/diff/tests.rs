@@ -6,7 +6,7 @@ use piccolo_schema::ids::Version;
 use piccolo_schema::time::UnixMillis;
 
 use super::*;
-use crate::collection::Kind;
+use crate::collection::{CollectionType, Kind};
 use crate::keyspace::Keyspace;
 use crate::replica_testing::{Group, HASHER, Rng, add, receive, step};
 
@@ -93,7 +93,7 @@ fn a_diff_has_only_the_keys_that_differ() {
     let (listing, mut diff) = (query(&leader, &base, 0, 1 << 20), Vec::new());
     assert_eq!(leader.write_diff_chunk(&HASHER, &listing, 0, 1 << 20, &mut diff), None);
     let mut rest = &diff[..];
-    let records = std::iter::from_fn(|| crate::record::take_next(&mut rest).unwrap());
+    let records = std::iter::from_fn(|| crate::records::take_next(&mut rest).unwrap());
     let mut keys: Vec<_> = records.map(|(_, record)| record.key().unwrap()).collect();
     keys.sort_unstable();
     assert_eq!(keys, [b"a", b"a", b"b"]);
@@ -102,14 +102,16 @@ fn a_diff_has_only_the_keys_that_differ() {
 /// The snapshot packs a collection that has shrunk, and renumbers the places of a list or stream.
 #[test]
 fn checksums_do_not_depend_on_the_representation_even_from_an_outdated_cursor() {
-    for kind in Kind::ALL {
+    for &kind in CollectionType::ALL {
         let mut tables = Tables::new();
         let key = keyspace(&mut tables).key(b"k");
-        keyspace(&mut tables).alter(key, kind, |it| (0..1500).for_each(|n| add(it, n))).unwrap();
+        keyspace(&mut tables)
+            .alter_of_type(key, kind, |it| (0..1500).for_each(|n| add(it, n)))
+            .unwrap();
         let inside = tables.checksum(&HASHER, ChecksumCursor::default()).next.unwrap();
         assert!(inside.place > 0);
         for removed in [10, 900, 588] {
-            keyspace(&mut tables).alter(key, kind, |it| it.cut(0..removed)).unwrap();
+            keyspace(&mut tables).alter_of_type(key, kind, |it| it.cut(0..removed)).unwrap();
             let copy = snapshot_of(&tables);
             for from in [ChecksumCursor::default(), inside] {
                 assert_eq!(checksums(&tables, from), checksums(&copy, from), "{kind:?}");

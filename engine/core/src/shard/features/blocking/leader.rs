@@ -106,7 +106,7 @@ fn peek<'a>(
         let hash = context.hasher.hash(bytes);
         match tables.live_collection(database, Key { bytes, hash }, context.now.wall) {
             Ok(None) => None,
-            Ok(Some(list)) if moves && list.kind() == Kind::List => {
+            Ok(Some(list)) if moves && list.collection_type() == Kind::List => {
                 let id = (slot, database, hash);
                 let reserved =
                     standing.map_or(0, |it| it.waiters.reserved(id, bytes, Awaited::List));

@@ -17,8 +17,8 @@ use piccolo_schema::database::Database;
 use piccolo_schema::ids::{NodeId, Slot};
 use piccolo_schema::shard_message::{ShardMessage, SlotQuery};
 use piccolo_schema::time::Moment;
-use piccolo_store::record::Record;
-use piccolo_store::{KeyHasher, record};
+use piccolo_store::records::Record;
+use piccolo_store::{KeyHasher, records};
 
 use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
@@ -175,7 +175,7 @@ impl StandingRequests {
         let Delta::Records(mut records) = change.delta else {
             return self.on_flush(keys_of_slot(slot));
         };
-        while let Ok(Some((database, record))) = record::take_next(&mut records) {
+        while let Ok(Some((database, record))) = records::take_next(&mut records) {
             match record.key() {
                 _ if database == Database::SYSTEM => {}
                 Some(key) => self.on_key_change(slot, database, key),

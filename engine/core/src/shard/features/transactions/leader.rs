@@ -33,7 +33,7 @@ use piccolo_schema::features::TRANSACTIONS;
 use piccolo_schema::ids::Slot;
 use piccolo_store::Tables;
 use piccolo_store::keyspace::{Keyspace, UndoLog};
-use piccolo_store::record::{self, Record};
+use piccolo_store::records::{self, Record};
 use piccolo_wal::message::DiskFault;
 
 use crate::shard::env::ShardEnv;
@@ -375,7 +375,7 @@ impl Participant<'_> {
     fn only_deletes(&mut self, id: AttemptId) -> bool {
         let holder = self.locks().holder(id);
         let mut records = holder.map_or(&[][..], |holder| &holder.writes.records);
-        std::iter::from_fn(|| record::take_next(&mut records).ok()?)
+        std::iter::from_fn(|| records::take_next(&mut records).ok()?)
             .all(|(_, record)| matches!(record, Record::Delete(_) | Record::Clear))
     }
 }

@@ -4,15 +4,16 @@
 use std::collections::BTreeSet;
 
 use piccolo_schema::database::Database;
-use piccolo_schema::watch::{Edit, EditKind, Stored, TOLD_VALUE_BYTES_MAX};
-use piccolo_store::record::Record;
-use piccolo_store::{KeyHasher, Tables, record};
+use piccolo_schema::watch::reply::{Edit, EditKind};
+use piccolo_schema::watch::{Stored, TOLD_VALUE_BYTES_MAX};
+use piccolo_store::records::Record;
+use piccolo_store::{KeyHasher, Tables, records};
 
 /// An edit without a value for each key in `records`; `None` if the edits exceed `capacity` bytes
 /// or the records cannot be decoded.
 pub(super) fn key_edits_from_records(mut records: &[u8], mut capacity: usize) -> Option<Vec<Edit>> {
     let (mut edits, mut seen) = (Vec::with_capacity(1), BTreeSet::new());
-    while let Some((database, record)) = record::take_next(&mut records).ok()? {
+    while let Some((database, record)) = records::take_next(&mut records).ok()? {
         let is_only_record = edits.is_empty() && records.is_empty();
         for (database, key) in keys_changed_by_record(database, &record) {
             if is_only_record || seen.insert((database, key)) {
@@ -50,7 +51,7 @@ pub(super) fn fill_values(
 /// reset.
 pub(super) fn database_edits_from_records(mut records: &[u8]) -> Option<Vec<Edit>> {
     let mut databases = BTreeSet::new();
-    while let Some((database, record)) = record::take_next(&mut records).ok()? {
+    while let Some((database, record)) = records::take_next(&mut records).ok()? {
         databases.extend(keys_changed_by_record(database, &record).map(|(database, _)| database));
     }
     Some(database_edits(databases))
@@ -86,8 +87,8 @@ fn current_state_of(
     let entry = table.and_then(|(_, table)| table.get(hasher.hash(key), key));
     entry.map_or(EditKind::Delete, |entry| {
         let expires_at_ms = entry.expires.map(|at| at.0);
-        if let Some(kind) = entry.kind() {
-            return EditKind::Put(Stored::of_collection(kind, expires_at_ms));
+        if let Some(kind) = entry.collection_type() {
+            return EditKind::of_collection(kind, expires_at_ms);
         }
         EditKind::Put(Stored {
             collection: None,

@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use piccolo_gossip::State;
 use piccolo_schema::time::Moment;
-use piccolo_schema::watch::{Poll, PollReply};
+use piccolo_schema::watch::Poll;
+use piccolo_schema::watch::reply::PollReply;
 
 use super::WatcherHistory;
 use crate::shard::context::Context;

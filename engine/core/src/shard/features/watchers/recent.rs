@@ -3,7 +3,8 @@
 use std::collections::VecDeque;
 
 use piccolo_schema::time::Moment;
-use piccolo_schema::watch::{Poll, PollReply, Step};
+use piccolo_schema::watch::Poll;
+use piccolo_schema::watch::reply::{PollReply, Step};
 
 /// About how many polls it takes to read a full queue.
 const POLLS_TO_READ_FULL_QUEUE: usize = 32;
@@ -53,7 +54,7 @@ impl RecentCommittedChanges {
                 return;
             }
             bytes += step.bytes();
-            response.steps.extend(poll.filter_step(step));
+            response.steps.extend(poll.select_edits(step));
             response.cursor += 1;
         }
     }

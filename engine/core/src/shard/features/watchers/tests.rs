@@ -6,9 +6,9 @@ use piccolo_schema::database::Database;
 use piccolo_schema::ids::{ClusterId, Era, NodeId, Term};
 use piccolo_schema::slot_message::{Body, Change, ChangeKind, Config, DiskInfo, SlotMessage};
 use piccolo_schema::time::Now;
-use piccolo_schema::watch::EditKind;
+use piccolo_schema::watch::reply::EditKind;
 use piccolo_store::Entry;
-use piccolo_store::record::Record;
+use piccolo_store::records::Record;
 use piccolo_wal::message::DiskStatus;
 use piccolo_wal::{DiskSettings, SyncPolicy};
 

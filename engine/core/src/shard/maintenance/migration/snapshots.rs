@@ -9,7 +9,7 @@ use piccolo_schema::ids::{NodeId, Slot};
 use piccolo_schema::limits::{DIFFED_SLOT_BYTES_MIN, FRAME_BYTES_TARGET, LISTING_BYTES_TARGET};
 use piccolo_schema::slot_message::Records;
 use piccolo_schema::time::Moment;
-use piccolo_store::record;
+use piccolo_store::records;
 
 use super::budget::Throttle;
 use super::diff::{Action, OutgoingDiff};
@@ -277,7 +277,7 @@ fn send_chunk(
     env.context.counters.snapshot_bytes_sent += records.len() as u64;
     slots.with_group_then_run_effects(env, slot_index, |group, _, out| {
         // One key may have long values in several databases, and a cursor cannot separate them.
-        while let Some(bytes) = record::split_offset(&records, FRAME_BYTES_TARGET) {
+        while let Some(bytes) = records::split_offset(&records, FRAME_BYTES_TARGET) {
             group.send_snapshot_chunk(node, records.split_to(bytes), Some(cursor), out);
         }
         group.send_snapshot_chunk(node, records, next, out);

@@ -8,7 +8,7 @@ use piccolo_schema::slot_message::{
 };
 use piccolo_schema::time::{Now, UnixMillis};
 use piccolo_store::apply::apply;
-use piccolo_store::record::Record;
+use piccolo_store::records::Record;
 use piccolo_store::{Entry, KeyHasher, Tables};
 
 use super::{ChangeListener, Delta, SlotChange};

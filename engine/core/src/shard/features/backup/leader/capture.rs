@@ -8,7 +8,7 @@ use piccolo_schema::ids::{Era, Slot, Term};
 use piccolo_schema::limits::FRAME_BYTES_TARGET;
 use piccolo_schema::time::Moment;
 use piccolo_store::slot_set::SlotSet;
-use piccolo_store::{KeyHasher, Tables, record};
+use piccolo_store::{KeyHasher, Tables, records};
 use piccolo_wal::cluster_backup::piece::{Piece, PieceKind};
 
 use super::cut::Cut;
@@ -126,11 +126,11 @@ impl Capture {
             }
         };
         let (mut rest, mut kept) = (records, 0..0);
-        while let Ok(Some((database, record))) = record::take_next(&mut rest) {
+        while let Ok(Some((database, record))) = records::take_next(&mut rest) {
             let end = records.len() - rest.len();
             if database == Database::SYSTEM {
                 push_unless_empty(&records[std::mem::replace(&mut kept, end..end)]);
-            } else if matches!(record, record::Record::Clear) {
+            } else if matches!(record, records::Record::Clear) {
                 self.cut.on_flush();
             }
             kept.end = end;

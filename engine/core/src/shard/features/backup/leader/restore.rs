@@ -11,9 +11,9 @@ use piccolo_schema::limits::CHANGE_BYTES_MAX;
 use piccolo_schema::locator::Locator;
 use piccolo_schema::time::UnixMillis;
 use piccolo_store::keyspace::Keyspace;
-use piccolo_store::record;
+use piccolo_store::records;
 use piccolo_wal::cluster_backup::message::{DONE, MISSING, OCCUPIED, Operation, Request};
-use piccolo_wal::cluster_backup::piece::is_located_in;
+use piccolo_wal::cluster_backup::piece::is_in_slot;
 
 use super::{Backups, system_value};
 use crate::shard::context::Context;
@@ -199,8 +199,8 @@ pub(super) fn lock_id(context: &Context, restore_id: u64) -> AttemptId {
 /// The length of the whole records at the start of `bytes`; `None` if one is not for `slot`.
 pub(super) fn whole_record_bytes(locator: &Locator, slot: Slot, bytes: &[u8]) -> Option<usize> {
     let mut rest = bytes;
-    while let Ok(Some((database, record))) = record::take_next(&mut rest) {
-        is_located_in(locator, slot, database, &record).then_some(())?;
+    while let Ok(Some((database, record))) = records::take_next(&mut rest) {
+        is_in_slot(locator, slot, database, &record).then_some(())?;
     }
     Some(bytes.len() - rest.len())
 }

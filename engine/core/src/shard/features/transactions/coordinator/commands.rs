@@ -249,8 +249,7 @@ impl Call<'_> {
         let keys: Vec<_> = sources.map(|index| args.get(index)).collect();
         let sources = self.values().open(&keys, 0, Lookup::Uncounted).await?;
         // A geo search may start from a member, so only the real source shows its errors.
-        let is_search =
-            command.name.starts_with("geo") && sources[0].kind() == Some(Kind::SortedSet);
+        let is_search = command.name.starts_with("geo") && sources[0].holds(Kind::SortedSet);
         if let Some(error) = self.find_error(&sources).filter(|_| !is_search) {
             return Ok(error);
         }

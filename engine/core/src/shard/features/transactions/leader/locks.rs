@@ -7,7 +7,7 @@ use piccolo_command::footprint::Footprint;
 use piccolo_schema::ids::{Slot, Version};
 use piccolo_schema::time::{Moment, UnixMillis};
 use piccolo_store::keyspace::{KeyEvent, Lookups};
-use piccolo_store::record::{self, Record};
+use piccolo_store::records::{self, Record};
 
 use super::pending_writes::PendingWrites;
 use crate::shard::features::leader::Replicas;
@@ -213,7 +213,7 @@ impl LockHolder {
     /// Locks the keys that its records change.
     pub(crate) fn lock_written_keys(&mut self) {
         let mut rest = &self.writes.records[..];
-        while let Ok(Some((_, record))) = record::take_next(&mut rest) {
+        while let Ok(Some((_, record))) = records::take_next(&mut rest) {
             self.locks_whole_slot |= record == Record::Clear;
             self.keys.extend(record.key().map(<[u8]>::to_vec));
             if let Record::Rename(rename) = record {

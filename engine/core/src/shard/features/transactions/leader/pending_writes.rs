@@ -19,8 +19,8 @@ use piccolo_schema::database::Database;
 use piccolo_schema::ids::Version;
 use piccolo_schema::time::UnixMillis;
 use piccolo_store::keyspace::Keyspace;
-use piccolo_store::record::Record;
-use piccolo_store::{KeyHasher, LONG_VALUE_BYTES_MIN, Tables, record};
+use piccolo_store::records::Record;
+use piccolo_store::{KeyHasher, LONG_VALUE_BYTES_MIN, Tables, records};
 
 use crate::shard::protocol::spans_in;
 use crate::shard::protocol::step::Commands;
@@ -91,7 +91,7 @@ impl PendingWrites {
         if let Some(missing) = self.copies.as_mut().and_then(|it| it.missing_records.as_mut()) {
             missing.extend_from_slice(&records);
         }
-        if let Ok(Some((database, Record::Delete(key)))) = record::take_next(&mut &records[..]) {
+        if let Ok(Some((database, Record::Delete(key)))) = records::take_next(&mut &records[..]) {
             self.drop_superseded(database, key);
         }
         if self.records.is_empty() {
@@ -112,7 +112,7 @@ impl PendingWrites {
         let Some(ranges) = index.ranges_by_key.get(key) else { return };
         // Only those since the last deletion, or a key that is often deleted costs quadratic time.
         let is_superseded = |range: &&Range<usize>| {
-            matches!(record::take_next(&mut &self.records[range.start..]),
+            matches!(records::take_next(&mut &self.records[range.start..]),
                 Ok(Some((of, record))) if of == database && !matches!(record, Record::Delete(_)))
         };
         let ranges =
@@ -320,7 +320,7 @@ fn records_from(
     let mut rest = &records[start..];
     std::iter::from_fn(move || {
         let start = records.len() - rest.len();
-        let (database, record) = record::take_next(&mut rest).ok()??;
+        let (database, record) = records::take_next(&mut rest).ok()??;
         Some((database, record, start..records.len() - rest.len()))
     })
 }
@@ -335,7 +335,7 @@ fn concatenate(records: &[u8], ranges: impl IntoIterator<Item = Range<usize>>) -
 
 #[cfg(test)]
 mod tests {
-    use piccolo_store::record::Patch;
+    use piccolo_store::records::Patch;
 
     use super::*;
 

@@ -18,7 +18,7 @@ use piccolo_schema::ids::{NodeId, Slot};
 use piccolo_schema::limits::VALUE_BYTES_MAX;
 use piccolo_schema::time::Moment;
 use piccolo_store::keyspace::Keyspace;
-use piccolo_store::{Entry, Tables, record};
+use piccolo_store::{Entry, Tables, records};
 use smallvec::SmallVec;
 
 use super::locks::{Decision, EmptyIntent, LockHolder, Locks};
@@ -28,7 +28,7 @@ use crate::shard::features::leader::Replicas;
 use crate::shard::protocol::step::AttemptId;
 use crate::shard::replicas::locks::SlotLocks;
 use crate::shard::replicas::system_keys::{
-    DECISION_PREFIX, INTENT_PREFIX, STAGED_PREFIX, for_each_system_entry, intent_has_range_removal,
+    DECISION_PREFIX, INTENT_PREFIX, STAGED_PREFIX, for_each_system_entry, intent_needs_release_0_5,
     is_transaction_key,
 };
 
@@ -44,8 +44,8 @@ pub(super) fn encode_intent(decision_slot: Slot, records: &[u8]) -> Vec<u8> {
 pub(super) fn require_format_for_intent(replicas: &mut Replicas, intent: &[u8]) {
     let Some(disk) = &mut replicas.feed.disk else { return };
     disk.wal.require_transactions_format();
-    if intent_has_range_removal(intent) {
-        disk.wal.require_range_removal_format();
+    if intent_needs_release_0_5(intent) {
+        disk.wal.require_release_0_5_format();
     }
 }
 
@@ -177,5 +177,5 @@ pub(crate) fn has_transactions_unsupported_by(
     !locks.is_empty() && env.peers.on_old_release.contains(&node)
         || has_parallel_commit && env.peers.lacks(node, PARALLEL_COMMIT)
         || env.peers.lacks(node, RELEASE_0_5)
-            && locks.holders.iter().any(|it| record::has_range_removal(&it.writes.records))
+            && locks.holders.iter().any(|it| records::need_release_0_5(&it.writes.records))
 }

@@ -29,7 +29,7 @@ impl Call<'_> {
                 if lookup == Lookup::Counted {
                     self.values().notify(&source.key, &[(b'm', "keymiss")]).await?;
                 }
-            } else if source.kind() != Some(Kind::Set) && source.kind() != Some(set.kind) {
+            } else if !source.holds(Kind::Set) && !source.holds(set.kind) {
                 break;
             }
         }
@@ -44,7 +44,7 @@ impl Call<'_> {
         let edited = sources.iter().position(|&(number, it)| {
             destination == Some(&it.key[..])
                 && !it.is_complete()
-                && it.kind() == Some(set.kind)
+                && it.holds(set.kind)
                 && set.keeps_most_of(number, it.part.len, total_len)
         });
         let is_stored = destination.is_some();
@@ -170,14 +170,14 @@ impl Combination<'_> {
                 }
             }
             len += copy.read().len();
-            self.values.alter(&target.1.key, set.kind, &operations, None).await?;
+            self.values.alter(&target.1.key, set.kind.into(), &operations, None).await?;
         }
         Ok(len)
     }
 }
 
 fn number_and_kind((number, value): Source<'_>) -> (usize, Kind) {
-    (number, value.kind().unwrap_or(Kind::Set))
+    (number, if value.holds(Kind::SortedSet) { Kind::SortedSet } else { Kind::Set })
 }
 
 fn by_name(value: &Value) -> BTreeMap<&[u8], Element<'_>> {
@@ -185,7 +185,7 @@ fn by_name(value: &Value) -> BTreeMap<&[u8], Element<'_>> {
 }
 
 fn add(result: &mut Editor<'_>, name: &[u8], score: f64, is_stored: bool) {
-    match result.read().kind() {
+    match result.read().layout() {
         Kind::Set => _ = result.add(name),
         _ if is_stored => _ = result.set_score(name, score),
         // A reply shows the score -0, which a small sorted set does not store.

@@ -5,7 +5,7 @@ use piccolo_command::combine::packed::TransferSize;
 use piccolo_command::cross_slot::{SortLookup, Sorting, sorts_across_slots};
 use piccolo_resp::value;
 use piccolo_schema::shard_message::{Selection, ValueRead};
-use piccolo_store::collection::{Kind, OwnedCollection};
+use piccolo_store::collection::{CollectionType, Kind, OwnedCollection};
 
 use super::{Call, Outcome, count_reply};
 use crate::shard::features::transactions::coordinator::attempt::AttemptError;
@@ -26,8 +26,8 @@ impl Call<'_> {
     pub(super) async fn sort(&mut self, lookup: Lookup) -> Outcome {
         let Self { command, args, format, .. } = *self;
         let source = self.values().open_one(args.get(1), SMALL_COLLECTION_BYTES, lookup).await?;
-        let sorting =
-            Sorting::new(&args, source.kind().unwrap_or(Kind::List), format.is_for_script);
+        let layout = source.collection_type().map_or(Kind::List, CollectionType::layout);
+        let sorting = Sorting::new(&args, layout, format.is_for_script);
         let mut sorting = match (self.find_error(std::slice::from_ref(&source)), sorting) {
             (None, Some(sorting)) => sorting,
             (error, _) => return error.ok_or(AttemptError::Lost),
@@ -108,9 +108,9 @@ async fn look_up(values: &mut Values<'_>, sorting: &mut Sorting<'_>) -> Result<(
         let reads = lookups.iter().map(read_of).collect();
         let found = values.read_strings(reads).await?;
         for (lookup, value) in lookups.iter().zip(found) {
-            let bytes = match (lookup.1, value.kind()) {
+            let bytes = match (lookup.1, value.collection_type()) {
                 (None, _) => value.string().map(|it| it.value),
-                (Some(field), Some(Kind::Hash)) => {
+                (Some(field), Some(CollectionType::Hash)) => {
                     value.elements().find(|it| it.name == field).map(|it| it.value)
                 }
                 _ => None,

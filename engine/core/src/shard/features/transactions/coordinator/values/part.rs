@@ -4,8 +4,8 @@ use piccolo_schema::ids::Version;
 use piccolo_schema::shard_message::ValuePart;
 use piccolo_schema::time::UnixMillis;
 use piccolo_store::Entry;
-use piccolo_store::collection::{Element, Kind, Operation, PackedElements};
-use piccolo_store::record::{self, Alter, Record};
+use piccolo_store::collection::{CollectionType, Element, Kind, Operation, PackedElements};
+use piccolo_store::records::{self, Alter, Record};
 
 /// A key, and what has been read of its value.
 #[derive(Clone, Debug)]
@@ -35,7 +35,7 @@ impl Value {
 
     /// The entry with the bytes that were read; `None` unless the key holds a string.
     pub(crate) fn string(&self) -> Option<Entry<'_>> {
-        let (Record::Put(entry), _) = record::read(&self.part.record).ok()?? else { return None };
+        let (Record::Put(entry), _) = records::read(&self.part.record).ok()?? else { return None };
         Some(entry)
     }
 
@@ -46,18 +46,24 @@ impl Value {
 
     /// `None` unless the key holds a collection.
     pub(crate) fn collection(&self) -> Option<Alter<'_>> {
-        let (Record::Alter(alter), _) = record::read(&self.part.record).ok()?? else { return None };
+        let (Record::Alter(alter), _) = records::read(&self.part.record).ok()?? else {
+            return None;
+        };
         Some(alter)
     }
 
-    pub(crate) fn kind(&self) -> Option<Kind> {
+    pub(crate) fn collection_type(&self) -> Option<CollectionType> {
         self.collection().map(|it| it.kind)
+    }
+
+    pub(crate) fn holds(&self, kind: Kind) -> bool {
+        self.collection_type() == Some(kind.into())
     }
 
     /// The elements that were read of a collection.
     pub(crate) fn elements(&self) -> impl Iterator<Item = Element<'_>> {
         let (kind, operations) =
-            self.collection().map_or((Kind::Set, &[][..]), |it| (it.kind, it.operations));
+            self.collection().map_or((Kind::Set, &[][..]), |it| (it.kind.layout(), it.operations));
         let mut rest = PackedElements(operations);
         std::iter::from_fn(move || match Operation::read(kind, &mut rest)? {
             Operation::Set(element) | Operation::SetExpiring(element, _) => Some(element),
@@ -69,23 +75,23 @@ impl Value {
     /// The dump of a tiny value for which a command across slots reports the same type errors.
     pub(crate) fn placeholder(&self) -> Vec<u8> {
         let (mut operations, element) = (Vec::new(), Element { name: b"0", value: b"" });
-        let (kind, operation) = match self.kind() {
+        let (kind, operation) = match self.collection_type().map(CollectionType::kind) {
             None if self.exists() => {
                 return encode(&Record::Put(Entry::new(b"", b"", Version::ZERO)));
             }
             None => return Vec::new(),
-            Some(Kind::List) => (Kind::List, Operation::Insert(0, element.name)),
-            Some(Kind::Stream) => (Kind::Hash, Operation::Set(element)),
-            Some(kind) => (kind, Operation::Set(element)),
+            Some(Some(Kind::List)) => (Kind::List, Operation::Insert(0, element.name)),
+            Some(None | Some(Kind::Stream)) => (Kind::Hash, Operation::Set(element)),
+            Some(Some(kind)) => (kind, Operation::Set(element)),
         };
         operation.write(&mut operations);
-        encode_operations(kind, &operations, None)
+        encode_operations(kind.into(), &operations, None)
     }
 }
 
 /// The record that applies `operations` to a collection, and sets its expiry.
 pub(super) fn encode_operations(
-    kind: Kind,
+    kind: CollectionType,
     operations: &[u8],
     expires: Option<UnixMillis>,
 ) -> Vec<u8> {

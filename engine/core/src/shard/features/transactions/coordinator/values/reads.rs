@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use piccolo_resp::value;
 use piccolo_schema::shard_message::{Selection, ShardMessage, Transfer, ValuePart, ValueRead};
-use piccolo_store::collection::{Element, Kind, OwnedCollection};
+use piccolo_store::collection::{CollectionType, Element, Kind, OwnedCollection};
 
 use super::{FORMAT, MESSAGE_BYTES, PAGE_BYTES, Value, Values, fetch};
 use crate::shard::features::keyspace::gather::{can_page, too_large};
@@ -86,8 +86,8 @@ impl Values<'_> {
         let mut values = self.read_and_hold(lookups).await?;
         let (mut indices, mut repeated) = (Vec::new(), Vec::new());
         for (index, (mut read, value)) in reads.into_iter().zip(&values).enumerate() {
-            let wanted_kind = (read.selection != Selection::Whole).then_some(Kind::Hash);
-            if !value.is_complete() && value.kind() == wanted_kind {
+            let wanted_kind = (read.selection != Selection::Whole).then_some(CollectionType::Hash);
+            if !value.is_complete() && value.collection_type() == wanted_kind {
                 read.bytes_max = value.part.bytes;
                 indices.push(index);
                 repeated.push(read);
@@ -112,7 +112,11 @@ impl Values<'_> {
         let page = self.read_one(ValueRead::new(&pages.of.key, selection, pages.bytes)).await?;
         (pages.cursor, pages.bytes) = (page.part.next, PAGE_BYTES.min(2 * pages.bytes));
         // Only a slot that has lost the lock shows another type.
-        if page.kind() == pages.of.kind() { Ok(Some(page)) } else { Err(AttemptError::Lost) }
+        if page.collection_type() == pages.of.collection_type() {
+            Ok(Some(page))
+        } else {
+            Err(AttemptError::Lost)
+        }
     }
 
     /// The members of a set or sorted set that have these packed `names`, and possibly others.
@@ -128,16 +132,17 @@ impl Values<'_> {
         self.read_one(ValueRead::new(&set.key, Selection::Named(names), usize::MAX)).await
     }
 
-    /// Copies a list, set or sorted set to the coordinator.
+    /// Copies a value with the layout of a list, set or sorted set to the coordinator.
     pub(crate) async fn load(
         &mut self,
         mut pages: Pages<'_>,
     ) -> Result<OwnedCollection, AttemptError> {
-        let mut copy = OwnedCollection::new(pages.of.kind().unwrap_or(Kind::Set));
+        let mut copy =
+            OwnedCollection::of_type(pages.of.collection_type().unwrap_or(CollectionType::Set));
         while let Some(page) = self.next_page(&mut pages).await? {
             self.edit(&mut copy, |editor| {
                 for Element { name, value } in page.elements() {
-                    match editor.read().kind() {
+                    match editor.read().layout() {
                         Kind::List => editor.insert(editor.read().len(), name),
                         _ => _ = editor.set(name, value),
                     }

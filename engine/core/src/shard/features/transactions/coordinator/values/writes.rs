@@ -8,9 +8,9 @@ use piccolo_schema::ids::Version;
 use piccolo_schema::shard_message::{Selection, Transfer, ValueRead};
 use piccolo_schema::time::UnixMillis;
 use piccolo_store::Entry;
-use piccolo_store::collection::{Kind, OwnedCollection};
+use piccolo_store::collection::{CollectionType, Kind, OwnedCollection};
 use piccolo_store::keyspace::Difference;
-use piccolo_store::record::{Patch, Record};
+use piccolo_store::records::{Patch, Record};
 
 use super::part::{encode, encode_operations};
 use super::{Lookup, MESSAGE_BYTES, PAGE_BYTES, Pages, Value, Values};
@@ -113,7 +113,7 @@ impl Values<'_> {
     pub(crate) async fn alter(
         &mut self,
         key: &[u8],
-        kind: Kind,
+        kind: CollectionType,
         operations: &[u8],
         expires: Option<UnixMillis>,
     ) -> Written {
@@ -154,9 +154,9 @@ impl Values<'_> {
         self.write(&old.key, records.iter().flat_map(encode).collect()).await
     }
 
-    fn is_worth_comparing(&self, old: &Value, kind: Kind, bytes: usize) -> bool {
-        matches!(kind, Kind::List | Kind::Set | Kind::SortedSet)
-            && old.kind() == Some(kind)
+    fn is_worth_comparing(&self, old: &Value, kind: CollectionType, bytes: usize) -> bool {
+        matches!(kind.layout(), Kind::List | Kind::Set | Kind::SortedSet)
+            && old.collection_type() == Some(kind)
             && Difference::is_worthwhile(old.part.bytes, bytes)
             // The copies may be packed less tightly.
             && self.can_hold(2 * (old.part.bytes + bytes))
@@ -168,7 +168,7 @@ impl Values<'_> {
         new: &OwnedCollection,
         expires: Option<UnixMillis>,
     ) -> Written {
-        let (key, kind) = (&old.key[..], new.read().kind());
+        let (key, kind) = (&old.key[..], new.read().collection_type());
         if let Some(pages) = self.find_short_difference(old, new).await? {
             for operations in pages {
                 self.alter(key, kind, &operations, expires).await?;
@@ -191,7 +191,7 @@ impl Values<'_> {
         old: &Value,
         new: &OwnedCollection,
     ) -> Result<Option<Vec<Vec<u8>>>, AttemptError> {
-        if !self.is_worth_comparing(old, new.read().kind(), new.read().bytes()) {
+        if !self.is_worth_comparing(old, new.read().collection_type(), new.read().bytes()) {
             return Ok(None);
         }
         let database = std::mem::replace(&mut self.database, self.destination_database);

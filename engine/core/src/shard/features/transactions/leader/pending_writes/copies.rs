@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use piccolo_schema::database::Database;
 use piccolo_store::keyspace::Key;
-use piccolo_store::record::Record;
+use piccolo_store::records::Record;
 use piccolo_store::{KeyHasher, LONG_VALUE_BYTES_MIN, SlotTable, Tables};
 
 use super::gaps::Gaps;

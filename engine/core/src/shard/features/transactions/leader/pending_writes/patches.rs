@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use piccolo_schema::database::Database;
-use piccolo_store::record::{self, Patch, Record};
+use piccolo_store::records::{self, Patch, Record};
 
 /// Applying and undoing a record costs about as much as copying this many bytes, besides its own.
 const RECORD_COST_BYTES: usize = 256;
@@ -36,7 +36,7 @@ impl Patches {
         database: Database,
     ) -> bool {
         for range in &of_key[self.record_count..] {
-            let record = record::take_next(&mut &records[range.clone()]);
+            let record = records::take_next(&mut &records[range.clone()]);
             let Ok(Some((of, Record::Patch(Patch { offset, bytes, .. })))) = record else {
                 return false;
             };

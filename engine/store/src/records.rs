@@ -22,7 +22,7 @@ use piccolo_schema::limits::{KEY_BYTES_MAX, META_BYTES_MAX, VALUE_BYTES_MAX};
 use piccolo_schema::time::UnixMillis;
 
 use super::Entry;
-use super::collection::{Kind, removes_range, sets_field_expiry};
+use super::collection::{CollectionType, removes_range, sets_field_expiry};
 
 const PUT_TAG: u8 = 1;
 const DELETE_TAG: u8 = 2;
@@ -73,8 +73,8 @@ pub struct Patch<'a> {
 pub struct Alter<'a> {
     /// The key of the entry.
     pub key: &'a [u8],
-    /// The kind of the collection.
-    pub kind: Kind,
+    /// The type of the collection.
+    pub kind: CollectionType,
     /// The operations, as recorded by an [`Editor`](super::collection::Editor).
     pub operations: &'a [u8],
     /// The new expiry.
@@ -99,10 +99,16 @@ pub struct Rename<'a> {
 }
 
 impl<'a> Record<'a> {
-    /// Whether it has a [`RangeRemoval`](crate::collection::RangeRemoval), which release 0.4.0
-    /// cannot read.
-    pub fn has_range_removal(&self) -> bool {
-        matches!(self, Self::Alter(it) if it.kind == Kind::Stream && removes_range(it.operations))
+    /// Whether release 0.4.0 cannot read it: it is of a module type, or has a
+    /// [`RangeRemoval`](crate::collection::RangeRemoval).
+    pub fn needs_release_0_5(&self) -> bool {
+        let Self::Alter(Alter { kind, operations, .. }) = *self else { return false };
+        kind.is_module_type() || kind == CollectionType::Stream && removes_range(operations)
+    }
+
+    /// Whether it edits a [module type](CollectionType::is_module_type).
+    pub fn has_module_type(&self) -> bool {
+        matches!(self, Self::Alter(it) if it.kind.is_module_type())
     }
 
     /// The record's key; the source for a rename, and `None` for a clear.
@@ -254,14 +260,16 @@ pub fn has_rename(mut records: &[u8]) -> bool {
 /// Whether any of the records that can be read sets or removes the expiry time of a hash field.
 pub fn has_field_expiry(mut records: &[u8]) -> bool {
     std::iter::from_fn(|| take_next(&mut records).ok()?).any(|(_, record)| match record {
-        Record::Alter(Alter { kind: Kind::Hash, operations, .. }) => sets_field_expiry(operations),
+        Record::Alter(Alter { kind: CollectionType::Hash, operations, .. }) => {
+            sets_field_expiry(operations)
+        }
         _ => false,
     })
 }
 
-/// Whether any of the records that can be read [removes a range](Record::has_range_removal).
-pub fn has_range_removal(mut records: &[u8]) -> bool {
-    std::iter::from_fn(|| take_next(&mut records).ok()?).any(|(_, it)| it.has_range_removal())
+/// Whether any of the records that can be read [needs 0.5.0](Record::needs_release_0_5).
+pub fn need_release_0_5(mut records: &[u8]) -> bool {
+    std::iter::from_fn(|| take_next(&mut records).ok()?).any(|(_, it)| it.needs_release_0_5())
 }
 
 /// The key of the first record, for prefetching.
@@ -339,7 +347,7 @@ fn read_patch(bytes: &[u8]) -> Result<(Record<'_>, &[u8]), NotARecord> {
 fn read_alter(bytes: &[u8]) -> Result<(Record<'_>, &[u8]), NotARecord> {
     let (flags, version, expires, rest) = read_header(bytes)?;
     let (kind, rest) = rest.split_first().ok_or(NotARecord)?;
-    let kind = Kind::of_number(*kind).ok_or(NotARecord)?;
+    let kind = CollectionType::of_number(*kind).ok_or(NotARecord)?;
     let (key_length, rest) = take_u32(rest)?;
     let (length, rest) = take_u32(rest)?;
     if flags & !EXPIRES_FLAG != 0 || key_length as usize > KEY_BYTES_MAX {
