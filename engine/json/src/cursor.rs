@@ -6,7 +6,7 @@ use std::borrow::Cow;
 
 use memchr::memmem::Finder;
 
-use crate::list::{List, ReadAhead};
+use crate::list::{List, ReadAhead, prefetch};
 use crate::scan::{Offsets, Scanner};
 use crate::tree::{Subtree, Tree};
 
@@ -41,7 +41,7 @@ impl<'a> Cursor<'a> {
     }
 
     pub(crate) fn at_start_of_list(list: &'a dyn List) -> Self {
-        let start = Self::at_start_of_text(list.element(0));
+        let start = Self::at_start_of_text(prefetch(list.element(0)));
         Self { list: (list.element_count() > 1).then_some(list), ..start }
     }
 
@@ -172,7 +172,8 @@ impl<'a> Cursor<'a> {
                 summary.depth_min >= depth && search.skips_commas(summary.commas_at(depth) as usize)
             })?;
             let (piece, offset) = (before.elements(0) as u32, before.bytes(0) as u32);
-            let start = Self { rest: pieces.element(piece as usize), piece, offset, ..self };
+            let rest = prefetch(pieces.element(piece as usize));
+            let start = Self { rest, piece, offset, ..self };
             if (summary.depth_min < depth || !search.skips_piece(start.rest))
                 && let Some(found) = start.find_in_piece(summary.scanner, depth, search)
             {

@@ -7,6 +7,7 @@ use smallvec::SmallVec;
 
 /// The maximum number of elements that a sequential read requests at once.
 const READ_AHEAD_ELEMENTS_MAX: usize = 32;
+const CACHE_LINE_BYTES: usize = 64;
 
 /// The elements of a stored document.
 ///
@@ -92,4 +93,11 @@ impl<'a> ReadAhead<'a> {
         }
         self.batch[index - self.first]
     }
+}
+
+/// Reads a byte of each cache line of an element that is about to be scanned, so that the misses
+/// overlap.
+pub(crate) fn prefetch(element: &[u8]) -> &[u8] {
+    std::hint::black_box(element.iter().step_by(CACHE_LINE_BYTES).fold(0, |all, byte| all ^ byte));
+    element
 }
