@@ -196,6 +196,11 @@ impl<'a> Edits<'a> {
 }
 
 impl Changes {
+    /// The replacements must be ascending.
+    pub(crate) fn of_replacements(replacements: Vec<Replacement>) -> Self {
+        Self { replacements, removed_count: 0 }
+    }
+
     /// Changes the list that the edits were made for, which must not have changed since. Edits that
     /// keep the text as it is may cause no operation.
     pub fn apply(&self, list: &mut dyn ListMut) {

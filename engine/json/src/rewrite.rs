@@ -64,6 +64,11 @@ impl Splices {
 }
 
 impl Replacement {
+    pub(crate) fn of_elements(old: Range<usize>, elements: &[&[u8]]) -> Self {
+        let lengths = elements.iter().map(|it| it.len()).collect();
+        Self { old, bytes: elements.concat(), lengths }
+    }
+
     /// Replaces `old` by the levels from `level` up.
     fn of_levels(old: Range<usize>, level: usize, contents: &[u8], capacity: Capacity) -> Self {
         let mut replacement = Self { old, ..Self::default() };
