@@ -15,6 +15,7 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 
+mod budget;
 mod cursor;
 mod duplicates;
 mod edits;
@@ -22,8 +23,13 @@ mod equality;
 mod format;
 mod limits;
 mod list;
+mod lookup;
+mod merge;
 mod normalize;
 mod number;
+mod patch;
+mod path;
+mod pointer;
 mod rewrite;
 mod scan;
 mod split;
@@ -35,12 +41,17 @@ mod text;
 mod tree;
 mod value;
 
+pub use budget::{Budget, WorkError};
 pub use edits::{Changes, Edits};
 pub use format::Format;
 pub use limits::{DEPTH_MAX, LimitError};
 pub use list::{List, ListMut};
+pub use merge::{merge, merge_into_nothing};
 pub use normalize::ParseError;
 pub use number::Number;
+pub use patch::{FailedStep, InvalidStep, Patch, PatchError};
+pub use path::{Matches, Path, PathError};
+pub use pointer::{Pointer, PointerError};
 pub use string::write_string;
 pub use text::Text;
 pub use value::{Children, Members, Type, Value};

@@ -3,5 +3,9 @@
 mod editing;
 mod model;
 mod parsing;
+mod patches;
+mod path_model;
+mod paths;
 mod reading;
 mod storage;
+mod work;

@@ -1,0 +1,154 @@
+//! JSONPath: RFC 9535, plus the spellings and the legacy paths of RedisJSON 8.8.
+//!
+//! Where the two give one construct different meanings, it has Redis' meaning, because an import
+//! replays Redis' commands and must get the same documents. Comments mark each such place.
+
+mod compare;
+mod error;
+mod filter;
+mod parse;
+mod regex;
+mod select;
+mod syntax;
+mod tokens;
+
+use std::cell::RefCell;
+use std::fmt;
+
+use smallvec::SmallVec;
+
+pub use self::error::PathError;
+pub(crate) use self::error::{Problem, checked_text};
+use self::regex::Regexes;
+use self::select::Evaluator;
+use self::syntax::{Segment, Segments, Selector};
+use crate::{Budget, Value, WorkError};
+
+/// The values that a path selects. They can repeat, and contain each other.
+pub type Matches<'a> = SmallVec<[Value<'a>; 1]>;
+
+/// A parsed path. A short one of names and indices is parsed and evaluated without allocating.
+#[derive(Debug)]
+pub struct Path<'p> {
+    text: &'p str,
+    is_legacy: bool,
+    segments: Segments<'p>,
+    /// The queries in filters that start at `$`. Each refers only to earlier ones.
+    root_queries: Vec<Vec<Segment<'p>>>,
+    regexes: RefCell<Regexes>,
+}
+
+impl<'p> Path<'p> {
+    /// Parses a path such as `$.a[0]`, or a legacy path such as `.`, `.a` or `a[0]`.
+    ///
+    /// # Errors
+    ///
+    /// The path is invalid, too long, or nested too deeply.
+    pub fn parse(text: &'p [u8]) -> Result<Self, PathError> {
+        parse::path(checked_text(text)?)
+    }
+
+    /// The path as it was given.
+    pub fn as_str(&self) -> &'p str {
+        self.text
+    }
+
+    /// Whether the path lacks the leading `$`, so that commands reply with one value.
+    pub fn is_legacy(&self) -> bool {
+        self.is_legacy
+    }
+
+    /// Whether the path is `$` or `.`.
+    pub fn is_root(&self) -> bool {
+        self.segments.is_empty()
+    }
+
+    /// Whether the path consists of single names and indices, and so has at most one match.
+    pub fn is_singular(&self) -> bool {
+        syntax::is_singular(&self.segments)
+    }
+
+    /// The last selector, if it is one name.
+    pub fn last_name(&self) -> Option<&str> {
+        match self.segments.last()? {
+            Segment::Children(Selector::Name(name)) => Some(name),
+            _ => None,
+        }
+    }
+
+    /// All matches.
+    ///
+    /// # Errors
+    ///
+    /// The path is too expensive.
+    pub fn select<'a>(
+        &self,
+        root: Value<'a>,
+        budget: &mut Budget,
+    ) -> Result<Matches<'a>, WorkError> {
+        self.evaluate(&self.segments, root, usize::MAX, budget)
+    }
+
+    /// The first match.
+    ///
+    /// # Errors
+    ///
+    /// The path is too expensive.
+    pub fn first<'a>(
+        &self,
+        root: Value<'a>,
+        budget: &mut Budget,
+    ) -> Result<Option<Value<'a>>, WorkError> {
+        Ok(self.evaluate(&self.segments, root, 1, budget)?.pop())
+    }
+
+    /// The values to which the last selector applies: where a write can add [`Self::last_name`].
+    ///
+    /// # Errors
+    ///
+    /// The path is too expensive.
+    pub fn select_parents<'a>(
+        &self,
+        root: Value<'a>,
+        budget: &mut Budget,
+    ) -> Result<Matches<'a>, WorkError> {
+        let Some((_, segments)) = self.segments.split_last() else { return Ok(Matches::new()) };
+        self.evaluate(segments, root, usize::MAX, budget)
+    }
+
+    fn evaluate<'a>(
+        &self,
+        segments: &[Segment<'_>],
+        root: Value<'a>,
+        count_max: usize,
+        budget: &mut Budget,
+    ) -> Result<Matches<'a>, WorkError> {
+        if syntax::is_singular(segments) {
+            let found = select::singular(segments, root);
+            return Ok(found.map_or_else(Matches::new, |value| Matches::from_buf([value])));
+        }
+        budget.allow_for(root.text_bytes());
+        let regexes = &mut *self.regexes.borrow_mut();
+        // With these evaluated first, recursion only descends, so the document's depth bounds it.
+        let mut root_matches = Vec::new();
+        for query in &self.root_queries {
+            let mut evaluator = Evaluator { budget, regexes, root_matches: &root_matches };
+            let matches = evaluator.collect(query, root, usize::MAX)?;
+            root_matches.push(matches);
+        }
+        Evaluator { budget, regexes, root_matches: &root_matches }
+            .collect(segments, root, count_max)
+    }
+}
+
+/// Shows a legacy path with a leading `$`, as Redis' errors do.
+impl fmt::Display for Path<'_> {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.text {
+            text if !self.is_legacy => formatter.write_str(text),
+            "." => formatter.write_str("$"),
+            text if text.starts_with('.') => write!(formatter, "${text}"),
+            text => write!(formatter, "$.{text}"),
+        }
+    }
+}

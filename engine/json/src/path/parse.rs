@@ -1,0 +1,280 @@
+//! Parses a path by recursive descent, and checks the types of its functions.
+
+use std::borrow::Cow;
+use std::cell::RefCell;
+
+use super::Path;
+use super::compare::Comparison;
+use super::error::{NESTING_MAX, PathError, Problem};
+use super::regex::RegexKind;
+use super::syntax::{
+    self, Condition, Function, Operand, Query, Segment, Segments, Selector, Slice,
+};
+use super::tokens::{LeadingSpaces, Tokens};
+
+/// The RFC's bound on the magnitude of indices.
+const INDEX_MAX: i64 = (1 << 53) - 1;
+const COMPARISONS: [(&str, Comparison); 6] = [
+    ("==", Comparison::Equal),
+    ("!=", Comparison::NotEqual),
+    ("<=", Comparison::LessOrEqual),
+    (">=", Comparison::GreaterOrEqual),
+    ("<", Comparison::Less),
+    (">", Comparison::Greater),
+];
+
+type Parsed<T> = Result<T, PathError>;
+
+pub(super) fn path(text: &str) -> Parsed<Path<'_>> {
+    let mut parser = Parser { tokens: Tokens::new(text), nesting: 0, root_queries: Vec::new() };
+    let mut segments = Segments::new();
+    // In Redis, `$a` is the legacy path of the member `$a`.
+    let has_root = parser.tokens.accept("$") && (text == "$" || parser.tokens.is_before_segment());
+    if !has_root {
+        parser.tokens = Tokens::new(text);
+        if !text.starts_with('.') {
+            segments.push(Segment::Children(parser.after_dot()?));
+        }
+    }
+    if text != "." {
+        parser.segments(&mut segments)?;
+        parser.end()?;
+    }
+    let root_queries = parser.root_queries;
+    Ok(Path { text, is_legacy: !has_root, segments, root_queries, regexes: RefCell::default() })
+}
+
+struct Parser<'p> {
+    tokens: Tokens<'p>,
+    nesting: usize,
+    root_queries: Vec<Vec<Segment<'p>>>,
+}
+
+/// Segments and selectors.
+impl<'p> Parser<'p> {
+    fn end(&mut self) -> Parsed<()> {
+        self.tokens.skip_spaces();
+        match self.tokens.peek() {
+            None => Ok(()),
+            Some(_) => Err(self.tokens.expected("`.` or `[`; quote other names, as in `['a b']`")),
+        }
+    }
+
+    fn segments(&mut self, segments: &mut Segments<'p>) -> Parsed<()> {
+        while self.tokens.is_before_segment() {
+            if self.tokens.accept_spaced(".") && self.tokens.accept(".") {
+                segments.push(Segment::Descendants);
+            }
+            segments.push(Segment::Children(self.after_dot()?));
+        }
+        Ok(())
+    }
+
+    /// Redis allows a dot before a bracket.
+    fn after_dot(&mut self) -> Parsed<Selector<'p>> {
+        match self.shorthand() {
+            Some(selector) => Ok(selector),
+            None if self.tokens.accept("[") => self.in_brackets(),
+            None => Err(self.tokens.expected("a name, `*` or `[`")),
+        }
+    }
+
+    fn shorthand(&mut self) -> Option<Selector<'p>> {
+        self.tokens.skip_spaces();
+        if self.tokens.accept("*") {
+            return Some(Selector::Wildcard);
+        }
+        self.tokens.name().map(|name| Selector::Name(name.into()))
+    }
+
+    fn in_brackets(&mut self) -> Parsed<Selector<'p>> {
+        let selector = self.list(",", Self::selector, |all| Selector::Union(all.into()))?;
+        self.tokens.require("]", "`]`")?;
+        Ok(selector)
+    }
+
+    fn selector(&mut self) -> Parsed<Selector<'p>> {
+        if self.tokens.accept_spaced("*") {
+            return Ok(Selector::Wildcard);
+        }
+        if self.tokens.accept("?") {
+            return Ok(Selector::Filter(Box::new(self.nested(Self::any)?)));
+        }
+        if let Some(quote @ (b'"' | b'\'')) = self.tokens.peek() {
+            return self.tokens.string(quote, LeadingSpaces::Drop).map(Selector::Name);
+        }
+        let index = self.tokens.integer()?;
+        if self.tokens.accept_spaced(":") {
+            return Ok(Selector::Slice(Box::new(self.slice(index)?)));
+        }
+        let expected = "a quoted name, an index, a slice, `*` or `?`";
+        index.map(Selector::Index).ok_or_else(|| self.tokens.expected(expected))
+    }
+
+    fn slice(&mut self, start: Option<i64>) -> Parsed<Slice> {
+        let end = self.tokens.integer()?;
+        if !self.tokens.accept_spaced(":") {
+            return Ok(Slice { start, end, step: 1 });
+        }
+        let at_step = self.tokens;
+        if self.tokens.accept_spaced("-0") {
+            return Err(at_step.expected("a step other than `-0`"));
+        }
+        let step = self.tokens.integer()?.unwrap_or(1);
+        // Redis allows any magnitude, but only positive steps.
+        if step <= 0 && [start, end, Some(step)].iter().flatten().any(|it| it.abs() > INDEX_MAX) {
+            return Err(at_step.expected("a slice of integers between -2^53 and 2^53"));
+        }
+        Ok(Slice { start, end, step })
+    }
+
+    /// One item, or several that `join` combines. A flat list keeps long chains off the stack.
+    fn list<T>(
+        &mut self,
+        separator: &str,
+        item: impl Fn(&mut Self) -> Parsed<T>,
+        join: impl Fn(Vec<T>) -> T,
+    ) -> Parsed<T> {
+        let first = item(self)?;
+        if !self.tokens.accept_spaced(separator) {
+            return Ok(first);
+        }
+        let mut items = vec![first, item(self)?];
+        while self.tokens.accept_spaced(separator) {
+            items.push(item(self)?);
+        }
+        Ok(join(items))
+    }
+
+    fn nested<T>(&mut self, inner: impl Fn(&mut Self) -> Parsed<T>) -> Parsed<T> {
+        if self.nesting == NESTING_MAX {
+            return Err(self.tokens.error(Problem::TooDeep));
+        }
+        self.nesting += 1;
+        let parsed = inner(self);
+        self.nesting -= 1;
+        parsed
+    }
+}
+
+/// Filters.
+impl<'p> Parser<'p> {
+    fn any(&mut self) -> Parsed<Condition<'p>> {
+        self.list("||", |parser| parser.list("&&", Self::condition, Condition::All), Condition::Any)
+    }
+
+    fn condition(&mut self) -> Parsed<Condition<'p>> {
+        let is_negated = self.tokens.accept_spaced("!");
+        let condition = if self.tokens.accept_spaced("(") {
+            self.in_parentheses(Self::any)
+        } else if self.tokens.accept("match(") {
+            self.in_parentheses(|parser| parser.regex_arguments(RegexKind::Match))
+        } else if self.tokens.accept("search(") {
+            self.in_parentheses(|parser| parser.regex_arguments(RegexKind::Search))
+        } else if is_negated {
+            self.query().map(Condition::Exists)
+        } else {
+            self.comparison_or_test()
+        }?;
+        Ok(if is_negated { Condition::Not(Box::new(condition)) } else { condition })
+    }
+
+    fn in_parentheses<T>(&mut self, inner: impl Fn(&mut Self) -> Parsed<T>) -> Parsed<T> {
+        let parsed = self.nested(inner)?;
+        self.tokens.require(")", "`)`")?;
+        Ok(parsed)
+    }
+
+    fn comparison_or_test(&mut self) -> Parsed<Condition<'p>> {
+        let left = self.operand(LeadingSpaces::Drop)?;
+        if self.tokens.accept_spaced("=~") {
+            return Ok(regex_operator(left, self.operand(LeadingSpaces::Drop)?));
+        }
+        if let Some(&(_, comparison)) = COMPARISONS.iter().find(|it| self.tokens.accept(it.0)) {
+            let right = if left.is_function() {
+                self.argument()
+            } else {
+                self.operand(LeadingSpaces::Drop)
+            };
+            return Ok(Condition::Compare(left, comparison, right?));
+        }
+        match left {
+            Operand::Query(query) => Ok(Condition::Exists(query)),
+            Operand::Function(_) => Err(self.tokens.expected("a comparison such as `==`")),
+            // Redis tests whether the literal exists, so even `false` passes.
+            _ => Ok(Condition::Constant(true)),
+        }
+    }
+
+    fn regex_arguments(&mut self, kind: RegexKind) -> Parsed<Condition<'p>> {
+        let subject = self.argument()?;
+        self.tokens.require(",", "`,` and a regular expression")?;
+        Ok(Condition::Regex { kind, subject, pattern: self.argument()? })
+    }
+
+    /// An operand with at most one value. Redis has no functions, so the RFC's rules apply.
+    fn argument(&mut self) -> Parsed<Operand<'p>> {
+        self.tokens.skip_whitespace();
+        let start = self.tokens;
+        let operand = self.operand(LeadingSpaces::Keep)?;
+        let segments: &[_] = match &operand {
+            Operand::Query(Query::Current(segments)) => segments,
+            Operand::Query(Query::Root(index)) => &self.root_queries[*index],
+            _ => &[],
+        };
+        if !syntax::is_singular(segments) {
+            return Err(start.expected("a query of only single names and indices"));
+        }
+        Ok(operand)
+    }
+
+    fn operand(&mut self, spaces: LeadingSpaces) -> Parsed<Operand<'p>> {
+        self.tokens.skip_whitespace();
+        match self.tokens.peek() {
+            Some(b'@' | b'$') => self.query().map(Operand::Query),
+            Some(quote @ (b'"' | b'\'')) => self.tokens.string(quote, spaces).map(Operand::String),
+            Some(b'-' | b'0'..=b'9') => self.tokens.number().map(Operand::Number),
+            _ if self.tokens.accept("null") => Ok(Operand::Null),
+            _ if self.tokens.accept("true") => Ok(Operand::Boolean(true)),
+            _ if self.tokens.accept("false") => Ok(Operand::Boolean(false)),
+            _ => Ok(Operand::Function(Box::new(self.function()?))),
+        }
+    }
+
+    fn function(&mut self) -> Parsed<Function<'p>> {
+        if self.tokens.accept("length(") {
+            self.in_parentheses(Self::argument).map(Function::Length)
+        } else if self.tokens.accept("count(") {
+            self.in_parentheses(Self::query).map(Function::Count)
+        } else if self.tokens.accept("value(") {
+            self.in_parentheses(Self::query).map(Function::Value)
+        } else {
+            let expected = "`@`, `$`, a quoted string, a number, true, false, null or a function";
+            Err(self.tokens.expected(expected))
+        }
+    }
+
+    fn query(&mut self) -> Parsed<Query<'p>> {
+        let is_current = self.tokens.accept_spaced("@");
+        if !is_current {
+            self.tokens.require("$", "`@` or `$`")?;
+        }
+        // Redis allows `@a` for `@.a`.
+        let mut segments: Segments<'p> =
+            self.shorthand().map(Segment::Children).into_iter().collect();
+        self.segments(&mut segments)?;
+        if is_current {
+            return Ok(Query::Current(segments.into_vec()));
+        }
+        self.root_queries.push(segments.into_vec());
+        Ok(Query::Root(self.root_queries.len() - 1))
+    }
+}
+
+/// In Redis, `=~` is false for a literal subject, and for a literal pattern with an escape.
+fn regex_operator<'p>(subject: Operand<'p>, pattern: Operand<'p>) -> Condition<'p> {
+    match (&subject, &pattern) {
+        (Operand::String(_), _) | (_, Operand::String(Cow::Owned(_))) => Condition::Constant(false),
+        _ => Condition::Regex { kind: RegexKind::Operator, subject, pattern },
+    }
+}

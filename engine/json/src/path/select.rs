@@ -1,0 +1,210 @@
+//! Applies segments to a value. It works depth first, so it stores no intermediate results.
+
+use std::ops::Range;
+
+use super::Matches;
+use super::regex::Regexes;
+use super::syntax::{Segment, Selector, Slice};
+use crate::budget::MATCHES_MAX;
+use crate::lookup::{self, SEEK_UNITS};
+use crate::{Budget, Value, WorkError};
+
+/// The cost of storing a match after the first. It bounds the memory that a small document can use.
+const MATCH_UNITS: usize = 4;
+/// Text can only be read forward, so a negative step reverses this many elements at a time.
+const REVERSED_ELEMENTS_MAX: usize = 256;
+
+pub(super) struct Evaluator<'e, 'a> {
+    pub(super) budget: &'e mut Budget,
+    pub(super) regexes: &'e mut Regexes,
+    /// The matches of each of the path's `root_queries`.
+    pub(super) root_matches: &'e [Matches<'a>],
+}
+
+/// Evaluates segments that are all names and indices. That is at most one pass, so it is free.
+pub(super) fn singular<'a>(segments: &[Segment<'_>], root: Value<'a>) -> Option<Value<'a>> {
+    segments.iter().try_fold(root, |value, segment| match segment {
+        Segment::Children(Selector::Name(name)) => value.member(name),
+        Segment::Children(Selector::Index(index)) => element(value, *index),
+        _ => None,
+    })
+}
+
+/// Why a traversal ends early.
+enum Stop {
+    Enough,
+    Failed(WorkError),
+}
+
+impl From<WorkError> for Stop {
+    fn from(error: WorkError) -> Self {
+        Self::Failed(error)
+    }
+}
+
+type Flow = Result<(), Stop>;
+
+/// Receives the matches of a traversal.
+enum Sink<'s, 'a> {
+    Collect { matches: &'s mut Matches<'a>, count_max: usize },
+    Count(&'s mut usize),
+}
+
+impl<'a> Evaluator<'_, 'a> {
+    /// The first `count_max` matches.
+    pub(super) fn collect(
+        &mut self,
+        segments: &[Segment<'_>],
+        start: Value<'a>,
+        count_max: usize,
+    ) -> Result<Matches<'a>, WorkError> {
+        let mut matches = Matches::new();
+        match self.visit(start, segments, &mut Sink::Collect { matches: &mut matches, count_max }) {
+            Err(Stop::Failed(error)) => Err(error),
+            Ok(()) | Err(Stop::Enough) => Ok(matches),
+        }
+    }
+
+    pub(super) fn count(
+        &mut self,
+        segments: &[Segment<'_>],
+        start: Value<'a>,
+    ) -> Result<usize, WorkError> {
+        let mut count = 0;
+        match self.visit(start, segments, &mut Sink::Count(&mut count)) {
+            Err(Stop::Failed(error)) => Err(error),
+            Ok(()) | Err(Stop::Enough) => Ok(count),
+        }
+    }
+
+    fn visit(
+        &mut self,
+        value: Value<'a>,
+        segments: &[Segment<'_>],
+        sink: &mut Sink<'_, 'a>,
+    ) -> Flow {
+        self.budget.spend(1)?;
+        match segments {
+            [] => self.emit(value, sink),
+            [Segment::Children(selector), rest @ ..] => self.select(value, selector, rest, sink),
+            [Segment::Descendants, _, ..] if !value.has_children() => Ok(()),
+            [Segment::Descendants, rest @ ..] => {
+                self.visit(value, rest, sink)?;
+                value.children().try_for_each(|child| self.visit(child, segments, sink))
+            }
+        }
+    }
+
+    fn emit(&mut self, value: Value<'a>, sink: &mut Sink<'_, 'a>) -> Flow {
+        match sink {
+            Sink::Count(count) => **count += 1,
+            Sink::Collect { matches, count_max } => {
+                match matches.len() {
+                    0 => {}
+                    MATCHES_MAX => return Err(WorkError::TooManyMatches.into()),
+                    _ => self.budget.spend(MATCH_UNITS)?,
+                }
+                matches.push(value);
+                if matches.len() == *count_max {
+                    return Err(Stop::Enough);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Applies `rest` to each child that `selector` selects.
+    fn select(
+        &mut self,
+        parent: Value<'a>,
+        selector: &Selector<'_>,
+        rest: &[Segment<'_>],
+        sink: &mut Sink<'_, 'a>,
+    ) -> Flow {
+        match selector {
+            Selector::Name(name) => lookup::member(parent, name, self.budget)?
+                .map_or(Ok(()), |child| self.visit(child, rest, sink)),
+            Selector::Index(_) | Selector::Slice(_) if !parent.is_array() => Ok(()),
+            Selector::Index(index) => {
+                self.budget.spend(SEEK_UNITS)?;
+                element(parent, *index).map_or(Ok(()), |child| self.visit(child, rest, sink))
+            }
+            Selector::Slice(slice) => self.slice(parent, slice, rest, sink),
+            Selector::Wildcard => parent.children().try_for_each(|it| self.visit(it, rest, sink)),
+            Selector::Filter(condition) => parent.children().try_for_each(|child| {
+                if self.test(condition, child)? { self.visit(child, rest, sink) } else { Ok(()) }
+            }),
+            Selector::Union(_) if !parent.has_children() => Ok(()),
+            Selector::Union(selectors) => self.union(parent, selectors, rest, sink),
+        }
+    }
+
+    fn union(
+        &mut self,
+        parent: Value<'a>,
+        selectors: &[Selector<'_>],
+        rest: &[Segment<'_>],
+        sink: &mut Sink<'_, 'a>,
+    ) -> Flow {
+        self.budget.spend(selectors.len())?;
+        if selectors.len() <= lookup::SEARCHES_MAX || !parent.is_object() {
+            return selectors.iter().try_for_each(|it| self.select(parent, it, rest, sink));
+        }
+        let names: Vec<&str> = selectors
+            .iter()
+            .filter_map(|it| if let Selector::Name(name) = it { Some(&**name) } else { None })
+            .collect();
+        let mut members = lookup::members(parent, &names, self.budget)?.into_iter();
+        selectors.iter().try_for_each(|selector| match selector {
+            Selector::Name(_) => {
+                members.next().flatten().map_or(Ok(()), |child| self.visit(child, rest, sink))
+            }
+            _ => self.select(parent, selector, rest, sink),
+        })
+    }
+
+    fn slice(
+        &mut self,
+        array: Value<'a>,
+        slice: &Slice,
+        rest: &[Segment<'_>],
+        sink: &mut Sink<'_, 'a>,
+    ) -> Flow {
+        self.budget.spend(SEEK_UNITS)?;
+        if slice.step == 0 {
+            return Ok(());
+        }
+        let length = array.child_count().unwrap_or(0);
+        let bounds = bounds(slice, length);
+        let stride = (slice.step.unsigned_abs() as usize).min(length + 1);
+        let count = bounds.len().div_ceil(stride);
+        let elements = |first, count| array.children().skip(first).step_by(stride).take(count);
+        if slice.step > 0 {
+            return elements(bounds.start, count).try_for_each(|it| self.visit(it, rest, sink));
+        }
+        for done in (0..count).step_by(REVERSED_ELEMENTS_MAX) {
+            let batch_count = REVERSED_ELEMENTS_MAX.min(count - done);
+            self.budget.spend(batch_count)?;
+            let first = bounds.end - 1 - (done + batch_count - 1) * stride;
+            let batch: Vec<_> = elements(first, batch_count).collect();
+            batch.into_iter().rev().try_for_each(|it| self.visit(it, rest, sink))?;
+        }
+        Ok(())
+    }
+}
+
+/// In Redis, an index before the start selects the first element.
+fn element(array: Value<'_>, index: i64) -> Option<Value<'_>> {
+    array.element(index).or_else(|| if index < 0 { array.element(0) } else { None })
+}
+
+/// The indices that a slice covers in either direction (RFC 9535, section 2.3.4.2.2).
+fn bounds(slice: &Slice, length: usize) -> Range<usize> {
+    let is_reversed = slice.step < 0;
+    let bound = |index: i64| {
+        let from_start = if index < 0 { index + length as i64 } else { index };
+        (from_start + i64::from(is_reversed)).clamp(0, length as i64) as usize
+    };
+    let (low, high) = if is_reversed { (slice.end, slice.start) } else { (slice.start, slice.end) };
+    low.map_or(0, bound)..high.map_or(length, bound)
+}

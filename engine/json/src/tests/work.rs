@@ -1,0 +1,87 @@
+//! The limits of paths: linear work succeeds, and the rest is refused.
+
+use super::model::{join, nested, parse};
+use super::paths::path;
+use crate::{Budget, DEPTH_MAX, Path, WorkError};
+
+fn count(document: &str, text: &str, mut budget: Budget) -> Result<usize, WorkError> {
+    path(text).select(parse(document).root(), &mut budget).map(|matches| matches.len())
+}
+
+fn array(element: &str, length: usize) -> String {
+    format!("[{}]", vec![element; length].join(","))
+}
+
+#[test]
+fn one_pass_fits_the_budget_of_any_document() {
+    let deep = r#"{"a":"#.repeat(100) + &array("0", 2000) + &"}".repeat(100);
+    for document in [array("0", 2000), array("[0]", 1000), array(&nested(100), 20), deep] {
+        for text in ["$..*", "$..x", "$..[0]", "$[::-1]", "$..[?@>1]", "$[?@==0]", "$[?$..x]"] {
+            let result = count(&document, text, Budget::without_base());
+            assert!(result.is_ok(), "{text} on {document:.20}");
+        }
+    }
+}
+
+#[test]
+fn repeated_passes_are_refused() {
+    let doubling = format!("${}.x", "[0,0]".repeat(60));
+    for (document, text) in [
+        (nested(DEPTH_MAX), "$..*..*..*"),
+        (nested(DEPTH_MAX), "$..[?@..[?@..x]]"),
+        (nested(DEPTH_MAX), &doubling),
+        (array("0", 1000), "$[?@<$.*]"),
+        (format!(r#"["{}"]"#, "a".repeat(10_000)), "$[?@=~'a{200}b']"),
+    ] {
+        let result = count(&document, text, Budget::without_base());
+        assert_eq!(result, Err(WorkError::TooMuchWork), "{text}");
+    }
+}
+
+#[test]
+fn a_union_of_many_names_reads_a_wide_object_once() {
+    let document = format!("{{{}}}", join((0..5000).map(|it| format!(r#""{it}":0"#))));
+    let text = format!("$[0,{}]", join((1000..6000).map(|it| format!("'{it}'"))));
+    assert_eq!(count(&document, &text, Budget::without_base()), Ok(4000));
+}
+
+#[test]
+fn a_regular_expression_is_compiled_once() {
+    let document = array(r#""abc""#, 2000);
+    assert_eq!(count(&document, "$[?match(@,$[0])]", Budget::without_base()), Ok(2000));
+}
+
+#[test]
+fn an_expensive_regular_expression_is_refused() {
+    let search =
+        |pattern: &str| count(r#"[""]"#, &format!("$[?search(@,'{pattern}')]"), Budget::new());
+    assert_eq!(search(&"a".repeat(20_000)), Err(WorkError::RegexTooLarge));
+    assert_eq!(search("(a{9999}){9999}"), Err(WorkError::RegexTooLarge));
+    assert_eq!(search(&r"(?i)\\p{Any}".repeat(1000)), Err(WorkError::TooMuchWork));
+}
+
+#[test]
+fn a_path_may_have_64_kib() {
+    assert!(Path::parse(&vec![b'a'; 65_536]).is_ok());
+    assert_eq!(Path::parse(&vec![b'a'; 65_537]).unwrap_err().position(), 65_537);
+}
+
+#[test]
+fn deep_nesting_is_refused() {
+    for opening in ["(", "!(", "@[?", "$[?", "length("] {
+        let error = Path::parse(format!("$[?{}", opening.repeat(9000)).as_bytes()).unwrap_err();
+        assert!(error.to_string().ends_with("limit of 64 levels"), "{error}");
+    }
+}
+
+#[test]
+fn the_deepest_and_longest_paths_fit_the_stack() {
+    let regex = format!("[?search('a','{}a{}')]", "(".repeat(120), ")*".repeat(120));
+    for text in [
+        format!("${}{regex}{}", "[:][?@".repeat(62), "]".repeat(62)),
+        format!("${}{}", (".*".repeat(126) + "[?$").repeat(64), "]".repeat(64)),
+        format!("$[?@{}]", "&&@".repeat(20_000)),
+    ] {
+        assert_eq!(count(&nested(DEPTH_MAX), &text, Budget::new()), Ok(1));
+    }
+}
