@@ -3,6 +3,8 @@
 //! As in simdjson, 64 bytes become masks with one bit per byte, so that only brackets cost a
 //! branch. The compiler vectorizes the comparisons.
 
+#![expect(clippy::needless_bitwise_bool, reason = "branches prevent vectorization")]
+
 const BLOCK_BYTES: usize = u64::BITS as usize;
 
 /// Where a byte lies with respect to strings. The numbers are stored.

@@ -136,8 +136,10 @@ impl<'a> Batch<'a> {
                 );
                 new.extend(pair);
             }
-            if array.element(index as i64).is_some_and(|it| self.edit_child(it, &mut old[index])) {
-                new.push(old[index].clone());
+            if let Some(model) = old.get_mut(index)
+                && self.edit_child(array.element(index as i64).unwrap(), model)
+            {
+                new.push(model.clone());
             }
         }
         new
