@@ -1,16 +1,17 @@
-//! Collects edits of values, validates them together, and turns them into splices of the text.
+//! Collects edits of values, and validates them together.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
 
 use crate::limits::{DEPTH_MAX, LimitError};
 use crate::list::{List, ListMut};
+use crate::plan::{Edit, Target, write_run};
 use crate::rewrite::{Replacement, Splices, rewrite};
 use crate::scan::Scanner;
 use crate::split::Capacity;
 use crate::string::write_string;
 use crate::tree::Tree;
-use crate::value::{Delimiter, Type, Value};
+use crate::value::{Type, Value};
 
 /// A batch of edits of one document, in any order.
 ///
@@ -34,22 +35,6 @@ pub struct Edits<'a> {
 pub struct Changes {
     replacements: Vec<Replacement>,
     removed_count: usize,
-}
-
-#[derive(Debug)]
-struct Edit {
-    target: Target,
-    /// In [`Edits::text`]. It is empty only for a removal, or an empty suffix.
-    new: Range<usize>,
-    is_too_deep: bool,
-}
-
-#[derive(Clone, Copy, Debug)]
-enum Target {
-    /// A value, or the empty range before the closing quote of a string.
-    Text { start: usize, end: usize },
-    /// The children between two delimiters of one container. An insertion has none between them.
-    Children { left: Delimiter, right: Delimiter },
 }
 
 impl<'a> Edits<'a> {
@@ -143,7 +128,7 @@ impl<'a> Edits<'a> {
         }
         let (tree, mut splices) = (Tree::new(self.list), Splices::default());
         for run in self.pending.chunk_by(Edit::shares_delimiter_with) {
-            splices.push(|out| self.write_run(run, out));
+            splices.push(|out| write_run(run, &self.text, out));
         }
         // A document that exceeds a lowered limit can still shrink.
         if splices.bytes_after(tree.text_bytes()) > self.bytes_max.max(tree.text_bytes()) {
@@ -179,20 +164,6 @@ impl<'a> Edits<'a> {
         let is_too_deep = is_deeper_than(&self.text[start..], DEPTH_MAX - depth);
         self.pending.push(Edit { target, new: start..self.text.len(), is_too_deep });
     }
-
-    /// Writes the new text of edits that share delimiters. Returns the range that it replaces.
-    fn write_run(&self, run: &[Edit], out: &mut Vec<u8>) -> Range<usize> {
-        let new = run.iter().map(|edit| &self.text[edit.new.clone()]).filter(|it| !it.is_empty());
-        match (run[0].target, run[run.len() - 1].target) {
-            (Target::Children { left, .. }, Target::Children { right, .. }) => {
-                write_children(left, new, right, out)
-            }
-            (target, _) => {
-                new.for_each(|text| out.extend_from_slice(text));
-                target.range()
-            }
-        }
-    }
 }
 
 impl Changes {
@@ -217,90 +188,6 @@ impl Changes {
     pub fn written_bytes(&self) -> usize {
         self.replacements.iter().map(|it| it.bytes.len()).sum()
     }
-}
-
-impl Edit {
-    fn is_removal(&self) -> bool {
-        matches!(self.target, Target::Children { .. }) && self.new.is_empty()
-    }
-
-    /// At one offset, a container's replacement precedes insertions, which precede removals.
-    fn sort_key(&self) -> (usize, bool, bool) {
-        let is_inside = matches!(self.target, Target::Children { .. });
-        (self.target.range().start, is_inside, self.is_removal())
-    }
-
-    /// Takes the place of the next edit in the order, if that starts in text that this one deletes.
-    fn absorb(&mut self, next: &mut Self) -> bool {
-        let (range, next_range) = (self.target.range(), next.target.range());
-        if next_range.start >= range.end {
-            return false;
-        }
-        match (&mut self.target, next.target) {
-            // The range of an insertion into an empty container is its opening bracket.
-            (Target::Children { .. }, _) if !self.new.is_empty() => return false,
-            (Target::Children { right, .. }, Target::Children { right: further, .. })
-                if next_range.end > range.end =>
-            {
-                *right = further;
-            }
-            (Target::Text { .. }, Target::Text { .. }) if next_range == range => {
-                std::mem::swap(self, next);
-            }
-            _ => {}
-        }
-        true
-    }
-
-    fn shares_delimiter_with(&self, next: &Self) -> bool {
-        matches!(
-            (self.target, next.target),
-            (Target::Children { right, .. }, Target::Children { left, .. })
-                if left.offset() <= right.offset()
-        )
-    }
-}
-
-impl Target {
-    fn at(delimiter: Delimiter) -> Self {
-        Self::Children { left: delimiter, right: delimiter }
-    }
-
-    fn at_end_of(container: Value<'_>) -> Self {
-        let right = Delimiter::Closing(container.offset() + container.text_bytes() - 1);
-        if container.has_children() {
-            Self::at(right)
-        } else {
-            Self::Children { left: Delimiter::Opening(container.offset()), right }
-        }
-    }
-
-    fn range(self) -> Range<usize> {
-        match self {
-            Self::Text { start, end } => start..end,
-            Self::Children { left, right } => left.offset()..right.offset(),
-        }
-    }
-}
-
-/// Writes children with the commas that they and their neighbors need. Returns the replaced range,
-/// which includes `left` and `right` if they are commas.
-fn write_children<'a>(
-    left: Delimiter,
-    children: impl Iterator<Item = &'a [u8]>,
-    right: Delimiter,
-    out: &mut Vec<u8>,
-) -> Range<usize> {
-    let has_previous = !matches!(left, Delimiter::Opening(_));
-    let has_next = !matches!(right, Delimiter::Closing(_));
-    let mut needs_comma = has_previous;
-    for child in children {
-        out.extend(needs_comma.then_some(b','));
-        out.extend_from_slice(child);
-        needs_comma = true;
-    }
-    out.extend((needs_comma && has_next).then_some(b','));
-    left.offset() + usize::from(!has_previous)..right.offset() + usize::from(has_next)
 }
 
 fn is_deeper_than(text: &[u8], depth_max: usize) -> bool {

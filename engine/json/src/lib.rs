@@ -29,6 +29,7 @@ mod normalize;
 mod number;
 mod patch;
 mod path;
+mod plan;
 mod pointer;
 mod rewrite;
 mod scan;
