@@ -5,11 +5,12 @@ use std::ops::Range;
 
 use crate::limits::{DEPTH_MAX, LimitError};
 use crate::list::{List, ListMut};
-use crate::plan::{Edit, Target, write_run};
-use crate::rewrite::{Replacement, Splices, rewrite};
+use crate::plan::{Edit, Planner, Target};
+use crate::rewrite::{Replacement, rewrite};
 use crate::scan::Scanner;
 use crate::split::Capacity;
 use crate::string::write_string;
+use crate::swap::{RemovalOrder, Swaps};
 use crate::tree::Tree;
 use crate::value::{Type, Value};
 
@@ -27,6 +28,7 @@ pub struct Edits<'a> {
     text: Vec<u8>,
     /// Indices into `pending`, by the offset of the object and the name.
     added_members: BTreeMap<(usize, String), usize>,
+    swaps: Option<Swaps<'a>>,
 }
 
 /// The list operations that carry out a batch of [`Edits`].
@@ -42,7 +44,14 @@ impl<'a> Edits<'a> {
     pub fn new(list: &'a dyn List, bytes_max: usize) -> Self {
         let bytes_max = bytes_max.min(u32::MAX as usize);
         let added_members = BTreeMap::new();
-        Self { list, bytes_max, pending: Vec::new(), text: Vec::new(), added_members }
+        Self { list, bytes_max, pending: Vec::new(), text: Vec::new(), added_members, swaps: None }
+    }
+
+    /// Makes an object's last member take the position of a removed one, as in RedisJSON. If that
+    /// would move a member of over 1 KiB, the object keeps its order. Call this before any edit.
+    #[must_use]
+    pub fn with_swap_removal(self, order: RemovalOrder) -> Self {
+        Self { swaps: Some(Swaps::new(order)), ..self }
     }
 
     /// Replaces any value, including the root.
@@ -55,6 +64,11 @@ impl<'a> Edits<'a> {
     pub fn remove(&mut self, target: Value<'a>) {
         if target.depth() > 0 {
             self.remove_with_siblings(target, 0);
+        }
+        if let Some(swaps) = &mut self.swaps
+            && target.name_range().is_some()
+        {
+            swaps.remove(target);
         }
     }
 
@@ -78,6 +92,8 @@ impl<'a> Edits<'a> {
         let first = *self.added_members.entry((object.offset(), name.into())).or_insert(index);
         if first != index {
             self.pending.swap_remove(first);
+        } else if let Some(swaps) = &mut self.swaps {
+            swaps.add(object, index);
         }
     }
 
@@ -104,7 +120,7 @@ impl<'a> Edits<'a> {
         let (quote, start) = (string.offset() + string.text_bytes() - 1, self.text.len());
         write_string(suffix, &mut self.text);
         let target = Target::Text { start: quote, end: quote };
-        self.pending.push(Edit { target, new: start + 1..self.text.len() - 1, is_too_deep: false });
+        self.pending.push(Edit::new(target, start + 1..self.text.len() - 1, false));
     }
 
     /// Validates the batch, and computes the new elements.
@@ -121,20 +137,17 @@ impl<'a> Edits<'a> {
         if self.is_too_large() {
             return Err(too_large);
         }
-        self.pending.sort_by_key(Edit::sort_key);
-        self.pending.dedup_by(|next, kept| kept.absorb(next));
-        if self.pending.iter().any(|edit| edit.is_too_deep) {
-            return Err(LimitError::TooDeep);
+        let tree = Tree::new(self.list);
+        if let Some(swaps) = self.swaps {
+            swaps.add_moves(tree, &mut self.pending);
         }
-        let (tree, mut splices) = (Tree::new(self.list), Splices::default());
-        for run in self.pending.chunk_by(Edit::shares_delimiter_with) {
-            splices.push(|out| write_run(run, &self.text, out));
-        }
+        let mut planner = Planner { tree, text: self.text, removed_count: 0 };
+        let splices = planner.plan(self.pending)?;
         // A document that exceeds a lowered limit can still shrink.
         if splices.bytes_after(tree.text_bytes()) > self.bytes_max.max(tree.text_bytes()) {
             return Err(too_large);
         }
-        let removed_count = self.pending.iter().filter(|edit| edit.is_removal()).count();
+        let removed_count = planner.removed_count;
         Ok(Changes { replacements: rewrite(tree, splices, capacity), removed_count })
     }
 
@@ -144,8 +157,7 @@ impl<'a> Edits<'a> {
     }
 
     fn remove_with_siblings(&mut self, first: Value<'a>, siblings: usize) {
-        let (left, right) = (first.delimiter_before(), first.delimiter_after(siblings));
-        self.push(Target::Children { left, right }, first.depth(), None, &[]);
+        self.pending.push(Edit::new(Target::of_children(first, siblings), 0..0, false));
     }
 
     fn push(&mut self, target: Target, depth: usize, name: Option<&str>, values: &[Value<'_>]) {
@@ -162,7 +174,7 @@ impl<'a> Edits<'a> {
             value.write(&mut self.text);
         }
         let is_too_deep = is_deeper_than(&self.text[start..], DEPTH_MAX - depth);
-        self.pending.push(Edit { target, new: start..self.text.len(), is_too_deep });
+        self.pending.push(Edit::new(target, start..self.text.len(), is_too_deep));
     }
 }
 

@@ -36,6 +36,7 @@ mod scan;
 mod split;
 mod string;
 mod summary;
+mod swap;
 #[cfg(test)]
 mod tests;
 mod text;
@@ -54,5 +55,6 @@ pub use patch::{FailedStep, InvalidStep, Patch, PatchError};
 pub use path::{Matches, Path, PathError};
 pub use pointer::{Pointer, PointerError};
 pub use string::write_string;
+pub use swap::RemovalOrder;
 pub use text::Text;
 pub use value::{Children, Members, Type, Value};

@@ -2,14 +2,25 @@
 
 use std::ops::Range;
 
+use crate::limits::LimitError;
+use crate::rewrite::Splices;
+use crate::tree::Tree;
 use crate::value::{Delimiter, Value};
 
-#[derive(Debug)]
+pub(crate) struct Planner<'a> {
+    pub(crate) tree: Tree<'a>,
+    /// The new text of all edits.
+    pub(crate) text: Vec<u8>,
+    pub(crate) removed_count: usize,
+}
+
+#[derive(Clone, Debug)]
 pub(crate) struct Edit {
     pub(crate) target: Target,
-    /// In the batch's new text. It is empty only for a removal, or an empty suffix.
-    pub(crate) new: Range<usize>,
-    pub(crate) is_too_deep: bool,
+    /// In [`Planner::text`], or for a move in the document. It is empty for a removal.
+    new: Range<usize>,
+    is_move: bool,
+    is_too_deep: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -20,19 +31,65 @@ pub(crate) enum Target {
     Children { left: Delimiter, right: Delimiter },
 }
 
+impl Planner<'_> {
+    pub(crate) fn plan(&mut self, mut edits: Vec<Edit>) -> Result<Splices, LimitError> {
+        edits.sort_by_key(Edit::sort_key);
+        // A move needs the edits that the removal of its source overrides.
+        let all = if edits.iter().any(|it| it.is_move) { edits.clone() } else { Vec::new() };
+        edits.dedup_by(|next, kept| kept.absorb(next));
+        if edits.iter().any(|edit| edit.is_too_deep) {
+            return Err(LimitError::TooDeep);
+        }
+        self.removed_count += edits.iter().filter(|edit| edit.is_removal()).count();
+        for edit in edits.iter_mut().filter(|it| it.is_move) {
+            edit.new = self.copy_edited(edit.new.clone(), &all)?;
+            self.removed_count -= 1;
+        }
+        let mut splices = Splices::default();
+        for run in edits.chunk_by(Edit::shares_delimiter_with) {
+            splices.push(|out| write_run(run, &self.text, out));
+        }
+        Ok(splices)
+    }
+
+    /// Appends a member to the new text, with those of the sorted `edits` that are inside it.
+    fn copy_edited(
+        &mut self,
+        member: Range<usize>,
+        edits: &[Edit],
+    ) -> Result<Range<usize>, LimitError> {
+        let index_at = |offset| edits.partition_point(|it| it.target.range().start < offset);
+        let splices = self.plan(edits[index_at(member.start)..index_at(member.end)].to_vec())?;
+        let start = self.text.len();
+        self.text.extend(splices.apply_to_text(self.tree, member));
+        Ok(start..self.text.len())
+    }
+}
+
 impl Edit {
-    pub(crate) fn is_removal(&self) -> bool {
+    pub(crate) fn new(target: Target, new: Range<usize>, is_too_deep: bool) -> Self {
+        Self { target, new, is_move: false, is_too_deep }
+    }
+
+    /// The removal and the insertion that move a member within its object.
+    pub(crate) fn to_move(source: Target, destination: Target) -> [Self; 2] {
+        let new = source.range().start + 1..source.range().end;
+        let insertion = Self { is_move: true, ..Self::new(destination, new, false) };
+        [Self::new(source, 0..0, false), insertion]
+    }
+
+    fn is_removal(&self) -> bool {
         matches!(self.target, Target::Children { .. }) && self.new.is_empty()
     }
 
     /// At one offset, a container's replacement precedes insertions, which precede removals.
-    pub(crate) fn sort_key(&self) -> (usize, bool, bool) {
+    fn sort_key(&self) -> (usize, bool, bool) {
         let is_inside = matches!(self.target, Target::Children { .. });
         (self.target.range().start, is_inside, self.is_removal())
     }
 
     /// Takes the place of the next edit in the order, if that starts in text that this one deletes.
-    pub(crate) fn absorb(&mut self, next: &mut Self) -> bool {
+    fn absorb(&mut self, next: &mut Self) -> bool {
         let (range, next_range) = (self.target.range(), next.target.range());
         if next_range.start >= range.end {
             return false;
@@ -53,7 +110,7 @@ impl Edit {
         true
     }
 
-    pub(crate) fn shares_delimiter_with(&self, next: &Self) -> bool {
+    fn shares_delimiter_with(&self, next: &Self) -> bool {
         matches!(
             (self.target, next.target),
             (Target::Children { right, .. }, Target::Children { left, .. })
@@ -76,7 +133,11 @@ impl Target {
         }
     }
 
-    fn range(self) -> Range<usize> {
+    pub(crate) fn of_children(first: Value<'_>, siblings: usize) -> Self {
+        Self::Children { left: first.delimiter_before(), right: first.delimiter_after(siblings) }
+    }
+
+    pub(crate) fn range(self) -> Range<usize> {
         match self {
             Self::Text { start, end } => start..end,
             Self::Children { left, right } => left.offset()..right.offset(),
@@ -85,7 +146,7 @@ impl Target {
 }
 
 /// Writes the new text of edits that share delimiters. Returns the range that it replaces.
-pub(crate) fn write_run(run: &[Edit], text: &[u8], out: &mut Vec<u8>) -> Range<usize> {
+fn write_run(run: &[Edit], text: &[u8], out: &mut Vec<u8>) -> Range<usize> {
     let new = run.iter().map(|edit| &text[edit.new.clone()]).filter(|it| !it.is_empty());
     match (run[0].target, run[run.len() - 1].target) {
         (Target::Children { left, .. }, Target::Children { right, .. }) => {

@@ -50,15 +50,28 @@ impl Splices {
         bytes_before - removed + self.bytes.len()
     }
 
-    /// The whole level after the splices. `copy` appends a range of the old bytes.
-    fn apply(&self, old_bytes: usize, mut copy: impl FnMut(Range<usize>, &mut Vec<u8>)) -> Vec<u8> {
-        let (mut out, mut kept) = (Vec::with_capacity(self.bytes_after(old_bytes)), 0);
+    /// The result for a range of the text that includes all splices.
+    pub(crate) fn apply_to_text(&self, tree: Tree<'_>, range: Range<usize>) -> Vec<u8> {
+        if tree.height == 0 {
+            return self.apply(range, |range, out| out.extend(&tree.root[range]));
+        }
+        let mut reader = LevelReader::new(tree, 0);
+        self.apply(range, |range, out| reader.copy(range, out))
+    }
+
+    /// `copy` appends a range of the old bytes.
+    fn apply(
+        &self,
+        all: Range<usize>,
+        mut copy: impl FnMut(Range<usize>, &mut Vec<u8>),
+    ) -> Vec<u8> {
+        let (mut out, mut kept) = (Vec::with_capacity(self.bytes_after(all.len())), all.start);
         for Splice { old, new } in &self.splices {
             copy(kept..old.start, &mut out);
             out.extend_from_slice(&self.bytes[new.clone()]);
             kept = old.end;
         }
-        copy(kept..old_bytes, &mut out);
+        copy(kept..all.end, &mut out);
         out
     }
 }
@@ -104,8 +117,7 @@ pub(crate) fn rewrite(
 ) -> Vec<Replacement> {
     let root = tree.level_start(tree.height);
     if tree.height > 0 && splices.bytes_after(tree.text_bytes()) <= capacity.piece_bytes {
-        let mut reader = LevelReader::new(tree, 0);
-        let text = splices.apply(tree.text_bytes(), |range, out| reader.copy(range, out));
+        let text = splices.apply_to_text(tree, 0..tree.text_bytes());
         return vec![Replacement::of_levels(0..root + 1, 0, &text, capacity)];
     }
     let mut replacements = Vec::new();
@@ -113,7 +125,7 @@ pub(crate) fn rewrite(
         splices = rewrite_level(tree, level, &splices, capacity, &mut replacements);
     }
     if !splices.splices.is_empty() {
-        let new = splices.apply(tree.root.len(), |range, out| out.extend(&tree.root[range]));
+        let new = splices.apply(0..tree.root.len(), |range, out| out.extend(&tree.root[range]));
         replacements.push(Replacement::of_levels(root..root + 1, tree.height, &new, capacity));
     }
     replacements

@@ -1,11 +1,14 @@
 //! A handle to one value of a document.
 
 use std::borrow::Cow;
+use std::ops::Range;
+
+use smallvec::SmallVec;
 
 use crate::cursor::Cursor;
 use crate::list::List;
 use crate::number::Number;
-use crate::string::{unquote, write_string};
+use crate::string::{ContentCounter, unquote};
 use crate::text::Text;
 
 /// The type of a value.
@@ -188,6 +191,15 @@ impl<'a> Value<'a> {
         if self.start.byte() == b'"' { unquote(self.text()) } else { None }
     }
 
+    /// The length of a string's content in UTF-8, without a copy.
+    pub fn string_bytes(self) -> Option<usize> {
+        (self.start.byte() == b'"').then(|| {
+            let mut counter = ContentCounter::default();
+            self.for_each_part(&mut |part| counter.add(part));
+            counter.bytes()
+        })
+    }
+
     /// The compact text, which is copied only if it spans pieces.
     pub fn text(self) -> Cow<'a, [u8]> {
         self.start.read(self.text_bytes())
@@ -212,6 +224,24 @@ impl<'a> Value<'a> {
 
     pub(crate) fn is_container(self) -> bool {
         self.is_array() || self.is_object()
+    }
+
+    /// Where a member's name is, with its quotes.
+    pub(crate) fn name_range(self) -> Option<Range<usize>> {
+        let start = self.delimiter_before as usize + 1;
+        (start < self.offset()).then(|| start..self.offset() - 1)
+    }
+
+    /// Not for the root.
+    pub(crate) fn later_sibling_count(self) -> usize {
+        self.start.count_commas(self.depth)
+    }
+
+    /// The existing child of the same parent whose index is greater by `distance`.
+    pub(crate) fn later_sibling(self, distance: usize) -> Self {
+        let (cursor, has_names) = (Some(self.start), self.name_range().is_some());
+        let mut later = Children { cursor, has_started: true, has_names, depth: self.depth };
+        distance.checked_sub(1).map_or(self, |skipped| later.nth(skipped).expect("a sibling"))
     }
 
     /// The parent's delimiter before this value and its name. Not for the root.
@@ -282,10 +312,14 @@ impl Delimiter {
 }
 
 /// `,"name":`
-fn member_prefix(name: &str) -> Vec<u8> {
-    let mut prefix = Vec::with_capacity(name.len() + 4);
-    prefix.push(b',');
-    write_string(name, &mut prefix);
+fn member_prefix(name: &str) -> SmallVec<[u8; 64]> {
+    let mut prefix = SmallVec::from_slice(b",\"");
+    if name.bytes().any(|it| matches!(it, ..b' ' | b'"' | b'\\')) {
+        prefix.extend_from_slice(&Text::string(name).as_bytes()[1..]);
+    } else {
+        prefix.extend_from_slice(name.as_bytes());
+        prefix.push(b'"');
+    }
     prefix.push(b':');
     prefix
 }

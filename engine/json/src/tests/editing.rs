@@ -6,7 +6,7 @@ use serde_json::Value as Json;
 
 use super::model::{Model, capacities, models, nested, parse, set_member, text_of};
 use super::storage::check_tree;
-use crate::{DEPTH_MAX, Edits, LimitError, Value};
+use crate::{DEPTH_MAX, Edits, LimitError, RemovalOrder, Value};
 
 proptest! {
     #[test]
@@ -18,7 +18,10 @@ proptest! {
     ) {
         let mut list = model.to_list(capacity);
         for choices in batches {
-            let mut batch = Batch { edits: Edits::new(&list, usize::MAX), choices, large: &large };
+            let swaps = choices.len() % 2 == 0 && Value::root(&list).text_bytes() <= 1024;
+            let edits = Edits::new(&list, usize::MAX);
+            let edits = if swaps { edits.with_swap_removal(RemovalOrder::ByCall) } else { edits };
+            let mut batch = Batch { edits, swaps, choices, large: &large };
             batch.edit(Value::root(&list), &mut model);
             batch.edits.finish_with(capacity).unwrap().apply(&mut list);
             prop_assert_eq!(text_of(&list), model.to_string());
@@ -37,6 +40,24 @@ fn nested_and_repeated_removals_are_not_counted() {
         edits.remove(root.element(index).unwrap());
     }
     assert_eq!(edits.finish().unwrap().removed_count(), 2);
+}
+
+#[test]
+fn a_short_last_member_takes_the_position_of_a_removed_one_as_in_redis() {
+    for (removed, last_bytes, expected) in
+        [("zb", 1, "efyd"), ("ybz", 1, "dfe"), ("zb", 2000, "ydef")]
+    {
+        let text = format!(r#"{{"z":0,"b":0,"y":0,"d":0,"e":0,"f":"{:last_bytes$}"}}"#, "");
+        let mut list = parse(&text).to_list();
+        let mut edits = Edits::new(&list, usize::MAX).with_swap_removal(RemovalOrder::ByName);
+        for name in removed.chars() {
+            edits.remove(Value::root(&list).member(&name.to_string()).unwrap());
+        }
+        let changes = edits.finish().unwrap();
+        changes.apply(&mut list);
+        assert_eq!(changes.removed_count(), removed.len());
+        assert_eq!(Value::root(&list).members().map(|it| it.0).collect::<String>(), expected);
+    }
 }
 
 #[test]
@@ -81,6 +102,7 @@ fn the_size_limit_applies_to_a_document_that_grows() {
 /// Makes the same random edits in a document and in its model.
 struct Batch<'a> {
     edits: Edits<'a>,
+    swaps: bool,
     choices: Vec<u8>,
     large: &'a Model,
 }
@@ -146,13 +168,25 @@ impl<'a> Batch<'a> {
     }
 
     fn edit_object(&mut self, object: Value<'a>, members: &mut Vec<(String, Model)>) {
-        members.retain_mut(|(name, model)| self.edit_child(object.member(name).unwrap(), model));
-        let kept = members.len();
-        while self.one_in(3) {
+        let mut old: Vec<_> = members.iter().map(|it| it.0.clone()).collect();
+        old.sort();
+        self.add_members(object, members, &old);
+        for name in old.clone() {
+            let index = members.iter().position(|it| it.0 == name).unwrap();
+            if !self.edit_child(object.member(&name).unwrap(), &mut members[index].1) {
+                _ = if self.swaps { members.swap_remove(index) } else { members.remove(index) };
+                old.retain(|it| *it != name);
+            }
+            self.add_members(object, members, &old);
+        }
+    }
+
+    fn add_members(&mut self, object: Value<'a>, all: &mut Vec<(String, Model)>, old: &[String]) {
+        while self.one_in(5) {
             let (name, new) = ("\"".repeat(self.choices.len() % 3), self.new_value());
-            if members[..kept].iter().all(|it| it.0 != name) {
+            if !old.contains(&name) {
                 self.edits.add_member(object, &name, new.to_text().root());
-                set_member(members, name, new);
+                set_member(all, name, new);
             }
         }
     }

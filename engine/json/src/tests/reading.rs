@@ -43,6 +43,7 @@ fn check(value: Value<'_>, model: &Model) {
     match model {
         Model::Scalar(scalar) => {
             assert_eq!(value.as_str().as_deref(), scalar.as_str());
+            assert_eq!(value.string_bytes(), scalar.as_str().map(str::len));
             assert_eq!(value.as_number().map(Number::to_f64), scalar.as_f64());
             assert_eq!(value.value_type() == Type::Float, scalar.is_f64());
             assert_eq!((value.as_bool(), value.is_null()), (scalar.as_bool(), scalar.is_null()));
