@@ -31,9 +31,11 @@ IN_JAVASCRIPT = """
 import {{ createInterface }} from "node:readline";
 import Redis from "ioredis";
 import {{ createSentinel }} from "redis";
+// node-redis logs failed attempts to the standard output.
+console.log = console.error;
 {}
 for await (const _ of createInterface({{ input: process.stdin }})) {{
-  console.log(await client.get("k"), /piccolo_node:(\\w+)/.exec(await client.info("server"))[1]);
+  console.info(await client.get("k"), /piccolo_node:(\\w+)/.exec(await client.info("server"))[1]);
 }}
 """
 
@@ -87,6 +89,16 @@ def reconnect_to_proxy(reader: Reader) -> Client:
     return connect(reader, PROXY_PORT)
 
 
+def has_subscriber(client: Client) -> bool:
+    return bool(re.search(r"pubsub_clients:[1-9]", str(client.call("INFO", "clients"))))
+
+
+def refuse_connections(port: int) -> None:
+    rule = f"tcp dport {port} tcp flags == syn reject with tcp reset"
+    chain = f"chain input {{ type filter hook input priority 0; {rule}; }}"
+    subprocess.run(["nft", f"table inet test {{ {chain}; }}"], check=True)
+
+
 def start(reader: Reader, language: str, program: str) -> "subprocess.Popen[str]":
     command = ["timeout", str(PATIENCE), *INTERPRETERS[language], program]
     pipe = subprocess.PIPE
@@ -117,6 +129,24 @@ def test_sentinel_clients_survive_their_node(reader: Reader, nodes: list[Node]) 
         client.call_patiently("GET", "k")
     for program in programs:
         assert ask(program) in [["v", other] for other in others]
+
+
+def test_node_redis_survives_a_failure_that_it_notices_before_the_sentinels(
+    reader: Reader, nodes: list[Node]
+) -> None:
+    master, *others = (connect(reader, node.port) for node in nodes)
+    master.call_patiently("SET", "k", "v")
+    program = start(reader, "js", IN_JAVASCRIPT.format(examples("javascript", nodes)[1]))
+    assert ask(program) == ["v", node_id(master)]
+    refuse_connections(nodes[0].port)
+    for kind in "normal", "pubsub":
+        master.call("CLIENT", "KILL", "TYPE", kind)
+    # The client subscribes to the events of a Sentinel after that has named the master.
+    assert until(PATIENCE, lambda: any(map(has_subscriber, others)))
+    nodes[0].kill()
+    for client in others:
+        client.call_patiently("GET", "k")
+    assert ask(program) in [["v", node_id(other)] for other in others]
 
 
 def test_a_blocked_sentinel_client_survives_its_node(reader: Reader, nodes: list[Node]) -> None:
