@@ -33,8 +33,8 @@ pub enum WorkError {
     /// A query selects too many values.
     #[error("the path matches more than {MATCHES_MAX} values: select fewer, as with a slice")]
     TooManyMatches,
-    /// A regular expression is too large, as text or once compiled.
-    #[error("the regular expression exceeds the size limit: shorten it or its repetition counts")]
+    /// A regular expression is too long, too deep, or too large once compiled.
+    #[error("the regular expression exceeds the limit of size or depth: simplify it")]
     RegexTooLarge,
     /// A JSON Patch has too many steps.
     #[error("the patch exceeds the limit of {STEPS_MAX} steps: split it")]

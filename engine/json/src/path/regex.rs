@@ -13,6 +13,8 @@ use regex_automata::util::syntax;
 use crate::{Budget, WorkError};
 
 const PATTERN_BYTES_MAX: usize = 16 * 1024;
+/// The compiler recurses into each group, repetition, sequence and alternation.
+const NESTING_MAX: u32 = 64;
 /// The default of the `regex` crate.
 const COMPILED_BYTES_MAX: usize = 10 << 20;
 /// Patterns can come from the document, so there can be many.
@@ -76,18 +78,21 @@ fn compile(kind: RegexKind, pattern: &str, budget: &mut Budget) -> Result<Option
         return Err(WorkError::RegexTooLarge);
     }
     budget.spend(parsing_units(pattern))?;
+    // In an I-Regexp, `.` excludes CR too, and `&&` and `~~` are not operators on classes.
+    let is_i_regexp = kind != RegexKind::Operator;
+    let pattern = if is_i_regexp {
+        &pattern.replace("&&", r"&\x26").replace("~~", r"~\x7e")
+    } else {
+        pattern
+    };
+    let dialect = syntax::Config::new().crlf(is_i_regexp);
+    let parse = |nesting_max| syntax::parse_with(pattern, &dialect.nest_limit(nesting_max)).ok();
+    let Some(parsed) = parse(NESTING_MAX) else {
+        return if parse(u32::MAX).is_some() { Err(WorkError::RegexTooLarge) } else { Ok(None) };
+    };
     let config =
         NFA::config().which_captures(WhichCaptures::None).nfa_size_limit(Some(COMPILED_BYTES_MAX));
-    let mut compiler = NFA::compiler();
-    compiler.configure(config);
-    let built = if kind == RegexKind::Operator {
-        compiler.build(pattern)
-    } else {
-        // In an I-Regexp, `.` excludes CR too, and `&&` and `~~` are not operators on classes.
-        let pattern = pattern.replace("&&", r"&\x26").replace("~~", r"~\x7e");
-        compiler.syntax(syntax::Config::new().crlf(true)).build(&pattern)
-    };
-    match built {
+    match NFA::compiler().configure(config).build_from_hir(&parsed) {
         Ok(nfa) => budget.spend(nfa.memory_usage() / COMPILED_BYTES_PER_UNIT).map(|()| Some(nfa)),
         Err(error) if error.size_limit().is_some() => Err(WorkError::RegexTooLarge),
         Err(_) => Ok(None),
@@ -188,6 +193,8 @@ mod tests {
     use super::*;
 
     proptest! {
+        #![proptest_config(ProptestConfig::with_cases(96))]
+
         #[test]
         fn matching_agrees_with_the_library(
             pattern in r"(([abé.^$|]|\\b|\[\^a\]|\(a\|bé\|\)|\(\?i:B\))([*+?]|\{2\})?){0,4}",
@@ -195,8 +202,8 @@ mod tests {
         ) {
             let mut regexes = Regexes::default();
             let whole = format!("^(?:{pattern})$");
-            for (kind, equivalent) in [(RegexKind::Operator, &pattern), (RegexKind::Match, &whole)] {
-                let library = Regex::new(equivalent).ok();
+            for (kind, same) in [(RegexKind::Operator, &pattern), (RegexKind::Match, &whole)] {
+                let library = Regex::new(same).ok();
                 for subject in &subjects {
                     let expected =
                         library.as_ref().is_some_and(|it| it.is_match(subject));

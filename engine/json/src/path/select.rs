@@ -126,7 +126,7 @@ impl<'a> Evaluator<'_, 'a> {
                 .map_or(Ok(()), |child| self.visit(child, rest, sink)),
             Selector::Index(_) | Selector::Slice(_) if !parent.is_array() => Ok(()),
             Selector::Index(index) => {
-                self.budget.spend(SEEK_UNITS)?;
+                self.budget.spend(if *index == 0 { 0 } else { SEEK_UNITS })?;
                 element(parent, *index).map_or(Ok(()), |child| self.visit(child, rest, sink))
             }
             Selector::Slice(slice) => self.slice(parent, slice, rest, sink),

@@ -126,10 +126,14 @@ proptest! {
     }
 
     #[test]
-    fn a_merge_agrees_with_the_model(targets in [documents(), documents()], patches in [documents(), documents()]) {
+    fn a_merge_agrees_with_the_model(
+        targets in [documents(), documents()],
+        patches in [documents(), documents()],
+    ) {
         let document: Json = ["a", "b"].into_iter().zip(targets).collect();
         let patch: Json = ["b", "c"].into_iter().zip(patches).collect();
-        prop_assert_eq!(after(&document, &merged(&document, &patch)), model_merge(&document, &patch));
+        let changes = merged(&document, &patch);
+        prop_assert_eq!(after(&document, &changes), model_merge(&document, &patch));
     }
 }
 

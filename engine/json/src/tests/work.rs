@@ -56,6 +56,7 @@ fn an_expensive_regular_expression_is_refused() {
     let search =
         |pattern: &str| count(r#"[""]"#, &format!("$[?search(@,'{pattern}')]"), Budget::new());
     assert_eq!(search(&"a".repeat(20_000)), Err(WorkError::RegexTooLarge));
+    assert_eq!(search(&("(".repeat(5000) + &")*".repeat(5000))), Err(WorkError::RegexTooLarge));
     assert_eq!(search("(a{9999}){9999}"), Err(WorkError::RegexTooLarge));
     assert_eq!(search(&r"(?i)\\p{Any}".repeat(1000)), Err(WorkError::TooMuchWork));
 }
@@ -76,7 +77,7 @@ fn deep_nesting_is_refused() {
 
 #[test]
 fn the_deepest_and_longest_paths_fit_the_stack() {
-    let regex = format!("[?search('a','{}a{}')]", "(".repeat(120), ")*".repeat(120));
+    let regex = format!("[?search('a','{}a{}')]", "(".repeat(32), ")*".repeat(32));
     for text in [
         format!("${}{regex}{}", "[:][?@".repeat(62), "]".repeat(62)),
         format!("${}{}", (".*".repeat(126) + "[?$").repeat(64), "]".repeat(64)),
