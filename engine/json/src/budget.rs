@@ -12,8 +12,8 @@ pub(crate) const BYTES_PER_UNIT: usize = 32;
 /// The bytes that one unit reads value by value.
 pub(crate) const PARSED_BYTES_PER_UNIT: usize = 4;
 /// The units that even the smallest document gets.
-const BASE_UNITS: usize = 1 << 22;
-/// Enough for `$..[?@>1]` on the densest text, `[0,0,...]`, and for dozens of passes over most.
+const BASE_UNITS: usize = 1 << 21;
+/// Enough for `$..[?@>1]` on the densest text, `[0,0,...]`, and for about 15 passes over most.
 const UNITS_PER_BYTE: usize = 4;
 
 /// The work that one command may do on one document.
