@@ -54,7 +54,7 @@ const MODULE: &[Row] = commands! {
         "Show helpful text about the subcommands";
     "module|list" 2 [ADMIN NOSCRIPT] (0 0 0) Server "4.0.0" Server(ModuleList),
         "List the loaded modules",
-        tips: &[tip::UNORDERED], note: "Always empty.";
+        tips: &[tip::UNORDERED], note: "Names `ReJSON` and `bf`, whose commands are built in.";
 };
 
 /// A command of this module, MIGRATE, or a subcommand of MEMORY that has no key.

@@ -121,7 +121,7 @@ impl ServerCommandCall<'_> {
         let context = &self.env.context;
         match which {
             ServerCommand::BgRewriteAof => persistence::request_rewrite(context, reply),
-            ServerCommand::ModuleList => reply.array(0),
+            ServerCommand::ModuleList => piccolo_command::modules::write_list(reply),
             ServerCommand::MemoryStats => memory::write_stats(context, reply),
             ServerCommand::MemoryDoctor => {
                 let client_bytes_max = self.clients.connections.budget.bytes_max() as u64;

@@ -136,7 +136,7 @@ fn write_hello(id: u64, resp3: bool, mode: &str, zone: &str, reply: &mut Reply<'
     reply.field("id").integer(id as i64);
     reply.field("mode").bulk(mode.as_bytes());
     reply.field("role").bulk(b"master");
-    reply.field("modules").array(0);
+    piccolo_command::modules::write_list(reply.field("modules"));
     if !zone.is_empty() {
         reply.field("availability_zone").bulk(zone.as_bytes());
     }

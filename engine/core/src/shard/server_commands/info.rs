@@ -45,7 +45,7 @@ struct InfoInput<'a> {
 type SectionWriter = fn(&InfoInput<'_>, &mut String);
 
 /// Title, whether the section is included by default, and its writer.
-const SECTIONS: [(&str, bool, SectionWriter); 13] = [
+const SECTIONS: [(&str, bool, SectionWriter); 14] = [
     ("Server", true, write_server_section),
     ("Clients", true, write_clients_section),
     ("Memory", true, write_memory_section),
@@ -53,6 +53,7 @@ const SECTIONS: [(&str, bool, SectionWriter); 13] = [
     ("Stats", true, write_stats_section),
     ("Replication", true, write_replication_section),
     ("CPU", true, write_cpu_section),
+    ("Modules", true, write_modules_section),
     ("Commandstats", false, write_commandstats_section),
     ("Errorstats", true, write_errorstats_section),
     ("Refusedstats", false, write_refusedstats_section),
@@ -411,6 +412,10 @@ fn write_cpu_section(&InfoInput { context, .. }: &InfoInput<'_>, text: &mut Stri
     line(text, format_args!("used_cpu_user:{:.6}", seconds(user_micros.get())));
     field(text, "used_cpu_sys_children", "0.000000");
     field(text, "used_cpu_user_children", "0.000000");
+}
+
+fn write_modules_section(_: &InfoInput<'_>, text: &mut String) {
+    command::modules::info_values().for_each(|value| field(text, "module", value));
 }
 
 /// How often a command was called since `baseline`, and how often it was answered with an error.
