@@ -1,6 +1,7 @@
 //! Error replies for invalid command arguments, with the error texts of Redis.
 
 pub(super) mod geo;
+pub(super) mod json;
 pub(super) mod streams;
 
 use piccolo_resp::{Reply, number};
@@ -17,6 +18,8 @@ pub(super) enum BadArgument {
     Stream(Box<BadStreamArgument>),
     #[error(transparent)]
     Geo(Box<geo::BadGeoArgument>),
+    #[error(transparent)]
+    Json(Box<json::BadJson>),
     #[error("ERR syntax error")]
     Syntax,
     #[error("ERR value is not an integer or out of range")]

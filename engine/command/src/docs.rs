@@ -165,11 +165,12 @@ fn categories(command: &Command) -> Vec<&'static str> {
     let flagged = |flags, name| command.flags.intersects(flags).then_some(name);
     // A container has no category; its subcommands do.
     let is_container = matches!(command.place, Place::Container(_));
+    let slow = command.row().group.module().is_none().then_some("@slow");
     let categories = [
         command.row().group.category().filter(|_| !is_container),
         flagged(Flags::READONLY, "@read").filter(|_| command.group != Group::Scripting),
         flagged(Flags::WRITE, "@write"),
-        flagged(Flags::FAST, "@fast").or(Some("@slow")),
+        flagged(Flags::FAST, "@fast").or(slow),
         flagged(Flags::BLOCKING, "@blocking"),
         flagged(Flags::ADMIN, "@admin"),
         flagged(Flags::ADMIN | Flags::DANGEROUS, "@dangerous"),

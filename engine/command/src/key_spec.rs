@@ -62,6 +62,14 @@ impl KeySpec {
         self.first > 0 && self.first.cast_signed() == self.last
     }
 
+    /// The indices of the arguments after the last key that apply to all keys, as the path of
+    /// JSON.MGET does.
+    #[inline]
+    pub fn trailing_arguments(self, args: &Args<'_>) -> Range<usize> {
+        let count = usize::try_from(-1 - self.last).unwrap_or(0);
+        args.len().saturating_sub(count)..args.len()
+    }
+
     /// The key positions that are known without reading any argument.
     pub(super) fn without_movable(self) -> Self {
         match self.movable {

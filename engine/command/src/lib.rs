@@ -43,6 +43,7 @@ mod geo;
 mod group;
 mod hyperloglog;
 mod in_slot;
+mod json;
 mod long_double;
 mod missing;
 mod multi_key;

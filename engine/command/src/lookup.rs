@@ -82,7 +82,8 @@ pub fn resolve(args: &Args<'_>) -> Result<&'static Command, ResolveError> {
         return check_key_length(command, args);
     }
     let too_long = |index: &usize| args.get(*index).len() > KEY_BYTES_MAX;
-    match command.keys(args).find(too_long) {
+    // A trailing argument is copied for each slot, so it has the limit of a key.
+    match command.keys(args).chain(command.keys.trailing_arguments(args)).find(too_long) {
         Some(index) => Err(key_too_long(args, index)),
         None => Ok(command),
     }

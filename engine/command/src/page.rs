@@ -140,7 +140,7 @@ fn scope_note(command: &Command) -> Option<&'static str> {
     match command.place {
         _ if command.keys.is_single_key() => None,
         _ if command.keys == KeySpec::STREAMS => Some("Atomic; per slot with `BLOCK`."),
-        _ if command.cross_slot().is_some() => Some("Atomic."),
+        _ if command.is_atomic_across_slots() => Some("Atomic."),
         _ if CrossSlotStrategy::of(command) == Some(CrossSlotStrategy::KeyByKey) => {
             Some("Across slots, tries one key at a time.")
         }

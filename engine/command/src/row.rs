@@ -37,6 +37,8 @@ pub(super) struct Row {
     pub(super) combiner: Option<Combiner>,
     /// How the command runs in a transaction if its keys are in several slots.
     pub(super) cross_slot: Option<CrossSlotPlan>,
+    /// See [`Command::is_all_or_nothing`].
+    pub(super) is_all_or_nothing: bool,
     /// Its order in a pipeline. By default a script is a barrier, and any other command is plain.
     pub(super) order: Order,
     /// What a follower checks before it executes the command. See [`AtFollower::default_for`].
@@ -86,6 +88,7 @@ impl Row {
             help: &[],
             combiner: None,
             cross_slot: None,
+            is_all_or_nothing: false,
             order: Order::default_for(&command),
             at_follower: AtFollower::default_for(&command),
             blocks: None,

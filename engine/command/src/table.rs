@@ -35,8 +35,8 @@ use super::spec::SessionCommand::{
 use super::spec::Sweep::{DbSize, FlushAll, FlushDb, Keys, RandomKey, Scan};
 use super::strings::{increx, lcs, msetex};
 use super::{
-    bits, containers, dump, expiry, geo, help, hyperloglog, migrate, multi_key, native, object,
-    options, rename, streams, strings, sweep, transaction,
+    bits, containers, dump, expiry, geo, help, hyperloglog, json, migrate, multi_key, native,
+    object, options, rename, streams, strings, sweep, transaction,
 };
 
 /// The rows of each data type are defined next to its handlers.
@@ -52,6 +52,7 @@ const COMMAND_TABLES: &[&[Row]] = &[
     streams::ROWS,
     hyperloglog::ROWS,
     geo::ROWS,
+    json::ROWS,
     dump::ROWS,
     migrate::ROWS,
     blocking::ROWS,
@@ -123,6 +124,17 @@ impl Command {
     /// plan always runs in a transaction then.
     pub fn cross_slot(&self) -> Option<CrossSlotPlan> {
         self.row().cross_slot
+    }
+
+    /// Whether the command is split into a part for each slot of its keys, and writes only if no
+    /// part fails. [`CrossSlotPlan`] is released, and has no variant for this.
+    pub fn is_all_or_nothing(&self) -> bool {
+        self.row().is_all_or_nothing
+    }
+
+    /// Whether the command always runs in a transaction if its keys are in several slots.
+    pub fn is_atomic_across_slots(&self) -> bool {
+        self.cross_slot().is_some() || self.is_all_or_nothing()
     }
 
     /// What the client's shard answers for ROLE or a subcommand of SENTINEL.

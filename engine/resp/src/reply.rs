@@ -168,6 +168,17 @@ impl<'a> Reply<'a> {
         self.write_crlf();
     }
 
+    /// Writes a bulk string that is stored in parts. `append` must append exactly `bytes` bytes.
+    #[inline]
+    pub fn bulk_from(&mut self, bytes: usize, append: impl FnOnce(&mut Vec<u8>)) {
+        self.out.reserve(bytes + HEADER_BYTES_MAX + 2);
+        self.write_header(b'$', bytes as i64);
+        let end = self.out.len() + bytes;
+        append(self.out);
+        debug_assert_eq!(self.out.len(), end);
+        self.write_crlf();
+    }
+
     /// Writes a bulk string, or null.
     #[inline]
     pub fn bulk_or_null(&mut self, bytes: Option<&[u8]>) {

@@ -281,7 +281,9 @@ impl ScriptRun<'_, '_> {
                 self.check_keys(command, args)?;
                 if command.is_write() {
                     self.check_write(command, args)?;
-                } else if args.len() > 2 && matches!(command.place, Place::Split(_, Merge::Values))
+                } else if args.len() > 2
+                    && command.group == Group::String
+                    && matches!(command.place, Place::Split(_, Merge::Values))
                 {
                     self.check_mget_size(args)?;
                 }

@@ -156,7 +156,7 @@ fn command_if_keys_are_declared(call: &DeclaredKeyCall<'_>) -> Option<&'static C
         Place::Slot(_) | Place::Split(..) => {
             let keys = command.keys;
             call.has_declared_key
-                && command.cross_slot().is_none()
+                && !command.is_atomic_across_slots()
                 && (keys.is_single_key() && keys.first == 1 || !call.has_other_arguments)
         }
         _ => false,

@@ -42,6 +42,8 @@ const FILL: &str = "
             redis.call('zadd', key('z'), n, n)
             redis.call('xadd', key('x'), n, 'f', n)
         end
+        local items = ('{\"n\":1,\"s\":\"' .. ('x'):rep(30) .. '\"},'):rep(count)
+        redis.call('json.set', key('j'), '$', '[' .. items .. '0]')
         if size == 2 then
             -- A hash of short fields could stay small.
             redis.call('hset', key('h'), 'long', ('x'):rep(5000))
@@ -72,7 +74,9 @@ const COMMANDS: &str = "set V #|set K # px _|set V # keepttl|getdel V|getex V px
     msetex 2 K # K # px _|increx V ubound # px _|bitop one V {k}v1 {k}v2|xadd X idmp p _ * f #|\
     xcfgset X idmp-maxsize _|xdelex X delref ids 2 # #|xackdel X g acked ids 1 #|\
     xnack X g fail ids 1 #|xtrim X delref maxlen #|xreadgroup group g d claim 0 streams X >|\
-    xgroup delconsumer X g c|xgroup destroy X g|xgroup create X e $ mkstream|flushdb";
+    json.set J $ [#]|json.set J $[#].n #|json.del J $[_:#]|json.arrinsert J $ _ #|json.del J|\
+    json.mset J $[0] # J $[1] #|xgroup delconsumer X g c|xgroup destroy X g|\
+    xgroup create X e $ mkstream|flushdb";
 
 struct Random(u64);
 
@@ -88,7 +92,7 @@ impl Random {
         let fill = |letter| match letter {
             '#' => self.below(150).to_string(),
             '_' => (1 + self.below(9)).to_string(),
-            'K' => format!("{{k}}{}{}", b"vhlszx"[self.below(6)] as char, 1 + self.below(2)),
+            'K' => format!("{{k}}{}{}", b"vhlszxj"[self.below(7)] as char, 1 + self.below(2)),
             'V' => format!("{{k}}v{}", 1 + self.below(3)),
             'A'..='Z' => {
                 format!("{{k}}{}{}", letter.to_ascii_lowercase(), [1, 2, 2][self.below(3)])
@@ -125,7 +129,7 @@ impl Group {
             cursor: Cursor::START,
         };
         group.execute(RequestKind::Command, &encode(["eval", FILL, "0"]));
-        for key in [b"{k}h2", b"{k}l2", b"{k}s2", b"{k}z2", b"{k}x2"] {
+        for key in [b"{k}h2", b"{k}l2", b"{k}s2", b"{k}z2", b"{k}x2", b"{k}j2"] {
             let collection = group.leader.selected.collection(HASHER.hash(key), key);
             assert!(collection.unwrap().unwrap().is_large());
         }

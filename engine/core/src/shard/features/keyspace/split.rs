@@ -35,6 +35,8 @@ pub(crate) struct Split {
     database: Database,
     /// Kept until every key is assigned to a part.
     args: Option<OwnedArgs>,
+    /// The arguments that follow the keys in every part.
+    trailing_arguments: Vec<Vec<u8>>,
     key_count: usize,
     /// For each key, the index of its part.
     part_index_by_key: Vec<u16>,
@@ -78,12 +80,14 @@ impl Split {
         lender: &Lender,
         value_bytes_max: usize,
     ) -> Self {
+        let trailing = command.keys.trailing_arguments(args);
         Self {
             command,
             merge,
             locator,
             database,
             args: Some(args.owned(lender)),
+            trailing_arguments: trailing.map(|index| args.get(index).to_vec()).collect(),
             key_count: command.keys(args).count(),
             part_index_by_key: Vec::new(),
             part_index_by_slot: BTreeMap::new(),
@@ -195,9 +199,10 @@ impl Split {
             &mut self.parts[self.parts_sent];
         let mut body = Vec::with_capacity(args_or_values_resp.len() + 64);
         let mut head = Reply::new(&mut body, false);
-        head.array(1 + *key_count * step);
+        head.array(1 + *key_count * step + self.trailing_arguments.len());
         head.bulk(self.command.name.as_bytes());
         head.raw(&std::mem::take(args_or_values_resp));
+        self.trailing_arguments.iter().for_each(|word| head.bulk(word));
         let (task_part_id, slot, is_write) =
             (self.parts_sent as u32, *slot, self.command.is_write());
         (self.turn_keys_left, self.keys_in_flight) =

@@ -46,7 +46,7 @@ pub(crate) fn command_needs_coordinator(
         return cross_slot::sorts_across_slots(&context.locator, command, args, database);
     }
     let has_keys = matches!(command.place, Place::Slot(_) | Place::Split(..) | Place::Across(_));
-    command.cross_slot().is_some()
+    command.is_atomic_across_slots()
         || has_keys && context.settings.atomicity == Atomicity::All
         || combines_in_one_hash_slot(command, args)
 }

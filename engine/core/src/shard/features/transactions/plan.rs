@@ -190,7 +190,7 @@ fn exec_needs_coordinator(
     });
     let always_needs_coordinator = |queued: &QueuedCommand| match queued.command.place {
         Place::Script(_) => only_slot(locator, queued).is_none() || may_leave_slot(queued),
-        _ => queued.command.cross_slot().is_some() && only_slot(locator, queued).is_none(),
+        _ => queued.command.is_atomic_across_slots() && only_slot(locator, queued).is_none(),
     };
     if with_keys.clone().any(always_needs_coordinator) {
         return true;

@@ -151,6 +151,7 @@ impl FastPathParts {
                     self.spans.extend((key_index..key_index + step).map(|at| args.span(at)));
                 }
             }
+            self.spans.extend(command.keys.trailing_arguments(args).map(|at| args.span(at)));
             let KeyLocation { slot, slot_index, hash } = part.location;
             let args = args.with_spans(&self.spans).with_hash(1, hash);
             let call = FastPathCommand { command, args, slot, database, shared_command_buffers };

@@ -186,6 +186,7 @@ impl Call<'_> {
             (_, Some(CrossSlotPlan::ReadStreams)) => self.read_streams().await,
             (_, Some(CrossSlotPlan::Bitop)) => self.bitop().await,
             (_, Some(CrossSlotPlan::MergeHyperLogLogs)) => self.merge_hyperloglogs().await,
+            _ if command.is_all_or_nothing() => self.write_all_or_nothing().await,
             _ if has_pattern_in_other_slot => self.sort(Lookup::Counted).await,
             _ => match CrossSlotStrategy::of(command) {
                 None => Ok(error_reply(CROSS_SLOT_ERROR)),
@@ -456,11 +457,7 @@ impl Call<'_> {
         {
             return Ok(b":0\r\n".into());
         }
-        let mut by_slot = BTreeMap::<Slot, Vec<&[u8]>>::new();
-        for at in self.command.keys(&args) {
-            let pairs = by_slot.entry(self.slot_of(args.get(at))).or_default();
-            pairs.extend([args.get(at), args.get(at + 1)]);
-        }
+        let by_slot = self.arguments_by_slot(&args);
         let expiry = set.expiry_option();
         let expiry: Vec<&[u8]> = expiry.iter().map(String::as_bytes).collect();
         let request = |(slot, pairs): (Slot, Vec<&[u8]>)| {
@@ -470,6 +467,39 @@ impl Call<'_> {
         };
         self.write_all(by_slot.into_iter().map(request).collect()).await?;
         Ok(b":1\r\n".into())
+    }
+
+    /// Runs JSON.MSET across slots. A dry run locks the keys, and finds any error.
+    async fn write_all_or_nothing(&mut self) -> Outcome {
+        let args = self.args;
+        let by_slot = self.arguments_by_slot(&args);
+        let requests = |call: &Self| {
+            let request = |(slot, words): (&Slot, &Vec<&[u8]>)| {
+                call.request(*slot, encode_command(&[&[args.get(0)], &words[..]].concat()))
+            };
+            by_slot.iter().map(request).collect::<Vec<_>>()
+        };
+        let answers = self.attempt.run(requests(self), RunMode::DryRun, self.format).await?;
+        let mut errors: BTreeMap<Slot, Vec<u8>> =
+            by_slot.keys().copied().zip(answers).filter(|(_, answer)| is_error(answer)).collect();
+        let first_error =
+            self.command.keys(&args).find_map(|at| errors.remove(&self.slot_of(args.get(at))));
+        if let Some(error) = first_error {
+            return Ok(error);
+        }
+        self.write_all(requests(self)).await?;
+        Ok(b"+OK\r\n".into())
+    }
+
+    /// The keys of each slot, each followed by its own arguments.
+    fn arguments_by_slot<'a>(&self, args: &Args<'a>) -> BTreeMap<Slot, Vec<&'a [u8]>> {
+        let step = usize::from(self.command.keys.step);
+        let mut by_slot = BTreeMap::<Slot, Vec<&[u8]>>::new();
+        for at in self.command.keys(args) {
+            let words = by_slot.entry(self.slot_of(args.get(at))).or_default();
+            words.extend((at..at + step).map(|index| args.get(index)));
+        }
+        by_slot
     }
 
     /// Runs MSETNX across slots: sets all keys, unless one of them exists.

@@ -1,0 +1,144 @@
+use piccolo_resp::Reply;
+use piccolo_store::keyspace::EventClasses;
+
+use crate::tests::fixture::{Slot, slot, with_args};
+use crate::{in_slot, resolve};
+
+/// Runs a command whose words are separated by spaces, and are not quoted.
+fn run_in(slot: &mut Slot, resp3: bool, line: &str) -> String {
+    let (mut command, mut out) = (Vec::new(), Vec::new());
+    Reply::new(&mut command, false).bulk_array(&line.split(' ').collect::<Vec<_>>());
+    let reply = &mut Reply::new(&mut out, resp3).after(slot.earlier_reply_bytes);
+    with_args(&command, |args| match resolve(args) {
+        Ok(command) => {
+            slot.keyspace(|keyspace| in_slot::run(command, args, &mut 0, keyspace, reply));
+        }
+        Err(error) => reply.error(&error.to_string()),
+    });
+    String::from_utf8(out).unwrap().split_whitespace().collect::<Vec<_>>().join(" ")
+}
+
+fn run(slot: &mut Slot, line: &str) -> String {
+    run_in(slot, false, line)
+}
+
+fn slot_with(document: &str) -> Slot {
+    let mut slot = slot();
+    assert_eq!(run(&mut slot, &format!("JSON.SET k $ {document}")), "+OK");
+    run(&mut slot, "SET s string");
+    slot.changes.records.clear();
+    slot
+}
+
+/// An array of about 100 KB.
+fn large_document() -> String {
+    format!("[{}0]", format!(r#"{{"n":1,"s":"{}"}},"#, "x".repeat(85)).repeat(1000))
+}
+
+/// What a command does, in the notation of `redis.txt`.
+fn observe(document: &str, line: &str) -> String {
+    let (resp2, slot) = (run(&mut slot_with(document), line), &mut slot_with(document));
+    let before = run(slot, "JSON.GET k");
+    slot.changes.events.classes = EventClasses::parse(b"EAn");
+    let (resp3, after) = (run_in(slot, true, line), run(slot, "JSON.GET k"));
+    let resp3 = (resp3 != resp2.replace("$-1", "_")).then(|| format!("RESP3 {resp3}"));
+    let events = slot.changes.events.collected.drain(..).map(|event| event.name.into_owned());
+    let changed = (after != before).then(|| format!("k {after}"));
+    [resp2].into_iter().chain(resp3).chain(events).chain(changed).collect::<Vec<_>>().join(" | ")
+}
+
+#[test]
+fn replies_events_and_documents_are_those_of_redis() {
+    let (cases, mut document) = (include_str!("redis.txt").replace("\n  ", " "), "");
+    let mut differences = Vec::new();
+    for line in cases.lines().filter(|line| !line.is_empty() && !line.starts_with('#')) {
+        let Some((command, expected)) = line.split_once(" => ") else {
+            document = line;
+            continue;
+        };
+        let found = observe(document, &format!("JSON.{command}"));
+        differences.extend((found != expected).then(|| format!("{line}\n  but got {found}")));
+    }
+    assert!(differences.is_empty(), "{}", differences.join("\n"));
+}
+
+#[test]
+fn an_error_at_a_later_match_or_key_changes_nothing() {
+    let too_deep = format!("JSON.MSET n $ 1 k $[0] {}{}", "[".repeat(128), "]".repeat(128));
+    for line in ["JSON.NUMMULTBY k $.* 1e308", "JSON.ARRINSERT k $.* 1 0", &too_deep] {
+        let mut slot = slot_with("[1,2,[3],[]]");
+        assert!(run(&mut slot, line).starts_with("-ERR"), "{line}");
+        assert!(slot.changes.records.is_empty(), "{line}");
+    }
+}
+
+#[test]
+fn an_invalid_path_is_reported_with_its_position() {
+    let reply = run(&mut slot_with("{}"), "JSON.SET k $.a[x] 1");
+    assert!(reply.starts_with("-ERR invalid path at position 5"), "{reply}");
+}
+
+#[test]
+fn a_new_root_of_any_size_keeps_the_ttl() {
+    let (slot, large) = (&mut slot_with("1"), large_document());
+    run(slot, "EXPIRE k 50");
+    for text in [&format!(r#""{}""#, "x".repeat(3000)), "2", &large, &large, "3"] {
+        run(slot, &format!("JSON.SET k $ {text}"));
+        assert_eq!(run(slot, "JSON.GET k"), format!("${} {text}", text.len()));
+        assert_eq!(run(slot, "TTL k"), ":50");
+    }
+}
+
+#[test]
+fn an_edit_of_a_large_document_replicates_few_bytes() {
+    for edit in ["SET k [500].n 22", "DEL k [500]", "ARRTRIM k . 0 9", "MSET k [0].n 2 k [0].m 3"] {
+        let mut slot = slot_with(&large_document());
+        run(&mut slot, &format!("JSON.{edit}"));
+        assert!((1..4096).contains(&slot.changes.records.len()), "{edit}");
+    }
+}
+
+#[test]
+fn no_command_grows_a_document_beyond_the_value_limit() {
+    let mut slot = slot_with(r#"{"a":[],"s":""}"#);
+    slot.value_bytes_max = 20;
+    for edit in [
+        "SET n $ [1e9,1e9]",
+        "SET k b 100",
+        "MERGE k a 1e9",
+        "ARRAPPEND k a 1e9",
+        r#"STRAPPEND k s '"123456"'"#,
+        "MSET k a 12345 k s 12345",
+        "MSET k a 1 n $ [1e9,1e9]",
+    ] {
+        assert!(slot.run(&format!("JSON.{edit}")).contains("exceed 20 bytes"), "{edit}");
+        assert!(slot.changes.records.is_empty(), "{edit}");
+    }
+}
+
+#[test]
+fn a_reply_beyond_the_limit_is_refused_and_pops_nothing() {
+    let mut slot = slot_with(&large_document());
+    slot.earlier_reply_bytes = piccolo_resp::reply::REPLY_BYTES_MAX - 50;
+    for line in [
+        "GET k",
+        "GET k [0] [1]",
+        "GET k FORMAT EXPAND $",
+        "GET k INDENT ---------- $[:9].n",
+        "MGET k k $",
+        "RESP k",
+        "OBJKEYS k $.*",
+        "ARRPOP k $ 0",
+    ] {
+        let reply = run_in(&mut slot, true, &format!("JSON.{line}"));
+        assert!(reply.starts_with("-ERR the reply is longer"), "{line}");
+    }
+    assert!(slot.changes.records.is_empty());
+}
+
+#[test]
+fn a_search_through_many_repeated_matches_is_refused() {
+    let mut slot = slot_with(&format!("[{}]", large_document()));
+    let reply = run(&mut slot, &format!("JSON.ARRINDEX k $[{}0] 7", "0,".repeat(1000)));
+    assert!(reply.contains("work limit"), "{reply}");
+}
