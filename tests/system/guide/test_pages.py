@@ -142,6 +142,13 @@ def test_the_last_node_goes_on_after_recover(reader):
     reader.awaits("redis-cli -e -p 7010 DBSIZE")
 
 
+def test_a_document_is_edited_and_queried_as_its_page_shows(reader):
+    (block,) = examples("applications/json.md")
+    reader.starts("piccolo serve --create")
+    replies = reader.types(f"redis-cli -p 7379 <<'END'\n{block}\nEND")
+    assert replies.split() == ["OK", "2", "[3]", "OK", '["tea"]', "true"]
+
+
 def test_collections_and_streams_answer_as_their_pages_show(reader):
     def replies(page, number=0):
         commands = re.split(r"\n|  +", examples(page)[number])
