@@ -45,7 +45,7 @@ def modes_of(case: str, group: Group, rows: dict[str, list[bytes]], is_full: boo
     row, modes = row_of(case, rows), [Mode.ONE_SLOT]
     if re.search(r"[@!]([A-Z]|\w+#)", case):
         modes.append(Mode.SLOTS)
-    if case.startswith("MULTI") or row in NOT_IN_MULTI:
+    if case.startswith("MULTI") or row in NOT_IN_MULTI or b"no_multi" in rows[row]:
         return modes
     if group.instructions != Order.CONSTANT:
         return [*modes, Mode.MULTI] if is_full or Mode.SLOTS not in modes else modes

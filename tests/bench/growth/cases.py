@@ -6,7 +6,7 @@ starts with MULTI is measured whole.
   @name    a key of FIXTURES that all cases share, and change only slightly
   !name    a new copy of that key; without a fixture, a key that does not exist
   < ... >  words that are repeated N times, with # for 1 to N
-  $n $mid  N and N / 2; see `variables` in requests.py for the others
+  $n $mid  N and N / 2; see `variables` in requests.py for the others. $$ is $
 
 Across slots, keys whose names start with a capital letter are in a second slot, and each key with a
 # is in its own.
@@ -48,6 +48,10 @@ FIXTURES = {
     "zpair": "ZADD KEY 1 m1 2 x",
     "geo": "GEOADD KEY 50 50 here < 1.# 1.# m# >",
     "hll": "PFADD KEY < a# b# c# >",
+    "array": "JSON.SET KEY . $array",
+    "object": "JSON.SET KEY . $object",
+    "scalar": "JSON.SET KEY . 1",
+    "bloom": "BF.INSERT KEY CAPACITY ${n}0 ITEMS < m# >",
     "log": "< XADD KEY # f v ; > XGROUP CREATE KEY g 0",
     "stream": "COPY !log KEY; XREADGROUP GROUP g c STREAMS KEY $new",
 }
@@ -159,6 +163,22 @@ XINFO STREAM @stream
 XINFO STREAM @stream FULL COUNT 2
 XINFO GROUPS @stream
 XINFO CONSUMERS @stream g
+JSON.GET @array $$[$mid].n
+JSON.MGET @array @Array [-1]
+JSON.TYPE @array
+JSON.RESP @array [$mid]
+JSON.STRLEN @array [$mid].s
+JSON.ARRLEN @array
+JSON.ARRINDEX @array . 0 -2
+JSON.OBJKEYS @array [$mid]
+JSON.OBJLEN @object
+JSON.DEBUG MEMORY @array
+PICCOLO.JSON.GET @array /$mid
+BF.EXISTS @bloom m1
+BF.MEXISTS @bloom m1 x
+BF.CARD @bloom
+BF.INFO @bloom
+BF.DEBUG @bloom
 """
 
 SMALL_WRITES = """
@@ -266,6 +286,29 @@ XGROUP CREATE @stream $unique 0; XGROUP DESTROY @stream $unique
 XGROUP DELCONSUMER @stream g e; XGROUP CREATECONSUMER @stream g e
 XCLAIM @stream g e 0 7 FORCE; XGROUP DELCONSUMER @stream g e
 XGROUP SETID !log g $mid
+JSON.SET @array [$mid].n $unique
+JSON.MSET @array [1].n $unique @Array [1].n $unique
+JSON.MERGE @array [$mid] {"n":$unique}
+JSON.DEL @array [$mid]
+JSON.FORGET !array
+JSON.CLEAR !array [$mid]
+JSON.TOGGLE @array [$mid].b
+JSON.NUMINCRBY @array [$mid].n 1
+JSON.NUMMULTBY @array [$mid].n -1
+JSON.SET @array [2].n 2; JSON.NUMPOWBY @array [2].n 2
+JSON.STRAPPEND @array [$mid].s "x"
+JSON.ARRAPPEND @array . 1
+JSON.ARRINSERT @array . -9 1
+JSON.ARRPOP @array . 0
+JSON.ARRTRIM @array . 1 -2
+PICCOLO.JSON.SET @array /$mid/n $unique
+PICCOLO.JSON.MERGE @array /$mid {"n":$unique}
+PICCOLO.JSON.PATCH @array /$mid [{"op":"add","path":"/n","value":$unique}]
+PICCOLO.JSON.DEL @array /$mid
+BF.RESERVE !new 0.01 ${n}000
+BF.ADD @bloom $unique
+BF.INSERT @bloom ITEMS $unique
+BF.LOADCHUNK !bloom 11 $unique
 """
 
 LARGE_READS = """
@@ -298,6 +341,11 @@ GEOSEARCH @geo FROMMEMBER m1 BYRADIUS 500 km ASC
 XREVRANGE @stream + -
 XPENDING @stream g - + $n
 BITFIELD_RO @string < GET u8 # >
+JSON.GET @array
+JSON.GET @array $$..n
+JSON.GET @array < [-#].n >
+JSON.OBJKEYS @object
+BF.SCANDUMP @bloom 1
 """
 
 # Redis takes linear time, but the change is small, or is one range.
@@ -343,6 +391,12 @@ XDEL !log < # >
 XACK !stream g < # >
 XCLAIM !stream g d 0 < # > JUSTID
 XREADGROUP GROUP g c STREAMS !log $new
+JSON.SET !array . $object
+JSON.MERGE !object . $object
+JSON.NUMINCRBY !array $$..n 1
+JSON.DEL !array $$[*].n
+JSON.ARRAPPEND !array . < # >
+BF.MADD !bloom < x# >
 """
 
 # Redis logs the command. Piccolo replicates results, so it logs each element that is stored, and
@@ -366,6 +420,7 @@ ZPOPMIN !zset $mid
 # A transaction that writes also logs its locks in the slots that it only reads.
 READS_OF_MANY_KEYS = """
 MGET < @word# >
+JSON.MGET < @scalar# > .
 EXISTS < @word# >
 WATCH < @word# >
 SINTER < @pair# >
@@ -379,6 +434,7 @@ WRITES_OF_MANY_KEYS = """
 MSET < @word# $unique >
 MSETNX < !new# 1 >
 MSETEX $n < @word# $unique > XX
+JSON.MSET < @scalar# . $unique >
 DEL < !word# >
 BITOP XOR !new < @word# >
 SUNIONSTORE !new < @pair# >

@@ -63,6 +63,8 @@ class Requests:
             "n": size,
             "mid": size // 2,
             "text": "x" * size * STRING_BYTES_PER_ELEMENT,
+            "array": "[" + ",".join(['{"n":1,"b":true,"s":"x","a":[1]}'] * size) + "]",
+            "object": "{" + ",".join(f'"m{number}":1' for number in range(size)) + "}",
             "last_bit": 8 * (size * STRING_BYTES_PER_ELEMENT - 1),
             "unique": next(self.unique),
             # Keeps a hash out of its compact encoding.

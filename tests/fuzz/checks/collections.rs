@@ -53,8 +53,8 @@ pub(crate) fn check(mut bytes: &[u8]) -> Vec<&'static str> {
 
 /// The names of the commands that are fuzzed.
 pub(crate) fn names() -> Vec<&'static str> {
-    let groups = [Group::Hash, Group::List, Group::Set, Group::SortedSet];
-    let own = command::all().iter().filter(|command| groups.contains(&command.group));
+    let groups = [Group::Hash, Group::List, Group::Set, Group::SortedSet].map(Group::name);
+    let own = command::all().iter().filter(|command| groups.contains(&command.group_name()));
     let of_any = ["rename", "copy", "move", "pexpire", "persist", "append", "set", "del", "sort"];
     own.map(|command| command.name).chain(of_any).collect()
 }

@@ -123,8 +123,9 @@ fn no_command_of_valkey_on_data_is_absent() {
 #[ignore = "needs Valkey 9.1 and Redis 8.8"]
 fn arity_keys_and_categories_are_those_of_valkey_or_of_redis() {
     let ([ours, valkey, redis], mut differences) = (tables("details"), Vec::new());
-    // The servers have SENTINEL only in Sentinel mode.
-    let is_shared = |name: &str| !name.starts_with("sentinel") && !name.starts_with("piccolo.");
+    // The servers have SENTINEL only in Sentinel mode, and are built without modules.
+    let only_ours = ["sentinel", "piccolo.", "json.", "bf."];
+    let is_shared = |name: &str| !only_ours.iter().any(|prefix| name.starts_with(prefix));
     for (name, mut details) in ours.into_iter().filter(|(it, _)| is_shared(it)) {
         if NEVER_BLOCKING.contains(&name.as_str()) {
             assert!(details.categories.insert("@blocking".into()), "{name} is no exception");

@@ -315,6 +315,9 @@ fn encodings_are_those_of_redis() {
 const IGNORED_FLAGS: [&str; 4] =
     ["allow_busy", "skip_slowlog", "no_async_loading", "response_policy:special"];
 
+/// The groups and ACL categories of Redis' bundled modules, which the compared servers lack.
+const MODULE_GROUPS: [&str; 2] = ["json", "bloom"];
+
 /// Compares what clients route by: name, arity, flags, key positions, categories and tips. Three
 /// flags are ignored, on scripts, the slow log and replicas, which Piccolo lacks or does
 /// differently. So is a tip that SCAN and RANDOMKEY got in a later version.
@@ -325,7 +328,7 @@ fn command_info_is_that_of_redis() {
     let mut connection = redis.connect();
     let (now, version) = (UnixMillis(0), Version::unpacked(1 << 40));
     let mut slot = Slot { table: Tables::new(), now, version, resp3: false };
-    let every = command::all().iter();
+    let every = command::all().iter().filter(|it| !MODULE_GROUPS.contains(&it.group_name()));
     for command in every.flat_map(|command| std::iter::once(command).chain(command.subcommands())) {
         let words = words(["COMMAND", "INFO", command.name]);
         let (ours, theirs) = (slot.send(&words), connection.send(&words));

@@ -62,7 +62,8 @@ fn categories_have_the_same_commands_as_in_redis() {
             names.map(escape).collect::<Vec<_>>()
         })
     };
-    let (commands, [categories, expected]) = (lists("COMMAND LIST"), lists("ACL CAT"));
+    let (commands, [mut categories, expected]) = (lists("COMMAND LIST"), lists("ACL CAT"));
+    categories.retain(|name| !MODULE_GROUPS.contains(&name.as_str()));
     assert_eq!(categories, expected);
     for category in categories {
         let [ours, theirs] = lists(&format!("ACL CAT {category}")).map(|mut names| {

@@ -6,6 +6,7 @@ mod dump;
 mod field_expiry;
 mod functions;
 mod gathering;
+mod json;
 mod monitor;
 mod pubsub;
 mod sampling;

@@ -12,9 +12,9 @@ fn refused(node: &mut Node) -> Vec<String> {
 #[test]
 fn refused_commands_are_counted_by_name_until_resetstat() {
     let mut node = Node::new(None);
-    node.send("JSON.GET k\nMULTI\njson.get k\nEXEC\nEVAL \"redis.call('JSON.GET','k')\" 0\n");
+    node.send("FT.INFO k\nMULTI\nft.info k\nEXEC\nEVAL \"redis.call('FT.INFO','k')\" 0\n");
     node.send("LolWut\nCL.THROTTLE k\nCLIENT MAINT_NOTIFICATIONS on\nGET\n");
-    let expected = ["cl.throttle=1", "client|maint_notifications=1", "json.get=3", "lolwut=1"];
+    let expected = ["cl.throttle=1", "client|maint_notifications=1", "ft.info=3", "lolwut=1"];
     assert_eq!(refused(&mut node), expected);
     node.send("CONFIG RESETSTAT\nLOLWUT\n");
     assert_eq!(refused(&mut node), ["lolwut=1"]);
@@ -64,7 +64,7 @@ fn memory_doctor_reports_a_node_near_its_limit() {
 
 #[test]
 fn routine_commands_of_clients_are_answered() {
-    assert_eq!(send("MODULE LIST\nCLIENT CAPA redirect\nMEMORY PURGE\n").0, "*0\n+OK\n+OK\n");
+    assert_eq!(send("CLIENT CAPA redirect\nMEMORY PURGE\n").0, "+OK\n+OK\n");
 }
 
 #[test]

@@ -382,9 +382,9 @@ fn atomicity_decides_which_commands_count_as_transactions() {
 #[test]
 fn refused_commands_keep_their_counts_after_resetstat() {
     let mut test_shard = TestShard::new();
-    test_shard.client_sends_text("JSON.GET k\r\nhush\r\nCONFIG RESETSTAT\r\n");
+    test_shard.client_sends_text("FT.INFO k\r\nhush\r\nCONFIG RESETSTAT\r\n");
     let lines = [
-        r#"piccolo_refused_commands_total{command="json.get"} 1"#,
+        r#"piccolo_refused_commands_total{command="ft.info"} 1"#,
         r#"piccolo_refused_commands_total{command="other"} 1"#,
     ];
     assert_has(&text(&test_shard.shared), &lines);
