@@ -7,7 +7,7 @@
 //! * `access`, `admission`: which requests are allowed, and how many may run at once.
 //! * `users`: the sessions in which requests run as ACL users.
 //! * `read`, `write`, `listing`, `batch`, `import`, `export`, `commands`, `watch`, `channels`,
-//!   `collections`: the handlers.
+//!   `collections`, `documents`: the handlers.
 //! * `event_stream`: the responses of `watch` and `channels`.
 //! * `audit`: failed logins and refusals in the audit log.
 //! * `errors`: the problem that a client gets for each error of a node.
@@ -24,6 +24,7 @@ mod collections;
 mod commands;
 mod connection;
 mod descriptors;
+mod documents;
 mod download;
 mod errors;
 mod event_stream;

@@ -2,7 +2,7 @@
 //! responses.
 //!
 //! * [`route`]: routing, and the key in a path.
-//! * [`resource`]: the routes, and the paths of channels and collections.
+//! * [`resource`]: the routes, and the paths of channels, collections and documents.
 //! * [`percent`]: the percent-encoding of URLs.
 //! * [`query`]: query parameters.
 //! * [`ttl`]: times to live, such as `60s`.
@@ -24,6 +24,7 @@
 //! * [`item`]: operations in JSON.
 //! * [`collection`]: collections in an export or import.
 //! * `collection_request`, `elements`: requests for one collection, and its JSON.
+//! * `document`: requests for JSON documents.
 //! * [`long_value`]: a value in JSON that is decoded in chunks.
 //! * [`upstash`]: Redis commands in JSON.
 //! * [`event`]: changes as server-sent events.
@@ -38,6 +39,7 @@ pub mod collection;
 pub(crate) mod collection_request;
 pub mod condition;
 pub mod cors;
+pub(crate) mod document;
 pub(crate) mod elements;
 pub mod envelope;
 pub mod event;

@@ -6,7 +6,7 @@ use piccolo_schema::collection;
 
 use super::admission::{BATCH_JSON_BYTES_MAX, MemoryReservation};
 use super::body::Inbound;
-use super::errors::fail_on_error_reply;
+use super::errors::{explain_long_argument, fail_on_error_reply};
 use super::representation::TTL_HEADER;
 use super::service::Service;
 use super::write::WriteRequest;
@@ -25,7 +25,7 @@ impl Service {
         kind: collection::Kind,
         request: Request<Inbound>,
     ) -> Result<Reply, Problem> {
-        let key = route::collection_key(kind, request.uri().path())?;
+        let key = route::typed_key(request.uri().path())?;
         let result = match *request.method() {
             Method::GET | Method::HEAD => {
                 self.read_collection(key.borrowed(), &Read::parse(kind, &request)?).await
@@ -33,7 +33,7 @@ impl Service {
             Method::PUT | Method::POST => self
                 .write_collection(kind, key.borrowed(), request)
                 .await
-                .map_err(explain_long_element),
+                .map_err(|problem| explain_long_argument("an element", problem)),
             Method::DELETE => {
                 self.handle_delete(WriteRequest::for_key(key, &request)?, request.uri().query())
                     .await
@@ -82,7 +82,8 @@ impl Service {
         commands: &Commands,
         reservation: &mut MemoryReservation<'_>,
     ) -> Result<Vec<u8>, Problem> {
-        let replies = self.execute_resp_reads(key, commands, reservation).await;
+        let replies =
+            self.execute_resp_reads(key, commands, BATCH_JSON_BYTES_MAX, reservation).await;
         replies.and_then(fail_on_error_reply).map_err(|problem| match problem.kind {
             Kind::NotAcceptable => too_large_problem(),
             Kind::BadRequest
@@ -149,15 +150,6 @@ fn explain_wrong_type(kind: collection::Kind, problem: Problem) -> Problem {
         kind.name()
     );
     Problem::new(Kind::WrongType, detail)
-}
-
-/// A node closes the connection at an oversized argument, so the command and its EXEC never run.
-fn explain_long_element(problem: Problem) -> Problem {
-    if !ServerError::Generic(Cause::ArgumentTooLong).is_quoted_in(&problem.detail) {
-        return problem;
-    }
-    let detail = "an element exceeds the node's --value-bytes-max: nothing was written";
-    Problem::new(Kind::BodyTooLarge, detail)
 }
 
 fn too_large_problem() -> Problem {

@@ -67,6 +67,7 @@ impl Service {
         &self,
         key: Key<'_>,
         commands: &Commands,
+        reply_bytes_max: usize,
         reservation: &mut MemoryReservation<'_>,
     ) -> Result<Vec<u8>, Problem> {
         let _permit = self.admission.acquire_body_permit().await?;
@@ -78,7 +79,10 @@ impl Service {
                     }
                     other => other.ok()?,
                 };
-                let replies = self.try_exchange(&connection, commands, reservation).await.ok()?;
+                let replies = self
+                    .try_exchange(&connection, commands, reply_bytes_max, reservation)
+                    .await
+                    .ok()?;
                 let replies = replies.inspect(|_| self.cluster.idle.put_back(connection));
                 Some(replies).filter(|it| !it.as_deref().is_ok_and(is_not_served))
             };
@@ -89,7 +93,7 @@ impl Service {
         let mut may_retry = true;
         loop {
             let connection = self.resp_connection_for(key).await?;
-            match self.try_exchange(&connection, commands, reservation).await {
+            match self.try_exchange(&connection, commands, reply_bytes_max, reservation).await {
                 Ok(replies) => return replies.inspect(|_| self.cluster.idle.put_back(connection)),
                 Err(Failure::Lost { .. }) if may_retry => may_retry = false,
                 Err(failure) => return Err(problem_from_failure(&failure, false)),
@@ -168,7 +172,8 @@ impl Service {
         commands: &Commands,
         reservation: &mut MemoryReservation<'_>,
     ) -> Result<Vec<u8>, Problem> {
-        let replies = self.try_exchange(connection, commands, reservation).await;
+        let replies =
+            self.try_exchange(connection, commands, BATCH_JSON_BYTES_MAX, reservation).await;
         replies
             .map_err(|failure| problem_from_failure(&failure, true))?
             .map_err(|_| replies_too_large_problem())
@@ -181,12 +186,13 @@ impl Service {
         &self,
         connection: &Connection,
         commands: &Commands,
+        reply_bytes_max: usize,
         reservation: &mut MemoryReservation<'_>,
     ) -> Result<Result<Vec<u8>, Problem>, Failure> {
         let mut shortage = None;
         let fits = |bytes| {
             shortage = reservation.grow_to(bytes).err();
-            bytes <= BATCH_JSON_BYTES_MAX && shortage.is_none()
+            bytes <= reply_bytes_max && shortage.is_none()
         };
         let replies = tokio::time::timeout(self.node_timeout, connection.exchange(commands, fits));
         let failure = match replies.await {
@@ -197,7 +203,8 @@ impl Service {
                 return Ok(Ok(replies));
             }
             Ok(Ok(None)) => {
-                let too_long = Problem::new(Kind::NotAcceptable, "the replies exceed 16 MiB");
+                let detail = format!("the replies exceed {} MiB", reply_bytes_max >> 20);
+                let too_long = Problem::new(Kind::NotAcceptable, detail);
                 return Ok(Err(shortage.unwrap_or(too_long)));
             }
             Ok(Err(error)) => Failure::Lost { sent: true, why: error.to_string() },

@@ -1,6 +1,6 @@
 //! Maps a node's refusals, error replies and failures to problems.
 
-use piccolo_resp::client::{ServerError, abort_cause};
+use piccolo_resp::client::{Cause, ServerError, abort_cause};
 use piccolo_schema::kv::Reason;
 
 use crate::http::problem::{Kind, Problem};
@@ -14,8 +14,8 @@ pub(super) fn problem_from_answer(answer: Answer) -> Problem {
         Answer::Absent => Problem::no_such_key(),
         Answer::Unknown(why) => Problem::new(Kind::OutcomeUnknown, why),
         Answer::Refused { detail, .. } if ServerError::of(&detail) == ServerError::WrongType => {
-            let detail = "the key holds a hash, list, set, sorted set or stream: use \
-                          /v1/hash, /v1/list, /v1/set or /v1/zset, or POST a command \
+            let detail = "the key holds a collection, stream, document or Bloom filter: use \
+                          /v1/hash, /v1/list, /v1/set, /v1/zset or /v1/json, or POST a command \
                           to / or /v1/db/N, such as [\"TYPE\",KEY] or [\"HGETALL\",KEY]";
             Problem::new(Kind::WrongType, detail)
         }
@@ -64,6 +64,15 @@ pub(super) fn fail_on_error_reply(replies: Vec<u8>) -> Result<Vec<u8>, Problem> 
     let error = resp::tokens(&replies).find(|token| matches!(token, Token::Error(_)));
     let Some(Token::Error(why)) = error else { return Ok(replies) };
     Err(problem_from_error_reply(why, Kind::BadRequest))
+}
+
+/// A node closes the connection at an oversized argument, so the command and any EXEC never run.
+pub(super) fn explain_long_argument(what: &str, problem: Problem) -> Problem {
+    if !ServerError::Generic(Cause::ArgumentTooLong).is_quoted_in(&problem.detail) {
+        return problem;
+    }
+    let detail = format!("{what} exceeds the node's --value-bytes-max: nothing was written");
+    Problem::new(Kind::BodyTooLarge, detail)
 }
 
 /// The first error among `replies` that reports a missing permission.

@@ -1,6 +1,7 @@
 //! `GET /v1/bulk`: exports keys and values as lines of JSON, with backpressure from the client.
 
 mod collections;
+mod documents;
 mod field_expiry;
 
 use std::io;

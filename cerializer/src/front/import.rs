@@ -2,6 +2,7 @@
 //! most clients do not read while they send.
 
 mod collections;
+mod documents;
 
 use hyper::{Request, StatusCode};
 use piccolo_schema::database::Database;
@@ -14,6 +15,7 @@ use super::errors::problem_from_answer;
 use super::service::Service;
 use crate::clock::wall_ms;
 use crate::http::collection::{Line, is_left_out};
+use crate::http::document::line::DocumentLine;
 use crate::http::envelope::json;
 use crate::http::json::BYTE_ORDER_MARK;
 use crate::http::operation::{Action, Operation};
@@ -48,7 +50,7 @@ struct ImportedKeyCounts {
     /// Imported keys that had already expired.
     #[serde(skip_serializing_if = "Option::is_none")]
     expired: Option<u64>,
-    /// The number of streams that were skipped, since an export has only their keys.
+    /// Streams and Bloom filters, which were skipped, since an export has only their keys.
     #[serde(skip_serializing_if = "Option::is_none")]
     left_out: Option<u64>,
 }
@@ -119,6 +121,9 @@ impl Import<'_> {
                     self.execute_writes(&std::mem::take(&mut operations)).await?;
                     match other {
                         Some(_) if Line::is_collection_line(line) => self.store_chunk(line).await?,
+                        Some(_) if DocumentLine::is_document_line(line) => {
+                            self.store_document(line).await?;
+                        }
                         Some(_) if is_left_out(line) => *self.counts.left_out.get_or_insert(0) += 1,
                         blank_or_bad => drop(blank_or_bad.transpose()?),
                     }

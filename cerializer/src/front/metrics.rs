@@ -26,7 +26,8 @@ const DURATION_BUCKETS_SECONDS: [f64; 16] = [
 ];
 
 /// Methods that have a label of their own; the rest is `other`.
-const HTTP_METHOD_LABELS: [&str; 7] = ["GET", "HEAD", "PUT", "DELETE", "POST", "OPTIONS", "other"];
+const HTTP_METHOD_LABELS: [&str; 8] =
+    ["GET", "HEAD", "PUT", "DELETE", "POST", "PATCH", "OPTIONS", "other"];
 
 /// The index into `HTTP_METHOD_LABELS`, the route and the status code.
 type RequestLabels = (usize, Resource, u16);

@@ -34,8 +34,7 @@ impl ReadRequest {
         let key = route::key(request.uri().path());
         let key = key.map_err(|error| Problem::new(Kind::BadKey, error))?;
         let [] = query::parse(request.uri().query(), [])?;
-        let conditions = Conditions::of(request.headers())
-            .map_err(|(name, error)| Problem::bad_request(format!("{name}: {error}")))?;
+        let conditions = Conditions::of_request(request)?;
         let is_json_wanted = accept::wants_json(request.headers());
         let range = RequestedRange::of(request.headers())
             .filter(|_| !is_json_wanted && request.method() == Method::GET);

@@ -204,6 +204,9 @@ impl Service {
         let Resource::Route(route) = resource else {
             return match resource.collection_kind() {
                 Some(kind) => Box::pin(self.dispatch_collection(kind, request)).await,
+                None if resource == Resource::Document => {
+                    Box::pin(self.dispatch_document(request)).await
+                }
                 None => Box::pin(self.dispatch_channels(resource, request)).await,
             };
         };

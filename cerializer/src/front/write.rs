@@ -14,11 +14,10 @@ use super::errors::{problem_from_answer, problem_from_failure};
 use super::service::Service;
 use crate::http::condition::{Conditions, unchanged};
 use crate::http::long_value::LongValue;
-use crate::http::operation::{Put, expiry};
+use crate::http::operation::{Put, allows_missing, expiry};
 use crate::http::problem::{Kind, Problem};
-use crate::http::query::{self, BadQuery};
 use crate::http::reply::{self, Reply};
-use crate::http::{meta, route, tag};
+use crate::http::{meta, query, route, tag};
 use crate::key::{Key, OwnedKey};
 use crate::upstream::answer::{Answer, Failure};
 use crate::upstream::body_connection::BodyConnection;
@@ -39,8 +38,7 @@ impl WriteRequest {
     }
 
     pub(super) fn for_key<B>(key: OwnedKey, request: &Request<B>) -> Result<Self, Problem> {
-        let conditions = Conditions::of(request.headers())
-            .map_err(|(name, error)| Problem::new(Kind::BadRequest, format!("{name}: {error}")))?;
+        let conditions = Conditions::of_request(request)?;
         Ok(Self { key, conditions })
     }
 }
@@ -107,16 +105,11 @@ impl Service {
         query: Option<&str>,
     ) -> Result<Reply, Problem> {
         let [missing] = query::parse(query, ["missing"])?;
-        if let Some(other) = missing.as_deref().filter(|given| *given != b"ok") {
-            let (name, given) = ("missing", query::shown(other));
-            return Err(BadQuery::Value { name, given, wanted: "write ok, or omit it" }.into());
-        }
+        let allows_missing = allows_missing(missing.as_deref())?;
         match self.write_conditionally(&write_request, Op::Delete).await? {
             Answer::Written { .. } => Ok(reply::empty(StatusCode::NO_CONTENT)),
             // Preconditions apply only if the request would otherwise succeed (RFC 9110, 13.2.1).
-            Answer::Absent | Answer::Unmet(None) if missing.is_none() => {
-                Err(Problem::no_such_key())
-            }
+            Answer::Absent | Answer::Unmet(None) if !allows_missing => Err(Problem::no_such_key()),
             Answer::Absent if write_request.conditions.match_holds(None) => {
                 Ok(reply::empty(StatusCode::NO_CONTENT))
             }

@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use piccolo_schema::collection::{Chunk, Kind};
+use piccolo_schema::collection::{Chunk, CollectionType, Kind};
 use piccolo_schema::kv::Expiry;
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
@@ -164,9 +164,14 @@ pub(crate) fn append_line_with_field_expiry(
 
 /// Appends the line that reports that the stream under `key` is not exported.
 pub fn append_left_out(key: &[u8], to: &mut Vec<u8>) {
+    append_left_out_of_type(key, CollectionType::Stream, to);
+}
+
+/// As [`append_left_out`], for any type.
+pub(crate) fn append_left_out_of_type(key: &[u8], of: CollectionType, to: &mut Vec<u8>) {
     to.extend_from_slice(br#"{"key":"#);
     append(&Text::of(key), to);
-    to.extend_from_slice(b",\"type\":\"stream\",\"left_out\":true}\n");
+    to.extend(format!(",\"type\":\"{}\",\"left_out\":true}}\n", type_name(of)).bytes());
 }
 
 /// Whether `text` is a line written by [`append_left_out`].
@@ -186,9 +191,28 @@ pub fn append_type_and_expiry(
     now_ms: u64,
     to: &mut Vec<u8>,
 ) {
+    append_any_type_and_expiry(kind.into(), expires_at_ms, now_ms, to);
+}
+
+/// As [`append_type_and_expiry`], for any type.
+pub(crate) fn append_any_type_and_expiry(
+    of: CollectionType,
+    expires_at_ms: Option<u64>,
+    now_ms: u64,
+    to: &mut Vec<u8>,
+) {
     let expiry = |at: u64| format!(r#"{},"expires_at_ms":{at}"#, at.saturating_sub(now_ms));
     let expiry = expires_at_ms.map_or_else(|| "null".to_owned(), expiry);
-    to.extend(format!(r#","type":"{}","ttl_ms":{expiry}"#, kind.name()).bytes());
+    to.extend(format!(r#","type":"{}","ttl_ms":{expiry}"#, type_name(of)).bytes());
+}
+
+/// The name of a type in paths, exports and events.
+pub(crate) fn type_name(of: CollectionType) -> &'static str {
+    match of {
+        CollectionType::Json => "json",
+        CollectionType::Bloom => "bloom",
+        other => other.name(),
+    }
 }
 
 /// Appends the one or two strings of an element. `None` if it is malformed, its score is NaN, or

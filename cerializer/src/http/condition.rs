@@ -1,9 +1,11 @@
 //! Preconditions: `If-Match` and `If-None-Match` (RFC 9110, 13.1), and which of them a node can
 //! check atomically.
 
+use hyper::Request;
 use hyper::header::{HeaderMap, IF_MATCH, IF_NONE_MATCH};
 use piccolo_schema::kv::Condition;
 
+use super::problem::Problem;
 use super::tag::{BadTags, Compare, Tag, Tags, parse};
 
 /// The condition that the key is still at version `current`, or still absent.
@@ -19,6 +21,9 @@ pub struct Conditions {
 }
 
 impl Conditions {
+    /// `If-None-Match: *`
+    pub(crate) const ABSENT: Self = Self { if_match: None, if_none_match: Some(Tags::Any) };
+
     /// The conditions in `headers`.
     ///
     /// # Errors
@@ -32,6 +37,20 @@ impl Conditions {
             if_match: read("If-Match", IF_MATCH, Compare::Strong)?,
             if_none_match: read("If-None-Match", IF_NONE_MATCH, Compare::Weak)?,
         })
+    }
+
+    pub(crate) fn of_request<B>(request: &Request<B>) -> Result<Self, Problem> {
+        Self::of(request.headers())
+            .map_err(|(name, error)| Problem::bad_request(format!("{name}: {error}")))
+    }
+
+    /// Both headers as the options of a `PICCOLO.JSON.*` command.
+    pub(crate) fn to_options(&self) -> Vec<String> {
+        [("IFMATCH", &self.if_match), ("IFNONEMATCH", &self.if_none_match)]
+            .into_iter()
+            .filter_map(|(name, tags)| Some([name.to_owned(), tags.as_ref()?.to_argument()]))
+            .flatten()
+            .collect()
     }
 
     /// Both headers as one condition that a node can check. `None` if the current version must be
@@ -70,6 +89,11 @@ impl Conditions {
 }
 
 impl Tags {
+    fn to_argument(&self) -> String {
+        let Self::Listed(tags) = self else { return "*".to_owned() };
+        tags.iter().map(|tag| tag.version.to_string()).collect::<Vec<_>>().join(",")
+    }
+
     /// Whether the tags name the `current` version, in any of its representations.
     fn matches_version(&self, current: Option<u64>) -> bool {
         match (self, current) {

@@ -17,7 +17,8 @@ pub use crate::deprecated::http_cors::*;
 pub const ANY: &str = "*";
 
 /// Response headers that a script may read, in addition to the safelisted ones.
-const EXPOSED_HEADERS: &str = "etag, piccolo-ttl-ms, accept-ranges, content-range, retry-after";
+const EXPOSED_HEADERS: &str =
+    "etag, piccolo-ttl-ms, accept-ranges, content-range, retry-after, accept-patch";
 
 /// Seconds for which a browser may cache a preflight response.
 const PREFLIGHT_MAX_AGE_SECONDS: u32 = 600;

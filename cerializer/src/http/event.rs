@@ -3,7 +3,7 @@
 
 use std::fmt;
 
-use piccolo_client::watch::{Change, Stored};
+use piccolo_client::watch::Change;
 
 use super::envelope::{self, EntryMeta, Text};
 use super::problem::Problem;
@@ -63,7 +63,7 @@ impl Reset {
 /// A `put` or `delete` event. `now_ms` is the Unix time that `ttl_ms` counts from. A `put` without
 /// an inline value has the value's length, or the collection's type, instead.
 pub fn change(id: EventId, change: &Change, now_ms: u64) -> Vec<u8> {
-    let Change { key, version, stored, .. } = change;
+    let Change { key, version, stored, collection_type, .. } = change;
     let name = if stored.is_some() { "put" } else { "delete" };
     let mut text = format!("id: {id}\nevent: {name}\ndata: {{").into_bytes();
     if let Some(stored) = stored
@@ -78,8 +78,8 @@ pub fn change(id: EventId, change: &Change, now_ms: u64) -> Vec<u8> {
         envelope::append(&Text::of(key), &mut text);
         text.extend_from_slice(br#","version":"#);
         text.extend_from_slice(&tag::quoted(*version));
-        if let Some(Stored { collection: Some(kind), expires_at_ms, .. }) = *stored {
-            collection::append_type_and_expiry(kind, expires_at_ms, now_ms, &mut text);
+        if let Some((of, stored)) = collection_type.zip(stored.as_ref()) {
+            collection::append_any_type_and_expiry(of, stored.expires_at_ms, now_ms, &mut text);
         } else if let Some(stored) = stored {
             text.extend(format!(r#","length":{}"#, stored.value_bytes).bytes());
         }

@@ -33,7 +33,7 @@ pub fn check<B>(request: &Request<B>) -> Result<(), Problem> {
         return Err(Problem::new(Kind::NotImplemented, detail));
     }
     // RFC 9110, 14.5.
-    if matches!(*request.method(), Method::PUT | Method::POST)
+    if matches!(*request.method(), Method::PUT | Method::POST | Method::PATCH)
         && headers.contains_key(CONTENT_RANGE)
     {
         let detail = "Content-Range is not supported: send the whole body without it";

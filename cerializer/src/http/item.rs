@@ -66,7 +66,8 @@ pub fn line(
     let example = r#"{"key":"k","value":"v"}, one per line (curl -d joins lines, -T does not)"#;
     let line: StringImportLine<'_> = json::parse(text, example)?;
     if line.r#type.is_some_and(|name| name.0 != "string") {
-        let detail = "type: write string with a value, or hash, list, set or zset with elements";
+        let detail = "type: write string with a value, json with a document, or hash, list, set or \
+                      zset with elements";
         return Err(Problem::bad_request(detail));
     }
     let item = UnvalidatedOperation {

@@ -28,16 +28,24 @@ const TOO_MANY_ITEMS_ERROR_PREFIX: &str = "more than";
 ///
 /// `text` is not JSON, or does not have the shape of `example`.
 pub fn parse<'a, T: Deserialize<'a>>(text: &'a [u8], example: &str) -> Result<T, Problem> {
-    let text = text.strip_prefix(BYTE_ORDER_MARK).unwrap_or(text);
-    let detail = match (text, std::str::from_utf8(text)) {
-        ([0x1f, 0x8b, ..], _) => "this is gzip: decompress it first".to_owned(),
-        ([0xff, 0xfe, ..] | [0xfe, 0xff, ..], _) => "this is UTF-16: save it as UTF-8".to_owned(),
-        ([b'-', b'-', ..], _) => "this is a form: send the file itself as the body".to_owned(),
-        (_, Err(error)) => format!("byte {} is not UTF-8", error.valid_up_to()),
-        (_, Ok(text)) => match serde_json::from_str(text) {
-            Ok(parsed) => return Ok(parsed),
-            Err(error) => explain_parse_error(text, error, example),
-        },
+    let text = decode(text)?;
+    serde_json::from_str(text)
+        .map_err(|error| Problem::bad_request(explain_parse_error(text, error, example)))
+}
+
+/// The UTF-8 text of a body, without a byte order mark.
+pub(crate) fn decode(body: &[u8]) -> Result<&str, Problem> {
+    let text = body.strip_prefix(BYTE_ORDER_MARK).unwrap_or(body);
+    let detail = match text {
+        [0x1f, 0x8b, ..] => "this is gzip: decompress it first",
+        [0xff, 0xfe, ..] | [0xfe, 0xff, ..] => "this is UTF-16: save it as UTF-8",
+        [b'-', b'-', ..] => "this is a form: send the file itself as the body",
+        _ => {
+            return str::from_utf8(text).map_err(|error| {
+                let offset = body.len() - text.len() + error.valid_up_to();
+                Problem::bad_request(format!("byte {offset} is not UTF-8")).at_offset(offset as u64)
+            });
+        }
     };
     Err(Problem::new(Kind::BadRequest, detail))
 }

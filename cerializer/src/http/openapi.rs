@@ -10,14 +10,16 @@ use hyper::StatusCode;
 use hyper::header::{CONTENT_SECURITY_POLICY, HeaderValue};
 use serde_json::{Map, Value, json};
 
-use super::envelope;
-use super::problem::Kind;
 use super::reply::{Reply, whole};
 use super::resource::Resource;
 use super::route::{self, Route};
+use super::{envelope, problem};
 
-const SPEC_TOML: &str =
-    concat!(include_str!("../../api/paths.toml"), include_str!("../../api/components.toml"));
+const SPEC_TOML: &str = concat!(
+    include_str!("../../api/paths.toml"),
+    include_str!("../../api/document.toml"),
+    include_str!("../../api/components.toml")
+);
 
 const COLLECTION_TOML: &str = include_str!("../../api/collection.toml");
 
@@ -52,9 +54,10 @@ pub fn page() -> Reply {
 fn build_spec() -> Value {
     let mut spec: Value = toml::from_str(SPEC_TOML).expect("a test parses this constant");
     spec["info"]["version"] = env!("CARGO_PKG_VERSION").into();
-    for route in Route::OF_DATABASES {
-        let path = route::in_database(route);
-        spec["paths"][path] = with_database_parameter(spec["paths"][route.template()].clone());
+    for resource in Route::OF_DATABASES.map(Resource::from).into_iter().chain([Resource::Document])
+    {
+        let path = route::template_in_database(resource.template());
+        spec["paths"][path] = with_database_parameter(spec["paths"][resource.template()].clone());
     }
     for (resource, kind) in Resource::COLLECTIONS {
         let source =
@@ -71,7 +74,10 @@ fn build_spec() -> Value {
     let command = json!({ "post": spec["paths"][Route::Root.template()]["post"] });
     spec["paths"][Route::Command.template()] = with_database_parameter(command);
     for path in object_values(&mut spec["paths"]) {
-        object_values(path).filter_map(Value::as_object_mut).for_each(add_error_responses);
+        let is_for_documents = path.get("patch").is_some();
+        for operation in object_values(path).filter_map(Value::as_object_mut) {
+            add_error_responses(operation, is_for_documents);
+        }
         if let Some(get) = path.get("get") {
             path["head"] = head_operation_from_get(get.clone());
         }
@@ -98,7 +104,7 @@ fn with_database_parameter(mut path: Value) -> Value {
 
 /// Replaces the operation's `problems` list with a response for each status. Adds the common
 /// statuses, and 401 and 403 unless the operation has its own `security`.
-fn add_error_responses(operation: &mut Map<String, Value>) {
+fn add_error_responses(operation: &mut Map<String, Value>, is_for_documents: bool) {
     let own = operation.remove("problems").and_then(|own| serde_json::from_value(own).ok());
     let mut statuses: Vec<u16> = own.unwrap_or_default();
     statuses.extend(COMMON_PROBLEM_STATUSES);
@@ -106,9 +112,8 @@ fn add_error_responses(operation: &mut Map<String, Value>) {
         statuses.extend(AUTH_PROBLEM_STATUSES);
     }
     for status in statuses {
-        let kinds = Kind::ALL.into_iter().filter(|kind| kind.parts().1 == status);
-        let kinds: Vec<_> =
-            kinds.map(|kind| format!("{} (`{}`).", kind.title(), kind.parts().0)).collect();
+        let kinds = problem::types(is_for_documents).filter(|(its, ..)| *its == status);
+        let kinds: Vec<_> = kinds.map(|(_, name, title)| format!("{title} (`{name}`).")).collect();
         let response = &mut operation["responses"][status.to_string()];
         if response["description"].is_null() {
             response["description"] = kinds.join(" ").into();
@@ -146,7 +151,11 @@ mod tests {
         let paths = &build_spec()["paths"];
         let resources = paths.as_object().unwrap().keys().map(|path| Resource::of(path));
         let routes = Route::ALL.into_iter().filter(|route| *route != Route::None);
-        let served = routes.map(Resource::from).chain([Resource::Channels, Resource::Channel]);
+        let served = routes.map(Resource::from).chain([
+            Resource::Channels,
+            Resource::Channel,
+            Resource::Document,
+        ]);
         let served = served.chain(Resource::COLLECTIONS.map(|(resource, _)| resource));
         assert_eq!(resources.collect::<BTreeSet<_>>(), served.collect());
         for (path, item) in paths.as_object().unwrap() {

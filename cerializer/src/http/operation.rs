@@ -9,7 +9,8 @@ use piccolo_schema::kv::{Condition, Expiry, Set, Value};
 use super::condition::Conditions;
 use super::long_value::LongValue;
 use super::problem::{Kind, Problem};
-use super::{query, route, ttl};
+use super::query::{self, BadQuery};
+use super::{route, ttl};
 use crate::key::Key;
 
 /// A key and the action to apply to it.
@@ -107,10 +108,20 @@ pub fn expiry(text: &[u8]) -> Result<Expiry, Problem> {
     ttl::parse(text).map(Expiry::InMs).map_err(bad)
 }
 
+/// Parses the value of `?missing=`.
+pub(crate) fn allows_missing(value: Option<&[u8]>) -> Result<bool, BadQuery> {
+    match value {
+        None | Some(b"ok") => Ok(value.is_some()),
+        Some(other) => {
+            let (name, given) = ("missing", query::shown(other));
+            Err(BadQuery::Value { name, given, wanted: "write ok, or omit it" })
+        }
+    }
+}
+
 /// The precondition of a POST: `Always`, or `If-Match` with `*` or one tag. Any other is a 400.
 fn condition<B>(request: &Request<B>) -> Result<Condition, Problem> {
-    let conditions = Conditions::of(request.headers())
-        .map_err(|(name, error)| Problem::bad_request(format!("{name}: {error}")))?;
+    let conditions = Conditions::of_request(request)?;
     let detail = "the only precondition that POST supports is If-Match with * or one ETag";
     let single = conditions.single().filter(|condition| *condition != Condition::Absent);
     single.ok_or_else(|| Problem::bad_request(detail))

@@ -5,6 +5,7 @@ use hyper::header::{ALLOW, CONTENT_RANGE, HeaderValue, RETRY_AFTER, WWW_AUTHENTI
 use piccolo_http::problem::{MEDIA_TYPE, connection_close_response};
 use serde::Serialize;
 
+use super::document::accept_patch;
 use super::envelope::{append, json};
 use super::query::BadQuery;
 use super::reply::{self, Reply};
@@ -13,7 +14,7 @@ use super::tag;
 /// An error to report to the client.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Problem {
-    /// The problem type.
+    /// The problem type. A type that [`Kind`] lacks has the kind with its status.
     pub kind: Kind,
     /// What was found and what to do about it.
     pub detail: String,
@@ -25,8 +26,21 @@ pub struct Problem {
     value_bytes: u64,
     /// The line at which an import has stopped.
     line: Option<u64>,
+    /// The type that the client gets in place of `kind`.
+    subkind: Option<Subkind>,
+    fault: Option<Fault>,
     /// Whether the detail is repeated in the member `error`.
     adds_upstash_error_field: bool,
+}
+
+/// Where a request's body is wrong.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
+#[serde(rename_all = "lowercase")]
+enum Fault {
+    /// At this byte, from 0.
+    Offset(u64),
+    /// In this operation of a JSON Patch, from 0.
+    Step(u64),
 }
 
 impl Problem {
@@ -40,8 +54,14 @@ impl Problem {
             allow: "",
             value_bytes: 0,
             line: None,
+            subkind: None,
+            fault: None,
             adds_upstash_error_field: false,
         }
+    }
+
+    pub(crate) fn of_subkind(subkind: Subkind, detail: impl ToString) -> Self {
+        Self { subkind: Some(subkind), ..Self::new(subkind.parts().0, detail) }
     }
 
     /// A malformed request.
@@ -60,7 +80,15 @@ impl Problem {
     pub fn at_line(self, line: u64) -> Self {
         let before = if line > 1 { " (the lines before it are stored)" } else { "" };
         let detail = format!("line {line}: {}{before}", self.detail);
-        Self { line: Some(line), detail, ..self }
+        Self { line: Some(line), detail, fault: None, ..self }
+    }
+
+    pub(crate) fn at_offset(self, offset: u64) -> Self {
+        Self { fault: Some(Fault::Offset(offset)), ..self }
+    }
+
+    pub(crate) fn at_step(self, step: u64) -> Self {
+        Self { fault: Some(Fault::Step(step)), ..self }
     }
 
     /// Adds the member `error`, the only one that Upstash's clients read.
@@ -92,7 +120,7 @@ impl Problem {
     }
 
     /// The HTTP response, with the header that its kind needs (`WWW-Authenticate`, `Allow`,
-    /// `Content-Range` or `Retry-After`), and the current version, if any, as `ETag`.
+    /// `Content-Range`, `Accept-Patch` or `Retry-After`), and any current version as `ETag`.
     pub fn reply(&self) -> Reply {
         let status = self.kind.parts().1;
         let mut reply = reply::whole(status, MEDIA_TYPE, self.body());
@@ -107,6 +135,9 @@ impl Problem {
             Kind::OutOfRange => {
                 let length = HeaderValue::try_from(format!("bytes */{}", self.value_bytes));
                 headers.extend(length.map(|length| (CONTENT_RANGE, length)));
+            }
+            _ if self.subkind == Some(Subkind::UnsupportedPatch) => {
+                headers.extend([accept_patch()]);
             }
             _ if status == StatusCode::SERVICE_UNAVAILABLE => {
                 headers.insert(RETRY_AFTER, HeaderValue::from_static("1"));
@@ -142,14 +173,17 @@ impl Problem {
 
     fn to_problem_json(&self) -> ProblemJson<'_> {
         let (name, status) = self.kind.parts();
+        let (_, name, title) =
+            self.subkind.map_or((self.kind, name, self.kind.title()), Subkind::parts);
         ProblemJson {
             kind: format!("urn:piccolo:problem:{name}"),
-            title: self.kind.title(),
+            title,
             status: status.as_u16(),
             detail: &self.detail,
             outcome: (self.kind == Kind::OutcomeUnknown).then_some("unknown"),
             current_version: self.current.map(tag::text),
             line: self.line,
+            fault: self.fault,
             error: self.adds_upstash_error_field.then_some(&self.detail),
         }
     }
@@ -161,7 +195,7 @@ impl From<BadQuery> for Problem {
     }
 }
 
-/// The closed list of problem types. Each is `urn:piccolo:problem:` followed by its name.
+/// The main problem types. Each is `urn:piccolo:problem:` followed by its name.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Kind {
     /// An invalid parameter or header.
@@ -269,6 +303,36 @@ impl Kind {
     }
 }
 
+/// The problem types that [`Kind`], an exhaustive enum of a released API, lacks.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Subkind {
+    NoSuchValue,
+    Conflict,
+    UnsupportedPatch,
+}
+
+impl Subkind {
+    const ALL: [Self; 3] = [Self::NoSuchValue, Self::Conflict, Self::UnsupportedPatch];
+
+    /// The kind with the same status, the name and the title.
+    fn parts(self) -> (Kind, &'static str, &'static str) {
+        match self {
+            Self::NoSuchValue => (Kind::NoSuchKey, "no-such-value", "No value at the pointer"),
+            Self::Conflict => (Kind::WrongType, "conflict", "The change does not fit the document"),
+            Self::UnsupportedPatch => {
+                (Kind::EncodedBody, "unsupported-patch", "Unsupported patch format")
+            }
+        }
+    }
+}
+
+/// The status, name and title of each problem type. Only requests for documents get a [`Subkind`].
+pub(super) fn types(of_documents: bool) -> impl Iterator<Item = (u16, &'static str, &'static str)> {
+    let subkinds = Subkind::ALL.into_iter().filter(move |_| of_documents).map(Subkind::parts);
+    let subkinds = subkinds.map(|(kind, name, title)| (kind.parts().1.as_u16(), name, title));
+    KINDS.into_iter().map(|(_, name, status, title)| (status, name, title)).chain(subkinds)
+}
+
 /// The body of an error response: the fields of RFC 9457, and cerializer's extensions.
 #[derive(Serialize)]
 struct ProblemJson<'a> {
@@ -285,6 +349,8 @@ struct ProblemJson<'a> {
     /// The line at which an import has stopped.
     #[serde(skip_serializing_if = "Option::is_none")]
     line: Option<u64>,
+    #[serde(flatten)]
+    fault: Option<Fault>,
     /// Repeats `detail` for Upstash's clients.
     #[serde(skip_serializing_if = "Option::is_none")]
     error: Option<&'a str>,
@@ -368,9 +434,8 @@ mod tests {
     fn the_guide_has_every_type() {
         let page = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/applications/rest.md");
         let page = std::fs::read_to_string(page).unwrap();
-        for kind in Kind::ALL {
-            let (name, status) = kind.parts();
-            let row = format!("| `{name}` | {} |", status.as_u16());
+        for (status, name, _) in types(true) {
+            let row = format!("| `{name}` | {status} |");
             assert!(page.contains(&row), "no row {row}");
         }
     }

@@ -3,7 +3,7 @@
 
 use piccolo_schema::collection::Kind;
 
-use super::route::{Route, split_collection_path};
+use super::route::{Route, split_typed_path};
 
 /// The path of a channel, without the channel's name.
 pub(super) const CHANNEL_PREFIX: &str = "/v1/channels/";
@@ -26,6 +26,8 @@ pub enum Resource {
     Set,
     /// `/v1/zset/{key}`
     SortedSet,
+    /// `/v1/json/{key}`
+    Document,
 }
 
 impl Resource {
@@ -42,16 +44,19 @@ impl Resource {
         match Route::of(path) {
             Route::None if path == Self::Channels.template() => Self::Channels,
             Route::None if path.starts_with(CHANNEL_PREFIX) => Self::Channel,
-            Route::None => Self::of_collection(path).unwrap_or(Self::Route(Route::None)),
+            Route::None => Self::of_typed_path(path).unwrap_or(Self::Route(Route::None)),
             route => Self::Route(route),
         }
     }
 
-    fn of_collection(path: &str) -> Option<Self> {
-        let (named, ..) = split_collection_path(path)?;
+    fn of_typed_path(path: &str) -> Option<Self> {
+        let (named, ..) = split_typed_path(path)?;
+        if named == "json" {
+            return Some(Self::Document);
+        }
         Self::COLLECTIONS
             .into_iter()
-            .find_map(|(resource, kind)| (kind == named).then_some(resource))
+            .find_map(|(resource, kind)| (kind.name() == named).then_some(resource))
     }
 
     /// The type of collection that it serves, if any.
@@ -71,6 +76,7 @@ impl Resource {
             Self::List => "/v1/list/{key}",
             Self::Set => "/v1/set/{key}",
             Self::SortedSet => "/v1/zset/{key}",
+            Self::Document => "/v1/json/{key}",
         }
     }
 
@@ -81,6 +87,7 @@ impl Resource {
             Self::Channels => "GET, HEAD",
             Self::Channel => "POST",
             Self::Hash | Self::List | Self::Set | Self::SortedSet => Route::Kv.allow(),
+            Self::Document => "GET, HEAD, PUT, DELETE, PATCH",
         }
     }
 

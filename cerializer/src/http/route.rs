@@ -2,7 +2,6 @@
 
 use bytes::Bytes;
 use hyper::Method;
-use piccolo_schema::collection::Kind;
 use piccolo_schema::database::Database;
 use piccolo_schema::limits::KEY_BYTES_MAX;
 
@@ -206,19 +205,19 @@ fn split_kv_path(path: &str) -> Option<(&str, &str)> {
     Some((database, if rest == "kv" { "" } else { rest.strip_prefix("kv/")? }))
 }
 
-/// The type, and the undecoded database and key, of a path such as `/v1/hash/KEY`.
-pub(super) fn split_collection_path(path: &str) -> Option<(Kind, &str, &str)> {
+/// The type's name, and the undecoded database and key, of a path such as `/v1/hash/KEY`.
+pub(super) fn split_typed_path(path: &str) -> Option<(&str, &str, &str)> {
     let (database, rest) = split_database_from_path(path)?;
-    let (kind, key) = rest.split_once('/').unwrap_or((rest, ""));
-    Some((Kind::plain_named(kind.as_bytes())?, database, key))
+    let (type_name, key) = rest.split_once('/').unwrap_or((rest, ""));
+    Some((type_name, database, key))
 }
 
-/// As [`key`], for the path of a collection.
-pub(crate) fn collection_key(kind: Kind, path: &str) -> Result<OwnedKey, Problem> {
-    let (_, database, text) = split_collection_path(path).unwrap_or((kind, "0", ""));
+/// As [`key`], for the path of a collection or a document.
+pub(crate) fn typed_key(path: &str) -> Result<OwnedKey, Problem> {
+    let (type_name, database, text) = split_typed_path(path).unwrap_or_default();
     decode_key(database, text).map_err(|error| {
         let detail = match error {
-            BadKey::Empty => format!("the key is empty: write /v1/{}/KEY", kind.name()),
+            BadKey::Empty => format!("the key is empty: write /v1/{type_name}/KEY"),
             other => other.to_string(),
         };
         Problem::new(problem::Kind::BadKey, detail)

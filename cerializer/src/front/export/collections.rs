@@ -1,24 +1,50 @@
 //! Exports collections over RESP, since the native protocol cannot read them.
 
-use piccolo_schema::collection::{self, Chunk, PageCursor};
+use piccolo_schema::collection::{self, Chunk, CollectionType, PageCursor};
 
 use super::Export;
 use crate::clock::wall_ms;
 use crate::front::admission::MemoryReservation;
 use crate::front::errors::fail_on_error_reply;
-use crate::http::collection::{append_left_out, append_line_with_field_expiry};
+use crate::http::collection::{append_left_out_of_type, append_line_with_field_expiry};
 use crate::http::problem::{Kind, Problem};
 use crate::http::query;
 use crate::key::Key;
 use crate::resp::{self, Commands, Token};
 
+/// What an export must know of a collection before it reads the elements.
+struct Header {
+    collection_type: CollectionType,
+    expires_at_ms: Option<u64>,
+    bytes: usize,
+}
+
 impl Export {
-    /// Writes one line per page of the collection. A stream gets only a marker line, and a key that
-    /// is gone gets none.
+    /// Writes the lines of a key that is not a string. A stream or a Bloom filter gets only a
+    /// marker line, and a key that is gone gets none.
     pub(super) async fn write_collection(&mut self, key: &[u8]) -> Result<(), Problem> {
-        let Some((mut chunk, mut walk)) = self.fetch_collection_header(key).await? else {
+        let Some(Header { collection_type, expires_at_ms, bytes }) = self.fetch_header(key).await?
+        else {
             return Ok(());
         };
+        if collection_type == CollectionType::Json {
+            return self.write_document(key).await;
+        }
+        let Some(kind) = collection_type.kind().filter(|it| *it != collection::Kind::Stream) else {
+            append_left_out_of_type(key, collection_type, &mut self.text);
+            return self.buffer_output(b"").await;
+        };
+        let first = Chunk { key, kind, offset: 0, expires_at_ms };
+        self.write_chunks(first, PageCursor::new(kind, bytes)).await
+    }
+
+    /// Writes one line per page of the collection.
+    async fn write_chunks(
+        &mut self,
+        mut chunk: Chunk<'_>,
+        mut walk: PageCursor,
+    ) -> Result<(), Problem> {
+        let key = chunk.key;
         let service = std::rc::Rc::clone(&self.service);
         loop {
             let mut reservation = service.admission.empty_memory_reservation();
@@ -54,12 +80,8 @@ impl Export {
         }
     }
 
-    /// The header of the first chunk, and the paging state. `None` if the key is gone, or is a
-    /// stream, for which only a marker line is written.
-    async fn fetch_collection_header<'a>(
-        &mut self,
-        key: &'a [u8],
-    ) -> Result<Option<(Chunk<'a>, PageCursor)>, Problem> {
+    /// `None` if the key is gone.
+    async fn fetch_header(&self, key: &[u8]) -> Result<Option<Header>, Problem> {
         let mut commands = Commands::of(&[b"TYPE", key]);
         commands.push(&[b"PEXPIRETIME", key]);
         commands.push(&[b"MEMORY".as_slice(), b"USAGE", key]);
@@ -72,14 +94,10 @@ impl Export {
         else {
             return Ok(None);
         };
-        if name == collection::Kind::Stream.name().as_bytes() {
-            append_left_out(key, &mut self.text);
-            return self.buffer_output(b"").await.map(|()| None);
-        }
-        let kind = collection::Kind::plain_named(name)
+        let collection_type = CollectionType::named(name)
             .ok_or_else(|| unreadable_key_problem(key, "its type changed"))?;
-        let chunk = Chunk { key, kind, offset: 0, expires_at_ms: expires_at_ms.try_into().ok() };
-        Ok(Some((chunk, PageCursor::new(kind, bytes as usize))))
+        let expires_at_ms = expires_at_ms.try_into().ok();
+        Ok(Some(Header { collection_type, expires_at_ms, bytes: bytes as usize }))
     }
 
     /// Runs read commands; an error reply is a problem.
