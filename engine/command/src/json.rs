@@ -9,6 +9,7 @@ mod delete;
 mod each_match;
 mod get;
 mod inspect;
+pub(crate) mod pointer;
 mod precision;
 pub(crate) mod reply;
 mod scalars;

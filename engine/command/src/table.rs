@@ -53,6 +53,7 @@ const COMMAND_TABLES: &[&[Row]] = &[
     hyperloglog::ROWS,
     geo::ROWS,
     json::ROWS,
+    json::pointer::ROWS,
     dump::ROWS,
     migrate::ROWS,
     blocking::ROWS,
