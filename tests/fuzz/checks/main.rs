@@ -5,6 +5,7 @@ mod collections;
 mod conversation;
 mod datagram;
 mod frame;
+mod json;
 mod lua;
 mod rdb;
 mod rdb_samples;
@@ -114,6 +115,12 @@ fn gossip_survives_corruption() {
         random.fill_bytes(&mut input);
         datagram::check(&input);
     });
+}
+
+#[test]
+fn json_texts_paths_and_patches_survive_corruption() {
+    let name = "json_texts_paths_and_patches_survive_corruption";
+    check_seed_file(name, include_str!("../seeds/json.txt"), INPUTS / 40, json::check);
 }
 
 #[test]
