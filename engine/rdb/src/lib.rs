@@ -8,6 +8,7 @@
 //! decodes the payloads of DUMP.
 #![forbid(unsafe_code)]
 
+pub mod bloom;
 pub mod encode;
 pub mod footer;
 pub mod functions;
