@@ -37,7 +37,7 @@ pub struct Header {
 pub struct Layer {
     /// The length of its part of the bitmap.
     pub bytes: u64,
-    /// The number of bits in use, if `exponent` is zero.
+    /// The same length in bits.
     pub bits: u64,
     /// The number of items that were added.
     pub items: u64,
@@ -93,7 +93,7 @@ impl Header {
         bytes
     }
 
-    /// Checks a header from a client or a file.
+    /// Checks a header from a client or a file, as strictly as Redis will after an export.
     ///
     /// # Errors
     ///
@@ -103,6 +103,7 @@ impl Header {
         let is_valid = (1..=LAYERS_MAX).contains(&self.layers.len())
             && self.options & !(Self::EXACT_SIZES | Self::WIDE_HASHES | Self::NON_SCALING) == 0
             && items == Some(self.items)
+            && i64::try_from(self.items).is_ok()
             && self.layers.iter().all(Layer::is_valid);
         if !is_valid {
             return Err(HeaderError::Corrupt);
@@ -139,10 +140,17 @@ impl Layer {
         }
     }
 
+    /// The number of hashes that gives the lowest error rate for `bits_per_item`.
+    #[expect(clippy::approx_constant, reason = "Redis' results follow from 15 digits of ln(2)")]
+    pub fn optimal_hashes(&self) -> u32 {
+        (0.693_147_180_559_945 * self.bits_per_item).ceil() as u32
+    }
+
     fn is_valid(&self) -> bool {
-        (1..=self.bytes).contains(&self.bits_in_use().div_ceil(8))
+        self.bytes.checked_mul(8) == Some(self.bits)
+            && (1..=self.bits).contains(&self.bits_in_use())
             && (1..=HASHES_MAX).contains(&self.hashes)
-            && self.capacity > 0
+            && self.hashes == self.optimal_hashes()
             && self.error_rate > 0.0
             && self.error_rate < 1.0
     }
