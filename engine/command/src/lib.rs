@@ -47,6 +47,7 @@ mod json;
 mod long_double;
 mod missing;
 mod multi_key;
+mod murmur;
 mod object;
 mod options;
 mod order;
