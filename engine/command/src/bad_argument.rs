@@ -1,5 +1,6 @@
 //! Error replies for invalid command arguments, with the error texts of Redis.
 
+pub(super) mod bloom;
 pub(super) mod geo;
 pub(super) mod json;
 pub(super) mod streams;
@@ -14,6 +15,8 @@ pub(super) enum BadArgument {
     /// The store refused an operation on a collection, as for a key of the wrong type.
     #[error(transparent)]
     Collection(#[from] CollectionError),
+    #[error(transparent)]
+    Bloom(#[from] bloom::BadBloomArgument),
     #[error(transparent)]
     Stream(Box<BadStreamArgument>),
     #[error(transparent)]

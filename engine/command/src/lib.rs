@@ -28,6 +28,7 @@ pub mod spec;
 mod arguments;
 mod bad_argument;
 mod bits;
+mod bloom;
 mod call;
 mod collections;
 pub mod combine;
@@ -64,6 +65,7 @@ mod tests;
 mod time;
 mod transaction;
 
+pub use bloom::layout::BloomDecoder;
 pub use error_kind::{MEMBER_TOO_OLD_ERROR, REQUEST_TOO_LONG_PREFIX, ReplyErrorKind, SizeError};
 pub use executor::Executor;
 pub use hyperloglog::hyperloglog_registers;

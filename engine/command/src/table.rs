@@ -35,8 +35,8 @@ use super::spec::SessionCommand::{
 use super::spec::Sweep::{DbSize, FlushAll, FlushDb, Keys, RandomKey, Scan};
 use super::strings::{increx, lcs, msetex};
 use super::{
-    bits, containers, dump, expiry, geo, help, hyperloglog, json, migrate, multi_key, native,
-    object, options, rename, streams, strings, sweep, transaction,
+    bits, bloom, containers, dump, expiry, geo, help, hyperloglog, json, migrate, multi_key,
+    native, object, options, rename, streams, strings, sweep, transaction,
 };
 
 /// The rows of each data type are defined next to its handlers.
@@ -54,6 +54,7 @@ const COMMAND_TABLES: &[&[Row]] = &[
     geo::ROWS,
     json::ROWS,
     json::pointer::ROWS,
+    bloom::ROWS,
     dump::ROWS,
     migrate::ROWS,
     blocking::ROWS,

@@ -182,3 +182,4 @@ def test_collections_and_streams_answer_as_their_pages_show(reader):
     ]
     located, found, inside = replies("applications/data-types.md#hyperloglog-and-geo-indexes", 1)
     assert (located, found[::2], inside) == (["2"], ["berlin", "potsdam"], ["1"])
+    assert replies("applications/data-types.md#bloom-filters") == [["OK"], ["1", "1"], ["1", "0"]]
