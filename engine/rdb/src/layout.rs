@@ -7,6 +7,7 @@ use self::FieldLayout::{ArrayElements, Bytes, Element, Group, Module, Numbers, R
 use super::error::RdbError;
 use super::header::RdbDialect;
 use super::input::Input;
+use super::module::{TAG_DOUBLE, TAG_END, TAG_FLOAT, TAG_SIGNED, TAG_STRING, TAG_UNSIGNED};
 
 const TIMESTAMP_LAYOUT: FieldLayout = Bytes(8);
 const STRING_PAIRS_LAYOUT: FieldLayout = Repeated(&[Text, Text]);
@@ -96,11 +97,11 @@ pub(super) fn skip(input: &mut Input<impl BufRead>, parts: &[FieldLayout]) -> Re
 fn skip_module(input: &mut Input<impl BufRead>) -> Result<(), RdbError> {
     loop {
         let field = match input.read_length_encoded()? {
-            0 => return Ok(()),
-            1 | 2 => Numbers(1),
-            3 => Bytes(4),
-            4 => Bytes(8),
-            5 => Text,
+            TAG_END => return Ok(()),
+            TAG_SIGNED | TAG_UNSIGNED => Numbers(1),
+            TAG_FLOAT => Bytes(4),
+            TAG_DOUBLE => Bytes(8),
+            TAG_STRING => Text,
             _ => return Err(input.corruption_error("expected a module field")),
         };
         skip(input, &[field])?;

@@ -5,13 +5,14 @@
 //! skip them. Nothing here opens a file.
 //!
 //! [`encode`] writes single values, and [`Writer`] the file around them. [`payload`] builds and
-//! decodes the payloads of DUMP.
+//! decodes the payloads of DUMP. [`module`] reads and writes JSON documents and Bloom filters.
 #![forbid(unsafe_code)]
 
 pub mod bloom;
 pub mod encode;
 pub mod footer;
 pub mod functions;
+pub mod module;
 pub mod payload;
 pub mod stream;
 

@@ -1,7 +1,10 @@
 //! The payload of DUMP and RESTORE: a type byte, one value, and a [footer].
 
+use std::io;
+
 use piccolo_schema::collection::Kind;
 
+use super::bloom::HeaderError;
 use super::elements::{CollectionReader, Element};
 use super::encode::ValueType;
 use super::error::RdbError;
@@ -10,6 +13,7 @@ use super::format::Format;
 use super::header::RdbDialect;
 use super::input::Input;
 use super::layout::layout_of_type;
+use super::module::{self, DocumentOrFilter, SizeLimits, Skipped};
 use super::packed::Corrupt;
 use super::reader::TYPE_STRING;
 use super::stream::read::StreamCursor;
@@ -61,6 +65,17 @@ impl From<RdbError> for PayloadError {
     }
 }
 
+impl From<Skipped> for PayloadError {
+    fn from(reason: Skipped) -> Self {
+        match reason {
+            Skipped::OtherType(_) => Self::UnsupportedType("this module's"),
+            Skipped::TooLarge | Skipped::Filter(HeaderError::TooLarge) => Self::TooLarge,
+            Skipped::TooDeep => Self::UnsupportedType("such deeply nested"),
+            Skipped::Encoding(_) | Skipped::InvalidJson | Skipped::Filter(_) => Self::Damaged,
+        }
+    }
+}
+
 impl From<Corrupt> for PayloadError {
     fn from(_: Corrupt) -> Self {
         Self::Damaged
@@ -95,6 +110,33 @@ pub fn build(write: impl FnOnce(&mut Vec<u8>) -> ValueType) -> Vec<u8> {
     payload[0] = code;
     footer::append(&mut payload, version);
     payload
+}
+
+/// The payload of the value that `write` appends with a function of [`module`].
+pub fn build_module(write: impl FnOnce(&mut Vec<u8>) -> io::Result<()>) -> Vec<u8> {
+    build(|to| write(to).map(|()| module::VALUE_TYPE).expect("a vector accepts every write"))
+}
+
+/// Decodes a document of up to `text_bytes_max`, or a filter. `None` unless the payload has a
+/// module's type, which [`decode`] refuses.
+///
+/// # Errors
+///
+/// See [`PayloadError`].
+pub fn decode_module(
+    payload: &[u8],
+    limits: Limits,
+    text_bytes_max: usize,
+) -> Result<Option<DocumentOrFilter>, PayloadError> {
+    if payload.first() != Some(&module::VALUE_TYPE.code) {
+        return Ok(None);
+    }
+    let (body, _) = footer::verify(payload).ok_or(PayloadError::Footer)?;
+    let bytes_max = limits.string_bytes_max.min(limits.total_bytes_max);
+    let mut input = Input::new(body).with_decompressed_bytes_max(bytes_max as u64);
+    input.skip(1)?;
+    let limits = SizeLimits { text_bytes_max, bitmap_bytes_max: bytes_max };
+    Ok(Some(module::read(&mut input, limits)??))
 }
 
 /// Verifies the footer, and starts to read the value.

@@ -11,6 +11,7 @@ use super::header::{HEADER_BYTES, RdbDialect, starts_like_aof};
 use super::input::Input;
 use super::layout::FieldLayout::{self, Bytes, Module, Numbers, Repeated, Text};
 use super::layout::{layout_of_type, skip};
+use super::module::{self, DocumentOrFilter, SizeLimits, Skipped};
 use super::stream::Part;
 use super::stream::read::StreamCursor;
 
@@ -54,6 +55,9 @@ pub struct Reader<R> {
     stream: Option<StreamCursor>,
     /// The source of the most recent library, until it is taken.
     library: Option<Vec<u8>>,
+    reads_modules: bool,
+    /// The key and value of the most recent record, if that has a module's type.
+    module: Option<(Vec<u8>, Result<DocumentOrFilter, Skipped>)>,
 }
 
 /// A record of an RDB file.
@@ -94,7 +98,7 @@ pub enum Content {
     Collection(Vec<u8>, Kind),
     /// The key or its string value exceeds the length limit.
     TooLong,
-    /// A value of the named type, which was skipped.
+    /// A value of the named type, which was skipped unless [`Reader::take_module`] yields it.
     Other(&'static str),
 }
 
@@ -116,6 +120,8 @@ impl<R: BufRead> Reader<R> {
             reads_streams: false,
             stream: None,
             library: None,
+            reads_modules: false,
+            module: None,
         })
     }
 
@@ -124,6 +130,13 @@ impl<R: BufRead> Reader<R> {
     #[must_use]
     pub fn with_streams(self) -> Self {
         Self { reads_streams: true, ..self }
+    }
+
+    /// Reads each JSON document and Bloom filter whole, for [`Self::take_module`]. The length limit
+    /// applies to a document's text, but not to a filter.
+    #[must_use]
+    pub fn with_modules(self) -> Self {
+        Self { reads_modules: true, ..self }
     }
 
     /// Bytes read so far.
@@ -138,6 +151,7 @@ impl<R: BufRead> Reader<R> {
     /// If the file is truncated, damaged or unreadable, or holds an unknown type.
     pub fn record(&mut self) -> Result<Record, RdbError> {
         while self.element()?.is_some() || self.stream_part()?.is_some() {}
+        self.module = None;
         let mut expiry = None;
         loop {
             match self.input.read_byte()? {
@@ -178,6 +192,12 @@ impl<R: BufRead> Reader<R> {
     /// The source of the last [`Record::Functions`]; `None` if it exceeds the length limit.
     pub fn take_library(&mut self) -> Option<Vec<u8>> {
         self.library.take()
+    }
+
+    /// The key and value of the last [`Content::Other`], if it has a module's type. Needs
+    /// [`Self::with_modules`].
+    pub fn take_module(&mut self) -> Option<(Vec<u8>, Result<DocumentOrFilter, Skipped>)> {
+        self.module.take()
     }
 
     /// Reads the next element of the current record. Elements left unread are still validated.
@@ -221,6 +241,13 @@ impl<R: BufRead> Reader<R> {
         let at = self.position() - 1;
         let (name, parts) =
             layout_of_type(code, self.format).ok_or(RdbError::UnknownType { at, code })?;
+        if code == module::VALUE_TYPE.code && self.reads_modules {
+            let key = self.input.read_string(key_bytes_max)?;
+            let limits =
+                SizeLimits { text_bytes_max: self.string_bytes_max, bitmap_bytes_max: usize::MAX };
+            self.module = key.zip(Some(module::read(&mut self.input, limits)?));
+            return Ok(if self.module.is_some() { Content::Other(name) } else { Content::TooLong });
+        }
         self.skip(&[Text])?;
         self.skip(parts).map(|()| Content::Other(name))
     }

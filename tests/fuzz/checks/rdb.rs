@@ -32,6 +32,9 @@ fn check_payload(mut bytes: Vec<u8>, version: u16) -> Result<(), PayloadError> {
         assert!(string.len() <= STRING_BYTES_MAX && total_bytes <= limits.total_bytes_max);
         Ok(())
     };
+    if let Some(value) = payload::decode_module(&bytes, limits, STRING_BYTES_MAX)? {
+        return count(value.bytes());
+    }
     match payload::decode(&bytes, limits)? {
         Value::String(string) => count(&string),
         Value::Collection(elements) => {
@@ -44,8 +47,8 @@ fn check_payload(mut bytes: Vec<u8>, version: u16) -> Result<(), PayloadError> {
 }
 
 pub(crate) fn records(file: impl BufRead) -> Result<Vec<Record>, String> {
-    let mut reader =
-        Reader::new(file, STRING_BYTES_MAX).map_err(|error| error.to_string())?.with_streams();
+    let reader = Reader::new(file, STRING_BYTES_MAX).map_err(|error| error.to_string())?;
+    let mut reader = reader.with_streams().with_modules();
     let mut records = Vec::new();
     while !matches!(records.last(), Some(Record::End { .. })) {
         let record = reader.record().map_err(|error| error.to_string())?;
