@@ -1,5 +1,7 @@
 //! DUMP and RESTORE, with the payloads of Redis and Valkey.
 
+mod module;
+
 use piccolo_rdb::Format;
 use piccolo_rdb::encode::{self, ExpiringHash};
 use piccolo_rdb::payload::{self, Elements, Limits, PayloadError, Value, ensure};
@@ -98,8 +100,9 @@ fn dump_collection(
         return Err(PayloadError::TooLarge);
     }
     let (count, all) = (collection.len(), || collection.iter());
-    let of_type = collection.collection_type();
-    let kind = of_type.kind().ok_or(PayloadError::UnsupportedType(of_type.name()))?;
+    let Some(kind) = collection.collection_type().kind() else {
+        return module::to_payload(collection, format);
+    };
     let payload = match kind {
         Kind::List => payload::build(|to| encode::list(count, all().map(|it| it.name), to)),
         Kind::Set => payload::build(|to| encode::set(count, all().map(|it| it.name), to)),
@@ -242,13 +245,18 @@ enum Decoded {
     Collection(OwnedCollection),
 }
 
-fn decode(payload: &[u8], keyspace: &Keyspace<'_>) -> Result<Decoded, PayloadError> {
+fn decode(payload: &[u8], keyspace: &Keyspace<'_>) -> Result<Decoded, BadArgument> {
     // Compression must not take a node further beyond its memory limit than other commands can.
     let value_bytes_max = keyspace.value_bytes_max();
     let string_bytes_max = keyspace.free_bytes().min(DECODED_BYTES_MAX).max(value_bytes_max);
     let limits = Limits { string_bytes_max, total_bytes_max: DECODED_BYTES_MAX };
+    if let Some(value) = payload::decode_module(payload, limits, value_bytes_max)? {
+        return module::build(&value, keyspace).map(Decoded::Collection);
+    }
     let (collection, result) = match payload::decode(payload, limits)? {
-        Value::String(it) if it.len() > value_bytes_max => return Err(PayloadError::TooLarge),
+        Value::String(it) if it.len() > value_bytes_max => {
+            return Err(PayloadError::TooLarge.into());
+        }
         Value::String(string) => return Ok(Decoded::String(string)),
         Value::Collection(elements) => {
             keyspace.build(elements.kind(), |editor| add_all(elements, keyspace, editor))
@@ -257,7 +265,8 @@ fn decode(payload: &[u8], keyspace: &Keyspace<'_>) -> Result<Decoded, PayloadErr
             keyspace.build(Kind::Stream, |editor| streams::dump::restore(reader, editor))
         }
     };
-    result.map(|()| Decoded::Collection(collection))
+    result?;
+    Ok(Decoded::Collection(collection))
 }
 
 /// Skips hash fields that have expired. A repeated field or member is an error.

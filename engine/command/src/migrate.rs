@@ -5,10 +5,12 @@ use std::time::Duration;
 
 use piccolo_rdb::Format;
 use piccolo_resp::{Args, number};
+use piccolo_schema::collection::CollectionType;
 use piccolo_schema::features::EXTENDED_COMMANDS;
 
 use crate::arguments::is_keyword;
 use crate::bad_argument::parse_integer;
+use crate::bloom::layout::read_header;
 use crate::call::{Call, HandlerResult};
 use crate::executor::Executor::Server;
 use crate::row::{Row, commands, tip};
@@ -111,7 +113,12 @@ pub(crate) fn read(call: &mut Call<'_, '_, '_>) -> HandlerResult {
         return Ok(());
     };
     let (version, expires) = (entry.version, entry.expires);
-    let bytes = call.keyspace.entry_bytes(call.key).unwrap_or_default() as i64;
+    // The zeros of a filter take no memory, but its payload has them.
+    let filter = call.keyspace.peek(call.key).ok().flatten();
+    let header =
+        filter.filter(|it| it.collection_type() == CollectionType::Bloom).and_then(read_header);
+    let stored_bytes = call.keyspace.entry_bytes(call.key).unwrap_or_default() as u64;
+    let bytes = stored_bytes.max(header.map_or(0, |it| it.bitmap_bytes())) as i64;
     if bytes > parse_integer(call.args.get(2))? {
         call.reply.integer(bytes);
         return Ok(());

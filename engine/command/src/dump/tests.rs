@@ -190,6 +190,15 @@ fn values_beyond_the_size_limits_are_refused() {
 }
 
 #[test]
+fn documents_and_filters_beyond_the_size_limits_are_refused() {
+    let document = format!("JSON.SET k $ [{}1]", "1,".repeat(20_000));
+    for line in [&document, "BF.RESERVE k 0.01 1000000"] {
+        assert!(replace(&mut slot(), &payload_of(&mut slot_after(line))).contains("too large"));
+    }
+    assert!(slot_after("BF.RESERVE k 0.01 1000000000").run("DUMP k").contains("too large"));
+}
+
+#[test]
 fn a_payload_with_any_changed_byte_is_refused_or_gives_a_usable_value() {
     let stream_reads = "XINFO STREAM k FULL|XINFO CONSUMERS k g|XPENDING k g - + 9|\
         XAUTOCLAIM k g d 0 0|XADD k * f v|XREADGROUP GROUP g c STREAMS k >";
@@ -197,6 +206,8 @@ fn a_payload_with_any_changed_byte_is_refused_or_gives_a_usable_value() {
         (STREAM, stream_reads),
         (&format!("{STREAM}|XNACK k g FAIL IDS 1 2"), stream_reads),
         ("HSET k a 1 b 2|HEXPIRE k 9 FIELDS 1 a", "HGETALL k|HTTL k FIELDS 2 a b"),
+        ("JSON.SET k $ [1.5,[true]]", "JSON.GET k $..*|JSON.ARRPOP k"),
+        ("BF.RESERVE k 0.1 1|BF.MADD k a b", "BF.MADD k c d e|BF.INFO k|BF.SCANDUMP k 1"),
         ("ZADD k 1 a inf b", "GEOPOS k a b|GEOHASH k a b|GEORADIUSBYMEMBER k a 1 km"),
     ] {
         let mut slot = slot_after(lines);

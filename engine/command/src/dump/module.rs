@@ -1,0 +1,54 @@
+//! The payloads of JSON documents and Bloom filters.
+
+use piccolo_rdb::Format;
+use piccolo_rdb::module::{DocumentOrFilter, write_document, write_filter};
+use piccolo_rdb::payload::{self, PayloadError};
+use piccolo_schema::limits::VALUE_BYTES_MAX;
+use piccolo_store::collection::{Collection, CollectionType, OwnedCollection};
+use piccolo_store::keyspace::Keyspace;
+
+use crate::bad_argument::BadArgument;
+use crate::bloom::layout;
+use crate::json::stored::{self, Document};
+
+/// The payload of a document or a filter.
+pub(super) fn to_payload(
+    value: Collection<'_>,
+    format: Option<Format>,
+) -> Result<Vec<u8>, PayloadError> {
+    if value.collection_type() == CollectionType::Json {
+        let document = Document::new(value).ok_or(PayloadError::Damaged)?;
+        return Ok(payload::build_module(|to| write_document(&document.root().text(), to)));
+    }
+    if format == Some(Format::Valkey9) {
+        return Err(PayloadError::NotInFormat(Format::Valkey9, "the Bloom filters of Redis"));
+    }
+    let header = layout::read_header(value).ok_or(PayloadError::Damaged)?;
+    if header.bitmap_bytes() > VALUE_BYTES_MAX as u64 {
+        return Err(PayloadError::TooLarge);
+    }
+    Ok(payload::build_module(|to| {
+        write_filter(&header, to, |range, to| {
+            layout::read_bitmap(value, range, to);
+            Ok(())
+        })
+    }))
+}
+
+/// A collection without a key.
+pub(super) fn build(
+    value: &DocumentOrFilter,
+    keyspace: &Keyspace<'_>,
+) -> Result<OwnedCollection, BadArgument> {
+    keyspace.check_type_allowed(value.collection_type())?;
+    Ok(match value {
+        DocumentOrFilter::Document(text) => stored::build(keyspace, text)?,
+        DocumentOrFilter::Filter(header, bitmap) => {
+            let (filter, ()) = keyspace.build_of_type(CollectionType::Bloom, |editor| {
+                layout::write_header(editor, header);
+                layout::write_bitmap(editor, 0, bitmap);
+            });
+            filter
+        }
+    })
+}
