@@ -16,6 +16,7 @@ mod history;
 mod lag;
 mod left_behind;
 mod link;
+mod modules;
 mod partition;
 mod receiver;
 mod replica;

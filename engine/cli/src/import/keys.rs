@@ -3,6 +3,7 @@
 pub(crate) mod expiry;
 pub(crate) mod summary;
 
+use piccolo_rdb::module::DocumentOrFilter;
 use piccolo_rdb::stream::Part;
 use piccolo_schema::collection::Kind;
 
@@ -28,6 +29,13 @@ pub(crate) trait KeySink {
     fn collection(&mut self, key: &[u8], kind: Kind, expiry: Option<i64>) -> impl CollectionSink;
 
     fn stream(&mut self, key: &[u8], expiry: Option<i64>) -> Result<impl StreamSink, ImportError>;
+
+    fn module(
+        &mut self,
+        key: &[u8],
+        value: &DocumentOrFilter,
+        expiry: Option<i64>,
+    ) -> Result<(), ImportError>;
 
     /// A function library. `None` stands for one that was too long to read.
     fn library(&mut self, code: Option<&[u8]>) -> Result<(), ImportError>;

@@ -1,7 +1,9 @@
 //! The sources: an RDB `file`, and a running `server` with the other masters of its cluster.
 
+pub(crate) mod documents;
 mod field_expiry;
 pub(crate) mod file;
+mod filters;
 pub(crate) mod libraries;
 pub(crate) mod scan;
 pub(crate) mod server;

@@ -3,10 +3,13 @@
 pub(crate) mod collection;
 mod libraries;
 pub(crate) mod lock;
+pub(crate) mod module;
 pub(crate) mod stream;
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
+use piccolo_rdb::module::DocumentOrFilter;
 use piccolo_resp::{number, value};
 use piccolo_schema::collection::Kind;
 use piccolo_schema::limits::VALUE_BYTES_MAX;
@@ -37,6 +40,8 @@ pub(crate) struct Target {
     pub(crate) is_dry_run: bool,
     /// `None` until the first stream.
     pub(crate) stream_support: Option<StreamSupport>,
+    /// Whether the target can store each module type that has occurred.
+    stores_type: BTreeMap<&'static str, bool>,
     /// The key of which only the first parts are written.
     pub(crate) incomplete_key: Option<Vec<u8>>,
     /// The number of databases; a Redis has 16 unless configured otherwise.
@@ -79,6 +84,7 @@ impl Target {
             string_bytes_max,
             is_dry_run: false,
             stream_support: None,
+            stores_type: BTreeMap::new(),
             incomplete_key: None,
             databases,
             connection,
@@ -239,6 +245,15 @@ impl KeySink for Target {
 
     fn stream(&mut self, key: &[u8], expiry: Option<i64>) -> Result<impl StreamSink, ImportError> {
         StreamWriter::new(self, key, expiry)
+    }
+
+    fn module(
+        &mut self,
+        key: &[u8],
+        value: &DocumentOrFilter,
+        expiry: Option<i64>,
+    ) -> Result<(), ImportError> {
+        module::write(self, key, value, expiry)
     }
 
     fn library(&mut self, code: Option<&[u8]>) -> Result<(), ImportError> {

@@ -1,11 +1,14 @@
 //! `piccolo import --verify`: compares two running servers key by key, one page of keys at a time.
 
+mod documents;
+
 use std::collections::BTreeSet;
 use std::io::Write;
 use std::thread;
 
 use piccolo_resp::client::ServerError;
 use piccolo_resp::value;
+use piccolo_schema::collection::CollectionType;
 use piccolo_schema::limits::KEY_BYTES_MAX;
 use piccolo_text::plural::count_phrase;
 
@@ -82,6 +85,13 @@ struct Fingerprint {
     expiry: i64,
     /// The sum of the hashes of the value's items; `None` if it has no unexpired ones.
     content: Option<u64>,
+}
+
+impl Fingerprint {
+    /// A document has no `content`: see [`documents`].
+    fn is_document(&self) -> bool {
+        CollectionType::named(&self.type_name) == Some(CollectionType::Json)
+    }
 }
 
 impl Comparison<'_> {
@@ -190,17 +200,23 @@ fn differences<'k>(
         let expected = scope.spawn(|| fingerprints(source, keys, expired_until));
         (fingerprints(target, keys, expired_until), expected.join().expect("it does not panic"))
     });
-    let describe = |pair: (Option<Fingerprint>, Option<Fingerprint>)| match pair {
+    let pairs: Vec<_> = keys.iter().copied().zip(expected?.into_iter().zip(found?)).collect();
+    let with_documents = pairs.iter().filter_map(|(key, (one, other))| {
+        (one.as_ref()?.is_document() && other.as_ref()?.is_document()).then_some(*key)
+    });
+    let differing = documents::differing(source, target, &with_documents.collect::<Vec<_>>())?;
+    let describe = |key: &[u8], pair: (Option<Fingerprint>, Option<Fingerprint>)| match pair {
         (None, None) => None,
         (Some(_), None) => Some("is missing in the target"),
         (None, Some(_)) => Some("is only in the target"),
         (Some(one), Some(other)) if one.type_name != other.type_name => Some("differs in type"),
         (Some(one), Some(other)) if one.content != other.content => Some("differs in value"),
+        _ if differing.contains(key) => Some("differs in value"),
         (Some(one), Some(other)) if one.expiry != other.expiry => Some("differs in expiry time"),
+        (Some(one), Some(_)) if one.is_document() => None,
         (Some(one), Some(_)) => one.content.is_none().then_some("has a type that is not supported"),
     };
-    let pairs = expected?.into_iter().zip(found?);
-    Ok(keys.iter().zip(pairs).filter_map(|(key, pair)| Some((*key, describe(pair)?))).collect())
+    Ok(pairs.into_iter().filter_map(|(key, pair)| Some((key, describe(key, pair)?))).collect())
 }
 
 /// `None` for a missing key. Keys and fields that expire by `expired_until` count as missing.

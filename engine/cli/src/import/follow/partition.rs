@@ -62,6 +62,10 @@ fn keys(Write { words, .. }: &Write) -> Option<Vec<&Vec<u8>>> {
         | "ZREMRANGEBYSCORE" => {
             vec![words.get(1)?]
         }
+        "JSON.MSET" => from(1).step_by(3).collect(),
+        name if name.starts_with("JSON.") || name.starts_with("BF.") => vec![words.get(1)?],
+        // Masters replicate the effects of scripts, so this is a script of `modules`.
+        "EVAL" => vec![words.get(3)?],
         "XGROUP" => vec![words.get(2)?],
         "COPY" | "GEOSEARCHSTORE" | "LMOVE" | "RENAME" | "RENAMENX" | "RPOPLPUSH" | "SMOVE"
         | "ZRANGESTORE" => from(1).take(2).collect(),
@@ -100,6 +104,12 @@ mod tests {
         };
         let found: Vec<_> = pipelines(&round).into_iter().map(text).collect();
         assert_eq!(found, ["INCR z", "COPY x y", "INCR a;COPY a b;COPY c d;BITOP OR c b;INCR d"]);
+    }
+
+    #[test]
+    fn a_write_to_several_documents_stays_in_order_with_the_writes_to_each() {
+        let round = writes("JSON.SET a $ 1;JSON.MSET a $ z b $ 2;JSON.DEL b;BF.INSERT z ITEMS a");
+        assert_eq!(pipelines(&round).iter().map(Vec::len).collect::<Vec<_>>(), [1, 3]);
     }
 
     #[test]

@@ -8,6 +8,7 @@ use super::applier::Applier;
 use super::decoder::Decoder;
 use super::history::History;
 use super::link::{LinkFlags, Position};
+use super::modules::SourceModules;
 use super::now;
 use super::receiver::{Received, Receiver, Sample};
 use super::signals::Signals;
@@ -18,6 +19,7 @@ use super::writer::describe;
 use crate::deadline::{Deadline, pause};
 use crate::import::error::FollowError;
 use crate::import::progress::{print_line, unix_millis};
+use crate::import::remote::connection::RetryingConnection;
 use crate::import::sides::Sides;
 use crate::import::source::slots::Slots;
 use crate::import::verify::CLOCK_SKEW_MILLIS_MAX;
@@ -78,19 +80,22 @@ impl<'a> Replica<'a> {
         let masters = SourceShard::discover(sides, &earlier)?.into_iter().map(|(shard, copied)| {
             print_line(&format!("requesting a snapshot from {}", shard.master));
             let known = copied.as_ref().filter(|it| earlier.positions.contains(it));
-            Master {
+            let mut source =
+                RetryingConnection::to_known_server(shard.master.clone(), sides.timeout);
+            let modules = SourceModules::fetch(&mut source)?;
+            Ok(Master {
                 slots: shard.slots(),
                 data_offset: known.map(|it| it.offset),
                 receiver: Receiver::start(shard, sides, link, copied),
                 decoder: Decoder::default(),
-                translator: Translator::new(sides.databases()),
+                translator: Translator::new(sides.databases(), modules),
                 activity: Activity::default(),
                 applied: None,
                 has_keys: applier.has_written,
-            }
+            })
         });
         Ok(Self {
-            masters: masters.collect(),
+            masters: masters.collect::<Result<_, FollowError>>()?,
             earlier,
             applier,
             phase: Phase::Following,
@@ -181,7 +186,7 @@ impl<'a> Replica<'a> {
         let (source, mut target) = (master.receiver.master(), self.sides.open_target()?);
         let databases = self.sides.databases();
         let snapshot = Snapshot { file, source: &source, databases, signals: self.signals };
-        snapshot.check(&target, &master.slots)?;
+        snapshot.check(&mut target, &master.slots)?;
         self.applier.has_written = true;
         master.data_offset = Some(offset);
         if std::mem::replace(&mut master.has_keys, true) {
@@ -189,7 +194,7 @@ impl<'a> Replica<'a> {
         }
         snapshot.load(&mut target, &mut self.applier.has_field_expiry)?;
         (master.decoder, master.applied) = (Decoder::at(offset), None);
-        master.translator = Translator::new(self.sides.databases());
+        master.translator.reset();
         self.are_libraries_stale = true;
         Ok(())
     }

@@ -17,8 +17,8 @@ use crate::import::progress::{Progress, print_line};
 use crate::import::remote::address::Address;
 use crate::import::sides::Databases;
 use crate::import::source::slots::Slots;
-use crate::import::target_cluster::Target;
 use crate::import::target_cluster::collection::CollectionWriter;
+use crate::import::target_cluster::{Target, module};
 
 const BUFFER_BYTES: usize = 256 << 10;
 
@@ -34,23 +34,33 @@ pub(super) struct Snapshot<'a> {
 
 impl Snapshot<'_> {
     /// Finds damage and unsupported keys before the target is changed.
-    pub(super) fn check(&self, target: &Target, slots: &Slots) -> Result<(), FollowError> {
-        self.read("checking", target.string_bytes_max, |entry, _| {
+    pub(super) fn check(&self, target: &mut Target, slots: &Slots) -> Result<(), FollowError> {
+        let bytes_max = target.string_bytes_max;
+        let unsupported =
+            |reason: SkipReason| Err(FollowError::Unsupported(format!("a key {reason}")));
+        self.read("checking", bytes_max, |entry, reader| {
             entry.expiry.map(defer).transpose()?;
-            let reason = match entry.content {
+            let key = match (entry.content, reader.take_module()) {
                 _ if target.target_database(entry.database).is_none() => {
-                    SkipReason::Database(entry.database)
+                    return unsupported(SkipReason::Database(entry.database));
                 }
-                Content::TooLong => SkipReason::TooLong(target.string_bytes_max),
-                Content::Other(name) => SkipReason::Type(name.into()),
-                Content::String(key, _) | Content::Collection(key, _) if !slots.has_key(&key) => {
-                    let why =
-                        format!("{} has the key {} of another master", self.source, quote(&key));
-                    return Err(FollowError::Diverged(why));
+                (_, Some((key, Ok(value)))) => {
+                    module::refusal(target, &key, value.collection_type())?
+                        .map_or(Ok(()), unsupported)?;
+                    key
                 }
-                Content::String(..) | Content::Collection(..) => return Ok(()),
+                (_, Some((_, Err(why)))) => {
+                    return unsupported(SkipReason::of_module(why, bytes_max));
+                }
+                (Content::TooLong, _) => return unsupported(SkipReason::TooLong(bytes_max)),
+                (Content::Other(name), _) => return unsupported(SkipReason::Type(name.into())),
+                (Content::String(key, _) | Content::Collection(key, _), _) => key,
             };
-            Err(FollowError::Unsupported(format!("a key {reason}")))
+            if slots.has_key(&key) {
+                return Ok(());
+            }
+            let why = format!("{} has the key {} of another master", self.source, quote(&key));
+            Err(FollowError::Diverged(why))
         })
     }
 
@@ -77,6 +87,9 @@ impl Snapshot<'_> {
                     let writer =
                         CollectionWriter::new(target, &key, kind, expiry).with_restore()?;
                     self.load_collection(reader, writer, has_field_expiry)
+                }
+                Content::Other(_) if let Some((key, Ok(value))) = reader.take_module() => {
+                    Ok(target.module(&key, &value, expiry)?)
                 }
                 Content::TooLong | Content::Other(_) => unreachable!("the file has been checked"),
             }
@@ -120,8 +133,10 @@ impl Snapshot<'_> {
         let mut progress =
             Progress::start(verb, metadata.map_err(FollowError::TemporaryFile)?.len());
         let input = BufReader::with_capacity(BUFFER_BYTES, &self.file);
-        let mut reader =
-            Reader::new(input, string_bytes_max).map_err(|error| self.error(error))?.with_streams();
+        let mut reader = Reader::new(input, string_bytes_max)
+            .map_err(|error| self.error(error))?
+            .with_streams()
+            .with_modules();
         while !self.signals.is_stopped() {
             let (before, mut key_count) = (reader.position(), 0);
             match reader.record().map_err(|error| self.error(error))? {

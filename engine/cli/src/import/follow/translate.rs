@@ -5,6 +5,7 @@ use piccolo_resp::number;
 use piccolo_schema::collection::Kind;
 
 use super::decoder::Words;
+use super::modules::SourceModules;
 use crate::import::error::{FollowError, quote};
 use crate::import::keys::expiry::defer;
 use crate::import::sides::Databases;
@@ -32,6 +33,7 @@ pub(super) struct Translator {
     databases: Databases,
     selected: u64,
     pub(super) is_in_transaction: bool,
+    modules: SourceModules,
 }
 
 /// How a command states an expiry time.
@@ -42,8 +44,13 @@ struct TimeFormat {
 }
 
 impl Translator {
-    pub(super) fn new(databases: Databases) -> Self {
-        Self { databases, selected: 0, is_in_transaction: false }
+    pub(super) fn new(databases: Databases, modules: SourceModules) -> Self {
+        Self { databases, selected: 0, is_in_transaction: false, modules }
+    }
+
+    /// Prepares for the stream that follows a snapshot.
+    pub(super) fn reset(&mut self) {
+        (self.selected, self.is_in_transaction) = (0, false);
     }
 
     /// `now`, in Unix milliseconds, is for relative TTLs, which only modules replicate.
@@ -85,7 +92,8 @@ impl Translator {
             )
             | (_, None) => Action::None,
             (_, Some(database)) => {
-                let commands = rewrite(words, now)?.into_iter();
+                let commands =
+                    rewrite(words, now)?.into_iter().flat_map(|it| self.modules.rewrite(it));
                 Action::Write(commands.map(|words| Write { database, words }).collect())
             }
         })
@@ -254,11 +262,11 @@ fn count(words: &Words, at: usize) -> Result<usize, FollowError> {
     integer(words, at).map(|count| (count as usize).min(words.len()))
 }
 
-fn is(word: &[u8], keyword: &str) -> bool {
+pub(super) fn is(word: &[u8], keyword: &str) -> bool {
     word.eq_ignore_ascii_case(keyword.as_bytes())
 }
 
-fn owned(words: &[&[u8]]) -> Words {
+pub(super) fn owned(words: &[&[u8]]) -> Words {
     words.iter().map(|word| word.to_vec()).collect()
 }
 
@@ -290,7 +298,8 @@ mod tests {
     fn only_a_sort_with_an_undefined_order_of_ties_needs_a_new_snapshot() {
         for (options, diverges) in [("by w* alpha", true), ("BY w*", false), ("ALPHA", false)] {
             let words = format!("SORT s {options} STORE l").split(' ').map(Vec::from).collect();
-            let action = Translator::new(Databases::All).translate(words, 0);
+            let action =
+                Translator::new(Databases::All, SourceModules::default()).translate(words, 0);
             assert_eq!(matches!(action, Err(FollowError::Diverged(_))), diverges, "{options}");
         }
     }
@@ -312,7 +321,8 @@ mod tests {
 
     #[test]
     fn the_annotations_of_a_provider_are_skipped() {
-        let action = Translator::new(Databases::All).translate(owned(&[b"opinfo", b"1"]), 0);
+        let action = Translator::new(Databases::All, SourceModules::default())
+            .translate(owned(&[b"opinfo", b"1"]), 0);
         assert!(matches!(action, Ok(Action::None)));
     }
 }

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
+use piccolo_rdb::module::Skipped;
 use piccolo_schema::limits::KEY_BYTES_MAX;
 use piccolo_text::plural::count_phrase;
 
@@ -41,6 +42,12 @@ pub(crate) enum SkipReason {
     /// Its type, of this name, is not imported.
     #[error("of type {0}: the import does not support that type")]
     Type(String),
+    /// The target lacks its type, of this name. The second text says what to do.
+    #[error("of type {0}: the target cannot store that type, so {1}")]
+    NotInTarget(&'static str, &'static str),
+    /// It is a document or filter that cannot be read, for this reason.
+    #[error("{0}")]
+    Module(String),
     /// It is a stream that cannot be copied, for this reason.
     #[error("of type stream: {0}")]
     Stream(String),
@@ -60,6 +67,16 @@ pub(crate) enum SkipReason {
     /// Any reason beyond the first `SKIP_REASONS_MAX`.
     #[error("of other databases and types")]
     Other,
+}
+
+impl SkipReason {
+    pub(crate) fn of_module(reason: Skipped, string_bytes_max: usize) -> Self {
+        match reason {
+            Skipped::OtherType(name) => Self::Type(name),
+            Skipped::TooLarge => Self::TooLong(string_bytes_max),
+            other => Self::Module(other.to_string()),
+        }
+    }
 }
 
 impl Summary {

@@ -2,7 +2,6 @@
 
 use piccolo_resp::client::{Cause, ServerError};
 use piccolo_resp::value;
-use piccolo_schema::collection::CHUNK_BYTES_TARGET;
 
 use super::connection::RetryingConnection;
 use super::content::{Item, Read};
@@ -59,6 +58,15 @@ pub(crate) fn call_each(
     server.call_all(&requests.collect::<Vec<_>>())
 }
 
+/// The memory that each key takes, or a guess if the server does not tell.
+pub(crate) fn sizes(
+    server: &mut RetryingConnection,
+    keys: &[&[u8]],
+) -> Result<Vec<usize>, ImportError> {
+    let size = |reply: &[u8]| Some(value::integer(reply).map_or(64 << 10, |size| size as usize));
+    query(server, &[b"MEMORY", b"USAGE"], keys, size)
+}
+
 /// Sends idempotent writes, which may execute in any order.
 pub(crate) fn write(
     server: &mut RetryingConnection,
@@ -82,8 +90,7 @@ pub(crate) fn read(
     first: impl Fn(usize, usize) -> Vec<Read>,
     mut visit: impl FnMut(&mut RetryingConnection, &[(usize, Item<'_>)]) -> Result<(), ImportError>,
 ) -> Result<(), ImportError> {
-    let size = |reply: &[u8]| Some(value::integer(reply).map_or(64 << 10, |size| size as usize));
-    let sizes = query(server, &[b"MEMORY", b"USAGE"], keys, size)?;
+    let sizes = sizes(server, keys)?;
     // A stack, so that started keys are finished first and few reads hold a page of fields.
     let mut stack = Vec::new();
     for (at, size) in sizes.iter().enumerate() {
@@ -106,8 +113,8 @@ pub(crate) fn read(
 
 fn pop_pipeline(stack: &mut Vec<(usize, Read)>, sizes: &[usize]) -> Vec<(usize, Read)> {
     let mut bytes = 0;
-    let fitting = stack.iter().rev().take(PIPELINE_COMMANDS_MAX).take_while(|(at, _)| {
-        bytes += sizes[*at].min(CHUNK_BYTES_TARGET);
+    let fitting = stack.iter().rev().take(PIPELINE_COMMANDS_MAX).take_while(|(at, read)| {
+        bytes += read.reply_bytes(sizes[*at]).min(PIPELINE_REPLY_BYTES_TARGET);
         bytes <= PIPELINE_REPLY_BYTES_TARGET
     });
     stack.split_off(stack.len() - fitting.count())

@@ -1,22 +1,28 @@
 //! The commands that read a key of any type in bounded pages, and the parsing of their replies.
 
 use piccolo_command::hyperloglog_registers;
+use piccolo_rdb::bloom::Header;
 use piccolo_resp::{number, value};
-use piccolo_schema::collection::{CHUNK_BYTES_TARGET, CHUNK_ELEMENTS_TARGET, Kind, PageCursor};
+use piccolo_schema::collection::{
+    CHUNK_BYTES_TARGET, CHUNK_ELEMENTS_TARGET, CollectionType, Kind, PageCursor,
+};
 
+use super::pages::{filter_chunk_request, parse_filter_chunk};
 use super::socket::{Request, encode_command};
 use crate::import::digest::hash;
 
 /// A stream that exceeds one page may have long entries, so it is read in shorter pages.
 const LARGE_STREAM_PAGE_ENTRIES: usize = 32;
+/// Servers send a filter's layer in chunks of different sizes, which are all multiples of this.
+const FILTER_ITEM_BYTES: usize = 64 << 10;
 
 /// A part of a key's value, in a form that is the same on all servers.
 #[derive(Hash, Debug)]
 pub(crate) enum Item<'a> {
-    /// A range of a string or an element of a list, with its position.
+    /// A range of a string or a Bloom filter, or an element of a list, with its position.
     Positioned(usize, &'a [u8]),
-    /// The hash of a HyperLogLog's registers.
-    HyperLogLog(u64),
+    /// The hash of a HyperLogLog's registers, or of a Bloom filter's header.
+    Digest(u64),
     /// A member of a set, with the bits of its score if the set is sorted.
     Member(&'a [u8], Option<u64>),
     Field {
@@ -51,6 +57,11 @@ pub(crate) enum Read {
         offset: usize,
     },
     Page(Page),
+    FilterHeader,
+    FilterBits {
+        cursor: i64,
+        bytes_left: usize,
+    },
     /// The expiry times of these fields, which alternate with their values.
     FieldExpiry(Vec<Vec<u8>>),
     Entries {
@@ -78,7 +89,7 @@ pub(crate) struct Page {
 }
 
 impl Read {
-    /// The first reads of a key of about `bytes` bytes; none for an unknown type.
+    /// The first reads of a key of about `bytes` bytes; none for a document or an unknown type.
     pub(crate) fn first(type_name: &[u8], bytes: usize, has_field_expiry: bool) -> Vec<Self> {
         match (Kind::plain_named(type_name), type_name) {
             (Some(kind), _) => {
@@ -92,7 +103,19 @@ impl Read {
                     if is_large { LARGE_STREAM_PAGE_ENTRIES } else { CHUNK_ELEMENTS_TARGET };
                 vec![Self::Entries { start: b"-".into(), count }, Self::Counters, Self::Groups]
             }
+            _ if CollectionType::named(type_name) == Some(CollectionType::Bloom) => {
+                vec![Self::FilterHeader]
+            }
             _ => Vec::new(),
+        }
+    }
+
+    /// An estimate, for a key that takes `key_bytes` of memory.
+    pub(crate) fn reply_bytes(&self, key_bytes: usize) -> usize {
+        match self {
+            // Zeros take no memory in Piccolo.
+            Self::FilterBits { bytes_left, .. } => *bytes_left,
+            _ => key_bytes.min(CHUNK_BYTES_TARGET),
         }
     }
 
@@ -104,6 +127,8 @@ impl Read {
                 encode_command(&[b"GETRANGE", key, &text(*offset), &last])
             }
             Self::Page(page) => page.cursor.next_page_command(key, encode_command),
+            Self::FilterHeader => filter_chunk_request(key, 0),
+            Self::FilterBits { cursor, .. } => filter_chunk_request(key, *cursor),
             Self::FieldExpiry(strings) => field_expiry_request(key, strings),
             Self::Entries { start, count } => {
                 encode_command(&[b"XRANGE", key, start, b"+", b"COUNT", &text(*count)])
@@ -123,6 +148,10 @@ impl Read {
         match self {
             Self::Range { offset } => Some(parse_range(*offset, value::bulk(reply)?)),
             Self::Page(page) => parse_page(*page, reply),
+            Self::FilterHeader => parse_filter_header(reply),
+            Self::FilterBits { cursor, bytes_left } => {
+                parse_filter_bits(*cursor, *bytes_left, reply)
+            }
             Self::FieldExpiry(strings) => Some((parse_field_expiry(strings, reply)?, Vec::new())),
             Self::Entries { count, .. } => {
                 let entries: Vec<_> = value::array_items(reply)?.collect();
@@ -167,12 +196,38 @@ fn parse_range(offset: usize, bytes: &[u8]) -> (Vec<Item<'_>>, Vec<Read>) {
     let items = if offset == 0
         && let Some(registers) = hyperloglog_registers(bytes)
     {
-        vec![Item::HyperLogLog(hash(registers))]
+        vec![Item::Digest(hash(registers))]
     } else {
         vec![Item::Positioned(offset, bytes)]
     };
     let next = Read::Range { offset: offset + bytes.len() };
     (items, Vec::from_iter((bytes.len() == CHUNK_BYTES_TARGET).then_some(next)))
+}
+
+fn parse_filter_header(reply: &[u8]) -> Option<(Vec<Item<'_>>, Vec<Read>)> {
+    let (cursor, chunk) = parse_filter_chunk(reply)?;
+    let mut header = Header::decode(chunk)?;
+    // These have no effect, and depend on the server's settings and on how it rounds logarithms.
+    if header.has(Header::NON_SCALING) {
+        header.expansion = 0;
+    }
+    for layer in &mut header.layers {
+        layer.bits_per_item = 0.0;
+    }
+    let next = Read::FilterBits { cursor, bytes_left: header.bitmap_bytes() as usize };
+    Some((vec![Item::Digest(hash(header.encode()))], vec![next]))
+}
+
+fn parse_filter_bits(
+    start: i64,
+    bytes_left: usize,
+    reply: &[u8],
+) -> Option<(Vec<Item<'_>>, Vec<Read>)> {
+    let (cursor, chunk) = parse_filter_chunk(reply)?;
+    let parts = chunk.chunks(FILTER_ITEM_BYTES).zip((start as usize..).step_by(FILTER_ITEM_BYTES));
+    let bytes_left = bytes_left.saturating_sub(chunk.len());
+    let next = (cursor != 0 && bytes_left > 0).then_some(Read::FilterBits { cursor, bytes_left });
+    Some((parts.map(|(part, at)| Item::Positioned(at, part)).collect(), Vec::from_iter(next)))
 }
 
 fn parse_page(page: Page, reply: &[u8]) -> Option<(Vec<Item<'_>>, Vec<Read>)> {

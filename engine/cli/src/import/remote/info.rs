@@ -35,6 +35,10 @@ impl Info {
         self.field("piccolo_version").is_some()
     }
 
+    pub(crate) fn has_module(&self, name: &str) -> bool {
+        self.0.contains(&format!("\nmodule:name={name},"))
+    }
+
     /// How many databases a Piccolo node lets clients select.
     pub(crate) fn database_count(&self) -> usize {
         self.field("piccolo_databases").and_then(|it| it.parse().ok()).unwrap_or(Database::COUNT)

@@ -112,7 +112,7 @@ impl RdbFile {
             Reader::new(source, target.string_bytes_max()).map_err(|error| self.error(error))?;
         Ok(RdbReadPass {
             file: self,
-            reader: reader.with_streams(),
+            reader: reader.with_streams().with_modules(),
             progress: Progress::start(verb, self.bytes.unwrap_or(0)),
         })
     }
@@ -164,7 +164,11 @@ impl RdbReadPass<'_> {
                 return self.copy_elements(target.collection(&key, kind, entry.expiry));
             }
             Content::TooLong => SkipReason::TooLong(target.string_bytes_max()),
-            Content::Other(name) => SkipReason::Type(name.to_owned()),
+            Content::Other(name) => match self.reader.take_module() {
+                Some((key, Ok(value))) => return target.module(&key, &value, entry.expiry),
+                Some((_, Err(why))) => SkipReason::of_module(why, target.string_bytes_max()),
+                None => SkipReason::Type(name.to_owned()),
+            },
         };
         target.skip(reason);
         Ok(())

@@ -1,11 +1,13 @@
 //! One `SCAN` pass over the keys of one server.
 
+use piccolo_rdb::module::DocumentOrFilter;
 use piccolo_resp::value;
-use piccolo_schema::collection::{Kind, PageCursor};
+use piccolo_schema::collection::{CollectionType, Kind, PageCursor};
 use piccolo_schema::limits::KEY_BYTES_MAX;
 
-use super::field_expiry;
+use super::filters::{self, Filter};
 use super::stream::{self, DUMP_BYTES_MAX};
+use super::{documents, field_expiry};
 use crate::import::digest::{KeyspaceChecksum, hash};
 use crate::import::error::ImportError;
 use crate::import::keys::expiry::is_deferred;
@@ -15,7 +17,9 @@ use crate::import::progress::{Progress, unix_millis};
 use crate::import::remote::bulk;
 use crate::import::remote::connection::RetryingConnection;
 use crate::import::remote::info::Info;
-use crate::import::remote::pages::{parse_collection_page, parse_scan_reply};
+use crate::import::remote::pages::{
+    filter_chunk_request, parse_collection_page, parse_filter_chunk, parse_scan_reply,
+};
 use crate::import::remote::socket::{
     Request, encode_command, is_unavailable, is_wrong_type, status_or_error_text,
 };
@@ -59,6 +63,32 @@ pub(super) fn copy_database(
         progress.advance(keys.len(), keys.len() as u64);
         Ok(())
     })
+}
+
+/// The keys other than strings that are read together.
+#[derive(Default)]
+struct Batch<'k> {
+    collections: Vec<(&'k [u8], Kind, PageCursor)>,
+    /// Each with whether it is small enough for DUMP.
+    streams: Vec<(&'k [u8], bool)>,
+    documents: Vec<&'k [u8]>,
+    filters: Vec<&'k [u8]>,
+    bytes: usize,
+}
+
+impl<'k> Batch<'k> {
+    fn add(&mut self, key: &'k [u8], kind: CollectionType, known_size: Option<usize>) {
+        let size = known_size.unwrap_or(COLLECTION_BYTES_GUESS);
+        match kind {
+            CollectionType::Json => self.documents.push(key),
+            CollectionType::Bloom => self.filters.push(key),
+            CollectionType::Stream => {
+                self.streams.push((key, known_size.is_some_and(|it| it <= DUMP_BYTES_MAX)));
+            }
+            _ => self.collections.push((key, kind.layout(), PageCursor::new(kind.layout(), size))),
+        }
+        self.bytes += size.min(BATCH_BYTES_TARGET);
+    }
 }
 
 /// Reads keys that `SCAN` has listed at a source server, and hands them to the target.
@@ -126,33 +156,87 @@ impl<S: KeySink> SourceScan<'_, S> {
     fn copy_non_strings(&mut self, keys: &[&[u8]]) -> Result<(), ImportError> {
         let types = bulk::call_each(self.source, &[b"TYPE"], keys)?;
         let sizes = bulk::call_each(self.source, &[b"MEMORY", b"USAGE"], keys)?;
-        let (mut collections, mut streams, mut bytes) = (Vec::new(), Vec::new(), 0);
+        let mut batch = Batch::default();
         for ((&key, reply), size) in keys.iter().zip(types).zip(sizes) {
-            let known_size = value::integer(&size).map(|size| size as usize);
-            let size = known_size.unwrap_or(COLLECTION_BYTES_GUESS);
-            match (parse_collection_kind(&reply), reply.as_slice()) {
+            match (parse_collection_type(&reply), reply.as_slice()) {
                 (Some(kind), _) if self.fits_target_size_limits(key, 0) => {
-                    collections.push((key, kind, PageCursor::new(kind, size)));
-                    bytes += size.min(BATCH_BYTES_TARGET);
+                    batch.add(key, kind, value::integer(&size).map(|size| size as usize));
                 }
-                (_, b"+stream\r\n") if self.fits_target_size_limits(key, 0) => {
-                    streams.push((key, known_size.is_some_and(|it| it <= DUMP_BYTES_MAX)));
-                    bytes += size.min(BATCH_BYTES_TARGET);
-                }
-                (Some(_), _) | (_, b"+stream\r\n") => self.target.skip_as_too_long(),
+                (Some(_), _) => self.target.skip_as_too_long(),
                 // If it is a string now, it was recreated, and SCAN need not return new keys.
                 (_, b"+none\r\n" | b"+string\r\n") => self.target.skip(SkipReason::Expired),
                 (_, [b'+', ..]) => self.target.skip(SkipReason::Type(status_or_error_text(&reply))),
                 _ => return Err(self.source.unexpected_reply_error(&reply)),
             }
+            if batch.bytes >= BATCH_BYTES_TARGET {
+                self.copy_batch(&std::mem::take(&mut batch))?;
+            }
+        }
+        self.copy_batch(&batch)
+    }
+
+    fn copy_batch(&mut self, batch: &Batch<'_>) -> Result<(), ImportError> {
+        self.copy_collections(&batch.collections)?;
+        self.copy_streams(&batch.streams)?;
+        self.copy_documents(&batch.documents)?;
+        self.copy_filters(&batch.filters)
+    }
+
+    fn copy_documents(&mut self, keys: &[&[u8]]) -> Result<(), ImportError> {
+        let texts = documents::read(self.source, keys, self.target.string_bytes_max())?;
+        let reads = keys.iter().map(|&key| (key, encode_command(&[b"EXISTS", key])));
+        for ((key, text), timed) in keys.iter().zip(texts).zip(self.read_with_expiry(reads)?) {
+            match (text, timed) {
+                (Ok(text), Some((_, expiry))) => {
+                    self.digest.add((self.identity(key, expiry), hash(text.as_bytes())), expiry);
+                    self.target.module(key, &DocumentOrFilter::Document(text), expiry)?;
+                }
+                (_, None) => self.target.skip(SkipReason::Expired),
+                (Err(reason), _) => self.target.skip(reason),
+            }
+        }
+        Ok(())
+    }
+
+    /// Batches the bitmaps by the sizes in their headers, since zeros take no memory in Piccolo.
+    fn copy_filters(&mut self, keys: &[&[u8]]) -> Result<(), ImportError> {
+        let reads = keys.iter().map(|&key| (key, filter_chunk_request(key, 0)));
+        let (mut batch, mut bytes) = (Vec::new(), 0);
+        for (key, timed) in keys.iter().zip(self.read_with_expiry(reads)?) {
+            let Some((reply, expiry)) = timed.filter(|(it, _)| !bulk::is_gone(it)) else {
+                self.target.skip(SkipReason::Expired);
+                continue;
+            };
+            let first = parse_filter_chunk(&reply)
+                .ok_or_else(|| self.source.unexpected_reply_error(&reply))?;
+            match Filter::new(key, expiry, first) {
+                Ok(filter) => {
+                    bytes += filter.header.bitmap_bytes() as usize;
+                    batch.push(filter);
+                }
+                Err(why) => self.target.skip(SkipReason::Module(why.to_string())),
+            }
             if bytes >= BATCH_BYTES_TARGET {
-                self.copy_collections(&std::mem::take(&mut collections))?;
-                self.copy_streams(&std::mem::take(&mut streams))?;
+                self.copy_bitmaps(std::mem::take(&mut batch))?;
                 bytes = 0;
             }
         }
-        self.copy_collections(&collections)?;
-        self.copy_streams(&streams)
+        self.copy_bitmaps(batch)
+    }
+
+    fn copy_bitmaps(&mut self, mut batch: Vec<Filter<'_>>) -> Result<(), ImportError> {
+        filters::read_bitmaps(self.source, &mut batch)?;
+        for filter in batch {
+            let (key, expiry, header) = (filter.key, filter.expiry, filter.header.encode());
+            match filter.finish() {
+                Ok(filter) => {
+                    self.digest.add((self.identity(key, expiry), header, filter.bytes()), expiry);
+                    self.target.module(key, &filter, expiry)?;
+                }
+                Err(reason) => self.target.skip(reason),
+            }
+        }
+        Ok(())
     }
 
     /// Copies the streams, pipelining the DUMP of those that are marked as small.
@@ -218,7 +302,7 @@ impl<S: KeySink> SourceScan<'_, S> {
                 .ok_or_else(|| self.source.unexpected_reply_error(&reply))?;
             // A key that is deleted during the scan looks like one with no more elements.
             if strings.is_empty()
-                && parse_collection_kind(&self.source.call(&[b"TYPE", key])?) != Some(kind)
+                && parse_collection_type(&self.source.call(&[b"TYPE", key])?) != Some(kind.into())
             {
                 break;
             }
@@ -288,8 +372,8 @@ impl<S: KeySink> SourceScan<'_, S> {
 }
 
 /// The collection type in a reply to `TYPE`.
-fn parse_collection_kind(reply: &[u8]) -> Option<Kind> {
-    Kind::plain_named(reply.strip_prefix(b"+")?.trim_ascii_end())
+fn parse_collection_type(reply: &[u8]) -> Option<CollectionType> {
+    CollectionType::named(reply.strip_prefix(b"+")?.trim_ascii_end())
 }
 
 /// The fields and values in a page of a hash; nothing for another type, or for an error.

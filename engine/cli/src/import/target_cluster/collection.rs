@@ -13,7 +13,7 @@ use crate::import::progress::unix_millis;
 use crate::import::remote::socket::{Request, encode_command};
 
 /// Maximum size of an element (a field with its value): a transaction's 64 MiB, less overhead.
-const ELEMENT_BYTES_MAX: usize = 63 << 20;
+pub(super) const ELEMENT_BYTES_MAX: usize = 63 << 20;
 
 /// How far the target's clock may be ahead when it lets imported fields expire.
 const CLOCK_SKEW_MILLIS_MAX: u64 = 1000;

@@ -1,0 +1,145 @@
+//! Rewrites the `JSON.*` and `BF.*` commands whose effect depends on the source's module or its
+//! settings. Modules replicate their commands as clients have sent them.
+
+use piccolo_resp::value;
+
+use super::decoder::Words;
+use super::translate::{is, owned};
+use crate::import::error::ImportError;
+use crate::import::remote::connection::RetryingConnection;
+use crate::import::remote::content::property;
+use crate::import::remote::info::Info;
+
+/// The options of a new filter, with the settings that give their defaults.
+const FILTER_SETTINGS: [(&str, &str); 3] = [
+    ("CAPACITY", "bf-initial-size"),
+    ("ERROR", "bf-error-rate"),
+    ("EXPANSION", "bf-expansion-factor"),
+];
+
+/// Valkey's `JSON.DEL`, which keeps a document that it has emptied.
+const DELETE_BELOW_ROOT: &str = "
+    local kind, time = redis.call('JSON.TYPE', KEYS[1]), redis.call('PEXPIRETIME', KEYS[1])
+    local empty = (type(kind) == 'table' and kind.ok or kind) == 'array' and '[]' or '{}'
+    if redis.call('JSON.DEL', KEYS[1], ARGV[1]) > 0
+        and redis.call('JSON.SET', KEYS[1], '$', empty, 'NX') and time > 0 then
+        redis.call('PEXPIREAT', KEYS[1], time)
+    end";
+
+/// How the modules of one master differ from Piccolo.
+#[derive(Default)]
+pub(super) struct SourceModules {
+    has_valkey_json: bool,
+    /// Options of `BF.INSERT` with their default values.
+    filter_defaults: Vec<(&'static str, Vec<u8>)>,
+}
+
+impl SourceModules {
+    /// A source that refuses `CONFIG` is assumed to have the default settings.
+    pub(super) fn fetch(source: &mut RetryingConnection) -> Result<Self, ImportError> {
+        let info = Info::fetch(source)?;
+        let mut modules = Self { has_valkey_json: info.has_module("json"), ..Self::default() };
+        if info.has_module("bf") {
+            let reply = source.call(&[b"CONFIG", b"GET", b"bf-*"])?;
+            let read =
+                |(option, name)| Some((option, value::bulk(property(&reply, name)?)?.into()));
+            modules.filter_defaults = FILTER_SETTINGS.into_iter().filter_map(read).collect();
+        }
+        Ok(modules)
+    }
+
+    /// The commands that have the effect which `words` had at the source.
+    pub(super) fn rewrite(&self, mut words: Words) -> Vec<Words> {
+        match (&words[0][..], &words[1..]) {
+            // A full filter's refusal is replicated too. BF.INSERT reports it without failing.
+            (b"BF.ADD" | b"BF.MADD", [key, ..]) => {
+                let start = owned(&[b"BF.INSERT", key, b"ITEMS"]);
+                words.splice(..2, start);
+                self.add_defaults(&mut words, 2);
+            }
+            (b"BF.INSERT", [_, ..]) => self.add_defaults(&mut words, 2),
+            (b"BF.RESERVE", [_, _, _]) => self.add_defaults(&mut words, 4),
+            (name, _) if self.has_valkey_json && name.starts_with(b"JSON.") => {
+                return from_valkey(words);
+            }
+            _ => {}
+        }
+        vec![words]
+    }
+
+    /// Inserts the defaults at index `at`, where the client's own options still override them.
+    fn add_defaults(&self, words: &mut Words, at: usize) {
+        let mut options = words[at..].iter().take_while(|it| !is(it, "ITEMS"));
+        if options.any(|it| is(it, "NOCREATE")) {
+            return;
+        }
+        let takes_all = words[0] == b"BF.INSERT";
+        let defaults = self.filter_defaults.iter().filter(|it| takes_all || it.0 == "EXPANSION");
+        words.splice(
+            at..at,
+            defaults.flat_map(|(option, value)| [Vec::from(*option), value.clone()]),
+        );
+    }
+}
+
+fn from_valkey(words: Words) -> Vec<Words> {
+    let is_root = |path: &[u8]| matches!(path, b"$" | b".");
+    match (&words[0][..], &words[1..]) {
+        // Replacing a whole document removes its TTL.
+        (b"JSON.SET" | b"JSON.MSET", arguments) => {
+            let replaced = arguments.as_chunks().0.iter().filter(|[_, path, _]| is_root(path));
+            let mut commands: Vec<_> =
+                replaced.map(|[key, ..]| owned(&[b"PERSIST", key])).collect();
+            commands.push(words);
+            commands
+        }
+        (b"JSON.DEL" | b"JSON.FORGET", [key, path]) if !is_root(path) => {
+            vec![owned(&[b"EVAL", DELETE_BELOW_ROOT.as_bytes(), b"1", key, path])]
+        }
+        _ => vec![words],
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn rewritten(modules: &SourceModules, line: &str) -> String {
+        let commands = modules.rewrite(line.split(' ').map(Vec::from).collect());
+        String::from_utf8(commands.concat().join(&b' '))
+            .unwrap()
+            .replace(DELETE_BELOW_ROOT, "script")
+    }
+
+    #[test]
+    fn a_new_filter_gets_the_defaults_of_the_source() {
+        let filter_defaults = vec![("CAPACITY", "7".into()), ("EXPANSION", "4".into())];
+        let modules = SourceModules { filter_defaults, ..SourceModules::default() };
+        for (line, expected) in [
+            ("BF.ADD k nocreate", "BF.INSERT k CAPACITY 7 EXPANSION 4 ITEMS nocreate"),
+            (
+                "BF.INSERT k capacity 9 items a",
+                "BF.INSERT k CAPACITY 7 EXPANSION 4 capacity 9 items a",
+            ),
+            ("BF.INSERT k nocreate items a", "BF.INSERT k nocreate items a"),
+            ("BF.RESERVE k 0.1 9", "BF.RESERVE k 0.1 9 EXPANSION 4"),
+            ("BF.RESERVE k 0.1 9 NONSCALING", "BF.RESERVE k 0.1 9 NONSCALING"),
+        ] {
+            assert_eq!(rewritten(&modules, line), expected);
+        }
+    }
+
+    #[test]
+    fn json_commands_are_rewritten_only_for_valkey() {
+        let valkey = SourceModules { has_valkey_json: true, ..SourceModules::default() };
+        for (line, expected) in [
+            ("JSON.SET k . 1 XX", "PERSIST k JSON.SET k . 1 XX"),
+            ("JSON.MSET a $.x 1 b $ 2", "PERSIST b JSON.MSET a $.x 1 b $ 2"),
+            ("JSON.DEL k $.x", "EVAL script 1 k $.x"),
+            ("JSON.DEL k $", "JSON.DEL k $"),
+        ] {
+            assert_eq!(rewritten(&valkey, line), expected);
+            assert_eq!(rewritten(&SourceModules::default(), line), line);
+        }
+    }
+}

@@ -1,0 +1,136 @@
+//! Writes a JSON document or a Bloom filter to the target: with one RESTORE if it is small, and
+//! otherwise with the commands of its type.
+
+use piccolo_rdb::bloom::Header;
+use piccolo_rdb::module::DocumentOrFilter;
+use piccolo_resp::client::{Cause, ServerError};
+use piccolo_schema::collection::{CHUNK_BYTES_TARGET, CollectionType};
+
+use super::Target;
+use super::collection::ELEMENT_BYTES_MAX;
+use super::stream::StreamSupport;
+use crate::import::error::ImportError;
+use crate::import::keys::KeySink as _;
+use crate::import::keys::summary::SkipReason;
+use crate::import::progress::unix_millis;
+use crate::import::remote::socket::{Request, encode_command};
+
+/// Why the target cannot store this type, if it cannot. Asks once, with a read of `key`.
+pub(crate) fn refusal(
+    target: &mut Target,
+    key: &[u8],
+    kind: CollectionType,
+) -> Result<Option<SkipReason>, ImportError> {
+    let (probe, module): (&[&[u8]], _) = match kind {
+        CollectionType::Json => (&[b"JSON.TYPE", key], "load a JSON module there"),
+        // Valkey's module, which has other filters, lacks this command.
+        _ => (&[b"BF.SCANDUMP", key, b"0"], "load RedisBloom there"),
+    };
+    if !target.stores_type.contains_key(kind.name()) {
+        let error = ServerError::of_reply(&target.connection.call(probe)?);
+        let is_missing = matches!(error, Some(ServerError::Generic(it)) if it != Cause::NoSuchKey);
+        target.stores_type.insert(kind.name(), !is_missing);
+    }
+    let is_piccolo = target.info_at_start.is_piccolo();
+    let advice = if is_piccolo { "upgrade all of its nodes to 0.5.0 or later" } else { module };
+    Ok((!target.stores_type[kind.name()]).then_some(SkipReason::NotInTarget(kind.name(), advice)))
+}
+
+/// Replaces the key, and counts it as imported or skipped.
+pub(super) fn write(
+    target: &mut Target,
+    key: &[u8],
+    value: &DocumentOrFilter,
+    expiry: Option<i64>,
+) -> Result<(), ImportError> {
+    if let Some(reason) = refusal(target, key, value.collection_type())? {
+        target.skip(reason);
+        return Ok(());
+    }
+    let (bytes, time) = (key.len() + value.bytes().len(), expiry.unwrap_or(0).to_string());
+    if bytes <= CHUNK_BYTES_TARGET
+        && !matches!(StreamSupport::of(target, key)?, StreamSupport::Refused(_))
+        && let payload = value.to_payload()
+        && payload.len() <= target.string_bytes_max
+    {
+        let words = [b"RESTORE", key, time.as_bytes(), &payload, b"REPLACE", b"ABSTTL"];
+        return target.queue_key_write(encode_command(&words), bytes, expiry.is_some());
+    }
+    let skip_reason = match value {
+        DocumentOrFilter::Document(text) => write_document(target, key, text.as_bytes(), expiry)?,
+        DocumentOrFilter::Filter(header, bitmap) => {
+            write_filter(target, key, header, bitmap, expiry)?
+        }
+    };
+    target.summary.bytes += if skip_reason.is_none() { bytes as u64 } else { 0 };
+    target.finish_key(skip_reason, expiry.is_some())
+}
+
+fn write_document(
+    target: &mut Target,
+    key: &[u8],
+    text: &[u8],
+    expiry: Option<i64>,
+) -> Result<Option<SkipReason>, ImportError> {
+    let set = [b"JSON.SET", key, b".", text];
+    if text.len() <= ELEMENT_BYTES_MAX {
+        return target.write_now(replacement(&set, expiry)).map(|_| None);
+    }
+    // It is too long for a transaction.
+    target.write_now(encode_command(&[b"DEL", key]))?;
+    target.write_now(encode_command(&set))?;
+    if let Some(at) = expiry {
+        target.write_now(encode_command(&[b"PEXPIREAT", key, at.to_string().as_bytes()]))?;
+    }
+    Ok(None)
+}
+
+fn write_filter(
+    target: &mut Target,
+    key: &[u8],
+    header: &Header,
+    bitmap: &[u8],
+    expiry: Option<i64>,
+) -> Result<Option<SkipReason>, ImportError> {
+    let (encoded, chunk_bytes) = (header.encode(), CHUNK_BYTES_TARGET.min(target.string_bytes_max));
+    if encoded.len() > chunk_bytes {
+        return Ok(Some(SkipReason::TooLong(target.string_bytes_max)));
+    }
+    target.write_now(replacement(&[b"BF.LOADCHUNK", key, b"1", &encoded], expiry))?;
+    target.incomplete_key = Some(key.into());
+    let layers = header.layer_ranges().map(|(_, it)| &bitmap[it.start as usize..it.end as usize]);
+    let mut cursor = 1;
+    for chunk in layers.flat_map(|layer| layer.chunks(chunk_bytes)) {
+        cursor += chunk.len();
+        if chunk.iter().all(|byte| *byte == 0) {
+            continue;
+        }
+        let request = encode_command(&[b"BF.LOADCHUNK", key, cursor.to_string().as_bytes(), chunk]);
+        match target.write_now(request) {
+            Err(ImportError::Refused(_, why))
+                if ServerError::of(&why) == ServerError::Generic(Cause::NoSuchKey) =>
+            {
+                let has_expired = expiry.is_some_and(|at| at <= unix_millis());
+                return Ok(Some(if has_expired {
+                    SkipReason::Expired
+                } else {
+                    SkipReason::LostByTarget
+                }));
+            }
+            outcome => drop(outcome?),
+        }
+    }
+    Ok(None)
+}
+
+/// A transaction that replaces the key of the command `create`, so that it can be repeated.
+fn replacement(create: &[&[u8]], expiry: Option<i64>) -> Request {
+    let (key, mut request) = (create[1], encode_command(&[b"MULTI"]));
+    request.push(&[b"DEL", key]);
+    request.push(create);
+    if let Some(at) = expiry {
+        request.push(&[b"PEXPIREAT", key, at.to_string().as_bytes()]);
+    }
+    request.push(&[b"EXEC"]);
+    request
+}
