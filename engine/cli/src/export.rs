@@ -8,6 +8,7 @@ mod collection;
 mod encoder;
 mod file;
 mod list;
+mod module;
 mod renames;
 pub(crate) mod replay;
 mod report;

@@ -38,7 +38,8 @@ impl<'a> Collection<'a> {
     pub(super) fn new(kind: CollectionType, directory: &'a Path) -> Self {
         Self {
             kind,
-            in_memory: Some(Tables::new()),
+            // A filter's blocks have to be sorted.
+            in_memory: (kind != CollectionType::Bloom).then(Tables::new),
             list: List::new(directory),
             operations: Sorter::new(directory),
             range_removal_count: 0,

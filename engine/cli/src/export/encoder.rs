@@ -5,15 +5,18 @@ use std::path::Path;
 
 use piccolo_command::{luau_extension_line, server_global_line};
 use piccolo_rdb::encode::{self, ExpiringHash};
+use piccolo_rdb::module::{VALUE_TYPE, write_document, write_filter};
 use piccolo_rdb::stream::{Idempotence, State};
 use piccolo_rdb::{Format, Writer};
 use piccolo_schema::time::UnixMillis;
-use piccolo_store::collection::{Element, Kind};
+use piccolo_store::collection::{CollectionType, Element, Kind};
 
 use super::ExportFlags;
 use super::collection::Collection;
+use super::module::{is_too_deep_for_redis, read_document, read_filter};
 use super::replay::{Key, Value};
 use super::report::{Droppable, Obstacle, Report};
+use super::spool::Spool;
 use super::stream::StreamEncoder;
 
 /// The file is useless once the report has a refusal, but the other keys are still checked.
@@ -57,8 +60,12 @@ impl<'a, W: Write> Encoder<'a, W> {
         match value {
             _ if key.expires.is_some_and(|at| at <= self.now) => Ok(()),
             Value::String { bytes, meta } => self.add_string(key, &bytes, !meta.is_empty()),
-            Value::Collection(mut it) if it.kind == Kind::Stream => self.add_stream(key, &mut it),
-            Value::Collection(mut it) => self.add_collection(key, &mut it),
+            Value::Collection(mut it) => match it.kind {
+                CollectionType::Stream => self.add_stream(key, &mut it),
+                CollectionType::Json => self.add_document(key, &mut it),
+                CollectionType::Bloom => self.add_filter(key, &mut it),
+                _ => self.add_collection(key, &mut it),
+            },
         }
     }
 
@@ -75,6 +82,38 @@ impl<'a, W: Write> Encoder<'a, W> {
         self.start_key(key, self.flags.format().type_code(None))?;
         self.out.write_all(&length)?;
         self.out.write_all(bytes)
+    }
+
+    fn add_document(&mut self, key: Key<'_>, document: &mut Collection<'_>) -> io::Result<()> {
+        let elements = read_document(document)?;
+        if elements.is_empty() {
+            return Ok(());
+        }
+        let root = piccolo_json::Value::root(&elements);
+        if self.drops(Droppable::JsonType) {
+            return self.add_string(key, &root.text(), false);
+        }
+        if self.flags.format() != Format::Valkey9 && is_too_deep_for_redis(root) {
+            self.report.refuse(key, Obstacle::DeepJson);
+        }
+        self.report.has_documents = true;
+        self.start_key(key, VALUE_TYPE.code)?;
+        write_document(&root.text(), &mut self.out)
+    }
+
+    fn add_filter(&mut self, key: Key<'_>, filter: &mut Collection<'_>) -> io::Result<()> {
+        if self.drops(Droppable::BloomFilters) {
+            return Ok(());
+        }
+        if self.flags.format() == Format::Valkey9 {
+            self.report.refuse(key, Obstacle::BloomFilter);
+            return Ok(());
+        }
+        let mut bitmap = Spool::new(self.directory);
+        let Some(header) = read_filter(filter, &mut bitmap)? else { return Ok(()) };
+        self.report.has_filters = true;
+        self.start_key(key, VALUE_TYPE.code)?;
+        write_filter(&header, &mut self.out, |range, out| bitmap.copy_to(range, out))
     }
 
     /// Takes two passes, because the type and the count precede the elements.

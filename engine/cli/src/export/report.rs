@@ -23,6 +23,10 @@ pub(super) enum Droppable {
     IdempotentIds,
     /// All function libraries
     Functions,
+    /// The type of JSON documents; each becomes a string with its text
+    JsonType,
+    /// All Bloom filters
+    BloomFilters,
 }
 
 /// A property of a key or library that keeps it from being written as it is.
@@ -35,6 +39,8 @@ pub(super) enum Obstacle {
     Idempotence,
     UnnamedIdempotentIds,
     Released,
+    BloomFilter,
+    DeepJson,
     UnportableString,
     LuauSyntax,
     ServerGlobal,
@@ -63,6 +69,12 @@ impl Obstacle {
             Self::Released => {
                 ["with entries released by XNACK", "use --format redis-8.8, or claim them"]
             }
+            Self::DeepJson => {
+                ["with JSON of 128 levels", "use --format valkey-9.1, or --drop json-type"]
+            }
+            Self::BloomFilter => {
+                ["with a Bloom filter", "use a --format of Redis, or --drop bloom-filters"]
+            }
             Self::UnportableString => {
                 ["in a form that is also safe for newer servers", "name the server with --format"]
             }
@@ -84,6 +96,8 @@ pub(super) struct Report {
     pub(super) dropped: BTreeMap<Droppable, usize>,
     pub(super) resets_active_times: bool,
     pub(super) needs_redis_7: bool,
+    pub(super) has_documents: bool,
+    pub(super) has_filters: bool,
     /// The number of keys or libraries with each obstacle, and the first of them.
     refused: BTreeMap<Obstacle, (usize, String)>,
 }
@@ -128,7 +142,18 @@ impl fmt::Display for Report {
                 Droppable::FieldTtls => writeln!(out, "dropped the field TTLs of {keys}"),
                 Droppable::IdempotentIds => writeln!(out, "dropped the idempotent ids of {keys}"),
                 Droppable::Functions => writeln!(out, "dropped {}", libraries(count)),
+                Droppable::JsonType => writeln!(out, "wrote the JSON of {keys} as strings"),
+                Droppable::BloomFilters => writeln!(out, "dropped {keys} with a Bloom filter"),
             }?;
+        }
+        if self.has_documents {
+            writeln!(out, "note: the server needs a JSON module, unless you add --drop json-type")?;
+        }
+        if self.has_filters {
+            writeln!(
+                out,
+                "note: the server needs RedisBloom, unless you add --drop bloom-filters"
+            )?;
         }
         if self.library_count > 0 {
             writeln!(
