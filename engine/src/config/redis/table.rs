@@ -14,6 +14,8 @@ pub(super) const LISTS: &str = "bind client-output-buffer-limit latency-tracking
 pub(super) const SECRETS: &str = "masterauth primaryauth requirepass requirepass-alternate \
     tls-client-key-file-pass tls-key-file-pass user";
 
+const FILTER_ADVICE: &str = "remove this, and create each filter with BF.RESERVE";
+
 /// Other names for directives of [`TABLE`].
 const ALIASES: [(&str, &str); 5] = [
     ("commandlog-execution-slower-than", "slowlog-log-slower-than"),
@@ -75,12 +77,14 @@ pub(super) const TABLE: &[(&str, Effect)] = &[
     ("tls-ca-cert-dir tls-ca-cert-file", Combined(Some("tls-ca"))),
     ("tls-cert-file tls-port", Combined(Some("tls-cert"))),
     ("tls-key-file tls-key-file-pass", Combined(Some("tls-key"))),
-    ("appenddirname appendfilename daemonize databases dbfilename include logfile pidfile \
-      supervised tls-ciphers tls-ciphersuites tls-protocols", Combined(None)),
+    ("appenddirname appendfilename daemonize databases dbfilename include loadmodule logfile \
+      pidfile supervised tls-ciphers tls-ciphersuites tls-protocols", Combined(None)),
 
     ("enable-debug-command", differs("no", "there is no DEBUG command")),
     ("enable-module-command", differs("no", "modules cannot be loaded")),
     ("enable-protected-configs", differs("no", "CONFIG SET never changes a path")),
+    ("json.max-document-size", differs("0", "proto-max-bulk-len limits a document")),
+    ("json.max-path-limit", differs("128", "a document has at most 128 levels")),
     ("lua-enable-deprecated-api lua-enable-insecure-api",
         differs("no", "scripts lack getfenv, setfenv and newproxy")),
     ("maxmemory-clients", differs("0", "the clients' memory budget follows from maxmemory")),
@@ -104,8 +108,9 @@ pub(super) const TABLE: &[(&str, Effect)] = &[
         with `piccolo import --follow`")),
     ("socket-mark-id", refused("0", "remove this, and let the firewall match the port")),
     ("unixsocketgroup", refused("", "put the socket into a setgid directory of that group")),
-    ("loadmodule", Refused { unless: None, advice: "there is no module API: remove this, if the \
-        application does not use the module" }),
+    ("bf-error-rate", refused("0.01", FILTER_ADVICE)),
+    ("bf-expansion-factor", refused("2", FILTER_ADVICE)),
+    ("bf-initial-size", refused("100", FILTER_ADVICE)),
     ("sentinel", Refused { unless: None, advice: "nodes fail over by themselves and answer \
         Sentinel clients: run `piccolo serve --sentinel-port 26379`" }),
 
@@ -170,6 +175,9 @@ pub(super) const TABLE: &[(&str, Effect)] = &[
       io-threads-always-active min-io-threads-avoid-copy-reply \
       min-string-size-avoid-copy-reply min-string-size-avoid-copy-reply-threaded \
       prefetch-batch-max-size server-cpulist server_cpulist", Irrelevant),
+    // Cuckoo filters, which the Bloom module of Redis also has.
+    ("cf-bucket-size cf-expansion-factor cf-initial-size cf-max-expansions cf-max-iterations",
+        Irrelevant),
     // Diagnostics and the rest.
     ("always-show-logo commandlog-large-reply-max-len commandlog-large-request-max-len \
       commandlog-reply-larger-than commandlog-request-larger-than crash-log-enabled \

@@ -55,6 +55,9 @@ const DEFAULT_FLAGS: [&str; 5] = [
 /// The directives that CONFIG GET reports as they are written.
 const REPORTED: &str = "appendonly daemonize logfile loglevel pidfile supervised";
 
+/// The files of the modules whose commands are built in, without `lib` and extensions.
+const BUILT_IN_MODULES: &str = "json rejson redisjson redisbloom rebloom valkey_bloom";
+
 /// Everything that a configuration of Redis asks for.
 #[derive(Debug)]
 pub(crate) struct Translation {
@@ -104,6 +107,7 @@ pub(crate) fn translate(
         notes: Notes::default(),
     };
     translator.follow_table()?;
+    translator.check_modules()?;
     let port = translator.set_listeners()?;
     let files = translator.set_persistence(port)?;
     translator.set_users()?;
@@ -180,6 +184,26 @@ impl<'a> Translator<'a> {
                 }
                 _ => {}
             }
+        }
+        Ok(())
+    }
+
+    /// Goes by the name of each file, which need not exist.
+    fn check_modules(&mut self) -> Result<(), Refusal> {
+        for directive in self.each("loadmodule") {
+            let line = directive.values.join(" ");
+            let (path, arguments) = line.split_once(".so ").unwrap_or((line.as_str(), ""));
+            let name = path.rsplit('/').next().and_then(|file| file.split(['.', '-']).next());
+            if !name.is_some_and(|it| is_among(BUILT_IN_MODULES, it.trim_start_matches("lib"))) {
+                return Err(directive.refuse(
+                    "not supported: only JSON and Bloom filters are built in: remove this, if the \
+                     application does not use the module",
+                ));
+            }
+            if !arguments.is_empty() {
+                self.warn(directive, "the module is built in, and its arguments have no effect");
+            }
+            self.notes.irrelevant.insert(directive.name.clone());
         }
         Ok(())
     }
