@@ -91,3 +91,27 @@ impl SlotTable {
         fn uses(&self, hash: u64, key: &[u8]) -> Option<u8> = Self::use_count;
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use piccolo_schema::ids::Version;
+
+    use super::record::{NotARecord, read, take_next};
+    use crate::collection::CollectionType;
+    use crate::records;
+
+    #[test]
+    fn a_module_type_is_refused_and_the_others_are_written_as_they_were_read() {
+        for &kind in CollectionType::ALL {
+            let (mut bytes, mut copy, version) = (Vec::new(), Vec::new(), Version::ZERO);
+            let alter = records::Alter { key: b"k", kind, operations: b"", expires: None, version };
+            records::Record::Alter(alter).write(&mut bytes);
+            if kind.is_module_type() {
+                assert_eq!(read(&bytes), Err(NotARecord));
+            } else {
+                take_next(&mut &bytes[..]).unwrap().unwrap().1.write(&mut copy);
+                assert_eq!(copy, bytes);
+            }
+        }
+    }
+}

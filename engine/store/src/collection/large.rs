@@ -260,6 +260,9 @@ impl LargeCollection {
                 if index == elements.len() =>
             {
                 elements.push(End::Back, Element::without_value(name));
+                if self.kind == CollectionType::Json {
+                    elements.drop_spare_at(End::Back);
+                }
             }
             Operation::Insert(index, name) => {
                 elements.insert_or_replace(

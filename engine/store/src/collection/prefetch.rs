@@ -2,6 +2,7 @@
 
 use smallvec::SmallVec;
 
+use super::kind::CollectionType;
 use super::owned::SmallOrLarge;
 use super::spare::End;
 use crate::SlotTable;
@@ -40,7 +41,7 @@ fn prefetch_values(values: &[&OutOfLine]) {
     let mut lists = Group::new();
     for value in values {
         let OutOfLine::Collection([first_byte], Some(collection)) = value else { continue };
-        let is_list = super::small::has_list_layout(*first_byte);
+        let is_list = super::kind_from_first_byte(*first_byte) == Some(CollectionType::List);
         match collection {
             SmallOrLarge::Small(small) if is_list => {
                 prefetch_slice(small.spare.around(&small.buffer, End::Front));

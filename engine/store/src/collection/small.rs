@@ -41,12 +41,6 @@ pub(crate) fn kind_from_first_byte(first: u8) -> Option<CollectionType> {
     CollectionType::of_number(first & (EXPIRING_FIELDS_FLAG - 1))
 }
 
-/// Whether that byte is of a type with the layout of a list.
-#[inline]
-pub(super) fn has_list_layout(first: u8) -> bool {
-    kind_from_first_byte(first).is_some_and(|it| it.layout() == Kind::List)
-}
-
 /// The encoding of an empty small collection: only its header.
 pub(super) fn empty_packed(kind: CollectionType) -> Vec<u8> {
     vec![kind as u8, 0]

@@ -91,9 +91,10 @@ impl SmallBuffer {
         }
     }
 
+    /// A document does not count: it is not edited at its ends, so spare capacity would be wasted.
     #[inline]
     fn is_list(&self) -> bool {
-        small::has_list_layout(self.packed()[0])
+        small::kind_from_first_byte(self.packed()[0]) == Some(CollectionType::List)
     }
 
     /// Replaces the elements at these indices, as far as they exist, if the list stays small.

@@ -83,24 +83,3 @@ pub fn take_next<'a>(bytes: &mut &'a [u8]) -> Result<Option<(Database, Record<'a
 pub fn read(bytes: &[u8]) -> Result<Option<(Record<'_>, &[u8])>, NotARecord> {
     records::read(bytes)?.map(|(record, rest)| Ok((Record::of(record)?, rest))).transpose()
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::collection::CollectionType;
-
-    #[test]
-    fn a_module_type_is_refused_and_the_others_are_written_as_they_were_read() {
-        for &kind in CollectionType::ALL {
-            let (mut bytes, mut copy, version) = (Vec::new(), Vec::new(), Version::ZERO);
-            let alter = records::Alter { key: b"k", kind, operations: b"", expires: None, version };
-            records::Record::Alter(alter).write(&mut bytes);
-            if kind.is_module_type() {
-                assert_eq!(read(&bytes), Err(NotARecord));
-            } else {
-                take_next(&mut &bytes[..]).unwrap().unwrap().1.write(&mut copy);
-                assert_eq!(copy, bytes);
-            }
-        }
-    }
-}

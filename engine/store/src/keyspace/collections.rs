@@ -282,4 +282,6 @@ impl Keyspace<'_> {
 #[cfg(test)]
 mod in_place_tests;
 #[cfg(test)]
+mod module_type_tests;
+#[cfg(test)]
 mod tests;
