@@ -203,8 +203,19 @@ impl Copies {
 }
 
 /// `VALUE.GET key [key ...]`: replies with the dump of each key, or with null if they are too large
-/// to transfer.
+/// to transfer. It never sends a module type, which release 0.4.0 would take for an absent key.
+/// Later coordinators read those with a [`transfer`].
 pub(crate) fn get_values(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
+    let module_type = (1..args.len()).find_map(|index| {
+        let entry = keyspace.inspect(key_at(args, keyspace, index))?;
+        entry.collection_type().filter(|it| it.is_module_type())
+    });
+    if let Some(kind) = module_type {
+        return match keyspace.check_type_allowed(kind) {
+            Ok(()) => reply.null(),
+            Err(error) => BadArgument::from(error).write(reply),
+        };
+    }
     let mut budget = TransferSize::MAX;
     let dump = |index| {
         let key = key_at(args, keyspace, index);

@@ -40,6 +40,7 @@ pub(super) struct Relocated<'a> {
     replaced: SlotSet,
     rewritten: Option<Reader>,
     pub(super) counts: KeyCounts,
+    original_has_module_types: bool,
 }
 
 impl<'a> Relocated<'a> {
@@ -52,7 +53,7 @@ impl<'a> Relocated<'a> {
         now: UnixMillis,
     ) -> Result<Self, BackupError> {
         let (mut replaced, mut counts) = (SlotSet::default(), KeyCounts::default());
-        let mut must_rewrite = !selection.is_all();
+        let (mut must_rewrite, mut original_has_module_types) = (!selection.is_all(), false);
         for &slot in original.manifest.blocks.keys() {
             let mut counter = KeyCounter::new(now);
             visit_records(original, slot, |kind, database, record| {
@@ -63,6 +64,7 @@ impl<'a> Relocated<'a> {
                 } else {
                     counter.add(database, record);
                 }
+                original_has_module_types |= record.has_module_type();
                 // The target may be too old for a range removal.
                 must_rewrite |= moves || record.needs_release_0_5() && !record.has_module_type();
             })?;
@@ -71,7 +73,13 @@ impl<'a> Relocated<'a> {
             }
         }
         if replaced.is_empty() {
-            return Ok(Self { original, replaced, rewritten: None, counts });
+            return Ok(Self {
+                original,
+                replaced,
+                rewritten: None,
+                counts,
+                original_has_module_types,
+            });
         }
         let mut counter = KeyCounter::new(now);
         match rewrite(original, &replaced, locator, selection, &mut counter) {
@@ -81,13 +89,39 @@ impl<'a> Relocated<'a> {
                      during the backup, and expired keys may count as restored"
                 ));
                 counts.live = (original.manifest.key_count as usize).saturating_sub(counts.expired);
-                Ok(Self { original, replaced: SlotSet::default(), rewritten: None, counts })
+                Ok(Self {
+                    original,
+                    replaced: SlotSet::default(),
+                    rewritten: None,
+                    counts,
+                    original_has_module_types,
+                })
             }
             rewritten => {
                 counts += counter.counts;
-                Ok(Self { original, replaced, rewritten: Some(rewritten?), counts })
+                Ok(Self {
+                    original,
+                    replaced,
+                    rewritten: Some(rewritten?),
+                    counts,
+                    original_has_module_types,
+                })
             }
         }
+    }
+
+    /// Whether the target gets a JSON document or a Bloom filter.
+    pub(super) fn has_module_types(&self) -> Result<bool, BackupError> {
+        let mut is_found = false;
+        for slot in Slot::all().filter(|_| self.original_has_module_types) {
+            for reader in self.readers(slot) {
+                visit_records(reader, slot, |_, _, it| is_found |= it.has_module_type())?;
+            }
+            if is_found {
+                break;
+            }
+        }
+        Ok(is_found)
     }
 
     /// The blocks of a slot of the target, in order.

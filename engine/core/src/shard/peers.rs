@@ -156,6 +156,11 @@ impl Peers {
         peer.is_some_and(|peer| peer.ordinary_link.is_open && !has(peer.features, feature))
     }
 
+    /// As [`Self::lacks`], also after the link has closed.
+    pub(crate) fn is_known_to_lack(&self, id: NodeId, feature: u64) -> bool {
+        self.nodes.find(id).is_some_and(|it| it.features != 0 && !has(it.features, feature))
+    }
+
     /// Whether a peer's handshake shows that it cannot read a request. The simulator sends it
     /// anyway, so that a sender which has not asked for the feature is found.
     #[inline]

@@ -16,6 +16,7 @@ use std::time::Duration;
 
 use piccolo_gossip::State;
 use piccolo_ring::group::{Group, Presence, Step};
+use piccolo_schema::features::MODULE_TYPES;
 use piccolo_schema::ids::{NodeId, Slot};
 use piccolo_schema::time::Moment;
 use piccolo_store::slot_set::SlotSet;
@@ -94,16 +95,17 @@ impl Migrations {
     /// Checks the next few slots that are withheld from a node of an old release. No event reports
     /// that the last data which that node cannot hold has expired or been deleted.
     pub(super) fn recheck_withheld_slots(&mut self, slots: &mut Replicas, env: &ShardEnv) {
-        let old_nodes = &env.peers.on_old_release;
-        if old_nodes.is_empty() || !env.context.target.settled {
+        if !Replicas::has_older_peer(env) || !env.context.target.settled {
             return;
         }
+        let is_old =
+            |node| env.peers.on_old_release.contains(&node) || env.peers.lacks(node, MODULE_TYPES);
         let end = slots.local_slots.len().min(self.next_to_recheck + WITHHELD_CHECKS_PER_TICK);
         for slot_index in self.next_to_recheck..end {
             let slot = slots.slot_at(slot_index);
             let Some(group) = slots.group(slot) else { continue };
             let mut owners = env.context.target.placement.owners(slot).iter();
-            if owners.any(|node| old_nodes.contains(node) && !group.config().has(*node)) {
+            if owners.any(|node| is_old(*node) && !group.config().has(*node)) {
                 self.mark_if_misplaced(slots, env, slot);
             }
         }

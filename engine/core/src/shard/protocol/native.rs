@@ -6,8 +6,8 @@ use piccolo_schema::kv::{Answer, Entry, Reason, Refusal, Value};
 
 const KEY_IS_COLLECTION_REFUSAL: Answer<'static> = Answer::Refused(Refusal {
     reason: Reason::WrongType,
-    detail: "WRONGTYPE the key holds a hash, list, set, sorted set or stream: read it with a Redis \
-         command such as TYPE, HGETALL, LRANGE, SMEMBERS, ZRANGE or XRANGE",
+    detail: "WRONGTYPE the key holds another type than a string: read it with a Redis command \
+         such as TYPE, HGETALL, LRANGE, SMEMBERS, ZRANGE, XRANGE or JSON.GET",
 });
 
 /// The type of answer that a reply is decoded as.

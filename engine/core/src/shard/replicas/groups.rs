@@ -7,6 +7,7 @@ use piccolo_command::databases::SCRIPT_FEATURES;
 use piccolo_command::function::stored;
 use piccolo_gossip::State;
 use piccolo_ring::group::{Effect, Group, Lane, Presence, Step};
+use piccolo_schema::features::MODULE_TYPES;
 use piccolo_schema::ids::{Era, NodeId, Slot, Term};
 use piccolo_schema::slot_message::{Body, DiskInfo, SlotMessage};
 use piccolo_schema::time::Moment;
@@ -406,12 +407,15 @@ impl<O: Observer> Replicas<O> {
             || self.has_data_newer_than(env, slot, node)
     }
 
-    /// Whether a slot has hash fields with an expiry time, which `node` cannot decode, or function
-    /// libraries, which its SCRIPT FLUSH would delete. Such a node also lacks rename records.
+    /// Whether a slot has module types or hash fields with an expiry time, which `node` cannot
+    /// decode, or function libraries, which its SCRIPT FLUSH would delete.
     fn has_data_newer_than(&self, env: &ShardEnv, slot: Slot, node: NodeId) -> bool {
         let tables = &self.local_slots[self.slot_index(slot)].table;
         env.peers.on_old_release.contains(&node)
             && (tables.iter().any(|(_, table)| table.hashes_with_field_ttl() > 0)
                 || slot == stored::slot() && stored::has_libraries(tables, &env.context.hasher))
+            || tables.may_need_release_0_5()
+                && env.peers.is_known_to_lack(node, MODULE_TYPES)
+                && tables.has_module_types(&env.context.hasher)
     }
 }

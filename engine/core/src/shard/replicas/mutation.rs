@@ -258,9 +258,9 @@ impl<O: Observer> Replicas<O> {
         });
     }
 
-    /// Whether [`Self::withhold_undecodable`] has anything to check.
+    /// Whether records or slots may have to be withheld from a peer.
     #[inline]
-    pub(super) fn has_older_peer(env: &ShardEnv) -> bool {
+    pub(crate) fn has_older_peer(env: &ShardEnv) -> bool {
         !env.context.members.supports(RELEASE_0_5) || !env.peers.on_old_release.is_empty()
     }
 

@@ -6,9 +6,9 @@
 use std::time::Duration;
 
 use piccolo_command::footprint::Footprint;
+use piccolo_schema::features::MODULE_TYPES;
 use piccolo_schema::ids::Slot;
 use piccolo_schema::limits::CHANGE_BYTES_MAX;
-use piccolo_schema::locator::Locator;
 use piccolo_schema::time::UnixMillis;
 use piccolo_store::keyspace::Keyspace;
 use piccolo_store::records;
@@ -46,6 +46,8 @@ pub(super) const RECORD_BYTES_MAX: usize = 3 * CHANGE_BYTES_MAX;
 
 pub(super) const MALFORMED_ERROR: &[u8] =
     b"-ERR the records are malformed, or do not fit their slot\r\n";
+const OLD_MEMBER_ERROR: &[u8] = b"-ERR a member of the cluster runs a version without JSON \
+    documents and Bloom filters: upgrade every node, and remove any --compatible-with\r\n";
 const LOCKED_ERROR: &[u8] = b"-TRYAGAIN a transaction or another restore has locked a slot\r\n";
 pub(super) const FULL_ERROR: &[u8] = b"-OOM a node has reached its memory limit\r\n";
 pub(super) const EVICTED_ERROR: &[u8] =
@@ -148,9 +150,7 @@ fn restore_part(leader: &mut Participant<'_>, request: &Request<'_>) -> Result<(
     let buffer = &mut holder.writes.records;
     buffer.extend_from_slice(request.payload);
     let rest_bytes_max = if is_last { 0 } else { RECORD_BYTES_MAX };
-    let whole_bytes = whole_record_bytes(&leader.env.context.locator, leader.slot, buffer)
-        .filter(|bytes| buffer.len() - bytes <= rest_bytes_max)
-        .ok_or(MALFORMED_ERROR)?;
+    let whole_bytes = whole_record_bytes(&leader.env.context, leader.slot, buffer, rest_bytes_max)?;
     let (expires, mut applied) = (after(&leader.env.context, MARKER_TTL), Ok(()));
     leader.mutate(|keyspace| {
         if is_first {
@@ -196,13 +196,24 @@ pub(super) fn lock_id(context: &Context, restore_id: u64) -> AttemptId {
     AttemptId::new(context.me, u16::MAX, restore_id)
 }
 
-/// The length of the whole records at the start of `bytes`; `None` if one is not for `slot`.
-pub(super) fn whole_record_bytes(locator: &Locator, slot: Slot, bytes: &[u8]) -> Option<usize> {
+/// The length of the whole records at the start of `bytes`. Fails if more than `rest_bytes_max`
+/// follow them, or if one cannot be stored in `slot`.
+pub(super) fn whole_record_bytes(
+    context: &Context,
+    slot: Slot,
+    bytes: &[u8],
+    rest_bytes_max: usize,
+) -> Result<usize, &'static [u8]> {
     let mut rest = bytes;
     while let Ok(Some((database, record))) = records::take_next(&mut rest) {
-        is_in_slot(locator, slot, database, &record).then_some(())?;
+        if !is_in_slot(&context.locator, slot, database, &record) {
+            return Err(MALFORMED_ERROR);
+        }
+        if record.has_module_type() && !context.members.supports(MODULE_TYPES) {
+            return Err(OLD_MEMBER_ERROR);
+        }
     }
-    Some(bytes.len() - rest.len())
+    if rest.len() <= rest_bytes_max { Ok(bytes.len() - rest.len()) } else { Err(MALFORMED_ERROR) }
 }
 
 pub(super) fn after(context: &Context, ttl: Duration) -> UnixMillis {

@@ -18,8 +18,9 @@ use piccolo_store::collection::{Editor, OwnedCollection, PACKED_BYTES_MAX};
 use super::Coordinator;
 use super::attempt::{Attempt, AttemptError};
 use crate::shard::protocol::SlotRequest;
-use crate::shard::protocol::failure::{Cause, Reason};
+use crate::shard::protocol::failure::{Cause, Failure, Reason};
 use crate::shard::protocol::internal::{self, Internal};
+use crate::shard::protocol::slot_request::is_error;
 use crate::shard::protocol::step::{ReplyFormat, RunMode};
 use crate::shard::runtime::task_runner::with_shard;
 use crate::shard::runtime::{task, wait};
@@ -132,7 +133,8 @@ impl<'a> Values<'a> {
     }
 }
 
-/// Each key with its dump, which is empty if the key is absent. `None` if they are too large.
+/// Each key with its dump, which is empty if the key is absent. `None` if they are too large, or
+/// one has a module type.
 pub(super) async fn fetch<'k>(
     attempt: &mut Attempt,
     locator: &Locator,
@@ -148,6 +150,9 @@ pub(super) async fn fetch<'k>(
         let answers =
             attempt.run(groups.iter().map(request).collect(), RunMode::Keep, FORMAT).await?;
         for (keys, answer) in groups.iter().zip(answers) {
+            if is_error(&answer) {
+                return Err(Failure::of_command(answer).into());
+            }
             let Some(items) = value::array_items(&answer) else { return Ok(None) };
             for (key, dump) in keys.iter().zip(items.filter_map(value::bulk)) {
                 bytes += dump.len();

@@ -48,9 +48,7 @@ impl Staging {
         self.received_bytes += new.len() as u64;
         let buffer = &mut self.partial_record;
         buffer.extend_from_slice(new);
-        let whole_bytes = whole_record_bytes(&context.locator, slot, buffer)
-            .filter(|bytes| buffer.len() - bytes <= RECORD_BYTES_MAX)
-            .ok_or(MALFORMED_ERROR)?;
+        let whole_bytes = whole_record_bytes(context, slot, buffer, RECORD_BYTES_MAX)?;
         let mut staged =
             Keyspace::new(&mut self.tables, context.hasher, context.now.wall, Version::ZERO, None);
         staged.apply_records(&buffer[..whole_bytes]).map_err(|_| MALFORMED_ERROR)?;
