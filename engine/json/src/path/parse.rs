@@ -186,6 +186,7 @@ impl<'p> Parser<'p> {
     }
 
     fn comparison_or_test(&mut self) -> Parsed<Condition<'p>> {
+        let start = self.tokens;
         let left = self.operand(LeadingSpaces::Drop)?;
         if self.tokens.accept_spaced("=~") {
             return Ok(regex_operator(left, self.operand(LeadingSpaces::Drop)?));
@@ -195,8 +196,18 @@ impl<'p> Parser<'p> {
                 self.argument()
             } else {
                 self.operand(LeadingSpaces::Drop)
-            };
-            return Ok(Condition::Compare(left, comparison, right?));
+            }?;
+            // The RFC compares no unions, and Redis only those of names or of indices.
+            if [&left, &right]
+                .iter()
+                .flat_map(|it| self.segments_of(it))
+                .any(Segment::is_mixed_union)
+            {
+                return Err(
+                    start.expected("a comparison whose unions are all names or all indices")
+                );
+            }
+            return Ok(Condition::Compare(left, comparison, right));
         }
         match left {
             Operand::Query(query) => Ok(Condition::Exists(query)),
@@ -217,15 +228,18 @@ impl<'p> Parser<'p> {
         self.tokens.skip_whitespace();
         let start = self.tokens;
         let operand = self.operand(LeadingSpaces::Keep)?;
-        let segments: &[_] = match &operand {
-            Operand::Query(Query::Current(segments)) => segments,
-            Operand::Query(Query::Root(index)) => &self.root_queries[*index],
-            _ => &[],
-        };
-        if !syntax::is_singular(segments) {
+        if !syntax::is_singular(self.segments_of(&operand)) {
             return Err(start.expected("a query of only single names and indices"));
         }
         Ok(operand)
+    }
+
+    fn segments_of<'s>(&'s self, operand: &'s Operand<'p>) -> &'s [Segment<'p>] {
+        match operand {
+            Operand::Query(Query::Current(segments)) => segments,
+            Operand::Query(Query::Root(index)) => &self.root_queries[*index],
+            _ => &[],
+        }
     }
 
     fn operand(&mut self, spaces: LeadingSpaces) -> Parsed<Operand<'p>> {

@@ -71,6 +71,14 @@ pub(super) enum Query<'p> {
     Root(usize),
 }
 
+impl Segment<'_> {
+    pub(super) fn is_mixed_union(&self) -> bool {
+        let Self::Children(Selector::Union(selectors)) = self else { return false };
+        !selectors.iter().all(|it| matches!(it, Selector::Name(_)))
+            && !selectors.iter().all(|it| matches!(it, Selector::Index(_)))
+    }
+}
+
 impl Operand<'_> {
     pub(super) fn is_function(&self) -> bool {
         matches!(self, Self::Function(_))
