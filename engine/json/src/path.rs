@@ -21,7 +21,7 @@ pub use self::error::PathError;
 pub(crate) use self::error::{Problem, checked_text};
 use self::regex::Regexes;
 use self::select::Evaluator;
-use self::syntax::{Segment, Segments, Selector};
+use self::syntax::{RootQueries, Segment, Segments, Selector};
 use crate::{Budget, Value, WorkError};
 
 /// The values that a path selects. They can repeat, and contain each other.
@@ -33,8 +33,7 @@ pub struct Path<'p> {
     text: &'p str,
     is_legacy: bool,
     segments: Segments<'p>,
-    /// The queries in filters that start at `$`. Each refers only to earlier ones.
-    root_queries: Vec<Vec<Segment<'p>>>,
+    root_queries: RootQueries<'p>,
     regexes: RefCell<Regexes>,
 }
 
@@ -129,15 +128,8 @@ impl<'p> Path<'p> {
         }
         budget.allow_for(root.text_bytes());
         let regexes = &mut *self.regexes.borrow_mut();
-        // With these evaluated first, recursion only descends, so the document's depth bounds it.
-        let mut root_matches = Vec::new();
-        for query in &self.root_queries {
-            let mut evaluator = Evaluator { budget, regexes, root_matches: &root_matches };
-            let matches = evaluator.collect(query, root, usize::MAX)?;
-            root_matches.push(matches);
-        }
-        Evaluator { budget, regexes, root_matches: &root_matches }
-            .collect(segments, root, count_max)
+        let mut evaluator = Evaluator { budget, regexes, root_matches: &[] };
+        evaluator.query_from(root, segments, &self.root_queries, count_max)
     }
 }
 

@@ -1,8 +1,12 @@
 //! Compares two values in a filter.
+//!
+//! In Redis, unlike in the RFC, absent values are unequal, `false < true`, `[1] != [1.0]`, `<=` and
+//! `>=` are false for containers, and an integer is rounded to be compared with a float.
 
 use std::borrow::Cow;
 use std::cmp::Ordering;
 
+use super::syntax::Rules;
 use crate::budget::{BYTES_PER_UNIT, PARSED_BYTES_PER_UNIT};
 use crate::{Budget, Number, Type, Value, WorkError};
 
@@ -14,15 +18,6 @@ pub(super) enum Comparison {
     LessOrEqual,
     Greater,
     GreaterOrEqual,
-}
-
-#[derive(Clone, Copy, PartialEq)]
-pub(super) enum Rules {
-    /// Unlike in the RFC, absent values are unequal, `false < true`, `[1] != [1.0]`, `<=` and `>=`
-    /// are false for containers, and an integer is rounded to be compared with a float.
-    Redis,
-    /// For the results of functions, which Redis lacks.
-    Rfc,
 }
 
 /// A value of the document, a literal, or the result of a function.

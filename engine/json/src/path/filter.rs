@@ -1,10 +1,10 @@
 //! Evaluates the condition of a filter.
 
 use super::Matches;
-use super::compare::{Comparison, Rules, Term};
+use super::compare::{Comparison, Term};
 use super::regex::RegexKind;
 use super::select::Evaluator;
-use super::syntax::{Condition, Function, Operand, Query};
+use super::syntax::{Condition, Function, Operand, Query, Rules};
 use crate::lookup::SEEK_UNITS;
 use crate::{Number, Value, WorkError};
 
@@ -147,11 +147,11 @@ impl<'e, 'a> Evaluator<'e, 'a> {
         needed_count: usize,
     ) -> Result<Terms<'e, 'a>, WorkError> {
         Ok(match query {
-            Query::Current(segments) if segments.is_empty() => {
+            Query::Current(segments, _) if segments.is_empty() => {
                 Terms::Single(Some(Term::Value(current)))
             }
-            Query::Current(segments) => {
-                Terms::Current(self.collect(segments, current, needed_count)?)
+            Query::Current(segments, root_queries) => {
+                Terms::Current(self.query_from(current, segments, root_queries, needed_count)?)
             }
             Query::Root(index) => Terms::Root(&self.root_matches[*index]),
         })
@@ -168,7 +168,7 @@ impl<'e, 'a> Evaluator<'e, 'a> {
                 let terms = self.query(query, current, 2)?;
                 return Ok(terms.get(0).filter(|_| terms.get(1).is_none()));
             }
-            Function::Count(Query::Current(segments)) => Some(self.count(segments, current)?),
+            Function::Count(Query::Current(segments, _)) => Some(self.count(segments, current)?),
             Function::Count(Query::Root(index)) => Some(self.root_matches[*index].len()),
             Function::Length(operand) => match self.operand(operand, current)?.get(0) {
                 Some(Term::Value(value)) if value.is_container() => {

@@ -2,15 +2,17 @@
 
 use std::borrow::Cow;
 use std::cell::RefCell;
+use std::mem;
 
 use super::Path;
 use super::compare::Comparison;
 use super::error::{NESTING_MAX, PathError, Problem};
 use super::regex::RegexKind;
 use super::syntax::{
-    self, Condition, Function, Operand, Query, Segment, Segments, Selector, Slice,
+    self, Condition, Function, Operand, Query, RootQueries, Rules, Segment, Segments, Selector,
+    Slice,
 };
-use super::tokens::{LeadingSpaces, Tokens};
+use super::tokens::Tokens;
 
 /// The RFC's bound on the magnitude of indices.
 const INDEX_MAX: i64 = (1 << 53) - 1;
@@ -47,7 +49,7 @@ pub(super) fn path(text: &str) -> Parsed<Path<'_>> {
 struct Parser<'p> {
     tokens: Tokens<'p>,
     nesting: usize,
-    root_queries: Vec<Vec<Segment<'p>>>,
+    root_queries: RootQueries<'p>,
 }
 
 /// Segments and selectors.
@@ -101,7 +103,7 @@ impl<'p> Parser<'p> {
             return Ok(Selector::Filter(Box::new(self.nested(Self::any)?)));
         }
         if let Some(quote @ (b'"' | b'\'')) = self.tokens.peek() {
-            return self.tokens.string(quote, LeadingSpaces::Drop).map(Selector::Name);
+            return self.tokens.string(quote, Rules::Redis).map(Selector::Name);
         }
         let index = self.tokens.integer()?;
         if self.tokens.accept_spaced(":") {
@@ -172,7 +174,7 @@ impl<'p> Parser<'p> {
         } else if self.tokens.accept("search(") {
             self.in_parentheses(|parser| parser.regex_arguments(RegexKind::Search))
         } else if is_negated {
-            self.query().map(Condition::Exists)
+            self.query(Rules::Redis).map(Condition::Exists)
         } else {
             self.comparison_or_test()
         }?;
@@ -187,16 +189,13 @@ impl<'p> Parser<'p> {
 
     fn comparison_or_test(&mut self) -> Parsed<Condition<'p>> {
         let start = self.tokens;
-        let left = self.operand(LeadingSpaces::Drop)?;
+        let left = self.operand(Rules::Redis)?;
         if self.tokens.accept_spaced("=~") {
-            return Ok(regex_operator(left, self.operand(LeadingSpaces::Drop)?));
+            return Ok(regex_operator(left, self.operand(Rules::Redis)?));
         }
         if let Some(&(_, comparison)) = COMPARISONS.iter().find(|it| self.tokens.accept(it.0)) {
-            let right = if left.is_function() {
-                self.argument()
-            } else {
-                self.operand(LeadingSpaces::Drop)
-            }?;
+            let right =
+                if left.is_function() { self.argument() } else { self.operand(Rules::Redis) }?;
             // The RFC compares no unions, and Redis only those of names or of indices.
             if [&left, &right]
                 .iter()
@@ -227,7 +226,7 @@ impl<'p> Parser<'p> {
     fn argument(&mut self) -> Parsed<Operand<'p>> {
         self.tokens.skip_whitespace();
         let start = self.tokens;
-        let operand = self.operand(LeadingSpaces::Keep)?;
+        let operand = self.operand(Rules::Rfc)?;
         if !syntax::is_singular(self.segments_of(&operand)) {
             return Err(start.expected("a query of only single names and indices"));
         }
@@ -236,17 +235,17 @@ impl<'p> Parser<'p> {
 
     fn segments_of<'s>(&'s self, operand: &'s Operand<'p>) -> &'s [Segment<'p>] {
         match operand {
-            Operand::Query(Query::Current(segments)) => segments,
+            Operand::Query(Query::Current(segments, _)) => segments,
             Operand::Query(Query::Root(index)) => &self.root_queries[*index],
             _ => &[],
         }
     }
 
-    fn operand(&mut self, spaces: LeadingSpaces) -> Parsed<Operand<'p>> {
+    fn operand(&mut self, rules: Rules) -> Parsed<Operand<'p>> {
         self.tokens.skip_whitespace();
         match self.tokens.peek() {
-            Some(b'@' | b'$') => self.query().map(Operand::Query),
-            Some(quote @ (b'"' | b'\'')) => self.tokens.string(quote, spaces).map(Operand::String),
+            Some(b'@' | b'$') => self.query(rules).map(Operand::Query),
+            Some(quote @ (b'"' | b'\'')) => self.tokens.string(quote, rules).map(Operand::String),
             Some(b'-' | b'0'..=b'9') => self.tokens.number().map(Operand::Number),
             _ if self.tokens.accept("null") => Ok(Operand::Null),
             _ if self.tokens.accept("true") => Ok(Operand::Boolean(true)),
@@ -259,16 +258,16 @@ impl<'p> Parser<'p> {
         if self.tokens.accept("length(") {
             self.in_parentheses(Self::argument).map(Function::Length)
         } else if self.tokens.accept("count(") {
-            self.in_parentheses(Self::query).map(Function::Count)
+            self.in_parentheses(|parser| parser.query(Rules::Rfc)).map(Function::Count)
         } else if self.tokens.accept("value(") {
-            self.in_parentheses(Self::query).map(Function::Value)
+            self.in_parentheses(|parser| parser.query(Rules::Rfc)).map(Function::Value)
         } else {
             let expected = "`@`, `$`, a quoted string, a number, true, false, null or a function";
             Err(self.tokens.expected(expected))
         }
     }
 
-    fn query(&mut self) -> Parsed<Query<'p>> {
+    fn query(&mut self, rules: Rules) -> Parsed<Query<'p>> {
         let is_current = self.tokens.accept_spaced("@");
         if !is_current {
             self.tokens.require("$", "`@` or `$`")?;
@@ -276,9 +275,12 @@ impl<'p> Parser<'p> {
         // Redis allows `@a` for `@.a`.
         let mut segments: Segments<'p> =
             self.shorthand().map(Segment::Children).into_iter().collect();
+        let is_new_root = is_current && rules == Rules::Redis;
+        let outer = is_new_root.then(|| mem::take(&mut self.root_queries));
         self.segments(&mut segments)?;
         if is_current {
-            return Ok(Query::Current(segments.into_vec()));
+            let inner = outer.map(|outer| mem::replace(&mut self.root_queries, outer));
+            return Ok(Query::Current(segments.into_vec(), inner.unwrap_or_default()));
         }
         self.root_queries.push(segments.into_vec());
         Ok(Query::Root(self.root_queries.len() - 1))

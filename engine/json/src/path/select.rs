@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use super::Matches;
 use super::regex::Regexes;
-use super::syntax::{Segment, Selector, Slice};
+use super::syntax::{RootQueries, Segment, Selector, Slice};
 use crate::budget::MATCHES_MAX;
 use crate::lookup::{self, SEEK_UNITS};
 use crate::{Budget, Value, WorkError};
@@ -17,7 +17,7 @@ const REVERSED_ELEMENTS_MAX: usize = 256;
 pub(super) struct Evaluator<'e, 'a> {
     pub(super) budget: &'e mut Budget,
     pub(super) regexes: &'e mut Regexes,
-    /// The matches of each of the path's `root_queries`.
+    /// The matches of each of the [`RootQueries`] in scope.
     pub(super) root_matches: &'e [Matches<'a>],
 }
 
@@ -52,7 +52,30 @@ enum Sink<'s, 'a> {
 
 impl<'a> Evaluator<'_, 'a> {
     /// The first `count_max` matches.
-    pub(super) fn collect(
+    pub(super) fn query_from(
+        &mut self,
+        start: Value<'a>,
+        segments: &[Segment<'_>],
+        root_queries: &RootQueries<'_>,
+        count_max: usize,
+    ) -> Result<Matches<'a>, WorkError> {
+        if root_queries.is_empty() {
+            return self.collect(segments, start, count_max);
+        }
+        // With these evaluated first, recursion only descends, so the document's depth bounds it.
+        let mut root_matches = Vec::new();
+        for query in root_queries {
+            let matches = self.with(&root_matches).collect(query, start, usize::MAX)?;
+            root_matches.push(matches);
+        }
+        self.with(&root_matches).collect(segments, start, count_max)
+    }
+
+    fn with<'s>(&'s mut self, root_matches: &'s [Matches<'a>]) -> Evaluator<'s, 'a> {
+        Evaluator { budget: self.budget, regexes: self.regexes, root_matches }
+    }
+
+    fn collect(
         &mut self,
         segments: &[Segment<'_>],
         start: Value<'a>,

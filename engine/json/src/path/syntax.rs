@@ -9,6 +9,16 @@ use super::regex::RegexKind;
 use crate::Number;
 
 pub(super) type Segments<'p> = SmallVec<[Segment<'p>; 6]>;
+/// The queries in filters that start at `$`. Each refers only to earlier ones.
+pub(super) type RootQueries<'p> = Vec<Vec<Segment<'p>>>;
+
+/// Which dialect decides where the two conflict.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Rules {
+    Redis,
+    /// For the arguments and results of functions, which Redis lacks.
+    Rfc,
+}
 
 #[derive(Debug)]
 pub(super) enum Segment<'p> {
@@ -65,9 +75,9 @@ pub(super) enum Function<'p> {
 
 #[derive(Debug)]
 pub(super) enum Query<'p> {
-    /// Starts at `@`.
-    Current(Vec<Segment<'p>>),
-    /// Starts at `$`: an index into the path's `root_queries`.
+    /// Starts at `@`. In Redis, that is also the `$` of its own filters, hence the root queries.
+    Current(Vec<Segment<'p>>, RootQueries<'p>),
+    /// Starts at `$`: an index into the nearest enclosing [`RootQueries`] that are not empty.
     Root(usize),
 }
 

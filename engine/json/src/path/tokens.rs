@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 
 use super::error::{PathError, Problem};
+use super::syntax::Rules;
 use crate::Number;
 
 /// A position in a path. Copy it to look ahead.
@@ -10,14 +11,6 @@ use crate::Number;
 pub(super) struct Tokens<'p> {
     text: &'p str,
     offset: usize,
-}
-
-/// What happens to the spaces after an opening quote.
-#[derive(Clone, Copy, PartialEq)]
-pub(super) enum LeadingSpaces {
-    /// As in Redis, where `[" a"]` selects `a`. The escape `\u0020` is never dropped.
-    Drop,
-    Keep,
 }
 
 impl<'p> Tokens<'p> {
@@ -122,13 +115,10 @@ impl<'p> Tokens<'p> {
 
     /// The string that starts here with `quote`. It is borrowed unless it has an escape. As in
     /// Redis, control characters need no escape.
-    pub(super) fn string(
-        &mut self,
-        quote: u8,
-        spaces: LeadingSpaces,
-    ) -> Result<Cow<'p, str>, PathError> {
+    pub(super) fn string(&mut self, quote: u8, rules: Rules) -> Result<Cow<'p, str>, PathError> {
         self.offset += 1;
-        if spaces == LeadingSpaces::Drop {
+        // In Redis, `[" a"]` selects `a`.
+        if rules == Rules::Redis {
             self.skip_spaces();
         }
         let is_plain = |byte| byte != quote && byte != b'\\';

@@ -56,6 +56,17 @@ fn redis_wins_where_it_contradicts_the_rfc() {
 }
 
 #[test]
+fn the_root_of_a_nested_filter_is_the_outer_current_value_as_in_redis() {
+    let cases = [
+        ("$.l[?@.m[?$.r]].o", ""),
+        ("$.l[?$.r && @.m[?$.m[?$.o]] && $.l].o", "2"),
+        ("$.l[?$.l[?$.r]].o", "2"),
+        ("$.l[?count(@.m[?$.r])==1 && value(@.m[?$.r])==3].o", "2"),
+    ];
+    check(r#"{"r":1,"l":[{"o":2,"m":[3]}]}"#, &cases);
+}
+
+#[test]
 fn functions_follow_the_rfc() {
     let cases = [
         ("$[?length(@)==2]", r#""é😀"," 1",[1,2]"#),
