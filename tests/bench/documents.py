@@ -21,10 +21,11 @@ from tests.bench import lockstep, samples
 from tests.bench.samples import Rounds
 from tests.bench.subjects import ONE_SHARD, one_shard
 from tests.harness import goals
-from tests.harness.nodes import Server, cluster, redis_server
+from tests.harness.nodes import Node, Server, cluster, redis_server
 from tests.harness.project import JSON_MODULE, PICCOLO, REDIS_SERVER
 from tests.harness.resp import encode
 from tests.harness.usage import cpu_s, resident
+from tests.harness.waiting import PATIENCE, until
 
 # A request and its expected reply.
 Exchange = tuple[bytes, bytes]
@@ -181,22 +182,26 @@ def measure_cpu(
             yield f"{row}, CPU ratio", rounds.ratio(row, "piccolo", "redis"), most
 
 
+def logged_bytes(node: Node, write: Exchange) -> float:
+    def total() -> float:
+        return node.metrics()['piccolo_log_written_bytes_total{kind="change"}']
+
+    before = total()
+    send(node, [write], 1)
+    # The reply can precede the update of the metric.
+    if not until(PATIENCE, lambda: total() > before):
+        raise SystemExit(f"a write is not in the WAL after {PATIENCE} s")
+    return total() - before
+
+
 def measure_wal(piccolo: str) -> Iterator[Floor]:
-    # With this mode, a change is in the WAL before its reply.
     flags = [*ONE_SHARD, "--replicas=1", "--sync=always"]
     with cluster(piccolo, 1, flags, has_disks=True) as [node]:
-
-        def total_after(exchange: Exchange) -> float:
-            send(node, [exchange], 1)
-            return node.metrics()['piccolo_log_written_bytes_total{kind="change"}']
-
         for shape in SHAPES:
             model = Model(shape, stored_bytes=0)
-            writes = [model.set_root(0), *model.on_random_keys(model.set_field, LOGGED_EDITS)]
-            sizes = [new - old for old, new in itertools.pairwise(map(total_after, writes))]
+            logged_bytes(node, model.set_root(0))
+            sizes = [logged_bytes(node, model.set_field(0)) for _ in range(LOGGED_EDITS)]
             send(node, [model.get_root(0)], 1)
-            if not all(sizes):
-                raise SystemExit("the WAL's metric has missed a write")
             for size in sizes:
                 samples.record(shape.title, "piccolo", logged_bytes=size)
             yield f"{shape.title}, most WAL bytes for a field", max(sizes), LOGGED_BYTES_MAX
