@@ -207,7 +207,7 @@ SECTIONS = {
         [
             Run(
                 "moves",
-                "--keys 500000 --rate 2000 --seconds 18",
+                "--keys 500000 --rate 2000 --seconds 25",
                 "--keys 20000 --rate 200 --seconds 40",
             )
         ],
