@@ -13,6 +13,7 @@ use piccolo_schema::locator::Locator;
 use piccolo_schema::time::UnixMillis;
 use piccolo_store::collection::OwnedCollection;
 use piccolo_store::keyspace::{Changes, EventClasses, KeyEvent, Keyspace, Lookups};
+use piccolo_store::records::{self, Record};
 use piccolo_store::{KeyHasher, Tables};
 
 use crate::bad_argument::BadArgument;
@@ -233,6 +234,12 @@ pub(crate) fn get_values(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &m
 /// `VALUE.PUT key dump event`: replaces the key's value, and reports the event of that name.
 /// Without a name it reports nothing, and is a change even if the key stays absent.
 pub(crate) fn put_value(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
+    // A RESTORE that ran on copies has not checked this.
+    if let Ok(Some((Record::Alter(value), _))) = records::read(args.get(2))
+        && let Err(error) = keyspace.check_type_allowed(value.kind)
+    {
+        return BadArgument::from(error).write(reply);
+    }
     let key = key_at(args, keyspace, 1);
     let restore = |keyspace: &mut Keyspace<'_>| keyspace.restore(key, args.get(2));
     let stored = match args.get(3) {

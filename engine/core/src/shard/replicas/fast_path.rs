@@ -6,6 +6,7 @@ use piccolo_command::Command;
 use piccolo_command::run::run_fast_path;
 use piccolo_resp::{Args, Reply};
 use piccolo_schema::database::Database;
+use piccolo_schema::features::SUPPORTED;
 use piccolo_schema::ids::Slot;
 use piccolo_schema::lender::Lender;
 use piccolo_schema::time::Now;
@@ -56,7 +57,8 @@ impl<O: Observer> Replicas<O> {
         let version = group.next_version();
         let full = context.may_be_full() && call.command.needs_memory() && context.is_full();
         let Context { hasher, locator, memory, counters, members, .. } = context;
-        if full || members.lacking_for(call.command, &call.args) != 0 {
+        let lacking = members.lacking(SUPPORTED);
+        if full || lacking != 0 && members.lacking_for(call.command, &call.args) != 0 {
             // Only the slow path can evict or refuse the command.
             return false;
         }
@@ -72,6 +74,7 @@ impl<O: Observer> Replicas<O> {
                     .with_locator(locator)
                     .with_size_limits(memory.size_limits.get())
                     .with_policy(memory.policy)
+                    .with_lacking_features(lacking)
                     .with_lender(call.shared_command_buffers)
                     .with_hot_keys(&counters.key_sampler.hot_keys)
                     .with_lookups((!writes).then_some(&mut counters.key_hits_and_misses));
