@@ -8,7 +8,7 @@ use crate::bad_argument::json::BadJson;
 /// The default path.
 pub(super) const LEGACY_ROOT: &[u8] = b".";
 
-/// The optional path at `index`. It is not parsed yet: as in Redis, an absent key is reported first.
+/// The optional path at `index`. It is parsed later, since an absent key is reported first.
 pub(super) fn path_at<'a>(args: &Args<'a>, index: usize) -> &'a [u8] {
     if index < args.len() { args.get(index) } else { LEGACY_ROOT }
 }

@@ -1,5 +1,5 @@
-//! The option FPHA of JSON.SET. Redis then stores arrays of numbers in a binary format, which rounds
-//! them. Documents are text here, so only the rounding remains.
+//! The option FPHA of JSON.SET. Redis then stores arrays of numbers in a binary format, which
+//! rounds them. Documents are text here, so only the rounding remains.
 
 use piccolo_json::{Number, Text, Type, Value, write_string};
 
@@ -85,8 +85,8 @@ impl Precision {
         (rounded.abs() < 2_f64.powi(self.exponent_max + 1)).then_some(rounded)
     }
 
-    /// The number with the fewest digits that rounds to `exact`. In the 16-bit formats, Redis prints
-    /// all digits of an integer.
+    /// The number with the fewest digits that rounds to `exact`. In the 16-bit formats, Redis
+    /// prints all digits of an integer.
     fn shorten(self, exact: f64) -> f64 {
         let shortest = if self.fraction_bits == Self::SINGLE.fraction_bits {
             format!("{:e}", exact as f32).parse().ok()

@@ -61,7 +61,7 @@ pub(super) enum Target<'a> {
     Nowhere,
     Root,
     Values(&'a dyn List, Matches<'a>),
-    NewMember { list: &'a dyn List, object: Value<'a>, name: String },
+    NewMember { list: &'a dyn List, parent: Value<'a>, name: String },
 }
 
 impl<'a> Target<'a> {
@@ -95,8 +95,8 @@ impl<'a> Target<'a> {
             (false, Condition::IfAbsent) | (true, Condition::IfPresent) => Ok(Self::Nowhere),
             (true, _) => {
                 let name = path.last_name().ok_or(BadJson::NoElement)?.to_owned();
-                let parent = path.select_parents(root, budget)?.pop().filter(|it| it.is_object());
-                Ok(parent.map_or(Self::Nowhere, |object| Self::NewMember { list, object, name }))
+                let parent = path.select_parents(root, budget)?.pop();
+                Ok(parent.map_or(Self::Nowhere, |parent| Self::NewMember { list, parent, name }))
             }
         }
     }
@@ -106,14 +106,15 @@ impl<'a> Target<'a> {
         let mut edits;
         match self {
             Self::Nowhere => return Ok(Change::None),
+            Self::NewMember { parent, .. } if !parent.is_object() => return Ok(Change::None),
             Self::Root => return Ok(Change::Put(new)),
             Self::Values(list, values) => {
                 edits = Edits::new(list, bytes_max);
                 values.iter().for_each(|value| edits.replace(*value, new.root()));
             }
-            Self::NewMember { list, object, name } => {
+            Self::NewMember { list, parent, name } => {
                 edits = Edits::new(list, bytes_max);
-                edits.add_member(object, &name, new.root());
+                edits.add_member(parent, &name, new.root());
             }
         }
         Ok(Change::Edit(edits.finish()?))
