@@ -53,8 +53,7 @@ fn differing_in_batch<'k>(
     Ok(keys.into_iter().zip(verdicts).filter(|(_, is_equal)| !is_equal).map(|it| it.0).collect())
 }
 
-/// A number may be as the source stores it or as it prints it: after `JSON.SET` with `FPHA`,
-/// Piccolo has the printed one.
+/// Compares with the source's value, which is given as it is stored and as it is printed.
 fn matches(copy: Value<'_>, stored: Value<'_>, printed: Value<'_>) -> bool {
     match (copy.value_type(), stored.value_type()) {
         _ if [stored, printed].map(Value::child_count) != [copy.child_count(); 2] => false,
@@ -68,12 +67,17 @@ fn matches(copy: Value<'_>, stored: Value<'_>, printed: Value<'_>) -> bool {
                 copies.get(&name).is_some_and(|copy| matches(*copy, stored, printed))
             })
         }
-        (Type::Float, _) | (_, Type::Float) => are_close(copy, stored) || are_close(copy, printed),
+        (Type::Float, _) | (_, Type::Float) => is_close([copy, stored, printed]),
         _ => copy.equals(stored),
     }
 }
 
-fn are_close(a: Value<'_>, b: Value<'_>) -> bool {
-    let [a, b] = [a, b].map(|it| it.as_number().map(Number::to_f64));
-    a.zip(b).is_some_and(|(a, b)| (a - b).abs() <= a.abs() * RELATIVE_ERROR_MAX)
+/// After `JSON.SET` with `FPHA`, Piccolo stores a number as rounded as Redis prints it.
+fn is_close(numbers: [Value<'_>; 3]) -> bool {
+    let [Some(copy), Some(stored), Some(printed)] =
+        numbers.map(|it| it.as_number().map(Number::to_f64))
+    else {
+        return false;
+    };
+    (copy - stored).abs() <= (printed - stored).abs() + stored.abs() * RELATIVE_ERROR_MAX
 }
