@@ -4,7 +4,6 @@
 use std::cell::RefCell;
 use std::future::poll_fn;
 use std::io;
-use std::task::Poll;
 
 use piccolo_resp::client::{Cause, Handshake, ServerError, Session};
 use piccolo_schema::database::Database;
@@ -127,12 +126,12 @@ impl Connection {
             let replies = session.input();
             replies.reserve(READ_BUFFER_BYTES);
             poll_fn(|cx| {
-                // A node that closes the connection has said why, so read after a failed write too.
-                let sent = send_available(&mut stream, cx, &mut unsent);
-                match (sent, poll_receive(&mut stream, cx, replies)) {
-                    (Err(error), Poll::Pending) => Poll::Ready(Err(error)),
-                    (_, received) => received,
+                // A node that closes the connection has said why, and a write can fail before the
+                // runtime reports that as readable. So only a failed read ends the exchange.
+                if send_available(&mut stream, cx, &mut unsent).is_err() {
+                    unsent = &[];
                 }
+                poll_receive(&mut stream, cx, replies)
             })
             .await
             .map_err(|error| protocol_error(replies).unwrap_or(error))?;
