@@ -17,6 +17,8 @@ METHODS = ["GET", "HEAD", "PUT", "POST", "DELETE", "PATCH", "OPTIONS"]
 BODIES = {
     ("PUT", KEY): "1",
     ("POST", KEY): "1",
+    ("PUT", "/v1/json/{key}"): {"a": 1},
+    ("PATCH", "/v1/json/{key}"): {"b": 2},
     ("POST", "/v1/batch"): {"ops": [op("incr", "n"), op("get", "n"), op("get", "none")]},
     ("POST", "/v1/bulk"): {"key": "imported", "value": "v"},
     ("POST", "/"): ["PING"],
@@ -56,11 +58,14 @@ class Contract:
         self.unseen = {(*at, status) for at, all_ in self.responses.items() for status in all_}
 
     def ask(self, rest, method, path, key=None, query=None, **more):
-        key = key or next((f"my-{kind}" for kind in COLLECTIONS if f"/{kind}/" in path), "k")
+        kinds = [*COLLECTIONS, "json"]
+        key = key or next((f"my-{kind}" for kind in kinds if f"/{kind}/" in path), "k")
         query = query or ("op=append" if method == "POST" and "/kv/" in path else "")
         query = query or ("for=1ms" if path.endswith("/watch") else "")
         query = query or ("for=1ms&name=c" if path.endswith("/channels") else "")
         more.setdefault("body", BODIES.get((method, path)))
+        if method == "PATCH":
+            more.setdefault("Content_Type", "application/merge-patch+json")
         answer = rest.ask(method, f"{path.format(key=key, name='c', database=0)}?{query}", **more)
         response = self.responses[method, path].get(str(answer.status))
         assert response, f"{method} {path} is not described with {answer}"
@@ -121,6 +126,19 @@ def walk_collection(contract, rest, path):
     contract.ask(rest, "DELETE", path)
 
 
+def walk_document(contract: Contract, rest: Gateway, path: str) -> None:
+    rest.put("text", "v")
+    for method in ("DELETE", "PUT", "PUT", "DELETE", "PATCH", "PATCH", "GET", "HEAD"):
+        contract.ask(rest, method, path)
+    for method in ("GET", "HEAD", "PUT", "PATCH", "DELETE"):
+        for key in ("none", "text"):
+            contract.ask(rest, method, path, key, "pointer=/a")
+        contract.ask(rest, method, path, If_Match='"other"')
+        contract.ask(rest, method, path, If_None_Match="*")
+    for body in ("[", [{"op": "remove", "path": "/none"}]):
+        contract.ask(rest, "PATCH", path, body=body, Content_Type="application/json-patch+json")
+
+
 def walk_bad_requests(contract, rest):
     contract.ask_all(rest, Host="no host")
     contract.ask_all(rest, Authorization="")
@@ -162,8 +180,8 @@ def walk_stopped_node(contract, rest, node):
     redis = node.connect()
     redis.call("CLIENT", "PAUSE", 300)
     redis.close()
-    with ThreadPoolExecutor(56) as pool:
-        list(pool.map(lambda _: rest.ask("POST", "/", ["KEYS", "*"]), range(56)))
+    with ThreadPoolExecutor(64) as pool:
+        list(pool.map(lambda _: rest.ask("POST", "/", ["KEYS", "*"]), range(64)))
     contract.ask_all(rest)
     node.process.send_signal(signal.SIGSTOP)
     contract.ask_all(rest)
@@ -194,6 +212,7 @@ def test_every_path_and_status_is_as_described():
         contract.ask_all(rest)
         for path in (KEY, KEY_IN_DATABASE):
             walk_keys(contract, rest, path)
+            walk_document(contract, rest, path.replace("kv", "json"))
             for kind in COLLECTIONS:
                 walk_collection(contract, rest, path.replace("kv", kind))
         contract.ask(rest, "POST", "/v1/batch", query="encoding=json")

@@ -36,11 +36,13 @@ def test_the_first_node_executes_all_reads_until_it_freezes() -> None:
         for key in KEYS:
             rest.put(key, key)
             rest.ask("PUT", f"/v1/hash/hash-{key}", {"name": key})
+            rest.ask("PUT", f"/v1/json/json-{key}", [key])
 
         def are_reads_local() -> bool:
             before = [hits(node) for node in members[1:]]
             read_all(rest)
             read_hashes(rest)
+            assert [rest.ask("GET", f"/v1/json/json-{key}").json[0] for key in KEYS] == KEYS
             return [hits(node) for node in members[1:]] == before
 
         assert until(PATIENCE, are_reads_local)
