@@ -56,6 +56,14 @@ pytest() {
   "$PICCOLO_PYTHON" -m pytest "$@"
 }
 
+pytest_with_mounts() {
+  need mkfs.ext4 unshare "$PICCOLO_PYTHON"
+  need_root
+  if [ "$full" = yes ]; then export PICCOLO_FULL=1; fi
+  # The mounts end with their namespace, also if the tests are killed.
+  unshare --mount "$PICCOLO_PYTHON" -m pytest -rPf "$@"
+}
+
 group build
 
 stage programs wide build "builds the optimized programs and the test programs"
@@ -230,13 +238,10 @@ stage_backup_storage() {
 }
 
 stage power-cuts wide nodes "power cuts, full and lost disks on ext4 (root)"
-stage_power_cuts() {
-  need mkfs.ext4 unshare "$PICCOLO_PYTHON"
-  need_root
-  if [ "$full" = yes ]; then export PICCOLO_FULL=1; fi
-  # The mounts end with their namespace, also if the tests are killed.
-  unshare --mount "$PICCOLO_PYTHON" -m pytest -rPf tests/system/power_cuts
-}
+stage_power_cuts() { pytest_with_mounts tests/system/power_cuts; }
+
+stage module-types wide nodes "documents and Bloom filters against models, under faults (root)"
+stage_module_types() { pytest_with_mounts tests/system/module_types; }
 
 stage memory-limit wide nodes "1 GB of writes and restarts within a cgroup's 256 MiB (root)"
 stage_memory_limit() {

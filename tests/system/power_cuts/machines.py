@@ -17,7 +17,7 @@ class Machine(Node):
     """A node whose command line is the same at every start, as under a service manager."""
 
     def __init__(self, flags: Sequence[str], ports: Sequence[int], disk: Disk) -> None:
-        self.disk, self.directory = disk, disk.path / "data"
+        self.flags, self.disk, self.directory = flags, disk, disk.path / "data"
         program = [str(PICCOLO), "serve", *FLAGS, *flags, f"--data-dir={self.directory}"]
         super().__init__(disk.path.name, program, ports, disk.path.parent)
 
@@ -47,6 +47,17 @@ def machines(count: int, *flags: str) -> Iterator[list[Machine]]:
             stack.enter_context(supervised(node))
         settle(nodes)
         yield nodes
+
+
+@contextlib.contextmanager
+def newcomer(seed: Machine, name: str) -> Iterator[Machine]:
+    """One more node with the flags of `seed`. It has only just been started."""
+    with reserved_ports(len(PORT_FLAGS)) as ports, mounted(seed.folder / name) as disk:
+        node = Machine(seed.flags, ports, disk)
+        node.command.append(f"--join=127.0.0.1:{seed.ports['peer']}")
+        node.boot()
+        with supervised(node):
+            yield node
 
 
 def boot(nodes: Sequence[Machine]) -> None:

@@ -1,0 +1,1 @@
+"""JSON documents and Bloom filters on real clusters."""
