@@ -18,9 +18,10 @@ use piccolo_command::cross_slot::{self, Copies, CrossSlotPlan, MultiSet, SetComm
 use piccolo_command::databases::CROSS_SLOT_ERROR;
 use piccolo_command::script::{CrossSlotScript, ScriptCall, ScriptProgress};
 use piccolo_command::spec::Flags;
-use piccolo_command::{Command, Merge, Place};
+use piccolo_command::{Command, MEMBER_TOO_OLD_ERROR, Merge, Place};
 use piccolo_resp::{Args, Reply, number, value};
 use piccolo_schema::database::Database;
+use piccolo_schema::features::SUPPORTED;
 use piccolo_schema::ids::Slot;
 use piccolo_schema::lender::Lender;
 use piccolo_store::collection::{Kind, OwnedCollection};
@@ -161,6 +162,11 @@ impl Call<'_> {
     /// Runs any other command.
     pub(super) async fn run(&mut self) -> Outcome {
         let Self { coordinator, command, args, database, .. } = *self;
+        // An old leader would call a script's new command malformed.
+        if command.needs_upgrade(&args, with_shard(|it| it.env.context.members.lacking(SUPPORTED)))
+        {
+            return Ok(error_reply(MEMBER_TOO_OLD_ERROR));
+        }
         let mut slots =
             command.keys(&args).map(|index| coordinator.locator.slot(database, args.get(index)));
         let has_pattern_in_other_slot =
