@@ -435,6 +435,26 @@ fn format_9_replays_its_range_removals() {
     }
 }
 
+/// Each document of the fixture had the numbers from 0 as `a`, and then lost the second. Each
+/// filter got those numbers, and the large one has several layers. It never changes.
+#[test]
+#[ignore = "needs tar"]
+fn format_9_loads_with_its_documents_and_bloom_filters() {
+    let mut node = node_on(&unpack_fixture("format-9-modules").join("data"), "everysec");
+    let mut client = start(&mut node);
+    for (size, count) in [("small", 4), ("large", 20_000)] {
+        for (line, number) in [
+            (format!("JSON.ARRINDEX {size}-document .a {}", count - 1), count - 2),
+            (format!("JSON.ARRAPPEND {size}-document .a null"), count),
+            (format!("BF.EXISTS {size}-filter 0"), 1),
+            (format!("BF.EXISTS {size}-filter {}", count - 1), 1),
+            (format!("BF.ADD {size}-filter new"), 1),
+        ] {
+            assert_eq!(call_line(&mut client, &line), Reply::Integer(number), "{line}");
+        }
+    }
+}
+
 /// In both hashes of the fixture, field `gone` expired after the node had stopped, and field 0 lost
 /// its expiry time. It never changes.
 #[test]

@@ -3,7 +3,7 @@
 use std::process::Command;
 
 use piccolo_client::kv::{Condition, Reason};
-use piccolo_client::watch::{Kind, Notice, Stored};
+use piccolo_client::watch::{CollectionType, Kind, Notice, Stored};
 use piccolo_client::{Call, Client, Error, Options, Outcome, SetHow};
 
 use crate::harness::process::{run_ok, tour};
@@ -43,6 +43,11 @@ fn a_collection_is_watched_and_deleted_but_not_read_as_a_string() {
     assert!(matches!(error, Error::Refused { reason: Reason::WrongType, .. }), "{error}");
     assert!(error.to_string().contains("HGETALL"), "{error}");
     assert!(client.delete(b"k").expect("deleted"));
+    assert!(matches!(next(), Notice::Change(change) if change.stored.is_none()));
+    assert_eq!(cluster.nodes[0].connect().call(&["JSON.SET", "k", "$", "1"]), Reply::ok());
+    let Notice::Change(change) = next() else { panic!("no change") };
+    assert_eq!(change.collection_type, Some(CollectionType::Json));
+    assert_eq!(change.stored.map(|it| it.collection), Some(None));
 }
 
 #[test]

@@ -1,7 +1,8 @@
 """Upgrades three nodes with --compatible-with, and returns each to the release on its directory.
 
 loadgen verifies registers, counters and transfers throughout. Users and settings change while all
-nodes are upgraded. In the end, the nodes are upgraded without the flag.
+nodes are upgraded. In the end, the nodes are upgraded without the flag. The release then returns
+to, and joins, a cluster that has documents and Bloom filters.
 
   python3 -m tests.system.load.downgrade RELEASED_PICCOLO VERSION
 """
@@ -13,10 +14,11 @@ import subprocess
 from collections.abc import Sequence
 
 from tests.harness.checks import Checks
-from tests.harness.nodes import Node, Word, cluster, settle
+from tests.harness.nodes import Node, Word, cluster, joining, settle
 from tests.harness.project import LOADGEN, PICCOLO
 from tests.harness.resp import Refused
 from tests.harness.waiting import PATIENCE, until
+from tests.system.load import new_types
 
 NOTICE = "--compatible-with keeps new features off"
 # It needs a message between shards that 0.4.0 lacks.
@@ -61,6 +63,7 @@ def upgrade_and_return(nodes: Sequence[Node], released: str, version: str, check
     checks.holds("status shows the flag", until(PATIENCE, lambda: notice in admin(first, "status")))
     if version == "0.4.0":
         checks.holds("a refusal names the flag", "--compatible-with" in call(first, NEW_COMMAND))
+        new_types.check_refused(first, checks)
     acl_file.write_text(acl_file.read_text() + "user shop on >secret ~shop:* +get\n")
     checks.holds("a user is added", until(PATIENCE, lambda: "shop" in call(nodes[1], "ACL USERS")))
     admin(first, "config", "set", "slowlog-max-len", "77")
@@ -71,6 +74,16 @@ def upgrade_and_return(nodes: Sequence[Node], released: str, version: str, check
         checks.holds(f"{node.name} has the user", "shop" in call(node, "ACL USERS"))
         setting = call(node, "CONFIG GET slowlog-max-len")
         checks.holds(f"{node.name} has the setting", "77" in setting)
+
+
+def check_directory_format(released: str, checks: Checks) -> None:
+    with cluster(PICCOLO, 1, ["--shards=1"], has_disks=True) as [node]:
+        call(node, "JSON.SET document $ 1")
+        node.stop()
+        node.command[0] = released
+        node.start()
+        is_refused = node.process.wait(PATIENCE) == 2 and "has format 9" in node.log.read_text()
+        checks.holds("the release refuses a directory with a document", is_refused)
 
 
 def main() -> None:
@@ -91,10 +104,19 @@ def main() -> None:
                 load.send_signal(signal.SIGINT)
         checks.holds("loadgen finds no violation", load.returncode == 0)
         for at in range(len(nodes)):
+            if args.version == "0.4.0" and nodes[at] is nodes[-1]:
+                new_types.check_returning_member(nodes[:at], nodes[at], checks)
             restart(nodes, at, [PICCOLO])
         is_on = until(PATIENCE, lambda: "refused" not in call(nodes[0], NEW_COMMAND))
         checks.holds("new features start without the flag", is_on)
         checks.holds("status shows no flag", NOTICE not in admin(nodes[0], "status"))
+        if args.version == "0.4.0":
+            # A newcomer runs the program with which the cluster was created.
+            with joining(nodes[0]) as old:
+                new_types.check_late_member(nodes, old, checks)
+                old.stop()
+            new_types.check_intact(nodes, checks)
+            check_directory_format(args.released, checks)
         logs = "".join(node.log.read_text() for node in nodes)
         checks.holds("nothing is lost", "DATA LOST" not in logs and "cannot be read" not in logs)
     checks.end()

@@ -6,7 +6,7 @@ messaging     numbered jobs for BRPOP workers, and numbered messages for subscri
 
 Keys of a default key group must be found after each step of the upgrade, and in a new cluster that
 is restored from the release's backup. With --local-reads, the new nodes have that setting, and
-followers must serve reads only after the last upgrade.
+followers must serve reads only after the last upgrade. Only then can documents be created.
 
   python3 -m tests.system.load.mixed_cluster RELEASED_PICCOLO [--seconds 20] [--local-reads]
 """
@@ -26,6 +26,7 @@ from tests.harness.project import LOADGEN, PICCOLO
 from tests.harness.reads import count_reads
 from tests.harness.resp import Client, Reply
 from tests.harness.waiting import PATIENCE, until
+from tests.system.load import new_types
 from tests.system.loadgen.program import await_commands, finish, url, verifying
 
 QUEUES = [f"jobs:{number}" for number in range(12)]
@@ -122,6 +123,11 @@ def upgrade(nodes: Sequence[Node], args: argparse.Namespace, checks: Checks) -> 
         settle(nodes)
         title, is_mixed = f"{upgraded} of 3 upgraded", upgraded < len(nodes)
         check_grouped_keys(nodes, title, checks)
+        if is_mixed:
+            new_types.check_refused(node, checks)
+        else:
+            new_types.create(nodes)
+            new_types.check_intact(nodes, checks)
         if args.local_reads and not is_mixed:
             check_local_reads(nodes, checks)
         if args.local_reads or is_mixed:
