@@ -57,7 +57,7 @@ impl Service {
         let mut connection = self.resp_connection_for(key).await?;
         let replies =
             self.send_and_read_resp_replies(&mut connection, commands, reservation).await?;
-        self.cluster.idle.put_back(connection);
+        self.cluster.idle.put_back_after(connection, &replies);
         Ok(replies)
     }
 
@@ -83,7 +83,8 @@ impl Service {
                     .try_exchange(&connection, commands, reply_bytes_max, reservation)
                     .await
                     .ok()?;
-                let replies = replies.inspect(|_| self.cluster.idle.put_back(connection));
+                let replies =
+                    replies.inspect(|it| self.cluster.idle.put_back_after(connection, it));
                 Some(replies).filter(|it| !it.as_deref().is_ok_and(is_not_served))
             };
             if let Some(replies) = Box::pin(self.cluster.try_local_node(read)).await {
@@ -94,7 +95,9 @@ impl Service {
         loop {
             let connection = self.resp_connection_for(key).await?;
             match self.try_exchange(&connection, commands, reply_bytes_max, reservation).await {
-                Ok(replies) => return replies.inspect(|_| self.cluster.idle.put_back(connection)),
+                Ok(replies) => {
+                    return replies.inspect(|it| self.cluster.idle.put_back_after(connection, it));
+                }
                 Err(Failure::Lost { .. }) if may_retry => may_retry = false,
                 Err(failure) => return Err(problem_from_failure(&failure, false)),
             }

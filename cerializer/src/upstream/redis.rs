@@ -164,6 +164,8 @@ pub struct IdlePool(RefCell<Vec<Connection>>);
 impl IdlePool {
     /// The pool size: as many as can be in use at once by default (`--bodies-max`).
     const CONNECTIONS_MAX: usize = 64;
+    /// More than the length of any protocol error.
+    const ERROR_BYTES_MAX: usize = 256;
 
     /// Takes a connection to `address` that is still open. Drops the closed ones that it finds on
     /// the way.
@@ -183,6 +185,16 @@ impl IdlePool {
     pub fn put_back(&self, connection: Connection) {
         self.0.borrow_mut().push(connection);
         self.shrink_to(Self::CONNECTIONS_MAX);
+    }
+
+    /// As [`Self::put_back`], unless the node is about to close the connection after `replies`.
+    pub(crate) fn put_back_after(&self, connection: Connection, replies: &[u8]) {
+        // Only the last line is parsed. A value that looks like the error just costs a connection.
+        let tail = &replies[replies.len().saturating_sub(Self::ERROR_BYTES_MAX)..];
+        let last_line = tail.split_inclusive(|byte| *byte == b'\n').next_back();
+        if last_line.and_then(protocol_error).is_none() {
+            self.put_back(connection);
+        }
     }
 
     /// Drops the connections that their node has closed.
