@@ -86,15 +86,19 @@ impl Precision {
     }
 
     /// The number with the fewest digits that rounds to `exact`. In the 16-bit formats, Redis
-    /// prints all digits of an integer.
+    /// prints all digits of an integer, and rounds a tie away from zero.
     fn shorten(self, exact: f64) -> f64 {
+        let with_digits = |number: f64, digits: usize| {
+            format!("{number:.digits$e}").parse().ok().filter(|it| self.round(*it) == Some(exact))
+        };
         let shortest = if self.fraction_bits == Self::SINGLE.fraction_bits {
-            format!("{:e}", exact as f32).parse().ok()
+            // Only with a given number of digits does Rust round a tie to even.
+            let shortest = format!("{:e}", exact.abs() as f32);
+            let digits = shortest.find('e').unwrap_or(0).saturating_sub("0.".len());
+            (digits..digits + 2).find_map(|digits| with_digits(exact, digits))
         } else if self.fraction_bits < Self::SINGLE.fraction_bits && exact.fract() != 0.0 {
-            let with_digits = |digits| format!("{exact:.digits$e}").parse().ok();
-            (0..f32::DIGITS as usize)
-                .filter_map(with_digits)
-                .find(|it| self.round(*it) == Some(exact))
+            let beyond_tie = exact * (1.0 + f64::EPSILON);
+            (0..f32::DIGITS as usize).find_map(|digits| with_digits(beyond_tie, digits))
         } else {
             None
         };
