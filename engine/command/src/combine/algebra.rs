@@ -82,7 +82,7 @@ impl<'a> SetOperation<'a> {
     pub(super) fn edits(&self, operator: Operator, index: usize, kind: Kind) -> Option<Vec<Edit>> {
         let (target, aggregate) = (self.inputs[index], self.aggregate);
         let total_len = self.inputs.iter().map(|input| input.source.len()).sum();
-        if !matches!(target.source, Source::Local(it) if it.is_large() && it.collection_type() == kind)
+        if !matches!(target.source, Source::Local(it) if it.is_large() && it.layout() == kind)
             || !operator.keeps_most_of(index, target.source.len(), total_len)
             || !aggregate.keeps_scores(target.weight)
         {
