@@ -81,7 +81,7 @@ pub(crate) fn step(keyspace: &mut Keyspace<'_>, rng: &mut Rng) {
         (2, _) => keyspace.put(key, b"short", None),
         (3, _) => fill(keyspace, key, None),
         (_, None) => {
-            fill(keyspace, key, Some(CollectionType::ALL[rng.below(CollectionType::ALL.len())]))
+            fill(keyspace, key, Some(CollectionType::ALL[rng.below(CollectionType::ALL.len())]));
         }
         (4..8, _) => _ = keyspace.set_expires(key, EXPIRY),
         (8..22, _) if (own, key.bytes) != (database, other.bytes) => {
@@ -90,7 +90,7 @@ pub(crate) fn step(keyspace: &mut Keyspace<'_>, rng: &mut Rng) {
         (_, Some(None)) => keyspace.patch(key, 1, &[rng.below(256) as u8]),
         (22..28, Some(Some(kind))) => keyspace.alter_of_type(key, kind, |it| it.cut(0..1)).unwrap(),
         (_, Some(Some(kind))) => {
-            keyspace.alter_of_type(key, kind, |it| add(it, rng.below(99))).unwrap()
+            keyspace.alter_of_type(key, kind, |it| add(it, rng.below(99))).unwrap();
         }
     }
 }

@@ -51,7 +51,7 @@ fn change(keyspace: &mut Keyspace<'_>, action: u8, key: u8, number: usize) {
         (3, _) => keyspace.rename(key, keyspace.database(), other),
         (4..20, _) => _ = keyspace.set_expires(key, (number % 2 == 1).then_some(UnixMillis(9))),
         (20..80, Some(kind)) => {
-            keyspace.alter_of_type(key, kind, |editor| cut(editor, number)).unwrap()
+            keyspace.alter_of_type(key, kind, |editor| cut(editor, number)).unwrap();
         }
         (_, Some(kind)) => keyspace.alter_of_type(key, kind, |editor| add(editor, number)).unwrap(),
     }
