@@ -1,5 +1,7 @@
 //! The Upstash-compatible API: Redis commands as JSON arrays, and their replies as JSON.
 
+mod paths;
+
 use std::borrow::Cow;
 
 use hyper::StatusCode;
@@ -83,10 +85,11 @@ impl Call {
     /// command is an error, except in a pipeline, where only its rejection is recorded.
     fn parse_and_add_command(&mut self, text: &[u8]) -> Result<(), Problem> {
         let args: AtMost<&RawValue, ARGS_MAX> = json::parse(text, EXAMPLE_COMMAND)?;
-        let args = args.0.into_iter().map(arg).collect::<Result<Vec<_>, _>>()?;
+        let mut args = args.0.into_iter().map(arg).collect::<Result<Vec<_>, _>>()?;
         let (name, rest) =
             args.split_first().ok_or_else(|| Problem::bad_request("a command is empty"))?;
         let refusal = command_rejection_message(name, rest);
+        paths::request_postorder(&mut args);
         match &refusal {
             None => self.commands.push(&args),
             Some(_) if self.shape == Shape::Pipeline => {}

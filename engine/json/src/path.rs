@@ -21,7 +21,7 @@ pub use self::error::PathError;
 pub(crate) use self::error::{Problem, checked_text};
 use self::regex::Regexes;
 use self::select::Evaluator;
-use self::syntax::{RootQueries, Segment, Segments, Selector};
+use self::syntax::{Order, RootQueries, Segment, Segments, Selector};
 use crate::{Budget, Value, WorkError};
 
 /// The values that a path selects. They can repeat, and contain each other.
@@ -38,16 +38,28 @@ pub struct Path<'p> {
 }
 
 impl<'p> Path<'p> {
+    /// After this prefix, `..` visits a value after its descendants, as Upstash does.
+    pub const POSTORDER_PREFIX: &'static [u8] = b"postorder ";
+
     /// Parses a path such as `$.a[0]`, or a legacy path such as `.`, `.a` or `a[0]`.
     ///
     /// # Errors
     ///
     /// The path is invalid, too long, or nested too deeply.
     pub fn parse(text: &'p [u8]) -> Result<Self, PathError> {
-        parse::path(checked_text(text)?)
+        let Some(text @ [b'$', b'.' | b'[', ..]) = text.strip_prefix(Self::POSTORDER_PREFIX) else {
+            return parse::path(checked_text(text)?);
+        };
+        let mut path = Self::parse(text)?;
+        for segment in &mut path.segments {
+            if let Segment::Descendants(order) = segment {
+                *order = Order::Post;
+            }
+        }
+        Ok(path)
     }
 
-    /// The path as it was given.
+    /// The path as it was given, without [`Self::POSTORDER_PREFIX`].
     pub fn as_str(&self) -> &'p str {
         self.text
     }

@@ -23,6 +23,8 @@ for (const responseEncoding of ["base64", false]) {
     assert.deepEqual(await redis.json.arrappend("j", "$.tags", { a: null }), [2]);
     assert.deepEqual(await redis.json.get("j"), { n: 3, tags: ["é", { a: null }] });
     assert.deepEqual(await redis.json.mget(["j", "none"], "$.n"), [[3], null]);
+    assert.equal(await redis.json.set("j", "$.tags", { n: 4 }), "OK");
+    assert.deepEqual(await redis.json.get("j", "$..n", "$..x"), { "$..n": [4, 3], "$..x": [] });
 
     const [bad, good] = await Promise.allSettled([redis.incr("k"), redis.incr("n")]);
     assert.match(bad.reason.message, /not an integer/);

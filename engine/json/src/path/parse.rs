@@ -9,8 +9,8 @@ use super::compare::Comparison;
 use super::error::{NESTING_MAX, PathError, Problem};
 use super::regex::RegexKind;
 use super::syntax::{
-    self, Condition, Function, Operand, Query, RootQueries, Rules, Segment, Segments, Selector,
-    Slice,
+    self, Condition, Function, Operand, Order, Query, RootQueries, Rules, Segment, Segments,
+    Selector, Slice,
 };
 use super::tokens::Tokens;
 
@@ -65,7 +65,7 @@ impl<'p> Parser<'p> {
     fn segments(&mut self, segments: &mut Segments<'p>) -> Parsed<()> {
         while self.tokens.is_before_segment() {
             if self.tokens.accept_spaced(".") && self.tokens.accept(".") {
-                segments.push(Segment::Descendants);
+                segments.push(Segment::Descendants(Order::Pre));
             }
             segments.push(Segment::Children(self.after_dot()?));
         }

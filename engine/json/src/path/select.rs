@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use super::Matches;
 use super::regex::Regexes;
-use super::syntax::{RootQueries, Segment, Selector, Slice};
+use super::syntax::{Order, RootQueries, Segment, Selector, Slice};
 use crate::budget::MATCHES_MAX;
 use crate::lookup::{self, SEEK_UNITS};
 use crate::{Budget, Value, WorkError};
@@ -110,10 +110,14 @@ impl<'a> Evaluator<'_, 'a> {
         match segments {
             [] => self.emit(value, sink),
             [Segment::Children(selector), rest @ ..] => self.select(value, selector, rest, sink),
-            [Segment::Descendants, _, ..] if !value.has_children() => Ok(()),
-            [Segment::Descendants, rest @ ..] => {
+            [Segment::Descendants(_), _, ..] if !value.has_children() => Ok(()),
+            [Segment::Descendants(Order::Pre), rest @ ..] => {
                 self.visit(value, rest, sink)?;
                 value.children().try_for_each(|child| self.visit(child, segments, sink))
+            }
+            [Segment::Descendants(Order::Post), rest @ ..] => {
+                value.children().try_for_each(|child| self.visit(child, segments, sink))?;
+                self.visit(value, rest, sink)
             }
         }
     }

@@ -23,8 +23,15 @@ pub(super) enum Rules {
 #[derive(Debug)]
 pub(super) enum Segment<'p> {
     Children(Selector<'p>),
-    /// `..`: a value and its descendants, parents first. `Children` always follows it.
-    Descendants,
+    /// `..`: a value and its descendants. `Children` always follows it.
+    Descendants(Order),
+}
+
+/// Whether `..` visits a value before or after its descendants.
+#[derive(Debug)]
+pub(super) enum Order {
+    Pre,
+    Post,
 }
 
 #[derive(Debug)]

@@ -41,6 +41,12 @@ fn the_spellings_of_redis_are_accepted() {
 }
 
 #[test]
+fn postorder_returns_nested_matches_first() {
+    let cases = [("$..a", "1,2,3"), ("postorder $..a", "2,3,1"), ("postorder [0].a", "2")];
+    check(r#"{"a":1,"postorder":[{"a":2},{"a":3}]}"#, &cases);
+}
+
+#[test]
 fn redis_wins_where_it_contradicts_the_rfc() {
     let cases = [
         ("$[-9]", "true"),
