@@ -14,12 +14,14 @@ use crate::collections::reply_format::count_if_all_fit_reply;
 
 /// Source: redis.
 const CHUNK_BYTES_MAX: usize = 16 << 20;
+/// A low `maxmemory` lowers the limit for values too, down to one byte.
+const CHUNK_BYTES_MIN: usize = 1 << 10;
 const HEADER_CURSOR: i64 = 1;
 
 /// `key cursor`: replies with the next cursor and chunk. Cursor 0 starts and ends the iteration.
 pub(super) fn scandump(call: &mut Call<'_, '_, '_>) -> HandlerResult {
     // A longer chunk could not be sent back.
-    let bytes_max = CHUNK_BYTES_MAX.min(call.keyspace.value_bytes_max()) as u64;
+    let bytes_max = call.keyspace.value_bytes_max().clamp(CHUNK_BYTES_MIN, CHUNK_BYTES_MAX) as u64;
     let stored = call.keyspace.collection_of_type(call.key, Bloom)?;
     let header = header_of(stored)?;
     let cursor = parse_i64(call.args.get(2)).ok_or(Bad::InvalidDumpCursor)?;

@@ -213,6 +213,16 @@ fn a_write_replicates_only_changed_blocks_and_each_once() {
 }
 
 #[test]
+fn chunks_shrink_with_the_value_limit_but_not_to_single_bytes() {
+    let mut slot = slot();
+    slot.run("BF.RESERVE f 0.01 10000");
+    for (limit, start) in [(2000, "*2 :2001 "), (1, "*2 :1025 ")] {
+        slot.value_bytes_max = limit;
+        assert!(slot.run("BF.SCANDUMP f 1").starts_with(start), "{limit}");
+    }
+}
+
+#[test]
 fn the_stored_format_stays_the_same() {
     let mut slot = slot();
     slot.run("BF.RESERVE f 0.01 100");
