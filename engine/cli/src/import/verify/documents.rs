@@ -68,7 +68,7 @@ fn matches(copy: Value<'_>, stored: Value<'_>, printed: Value<'_>) -> bool {
             })
         }
         (Type::Float, _) | (_, Type::Float) => is_close([copy, stored, printed]),
-        _ => copy.equals(stored),
+        _ => copy.text() == stored.text(),
     }
 }
 
