@@ -9,12 +9,14 @@ use crate::group::CommandGroup;
 const VERSION: i64 = 80_800;
 
 pub(crate) const MODULES: &[Module] = &[
-    Module { name: "ReJSON", group: CommandGroup::Json },
-    Module { name: "bf", group: CommandGroup::Bloom },
+    Module { name: "ReJSON", prefix: b"json.", group: CommandGroup::Json },
+    Module { name: "bf", prefix: b"bf.", group: CommandGroup::Bloom },
 ];
 
 pub(crate) struct Module {
     pub(crate) name: &'static str,
+    /// How the names of its commands start.
+    pub(crate) prefix: &'static [u8],
     pub(crate) group: CommandGroup,
 }
 

@@ -3,6 +3,7 @@
 use std::sync::LazyLock;
 
 use super::{RuleError, is_separator};
+use crate::modules::MODULES;
 use crate::number::COMMAND_NUMBER_COUNT;
 use crate::spec::{Command, Flags};
 use crate::{docs, find, find_full, lookup, missing};
@@ -160,6 +161,8 @@ fn resolve(name: &[u8], allows: bool) -> Result<Target<'_>, RuleError> {
         Some((command, argument)) if command.subcommands().is_empty() => {
             Ok(Target::FirstArgument(command, argument))
         }
+        // Other servers' modules have further commands, such as Valkey's BF.LOAD.
+        _ if MODULES.iter().any(|it| name.starts_with(it.prefix)) => Ok(Target::Unsupported),
         _ => Err(RuleError::UnknownCommand),
     }
 }

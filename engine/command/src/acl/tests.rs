@@ -89,7 +89,7 @@ fn rules_may_name_the_commands_that_only_redis_or_a_later_version_has() {
 
 #[test]
 fn the_categories_and_commands_of_absent_modules_are_kept_and_allow_nothing() {
-    let rules = "-@array -@search +@cuckoo +cf.add +ft.config|get";
+    let rules = "-@array -@search +@cuckoo +cf.add +ft.config|get +bf.load -json.debug|fields";
     let named = user(rules).unwrap();
     assert!(named.encode().ends_with(rules.as_bytes()));
     assert!(
