@@ -182,6 +182,8 @@ fn categories(command: &Command) -> Vec<&'static str> {
 /// merged.
 fn tips(command: &Command) -> &'static [&'static str] {
     match (command.row().tips, command.place) {
+        // A client that splits JSON.MGET would take its path for a key.
+        ([], _) if command.keys.last < -1 => &[],
         ([], Place::Split(_, Merge::Sum)) => &[tip::MULTI_SHARD, tip::AGG_SUM],
         ([], Place::Split(_, Merge::Ok)) => &[tip::MULTI_SHARD, tip::ALL_SUCCEEDED],
         ([], Place::Split(_, Merge::Values)) => &[tip::MULTI_SHARD],

@@ -633,3 +633,9 @@ fn only_subcommands_of_client_are_executed_as_client() {
         assert!(command.name.starts_with("client|"), "{}", command.name);
     }
 }
+
+#[test]
+fn clients_are_not_told_to_split_a_command_that_ends_with_a_path() {
+    let is_split = |name| slot().run(&format!("COMMAND INFO {name}")).contains("multi_shard");
+    assert_eq!(["mget", "json.mget"].map(is_split), [true, false]);
+}
