@@ -20,8 +20,9 @@ const HEADER_CURSOR: i64 = 1;
 
 /// `key cursor`: replies with the next cursor and chunk. Cursor 0 starts and ends the iteration.
 pub(super) fn scandump(call: &mut Call<'_, '_, '_>) -> HandlerResult {
-    // A longer chunk could not be sent back.
-    let bytes_max = call.keyspace.value_bytes_max().clamp(CHUNK_BYTES_MIN, CHUNK_BYTES_MAX) as u64;
+    // A longer chunk could not be sent back. `import --verify` needs aligned chunks.
+    let bytes_max = call.keyspace.value_bytes_max().clamp(CHUNK_BYTES_MIN, CHUNK_BYTES_MAX);
+    let bytes_max = (bytes_max - bytes_max % CHUNK_BYTES_MIN) as u64;
     let stored = call.keyspace.collection_of_type(call.key, Bloom)?;
     let header = header_of(stored)?;
     let cursor = parse_i64(call.args.get(2)).ok_or(Bad::InvalidDumpCursor)?;

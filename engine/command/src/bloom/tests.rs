@@ -213,10 +213,10 @@ fn a_write_replicates_only_changed_blocks_and_each_once() {
 }
 
 #[test]
-fn chunks_shrink_with_the_value_limit_but_not_to_single_bytes() {
+fn chunks_shrink_with_the_value_limit_in_whole_kibibytes() {
     let mut slot = slot();
     slot.run("BF.RESERVE f 0.01 10000");
-    for (limit, start) in [(2000, "*2 :2001 "), (1, "*2 :1025 ")] {
+    for (limit, start) in [(3000, "*2 :2049 "), (1, "*2 :1025 ")] {
         slot.value_bytes_max = limit;
         assert!(slot.run("BF.SCANDUMP f 1").starts_with(start), "{limit}");
     }

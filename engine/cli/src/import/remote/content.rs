@@ -14,7 +14,7 @@ use crate::import::digest::hash;
 /// A stream that exceeds one page may have long entries, so it is read in shorter pages.
 const LARGE_STREAM_PAGE_ENTRIES: usize = 32;
 /// Servers send a filter's layer in chunks of different sizes, which are all multiples of this.
-const FILTER_ITEM_BYTES: usize = 64 << 10;
+const FILTER_ITEM_BYTES: usize = 1 << 10;
 
 /// A part of a key's value, in a form that is the same on all servers.
 #[derive(Hash, Debug)]
