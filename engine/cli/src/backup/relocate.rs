@@ -72,42 +72,25 @@ impl<'a> Relocated<'a> {
                 counts += counter.counts;
             }
         }
-        if replaced.is_empty() {
-            return Ok(Self {
-                original,
-                replaced,
-                rewritten: None,
-                counts,
-                original_has_module_types,
-            });
-        }
         let mut counter = KeyCounter::new(now);
-        match rewrite(original, &replaced, locator, selection, &mut counter) {
-            Err(error @ BackupError::Write(..)) if !must_rewrite => {
+        let outcome = (!replaced.is_empty())
+            .then(|| rewrite(original, &replaced, locator, selection, &mut counter));
+        let rewritten = match outcome {
+            Some(Err(error @ BackupError::Write(..))) if !must_rewrite => {
                 print_line(&format!(
                     "warning: {error}; so the target needs memory for keys that were deleted \
                      during the backup, and expired keys may count as restored"
                 ));
                 counts.live = (original.manifest.key_count as usize).saturating_sub(counts.expired);
-                Ok(Self {
-                    original,
-                    replaced: SlotSet::default(),
-                    rewritten: None,
-                    counts,
-                    original_has_module_types,
-                })
+                replaced = SlotSet::default();
+                None
             }
-            rewritten => {
+            outcome => {
                 counts += counter.counts;
-                Ok(Self {
-                    original,
-                    replaced,
-                    rewritten: Some(rewritten?),
-                    counts,
-                    original_has_module_types,
-                })
+                outcome.transpose()?
             }
-        }
+        };
+        Ok(Self { original, replaced, rewritten, counts, original_has_module_types })
     }
 
     /// Whether the target gets a JSON document or a Bloom filter.
