@@ -163,6 +163,10 @@ impl FastPathParts {
                 slots.read_at_follower(context, siblings, &call, reply);
             }
             part.answer = start..self.answers.len();
+            // The error is the reply, and each further part could take as long to fail.
+            if self.answers.get(start) == Some(&b'-') && !command.is_write() {
+                break;
+            }
         }
     }
 
