@@ -157,7 +157,7 @@ fn a_password_beside_an_acl_file_gets_a_warning() {
 fn a_refusal_has_the_line_and_advice_but_no_secret() {
     for (text, advice) in [
         ("replicaof a 1", "--join"),
-        ("loadmodule /json/redisearch.so\nloadmodule rejson.so", "only JSON and Bloom"),
+        ("loadmodule /json/redisearch.so secret\nloadmodule rejson.so", "redisearch.so"),
         ("bf-error-rate 0.001", "BF.RESERVE"),
         ("min-slaves-to-write 1", "three nodes"),
         ("requirepass secret # mine", "its own line"),

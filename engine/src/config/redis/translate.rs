@@ -195,15 +195,16 @@ impl<'a> Translator<'a> {
             let (path, arguments) = line.split_once(".so ").unwrap_or((line.as_str(), ""));
             let name = path.rsplit('/').next().and_then(|file| file.split(['.', '-']).next());
             if !name.is_some_and(|it| is_among(BUILT_IN_MODULES, it.trim_start_matches("lib"))) {
-                return Err(directive.refuse(
-                    "not supported: only JSON and Bloom filters are built in: remove this, if the \
-                     application does not use the module",
-                ));
+                // A module's arguments may be secret.
+                let file = path.split(' ').next().unwrap_or_default().escape_debug();
+                return Err(directive.refuse(format!(
+                    "not supported: only JSON and Bloom filters are built in: remove {file}, if \
+                     the application does not use that module"
+                )));
             }
             if !arguments.is_empty() {
                 self.warn(directive, "the module is built in, and its arguments have no effect");
             }
-            self.notes.irrelevant.insert(directive.name.clone());
         }
         Ok(())
     }
