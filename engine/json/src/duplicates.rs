@@ -9,6 +9,7 @@ use smallvec::SmallVec;
 /// Up to this many members, comparing all pairs is faster than sorting.
 const PAIRWISE_MEMBERS_MAX: usize = 16;
 
+/// The text must be below 4 GiB: an object can have millions of members, so offsets take 32 bits.
 #[derive(Default)]
 pub(crate) struct Duplicates {
     /// The complete members of all open objects.
@@ -19,40 +20,32 @@ pub(crate) struct Duplicates {
 #[derive(Clone, Copy)]
 struct Member {
     /// It only saves comparisons of names, so crafted collisions do no harm.
-    name_hash: u64,
-    start: usize,
-    colon: usize,
-    end: usize,
+    name_hash: u32,
+    start: u32,
+    colon: u32,
 }
 
 /// Two ranges of the text.
 struct Substitution {
-    old: Range<usize>,
-    new: Range<usize>,
+    old: Range<u32>,
+    new: Range<u32>,
 }
 
 impl Duplicates {
     /// Notes the member with which `text` ends.
     #[inline]
     pub(crate) fn end_member(&mut self, text: &[u8], name: Range<usize>) {
-        let (start, colon) = (name.start, name.end);
-        self.members.push(Member { name_hash: hash(&text[name]), start, colon, end: text.len() });
+        let (start, colon) = (name.start as u32, name.end as u32);
+        self.members.push(Member { name_hash: hash(&text[name]), start, colon });
     }
 
-    /// Looks for repeated names among the last `count` members, which form an object.
+    /// Looks for repeated names among the last `count` members, which form an object. A comma
+    /// follows each of them.
     pub(crate) fn end_object(&mut self, text: &[u8], count: usize) {
         let first = self.members.len() - count;
-        let members = &mut self.members[first..];
-        if has_repeated_hash(members) {
-            let name = |member: &Member| (member.name_hash, &text[member.start..member.colon]);
-            members.sort_unstable_by_key(|member| (name(member), member.start));
-            for group in members.chunk_by(|one, next| name(one) == name(next)) {
-                let [first, .., last] = group else { continue };
-                let (old, new) = (first.colon..first.end, last.colon..last.end);
-                self.substitutions.push(Substitution { old, new });
-                let with_commas = group[1..].iter().map(|later| later.start - 1..later.end);
-                self.substitutions.extend(with_commas.map(|old| Substitution { old, new: 0..0 }));
-            }
+        let members = &self.members[first..];
+        if count > PAIRWISE_MEMBERS_MAX || has_repeated_hash(members) {
+            Object { text, members }.find_substitutions(&mut self.substitutions);
         }
         self.members.truncate(first);
     }
@@ -63,43 +56,76 @@ impl Duplicates {
         }
         self.substitutions.sort_unstable_by_key(|it| it.old.start);
         let mut out = Vec::with_capacity(text.len());
-        self.copy(&text, 0..text.len(), &mut out);
+        self.copy(&text, 0..text.len() as u32, &mut out);
         out
     }
 
     /// Recurses at most once for each level of the document.
-    fn copy(&self, text: &[u8], mut range: Range<usize>, out: &mut Vec<u8>) {
+    fn copy(&self, text: &[u8], mut range: Range<u32>, out: &mut Vec<u8>) {
         while let Some(Substitution { old, new }) = self.first_substitution_in(&range) {
-            out.extend_from_slice(&text[range.start..old.start]);
+            out.extend_from_slice(&text[range.start as usize..old.start as usize]);
             self.copy(text, new.clone(), out);
             range.start = old.end;
         }
-        out.extend_from_slice(&text[range]);
+        out.extend_from_slice(&text[range.start as usize..range.end as usize]);
     }
 
-    fn first_substitution_in(&self, range: &Range<usize>) -> Option<&Substitution> {
+    fn first_substitution_in(&self, range: &Range<u32>) -> Option<&Substitution> {
         let index = self.substitutions.partition_point(|it| it.old.start < range.start);
         self.substitutions.get(index).filter(|it| it.old.start < range.end)
     }
 }
 
-fn has_repeated_hash(members: &[Member]) -> bool {
-    let hashes = members.iter().map(|it| it.name_hash);
-    if members.len() <= PAIRWISE_MEMBERS_MAX {
-        let is_repeated = |(at, hash)| members[..at].iter().any(|it: &Member| it.name_hash == hash);
-        return hashes.enumerate().any(is_repeated);
-    }
-    let mut hashes: Vec<_> = hashes.collect();
-    hashes.sort_unstable();
-    hashes.windows(2).any(|pair| pair[0] == pair[1])
+/// The object with which `text` ends.
+struct Object<'a> {
+    text: &'a [u8],
+    members: &'a [Member],
 }
 
-fn hash(name: &[u8]) -> u64 {
+impl Object<'_> {
+    fn find_substitutions(&self, out: &mut Vec<Substitution>) {
+        // A hash and an index in one integer sort faster than a pair.
+        let key = |(index, member): (u64, &Member)| u64::from(member.name_hash) << 32 | index;
+        let index = |key: &u64| *key as u32 as usize;
+        let name = |key: &u64| self.name(index(key));
+        let mut keys: Vec<_> = (0..).zip(self.members).map(key).collect();
+        keys.sort_unstable();
+        for same_hash in keys.chunk_by_mut(|one, next| one >> 32 == next >> 32) {
+            same_hash.sort_unstable_by_key(|key| (name(key), *key));
+            for same_name in same_hash.chunk_by(|one, next| name(one) == name(next)) {
+                let [first, .., last] = same_name else { continue };
+                let (old, new) = (self.range(index(first)), self.range(index(last)));
+                out.push(Substitution { old, new });
+                let later = same_name[1..].iter().map(|key| self.range(index(key)));
+                out.extend(later.map(|it| Substitution { old: it.start - 1..it.end, new: 0..0 }));
+            }
+        }
+    }
+
+    /// Where a member is, without commas.
+    fn range(&self, index: usize) -> Range<u32> {
+        let next_start = self.members.get(index + 1).map_or(self.text.len() as u32, |it| it.start);
+        self.members[index].start..next_start - 1
+    }
+
+    fn name(&self, index: usize) -> &[u8] {
+        let Member { start, colon, .. } = self.members[index];
+        &self.text[start as usize..colon as usize]
+    }
+}
+
+fn has_repeated_hash(members: &[Member]) -> bool {
+    let is_repeated = |(at, hash)| members[..at].iter().any(|it: &Member| it.name_hash == hash);
+    members.iter().map(|it| it.name_hash).enumerate().any(is_repeated)
+}
+
+fn hash(name: &[u8]) -> u32 {
     /// 2^64 divided by the golden ratio.
     const MULTIPLIER: u64 = 0x9e37_79b9_7f4a_7c15;
     let (words, tail) = name.as_chunks();
     let tail = tail.iter().fold(0, |word, byte| word << 8 | u64::from(*byte));
-    words.iter().fold(tail, |hash, word| {
+    let hash = words.iter().fold(tail, |hash, word| {
         hash.wrapping_mul(MULTIPLIER).rotate_left(26) ^ u64::from_le_bytes(*word)
-    })
+    });
+    (hash.wrapping_mul(MULTIPLIER) >> 32) as u32
 }

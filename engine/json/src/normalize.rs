@@ -70,7 +70,12 @@ impl Writer {
     ) -> serde_json::Result<()> {
         parser.disable_recursion_limit();
         self.deserialize(&mut parser)?;
+        self.check_size::<serde_json::Error>()?;
         parser.end()
+    }
+
+    fn check_size<E: de::Error>(&self) -> Result<(), E> {
+        u32::try_from(self.out.len()).map(drop).map_err(|_| E::custom("the text exceeds 4 GiB"))
     }
 
     fn open<E: de::Error>(&mut self, bracket: u8) -> Result<(), E> {
@@ -160,6 +165,7 @@ impl<'de> Visitor<'de> for &mut Writer {
             self.out.push(b',');
             (start, count) = (self.out.len(), count + 1);
         }
+        self.check_size::<A::Error>()?;
         self.duplicates.end_object(&self.out, count);
         self.close(b'}');
         Ok(())
