@@ -57,4 +57,5 @@ pub use pointer::{Pointer, PointerError};
 pub use string::write_string;
 pub use swap::RemovalOrder;
 pub use text::Text;
+pub use tree::is_complete;
 pub use value::{Children, Members, Type, Value};

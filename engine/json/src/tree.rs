@@ -5,7 +5,7 @@
 //! summaries add up to a child's index. The root of a short document is its text.
 
 use crate::list::List;
-use crate::summary::{Counts, HEIGHT_MAX, PackedSummary, Summary};
+use crate::summary::{Counts, HEIGHT_MAX, PackedSummary, SUMMARY_BYTES, Summary};
 
 /// The height, and the counts of the whole tree.
 const ROOT_HEADER_BYTES: usize = 1 + size_of::<Counts>();
@@ -125,6 +125,20 @@ impl Traversal<'_> {
         (self.pending[level], self.before) = (siblings.as_slice(), before);
         found.map(|packed| Subtree { before, summary: Summary::unpack(packed) })
     }
+}
+
+/// Whether a list ends with its root. A restore writes a long document in batches of many elements,
+/// so it can leave only the first ones, which must not be read.
+pub fn is_complete(list: &dyn List) -> bool {
+    let count = list.element_count();
+    if count <= 1 {
+        return true;
+    }
+    // No piece starts with a height, and no node has the length of a root.
+    let last = list.element(count - 1);
+    last.first().is_some_and(|height| (1..=HEIGHT_MAX).contains(&usize::from(*height)))
+        && last.len() % SUMMARY_BYTES == ROOT_HEADER_BYTES % SUMMARY_BYTES
+        && Tree::new(list).level_start(HEIGHT_MAX) == count - 1
 }
 
 /// The last element of a tree whose height is not 0.

@@ -20,6 +20,8 @@ pub(crate) enum BadJson {
     Limit(LimitError),
     #[error("ERR the reply is longer than {0} bytes: request fewer or smaller values")]
     ReplyTooLong(usize),
+    #[error("ERR a restore of the document has not finished: restore it again, or use DEL")]
+    Incomplete,
 
     #[error("Existing key has wrong Redis type")]
     NotADocument,

@@ -17,7 +17,7 @@ pub(super) fn to_payload(
     format: Option<Format>,
 ) -> Result<Vec<u8>, PayloadError> {
     if value.collection_type() == CollectionType::Json {
-        let document = Document::new(value).ok_or(PayloadError::Damaged)?;
+        let document = Document::new(value).ok().flatten().ok_or(PayloadError::Damaged)?;
         return Ok(payload::build_module(|to| write_document(&document.root().text(), to)));
     }
     if format == Some(Format::Valkey9) {

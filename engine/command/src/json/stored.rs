@@ -2,11 +2,12 @@
 
 use std::ops::Range;
 
-use piccolo_json::{Changes, LimitError, List, ListMut, Text, Value};
+use piccolo_json::{Changes, LimitError, List, ListMut, Text, Value, is_complete};
 use piccolo_store::collection::{Collection, CollectionType, Editor, OwnedCollection};
 use piccolo_store::keyspace::{Key, Keyspace};
 
 use crate::bad_argument::BadArgument;
+use crate::bad_argument::json::BadJson;
 
 /// A stored document.
 #[derive(Clone, Copy)]
@@ -23,8 +24,11 @@ pub(crate) enum Change {
 
 impl<'a> Document<'a> {
     /// `None` for the empty collection, which stands for an absent key.
-    pub(crate) fn new(collection: Collection<'a>) -> Option<Self> {
-        (!collection.is_empty()).then_some(Self(collection))
+    pub(crate) fn new(collection: Collection<'a>) -> Result<Option<Self>, BadJson> {
+        if !is_complete(&Self(collection)) {
+            return Err(BadJson::Incomplete);
+        }
+        Ok((!collection.is_empty()).then_some(Self(collection)))
     }
 
     pub(crate) fn root(&self) -> Value<'_> {
@@ -53,7 +57,7 @@ pub(crate) fn read<'k>(
     keyspace: &'k mut Keyspace<'_>,
     key: Key<'_>,
 ) -> Result<Option<Document<'k>>, BadArgument> {
-    Ok(Document::new(keyspace.collection_of_type(key, CollectionType::Json)?))
+    Ok(Document::new(keyspace.collection_of_type(key, CollectionType::Json)?)?)
 }
 
 /// Applies the change that `decide` computes from the document under `key`. Since `decide` can only
@@ -65,7 +69,7 @@ pub(crate) fn update(
 ) -> Result<(), BadArgument> {
     let bytes_max = keyspace.value_bytes_max();
     let remaining = keyspace.alter_of_type(key, CollectionType::Json, |editor| {
-        let change = decide(Document::new(editor.read()).as_ref())?;
+        let change = decide(Document::new(editor.read())?.as_ref())?;
         if let Change::Put(text) = &change {
             check_size(text, bytes_max)?;
         }

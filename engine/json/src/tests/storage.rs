@@ -7,7 +7,7 @@ use crate::scan::Scanner;
 use crate::split::Capacity;
 use crate::summary::{SUMMARY_BYTES, Summary};
 use crate::tree::{Tree, pack_root};
-use crate::{Edits, List, Value};
+use crate::{Edits, List, Value, is_complete};
 
 /// Asserts that the summaries are current, and that only the last element of a level is short.
 pub(super) fn check_tree(list: &Vec<Vec<u8>>, capacity: Capacity) {
@@ -114,5 +114,20 @@ impl List for Counted {
     fn element(&self, index: usize) -> &[u8] {
         self.reads.update(|reads| reads + 1);
         self.elements.element(index)
+    }
+}
+
+#[test]
+fn no_prefix_of_a_list_is_complete() {
+    let text = format!(r#"["{}"]"#, "\x7f".repeat(3000));
+    for piece_bytes in [2, 17, 33, 1020] {
+        let mut list = Vec::new();
+        let capacity = Capacity { piece_bytes, node_children: 4 };
+        capacity.build(0, text.as_bytes(), &mut |element| list.push(element.to_vec()));
+        assert!(is_complete(&list));
+        for count in (2..list.len()).rev() {
+            list.truncate(count);
+            assert!(!is_complete(&list), "{count} elements of {piece_bytes} bytes");
+        }
     }
 }
