@@ -1,25 +1,36 @@
 //! Bounds the work of paths and patches, which run on a shard's thread without yielding.
 //!
 //! Work is counted, not timed, so a command has the same result on every machine. One unit is about
-//! the cost of visiting one value.
+//! the cost of visiting one value: 50 to 100 ns.
+
+use crate::{Type, Value, lookup};
 
 /// The most values that one query may select.
 pub(crate) const MATCHES_MAX: usize = 1 << 22;
 /// The most steps of a JSON Patch.
 pub(crate) const STEPS_MAX: usize = 100_000;
-/// The bytes that one unit copies or decodes.
+/// The bytes that one unit copies or scans.
 pub(crate) const BYTES_PER_UNIT: usize = 32;
-/// The bytes that one unit reads value by value.
-pub(crate) const PARSED_BYTES_PER_UNIT: usize = 4;
+/// The bytes of a string that one unit decodes, if it may have escapes.
+pub(crate) const DECODED_BYTES_PER_UNIT: usize = 16;
+/// Skipping any amount of text scans at most two pieces.
+pub(crate) const SKIPPED_BYTES_MAX: usize = 2048;
+/// The cost of planning one edit.
+const EDIT_UNITS: usize = 8;
 /// The units that even the smallest document gets.
-const BASE_UNITS: usize = 1 << 21;
-/// Enough for `$..[?@>1]` on the densest text, `[0,0,...]`, and for about 15 passes over most.
-const UNITS_PER_BYTE: usize = 4;
+const BASE_UNITS: usize = 1 << 20;
+/// Enough for `$..[?@>1]` on the densest text, `[0,0,...]`, and for about 8 passes over most.
+const UNITS_PER_BYTE: usize = 2;
+/// About a second. A shard that stalls much longer loses its leases.
+const UNITS_MAX: usize = 1 << 24;
 
-/// The work that one command may do on one document.
+/// The work that one command may do: an allowance that grows with its input, up to a fixed maximum.
 #[derive(Debug, Default)]
 pub struct Budget {
+    /// The size of the current document, with its patch.
     input_bytes: usize,
+    /// The allowance for earlier documents, and for [`Self::spend_extra`].
+    extra_units: usize,
     spent_units: usize,
 }
 
@@ -47,24 +58,94 @@ impl Budget {
         Self::default()
     }
 
+    /// Lets the next input add to the allowance of the earlier ones.
+    pub fn start_document(&mut self) {
+        self.extra_units += std::mem::take(&mut self.input_bytes) * UNITS_PER_BYTE;
+    }
+
+    /// Charges for decoding `value`, and its descendants down to `levels` below it.
+    ///
+    /// # Errors
+    ///
+    /// The budget is spent.
+    pub fn spend_on_decoding(&mut self, value: Value<'_>, levels: usize) -> Result<(), WorkError> {
+        let bytes = value.text_bytes();
+        self.allow_for(bytes);
+        if value.value_type() == Type::String {
+            return self.spend(2 + bytes / DECODED_BYTES_PER_UNIT);
+        }
+        self.spend(2 + 4 * skipping_units(bytes))?;
+        let mut children = value.children();
+        while let Some(child) = lookup::nth_child(&mut children, 0, self)? {
+            self.spend(1)?;
+            if levels > 1 {
+                self.spend_on_decoding(child, levels - 1)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Charges for `count` edits.
+    ///
+    /// # Errors
+    ///
+    /// The budget is spent.
+    pub fn spend_on_edits(&mut self, count: usize) -> Result<(), WorkError> {
+        self.spend_extra(count * EDIT_UNITS)
+    }
+
+    /// Charges for removing `value`. For a member, that includes moving its object's last one.
+    ///
+    /// # Errors
+    ///
+    /// The budget is spent.
+    pub fn spend_on_removal(&mut self, value: Value<'_>) -> Result<(), WorkError> {
+        if value.name_range().is_none() {
+            return self.spend_on_edits(1);
+        }
+        let later_bytes = value.delimiter_after(usize::MAX).offset() - value.offset();
+        self.spend_extra(3 * EDIT_UNITS + skipping_units(later_bytes))
+    }
+
+    pub(crate) fn is_unused(&self) -> bool {
+        self.spent_units == 0
+    }
+
     pub(crate) fn allow_for(&mut self, input_bytes: usize) {
         self.input_bytes = self.input_bytes.max(input_bytes);
     }
 
     pub(crate) fn spend(&mut self, units: usize) -> Result<(), WorkError> {
         self.spent_units += units;
-        if self.spent_units > BASE_UNITS + self.input_bytes * UNITS_PER_BYTE {
+        let allowance = BASE_UNITS + self.extra_units + self.input_bytes * UNITS_PER_BYTE;
+        if self.spent_units > allowance.min(UNITS_MAX) {
             return Err(WorkError::TooMuchWork);
         }
         Ok(())
     }
+
+    /// Charges for work that no simpler path would save. Only the fixed maximum limits it.
+    pub(crate) fn spend_extra(&mut self, units: usize) -> Result<(), WorkError> {
+        self.extra_units += units;
+        self.spend(units)
+    }
+}
+
+/// The cost of finding a delimiter that is `bytes` away.
+pub(crate) fn skipping_units(bytes: usize) -> usize {
+    bytes.min(SKIPPED_BYTES_MAX) / BYTES_PER_UNIT
 }
 
 #[cfg(test)]
 impl Budget {
     /// A budget with only the part that grows with the input, so that a small document shows what
-    /// happens to the largest one.
+    /// happens to a large one.
     pub(crate) fn without_base() -> Self {
-        Self { input_bytes: 0, spent_units: BASE_UNITS }
+        Self { spent_units: BASE_UNITS, ..Self::default() }
+    }
+
+    /// A budget with a large allowance, but only `units` below the fixed maximum.
+    pub(crate) fn below_maximum(units: usize) -> Self {
+        Self { input_bytes: 1 << 30, extra_units: 0, spent_units: UNITS_MAX - units }
     }
 }

@@ -1,19 +1,52 @@
-//! Finds members by name, and charges the search to a budget.
+//! Finds the children of a value, and charges the search to a budget.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-use crate::budget::BYTES_PER_UNIT;
-use crate::{Budget, Value, WorkError};
+use crate::budget::{BYTES_PER_UNIT, SKIPPED_BYTES_MAX, skipping_units};
+use crate::{Budget, Children, Members, Value, WorkError};
 
 /// Up to this many names, a search for each is faster than decoding every name of the object.
 pub(crate) const SEARCHES_MAX: usize = 32;
 const SEARCHED_BYTES_PER_UNIT: usize = 256;
-/// A search skips the middle of a large member.
-const SEARCHED_BYTES_PER_MEMBER_MAX: usize = 2048;
-/// The cost of one operation on a map of names.
-const MAP_UNITS: usize = 4;
-/// The cost of finding an element by its index, or of counting children.
-pub(crate) const SEEK_UNITS: usize = 4;
+
+pub(crate) type Member<'a> = (Cow<'a, str>, Value<'a>);
+
+#[inline]
+pub(crate) fn nth_child<'a>(
+    children: &mut Children<'a>,
+    skipped: usize,
+    budget: &mut Budget,
+) -> Result<Option<Value<'a>>, WorkError> {
+    let child = children.nth(skipped);
+    budget.spend(children.step_units).map(|()| child)
+}
+
+pub(crate) fn nth_member<'a>(
+    members: &mut Members<'a>,
+    skipped: usize,
+    budget: &mut Budget,
+) -> Result<Option<Member<'a>>, WorkError> {
+    let member = members.nth(skipped);
+    budget.spend(1 + members.0.step_units).map(|()| member)
+}
+
+pub(crate) fn child_count(value: Value<'_>, budget: &mut Budget) -> Result<usize, WorkError> {
+    budget.spend(2 + 2 * skipping_units(value.text_bytes()))?;
+    Ok(value.child_count().unwrap_or(0))
+}
+
+/// The cost of the search in `parent` that had the result `found`.
+pub(crate) fn search_units(parent: Value<'_>, found: Option<Value<'_>>) -> usize {
+    let bytes = found.map_or_else(|| parent.text_bytes(), |it| it.offset() - parent.offset());
+    let units = (1 + skipping_units(bytes)) * if found.is_some() { 1 } else { 2 };
+    if bytes <= SKIPPED_BYTES_MAX || !parent.is_object() {
+        return units;
+    }
+    // A search for a name reads the ends of each member.
+    let searched_bytes = bytes.min(parent.child_count().unwrap_or(0) * SKIPPED_BYTES_MAX);
+    units + searched_bytes / SEARCHED_BYTES_PER_UNIT
+}
 
 /// The member `name`, if `object` is an object and has it.
 pub(crate) fn member<'a>(
@@ -25,11 +58,7 @@ pub(crate) fn member<'a>(
         return Ok(None);
     }
     let found = object.member(name);
-    let mut bytes = found.map_or_else(|| object.text_bytes(), |it| it.offset() - object.offset());
-    if bytes > SEARCHED_BYTES_PER_MEMBER_MAX {
-        bytes = bytes.min(object.child_count().unwrap_or(0) * SEARCHED_BYTES_PER_MEMBER_MAX);
-    }
-    budget.spend(1 + name.len() / BYTES_PER_UNIT + bytes / SEARCHED_BYTES_PER_UNIT)?;
+    budget.spend(name.len() / BYTES_PER_UNIT + search_units(object, found))?;
     Ok(found)
 }
 
@@ -42,14 +71,20 @@ pub(crate) fn members<'a>(
     if names.len() <= SEARCHES_MAX {
         return names.iter().map(|name| member(object, name, budget)).collect();
     }
-    let units = |name: &str| MAP_UNITS + name.len() / BYTES_PER_UNIT;
+    let units = |name: &str| ordering_units(names.len()) + name.len() / BYTES_PER_UNIT;
     budget.spend(names.iter().map(|name| units(name)).sum())?;
     let mut found: BTreeMap<_, _> = names.iter().map(|&name| (name, None)).collect();
-    for (name, value) in object.members() {
+    let mut members = object.members();
+    while let Some((name, value)) = nth_member(&mut members, 0, budget)? {
         budget.spend(units(&name))?;
         if let Some(place) = found.get_mut(&*name) {
             *place = Some(value);
         }
     }
     Ok(names.iter().map(|name| found[name]).collect())
+}
+
+/// The cost of finding the position of a name among `count` sorted ones.
+pub(crate) fn ordering_units(count: usize) -> usize {
+    count.max(1).ilog2() as usize / 2
 }

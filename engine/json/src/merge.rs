@@ -1,14 +1,18 @@
 //! JSON Merge Patch (RFC 7396).
 
-use crate::budget::{BYTES_PER_UNIT, PARSED_BYTES_PER_UNIT};
+use crate::budget::BYTES_PER_UNIT;
+use crate::equality::have_same_text;
 use crate::{Budget, Edits, Text, Value, WorkError, lookup, write_string};
+
+/// The bytes of a patch from which one unit removes the nulls.
+const FILTERED_BYTES_PER_UNIT: usize = 4;
 
 /// Adds the edits that merge `patch` into `target`, and none for values that stay the same. A patch
 /// that is not an object replaces the target, even if it is `null`.
 ///
 /// # Errors
 ///
-/// The budget is spent, which takes a large patch and many targets.
+/// The budget is spent, which takes a very large patch or many targets.
 pub fn merge<'a>(
     edits: &mut Edits<'a>,
     target: Value<'a>,
@@ -36,7 +40,7 @@ fn merge_value<'a>(
     if patch.is_object() && target.is_object() {
         return merge_objects(edits, target, patch, budget);
     }
-    if target.text_bytes() != patch.text_bytes() || target.text() != patch.text() {
+    if !have_same_text(target, patch, budget)? {
         without_nulls(patch, budget, |new| edits.replace(target, new))?;
     }
     Ok(())
@@ -48,11 +52,16 @@ fn merge_objects<'a>(
     patch: Value<'_>,
     budget: &mut Budget,
 ) -> Result<(), WorkError> {
+    let count = lookup::child_count(patch, budget)?;
+    budget.spend_on_edits(count)?;
     let members: Vec<_> = patch.members().collect();
     let names: Vec<&str> = members.iter().map(|(name, _)| &**name).collect();
     for ((name, patch), target) in members.iter().zip(lookup::members(object, &names, budget)?) {
         match target {
-            Some(target) if patch.is_null() => edits.remove(target),
+            Some(target) if patch.is_null() => {
+                budget.spend_on_removal(target)?;
+                edits.remove(target);
+            }
             Some(target) => merge_value(edits, target, *patch, budget)?,
             None if patch.is_null() => {}
             None => without_nulls(*patch, budget, |new| edits.add_member(object, name, new))?,
@@ -68,7 +77,7 @@ fn without_nulls(
     write: impl FnOnce(Value<'_>),
 ) -> Result<(), WorkError> {
     if patch.is_object() {
-        budget.spend(patch.text_bytes() / PARSED_BYTES_PER_UNIT)?;
+        budget.spend(patch.text_bytes() / FILTERED_BYTES_PER_UNIT)?;
         write(merge_into_nothing(patch).root());
     } else {
         write(patch);

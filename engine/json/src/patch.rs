@@ -12,10 +12,7 @@ use self::draft::{Draft, StepError};
 pub use self::step::InvalidStep;
 use self::step::Step;
 use crate::budget::STEPS_MAX;
-use crate::{Budget, Changes, LimitError, List, Pointer, Text, Value, WorkError};
-
-/// Counted as input for the budget, so that a small patch can `copy` its way to any valid size.
-const EXTRA_INPUT_BYTES: usize = 4 << 20;
+use crate::{Changes, LimitError, List, Pointer, Text, WorkError};
 
 /// A list of valid steps.
 #[derive(Debug)]
@@ -86,9 +83,7 @@ impl<'t> Patch<'t> {
         base: Pointer<'_>,
         bytes_max: usize,
     ) -> Result<Changes, PatchError> {
-        let mut budget = Budget::new();
-        budget.allow_for(Value::root(list).text_bytes() + self.text_bytes + EXTRA_INPUT_BYTES);
-        let mut draft = Draft::new(list, base, bytes_max, budget);
+        let mut draft = Draft::new(list, base, bytes_max, self.text_bytes);
         for (index, step) in self.steps.iter().enumerate() {
             draft.apply(step).map_err(|error| match error {
                 StepError::Failed(cause) => PatchError::Failed { step: index, cause },

@@ -135,7 +135,7 @@ impl<'p> Path<'p> {
         budget: &mut Budget,
     ) -> Result<Matches<'a>, WorkError> {
         if syntax::is_singular(segments) {
-            let found = select::singular(segments, root);
+            let found = select::singular(segments, root, budget)?;
             return Ok(found.map_or_else(Matches::new, |value| Matches::from_buf([value])));
         }
         budget.allow_for(root.text_bytes());

@@ -86,9 +86,12 @@ impl<'p> Pointer<'p> {
     ) -> Result<Option<Value<'a>>, WorkError> {
         let mut found = Some(root);
         for token in self.tokens() {
-            budget.spend(lookup::SEEK_UNITS)?;
             found = match found {
-                Some(parent) if parent.is_array() => element(parent, &token),
+                Some(parent) if parent.is_array() => {
+                    let found = element(parent, &token);
+                    budget.spend(lookup::search_units(parent, found))?;
+                    found
+                }
                 Some(parent) => lookup::member(parent, &token, budget)?,
                 None => break,
             };

@@ -5,6 +5,7 @@ use std::ops::Range;
 
 use smallvec::SmallVec;
 
+use crate::budget::{DECODED_BYTES_PER_UNIT, skipping_units};
 use crate::cursor::Cursor;
 use crate::list::List;
 use crate::number::Number;
@@ -50,11 +51,13 @@ pub struct Children<'a> {
     has_started: bool,
     has_names: bool,
     depth: u8,
+    /// The cost of the text that the last step passed.
+    pub(crate) step_units: usize,
 }
 
 /// The names and values of an object.
 #[derive(Clone, Debug)]
-pub struct Members<'a>(Children<'a>);
+pub struct Members<'a>(pub(crate) Children<'a>);
 
 impl Value<'static> {
     /// `null`.
@@ -167,7 +170,13 @@ impl<'a> Value<'a> {
     pub fn children(self) -> Children<'a> {
         let inside = self.is_container().then(|| self.start.advance(1));
         let cursor = inside.filter(|it| !matches!(it.byte(), b']' | b'}'));
-        Children { cursor, has_started: false, has_names: self.is_object(), depth: self.depth + 1 }
+        Children {
+            cursor,
+            has_started: false,
+            has_names: self.is_object(),
+            depth: self.depth + 1,
+            step_units: 0,
+        }
     }
 
     /// The members of an object; none for other types.
@@ -240,7 +249,8 @@ impl<'a> Value<'a> {
     /// The existing child of the same parent whose index is greater by `distance`.
     pub(crate) fn later_sibling(self, distance: usize) -> Self {
         let (cursor, has_names) = (Some(self.start), self.name_range().is_some());
-        let mut later = Children { cursor, has_started: true, has_names, depth: self.depth };
+        let mut later =
+            Children { cursor, has_started: true, has_names, depth: self.depth, step_units: 0 };
         distance.checked_sub(1).map_or(self, |skipped| later.nth(skipped).expect("a sibling"))
     }
 
@@ -261,13 +271,16 @@ impl<'a> Value<'a> {
 impl<'a> Children<'a> {
     /// Also returns the start of the child's name, if children have names.
     fn nth_with_start(&mut self, skipped: usize) -> Option<(Cursor<'a>, Value<'a>)> {
+        self.step_units = 0;
         let (mut cursor, depth) = (self.cursor.take()?, self.depth);
         let commas = skipped.saturating_add(self.has_started.into());
         if commas > 0 {
             let delimiter = cursor.nth_delimiter(depth, commas - 1);
+            self.step_units += skipping_units(delimiter.offset() - cursor.offset());
             cursor = (delimiter.byte() == b',').then(|| delimiter.advance(1))?;
         }
         let start = if self.has_names { cursor.skip_name() } else { cursor };
+        self.step_units += (start.offset() - cursor.offset()) / DECODED_BYTES_PER_UNIT;
         (self.cursor, self.has_started) = (Some(start), true);
         let delimiter_before = cursor.offset() as u32 - 1;
         Some((cursor, Value { start, delimiter_before, is_first_child: commas == 0, depth }))
@@ -290,7 +303,11 @@ impl<'a> Iterator for Members<'a> {
     type Item = (Cow<'a, str>, Value<'a>);
 
     fn next(&mut self) -> Option<Self::Item> {
-        let (name, value) = self.0.nth_with_start(0)?;
+        self.nth(0)
+    }
+
+    fn nth(&mut self, skipped: usize) -> Option<Self::Item> {
+        let (name, value) = self.0.nth_with_start(skipped)?;
         let colon = value.offset() - 1;
         Some((unquote(name.read(colon - name.offset()))?, value))
     }

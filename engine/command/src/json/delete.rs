@@ -49,8 +49,8 @@ fn remove_matches(
     document: &Document<'_>,
     path: &Path<'_>,
 ) -> Result<(Change, usize), BadArgument> {
-    let root = document.root();
-    let mut matches = path.select(root, &mut Budget::new())?;
+    let (root, mut budget) = (document.root(), Budget::new());
+    let mut matches = path.select(root, &mut budget)?;
     if matches.is_empty() {
         return Ok((Change::None, 0));
     }
@@ -61,6 +61,7 @@ fn remove_matches(
     if child_count > 0 && root.child_count() == Some(child_count) {
         return Ok((Change::Delete, child_count));
     }
+    matches.iter().try_for_each(|value| budget.spend_on_removal(*value))?;
     let mut edits = Edits::new(document, usize::MAX).with_swap_removal(RemovalOrder::ByName);
     matches.into_iter().for_each(|value| edits.remove(value));
     let changes = edits.finish()?;

@@ -31,7 +31,9 @@ pub(super) fn edit_each<T: Clone>(
     let bytes_max = call.keyspace.value_bytes_max();
     stored::update(call.keyspace, call.key, |document| {
         let (document, path) = (document.ok_or(BadJson::NoKey)?, Path::parse(path)?);
-        let matches = path.select(document.root(), &mut Budget::new())?;
+        let mut budget = Budget::new();
+        let matches = path.select(document.root(), &mut budget)?;
+        budget.spend_on_edits(matches.len())?;
         let may_repeat = !matches.is_sorted_by(|one, next| one.offset() < next.offset());
         let (mut edits, mut by_offset) = (Edits::new(document, bytes_max), BTreeMap::new());
         let mut all = SmallVec::with_capacity(matches.len());

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use piccolo_json::{Budget, Format, Matches, Path, Value, WorkError, write_string};
+use piccolo_json::{Budget, DEPTH_MAX, Format, Matches, Path, Value, WorkError, write_string};
 use piccolo_resp::{Args, Reply};
 use piccolo_store::keyspace::Keyspace;
 use smallvec::SmallVec;
@@ -53,12 +53,14 @@ pub(super) fn get(call: &mut Call<'_, '_, '_>) -> HandlerResult {
 pub(super) fn get_many(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
     run_or_write_error(reply, |reply| {
         let (limit, path) = (Limit::of(reply), Path::parse(args.get(args.len() - 1)));
+        let mut budget = Budget::new();
         reply.array(args.len() - 2);
         for index in 1..args.len() - 1 {
+            budget.start_document();
             let key = key_at(args, keyspace, index);
             if let (Ok(Some(document)), Ok(path)) = (stored::read(keyspace, key), &path)
                 && let Some(found) =
-                    Found::at(path, path.is_legacy(), document.root(), &mut Budget::new())?
+                    Found::at(path, path.is_legacy(), document.root(), &mut budget)?
             {
                 found.write(limit, reply)?;
             } else {
@@ -189,6 +191,9 @@ fn write_expanded(
         let matches =
             Path::parse(path).map_or(Ok(Matches::new()), |it| it.select(root, &mut budget))?;
         limit.check(reply, total_bytes(&matches))?;
+        if encoding == Encoding::Expanded {
+            matches.iter().try_for_each(|value| budget.spend_on_decoding(*value, DEPTH_MAX))?;
+        }
         reply.array(matches.len());
         for value in matches {
             encoding.write(value, reply);

@@ -1,7 +1,7 @@
 //! The reads that describe each match of a path. In Redis, they all differ in their replies when
 //! there is nothing to describe.
 
-use piccolo_json::{Budget, Path, Type, Value, WorkError};
+use piccolo_json::{Budget, DEPTH_MAX, Path, Type, Value, WorkError};
 use piccolo_resp::Reply;
 
 use super::arguments::{
@@ -15,11 +15,6 @@ use crate::bad_argument::json::BadJson;
 use crate::call::{Call, HandlerResult};
 use crate::key_at;
 
-/// Nested and repeated matches are read again. Together they may have this size, plus
-/// [`SCANS_MAX`] times that of their document.
-const SCANNED_BYTES_BASE: usize = 16 << 20;
-const SCANS_MAX: usize = 16;
-
 const NOT_AN_OBJECT: BadJson = BadJson::NoMatchOr("not an object");
 const NULL: Fallback = Ok(|reply| reply.bulk_or_null(None));
 
@@ -29,7 +24,7 @@ const USUAL: Query = Query {
     legacy_without_key: NULL,
     legacy_needs_match: true,
     only: None,
-    scans: false,
+    decoded_levels: None,
 };
 
 /// `key [path]`
@@ -52,7 +47,7 @@ pub(super) fn value_type(call: &mut Call<'_, '_, '_>) -> HandlerResult {
 
 /// `key [path]`
 pub(super) fn resp(call: &mut Call<'_, '_, '_>) -> HandlerResult {
-    let query = Query { without_key: NULL, scans: true, ..USUAL };
+    let query = Query { without_key: NULL, decoded_levels: Some(DEPTH_MAX), ..USUAL };
     query.run(call, &|value, reply| Encoding::Tagged.write(value, reply))
 }
 
@@ -71,7 +66,7 @@ pub(super) fn memory(call: &mut Call<'_, '_, '_>) -> HandlerResult {
 /// `key [path]`: the length in bytes.
 pub(super) fn string_len(call: &mut Call<'_, '_, '_>) -> HandlerResult {
     let only = Some((Type::String, BadJson::Expected("string")));
-    let query = Query { only, scans: true, ..USUAL };
+    let query = Query { only, decoded_levels: Some(1), ..USUAL };
     query.run(call, &|value, reply| reply.count(value.string_bytes().unwrap_or(0)))
 }
 
@@ -92,16 +87,14 @@ pub(super) fn array_index(call: &mut Call<'_, '_, '_>) -> HandlerResult {
         without_key: Err(BadJson::NoMatch),
         legacy_without_key: Err(BadJson::NoMatch),
         only: Some((Type::Array, BadJson::Expected("array"))),
-        scans: true,
         ..USUAL
     };
-    query.run(call, &|array, reply| {
+    query.run_with_budget(call, &|array, budget, reply| {
         let len = array.child_count().unwrap_or(0);
         let start = nearest_index(start, len);
         let end = if stop == 0 { len } else { resolve_index(stop, len) };
-        let mut searched = (start..end).zip(array.children().skip(start));
-        let found = searched.find(|(_, element)| element.equals_strictly(wanted));
-        reply.integer(found.map_or(-1, |(index, _)| index as i64));
+        reply.integer(array.index_of(wanted, start..end, budget)?.map_or(-1, |it| it as i64));
+        Ok(())
     })
 }
 
@@ -115,10 +108,13 @@ pub(super) fn object_len(call: &mut Call<'_, '_, '_>) -> HandlerResult {
 /// `key [path]`
 pub(super) fn object_names(call: &mut Call<'_, '_, '_>) -> HandlerResult {
     let only = Some((Type::Object, NOT_AN_OBJECT));
-    Query { only, legacy_needs_match: false, scans: true, ..USUAL }.run(call, &|object, reply| {
-        reply.array(object.child_count().unwrap_or(0));
-        object.members().for_each(|(name, _)| reply.bulk(name.as_bytes()));
-    })
+    Query { only, legacy_needs_match: false, decoded_levels: Some(1), ..USUAL }.run(
+        call,
+        &|object, reply| {
+            reply.array(object.child_count().unwrap_or(0));
+            object.members().for_each(|(name, _)| reply.bulk(name.as_bytes()));
+        },
+    )
 }
 
 fn write_child_count(value: Value<'_>, reply: &mut Reply<'_>) {
@@ -126,7 +122,7 @@ fn write_child_count(value: Value<'_>, reply: &mut Reply<'_>) {
 }
 
 /// Writes the reply for one value.
-type Describe<'a> = &'a dyn Fn(Value<'_>, &mut Reply<'_>);
+type Describe<'a> = &'a dyn Fn(Value<'_>, &mut Budget, &mut Reply<'_>) -> Result<(), WorkError>;
 
 /// A fixed reply.
 type Fallback = Result<fn(&mut Reply<'_>), BadJson>;
@@ -139,12 +135,27 @@ struct Query {
     legacy_needs_match: bool,
     /// The type that is described. Any other gets null, or with a legacy path this error.
     only: Option<(Type, BadJson)>,
-    /// Whether describing a value may read all its text.
-    scans: bool,
+    /// How many levels below a value its description decodes, if it reads the text at all.
+    decoded_levels: Option<usize>,
 }
 
 impl Query {
-    fn run(self, call: &mut Call<'_, '_, '_>, describe: Describe<'_>) -> HandlerResult {
+    fn run(
+        self,
+        call: &mut Call<'_, '_, '_>,
+        describe: &dyn Fn(Value<'_>, &mut Reply<'_>),
+    ) -> HandlerResult {
+        let levels = self.decoded_levels;
+        self.run_with_budget(call, &|value, budget, reply| {
+            if let Some(levels) = levels {
+                budget.spend_on_decoding(value, levels)?;
+            }
+            describe(value, reply);
+            Ok(())
+        })
+    }
+
+    fn run_with_budget(self, call: &mut Call<'_, '_, '_>, describe: Describe<'_>) -> HandlerResult {
         let Call { args, key, ref mut keyspace, ref mut reply } = *call;
         let (word, limit) = (path_at(args, self.path_index), Limit::of(reply));
         match (stored::read(keyspace, key)?, Path::parse(word)) {
@@ -152,8 +163,12 @@ impl Query {
             (None, _) => self.without_key?(reply),
             (_, Err(_)) if is_legacy(word) && !self.legacy_needs_match => reply.null(),
             (Some(document), Ok(path)) if path.is_legacy() => {
-                match path.first(document.root(), &mut Budget::new())? {
-                    Some(value) => self.check_type(value).map(|()| describe(value, reply))?,
+                let mut budget = Budget::new();
+                match path.first(document.root(), &mut budget)? {
+                    Some(value) => {
+                        self.check_type(value)?;
+                        describe(value, &mut budget, reply)?;
+                    }
                     None if self.legacy_needs_match => return Err(BadJson::NoMatch.into()),
                     None => reply.null(),
                 }
@@ -170,16 +185,12 @@ impl Query {
         describe: Describe<'_>,
         reply: &mut Reply<'_>,
     ) -> HandlerResult {
-        let (matches, limit) = (path.select(root, &mut Budget::new())?, Limit::of(reply));
-        let scanned = matches.iter().filter(|it| self.scans && self.check_type(**it).is_ok());
-        let scanned_bytes: usize = scanned.map(|value| value.text_bytes()).sum();
-        if scanned_bytes > SCANNED_BYTES_BASE + SCANS_MAX * root.text_bytes() {
-            return Err(WorkError::TooMuchWork.into());
-        }
+        let mut budget = Budget::new();
+        let (matches, limit) = (path.select(root, &mut budget)?, Limit::of(reply));
         reply.array(matches.len());
         for value in matches {
             match self.check_type(value) {
-                Ok(()) => describe(value, reply),
+                Ok(()) => describe(value, &mut budget, reply)?,
                 Err(_) => reply.null(),
             }
             limit.check(reply, 0)?;

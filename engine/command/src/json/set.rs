@@ -20,7 +20,7 @@ pub(super) fn set(call: &mut Call<'_, '_, '_>) -> HandlerResult {
         if let Some(precision) = precision {
             new = precision.round_arrays(&new)?;
         }
-        Target::find(document, args.get(2), condition)?.set(new, bytes_max)
+        Target::find(document, args.get(2), condition, &mut Budget::new())?.set(new, bytes_max)
     })
 }
 
@@ -35,7 +35,7 @@ pub(super) fn merge(call: &mut Call<'_, '_, '_>) -> HandlerResult {
     update(call, |document| {
         let (patch, budget) = (parse_value(args.get(3))?, &mut Budget::new());
         let (list, targets) =
-            match (Target::find(document, args.get(2), Condition::Always)?, document) {
+            match (Target::find(document, args.get(2), Condition::Always, budget)?, document) {
                 (Target::Root, Some(list)) => (list, [Value::root(list)].into()),
                 (Target::Values(list, targets), _) => (list, targets),
                 (absent, _) => return absent.set(patch, bytes_max),
@@ -69,6 +69,7 @@ impl<'a> Target<'a> {
         document: Option<&'a dyn List>,
         path: &[u8],
         condition: Condition,
+        budget: &mut Budget,
     ) -> Result<Self, BadArgument> {
         match (document, is_root(path), condition) {
             (None, _, Condition::IfPresent) | (Some(_), true, Condition::IfAbsent) => {
@@ -76,7 +77,7 @@ impl<'a> Target<'a> {
             }
             (_, true, _) => Ok(Self::Root),
             (None, ..) => Err(BadJson::NoRoot.into()),
-            (Some(list), ..) => Self::below_root(list, &Path::parse(path)?, condition),
+            (Some(list), ..) => Self::below_root(list, &Path::parse(path)?, condition, budget),
         }
     }
 
@@ -84,9 +85,11 @@ impl<'a> Target<'a> {
         list: &'a dyn List,
         path: &Path<'_>,
         condition: Condition,
+        budget: &mut Budget,
     ) -> Result<Self, BadArgument> {
-        let (root, budget) = (Value::root(list), &mut Budget::new());
+        let root = Value::root(list);
         let matches = path.select(root, budget)?;
+        budget.spend_on_edits(matches.len())?;
         match (matches.is_empty(), condition) {
             (false, Condition::Always | Condition::IfPresent) => Ok(Self::Values(list, matches)),
             (_, Condition::Always | Condition::IfAbsent) if !path.is_singular() => {

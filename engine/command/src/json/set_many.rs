@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use piccolo_json::List;
+use piccolo_json::{Budget, List};
 
 use super::arguments::parse_value;
 use super::set::{Condition, Target};
@@ -35,12 +35,14 @@ fn plan(call: &mut Call<'_, '_, '_>) -> Result<Vec<Change>, BadArgument> {
     let key_indices = (1..args.len()).step_by(3);
     let last_index: BTreeMap<_, _> = key_indices.clone().map(|it| (args.get(it), it)).collect();
     let (mut drafts, mut changes) = (BTreeMap::new(), Vec::new());
+    let budget = &mut Budget::new();
     for index in key_indices {
+        budget.start_document();
         let (key, path) = (key_at(args, call.keyspace, index), args.get(index + 1));
         let document = stored::read(call.keyspace, key)?;
         let original = document.as_ref().map(|it| it as &dyn List);
         let draft: Option<Draft> = drafts.remove(key.bytes);
-        let target = find_target(original, draft.as_ref(), path)?;
+        let target = find_target(original, draft.as_ref(), path, budget)?;
         let change = target.set(parse_value(args.get(index + 2))?, bytes_max)?;
         if let Change::Put(text) = &change {
             stored::check_size(text, bytes_max)?;
@@ -59,10 +61,15 @@ fn find_target<'a>(
     original: Option<&'a dyn List>,
     draft: Option<&'a Draft>,
     path: &[u8],
+    budget: &mut Budget,
 ) -> Result<Target<'a>, BadArgument> {
-    match (Target::find(original, path, Condition::Always)?, draft) {
-        (Target::Values(..), Some(it)) => Target::find(Some(it), path, Condition::IfPresent),
-        (Target::NewMember { .. }, Some(it)) => Target::find(Some(it), path, Condition::IfAbsent),
+    match (Target::find(original, path, Condition::Always, budget)?, draft) {
+        (Target::Values(..), Some(it)) => {
+            Target::find(Some(it), path, Condition::IfPresent, budget)
+        }
+        (Target::NewMember { .. }, Some(it)) => {
+            Target::find(Some(it), path, Condition::IfAbsent, budget)
+        }
         (target, _) => Ok(target),
     }
 }

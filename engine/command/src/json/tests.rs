@@ -142,3 +142,18 @@ fn a_search_through_many_repeated_matches_is_refused() {
     let reply = run(&mut slot, &format!("JSON.ARRINDEX k $[{}0] 7", "0,".repeat(1000)));
     assert!(reply.contains("work limit"), "{reply}");
 }
+
+#[test]
+fn the_keys_of_a_command_share_one_budget() {
+    let (slot, path) = (
+        &mut slot_with(&format!("[{}]", vec!["[[0]]"; 10].join(","))),
+        format!("$[?@[{}0]]", "0,".repeat(10_000)),
+    );
+    for (command, words, end) in
+        [("MGET", " k", &*format!(" {path}")), ("MSET", &format!(" k {path} [0]"), "")]
+    {
+        let mut run_on = |count| run(slot, &format!("JSON.{command}{}{end}", words.repeat(count)));
+        assert!(!run_on(2).starts_with('-'), "{command}");
+        assert!(run_on(20).contains("work limit"), "{command}");
+    }
+}

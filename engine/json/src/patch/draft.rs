@@ -3,13 +3,16 @@
 use super::overlay::Overlay;
 use super::step::{Operation, Step};
 use crate::budget::BYTES_PER_UNIT;
+use crate::equality::Equality;
 use crate::pointer::add_child;
 use crate::{
     Budget, Changes, Edits, LimitError, List, Pointer, PointerError, Text, Value, WorkError, lookup,
 };
 
 /// New pieces are copied several times, and scanned for their summaries.
-const WRITTEN_BYTES_PER_UNIT: usize = 8;
+const WRITTEN_BYTES_PER_UNIT: usize = 16;
+/// What even a small edit may write: pieces, and a node of each level.
+const SMALL_EDIT_BYTES_MAX: usize = 4096;
 const NO_VALUE: FailedStep = FailedStep::Path(PointerError::NoValue);
 
 /// Why a step does not fit a document.
@@ -43,6 +46,7 @@ pub(super) struct Draft<'a> {
     overlay: Overlay<'a>,
     base: Pointer<'a>,
     bytes_max: usize,
+    patch_bytes: usize,
     budget: Budget,
 }
 
@@ -51,9 +55,9 @@ impl<'a> Draft<'a> {
         list: &'a dyn List,
         base: Pointer<'a>,
         bytes_max: usize,
-        budget: Budget,
+        patch_bytes: usize,
     ) -> Self {
-        Self { overlay: Overlay::new(list), base, bytes_max, budget }
+        Self { overlay: Overlay::new(list), base, bytes_max, patch_bytes, budget: Budget::new() }
     }
 
     pub(super) fn changes(&self) -> Changes {
@@ -61,6 +65,8 @@ impl<'a> Draft<'a> {
     }
 
     pub(super) fn apply(&mut self, step: &Step<'_>) -> Result<(), StepError> {
+        // The budget grows with the document, so a small patch can `copy` up to any valid size.
+        self.budget.allow_for(Value::root(&self.overlay).text_bytes() + self.patch_bytes);
         let path = Pointer(&step.path);
         match &step.operation {
             Operation::Add(new) => self.add(path, *new),
@@ -77,7 +83,9 @@ impl<'a> Draft<'a> {
                 self.add(path, Value::of_normalized(copied.as_bytes()))
             }
             Operation::Test(expected) => {
-                let is_equal = self.find(path)?.ok_or(NO_VALUE)?.equals(*expected);
+                let (found, budget) = self.find(path)?;
+                let is_equal =
+                    Equality::Numeric.holds(found.ok_or(NO_VALUE)?, *expected, budget)?;
                 if is_equal { Ok(()) } else { Err(FailedStep::NotEqual.into()) }
             }
         }
@@ -114,15 +122,16 @@ impl<'a> Draft<'a> {
     }
 
     fn copy_of(&mut self, from: Pointer<'_>) -> Result<Text, StepError> {
-        let text = self.find(from)?.ok_or(FailedStep::NoSource)?.to_text();
+        let text = self.find(from)?.0.ok_or(FailedStep::NoSource)?.to_text();
         self.budget.spend(text.as_bytes().len() / BYTES_PER_UNIT)?;
         Ok(text)
     }
 
-    fn find(&mut self, path: Pointer<'_>) -> Result<Option<Value<'_>>, StepError> {
+    /// Also lends the budget, since the value borrows `self`.
+    fn find(&mut self, path: Pointer<'_>) -> Result<(Option<Value<'_>>, &mut Budget), StepError> {
         let target =
             self.base.find(Value::root(&self.overlay), &mut self.budget)?.ok_or(NO_VALUE)?;
-        Ok(path.find(target, &mut self.budget)?)
+        Ok((path.find(target, &mut self.budget)?, &mut self.budget))
     }
 
     /// Applies the edits that `fill` makes, given the value at `base`.
@@ -135,7 +144,9 @@ impl<'a> Draft<'a> {
         let mut edits = Edits::new(&self.overlay, self.bytes_max);
         fill(&mut edits, target, &mut self.budget)?;
         let changes = edits.finish()?;
-        self.budget.spend(changes.written_bytes() / WRITTEN_BYTES_PER_UNIT)?;
+        let bytes = changes.written_bytes();
+        self.budget.spend_extra(bytes.min(SMALL_EDIT_BYTES_MAX) / WRITTEN_BYTES_PER_UNIT)?;
+        self.budget.spend(bytes.saturating_sub(SMALL_EDIT_BYTES_MAX) / WRITTEN_BYTES_PER_UNIT)?;
         changes.apply(&mut self.overlay);
         Ok(())
     }

@@ -7,7 +7,8 @@ use std::borrow::Cow;
 use std::cmp::Ordering;
 
 use super::syntax::Rules;
-use crate::budget::{BYTES_PER_UNIT, PARSED_BYTES_PER_UNIT};
+use crate::budget::{BYTES_PER_UNIT, DECODED_BYTES_PER_UNIT};
+use crate::equality::Equality;
 use crate::{Budget, Number, Type, Value, WorkError};
 
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -77,12 +78,12 @@ impl Comparison {
             let ordering = left.as_bool().cmp(&right.as_bool());
             return Ok((rules == Rules::Redis || ordering.is_eq()).then_some(ordering));
         }
-        budget.spend(left.text_bytes().min(right.text_bytes()) / PARSED_BYTES_PER_UNIT)?;
         let is_equal = match rules {
             Rules::Redis => {
-                matches!(self, Self::Equal | Self::NotEqual) && left.equals_strictly(right)
+                matches!(self, Self::Equal | Self::NotEqual)
+                    && Equality::Strict.holds(left, right, budget)?
             }
-            Rules::Rfc => left.equals(right),
+            Rules::Rfc => Equality::Numeric.holds(left, right, budget)?,
         };
         Ok(is_equal.then_some(Ordering::Equal))
     }
@@ -95,7 +96,12 @@ impl<'t> Term<'t> {
             Self::String(string) => Some(string.into()),
             Self::Number(_) => None,
         };
-        budget.spend(string.as_deref().map_or(0, str::len) / BYTES_PER_UNIT)?;
+        budget.spend(match (&string, self) {
+            (Some(Cow::Owned(_)), Self::Value(value)) => {
+                2 + value.text_bytes() / DECODED_BYTES_PER_UNIT
+            }
+            _ => string.as_deref().map_or(0, str::len) / BYTES_PER_UNIT,
+        })?;
         Ok(string)
     }
 

@@ -5,8 +5,7 @@ use super::compare::{Comparison, Term};
 use super::regex::RegexKind;
 use super::select::Evaluator;
 use super::syntax::{Condition, Function, Operand, Query, Rules};
-use crate::lookup::SEEK_UNITS;
-use crate::{Number, Value, WorkError};
+use crate::{Number, Value, WorkError, lookup};
 
 /// The values of an operand.
 enum Terms<'t, 'a> {
@@ -172,8 +171,7 @@ impl<'e, 'a> Evaluator<'e, 'a> {
             Function::Count(Query::Root(index)) => Some(self.root_matches[*index].len()),
             Function::Length(operand) => match self.operand(operand, current)?.get(0) {
                 Some(Term::Value(value)) if value.is_container() => {
-                    self.budget.spend(SEEK_UNITS)?;
-                    value.child_count()
+                    Some(lookup::child_count(value, self.budget)?)
                 }
                 Some(term) => term.string(self.budget)?.map(|string| string.chars().count()),
                 None => None,

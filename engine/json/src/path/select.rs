@@ -5,14 +5,11 @@ use std::ops::Range;
 use super::Matches;
 use super::regex::Regexes;
 use super::syntax::{Order, RootQueries, Segment, Selector, Slice};
-use crate::budget::MATCHES_MAX;
-use crate::lookup::{self, SEEK_UNITS};
-use crate::{Budget, Value, WorkError};
+use crate::budget::{MATCHES_MAX, skipping_units};
+use crate::{Budget, Value, WorkError, lookup};
 
-/// The cost of storing a match after the first. It bounds the memory that a small document can use.
-const MATCH_UNITS: usize = 4;
 /// Text can only be read forward, so a negative step reverses this many elements at a time.
-const REVERSED_ELEMENTS_MAX: usize = 256;
+const BATCH_ELEMENTS_MAX: usize = 256;
 
 pub(super) struct Evaluator<'e, 'a> {
     pub(super) budget: &'e mut Budget,
@@ -21,13 +18,26 @@ pub(super) struct Evaluator<'e, 'a> {
     pub(super) root_matches: &'e [Matches<'a>],
 }
 
-/// Evaluates segments that are all names and indices. That is at most one pass, so it is free.
-pub(super) fn singular<'a>(segments: &[Segment<'_>], root: Value<'a>) -> Option<Value<'a>> {
-    segments.iter().try_fold(root, |value, segment| match segment {
-        Segment::Children(Selector::Name(name)) => value.member(name),
-        Segment::Children(Selector::Index(index)) => element(value, *index),
-        _ => None,
-    })
+/// Evaluates segments that are all names and indices. That is at most one pass, so a command's
+/// first path saves the time of measuring it.
+pub(super) fn singular<'a>(
+    segments: &[Segment<'_>],
+    root: Value<'a>,
+    budget: &mut Budget,
+) -> Result<Option<Value<'a>>, WorkError> {
+    let (is_measured, mut units) = (!budget.is_unused(), 1);
+    let found = segments.iter().try_fold(root, |parent, segment| {
+        let child = match segment {
+            Segment::Children(Selector::Name(name)) => parent.member(name),
+            Segment::Children(Selector::Index(index)) => element(parent, *index),
+            _ => None,
+        };
+        if is_measured {
+            units += lookup::search_units(parent, child);
+        }
+        child
+    });
+    budget.spend_extra(units).map(|()| found)
 }
 
 /// Why a traversal ends early.
@@ -113,23 +123,39 @@ impl<'a> Evaluator<'_, 'a> {
             [Segment::Descendants(_), _, ..] if !value.has_children() => Ok(()),
             [Segment::Descendants(Order::Pre), rest @ ..] => {
                 self.visit(value, rest, sink)?;
-                value.children().try_for_each(|child| self.visit(child, segments, sink))
+                self.for_each_child(value, |this, child| this.visit(child, segments, sink))
             }
             [Segment::Descendants(Order::Post), rest @ ..] => {
-                value.children().try_for_each(|child| self.visit(child, segments, sink))?;
+                self.for_each_child(value, |this, child| this.visit(child, segments, sink))?;
                 self.visit(value, rest, sink)
             }
         }
+    }
+
+    fn for_each_child(
+        &mut self,
+        parent: Value<'a>,
+        mut visit: impl FnMut(&mut Self, Value<'a>) -> Flow,
+    ) -> Flow {
+        let mut children = parent.children();
+        while let Some(child) = lookup::nth_child(&mut children, 0, self.budget)? {
+            visit(self, child)?;
+        }
+        Ok(())
     }
 
     fn emit(&mut self, value: Value<'a>, sink: &mut Sink<'_, 'a>) -> Flow {
         match sink {
             Sink::Count(count) => **count += 1,
             Sink::Collect { matches, count_max } => {
-                match matches.len() {
-                    0 => {}
-                    MATCHES_MAX => return Err(WorkError::TooManyMatches.into()),
-                    _ => self.budget.spend(MATCH_UNITS)?,
+                match matches.last() {
+                    None => {}
+                    Some(_) if matches.len() == MATCHES_MAX => {
+                        return Err(WorkError::TooManyMatches.into());
+                    }
+                    Some(last) if last.offset() < value.offset() => self.budget.spend(1)?,
+                    // The match may be repeated, and the command will find its end each time.
+                    Some(_) => self.budget.spend(1 + 2 * skipping_units(value.text_bytes()))?,
                 }
                 matches.push(value);
                 if matches.len() == *count_max {
@@ -153,13 +179,17 @@ impl<'a> Evaluator<'_, 'a> {
                 .map_or(Ok(()), |child| self.visit(child, rest, sink)),
             Selector::Index(_) | Selector::Slice(_) if !parent.is_array() => Ok(()),
             Selector::Index(index) => {
-                self.budget.spend(if *index == 0 { 0 } else { SEEK_UNITS })?;
-                element(parent, *index).map_or(Ok(()), |child| self.visit(child, rest, sink))
+                let length = if *index < 0 { lookup::child_count(parent, self.budget)? } else { 0 };
+                let index = length.saturating_add_signed(*index as isize);
+                lookup::nth_child(&mut parent.children(), index, self.budget)?
+                    .map_or(Ok(()), |child| self.visit(child, rest, sink))
             }
             Selector::Slice(slice) => self.slice(parent, slice, rest, sink),
-            Selector::Wildcard => parent.children().try_for_each(|it| self.visit(it, rest, sink)),
-            Selector::Filter(condition) => parent.children().try_for_each(|child| {
-                if self.test(condition, child)? { self.visit(child, rest, sink) } else { Ok(()) }
+            Selector::Wildcard => {
+                self.for_each_child(parent, |this, it| this.visit(it, rest, sink))
+            }
+            Selector::Filter(condition) => self.for_each_child(parent, |this, child| {
+                if this.test(condition, child)? { this.visit(child, rest, sink) } else { Ok(()) }
             }),
             Selector::Union(_) if !parent.has_children() => Ok(()),
             Selector::Union(selectors) => self.union(parent, selectors, rest, sink),
@@ -197,24 +227,29 @@ impl<'a> Evaluator<'_, 'a> {
         rest: &[Segment<'_>],
         sink: &mut Sink<'_, 'a>,
     ) -> Flow {
-        self.budget.spend(SEEK_UNITS)?;
         if slice.step == 0 {
             return Ok(());
         }
-        let length = array.child_count().unwrap_or(0);
+        let length = lookup::child_count(array, self.budget)?;
         let bounds = bounds(slice, length);
         let stride = (slice.step.unsigned_abs() as usize).min(length + 1);
         let count = bounds.len().div_ceil(stride);
-        let elements = |first, count| array.children().skip(first).step_by(stride).take(count);
-        if slice.step > 0 {
-            return elements(bounds.start, count).try_for_each(|it| self.visit(it, rest, sink));
-        }
-        for done in (0..count).step_by(REVERSED_ELEMENTS_MAX) {
-            let batch_count = REVERSED_ELEMENTS_MAX.min(count - done);
+        for done in (0..count).step_by(BATCH_ELEMENTS_MAX) {
+            let batch_count = BATCH_ELEMENTS_MAX.min(count - done);
+            let mut skipped = match slice.step {
+                1.. => bounds.start + done * stride,
+                _ => bounds.end - 1 - (done + batch_count - 1) * stride,
+            };
             self.budget.spend(batch_count)?;
-            let first = bounds.end - 1 - (done + batch_count - 1) * stride;
-            let batch: Vec<_> = elements(first, batch_count).collect();
-            batch.into_iter().rev().try_for_each(|it| self.visit(it, rest, sink))?;
+            let (mut elements, mut batch) = (array.children(), Matches::with_capacity(batch_count));
+            for _ in 0..batch_count {
+                batch.extend(lookup::nth_child(&mut elements, skipped, self.budget)?);
+                skipped = stride - 1;
+            }
+            if slice.step < 0 {
+                batch.reverse();
+            }
+            batch.into_iter().try_for_each(|it| self.visit(it, rest, sink))?;
         }
         Ok(())
     }

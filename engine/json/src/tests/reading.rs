@@ -3,6 +3,7 @@
 use proptest::prelude::*;
 
 use super::model::{Model, capacities, models, parse};
+use crate::equality::Equality;
 use crate::{Number, Type, Value};
 
 proptest! {
@@ -17,7 +18,7 @@ proptest! {
         let (list, sorted) = (model.to_list(capacity), model.to_json().to_string());
         for other in [sorted.replacen('1', "2", 1), sorted.replacen('b', "c", 1), sorted] {
             let expected = model.to_json() == other.parse::<serde_json::Value>().unwrap();
-            prop_assert_eq!(Value::root(&list).equals_strictly(parse(&other).root()), expected);
+            prop_assert_eq!(equals(Equality::Strict, Value::root(&list), parse(&other).root()), expected);
         }
     }
 }
@@ -25,9 +26,9 @@ proptest! {
 #[test]
 fn only_strict_equality_distinguishes_integers_from_floats() {
     let (integers, floats) = (parse(r#"[0,{"a":1}]"#), parse(r#"[-0.0,{"a":1.0}]"#));
-    assert!(integers.root().equals(floats.root()));
-    assert!(!integers.root().equals_strictly(floats.root()));
-    assert!(!integers.root().equals(parse("[0]").root()));
+    assert!(equals(Equality::Numeric, integers.root(), floats.root()));
+    assert!(!equals(Equality::Strict, integers.root(), floats.root()));
+    assert!(!equals(Equality::Numeric, integers.root(), parse("[0]").root()));
 }
 
 #[test]
@@ -71,4 +72,8 @@ fn check(value: Value<'_>, model: &Model) {
             }
         }
     }
+}
+
+fn equals(equality: Equality, left: Value<'_>, right: Value<'_>) -> bool {
+    equality.holds(left, right, &mut crate::Budget::new()).unwrap()
 }

@@ -13,10 +13,10 @@ fn array(element: &str, length: usize) -> String {
 }
 
 #[test]
-fn one_pass_fits_the_budget_of_any_document() {
-    let deep = r#"{"a":"#.repeat(100) + &array("0", 2000) + &"}".repeat(100);
-    for document in [array("0", 2000), array("[0]", 1000), array(&nested(100), 20), deep] {
-        for text in ["$..*", "$..x", "$..[0]", "$[::-1]", "$..[?@>1]", "$[?@==0]", "$[?$..x]"] {
+fn one_pass_fits_the_allowance_for_dense_text() {
+    let deep = r#"{"a":"#.repeat(10) + &array("0", 2000) + &"}".repeat(10);
+    for document in [array("0", 2000), array("[0]", 1000), array(&nested(4), 500), deep] {
+        for text in ["$..*", "$..x", "$..[0]", "$[1:]", "$..[?@>1]", "$[?@==0]", "$[?$..x]"] {
             let result = count(&document, text, Budget::without_base());
             assert!(result.is_ok(), "{text} on {document:.20}");
         }
@@ -36,6 +36,29 @@ fn repeated_passes_are_refused() {
         let result = count(&document, text, Budget::without_base());
         assert_eq!(result, Err(WorkError::TooMuchWork), "{text}");
     }
+}
+
+#[test]
+fn no_document_gets_more_than_the_maximum() {
+    let visit = |length| count(&array("0", length), "$..x", Budget::below_maximum(1000));
+    assert_eq!([visit(900), visit(1000)], [Ok(0), Err(WorkError::TooMuchWork)]);
+}
+
+#[test]
+fn skipped_text_is_charged() {
+    let (long, name) = (array(&array("0", 500), 50), format!(r#"{{"{:60000}":0}}"#, ""));
+    for (document, text) in
+        [(&long, "$.*.x"), (&long, "$[::-1]"), (&long, "$.*[499]"), (&name, "$.*")]
+    {
+        let result = count(document, text, Budget::below_maximum(1000));
+        assert_eq!(result, Err(WorkError::TooMuchWork), "{text}");
+    }
+}
+
+#[test]
+fn many_singular_paths_share_the_maximum() {
+    let (document, mut budget) = (parse(&array("0", 2000)), Budget::below_maximum(1000));
+    assert!((0..100).any(|_| path("$[1999]").first(document.root(), &mut budget).is_err()));
 }
 
 #[test]
