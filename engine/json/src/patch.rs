@@ -4,7 +4,6 @@
 //! steps edit an overlay of the document, and only their combined changes reach the store.
 
 mod draft;
-mod overlay;
 mod step;
 
 pub use self::draft::FailedStep;

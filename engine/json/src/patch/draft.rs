@@ -1,12 +1,12 @@
 //! Applies the steps of a JSON Patch, one at a time.
 
-use super::overlay::Overlay;
 use super::step::{Operation, Step};
 use crate::budget::BYTES_PER_UNIT;
 use crate::equality::Equality;
 use crate::pointer::add_child;
 use crate::{
-    Budget, Changes, Edits, LimitError, List, Pointer, PointerError, Text, Value, WorkError, lookup,
+    Budget, Changes, Edits, LimitError, List, Overlay, Pointer, PointerError, Text, Value,
+    WorkError, lookup,
 };
 
 /// New pieces are copied several times, and scanned for their summaries.

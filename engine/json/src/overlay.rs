@@ -5,7 +5,9 @@ use std::ops::Range;
 use crate::rewrite::Replacement;
 use crate::{Changes, List, ListMut};
 
-pub(super) struct Overlay<'a> {
+/// A document after some [`Changes`], for a command whose edits depend on its earlier ones.
+#[derive(Debug)]
+pub struct Overlay<'a> {
     stored: &'a dyn List,
     stored_count: usize,
     /// For each element, its index in `stored`, or `stored_count` plus its index in `written`.
@@ -14,7 +16,8 @@ pub(super) struct Overlay<'a> {
 }
 
 impl<'a> Overlay<'a> {
-    pub(super) fn new(stored: &'a dyn List) -> Self {
+    /// An overlay without changes.
+    pub fn new(stored: &'a dyn List) -> Self {
         let stored_count = stored.element_count();
         Self {
             stored,
@@ -25,7 +28,7 @@ impl<'a> Overlay<'a> {
     }
 
     /// The changes that make the stored list equal to this one.
-    pub(super) fn changes(&self) -> Changes {
+    pub fn changes(&self) -> Changes {
         let mut replacements = Vec::new();
         let mut replace = |old: Range<usize>, new: &mut Vec<&[u8]>| {
             if !old.is_empty() || !new.is_empty() {
