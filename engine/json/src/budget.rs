@@ -3,7 +3,7 @@
 //! Work is counted, not timed, so a command has the same result on every machine. One unit is about
 //! the cost of visiting one value: 50 to 100 ns.
 
-use crate::{Type, Value, lookup};
+use crate::{Changes, Type, Value, lookup};
 
 /// The most values that one query may select.
 pub(crate) const MATCHES_MAX: usize = 1 << 22;
@@ -13,6 +13,8 @@ pub(crate) const STEPS_MAX: usize = 100_000;
 pub(crate) const BYTES_PER_UNIT: usize = 32;
 /// The bytes of a string that one unit decodes, if it may have escapes.
 pub(crate) const DECODED_BYTES_PER_UNIT: usize = 16;
+/// New pieces are copied several times, and scanned for their summaries.
+pub(crate) const WRITTEN_BYTES_PER_UNIT: usize = 16;
 /// Skipping any amount of text scans at most two pieces.
 pub(crate) const SKIPPED_BYTES_MAX: usize = 2048;
 /// The cost of planning one edit.
@@ -22,7 +24,7 @@ const BASE_UNITS: usize = 1 << 20;
 /// Enough for `$..[?@>1]` on the densest text, `[0,0,...]`, and for about 8 passes over most.
 const UNITS_PER_BYTE: usize = 2;
 /// About a second. A shard that stalls much longer loses its leases.
-const UNITS_MAX: usize = 1 << 24;
+const UNITS_MAX: usize = 12 << 20;
 
 /// The work that one command may do: an allowance that grows with its input, up to a fixed maximum.
 #[derive(Debug, Default)]
@@ -94,6 +96,15 @@ impl Budget {
         self.spend_extra(count * EDIT_UNITS)
     }
 
+    /// Charges for one of several batches of edits, which bounds their memory too.
+    ///
+    /// # Errors
+    ///
+    /// The budget is spent.
+    pub fn spend_on_changes(&mut self, changes: &Changes) -> Result<(), WorkError> {
+        self.spend_extra(changes.written_bytes() / WRITTEN_BYTES_PER_UNIT)
+    }
+
     /// Charges for removing `value`. For a member, that includes moving its object's last one.
     ///
     /// # Errors
@@ -113,6 +124,15 @@ impl Budget {
 
     pub(crate) fn allow_for(&mut self, input_bytes: usize) {
         self.input_bytes = self.input_bytes.max(input_bytes);
+    }
+
+    /// Charges all that `work` spends as [`Self::spend_extra`] does.
+    pub(crate) fn with_extra<T>(&mut self, work: impl FnOnce(&mut Self) -> T) -> T {
+        let mut wider = Self { extra_units: UNITS_MAX, ..*self };
+        let result = work(&mut wider);
+        self.extra_units += wider.spent_units - self.spent_units;
+        self.spent_units = wider.spent_units;
+        result
     }
 
     pub(crate) fn spend(&mut self, units: usize) -> Result<(), WorkError> {

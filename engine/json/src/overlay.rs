@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use crate::rewrite::Replacement;
-use crate::{Changes, List, ListMut};
+use crate::{Changes, List, ListMut, Text};
 
 /// A document after some [`Changes`], for a command whose edits depend on its earlier ones.
 #[derive(Debug)]
@@ -25,6 +25,12 @@ impl<'a> Overlay<'a> {
             sources: (0..stored_count as u32).collect(),
             written: Vec::new(),
         }
+    }
+
+    /// Replaces the whole document.
+    pub fn put(&mut self, text: &Text) {
+        self.cut(0..self.sources.len());
+        text.for_each_element(&mut |element| self.insert(self.sources.len(), element));
     }
 
     /// The changes that make the stored list equal to this one.

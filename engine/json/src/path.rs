@@ -79,6 +79,13 @@ impl<'p> Path<'p> {
         syntax::is_singular(&self.segments)
     }
 
+    /// Whether the path stands for the same names and indices in every document.
+    pub fn is_fixed(&self) -> bool {
+        self.segments
+            .iter()
+            .all(|it| matches!(it, Segment::Children(Selector::Name(_) | Selector::Index(0..))))
+    }
+
     /// The last selector, if it is one name.
     pub fn last_name(&self) -> Option<&str> {
         match self.segments.last()? {

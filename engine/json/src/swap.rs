@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use crate::location::Rank;
 use crate::plan::{Edit, Target};
 use crate::rewrite::Splices;
 use crate::string::unquote;
@@ -15,7 +16,7 @@ const MOVED_BYTES_MAX: usize = 1 << 10;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum RemovalOrder {
-    /// By name, after all additions, as in `JSON.DEL`.
+    /// By name, with numeric names last and descending, and after all additions, as in `JSON.DEL`.
     ByName,
     /// In the order of the calls that add and remove members, as in `JSON.MERGE`.
     ByCall,
@@ -64,7 +65,7 @@ impl<'a> Swaps<'a> {
         self.steps.sort_by_key(|(object, _)| *object);
         for steps in self.steps.chunk_by_mut(|one, next| one.0 == next.0) {
             if self.order == RemovalOrder::ByName {
-                steps.sort_by_cached_key(|(_, step)| name_of(step.removed()?.1, tree));
+                steps.sort_by_cached_key(|(_, step)| rank_of(step.removed()?.1, tree));
             }
             move_members(steps, edits);
         }
@@ -77,9 +78,9 @@ impl<'a> Step<'a> {
     }
 }
 
-fn name_of(member: Value<'_>, tree: Tree<'_>) -> Option<String> {
+fn rank_of(member: Value<'_>, tree: Tree<'_>) -> Option<Rank<'static>> {
     let name = Splices::default().apply_to_text(tree, member.name_range()?);
-    Some(unquote(name.into())?.into_owned())
+    unquote(name.into()).map(Rank::of_name)
 }
 
 /// Handles the steps of one object.

@@ -131,6 +131,12 @@ impl<'a> Value<'a> {
         }
     }
 
+    /// Whether `other`, which is in the same document, is a descendant.
+    pub fn contains(self, other: Value<'_>) -> bool {
+        other.depth > self.depth
+            && (self.offset()..self.offset() + self.text_bytes()).contains(&other.offset())
+    }
+
     /// A member of an object. The search reads each piece in which an earlier member starts, so use
     /// [`Self::members`] to find many.
     pub fn member(self, name: &str) -> Option<Self> {
@@ -303,7 +309,7 @@ impl<'a> Iterator for Members<'a> {
     type Item = (Cow<'a, str>, Value<'a>);
 
     fn next(&mut self) -> Option<Self::Item> {
-        self.nth(0)
+        Self::nth(self, 0)
     }
 
     fn nth(&mut self, skipped: usize) -> Option<Self::Item> {

@@ -1,8 +1,9 @@
 //! The writes to arrays.
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 
-use piccolo_json::{Text, Value};
+use piccolo_json::{Budget, DEPTH_MAX, Edits, Matches, Text, Value, relocate};
 use piccolo_resp::Reply;
 use piccolo_schema::limits::COMMAND_BYTES_MAX;
 use smallvec::SmallVec;
@@ -46,7 +47,10 @@ pub(super) fn trim(call: &mut Call<'_, '_, '_>) -> HandlerResult {
             edits.remove_elements(array, end..old.end);
             Ok(Some(start..end))
         },
-        |results, reply| results.write(NOT_AN_ARRAY, reply, |it, _, reply| reply.count(it.len())),
+        |results, reply| {
+            results.select_legacy_result()?;
+            results.write(NOT_AN_ARRAY, reply, |it, _, reply| reply.count(it.len()))
+        },
     )
 }
 
@@ -96,7 +100,12 @@ fn insert_values(call: &mut Call<'_, '_, '_>, index: Option<i64>, first: usize) 
             edits.insert(array, index.map_or(usize::MAX, |it| resolve_index(it, len)), &values);
             Ok(Some(previous.unwrap_or(len) + values.len()))
         },
-        |results, reply| results.write(NOT_AN_ARRAY, reply, |len, _, reply| reply.count(*len)),
+        |results, reply| {
+            if index.is_some() {
+                results.select_legacy_result()?;
+            }
+            results.write(NOT_AN_ARRAY, reply, |len, _, reply| reply.count(*len))
+        },
     )
 }
 
@@ -127,18 +136,52 @@ impl Popped {
 
 /// As for other pops, the reply must fit in one frame between nodes, or its elements would be lost.
 fn write_popped(
-    results: &Results<'_, Popped>,
+    results: &mut Results<'_, Popped>,
     encoding: Encoding,
     reply: &mut Reply<'_>,
 ) -> HandlerResult {
     let limit = Limit::new(reply, COMMAND_BYTES_MAX);
     let elements = results.edited().filter_map(|(it, array)| array.children().nth(it.last?));
-    limit.check(reply, elements.map(Value::text_bytes).sum())?;
+    let mut elements: Matches<'_> = elements.collect();
+    limit.check(reply, elements.iter().map(|it| it.text_bytes()).sum())?;
+    if encoding == Encoding::Expanded {
+        elements.iter().try_for_each(|it| results.budget.spend_on_decoding(*it, DEPTH_MAX))?;
+    }
+    elements.sort_unstable_by_key(|element| element.offset());
+    let shortened = without_inner_pops(&elements, &mut results.budget)?;
+    results.select_legacy_result()?;
     results.write(NOT_AN_ARRAY, reply, |popped, array, reply| {
         match popped.last.and_then(|index| array.children().nth(index)) {
+            Some(element) if let Some(list) = shortened.get(&element.offset()) => {
+                encoding.write(Value::root(list), reply);
+            }
             Some(element) => encoding.write(element, reply),
             None => reply.null(),
         }
     })?;
     limit.check(reply, 0)
+}
+
+/// Redis pops from inner arrays first. Returns, by offset, what remains of each of the sorted
+/// `popped` elements that contains others.
+fn without_inner_pops(
+    popped: &[Value<'_>],
+    budget: &mut Budget,
+) -> Result<BTreeMap<usize, Vec<Vec<u8>>>, BadArgument> {
+    let mut shortened = BTreeMap::new();
+    for (index, outer) in popped.iter().enumerate() {
+        let later = &popped[index + 1..];
+        if later.first().is_some_and(|next| outer.contains(*next)) {
+            let end = outer.offset() + outer.text_bytes();
+            let inner = &later[..later.partition_point(|it| it.offset() < end)];
+            let mut copy = outer.to_text().to_list();
+            let mut edits = Edits::new(&copy, usize::MAX);
+            for element in relocate(*outer, inner, Value::root(&copy), budget)? {
+                edits.remove(element);
+            }
+            edits.finish()?.apply(&mut copy);
+            shortened.insert(outer.offset(), copy);
+        }
+    }
+    Ok(shortened)
 }

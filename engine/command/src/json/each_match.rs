@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use piccolo_json::{Budget, Edits, Matches, Path, Value};
+use piccolo_json::{Budget, Edits, Matches, Path, Value, WorkError, last_edited};
 use piccolo_resp::Reply;
 use smallvec::SmallVec;
 
@@ -12,6 +12,8 @@ use crate::call::{Call, HandlerResult};
 
 /// The result of each match; `None` for one that the command does not apply to.
 pub(super) struct Results<'a, T> {
+    root: Value<'a>,
+    pub(super) budget: Budget,
     pub(super) is_legacy: bool,
     pub(super) matches: Matches<'a>,
     pub(super) all: SmallVec<[Option<T>; 1]>,
@@ -26,13 +28,13 @@ pub(super) fn edit_each<T: Clone>(
     call: &mut Call<'_, '_, '_>,
     path: &[u8],
     edit: impl for<'a> Fn(&mut Edits<'a>, Value<'a>, Option<T>) -> Result<Option<T>, BadJson>,
-    write_reply: impl FnOnce(&Results<'_, T>, &mut Reply<'_>) -> HandlerResult,
+    write_reply: impl FnOnce(&mut Results<'_, T>, &mut Reply<'_>) -> HandlerResult,
 ) -> HandlerResult {
     let bytes_max = call.keyspace.value_bytes_max();
     stored::update(call.keyspace, call.key, |document| {
         let (document, path) = (document.ok_or(BadJson::NoKey)?, Path::parse(path)?);
-        let mut budget = Budget::new();
-        let matches = path.select(document.root(), &mut budget)?;
+        let (root, mut budget) = (document.root(), Budget::new());
+        let matches = path.select(root, &mut budget)?;
         budget.spend_on_edits(matches.len())?;
         let may_repeat = !matches.is_sorted_by(|one, next| one.offset() < next.offset());
         let (mut edits, mut by_offset) = (Edits::new(document, bytes_max), BTreeMap::new());
@@ -45,7 +47,10 @@ pub(super) fn edit_each<T: Clone>(
             all.push(result);
         }
         let has_edits = all.iter().any(Option::is_some);
-        write_reply(&Results { is_legacy: path.is_legacy(), matches, all }, call.reply)?;
+        write_reply(
+            &mut Results { root, budget, is_legacy: path.is_legacy(), matches, all },
+            call.reply,
+        )?;
         Ok(if has_edits { Change::Edit(edits.finish()?) } else { Change::None })
     })
 }
@@ -68,6 +73,19 @@ impl<'a, T> Results<'a, T> {
             match result {
                 Some(result) => write(result, *value, reply),
                 None => reply.null(),
+            }
+        }
+        Ok(())
+    }
+
+    /// Keeps only the result that a legacy path gets from a command that shifts elements.
+    pub(super) fn select_legacy_result(&mut self) -> Result<(), WorkError> {
+        if self.is_legacy && self.matches.len() > 1 {
+            let mut edited: Vec<_> = self.edited().map(|(_, value)| value).collect();
+            edited.sort_unstable_by_key(|value| value.offset());
+            let last = last_edited(self.root, &edited, &mut self.budget)?.map(Value::offset);
+            for (result, value) in self.all.iter_mut().zip(&self.matches) {
+                result.take_if(|_| Some(value.offset()) != last);
             }
         }
         Ok(())

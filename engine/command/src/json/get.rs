@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use piccolo_json::{Budget, DEPTH_MAX, Format, Matches, Path, Value, WorkError, write_string};
 use piccolo_resp::{Args, Reply};
+use piccolo_store::collection::CollectionError;
 use piccolo_store::keyspace::Keyspace;
 use smallvec::SmallVec;
 
@@ -58,7 +59,11 @@ pub(super) fn get_many(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut
         for index in 1..args.len() - 1 {
             budget.start_document();
             let key = key_at(args, keyspace, index);
-            if let (Ok(Some(document)), Ok(path)) = (stored::read(keyspace, key), &path)
+            let document = match stored::read(keyspace, key) {
+                Err(BadArgument::Collection(CollectionError::WrongType)) => None,
+                other => other?,
+            };
+            if let (Some(document), Ok(path)) = (document, &path)
                 && let Some(found) =
                     Found::at(path, path.is_legacy(), document.root(), &mut budget)?
             {

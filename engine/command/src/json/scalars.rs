@@ -92,7 +92,7 @@ fn compute(
             edits.replace(value, Text::number(new).ok_or(BadJson::NotFinite)?.root());
             Ok(Some(new))
         },
-        write_numbers,
+        |results, reply| write_numbers(results, reply),
     )
 }
 

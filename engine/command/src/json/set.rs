@@ -1,6 +1,8 @@
 //! JSON.SET and JSON.MERGE.
 
-use piccolo_json::{Budget, Edits, List, Matches, Path, RemovalOrder, Text, Value};
+use piccolo_json::{
+    Budget, Changes, Edits, List, Matches, Overlay, Path, RemovalOrder, Text, Value, relocate,
+};
 use piccolo_resp::Args;
 
 use super::arguments::{is_root, parse_value};
@@ -40,11 +42,7 @@ pub(super) fn merge(call: &mut Call<'_, '_, '_>) -> HandlerResult {
                 (Target::Values(list, targets), _) => (list, targets),
                 (absent, _) => return absent.set(patch, bytes_max),
             };
-        let mut edits = Edits::new(list, bytes_max).with_swap_removal(RemovalOrder::ByCall);
-        for target in targets {
-            piccolo_json::merge(&mut edits, target, patch.root(), budget)?;
-        }
-        Ok(Change::Edit(edits.finish()?))
+        Ok(Change::Edit(merge_each(list, targets, patch.root(), bytes_max, budget)?))
     })
 }
 
@@ -122,6 +120,37 @@ impl<'a> Target<'a> {
         }
         Ok(Change::Edit(edits.finish()?))
     }
+}
+
+/// As in Redis, a target inside another is merged after it, if its location still exists.
+fn merge_each(
+    list: &dyn List,
+    mut targets: Matches<'_>,
+    patch: Value<'_>,
+    bytes_max: usize,
+    budget: &mut Budget,
+) -> Result<Changes, BadArgument> {
+    let merge_disjoint = |list: &dyn List, targets: &[Value<'_>], budget: &mut Budget| {
+        let mut edits = Edits::new(list, bytes_max).with_swap_removal(RemovalOrder::ByCall);
+        for target in targets {
+            piccolo_json::merge(&mut edits, *target, patch, budget)?;
+        }
+        Ok::<_, BadArgument>(edits.finish()?)
+    };
+    targets.sort_unstable_by_key(|value| value.offset());
+    targets.dedup_by_key(|value| value.offset());
+    if !targets.windows(2).any(|pair| pair[0].contains(pair[1])) {
+        return merge_disjoint(list, &targets, budget);
+    }
+    targets.sort_by_key(|value| value.depth());
+    let mut draft = Overlay::new(list);
+    for level in targets.chunk_by(|one, next| one.depth() == next.depth()) {
+        let level = relocate(Value::root(list), level, Value::root(&draft), budget)?.into_vec();
+        let changes = merge_disjoint(&draft, &level, budget)?;
+        budget.spend_on_changes(&changes)?;
+        changes.apply(&mut draft);
+    }
+    Ok(draft.changes())
 }
 
 /// Applies a change, and replies whether there was one.

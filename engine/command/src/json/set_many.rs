@@ -1,8 +1,6 @@
 //! JSON.MSET, which computes all its changes before it applies the first.
 
-use std::collections::BTreeMap;
-
-use piccolo_json::{Budget, List};
+use piccolo_json::{Budget, List, Overlay, Path, Value, relocate};
 
 use super::arguments::parse_value;
 use super::set::{Condition, Target};
@@ -11,9 +9,6 @@ use crate::bad_argument::BadArgument;
 use crate::call::{Call, HandlerResult};
 use crate::events::{self, MODULE_CLASS};
 use crate::key_at;
-
-/// The elements of a document whose key is named again, with the changes so far.
-type Draft = Vec<Vec<u8>>;
 
 /// `key path value [key path value ...]`
 pub(super) fn set_many(call: &mut Call<'_, '_, '_>) -> HandlerResult {
@@ -29,64 +24,92 @@ pub(super) fn set_many(call: &mut Call<'_, '_, '_>) -> HandlerResult {
     Ok(())
 }
 
-/// One change for each key argument.
+/// One change for each key argument, or the error of the earliest. Only one document can be
+/// borrowed at a time, so the arguments are grouped by key.
 fn plan(call: &mut Call<'_, '_, '_>) -> Result<Vec<Change>, BadArgument> {
     let (args, bytes_max) = (call.args, call.keyspace.value_bytes_max());
-    let key_indices = (1..args.len()).step_by(3);
-    let last_index: BTreeMap<_, _> = key_indices.clone().map(|it| (args.get(it), it)).collect();
-    let (mut drafts, mut changes) = (BTreeMap::new(), Vec::new());
-    let budget = &mut Budget::new();
-    for index in key_indices {
-        budget.start_document();
-        let (key, path) = (key_at(args, call.keyspace, index), args.get(index + 1));
-        let document = stored::read(call.keyspace, key)?;
-        let original = document.as_ref().map(|it| it as &dyn List);
-        let draft: Option<Draft> = drafts.remove(key.bytes);
-        let target = find_target(original, draft.as_ref(), path, budget)?;
-        let change = target.set(parse_value(args.get(index + 2))?, bytes_max)?;
-        if let Change::Put(text) = &change {
-            stored::check_size(text, bytes_max)?;
+    let mut indices: Vec<_> = (1..args.len()).step_by(3).collect();
+    indices.sort_by_key(|index| args.get(*index));
+    let mut results: Vec<_> = indices.iter().map(|_| Ok(Change::None)).collect();
+    let mut budget = Budget::new();
+    for same_key in indices.chunk_by(|one, next| args.get(*one) == args.get(*next)) {
+        let key = key_at(args, call.keyspace, same_key[0]);
+        let document = stored::read(call.keyspace, key);
+        let original = document.iter().flatten().next().map(|it| it as &dyn List);
+        let mut planner = KeyPlanner { original, draft: None, bytes_max };
+        for index in same_key {
+            let Some(result) = results.get_mut(index / 3) else { break };
+            let (path, value) = (args.get(index + 1), args.get(index + 2));
+            *result = document.clone().and_then(|_| planner.plan(path, value, &mut budget));
+            match result {
+                Ok(change) if same_key.last() != Some(index) => planner.apply_to_draft(change),
+                Ok(_) => {}
+                Err(_) => results.truncate(index / 3 + 1),
+            }
         }
-        if index < last_index[key.bytes] {
-            drafts.extend(apply_to_draft(&change, draft, original).map(|it| (key.bytes, it)));
-        }
-        changes.push(change);
     }
-    Ok(changes)
+    results.into_iter().collect()
 }
 
-/// As in Redis, the original document decides whether a path is valid, and whether it replaces or
-/// adds. If earlier changes have made that impossible, the path is skipped.
-fn find_target<'a>(
+struct KeyPlanner<'a> {
     original: Option<&'a dyn List>,
-    draft: Option<&'a Draft>,
-    path: &[u8],
-    budget: &mut Budget,
-) -> Result<Target<'a>, BadArgument> {
-    match (Target::find(original, path, Condition::Always, budget)?, draft) {
-        (Target::Values(..), Some(it)) => {
-            Target::find(Some(it), path, Condition::IfPresent, budget)
-        }
-        (Target::NewMember { .. }, Some(it)) => {
-            Target::find(Some(it), path, Condition::IfAbsent, budget)
-        }
-        (target, _) => Ok(target),
-    }
+    /// The document with the changes so far, if its key is repeated.
+    draft: Option<Overlay<'a>>,
+    bytes_max: usize,
 }
 
-fn apply_to_draft(
-    change: &Change,
-    draft: Option<Draft>,
-    original: Option<&dyn List>,
-) -> Option<Draft> {
-    let copy = |it: &dyn List| (0..it.element_count()).map(|at| it.element(at).to_vec()).collect();
-    match change {
-        Change::Put(text) => Some(text.to_list()),
-        Change::Edit(changes) => {
-            let mut draft = draft.or_else(|| original.map(copy))?;
-            changes.apply(&mut draft);
-            Some(draft)
+impl KeyPlanner<'_> {
+    fn plan(&self, path: &[u8], value: &[u8], budget: &mut Budget) -> Result<Change, BadArgument> {
+        budget.start_document();
+        let change = self.find_target(path, budget)?.set(parse_value(value)?, self.bytes_max)?;
+        match &change {
+            Change::Put(text) => stored::check_size(text, self.bytes_max)?,
+            Change::Edit(changes) => budget.spend_on_changes(changes)?,
+            Change::None | Change::Delete => {}
         }
-        Change::None | Change::Delete => draft,
+        Ok(change)
+    }
+
+    /// As in Redis, the original document decides which locations a path replaces or adds. Those
+    /// that earlier changes have made impossible are skipped.
+    fn find_target(&self, path: &[u8], budget: &mut Budget) -> Result<Target<'_>, BadArgument> {
+        let target = Target::find(self.original, path, Condition::Always, budget)?;
+        let Some(draft) = &self.draft else { return Ok(target) };
+        let condition = match target {
+            Target::Nowhere | Target::Root => return Ok(target),
+            Target::NewMember { .. } if Path::parse(path)?.is_fixed() => Condition::IfAbsent,
+            Target::Values(..) if Path::parse(path)?.is_fixed() => Condition::IfPresent,
+            Target::NewMember { list, parent, name } => {
+                return Ok(
+                    match relocate(Value::root(list), &[parent], Value::root(draft), budget)?[..] {
+                        [parent] if parent.member(&name).is_none() => {
+                            Target::NewMember { list: draft, parent, name }
+                        }
+                        _ => Target::Nowhere,
+                    },
+                );
+            }
+            Target::Values(list, mut old) => {
+                old.sort_unstable_by_key(|value| value.offset());
+                let new = relocate(Value::root(list), &old, Value::root(draft), budget)?;
+                return Ok(if new.is_empty() {
+                    Target::Nowhere
+                } else {
+                    Target::Values(draft, new)
+                });
+            }
+        };
+        Target::find(Some(draft), path, condition, budget)
+    }
+
+    fn apply_to_draft(&mut self, change: &Change) {
+        // Without an original, only the root is a valid path.
+        let Some(original) = self.original else { return };
+        let draft = self.draft.get_or_insert_with(|| Overlay::new(original));
+        match change {
+            Change::Put(text) => draft.put(text),
+            Change::Edit(changes) => changes.apply(draft),
+            Change::None | Change::Delete => {}
+        }
     }
 }

@@ -146,7 +146,7 @@ fn a_search_through_many_repeated_matches_is_refused() {
 #[test]
 fn the_keys_of_a_command_share_one_budget() {
     let (slot, path) = (
-        &mut slot_with(&format!("[{}]", vec!["[[0]]"; 10].join(","))),
+        &mut slot_with(&format!("[{}]", ["[[0]]"; 10].join(","))),
         format!("$[?@[{}0]]", "0,".repeat(10_000)),
     );
     for (command, words, end) in

@@ -1,7 +1,7 @@
 //! Applies the steps of a JSON Patch, one at a time.
 
 use super::step::{Operation, Step};
-use crate::budget::BYTES_PER_UNIT;
+use crate::budget::{BYTES_PER_UNIT, WRITTEN_BYTES_PER_UNIT};
 use crate::equality::Equality;
 use crate::pointer::add_child;
 use crate::{
@@ -9,8 +9,6 @@ use crate::{
     WorkError, lookup,
 };
 
-/// New pieces are copied several times, and scanned for their summaries.
-const WRITTEN_BYTES_PER_UNIT: usize = 16;
 /// What even a small edit may write: pieces, and a node of each level.
 const SMALL_EDIT_BYTES_MAX: usize = 4096;
 const NO_VALUE: FailedStep = FailedStep::Path(PointerError::NoValue);

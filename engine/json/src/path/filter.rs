@@ -100,7 +100,12 @@ impl<'e, 'a> Evaluator<'e, 'a> {
         if rules == Rules::Rfc && left.is_empty() && right.is_empty() {
             return Ok(comparison.accepts_equal());
         }
-        left.any_pair(&right, |left, right| comparison.holds(left, right, rules, self.budget))
+        // The visit of a single value pays for decoding it; several are decoded for each pair.
+        let pair_units = usize::from(left.get(1).is_some() || right.get(1).is_some());
+        left.any_pair(&right, |left, right| {
+            self.budget.spend(pair_units)?;
+            comparison.holds(left, right, rules, self.budget)
+        })
     }
 
     fn is_match(

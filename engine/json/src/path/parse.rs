@@ -209,6 +209,7 @@ impl<'p> Parser<'p> {
             return Ok(Condition::Compare(left, comparison, right));
         }
         match left {
+            _ if self.tokens.peek() == Some(b'=') => Err(self.tokens.expected("`==` or `=~`")),
             Operand::Query(query) => Ok(Condition::Exists(query)),
             Operand::Function(_) => Err(self.tokens.expected("a comparison such as `==`")),
             // Redis tests whether the literal exists, so even `false` passes.
