@@ -89,6 +89,10 @@ impl<'a, W: Write> Encoder<'a, W> {
         if elements.is_empty() {
             return Ok(());
         }
+        if !piccolo_json::is_complete(&elements) {
+            self.report.refuse(key, Obstacle::IncompleteJson);
+            return Ok(());
+        }
         let root = piccolo_json::Value::root(&elements);
         if self.drops(Droppable::JsonType) {
             return self.add_string(key, &root.text(), false);
@@ -218,5 +222,29 @@ fn write_element(kind: Kind, element: Element<'_>, to: &mut Vec<u8>) {
         Kind::Hash => _ = encode::string(element.value, to),
         Kind::SortedSet => to.extend(element.score().to_le_bytes()),
         Kind::List | Kind::Set | Kind::Stream => {}
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::{Args as _, FromArgMatches as _};
+    use piccolo_store::collection::Operation;
+
+    use super::*;
+
+    #[test]
+    fn a_document_that_lacks_its_last_elements_is_refused() {
+        let command = ExportFlags::augment_args(clap::Command::new("export"));
+        let flags = ExportFlags::from_arg_matches(&command.get_matches_from(["", "file"])).unwrap();
+        let (directory, mut operations) = (std::env::temp_dir(), Vec::new());
+        let elements = piccolo_json::Text::string(&"x".repeat(5000)).to_list();
+        (0..3).for_each(|at| Operation::Insert(at, &elements[at]).write(&mut operations));
+        let mut document = Collection::new(CollectionType::Json, &directory);
+        document.apply(&operations).unwrap();
+
+        let mut encoder = Encoder::new(&flags, &directory, UnixMillis(0), &[], io::sink()).unwrap();
+        let key = Key { database: 0, name: b"k", expires: None };
+        encoder.add_document(key, &mut document).unwrap();
+        assert!(encoder.report.refusal(flags.format()).unwrap().contains("incomplete"));
     }
 }

@@ -41,6 +41,7 @@ pub(super) enum Obstacle {
     Released,
     BloomFilter,
     DeepJson,
+    IncompleteJson,
     UnportableString,
     LuauSyntax,
     ServerGlobal,
@@ -71,6 +72,9 @@ impl Obstacle {
             }
             Self::DeepJson => {
                 ["with JSON of 128 levels", "use --format valkey-9.1, or --drop json-type"]
+            }
+            Self::IncompleteJson => {
+                ["with JSON that a restore has left incomplete", "restore again, or delete them"]
             }
             Self::BloomFilter => {
                 ["with a Bloom filter", "use a --format of Redis, or --drop bloom-filters"]
