@@ -18,7 +18,8 @@ proptest! {
         let (list, sorted) = (model.to_list(capacity), model.to_json().to_string());
         for other in [sorted.replacen('1', "2", 1), sorted.replacen('b', "c", 1), sorted] {
             let expected = model.to_json() == other.parse::<serde_json::Value>().unwrap();
-            prop_assert_eq!(equals(Equality::Strict, Value::root(&list), parse(&other).root()), expected);
+            let is_equal = equals(Equality::Strict, Value::root(&list), parse(&other).root());
+            prop_assert_eq!(is_equal, expected);
         }
     }
 }
