@@ -27,7 +27,7 @@ pub(crate) fn check(input: &[u8]) -> bool {
 
 fn parse(line: &[u8]) -> Option<Text> {
     let parts: Vec<_> = line.splitn(EXPANSIONS_MAX + 1, |byte| *byte == b'#').collect();
-    let input = parts.join(r#"some text, with \"é\" and ]} \\"#.repeat(25).as_bytes());
+    let input = parts.join("some text, with \\\"\u{e9}\\\" and ]} \\\\".repeat(25).as_bytes());
     let text = match Text::parse(&input) {
         Err(error) if error.is_too_deep() => return None,
         result => result.ok(),

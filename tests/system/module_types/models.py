@@ -93,7 +93,9 @@ class Document:
 
     def _strings(self, random: Random) -> list[str]:
         lengths = [random.randrange(self._string_bytes_max) for _ in range(random.randint(1, 3))]
-        return [random.randbytes(length // 2).hex().replace("00", '"],\\é') for length in lengths]
+        return [
+            random.randbytes(length // 2).hex().replace("00", '"],\\\u00e9') for length in lengths
+        ]
 
 
 class Layer:

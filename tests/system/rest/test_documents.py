@@ -15,7 +15,7 @@ from tests.system.rest.users import add_user, bearer
 PATH = "/v1/json/k"
 JSON_PATCH = "application/json-patch+json"
 MERGE_PATCH = "application/merge-patch+json"
-ADA = {"name": "Ada", "tags": ["a", "b"], "0": {"a/b~ é": None, "": 1}}
+ADA = {"name": "Ada", "tags": ["a", "b"], "0": {"a/b~ \u00e9": None, "": 1}}
 
 
 def read(rest: Gateway, query: str = "", **headers: str) -> Answer:
@@ -179,7 +179,7 @@ def test_only_a_put_of_the_root_removes_the_ttl(rest: Gateway) -> None:
 
 
 def test_a_body_is_read_as_windows_saves_it(rest: Gateway) -> None:
-    text = '\ufeff{\r\n\t"é": [1, 2]\r\n}\r\n'
+    text = '\ufeff{\r\n\t"\u00e9": [1, 2]\r\n}\r\n'
     assert rest.ask("PUT", PATH, text.encode()).status == 201
     broken = text.replace("2", "?").encode()
     for answer in (rest.ask("PUT", PATH, broken), merge(rest, broken), patch(rest, broken)):
@@ -187,7 +187,7 @@ def test_a_body_is_read_as_windows_saves_it(rest: Gateway) -> None:
         assert "line 2 column" in answer.json["detail"]
     assert "UTF-16" in rest.ask("PUT", PATH, text.encode("utf-16-le")).json["detail"]
     assert rest.ask("PUT", PATH, "").status == 400
-    assert read(rest).json == {"é": [1, 2]}
+    assert read(rest).json == {"\u00e9": [1, 2]}
 
 
 def test_input_beyond_a_limit_changes_nothing() -> None:

@@ -18,10 +18,10 @@ for (const responseEncoding of ["base64", false]) {
     assert.deepEqual(await redis.hgetall("h"), { a: { b: 1 } });
     assert.deepEqual(await redis.zrange("z", 0, -1, { withScores: true }), ["m", 1.5]);
 
-    assert.equal(await redis.json.set("j", "$", { n: 1, tags: ["é"] }), "OK");
+    assert.equal(await redis.json.set("j", "$", { n: 1, tags: ["\u00e9"] }), "OK");
     assert.deepEqual(await redis.json.numincrby("j", "$.n", 2), [3]);
     assert.deepEqual(await redis.json.arrappend("j", "$.tags", { a: null }), [2]);
-    assert.deepEqual(await redis.json.get("j"), { n: 3, tags: ["é", { a: null }] });
+    assert.deepEqual(await redis.json.get("j"), { n: 3, tags: ["\u00e9", { a: null }] });
     assert.deepEqual(await redis.json.mget(["j", "none"], "$.n"), [[3], null]);
     assert.equal(await redis.json.set("j", "$.tags", { n: 4 }), "OK");
     assert.deepEqual(await redis.json.get("j", "$..n", "$..x"), { "$..n": [4, 3], "$..x": [] });

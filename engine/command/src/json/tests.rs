@@ -49,8 +49,8 @@ fn observe(document: &str, line: &str) -> String {
 
 #[test]
 fn replies_events_and_documents_are_those_of_redis() {
-    let (cases, mut document) = (include_str!("redis.txt").replace("\n  ", " "), "");
-    let mut differences = Vec::new();
+    let cases = include_str!("redis.txt").replace("\n  ", " ").replace(r"\u{e9}", "\u{e9}");
+    let (mut document, mut differences) = ("", Vec::new());
     for line in cases.lines().filter(|line| !line.is_empty() && !line.starts_with('#')) {
         let Some((command, expected)) = line.split_once(" => ") else {
             document = line;

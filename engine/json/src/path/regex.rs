@@ -197,8 +197,8 @@ mod tests {
 
         #[test]
         fn matching_agrees_with_the_library(
-            pattern in r"(([abé.^$|]|\\b|\[\^a\]|\(a\|bé\|\)|\(\?i:B\))([*+?]|\{2\})?){0,4}",
-            subjects in prop::collection::vec("[abé \n]{0,4}", 8),
+            pattern in r"(([ab\xe9.^$|]|\\b|\[\^a\]|\(a\|b\xe9\|\)|\(\?i:B\))([*+?]|\{2\})?){0,4}",
+            subjects in prop::collection::vec("[ab\u{e9} \n]{0,4}", 8),
         ) {
             let mut regexes = Regexes::default();
             let whole = format!("^(?:{pattern})$");

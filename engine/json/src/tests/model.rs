@@ -96,7 +96,9 @@ pub(super) fn capacities() -> impl Strategy<Value = Capacity> {
 
 /// Strings that look like structure, and that often repeat.
 pub(super) fn strings() -> impl Strategy<Value = String> {
-    let part = || select(&["a", "b", "\"", "\\", ",", ":", "[", "]", "{", "}", "\n", "\0", "é😀"]);
+    let part = || {
+        select(&["a", "b", "\"", "\\", ",", ":", "[", "]", "{", "}", "\n", "\0", "\u{e9}\u{1f600}"])
+    };
     prop_oneof![9 => vec(part(), 0..3), 1 => vec(part(), 0..70)].prop_map(|parts| parts.concat())
 }
 

@@ -75,7 +75,7 @@ fn the_root_of_a_nested_filter_is_the_outer_current_value_as_in_redis() {
 #[test]
 fn functions_follow_the_rfc() {
     let cases = [
-        ("$[?length(@)==2]", r#""é😀"," 1",[1,2]"#),
+        ("$[?length(@)==2]", "\"\u{e9}\u{1f600}\",\" 1\",[1,2]"),
         ("$[?length(@)==@.absent]", "true"),
         ("$[?count(@..*)==2]", r#"[1,2],{"a":[1]}"#),
         ("$[?count($.*)==8][0]", "1,1.0"),
@@ -88,46 +88,46 @@ fn functions_follow_the_rfc() {
         (r"$[?search(@,'\\p{N}')]", r#"" 1""#),
         ("$[?search('a&b',@)]", r#""&""#),
     ];
-    check(r#"["é😀"," 1","\r","&",[1,2],[1.0],{"a":[1]},true]"#, &cases);
+    check("[\"\u{e9}\u{1f600}\",\" 1\",\"\\r\",\"&\",[1,2],[1.0],{\"a\":[1]},true]", &cases);
 }
 
 #[test]
 fn names_and_numbers_have_the_spellings_of_the_rfc() {
     let cases = [
-        ("$\n.😀", "1"),
+        ("$\n.\u{1f600}", "1"),
         (r"$['\uD83D\ude00']", "1"),
         (r"$['\u0020\'']", "2"),
         ("$[?@==20E-1]", "2"),
     ];
-    check(r#"{"😀":1," '":2}"#, &cases);
+    check("{\"\u{1f600}\":1,\" '\":2}", &cases);
 }
 
 #[test]
 fn an_error_has_the_position_of_the_first_wrong_byte() {
     for marked in [
-        "→",
-        "$..→",
-        "$.a →b",
-        "a[→]",
-        "$[0→1]",
-        "$[-→]",
-        "$['a→",
-        r"$['\→q']",
-        r"$['\→uD800']",
-        "$[?@→=1]",
-        "$[?(@→]",
-        "$[?→@[0,'a']==1]",
-        "$[?@==→a]",
-        "$[?@==1.→]",
-        "$[?!@→==1]",
-        "$[?length(@)→]",
-        "$[?length(→@.*)>1]",
-        "$[?count(→1)>1]",
-        "$[?match(@→)]",
-        "$[::→-9007199254740992]",
+        "^",
+        "$..^",
+        "$.a ^b",
+        "a[^]",
+        "$[0^1]",
+        "$[-^]",
+        "$['a^",
+        r"$['\^q']",
+        r"$['\^uD800']",
+        "$[?@^=1]",
+        "$[?(@^]",
+        "$[?^@[0,'a']==1]",
+        "$[?@==^a]",
+        "$[?@==1.^]",
+        "$[?!@^==1]",
+        "$[?length(@)^]",
+        "$[?length(^@.*)>1]",
+        "$[?count(^1)>1]",
+        "$[?match(@^)]",
+        "$[::^-9007199254740992]",
     ] {
-        let error = Path::parse(marked.replace('→', "").as_bytes()).unwrap_err();
-        assert_eq!(Some(error.position() - 1), marked.find('→'), "{marked}: {error}");
+        let error = Path::parse(marked.replace('^', "").as_bytes()).unwrap_err();
+        assert_eq!(Some(error.position() - 1), marked.find('^'), "{marked}: {error}");
     }
     let error = Path::parse(b"$.\xff").unwrap_err();
     assert_eq!(error.to_string(), "invalid path at position 3: expected UTF-8");
@@ -154,10 +154,10 @@ fn a_path_tells_where_to_create_its_last_member() {
 proptest! {
     #[test]
     fn no_sequence_of_tokens_panics(tokens in vec(select(&[
-        ".", "é", "*", "[", "]", "[?@", "$", "'", "['\\u", "\\", "0", "-", "99999999999999999999",
-        ":", ",", " ", "==", "=~", "(", ")", "!", "length(",
+        ".", "\u{e9}", "*", "[", "]", "[?@", "$", "'", "['\\u", "\\", "0", "-",
+        "99999999999999999999", ":", ",", " ", "==", "=~", "(", ")", "!", "length(",
     ]), 0..8)) {
-        let (text, document) = (tokens.concat(), parse(r#"[{"é":[0]},""]"#));
+        let (text, document) = (tokens.concat(), parse("[{\"\u{e9}\":[0]},\"\"]"));
         match Path::parse(text.as_bytes()) {
             Ok(path) => prop_assert!(path.select(document.root(), &mut Budget::new()).is_ok()),
             Err(error) => prop_assert!(error.position() <= text.len() + 1),

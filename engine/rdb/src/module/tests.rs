@@ -38,6 +38,7 @@ fn decode_document(version: u8, encoded: &[u8]) -> Result<DocumentOrFilter, Payl
 #[test]
 fn documents_of_redis_have_the_text_that_was_set() {
     for line in COMMANDS.lines().filter(|it| it.starts_with("JSON.SET")) {
+        let line = line.replace(r"\u00eb", "\u{eb}");
         let words: Vec<_> = line.split(' ').collect();
         assert_eq!(str::from_utf8(value_of(words[1], BYTES_MAX).unwrap().bytes()), Ok(words[3]));
     }
