@@ -26,6 +26,8 @@ pub(crate) mod limits {
     crate::aliases! { const FRAME_BYTES_AIM: usize = crate::limits::FRAME_BYTES_TARGET; }
 }
 
+// Hidden as a whole, because rustdoc omits the auto traits of a type that is itself hidden.
+#[doc(hidden)]
 pub(crate) mod watch;
 
 impl Chunk<'_> {

@@ -9,7 +9,6 @@ use crate::watch::{Poll, Stored, reply};
 crate::aliases! { type News = PollReply; }
 
 #[deprecated = "moved to `watch::reply`"]
-#[doc(hidden)]
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct PollReply {
     pub node: NodeId,
@@ -23,7 +22,6 @@ pub struct PollReply {
 }
 
 #[deprecated = "moved to `watch::reply`"]
-#[doc(hidden)]
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Step {
     pub slot: Slot,
@@ -34,7 +32,6 @@ pub struct Step {
 }
 
 #[deprecated = "moved to `watch::reply`"]
-#[doc(hidden)]
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Edit {
     pub database: Database,
@@ -43,7 +40,6 @@ pub struct Edit {
 }
 
 #[deprecated = "moved to `watch::reply`"]
-#[doc(hidden)]
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum EditKind {
     Put(Stored),
