@@ -196,7 +196,7 @@ impl<'a> Translator<'a> {
             let name = path.rsplit('/').next().and_then(|file| file.split(['.', '-']).next());
             if !name.is_some_and(|it| is_among(BUILT_IN_MODULES, it.trim_start_matches("lib"))) {
                 // A module's arguments may be secret.
-                let file = path.split(' ').next().unwrap_or_default().escape_debug();
+                let file = line.split(' ').next().unwrap_or_default().escape_debug();
                 return Err(directive.refuse(format!(
                     "not supported: only JSON and Bloom filters are built in: remove {file}, if \
                      the application does not use that module"
