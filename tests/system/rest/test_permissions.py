@@ -8,11 +8,19 @@ from tests.system.rest.users import add_user, basic, bearer
 LONG = "7" * (MIB // 8)
 OPERATIONS = ("incr", "append", "expire&ttl=1h", "persist", "getdel")
 HASH = {"key": "new", "type": "hash", "elements": [["f", "v"]]}
+PATCH = [{"op": "remove", "path": "/a"}]
 # The requests for each operation that needs more than its path.
 REQUESTS = {
     "getValue": [{}, {"key": "long"}, {"key": "long", "Range": "bytes=1-2"}],
     "putValue": [{"body": "8"}, {"body": LONG}, {"body": "8", "If_None_Match": '"a", "b"'}],
     "operate": [{"query": f"op={name}"} for name in OPERATIONS],
+    "getDocument": [{"key": "json"}, {"key": "json", "query": "pointer=/a"}],
+    "putDocument": [{"key": "json", "body": {"a": 2}}],
+    "patchDocument": [
+        {"key": "json", "body": {"a": 2}, "Content_Type": "application/merge-patch+json"},
+        {"key": "json", "body": PATCH, "Content_Type": "application/json-patch+json"},
+    ],
+    "deleteDocument": [{"key": "json"}, {"key": "json", "query": "pointer=/a"}],
     "batch": [{"body": {"ops": [op("get", "long"), op("incr", "k"), op("put", "k", value=LONG)]}}],
     "importKeys": [
         {"body": {"key": "k", "value": "8"}},
@@ -64,6 +72,7 @@ def fill(client):
         strings = ["MSET", "k", "7", "long", LONG]
         client.call_all([["SELECT", database], strings, ["HSET", "hash", "f", "v"]])
         client.call_all([["RPUSH", "list", "a"], ["SADD", "set", "a"], ["ZADD", "zset", 1, "a"]])
+        client.call("JSON.SET", "json", "$", '{"a":1}')
 
 
 def contents(rest):
