@@ -457,7 +457,7 @@ build_simulator() { cargo build --profile test "${SIMULATOR_TESTS[@]}" --bin sim
 stage simulator wide cpu "whole clusters under virtual time, with 256 slots; the tour is current"
 stage_simulator() {
   build_simulator
-  cargo test "${SIMULATOR_TESTS[@]}" -- --include-ignored
+  cargo test "${SIMULATOR_TESTS[@]}" --no-fail-fast -- --include-ignored
   PICCOLO_SCENARIO=$target/debug/scenario python3 -m tests.tour check
   PICCOLO_SCENARIO=$target/debug/scenario python3 -m unittest tests.tour.test_tools
   "$target/debug/sim" slots --seeds 48

@@ -22,7 +22,7 @@ const PAUSE: Duration = Duration::from_millis(120);
 /// In commands, `@` stands for the hash tag of a slot that another zone leads.
 const DATA: &str = "SET @s text; HSET @h f v; RPUSH @l 2 1; SADD @e m; ZADD @z 1 m; \
     GEOADD @g 1 1 m; XADD @x 1-1 f v; XGROUP CREATE @x g 0; PFADD @p a; PFCOUNT @p; \
-    JSON.SET @j $ [1]; BF.ADD @b a";
+    JSON.SET @j $ [1]; BF.ADD @f a";
 
 const PLAIN_READS: &str = "get @s; strlen @s; getrange @s 0 1; substr @s 0 1; mget @s @no; \
     digest @s; lcs @s @s; exists @s; expiretime @s; pexpiretime @s; type @s; getbit @s 1; \
@@ -40,8 +40,8 @@ const PLAIN_READS: &str = "get @s; strlen @s; getrange @s 0 1; substr @s 0 1; mg
     hrandfield @h; hscan @h 0; ttl @s; pttl @s; httl @h FIELDS 1 f; hpttl @h FIELDS 1 f; \
     xpending @x g; dump @x; piccolo.dump @h redis-7.0; json.get @j; json.mget @j @no $; \
     json.type @j; json.resp @j; json.strlen @j $; json.arrindex @j $ 1; json.arrlen @j; \
-    json.objkeys @j $; json.objlen @j $; piccolo.json.get @j /0; bf.exists @b a; bf.mexists @b a; \
-    bf.card @b; bf.info @b; bf.debug @b; bf.scandump @b 0";
+    json.objkeys @j $; json.objlen @j $; piccolo.json.get @j /0; bf.exists @f a; bf.mexists @f a; \
+    bf.card @f; bf.info @f; bf.debug @f; bf.scandump @f 0";
 
 struct Scenario {
     world: World,
