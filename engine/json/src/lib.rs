@@ -56,7 +56,7 @@ pub use normalize::ParseError;
 pub use number::Number;
 pub use overlay::Overlay;
 pub use patch::{FailedStep, InvalidStep, Patch, PatchError};
-pub use path::{Matches, Path, PathError};
+pub use path::{Matches, Path, PathError, is_legacy_path, is_root_path};
 pub use pointer::{Pointer, PointerError};
 pub use string::write_string;
 pub use swap::RemovalOrder;

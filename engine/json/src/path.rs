@@ -47,7 +47,7 @@ impl<'p> Path<'p> {
     ///
     /// The path is invalid, too long, or nested too deeply.
     pub fn parse(text: &'p [u8]) -> Result<Self, PathError> {
-        let Some(text @ [b'$', b'.' | b'[', ..]) = text.strip_prefix(Self::POSTORDER_PREFIX) else {
+        let Some(text) = without_postorder_prefix(text) else {
             return parse::path(checked_text(text)?);
         };
         let mut path = Self::parse(text)?;
@@ -150,6 +150,20 @@ impl<'p> Path<'p> {
         let mut evaluator = Evaluator { budget, regexes, root_matches: &[] };
         evaluator.query_from(root, segments, &self.root_queries, count_max)
     }
+}
+
+/// As [`Path::is_legacy`], for a path that may be invalid.
+pub fn is_legacy_path(text: &[u8]) -> bool {
+    !parse::has_root(text) && without_postorder_prefix(text).is_none()
+}
+
+/// As [`Path::is_root`], for a path that may be invalid.
+pub fn is_root_path(text: &[u8]) -> bool {
+    matches!(text, b"$" | b".")
+}
+
+fn without_postorder_prefix(text: &[u8]) -> Option<&[u8]> {
+    text.strip_prefix(Path::POSTORDER_PREFIX).filter(|it| matches!(it, [b'$', b'.' | b'[', ..]))
 }
 
 /// Shows a legacy path with a leading `$`, as Redis' errors do.

@@ -1,6 +1,6 @@
 //! The arguments that several commands on documents share.
 
-use piccolo_json::{Path, Text};
+use piccolo_json::Text;
 use piccolo_resp::{Args, number};
 
 use crate::bad_argument::json::BadJson;
@@ -11,16 +11,6 @@ pub(super) const LEGACY_ROOT: &[u8] = b".";
 /// The optional path at `index`. It is parsed later, since an absent key is reported first.
 pub(super) fn path_at<'a>(args: &Args<'a>, index: usize) -> &'a [u8] {
     if index < args.len() { args.get(index) } else { LEGACY_ROOT }
-}
-
-/// Whether a path, which may be invalid, is a legacy one. `$a` names the member `$a`.
-pub(super) fn is_legacy(path: &[u8]) -> bool {
-    let path = path.strip_prefix(Path::POSTORDER_PREFIX).unwrap_or(path);
-    !matches!(path, [b'$'] | [b'$', b'.' | b'[' | b' ' | b'\t' | b'\n' | b'\r', ..])
-}
-
-pub(super) fn is_root(path: &[u8]) -> bool {
-    matches!(path, b"$" | LEGACY_ROOT)
 }
 
 /// Parses a value to store.

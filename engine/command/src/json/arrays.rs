@@ -3,14 +3,12 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use piccolo_json::{Budget, DEPTH_MAX, Edits, Matches, Text, Value, relocate};
+use piccolo_json::{Budget, DEPTH_MAX, Edits, Matches, Text, Value, is_legacy_path, relocate};
 use piccolo_resp::Reply;
 use piccolo_schema::limits::COMMAND_BYTES_MAX;
 use smallvec::SmallVec;
 
-use super::arguments::{
-    is_legacy, nearest_index, parse_index, parse_value, path_at, resolve_index,
-};
+use super::arguments::{nearest_index, parse_index, parse_value, path_at, resolve_index};
 use super::each_match::{Results, edit_each};
 use super::reply::{Encoding, Limit};
 use crate::arguments::is_keyword;
@@ -64,7 +62,7 @@ pub(super) fn pop(call: &mut Call<'_, '_, '_>) -> HandlerResult {
         }
     }
     let path = path_at(args, path_index);
-    if encoding != Encoding::Text && is_legacy(path) {
+    if encoding != Encoding::Text && is_legacy_path(path) {
         return Err(BadJson::FormatWithLegacyPath.into());
     }
     // Redis ignores an index that is no integer.
@@ -78,7 +76,7 @@ pub(super) fn pop(call: &mut Call<'_, '_, '_>) -> HandlerResult {
             if let Some(last) = popped.last {
                 edits.remove_elements(array, last..last + 1);
             }
-            Ok(Some(popped).filter(|it| it.last.is_some() || is_legacy(path)))
+            Ok(Some(popped).filter(|it| it.last.is_some() || is_legacy_path(path)))
         },
         |results, reply| write_popped(results, encoding, reply),
     )

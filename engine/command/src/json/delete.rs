@@ -1,8 +1,8 @@
 //! JSON.DEL and JSON.CLEAR.
 
-use piccolo_json::{Budget, Edits, Number, Path, RemovalOrder, Value};
+use piccolo_json::{Budget, Edits, Number, Path, RemovalOrder, Value, is_root_path};
 
-use super::arguments::{is_root, path_at};
+use super::arguments::path_at;
 use super::each_match::edit_each;
 use super::stored::{self, Change, Document};
 use crate::bad_argument::BadArgument;
@@ -16,7 +16,7 @@ pub(super) fn delete(call: &mut Call<'_, '_, '_>) -> HandlerResult {
         let change;
         (change, count) = match document {
             None => (Change::None, 0),
-            Some(_) if is_root(path) => (Change::Delete, 1),
+            Some(_) if is_root_path(path) => (Change::Delete, 1),
             Some(document) => remove_matches(document, &Path::parse(path)?)?,
         };
         Ok(change)

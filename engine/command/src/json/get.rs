@@ -2,13 +2,15 @@
 
 use std::collections::BTreeSet;
 
-use piccolo_json::{Budget, DEPTH_MAX, Format, Matches, Path, Value, WorkError, write_string};
+use piccolo_json::{
+    Budget, DEPTH_MAX, Format, Matches, Path, Value, WorkError, is_legacy_path, write_string,
+};
 use piccolo_resp::{Args, Reply};
 use piccolo_store::collection::CollectionError;
 use piccolo_store::keyspace::Keyspace;
 use smallvec::SmallVec;
 
-use super::arguments::{LEGACY_ROOT, is_legacy};
+use super::arguments::LEGACY_ROOT;
 use super::reply::{Encoding, Limit, append_array};
 use super::stored;
 use crate::arguments::is_keyword;
@@ -165,7 +167,7 @@ fn append_by_path(
     out: &mut Vec<u8>,
     check_size: impl Fn(usize) -> HandlerResult,
 ) -> HandlerResult {
-    let only_first = paths.iter().all(|path| is_legacy(path));
+    let only_first = paths.iter().all(|path| is_legacy_path(path));
     let (mut seen, mut budget) = (BTreeSet::new(), Budget::new());
     let distinct = paths.iter().filter(|path| seen.insert(**path));
     out.push(b'{');

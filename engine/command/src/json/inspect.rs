@@ -1,12 +1,10 @@
 //! The reads that describe each match of a path. In Redis, they all differ in their replies when
 //! there is nothing to describe.
 
-use piccolo_json::{Budget, DEPTH_MAX, Path, Type, Value, WorkError};
+use piccolo_json::{Budget, DEPTH_MAX, Path, Type, Value, WorkError, is_legacy_path};
 use piccolo_resp::Reply;
 
-use super::arguments::{
-    is_legacy, nearest_index, parse_index, parse_operand, path_at, resolve_index,
-};
+use super::arguments::{nearest_index, parse_index, parse_operand, path_at, resolve_index};
 use super::arrays::NOT_AN_ARRAY;
 use super::reply::{Encoding, Limit};
 use super::stored;
@@ -159,9 +157,9 @@ impl Query {
         let Call { args, key, ref mut keyspace, ref mut reply } = *call;
         let (word, limit) = (path_at(args, self.path_index), Limit::of(reply));
         match (stored::read(keyspace, key)?, Path::parse(word)) {
-            (None, _) if is_legacy(word) => self.legacy_without_key?(reply),
+            (None, _) if is_legacy_path(word) => self.legacy_without_key?(reply),
             (None, _) => self.without_key?(reply),
-            (_, Err(_)) if is_legacy(word) && !self.legacy_needs_match => reply.null(),
+            (_, Err(_)) if is_legacy_path(word) && !self.legacy_needs_match => reply.null(),
             (Some(document), Ok(path)) if path.is_legacy() => {
                 let mut budget = Budget::new();
                 match path.first(document.root(), &mut budget)? {

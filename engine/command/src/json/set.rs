@@ -1,11 +1,12 @@
 //! JSON.SET and JSON.MERGE.
 
 use piccolo_json::{
-    Budget, Changes, Edits, List, Matches, Overlay, Path, RemovalOrder, Text, Value, relocate,
+    Budget, Changes, Edits, List, Matches, Overlay, Path, RemovalOrder, Text, Value, is_root_path,
+    relocate,
 };
 use piccolo_resp::Args;
 
-use super::arguments::{is_root, parse_value};
+use super::arguments::parse_value;
 use super::precision::Precision;
 use super::stored::{self, Change};
 use crate::arguments::is_keyword;
@@ -69,7 +70,7 @@ impl<'a> Target<'a> {
         condition: Condition,
         budget: &mut Budget,
     ) -> Result<Self, BadArgument> {
-        match (document, is_root(path), condition) {
+        match (document, is_root_path(path), condition) {
             (None, _, Condition::IfPresent) | (Some(_), true, Condition::IfAbsent) => {
                 Ok(Self::Nowhere)
             }

@@ -12,7 +12,7 @@ use super::syntax::{
     self, Condition, Function, Operand, Order, Query, RootQueries, Rules, Segment, Segments,
     Selector, Slice,
 };
-use super::tokens::Tokens;
+use super::tokens::{Tokens, is_whitespace};
 
 /// The RFC's bound on the magnitude of indices.
 const INDEX_MAX: i64 = (1 << 53) - 1;
@@ -30,20 +30,22 @@ type Parsed<T> = Result<T, PathError>;
 pub(super) fn path(text: &str) -> Parsed<Path<'_>> {
     let mut parser = Parser { tokens: Tokens::new(text), nesting: 0, root_queries: Vec::new() };
     let mut segments = Segments::new();
-    // In Redis, `$a` is the legacy path of the member `$a`.
-    let has_root = parser.tokens.accept("$") && (text == "$" || parser.tokens.is_before_segment());
-    if !has_root {
-        parser.tokens = Tokens::new(text);
-        if !text.starts_with('.') {
-            segments.push(Segment::Children(parser.after_dot()?));
-        }
+    let is_legacy = !(has_root(text.as_bytes()) && parser.tokens.accept("$"));
+    if is_legacy && !text.starts_with('.') {
+        segments.push(Segment::Children(parser.after_dot()?));
     }
     if text != "." {
         parser.segments(&mut segments)?;
         parser.end()?;
     }
     let root_queries = parser.root_queries;
-    Ok(Path { text, is_legacy: !has_root, segments, root_queries, regexes: RefCell::default() })
+    Ok(Path { text, is_legacy, segments, root_queries, regexes: RefCell::default() })
+}
+
+/// Whether a leading `$` stands for the root. In Redis, `$a` is the legacy path of the member `$a`.
+pub(super) fn has_root(text: &[u8]) -> bool {
+    let Some(rest) = text.strip_prefix(b"$") else { return false };
+    rest.is_empty() || matches!(rest.iter().find(|it| !is_whitespace(**it)), Some(b'.' | b'['))
 }
 
 struct Parser<'p> {

@@ -53,7 +53,7 @@ impl<'p> Tokens<'p> {
     }
 
     pub(super) fn skip_whitespace(&mut self) {
-        self.take_while(|byte| matches!(byte, b' ' | b'\t' | b'\n' | b'\r'));
+        self.take_while(is_whitespace);
     }
 
     /// Redis allows spaces, but no other whitespace, in some places where the RFC allows none.
@@ -177,4 +177,8 @@ impl<'p> Tokens<'p> {
         }
         &self.text[start..self.offset]
     }
+}
+
+pub(super) fn is_whitespace(byte: u8) -> bool {
+    matches!(byte, b' ' | b'\t' | b'\n' | b'\r')
 }

@@ -139,6 +139,7 @@ fn a_legacy_path_is_shown_with_a_root() {
     {
         assert_eq!(path(text).to_string(), shown);
         assert_eq!(path(text).is_legacy(), text != shown);
+        assert_eq!(crate::is_legacy_path(text.as_bytes()), text != shown);
     }
 }
 

@@ -1,6 +1,7 @@
 //! Rewrites the `JSON.*` and `BF.*` commands whose effect depends on the source's module or its
 //! settings. Modules replicate their commands as clients have sent them.
 
+use piccolo_json::is_root_path;
 use piccolo_resp::value;
 
 use super::decoder::Words;
@@ -83,17 +84,16 @@ impl SourceModules {
 }
 
 fn from_valkey(words: Words) -> Vec<Words> {
-    let is_root = |path: &[u8]| matches!(path, b"$" | b".");
     match (&words[0][..], &words[1..]) {
         // Replacing a whole document removes its TTL.
         (b"JSON.SET" | b"JSON.MSET", arguments) => {
-            let replaced = arguments.as_chunks().0.iter().filter(|[_, path, _]| is_root(path));
+            let replaced = arguments.as_chunks().0.iter().filter(|[_, path, _]| is_root_path(path));
             let mut commands: Vec<_> =
                 replaced.map(|[key, ..]| owned(&[b"PERSIST", key])).collect();
             commands.push(words);
             commands
         }
-        (b"JSON.DEL" | b"JSON.FORGET", [key, path]) if !is_root(path) => {
+        (b"JSON.DEL" | b"JSON.FORGET", [key, path]) if !is_root_path(path) => {
             vec![owned(&[b"EVAL", DELETE_BELOW_ROOT.as_bytes(), b"1", key, path])]
         }
         _ => vec![words],
