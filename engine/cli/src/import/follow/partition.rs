@@ -47,7 +47,7 @@ fn find_root(parents: &mut [usize], mut set: usize) -> usize {
 }
 
 /// The keys that a write reads or changes; `None` unless they are certain.
-fn keys(Write { words, .. }: &Write) -> Option<Vec<&Vec<u8>>> {
+fn keys(write @ Write { words, .. }: &Write) -> Option<Vec<&Vec<u8>>> {
     let count = |at: usize| Some(number::parse_u64(words.get(at)?)? as usize);
     let has = |option: &[u8]| words.iter().any(|word| word.eq_ignore_ascii_case(option));
     let from = |at| words.iter().skip(at);
@@ -63,7 +63,6 @@ fn keys(Write { words, .. }: &Write) -> Option<Vec<&Vec<u8>>> {
             vec![words.get(1)?]
         }
         "JSON.MSET" => from(1).step_by(3).collect(),
-        name if name.starts_with("JSON.") || name.starts_with("BF.") => vec![words.get(1)?],
         // Masters replicate the effects of scripts, so this is a script of `modules`.
         "EVAL" => vec![words.get(3)?],
         "XGROUP" => vec![words.get(2)?],
@@ -82,6 +81,7 @@ fn keys(Write { words, .. }: &Write) -> Option<Vec<&Vec<u8>>> {
             let stores = words.windows(2).filter(|pair| pair[0].eq_ignore_ascii_case(b"STORE"));
             stores.map(|pair| &pair[1]).chain(words.get(1)).collect()
         }
+        _ if write.is_for_module_type() => vec![words.get(1)?],
         _ => return None,
     })
 }

@@ -1,5 +1,6 @@
 //! Turns the commands of a replication stream into commands that a client can send to the target.
 
+use piccolo_command::lookup;
 use piccolo_rdb::payload::{self, Limits, Value};
 use piccolo_resp::number;
 use piccolo_schema::collection::Kind;
@@ -17,6 +18,13 @@ const PAYLOAD_LIMITS: Limits = Limits { string_bytes_max: 256 << 20, total_bytes
 pub(super) struct Write {
     pub(super) database: u64,
     pub(super) words: Words,
+}
+
+impl Write {
+    /// Whether Piccolo has the command, and it applies to documents or Bloom filters.
+    pub(super) fn is_for_module_type(&self) -> bool {
+        lookup::find(&self.words[0]).is_some_and(|it| matches!(it.group_name(), "json" | "bloom"))
+    }
 }
 
 /// What the target has to do for one command of the source.

@@ -121,8 +121,8 @@ fn refusal(sides: &Sides, write: &Write, reply: &[u8]) -> FollowError {
             FollowError::UnknownOutcome(format!("{}: {}", describe(write), code.escape_ascii()))
         }
         Some(ServerError::Generic(Cause::UnknownCommand)) => {
-            let is_new = [&b"JSON."[..], b"BF."].iter().any(|it| write.words[0].starts_with(it));
-            let advice = if is_new { ", so upgrade all of its nodes" } else { "" };
+            let advice =
+                if write.is_for_module_type() { ", so upgrade all of its nodes" } else { "" };
             FollowError::Unsupported(describe(write) + ": the target lacks that command" + advice)
         }
         // A snapshot has the result of any command, such as a `RENAME` above the size limit.
