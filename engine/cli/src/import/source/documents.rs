@@ -30,14 +30,12 @@ pub(crate) fn read(
         Ok(Some(DocumentOrFilter::Document(text))) => Some(text),
         _ => None,
     };
-    let dumps = call_each(server, b"DUMP", keys)?.into_iter();
-    let mut texts: Vec<_> = dumps.map(|it| decode(it).ok_or(SkipReason::Expired)).collect();
-    let (other_keys, places): (Vec<&[u8]>, Vec<_>) =
-        keys.iter().copied().zip(&mut texts).filter(|(_, text)| text.is_err()).unzip();
-    for (text, place) in read_printed(server, &other_keys, bytes_max)?.into_iter().zip(places) {
-        *place = text;
-    }
-    Ok(texts)
+    let dumped: Vec<_> = call_each(server, b"DUMP", keys)?.into_iter().map(decode).collect();
+    let others = keys.iter().zip(&dumped).filter(|(_, text)| text.is_none());
+    let other_keys: Vec<_> = others.map(|(key, _)| *key).collect();
+    let mut printed = read_printed(server, &other_keys, bytes_max)?.into_iter();
+    let mut next_printed = || printed.next().expect("each key gets a reply");
+    Ok(dumped.into_iter().map(|text| text.map_or_else(&mut next_printed, Ok)).collect())
 }
 
 /// As [`read`], only with `JSON.GET`.
