@@ -69,7 +69,7 @@ pub(super) const ROWS: &[Row] = commands! {
 
 /// `key error_rate capacity [EXPANSION expansion] [NONSCALING]`
 fn reserve(call: &mut Call<'_, '_, '_>) -> HandlerResult {
-    let parameters = arguments::parse_reserve(call.args)?;
+    let parameters = arguments::parse_reserve(call.args, call.keyspace.bloom_defaults())?;
     call.keyspace.alter_of_type(call.key, Bloom, |editor| {
         if !editor.read().is_empty() {
             return Err(Bad::FilterExists);
@@ -82,18 +82,18 @@ fn reserve(call: &mut Call<'_, '_, '_>) -> HandlerResult {
 
 /// `key item`
 fn add(call: &mut Call<'_, '_, '_>) -> HandlerResult {
-    add_items(call, Insertion::WITHOUT_OPTIONS).map(drop)
+    add_items(call, Insertion::without_options(call.keyspace.bloom_defaults())).map(drop)
 }
 
 /// `key item [item ...]`
 fn madd(call: &mut Call<'_, '_, '_>) -> HandlerResult {
-    add_items_as_array(call, Insertion::WITHOUT_OPTIONS)
+    add_items_as_array(call, Insertion::without_options(call.keyspace.bloom_defaults()))
 }
 
 /// `key [CAPACITY capacity] [ERROR error_rate] [EXPANSION expansion] [NOCREATE] [NONSCALING]
 /// ITEMS item [item ...]`
 fn insert(call: &mut Call<'_, '_, '_>) -> HandlerResult {
-    add_items_as_array(call, Insertion::parse(call.args)?)
+    add_items_as_array(call, Insertion::parse(call.args, call.keyspace.bloom_defaults())?)
 }
 
 fn add_items_as_array(call: &mut Call<'_, '_, '_>, insertion: Insertion) -> HandlerResult {

@@ -212,7 +212,7 @@ pub(super) const CONFIG: &[Row] = commands! {
             [`busy-reply-threshold`](../applications/scripts.md#long-running-scripts), \
             `pipeline-order`, `leader-placement`, `timeout`, `maxclients`, \
             `client-output-buffer-limit`, `script-memory-max`. \
-            `notify-keyspace-events`, `local-reads` and \
+            `notify-keyspace-events`, `local-reads`, `bf-*` and \
             [stored settings](../operations/settings.md) change on all nodes. \
             `hash-max-listpack-entries` and similar settings are accepted and ignored.";
 };

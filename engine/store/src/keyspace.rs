@@ -22,6 +22,7 @@ use piccolo_schema::locator::Locator;
 use piccolo_schema::long_value::LongValue;
 use piccolo_schema::time::UnixMillis;
 
+use crate::bloom_defaults::BloomDefaults;
 use crate::hot_keys::HotKeys;
 use crate::records::{Patch, Record};
 use crate::seen_times::SeenTimesReader;
@@ -69,6 +70,7 @@ pub struct Keyspace<'a> {
     paused_lookups: Option<&'a mut Lookups>,
     hot_keys: Option<&'a HotKeys>,
     size_limits: SizeLimits,
+    bloom_defaults: &'a BloomDefaults,
     /// The eviction policy. While the undo log records, this is a use-counting policy;
     /// [`Self::policy`] has the real one.
     policy: Policy,
@@ -118,6 +120,7 @@ impl<'a> Keyspace<'a> {
             paused_lookups: None,
             hot_keys: None,
             size_limits: SizeLimits::new(VALUE_BYTES_MAX, 0),
+            bloom_defaults: &BloomDefaults::STANDARD,
             policy: Policy::Refuse,
             lacking_features: 0,
             lender: None,
@@ -138,6 +141,18 @@ impl<'a> Keyspace<'a> {
     #[inline]
     pub fn with_size_limits(self, size_limits: SizeLimits) -> Self {
         Self { size_limits, ..self }
+    }
+
+    /// Replaces [`BloomDefaults::STANDARD`].
+    #[must_use]
+    #[inline]
+    pub fn with_bloom_defaults(self, bloom_defaults: &'a BloomDefaults) -> Self {
+        Self { bloom_defaults, ..self }
+    }
+
+    /// The settings for new Bloom filters.
+    pub fn bloom_defaults(&self) -> BloomDefaults {
+        *self.bloom_defaults
     }
 
     /// Sets the cluster's locator. The default is the plain one.

@@ -10,6 +10,7 @@
 
 pub mod allocator;
 pub mod apply;
+pub mod bloom_defaults;
 mod buckets;
 mod clock_hand;
 pub mod collection;

@@ -18,6 +18,9 @@ EVENTS = "notify-keyspace-events"
 FLAGS = ["--shards=2", "--pin=off", "--move-steps-per-second=0"]
 VALUES = {
     "atomicity": "all",
+    "bf-error-rate": "1e-9",
+    "bf-expansion-factor": "4",
+    "bf-initial-size": "5000",
     "client-output-buffer-limit": "normal 0 0 0 slave 0 0 0 pubsub 1048576 0 0",
     "leader-placement": "spread",
     "local-reads": "yes",
@@ -84,6 +87,24 @@ def test_config_set_changes_one_node_until_the_setting_is_stored(nodes: list[Nod
     assert piccolo(nodes[0], "config", "unset", name).split()[-3:] == [name, "1", "node"]
     assert [value_of(node, name) for node in nodes] == ["1", "128", "128"]
     call(nodes[0], "CONFIG", "SET", name, "128")
+
+
+def test_bloom_defaults_apply_at_every_leader_however_a_command_runs(nodes: list[Node]) -> None:
+    values = {"bf-error-rate": "0.001", "bf-initial-size": "7", "bf-expansion-factor": "3"}
+    script = "for _, key in ipairs(KEYS) do redis.call('BF.INSERT', key, 'ITEMS', 'a') end"
+    keys = [f"filter:{index}" for index in range(40)]
+    call(nodes[0], "BF.RESERVE", "expected", "0.001", "7", "EXPANSION", "3")
+    call(nodes[0], "BF.ADD", "expected", "a")
+    call(nodes[1], "CONFIG", "SET", *[word for pair in values.items() for word in pair])
+    for key in keys[:30]:
+        call(nodes[0], "BF.ADD", key, "a")
+    call(nodes[0], "EVAL", script, "1", keys[30])
+    call(nodes[0], "EVAL", script, "9", *keys[31:])
+    assert {call(nodes[2], "DUMP", key) for key in keys} == {call(nodes[2], "DUMP", "expected")}
+    call(nodes[0], "DEL", "expected", *keys)
+    for name in values:
+        piccolo(nodes[0], "config", "unset", name)
+    assert [value_of(nodes[2], name) for name in values] == ["0.01", "100", "2"]
 
 
 def test_a_value_of_several_words_needs_no_quotes(nodes: list[Node]) -> None:

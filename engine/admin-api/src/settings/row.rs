@@ -41,7 +41,7 @@ pub struct Row {
     pub compared: Option<(usize, &'static [&'static str])>,
     /// It depends on a cluster's machines or layout, so a restore only reports it.
     pub is_only_reported: bool,
-    /// It has no effect on one node alone, so CONFIG SET stores it for the cluster.
+    /// It only works if all nodes have it, so CONFIG SET stores it for the cluster.
     pub is_always_stored: bool,
 }
 

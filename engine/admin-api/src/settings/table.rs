@@ -284,6 +284,14 @@ macro_rules! settings_table {
         shard DefaultChannels(String);
     /// Maximum length of ACL LOG
     "acllog-max-len": no_flag().mutable(Integer(0, 16_384)), shard AclLogEntriesMax(usize);
+    /// The default share of false positives in a new Bloom filter
+    "bf-error-rate": no_flag().stored(Text).always_stored(), shard BloomErrorRate(ErrorRate);
+    /// The default capacity of a Bloom filter's next layer, over that of the last; 0 for no growth
+    "bf-expansion-factor": no_flag().stored(Integer(0, 1 << 15)).always_stored(),
+        shard BloomExpansion(u32);
+    /// The default capacity of a new Bloom filter
+    "bf-initial-size": no_flag().stored(Integer(1, 1 << 30)).always_stored(),
+        shard BloomCapacity(u64);
     /// Milliseconds that a script runs before other clients get BUSY; 0 for never
     "busy-reply-threshold": no_flag().in_config(&["busy-reply-threshold", "lua-time-limit"])
         .mutable(Integer(0, i64::MAX)), shard BusyReplyThreshold(u64);

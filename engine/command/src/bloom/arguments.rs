@@ -3,6 +3,7 @@
 
 use piccolo_resp::Args;
 use piccolo_resp::number::parse_i64;
+use piccolo_store::bloom_defaults::{self, BloomDefaults};
 
 use super::Bad;
 use super::sizing::Parameters;
@@ -11,8 +12,7 @@ use crate::bad_argument::BadArgument;
 use crate::bad_argument::bloom::Parameter::{self, Capacity, ErrorRate, Expansion};
 use crate::collections::score;
 
-/// A higher error rate is lowered to this (source: redis, as for the next two).
-const ERROR_RATE_MAX: f64 = 0.25;
+/// The largest capacity and expansion (source: redis).
 const CAPACITY_MAX: i64 = 1 << 30;
 const EXPANSION_MAX: i64 = 1 << 15;
 
@@ -26,13 +26,14 @@ pub(super) struct Insertion {
 }
 
 impl Insertion {
-    pub(super) const WITHOUT_OPTIONS: Self =
-        Self { parameters: Some(Parameters::DEFAULT), first_item: 2 };
+    pub(super) fn without_options(defaults: BloomDefaults) -> Self {
+        Self { parameters: Some(defaults.into()), first_item: 2 }
+    }
 
     /// Parses BF.INSERT. Only the letters that tell its options apart count.
-    pub(super) fn parse(args: &Args<'_>) -> Result<Self, BadArgument> {
+    pub(super) fn parse(args: &Args<'_>, defaults: BloomDefaults) -> Result<Self, BadArgument> {
         const TOO_FEW: BadArgument = BadArgument::Arity("bf.insert");
-        let (mut parameters, mut may_create) = (Parameters::DEFAULT, true);
+        let (mut parameters, mut may_create) = (Parameters::from(defaults), true);
         let mut words = args.iter().enumerate().skip(2);
         loop {
             let (_, option) = words.next().ok_or(TOO_FEW)?;
@@ -56,13 +57,16 @@ impl Insertion {
 }
 
 /// Parses BF.RESERVE, which ignores unknown options.
-pub(super) fn parse_reserve(args: &Args<'_>) -> Result<Parameters, BadArgument> {
+pub(super) fn parse_reserve(
+    args: &Args<'_>,
+    defaults: BloomDefaults,
+) -> Result<Parameters, BadArgument> {
     if args.len() > 7 {
         return Err(BadArgument::Arity("bf.reserve"));
     }
     let find = |option| (4..args.len()).find(|at| is_keyword(args.get(*at), option));
     let is_non_scaling = find("nonscaling").is_some();
-    let mut parameters = Parameters { is_non_scaling, ..Parameters::DEFAULT };
+    let mut parameters = Parameters { is_non_scaling, ..defaults.into() };
     set(&mut parameters, ErrorRate, args.get(2))?;
     set(&mut parameters, Capacity, args.get(3))?;
     if let Some(at) = find("expansion") {
@@ -83,10 +87,11 @@ fn set(parameters: &mut Parameters, parameter: Parameter, word: &[u8]) -> Result
     match parameter {
         Capacity => parameters.capacity = integer(1, CAPACITY_MAX)? as u64,
         Expansion => parameters.expansion = integer(0, EXPANSION_MAX)? as u32,
-        ErrorRate => match score::parse(word).ok_or(Bad::NotANumber(parameter))? {
-            rate if rate > 0.0 && rate < 1.0 => parameters.error_rate = rate.min(ERROR_RATE_MAX),
-            _ => return Err(Bad::OutOfRange(parameter)),
-        },
+        ErrorRate => {
+            let number = score::parse(word).ok_or(Bad::NotANumber(parameter))?;
+            let rate = bloom_defaults::ErrorRate::new(number).ok_or(Bad::OutOfRange(parameter))?;
+            parameters.error_rate = rate.into();
+        }
     }
     Ok(())
 }

@@ -1,6 +1,7 @@
 //! The size and the number of hashes of a new layer. Every rounding is part of Redis' format.
 
 use piccolo_rdb::bloom::{BITMAP_BYTES_MAX, Header, HeaderError, LAYERS_MAX, Layer};
+use piccolo_store::bloom_defaults::BloomDefaults;
 
 use super::Bad;
 
@@ -21,11 +22,13 @@ pub(super) struct Parameters {
     pub(super) is_non_scaling: bool,
 }
 
-impl Parameters {
-    /// The defaults of Redis' `bf-error-rate`, `bf-initial-size` and `bf-expansion-factor`.
-    pub(super) const DEFAULT: Self =
-        Self { error_rate: 0.01, capacity: 100, expansion: 2, is_non_scaling: false };
+impl From<BloomDefaults> for Parameters {
+    fn from(BloomDefaults { error_rate, capacity, expansion, .. }: BloomDefaults) -> Self {
+        Self { error_rate: error_rate.into(), capacity, expansion, is_non_scaling: false }
+    }
+}
 
+impl Parameters {
     /// The header of an empty filter.
     pub(super) fn to_header(self) -> Result<Header, Bad> {
         let mut header = Header::default();

@@ -44,7 +44,9 @@ fn resp3(slot: &mut Slot, line: &str) -> Vec<u8> {
 
 /// One layer of 64 bits for two items.
 fn small_header() -> Header {
-    Parameters { error_rate: 0.2, capacity: 2, ..Parameters::DEFAULT }.to_header().unwrap()
+    Parameters { error_rate: 0.2, capacity: 2, expansion: 2, is_non_scaling: false }
+        .to_header()
+        .unwrap()
 }
 
 #[test]

@@ -220,6 +220,9 @@ impl Context {
                 self.settings.busy_reply_threshold = Some(Duration::from_millis(*millis));
             }
             Setting::SlowlogEntriesMax(entries) => self.slowlog.set_entries_max(*entries),
+            Setting::BloomErrorRate(rate) => self.settings.bloom_defaults.error_rate = *rate,
+            Setting::BloomCapacity(items) => self.settings.bloom_defaults.capacity = *items,
+            Setting::BloomExpansion(factor) => self.settings.bloom_defaults.expansion = *factor,
             with_field => self.settings.assign(with_field),
         }
         self.update_memory_limit();

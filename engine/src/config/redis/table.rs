@@ -14,8 +14,6 @@ pub(super) const LISTS: &str = "bind client-output-buffer-limit latency-tracking
 pub(super) const SECRETS: &str = "masterauth primaryauth requirepass requirepass-alternate \
     tls-client-key-file-pass tls-key-file-pass user";
 
-const FILTER_ADVICE: &str = "remove this, and create each filter with BF.RESERVE";
-
 /// Other names for directives of [`TABLE`].
 const ALIASES: [(&str, &str); 5] = [
     ("commandlog-execution-slower-than", "slowlog-log-slower-than"),
@@ -49,6 +47,9 @@ pub(super) const TABLE: &[(&str, Effect)] = &[
     ("aclfile", Setting("aclfile")),
     ("acllog-max-len", Setting("acllog-max-len")),
     ("availability-zone", Setting("zone")),
+    ("bf-error-rate", Setting("bf-error-rate")),
+    ("bf-expansion-factor", Setting("bf-expansion-factor")),
+    ("bf-initial-size", Setting("bf-initial-size")),
     ("busy-reply-threshold", Setting("busy-reply-threshold")),
     ("maxclients", Setting("clients-max")),
     ("maxmemory", Setting("max-memory")),
@@ -108,9 +109,6 @@ pub(super) const TABLE: &[(&str, Effect)] = &[
         with `piccolo import --follow`")),
     ("socket-mark-id", refused("0", "remove this, and let the firewall match the port")),
     ("unixsocketgroup", refused("", "put the socket into a setgid directory of that group")),
-    ("bf-error-rate", refused("0.01", FILTER_ADVICE)),
-    ("bf-expansion-factor", refused("2", FILTER_ADVICE)),
-    ("bf-initial-size", refused("100", FILTER_ADVICE)),
     ("sentinel", Refused { unless: None, advice: "nodes fail over by themselves and answer \
         Sentinel clients: run `piccolo serve --sentinel-port 26379`" }),
 

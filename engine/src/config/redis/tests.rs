@@ -158,7 +158,7 @@ fn a_refusal_has_the_line_and_advice_but_no_secret() {
     for (text, advice) in [
         ("replicaof a 1", "--join"),
         ("loadmodule /json/redisearch.so secret\nloadmodule rejson.so", "redisearch.so"),
-        ("bf-error-rate 0.001", "BF.RESERVE"),
+        ("bf-error-rate 1", "below 1"),
         ("min-slaves-to-write 1", "three nodes"),
         ("requirepass secret # mine", "its own line"),
         ("requirepass \"secret", "quotes"),

@@ -3,6 +3,7 @@
 
 use piccolo_json::is_root_path;
 use piccolo_resp::value;
+use piccolo_store::bloom_defaults::BloomDefaults;
 
 use super::decoder::Words;
 use super::translate::{is, owned};
@@ -10,13 +11,6 @@ use crate::import::error::ImportError;
 use crate::import::remote::connection::RetryingConnection;
 use crate::import::remote::content::property;
 use crate::import::remote::info::Info;
-
-/// The options of a new filter, with the settings that give their defaults.
-const FILTER_SETTINGS: [(&str, &str); 3] = [
-    ("CAPACITY", "bf-initial-size"),
-    ("ERROR", "bf-error-rate"),
-    ("EXPANSION", "bf-expansion-factor"),
-];
 
 /// Valkey's `JSON.DEL`, which keeps a document that it has emptied.
 const DELETE_BELOW_ROOT: &str = "
@@ -42,9 +36,7 @@ impl SourceModules {
         let mut modules = Self { has_valkey_json: info.has_module("json"), ..Self::default() };
         if info.has_module("bf") {
             let reply = source.call(&[b"CONFIG", b"GET", b"bf-*"])?;
-            let read =
-                |(option, name)| Some((option, value::bulk(property(&reply, name)?)?.into()));
-            modules.filter_defaults = FILTER_SETTINGS.into_iter().filter_map(read).collect();
+            modules.filter_defaults = filter_defaults(&reply);
         }
         Ok(modules)
     }
@@ -59,7 +51,13 @@ impl SourceModules {
                 self.add_defaults(&mut words, 2);
             }
             (b"BF.INSERT", [_, ..]) => self.add_defaults(&mut words, 2),
-            (b"BF.RESERVE", [_, _, _]) => self.add_defaults(&mut words, 4),
+            (b"BF.RESERVE", [_, _, _, options @ ..])
+                if !options.iter().any(|it| is(it, "EXPANSION") || is(it, "NONSCALING")) =>
+            {
+                // Redis ignores any other words.
+                words.truncate(4);
+                self.add_defaults(&mut words, 4);
+            }
             (name, _) if self.has_valkey_json && name.starts_with(b"JSON.") => {
                 return from_valkey(words);
             }
@@ -80,7 +78,25 @@ impl SourceModules {
             at..at,
             defaults.flat_map(|(option, value)| [Vec::from(*option), value.clone()]),
         );
+        // With this default, Redis ignores a client's EXPANSION.
+        if self.filter_defaults.iter().any(|it| it.0 == "EXPANSION" && it.1 == b"0") {
+            words.insert(at, b"NONSCALING".into());
+        }
     }
+}
+
+/// Reads the reply to `CONFIG GET`. Every option gets a value, since the target's settings may
+/// differ from the standard ones.
+fn filter_defaults(reply: &[u8]) -> Vec<(&'static str, Vec<u8>)> {
+    let read = |name, standard: String| {
+        property(reply, name).and_then(value::bulk).map_or(standard.into_bytes(), Vec::from)
+    };
+    let BloomDefaults { error_rate, capacity, expansion, .. } = BloomDefaults::STANDARD;
+    vec![
+        ("CAPACITY", read("bf-initial-size", capacity.to_string())),
+        ("ERROR", read("bf-error-rate", error_rate.to_string())),
+        ("EXPANSION", read("bf-expansion-factor", expansion.to_string())),
+    ]
 }
 
 fn from_valkey(words: Words) -> Vec<Words> {
@@ -123,9 +139,25 @@ mod tests {
             ),
             ("BF.INSERT k nocreate items a", "BF.INSERT k nocreate items a"),
             ("BF.RESERVE k 0.1 9", "BF.RESERVE k 0.1 9 EXPANSION 4"),
+            ("BF.RESERVE k 0.1 9 ignored", "BF.RESERVE k 0.1 9 EXPANSION 4"),
             ("BF.RESERVE k 0.1 9 NONSCALING", "BF.RESERVE k 0.1 9 NONSCALING"),
         ] {
             assert_eq!(rewritten(&modules, line), expected);
+        }
+    }
+
+    #[test]
+    fn settings_that_the_source_does_not_report_get_the_standard_values() {
+        for (reply, options) in [
+            ("-NOPERM\r\n", "CAPACITY 100 ERROR 0.01 EXPANSION 2"),
+            (
+                "*2\r\n$19\r\nbf-expansion-factor\r\n$1\r\n0\r\n",
+                "NONSCALING CAPACITY 100 ERROR 0.01 EXPANSION 0",
+            ),
+        ] {
+            let filter_defaults = filter_defaults(reply.as_bytes());
+            let modules = SourceModules { filter_defaults, ..SourceModules::default() };
+            assert_eq!(rewritten(&modules, "BF.ADD k a"), format!("BF.INSERT k {options} ITEMS a"));
         }
     }
 

@@ -56,7 +56,7 @@ impl<O: Observer> Replicas<O> {
         let LocalSlot { table, group: Some(group), .. } = local_slot else { return false };
         let version = group.next_version();
         let full = context.may_be_full() && call.command.needs_memory() && context.is_full();
-        let Context { hasher, locator, memory, counters, members, .. } = context;
+        let Context { hasher, locator, memory, counters, members, settings, .. } = context;
         let lacking = members.lacking(SUPPORTED);
         if full || lacking != 0 && members.lacking_for(call.command, &call.args) != 0 {
             // Only the slow path can evict or refuse the command.
@@ -73,6 +73,7 @@ impl<O: Observer> Replicas<O> {
                 let mut keyspace = Keyspace::new(table, *hasher, now.wall, version, changes)
                     .with_locator(locator)
                     .with_size_limits(memory.size_limits.get())
+                    .with_bloom_defaults(&settings.bloom_defaults)
                     .with_policy(memory.policy)
                     .with_lacking_features(lacking)
                     .with_lender(call.shared_command_buffers)

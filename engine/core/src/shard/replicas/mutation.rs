@@ -39,7 +39,8 @@ impl<O: Observer> Replicas<O> {
         let LocalSlot { table, group: Some(group), .. } = &mut self.local_slots[slot_index] else {
             return None;
         };
-        let Context { hasher, locator, now, memory, counters, members, .. } = &mut env.context;
+        let Context { hasher, locator, now, memory, counters, members, settings, .. } =
+            &mut env.context;
         let (version, alone) = (group.next_version(), group.is_alone());
         let changes = (!alone || self.feed.has_consumers()).then_some(&mut self.scratch.changes);
         let dirty =
@@ -47,6 +48,7 @@ impl<O: Observer> Replicas<O> {
                 let mut keyspace = Keyspace::new(table, *hasher, now.wall, version, changes)
                     .with_locator(locator)
                     .with_size_limits(memory.size_limits.get())
+                    .with_bloom_defaults(&settings.bloom_defaults)
                     .with_policy(memory.policy)
                     .with_lacking_features(members.lacking(SUPPORTED))
                     .with_lender(&env.shared_command_buffers)

@@ -92,9 +92,6 @@ pub(super) fn all(context: &Context, listener_kind: ListenerKind) -> Vec<(&'stat
     // Redis' settings that have no row here, but that tools ask for.
     let fixed = [
         ("appendonly", if context.settings.disk.is_some() { "yes" } else { "no" }),
-        ("bf-error-rate", "0.01"),
-        ("bf-expansion-factor", "2"),
-        ("bf-initial-size", "100"),
         ("cluster-enabled", if is_cluster { "yes" } else { "no" }),
         ("cluster-databases", "16"),
         ("latency-monitor-threshold", "0"),

@@ -32,6 +32,9 @@ pub(crate) fn of_shard(Context { settings, memory, slowlog, .. }: &Context) -> S
         Setting::EventClasses(settings.event_classes),
         Setting::SlowlogSlowerThan(slowlog.slower_than_micros),
         Setting::SlowlogEntriesMax(slowlog.entries_max()),
+        Setting::BloomErrorRate(settings.bloom_defaults.error_rate),
+        Setting::BloomCapacity(settings.bloom_defaults.capacity),
+        Setting::BloomExpansion(settings.bloom_defaults.expansion),
     ];
     settings.fields().chain(without_field).collect()
 }

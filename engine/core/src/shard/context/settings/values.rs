@@ -11,6 +11,7 @@ use piccolo_command::script::ScriptMemoryLimit;
 use piccolo_command::script::timer::ScriptTime;
 use piccolo_resp::parse::Limits;
 use piccolo_store::Policy;
+use piccolo_store::bloom_defaults::{BloomDefaults, ErrorRate};
 use piccolo_store::keyspace::EventClasses;
 use piccolo_wal::DiskSettings;
 
@@ -53,6 +54,7 @@ macro_rules! shard_settings {
             pub(crate) script_time_max: Duration,
             /// `busy-reply-threshold`, once it has been set.
             pub(crate) busy_reply_threshold: Option<Duration>,
+            pub(crate) bloom_defaults: BloomDefaults,
         }
 
         impl Settings {
@@ -72,6 +74,7 @@ macro_rules! shard_settings {
                     endpoints: Endpoints::default(),
                     script_time_max: ScriptTime::default().max,
                     busy_reply_threshold: None,
+                    bloom_defaults: BloomDefaults::STANDARD,
                 }
             }
 

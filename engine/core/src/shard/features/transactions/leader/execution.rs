@@ -14,6 +14,7 @@ use piccolo_schema::ids::{Slot, Version};
 use piccolo_schema::limits::BODY_BYTES_MAX;
 use piccolo_schema::locator::Locator;
 use piccolo_schema::time::{Moment, UnixMillis};
+use piccolo_store::bloom_defaults::BloomDefaults;
 use piccolo_store::hot_keys::HotKeys;
 use piccolo_store::keyspace::{Changes, Keyspace, Lookups, TentativeChange, UndoLog};
 use piccolo_store::{KeyHasher, Tables};
@@ -277,7 +278,8 @@ impl Participant<'_> {
         let script_bytes_max = self.script_bytes_max(run);
         let LocalSlot { table, group, transition_state, .. } =
             &mut self.replicas.local_slots[self.slot_index];
-        let Context { hasher, locator, memory, counters, now, members, .. } = &mut self.env.context;
+        let Context { hasher, locator, memory, counters, now, members, settings, .. } =
+            &mut self.env.context;
         let holder = Locks::of_mut(transition_state).and_then(|locks| locks.holder(run.id));
         let mut no_writes = PendingWrites::default();
         let (writes, wall, lookups) = match holder {
@@ -293,6 +295,7 @@ impl Participant<'_> {
             version,
             database,
             memory,
+            bloom_defaults: &settings.bloom_defaults,
             hot_keys,
             lacking_features: members.lacking(SUPPORTED),
         };
@@ -418,6 +421,7 @@ struct KeyspaceSettings<'a> {
     version: Version,
     database: Database,
     memory: &'a MemoryLimit,
+    bloom_defaults: &'a BloomDefaults,
     hot_keys: &'a HotKeys,
     lacking_features: u64,
 }
@@ -434,6 +438,7 @@ impl KeyspaceSettings<'_> {
         Keyspace::new(tables, self.hasher, self.wall, self.version, Some(changes))
             .with_locator(self.locator)
             .with_size_limits(self.memory.size_limits.get())
+            .with_bloom_defaults(self.bloom_defaults)
             .with_policy(self.memory.policy)
             .with_lookups(Some(lookups))
             .with_hot_keys(self.hot_keys)
