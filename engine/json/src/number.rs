@@ -23,6 +23,17 @@ impl Number {
         }
     }
 
+    /// `None` if `integer` fits neither 64 signed nor 64 unsigned bits.
+    pub fn from_integer(integer: i128) -> Option<Self> {
+        let signed = integer.try_into().map(Self::Integer);
+        signed.or_else(|_| integer.try_into().map(Self::Unsigned)).ok()
+    }
+
+    /// `None` for a float.
+    pub fn as_integer(self) -> Option<i128> {
+        (!matches!(self, Self::Float(_))).then(|| self.truncated())
+    }
+
     /// Appends the fewest digits that parse to the same number; `null` if it is not finite.
     #[inline]
     pub fn write(self, out: &mut Vec<u8>) {

@@ -237,6 +237,11 @@ impl<'a> Value<'a> {
         Text::of_normalized(self.text().into_owned())
     }
 
+    /// Whether the value's parent is an array.
+    pub fn is_element(self) -> bool {
+        self.depth() > 0 && self.name_range().is_none()
+    }
+
     pub(crate) fn is_container(self) -> bool {
         self.is_array() || self.is_object()
     }

@@ -59,11 +59,11 @@ pub(super) fn append(call: &mut Call<'_, '_, '_>) -> HandlerResult {
 }
 
 pub(super) fn add(call: &mut Call<'_, '_, '_>) -> HandlerResult {
-    compute(call, i64::checked_add, |old, operand| old + operand)
+    compute(call, i128::checked_add, |old, operand| old + operand)
 }
 
 pub(super) fn multiply(call: &mut Call<'_, '_, '_>) -> HandlerResult {
-    compute(call, i64::checked_mul, |old, operand| old * operand)
+    compute(call, i128::checked_mul, |old, operand| old * operand)
 }
 
 pub(super) fn raise(call: &mut Call<'_, '_, '_>) -> HandlerResult {
@@ -73,7 +73,7 @@ pub(super) fn raise(call: &mut Call<'_, '_, '_>) -> HandlerResult {
 /// `key path number`: replies with the new values. Only two integers give an integer.
 fn compute(
     call: &mut Call<'_, '_, '_>,
-    of_integers: fn(i64, i64) -> Option<i64>,
+    of_integers: fn(i128, i128) -> Option<i128>,
     of_floats: fn(f64, f64) -> f64,
 ) -> HandlerResult {
     let operand = parse_operand(call.args.get(3));
@@ -83,11 +83,16 @@ fn compute(
         call.args.get(2),
         |edits, value, previous| {
             let Some(old) = previous.or(value.as_number()) else { return Ok(None) };
-            let new = match (old, operand.clone()?) {
-                (Number::Integer(old), Number::Integer(operand)) => {
-                    Number::Integer(of_integers(old, operand).ok_or(BadJson::Overflow)?)
-                }
-                (old, operand) => Number::Float(of_floats(old.to_f64(), operand.to_f64())),
+            let operand = operand.clone()?;
+            let integers = old.as_integer().zip(operand.as_integer());
+            let exact = integers.and_then(|(old, operand)| of_integers(old, operand));
+            let are_signed = matches!((old, operand), (Number::Integer(_), Number::Integer(_)));
+            let new = match exact.and_then(Number::from_integer) {
+                Some(new @ Number::Integer(_)) if are_signed => new,
+                // Only in arrays does Redis compute with unsigned integers.
+                Some(new) if value.is_element() => new,
+                _ if are_signed => return Err(BadJson::Overflow),
+                _ => Number::Float(of_floats(old.to_f64(), operand.to_f64())),
             };
             edits.replace(value, Text::number(new).ok_or(BadJson::NotFinite)?.root());
             Ok(Some(new))

@@ -63,6 +63,27 @@ fn replies_events_and_documents_are_those_of_redis() {
 }
 
 #[test]
+fn as_in_redis_only_the_elements_of_arrays_have_unsigned_arithmetic() {
+    // `#7` is the largest signed integer.
+    let expand = |text: &str| text.replace('#', "922337203685477580");
+    for (document, line, expected) in [
+        ("[#7,-1]", "NUMINCRBY k $[0] 1", "[#8]"),
+        ("[#8,1]", "NUMINCRBY k $.* 1", "[#9,2]"),
+        ("[#9]", "NUMINCRBY k $[0] -3", "[#6]"),
+        ("[1]", "NUMINCRBY k $[0] #8", "[#9]"),
+        ("[128,#8]", "NUMINCRBY k $[1] 1", "[#9]"),
+        ("[1,2]", "NUMMULTBY k $.* #8", "[#8,1.8446744073709552e19]"),
+        ("[#7]", "NUMMULTBY k $[0] 3", "numeric overflow"),
+        ("#7", "NUMINCRBY k $ 1", "numeric overflow"),
+        (r#"[{"a":#7}]"#, "NUMINCRBY k $..a 1", "numeric overflow"),
+        (r#"{"a":#8}"#, "NUMINCRBY k $.a 1", "[9.223372036854776e18]"),
+    ] {
+        let reply = run(&mut slot_with(&expand(document)), &expand(&format!("JSON.{line}")));
+        assert_eq!(reply.split_once(' ').unwrap().1, expand(expected), "{document} {line}");
+    }
+}
+
+#[test]
 fn an_error_at_a_later_match_or_key_changes_nothing() {
     let too_deep = format!("JSON.MSET n $ 1 k $[0] {}{}", "[".repeat(128), "]".repeat(128));
     for line in ["JSON.NUMMULTBY k $.* 1e308", "JSON.ARRINSERT k $.* 1 0", &too_deep] {
