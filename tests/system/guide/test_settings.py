@@ -107,6 +107,12 @@ def test_bloom_defaults_apply_at_every_leader_however_a_command_runs(nodes: list
     assert [value_of(nodes[2], name) for name in values] == ["0.01", "100", "2"]
 
 
+def test_a_setting_that_all_nodes_need_is_stored_beside_older_members_too() -> None:
+    with cluster(PICCOLO, 2, [*FLAGS, "--compatible-with=0.4.0"]) as nodes:
+        call(nodes[0], "CONFIG", "SET", "bf-initial-size", "7", "local-reads", "yes")
+        assert all_have(nodes, {"bf-initial-size": "7", "local-reads": "yes"})
+
+
 def test_a_value_of_several_words_needs_no_quotes(nodes: list[Node]) -> None:
     name = "client-output-buffer-limit"
     piccolo(nodes[0], "config", "set", name, "pubsub", "1mb", "0", "0")

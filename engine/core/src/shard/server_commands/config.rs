@@ -6,7 +6,7 @@ use piccolo_admin_api::settings::{Row, config_row, row};
 use piccolo_command::acl::DEFAULT_USER;
 use piccolo_command::{MEMBER_TOO_OLD_ERROR, glob};
 use piccolo_resp::{Args, Reply, number};
-use piccolo_schema::features::{MESSAGING, RELEASE_0_5};
+use piccolo_schema::features::MESSAGING;
 use piccolo_schema::limits::PACKED_ELEMENTS_MAX;
 use piccolo_store::collection::{PACKED_BYTES_MAX, PACKED_FIELDS_MAX};
 
@@ -239,7 +239,6 @@ fn is_stored(context: &Context, args: &Args<'_>, name: &str) -> bool {
         context.users.shared.settings.stored(name).is_some()
             || name == "loglevel" && is_redis_server(context)
             || config_row(name).is_some_and(|it| it.is_always_stored)
-                && context.members.supports(RELEASE_0_5)
     };
     if name != EVENTS {
         return must_store(name);
