@@ -87,6 +87,13 @@ impl Maintenance {
         }
     }
 
+    /// Speeds up a test that reads no report. While slots lack a leader, as nearly all do in unit
+    /// tests, a census is always due.
+    #[cfg(test)]
+    pub(crate) fn postpone_census(&mut self) {
+        self.census.postpone();
+    }
+
     /// Handles a membership change: recovery reacts to it, and the migrations that it may affect
     /// are checked again. `before` is the previous membership.
     pub(crate) fn on_members_changed(

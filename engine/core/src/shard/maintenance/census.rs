@@ -77,6 +77,12 @@ impl Census {
         self.is_stale = self.is_stale || group.config().voters.iter().any(|it| lags(group, *it));
     }
 
+    /// Starts no census within the next hour.
+    #[cfg(test)]
+    pub(super) fn postpone(&mut self) {
+        self.began_at = self.began_at + Duration::from_hours(1);
+    }
+
     /// When the census in progress continues.
     pub(crate) fn deadline(&self) -> Moment {
         if self.next_slot_index > 0 { self.next_part_at } else { Moment::NEVER }

@@ -26,6 +26,9 @@ const OTHER_KEYS: [&str; 2] = ["b", "a"];
 /// `A` leads the slot of `k`, with the follower `B`. `C` alone has the slots of the other keys.
 pub(super) fn cluster() -> Cluster {
     let mut cluster = Cluster::new();
+    for node in [A, B, C] {
+        cluster.shard(node).maintenance.postpone_census();
+    }
     assert!(OTHER_KEYS.map(|key| slot_of(key.as_bytes()) < slot_of(b"k")) == [true, false]);
     for key in &OTHER_KEYS {
         cluster.create_slot(C, slot_of(key.as_bytes()));
