@@ -20,6 +20,8 @@ Word = str | Path
 
 PORT_FLAGS = ("client", "cluster-client", "peer", "admin")
 DEFAULT_REPLICAS = 3
+# Saves 10 s while three nodes form a cluster.
+UNPACED = "--move-steps-per-second=0"
 # Only a guard against a hang, also with unoptimized programs on a busy machine.
 READY_SECONDS_MAX = 180
 # Of each server's log, when something has failed.

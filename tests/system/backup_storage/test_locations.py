@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.harness.nodes import cluster
+from tests.harness.nodes import UNPACED, cluster
 from tests.harness.ports import reserved_ports
 from tests.harness.project import PICCOLO
 from tests.harness.waiting import PATIENCE, until
@@ -146,7 +146,7 @@ def test_an_address_that_is_down_is_skipped(it: Setup) -> None:
 
 
 def test_a_backup_goes_on_at_the_next_address_when_its_node_dies(it: Setup) -> None:
-    with cluster(PICCOLO, 3, ["--shards=1"]) as nodes:
+    with cluster(PICCOLO, 3, ["--shards=1", UNPACED]) as nodes:
 
         def fate(method: str, _: str) -> Fate:
             if method == "PUT":

@@ -2,7 +2,7 @@
 
 import contextlib
 
-from tests.harness.nodes import Node, cluster
+from tests.harness.nodes import UNPACED, Node, cluster
 from tests.harness.project import PICCOLO
 from tests.harness.waiting import PATIENCE, until
 
@@ -26,7 +26,7 @@ def restart(node: Node, seed: Node, letters: str) -> None:
 
 
 def test_the_latest_flag_spreads_until_config_set_overrides_it() -> None:
-    with cluster(PICCOLO, 2, ["--shards=2", "--pin=off"]) as nodes:
+    with cluster(PICCOLO, 2, ["--shards=2", "--pin=off", UNPACED]) as nodes:
         first, second = nodes
         restart(second, first, "Ex")
         await_setting(nodes, b"xE")

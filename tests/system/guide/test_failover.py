@@ -10,14 +10,14 @@ from pathlib import Path
 import pytest
 
 from tests.harness.examples import INTERPRETERS, blocks
-from tests.harness.nodes import Node, cluster
+from tests.harness.nodes import UNPACED, Node, cluster
 from tests.harness.project import NODE_MODULES, PICCOLO, ROOT
 from tests.harness.resp import Client
 from tests.harness.waiting import PATIENCE, until
 from tests.system.guide.reader import Reader
 
 PROXY_PORT = 6379
-FLAGS = ["--shards=1", "--pin=off"]
+FLAGS = ["--shards=1", "--pin=off", UNPACED]
 
 # For each line of input, these print the value of a key and the id of the node that they use.
 IN_PYTHON = """

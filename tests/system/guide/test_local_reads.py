@@ -8,12 +8,12 @@ from collections.abc import Iterator
 import pytest
 import redis
 
-from tests.harness.nodes import Node, Server, cluster, redis_server
+from tests.harness.nodes import UNPACED, Node, Server, cluster, redis_server
 from tests.harness.project import PICCOLO
 from tests.harness.waiting import PATIENCE, until
 from tests.system.guide.test_settings import call, piccolo
 
-FLAGS = ["--shards=1", "--pin=off", "--move-steps-per-second=0", "--leader-placement=spread"]
+FLAGS = ["--shards=1", "--pin=off", UNPACED, "--leader-placement=spread"]
 KEYS = [f"key:{number}" for number in range(60)]
 VALUE = "v" * 10_000
 READS = [("GET", key) for key in KEYS]

@@ -9,13 +9,13 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from tests.harness.nodes import Node, cluster, joining
+from tests.harness.nodes import UNPACED, Node, cluster, joining
 from tests.harness.project import PICCOLO
 from tests.harness.resp import Refused
 from tests.harness.waiting import PATIENCE, until
 
 EVENTS = "notify-keyspace-events"
-FLAGS = ["--shards=2", "--pin=off", "--move-steps-per-second=0"]
+FLAGS = ["--shards=2", "--pin=off", UNPACED]
 VALUES = {
     "atomicity": "all",
     "bf-error-rate": "1e-9",

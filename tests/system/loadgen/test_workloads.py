@@ -6,14 +6,14 @@ import shlex
 
 import pytest
 
-from tests.harness.nodes import Node, cluster
+from tests.harness.nodes import UNPACED, Node, cluster
 from tests.harness.project import PICCOLO
 from tests.system.loadgen.program import loadgen, url
 
 
 @pytest.fixture(scope="module")
 def node():
-    with cluster(PICCOLO, 3, ["--shards=1", "--pin=off"]) as nodes:
+    with cluster(PICCOLO, 3, ["--shards=1", "--pin=off", UNPACED]) as nodes:
         yield nodes[0]
 
 

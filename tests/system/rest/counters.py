@@ -17,7 +17,7 @@ from tests.harness.project import PICCOLO
 from tests.harness.resp import Refused, encode
 from tests.harness.waiting import PATIENCE, until
 from tests.system.rest.events import watching
-from tests.system.rest.gateway import Gateway, cluster
+from tests.system.rest.gateway import Gateway
 
 KEYS = [f"counter:{number}" for number in range(2000)]
 
@@ -82,7 +82,9 @@ def watch_through_changes(replicas: int, rate: int) -> Outcome:
     with contextlib.ExitStack() as stack:
         pool = stack.enter_context(ThreadPoolExecutor(2))
         flags = [f"--replicas={replicas}", "--down-grace=2", f"--drain={PATIENCE}"]
-        stays, leaves, crashes = stack.enter_context(cluster(3, *flags))
+        # At the default pace, many increments meet a migration.
+        paced = nodes.cluster(PICCOLO, 3, ["--shards=1", "--pin=off", *flags])
+        stays, leaves, crashes = stack.enter_context(paced)
         rest = stack.enter_context(Gateway(stays))
         following = pool.submit(mirror.follow, stack.enter_context(watching(rest)), stays)
         stack.callback(rest.process.kill)

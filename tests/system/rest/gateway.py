@@ -20,7 +20,7 @@ COLLECTIONS = {"hash": {"f": "v"}, "list": ["a"], "set": ["a"], "zset": [["a", 1
 
 
 def cluster(count, *flags):
-    return nodes.cluster(PICCOLO, count, ["--shards=1", "--pin=off", *flags])
+    return nodes.cluster(PICCOLO, count, ["--shards=1", "--pin=off", nodes.UNPACED, *flags])
 
 
 @dataclasses.dataclass
