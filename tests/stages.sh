@@ -41,6 +41,14 @@ need_root() {
   return 1
 }
 
+# Builds the test programs, and prints the target, folder and path of each.
+build_tests() {
+  need jq
+  cargo test --locked "${TESTED_PACKAGES[@]}" --no-run --message-format=json-render-diagnostics |
+    jq -r 'select(.executable and .profile.test)
+      | [.target.name, (.manifest_path | rtrimstr("/Cargo.toml")), .executable] | @tsv'
+}
+
 # run_test TARGET ARGUMENT... runs a test program that the programs stage built. It bypasses cargo,
 # whose lock a background stage may hold for minutes, and fails if its filters select no test.
 run_test() {
@@ -68,14 +76,10 @@ group build
 
 stage programs wide build "builds the optimized programs and the test programs"
 stage_programs() {
-  need jq
   cargo build --locked --profile "$profile" --bins --features piccolo-engine/shard-count \
     -p piccolo-engine -p piccolo-loadgen -p piccolo-cerializer
   cargo build --locked -p piccolo-rust-clients
-  cargo test --locked "${TESTED_PACKAGES[@]}" --no-run --message-format=json-render-diagnostics |
-    jq -r 'select(.executable and .profile.test)
-      | [.target.name, (.manifest_path | rtrimstr("/Cargo.toml")), .executable] | @tsv' \
-      >"$scratch/tests"
+  build_tests >"$scratch/tests"
 }
 
 group checks
@@ -406,9 +410,11 @@ stage_containers() {
 
 group compat
 
-stage crates wide nodes "the crates' ignored tests, and their randomized tests with all seeds"
-stage_crates() {
-  need redis-server openssl "$PICCOLO_VALKEY" "$PICCOLO_REDIS_8"
+# Matches the lines of build_tests whose slow tests start no server.
+readonly SANS_IO_TESTS=$'^(piccolo_core|piccolo_store|session)\t|/(ring|tests/sim|loom)\t'
+
+# run_crate_tests FILE runs the programs that FILE lists in the format of build_tests.
+run_crate_tests() {
   local name folder program which failed=0
   while IFS=$'\t' read -r -u 3 name folder program; do
     case $name in system | membership | simulated | replicated | operating) continue ;; esac
@@ -420,8 +426,21 @@ stage_crates() {
       *) which=--ignored ;;
     esac
     (cd "$folder" && "$program" "$which" --skip canary --quiet) || failed=1
-  done 3<"$scratch/tests"
+  done 3<"$1"
   return "$failed"
+}
+
+stage sans-io wide cpu "the slow tests of the core, the store and the ring, with all seeds"
+stage_sans_io() {
+  build_tests | grep -E "$SANS_IO_TESTS" >"$scratch/sans-io"
+  run_crate_tests "$scratch/sans-io"
+}
+
+stage crates wide nodes "the crates' other ignored tests, such as the comparisons with Redis"
+stage_crates() {
+  need redis-server openssl "$PICCOLO_VALKEY" "$PICCOLO_REDIS_8"
+  grep -vE "$SANS_IO_TESTS" "$scratch/tests" >"$scratch/crates"
+  run_crate_tests "$scratch/crates"
 }
 
 stage more-redis full nodes "600 seeds of scripts and collections beside redis-server"
