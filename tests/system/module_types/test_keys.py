@@ -10,7 +10,7 @@ from tests.harness.nodes import Node, cluster
 from tests.harness.project import PICCOLO
 from tests.harness.resp import Client, Refused
 from tests.harness.waiting import PATIENCE, until
-from tests.harness.writes import keys_led_by, outcomes
+from tests.harness.writes import keys_led_by
 from tests.system.module_types.models import Command, Document, Filter, Model
 from tests.system.power_cuts.machines import FLAGS
 
@@ -136,28 +136,21 @@ def test_a_reading_user_cannot_edit(model: Model, client: Client, rules: str) ->
     assert model.matches(client)
 
 
-@pytest.mark.parametrize("name", ["large-document", "large-filter"])
-def test_values_are_evicted_whole(
-    name: str, client: Client, nodes: list[Node], other_keys: list[str]
-) -> None:
-    def limit_memory(limit: int) -> None:
+def test_values_are_evicted_whole() -> None:
+    # A cluster of its own, because its nodes would learn only by gossip that the limit is lifted.
+    with cluster(PICCOLO, 3, FLAGS) as nodes, contextlib.closing(nodes[0].connect()) as client:
+        models, copies = {name: MODELS[name]() for name in ("large-document", "large-filter")}, []
+        for name, model in models.items():
+            model.key = name
+            client.call_all(model.reset())
+            for key in [f"{name}:{number}" for number in range(4)]:
+                assert client.call_all([("COPY", name, key), ("EXPIRE", key, 1000)]) == [b"1"] * 2
+                copies.append(key)
         for node in nodes:
             with contextlib.closing(node.connect()) as it:
-                it.call("CONFIG", "SET", "maxmemory-policy", "volatile-lru", "maxmemory", limit)
-
-    model, keys = MODELS[name](), [f"{name}:{number}" for number in range(4)]
-    model.key = name
-    client.call_all(model.reset())
-    for key in keys:
-        client.call_all([("COPY", name, key), ("EXPIRE", key, 1000)])
-    try:
-        limit_memory(1)
-        assert until(PATIENCE, lambda: client.call("EXISTS", *keys) == b"0")
-        with pytest.raises(Refused, match="OOM"):
-            client.call(*model.reset()[-1])
-        assert model.matches(client)
-    finally:
-        limit_memory(0)
-        # The nodes learn each other's limits by gossip.
-        writes = [("SET", key, 1) for key in other_keys]
-        assert until(PATIENCE, lambda: all(it == b"OK" for it in outcomes(nodes[0].port, writes)))
+                it.call("CONFIG", "SET", "maxmemory-policy", "volatile-lru", "maxmemory", 1)
+        assert until(PATIENCE, lambda: client.call("EXISTS", *copies) == b"0")
+        for model in models.values():
+            with pytest.raises(Refused, match="OOM"):
+                client.call(*model.reset()[-1])
+            assert model.matches(client)
