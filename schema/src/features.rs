@@ -181,6 +181,10 @@ pub const SCRIPT_REFUSALS: u64 = RELEASE_0_5;
 /// The node stores JSON documents and Bloom filters, and has their commands.
 pub const MODULE_TYPES: u64 = RELEASE_0_5;
 
+/// The node has the capabilities that release 0.6.0 adds.
+#[doc(hidden)]
+pub const RELEASE_0_6: u64 = 1 << 57;
+
 /// The feature bits that every node of this build has, whatever its settings and history.
 pub const SUPPORTED: u64 = DATABASES
     | SCRIPT_TEXTS
@@ -199,6 +203,7 @@ pub const SUPPORTED: u64 = DATABASES
     | EVICTS_FOR_FOLLOWERS
     | RECOVERY_POLLS
     | RELEASE_0_5
+    | RELEASE_0_6
     | RENAMES
     | RESERVED_VOTES
     | ENCRYPTED_GOSSIP

@@ -6,7 +6,7 @@
 use std::fmt;
 use std::str::FromStr;
 
-use crate::features::SUPPORTED;
+use crate::features::{RELEASE_0_5, SUPPORTED};
 
 /// What an earlier release can read.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -26,7 +26,14 @@ impl Release {
         Self { version: (0, 4), features: 0x009d_7f37_efff_ffff, directory_format: 8 };
 
     /// Oldest first.
-    pub const ALL: &[Self] = &[Self::OLDEST];
+    pub const ALL: &[Self] = &[
+        Self::OLDEST,
+        Self {
+            version: (0, 5),
+            features: Self::OLDEST.features | RELEASE_0_5,
+            directory_format: 9,
+        },
+    ];
 
     /// The capabilities that a node advertises if it stays compatible with `release`.
     pub fn supported_features(release: Option<Self>) -> u64 {
@@ -75,5 +82,13 @@ mod tests {
         assert_eq!(Release::kept_by((0, 5), limited), Some(Release::OLDEST));
         assert_eq!(Release::kept_by((0, 5), SUPPORTED), None);
         assert_eq!(Release::kept_by((0, 4), limited), None);
+    }
+
+    #[test]
+    fn each_release_is_recognized_by_its_features() {
+        for name in ["0.4.0", "0.5.0", "0.5.0-dev"] {
+            let release = Some(name.parse().unwrap());
+            assert_eq!(Release::kept_by((0, 6), Release::supported_features(release)), release);
+        }
     }
 }
