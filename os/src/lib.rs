@@ -23,3 +23,5 @@ pub use selected::{
     allowed_cores, create_unnamed_file, delay_acks, drop_cached_pages, link_unnamed_file, memory,
     read_proc, set_affinity, set_user_timeout, thread_id, unix_address,
 };
+#[doc(hidden)]
+pub use selected::{sync_all, sync_data};

@@ -36,6 +36,26 @@ pub const BAD_METADATA_ERRNO: Errno = Errno::UCLEAN;
 
 const DESCRIPTORS: &str = "/proc/self/fd";
 
+/// Makes a file or a directory durable.
+///
+/// # Errors
+/// Those of `fsync`.
+#[doc(hidden)]
+#[allow(clippy::disallowed_methods, reason = "Linux needs no fallback")]
+pub fn sync_all(file: &File) -> io::Result<()> {
+    file.sync_all()
+}
+
+/// As [`sync_all`], but it may omit metadata that no read needs.
+///
+/// # Errors
+/// Those of `fdatasync`.
+#[doc(hidden)]
+#[allow(clippy::disallowed_methods, reason = "Linux needs no fallback")]
+pub fn sync_data(file: &File) -> io::Result<()> {
+    file.sync_data()
+}
+
 /// Reads the file at `path` within `/proc`.
 ///
 /// # Errors

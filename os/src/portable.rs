@@ -29,6 +29,19 @@ pub const SEND_FLAGS: SendFlags = SendFlags::empty();
 /// POSIX has no separate number for it.
 pub const BAD_METADATA_ERRNO: Errno = Errno::IO;
 
+/// On macOS this is `F_FULLFSYNC`, or `fsync` on a volume that lacks it, such as an SMB share.
+#[doc(hidden)]
+#[allow(clippy::disallowed_methods, reason = "this adds the fallback")]
+pub fn sync_all(file: &File) -> io::Result<()> {
+    file.sync_all().or_else(|error| fsync_if_unsupported(file, error))
+}
+
+/// macOS has no cheaper call than that of [`sync_all`].
+#[doc(hidden)]
+pub fn sync_data(file: &File) -> io::Result<()> {
+    sync_all(file)
+}
+
 /// Always fails.
 pub fn read_proc(_path: &str) -> io::Result<String> {
     Err(io::Error::new(ErrorKind::Unsupported, "only Linux has this file"))
@@ -111,5 +124,31 @@ impl Timer {
             self.deadline = None;
         }
         Some(deadline.saturating_sub(now))
+    }
+}
+
+/// After any other error, written data may be lost although a second call succeeds.
+fn fsync_if_unsupported(file: &File, error: io::Error) -> io::Result<()> {
+    if Errno::from_io_error(&error) != Some(Errno::NOTSUP) {
+        return Err(error);
+    }
+    Ok(rustix::io::retry_on_intr(|| rustix::fs::fsync(file))?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_an_unsupported_full_sync_falls_back_to_fsync() {
+        let directory = File::open(std::env::temp_dir()).unwrap();
+        assert!(fsync_if_unsupported(&directory, Errno::NOTSUP.into()).is_ok());
+        assert!(fsync_if_unsupported(&directory, Errno::IO.into()).is_err());
+    }
+
+    #[test]
+    fn a_failure_of_the_fallback_is_reported() {
+        let pipe = std::os::fd::OwnedFd::from(io::pipe().unwrap().1);
+        assert!(fsync_if_unsupported(&pipe.into(), Errno::NOTSUP.into()).is_err());
     }
 }

@@ -317,7 +317,7 @@ mod tests {
     #[test]
     #[cfg(target_os = "linux")]
     fn unsupported_directory_fsync_is_not_an_error() {
-        let refused = File::open("/proc").unwrap().sync_all().unwrap_err();
+        let refused = piccolo_os::sync_all(&File::open("/proc").unwrap()).unwrap_err();
         assert_eq!(Errno::from_io_error(&refused), Some(Errno::INVAL));
         FsDirectory::open_read_only(Path::new("/proc")).sync_names().unwrap();
         assert!(FsDirectory::open_read_only(Path::new("/proc/missing")).sync_names().is_err());

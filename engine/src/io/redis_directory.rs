@@ -214,7 +214,7 @@ fn plan_load(
             let mark = || {
                 let mut file = File::create(&loading)?;
                 file.write_all(&fingerprint)?;
-                file.sync_all()?;
+                piccolo_os::sync_all(&file)?;
                 sync_directory(&directory)
             };
             mark().map_err(at(&loading))?;

@@ -246,7 +246,7 @@ fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let temporary = path.with_added_extension(format!("{}.tmp", std::process::id()));
     drop(fs::remove_file(&temporary));
     let mut file = File::options().write(true).create_new(true).mode(0o600).open(&temporary)?;
-    let written = file.write_all(bytes).and_then(|()| file.sync_all());
+    let written = file.write_all(bytes).and_then(|()| piccolo_os::sync_all(&file));
     written.and_then(|()| fs::rename(&temporary, path)).inspect_err(|_| {
         drop(fs::remove_file(&temporary));
     })?;

@@ -44,7 +44,7 @@ impl FsyncThread {
 pub(super) fn sync(file: &File) -> io::Result<u64> {
     let (bytes, clock) = (file.metadata()?.len(), Clock::start());
     let began = clock.now().moment;
-    file.sync_data()?;
+    piccolo_os::sync_data(file)?;
     let took = clock.now().moment.0 - began.0;
     drop_cached_chunks(file, bytes);
     Ok(took)
@@ -61,7 +61,7 @@ pub(super) fn drop_cached_chunks(file: &File, bytes: u64) {
 /// Fsyncs a directory. Some file systems do not support that and return EINVAL or EBADF: nothing
 /// more can be done there, and PostgreSQL ignores the same two errors.
 pub(super) fn sync_directory(path: &Path) -> io::Result<()> {
-    match File::open(path)?.sync_all() {
+    match piccolo_os::sync_all(&File::open(path)?) {
         Err(error) if matches!(Errno::from_io_error(&error), Some(Errno::INVAL | Errno::BADF)) => {
             Ok(())
         }

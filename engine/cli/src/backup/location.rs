@@ -127,7 +127,7 @@ fn save_in_directory(
 pub(super) fn create_directory(path: &Path) -> io::Result<()> {
     match fs::create_dir(path) {
         Err(error) if error.kind() == ErrorKind::AlreadyExists => Ok(()),
-        created => created.and_then(|()| File::open(directory_of(path))?.sync_all()),
+        created => created.and_then(|()| piccolo_os::sync_all(&File::open(directory_of(path))?)),
     }
 }
 

@@ -42,13 +42,13 @@ impl<'a> NewFile<'a> {
 
     /// Gives the file another name than the planned one, in the same directory.
     pub(crate) fn persist_as(&self, path: &Path) -> io::Result<()> {
-        self.file.sync_all()?;
+        piccolo_os::sync_all(&self.file)?;
         match &self.partial {
             Some(_) if path.exists() => return Err(ErrorKind::AlreadyExists.into()),
             Some(partial) => fs::rename(partial, path)?,
             None => piccolo_os::link_unnamed_file(&self.file, path)?,
         }
-        let synced = File::open(directory_of(path)).and_then(|it| it.sync_all());
+        let synced = File::open(directory_of(path)).and_then(|it| piccolo_os::sync_all(&it));
         synced.inspect_err(|_| drop(fs::remove_file(path)))
     }
 }

@@ -29,7 +29,9 @@ pub(super) fn replace<T>(
         drop(fs::remove_file(&staged));
         return Err(BackupError::Write(path.into(), error).into());
     }
-    File::open(directory_of(path)).and_then(|it| it.sync_all()).map_err(ExportError::NotDurable)?;
+    File::open(directory_of(path))
+        .and_then(|it| piccolo_os::sync_all(&it))
+        .map_err(ExportError::NotDurable)?;
     Ok(result)
 }
 
