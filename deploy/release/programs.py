@@ -35,8 +35,8 @@ def build_variables(commit_time: int) -> dict[str, str]:
         "CARGO_PROFILE_RELEASE_STRIP": "symbols",
         # This also overrides the builder's own flags, such as target-cpu=native.
         "CARGO_ENCODED_RUSTFLAGS": f"--remap-path-prefix={cargo_home}=cargo",
-        # ARM's fused multiply-add would round Lua's `%` differently. Zig's default is -g.
-        "LUAU_CXXFLAGS": "-ffp-contract=off -g0",
+        # Zig's default is -g.
+        "LUAU_CXXFLAGS": "-g0",
         # mimalloc records when it was compiled.
         "SOURCE_DATE_EPOCH": str(commit_time),
     }
