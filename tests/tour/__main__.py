@@ -11,6 +11,7 @@ import sys
 from pathlib import Path
 
 from tests.checks.mutants.sandbox import ROOT
+from tests.checks.mutants.schemata import VARIABLE
 
 from . import new_command, pages
 from .excerpts import excerpt
@@ -19,6 +20,7 @@ from .exercises import (
     CHAPTERS,
     EXERCISES,
     NEW_COMMAND,
+    applicable_mutants,
     chapter,
     diff,
     mutant_of,
@@ -89,7 +91,8 @@ def exercise(name: str, file: str | None, flags: list[str]) -> int:
     print(f'The mutant "{mutant.name}" changes a copy of\n{mutant.file}:\n')
     print(diff(mutant), flush=True)
     path = file or os.path.relpath(scenario_file(name))
-    status = subprocess.call([str(program(mutant)), path, *flags])
+    command = [str(program(*applicable_mutants())), path, *flags]
+    status = subprocess.call(command, env={**os.environ, VARIABLE: mutant.name})
     if status == 0:
         raise ValueError("\nThe scenario passes with the mutant: no `expect` line fails.")
     if status != FAILED:

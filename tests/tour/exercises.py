@@ -43,6 +43,12 @@ def mutant_of(name: str) -> Mutant:
     raise ValueError(f"there is no exercise {name}; choose from 1 to {CHAPTER_COUNT}")
 
 
+def applicable_mutants() -> list[Mutant]:
+    """The mutants of all exercises, except those whose text the reader has edited."""
+    mutants = map(mutant_of, EXERCISES)
+    return [it for it in mutants if (ROOT / it.file).read_text().count(it.old) == 1]
+
+
 def diff(mutant: Mutant) -> str:
     """The lines that a mutant removes and adds."""
     source = (ROOT / mutant.file).read_text()

@@ -1,4 +1,4 @@
-"""Builds the `scenario` program in a copy of the sources, which a mutant may change."""
+"""Builds the `scenario` program in a copy of the sources, in which mutants may be planted."""
 
 import fcntl
 import functools
@@ -8,7 +8,7 @@ import shutil
 import subprocess
 import sys
 from collections.abc import Iterator
-from contextlib import contextmanager, nullcontext
+from contextlib import contextmanager
 from pathlib import Path
 
 from tests.checks.mutants.mutants import Mutant
@@ -25,14 +25,13 @@ SOURCES += [":!*.md", ":!engine/src", ":!engine/cli"]
 
 
 @functools.cache
-def program(mutant: Mutant | None = None) -> Path:
+def program(*mutants: Mutant) -> Path:
     """Programs are kept until a source changes, so a run after an exercise compiles nothing."""
-    if not mutant and (prebuilt := os.environ.get("PICCOLO_SCENARIO")):
+    if not mutants and (prebuilt := os.environ.get("PICCOLO_SCENARIO")):
         return Path(prebuilt).resolve()
-    edit = repr(mutant and (mutant.file, mutant.old, mutant.new))
-    path = FOLDER / "programs" / source_digest() / digest(edit.encode())
+    path = FOLDER / "programs" / source_digest() / digest(repr(mutants).encode())
     if not path.exists():
-        build(mutant, path)
+        build(mutants, path)
     return path
 
 
@@ -54,22 +53,21 @@ def files(*patterns: str) -> list[Path]:
 
 
 @contextmanager
-def copy_of_sources() -> Iterator[Sandbox]:
+def copy_of_sources(*mutants: Mutant) -> Iterator[Sandbox]:
     """A current copy, which no other run uses meanwhile."""
     print(f"Building in {FOLDER}. The first build takes a few minutes.", file=sys.stderr)
     FOLDER.mkdir(parents=True, exist_ok=True)
     with (FOLDER / "lock").open("w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
         sandbox = Sandbox(FOLDER)
-        sandbox.copy_sources()
+        sandbox.copy_sources(mutants)
         yield sandbox
 
 
-def build(mutant: Mutant | None, path: Path) -> None:
-    with copy_of_sources() as sandbox:
-        with sandbox.mutated(mutant) if mutant else nullcontext():
-            if subprocess.call(BUILD.split(), cwd=sandbox.tree, env=sandbox.environment) != 0:
-                sys.exit("The build has failed.")
+def build(mutants: tuple[Mutant, ...], path: Path) -> None:
+    with copy_of_sources(*mutants) as sandbox:
+        if subprocess.call(BUILD.split(), cwd=sandbox.tree, env=sandbox.environment) != 0:
+            sys.exit("The build has failed.")
         if not path.parent.exists():
             shutil.rmtree(FOLDER / "programs", ignore_errors=True)
             path.parent.mkdir(parents=True)

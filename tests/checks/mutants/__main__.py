@@ -1,92 +1,95 @@
-"""Plants one fault at a time in a copy of the sources, and fails if no test notices.
+"""Plants faults in a copy of the sources, enables one at a time, and fails if no test notices.
 
-A mutant runs the check that it names first, and wider checks only if it survives. An expected
-survivor must survive all of them.
+A mutant is killed by the first case of its check that fails with it and passes without it.
 """
 
 import argparse
 import signal
 import sys
 import time
+from collections.abc import Iterator
 from pathlib import Path
 
-from .checks import fallbacks
 from .mutants import MUTANTS, Mutant
-from .sandbox import ROOT, CheckError, Sandbox
+from .runner import BuildError, CheckError, Runner
+from .sandbox import ROOT, Sandbox
+from .schemata import enclosing_body
 
 
-def stale_mutants() -> list[str]:
-    """Describes each mutant whose text does not occur exactly once in its file."""
-    problems = []
+def stale_mutants() -> Iterator[str]:
+    """Describes each mutant that cannot be planted."""
+    names = [mutant.name for mutant in MUTANTS]
     for mutant in MUTANTS:
-        path = ROOT / mutant.file
-        count = path.read_text().count(mutant.old) if path.exists() else 0
-        if count != 1:
-            problems.append(f"{mutant.name}: its text occurs {count} times in {mutant.file}")
-    return problems
-
-
-def kill(sandbox: Sandbox, mutant: Mutant) -> str | None:
-    """Returns what killed the mutant, or None if it survives."""
-    with sandbox.mutated(mutant):
-        for check in dict.fromkeys([mutant.check, *fallbacks(mutant.file)]):
-            if failure := sandbox.run(check):
-                break
-        else:
-            return None
-    sandbox.require_pass(check)
-    return failure if check == mutant.check else f"{failure} (not by {mutant.check.name})"
-
-
-def run(folder: Path, mutants: list[Mutant]) -> list[str]:
-    """Prints a table. Returns the outcomes that are not the expected ones."""
-    sandbox, problems, started = Sandbox(folder), [], time.monotonic()
-    sandbox.copy_sources()
-    for mutant in mutants:
-        sandbox.require_pass(mutant.check)
-    print("| mutant | seconds | killed by |\n|---|---|---|")
-    print(f"| none: the checks pass | {time.monotonic() - started:.0f} | |", flush=True)
-    for mutant in mutants:
-        started = time.monotonic()
+        if names.count(mutant.name) > 1:
+            yield f"{mutant.name}: another mutant has this name"
         try:
-            killer = kill(sandbox, mutant)
-        except CheckError as error:
-            outcome = "ERROR"
-            problems.append(f"{mutant.name}: {error}")
-        else:
-            survived = f"expected survivor: {mutant.survives}" if mutant.survives else "SURVIVED"
-            outcome = killer or survived
-            if killer and mutant.survives:
-                problems.append(f"{mutant.name}: killed, but listed as an expected survivor")
-            elif not killer and not mutant.survives:
-                problems.append(f"{mutant.name}: survived")
-        print(f"| {mutant.name} | {time.monotonic() - started:.0f} | {outcome} |", flush=True)
-    return problems
+            enclosing_body((ROOT / mutant.file).read_text(), mutant)
+        except (ValueError, OSError) as error:
+            yield str(error)
+
+
+def judge(runner: Runner, mutant: Mutant) -> str:
+    """Describes the mutant's outcome. Raises CheckError unless that is the expected one."""
+    case = runner.kill(mutant)
+    if bool(case) == bool(mutant.survives):
+        raise CheckError(f"{case} kills this expected survivor" if case else "it survives")
+    return case or f"expected survivor: {mutant.survives}"
+
+
+def run(folder: Path, mutants: list[Mutant], *, resumes: bool) -> Iterator[str]:
+    """Prints a table, and describes the outcomes that are not the expected ones."""
+    sandbox = Sandbox(folder)
+    # All of them, so that another selection needs no other build.
+    sandbox.copy_sources(MUTANTS)
+    runner, record = Runner(sandbox), folder / "passed"
+    print("| mutant | seconds | program | killed by |\n|---|---|---|---|", flush=True)
+    with record.open("a" if resumes else "w") as passed:
+        done = record.read_text().splitlines()
+        for mutant in (it for it in mutants if repr(it) not in done):
+            program = mutant.check.program
+            runner.build(program)
+            started = time.monotonic()
+            try:
+                outcome = judge(runner, mutant)
+                print(repr(mutant), file=passed, flush=True)
+            except CheckError as error:
+                outcome = f"FAILED: {str(error).splitlines()[0]}"
+                yield f"{mutant.name}: {error}"
+            seconds = time.monotonic() - started
+            print(f"| {mutant.name} | {seconds:.0f} | {program.name} | {outcome} |", flush=True)
+
+
+def select(name: str) -> list[Mutant]:
+    if mutants := [it for it in MUTANTS if name in (it.name, it.check.program.name)]:
+        return mutants
+    raise argparse.ArgumentTypeError(f"there is no mutant or program '{name}'; see --list")
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(prog="python3 -m tests.checks.mutants", description=__doc__)
     mode = parser.add_mutually_exclusive_group(required=True)
     mode.add_argument("--check", action="store_true", help="only check that all mutants apply")
-    mode.add_argument("--list", action="store_true", help="print the names of the mutants")
+    mode.add_argument("--list", action="store_true", help="print each mutant's program and name")
     mode.add_argument("folder", nargs="?", type=Path, help="keeps the copy and its build")
-    parser.add_argument("names", nargs="*", metavar="name", help="mutants to run (default: all)")
+    parser.add_argument(
+        "names", nargs="*", type=select, metavar="name", help="mutants or programs (default: all)"
+    )
+    parser.add_argument(
+        "--resume", action="store_true", help="skip the mutants that have passed in this folder"
+    )
     options = parser.parse_args()
-    by_name = {mutant.name: mutant for mutant in MUTANTS}
-    if unknown := [name for name in options.names if name not in by_name]:
-        parser.error(f"no such mutant (see --list): {', '.join(unknown)}")
     if options.list:
-        print("\n".join(by_name))
+        print("\n".join(f"{it.check.program.name:14} {it.name}" for it in MUTANTS))
         return
-    # Unwinds, which kills the running cargo.
+    # Unwinds, which kills the running program.
     signal.signal(signal.SIGTERM, lambda number, _: sys.exit(128 + number))
-    problems = stale_mutants()
+    problems = list(stale_mutants())
     if options.folder and not problems:
+        selected = [mutant for mutants in options.names for mutant in mutants] or MUTANTS
         try:
-            selected = [by_name[name] for name in options.names] or MUTANTS
-            problems = run(options.folder.resolve(), selected)
-        except CheckError as error:
-            problems = [str(error)]
+            problems += run(options.folder.resolve(), selected, resumes=options.resume)
+        except BuildError as error:
+            problems.append(str(error))
     if problems:
         sys.exit("\n".join(problems))
 

@@ -1,83 +1,67 @@
-"""The tests that can kill a mutant, as cargo commands in the incremental test profile."""
+"""The tests that can kill a mutant, and the programs that contain them."""
 
 from dataclasses import dataclass
+
+# With the same packages and a test, all programs of the simulator get the same features of their
+# dependencies, and so share their libraries.
+SIMULATOR_BUILD = (
+    "build --profile test --config tests/sim/optimized.toml --features few-slots "
+    "-p piccolo-sim -p piccolo-tests --test tidy"
+)
+
+
+@dataclass(frozen=True)
+class Program:
+    # The name of its Cargo target.
+    name: str
+    # Cargo's arguments.
+    build: str
 
 
 @dataclass(frozen=True)
 class Check:
-    """A build and a run. They are separate so that a compile error never counts as a kill."""
+    """A list of cases, each of which is one run of a program."""
 
-    name: str
-    build: tuple[str, ...]
-    run: tuple[str, ...]
-    # Matches the first line of output that proves a failure. Its groups say what failed.
-    failure: str
-    # Matches the output of a run that passed and tested something.
-    success: str = r"test result: ok\. [1-9]"
+    program: Program
+    # The arguments of each case, or a filter that selects tests of a Rust test program.
+    cases: tuple[str, ...] | str
+    # Match the first line of output that proves a failure, and the output of a case that passed.
+    failure: str = r"^test result: FAILED"
+    success: str = r"test result: ok\. 1 passed"
 
 
 def unit(crate: str, test_filter: str) -> Check:
     """The unit tests of a crate whose names contain `test_filter`."""
-    target = ("test", "-p", f"piccolo-{crate}", "--lib")
-    return Check(
-        name=f"{crate} {test_filter}".strip(),
-        build=(*target, "--no-run"),
-        run=(*target, "--", "--include-ignored", "--skip", "canary", test_filter),
-        failure=r"^---- (?:\S+::)?(\w+) stdout ----",
-    )
+    name = f"piccolo_{crate.replace('-', '_')}"
+    return Check(Program(name, f"test --no-run -p piccolo-{crate} --lib"), test_filter)
 
 
-def model(world: str = "") -> Check:
-    """The model checker of the slot group, on one world or on all."""
-    target = ("test", "-p", "piccolo-ring", "--test", "model")
-    return Check(
-        name=f"model {world}".strip(),
-        build=(*target, "--no-run"),
-        run=(*target, "--", "--include-ignored", "--nocapture", world),
-        failure=r"([a-z ]+: \w+ after \d+ states)|(panicked at \S+):",
-    )
-
-
-def simulator(seeds: int, scenario: str = "slots") -> Check:
-    """Whole clusters in the simulator."""
-    optimized = ("--config", "tests/sim/optimized.toml", "--profile", "test")
-    target = (*optimized, "-p", "piccolo-sim", "--features", "few-slots", "--bin", "sim")
-    return Check(
-        name=f"sim {scenario}, {seeds} seeds",
-        build=("build", *target),
-        run=("run", *target, "--", scenario, "--seeds", str(seeds)),
-        failure=rf"({scenario}) .*(--seeds 1 --from \d+)",
-        success=r"wall time",
-    )
+def model(test_filter: str) -> Check:
+    """The models of the slot group. The search for the shortest counterexample is not awaited."""
+    program = Program("model", "test --no-run -p piccolo-ring --test model")
+    return Check(program, test_filter, failure=r": \w+ after \d+ states|^test result: FAILED")
 
 
 def replicated(test_filter: str) -> Check:
     """The scripted simulations of replicated clusters whose names contain `test_filter`."""
-    optimized = ("--config", "tests/sim/optimized.toml")
-    target = ("test", *optimized, "--features", "few-slots", "--test", "replicated")
+    return Check(Program("replicated", f"{SIMULATOR_BUILD} --test replicated"), test_filter)
+
+
+def simulator(seeds: int, scenario: str = "slots") -> Check:
+    """Whole clusters under random faults. `scenario` may include flags of `sim`."""
     return Check(
-        name=f"replicated {test_filter}",
-        build=(*target, "--no-run"),
-        run=(*target, "--", "--include-ignored", test_filter),
-        failure=r"^---- (?:\S+::)?(\w+) stdout ----",
+        Program("sim", f"{SIMULATOR_BUILD} --bin sim"),
+        tuple(f"{scenario} --seeds 1 --from {seed}" for seed in range(seeds)),
+        failure=r"^replay: ",
+        success=r"wall time",
     )
 
 
 def tour(name: str) -> Check:
     """A scenario of the tour."""
-    optimized = ("--config", "tests/sim/optimized.toml", "--profile", "test")
-    target = (*optimized, "-p", "piccolo-sim", "--features", "few-slots", "--bin", "scenario")
     return Check(
-        name=f"scenario {name}",
-        build=("build", *target),
-        run=("run", *target, "--", f"docs/tour/scenarios/{name}.scenario"),
-        failure=r"([\w-]+\.scenario:\d+): FAILED",
+        Program("scenario", f"{SIMULATOR_BUILD} --bin scenario"),
+        (f"../../docs/tour/scenarios/{name}.scenario",),
+        failure=r"\.scenario:\d+: FAILED",
         success=r"\* start",
     )
-
-
-def fallbacks(file: str) -> list[Check]:
-    """What runs, in this order, if a mutant of `file` survives the check that it names."""
-    if file.startswith("ring/"):
-        return [unit("ring", "group::"), model()]
-    return [unit(file.split("/")[1], ""), simulator(200)]

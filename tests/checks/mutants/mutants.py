@@ -9,7 +9,7 @@ from .checks import Check, model, replicated, simulator, tour, unit
 class Mutant:
     name: str
     file: str
-    # Occurs exactly once in the file.
+    # Occurs exactly once in the file, in the body of a function.
     old: str
     new: str
     # The cheapest check that kills the mutant.
@@ -50,7 +50,7 @@ def permit_rule(test: str) -> Check:
 CONSENSUS = [
     Mutant("vote twice in a term", GROUP + "election.rs",
            "pre_vote || !self.voted_for.is_some() || self.voted_for == from;", "true;",
-           model()),
+           model("disputed_term")),
     Mutant("vote for a candidate that is behind", GROUP + "election.rs",
            " || last < self.last ||", " ||",
            GROUP_TESTS),
@@ -62,11 +62,11 @@ CONSENSUS = [
     Mutant("a voter does not raise the epoch", GROUP + "election.rs",
            "grants.has_lapsed(leader, epoch) } else { grants.withdraw(leader, epoch) }",
            "grants.has_lapsed(leader, epoch) } else { grants.has_lapsed(leader, epoch) }",
-           model()),
+           model("crashes")),
     Mutant("a candidate does not raise the epoch", GROUP + "election.rs",
            "resignation.term, |leader, epoch| {\n            grants.withdraw(leader, epoch)",
            "resignation.term, |leader, epoch| { grants.has_lapsed(leader, epoch)",
-           model()),
+           model("crashes")),
     Mutant("a leader transfer voids the lease of every term", GROUP + "election.rs",
            "|| term == resigned_term ||", "|| resigned_term > NO_RESIGNED_TERM ||",
            unit("ring", "group::lease")),
@@ -95,7 +95,7 @@ CONSENSUS = [
            unit("ring", "group::lease")),
     Mutant("an ack of an old term grants a lease", GROUP + "leader.rs",
            "if last_version.term == term {\n            // One", "if true {\n            // One",
-           model()),
+           model("elections")),
     Mutant("an ack of an old term commits", GROUP + "commit.rs",
            "&& majority.term == self.term", "",
            unit("ring", "a_change_of_an_old_term_commits_only_with_one_of_the_current_term")),
@@ -150,7 +150,7 @@ CONSENSUS = [
            replicated("a_reserved_vote_is_not_used_again")),
     Mutant("the model answers from uncommitted state", MODEL + "replica.rs",
            "then_some(self.entries & !waits)", "then_some(self.entries | waits)",
-           model()),
+           model("elections")),
 ]
 
 DURABLE_VOTERS = [
@@ -542,7 +542,7 @@ BATCHES = [
            "wait::for_spawned_tasks().await;\n        let mut replies", "let mut replies",
            unit("core", "a_batch_does_not_conflict")),
     Mutant("senders ignore hot slots", COORDINATOR + "/submit.rs",
-           "Duration::from_millis(100)", "Duration::ZERO",
+           "|slot| (*slot, now + HOT_TIME)", "|slot| (*slot, now)",
            unit("core", "only_the_first_transactions")),
     Mutant("competing queues never merge", COORDINATOR + "/group_commit.rs",
            "{ !gives_way }", "{ !gives_way || true }",
@@ -602,7 +602,7 @@ BATCHES = [
            "if execution.libraries.is_some()", "if false",
            unit("core", "a_batch_does_not_commit_a_function")),
     Mutant("slow scripts join batches", COORDINATOR + "/submit.rs",
-           "from_millis(250)", "from_millis(9250)",
+           ">= SLOW_SCRIPT_TIME", ">= SLOW_SCRIPT_TIME * 37",
            unit("core", "a_slow_script")),
     Mutant("the queues of a shard never merge", COORDINATOR + "/queues.rs",
            "now + HOT_TIME", "now - HOT_TIME",
