@@ -68,13 +68,15 @@ use shard_factory::{ShardFactory, Threads};
 use thread_waker::ThreadWaker;
 use wal_thread::WalThread;
 
-/// How far a node has started.
+/// The steps of a node that a process supervisor is told of.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Progress {
     /// It has its directory and its ports, and handles signals.
     Listening,
     /// It has loaded its keys, and every slot has a leader.
     Ready,
+    /// It has begun to stop, which can happen before it is ready.
+    Stopping,
 }
 
 /// Runs a node until it is told to stop.

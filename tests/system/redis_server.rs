@@ -225,7 +225,7 @@ fn the_process_list_has_the_name_of_the_link_and_no_password() {
 }
 
 #[test]
-fn under_systemd_the_server_stays_in_the_foreground_and_reports_readiness() {
+fn under_systemd_the_server_stays_in_the_foreground_and_reports_each_step() {
     let server = Server::new("redis-server-systemd");
     // The folder's path may be too long for a socket.
     let path = std::env::temp_dir().join(format!("piccolo-notify-{}", std::process::id()));
@@ -234,11 +234,16 @@ fn under_systemd_the_server_stays_in_the_foreground_and_reports_readiness() {
     let mut command = server.command("daemonize yes\nsupervised auto");
     command.env("NOTIFY_SOCKET", &path);
     let process = Process::start("server", command, &server.folder);
-    let received = systemd.recv(&mut message);
-    fs::remove_file(path).unwrap();
-    assert!(message[..received.unwrap()].ends_with(b"\nREADY=1\n"));
+    let mut next = || {
+        let bytes = systemd.recv(&mut message).unwrap();
+        String::from_utf8_lossy(&message[..bytes]).into_owned()
+    };
+    assert_eq!(next(), "STATUS=Loading the dataset\n");
+    assert!(next().ends_with("\nREADY=1\n"));
     let info = Daemon(server.connect()).0.call(&["INFO", "server"]).text();
     assert!(info.contains(&format!("process_id:{}\r", process.pid())), "{info}");
+    assert!(next().ends_with("\nSTOPPING=1\n"));
+    fs::remove_file(path).unwrap();
 }
 
 #[test]

@@ -111,12 +111,16 @@ fn serve(
     let _flush = logger::start_nonblocking_to(output, config.log_level, format);
     let socket = config.given.unix_socket.clone();
     let outcome = io::run_node_reporting(config, &mut |progress| match progress {
-        Progress::Listening => notes.warnings.extend(supervisor.write_pid_file()),
+        Progress::Listening => {
+            notes.warnings.extend(supervisor.write_pid_file());
+            supervisor.notify("STATUS=Loading the dataset\n");
+        }
         Progress::Ready => {
             log_ready(socket.as_deref(), &notes);
             supervisor.notify("STATUS=Ready to accept connections\nREADY=1\n");
             daemon::release_parent();
         }
+        Progress::Stopping => supervisor.notify("STATUS=Shutting down\nSTOPPING=1\n"),
     });
     let Err(error) = outcome else { return Ok(ExitCode::SUCCESS) };
     let message = match error {

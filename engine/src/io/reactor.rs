@@ -181,7 +181,7 @@ impl Reactor {
     /// `WalThread::finish` has the error.
     pub(super) fn run(&mut self, report: &mut dyn FnMut(Progress)) -> Result<(), NodeError> {
         report(Progress::Listening);
-        let mut was_ready = false;
+        let (mut was_ready, mut was_stopping) = (false, false);
         let mut events = Events::with_capacity(64);
         loop {
             self.wait(&mut events);
@@ -210,9 +210,13 @@ impl Reactor {
             if let Some(conflict) = self.node.locator_conflict() {
                 return Err(conflict.clone().into());
             }
-            if !was_ready && self.is_ready(now) {
+            if !was_ready && !was_stopping && self.is_ready(now) {
                 was_ready = true;
                 report(Progress::Ready);
+            }
+            if !was_stopping && (self.shutdown.is_requested() || self.shutdown.is_exiting()) {
+                was_stopping = true;
+                report(Progress::Stopping);
             }
             if let Some(stop) = self.poll_exit(now) {
                 return Ok(ServeError::result_for_stop_reason(stop)?);
