@@ -1,4 +1,5 @@
-//! Tests that no script overflows a stack of [`STACK_BYTES`]. An overflow aborts the test process.
+//! Tests what depends on how Luau was compiled: its rounding, and that no script overflows a stack
+//! of [`STACK_BYTES`]. An overflow aborts the test process.
 
 use std::cell::RefCell;
 use std::thread;
@@ -51,6 +52,13 @@ fn eval(text: &str, arguments: &[&str]) -> String {
 fn chains(count: usize, [open, close]: [&str; 2], link: &str, links: usize) -> String {
     let tail = [close, &link.repeat(links)].concat();
     format!("local a return {}a{}", open.repeat(count), tail.repeat(count))
+}
+
+#[test]
+fn modulo_uses_no_fused_multiply_add() {
+    for dividend in ["1", "ARGV[1]", "tonumber(ARGV[1])"] {
+        assert_eq!(eval(&format!("return tostring({dividend} % 0.1)"), &["1"]), "$1\r\n0\r\n");
+    }
 }
 
 #[test]
