@@ -12,6 +12,7 @@ use super::service::Service;
 use crate::clock::wall_ms;
 use crate::http::condition::Conditions;
 use crate::http::document::accept_patch;
+use crate::http::document::lossless::is_lossless;
 use crate::http::document::outcome::{self, Found, Written};
 use crate::http::document::request::{Action, DocumentRequest};
 use crate::http::problem::{Kind, Problem};
@@ -45,11 +46,16 @@ impl Service {
             Action::Put | Action::JsonPatch | Action::MergePatch => {
                 let body = self.buffer_body(request.body_mut(), self.body_bytes_max as usize);
                 let body = body.await?;
-                let text = json::decode(&body)?.as_bytes();
+                let text = json::decode(&body)?;
                 let _copy = self.reserve_for_command(text.len())?;
-                let command = parsed.command(key.name, Some(text));
+                let command = parsed.command(key.name, Some(text.as_bytes()));
                 let written = self.write_document(key, &command, body.len() - text.len()).await?;
-                Ok(reply_to_write(&written))
+                drop(command);
+                let mut reply = reply_to_write(&written);
+                if parsed.action == Action::Put && !is_lossless(text) {
+                    reply.headers_mut().remove(ETAG);
+                }
+                Ok(reply)
             }
         }
     }

@@ -3,9 +3,11 @@
 //!
 //! * [`request`]: the command for a request.
 //! * [`outcome`]: the meaning of its reply.
+//! * [`lossless`]: whether the stored value equals the body.
 //! * [`line`](mod@line): a document in an export or import.
 
 pub(crate) mod line;
+pub(crate) mod lossless;
 pub(crate) mod outcome;
 pub(crate) mod request;
 

@@ -40,14 +40,15 @@ impl Duplicates {
     }
 
     /// Looks for repeated names among the last `count` members, which form an object. A comma
-    /// follows each of them.
-    pub(crate) fn end_object(&mut self, text: &[u8], count: usize) {
-        let first = self.members.len() - count;
+    /// follows each of them. Returns whether there are any.
+    pub(crate) fn end_object(&mut self, text: &[u8], count: usize) -> bool {
+        let (first, known) = (self.members.len() - count, self.substitutions.len());
         let members = &self.members[first..];
         if count > PAIRWISE_MEMBERS_MAX || has_repeated_hash(members) {
             Object { text, members }.find_substitutions(&mut self.substitutions);
         }
         self.members.truncate(first);
+        self.substitutions.len() > known
     }
 
     pub(crate) fn resolve(&mut self, text: Vec<u8>) -> Vec<u8> {

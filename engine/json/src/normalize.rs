@@ -38,16 +38,23 @@ impl ParseError {
     }
 }
 
-pub(crate) fn normalize(input: &[u8]) -> Result<Vec<u8>, ParseError> {
+/// If the input is an array, also returns the index of its first element that repeats a name.
+pub(crate) fn normalize(input: &[u8]) -> Result<(Vec<u8>, Option<usize>), ParseError> {
     let out = Vec::with_capacity(input.len() + 1);
-    let mut writer = Writer { out, depth: 0, duplicates: Duplicates::default() };
+    let mut writer = Writer {
+        out,
+        depth: 0,
+        duplicates: Duplicates::default(),
+        index_in_root: 0,
+        element_with_repeated_name: None,
+    };
     // Validating all input at once is faster. The other reader finds the position of a bad byte.
     let result = match str::from_utf8(input) {
         Ok(input) => writer.copy_all(serde_json::Deserializer::from_str(input)),
         Err(_) => writer.copy_all(serde_json::Deserializer::from_slice(input)),
     };
     match result {
-        Ok(()) => Ok(writer.duplicates.resolve(writer.out)),
+        Ok(()) => Ok((writer.duplicates.resolve(writer.out), writer.element_with_repeated_name)),
         Err(error) => Err(ParseError {
             message: error.to_string(),
             line: error.line(),
@@ -61,6 +68,8 @@ struct Writer {
     out: Vec<u8>,
     depth: usize,
     duplicates: Duplicates,
+    index_in_root: usize,
+    element_with_repeated_name: Option<usize>,
 }
 
 impl Writer {
@@ -149,6 +158,7 @@ impl<'de> Visitor<'de> for &mut Writer {
         self.open(b'[')?;
         while elements.next_element_seed(&mut *self)?.is_some() {
             self.out.push(b',');
+            self.index_in_root += usize::from(self.depth == 1);
         }
         self.close(b']');
         Ok(())
@@ -166,7 +176,9 @@ impl<'de> Visitor<'de> for &mut Writer {
             (start, count) = (self.out.len(), count + 1);
         }
         self.check_size::<A::Error>()?;
-        self.duplicates.end_object(&self.out, count);
+        if self.duplicates.end_object(&self.out, count) && self.depth == 2 {
+            self.element_with_repeated_name.get_or_insert(self.index_in_root);
+        }
         self.close(b'}');
         Ok(())
     }

@@ -66,6 +66,9 @@ impl<'t> Patch<'t> {
             return Err(PatchError::Work(WorkError::TooManySteps));
         }
         let steps = root.children().enumerate().map(|(step, value)| {
+            if patch.element_with_repeated_name == Some(step) {
+                return Err(PatchError::Invalid { step, cause: InvalidStep::RepeatedMember });
+            }
             Step::parse(value).map_err(|cause| PatchError::Invalid { step, cause })
         });
         Ok(Self { steps: steps.collect::<Result<_, _>>()?, text_bytes: root.text_bytes() })

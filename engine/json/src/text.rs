@@ -19,6 +19,8 @@ const SCANNED_BYTES_MAX: usize = 8 << 10;
 pub struct Text {
     bytes: Vec<u8>,
     list: OnceLock<Vec<Vec<u8>>>,
+    /// See [`normalize`]. The bytes no longer show it, but it makes a JSON Patch invalid.
+    pub(crate) element_with_repeated_name: Option<usize>,
 }
 
 impl Text {
@@ -29,7 +31,8 @@ impl Text {
     ///
     /// If the input is not one JSON value in UTF-8, or exceeds [`DEPTH_MAX`](crate::DEPTH_MAX).
     pub fn parse(input: &[u8]) -> Result<Self, ParseError> {
-        normalize(input).map(Self::of_normalized)
+        let (bytes, element_with_repeated_name) = normalize(input)?;
+        Ok(Self { bytes, list: OnceLock::new(), element_with_repeated_name })
     }
 
     /// A string.
@@ -47,7 +50,7 @@ impl Text {
     }
 
     pub(crate) fn of_normalized(bytes: Vec<u8>) -> Self {
-        Self { bytes, list: OnceLock::new() }
+        Self { bytes, list: OnceLock::new(), element_with_repeated_name: None }
     }
 
     /// The text, in UTF-8.

@@ -2,6 +2,7 @@
 
 import json
 from concurrent.futures import ThreadPoolExecutor
+from decimal import Decimal
 from typing import Any
 
 import pytest
@@ -100,6 +101,30 @@ def test_a_json_patch_applies_all_steps_or_none(rest: Gateway) -> None:
     assert read(rest, If_Match=tag).json == ADA
     assert patch(rest, steps, "pointer=/tags").status == 204
     assert read(rest).json == ADA | {"tags": ["c", "b"]}
+
+
+def test_a_step_may_repeat_a_name_only_inside_its_value(rest: Gateway) -> None:
+    put(rest, {})
+    valid = '{"op":"add","path":"/a","value":[0,{"b":1,"b":2}]}'
+    for member in ('"op":"remove"', r'"p\u0061th":"/b"', '"value":1'):
+        answer = patch(rest, f"[{valid},{valid[:-1]},{member}}}]")
+        assert (answer.status, answer.json["step"], read(rest).json) == (400, 1, {})
+    assert patch(rest, f"[{valid}]").status == 204
+
+
+def test_a_put_has_an_etag_only_if_the_stored_value_equals_its_body(rest: Gateway) -> None:
+    def exact(text: str | bytes) -> Any:
+        return json.loads(text, parse_float=Decimal, object_pairs_hook=tuple)
+
+    texts = [str(it) for it in (2**64 - 1, 2**64, -(2**63), -(2**63) - 1, 10**23, 0.1 + 0.2)]
+    texts += ["1.10", "-0", "0e9", "1E+3", "1e-999", "4e-324", "0.10000000000000001"]
+    texts += [r'"\"1e-999\u00e9"', r'["\\",1e-999]', '{"a":{"a":true},"b":{"a":"a"}}']
+    texts += ['{"a":1,"b":{},"a":2}', r'{"a":1,"\u0061":2}']
+    for text in texts:
+        for query, body in (("", f'{{ "v" : {text} }}'), ("pointer=/v", text)):
+            written, stored = rest.ask("PUT", f"{PATH}?{query}", body), read(rest, query)
+            wanted = stored.headers["ETag"] if exact(stored.body) == exact(body) else None
+            assert (written.status < 300, written.headers.get("ETag")) == (True, wanted), body
 
 
 def test_a_merge_patch_creates_changes_and_removes(rest: Gateway) -> None:

@@ -40,6 +40,10 @@ pub enum InvalidStep {
     /// The `path` of a `move` is inside its `from`.
     #[error("it moves a value into itself")]
     MovesIntoItself,
+    /// Two members have the same name, so parsers disagree on the step (RFC 6902, A.13).
+    #[error("it has two members with the same name")]
+    #[doc(hidden)]
+    RepeatedMember,
 }
 
 impl<'t> Step<'t> {
