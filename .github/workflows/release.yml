@@ -26,7 +26,7 @@ jobs:
       ARCH: ${{ matrix.arch }}
       RUSTUP_TOOLCHAIN: "1.95"
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@fbc6f3992d24b796d5a048ff273f7fcc4a7b6c09 # v5.1.0
         with:
           persist-credentials: false
       - name: Install the tools
@@ -50,7 +50,7 @@ jobs:
             --build-context "programs=$RUNNER_TEMP/programs" .
           docker run --rm "piccolo:$version" --version
           docker save "piccolo:$version" | gzip -n >"target/dist/piccolo-$version-image-$ARCH.tar.gz"
-      - uses: actions/upload-artifact@v6
+      - uses: actions/upload-artifact@b7c566a772e6b6bfb58ed0dc250532a479d7789f # v6.0.0
         with:
           name: ${{ matrix.arch }}
           path: |
@@ -65,10 +65,10 @@ jobs:
     permissions:
       contents: write
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@fbc6f3992d24b796d5a048ff273f7fcc4a7b6c09 # v5.1.0
         with:
           persist-credentials: false
-      - uses: actions/download-artifact@v7
+      - uses: actions/download-artifact@37930b1c2abaa49bbe596cd826c3c89aef350131 # v7.0.0
         with:
           path: target/dist
           merge-multiple: true

@@ -3,6 +3,7 @@
 import io
 import platform
 import random
+import re
 import subprocess
 import sys
 import tarfile
@@ -74,6 +75,8 @@ def test_the_tag_of_another_version_is_refused() -> None:
     assert result.stderr.startswith(f"release: the tag v0.0.1 must be v{VERSION}")
 
 
-def test_the_workflow_has_the_rust_version_of_the_project() -> None:
-    workflow = (ROOT / ".github/workflows/release.yml").read_text()
+@pytest.mark.parametrize("name", ["push", "release"])
+def test_a_workflow_pins_rust_and_its_actions(name: str) -> None:
+    workflow = (ROOT / f".github/workflows/{name}.yml").read_text()
     assert f'RUSTUP_TOOLCHAIN: "{RUST_VERSION}"' in workflow
+    assert not re.findall(r"uses: (?!\S+@[0-9a-f]{40} ).*", workflow)
