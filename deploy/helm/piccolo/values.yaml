@@ -8,7 +8,7 @@ imagePullSecrets: []
 # The number of nodes. The number of copies of each key is settings.replicas.
 replicas: 3
 
-# An earlier release, such as 0.4.0, to which the nodes can return: docs/operations/upgrading.md.
+# An earlier release, such as 0.5.0, to which the nodes can return: docs/operations/upgrading.md.
 compatibleWith: ""
 
 # Flags of `piccolo serve`, without the dashes: docs/reference/configuration.md.

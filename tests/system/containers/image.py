@@ -12,7 +12,7 @@ from tests.system.containers.sandbox import RUNC, STATE, shell
 
 NAME = f"docker.io/library/piccolo:{VERSION}"
 # The release from which the chart is upgraded.
-RELEASED_COMMIT = "4542c11f"
+RELEASED_COMMIT = "c5476e6f"
 # The process that holds the namespaces of a pod.
 PAUSE = "localhost/pause:latest"
 PODMAN_CONFIG = STATE / "containers.conf"

@@ -15,6 +15,7 @@ from tests.harness.project import PICCOLO, ROOT, RUST_VERSION, TARGET, VERSION
 
 HELM = TARGET / "tools/helm/bin/helm"
 CHART = ROOT / "deploy/helm/piccolo"
+RELEASES = ["0.4.0", "0.5.0"]
 BACKUP = "backup.location=s3://bucket/db/,backup.existingSecret=s3"
 MONITORING = "monitoring.serviceMonitor=true,monitoring.rules=true,monitoring.dashboards=true"
 SECURED = "tls.enabled=true,users.shop=~shop:* +@all -@dangerous,networkPolicy.enabled=true"
@@ -44,9 +45,10 @@ def test_lint_finds_nothing(values: str) -> None:
     assert result.returncode == 0, result.stdout
 
 
-def test_the_compatible_release_is_a_variable_which_an_older_image_ignores() -> None:
-    variable = json.dumps({"name": "PICCOLO_COMPATIBLE_WITH", "value": "0.4.0"})
-    assert variable in json.dumps(render("compatibleWith=0.4.0"))
+@pytest.mark.parametrize("release", RELEASES)
+def test_the_compatible_release_becomes_a_variable(release: str) -> None:
+    variable = json.dumps({"name": "PICCOLO_COMPATIBLE_WITH", "value": release})
+    assert variable in json.dumps(render(f"compatibleWith={release}"))
     assert "COMPATIBLE" not in json.dumps(render())
 
 
@@ -197,10 +199,11 @@ def test_the_chart_has_current_copies_and_no_symbolic_links() -> None:
         assert copy.read_bytes() == original.read_bytes(), "run deploy/helm/copy-files"
 
 
-def test_the_defaults_of_the_released_chart_give_the_same_objects(tmp_path: Path) -> None:
+@pytest.mark.parametrize("release", RELEASES)
+def test_the_defaults_of_a_released_chart_give_the_same_objects(release: str, tmp_path: Path) -> None:
     """`helm upgrade --reuse-values` uses them in place of the current defaults."""
     chart = shutil.copytree(CHART, tmp_path / "piccolo")
-    shutil.copy(ROOT / "tests/data/chart-values-0.4.0.yaml", chart / "values.yaml")
+    shutil.copy(ROOT / f"tests/data/chart-values-{release}.yaml", chart / "values.yaml")
     old, new = render(EVERYTHING, chart=chart), render(EVERYTHING)
     assert old.keys() == new.keys()
     assert all(old[name] == new[name] for name in new if not name.startswith("Secret/"))
