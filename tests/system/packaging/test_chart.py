@@ -200,7 +200,7 @@ def test_the_chart_has_current_copies_and_no_symbolic_links() -> None:
 
 
 @pytest.mark.parametrize("release", RELEASES)
-def test_the_defaults_of_a_released_chart_give_the_same_objects(release: str, tmp_path: Path) -> None:
+def test_released_defaults_give_the_same_objects(release: str, tmp_path: Path) -> None:
     """`helm upgrade --reuse-values` uses them in place of the current defaults."""
     chart = shutil.copytree(CHART, tmp_path / "piccolo")
     shutil.copy(ROOT / f"tests/data/chart-values-{release}.yaml", chart / "values.yaml")
