@@ -12,8 +12,8 @@ use piccolo_admin_api::status::ReactorCounts;
 use piccolo_core::admin_status::{self, RouteTable};
 use piccolo_core::node::{Node, NodeConfig, NodeOutput, Persistence, TickInput};
 use piccolo_core::shard::{
-    Acks, ConnectionId, LeaderPlacement, MeshBatch, Shard, ShardBuilder, ShardConfig,
-    SharedCounters, StartupSettings,
+    Acks, Atomicity, ConnectionId, LeaderPlacement, MeshBatch, PipelineOrder, Shard, ShardBuilder,
+    ShardConfig, SharedCounters, StartupSettings,
 };
 use piccolo_gossip::{Config, Gossip, Keys, Me, Start, WorkerName};
 use piccolo_schema::features;
@@ -23,6 +23,7 @@ use piccolo_schema::locator::LocatorRequest;
 use piccolo_schema::release::Release;
 use piccolo_schema::time::{Moment, Now, UnixMillis};
 use piccolo_store::Policy;
+use piccolo_store::keyspace::EventClasses;
 use rand::RngExt;
 
 use crate::drive::{Drive, WalThread};
@@ -91,6 +92,12 @@ pub struct Host {
     pub leader_placement: LeaderPlacement,
     /// The value of `--local-reads`.
     pub has_local_reads: bool,
+    /// The `--notify-keyspace-events` of its next process.
+    pub event_classes: &'static str,
+    /// The `--atomicity` of its next process.
+    pub atomicity: Atomicity,
+    /// The `--pipeline-order` of its next process.
+    pub pipeline_order: PipelineOrder,
 }
 
 impl Host {
@@ -124,6 +131,9 @@ impl Host {
             replicates_users: false,
             leader_placement: LeaderPlacement::Spread,
             has_local_reads: false,
+            event_classes: "",
+            atomicity: Atomicity::default(),
+            pipeline_order: PipelineOrder::default(),
         }
     }
 
@@ -144,6 +154,8 @@ impl Host {
         let wal = wal.as_ref().map(|(settings, loader)| (settings, loader));
         let mut settings = StartupSettings::default();
         for (name, value) in [
+            ("atomicity", self.atomicity.to_string()),
+            ("pipeline-order", self.pipeline_order.to_string()),
             ("leader-placement", self.leader_placement.to_string()),
             ("local-reads", if self.has_local_reads { "yes" } else { "no" }.to_owned()),
         ] {
@@ -152,6 +164,10 @@ impl Host {
         let mut shards: Vec<_> = (0..self.shards).map(|it| builder.build(it, wal, now)).collect();
         for shard in &mut shards {
             shard.apply_settings(&settings);
+            if !self.event_classes.is_empty() {
+                let classes = EventClasses::parse(self.event_classes.as_bytes()).expect("classes");
+                shard.set_initial_event_classes(classes, now.wall);
+            }
         }
         shards
     }

@@ -60,8 +60,8 @@ enum Command {
 
 #[derive(clap::Args)]
 struct Reads {
-    /// Let followers serve reads, and add clients that would notice a stale one. Fails unless a
-    /// follower has served a read.
+    /// In every seed, let followers serve reads, and add clients that would notice a stale one.
+    /// Fails unless a follower has served a read.
     #[arg(long = "local-reads")]
     are_local: bool,
     #[arg(skip)]

@@ -6,6 +6,7 @@ mod disk_majority;
 mod disks;
 pub(crate) mod messaging;
 mod restart_and_cut;
+mod settings;
 pub(crate) mod transactions;
 
 use std::collections::BTreeMap;
@@ -23,6 +24,7 @@ use crate::conditions::NetworkConditions;
 use crate::local_reads::ReadCounts;
 use crate::status_check::StatusCheck;
 use crate::world::{World, start_all};
+use settings::Settings;
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -102,8 +104,8 @@ struct Simulation {
 /// # Panics
 ///
 /// If an invariant is violated.
-pub fn run_seed(seed: u64, has_local_reads: bool) -> Outcome {
-    let mut simulation = Simulation::new(seed, Scenario::SharedKeys, has_local_reads);
+pub fn run_seed(seed: u64, forces_local_reads: bool) -> Outcome {
+    let mut simulation = Simulation::new(seed, Scenario::SharedKeys, forces_local_reads);
     for _ in 0..3 + simulation.world.time.random_below(3) {
         simulation.inject_round();
         if simulation.must_settle() {
@@ -114,7 +116,9 @@ pub fn run_seed(seed: u64, has_local_reads: bool) -> Outcome {
 }
 
 impl Simulation {
-    fn new(seed: u64, scenario: Scenario, has_local_reads: bool) -> Self {
+    fn new(seed: u64, scenario: Scenario, forces_local_reads: bool) -> Self {
+        let settings = Settings::of(seed, scenario, forces_local_reads);
+        let has_local_reads = settings.has_local_reads;
         // A separate generator: the world needs the sizes before its own generator exists.
         let mut rng = Xoshiro256PlusPlus::seed_from_u64(!seed);
         let nodes = rng.random_range(3..=5);
@@ -122,6 +126,7 @@ impl Simulation {
         // One more host for a node that joins later.
         let shards: Vec<u16> = (0..=nodes).map(|_| rng.random_range(1..=3)).collect();
         let mut world = World::with_replicas(seed, &shards, replicas);
+        settings.configure(&mut world.hosts);
         if has_local_reads && replicas == 3 && rng.random_bool(0.5) {
             world.hosts.iter_mut().for_each(|it| it.zone.push_str(["a", "b", "c"][it.index % 3]));
         }
@@ -129,10 +134,11 @@ impl Simulation {
         let sync = [None, everysec, always, always][rng.random_range(0..4)];
         // The promises of messaging assume that no acknowledged write is lost.
         let sync = sync.filter(|_| scenario != Scenario::Messaging || sync == always);
-        if let Some(sync) = sync {
+        let never = (settings.has_unsynced_disks && replicas == 3).then_some(SyncPolicy::Never);
+        if let Some(sync) = sync.or(never) {
             (0..=nodes).for_each(|host| world.give_drive(host, Persistence::Keys, sync));
         }
-        let has_home = scenario == Scenario::Transactions && replicas > 1 && seed % 3 == 2;
+        let has_home = settings.has_home && replicas > 1;
         if has_home {
             world.allow_gathering();
         }
@@ -171,6 +177,7 @@ impl Simulation {
         };
         simulation
             .log(0, &format!("{nodes} nodes, {replicas} copies, shards {shards:?}, sync {sync:?}"));
+        simulation.log(0, &format!("{settings:?}"));
         simulation
     }
 

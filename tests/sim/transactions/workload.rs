@@ -1,5 +1,6 @@
 //! Sends random transactions on a few keys, and records their replies.
 
+use piccolo_core::shard::Atomicity;
 use piccolo_schema::ids::Slot;
 use piccolo_schema::key_slot::slot_of;
 use piccolo_schema::time::Moment;
@@ -177,7 +178,16 @@ impl World {
         (0..2 + self.time.random_below(4)).map(|_| self.random_step(append_chance)).collect()
     }
 
-    fn send_multi(&mut self, client: usize, steps: Vec<Step>) {
+    /// Whether a MULTI without WATCH is atomic across slots.
+    pub(crate) fn is_multi_atomic(&self) -> bool {
+        self.hosts[0].atomicity != Atomicity::Watch
+    }
+
+    fn send_multi(&mut self, client: usize, mut steps: Vec<Step>) {
+        if !self.is_multi_atomic() {
+            let slot = slot_of(steps[0].key().as_bytes());
+            steps.retain(|step| slot_of(step.key().as_bytes()) == slot);
+        }
         self.queue(client, steps.iter().map(command));
         self.send_recorded(client, "MULTI", "EXEC", steps);
     }
@@ -231,7 +241,7 @@ impl World {
         let group = self.pick(&Group::ALL);
         match self.time.random_below(5) {
             0 => self.send_msetnx(client),
-            1 => {
+            1 if self.is_multi_atomic() => {
                 let keys = group.keys(&self.transactions.tags);
                 self.queue(client, keys.iter().map(|key| group.read_command(key)));
                 self.send_awaited(client, "EXEC", Awaited::Tokens(group));

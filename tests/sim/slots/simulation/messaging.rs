@@ -20,8 +20,8 @@ const TRANSACTION_BURST_MICROS: RangeInclusive<u64> = 4000..=60_000;
 /// # Panics
 ///
 /// If an invariant of replication is violated, or the cluster does not heal.
-pub fn run_seed(seed: u64, has_local_reads: bool) -> Findings {
-    let mut simulation = Simulation::new(seed, Scenario::Messaging, has_local_reads);
+pub fn run_seed(seed: u64, forces_local_reads: bool) -> Findings {
+    let mut simulation = Simulation::new(seed, Scenario::Messaging, forces_local_reads);
     simulation.world.prepare_messaging();
     simulation.world.resume_messaging();
     simulation.inject_round();

@@ -18,8 +18,8 @@ const UNSYNCED_TIME_MAX: Duration = Duration::from_secs(2);
 /// # Panics
 ///
 /// If an invariant of replication is violated, or the cluster does not heal.
-pub fn run_seed(seed: u64, options: &Options, has_local_reads: bool) -> Findings {
-    let mut simulation = Simulation::new(seed, Scenario::Transactions, has_local_reads);
+pub fn run_seed(seed: u64, options: &Options, forces_local_reads: bool) -> Findings {
+    let mut simulation = Simulation::new(seed, Scenario::Transactions, forces_local_reads);
     let mut options = options.clone();
     // Among slower operations, two transactions rarely wait for the same group commit.
     if seed % 4 == 3 && options.kinds.contains(&Kind::Multi) {

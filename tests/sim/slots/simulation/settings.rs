@@ -1,0 +1,73 @@
+//! The settings that a seed gives its cluster. Each of them chooses between paths in the core.
+
+use piccolo_core::shard::{Atomicity, PipelineOrder};
+use piccolo_schema::features::SUPPORTED;
+use piccolo_schema::release::Release;
+use rand::rngs::Xoshiro256PlusPlus;
+use rand::{RngExt, SeedableRng};
+
+use super::Scenario;
+use crate::cluster::Host;
+
+/// Among so many consecutive seeds, each earlier release has a member in one.
+const RELEASE_PERIOD: u64 = 7;
+
+/// They depend only on the seed, so a change to the core does not change which seed has which.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Settings {
+    pub(super) has_local_reads: bool,
+    /// The leaders gather on one node before the faults begin.
+    pub(super) has_home: bool,
+    /// A cluster that gets no disk faults has disks with `--sync never`, instead of none.
+    pub(super) has_unsynced_disks: bool,
+    /// A host, and the release as which it acts.
+    older_member: Option<(usize, Release)>,
+    event_classes: &'static str,
+    atomicity: Atomicity,
+    pipeline_order: PipelineOrder,
+}
+
+impl Settings {
+    pub(super) fn of(seed: u64, scenario: Scenario, forces_local_reads: bool) -> Self {
+        let mut rng = Xoshiro256PlusPlus::seed_from_u64(seed.rotate_left(32) ^ 0x5e77);
+        let mut one_in = |count: u32| rng.random_ratio(1, count);
+        let release = Release::ALL.get(((seed + 4) % RELEASE_PERIOD) as usize).copied();
+        // The oldest release has neither local reads nor a home node.
+        let release = release.filter(|it| !forces_local_reads || *it != Release::OLDEST);
+        let is_recent = release != Some(Release::OLDEST);
+        let has_local_reads = one_in(3) && is_recent || forces_local_reads;
+        // Some clients check guarantees that the weakest values give up.
+        let atomicity = match (one_in(4), one_in(4)) {
+            (true, _) => Atomicity::All,
+            (_, true) if !has_local_reads => Atomicity::Watch,
+            _ => Atomicity::Multi,
+        };
+        let pipeline_order = match (one_in(4), one_in(3)) {
+            (true, _) => PipelineOrder::Strict,
+            (_, true) if !has_local_reads && scenario == Scenario::SharedKeys => {
+                PipelineOrder::Slot
+            }
+            _ => PipelineOrder::AcquireRelease,
+        };
+        Self {
+            has_local_reads,
+            has_home: one_in(if scenario == Scenario::Transactions { 3 } else { 6 }) && is_recent,
+            has_unsynced_disks: one_in(3),
+            event_classes: ["", "", "", "Ex", "KEAnm"][rng.random_range(0..5)],
+            older_member: release.map(|it| (rng.random_range(0..3), it)),
+            atomicity,
+            pipeline_order,
+        }
+    }
+
+    /// Sets the flags of all later processes.
+    pub(super) fn configure(&self, hosts: &mut [Host]) {
+        if let Some((host, release)) = self.older_member {
+            hosts[host].unknown_features = SUPPORTED & !release.features;
+        }
+        for host in hosts {
+            host.event_classes = self.event_classes;
+            (host.atomicity, host.pipeline_order) = (self.atomicity, self.pipeline_order);
+        }
+    }
+}
