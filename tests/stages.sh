@@ -1,9 +1,12 @@
-# shellcheck shell=bash disable=SC2154
-# The stages of tests/run, which sets $full, $target and $scratch. A stage fails at its first
-# failing command.
+# shellcheck shell=bash disable=SC2034,SC2154
+# The stages of tests/run, which sets $full, $rotation, $target and $scratch. A stage fails at its
+# first failing command.
 #
 # Cargo commands name no package where they can: another selection of packages enables other
 # features of the dependencies, and so rebuilds them.
+
+# CI runs one of this many parts, each of at most 15 CPU minutes on a 2.0 GHz Xeon.
+readonly PARTS=6
 
 # Each release that a cluster can be upgraded from, and its commit.
 readonly RELEASES=(0.1.0:fde5f6b 0.2.0:c97d17c 0.3.0:5a6d4eb1 0.4.0:4542c11f 0.5.0:c5476e6f)
@@ -22,7 +25,7 @@ export PICCOLO_WIDE=1
 export CARGO_TERM_COLOR=never
 # As in the test profile, so that clippy and rustdoc reuse its build of Luau and of the macros.
 export CARGO_PROFILE_DEV_DEBUG=false
-# The wide set repeats its random cases, so that a change does not fail by chance.
+# Only --full draws new random cases, so that a change does not fail by chance.
 [ "$full" = yes ] || export PROPTEST_RNG_SEED=${PROPTEST_RNG_SEED:-7380}
 
 # need PROGRAM...: a missing tool fails a stage, it never skips one.
@@ -41,13 +44,18 @@ need_root() {
   return 1
 }
 
-# Builds the test programs, and prints the target, folder and path of each.
+# Builds the test programs once, and lists the target, folder and path of each in $scratch/tests.
 build_tests() {
+  [ ! -f "$scratch/tests" ] || return 0
   need jq
   cargo test --locked "${TESTED_PACKAGES[@]}" --no-run --message-format=json-render-diagnostics |
     jq -r 'select(.executable and .profile.test)
-      | [.target.name, (.manifest_path | rtrimstr("/Cargo.toml")), .executable] | @tsv'
+      | [.target.name, (.manifest_path | rtrimstr("/Cargo.toml")), .executable] | @tsv' \
+      >"$scratch/tests.partial"
+  mv "$scratch/tests.partial" "$scratch/tests"
 }
+
+test_program() { grep -m 1 "^$1"$'\t' "$scratch/tests" | cut -f 3; }
 
 # run_test TARGET ARGUMENT... runs a test program that the programs stage built. It bypasses cargo,
 # whose lock a background stage may hold for minutes, and fails if its filters select no test.
@@ -74,20 +82,20 @@ pytest_with_mounts() {
 
 group build
 
-stage programs wide build "builds the optimized programs and the test programs"
+stage programs always build "builds the optimized programs and the test programs"
 stage_programs() {
   cargo build --locked --profile "$profile" --bins --features piccolo-engine/shard-count \
     -p piccolo-engine -p piccolo-loadgen -p piccolo-cerializer
-  cargo build --locked -p piccolo-rust-clients
-  build_tests >"$scratch/tests"
+  if grep -qx system <<<"$(selected nodes)"; then cargo build --locked -p piccolo-rust-clients; fi
+  build_tests
 }
 
 group checks
 
-stage format wide cpu "rustfmt"
+stage format always cpu "rustfmt"
 stage_format() { cargo fmt --all --check; }
 
-stage lint wide cpu "clippy on every target, and actionlint"
+stage lint always cargo "clippy on every target, and actionlint"
 stage_lint() {
   local workspace actionlint=$target/tools/actionlint/bin/actionlint
   need "$actionlint"
@@ -100,18 +108,18 @@ stage_lint() {
     -- -D warnings
 }
 
-stage python wide cpu "ruff, mypy, the tests of the harness; the mutants still apply"
+stage python always cpu "ruff, mypy, the tests of the harness; the mutants still apply"
 stage_python() {
   local bin=$target/python/bin
   need "$bin/ruff" "$bin/mypy"
   "$bin/ruff" check
   "$bin/ruff" format --check
   "$bin/mypy"
-  pytest tests/harness
+  pytest tests/harness tests/checks/mutants tests/checks/test_run.py
   python3 -m tests.checks.mutants --check
 }
 
-stage javascript wide cpu "eslint on all JavaScript, tsc on the web page"
+stage javascript always cpu "eslint on all JavaScript, tsc on the web page"
 stage_javascript() {
   local bin=$PICCOLO_NODE_MODULES/.bin
   need "$bin/eslint" "$bin/tsc"
@@ -119,19 +127,19 @@ stage_javascript() {
   "$bin/tsc" -p engine/src/admin/page
 }
 
-stage shell wide cpu "shellcheck on all shell scripts"
+stage shell always cpu "shellcheck on all shell scripts"
 stage_shell() {
   need "$target/python/bin/shellcheck"
   git grep -lzE '^(#!.*[/ ](ba)?sh$|# shellcheck shell=)' -- ':!*.md' |
     xargs -0 "$target/python/bin/shellcheck" --external-sources
 }
 
-stage documentation wide cpu "rustdoc without warnings"
+stage documentation always cargo "rustdoc without warnings"
 stage_documentation() {
   RUSTDOCFLAGS="-D warnings" cargo doc --locked --workspace --no-deps --document-private-items
 }
 
-stage book wide cpu "the manual builds with mdBook; its links work, and so does its search, offline"
+stage book always cpu "the manual builds with mdBook; its links and its offline search work"
 stage_book() {
   local mdbook=$target/tools/mdbook/bin/mdbook
   need "$mdbook" chromium node
@@ -140,13 +148,13 @@ stage_book() {
   NODE_PATH=$PICCOLO_NODE_MODULES node tests/system/browser/book.js "$target/book"
 }
 
-stage public-api wide cpu "the crates' public items are compatible with the latest release"
+stage public-api always cargo "the crates' public items are compatible with the latest release"
 stage_public_api() {
   pytest tests/checks/public_api
   python3 -m tests.checks.public_api
 }
 
-stage schema wide cpu "the generated Cap'n Proto code is current"
+stage schema always cpu "the generated Cap'n Proto code is current"
 stage_schema() {
   need capnp capnpc-rust
   mkdir "$scratch/schema"
@@ -154,7 +162,7 @@ stage_schema() {
   diff -r schema/src/generated "$scratch/schema"
 }
 
-stage supply wide cpu "licenses and sources of dependencies"
+stage supply always cpu "licenses and sources of dependencies"
 stage_supply() {
   if [ "$full" = no ] && supply_inputs | cmp -s - tests/supply.txt; then return 0; fi
   PATH=$target/tools/cargo-deny/bin:$PATH
@@ -164,14 +172,15 @@ stage_supply() {
   git diff --quiet -- tests/supply.txt || echo "tests/supply.txt has changed: commit it"
 }
 
-stage valgrind wide cpu "memcheck on the store and the script interpreter"
+stage valgrind 2 cpu "memcheck on the store and the script interpreter"
 stage_valgrind() {
-  need valgrind jq
+  need valgrind
+  build_tests
   if [ "$full" = yes ]; then export PICCOLO_FULL=1; fi
-  tests/checks/valgrind/run
+  tests/checks/valgrind/run "$(test_program piccolo_store)" "$(test_program piccolo_script)"
 }
 
-stage macos full cpu "the Rust code of the programs and tests type-checks for macOS on ARM"
+stage macos full cargo "the Rust code of the programs and tests type-checks for macOS on ARM"
 stage_macos() {
   PATH=$target/tools/rust-macos/bin:$PATH CARGO_TARGET_DIR=$target/macos \
     tests/checks/macos "${TESTED_PACKAGES[@]}" --all-targets
@@ -184,12 +193,12 @@ stage_portable() {
   CARGO_TARGET_DIR=$target/portable cargo test --locked --features portable
 }
 
-stage mutants full cpu "each planted fault is caught by a test"
+stage mutants full cargo "each planted fault is caught by a test"
 stage_mutants() { python3 -m tests.checks.mutants "$target/mutants"; }
 
 group system
 
-stage system wide nodes "the ignored tests of tests/system; with --full, all of them (root)"
+stage system 0 nodes "the ignored tests of tests/system; with --full, all of them (root)"
 stage_system() {
   need redis-server redis-cli prometheus chromium node ip openssl tcpdump "$PICCOLO_PYTHON"
   need_root
@@ -199,19 +208,19 @@ stage_system() {
   run_test system "$which" --skip upgrade:: --skip switches_to_tls --test-threads=4 --show-output
 }
 
-stage rest wide nodes "tests/system/rest: the REST API on real nodes"
+stage rest 2 nodes "tests/system/rest: the REST API on real nodes"
 stage_rest() {
   if [ "$full" = yes ]; then export PICCOLO_FULL=1 PYTEST_ADDOPTS=-s; fi
   pytest tests/system/rest
 }
 
-stage verify wide nodes "the models of verify, and loadgen's reports in Chromium"
+stage verify 2 nodes "the models of verify, and loadgen's reports in Chromium"
 stage_verify() {
   need redis-server chromium node
   pytest tests/system/loadgen
 }
 
-stage local-reads wide nodes "no stale read at followers during pauses, partitions and kills (root)"
+stage local-reads 4 nodes "no stale read at followers during pauses, partitions and kills (root)"
 stage_local_reads() {
   need_root
   need cc ip
@@ -219,13 +228,13 @@ stage_local_reads() {
   pytest -s tests/system/load/test_local_reads.py
 }
 
-stage guide wide nodes "tests/system/guide: the examples of the guide (root)"
+stage guide 5 nodes "tests/system/guide: the examples of the guide (root)"
 stage_guide() {
   need_root
   pytest tests/system/guide
 }
 
-stage follow wide nodes "tests/system/follow: import --follow and --verify from Redis and Valkey"
+stage follow 3 nodes "tests/system/follow: import --follow and --verify from Redis and Valkey"
 stage_follow() {
   need redis-server "$PICCOLO_REDIS_8" "$PICCOLO_VALKEY"
   if [ "$full" = yes ]; then
@@ -235,19 +244,19 @@ stage_follow() {
   pytest tests/system/follow
 }
 
-stage backup-storage wide nodes "tests/system/backup_storage: backups in S3, directories and pipes"
+stage backup-storage 4 nodes "tests/system/backup_storage: backups in S3, directories and pipes"
 stage_backup_storage() {
   need curl openssl "$PICCOLO_WEED"
   pytest tests/system/backup_storage
 }
 
-stage power-cuts wide nodes "power cuts, full and lost disks on ext4 (root)"
+stage power-cuts 4 nodes "power cuts, full and lost disks on ext4 (root)"
 stage_power_cuts() { pytest_with_mounts tests/system/power_cuts; }
 
-stage module-types wide nodes "documents and Bloom filters against models, under faults (root)"
+stage module-types 5 nodes "documents and Bloom filters against models, under faults (root)"
 stage_module_types() { pytest_with_mounts tests/system/module_types; }
 
-stage memory-limit wide nodes "1 GB of writes and restarts within a cgroup's 256 MiB (root)"
+stage memory-limit 5 nodes "1 GB of writes and restarts within a cgroup's 256 MiB (root)"
 stage_memory_limit() {
   need unshare
   need_root
@@ -283,7 +292,8 @@ stage_upgrade() {
       python3 -m tests.system.load.transactions --released "$PICCOLO_RELEASED" \
         --kills 0 --outages 0 --joins 0
     [[ $PICCOLO_RELEASED_VERSION = 0.[12].0 ]] ||
-      python3 -m tests.system.load.mixed_cluster "$PICCOLO_RELEASED" --local-reads
+      python3 -m tests.system.load.mixed_cluster "$PICCOLO_RELEASED" "$PICCOLO_RELEASED_VERSION" \
+        --local-reads
     [[ $PICCOLO_RELEASED_VERSION = 0.[123].0 ]] ||
       python3 -m tests.system.load.downgrade "$PICCOLO_RELEASED" "$PICCOLO_RELEASED_VERSION"
     # The last release that derives no memory limit from its cgroup.
@@ -318,7 +328,7 @@ stage_import() {
   PICCOLO_IMPORT_KEYS=1000000 run_test system --include-ignored --nocapture import::every
 }
 
-stage pods wide nodes "--stateful-set with a stand-in for the API; scaling only with --full"
+stage pods 1 nodes "--stateful-set with a stand-in for the API; scaling only with --full"
 stage_pods() {
   need openssl
   pytest tests/system/pods/test_startup.py
@@ -377,7 +387,7 @@ stage_installing() {
   python3 -m tests.system.packaging.installing
 }
 
-stage packing wide cpu "what the release command packs and refuses"
+stage packing always cpu "what the release command packs and refuses"
 stage_packing() { pytest tests/system/packaging/test_release.py; }
 
 stage archive full nodes "the x86-64 release archive, also on glibc 2.28"
@@ -393,7 +403,7 @@ stage_aarch64() {
   python3 -m tests.system.packaging.archives aarch64
 }
 
-stage chart wide nodes "what the Helm chart renders, and the values that it rejects"
+stage chart 1 nodes "what the Helm chart renders, and the values that it rejects"
 stage_chart() {
   need "$target/tools/helm/bin/helm" promtool
   pytest tests/system/packaging/test_chart.py
@@ -430,13 +440,14 @@ run_crate_tests() {
   return "$failed"
 }
 
-stage sans-io wide cpu "the slow tests of the core, the store and the ring, with all seeds"
+stage sans-io 1 cpu "the slow tests of the core, the store and the ring, with all seeds"
 stage_sans_io() {
-  build_tests | grep -E "$SANS_IO_TESTS" >"$scratch/sans-io"
+  build_tests
+  grep -E "$SANS_IO_TESTS" "$scratch/tests" >"$scratch/sans-io"
   run_crate_tests "$scratch/sans-io"
 }
 
-stage crates wide nodes "the crates' other ignored tests, such as the comparisons with Redis"
+stage crates 3 nodes "the crates' other ignored tests, such as the comparisons with Redis"
 stage_crates() {
   need redis-server openssl "$PICCOLO_VALKEY" "$PICCOLO_REDIS_8"
   grep -vE "$SANS_IO_TESTS" "$scratch/tests" >"$scratch/crates"
@@ -468,15 +479,24 @@ stage_tls_clients() { python3 -m tests.compat.tls_clients; }
 
 group sim
 
-readonly SIMULATOR_TESTS=(--locked --config tests/sim/optimized.toml "${TESTED_PACKAGES[@]}"
-  --features few-slots --test membership --test simulated --test replicated --test operating)
+# Every simulation runs in the test profile, because the core's invariants are debug assertions.
+readonly SIMULATOR=(--locked --profile test --config tests/sim/optimized.toml
+  "${TESTED_PACKAGES[@]}")
 
-build_simulator() { cargo build --profile test "${SIMULATOR_TESTS[@]}" --bin sim --bin scenario; }
+# Selecting any test enables the features of the dev-dependencies, so that the suites share this
+# build of the core.
+build_simulator() {
+  cargo build "${SIMULATOR[@]}" --features few-slots --bin sim --bin scenario --test tidy
+}
 
-stage simulator wide cpu "whole clusters under virtual time, with 256 slots; the tour is current"
+run_suites() {
+  cargo test "${SIMULATOR[@]}" --features few-slots --no-fail-fast "${@/#/--test=}" \
+    -- --include-ignored
+}
+
+stage simulator always cargo "random faults in simulated clusters; the tour is current"
 stage_simulator() {
   build_simulator
-  cargo test "${SIMULATOR_TESTS[@]}" --no-fail-fast -- --include-ignored
   PICCOLO_SCENARIO=$target/debug/scenario python3 -m tests.tour check
   PICCOLO_SCENARIO=$target/debug/scenario python3 -m unittest tests.tour.test_tools
   "$target/debug/sim" slots --seeds 48
@@ -489,8 +509,6 @@ stage_simulator() {
   # After an outage, a node without a WAL joins with a clock that is behind.
   "$target/debug/sim" transactions --seeds 1 --from 916
   "$target/debug/sim" capacity --seeds 8
-  # Each commit gets another sample. Its hash is known even in a shallow clone.
-  local rotation=$((16#$(git rev-parse HEAD | cut -c 1-7)))
   "$target/debug/sim" pairs --sample 56 --rotation "$rotation"
   "$target/debug/sim" pairs --local-reads --sample 8 --rotation "$rotation"
   "$target/debug/sim" slots --local-reads --seeds 6
@@ -499,7 +517,13 @@ stage_simulator() {
   "$target/debug/sim" capacity --local-reads --seeds 1 --from 2
 }
 
-stage assertions wide nodes "real and simulated clusters with all slots and debug assertions"
+stage sim-replicated 4 cargo "the simulator's suites replicated and simulated, with 256 slots"
+stage_sim_replicated() { run_suites replicated simulated; }
+
+stage sim-operating 5 cargo "the simulator's suites operating and membership, with 256 slots"
+stage_sim_operating() { run_suites operating membership; }
+
+stage assertions 5 nodes "real and simulated clusters with all slots and debug assertions"
 stage_assertions() {
   unset PICCOLO_WIDE
   PICCOLO_BIN=$target/debug/piccolo run_test system --ignored --test-threads=1 \
@@ -508,20 +532,20 @@ stage_assertions() {
   run_test replicated --ignored a_command_without_a_leader_is_refused_after_the_leader_wait
 }
 
-stage exercises full cpu "each scenario of the tour fails under its chapter's mutant"
+stage exercises full cargo "each scenario of the tour fails under its chapter's mutant"
 stage_exercises() { python3 -m tests.tour exercise all; }
 
-stage model full cpu "every state of the larger models of a slot group"
+stage model full cargo "every state of the larger models of a slot group"
 stage_model() {
   # Not --release, so that debug assertions take part.
   PICCOLO_FULL=1 CARGO_PROFILE_TEST_OPT_LEVEL=3 \
     cargo test --locked -p piccolo-ring --test model -- --include-ignored --nocapture
 }
 
-stage seeds full cpu "the simulator's tests with all slots and 128 seeds (PICCOLO_SEEDS)"
+stage seeds full cargo "the simulator's tests with all slots and 128 seeds (PICCOLO_SEEDS)"
 stage_seeds() {
   local seeds=${PICCOLO_SEEDS:-128}
-  local tests=(cargo test --locked --profile "$profile" -p piccolo-tests)
+  local tests=(cargo test "${SIMULATOR[@]}")
   export PICCOLO_FULL=1
   PICCOLO_SEEDS=$seeds "${tests[@]}" --test membership --test simulated -- --include-ignored
   # A seed with three replicas of every slot takes minutes.
@@ -530,30 +554,29 @@ stage_seeds() {
 
 # simulate SCENARIO SEEDS [FLAG...]
 simulate() {
-  cargo run --locked --profile "$profile" -p piccolo-sim --features few-slots --bin sim -- \
-    "$1" --seeds "${PICCOLO_SEEDS:-$2}" "${@:3}"
+  build_simulator
+  "$target/debug/sim" "$1" --seeds "${PICCOLO_SEEDS:-$2}" "${@:3}"
 }
 
-stage linearizability full cpu "10,000 random clusters under faults (PICCOLO_SEEDS)"
+stage linearizability full cargo "10,000 random clusters under faults (PICCOLO_SEEDS)"
 stage_linearizability() { simulate slots 10000; }
 
-stage messaging-seeds full cpu "3000 clusters with waiters, subscribers and caches (PICCOLO_SEEDS)"
+stage messaging-seeds full cargo "3000 clusters with waiters, subscribers, caches (PICCOLO_SEEDS)"
 stage_messaging_seeds() { simulate messaging 3000; }
 
-stage transaction-seeds full cpu "1000 clusters with transactions across slots (PICCOLO_SEEDS)"
+stage transaction-seeds full cargo "1000 clusters with transactions across slots (PICCOLO_SEEDS)"
 stage_transaction_seeds() { simulate transactions 1000; }
 
-stage capacity-seeds full cpu "500 nearly full clusters with zones (PICCOLO_SEEDS)"
+stage capacity-seeds full cargo "500 nearly full clusters with zones (PICCOLO_SEEDS)"
 stage_capacity_seeds() { simulate capacity 500; }
 
-stage pairs full cpu "every pair of faults and operations, with three nodes and with five"
+stage pairs full cargo "every pair of faults and operations, with three nodes and with five"
 stage_pairs() {
-  # A release build would abort at the first case that panics.
   build_simulator
   "$target/debug/sim" pairs
 }
 
-stage local-read-seeds full cpu "1000 clusters whose followers serve reads (PICCOLO_SEEDS)"
+stage local-read-seeds full cargo "1000 clusters whose followers serve reads (PICCOLO_SEEDS)"
 stage_local_read_seeds() {
   simulate slots 500 --local-reads
   simulate transactions 300 --local-reads
@@ -561,7 +584,7 @@ stage_local_read_seeds() {
   simulate capacity 50 --local-reads
 }
 
-stage local-read-pairs full cpu "every pair of faults and operations, while followers serve reads"
+stage local-read-pairs full cargo "every pair of faults and operations, while followers serve reads"
 stage_local_read_pairs() {
   build_simulator
   "$target/debug/sim" pairs --local-reads
@@ -569,18 +592,18 @@ stage_local_read_pairs() {
 
 group fuzz
 
-stage fuzz full cpu "every fuzz target for about a minute"
+stage fuzz full cargo "every fuzz target for about a minute"
 stage_fuzz() { tests/fuzz/run; }
 
 group bench
 
-stage instructions wide nodes "instructions per GET and SET, against their limits"
+stage instructions always nodes "instructions per GET and SET, against their limits"
 stage_instructions() {
   need valgrind
   python3 -m tests.bench.instructions "$target/$profile/shard_count"
 }
 
-stage growth wide nodes "instructions and WAL bytes of each command, at two sizes"
+stage growth 3 nodes "instructions and WAL bytes of each command, at two sizes"
 stage_growth() {
   need valgrind cc
   local options=()
@@ -603,7 +626,7 @@ stage_idle_nodes() {
 stage elastic full alone "3 to 100 to 3 nodes with a million keys, and a kill at 100"
 stage_elastic() { python3 -m tests.bench.elastic; }
 
-stage microbenchmarks full cpu "each criterion benchmark runs once; no time is judged"
+stage microbenchmarks full cargo "each criterion benchmark runs once; no time is judged"
 stage_microbenchmarks() {
   cargo bench --locked --profile "$profile" -p piccolo-bench --bench '*' -- --test
 }
