@@ -68,7 +68,30 @@ def test_a_profile_names_the_endpoint_and_the_region(it: Setup, tmp_path: Path) 
         it.fails(BACKUP, 1, "Region: north", AWS_ENDPOINT_URL=url, **env)
 
 
-def test_keys_in_the_environment_turn_profiles_off(it: Setup, tmp_path: Path) -> None:
+def test_keys_in_the_environment_go_with_only_a_named_profile(it: Setup, tmp_path: Path) -> None:
+    def answer(request: Request) -> Reply:
+        key, _, region, *_ = request.headers["authorization"].split("=")[1].split("/")
+        return refusal(403, "Scope", f"{key} {region}")
+
+    home(tmp_path, config=f"[default]\n{KEYS.upper()}region = north")
+    with serve(answer) as url:
+        env = {"HOME": str(tmp_path), "AWS_ENDPOINT_URL": url}
+        it.fails(BACKUP, 1, f"{KEY} north", AWS_PROFILE="default", **env)
+        it.fails(BACKUP, 1, f"{KEY} us-east-1", **env)
+
+
+def test_keys_in_the_environment_go_to_the_named_profile_or_nowhere(
+    it: Setup, tmp_path: Path
+) -> None:
+    home(tmp_path, config=f"[profile a]\nendpoint_url = http://127.0.0.1:{it.s3.port}")
+    # This region has no default endpoint, and the proxy forwards nothing.
+    env = {"HOME": str(tmp_path), "AWS_ENDPOINT_URL": "", "AWS_REGION": "us-iso-east-1"}
+    with serve(lambda request: Reply(407 if str(it.s3.port) in request.path else 403)) as proxy:
+        it.fails(BACKUP, 1, "responded 407", AWS_PROFILE="a", PICCOLO_S3_PROXY=proxy, **env)
+        it.fails(BACKUP, 2, 'no profile "b"', AWS_PROFILE="b", PICCOLO_S3_PROXY=proxy, **env)
+
+
+def test_keys_and_an_endpoint_in_the_environment_need_no_profile(it: Setup, tmp_path: Path) -> None:
     home(tmp_path, config="[malformed")
     it.succeeds(BACKUP, HOME=str(tmp_path), AWS_PROFILE="missing")
 
@@ -145,6 +168,12 @@ def test_a_web_identity_is_renewed_with_the_rotated_token(it: Setup, tmp_path: P
     with serve(sts) as url:
         it.succeeds(BACKUP, **web_identity(tmp_path, url))
     assert tokens == ["first", "1+", "2+"]
+
+
+def test_a_token_that_sts_cannot_verify_yet_is_sent_again(it: Setup, tmp_path: Path) -> None:
+    replies = iter([refusal(400, "InvalidIdentityToken")] * 2)
+    with serve(lambda _: next(replies, assumed())) as url:
+        it.succeeds(BACKUP, **web_identity(tmp_path, url))
 
 
 def test_a_failed_renewal_keeps_credentials_that_still_work(it: Setup, tmp_path: Path) -> None:

@@ -129,6 +129,35 @@ def test_an_error_with_status_200_is_retried(it: Setup) -> None:
     assert (errors, it.names("late")) == ([], ["error"])
 
 
+def test_the_first_request_has_three_attempts(it: Setup) -> None:
+    fates = iter([Fate.DROPPED] * 5)
+    with relay(it.s3.port, lambda *_: next(fates, Fate.DELIVERED)) as url:
+        it.fails("backup s3://backups/third", 1, "cannot list", AWS_ENDPOINT_URL=url)
+        it.succeeds("backup s3://backups/third", AWS_ENDPOINT_URL=url)
+
+
+def test_a_conflict_at_the_completion_starts_a_new_upload(it: Setup) -> None:
+    it.client.call("SET", "k", TWO_PARTS)
+    completions = []
+
+    def answer(request: Request) -> Reply:
+        if request.method == "POST" and "uploadId" in request.path:
+            completions.append(request.path)
+            if request.path == completions[0]:
+                return refusal(409, "ConditionalRequestConflict")
+        return request.forward(it.s3.port)
+
+    with serve(answer) as url:
+        it.succeeds("backup s3://backups/conflict/a", AWS_ENDPOINT_URL=url)
+    assert (len(completions), it.names("conflict")) == (2, ["a"])
+    assert b"conflict" not in it.s3.request("GET", "?uploads=")
+
+
+def test_a_redirect_names_the_region_of_the_bucket(it: Setup) -> None:
+    with serve(lambda _: Reply(301, headers={"x-amz-bucket-region": "eu-north-1"})) as url:
+        it.fails("restore s3://backups/x", 1, "is in eu-north-1", AWS_ENDPOINT_URL=url)
+
+
 def test_a_signal_aborts_an_upload_whose_parts_get_no_reply(it: Setup) -> None:
     it.client.call("SET", "k", TWO_PARTS)
     both_parts, exited = threading.Barrier(3), threading.Event()

@@ -4,6 +4,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use jiff::Timestamp;
+use ureq::http::Method;
 
 use super::credentials::{Credentials, Provider};
 use super::failure::Failure;
@@ -16,6 +17,8 @@ use crate::interrupt::{self, CLEAN_UP_TIMEOUT};
 const IDLE_TIMEOUT_MIN: Duration = Duration::from_secs(30);
 const BACKOFF_MIN: Duration = Duration::from_millis(100);
 const BACKOFF_MAX: Duration = Duration::from_secs(2);
+/// For a failure that is costly to retry, or may be permanent. The SDKs of AWS have this default.
+pub(super) const ATTEMPTS_MAX: u32 = 3;
 
 /// The extension of a reply whose request may have been executed more than once.
 #[derive(Clone)]
@@ -27,7 +30,7 @@ pub(super) struct Client {
     provider: Provider,
     /// How long a request is retried after its first failure.
     timeout: Duration,
-    /// Until the server has replied as S3 does, a failure is taken for a wrong endpoint.
+    /// Until the server has replied as S3 does, a repeated failure is taken for a wrong setting.
     has_ever_succeeded: AtomicBool,
 }
 
@@ -47,7 +50,9 @@ impl Client {
         parse: impl Fn(Reply) -> Option<T>,
     ) -> Result<T, Failure> {
         let (mut deadline, mut backoff) = (None::<Deadline>, BACKOFF_MIN);
+        let mut attempts = 0;
         loop {
+            attempts += 1;
             let is_last = interrupt::is_requested();
             let mut reply = self.attempt(request, IDLE_TIMEOUT_MIN.max(self.timeout / 2));
             if let (Ok(reply), Some(_)) = (&mut reply, deadline) {
@@ -60,11 +65,15 @@ impl Client {
                 }
                 Err(failure) => failure,
             };
-            let is_known = !matches!(failure, Failure::Transport(_) | Failure::Malformed)
-                || self.has_ever_succeeded.load(Ordering::Relaxed);
+            let is_misconfigured = attempts >= ATTEMPTS_MAX
+                && failure.may_be_misconfiguration()
+                && !self.has_ever_succeeded.load(Ordering::Relaxed);
+            // After a conflict, a PUT can be repeated, but the completion of an upload cannot.
+            let needs_new_upload = failure.is_conflict() && request.method == Method::POST;
             // Even a timeout of zero allows one retry: the server may close an idle connection.
             let is_late = deadline.is_some_and(|it| it.remaining().is_none());
-            if is_last || is_late || !is_known || !failure.is_transient() {
+            if is_last || is_late || is_misconfigured || needs_new_upload || !failure.is_transient()
+            {
                 return Err(failure);
             }
             deadline.get_or_insert_with(|| Deadline::after(self.timeout));

@@ -11,17 +11,19 @@ use ureq::{Proxy, ProxyProtocol};
 use super::S3;
 use super::client::Client;
 use super::credentials::{Credentials, Provider, Source};
-use super::endpoint::Endpoint;
+use super::endpoint::{Endpoint, Variant};
 use super::http::{Http, Network};
 use super::multipart::Abandoned;
 use super::profiles::{self, Profile};
 use crate::backup::BackupError;
 
 const FILE_BYTES_MAX: usize = 4 << 20;
+const S3_URL_VARIABLES: &[&str] = &["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"];
 
 /// What requests to S3 and for credentials have in common.
 pub(super) struct Settings {
     pub(super) region: String,
+    pub(super) variant: Variant,
     pub(super) network: Network,
     pub(super) sts_url: Option<String>,
 }
@@ -102,25 +104,46 @@ fn expand_home(path: &str) -> PathBuf {
     in_home.unwrap_or_else(|| path.into())
 }
 
-fn client(bucket: &str, timeout: Duration) -> Result<Client, String> {
-    let (source, profile) = if let Some(keys) = Credentials::from_environment()? {
-        // A profile that is meant for other tools must not send these keys to another endpoint.
-        (Source::Keys(keys), Profile::new())
-    } else {
-        let name = variable("AWS_PROFILE").or_else(|| variable("AWS_DEFAULT_PROFILE"));
+/// The source of credentials, and the profile that has the other settings.
+fn source_and_profile() -> Result<(Source, Profile), String> {
+    let name = variable("AWS_PROFILE").or_else(|| variable("AWS_DEFAULT_PROFILE"));
+    let Some(keys) = Credentials::from_environment()? else {
         let name = name.as_deref().unwrap_or("default");
-        let mut profile = read_profile(name)?;
-        if let Some(services) = profile.remove("services") {
-            profile.extend(read_profile(&format!("services {services}"))?);
-        }
-        (Source::find(name)?, profile)
+        let profile = read_profile_with_services(name)?;
+        return Ok((Source::find(name)?, profile));
     };
+    let has_url = S3_URL_VARIABLES.iter().any(|it| variable(it).is_some());
+    let profile = match name.as_deref().map(read_profile_with_services) {
+        // The default profile may be meant for other tools, and must not redirect these keys.
+        None => Profile::new(),
+        Some(profile) if has_url => profile.unwrap_or_default(),
+        // Without the profile's endpoint, the requests would go to AWS.
+        Some(profile) => profile?,
+    };
+    Ok((Source::Keys(keys), profile))
+}
+
+fn read_profile_with_services(name: &str) -> Result<Profile, String> {
+    let mut profile = read_profile(name)?;
+    if let Some(services) = profile.remove("services") {
+        profile.extend(read_profile(&format!("services {services}"))?);
+    }
+    Ok(profile)
+}
+
+fn client(bucket: &str, timeout: Duration) -> Result<Client, String> {
+    let (source, profile) = source_and_profile()?;
     let setting = |variables: &[&str], key: &str| {
         variables.iter().find_map(|it| variable(it)).or_else(|| profile.get(key).cloned())
     };
     let region = setting(&["AWS_REGION", "AWS_DEFAULT_REGION"], "region");
     let region = region.unwrap_or_else(|| "us-east-1".into());
-    let url = setting(&["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"], "s3.endpoint_url");
+    let is_on = |name, key| setting(&[name], key).is_some_and(|it| it.eq_ignore_ascii_case("true"));
+    let variant = Variant {
+        is_fips: is_on("AWS_USE_FIPS_ENDPOINT", "use_fips_endpoint"),
+        is_dual_stack: is_on("AWS_USE_DUALSTACK_ENDPOINT", "use_dualstack_endpoint"),
+    };
+    let url = setting(S3_URL_VARIABLES, "s3.endpoint_url");
     let url = url.or_else(|| profile.get("endpoint_url").cloned());
     let sts_url = setting(&["AWS_ENDPOINT_URL_STS", "AWS_ENDPOINT_URL"], "sts.endpoint_url");
     let sts_url = sts_url.or_else(|| profile.get("endpoint_url").cloned());
@@ -128,9 +151,10 @@ fn client(bucket: &str, timeout: Duration) -> Result<Client, String> {
     let ca = setting(&["AWS_CA_BUNDLE"], "ca_bundle").as_deref().map(expand_home);
     let network = Network { ca, proxy: proxy()? };
 
-    let endpoint = Endpoint::of_bucket(bucket, &region, url.as_deref(), style.as_deref())?;
+    let endpoint = Endpoint::of_bucket(bucket, &region, variant, url.as_deref(), style.as_deref())?;
     let http = Http::new(endpoint, network.clone())?;
-    let provider = Provider::new(source, Settings { region: region.clone(), network, sts_url });
+    let provider =
+        Provider::new(source, Settings { region: region.clone(), variant, network, sts_url });
     Ok(Client::new(http, region, provider, timeout))
 }
 

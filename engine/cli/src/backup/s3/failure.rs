@@ -7,7 +7,8 @@ use piccolo_program::text::escaped;
 use ureq::Error;
 use ureq::http::StatusCode;
 
-use super::http::Reply;
+use super::endpoint::is_name;
+use super::http::{Reply, header};
 use super::xml;
 use crate::http::percent_encoded;
 
@@ -23,6 +24,8 @@ pub(super) enum Failure {
         status: StatusCode,
         code: String,
         message: String,
+        /// That of the bucket, if the reply names it.
+        region: Option<String>,
     },
     Malformed,
     /// A variable, file or program cannot be used, as this text explains.
@@ -37,7 +40,9 @@ impl Failure {
         let (status, error) = (reply.status(), xml::error(reply.body()));
         let (code, message) = if status.is_success() { error? } else { error.unwrap_or_default() };
         let code = code.chars().take_while(char::is_ascii_alphanumeric).take(64).collect();
-        Some(Self::Refused { status, code, message: redact(message, secrets) })
+        let region = redact(header(reply, "x-amz-bucket-region").into(), secrets);
+        let region = is_name(&region).then_some(region);
+        Some(Self::Refused { status, code, message: redact(message, secrets), region })
     }
 
     pub(super) fn status(&self) -> Option<StatusCode> {
@@ -55,6 +60,7 @@ impl Failure {
             "IDPCommunicationError",
             "IncompleteBody",
             "InvalidDigest",
+            "InvalidIdentityToken",
             "OperationAborted",
             "RequestTimeout",
             "Throttling",
@@ -71,6 +77,20 @@ impl Failure {
         }
     }
 
+    /// Whether a wrong endpoint or token would cause this transient failure too.
+    pub(super) fn may_be_misconfiguration(&self) -> bool {
+        match self {
+            Self::Transport(_) | Self::Malformed => true,
+            Self::Credentials(_, cause) => cause.code() == Some("InvalidIdentityToken"),
+            Self::Refused { .. } | Self::Setting(_) => false,
+        }
+    }
+
+    /// Whether another request for the object has overlapped a conditional write.
+    pub(super) fn is_conflict(&self) -> bool {
+        self.code() == Some("ConditionalRequestConflict")
+    }
+
     pub(super) fn may_need_new_credentials(&self) -> bool {
         matches!(self.status(), Some(StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN))
             || matches!(self.code(), Some("ExpiredToken" | "InvalidToken" | "TokenRefreshRequired"))
@@ -81,14 +101,14 @@ impl Failure {
     }
 
     /// What to do if it was S3 that failed.
-    pub(super) fn advice(&self) -> Option<&'static str> {
-        Some(match self {
+    pub(super) fn advice(&self) -> Option<String> {
+        let advice = match self {
             Self::Transport(Error::ConnectProxyFailed(_)) => "check PICCOLO_S3_PROXY",
             Self::Transport(Error::Io(_) | Error::Timeout(_))
             | Self::Setting(_)
             | Self::Credentials(..) => return None,
             Self::Transport(_) | Self::Malformed => "check AWS_ENDPOINT_URL",
-            Self::Refused { status, code, .. } => match (status.as_u16(), code.as_str()) {
+            Self::Refused { status, code, region, .. } => match (status.as_u16(), code.as_str()) {
                 (_, "InvalidAccessKeyId") => "check AWS_ACCESS_KEY_ID or the profile",
                 (_, "SignatureDoesNotMatch") => "check AWS_SECRET_ACCESS_KEY or the profile",
                 (_, "ExpiredToken" | "InvalidToken") => "renew AWS_SESSION_TOKEN or the profile",
@@ -96,12 +116,21 @@ impl Failure {
                 (_, "SecondLevelDomainForbidden" | "PathStyleDomainForbidden") => {
                     "set PICCOLO_S3_ADDRESSING_STYLE=virtual"
                 }
-                (300..400, _) | (_, "AuthorizationHeaderMalformed") => "check AWS_REGION",
+                (300..400, _)
+                | (_, "AuthorizationHeaderMalformed" | "IllegalLocationConstraintException") => {
+                    match region {
+                        Some(it) => {
+                            return Some(format!("check AWS_REGION: the bucket is in {it}"));
+                        }
+                        None => "check AWS_REGION",
+                    }
+                }
                 (401 | 403, _) => "check the key's permissions, and this machine's clock",
                 (400..500, "") => "check AWS_ENDPOINT_URL",
                 _ => return None,
             },
-        })
+        };
+        Some(advice.into())
     }
 }
 

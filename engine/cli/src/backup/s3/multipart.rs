@@ -5,14 +5,14 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use ureq::http::Method;
 
-use super::client::Retried;
+use super::client::{ATTEMPTS_MAX, Retried};
 use super::failure::Failure;
 use super::http::header;
 use super::parts::{self, PART_BYTES};
 use super::request::Request;
 use super::upload::{Checksum, Content, with_checksum};
 use super::{S3, xml};
-use crate::backup::BackupError;
+use crate::backup::{BackupError, check_interrupt};
 use crate::import::progress::print_line;
 
 /// The limit of S3.
@@ -32,6 +32,20 @@ impl Abandoned {
 impl S3 {
     /// The inner result is that of the completion, after whose failure the object may exist.
     pub(super) fn upload_in_parts(
+        &self,
+        name: &str,
+        content: &Content<'_>,
+    ) -> Result<Result<Checksum, Failure>, BackupError> {
+        for _ in 1..ATTEMPTS_MAX {
+            match self.attempt_upload(name, content)? {
+                Err(failure) if failure.is_conflict() => check_interrupt()?,
+                outcome => return Ok(outcome),
+            }
+        }
+        self.attempt_upload(name, content)
+    }
+
+    fn attempt_upload(
         &self,
         name: &str,
         content: &Content<'_>,

@@ -68,8 +68,9 @@ impl Role {
 }
 
 fn connect(settings: &Settings) -> Result<Http, String> {
-    let endpoint = Endpoint::of_service("sts", &settings.region, settings.sts_url.as_deref())?;
-    Http::new(endpoint, settings.network.clone())
+    let Settings { region, variant, sts_url, network } = settings;
+    let endpoint = Endpoint::of_service("sts", region, *variant, sts_url.as_deref())?;
+    Http::new(endpoint, network.clone())
 }
 
 fn send(http: &Http, request: Request, secrets: &[&str]) -> Result<Credentials, Failure> {
