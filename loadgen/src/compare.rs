@@ -3,6 +3,7 @@
 
 use std::io::Write;
 
+use piccolo_program::text::escaped;
 use serde::Serialize;
 
 use crate::bench::report::{Report, miss_percentage};
@@ -122,10 +123,10 @@ impl Comparison {
         let of = "of the runs and of their ratios; minimum and maximum in brackets";
         writeln!(out, "{count} {runs}, {order_text}: medians {of}")?;
         for line in join_columns_into_lines(&self.columns()) {
-            writeln!(out, "{}", line.trim_end())?;
+            writeln!(out, "{}", escaped(line.trim_end()))?;
         }
         for line in self.miss_notes().chain(self.warnings()) {
-            writeln!(out, "{line}")?;
+            writeln!(out, "{}", escaped(&line))?;
         }
         Ok(())
     }

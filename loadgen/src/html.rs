@@ -94,6 +94,7 @@ impl ReportFile {
         let Err(error) = fs::write(path, markup) else { return outcome };
         let message = describe_write_error(path, &error);
         if outcome.is_err() {
+            let message = piccolo_program::text::escaped(&message);
             piccolo_program::exit::print_stderr(&format!("loadgen: {message}\n"));
         }
         outcome.and(Err(LoadgenError::Runtime(message)))

@@ -5,6 +5,8 @@ pub(crate) mod result;
 
 use std::io::Write;
 
+use piccolo_program::text::escaped;
+
 use crate::bench::{self, plan::Plan, plan::RunLength};
 use crate::cli::{OutputFormat, SweepFlags};
 use crate::clock::SECOND;
@@ -40,7 +42,8 @@ pub(crate) fn run(flags: &SweepFlags, out: &mut dyn Write) -> Result<(), Loadgen
             break;
         }
     }
-    let print_text = |sweep: &Sweep, out: &mut dyn Write| writeln!(out, "{}", sweep.conclusion);
+    let print_text =
+        |sweep: &Sweep, out: &mut dyn Write| writeln!(out, "{}", escaped(&sweep.conclusion));
     let printed = flags.run.format.print(&sweep, print_text, out);
     let outcome = plan.series.check_written().and(sweep.check_succeeded());
     flags.run.report.write(Subject::Sweep(&sweep), outcome).and(printed)

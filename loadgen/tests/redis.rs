@@ -121,6 +121,23 @@ fn load_writes_every_key_once_and_run_finds_them_all() {
 
 #[test]
 #[ignore = "needs redis-server"]
+fn control_characters_in_errors_and_names_are_escaped() {
+    let server = Server::start(&[]);
+    let (url, named) = (server.url(), format!("\x1b[35m={}", server.url()));
+    for args in [
+        &["run", &url, "-n", "9"][..],
+        &["sweep", &url, "--duration", "100ms"],
+        &["compare", "--target", &named, "--repeat", "1", "-n", "9"],
+    ] {
+        let command = "EVAL \"return redis.error_reply('BAD \x1b[35m')\" 0";
+        let out = loadgen(&[args, &["-c", "1", "--command", command]].concat());
+        assert!(String::from_utf8_lossy(&out.stdout).contains(r"\u{1b}[35m"), "{out:?}");
+        assert!(!out.stdout.contains(&0x1b) && !out.stderr.contains(&0x1b), "{out:?}");
+    }
+}
+
+#[test]
+#[ignore = "needs redis-server"]
 fn every_operation_and_the_cpu_of_the_server_are_reported() {
     let server = Server::start(&[]);
     let ratio = ["--ratio", "get=2,set=2,incr=1,del=1", "--ttl", "100"];

@@ -3,6 +3,7 @@
 use std::io::{self, Write};
 
 use hdrhistogram::Histogram;
+use piccolo_program::text::escaped;
 use piccolo_resp::client::ServerError;
 use piccolo_text::plural::count_phrase;
 use serde::Serialize;
@@ -260,6 +261,7 @@ impl Report {
     /// Prints the human-readable table.
     pub(crate) fn print(&self, out: &mut dyn Write) -> io::Result<()> {
         let Self { target, ratio, connections, pipeline, threads, keys, .. } = self;
+        let (target, ratio) = (escaped(target), escaped(ratio));
         writeln!(out, "target       {target}, {ratio}, {keys} keys {}", self.dist)?;
         let connections = count_phrase(*connections, "connection", "connections");
         let (threads, load) = (count_phrase(*threads, "thread", "threads"), self.describe_load());
@@ -290,7 +292,7 @@ impl Report {
             self.own_cpu_us_per_operation, self.generator.busiest_thread_cpu_percent
         )?;
         for reason in &self.reasons {
-            writeln!(out, "INVALID      {reason}")?;
+            writeln!(out, "INVALID      {}", escaped(reason))?;
         }
         Ok(())
     }
@@ -337,9 +339,9 @@ impl Report {
         )?;
         let failed = self.by_operation.iter().filter(|one| one.errors > 0);
         for OperationLatencies { operation, errors, .. } in failed {
-            writeln!(out, "failed       {errors} of {operation}")?;
+            writeln!(out, "failed       {errors} of {}", escaped(operation))?;
         }
-        errors.first.as_ref().map_or(Ok(()), |first| writeln!(out, "first error  {first}"))
+        errors.first.as_ref().map_or(Ok(()), |it| writeln!(out, "first error  {}", escaped(it)))
     }
 }
 
@@ -354,7 +356,7 @@ const LATENCY_COLUMN_HEADINGS: [&str; 7] = ["mean", "p50", "p90", "p99", "p99.9"
 
 fn print_latency_row(out: &mut dyn Write, name: &str, p: &LatencyPercentiles) -> io::Result<()> {
     let cells = [p.p50, p.p90, p.p99, p.p99_9, p.p99_99, p.max];
-    write!(out, "{name:12} {:>9.1}", p.mean)?;
+    write!(out, "{:12} {:>9.1}", escaped(name), p.mean)?;
     cells.iter().try_for_each(|cell| write!(out, "{cell:>9}"))?;
     writeln!(out)
 }

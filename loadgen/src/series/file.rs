@@ -8,6 +8,7 @@ use std::str::FromStr;
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use hdrhistogram::Histogram;
 use hdrhistogram::serialization::{Serializer as _, V2DeflateSerializer};
+use piccolo_program::text::escaped;
 use serde::Serialize;
 
 use super::{Point, latency_histogram};
@@ -139,13 +140,19 @@ fn csv_line(Row { run, target, name, unix_seconds, point }: &Row<'_>) -> String 
         let percentiles = [us.p50, us.p90, us.p99, us.p99_9, us.p99_99, us.max];
         format!("{:.1},{}", us.mean, percentiles.map(|micros| micros.to_string()).join(","))
     });
-    let quoted = |text: &str| format!("\"{}\"", text.replace('"', "\"\""));
-    let name = name.map(|name| format!(",{}", quoted(name))).unwrap_or_default();
+    let name = name.map(|name| format!(",{}", csv_text(name))).unwrap_or_default();
     format!(
         "{run},{},{unix_seconds:.3},{start_seconds:.1},{seconds:.3},{operations},\
          {operations_per_second:.1},{errors},{latency}{name}\n",
-        quoted(target)
+        csv_text(target)
     )
+}
+
+/// A spreadsheet evaluates even a quoted formula, unless an apostrophe precedes it.
+fn csv_text(text: &str) -> String {
+    let text = escaped(text).replace('"', "\"\"");
+    let is_formula = text.trim_start().starts_with(['=', '+', '-', '@']);
+    format!("\"{}{text}\"", if is_formula { "'" } else { "" })
 }
 
 /// Runs after the first have a tag, so that no reader sums different targets or rates.

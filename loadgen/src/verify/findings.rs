@@ -3,6 +3,7 @@
 use std::io::{self, Write};
 use std::net::SocketAddr;
 
+use piccolo_program::text::escaped;
 use serde::Serialize;
 
 use crate::protocol::Answer;
@@ -172,8 +173,8 @@ impl Findings {
         if self.unchecked > 0 {
             writeln!(out, "unchecked {} elements that failed pops may have taken", self.unchecked)?;
         }
-        self.faults.iter().try_for_each(|text| writeln!(out, "fault     {text}"))?;
-        self.notes.iter().try_for_each(|text| writeln!(out, "note      {text}"))
+        self.faults.iter().try_for_each(|text| writeln!(out, "fault     {}", escaped(text)))?;
+        self.notes.iter().try_for_each(|text| writeln!(out, "note      {}", escaped(text)))
     }
 }
 

@@ -87,6 +87,20 @@ fn every_format_names_the_targets_of_a_comparison() {
 
 #[test]
 #[ignore = "needs redis-server"]
+fn a_name_is_no_formula_in_a_csv_file() {
+    let server = Server::start(&[]);
+    let ([_, csv, _], url) = (paths(&server), server.url());
+    let targets = format!("--target=+a={url} --target=-b={url} --target=@c={url}");
+    json(&words(&format!("compare {targets} --repeat 1 -n 9 --series '{csv}'")));
+    let csv = take(&csv);
+    assert!(
+        ["+a", "-b", "@c"].iter().all(|name| csv.contains(&format!(",\"'{name}\"\n"))),
+        "{csv}"
+    );
+}
+
+#[test]
+#[ignore = "needs redis-server"]
 fn a_sweep_stops_at_the_capacity_of_the_target() {
     let server = Server::start(&["--enable-debug-command", "yes"]);
     // On a busy machine, even the first rate may need a longer step.
