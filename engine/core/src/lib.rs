@@ -8,6 +8,7 @@
 //! * [`cluster_time`]: the time that shards use in place of a wrong system clock.
 //! * [`users`]: the ACL users, which all nodes replicate.
 //! * [`stats`]: the counters that shards publish.
+//! * `simulation`: the counters and thresholds with which the simulator reaches every path.
 //! * [`admin_status`]: builds the status that the admin API shows.
 //!
 //! Nothing here reads a clock, opens a socket or starts a thread.
@@ -23,6 +24,8 @@ pub mod node;
 mod quorum;
 mod register;
 pub mod shard;
+#[doc(hidden)]
+pub mod simulation;
 pub mod stats;
 pub mod users;
 

@@ -346,7 +346,12 @@ impl Shard {
 
     /// Returns a read-only view for tests and invariant checks.
     pub fn probe(&self) -> Probe<'_> {
-        Probe { maintenance: &self.maintenance, slots: &self.slots, env: &self.env }
+        Probe {
+            clients: &self.clients,
+            maintenance: &self.maintenance,
+            slots: &self.slots,
+            env: &self.env,
+        }
     }
 }
 

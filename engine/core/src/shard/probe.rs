@@ -4,8 +4,11 @@ use piccolo_schema::ids::{Era, NodeId, Slot, Term, Version};
 use piccolo_schema::slot_message::Config;
 use piccolo_schema::time::Moment;
 
+use crate::shard::clients::Clients;
 use crate::shard::env::ShardEnv;
+use crate::shard::features::transactions::leader::stored::load_locks;
 use crate::shard::maintenance::Maintenance;
+use crate::shard::replicas::local_slot::LocalSlot;
 use crate::shard::slots::Slots;
 use crate::stats::comparisons::ComparisonGauges;
 
@@ -37,6 +40,7 @@ pub struct SlotProbe<'a> {
 /// A read-only view of a shard.
 #[derive(Clone, Copy, Debug)]
 pub struct Probe<'a> {
+    pub(super) clients: &'a Clients,
     pub(super) maintenance: &'a Maintenance,
     pub(super) slots: &'a Slots,
     pub(super) env: &'a ShardEnv,
@@ -119,6 +123,27 @@ impl<'a> Probe<'a> {
             .iter()
             .map(|local_slot| local_slot.overdue_held_bytes(self.env.context.now.moment))
             .sum()
+    }
+
+    /// The kinds of state that the shard has, and that only a command in progress needs.
+    #[doc(hidden)]
+    pub fn transient_state(&self) -> Vec<&'static str> {
+        let (context, standing) = (&self.env.context, self.slots.observers.standing.as_deref());
+        let gauges = &context.own_shared_counters().transactions;
+        let slots = || self.slots.local_slots.iter();
+        let kinds = [
+            ("a lock", slots().filter_map(LocalSlot::locks).any(|it| !it.is_empty())),
+            ("an intent or a decision", slots().any(|it| load_locks(&it.table, context).is_some())),
+            ("a held request", slots().any(LocalSlot::has_held_requests)),
+            ("a slot marked as held", slots().any(LocalSlot::may_have_held_keys)),
+            ("a hold", standing.is_some_and(|it| !it.waiters.held_keys.is_empty())),
+            ("a waiter", standing.is_some_and(|it| !it.waiters.is_empty())),
+            ("a request of a round", standing.is_some_and(|it| !it.rounds.is_empty())),
+            ("a group commit", gauges.hot_slots.get() > 0),
+            ("a coordinator", gauges.forwarded.get() + gauges.unfinished.get() > 0),
+        ];
+        let kinds = kinds.into_iter().chain(self.clients.messaging.blocked.transient_state());
+        kinds.filter_map(|(name, exists)| exists.then_some(name)).collect()
     }
 
     /// The leader of any slot, according to this shard's routes.

@@ -1,6 +1,7 @@
 //! The counters of transactions across slots.
 
 use super::gauge::Gauge;
+use crate::simulation::Path;
 
 /// One shard's counters of transactions across slots: outcomes, retries and locks.
 #[derive(Debug, Default)]
@@ -49,8 +50,9 @@ pub struct BatchGauges {
 }
 
 impl BatchGauges {
-    pub(crate) fn count(&self, member_count: usize) {
+    pub(crate) fn count(&self, path: Path, member_count: usize) {
         if member_count > 1 {
+            path.count();
             self.batches.add(1);
             self.members.add(member_count as u64);
         }

@@ -98,6 +98,16 @@ impl BlockedClients {
         self.waiters.len() + self.returns.count()
     }
 
+    /// Each kind of state that only a command in progress needs, and whether any exists.
+    pub(crate) fn transient_state(&self) -> [(&'static str, bool); 4] {
+        [
+            ("a blocked client", !self.waiters.is_empty() || self.waiting_count > 0),
+            ("a pop to undo", self.returns.count() + self.pops_in_doubt > 0),
+            ("a claim", self.claims.has_open()),
+            ("a round", !self.groups.is_empty()),
+        ]
+    }
+
     /// The takes in flight that may pop, plus the pops that are still to be undone.
     pub(crate) fn open_pop_count(&self) -> usize {
         self.waiters.iter().filter(|(_, it)| it.pops_in.is_some()).count() + self.returns.count()
@@ -170,6 +180,8 @@ impl BlockedClients {
     /// Removes the waiter of a task that has ended.
     fn remove(&mut self, io: &mut ShardIo<'_>, index: usize) {
         let mut waiter = self.waiters.remove(index);
+        debug_assert!(waiter.client.is_none(), "a task ends only after its reply or a disconnect");
+        debug_assert!(waiter.pops_in.is_none(), "a task learns the outcome of its pop");
         waiter.answer_unblockers(io, false);
         self.returns.queue(io.tasks(), waiter.earlier_pops);
     }

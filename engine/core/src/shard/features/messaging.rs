@@ -79,7 +79,7 @@ pub(crate) struct PushState {
 /// One shard's state for blocking commands, Pub/Sub and client tracking.
 #[derive(Debug, Default)]
 pub(crate) struct Messaging {
-    pub(super) blocked: BlockedClients,
+    pub(crate) blocked: BlockedClients,
     pub(super) subscriptions: Subscriptions,
     /// Pushes messages to this shard's subscribers.
     fan_out: FanOut,

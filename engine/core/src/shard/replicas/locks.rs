@@ -8,6 +8,7 @@ use super::Replicas;
 use super::observer::Observer;
 use crate::shard::context::Context;
 use crate::shard::mesh::work::SlotWorkRequest;
+use crate::simulation::Path;
 
 /// When the locks of its slot let a request run.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -43,6 +44,7 @@ impl<O: Observer> Replicas<O> {
         self.drop_locks(slot_index);
         if let locks @ Some(_) = O::stored_locks(&self.local_slots[slot_index].table, context) {
             self.local_slots[slot_index].transition_state().locks = locks;
+            Path::RestoredLocks.count();
             self.locked_slots.insert(self.slot_at(slot_index));
         }
     }

@@ -20,6 +20,7 @@ use crate::shard::env::ShardEnv;
 use crate::shard::mesh::work::{Requester, SlotRequestHeader, SlotWorkRequest};
 use crate::shard::protocol::answer::Answer;
 use crate::shard::replicas::fast_path::FastPathCommand;
+use crate::simulation::Path;
 
 impl Slots {
     /// Executes a plain read in this shard or an idle sibling. Returns whether it was executed.
@@ -118,6 +119,7 @@ impl Slots {
             self.used_keys.record(database, key.bytes);
         }
         context.counters.follower_reads += 1;
+        Path::ReadAtFollower.count();
         Some(slot_index)
     }
 
@@ -164,6 +166,7 @@ impl Slots {
             keyspace.drop_inline();
         });
         counters.follower_reads += 1;
+        Path::ReadAtFollower.count();
         if counters.key_sampler.is_due() {
             counters.key_sampler.sample_command(*hasher, database, command, args);
         }

@@ -17,6 +17,7 @@ use super::{QueuedReply, ReplyOrder, ReplyState, SentCommand};
 use crate::shard::clients::backpressure::budget::ClientMemoryBudget;
 use crate::shard::mesh::error::ClusterError;
 use crate::shard::protocol::SlotRequest;
+use crate::simulation::Path;
 
 /// Maximum bytes of one connection's deferred commands. Further commands wait in the inbox.
 const DEFERRED_BYTES_MAX: usize = 4 << 20;
@@ -108,6 +109,10 @@ impl ReplyOrder {
     /// Whether all pending commands are plain and sent, so that a plain one waits for nothing.
     #[inline]
     pub(crate) fn has_only_plain_commands(&self) -> bool {
+        debug_assert!(
+            self.dependencies.ordered_end > self.first_seq || !self.has_deferred(),
+            "no reply overtakes a deferred command"
+        );
         self.dependencies.ordered_end <= self.first_seq
     }
 
@@ -231,6 +236,7 @@ impl ReplyOrder {
         resp3: bool,
         deadlines: Deadlines,
     ) {
+        Path::DeferredCommand.count();
         let (reply_seq, slot) = (self.next_seq() - 1, request.slot);
         let awaited_ends = self.awaited_ends(pipelining.class, slot);
         self.classify_last(pipelining, slot);
@@ -302,6 +308,14 @@ impl ReplyOrder {
             queue.pop_front()
         });
         if let Some(DeferredCommand { reply_seq, request, .. }) = &ready {
+            debug_assert!(
+                deferred
+                    .queues
+                    .iter()
+                    .filter_map(VecDeque::front)
+                    .all(|it| it.request.slot != request.slot || it.reply_seq > *reply_seq),
+                "a connection's commands on one slot are sent in order"
+            );
             deferred.bytes -= memory_bytes(request);
             if deferred.latest_seq_by_slot.get(&request.slot) == Some(reply_seq) {
                 deferred.latest_seq_by_slot.remove(&request.slot);

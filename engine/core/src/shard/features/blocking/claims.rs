@@ -48,6 +48,10 @@ impl Claims {
         self.counts.range(first..=(first.0, u64::MAX)).map(|(id, count)| (*id, *count))
     }
 
+    pub(super) fn has_open(&self) -> bool {
+        !self.open.is_empty()
+    }
+
     /// The number of open claims on some keys before this id.
     pub(super) fn open_before(&self, id: ClaimId) -> usize {
         self.open.range((id.0, 0)..id).count()
@@ -55,6 +59,7 @@ impl Claims {
 
     /// Ends a claim whose take is answered. It still counts if the take was executed.
     pub(super) fn close(&mut self, tasks: &mut TaskQueue, id: ClaimId, was_executed: bool) {
+        debug_assert!(self.open.contains_key(&id), "a claim is closed once");
         self.open.remove(&id).into_iter().flatten().for_each(|task| tasks.wake(task));
         if !was_executed {
             self.counts.remove(&id);

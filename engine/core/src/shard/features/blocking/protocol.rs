@@ -34,6 +34,7 @@ use crate::shard::runtime::task::{OnDisconnect, Task};
 use crate::shard::runtime::task_runner::with_shard;
 use crate::shard::runtime::{call, task, wait};
 use crate::shard::transport::ConnectionId;
+use crate::simulation::Path;
 
 /// The task of a command whose first `runs_tried` runs were found empty.
 pub(super) fn task(mut call: BlockingCall, runs_tried: usize) -> Task {
@@ -168,7 +169,10 @@ pub(super) async fn end_forwarded(
 }
 
 fn set_pops_in(call: &BlockingCall, slot: Option<Slot>) {
-    with_messaging(|messaging, _| messaging.blocked.waiters[call.index].pops_in = slot);
+    with_messaging(|messaging, _| {
+        let earlier = std::mem::replace(&mut messaging.blocked.waiters[call.index].pops_in, slot);
+        debug_assert!(earlier.and(slot).is_none(), "a client has at most one pop in flight");
+    });
 }
 
 pub(super) fn close_claim(claim: Option<ClaimId>, was_executed: bool) {
@@ -292,11 +296,13 @@ async fn learn_outcome(
         }
         if client(call).is_some() {
             mode = TakeMode::Repeat;
+            Path::RepeatedTake.count_if(!is_in_batch);
         } else if !call.pops() {
             return None;
         } else if std::mem::replace(&mut mode, TakeMode::Fence) != TakeMode::Fence {
             // A fence pops nothing. It only learns whether elements must be put back.
             with_messaging(|messaging, _| messaging.blocked.pops_in_doubt += 1);
+            Path::TakeWithoutClient.count();
         }
         answer =
             call::slot(call.take_request(run, &receipt, number, condition.restrict(mode), wait))
@@ -343,6 +349,7 @@ pub(super) fn take_on_fast_path(
 /// One attempt of a BLMOVE, as a transaction across slots. It has no receipt, so it is repeated
 /// only if it was refused.
 async fn move_across_slots(call: &mut BlockingCall, wait: u64) {
+    Path::BlockingMove.count();
     let Some(client) = client(call) else { return };
     let coordinator = with_shard(|shard| coordinator(shard, client));
     let answer = Box::pin(coordinator.execute_command(call.as_queued_command())).await;

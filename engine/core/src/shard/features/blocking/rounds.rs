@@ -29,15 +29,16 @@ use crate::shard::protocol::encode_command;
 use crate::shard::runtime::shard_query::ShardQuery;
 use crate::shard::runtime::task_runner::with_shard;
 use crate::shard::runtime::wait;
+use crate::simulation::{Path, Threshold};
 use plan::{Choice, Demand, Plan};
 use takes::{Assignment, SkippedKey, Takes};
 
 /// With fewer runs, clients that search alone wait for only a few takes of others.
-const RUNS_MIN: usize = 8;
+const RUNS_MIN: Threshold = Threshold { normal: 8, low: 3 };
 /// A round admits members until they name so many keys: about a millisecond of work.
 const KEYS_MAX: usize = 32 << 10;
 /// If fewer keys are skipped, a further round for each costs less than holding them.
-const SKIPPED_KEYS_TO_HOLD: usize = 3;
+const SKIPPED_KEYS_TO_HOLD: Threshold = Threshold { normal: 3, low: 1 };
 /// So many empty takes of one client show that other shards compete for the elements.
 const MISSES_TO_HOLD: u8 = 2;
 /// A client searches alone after so many empty takes, or rounds that cannot decide.
@@ -117,7 +118,7 @@ fn group_of(call: &BlockingCall) -> Option<GroupId> {
             && (context.shards > 1 || !context.members.peers.is_empty())
     });
     let id = (call.database, call.blocking.awaited, call.runs.iter().map(|it| it.slot).min()?);
-    (has_other_leaders && call.runs.len() >= RUNS_MIN).then_some(id)
+    (has_other_leaders && call.runs.len() >= RUNS_MIN.get()).then_some(id)
 }
 
 fn join(call: &BlockingCall, id: GroupId, is_contended: bool) -> Arc<OnceLock<Decision>> {
@@ -163,6 +164,7 @@ async fn run_rounds(id @ (database, _, slot): GroupId) {
 }
 
 async fn run_round(id: GroupId, has_lock: bool) {
+    Path::RoundOfPops.count();
     let members = with_group(id, Group::admit);
     let (keys, mut demands) = distinct_keys(&members);
     let mut query = ask(Question::Peek, id, &keys).await;
@@ -170,7 +172,7 @@ async fn run_round(id: GroupId, has_lock: bool) {
     let first = counts_in(&query);
     let mut plan = Plan::new(&demands, &first, &first);
     // The keys that another shard's round is emptying have no count.
-    let is_contended = plan.skipped_keys.len() >= SKIPPED_KEYS_TO_HOLD
+    let is_contended = plan.skipped_keys.len() >= SKIPPED_KEYS_TO_HOLD.get()
         || !has_lock && plan.has_undecided() && !plan.has_takes();
     let holds = has_lock && !plan.skipped_keys.is_empty();
     with_group(id, |it| it.is_contended = is_contended);
@@ -209,6 +211,7 @@ async fn run_round(id: GroupId, has_lock: bool) {
 
 /// Keeps the members of later rounds from waiting for a slow leader.
 fn let_search_alone(id: GroupId) {
+    Path::RoundGivesUp.count();
     for member in with_group(id, |it| std::mem::take(&mut it.waiting)) {
         member.decide(Decision::SearchAlone);
     }
@@ -295,6 +298,7 @@ impl Group {
 
 impl Member {
     fn decide(&self, decision: Decision) {
+        debug_assert!(self.decision.get().is_none(), "a member gets one decision");
         self.decision.get_or_init(|| decision);
         with_messaging(|it, shard| shard.tasks().wake(it.blocked.waiters[self.waiter].task));
     }

@@ -14,6 +14,7 @@ use super::{rounds, waits};
 use crate::shard::features::messaging::with_messaging;
 use crate::shard::protocol::failure::{Cause, Reason, cause_of};
 use crate::shard::runtime::task_runner::with_shard;
+use crate::simulation::Path;
 
 /// A pop gives up a run whose elements have gone to other clients so often, so that it ends.
 const MISSES_PER_RUN_MAX: u8 = 2;
@@ -28,6 +29,7 @@ pub(super) async fn pop_by_priority(call: &mut BlockingCall) {
     if first_woken(call).is_none() && call.pops() && Box::pin(rounds::try_pop(call)).await {
         return;
     }
+    Path::PopByPriority.count();
     let mut misses = vec![0; call.runs.len()];
     // The runs with elements in the previous peek, and the one that it has chosen.
     let (mut filled, mut candidate) = (Vec::with_capacity(call.runs.len()), None);
@@ -72,6 +74,7 @@ pub(super) async fn pop_by_priority(call: &mut BlockingCall) {
         if !skipped.is_empty() {
             // A push may reach a skipped run before the claimed takes, so it needs another peek.
             place = Some(claim(call, run));
+            Path::PopBehindClaim.count();
             until_closed(call, &skipped).await;
         } else if is_confirmed {
             let claim = (peeks.count(index).is_some() || !call.pops()).then(|| claim(call, run));
@@ -178,6 +181,7 @@ fn claim(call: &BlockingCall, run: usize) -> ClaimId {
 /// Reads those of `runs` that may have entries. A run that may fail ends its batch, so that a
 /// consumer group is given no entries of later streams.
 pub(super) async fn read_streams(call: &mut BlockingCall, mut runs: Vec<usize>) {
+    Path::StreamsInSeveralSlots.count();
     // Only a take checks the command's options.
     if !call.runs.iter().any(KeyRun::is_woken) && may_take(call) {
         take(call, runs.remove(0), None).await;

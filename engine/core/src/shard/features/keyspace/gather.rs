@@ -30,12 +30,20 @@ use crate::shard::protocol::slot_request::encode_command;
 use crate::shard::protocol::write_reply;
 use crate::shard::runtime::call;
 use crate::shard::runtime::task_runner::with_shard;
+use crate::simulation::{Path, Threshold};
 
 /// Maximum slots queried at once. Each may send up to the whole remaining size budget.
 const SLOTS_IN_FLIGHT_MAX: usize = 4;
 
 /// Sources up to this size are fetched right away, without comparing the sizes of the slots.
-const SMALL_SOURCES_SIZE_MAX: TransferSize = TransferSize { elements: 512, bytes: 32 << 10 };
+const SMALL_SOURCES_SIZE_MAX: Threshold<TransferSize> = Threshold {
+    normal: TransferSize { elements: 512, bytes: 32 << 10 },
+    low: TransferSize { elements: 4, bytes: 32 << 10 },
+};
+
+/// A command that transfers more is left to a coordinator.
+const GATHERED_SIZE_MAX: Threshold<TransferSize> =
+    Threshold { normal: TransferSize::MAX, low: TransferSize { elements: 20, bytes: 256 } };
 
 /// A source is probed instead of fetched if it is this many times as large as the result can be.
 const PROBED_SIZE_FACTOR: i64 = 4;
@@ -60,13 +68,15 @@ pub(crate) async fn run(
 ) -> Result<Gathered, Failure> {
     // The command itself counts towards the size limit of the request.
     let own = TransferSize { elements: args.len(), bytes: args.iter().map(<[u8]>::len).sum() };
-    let budget = TransferSize::MAX.checked_sub(own);
+    let size_max = if can_page() { GATHERED_SIZE_MAX.get() } else { TransferSize::MAX };
+    let budget = size_max.checked_sub(own);
     let mut gather = Gather::new(command, locator, database, args, budget.unwrap_or(own));
     let result =
         if budget.is_some() { gather.run().await } else { Err(GatherError::NeedsCoordinator) };
     match result {
         Ok(reply) => Ok(Gathered::Reply(reply)),
         Err(GatherError::NeedsCoordinator) => {
+            Path::GatheringNeedsCoordinator.count();
             gather.look_up_unread_sources().await?;
             Ok(Gathered::NeedsCoordinator)
         }
@@ -182,6 +192,7 @@ impl<'a> Gather<'a> {
             && can_page()
         {
             self.probe(set, &parts).await?;
+            Path::ProbedSources.count();
         } else {
             self.fetch(parts, Wanted::Any).await?;
         }
@@ -339,7 +350,7 @@ impl<'a> Gather<'a> {
             _ if self.is_destination_a_source && part == self.executing_part => {
                 TransferSize { elements: 0, bytes: 0 }
             }
-            Wanted::Small => SMALL_SOURCES_SIZE_MAX,
+            Wanted::Small => SMALL_SOURCES_SIZE_MAX.get(),
             Wanted::Any => self.transfer_budget,
         };
         let mut keys = self.keys_of(part);
@@ -370,6 +381,7 @@ impl<'a> Gather<'a> {
     /// The request that runs the command at the home; it takes the fetched sources. It also stores
     /// the result if the destination is in that slot.
     fn execution_request(&mut self) -> SlotRequest<'static> {
+        Path::GatheredSources.count();
         let (home, args) = (self.source_arg_indices_by_slot[self.executing_part].0, self.args);
         let items = &std::mem::take(&mut self.sources_resp);
         let (sources, command) =

@@ -47,6 +47,7 @@ use crate::shard::protocol::step::{AttemptId, RunMode, Step};
 use crate::shard::replicas::local_slot::LocalSlot;
 use crate::shard::replicas::locks::SlotLocks;
 use crate::shard::replicas::scratch::RETAINED_REPLY_BYTES_MAX;
+use crate::simulation::Path;
 use execution::HotKeyWarning;
 use locks::{Decision, EmptyIntent, LockHolder, Locks, Release, locks_mut, unlock};
 use votes::{Durability, PendingVotes};
@@ -194,6 +195,7 @@ impl Participant<'_> {
             // A resolution can find the decision deleted after the intent was applied.
             Step::Abort(id) if self.is_publishing(id) => (Done, Durability::None),
             Step::Abort(id) => {
+                debug_assert!(!self.has_decision(id), "a committed attempt is never aborted");
                 self.abort(id);
                 (Done, Durability::None)
             }
@@ -269,6 +271,10 @@ impl Participant<'_> {
         Done
     }
 
+    fn has_decision(&self, id: AttemptId) -> bool {
+        Locks::of(&self.replicas.local_slots[self.slot_index]).is_some_and(|it| it.has_decision(id))
+    }
+
     /// Whether an attempt has ended here, and only waits for its messages.
     fn is_publishing(&mut self, id: AttemptId) -> bool {
         self.locks().holder(id).is_some_and(|holder| holder.release == Release::Pending)
@@ -307,6 +313,7 @@ impl Participant<'_> {
     /// Applies an attempt's writes, in one change with the decision for the `prepared` slots.
     fn commit(&mut self, holder: LockHolder, prepared: Vec<Slot>) -> Durability {
         let (id, active_at) = (holder.id, self.env.context.now.moment);
+        debug_assert!(!self.has_decision(id), "an attempt commits once");
         if prepared.is_empty() {
             self.apply_writes(holder, |_| {});
             return Durability::Committed;
@@ -448,6 +455,7 @@ impl Participants {
             }
             replicas.locked_slots.insert(slot);
             for id in abandoned {
+                Path::AbandonedLocks.count();
                 if unlock(replicas, slot_index, id).is_some_and(|it| it.release == Release::Pending)
                 {
                     env.context.uses_messaging = true;

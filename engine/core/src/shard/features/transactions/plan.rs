@@ -24,6 +24,7 @@ use crate::shard::context::Context;
 use crate::shard::context::settings::Atomicity;
 use crate::shard::env::ShardEnv;
 use crate::shard::slots::Slots;
+use crate::simulation::Path;
 
 /// `Run`, `Prepare` and `Commit`.
 const ROUNDS_ACROSS_SLOTS: usize = 3;
@@ -108,16 +109,20 @@ pub(crate) fn plan_exec(
     needs_task: bool,
 ) -> ExecPlan {
     if changes_libraries(queue) {
+        Path::ExecOfLibraries.count();
         return ExecPlan::Libraries;
     }
     let is_atomic = are_available(&env.context, listener_kind)
         && exec_needs_coordinator(&env.context, &mut slots.scripts, queue, watched)
         || listener_kind == ListenerKind::Cluster && spans_slots(queue, watched);
     if !is_atomic {
+        Path::ExecPerSlot.count();
         ExecPlan::PerSlot
     } else if !needs_task && can_exec_at_once((slots, env), (queue, watched), known) {
+        Path::ExecAtOnce.count();
         ExecPlan::AtOnce
     } else {
+        Path::ExecWithCoordinator.count();
         ExecPlan::Coordinator
     }
 }
@@ -146,18 +151,25 @@ pub(super) fn plan_attempt<'a>(
     program: &'a Program<'_>,
     earlier: &EarlierAttempts,
 ) -> AttemptPlan<'a> {
+    Path::ForwardedAttempt.count_if(coordinator.forwarded.is_some());
     let with_keys = program.commands.iter().copied().filter(|it| !is_publish(it));
     if !earlier.has_left_slot
         && let Some(slot) = shared_slot(&coordinator.locator, with_keys, program.watched)
         && coordinator.hot_slot_of_script(program).is_none()
     {
+        Path::AttemptInOneSlot.count();
         AttemptPlan::InOneSlot(slot)
     } else if !earlier.must_run_alone
         && let Some(slot) = coordinator.slot_to_submit_to(program, &earlier.contended_slots)
     {
+        Path::AttemptAtLeader.count();
         AttemptPlan::AtLeader(slot)
+    } else if let Some(copies) = on_copies::Plan::of(&program.commands) {
+        Path::AttemptOnCopies.count();
+        AttemptPlan::OnCopies(copies)
     } else {
-        on_copies::Plan::of(&program.commands).map_or(AttemptPlan::InSlots, AttemptPlan::OnCopies)
+        Path::AttemptInSlots.count();
+        AttemptPlan::InSlots
     }
 }
 

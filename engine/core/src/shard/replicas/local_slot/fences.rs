@@ -5,6 +5,7 @@ use piccolo_schema::limits::ORDINARY_BYTES_MAX;
 use piccolo_schema::time::Moment;
 
 use crate::shard::mesh::work::{DEADLINE, RequestingShard, SlotWorkRequest};
+use crate::simulation::Path;
 
 /// The fences of one slot: at most one for each requesting shard.
 #[derive(Debug, Default)]
@@ -39,6 +40,7 @@ impl Fences {
         };
         let fence = &mut self.0[at];
         if work.head.redirect_round < fence.accepted_redirect_round_min {
+            Path::RedirectByFence.count();
             return true;
         }
         fence.is_active_on_link[link_index_of(work)] = false;
@@ -51,6 +53,7 @@ impl Fences {
     /// Records that `work` was redirected: raises or renews its requester's fence, which then
     /// redirects every request of that round or an earlier one.
     pub(super) fn raise(&mut self, work: &SlotWorkRequest<'_>, now: Moment) {
+        Path::Redirect.count();
         let fences = &mut self.0;
         let (source, accepted_redirect_round_min) =
             (work.head.source, work.head.redirect_round.wrapping_add(1));

@@ -12,6 +12,7 @@ use piccolo_schema::time::Moment;
 use super::lock_queue::LockQueue;
 use crate::shard::mesh::work::{Requester, SlotRequestHeader, SlotWorkRequest};
 use crate::shard::protocol::step::AttemptId;
+use crate::simulation::Path;
 
 /// Limit on the bytes of requests that a slot holds. A single request may exceed it; further
 /// requests are refused.
@@ -88,6 +89,7 @@ impl RequestQueue {
         requester: Requester,
         queueing: Queueing,
     ) -> bool {
+        Path::HeldRequest.count();
         if !self.is_empty() && self.bytes + work.body.len() > SLOT_HELD_BYTES_MAX {
             return false;
         }
@@ -161,6 +163,10 @@ impl RequestQueue {
             self.requests.push_back(HeldRequest { number: self.last_number, ..next });
             self.lock_steps = Some(steps);
         }
+        debug_assert!(
+            !self.is_empty() || self.bytes == 0 && self.lock_steps.is_none(),
+            "no `Lock` step waits behind an empty queue"
+        );
         Some(request)
     }
 

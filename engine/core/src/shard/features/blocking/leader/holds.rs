@@ -40,6 +40,7 @@ impl HeldKeys {
     pub(super) fn release(&mut self, keys: &[HeldKey]) {
         self.changed_slots.extend(keys.first().map(|(slot, _)| *slot));
         for key in keys {
+            debug_assert!(self.counts.contains_key(key), "only held keys are released");
             if let Some(count @ 2..) = self.counts.remove(key) {
                 self.counts.insert(*key, count - 1);
             }
@@ -47,11 +48,13 @@ impl HeldKeys {
     }
 
     pub(super) fn hold_slots(&mut self, slots: &BTreeSet<Slot>) {
+        debug_assert!(self.whole_slots.is_disjoint(slots), "one round at a time holds a slot");
         self.changed_slots.extend(slots);
         self.whole_slots.extend(slots);
     }
 
     pub(super) fn release_slots(&mut self, slots: &BTreeSet<Slot>) {
+        debug_assert!(self.whole_slots.is_superset(slots), "only held slots are released");
         self.changed_slots.extend(slots);
         for slot in slots {
             self.whole_slots.remove(slot);
@@ -61,6 +64,10 @@ impl HeldKeys {
     /// Whether [`update_slots`] has something to do.
     pub(crate) fn has_changed(&self) -> bool {
         !self.changed_slots.is_empty()
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.counts.is_empty() && self.whole_slots.is_empty()
     }
 
     fn has_key_in(&self, slot: Slot) -> bool {

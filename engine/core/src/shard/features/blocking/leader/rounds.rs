@@ -38,6 +38,10 @@ enum Resource {
 }
 
 impl RoundRequests {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.all.is_empty() && self.lock_queues.is_empty()
+    }
+
     /// Returns whether the request has its resource now.
     fn insert(
         &mut self,

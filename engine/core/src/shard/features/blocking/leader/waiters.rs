@@ -23,6 +23,7 @@ use super::holds::{HeldKey, HeldKeys};
 use crate::shard::features::messaging::leader::{KeyId, RequestKey};
 use crate::shard::mesh::work::{Requester, SlotRequestHeader, SlotWorkRequest};
 use crate::shard::protocol::step::AttemptId;
+use crate::simulation::Path;
 
 /// How long elements stay reserved for a woken waiter. Then the next waiter is woken too.
 const RESERVATION_TIME: Duration = Duration::from_millis(100);
@@ -121,6 +122,10 @@ pub(crate) struct Waiters {
 }
 
 impl Waiters {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.all.is_empty() && self.queues.is_empty() && self.deferred_takes.is_empty()
+    }
+
     /// The requests that wait for a key in this range, and are not woken.
     pub(crate) fn requests_in(&self, keys: RangeInclusive<KeyId>) -> Vec<RequestKey> {
         let queues = self.queues_by_key.range(keys).flat_map(|(_, queues)| queues);
@@ -218,6 +223,7 @@ impl Waiters {
     }
 
     fn remove_queue(&mut self, index: usize) {
+        debug_assert_eq!(self.queues[index].reserved, 0, "only woken waiters reserve elements");
         self.set_timer(index, None);
         let Queue { id, awaited, .. } = self.queues.remove(index);
         let others = self.queues_by_key.entry(id).or_default();
@@ -266,6 +272,7 @@ impl Waiters {
     ) -> bool {
         let must_wait = self.is_behind_another(index) && !self.deferred_takes.contains_key(&index);
         if must_wait {
+            Path::DeferredTake.count();
             let take = DeferredTake { head: work.head, body: work.body.to_vec(), requester };
             self.deferred_takes.insert(index, take);
             self.all[index].needs_renewal = true;
@@ -409,6 +416,7 @@ impl Waiters {
             let Waiter { queues, held_keys, .. } = &self.all[*index];
             queues.len() == 1 && held_keys[..] == [(key.id.0, key.id.2)]
         })?;
+        Path::PopInBatch.count();
         self.batches.insert(index, (batch, true));
         self.hold_keys(index, queue);
         Some(self.reserve(index, queue, available, now))
@@ -449,6 +457,7 @@ impl Waiters {
 
     /// Reserves elements for a waiter that has left `queue`, and takes it out of its other queues.
     fn reserve(&mut self, index: usize, queue: usize, available: usize, now: Moment) -> RequestKey {
+        debug_assert!(self.all[index].reserved_until.is_none(), "a waiter is woken once");
         let (waiter, Queue { reserved, woken, .. }) =
             (&mut self.all[index], &mut self.queues[queue]);
         let left = if available == usize::MAX { 0 } else { available - *reserved };

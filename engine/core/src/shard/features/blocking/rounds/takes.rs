@@ -29,6 +29,7 @@ use crate::shard::protocol::fields::TakeMode;
 use crate::shard::protocol::internal::Internal;
 use crate::shard::runtime::task_runner::with_shard;
 use crate::shard::runtime::{call, task, wait};
+use crate::simulation::Path;
 
 /// One member's take, which its task shares with that of the round.
 #[derive(Debug)]
@@ -72,6 +73,7 @@ impl Assignment {
         let may_reply = self.may_reply.get() == Some(&true);
         match answer.as_ref().and_then(|it| it.as_deref().ok()).map(TakeAnswer::parse) {
             Some(TakeAnswer::Found { expiry, reply }) if !may_reply => {
+                Path::RoundUndoesPop.count();
                 let popped = Popped::new(&call.blocking, self.slot, call.database, expiry, reply);
                 with_messaging(|it, shard| it.blocked.returns.queue(shard.tasks(), popped));
                 answer = None;
@@ -174,6 +176,7 @@ impl Takes {
     /// Lets the members reply in turn, as the keys that they skip are found empty. Returns when the
     /// hold may end.
     pub(super) async fn confirm(&self, skipped: Vec<SkippedKey>) {
+        Path::RoundWithHold.count();
         let answers = send_peeks(&skipped);
         let mut peeks = skipped.iter().zip(&*answers).peekable();
         let mut ended_count = 0;

@@ -22,6 +22,7 @@ use crate::shard::protocol::step::{
 };
 use crate::shard::runtime::task_runner::with_shard;
 use crate::shard::runtime::{call, task, wait};
+use parallel_commit::Staging;
 use renewal::Renewal;
 
 /// The time between two renewals of the locks of a long attempt.
@@ -124,7 +125,7 @@ pub(super) struct Attempt {
     pub(super) commit_deadline: Option<Moment>,
     /// Its client's reply waits until every slot has applied the writes.
     pub(super) awaits_apply: bool,
-    staging: parallel_commit::Staging,
+    staging: Staging,
 }
 
 impl Attempt {
@@ -138,6 +139,10 @@ impl Attempt {
         &mut self,
         slots: &BTreeSet<Slot>,
     ) -> Result<(), AttemptError> {
+        debug_assert!(
+            slots.first().is_none_or(|first| self.participants.range(first..).next().is_none()),
+            "an attempt waits for slots in ascending order"
+        );
         for &slot in slots {
             self.renew_locks_if_due().await?;
             self.participants.entry(slot).or_default().step_count = 1;
@@ -187,6 +192,7 @@ impl Attempt {
         mode: RunMode,
         format: ReplyFormat,
     ) -> Result<Vec<Vec<u8>>, AttemptError> {
+        debug_assert_eq!(self.staging, Staging::NotTried, "no command runs after the first vote");
         self.begin_round().await?;
         let time = self.time.as_ref().filter(|_| mode != RunMode::Unlocked).map(|it| it.time);
         let (slots, mut steps) =
@@ -321,6 +327,10 @@ impl Attempt {
 
     /// The requests that send `step` to all of its slots.
     fn requests(&self, step: &Step<'_>) -> Vec<SlotRequest<'static>> {
+        debug_assert!(
+            !matches!((step, &self.staging), (Step::Abort(_), Staging::Committed { .. })),
+            "a committed attempt is never aborted"
+        );
         self.participants.keys().map(|slot| step.to(*slot, Database::FIRST)).collect()
     }
 }

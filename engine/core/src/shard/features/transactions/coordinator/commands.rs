@@ -45,6 +45,7 @@ use crate::shard::runtime::task::{Event, OnDisconnect, Progress, Task};
 use crate::shard::runtime::task_runner::with_shard;
 use crate::shard::runtime::{task, wait};
 use crate::shard::slots::subscriber_lookups::NOT_COUNTED_ERROR;
+use crate::simulation::{Path, Threshold};
 use deferred::DeferredCalls;
 
 /// How long a script may hold locks. Its CPU time has a limit of its own.
@@ -55,7 +56,7 @@ const SCRIPT_DURATION_ERROR: &str = "LIMIT Script aborted: with keys in several 
 const KILLABLE_AFTER: Duration = Duration::from_secs(1);
 
 /// After this many calls, it is worth finding out which replies a script ignores.
-const CALLS_BEFORE_DEFERRING: usize = 16;
+const CALLS_BEFORE_DEFERRING: Threshold = Threshold { normal: 16, low: 1 };
 /// A script that has called SCAN this often is likely to scan all keys while it holds locks. Its
 /// further pages have at least [`LONG_SCAN_PAGE_KEYS`] keys, since COUNT is only a hint.
 const LONG_SCAN_CALLS_MIN: usize = 32;
@@ -135,7 +136,7 @@ impl Call<'_> {
             }
             let attempt = &mut *self.attempt;
             call_count += 1;
-            if call_count > CALLS_BEFORE_DEFERRING
+            if call_count > CALLS_BEFORE_DEFERRING.get()
                 && ignores_memory
                 && deferred::cannot_fail(command, &args)
                 && script.ignores_replies_of(command, &self.args)
@@ -250,6 +251,7 @@ impl Call<'_> {
 
     /// Runs ZRANGESTORE or a geo search whose result is too large for one message.
     async fn store_large_selection(&mut self) -> Outcome {
+        Path::LargeSelection.count();
         let Self { command, args, .. } = *self;
         let destination = gathering::destination(command, &args);
         let sources = command.keys(&args).filter(|index| Some(*index) != destination);
@@ -334,7 +336,7 @@ impl Call<'_> {
     async fn rename(&mut self, replaces: bool) -> Outcome {
         let (from, to) = (self.args.get(1), self.args.get(2));
         let is_taken = !replaces && self.exists(to).await?;
-        let bytes_max = if is_taken { 0 } else { MESSAGE_BYTES };
+        let bytes_max = if is_taken { 0 } else { MESSAGE_BYTES.get() };
         let source = self.values().open_one(from, bytes_max, Lookup::Uncounted).await?;
         if !source.exists() {
             return Ok(self.run_on_copies(&mut self.empty_copies()));
@@ -371,7 +373,7 @@ impl Call<'_> {
             return Ok(b":0\r\n".into());
         }
         self.database = source_database;
-        let source = self.values().open_one(from, MESSAGE_BYTES, Lookup::Counted).await?;
+        let source = self.values().open_one(from, MESSAGE_BYTES.get(), Lookup::Counted).await?;
         if !source.exists() {
             return Ok(b":0\r\n".into());
         }
@@ -477,6 +479,7 @@ impl Call<'_> {
 
     /// Runs JSON.MSET across slots. A dry run locks the keys, and finds any error.
     async fn write_all_or_nothing(&mut self) -> Outcome {
+        Path::JsonMultiSet.count();
         let args = self.args;
         let by_slot = self.arguments_by_slot(&args);
         let requests = |call: &Self| {

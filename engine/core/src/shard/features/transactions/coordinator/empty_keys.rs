@@ -17,9 +17,10 @@ use super::attempt::AttemptError;
 use crate::shard::features::transactions::queue::QueuedCommand;
 use crate::shard::protocol::encode_command;
 use crate::shard::runtime::shard_query::ShardQuery;
+use crate::simulation::{Path, Threshold};
 
 /// For fewer keys, the locks cost less than two further round trips.
-const KEYS_MIN: usize = 8;
+const KEYS_MIN: Threshold = Threshold { normal: 8, low: 2 };
 /// After conflicts in more slots, the next attempt locks all keys.
 const CONTENDED_SLOTS_MAX: usize = 8;
 
@@ -44,7 +45,7 @@ impl<'a> EmptyKeys<'a> {
             matches!(queued.command.cross_slot(), Some(FirstNonEmpty | ReadStreams))
                 && contended.len() <= CONTENDED_SLOTS_MAX
                 && queued.with_args(|args| {
-                    queued.command.keys(args).count() >= KEYS_MIN
+                    queued.command.keys(args).count() >= KEYS_MIN.get()
                         && (pops(queued) || Blocking::parse(queued.command, args).is_some())
                 });
         is_worthwhile.then_some(queued)
@@ -79,6 +80,7 @@ impl<'a> EmptyKeys<'a> {
 
     /// Fails with the slots that may have changed.
     pub(super) async fn confirm(&self) -> Result<(), AttemptError> {
+        Path::SkippedEmptyKeys.count();
         let query = check(Question::ConfirmEmpty, self.whole, &self.keys).await;
         let changed = (0..self.keys.len()).filter(|at| query.version(*at) != self.versions[*at]);
         let slots: Vec<_> = changed.map(|at| self.keys[at].1).collect();

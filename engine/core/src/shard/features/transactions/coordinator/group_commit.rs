@@ -16,6 +16,7 @@ use crate::shard::features::transactions::member::{BATCH_BYTES_MAX, BATCH_MEMBER
 use crate::shard::runtime::forwarding::direct::leader_of;
 use crate::shard::runtime::task_runner::with_shard;
 use crate::shard::runtime::{call, task, wait};
+use crate::simulation::Path;
 
 /// Starts the task that runs the batches of a slot until its queue is empty.
 #[cold]
@@ -92,9 +93,9 @@ impl Runner {
         submissions: &[Submission],
         replies: &[Vec<u8>],
     ) {
-        coordinator.gauges.hot_slot_batches.count(replies.len());
+        coordinator.gauges.hot_slot_batches.count(Path::HotSlotBatch, replies.len());
         let scripts = batch.members.iter().filter(|it| it.script().is_some());
-        coordinator.gauges.script_batches.count(scripts.count());
+        coordinator.gauges.script_batches.count(Path::ScriptBatch, scripts.count());
         let has_company = submissions.len() > 1 || queues.count(self.slot) > 0;
         let gives_way = coordinator.hasher.hash(&coordinator.ids.next().0).is_multiple_of(2);
         let (others, keeps_own) = hot_slots(batch, self.slot, has_company, gives_way);

@@ -20,9 +20,10 @@ use crate::shard::protocol::fields::List;
 use crate::shard::protocol::internal::Internal;
 use crate::shard::protocol::{SlotRequest, write_reply};
 use crate::shard::runtime::wait;
+use crate::simulation::Threshold;
 
 /// Copies are used from this many commands that transfer values, for each key.
-const TRANSFERS_PER_KEY_MIN: usize = 4;
+const TRANSFERS_PER_KEY_MIN: Threshold = Threshold { normal: 4, low: 1 };
 
 /// The shard serves other clients after commands on values of this total size.
 const TURN_BYTES_MAX: usize = 64 << 10;
@@ -39,7 +40,7 @@ impl<'a> Plan<'a> {
     pub(crate) fn of(commands: &'a [&'a QueuedCommand]) -> Option<Self> {
         let database = commands.first()?.database;
         let transfers = commands.iter().copied().filter(|it| transfers_values(it));
-        let keys_max = transfers.clone().count() / TRANSFERS_PER_KEY_MIN;
+        let keys_max = transfers.clone().count() / TRANSFERS_PER_KEY_MIN.get();
         if keys_max == 0 {
             return None;
         }

@@ -26,6 +26,7 @@ use crate::shard::runtime::task::{OnDisconnect, Task};
 use crate::shard::runtime::task_runner::{with_clients, with_shard};
 use crate::shard::runtime::{call, task, wait};
 use crate::shard::transport::ConnectionId;
+use crate::simulation::Path;
 
 /// The task that runs a connection's members until none is left.
 pub(in crate::shard::features::transactions) fn task(client: ConnectionId) -> Task {
@@ -147,7 +148,7 @@ impl Runner {
             Outcome::Rejected(at, _) => return self.failed_slots.extend(batch.members[at].slots()),
             Outcome::Committed(replies) => {
                 coordinator.gauges.committed.add(count_across_slots);
-                coordinator.gauges.pipeline_batches.count(count);
+                coordinator.gauges.pipeline_batches.count(Path::PipelineBatch, count);
                 replies.into_iter().map(Ok).collect()
             }
             Outcome::Unknown(error) => {
@@ -195,7 +196,7 @@ impl Runner {
                 answered_count += 1;
             }
         }
-        coordinator.gauges.sequences.count(answered_count);
+        coordinator.gauges.sequences.count(Path::PipelineSequence, answered_count);
         let base = if answered_count < count { answered_count } else { self.sequence_members_max };
         self.sequence_members_max = (2 * base).clamp(1, BATCH_MEMBERS_MAX);
         unanswered.into_iter().flatten().rev().for_each(|it| self.members.push_front(it));
@@ -205,6 +206,7 @@ impl Runner {
     }
 
     async fn run_across_slots(&mut self, coordinator: &Coordinator, one: &PipelinedMember) {
+        Path::PipelineMemberAlone.count();
         let (commands, is_exec) =
             (one.member.commands.iter().collect(), one.member.script().is_none());
         let program = Program { commands, watched: &[], is_exec };

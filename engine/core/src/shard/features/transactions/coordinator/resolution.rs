@@ -10,12 +10,14 @@ use crate::shard::features::transactions::leader::Unresolved;
 use crate::shard::protocol::step::{AttemptId, Step, StepAnswer};
 use crate::shard::protocol::{SlotRequest, message};
 use crate::shard::runtime::call;
+use crate::simulation::Path;
 
 impl Unresolved {
     /// Asks for the attempt's outcome, and acts on it. The slot repeats this if it fails.
     pub(crate) async fn resolve(self) {
         match self {
             Self::Intent { id, slot, decision_slot } => {
+                Path::ResolvedIntent.count();
                 match send(Step::Status(id), decision_slot).await {
                     Some(StepAnswer::Done) => _ = send(Step::Apply(id), slot).await,
                     Some(StepAnswer::Lost) => _ = send(Step::Abort(id), slot).await,
@@ -23,6 +25,7 @@ impl Unresolved {
                 }
             }
             Self::Staged { id, slot, other_slots } => {
+                Path::ResolvedStagedIntent.count();
                 let checks = other_slots.iter().map(|it| request(id, CommitStep::Check, *it));
                 let answers: Vec<_> =
                     call_steps(checks.collect()).await.map(|it| Some(it.ok()?.0)).collect();
@@ -33,6 +36,7 @@ impl Unresolved {
                 }
             }
             Self::Decision { id, slot, prepared } => {
+                Path::ResolvedDecision.count();
                 // The answer waits until the decision is committed and durable.
                 if send(Step::Status(id), slot).await == Some(StepAnswer::Done) {
                     apply_intents_and_forget(id, slot, prepared).await;

@@ -24,6 +24,7 @@ use crate::shard::protocol::slot_request::is_error;
 use crate::shard::protocol::step::{ReplyFormat, RunMode};
 use crate::shard::runtime::task_runner::with_shard;
 use crate::shard::runtime::{task, wait};
+use crate::simulation::Threshold;
 pub(super) use part::Value;
 pub(super) use reads::{Lookup, Pages, pack_names};
 pub(super) use writes::{NEW_KEY, STRING_SET};
@@ -35,11 +36,12 @@ pub(super) const FORMAT: ReplyFormat = ReplyFormat { resp3: false, is_for_script
 const SLOTS_AT_ONCE: usize = 32;
 
 /// A collection up to this size is read along with its type and length.
-pub(super) const SMALL_COLLECTION_BYTES: usize = PACKED_BYTES_MAX;
+pub(super) const SMALL_COLLECTION_BYTES: Threshold =
+    Threshold { normal: PACKED_BYTES_MAX, low: 24 };
 /// The size of a page of elements. With one more element of any size, it still fits in a frame.
-pub(super) const PAGE_BYTES: usize = 192 << 10;
+pub(super) const PAGE_BYTES: Threshold = Threshold { normal: 192 << 10, low: 32 };
 /// The size of a page of a string, and of a value that is moved in one message.
-pub(super) const MESSAGE_BYTES: usize = 2 << 20;
+pub(super) const MESSAGE_BYTES: Threshold = Threshold { normal: 2 << 20, low: 32 };
 
 /// The shard serves other clients after a command has processed this much.
 const TURN_BYTES: usize = 128 << 10;

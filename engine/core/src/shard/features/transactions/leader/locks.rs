@@ -4,6 +4,7 @@ use std::any::Any;
 use std::collections::BTreeSet;
 
 use piccolo_command::footprint::Footprint;
+use piccolo_schema::database::Database;
 use piccolo_schema::ids::{Slot, Version};
 use piccolo_schema::time::{Moment, UnixMillis};
 use piccolo_store::keyspace::{KeyEvent, Lookups};
@@ -158,6 +159,18 @@ impl LockHolder {
         }
     }
 
+    fn shares_lock_with(&self, other: &Self) -> bool {
+        self.has_locked(&other.footprint()) && other.has_locked(&self.footprint())
+    }
+
+    fn has_locked_its_writes(&self) -> bool {
+        let mut rest = &self.writes.records[..];
+        self.locks_whole_slot
+            || std::iter::from_fn(|| records::take_next(&mut rest).ok()?)
+                .filter(|(database, _)| *database != Database::SYSTEM)
+                .all(|(_, record)| record.key().is_some_and(|key| self.keys.contains(key)))
+    }
+
     pub(crate) fn is_staged(&self) -> bool {
         !self.staged_slots.is_empty()
     }
@@ -252,8 +265,11 @@ pub(crate) fn unlock(
     slot_index: usize,
     id: AttemptId,
 ) -> Option<LockHolder> {
-    let mut holder =
-        locks_mut(replicas, slot_index).holders.extract_if(.., |it| it.id == id).next()?;
+    let holders = &mut locks_mut(replicas, slot_index).holders;
+    let mut holder = holders.extract_if(.., |it| it.id == id).next()?;
+    debug_assert!(holders.iter().all(|it| it.id != id), "an attempt has one holder in a slot");
+    debug_assert!(!holders.iter().any(|it| it.shares_lock_with(&holder)), "locks are exclusive");
+    debug_assert!(holder.has_locked_its_writes(), "an attempt writes only keys that it has locked");
     holder.writes.drop_copies();
     replicas.on_unlocked(slot_index);
     Some(holder)

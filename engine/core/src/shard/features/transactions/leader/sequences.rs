@@ -27,6 +27,7 @@ impl Sequences {
         now: Moment,
         deadline: Moment,
     ) {
+        debug_assert!(self.is_next(position), "the steps of a sequence run in order");
         let SequencePosition { id, index, count } = position;
         if index + 1 < count && self.0.len() < SEQUENCES_MAX {
             self.0.entry(id).or_insert((0, now + deadline.since(now) / 2)).0 = index + 1;

@@ -13,6 +13,7 @@ use crate::shard::protocol::failure::{Cause, Failure};
 use crate::shard::protocol::step::{Step, StepAnswer};
 use crate::shard::runtime::task_runner::with_shard;
 use crate::shard::runtime::{call, task};
+use crate::simulation::Path;
 
 /// How long an attempt waits for votes that are not durable yet, such as a large intent.
 pub(super) const PREPARE_TIME_MAX: Duration = Duration::from_secs(30);
@@ -59,6 +60,7 @@ impl Attempt {
         }
         self.collect_votes(votes, decision_slot).await?;
         let Some(slot) = decision_slot else { return Ok(()) };
+        Path::SerialCommit.count_if(!prepared.is_empty());
         let step_count = self.participants[&slot].step_count;
         let commit = Step::Commit { id, step_count, prepared };
         call::set_deadline(self.commit_deadline);

@@ -18,6 +18,7 @@ use crate::shard::protocol::step::{Step, StepAnswer};
 use crate::shard::runtime::io::ShardIo;
 use crate::shard::runtime::task_runner::with_shard;
 use crate::shard::runtime::{call, task};
+use crate::simulation::Path;
 
 /// With more slots, the additional steps take longer than the fsyncs that they save.
 const SLOTS_MAX: usize = 1024;
@@ -40,6 +41,7 @@ pub(super) enum Staging {
 impl Attempt {
     /// Sets [`Attempt::staging`]. After any error but `Unknown`, the attempt can never commit.
     pub(super) async fn try_parallel_commit(&mut self) -> Result<(), AttemptError> {
+        debug_assert_eq!(self.staging, Staging::NotTried, "`Stage` is never repeated");
         let (Some(decision_slot), written) = self.decision_and_prepared_slots() else {
             return Ok(());
         };
@@ -60,6 +62,7 @@ impl Attempt {
             Err(error) => return self.cancel(decision_slot, error).await,
         };
         self.staging = Staging::Committed { unsynced };
+        Path::ParallelCommit.count();
         Ok(())
     }
 
@@ -141,6 +144,7 @@ impl Attempt {
         decision_slot: Slot,
         error: AttemptError,
     ) -> Result<(), AttemptError> {
+        Path::CanceledCommit.count();
         call::set_deadline(self.commit_deadline);
         match StepAnswer::decode(
             call::slot(request(self.id, CommitStep::Cancel, decision_slot)).await,

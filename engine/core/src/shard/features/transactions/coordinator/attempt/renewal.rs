@@ -14,9 +14,10 @@ use crate::shard::features::transactions::coordinator::all_support;
 use crate::shard::protocol::step::{AttemptId, ReplyFormat};
 use crate::shard::runtime::task_runner::with_shard;
 use crate::shard::runtime::{call, task, wait};
+use crate::simulation::{Path, Threshold};
 
 /// With fewer slots, a step to each of them is cheap enough.
-const SLOTS_MIN: usize = 128;
+const SLOTS_MIN: Threshold = Threshold { normal: 128, low: 4 };
 /// Less than the time after which each prepared slot would ask for the decision.
 const INTERVAL: Duration = Duration::from_millis(200);
 
@@ -31,12 +32,14 @@ impl Renewal {
     pub(super) fn start(id: AttemptId, slot_count: usize, format: ReplyFormat) -> Option<Self> {
         let allows_long_replies = format.is_for_script
             && with_shard(|shard| shard.slots.scripts.memory_limit > ScriptMemoryLimit::default());
-        ((slot_count >= SLOTS_MIN || allows_long_replies) && all_support(RELEASE_0_5)).then(|| {
-            let alive = Arc::new(());
-            let renewal = Arc::downgrade(&alive);
-            with_shard(|shard| shard.tasks().spawn(move || renew_periodically(id, renewal)));
-            Self { _alive: alive }
-        })
+        ((slot_count >= SLOTS_MIN.get() || allows_long_replies) && all_support(RELEASE_0_5)).then(
+            || {
+                let alive = Arc::new(());
+                let renewal = Arc::downgrade(&alive);
+                with_shard(|shard| shard.tasks().spawn(move || renew_periodically(id, renewal)));
+                Self { _alive: alive }
+            },
+        )
     }
 }
 
@@ -48,6 +51,7 @@ async fn renew_periodically(id: AttemptId, renewal: Weak<()>) {
             continue;
         }
         due_at = task::now().moment + INTERVAL;
+        Path::LockRenewal.count();
         let shards = with_shard(|shard| shard.reachable_shards());
         call::shards(&shards, &ShardMessage::RenewLocks(id.0).encode(), due_at, |_, _| {}).await;
     }

@@ -13,9 +13,10 @@ use crate::shard::features::transactions::coordinator::attempt::{Attempt, Attemp
 use crate::shard::protocol::failure::Failure;
 use crate::shard::protocol::slot_request::{SlotRequest, encode_command, is_error};
 use crate::shard::protocol::step::{ReplyFormat, RunMode};
+use crate::simulation::{Path, Threshold};
 
 /// The most calls in one round, during which the shard serves no other client.
-const CALLS_MAX: usize = 256;
+const CALLS_MAX: Threshold = Threshold { normal: 256, low: 3 };
 /// The longest key or value of a deferred call. No limit on sizes is lower.
 const WORD_BYTES_MAX: usize = 1024;
 
@@ -46,7 +47,7 @@ impl DeferredCalls {
         let command = encode_command(&args.iter().collect::<Vec<_>>());
         self.commands.entry((slot, database)).or_default().extend(command);
         self.count += 1;
-        self.count == CALLS_MAX
+        self.count == CALLS_MAX.get()
     }
 
     /// Runs the calls in one round.
@@ -54,6 +55,7 @@ impl DeferredCalls {
         if self.count == 0 {
             return Ok(());
         }
+        Path::DeferredCalls.count();
         let request = |((slot, database), body): (_, Vec<u8>)| SlotRequest {
             kind: RequestKind::Unit,
             ..SlotRequest::command(slot, database, false, body.into())

@@ -14,15 +14,17 @@ use crate::shard::features::transactions::coordinator::attempt::AttemptError;
 use crate::shard::features::transactions::coordinator::values::{
     Lookup, PAGE_BYTES, Pages, SMALL_COLLECTION_BYTES, Value, Values, pack_names,
 };
+use crate::simulation::Path;
 
 /// A source with its number among the command's sources.
 type Source<'a> = (usize, &'a Value);
 
 impl Call<'_> {
     pub(super) async fn combine_sets(&mut self, set: &SetCommand, lookup: Lookup) -> Outcome {
+        Path::SetOperation.count();
         let Self { command, args, format, .. } = *self;
         let keys: Vec<_> = set.sources.clone().map(|index| args.get(index)).collect();
-        let opened = self.values().open(&keys, SMALL_COLLECTION_BYTES, lookup).await?;
+        let opened = self.values().open(&keys, SMALL_COLLECTION_BYTES.get(), lookup).await?;
         let mut sources: Vec<Source<'_>> = opened.iter().enumerate().collect();
         for (_, source) in &sources {
             if !source.exists() {
@@ -144,11 +146,12 @@ impl Combination<'_> {
         target: Source<'_>,
         others: &[Source<'_>],
     ) -> Result<usize, AttemptError> {
+        Path::SetEditedInPlace.count();
         let (set, members) = (self.set, self.union(others).await?);
         let (mut len, mut next) = (target.1.part.len, Some(0));
         while let Some(cursor) = next {
             let page;
-            (page, next) = members.read().dump_page(cursor, PAGE_BYTES);
+            (page, next) = members.read().dump_page(cursor, PAGE_BYTES.get());
             let (mut rest, mut elements) = (PackedElements(&page), Vec::new());
             while let Some(Operation::Set(element)) = Operation::read(set.kind, &mut rest) {
                 elements.push(element);

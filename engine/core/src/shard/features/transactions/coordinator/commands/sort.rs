@@ -16,16 +16,19 @@ use crate::shard::protocol::fields::{Encoded, Sources};
 use crate::shard::protocol::internal::Internal;
 use crate::shard::protocol::step::RunMode;
 use crate::shard::protocol::{encode_command, error_reply, with_args, write_reply};
+use crate::simulation::{Path, Threshold};
 
 /// So many lookups are grouped by slot, and so many elements are added to a result in one turn.
 const BATCH_LEN: usize = 32 << 10;
 /// A longer value that a pattern names takes a second round.
-const SMALL_VALUE_BYTES: usize = 1 << 10;
+const SMALL_VALUE_BYTES: Threshold = Threshold { normal: 1 << 10, low: 1 };
 
 impl Call<'_> {
     pub(super) async fn sort(&mut self, lookup: Lookup) -> Outcome {
+        Path::Sort.count();
         let Self { command, args, format, .. } = *self;
-        let source = self.values().open_one(args.get(1), SMALL_COLLECTION_BYTES, lookup).await?;
+        let source =
+            self.values().open_one(args.get(1), SMALL_COLLECTION_BYTES.get(), lookup).await?;
         let layout = source.collection_type().map_or(Kind::List, CollectionType::layout);
         let sorting = Sorting::new(&args, layout, format.is_for_script);
         let mut sorting = match (self.find_error(std::slice::from_ref(&source)), sorting) {
@@ -35,6 +38,7 @@ impl Call<'_> {
         let selected = self.select_in_slot(&source, &sorting).await?;
         let mut values = self.values();
         if let Some(elements) = selected {
+            Path::SortInSourceSlot.count();
             sorting.set_selected(elements);
         } else {
             sorting.set_source(values.load(Pages::of(&source)).await?.read());
@@ -125,5 +129,5 @@ async fn look_up(values: &mut Values<'_>, sorting: &mut Sorting<'_>) -> Result<(
 
 fn read_of((key, field): &SortLookup<'_>) -> ValueRead {
     let selection = field.map_or(Selection::Whole, |field| Selection::Named(pack_names([field])));
-    ValueRead::new(key, selection, SMALL_VALUE_BYTES)
+    ValueRead::new(key, selection, SMALL_VALUE_BYTES.get())
 }

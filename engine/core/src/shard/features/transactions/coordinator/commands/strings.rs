@@ -10,19 +10,21 @@ use crate::shard::features::transactions::coordinator::values::{
     Lookup, MESSAGE_BYTES, STRING_SET, Value, Values,
 };
 use crate::shard::protocol::slot_request::is_error;
+use crate::simulation::{Path, Threshold};
 
 /// The first round reads strings up to this size, which includes every HyperLogLog.
-const SMALL_STRING_BYTES: usize = 16 << 10;
+const SMALL_STRING_BYTES: Threshold = Threshold { normal: 16 << 10, low: 8 };
 
 impl Call<'_> {
     /// Reads only those bytes of the sources that can change the destination.
     pub(super) async fn bitop(&mut self) -> Outcome {
+        Path::Bitop.count();
         let args = self.args;
         let Some(operation) = BitOperation::parse(args.get(1)) else {
             return Ok(self.run_on_copies(&mut self.empty_copies()));
         };
         let (key, keys) = (args.get(2), args.iter().skip(3).collect::<Vec<_>>());
-        let sources = self.values().open(&keys, SMALL_STRING_BYTES, Lookup::Counted).await?;
+        let sources = self.values().open(&keys, SMALL_STRING_BYTES.get(), Lookup::Counted).await?;
         if let Some(error) = self.find_error(&sources) {
             return Ok(error);
         }
@@ -38,6 +40,7 @@ impl Call<'_> {
         if let Some(index) = patched
             && lengths.remove(index) / 2 >= lengths.iter().copied().max().unwrap_or(0)
         {
+            Path::BitopInPlace.count();
             let end = lengths.into_iter().max().unwrap_or(0);
             let prefix = combine_prefixes(&mut values, operation, &sources, end).await?;
             values.patch(key, 0, &prefix, None).await?;
@@ -67,7 +70,8 @@ impl Call<'_> {
 
     /// Copies the command's keys, which should hold strings.
     async fn copy_strings(&mut self) -> Result<Copies, AttemptError> {
-        let read = |at| ValueRead::new(self.args.get(at), Selection::Whole, SMALL_STRING_BYTES);
+        let read =
+            |at| ValueRead::new(self.args.get(at), Selection::Whole, SMALL_STRING_BYTES.get());
         let reads = self.command.keys(&self.args).map(read).collect();
         let mut copies = self.empty_copies();
         for value in self.values().read_strings(reads).await? {
@@ -89,7 +93,9 @@ async fn combine_prefixes(
     while start < end {
         let is_read = |it: &Value| !it.is_complete() && it.part.len > start;
         let read: Vec<_> = sources.iter().filter(|it| is_read(it)).collect();
-        let bytes = (MESSAGE_BYTES / read.len().max(1)).max(SMALL_STRING_BYTES).min(end - start);
+        let bytes = (MESSAGE_BYTES.get() / read.len().max(1))
+            .max(SMALL_STRING_BYTES.get())
+            .min(end - start);
         let page = |it: &Value| ValueRead::new(&it.key, Selection::Page(start as u64), bytes);
         let reads = read.into_iter().map(page).collect();
         let pages = values.read(reads).await?;

@@ -10,11 +10,12 @@ use super::{FORMAT, MESSAGE_BYTES, PAGE_BYTES, Value, Values, fetch};
 use crate::shard::features::keyspace::gather::{can_page, too_large};
 use crate::shard::features::transactions::coordinator::attempt::AttemptError;
 use crate::shard::protocol::step::RunMode;
+use crate::simulation::{Path, Threshold};
 
 /// Pages double from this size, so that a command that stops early has read little.
-const FIRST_PAGE_BYTES: usize = 8 << 10;
+const FIRST_PAGE_BYTES: Threshold = Threshold { normal: 8 << 10, low: 16 };
 /// The most that the reads of one round may return, unless it has only one.
-const ROUND_BYTES_MAX: usize = 2 * MESSAGE_BYTES;
+const ROUND_BYTES_MAX: usize = 2 * MESSAGE_BYTES.normal;
 /// What a read costs besides its key and its result.
 const READ_OVERHEAD_BYTES: usize = 256;
 
@@ -43,11 +44,11 @@ pub(crate) struct Pages<'v> {
 
 impl<'v> Pages<'v> {
     pub(crate) fn of(value: &'v Value) -> Self {
-        Self { bytes: PAGE_BYTES, ..Self::growing(value) }
+        Self { bytes: PAGE_BYTES.get(), ..Self::growing(value) }
     }
 
     pub(crate) fn growing(of: &'v Value) -> Self {
-        Self { of, range: None, cursor: Some(0), bytes: FIRST_PAGE_BYTES }
+        Self { of, range: None, cursor: Some(0), bytes: FIRST_PAGE_BYTES.get() }
     }
 
     pub(crate) fn of_range(value: &'v Value, command: Vec<u8>) -> Self {
@@ -104,13 +105,14 @@ impl Values<'_> {
         pages: &mut Pages<'_>,
     ) -> Result<Option<Value>, AttemptError> {
         let Some(cursor) = pages.cursor.take() else { return Ok(None) };
+        Path::ReadInPages.count_if(cursor != 0);
         let selection = match &pages.range {
             Some(command) => Selection::PageOfRange(cursor, command.clone()),
             None if pages.of.is_complete() => return self.reread(pages.of).await.map(Some),
             None => Selection::Page(cursor),
         };
         let page = self.read_one(ValueRead::new(&pages.of.key, selection, pages.bytes)).await?;
-        (pages.cursor, pages.bytes) = (page.part.next, PAGE_BYTES.min(2 * pages.bytes));
+        (pages.cursor, pages.bytes) = (page.part.next, PAGE_BYTES.get().min(2 * pages.bytes));
         // Only a slot that has lost the lock shows another type.
         if page.collection_type() == pages.of.collection_type() {
             Ok(Some(page))
@@ -204,6 +206,7 @@ impl Values<'_> {
     }
 
     async fn read_whole(&mut self, reads: &[ValueRead]) -> Result<Vec<Value>, AttemptError> {
+        Path::WholeValuesForOlderMember.count();
         if reads.iter().any(|it| !matches!(it.selection, Selection::Whole | Selection::Named(_))) {
             // An older member has joined since the first page.
             return Err(AttemptError::Lost);

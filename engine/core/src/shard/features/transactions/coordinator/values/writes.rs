@@ -19,10 +19,16 @@ use crate::shard::features::transactions::coordinator::attempt::AttemptError;
 use crate::shard::protocol::internal::Internal;
 use crate::shard::protocol::slot_request::is_error;
 use crate::shard::protocol::step::RunMode;
+use crate::simulation::{Path, Threshold};
 
 /// A larger collection is written in pages.
-const WHOLE_RESULT_SIZE_MAX: TransferSize =
-    TransferSize { elements: 32 << 10, bytes: MESSAGE_BYTES };
+const WHOLE_RESULT_SIZE_MAX: Threshold<TransferSize> = Threshold {
+    normal: TransferSize { elements: 32 << 10, bytes: MESSAGE_BYTES.normal },
+    low: TransferSize { elements: 6, bytes: MESSAGE_BYTES.normal },
+};
+/// A longer string is written in pages.
+const WHOLE_STRING_BYTES_MAX: Threshold =
+    Threshold { normal: TransferSize::MAX.bytes, low: MESSAGE_BYTES.low };
 
 /// The class and the name of a keyspace event.
 type Event = (u8, &'static str);
@@ -40,7 +46,7 @@ impl Values<'_> {
         key: &[u8],
         result: &OwnedCollection,
     ) -> Written {
-        let size_max = if can_page() { WHOLE_RESULT_SIZE_MAX } else { TransferSize::MAX };
+        let size_max = if can_page() { WHOLE_RESULT_SIZE_MAX.get() } else { TransferSize::MAX };
         if let Some(parcel) = &pack_result(Some(command), result.read(), size_max) {
             return self.send(key, &Internal::PutResult { key, parcel }).await;
         }
@@ -52,7 +58,9 @@ impl Values<'_> {
     /// Stores the result of BITOP under `key`, and reports its events.
     pub(crate) async fn store_string(&mut self, key: &[u8], string: &[u8]) -> Written {
         let entry = Entry::new(b"", string, Version::ZERO);
-        if string.len() <= TransferSize::MAX.bytes {
+        let bytes_max =
+            if can_page() { WHOLE_STRING_BYTES_MAX.get() } else { TransferSize::MAX.bytes };
+        if string.len() <= bytes_max {
             let dump = &if string.is_empty() { Vec::new() } else { encode(&Record::Put(entry)) };
             return self.send(key, &Internal::PutValue { key, dump, event: b"set" }).await;
         }
@@ -64,12 +72,18 @@ impl Values<'_> {
 
     /// Copies a large value to `key` a page at a time, without events.
     pub(crate) async fn copy(&mut self, source: &Value, key: &[u8]) -> Written {
+        Path::CopyInPages.count();
+        Path::ModuleTypeTransfer
+            .count_if(source.collection_type().is_some_and(|it| it.kind().is_none()));
         let old = self.open_destination(key).await?;
         if let Some(entry) = source.string() {
             self.make_patchable(&old, entry, source.part.len).await?;
-            for offset in (0..source.part.len).step_by(MESSAGE_BYTES) {
-                let read =
-                    ValueRead::new(&source.key, Selection::Page(offset as u64), MESSAGE_BYTES);
+            for offset in (0..source.part.len).step_by(MESSAGE_BYTES.get()) {
+                let read = ValueRead::new(
+                    &source.key,
+                    Selection::Page(offset as u64),
+                    MESSAGE_BYTES.get(),
+                );
                 let page = self.read_one(read).await?;
                 self.patch(key, offset, page.bytes(), entry.expires).await?;
             }
@@ -99,7 +113,7 @@ impl Values<'_> {
     ) -> Written {
         loop {
             let bytes;
-            (bytes, rest) = rest.split_at(rest.len().min(MESSAGE_BYTES));
+            (bytes, rest) = rest.split_at(rest.len().min(MESSAGE_BYTES.get()));
             let patch = Patch { key: b"", offset, bytes, expires, version: Version::ZERO };
             self.write(key, encode(&Record::Patch(patch))).await?;
             if rest.is_empty() {
@@ -170,16 +184,18 @@ impl Values<'_> {
     ) -> Written {
         let (key, kind) = (&old.key[..], new.read().collection_type());
         if let Some(pages) = self.find_short_difference(old, new).await? {
+            Path::StoreOfDifference.count();
             for operations in pages {
                 self.alter(key, kind, &operations, expires).await?;
             }
             return Ok(());
         }
         self.write(key, encode(&Record::Delete(b""))).await?;
+        Path::StoreInPages.count();
         let mut next = Some(0);
         while let Some(cursor) = next {
             let operations;
-            (operations, next) = new.read().dump_page(cursor, PAGE_BYTES);
+            (operations, next) = new.read().dump_page(cursor, PAGE_BYTES.get());
             self.alter(key, kind, &operations, expires).await?;
         }
         Ok(())
@@ -200,7 +216,8 @@ impl Values<'_> {
         let (old, mut difference, mut pages) = (old?, Difference::default(), Vec::new());
         loop {
             let mut page = Vec::new();
-            let has_more = difference.write_page((old.read(), new.read()), PAGE_BYTES, &mut page);
+            let has_more =
+                difference.write_page((old.read(), new.read()), PAGE_BYTES.get(), &mut page);
             if !difference.is_short(new.read()) {
                 return Ok(None);
             }
@@ -210,7 +227,7 @@ impl Values<'_> {
             if !has_more {
                 return Ok(Some(pages));
             }
-            self.spend(PAGE_BYTES).await?;
+            self.spend(PAGE_BYTES.get()).await?;
         }
     }
 

@@ -1,0 +1,104 @@
+//! Lets the simulator reach the paths for rare cases, and count how often each has run.
+//!
+//! A simulated cluster runs in one thread, so the state is that thread's. Without the feature
+//! `few-slots`, counting compiles to nothing, and every threshold is a constant.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+
+use piccolo_schema::ids::Slot;
+
+/// Whether this build has the feature `few-slots`.
+pub const IS_ENABLED: bool = Slot::COUNT < 16384;
+
+thread_local! {
+    static COUNTS: RefCell<BTreeMap<Path, u64>> = const { RefCell::new(BTreeMap::new()) };
+    static HAS_LOW_THRESHOLDS: Cell<bool> = const { Cell::new(false) };
+}
+
+macro_rules! paths {
+    ($($(#[$doc:meta])+ $GROUP:ident: $($Path:ident),+;)+) => {
+        /// A plan, or the code for a special case. Search for a name to find its code.
+        #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+        pub enum Path {
+            $($($Path,)+)+
+        }
+
+        impl Path {
+            $($(#[$doc])+ pub const $GROUP: &[Self] = &[$(Self::$Path),+];)+
+        }
+    };
+}
+
+paths! {
+    /// The paths that `sim slots` must reach.
+    FORWARDING: DeferredCommand, HeldRequest, Redirect, RedirectByFence, ReadAtFollower;
+    /// The paths that `sim messaging` must reach.
+    BLOCKING:
+        PopByPriority, PopBehindClaim, RoundOfPops, RoundWithHold, RoundUndoesPop, RoundGivesUp,
+        PopInBatch, DeferredTake, RepeatedTake, TakeWithoutClient, StreamsInSeveralSlots;
+    /// The paths that `sim transactions` must reach.
+    TRANSACTIONS:
+        ExecOfLibraries, ExecAtOnce, ExecWithCoordinator, ExecPerSlot, PipelineMemberAlone,
+        PipelineBatch, PipelineSequence, HotSlotBatch, ScriptBatch,
+        AttemptInOneSlot, AttemptAtLeader, AttemptOnCopies, AttemptInSlots, ForwardedAttempt,
+        SerialCommit, ParallelCommit, CanceledCommit, LockRenewal, AbandonedLocks, RestoredLocks,
+        ResolvedIntent, ResolvedStagedIntent, ResolvedDecision,
+        DeferredCalls, SkippedEmptyKeys, BlockingMove, JsonMultiSet, ModuleTypeTransfer,
+        GatheredSources, ProbedSources, GatheringNeedsCoordinator,
+        SetOperation, SetEditedInPlace, Sort, SortInSourceSlot, Bitop, BitopInPlace,
+        ReadInPages, CopyInPages, StoreInPages, StoreOfDifference, LargeSelection,
+        WholeValuesForOlderMember;
+}
+
+impl Path {
+    #[inline]
+    pub(crate) fn count(self) {
+        self.count_if(true);
+    }
+
+    #[inline]
+    pub(crate) fn count_if(self, has_run: bool) {
+        if IS_ENABLED && has_run {
+            COUNTS.with_borrow_mut(|counts| *counts.entry(self).or_default() += 1);
+        }
+    }
+
+    /// How often each path has run in this thread since the last call.
+    pub fn take_counts() -> BTreeMap<Self, u64> {
+        COUNTS.take()
+    }
+}
+
+/// A size or count from which another path runs. Both values must give clients the same results.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Threshold<T = usize> {
+    pub(crate) normal: T,
+    /// Low enough for the few keys and short values of random seeds.
+    pub(crate) low: T,
+}
+
+impl<T> Threshold<T> {
+    #[inline]
+    pub(crate) fn get(self) -> T {
+        if IS_ENABLED && HAS_LOW_THRESHOLDS.get() { self.low } else { self.normal }
+    }
+}
+
+/// Lowers this thread's thresholds until it is dropped. Tests that count round trips or transfer
+/// megabytes need the normal ones, in the same build.
+#[derive(Debug)]
+pub struct LowThresholds(());
+
+impl LowThresholds {
+    pub fn enable() -> Self {
+        HAS_LOW_THRESHOLDS.set(true);
+        Self(())
+    }
+}
+
+impl Drop for LowThresholds {
+    fn drop(&mut self) {
+        HAS_LOW_THRESHOLDS.set(false);
+    }
+}
