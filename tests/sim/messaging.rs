@@ -5,6 +5,7 @@
 //! |---|---|
 //! | `clients` | connects these clients and those of `transactions`, and times their commands |
 //! | `queues`, `channels`, `caches` | the commands of each kind of client, and their replies |
+//! | `workers` | clients that pop from many slots together |
 //! | `checks` | judges what the clients have seen |
 //! | `audit` | inspects the cluster after the faults have healed |
 
@@ -15,6 +16,7 @@ mod checks;
 mod clients;
 mod queues;
 pub mod report;
+mod workers;
 
 pub(crate) use audit::written_keys;
 pub(crate) use checks::Fate;

@@ -62,6 +62,7 @@ pub fn read(bytes: &[u8]) -> Option<(Value, usize)> {
                 Value::Bulk(Some(content))
             }
         },
+        b'#' => Value::Integer((line == "t").into()),
         b'_' => Value::Bulk(None),
         b',' => Value::Bulk(Some(line.into())),
         b'*' | b'>' | b'~' | b'%' => match usize::try_from(number()) {

@@ -6,11 +6,11 @@ use std::fmt::Display;
 use std::ops::RangeInclusive;
 use std::process::ExitCode;
 use std::str::FromStr;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use clap::{Parser, Subcommand, ValueEnum};
+use piccolo_core::simulation::Path;
 use piccolo_gossip::Config;
 use piccolo_schema::database::Database;
 use piccolo_sim::local_reads::ReadCounts;
@@ -18,17 +18,18 @@ use piccolo_sim::membership::report::{self, Plan, Scenario};
 use piccolo_sim::membership::scenarios::Setting;
 use piccolo_sim::messaging::{self, Findings};
 use piccolo_sim::pairs::{self, Case, Condition};
+use piccolo_sim::paths::PathCounts;
 use piccolo_sim::seeds::{cores, run_seeds};
 use piccolo_sim::table::Row;
-use piccolo_sim::transactions::{self, BATCH_KINDS, Kind};
+use piccolo_sim::transactions::{self, Kind};
 use piccolo_sim::{capacity, slots};
 
 /// The allocator of the real node. A simulated cluster allocates constantly.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// From this many seeds, `sim transactions` fails unless each kind of batch has formed.
-const BATCH_SEEDS_MIN: u64 = 20;
+/// A run that includes this many first seeds fails unless it reaches all paths of its scenario.
+const PATH_SEEDS_MIN: u64 = 16;
 
 /// Plays the simulator and prints a table of what came out.
 #[derive(Parser)]
@@ -149,7 +150,7 @@ struct Transactions {
     #[arg(long, default_value = "0", value_parser = database)]
     database: Database,
     /// The kinds of operations.
-    #[arg(long, value_delimiter = ',', default_value = "multi,watch,move,script,pipeline")]
+    #[arg(long, value_delimiter = ',', default_value = "multi,watch,move,script,pipeline,values")]
     kinds: Vec<Kind>,
 }
 
@@ -166,6 +167,25 @@ struct Slots {
     jobs: Option<usize>,
     #[command(flatten)]
     reads: Reads,
+    #[arg(skip)]
+    paths: PathCounts,
+}
+
+impl Slots {
+    /// Adds the counts of paths and reads to the rows and the failures of a run.
+    fn report(
+        &self,
+        required: &[Path],
+        (mut rows, failures): (Vec<Row>, usize),
+    ) -> (Vec<Row>, usize) {
+        let is_complete = self.from == 0 && self.seeds >= PATH_SEEDS_MIN && !self.reads.are_local;
+        let (counts, missed) = self.paths.report(if is_complete { required } else { &[] });
+        rows.extend(counts);
+        for path in &missed {
+            eprintln!("no seed has reached Path::{path:?}: extend the workload, or run more seeds");
+        }
+        self.reads.report((rows, failures + missed.len()))
+    }
 }
 
 #[derive(clap::Args)]
@@ -248,8 +268,10 @@ fn main() -> ExitCode {
     let (rows, failed_seeds) = match Cli::parse().what {
         Command::Membership(options) => (membership(&options), 0),
         Command::Slots(options) => run_slots(&options),
-        Command::Messaging(options) => run_checked("messaging", &options, messaging::run_seed),
-        Command::Capacity(options) => run_checked("capacity", &options, capacity::run_seed),
+        Command::Messaging(options) => {
+            run_checked("messaging", &options, Path::BLOCKING, messaging::run_seed)
+        }
+        Command::Capacity(options) => run_checked("capacity", &options, &[], capacity::run_seed),
         Command::Pairs(options) if options.selected().is_empty() => {
             eprintln!("sim: no case matches these options; `sim pairs --list` prints all cases");
             return ExitCode::from(2);
@@ -269,11 +291,14 @@ fn main() -> ExitCode {
 }
 
 /// The first violation ends the program.
-fn run_slots(&Slots { seeds, from, jobs, ref reads }: &Slots) -> (Vec<Row>, usize) {
+fn run_slots(
+    options @ &Slots { seeds, from, jobs, ref reads, ref paths }: &Slots,
+) -> (Vec<Row>, usize) {
     print_replay_on_panic(&format!("slots{}", reads.flag()));
     let run_seed = |seed| {
         let outcome = slots::run_seed(seed, reads.are_local);
         reads.add(outcome.reads);
+        paths.add_seed();
         outcome
     };
     let jobs = jobs.unwrap_or_else(cores);
@@ -282,7 +307,7 @@ fn run_slots(&Slots { seeds, from, jobs, ref reads }: &Slots) -> (Vec<Row>, usiz
             eprintln!("{finished} of {seeds} seeds played, no violation");
         }
     });
-    reads.report((rows, 0))
+    options.report(Path::FORWARDING, (rows, 0))
 }
 
 /// Prints each violation after the arguments that replay its case.
@@ -326,40 +351,28 @@ fn run_transactions(Transactions { seeds, database, kinds }: Transactions) -> (V
     let names = kinds.iter().filter_map(Kind::to_possible_value).map(|it| it.get_name().to_owned());
     let names = names.collect::<Vec<_>>().join(",");
     let scenario = format!("transactions --database {database} --kinds {names}");
+    let is_default = database.slot().is_none() && kinds == Kind::value_variants();
+    let required = if is_default { Path::TRANSACTIONS } else { &[] };
     let options = transactions::Options { database, kinds };
-    let formed = BATCH_KINDS.map(|name| (name, AtomicBool::new(false)));
-    let (rows, mut failures) = run_checked(&scenario, &seeds, |seed, has_local_reads| {
-        let findings = transactions::run_seed(seed, &options, has_local_reads);
-        for (name, has_formed) in &formed {
-            has_formed
-                .fetch_or(findings.counts.get(*name).is_some_and(|it| *it > 0), Ordering::Relaxed);
-        }
-        findings
-    });
-    let expects_batches = seeds.seeds >= BATCH_SEEDS_MIN
-        && database.slot().is_none()
-        && [Kind::Pipeline, Kind::Script].iter().all(|it| options.kinds.contains(it));
-    for (name, has_formed) in formed {
-        if expects_batches && !has_formed.into_inner() {
-            eprintln!("no seed has formed {name}");
-            failures += 1;
-        }
-    }
-    (rows, failures)
+    run_checked(&scenario, &seeds, required, |seed, forces_local_reads| {
+        transactions::run_seed(seed, &options, forces_local_reads)
+    })
 }
 
 /// Prints the violations of each seed, and continues with the next.
 fn run_checked(
     scenario: &str,
-    &Slots { seeds, from, jobs, ref reads }: &Slots,
+    options @ &Slots { seeds, from, jobs, ref reads, ref paths }: &Slots,
+    required: &[Path],
     run_seed: impl Fn(u64, bool) -> Findings + Sync,
 ) -> (Vec<Row>, usize) {
     let scenario = &format!("{scenario}{}", reads.flag());
     print_replay_on_panic(scenario);
     let run_seed = |seed| run_seed(seed, reads.are_local);
     let jobs = jobs.unwrap_or_else(cores);
-    reads.report(messaging::report::rows(from..from + seeds, jobs, run_seed, |seed, findings| {
+    let totals = messaging::report::rows(from..from + seeds, jobs, run_seed, |seed, findings| {
         reads.add(findings.reads);
+        paths.add_seed();
         if !findings.violations.is_empty() {
             let (log, shown) =
                 if seeds == 1 { (&findings.log[..], usize::MAX) } else { (&[][..], 3) };
@@ -370,7 +383,8 @@ fn run_checked(
         if (seed + 1).is_multiple_of(PROGRESS_INTERVAL) {
             eprintln!("seed {seed} played");
         }
-    }))
+    });
+    options.report(required, totals)
 }
 
 fn membership(options: &Membership) -> Vec<Row> {
@@ -393,8 +407,8 @@ const FEATURES: &str = if cfg!(feature = "few-slots") { "--features few-slots " 
 
 fn replay_line(scenario: &str, seed: impl Display) -> String {
     format!(
-        "replay: cargo run --release -p piccolo-sim {FEATURES}--bin sim -- \
-         {scenario} --seeds 1 --from {seed}"
+        "replay: cargo run --profile test --config tests/sim/optimized.toml -p piccolo-sim \
+         {FEATURES}--bin sim -- {scenario} --seeds 1 --from {seed}"
     )
 }
 

@@ -8,11 +8,12 @@ use super::checks::elements::{AllContents, Contents, check_blocked, check_order}
 use super::checks::staleness::STALE_TIME_MAX;
 use super::clients::{Connection, Request, Role};
 use super::queues::{LISTS, MOVED, SORTED_SETS, STREAMS, elements_in};
+use super::workers::JOBS;
 use crate::reply::Value;
 use crate::world::World;
 
 /// The auditor that reads and writes keys, and those that wait on [`LINE`].
-const READER: usize = 0;
+pub(super) const READER: usize = 0;
 const LINE_WAITERS: [usize; 3] = [1, 2, 3];
 const LINE: &str = "line";
 /// Time between their arrivals, which is more than the delay of the slowest network.
@@ -136,7 +137,8 @@ impl World {
 
     fn read_queues(&mut self) -> AllContents {
         let mut all = AllContents::new();
-        for (keys, command) in [(&LISTS[..], "LRANGE"), (&SORTED_SETS, "ZRANGE")] {
+        for (keys, command) in [(&LISTS[..], "LRANGE"), (&JOBS, "LRANGE"), (&SORTED_SETS, "ZRANGE")]
+        {
             for key in keys {
                 let ready = elements_in(&self.call(&format!("{command} {key} 0 -1")));
                 all.insert(key, Contents { ready, claimed: Vec::new() });

@@ -32,6 +32,9 @@ pub(crate) enum Role {
     Producer,
     Waiter,
     Unblocker,
+    /// Pushes the jobs of the workers, and starts their pops.
+    Dispatcher,
+    Worker,
     Publisher,
     Subscriber,
     /// Changes the keys that are cached.
@@ -53,6 +56,7 @@ pub(crate) enum Request {
     ClientId,
     Push(Vec<usize>),
     Wait(Wait),
+    StartWorkers,
     Channel(ChannelRequest),
     Cache(CacheRequest),
     Transaction(Pending),
@@ -65,7 +69,7 @@ pub(crate) enum Request {
 pub(crate) struct Connection {
     pub(super) id: u64,
     pub(super) node: InstanceId,
-    pub(super) is_resp3: bool,
+    pub(crate) is_resp3: bool,
     pub(super) client_id: Option<i64>,
     pub(crate) requests: VecDeque<Request>,
     /// The client has disconnected. It still counts the replies that were written to the socket,
@@ -113,16 +117,20 @@ pub(crate) struct Clients {
 impl Clients {
     /// Creates the given number of paused clients for each role.
     pub(crate) fn new(roles: &[(Role, usize)], database: u8, time: &mut Timeline) -> Self {
-        let roles = roles.iter().flat_map(|&(role, count)| std::iter::repeat_n(role, count));
-        Self {
-            all: roles
-                .map(|role| Client { role, connection: None, wake_at: Moment::NEVER })
-                .collect(),
-            is_paused: true,
-            database,
-            disconnect_chance: [0.0, 0.02, 0.15][time.random_below(3)],
-            ..Self::default()
+        let disconnect_chance = [0.0, 0.02, 0.15][time.random_below(3)];
+        let mut clients = Self { is_paused: true, database, disconnect_chance, ..Self::default() };
+        for &(role, count) in roles {
+            clients.add(role, count);
         }
+        clients
+    }
+
+    pub(super) fn add(&mut self, role: Role, count: usize) {
+        self.all.extend((0..count).map(|_| Client {
+            role,
+            connection: None,
+            wake_at: Moment::NEVER,
+        }));
     }
 }
 
@@ -155,7 +163,11 @@ impl World {
 
     fn think(&mut self, index: usize) {
         let is_burst = self.time.now < self.messaging.burst_until;
-        let (least, most) = if is_burst { BURST_THINK_MICROS } else { CALM_THINK_MICROS };
+        self.wake_within(index, if is_burst { BURST_THINK_MICROS } else { CALM_THINK_MICROS });
+    }
+
+    /// Wakes a client after a random number of microseconds, unless it wakes sooner.
+    pub(super) fn wake_within(&mut self, index: usize, (least, most): (u64, u64)) {
         let at = self.time.now + self.time.random_micros(least..=most);
         if at < self.messaging.all[index].wake_at {
             self.messaging.all[index].wake_at = at;
@@ -178,7 +190,11 @@ impl World {
             return self.connect_messaging_client(index);
         };
         // Subscribers and caches are judged only if they stay connected for a while.
-        let scale = if role == Role::Waiter { 1.0 } else { 0.05 };
+        let scale = match role {
+            Role::Waiter => 1.0,
+            Role::Worker if !connection.requests.is_empty() => 2.0,
+            _ => 0.05,
+        };
         if self.time.chance(self.messaging.disconnect_chance * scale) {
             self.disconnect(index);
         } else if connection.requests.is_empty() && !connection.is_closing {
@@ -192,7 +208,8 @@ impl World {
                 Role::Cache(mode) => self.fill_cache(index, mode),
                 Role::RedirectTarget => self.subscribe_to_invalidations(index),
                 Role::Transactions => self.begin_transaction(index),
-                Role::Auditor => {}
+                Role::Dispatcher => self.dispatch_jobs(index),
+                Role::Auditor | Role::Worker => {}
             }
             self.flush_commands(index);
         }
@@ -211,7 +228,12 @@ impl World {
         if nodes.is_empty() {
             return;
         }
-        let node = self.pick(&nodes);
+        let workers =
+            self.messaging.all.iter().filter(|it| role == Role::Worker && it.role == role);
+        let shared = workers
+            .filter_map(|it| Some(it.connection.as_ref()?.node))
+            .find(|it| nodes.contains(it));
+        let node = shared.unwrap_or_else(|| self.pick(&nodes));
         let is_resp3 = match role {
             Role::Cache(CacheMode::Default | CacheMode::Broadcast) => true,
             _ => role != Role::Auditor && self.time.chance(0.5),
@@ -252,7 +274,7 @@ impl World {
         choices[self.time.random_below(choices.len())]
     }
 
-    pub(super) fn connection(&mut self, index: usize) -> &mut Connection {
+    pub(crate) fn connection(&mut self, index: usize) -> &mut Connection {
         self.messaging.all[index].connection.as_mut().expect("the client is connected")
     }
 
@@ -344,6 +366,7 @@ impl World {
                     self.messaging.elements.on_pushed(element, fate);
                 }
             }
+            Request::StartWorkers => self.start_workers(),
             Request::Wait(wait) => self.on_wait_reply(index, &wait, fate, &reply),
             Request::Channel(request) => self.on_channel_reply(index, request, fate, &reply),
             Request::Cache(request) => self.on_cache_reply(index, request, fate, &reply),

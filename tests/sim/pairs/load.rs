@@ -63,7 +63,9 @@ pub(super) struct Load {
 impl Load {
     /// Creates the users and the initial keys.
     pub(super) fn prepare(world: &mut World, setup: &Setup, fills_memory: bool) {
-        let kinds = Kind::value_variants().to_vec();
+        // The oracle must know all slots in use, and `Values` also writes that of the functions.
+        let kinds =
+            Kind::value_variants().iter().copied().filter(|it| *it != Kind::Values).collect();
         world.add_transaction_clients(&Options { kinds, ..Options::default() });
         world.messaging = Clients::new(&ROLES, 0, &mut world.time);
         if setup.has_users {

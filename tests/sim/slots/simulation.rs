@@ -13,6 +13,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use piccolo_core::node::Persistence;
+use piccolo_core::simulation::LowThresholds;
 use piccolo_schema::ids::Slot;
 use piccolo_wal::SyncPolicy;
 use rand::rngs::Xoshiro256PlusPlus;
@@ -84,6 +85,7 @@ struct Simulation {
     scenario: Scenario,
     has_local_reads: bool,
     world: World,
+    _thresholds: Option<LowThresholds>,
     /// Draws the clock jumps, so that they take no numbers from the other faults.
     clock_rng: Xoshiro256PlusPlus,
     replicas: usize,
@@ -167,6 +169,7 @@ impl Simulation {
             scenario,
             has_local_reads,
             world,
+            _thresholds: settings.has_low_thresholds.then(LowThresholds::enable),
             clock_rng: rng,
             replicas,
             sync,
@@ -385,6 +388,7 @@ impl Simulation {
         self.settle();
         self.world.drain_clients();
         self.world.read_shared_keys();
+        assert_eq!(self.world.find_leftover(), None, "{}", self.world.describe());
         let (world, mut outcome) = (self.world, self.outcome);
         Slot::all().for_each(|slot| world.check_contents(slot));
         let lost = world.log_lines.iter().find(|(_, text)| {

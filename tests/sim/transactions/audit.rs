@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 
-use super::BATCH_KINDS;
 use super::history::{self, Lists, Step};
 use super::tokens::Group;
 use super::workload::STRING_NAME;
@@ -31,28 +30,13 @@ impl World {
         for transaction in history {
             findings.count(&format!("{}: {:?}", transaction.command, transaction.fate), 1);
         }
-        self.count_batches();
+        self.audit_values();
         let findings = &mut self.messaging.findings;
         let mut seen = BTreeSet::new();
         for violation in std::mem::take(&mut findings.violations) {
             let name = violation.split(':').next().unwrap_or_default().to_owned();
             findings.count(&format!("violation: {name}"), 1);
             findings.violations.extend(seen.insert(name).then_some(violation));
-        }
-    }
-
-    /// Counts the batches of the running instances, and checks that none is left.
-    pub(crate) fn count_batches(&mut self) {
-        let findings = &mut self.messaging.findings;
-        let running = self.hosts.iter().filter_map(|host| host.instance.as_ref());
-        for it in running.flat_map(|it| it.shared.iter()).map(|it| &it.transactions) {
-            let all =
-                [&it.hot_slot_batches, &it.script_batches, &it.pipeline_batches, &it.sequences];
-            for (name, gauges) in BATCH_KINDS.iter().zip(all) {
-                findings.count(name, gauges.batches.get());
-            }
-            findings.require(it.hot_slots.get() == 0, || "left over: a group commit".to_owned());
-            findings.require(it.forwarded.get() == 0, || "left over: a coordinator".to_owned());
         }
     }
 

@@ -57,6 +57,7 @@ impl Group {
         let to = &keys[time.random_below(keys.len())];
         match self {
             Self::Lmove if time.chance(0.5) => format!("RPOPLPUSH {from} {to}"),
+            Self::Lmove if time.chance(0.5) => format!("BLMOVE {from} {to} LEFT RIGHT 0.01"),
             Self::Lmove => format!("LMOVE {from} {to} LEFT RIGHT"),
             Self::Smove => format!("SMOVE {from} {to} #{}", time.random_below(self.tokens().end)),
             Self::Rename => format!("RENAME {from} {to}"),

@@ -7,6 +7,7 @@ use piccolo_schema::time::Moment;
 
 use super::history::{Step, Transaction};
 use super::tokens::Group;
+use super::values::{KeySet, OperationId};
 use super::{Kind, Options};
 use crate::messaging::{Clients, Fate, Findings, Request, Role, elements_in};
 use crate::reply::Value;
@@ -42,7 +43,7 @@ const SCRIPT: &str = "local replies = {} for i = 1, #ARGV, 2 do \
 pub(crate) struct Pending(Awaited);
 
 #[derive(Debug)]
-enum Awaited {
+pub(super) enum Awaited {
     /// The outcome of the transaction with this number in the history.
     Outcome(usize),
     Watch(String),
@@ -51,6 +52,7 @@ enum Awaited {
     Timeout,
     Move(Group),
     Tokens(Group),
+    Values(OperationId),
 }
 
 /// The keys in use, and the transactions so far.
@@ -60,6 +62,7 @@ pub(crate) struct Workload {
     /// Hashtags. The first two are equal, and the third is in another slot of the same shard.
     pub(super) tags: Vec<String>,
     pub(super) history: Vec<Transaction>,
+    pub(super) key_sets: Vec<KeySet>,
     append_counts: [usize; LIST_COUNT],
     element_count: usize,
     msetnx_count: usize,
@@ -74,6 +77,7 @@ impl Workload {
     /// Records a power cut that may lose the transactions that were open at `since`, or later.
     pub(crate) fn allow_losses(&mut self, since: Moment) {
         self.history.iter_mut().for_each(|it| it.may_be_lost |= it.answered >= since);
+        self.key_sets.iter_mut().for_each(|it| it.allow_losses(since));
     }
 
     fn list(&self, at: usize) -> String {
@@ -130,6 +134,7 @@ impl World {
         let kinds = &self.transactions.options.kinds;
         match kinds[self.time.random_below(kinds.len())] {
             Kind::Move => self.send_move(client),
+            Kind::Values => self.send_value_operation(client),
             _ if self.time.chance(0.3) => {
                 let step = self.random_step(0.5);
                 self.send_recorded(client, "single key", &command(&step), vec![step]);
@@ -243,7 +248,11 @@ impl World {
             0 => self.send_msetnx(client),
             1 if self.is_multi_atomic() => {
                 let keys = group.keys(&self.transactions.tags);
-                self.queue(client, keys.iter().map(|key| group.read_command(key)));
+                if group == Group::Smove && self.time.chance(0.5) {
+                    self.queue(client, std::iter::once(format!("SUNION {}", keys.join(" "))));
+                } else {
+                    self.queue(client, keys.iter().map(|key| group.read_command(key)));
+                }
                 self.send_awaited(client, "EXEC", Awaited::Tokens(group));
             }
             _ => {
@@ -270,7 +279,7 @@ impl World {
         self.send_recorded(client, "MSETNX", &words.join(" "), steps);
     }
 
-    fn queue(&mut self, client: usize, commands: impl Iterator<Item = String>) {
+    pub(super) fn queue(&mut self, client: usize, commands: impl Iterator<Item = String>) {
         self.send(client, "MULTI", Request::Other);
         commands.for_each(|words| self.send(client, &words, Request::Other));
     }
@@ -280,11 +289,14 @@ impl World {
         self.transactions.history.push(Transaction::new(name, steps, self.time.now));
     }
 
-    fn send_awaited(&mut self, client: usize, words: &str, awaited: Awaited) {
+    pub(super) fn send_awaited(&mut self, client: usize, words: &str, awaited: Awaited) {
         self.send(client, words, Request::Transaction(Pending(awaited)));
     }
 
     pub(crate) fn on_transaction_reply(&mut self, client: usize, pending: Pending, reply: &Value) {
+        if let Awaited::Values(id) = pending.0 {
+            return self.on_value_reply(client, id, reply);
+        }
         let findings = &mut self.messaging.findings;
         let is_source_empty = matches!(reply, Value::Error(text) if text == "ERR no such key");
         if is_source_empty && matches!(pending.0, Awaited::Move(_)) {
@@ -314,7 +326,7 @@ impl World {
                 findings.count("reads of all tokens of a group", 1);
                 group.check(elements_in(reply), &format!("at {} us", self.time.now.0), findings);
             }
-            Awaited::Tokens(_) => {}
+            Awaited::Tokens(_) | Awaited::Values(_) => {}
         }
     }
 }

@@ -22,6 +22,7 @@ const TRANSACTION_BURST_MICROS: RangeInclusive<u64> = 4000..=60_000;
 /// If an invariant of replication is violated, or the cluster does not heal.
 pub fn run_seed(seed: u64, forces_local_reads: bool) -> Findings {
     let mut simulation = Simulation::new(seed, Scenario::Messaging, forces_local_reads);
+    simulation.world.add_workers();
     simulation.world.prepare_messaging();
     simulation.world.resume_messaging();
     simulation.inject_round();
@@ -34,17 +35,19 @@ pub fn run_seed(seed: u64, forces_local_reads: bool) -> Findings {
     simulation.world.stop_local_reads();
     simulation.settle();
     simulation.world.audit_messaging();
-    simulation.world.count_batches();
+    simulation.world.check_priorities();
     simulation.world.finish_messaging();
     simulation.into_findings()
 }
 
 impl Simulation {
     /// The findings of the clients, with the faults, and with the log if there is a violation.
-    pub(super) fn into_findings(self) -> Findings {
+    pub(super) fn into_findings(mut self) -> Findings {
+        let leftover = self.world.find_leftover();
         let Self { world, outcome, .. } = self;
         let mut findings = Findings { reads: world.read_counts(), ..world.messaging.findings };
         findings.violations.extend(world.local_reads.registers.violation());
+        findings.violations.extend(leftover);
         for (fault, count) in outcome.faults {
             findings.count(&format!("fault: {fault:?}"), count as u64);
         }

@@ -14,12 +14,15 @@ const RELEASE_PERIOD: u64 = 7;
 
 /// They depend only on the seed, so a change to the core does not change which seed has which.
 #[derive(Clone, Copy, Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "independent settings")]
 pub(super) struct Settings {
     pub(super) has_local_reads: bool,
     /// The leaders gather on one node before the faults begin.
     pub(super) has_home: bool,
     /// A cluster that gets no disk faults has disks with `--sync never`, instead of none.
     pub(super) has_unsynced_disks: bool,
+    /// The core treats a few slots as many, and short values as large.
+    pub(super) has_low_thresholds: bool,
     /// A host, and the release as which it acts.
     older_member: Option<(usize, Release)>,
     event_classes: &'static str,
@@ -55,6 +58,7 @@ impl Settings {
             has_unsynced_disks: one_in(3),
             event_classes: ["", "", "", "Ex", "KEAnm"][rng.random_range(0..5)],
             older_member: release.map(|it| (rng.random_range(0..3), it)),
+            has_low_thresholds: seed % 5 != 4,
             atomicity,
             pipeline_order,
         }

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use piccolo_schema::database::Database;
 use piccolo_schema::time::Moment;
 
 use super::{Scenario, Simulation};
@@ -22,10 +23,15 @@ pub fn run_seed(seed: u64, options: &Options, forces_local_reads: bool) -> Findi
     let mut simulation = Simulation::new(seed, Scenario::Transactions, forces_local_reads);
     let mut options = options.clone();
     // Among slower operations, two transactions rarely wait for the same group commit.
-    if seed % 4 == 3 && options.kinds.contains(&Kind::Multi) {
+    if seed % 8 == 7 && options.kinds.contains(&Kind::Multi) {
         options.kinds = vec![Kind::Multi];
     } else if seed % 8 == 1 && options.kinds.contains(&Kind::Script) {
         options.kinds = vec![Kind::Script];
+    } else if seed % 8 == 3 && options.kinds.contains(&Kind::Values) {
+        options.kinds = vec![Kind::Values];
+    }
+    if seed % 13 == 12 && options.database == Database::FIRST {
+        options.database = Database::whole().next().expect("a single-slot database");
     }
     simulation.world.add_transaction_clients(&options);
     simulation.world.create_tokens();
