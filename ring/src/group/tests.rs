@@ -99,6 +99,7 @@ fn an_ack_from_before_a_removal_does_not_count_after_it() {
         Step::Resync(id(1)),
         "the ack predates the removal"
     );
+    assert_eq!(world.group(0).progress(id(1)).unwrap().acked, Version::ZERO);
 }
 
 /// After a lost change a follower still acknowledges every later one, so it never appears silent.
