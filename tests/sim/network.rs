@@ -63,6 +63,8 @@ struct Direction {
     last_arrival: Moment,
     /// Since when a TCP cut or a wrong MTU has blocked the first segment.
     blocked_since: Option<Moment>,
+    /// Nothing arrives before this time.
+    delayed_until: Moment,
 }
 
 /// A TCP connection. End 0 is the end that opened it.
@@ -74,6 +76,13 @@ pub struct Connection {
     directions: [Direction; 2],
     /// The host of each end. Unlike `ends`, it is kept after an end closes.
     pub(crate) hosts: [Option<usize>; 2],
+}
+
+impl Connection {
+    /// The time before which nothing arrives at an end.
+    pub(crate) fn delayed_until(&self, end: usize) -> Moment {
+        self.directions[end].delayed_until
+    }
 }
 
 /// The network.
@@ -340,6 +349,26 @@ impl Network {
         for end in 0..2 {
             self.push(time, id, end, Segment::Eof);
         }
+    }
+
+    /// Resets a connection at one end. The other end gets the data in flight after `delay`, and
+    /// only then sees EOF.
+    pub(crate) fn reset_end(&mut self, time: &mut Timeline, id: u64, end: usize, delay: Duration) {
+        let Some(Connection { directions, .. }) = self.connections.get_mut(&id) else { return };
+        directions[end].segments.clear();
+        directions[end].bytes = 0;
+        directions[1 - end].delayed_until = time.now + delay;
+        self.push(time, id, end, Segment::Eof);
+    }
+
+    /// The connections between nodes that have data in flight, each with the sending end.
+    pub(crate) fn busy_links(&self) -> Vec<(u64, usize)> {
+        let ends = self.links().into_iter().flat_map(|id| [(id, 0), (id, 1)]);
+        ends.filter(|&(id, end)| {
+            let direction = &self.connections[&id].directions[1 - end];
+            direction.bytes > 0 && direction.delayed_until == Moment(0) && !self.is_cut(id, 1 - end)
+        })
+        .collect()
     }
 
     /// Resets the connections on which a cut holds back a host's data. A host without power cannot

@@ -82,6 +82,8 @@ impl KeyHistory {
 pub struct SharedKeys {
     /// The [`Call::clock_error_millis`] of new calls.
     pub(crate) clock_error_millis: u64,
+    /// A member has acted as a release before 0.6.0, so a write may take effect after `UNKNOWN`.
+    pub(crate) allows_late_writes: bool,
     /// Indexed by key number. The newest ones are in use.
     keys: Vec<KeyHistory>,
     /// The numbers of the keys in use.

@@ -6,6 +6,8 @@ use std::time::Duration;
 use piccolo_core::node::{NodeAction, NodeOutput, Stop};
 use piccolo_core::shard::{Control, ListenerKind};
 use piccolo_gossip::Keys;
+use piccolo_schema::features::RELEASE_0_6;
+use piccolo_schema::release::Release;
 use piccolo_schema::time::Moment;
 
 use crate::checkers::Checkers;
@@ -24,6 +26,10 @@ use crate::transactions;
 
 /// Interval of the invariant checks. Each check covers a part of the slots.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
+
+/// How long a reset waits for data on a link, and by how much it may delay that data.
+const BUSY_LINK_WAIT: Duration = Duration::from_millis(10);
+const RESET_DELAYS_MILLIS: [u64; 4] = [0, 3, 30, 300];
 
 /// The cluster key, for clusters that use one.
 const KEY: &str = "00112233445566778899aabbccddeeff";
@@ -125,6 +131,9 @@ impl World {
     pub fn start(&mut self, host: usize, start_mode: &StartMode) {
         assert!(self.hosts[host].instance.is_none(), "host {host} runs already");
         self.hosts[host].instance_count += 1;
+        let Host { compatible_with, unknown_features, .. } = self.hosts[host];
+        let features = Release::supported_features(compatible_with) & !unknown_features;
+        self.shared_keys.allows_late_writes |= features & RELEASE_0_6 == 0;
         let mut instance = Instance::new(&mut self.time, &self.hosts[host], start_mode);
         if let Some(drive) = &self.hosts[host].drive {
             drive.disk.kill();
@@ -180,6 +189,22 @@ impl World {
             let id = links[self.time.random_below(links.len())];
             self.network.reset(&mut self.time, id);
         }
+    }
+
+    /// Runs until a link has data in flight, and resets it at the sender. The data still arrives,
+    /// so a request can reach a leader after its sender has given up on the link. Returns false if
+    /// all links stay idle.
+    pub(crate) fn reset_busy_link(&mut self) -> bool {
+        let until = self.time.now + BUSY_LINK_WAIT;
+        while self.network.busy_links().is_empty() {
+            if !self.step(until) {
+                return false;
+            }
+        }
+        let (id, end) = self.pick(&self.network.busy_links());
+        let delay = Duration::from_millis(self.pick(&RESET_DELAYS_MILLIS));
+        self.network.reset_end(&mut self.time, id, end, delay);
+        true
     }
 
     /// Whether a host has logged a line that contains the given text.
@@ -502,6 +527,9 @@ impl World {
         }
         let now = self.time.now;
         let Some(connection) = self.network.get_mut(id) else { return };
+        if connection.delayed_until(end) > now {
+            return self.time.schedule(connection.delayed_until(end), Event::Arrival(id, end));
+        }
         let (target, source) = (connection.ends[end], connection.ends[1 - end]);
         match target {
             End::Opening(_) => {

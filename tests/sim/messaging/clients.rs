@@ -44,6 +44,8 @@ pub(crate) enum Role {
     RedirectTarget,
     /// Runs the workload of [`crate::transactions`].
     Transactions,
+    /// Reads only the keys of transactions that have just got `UNKNOWN`.
+    Reader,
     /// Sends only the commands of the audit.
     Auditor,
 }
@@ -123,6 +125,12 @@ impl Clients {
             clients.add(role, count);
         }
         clients
+    }
+
+    /// The connected clients that have a role.
+    pub(crate) fn connected(&self, role: Role) -> Vec<usize> {
+        let fits = |client: &Client| client.role == role && client.connection.is_some();
+        (0..self.all.len()).filter(|index| fits(&self.all[*index])).collect()
     }
 
     pub(super) fn add(&mut self, role: Role, count: usize) {
@@ -209,7 +217,7 @@ impl World {
                 Role::RedirectTarget => self.subscribe_to_invalidations(index),
                 Role::Transactions => self.begin_transaction(index),
                 Role::Dispatcher => self.dispatch_jobs(index),
-                Role::Auditor | Role::Worker => {}
+                Role::Auditor | Role::Worker | Role::Reader => {}
             }
             self.flush_commands(index);
         }
@@ -285,7 +293,7 @@ impl World {
         connection.requests.push_back(request);
     }
 
-    pub(super) fn flush_commands(&mut self, index: usize) {
+    pub(crate) fn flush_commands(&mut self, index: usize) {
         let connection = self.connection(index);
         let (id, bytes) = (connection.id, std::mem::take(&mut connection.outbox));
         if !connection.is_closing {

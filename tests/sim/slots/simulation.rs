@@ -208,7 +208,9 @@ impl Simulation {
         let parts = 1 + self.world.time.random_below(8) as u32;
         for _ in 0..parts {
             self.world.run(span / parts);
-            self.world.reset_random_link();
+            if self.world.time.chance(0.3) || !self.world.reset_busy_link() {
+                self.world.reset_random_link();
+            }
             self.outcome.link_resets += 1;
         }
     }

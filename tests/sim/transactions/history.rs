@@ -48,6 +48,8 @@ pub(super) struct Transaction {
     pub(super) fate: Fate,
     /// A power cut may have removed it as a whole, or the elements that it read.
     pub(super) may_be_lost: bool,
+    /// It may take effect after its `UNKNOWN`, as in a cluster with an older member.
+    pub(super) may_be_late: bool,
     /// Equal for the transactions that a client has sent at once.
     pub(super) pipeline: Option<usize>,
 }
@@ -55,10 +57,19 @@ pub(super) struct Transaction {
 impl Transaction {
     pub(super) fn new(command: &'static str, steps: Vec<Step>, invoked: Moment) -> Self {
         let (answered, fate) = (Moment::NEVER, Fate::Unknown);
-        Self { command, steps, invoked, answered, fate, may_be_lost: false, pipeline: None }
+        Self {
+            command,
+            steps,
+            invoked,
+            answered,
+            fate,
+            may_be_lost: false,
+            may_be_late: false,
+            pipeline: None,
+        }
     }
 
-    fn appends(&self) -> impl Iterator<Item = (&str, usize)> {
+    pub(super) fn appends(&self) -> impl Iterator<Item = (&str, usize)> {
         self.steps.iter().filter_map(Step::as_append)
     }
 
@@ -140,6 +151,7 @@ pub(super) fn check(history: &[Transaction], lists: &Lists, findings: &mut Findi
         }
     }
     check_winners(&committed, findings);
+    check_unknown(&committed, lists, findings);
     let mut graph = data_dependencies(&committed, lists, &writers);
     add_real_time_order(&committed, &mut graph);
     add_pipeline_order(&committed, &mut graph);
@@ -160,6 +172,24 @@ fn check_winners(committed: &[&Transaction], findings: &mut Findings) {
                 let first = *winners.entry((key, read)).or_insert(number);
                 findings.require(first == number, || {
                     format!("two winners: on {key}\n  {}\n  {transaction}", committed[first])
+                });
+            }
+        }
+    }
+}
+
+/// A transaction that got `UNKNOWN` and took effect precedes all later steps on the keys that it
+/// wrote. Nothing is promised for the keys that it only read.
+fn check_unknown(committed: &[&Transaction], lists: &Lists, findings: &mut Findings) {
+    let durable = || committed.iter().filter(|it| !it.may_be_lost);
+    for unknown in durable().filter(|it| it.fate == Fate::Unknown && !it.may_be_late) {
+        for (key, element) in unknown.appends() {
+            let ahead = lists[key].split(|it| *it == element).next().unwrap_or_default();
+            for later in durable().filter(|it| it.invoked >= unknown.answered) {
+                let misses = later.reads().any(|it| it.0 == key && !it.1.contains(&element));
+                let overtakes = later.appends().any(|it| it.0 == key && ahead.contains(&it.1));
+                findings.require(!misses && !overtakes, || {
+                    format!("write after UNKNOWN: on {key}\n  {unknown}\n  follows {later}")
                 });
             }
         }
@@ -189,7 +219,7 @@ fn data_dependencies(committed: &[&Transaction], lists: &Lists, writers: &Writer
 }
 
 /// Orders each transaction after those acknowledged before it began. Omits transitive edges, whose
-/// number is quadratic. A transaction with an unknown outcome may take effect after its reply.
+/// number is quadratic. [`check_unknown`] orders the transactions that got `UNKNOWN`.
 fn add_real_time_order(committed: &[&Transaction], graph: &mut Graph) {
     let mut acknowledged: Vec<(usize, &Transaction)> = committed
         .iter()
@@ -231,7 +261,8 @@ mod tests {
     }
 
     /// `ok 1 5 x+3 y=12` is acknowledged, runs from 1 to 5, appends 3 to x and reads [1, 2] in y.
-    /// `x+32` also got the length 2. `cut` is acknowledged just before a power cut.
+    /// `x+32` also got the length 2. `cut` is acknowledged just before a power cut. `older` got
+    /// `UNKNOWN` in a cluster with an older member. The time `?` means no reply.
     fn parse(text: &str) -> Transaction {
         let words: Vec<&str> = text.split(' ').collect();
         let step = |word: &&str| {
@@ -241,14 +272,15 @@ mod tests {
                 _ => Step::Read { key, elements: Some(numbers) },
             }
         };
-        let time = |at: usize| Moment(words[at].parse().unwrap());
+        let time = |at: usize| words[at].parse().map_or(Moment::NEVER, Moment);
         let fate = match words[0] {
-            "unknown" => Fate::Unknown,
+            "unknown" | "older" => Fate::Unknown,
             "refused" => Fate::Refused,
             _ => Fate::Acknowledged,
         };
         let new = Transaction::new("MULTI", words[3..].iter().map(step).collect(), time(1));
-        Transaction { answered: time(2), fate, may_be_lost: words[0] == "cut", ..new }
+        let (may_be_lost, may_be_late) = (words[0] == "cut", words[0] == "older");
+        Transaction { answered: time(2), fate, may_be_lost, may_be_late, ..new }
     }
 
     fn findings(history: &[&str], x: &str, y: &str) -> Findings {
@@ -284,8 +316,19 @@ mod tests {
     }
 
     #[test]
-    fn an_unknown_transaction_may_commit_after_its_reply() {
-        assert_broken(&["unknown 1 2 x+1", "ok 3 4 x="], "1", "", &[]);
+    fn a_transaction_that_got_unknown_precedes_later_steps_on_its_written_keys() {
+        assert_broken(&["unknown 1 2 x+1", "ok 3 4 x="], "1", "", &["write after UNKNOWN"]);
+        assert_broken(&["unknown 1 2 x+1", "ok 3 4 x+2"], "21", "", &["write after UNKNOWN"]);
+        assert_broken(&["unknown 1 2 x+1", "ok 3 4 x="], "", "", &[]);
+        assert_broken(&["unknown 1 3 x+1", "ok 2 4 x=", "ok 4 5 x=1 x+2"], "12", "", &[]);
+        assert_broken(&["unknown 1 2 y=2 x+1", "ok 3 4 y+2"], "1", "2", &[]);
+    }
+
+    #[test]
+    fn a_transaction_may_be_late_without_a_reply_with_an_older_member_or_in_a_power_cut() {
+        assert_broken(&["unknown 1 ? x+1", "ok 3 4 x="], "1", "", &[]);
+        assert_broken(&["older 1 2 x+1", "ok 3 4 x="], "1", "", &[]);
+        assert_broken(&["unknown 1 2 x+1", "cut 3 4 x="], "1", "", &[]);
     }
 
     #[test]

@@ -14,6 +14,7 @@ use crate::reply::Value;
 use crate::world::World;
 
 const CLIENT_COUNT: usize = 8;
+const READER_COUNT: usize = 3;
 
 /// The number of lists in use, each with its own entry in [`Workload::tags`].
 const LIST_COUNT: usize = 6;
@@ -116,7 +117,8 @@ impl Workload {
 impl World {
     /// Adds the clients, paused, and chooses the slots of their keys.
     pub(crate) fn add_transaction_clients(&mut self, options: &Options) {
-        let roles = [(Role::Auditor, 1), (Role::Transactions, CLIENT_COUNT)];
+        let roles =
+            [(Role::Auditor, 1), (Role::Transactions, CLIENT_COUNT), (Role::Reader, READER_COUNT)];
         self.messaging = Clients::new(&roles, options.database.number(), &mut self.time);
         let mut tags: Vec<String> =
             (0..LIST_COUNT).map(|_| self.time.random_below(10_000).to_string()).collect();
@@ -293,6 +295,19 @@ impl World {
         self.send(client, words, Request::Transaction(Pending(awaited)));
     }
 
+    /// Makes a transaction's client and all readers each read a list that it may have written.
+    fn read_written_lists(&mut self, client: usize, number: usize) {
+        let keys = self.transactions.history[number].appends().map(|(key, _)| key.to_owned());
+        let lists: Vec<String> = keys.filter(|key| !key.contains(STRING_NAME)).collect();
+        let readers = self.messaging.connected(Role::Reader).into_iter().chain([client]);
+        for (reader, key) in readers.zip(lists.into_iter().cycle()) {
+            let step = Step::Read { key, elements: None };
+            self.send_recorded(reader, "single key", &command(&step), vec![step]);
+            self.flush_commands(reader);
+            self.messaging.findings.count("reads right after UNKNOWN", 1);
+        }
+    }
+
     pub(crate) fn on_transaction_reply(&mut self, client: usize, pending: Pending, reply: &Value) {
         if let Awaited::Values(id) = pending.0 {
             return self.on_value_reply(client, id, reply);
@@ -309,6 +324,10 @@ impl World {
                 (transaction.answered, transaction.fate) = (self.time.now, fate);
                 if fate == Fate::Acknowledged && record_results(transaction, reply).is_none() {
                     findings.violations.push(format!("wrong reply: {reply:?} to {transaction}"));
+                }
+                if fate == Fate::Unknown {
+                    transaction.may_be_late = self.shared_keys.allows_late_writes;
+                    self.read_written_lists(client, number);
                 }
             }
             Awaited::Watch(_) | Awaited::WatchedRead(_) if fate != Fate::Acknowledged => {

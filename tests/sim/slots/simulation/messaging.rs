@@ -72,7 +72,10 @@ impl Simulation {
         self.world.run(lead_time);
         // Few of the links have a request in flight, so several are reset at once.
         for _ in 0..if self.resets_links { 8 } else { 0 } {
-            self.world.reset_random_link();
+            let is_aimed = self.scenario == Scenario::Transactions && self.world.time.chance(0.4);
+            if !is_aimed || !self.world.reset_busy_link() {
+                self.world.reset_random_link();
+            }
             self.outcome.link_resets += 1;
         }
     }
