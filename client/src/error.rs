@@ -18,7 +18,7 @@ pub enum Error {
         detail: String,
     },
     /// The outcome of a write is unknown, as when the connection fails while it is in flight. It
-    /// may or may not have been executed; read the key before you repeat it.
+    /// may or may not have been executed. Check [`Error::may_execute_later`] before you repeat it.
     #[error("the write may or may not have been executed: {detail}")]
     Unknown {
         /// What happened.
@@ -69,6 +69,18 @@ pub enum Error {
 }
 
 impl Error {
+    /// Whether this is an [`Error::Unknown`] whose write may take effect even after a later read,
+    /// because the client timed out or lost its connection. Repeat such a write only with a
+    /// condition on the key's version, or with a request id.
+    ///
+    /// It is false if a node has answered `UNKNOWN`. A read of the key then shows the write, or the
+    /// write never happens. That needs release 0.6.0 on all nodes, without `--compatible-with`.
+    pub fn may_execute_later(&self) -> bool {
+        // The released variant cannot gain a field, but a node's reply keeps its error code.
+        let Self::Unknown { detail } = self else { return false };
+        ServerError::of(detail) != ServerError::OutcomeUnknown
+    }
+
     pub(crate) fn no_address() -> Self {
         Self::Unreachable { detail: "no address was given".to_owned() }
     }

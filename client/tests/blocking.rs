@@ -117,6 +117,17 @@ fn a_write_that_got_no_answer_is_unknown_and_not_repeated() {
 }
 
 #[test]
+fn only_a_write_without_a_reply_may_execute_later() {
+    let unknown: Behavior = |op| silent(op).or(Some(Answer::Unknown("UNKNOWN the leader changed")));
+    for (act, may_execute_later) in [(unknown, false), (silent, true)] {
+        let mut client = Client::connect(&[node(vec![act, good])], options()).unwrap();
+        let error = client.set(b"k", b"").unwrap_err();
+        assert!(matches!(error, Error::Unknown { .. }), "{error}");
+        assert_eq!(error.may_execute_later(), may_execute_later, "{error}");
+    }
+}
+
+#[test]
 fn an_unreachable_node_is_named_in_the_error() {
     let closed = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
     let error = Client::connect(&[&closed], options()).unwrap_err();

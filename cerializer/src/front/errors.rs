@@ -12,7 +12,7 @@ pub(super) fn problem_from_answer(answer: Answer) -> Problem {
     match answer {
         Answer::Unmet(current) => Problem::version_mismatch(current),
         Answer::Absent => Problem::no_such_key(),
-        Answer::Unknown(why) => Problem::new(Kind::OutcomeUnknown, why),
+        Answer::Unknown(why) => Problem::unknown_at_node(why),
         Answer::Refused { detail, .. } if ServerError::of(&detail) == ServerError::WrongType => {
             let detail = "the key holds a collection, stream, document or Bloom filter: use \
                           /v1/hash, /v1/list, /v1/set, /v1/zset or /v1/json, or POST a command \
@@ -41,7 +41,10 @@ pub(super) fn problem_from_answer(answer: Answer) -> Problem {
 /// The problem for a request that got no answer.
 pub(super) fn problem_from_failure(failure: &Failure, is_write: bool) -> Problem {
     if is_write && failure.may_have_happened() {
-        let detail = format!("the write may have been executed: read the key ({failure})");
+        let detail = format!(
+            "the write may have been executed, or may still be: retry it only with a precondition \
+             or a request id ({failure})"
+        );
         return Problem::new(Kind::OutcomeUnknown, detail);
     }
     let kind = match failure {
@@ -94,7 +97,9 @@ pub(super) fn problem_from_pubsub_error(why: &[u8]) -> Problem {
 fn problem_from_error_reply(why: &[u8], default: Kind) -> Problem {
     let why = abort_cause(why);
     let kind = match ServerError::of(why) {
-        ServerError::OutcomeUnknown => Kind::OutcomeUnknown,
+        ServerError::OutcomeUnknown => {
+            return Problem::unknown_at_node(String::from_utf8_lossy(why));
+        }
         ServerError::ClusterDown | ServerError::Loading => Kind::NotServed,
         ServerError::Busy | ServerError::Disk => Kind::Busy,
         ServerError::NoPermission { .. } => Kind::Forbidden,

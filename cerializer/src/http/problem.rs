@@ -31,6 +31,18 @@ pub struct Problem {
     fault: Option<Fault>,
     /// Whether the detail is repeated in the member `error`.
     adds_upstash_error_field: bool,
+    /// The source of a [`Kind::OutcomeUnknown`].
+    reported_by: Reporter,
+}
+
+/// Who has found a write's outcome to be unknown.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
+#[serde(rename_all = "lowercase")]
+enum Reporter {
+    /// A node has answered `UNKNOWN`, so a read shows whether the write was executed.
+    Node,
+    /// The gateway has no usable reply, so the write may still be executed.
+    Gateway,
 }
 
 /// Where a request's body is wrong.
@@ -57,7 +69,13 @@ impl Problem {
             subkind: None,
             fault: None,
             adds_upstash_error_field: false,
+            reported_by: Reporter::Gateway,
         }
+    }
+
+    /// The problem for a node's `UNKNOWN`.
+    pub(crate) fn unknown_at_node(detail: impl ToString) -> Self {
+        Self { reported_by: Reporter::Node, ..Self::new(Kind::OutcomeUnknown, detail) }
     }
 
     pub(crate) fn of_subkind(subkind: Subkind, detail: impl ToString) -> Self {
@@ -181,6 +199,7 @@ impl Problem {
             status: status.as_u16(),
             detail: &self.detail,
             outcome: (self.kind == Kind::OutcomeUnknown).then_some("unknown"),
+            reported_by: (self.kind == Kind::OutcomeUnknown).then_some(self.reported_by),
             current_version: self.current.map(tag::text),
             line: self.line,
             fault: self.fault,
@@ -344,6 +363,8 @@ struct ProblemJson<'a> {
     /// `unknown` if a write may have been executed.
     #[serde(skip_serializing_if = "Option::is_none")]
     outcome: Option<&'static str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    reported_by: Option<Reporter>,
     #[serde(skip_serializing_if = "Option::is_none")]
     current_version: Option<String>,
     /// The line at which an import has stopped.

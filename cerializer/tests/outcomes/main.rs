@@ -25,6 +25,8 @@ fn a_write_without_an_answer_is_unknown_and_a_read_is_not() {
         assert_eq!(status, 504, "{method} {key}");
         let message = text(&body);
         assert!(message.contains("\"outcome\":\"unknown\""), "{method} {key}: {message}");
+        let reporter = if key == fake::UNKNOWN { "node" } else { "gateway" };
+        assert!(message.contains(&format!("\"reported_by\":\"{reporter}\"")), "{key}: {message}");
     };
     let put = |key: &str, bytes: usize| write("PUT", key, bytes);
     for key in [fake::CLOSES, fake::UNKNOWN] {
