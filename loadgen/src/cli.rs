@@ -177,6 +177,9 @@ pub(crate) struct VerifyFlags {
     #[arg(long = "model", value_name = "MODEL,...", value_delimiter = ',')]
     #[arg(value_enum, default_value = "register")]
     pub(crate) models: Vec<ModelKind>,
+    /// Fail if a write takes effect after its UNKNOWN reply; needs Piccolo 0.6.0 on all nodes
+    #[arg(long)]
+    pub(crate) strict_unknown: bool,
     /// Number of keys
     #[arg(long, default_value = "1k", value_name = "N", value_parser = number)]
     pub(crate) keys: u64,

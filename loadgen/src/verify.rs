@@ -78,6 +78,9 @@ fn validate_flags(flags: &VerifyFlags) -> Result<(), LoadgenError> {
     {
         return wrong(format!("--model {} needs the Redis protocol: use resp://", model.name()));
     }
+    if flags.strict_unknown && target.protocol == ProtocolKind::Http {
+        return wrong("--strict-unknown needs the replies of nodes: use resp://".to_owned());
+    }
     if clients.threads > clients.connections || u64::from(clients.threads) > flags.keys {
         return wrong("-t must not exceed -c or --keys".to_owned());
     }
@@ -119,6 +122,7 @@ fn build_plan(flags: &VerifyFlags, handshake: HandshakeSettings) -> Result<Plan,
         value_bytes: flags.value_size as usize,
         run_id: clock::unix_nanos() ^ (u64::from(std::process::id()) << 44),
         seed: flags.seed,
+        is_unknown_strict: flags.strict_unknown,
         started_at,
         writes_end_at: started_at + flags.duration.0,
         stop_writing_flag: stop_flag_on_signals()?,

@@ -28,7 +28,7 @@ fn mixed_faults_on_a_lossy_network_lose_nothing() {
     let _lossy_links: Vec<Process> =
         (0..NODES).map(|at| network.add_lossy_link(at, &logs)).collect();
     let (mut cluster, _relays) = Cluster::in_namespaces("chaos", &network, NODES);
-    let mut verify = verify(&cluster, "chaos", &["--password", PASSWORD]);
+    let mut verify = verify(&cluster, "chaos", &["--password", PASSWORD, "--strict-unknown"]);
     let clients =
         ConcurrentClients::start(cluster.nodes.iter().map(|node| node.client).collect(), 1);
 

@@ -16,7 +16,7 @@ fn crashes_under_load_lose_nothing() {
     let _cpu = cpu::reserve();
     let flags = ["--down-grace=3600", "--leader-wait=10000", "--leader-placement=spread"];
     let mut cluster = Cluster::start_paced("crash", 3, &flags);
-    let mut verify = verify(&cluster, "crash", &[]);
+    let mut verify = verify(&cluster, "crash", &["--strict-unknown"]);
     wait_for_keys(&cluster, 2000);
     let mut took = Vec::new();
     let crashes = std::env::var("PICCOLO_CRASHES").map_or(CRASHES, |count| count.parse().unwrap());

@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use super::findings::{Anomaly, Findings};
 use super::register::{KeyRegisterModel, ReadLowerBounds};
 use super::stamp::ValueHeader;
-use super::workload::{Encode, InFlight, Workload};
+use super::workload::{Encode, InFlight, Workload, is_unknown_reply};
 use crate::protocol::{Action, Answer, Protocol, Request};
 
 /// The kind of a request.
@@ -35,6 +35,8 @@ pub(super) struct Checker {
     findings: Findings,
     /// Whether the final read-back has started.
     is_reading_back: bool,
+    /// The value of `--strict-unknown`.
+    pub(super) is_unknown_strict: bool,
 }
 
 impl Checker {
@@ -56,6 +58,7 @@ impl Checker {
             value: vec![0; value_bytes],
             findings: Findings::default(),
             is_reading_back: false,
+            is_unknown_strict: false,
         }
     }
 
@@ -82,6 +85,7 @@ impl Checker {
         RequestKind::Read(ReadLowerBounds {
             newest_executed: self.registers[key].newest_executed(),
             newest_seen_by_reader: newest_write_seen,
+            newest_strict_unknown: self.registers[key].newest_strict_unknown(),
         })
     }
 
@@ -105,7 +109,7 @@ impl Checker {
         };
         let name = String::from_utf8_lossy(&self.key_names[key]);
         let number = number.map_or("a damaged value".to_owned(), |n| format!("write {n}"));
-        let ReadLowerBounds { newest_executed, newest_seen_by_reader } = bounds;
+        let ReadLowerBounds { newest_executed, newest_seen_by_reader, .. } = bounds;
         let detail = format!(
             "{address} has {number} in {name}; {newest_executed} was \
              acknowledged, {newest_seen_by_reader} seen before"
@@ -154,7 +158,11 @@ impl Workload for Checker {
                 }
             }
             (RequestKind::Write(_), _) => {
-                self.registers[request.key].mark_unknown();
+                if self.is_unknown_strict && is_unknown_reply(answer) {
+                    self.registers[request.key].mark_strict_unknown();
+                } else {
+                    self.registers[request.key].mark_unknown();
+                }
                 self.findings.unknown += 1;
             }
             (RequestKind::Read(bounds), Answer::Value(value)) => {
@@ -296,11 +304,34 @@ mod tests {
         assert_eq!((errors, refused, unknown), (1, 1, 2));
         for (number, corrupt) in [(3, 0), (5, 0), (6, 0), (4, 1)] {
             let value = value(&checker, number);
-            let bounds =
-                RequestKind::Read(ReadLowerBounds { newest_executed: 3, newest_seen_by_reader: 0 });
+            let bounds = RequestKind::Read(ReadLowerBounds {
+                newest_executed: 3,
+                ..ReadLowerBounds::default()
+            });
             let request = InFlight { key: 0, kind: bounds, sent_at: 0 };
             checker.check_and_count_answer(&request, 0, AT, Answer::Value(&value));
             assert_eq!(checker.findings.corrupt, corrupt, "{:?}", checker.findings.faults);
+        }
+    }
+
+    #[test]
+    fn a_write_that_appears_after_a_strict_unknown_and_a_read_is_corrupt() {
+        let unknown = Answer::Unknown(b"UNKNOWN no reply");
+        for (is_unknown_strict, answer, reads, corrupt) in [
+            (true, unknown, [3, 4], 1),
+            (true, unknown, [4, 4], 0),
+            (true, Answer::Lost, [3, 4], 0),
+            (false, unknown, [3, 4], 0),
+        ] {
+            let mut checker = Checker { is_unknown_strict, ..checker() };
+            let kind = checker.begin_write(0).unwrap();
+            let early = InFlight { key: 0, kind: checker.begin_read(0, 1), sent_at: 0 };
+            checker.check_and_count_answer(&InFlight { key: 0, kind, sent_at: 0 }, 0, AT, answer);
+            let [old, first, second] = [3, reads[0], reads[1]].map(|it| value(&checker, it));
+            // A read that overlaps the write proves nothing.
+            checker.check_and_count_answer(&early, 1, AT, Answer::Value(&old));
+            assert_eq!(receive_read(&mut checker, 0, &first), [0, 0, 0]);
+            assert_eq!(receive_read(&mut checker, 0, &second), [0, 0, corrupt]);
         }
     }
 

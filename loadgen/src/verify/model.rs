@@ -11,7 +11,7 @@ use rand::{RngExt as _, SeedableRng as _};
 
 use super::commands::Commands;
 use super::findings::{Anomaly, Findings};
-use super::workload::{Encode, InFlight, Workload};
+use super::workload::{Encode, InFlight, Workload, is_unknown_reply};
 use crate::protocol::Answer;
 
 /// The replies that one object in the store may give, after the requests so far.
@@ -54,6 +54,8 @@ pub(super) enum Outcome<'a> {
     Refused,
     /// It may be executed once, at any time, or never.
     Unknown,
+    /// It was executed once, or never will be.
+    StrictUnknown,
 }
 
 /// A reply that no correct store gives.
@@ -77,6 +79,8 @@ pub(super) struct Objects<M> {
     random: Xoshiro256PlusPlus,
     findings: Findings,
     is_reading_back: bool,
+    /// The value of `--strict-unknown`.
+    pub(super) is_unknown_strict: bool,
 }
 
 impl<M: Model> Objects<M> {
@@ -88,6 +92,7 @@ impl<M: Model> Objects<M> {
             random: Xoshiro256PlusPlus::seed_from_u64(!seed),
             findings: Findings::default(),
             is_reading_back: false,
+            is_unknown_strict: false,
         }
     }
 }
@@ -122,13 +127,14 @@ impl<M: Model> Workload for Objects<M> {
         let outcome = match answer {
             Answer::Value(reply) => Outcome::Reply(reply),
             Answer::Refused(_) => Outcome::Refused,
+            _ if self.is_unknown_strict && is_unknown_reply(answer) => Outcome::StrictUnknown,
             _ => Outcome::Unknown,
         };
         let is_write = M::is_write(request.kind);
         match (is_write, outcome) {
             (true, Outcome::Reply(_)) => findings.acknowledged += 1,
             (true, Outcome::Refused) => findings.refused += 1,
-            (true, Outcome::Unknown) => findings.unknown += 1,
+            (true, Outcome::Unknown | Outcome::StrictUnknown) => findings.unknown += 1,
             (false, Outcome::Reply(_)) => {
                 findings.reads += 1;
                 findings.read_back += u64::from(self.is_reading_back);

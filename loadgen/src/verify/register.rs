@@ -5,7 +5,8 @@
 //! attempted number is an upper bound for every read. A write with an unknown outcome may be
 //! executed at any time, or never, so its number is valid wherever it first appears. Once a read
 //! has seen it, it counts as executed, and writes that begin afterwards replace it. A refused write
-//! must never appear.
+//! must never appear. With `--strict-unknown`, a write that got `UNKNOWN` precedes all later
+//! requests, so it counts as refused once a later read has missed it.
 
 use super::findings::Anomaly;
 
@@ -18,7 +19,9 @@ pub(crate) struct KeyRegisterModel {
     last_attempted_write: u64,
     /// Writes with an unknown outcome, in order.
     unknown_outcome_writes: Vec<UnknownOutcomeWrite>,
-    /// The refused numbers, as sorted inclusive ranges.
+    /// Writes that got a strict `UNKNOWN`, until a read shows whether they were executed.
+    strict_unknown_writes: Vec<u64>,
+    /// The refused numbers, as inclusive ranges.
     refused_write_ranges: Vec<(u64, u64)>,
     is_write_in_flight: bool,
 }
@@ -39,6 +42,8 @@ pub(crate) struct ReadLowerBounds {
     pub(crate) newest_executed: u64,
     /// The key's newest write number that this reader had seen. A read of an older one is stale.
     pub(crate) newest_seen_by_reader: u64,
+    /// The key's newest write that had got a strict `UNKNOWN`, or 0. The read cannot precede it.
+    pub(crate) newest_strict_unknown: u64,
 }
 
 impl KeyRegisterModel {
@@ -46,7 +51,9 @@ impl KeyRegisterModel {
     /// many are unknown or refused.
     pub(crate) fn begin_write(&mut self) -> Option<u64> {
         if self.is_write_in_flight
-            || self.unknown_outcome_writes.len() + self.refused_write_ranges.len()
+            || self.unknown_outcome_writes.len()
+                + self.strict_unknown_writes.len()
+                + self.refused_write_ranges.len()
                 >= UNACKNOWLEDGED_RECORDS_MAX
         {
             return None;
@@ -72,6 +79,17 @@ impl KeyRegisterModel {
                 last_attempted_when_first_read: None,
             });
         }
+    }
+
+    /// Records that the write in flight was executed, or never will be.
+    pub(crate) fn mark_strict_unknown(&mut self) {
+        self.is_write_in_flight = false;
+        self.strict_unknown_writes.push(self.last_attempted_write);
+    }
+
+    /// The [`ReadLowerBounds::newest_strict_unknown`] of a read that is sent now.
+    pub(crate) fn newest_strict_unknown(&self) -> u64 {
+        self.strict_unknown_writes.last().copied().unwrap_or(0)
     }
 
     /// Records that the write in flight was refused. Returns whether a read saw it anyway.
@@ -119,6 +137,12 @@ impl KeyRegisterModel {
                 self.unknown_outcome_writes.remove(index);
             }
         }
+        // A write without a reply may have been late, and have overwritten the missing ones.
+        if unknown.is_err() && number == self.newest_executed {
+            let ended = |write: &mut u64| *write <= bounds.newest_strict_unknown;
+            let missed = self.strict_unknown_writes.extract_if(.., ended).filter(|it| *it > number);
+            self.refused_write_ranges.extend(missed.map(|write| (write, write)));
+        }
         if excused {
             None
         } else if number < bounds.newest_executed {
@@ -150,7 +174,7 @@ mod tests {
     }
 
     fn bounds(newest_executed: u64, newest_seen_by_reader: u64) -> ReadLowerBounds {
-        ReadLowerBounds { newest_executed, newest_seen_by_reader }
+        ReadLowerBounds { newest_executed, newest_seen_by_reader, newest_strict_unknown: 0 }
     }
 
     #[test]
@@ -264,6 +288,8 @@ mod tests {
         LoseNow,
         LoseLater,
         LoseNever,
+        /// The answer is a strict `UNKNOWN`, and the write was executed or not.
+        Unknown(bool),
         /// The oldest delayed write is executed.
         Arrive,
         Read,
@@ -275,6 +301,7 @@ mod tests {
             Just(Step::LoseNow),
             Just(Step::LoseLater),
             Just(Step::LoseNever),
+            any::<bool>().prop_map(Step::Unknown),
             Just(Step::Arrive),
             Just(Step::Read),
             Just(Step::Read),
@@ -294,6 +321,7 @@ mod tests {
                     let bounds = ReadLowerBounds {
                         newest_executed: register.newest_executed(),
                         newest_seen_by_reader,
+                        newest_strict_unknown: register.newest_strict_unknown(),
                     };
                     verdicts.push(register.check_read(bounds, store));
                     newest_seen_by_reader = newest_seen_by_reader.max(store);
@@ -301,14 +329,14 @@ mod tests {
                 write => {
                     let Some(number) = register.begin_write() else { continue };
                     match write {
-                        Step::Write | Step::LoseNow => store = number,
+                        Step::Write | Step::LoseNow | Step::Unknown(true) => store = number,
                         Step::LoseLater => late.push(number),
                         _ => {}
                     }
-                    if matches!(write, Step::Write) {
-                        register.mark_acknowledged();
-                    } else {
-                        register.mark_unknown();
+                    match write {
+                        Step::Write => register.mark_acknowledged(),
+                        Step::Unknown(_) => register.mark_strict_unknown(),
+                        _ => register.mark_unknown(),
                     }
                 }
             }
@@ -329,14 +357,15 @@ mod tests {
             let (_, mut register, _) = play(&steps);
             let Some(number) = register.begin_write() else { return Ok(()) };
             register.mark_acknowledged();
-            let bounds = ReadLowerBounds { newest_executed: number, newest_seen_by_reader: 0 };
+            let bounds = bounds(number, 0);
             let excused = |old| {
                 let mut writes = register.unknown_outcome_writes.iter();
                 writes.any(|one| {
                     one.write_number == old && one.last_attempted_when_first_read.is_none()
                 })
             };
-            let old = (0..number).rev().find(|old| !excused(*old));
+            let missed = |old| register.refused_write_ranges.contains(&(old, old));
+            let old = (0..number).rev().find(|old| !excused(*old) && !missed(*old));
             prop_assert_eq!(register.check_read(bounds, old.unwrap()), Some(Anomaly::Lost));
             prop_assert_eq!(register.check_read(bounds, number + 1), Some(Anomaly::Corrupt));
         }

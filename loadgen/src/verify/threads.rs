@@ -91,7 +91,8 @@ impl Share {
     fn run_registers<P: Protocol>(self, series: Recorder) -> Result<Findings, String> {
         let Plan { run_id, key_count, client_count, value_bytes, .. } = self.plan;
         let first_key = (self.number as u64) << 32;
-        let checker = Checker::new(run_id, first_key, key_count, client_count, value_bytes);
+        let mut checker = Checker::new(run_id, first_key, key_count, client_count, value_bytes);
+        checker.is_unknown_strict = self.plan.is_unknown_strict;
         Worker::<P, _>::new(self.plan, self.number, checker)?.run(Some(series))
     }
 
@@ -101,7 +102,8 @@ impl Share {
         // A hash tag gives all keys of an object the slot of its name.
         let (open, close) = if plan.routes_by_slot { ("{", "}") } else { ("", "") };
         let names = (0..plan.key_count).map(|key| format!("{prefix}:{open}{number}.{key}{close}"));
-        let objects = Objects::<M>::new(names.collect(), plan.seed.wrapping_add(number as u64));
+        let mut objects = Objects::<M>::new(names.collect(), plan.seed.wrapping_add(number as u64));
+        objects.is_unknown_strict = plan.is_unknown_strict;
         Worker::<Commands, _>::new(plan, number, objects)?.run(Some(series))
     }
 }

@@ -32,6 +32,8 @@ pub(super) struct Plan {
     pub(super) value_bytes: usize,
     pub(super) run_id: u64,
     pub(super) seed: u64,
+    /// The value of `--strict-unknown`.
+    pub(super) is_unknown_strict: bool,
     /// When writing starts, in monotonic nanoseconds.
     pub(super) started_at: u64,
     /// When writing stops, in monotonic nanoseconds.
@@ -421,6 +423,7 @@ mod tests {
             }
         });
         let plan = Plan {
+            is_unknown_strict: false,
             handshake: HandshakeSettings::default(),
             routes_by_slot: false,
             slots: SlotMap::with_first_node_as_leader(vec![address]),

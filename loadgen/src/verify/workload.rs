@@ -2,6 +2,8 @@
 
 use std::net::SocketAddr;
 
+use piccolo_resp::client::ServerError;
+
 use super::findings::Findings;
 use crate::protocol::Answer;
 
@@ -56,4 +58,9 @@ pub(super) trait Workload {
 pub(super) trait Encode<P>: Workload {
     /// Appends a request that [`Workload::begin`] chose; again after each redirect.
     fn encode(&mut self, request: &InFlight<Self::Kind>, protocol: &mut P, out: &mut Vec<u8>);
+}
+
+/// Whether the answer is a node's `UNKNOWN`, as opposed to any other cause of an unknown outcome.
+pub(super) fn is_unknown_reply(answer: Answer<'_>) -> bool {
+    matches!(answer, Answer::Unknown(text) if ServerError::of(text) == ServerError::OutcomeUnknown)
 }

@@ -11,6 +11,8 @@ watch       50 clients watch one key, and then each writes it and makes a transf
 move        LMOVE between two lists
 read        all accounts and lists in MULTI: the sum is 0, and each element exists once
 
+After UNKNOWN, the client looks for the transfer's id. If the id is absent, it must stay absent.
+
 With --released the cluster starts on that program, and is upgraded node by node. Meanwhile
 CROSSSLOT and partial transactions are accepted, but no acknowledged transfer may be lost.
 
@@ -110,6 +112,7 @@ class Transfer:
     amount: int
     outcome: str = DISCONNECTED
     answered_at: float = 0
+    was_absent_after_unknown: bool = False
 
 
 class Load:
@@ -152,6 +155,10 @@ class Load:
         transfer.outcome, transfer.answered_at = connection.receive()[0], time.time()
         self.transfers.append(transfer)
         self.outcomes[transfer.kind].append(transfer.outcome)
+        if transfer.outcome == "UNKNOWN" and self.is_atomic:
+            lookup = {"declared": "HGET", "undeclared": "ZSCORE"}.get(transfer.kind, "LPOS")
+            connection.send((lookup, f"{self.name}:{transfer.kind}", transfer.id))
+            transfer.was_absent_after_unknown = connection.receive() == (OK, None)
         return transfer.outcome
 
     def run_round(self) -> None:
@@ -272,6 +279,9 @@ def check(load: Load, checks: Checks) -> None:
         seen = set(itertools.chain(*load.outcomes.values()))
         faults |= {
             "refused but stored": [t for t in stored if t.outcome not in (OK, *UNCERTAIN)],
+            "stored after UNKNOWN and a read": [
+                t for t in stored if t.was_absent_after_unknown and not load.may_vanish(t)
+            ],
             "reads with a wrong sum": load.wrong_sums,
             "reads with wrong elements": load.wrong_lists,
             "rounds with several winners": [count for count in load.winners if count > 1],

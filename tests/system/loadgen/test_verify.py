@@ -99,6 +99,11 @@ def test_other_protocols_have_only_registers(redis):
     assert done.returncode == 2 and "--model queue needs the Redis protocol" in done.stderr
 
 
+def test_strict_unknown_is_refused_for_a_gateway(redis):
+    done = loadgen("verify", url(redis).replace("resp", "http"), "--strict-unknown")
+    assert done.returncode == 2 and "--strict-unknown needs the replies of nodes" in done.stderr
+
+
 def test_transactions_that_are_atomic_only_per_slot_are_found():
     def is_found():
         with verifying(*map(url, nodes), "--model=transfer", "--keys=32", "-c16") as verify:

@@ -16,8 +16,12 @@ const RECENT_RESULTS_MAX: usize = 1024;
 pub(crate) struct Counter {
     acknowledged: i64,
     highest_seen: i64,
-    /// Increments that were sent and not refused: the upper bound.
+    /// Increments that were sent and not refused.
     possible: i64,
+    /// Increments that ended in [`Outcome::StrictUnknown`].
+    strict_unknown: i64,
+    /// At least so many of those were missing in a later result, so they must never be executed.
+    never_executed: i64,
     increments_in_flight: u64,
     recent_results: BTreeSet<i64>,
 }
@@ -28,19 +32,23 @@ pub(crate) struct Operation {
     is_increment: bool,
     /// The lowest correct result, given the replies before the operation was sent.
     result_min: i64,
+    /// The increments that had ended when the operation was sent, and cannot follow it.
+    ended: i64,
 }
 
 impl Counter {
     pub(super) fn begin_increment(&mut self) -> Operation {
         self.possible += 1;
         self.increments_in_flight += 1;
-        Operation { is_increment: true, result_min: self.begin_read().result_min + 1 }
+        let read = self.begin_read();
+        Operation { is_increment: true, result_min: read.result_min + 1, ..read }
     }
 
     fn check_result(&mut self, operation: Operation, value: i64) -> Result<(), Violation> {
-        let Operation { is_increment, result_min } = operation;
-        if value > self.possible {
-            let detail = format!("the count is {value} after at most {} writes", self.possible);
+        let Operation { is_increment, result_min, ended } = operation;
+        let result_max = self.possible - self.never_executed;
+        if value > result_max {
+            let detail = format!("the count is {value} after at most {result_max} writes");
             return Err(Violation { anomaly: Anomaly::Duplicated, detail });
         }
         if value < result_min {
@@ -48,6 +56,7 @@ impl Counter {
             return Err(Violation { anomaly: Anomaly::Lost, detail });
         }
         self.highest_seen = self.highest_seen.max(value);
+        self.never_executed = self.never_executed.max(ended + i64::from(is_increment) - value);
         if is_increment && !self.recent_results.insert(value) {
             let detail = format!("two increments returned {value}");
             return Err(Violation { anomaly: Anomaly::Lost, detail });
@@ -59,6 +68,7 @@ impl Counter {
         match outcome {
             Outcome::Reply(_) => self.acknowledged += 1,
             Outcome::Refused => self.possible -= 1,
+            Outcome::StrictUnknown => self.strict_unknown += 1,
             Outcome::Unknown => {}
         }
         self.increments_in_flight -= 1;
@@ -78,7 +88,11 @@ impl Model for Counter {
     }
 
     fn begin_read(&mut self) -> Operation {
-        Operation { is_increment: false, result_min: self.acknowledged.max(self.highest_seen) }
+        Operation {
+            is_increment: false,
+            result_min: self.acknowledged.max(self.highest_seen),
+            ended: self.acknowledged + self.strict_unknown,
+        }
     }
 
     fn is_write(operation: Operation) -> bool {
@@ -100,7 +114,7 @@ impl Model for Counter {
             Outcome::Reply(reply) => {
                 parse_number(reply).and_then(|value| self.check_result(operation, value))
             }
-            Outcome::Refused | Outcome::Unknown => Ok(()),
+            Outcome::Refused | Outcome::Unknown | Outcome::StrictUnknown => Ok(()),
         };
         if operation.is_increment {
             self.end_increment(outcome);

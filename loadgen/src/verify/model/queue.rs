@@ -81,7 +81,7 @@ impl Queue {
                 let detail = format!("element {number} was delivered, but its push was refused");
                 return Err(Violation { anomaly: Anomaly::Corrupt, detail });
             }
-            Outcome::Refused | Outcome::Unknown => {}
+            Outcome::Refused | Outcome::Unknown | Outcome::StrictUnknown => {}
         }
         Ok(())
     }
@@ -164,7 +164,7 @@ impl Model for Queue {
                 checked = self.deliver(parse_element(name, reply), removed_before);
             }
             Outcome::Reply(_) => self.removed_before = self.removed_before.max(sent_at),
-            Outcome::Unknown => self.pops_unknown += 1,
+            Outcome::Unknown | Outcome::StrictUnknown => self.pops_unknown += 1,
             Outcome::Refused => {}
         }
         let excused = self.pops_in_flight + self.pops_unknown;

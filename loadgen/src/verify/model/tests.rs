@@ -54,6 +54,8 @@ fn bulk_reply(text: Option<String>) -> String {
 enum Bug {
     Forgets,
     Repeats,
+    /// It answers `UNKNOWN`, and executes the write during the read-back.
+    Delays,
 }
 
 /// Runs eight clients on one object. Without a `bug`, requests are also refused, dropped, executed
@@ -63,7 +65,12 @@ fn simulate<M: Model>(seed: u64, mut bug: Option<Bug>) -> Findings {
     let (mut objects, mut store) = (Objects::<M>::new(vec!["k".into()], seed), Store::default());
     let mut clients: [Option<(M::Operation, Option<String>)>; 8] = Default::default();
     let (mut delayed, fates) = (Vec::<Vec<u8>>::new(), if bug.is_some() { 5..6 } else { 0..40 });
+    objects.is_unknown_strict = true;
+    let mut after_unknown: Option<Vec<u8>> = None;
     for step in 0..2000 {
+        if let Some(late) = after_unknown.take_if(|_| step == 1500) {
+            store.execute(&late);
+        }
         if step == 1000 {
             objects.start_read_back();
         }
@@ -76,11 +83,16 @@ fn simulate<M: Model>(seed: u64, mut bug: Option<Bug>) -> Findings {
         M::encode(kind, "k", &mut commands);
         let answer = match (&reply, random.random_range(fates.clone())) {
             (_, 0) => Answer::Lost,
+            (_, 4) => Answer::Unknown(b"UNKNOWN no reply"),
+            (None, _) if bug == Some(Bug::Delays) && M::is_write(kind) => {
+                (bug, after_unknown) = (None, Some(commands));
+                Answer::Unknown(b"UNKNOWN no reply")
+            }
             (Some(reply), _) => Answer::Value(reply.as_bytes()),
             (None, 1) => Answer::Refused(b"ERR"),
             (None, 2) => {
                 delayed.push(commands);
-                Answer::Unknown(b"UNKNOWN")
+                Answer::Unknown(b"gateway timeout")
             }
             (None, fate) => {
                 if let Some(late) = delayed.pop_if(|_| fate == 3) {
@@ -91,7 +103,7 @@ fn simulate<M: Model>(seed: u64, mut bug: Option<Bug>) -> Findings {
                 match bug.take_if(|_| step > 500 && M::is_write(kind)) {
                     Some(Bug::Forgets) => store = before,
                     Some(Bug::Repeats) => drop(store.execute(&commands)),
-                    None => {}
+                    Some(Bug::Delays) | None => {}
                 }
                 continue;
             }
@@ -126,6 +138,14 @@ fn one_forgotten_write_is_found() {
 fn one_repeated_write_is_found() {
     for (seed, found) in simulate_all(Some(Bug::Repeats)) {
         assert!(found.duplicated > 0, "seed {seed}: {found:?}");
+    }
+}
+
+#[test]
+fn one_write_after_its_unknown_is_found() {
+    for simulate in [simulate::<Counter>, simulate::<Bank>] {
+        let found = simulate(0, Some(Bug::Delays));
+        assert!(found.duplicated > 0, "{found:?}");
     }
 }
 

@@ -22,7 +22,7 @@ def verified_load(cluster: Cluster, kilobits: int, seed: int) -> Iterator[dict[s
     targets = [f"rediss://{it.ip}:{it.port}" for it in cluster.members() if it.name != LEAVER]
     flags = [ALL_MODELS, f"-c{2 * len(targets)}", f"--keys={VERIFIED_KEYS}", f"--seed={seed}"]
     flags += [f"--value-size={VALUE_BYTES}", f"--tls-ca={cluster.folder}/ca.crt", "--live=never"]
-    flags += ["--user=verify", f"--password={PASSWORD}"]
+    flags += ["--user=verify", f"--password={PASSWORD}", "--strict-unknown"]
     # The clients have no rate limit of their own. Packets between nodes bypass this queue.
     cluster.clients.run(f"tc qdisc add dev switch root tbf rate {kilobits}kbit burst 32k limit 1m")
     result: dict[str, Any] = {}
