@@ -148,7 +148,7 @@ stage_book() {
   NODE_PATH=$PICCOLO_NODE_MODULES node tests/system/browser/book.js "$target/book"
 }
 
-stage public-api always cargo "the crates' public items are compatible with the latest release"
+stage public-api always cargo "released items stay compatible, and new internal ones are hidden"
 stage_public_api() {
   pytest tests/checks/public_api
   python3 -m tests.checks.public_api
@@ -281,7 +281,8 @@ released_program() {
 
 stage upgrade full nodes "a rolling upgrade under load from each release (root)"
 stage_upgrade() {
-  local release unlimited
+  local release
+  need_root
   for release in "${RELEASES[@]}"; do
     PICCOLO_RELEASED=$(released_program "${release#*:}")
     export PICCOLO_RELEASED PICCOLO_RELEASED_VERSION=${release%:*}
@@ -297,10 +298,10 @@ stage_upgrade() {
     [[ $PICCOLO_RELEASED_VERSION = 0.[123].0 ]] ||
       python3 -m tests.system.load.downgrade "$PICCOLO_RELEASED" "$PICCOLO_RELEASED_VERSION"
     # The last release that derives no memory limit from its cgroup.
-    [ "$PICCOLO_RELEASED_VERSION" != 0.3.0 ] || unlimited=$PICCOLO_RELEASED
+    [ "$PICCOLO_RELEASED_VERSION" != 0.3.0 ] ||
+      python3 -m tests.system.load.memory_limit --released "$PICCOLO_RELEASED" \
+        --nodes --large-megabytes
   done
-  need_root
-  python3 -m tests.system.load.memory_limit --nodes --released "$unlimited"
 }
 
 stage crashes full nodes "100 nodes killed under load, and 50 outages of a whole cluster"

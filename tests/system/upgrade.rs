@@ -39,7 +39,9 @@ enum Release {
     V0_2,
     /// Has no key groups, stored settings or recordings.
     V0_3,
+    /// Has no documents, Bloom filters or local reads.
     V0_4,
+    V0_5,
 }
 
 /// Upgrades the nodes one by one, and downgrades and upgrades one of them again. One node crashes
@@ -367,8 +369,9 @@ fn release() -> Release {
         Ok("0.2.0") => Release::V0_2,
         Ok("0.3.0") => Release::V0_3,
         Ok("0.4.0") => Release::V0_4,
+        Ok("0.5.0") => Release::V0_5,
         other => {
-            panic!("PICCOLO_RELEASED_VERSION must be a release from 0.1.0 to 0.4.0: {other:?}")
+            panic!("PICCOLO_RELEASED_VERSION must be a release from 0.1.0 to 0.5.0: {other:?}")
         }
     }
 }

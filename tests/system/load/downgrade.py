@@ -1,7 +1,7 @@
 """Upgrades three nodes with --compatible-with, and returns each to the release on its directory.
 
 loadgen verifies registers, counters and transfers throughout. Users and settings change while all
-nodes are upgraded. In the end, the nodes are upgraded without the flag. The release then returns
+nodes are upgraded. In the end, the nodes are upgraded without the flag. Release 0.4.0 then returns
 to, and joins, a cluster that has documents and Bloom filters.
 
   python3 -m tests.system.load.downgrade RELEASED_PICCOLO VERSION
@@ -64,12 +64,18 @@ def upgrade_and_return(nodes: Sequence[Node], released: str, version: str, check
     if version == "0.4.0":
         checks.holds("a refusal names the flag", "--compatible-with" in call(first, NEW_COMMAND))
         new_types.check_refused(first, checks)
+    else:
+        new_types.create(nodes)
     acl_file.write_text(acl_file.read_text() + "user shop on >secret ~shop:* +get\n")
     checks.holds("a user is added", until(PATIENCE, lambda: "shop" in call(nodes[1], "ACL USERS")))
     admin(first, "config", "set", "slowlog-max-len", "77")
     first.command.pop()
+    # 0.5.0 refuses its own version in the variable.
+    program = [released] if version == "0.5.0" else [*variables, released]
     for at in range(len(nodes)):
-        restart(nodes, at, [*variables, released], crashes=at == 1)
+        restart(nodes, at, program, crashes=at == 1)
+    if version != "0.4.0":
+        new_types.check_intact(nodes, checks)
     for node in nodes:
         checks.holds(f"{node.name} has the user", "shop" in call(node, "ACL USERS"))
         setting = call(node, "CONFIG GET slowlog-max-len")
@@ -109,7 +115,8 @@ def main() -> None:
             restart(nodes, at, [PICCOLO])
         is_on = until(PATIENCE, lambda: "refused" not in call(nodes[0], NEW_COMMAND))
         checks.holds("new features start without the flag", is_on)
-        checks.holds("status shows no flag", NOTICE not in admin(nodes[0], "status"))
+        is_gone = until(PATIENCE, lambda: NOTICE not in admin(nodes[0], "status"))
+        checks.holds("status shows no flag", is_gone)
         if args.version == "0.4.0":
             # A newcomer runs the program with which the cluster was created.
             with joining(nodes[0]) as old:

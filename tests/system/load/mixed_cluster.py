@@ -5,10 +5,10 @@ transactions  loadgen's transfers across slots
 messaging     numbered jobs for BRPOP workers, and numbered messages for subscribers, on every node
 
 Keys of a default key group must be found after each step of the upgrade, and in a new cluster that
-is restored from the release's backup. With --local-reads, the new nodes have that setting, and
-followers must serve reads only after the last upgrade. Only then can documents be created.
+is restored from the release's backup. With --local-reads, each node that knows that setting has it.
+Beside a release before 0.5.0, no follower may serve a read, and documents must be refused.
 
-  python3 -m tests.system.load.mixed_cluster RELEASED_PICCOLO [--seconds 20] [--local-reads]
+  python3 -m tests.system.load.mixed_cluster RELEASED_PICCOLO VERSION [--seconds 20] [--local-reads]
 """
 
 import argparse
@@ -31,6 +31,9 @@ from tests.system.loadgen.program import await_commands, finish, url, verifying
 
 QUEUES = [f"jobs:{number}" for number in range(12)]
 CHANNELS = [f"news:{number}" for number in range(12)]
+# These releases have neither local reads nor documents.
+BEFORE_0_5 = ("0.3.0", "0.4.0")
+LOCAL_READS = "--local-reads=yes"
 END = -1
 LOCAL_SHARE_MIN = 0.9
 GROUPED_KEYS = [f"bull:queue{number % 7}:{number}" for number in range(2000)]
@@ -115,15 +118,20 @@ def check_local_reads(nodes: Sequence[Node], checks: Checks) -> None:
 
 
 def upgrade(nodes: Sequence[Node], args: argparse.Namespace, checks: Checks) -> None:
+    is_before_0_5 = args.version in BEFORE_0_5
+    if not is_before_0_5:
+        new_types.create(nodes)
     for upgraded, node in enumerate(nodes, start=1):
         node.stop()
         node.command[0] = PICCOLO
-        node.command += ["--local-reads=yes"] if args.local_reads else []
+        node.command += [LOCAL_READS] if args.local_reads and is_before_0_5 else []
         node.start(nodes[upgraded % 3])
         settle(nodes)
         title, is_mixed = f"{upgraded} of 3 upgraded", upgraded < len(nodes)
         check_grouped_keys(nodes, title, checks)
-        if is_mixed:
+        if not is_before_0_5:
+            new_types.check_intact(nodes, checks)
+        elif is_mixed:
             new_types.check_refused(node, checks)
         else:
             new_types.create(nodes)
@@ -134,16 +142,22 @@ def upgrade(nodes: Sequence[Node], args: argparse.Namespace, checks: Checks) -> 
             before = count_reads(nodes[:upgraded])
             run_loads(nodes, args.seconds, title, checks)
             reads = count_reads(nodes[:upgraded]) - before
-            checks.holds(f"{title}: {reads}", (reads.at_followers == 0) == is_mixed)
+            is_expected = args.local_reads and not (is_mixed and is_before_0_5)
+            checks.holds(f"{title}: {reads}", (reads.at_followers > 0) == is_expected)
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__.split("\n")[0])
     parser.add_argument("released")
+    parser.add_argument("version")
     parser.add_argument("--seconds", type=int, default=20)
     parser.add_argument("--local-reads", action="store_true")
     args, checks = parser.parse_args(), Checks()
-    with cluster(args.released, 3, has_disks=True) as nodes:
+    # A node on which leaders have gathered would serve no read as a follower.
+    flags = [LOCAL_READS, "--leader-placement=spread"]
+    if not args.local_reads or args.version in BEFORE_0_5:
+        flags = []
+    with cluster(args.released, 3, flags, has_disks=True) as nodes:
         with contextlib.closing(Client(nodes[0].port)) as client:
             client.call_all([("SET", key, key) for key in GROUPED_KEYS])
         check_backup(args.released, nodes[0], checks)

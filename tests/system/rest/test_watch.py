@@ -172,18 +172,12 @@ def is_watched_and_has_databases(node, newcomer, rest, events):
 
 @pytest.mark.skipif("PICCOLO_RELEASED" not in os.environ, reason="needs the released program")
 def test_a_released_node_that_joins_is_watched_or_named():
-    expectations = {
-        "0.1.0": is_named_as_too_old,
-        "0.2.0": is_watched_and_has_databases,
-        "0.3.0": is_watched_and_has_databases,
-        "0.4.0": is_watched_and_has_databases,
-    }
     # The program cannot tell us: release 0.2.0 reports itself as 0.1.0.
-    version = os.environ.get("PICCOLO_RELEASED_VERSION")
-    assert version in expectations, f"set PICCOLO_RELEASED_VERSION to one of {list(expectations)}"
+    is_too_old = os.environ["PICCOLO_RELEASED_VERSION"] == "0.1.0"
+    check = is_named_as_too_old if is_too_old else is_watched_and_has_databases
     no_groups = "--key-groups=none"
     with cluster(1, no_groups) as (node,), Gateway(node) as rest, watching(rest) as events:
         node.program = [os.environ["PICCOLO_RELEASED"], *node.program[1:]]
         node.program.remove(no_groups)
         with nodes.joining(node) as newcomer:
-            expectations[version](node, newcomer, rest, events)
+            check(node, newcomer, rest, events)
