@@ -331,7 +331,7 @@ impl ScriptingState {
         let (key_count, encoded_caller) = split_key_count(args.get(2));
         let caller = match (self.local_caller.take(), encoded_caller) {
             (None, Some(encoded)) => self.callers.decode(encoded)?,
-            (local, _) => local.unwrap_or_default(),
+            (local, _) => local.unwrap_or(Caller::UNRESTRICTED),
         };
         let keys = declared_keys(key_count, args.len())?;
         let machine = get_or_start_vm(vm, next_random_seed, timer)?;

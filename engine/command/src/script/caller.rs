@@ -7,7 +7,7 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use piccolo_resp::{Args, Reply};
 use piccolo_schema::time::UnixMillis;
@@ -15,20 +15,33 @@ use piccolo_schema::time::UnixMillis;
 use super::ScriptingState;
 use crate::Command;
 use crate::acl::audit::{Actor, Audit, Refusal};
-use crate::acl::{DEFAULT_USER, User};
+use crate::acl::{DEFAULT_USER, RuleDefaults, User};
 
 /// The most bytes of rules for which a shard keeps the parsed users.
 const CACHED_RULE_BYTES_MAX: usize = 256 << 10;
 
 /// The user and the address of a script's client.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug)]
 pub struct Caller {
     /// `None` for a default user that may do everything.
     user: Option<Arc<User>>,
     address: Option<SocketAddr>,
 }
 
+impl Default for Caller {
+    /// An unknown client, which has no permissions.
+    fn default() -> Self {
+        static UNKNOWN: LazyLock<Arc<User>> =
+            LazyLock::new(|| User::new(b"(unknown)", &RuleDefaults::default()).into());
+        Self { user: Some(UNKNOWN.clone()), address: None }
+    }
+}
+
 impl Caller {
+    /// A default user that may do everything. Only its scripts are forwarded without a caller.
+    #[doc(hidden)]
+    pub const UNRESTRICTED: Self = Self { user: None, address: None };
+
     /// The client at `address`. Without a `user`, it is a default user that may do everything.
     pub fn new(user: Option<Arc<User>>, address: SocketAddr) -> Self {
         Self { user, address: Some(address) }
@@ -46,9 +59,10 @@ impl Caller {
             _ => b"EVAL_RO",
         });
         words.bulk(text);
-        match self.user.as_ref().zip(self.address) {
-            Some((user, address)) => {
-                let (address, rules) = (address.to_string(), user.encode_permissions());
+        match &self.user {
+            Some(user) => {
+                let address = self.address.map(|it| it.to_string()).unwrap_or_default();
+                let rules = user.encode_permissions();
                 words.bulk(&[args.get(2), address.as_bytes(), &rules].join(&b' '));
             }
             None => words.bulk(args.get(2)),
@@ -98,7 +112,7 @@ impl ScriptingState {
     pub fn caller_of(&mut self, args: &Args<'_>) -> Option<Caller> {
         match split_key_count(args.get(2)).1 {
             Some(encoded) => self.callers.decode(encoded).ok(),
-            None => Some(Caller::default()),
+            None => Some(Caller::UNRESTRICTED),
         }
     }
 }
@@ -130,5 +144,28 @@ impl CallerCache {
             self.users.insert(rules.to_vec(), Arc::new(user));
         }
         Ok(Caller { user: Some(self.users[rules].clone()), address })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::resolve;
+    use crate::tests::fixture::with_args;
+
+    #[test]
+    fn an_unknown_caller_may_run_nothing_even_after_it_is_forwarded() {
+        let body = with_args(b"EVAL text 0\n", |args| {
+            Caller::default().encode_eval(resolve(args).unwrap(), b"text", args)
+        });
+        let forwarded = with_args(&body, |args| {
+            CallerCache::default().decode(split_key_count(args.get(2)).1.unwrap()).unwrap()
+        });
+        for caller in [Caller::default(), forwarded] {
+            let checked = with_args(b"GET k\n", |args| {
+                caller.check(resolve(args).unwrap(), args, &Audit::default(), UnixMillis(0))
+            });
+            assert!(checked.unwrap_err().contains("no permissions to run the 'get' command"));
+        }
     }
 }

@@ -10,7 +10,7 @@ use std::task::Poll;
 use piccolo_command::databases::CROSS_SLOT_ERROR;
 use piccolo_command::script::cache::ScriptSha;
 use piccolo_command::script::gauges::ScriptKind;
-use piccolo_command::script::{Locality, ScriptLimits, ScriptReads, declared_keys};
+use piccolo_command::script::{Caller, Locality, ScriptLimits, ScriptReads, declared_keys};
 use piccolo_command::sweep::check_flush_mode;
 use piccolo_command::{Place, ScriptCommand, ScriptGivenBy};
 use piccolo_resp::parse::{Limits, Parsed, Parser};
@@ -176,7 +176,8 @@ impl ScriptDispatch<'_> {
         {
             return self.route_script(text, self.call.resp_bytes);
         }
-        let caller = session.map(|it| it.script_caller()).unwrap_or_default();
+        // EXEC adds the caller to a queued script.
+        let caller = session.map_or(Caller::UNRESTRICTED, |it| it.script_caller());
         self.route_script(text, &caller.encode_eval(self.call.command, text, &self.call.args))
     }
 
