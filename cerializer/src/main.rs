@@ -8,7 +8,7 @@ use piccolo_cerializer::config::{CommandLine, Config};
 use piccolo_cerializer::front;
 use piccolo_program::exit::{USAGE, fail, one_line, print};
 use piccolo_program::logger::{self, LogFormat};
-use piccolo_program::variables;
+use piccolo_program::{process_list, variables};
 
 const PROGRAM: &str = "cerializer";
 
@@ -16,6 +16,9 @@ const PROGRAM: &str = "cerializer";
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
+    if let Err(error) = hide_secrets() {
+        return fail(PROGRAM, &error.to_string(), 1);
+    }
     let (command_line, log_format) = match LogFormat::parse_with::<CommandLine>() {
         Ok(parsed) => parsed,
         Err(help) if !help.use_stderr() => return print(PROGRAM, help.to_string()),
@@ -39,4 +42,15 @@ fn main() -> ExitCode {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => fail(PROGRAM, &error.to_string(), 1),
     }
+}
+
+/// Hides the value of each flag whose help calls it a token or a password.
+fn hide_secrets() -> Result<(), process_list::HideError> {
+    let command = CommandLine::command();
+    let is_secret = |name: &str| {
+        let flag = command.get_arguments().find(|it| it.get_long() == Some(name));
+        let values = flag.and_then(clap::Arg::get_value_names).unwrap_or_default();
+        values.iter().any(|it| matches!(it.as_str(), "TOKEN" | "PASSWORD"))
+    };
+    process_list::show(&process_list::redact(&process_list::arguments(), is_secret))
 }

@@ -36,6 +36,7 @@ use std::process::ExitCode;
 use clap::error::ErrorKind;
 use clap::{CommandFactory as _, Parser as _};
 use piccolo_program::exit::{USAGE, fail, print_stderr};
+use piccolo_program::process_list;
 use serde::Serialize;
 
 use bench::plan::Plan;
@@ -47,24 +48,27 @@ use html::{ReportFile, Subject};
 /// Runs the command line and returns the exit code: 0 success, 1 the target or this machine failed,
 /// 2 a usage error, 3 requests failed or the rate was missed, 4 `verify` found a violation.
 pub fn run() -> ExitCode {
-    let cli =
-        match Cli::try_parse_from(redis_benchmark::normalize_args(std::env::args_os().collect())) {
-            Ok(cli) => cli,
-            Err(help) if !help.use_stderr() => {
-                return exit_code_of(write!(stdout(), "{help}").map_err(LoadgenError::Output));
-            }
-            Err(no_command)
-                if no_command.kind() == ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand =>
-            {
-                print_stderr(&no_command.to_string());
-                return ExitCode::from(USAGE);
-            }
-            Err(error) => {
-                return exit_code_of(Err(LoadgenError::Usage(
-                    redis_benchmark::usage_error_message(&error),
-                )));
-            }
-        };
+    let words = process_list::arguments();
+    if let Err(error) = process_list::show(&process_list::redact(&words, |_| false)) {
+        return fail("loadgen", &error.to_string(), 1);
+    }
+    let cli = match Cli::try_parse_from(redis_benchmark::normalize_args(words)) {
+        Ok(cli) => cli,
+        Err(help) if !help.use_stderr() => {
+            return exit_code_of(write!(stdout(), "{help}").map_err(LoadgenError::Output));
+        }
+        Err(no_command)
+            if no_command.kind() == ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand =>
+        {
+            print_stderr(&no_command.to_string());
+            return ExitCode::from(USAGE);
+        }
+        Err(error) => {
+            return exit_code_of(Err(LoadgenError::Usage(redis_benchmark::usage_error_message(
+                &error,
+            ))));
+        }
+    };
     let mut out = stdout();
     exit_code_of(match cli.command {
         Command::Run(flags) => {

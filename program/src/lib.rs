@@ -22,6 +22,8 @@ pub mod logger;
 pub mod manual;
 pub mod open_files;
 pub mod proc_stat;
+#[doc(hidden)]
+pub mod process_list;
 pub mod text;
 pub mod value;
 pub mod variables;

@@ -204,7 +204,7 @@ pub(super) const CONFIG: &[Row] = commands! {
         Session(Configure),
         "Change settings of this node until it restarts",
         tips: &[tip::ALL_NODES, tip::ALL_SUCCEEDED],
-        secrets: &[("requirepass", 1), ("masterauth", 1)],
+        secrets: crate::secrets::SETTINGS,
         note: "`atomicity`, `maxmemory`, `maxmemory-policy`, `requirepass` (not empty if other \
             machines can reach the node, unless it has `--protected-mode`), `protected-mode`, \
             `slowlog-log-slower-than` (-1 or more), \

@@ -21,6 +21,8 @@ pub mod page;
 pub mod plain_read;
 pub mod pubsub;
 pub mod refused;
+#[doc(hidden)]
+pub mod secrets;
 pub mod sentinel;
 pub mod server;
 pub mod spec;

@@ -4,7 +4,6 @@ mod daemon;
 mod dump;
 pub(super) mod hints;
 mod log_output;
-mod process_title;
 mod sources;
 mod supervisor;
 
@@ -15,11 +14,11 @@ use std::process::ExitCode;
 
 use piccolo_command::REDIS_VERSION;
 use piccolo_program::exit::{fail, print, print_stderr};
-use piccolo_program::{logger, text};
+use piccolo_program::{logger, process_list, text};
 
 use crate::config::ServeConfig;
 use crate::config::flags::ServeArguments;
-use crate::config::redis::{Notes, ProcessSettings, Translation, syntax, translate};
+use crate::config::redis::{Directive, Notes, ProcessSettings, Translation, syntax, translate};
 use crate::io::{self, NodeError, Progress, ServeError};
 use log_output::LogOutput;
 use supervisor::Supervisor;
@@ -90,13 +89,18 @@ fn configure_and_run(words: &[OsString]) -> Result<ExitCode, Box<dyn Error>> {
 }
 
 fn read_arguments(words: &[OsString]) -> Result<syntax::Arguments, Box<dyn Error>> {
-    let shown = || words.iter().map(|it| it.to_str().map(String::from)).collect();
-    let words = process_title::hidden_arguments().transpose()?.or_else(shown);
-    let words = words.ok_or("write the arguments in UTF-8")?;
-    let arguments = syntax::parse_arguments(&words)?;
-    process_title::hide_passwords(&words, &arguments).map_err(|why| {
-        format!("cannot hide a password from the process list: {why}: give it in a file")
-    })?;
+    let texts: Option<Vec<_>> = words.iter().map(|it| it.to_str().map(String::from)).collect();
+    let arguments = syntax::parse_arguments(&texts.ok_or("write the arguments in UTF-8")?)?;
+    if arguments.options.iter().any(Directive::is_secret) {
+        let mut shown = process_list::arguments();
+        shown.truncate(shown.len() - words.len());
+        shown.extend(arguments.file.iter().map(OsString::from));
+        for option in arguments.options.iter().filter(|it| !it.is_secret()) {
+            shown.push(format!("--{}", option.name).into());
+            shown.extend(option.values.iter().map(OsString::from));
+        }
+        process_list::show(&shown)?;
+    }
     Ok(arguments)
 }
 

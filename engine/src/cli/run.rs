@@ -7,8 +7,9 @@ use std::process::ExitCode;
 use clap::error::ErrorKind;
 use clap::{ArgMatches, CommandFactory, FromArgMatches};
 use piccolo_cli::{CliError, config, terminal};
+use piccolo_command::secrets;
 use piccolo_program::exit::{USAGE, fail, one_line, print_stderr};
-use piccolo_program::{logger, variables};
+use piccolo_program::{logger, process_list, variables};
 
 use super::redis_server::{self, hints};
 use super::{CommandLine, backup, cluster_backup, dev, help_of, parse_arguments};
@@ -32,13 +33,15 @@ pub fn run() -> ExitCode {
 }
 
 fn dispatch(out: &mut Stdout) -> Result<ExitCode, Failure> {
-    let words: Vec<_> = std::env::args_os().collect();
+    let words = process_list::arguments();
+    if let Some(arguments) = redis_server::arguments_in(&words) {
+        return Ok(redis_server::run(arguments));
+    }
+    let shown = process_list::redact(&words, |flag| secrets::is_setting(flag.as_bytes()));
+    process_list::show(&shown).map_err(|error| Failure::Error(error.to_string(), 1))?;
     let program = words.first().and_then(|path| Path::new(path).file_name());
     if program.is_some_and(|name| name == "redis-cli" || name == "valkey-cli") {
         return Ok(piccolo_cli::call::run_as_redis_cli(words.into_iter().skip(1)));
-    }
-    if let Some(arguments) = redis_server::arguments_in(&words) {
-        return Ok(redis_server::run(arguments));
     }
     let may_name_host = words.get(1).is_some_and(|it| it == "call")
         && words.iter().rev().skip(1).any(|it| it == "-h");

@@ -52,7 +52,8 @@ impl Directive {
 
     /// Whether its values may include a password.
     pub(crate) fn is_secret(&self) -> bool {
-        table::is_among(table::SECRETS, self.name.trim_start_matches(table::FLAG_PREFIX))
+        let name = self.name.trim_start_matches(table::FLAG_PREFIX);
+        name == "user" || piccolo_command::secrets::is_setting(name.as_bytes())
     }
 
     /// The only value.

@@ -1,9 +1,11 @@
 //! The command line, without its secrets, and the machine.
 
+use std::ffi::OsString;
+
 use piccolo_os::read_proc;
+use piccolo_program::process_list::{self, REDACTED};
 use piccolo_text::shell::quoted;
 
-const REDACTED: &str = "REDACTED";
 /// The arguments of these commands may hold a password.
 const COMMANDS_WITH_SECRETS: [&str; 5] = ["AUTH", "HELLO", "ACL", "CONFIG", "MIGRATE"];
 
@@ -16,33 +18,16 @@ pub(super) struct Environment {
 
 impl Environment {
     pub(super) fn of_this_process() -> Self {
-        let arguments = std::env::args_os().skip(1).map(|word| word.to_string_lossy().into_owned());
+        let arguments = process_list::arguments().into_iter().skip(1);
         Self { command_line: command_line(arguments), machine: describe_machine() }
     }
 }
 
-fn command_line(arguments: impl Iterator<Item = String>) -> String {
-    let (mut words, mut is_password) = (vec!["loadgen".to_owned()], false);
-    for argument in arguments {
-        words.push(if is_password { REDACTED.to_owned() } else { quoted(&redact(&argument)) });
-        is_password = ["-a", "--password"].contains(&argument.as_str());
-    }
+fn command_line(arguments: impl Iterator<Item = OsString>) -> String {
+    let arguments = process_list::redact(&arguments.collect::<Vec<_>>(), |_| false);
+    let mut words = vec!["loadgen".to_owned()];
+    words.extend(arguments.iter().map(|it| quoted(&redact_command(&it.to_string_lossy()))));
     words.join(" ")
-}
-
-/// Removes a password that is attached to its flag, or is part of a URL or of a command.
-fn redact(argument: &str) -> String {
-    for flag in ["-a", "--password="] {
-        if argument.strip_prefix(flag).is_some_and(|password| !password.is_empty()) {
-            return format!("{flag}{REDACTED}");
-        }
-    }
-    if let Some((scheme, rest)) = argument.split_once("://")
-        && let Some((_, location)) = rest.rsplit_once('@')
-    {
-        return format!("{scheme}://{REDACTED}@{location}");
-    }
-    redact_command(argument)
 }
 
 /// Cuts `text` off after the name of a command that takes passwords.
@@ -92,7 +77,7 @@ mod tests {
             ("--target=a=redis://me:p@://w@h:1", "'--target=a=redis://REDACTED@h:1'"),
             ("--command=auth me pw|GET k", "'--command=auth REDACTED' 'GET k'"),
         ] {
-            let line = command_line(given.split('|').map(str::to_owned));
+            let line = command_line(given.split('|').map(OsString::from));
             assert_eq!(line, format!("loadgen {shown}"));
         }
     }

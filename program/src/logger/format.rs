@@ -44,7 +44,7 @@ impl LogFormat {
     ///
     /// A usage error, or a request for help or the version.
     pub fn parse_with<P: Parser>() -> Result<(P, Option<Self>), clap::Error> {
-        let matches = P::command().try_get_matches()?;
+        let matches = P::command().try_get_matches_from(crate::process_list::arguments())?;
         Ok((P::from_arg_matches(&matches)?, Self::from_parsed_args(&matches)))
     }
 

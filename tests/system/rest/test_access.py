@@ -31,6 +31,13 @@ def test_without_a_token_no_foreign_page_writes(node):
         assert posted(rest, Origin=APP) == posted(rest, Origin=rest.url) == {200}
 
 
+def test_the_process_list_shows_no_token(node):
+    with Gateway(node, "--read-token", "hunter1", token="hunter2") as rest:
+        line = subprocess.check_output(["ps", "-ww", "-o", "args=", "-p", str(rest.process.pid)])
+        assert b"--listen" in line and b"hunter" not in line
+        assert rest.get("k").status == 404
+
+
 def test_only_the_pages_named_get_permission_and_answers(node):
     def preflight(origin):
         asked = {"Access_Control_Request_Method": "PUT", "Access_Control_Request_Headers": "a,b"}

@@ -22,7 +22,7 @@ pub(super) fn is_this_process() -> bool {
 
 /// In the parent: starts the daemon, and waits until it is ready or has failed.
 pub(super) fn start(directives: &[Directive]) -> io::Result<ExitCode> {
-    let mut command = super::process_title::this_program()?;
+    let mut command = piccolo_program::process_list::this_program()?;
     command.args(env::args_os().skip(1)).env(VARIABLE, "1");
     command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::piped());
     let mut daemon = command.spawn()?;

@@ -10,10 +10,6 @@ pub(super) const LISTS: &str = "bind client-output-buffer-limit latency-tracking
     loadmodule oom-score-adj-values rdma-bind rename-command replicaof save sentinel \
     shutdown-on-sigint shutdown-on-sigterm user";
 
-/// The directives and flags that take a password.
-pub(super) const SECRETS: &str = "masterauth primaryauth requirepass requirepass-alternate \
-    tls-client-key-file-pass tls-key-file-pass user";
-
 /// Other names for directives of [`TABLE`].
 const ALIASES: [(&str, &str); 5] = [
     ("commandlog-execution-slower-than", "slowlog-log-slower-than"),

@@ -330,6 +330,10 @@ mod tests {
         let config = "CONFIG SET maxmemory 0 RequirePass (redacted)";
         assert_eq!(redacted("CONFIG SET maxmemory 0 RequirePass hush"), config);
         assert_eq!(redacted_words_of(b"*2\r\n$4\r\nAUTH\r\n$9999\r\nhush"), words("AUTH x"));
+        let rows = piccolo_admin_api::settings::rows().filter(|it| it.redacted_as.is_some());
+        for name in rows.map(|it| it.name).chain(["primaryauth", "tls-key-file-pass"]) {
+            assert!(!redacted(&format!("CONFIG SET {name} hush")).contains("hush"), "{name}");
+        }
         assert_eq!(redacted("CONFIG GET requirepass"), "CONFIG GET requirepass");
         assert_eq!(redacted("SET auth requirepass"), "SET auth requirepass");
     }
