@@ -79,6 +79,25 @@ fn a_restart_keeps_the_keys_and_follows_the_edited_file() {
 }
 
 #[test]
+fn acl_save_writes_the_password_as_redis_does() {
+    let server = Server::new("redis-server-acl-save");
+    let file = server.folder.join("users.acl");
+    fs::write(&file, "").unwrap();
+    server.with("first", "aclfile users.acl", |client| {
+        for (password, rule) in [("", " nopass "), ("saved", " #")] {
+            assert_eq!(client.call(&["CONFIG", "SET", "requirepass", password]), Reply::ok());
+            assert_eq!(client.call(&["ACL", "SAVE"]), Reply::ok());
+            let text = fs::read_to_string(&file).unwrap();
+            assert!(text.contains(rule) && !text.contains("requirepass"), "{text}");
+        }
+    });
+    server.with("second", "aclfile users.acl", |client| {
+        assert!(client.call(&["GET", "k"]).error().unwrap().starts_with("NOAUTH"));
+        assert_eq!(client.call(&["AUTH", "saved"]), Reply::ok());
+    });
+}
+
+#[test]
 fn the_location_of_keys_is_needed_only_at_the_first_start() {
     let server = Server::new("redis-server-spread");
     for (name, directives) in [("first", "piccolo-single-slot-databases none"), ("second", "")] {

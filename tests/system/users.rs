@@ -1,5 +1,6 @@
 //! ACL users on real nodes: replication, joins, partitions, the disk and the ACL file.
 
+mod default_password;
 mod every_command;
 mod rotation;
 

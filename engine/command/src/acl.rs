@@ -7,6 +7,7 @@
 pub mod audit;
 mod command_rules;
 mod denial;
+mod equivalents;
 pub mod file;
 pub(crate) mod key_access;
 mod password;
@@ -18,6 +19,8 @@ mod tests;
 mod user;
 
 pub use denial::{Denial, DenialReason};
+#[doc(hidden)]
+pub use equivalents::ignores_type;
 pub use key_access::Access;
 pub use password::{Passwords, Sha256};
 pub use rows::AclCommand;

@@ -51,8 +51,8 @@ pub struct SharedUsers {
     generation: AtomicU64,
     /// A copy of the replica's [`Moment`] of the same name.
     confirmed_until: AtomicU64,
-    /// The node has no `requirepass`.
-    lacks_password: AtomicBool,
+    /// The node's `requirepass`.
+    node_passwords: Mutex<Passwords>,
     /// `protected-mode` is `yes`.
     is_protected: AtomicBool,
     /// `--requirepass` and `--requirepass-alternate`.
@@ -72,7 +72,7 @@ impl Default for SharedUsers {
             is_active: false.into(),
             generation: 0.into(),
             confirmed_until: Moment::NEVER.0.into(),
-            lacks_password: true.into(),
+            node_passwords: Mutex::default(),
             is_protected: false.into(),
             password_pair: OnceLock::new(),
             files: OnceLock::new(),
@@ -94,13 +94,12 @@ impl SharedUsers {
     }
 
     fn needs_no_password(&self, user: &User) -> bool {
-        let own = if self.lacks_password.load(Acquire) { Passwords::Any } else { Passwords::NONE };
-        user.needs_no_password(&own)
+        user.needs_no_password(&lock(&self.node_passwords))
     }
 
     /// Whether the node has a password, or the cluster has users.
     pub fn restricts_clients(&self) -> bool {
-        !self.lacks_password.load(Acquire) || self.is_active()
+        *lock(&self.node_passwords) != Passwords::Any || self.is_active()
     }
 
     /// Also accepts `alternate` while the node's `requirepass` is `password`. Call it once, before
@@ -145,7 +144,7 @@ impl SharedUsers {
     }
 
     pub(crate) fn set_node_passwords(&self, passwords: &Passwords) {
-        self.lacks_password.store(*passwords == Passwords::Any, Release);
+        lock(&self.node_passwords).clone_from(passwords);
     }
 
     pub(crate) fn set_protected(&self, is_protected: bool) {

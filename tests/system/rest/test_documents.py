@@ -333,6 +333,7 @@ def test_permissions_apply_to_each_method(node: Node) -> None:
             ("json-writer", "%W~k +@all", {"put", "merge", "delete"}),
             ("json-elsewhere", "~other +@all", set()),
             ("no-json", "~k +@all -@json", set()),
+            ("json-denied", "~k +@all -json.del -json.set", {"read", "merge"}),
         ]:
             add_user(node, name, rules)
             assert allowed(bearer(name)) == wanted, rules

@@ -81,7 +81,7 @@ fn problem_for_common_error(error: ServerError) -> Option<Problem> {
         ServerError::WrongType => Some(Problem::new(
             Kind::WrongType,
             "the key is not a JSON document: use the path of its type, such as /v1/kv for a \
-             string, or replace it with a PUT without a pointer",
+             string, or replace it with a PUT without a pointer, if you may also run DEL",
         )),
         ServerError::Generic(Cause::UnknownCommand | Cause::MemberTooOld) => Some(Problem::new(
             Kind::BadGateway,

@@ -2,6 +2,7 @@
 
 use std::sync::LazyLock;
 
+use super::equivalents::EQUIVALENTS;
 use super::{RuleError, is_separator};
 use crate::modules::MODULES;
 use crate::number::COMMAND_NUMBER_COUNT;
@@ -68,6 +69,11 @@ pub(super) struct CommandRules {
     /// The rules as text, without those that a later rule overrides. Nodes exchange the text, since
     /// another version may have more commands in a category.
     rules: Vec<Vec<u8>>,
+    /// The commands whose last rule has a `+`.
+    granted: CommandSet,
+    /// The commands whose last rule has a `-`, other than `-@all`.
+    denied: CommandSet,
+    /// `granted`, without Piccolo's commands that stand for a denied one.
     pub(super) allowed: CommandSet,
     /// The commands that are allowed only with a certain first argument.
     first_arguments: Vec<(&'static str, Vec<u8>)>,
@@ -77,7 +83,7 @@ impl CommandRules {
     /// Allows every command, or none.
     pub(super) fn uniform(allows: bool) -> Self {
         let allowed = if allows { CommandSet::ALL } else { CommandSet::default() };
-        Self { starts_with_all: allows, allowed, ..Self::default() }
+        Self { starts_with_all: allows, granted: allowed, allowed, ..Self::default() }
     }
 
     /// Applies `+name` or `-name`. The name is in lowercase.
@@ -93,7 +99,8 @@ impl CommandRules {
         }
         match resolve(name, allows) {
             Ok(Target::Commands(commands)) => {
-                self.allowed.set(commands, allows);
+                self.granted.set(commands, allows);
+                self.denied.set(commands, !allows);
                 let is_covered = |name: &str| find(name.as_bytes()).map(|it| commands.contains(it));
                 self.first_arguments.retain(|(name, _)| is_covered(name) != Some(true));
             }
@@ -107,7 +114,26 @@ impl CommandRules {
         }
         self.rules.retain(|rule| !matches!(rule[1..].strip_prefix(name), Some([] | [b'|', ..])));
         self.rules.push([if allows { b"+" } else { b"-" }, name].concat());
+        let withheld = EQUIVALENTS
+            .iter()
+            .filter(|(own, equivalents)| equivalents.iter().any(|it| self.withholds(own, it)));
+        let withheld = CommandSet::of(withheld.filter_map(|(own, _)| find(own.as_bytes())));
+        self.allowed = self.granted;
+        self.allowed.set(withheld, false);
         Ok(())
+    }
+
+    /// Whether a rule denies the Redis command `equivalent`, and none grants `own` by name.
+    pub(super) fn withholds(&self, own: &str, equivalent: &str) -> bool {
+        let is_denied = match find(equivalent.as_bytes()) {
+            Some(command) => self.denied.contains(command),
+            None => self.has_rule(b'-', equivalent),
+        };
+        is_denied && !self.has_rule(b'+', own)
+    }
+
+    pub(super) fn has_rule(&self, sign: u8, name: &str) -> bool {
+        self.rules.iter().any(|rule| rule.split_first() == Some((&sign, name.as_bytes())))
     }
 
     pub(super) fn allow(&self, command: &Command, first_argument: Option<&[u8]>) -> bool {

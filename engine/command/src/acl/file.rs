@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::user::{explain, restricts_databases};
-use super::{RuleDefaults, RuleError, Sha256, User, UserError, quote, words};
+use super::{Passwords, RuleDefaults, RuleError, Sha256, User, UserError, quote, words};
 
 /// A mistake in an ACL file. The message quotes no word that could be a password.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
@@ -46,11 +46,15 @@ pub fn parse(text: &[u8], defaults: &RuleDefaults) -> Result<AclFile, FileError>
         return Err(FileError { line: 1, message: "save the file as UTF-8".to_owned() });
     }
     let mut users = BTreeMap::new();
+    let without_password = RuleDefaults { node_passwords: Passwords::Any, ..*defaults };
     for (line, words) in lines(text) {
         let failed = |message| FileError { line, message };
         let [b"user", name, ref rules @ ..] = words[..] else {
             return Err(failed("should start with `user` and a name".to_owned()));
         };
+        // A file may be older than the node's password, so its `nopass` does not remove that.
+        let has_nopass = rules.iter().any(|rule| rule.eq_ignore_ascii_case(b"nopass"));
+        let defaults = if has_nopass { &without_password } else { defaults };
         let user = User::new(name, defaults).with_rules(rules.iter().copied(), defaults);
         if users.insert(name, user.map_err(|error| failed(describe(&error)))?).is_some() {
             return Err(failed(format!("Duplicate user '{}' found", quote(name))));

@@ -7,6 +7,9 @@ use subtle::ConstantTimeEq;
 
 use super::RuleError;
 
+/// The rule that stands for the node's `requirepass` in the stored text of the default user.
+pub(super) const NODE_PASSWORD_RULE: &[u8] = b"requirepass";
+
 /// A SHA-256 hash. Redis' rules and ACL files have it in lowercase hexadecimal.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Sha256([u8; 32]);
@@ -75,5 +78,47 @@ impl Passwords {
             }
             _ => Err(RuleError::NoSuchPassword),
         }
+    }
+}
+
+/// What a user's rules say about its passwords.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(super) enum PasswordRules {
+    /// These apply on every node.
+    Own(Passwords),
+    /// The default user has each node's `requirepass`.
+    OfNode,
+    /// The default user is `nopass`, and that rule has removed the passwords with these hashes.
+    Removed(Vec<Sha256>),
+}
+
+impl PasswordRules {
+    /// The passwords that apply on a node whose `requirepass` is `of_node`. Logins, protected mode,
+    /// warnings and ACL LIST all follow from this.
+    ///
+    /// Any server without a password lists its default user as `nopass`, so that rule reaches files
+    /// and backups by itself. Therefore it overrides only the passwords that it has removed.
+    pub(super) fn resolve<'a>(&'a self, of_node: &'a Passwords) -> &'a Passwords {
+        match self {
+            Self::Own(own) => own,
+            Self::Removed(removed)
+                if of_node.hashes().first().is_none_or(|it| removed.contains(it)) =>
+            {
+                &Passwords::Any
+            }
+            Self::OfNode | Self::Removed(_) => of_node,
+        }
+    }
+
+    /// Applies `nopass` to the default user.
+    pub(super) fn remove_all(&mut self, of_node: &Passwords) {
+        let mut removed = match self {
+            Self::Own(own) => own.hashes().to_vec(),
+            Self::OfNode => Vec::new(),
+            Self::Removed(removed) => std::mem::take(removed),
+        };
+        removed.retain(|it| !of_node.hashes().contains(it));
+        removed.extend(of_node.hashes());
+        *self = Self::Removed(removed);
     }
 }

@@ -6,10 +6,10 @@ use piccolo_resp::Args;
 
 use super::command_rules::{CommandRules, CommandSet};
 use super::key_access::{self, Access};
-use super::{Denial, DenialReason, RuleDefaults, RuleError, is_separator};
-use crate::glob;
+use super::{Denial, DenialReason, RuleDefaults, RuleError, equivalents, is_separator};
 use crate::pubsub::{MessagingCommand, TopicKind};
 use crate::spec::{Command, Flags};
+use crate::{find, glob};
 
 /// A glob pattern, and the access to the keys that it matches.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -120,6 +120,11 @@ impl Selector {
 
     pub(super) fn check<'a>(&self, command: &Command, args: &Args<'a>) -> Result<(), Denial<'a>> {
         self.check_command(command, args.iter().nth(1))?;
+        if let Some(name) = equivalents::of_expiry(command, args)
+            && self.commands.withholds(command.name, name)
+        {
+            return Err(Denial::new(DenialReason::Command, name.as_bytes()));
+        }
         let deny = |reason, index| Err(Denial { reason, index, object: args.get(index) });
         if !self.has_all_keys {
             let is_denied =
@@ -160,6 +165,13 @@ impl Selector {
         self.keys.iter().any(|it| it.access.contains(access) && glob::matches(&it.glob, key))
     }
 
+    /// Whether `command` may remove `key` whatever its type: as DEL, or by a grant of its name.
+    pub(super) fn may_remove_key(&self, command: &Command, key: &[u8]) -> bool {
+        let allows = |command| self.commands.allow(command, Some(key));
+        let is_named = self.commands.has_rule(b'+', command.name) && allows(command);
+        (is_named || find(b"del").is_some_and(allows)) && self.allows_key(key, Access::WRITE)
+    }
+
     /// Whether one pattern allows reading every key that starts with `prefix`.
     pub(super) fn may_read_prefix(&self, prefix: &[u8]) -> bool {
         let mut readable = self.keys.iter().filter(|it| it.access.contains(Access::READ));
@@ -192,6 +204,7 @@ impl Selector {
                     crate::is_resolved_by_name(command)
                         && !command.flags.contains(Flags::PUBSUB)
                         && !key_access::is_sort(command)
+                        && !equivalents::depends_on_arguments(command)
                         && access.contains(key_access::upper_bound(command))
                 })
             })

@@ -7,7 +7,8 @@ use crate::{find, lookup, resolve};
 const RULES: &str = "on off nopass resetpass >a >b reset clearselectors ( ( ) ) ~* ~a* ~a) ~b?* \
     ~ab* ~abcdefgh* ~abcdefghj* \
     %R~* %W~* %R~a* %W~b* %RW~* resetkeys &* &a* &b resetchannels +@all -@all +@read -@string \
-    +@write -@fast +get -get +get|a +select|0 -select +config -config|set +client|id +debug|x";
+    +@write -@fast +get -get +get|a +select|0 -select +config -config|set +client|id +debug|x \
+    -dump +dump -sync +piccolo.dump -piccolo.dump +@json -json.set +@admin";
 
 fn user(rules: &str) -> Result<User, UserError> {
     let defaults = &RuleDefaults::default();
@@ -138,5 +139,47 @@ fn an_acl_file_is_read_as_people_save_it() {
     ] {
         let error = parse(text).unwrap_err().to_string();
         assert!(error.contains(expected) && !error.contains("hunter2"), "{error}");
+    }
+}
+
+#[test]
+fn each_of_piccolos_own_commands_obeys_the_denial_of_its_equivalents() {
+    for command in lookup::all().iter().filter(|it| it.name.starts_with("piccolo.")) {
+        let own = command.name;
+        let (_, names) = equivalents::EQUIVALENTS.iter().find(|it| it.0 == own).expect(own);
+        for name in *names {
+            for (rules, expected) in [
+                (format!("+@all -{name}"), false),
+                (format!("+{name}"), false),
+                (format!("+@all -{name} +{name}"), true),
+                (format!("+{own} -{name}"), true),
+                (format!("+@all -{name} +{own}"), true),
+                ("+@admin +@json +@read".to_owned(), true),
+            ] {
+                let is_allowed = user(&rules).unwrap().check_command(command, b"k").is_ok();
+                assert_eq!(is_allowed, expected, "{own} with {rules}");
+            }
+        }
+    }
+}
+
+#[test]
+fn nopass_overrides_only_the_node_password_that_it_has_removed() {
+    let [first, second] = [b"a", b"b"].map(|it| Passwords::Only(vec![Sha256::of(it)]));
+    let at_first = &RuleDefaults { node_passwords: first.clone(), ..RuleDefaults::default() };
+    let set = |defaults: &RuleDefaults| {
+        User::initial_default().with_rules(words(b"nopass"), defaults).unwrap()
+    };
+    let load = |text: &str| file::parse(text.as_bytes(), at_first).unwrap().users.remove(0);
+    for (user, expected) in [
+        (set(&RuleDefaults::default()), [false, false]),
+        (set(at_first), [true, false]),
+        (load("user default on nopass"), [false, false]),
+        (load("user default on >b nopass"), [false, true]),
+        (load("user other on nopass"), [true, true]),
+    ] {
+        let stored = User::decode(&user.encode()).unwrap();
+        assert_eq!([&first, &second].map(|it| stored.needs_no_password(it)), expected, "{user:?}");
+        assert!([Passwords::Any, Passwords::NONE].iter().all(|it| stored.needs_no_password(it)));
     }
 }

@@ -2,6 +2,8 @@
 
 use piccolo_resp::Args;
 
+use super::equivalents;
+use super::password::{NODE_PASSWORD_RULE, PasswordRules};
 use super::selector::{PrefixGrant, Selector};
 use super::{
     Access, Denial, DenialReason, Passwords, RuleError, Sha256, is_separator, quote, words,
@@ -14,9 +16,6 @@ pub const DEFAULT_USER: &[u8] = b"default";
 
 /// The longest text of one user's rules. Each forwarded script carries them.
 const USER_BYTES_MAX: usize = 64 << 10;
-
-/// The rule that stands for the node's `requirepass` in the stored text of the default user.
-const NODE_PASSWORD_RULE: &[u8] = b"requirepass";
 
 /// The settings on which the meaning of rules depends.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -48,8 +47,7 @@ pub enum UserError {
 pub struct User {
     name: Vec<u8>,
     is_enabled: bool,
-    /// `None` for a default user that has each node's `requirepass`.
-    passwords: Option<Passwords>,
+    passwords: PasswordRules,
     /// Redis' flag for RESTORE. It has no effect here, but is listed as in Redis.
     skips_sanitizing: bool,
     /// The root selector, and then those in parentheses.
@@ -64,7 +62,7 @@ impl User {
         Self {
             name: name.to_vec(),
             is_enabled: false,
-            passwords: Some(Passwords::NONE),
+            passwords: PasswordRules::Own(Passwords::NONE),
             skips_sanitizing: false,
             selectors: vec![Selector::new(defaults)],
             prefix_grants: Vec::new(),
@@ -107,9 +105,14 @@ impl User {
             b"off" => self.is_enabled = false,
             b"sanitize-payload" => self.skips_sanitizing = false,
             b"skip-sanitize-payload" => self.skips_sanitizing = true,
-            b"nopass" => self.passwords = Some(Passwords::Any),
-            b"resetpass" => self.passwords = Some(Passwords::NONE),
-            NODE_PASSWORD_RULE if self.name == DEFAULT_USER => self.passwords = None,
+            b"nopass" if self.name == DEFAULT_USER => {
+                self.passwords.remove_all(&defaults.node_passwords);
+            }
+            b"nopass" => self.passwords = PasswordRules::Own(Passwords::Any),
+            b"resetpass" => self.passwords = PasswordRules::Own(Passwords::NONE),
+            NODE_PASSWORD_RULE if self.name == DEFAULT_USER => {
+                self.passwords = PasswordRules::OfNode;
+            }
             b"clearselectors" => self.selectors.truncate(1),
             b"reset" => *self = Self::new(&self.name, defaults),
             [sign @ (b'>' | b'<' | b'#' | b'!'), ..] => {
@@ -117,11 +120,12 @@ impl User {
                     b'>' | b'<' => Sha256::of(&rule[1..]),
                     _ => Sha256::parse(&rule[1..]).ok_or(RuleError::InvalidHash)?,
                 };
-                let own = self.passwords.get_or_insert_with(|| defaults.node_passwords.clone());
+                let mut own = self.passwords(&defaults.node_passwords).clone();
                 match sign {
                     b'>' | b'#' => own.add(hash),
                     _ => own.remove(hash)?,
                 }
+                self.passwords = PasswordRules::Own(own);
             }
             [b'(', .., b')'] => {
                 let mut selector = Selector::new(defaults);
@@ -148,25 +152,42 @@ impl User {
 
     /// The name and all rules on one line, as nodes store and exchange them.
     pub fn encode(&self) -> Vec<u8> {
-        self.text(self.passwords.as_ref())
+        self.text(&self.passwords)
     }
 
     /// As [`Self::encode`], without the passwords.
     pub fn encode_permissions(&self) -> Vec<u8> {
-        self.text(Some(&Passwords::NONE))
+        self.text(&PasswordRules::Own(Passwords::NONE))
     }
 
     /// The user's line in ACL LIST.
     pub fn line(&self, node_passwords: &Passwords) -> Vec<u8> {
-        [b"user ", &self.text(Some(self.passwords(node_passwords)))[..]].concat()
+        let passwords = PasswordRules::Own(self.passwords(node_passwords).clone());
+        [b"user ", &self.text(&passwords)[..]].concat()
     }
 
-    fn text(&self, passwords: Option<&Passwords>) -> Vec<u8> {
+    /// Makes the passwords that the user has on this node, if any, its passwords on every node.
+    #[doc(hidden)]
+    pub fn adopt_passwords(&mut self, node_passwords: &Passwords) {
+        let passwords = self.passwords(node_passwords);
+        if !passwords.hashes().is_empty() {
+            self.passwords = PasswordRules::Own(passwords.clone());
+        }
+    }
+
+    fn text(&self, passwords: &PasswordRules) -> Vec<u8> {
         let mut words = vec![self.name.clone()];
-        words.extend(self.flags(passwords == Some(&Passwords::Any)).map(Vec::from));
+        let flags = |has_nopass| self.flags(has_nopass).map(Vec::from);
+        let rule = |hash: &Sha256| format!("#{hash}").into_bytes();
         match passwords {
-            Some(it) => words.extend(it.hashes().iter().map(|hash| format!("#{hash}").into())),
-            None => words.push(NODE_PASSWORD_RULE.to_vec()),
+            PasswordRules::Own(own) => {
+                words.extend(flags(*own == Passwords::Any).chain(own.hashes().iter().map(rule)));
+            }
+            PasswordRules::OfNode => words.extend(flags(false).chain([NODE_PASSWORD_RULE.into()])),
+            // `nopass` follows the hashes, and so removes them again. Every release can read that.
+            PasswordRules::Removed(hashes) => {
+                words.extend(hashes.iter().map(rule).chain(flags(true)));
+            }
         }
         words.push(self.selectors[0].text());
         words.extend(self.selectors[1..].iter().map(|it| [b"(", &it.text()[..], b")"].concat()));
@@ -196,7 +217,7 @@ impl User {
 
     /// Whether this is a default user whose password is each node's `requirepass`.
     pub fn uses_node_passwords(&self) -> bool {
-        self.passwords.is_none()
+        self.passwords == PasswordRules::OfNode
     }
 
     /// Whether the user is `nopass` on a node that has `node_passwords`, even while it is disabled.
@@ -206,7 +227,7 @@ impl User {
 
     /// The user's passwords on a node that has `node_passwords` as its `requirepass`.
     pub fn passwords<'a>(&'a self, node_passwords: &'a Passwords) -> &'a Passwords {
-        self.passwords.as_ref().unwrap_or(node_passwords)
+        self.passwords.resolve(node_passwords)
     }
 
     /// Whether no check can fail.
@@ -232,6 +253,18 @@ impl User {
     #[inline(never)]
     pub fn check<'a>(&self, command: &Command, args: &Args<'a>) -> Result<(), Denial<'a>> {
         self.check_selectors(|selector| selector.check(command, args))
+    }
+
+    /// The option to append to an allowed command, if its permission also depends on the key's
+    /// type, which only the leader knows. [`Self::allows_by_first_prefix`] is false for it.
+    #[doc(hidden)]
+    #[inline]
+    pub fn required_option(&self, command: &Command, args: &Args<'_>) -> Option<&'static str> {
+        if !equivalents::ignores_type(command) || !args.get(2).is_empty() {
+            return None;
+        }
+        let may_remove = self.selectors.iter().any(|it| it.may_remove_key(command, args.get(1)));
+        (!may_remove).then_some(crate::json::pointer::ONLY_DOCUMENT_OPTION)
     }
 
     /// Checks a command that has no keys.

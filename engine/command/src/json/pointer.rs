@@ -20,6 +20,9 @@ use crate::options::Expiry;
 use crate::order::Order;
 use crate::row::{Row, commands};
 
+/// Makes a command refuse a key of another type, even at the root.
+pub(crate) const ONLY_DOCUMENT_OPTION: &str = "ifjson";
+
 const NOTE: &str = "Not in Redis: for [REST](../applications/rest.md#commands-with-pointers).";
 
 pub(crate) const ROWS: &[Row] = commands! {
@@ -84,6 +87,7 @@ fn set(call: &mut Call<'_, '_, '_>, pointer: Pointer<'_>) -> Result<(), Failure>
     let (text, options) = parse_text_and_options(call, "piccolo.json.set")?;
     let (version, bytes_max) = (version_of_key(call), call.keyspace.value_bytes_max());
     let (change, is_created) = if pointer.is_root() {
+        options.check_type(call)?;
         options.check(version, version.is_some())?;
         (Change::Put(text), version.is_none())
     } else {
@@ -101,6 +105,7 @@ fn delete(call: &mut Call<'_, '_, '_>, pointer: Pointer<'_>) -> Result<(), Failu
     let options = Options::parse_conditions(call)?;
     let version = version_of_key(call).ok_or(Failure::NoKey)?;
     let change = if pointer.is_root() {
+        options.check_type(call)?;
         Change::Delete
     } else {
         let document = existing_document(call)?;

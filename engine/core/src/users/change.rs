@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use piccolo_command::acl::audit::{Actor, Audit};
 use piccolo_command::acl::file::{self, AclFile};
-use piccolo_command::acl::{DEFAULT_USER, RuleDefaults, User, redact_rule};
+use piccolo_command::acl::{DEFAULT_USER, Passwords, RuleDefaults, User, redact_rule};
 
 use super::file_history::Source;
 use super::table::Users;
@@ -26,7 +26,11 @@ pub(crate) enum Change {
     Watched(AclFile),
     /// Remembers the file that ACL SAVE is about to write. Otherwise the node would load that file
     /// at its next start, and undo all later changes.
-    Save(Vec<u8>),
+    Save {
+        text: Vec<u8>,
+        /// The `requirepass` that the file has. The table gets it too, as no start loads the file.
+        node_passwords: Option<Passwords>,
+    },
 }
 
 /// Shows no password.
@@ -64,7 +68,14 @@ impl Change {
                     table.files.record(file.digest, Source::Watched(node.to_owned()));
                 }
             }
-            Self::Save(text) => table.files.record(file::digest(text), Source::Saved),
+            Self::Save { text, node_passwords } => {
+                if let (Some(user), Some(passwords)) = (table.user(DEFAULT_USER), node_passwords) {
+                    let mut user = User::clone(user);
+                    user.adopt_passwords(passwords);
+                    table.put(user, version);
+                }
+                table.files.record(file::digest(text), Source::Saved);
+            }
         }
         let flag =
             if matches!(self, Self::Startup(_) | Self::Watched(_)) { "--aclfile: " } else { "" };
@@ -94,7 +105,7 @@ impl Change {
             Self::Load(file) | Self::Startup(file) | Self::Watched(file) => {
                 ("acl-load", file.users.iter().map(User::name).collect())
             }
-            Self::Save(_) => ("acl-save", Vec::new()),
+            Self::Save { .. } => ("acl-save", Vec::new()),
         };
         (name, words.join(&b' '))
     }

@@ -5,7 +5,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use piccolo_command::acl::file::{self, AclFile};
-use piccolo_command::acl::{RuleDefaults, Sha256};
+use piccolo_command::acl::{Passwords, RuleDefaults, Sha256};
 
 use super::change::replace_users;
 use super::{AnyTable, Change, SharedUsers, UserTable, Users, Vote, lock};
@@ -144,6 +144,10 @@ impl SharedUsers {
     /// Continues a request with the text that was read, if any, or with why the request has failed.
     pub fn finish_acl_file_request(&self, request: AclFileRequest, text: Result<Vec<u8>, String>) {
         let AclFileRequest { origin, operation } = request;
+        let effect = match operation {
+            FileOperation::Read(_) => "No user was changed",
+            FileOperation::Write(_) => "The file was not saved",
+        };
         let loaded = text.and_then(|text| match operation {
             FileOperation::Read(defaults) => {
                 let file = file::parse(&text, &defaults).map_err(|why| why.to_string())?;
@@ -160,7 +164,7 @@ impl SharedUsers {
             Ok(None) => replica.finish(&origin, Ok(None)),
             Err(why) => {
                 let path = self.acl_file().unwrap_or_default();
-                replica.finish(&origin, Err(format!("ERR {path}: {why}. No user was changed.")));
+                replica.finish(&origin, Err(format!("ERR {path}: {why}. {effect}.")));
             }
         });
     }
@@ -184,9 +188,14 @@ impl SharedUsers {
     }
 
     /// ACL SAVE: the cluster remembers the file, and then the file thread writes it.
-    pub(crate) fn save(&self, origin: Origin) -> Result<(), &'static str> {
+    pub(crate) fn save(
+        &self,
+        origin: Origin,
+        node_passwords: Option<Passwords>,
+    ) -> Result<(), &'static str> {
         self.acl_file().ok_or(NO_ACL_FILE_ERROR)?;
-        let change = Change::Save(self.current().to_acl_file());
+        let text = self.current().to_acl_file(node_passwords.as_ref());
+        let change = Change::Save { text, node_passwords };
         self.with_replica(|replica| replica.propose(change, origin));
         Ok(())
     }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use piccolo_command::acl::audit::Audit;
-use piccolo_command::acl::{DEFAULT_USER, Sha256, User};
+use piccolo_command::acl::{DEFAULT_USER, Passwords, Sha256, User};
 
 use super::Change;
 use super::file_history::{FileHistory, Source};
@@ -74,10 +74,14 @@ impl Users {
         self.entries.get(name).map(|entry| entry.incarnation)
     }
 
-    /// The users as an ACL file.
-    pub(crate) fn to_acl_file(&self) -> Vec<u8> {
-        let lines = self.entries.values().flat_map(|it| [b"user ", &it.encoded_user[..], b"\n"]);
-        lines.collect::<Vec<_>>().concat()
+    /// The users as an ACL file. With `node_passwords`, it has the lines of ACL LIST. Otherwise it
+    /// may refer to each node's `requirepass`, by a rule that Redis lacks.
+    pub(crate) fn to_acl_file(&self, node_passwords: Option<&Passwords>) -> Vec<u8> {
+        let lines = self.entries.values().map(|entry| match node_passwords {
+            Some(passwords) => entry.user.line(passwords),
+            None => [b"user ", &entry.encoded_user[..]].concat(),
+        });
+        lines.flat_map(|line| line.into_iter().chain([b'\n'])).collect()
     }
 
     /// Adds or replaces a user.
@@ -196,7 +200,7 @@ impl Value for Users {
     }
 
     fn is_large(change: &Change) -> bool {
-        matches!(change, Change::Load(_) | Change::Save(_))
+        matches!(change, Change::Load(_) | Change::Save { .. })
     }
 
     fn on_applied(replica: &Replica<Self>, change: &Change, origin: Option<&Origin>) {
@@ -207,7 +211,9 @@ impl Value for Users {
 
     fn on_durable(replica: &mut Replica<Self>, change: Change, origin: Origin, outcome: Outcome) {
         match change {
-            Change::Save(text) => replica.request_acl_file(origin, FileOperation::Write(text)),
+            Change::Save { text, .. } => {
+                replica.request_acl_file(origin, FileOperation::Write(text));
+            }
             _ => replica.finish(&origin, outcome),
         }
     }

@@ -153,3 +153,47 @@ fn the_audit_log_says_who_did_what_and_has_no_password_or_value() {
         assert_eq!(std::mem::take(&mut *lines.lock().unwrap()).join("\n"), expected, "{command}");
     }
 }
+
+#[test]
+fn an_operator_can_remove_the_password_of_a_node() {
+    for lines in ["ACL SETUSER default nopass", "ACL SETUSER default >b\nCONFIG SET requirepass ''"]
+    {
+        let mut node = Node::new(Some("a"));
+        node.admin(&format!("AUTH a\n{lines}"));
+        let client = node.connect();
+        assert_eq!(node.call(client, "GET k"), "$-1", "{lines}");
+    }
+}
+
+#[test]
+fn a_command_with_a_pointer_removes_another_type_only_with_del_or_its_own_grant() {
+    for command in ["PICCOLO.JSON.DEL long-name ''", "PICCOLO.JSON.SET long-name '' 1 PERSIST"] {
+        for (rules, is_removed) in [
+            ("+@json", false),
+            ("+@all -del", false),
+            ("+@json (+del ~other)", false),
+            ("+@json +del", true),
+            ("+piccolo.json.del +piccolo.json.set", true),
+        ] {
+            let mut node = Node::new(None);
+            let user = node.user_with(&format!("~* {rules}"));
+            node.admin("RPUSH long-name 1");
+            let reply = node.call(user, command);
+            assert_eq!(reply.starts_with("-WRONGTYPE"), !is_removed, "{rules}: {reply}");
+            assert_eq!(node.admin("TYPE long-name") != "+list", is_removed, "{rules}");
+            node.admin("DEL long-name\nJSON.SET long-name $ 2");
+            assert!(node.call(user, command).starts_with("*2"), "{rules}");
+        }
+    }
+}
+
+#[test]
+fn a_command_with_a_pointer_obeys_the_denial_of_a_command_for_ttls() {
+    let mut node = Node::new(None);
+    let user = node.user_with("~* +@all -@keyspace");
+    assert!(node.call(user, "PICCOLO.JSON.SET document '' {} PERSIST").starts_with("*2"));
+    for option in ["EX 1", "PX 1", "EXAT 1", "IFMATCH * PXAT 1", "PERSIST"] {
+        let reply = node.call(user, &format!("PICCOLO.JSON.MERGE document '' 1 {option}"));
+        assert!(reply.starts_with("-NOPERM"), "{option}: {reply}");
+    }
+}

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use piccolo_command::acl::{RuleDefaults, file};
+use piccolo_command::acl::{Passwords, RuleDefaults, Sha256, User, file};
 
 use super::table::is_among;
 use super::translate::Translator;
@@ -41,9 +41,10 @@ impl Translator<'_> {
             }
         }
         if let Some(password) = self.nonempty("requirepass")
-            && rules_by_name.get("default").is_some_and(|rules| !is_among(rules, "requirepass"))
+            && let Some(rules) = rules_by_name.get("default")
+            && let Some(warning) = password_warning(password.value()?, rules)
         {
-            self.warn(password, "has no effect: as in Redis, `user default` sets the passwords");
+            self.warn(password, warning);
         }
         let mut denials = renames.iter().copied().map(denial).collect::<Result<String, _>>()?;
         if let Some(first) = renames.first() {
@@ -57,6 +58,19 @@ impl Translator<'_> {
         let lines = rules_by_name.iter().map(|(name, it)| format!("user {name} {it}{denials}\n"));
         self.settings.users.extend(lines);
         Ok(())
+    }
+}
+
+/// The warning for a `requirepass` beside a `user default` with these rules.
+fn password_warning(password: &str, rules: &str) -> Option<&'static str> {
+    let user = User::decode(format!("default {rules}").as_bytes())?;
+    let of_node = Passwords::Only(vec![Sha256::of(password.as_bytes())]);
+    if user.uses_node_passwords() {
+        None
+    } else if user.needs_no_password(&Passwords::Any) && !user.needs_no_password(&of_node) {
+        Some("applies although `user default` has `nopass`, unlike in Redis: remove one of them")
+    } else {
+        Some("has no effect: as in Redis, `user default` sets the passwords")
     }
 }
 

@@ -1,11 +1,13 @@
-//! `[IFMATCH versions] [IFNONEMATCH versions] [EX | PX | EXAT | PXAT time | PERSIST]`
+//! `[IFMATCH versions] [IFNONEMATCH versions] [IFJSON] [EX | PX | EXAT | PXAT time | PERSIST]`
 
 use piccolo_resp::{Args, number};
 
+use super::ONLY_DOCUMENT_OPTION;
 use super::failure::Failure;
 use crate::arguments::is_keyword;
 use crate::bad_argument::BadArgument;
 use crate::call::Call;
+use crate::json::stored;
 use crate::options::{Expiry, RawExpiry, merge_expiry, parse_time_option};
 
 /// As many as the gateway accepts in a header.
@@ -14,6 +16,7 @@ const VERSIONS_MAX: usize = 64;
 pub(super) struct Options {
     if_match: Option<Versions>,
     if_none_match: Option<Versions>,
+    needs_document: bool,
     pub(super) expiry: Expiry,
 }
 
@@ -55,21 +58,30 @@ impl Options {
         if self.conditions_hold(version, has_value) { Ok(()) } else { Err(Failure::unmet(version)) }
     }
 
+    pub(super) fn check_type(&self, call: &mut Call<'_, '_, '_>) -> Result<(), BadArgument> {
+        if self.needs_document {
+            stored::read(call.keyspace, call.key)?;
+        }
+        Ok(())
+    }
+
     fn parse_from<'a>(args: &Args<'a>, first: usize) -> Result<(Self, RawExpiry<'a>), BadArgument> {
         let (mut if_match, mut if_none_match, mut expiry) = (None, None, RawExpiry::Unspecified);
-        let mut words = args.iter().skip(first);
+        let (mut words, mut needs_document) = (args.iter().skip(first), false);
         while let Some(word) = words.next() {
             if is_keyword(word, "ifmatch") && if_match.is_none() {
                 if_match = Some(Versions::parse(words.next())?);
             } else if is_keyword(word, "ifnonematch") && if_none_match.is_none() {
                 if_none_match = Some(Versions::parse(words.next())?);
+            } else if is_keyword(word, ONLY_DOCUMENT_OPTION) {
+                needs_document = true;
             } else if is_keyword(word, "persist") {
                 expiry = merge_expiry(expiry, RawExpiry::Never)?;
             } else {
                 expiry = merge_expiry(expiry, parse_time_option(word, words.next())?)?;
             }
         }
-        Ok((Self { if_match, if_none_match, expiry: Expiry::Unspecified }, expiry))
+        Ok((Self { if_match, if_none_match, needs_document, expiry: Expiry::Unspecified }, expiry))
     }
 }
 

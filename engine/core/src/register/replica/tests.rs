@@ -163,8 +163,9 @@ fn a_restart_with_a_copy_of_an_earlier_saved_file_undoes_nothing() {
     let mut saved = Vec::new();
     for name in ["b", "c"] {
         cluster.change(0, set_user(name, "on")).unwrap();
-        saved.push(cluster.replicas[0].table.to_acl_file());
-        cluster.propose(0, Change::Save(cluster.replicas[0].table.to_acl_file()));
+        let text = cluster.replicas[0].table.to_acl_file(None);
+        saved.push(text.clone());
+        cluster.propose(0, Change::Save { text, node_passwords: None });
         cluster.run(SECOND);
     }
     assert_eq!(cluster.replicas[0].local.acl_file_requests.len(), 2);

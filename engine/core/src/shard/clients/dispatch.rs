@@ -32,9 +32,9 @@ use crate::shard::features::keyspace::sweep::dispatch::{sweep_settings, swept_sl
 use crate::shard::features::transactions::dispatch as transactions;
 use crate::shard::features::transactions::dispatch::command_needs_coordinator;
 use crate::shard::features::transactions::queue::{QueuedCommand, Transaction};
-use crate::shard::features::users::checks::{Obstacle, check_command};
+use crate::shard::features::users::checks::{Obstacle, check_command, restricted_command};
 use crate::shard::mesh::error::ClusterError;
-use crate::shard::protocol::SlotRequest;
+use crate::shard::protocol::{SlotRequest, with_args};
 use crate::shard::runtime::task_runner::begin_task;
 use crate::shard::slots::Slots;
 use crate::shard::transport::ConnectionId;
@@ -331,6 +331,29 @@ impl Clients {
             env.context.users.shared.audit.record_if_flush(call.command, database, session.actor());
         }
         result
+    }
+
+    /// Routes a command whose leader may have to finish the check of the permissions.
+    #[inline(never)]
+    pub(crate) fn route_restricted(
+        &mut self,
+        slots: &mut Slots,
+        env: &mut ShardEnv,
+        call: &Invocation<'_>,
+        listener_kind: ListenerKind,
+        database: Database,
+    ) -> DispatchResult {
+        let session = self.connections.session(call.connection_id);
+        let Some(body) = session.and_then(|it| restricted_command(&env.context, it, call)) else {
+            return self.route(slots, env, call, listener_kind, database);
+        };
+        let routed = with_args(&body, |args| {
+            let call = Invocation { args: *args, resp_bytes: &body, ..*call };
+            self.route(slots, env, &call, listener_kind, database)
+        });
+        routed.unwrap_or_else(|| {
+            self.connections.refuse(call.connection_id, "ERR the command is too long")
+        })
     }
 
     /// Starts the wait of a blocking command, or routes it like any other if it does not wait.

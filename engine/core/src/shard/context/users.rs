@@ -24,6 +24,8 @@ pub(crate) struct UserView {
     /// How long a command waits for the lease; `None` for the default of `--leader-wait`.
     pub(crate) wait_max: Option<Duration>,
     pub(crate) defaults: RuleDefaults,
+    /// The first `defaults.node_passwords`, to which a restart returns.
+    startup_passwords: Option<Passwords>,
     /// The source of ACL GENPASS.
     pub(crate) secure_random: Option<fn() -> u128>,
 }
@@ -39,6 +41,7 @@ impl UserView {
             is_active: true,
             wait_max: None,
             defaults: RuleDefaults::default(),
+            startup_passwords: None,
             secure_random: None,
         }
     }
@@ -54,6 +57,13 @@ impl UserView {
         user.is_some_and(|user| user.needs_no_password(&self.defaults.node_passwords))
     }
 
+    /// Whether CONFIG SET has given the node a password that a restart would lose.
+    pub(crate) fn has_new_node_password(&self) -> bool {
+        let current = &self.defaults.node_passwords;
+        matches!(current, Passwords::Only(hashes) if !hashes.is_empty())
+            && self.startup_passwords.as_ref() != Some(current)
+    }
+
     /// Sets `requirepass`. A node that `is_open` to other machines may have an ACL file instead,
     /// and then admits no default user whom that file does not define.
     pub(super) fn set_node_password(&mut self, password: Option<&[u8]>, is_open: bool) {
@@ -62,6 +72,7 @@ impl UserView {
             None if is_open && self.shared.acl_file().is_some() => Passwords::NONE,
             None => Passwords::Any,
         };
+        self.startup_passwords.get_or_insert_with(|| self.defaults.node_passwords.clone());
         self.shared.set_node_passwords(&self.defaults.node_passwords);
     }
 }

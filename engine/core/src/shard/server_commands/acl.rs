@@ -4,6 +4,7 @@ use piccolo_command::acl::{AclCommand, replies};
 use piccolo_resp::{Args, Reply, number};
 
 use super::client::wrong_arguments;
+use super::config::is_redis_server;
 use super::dispatch::ServerCommandCall;
 use crate::register::Origin;
 use crate::shard::features::registers::Register;
@@ -30,7 +31,12 @@ impl ServerCommandCall<'_> {
                 let defaults = view.defaults.clone();
                 return self.change_users(|users, origin| users.load(origin, defaults));
             }
-            AclCommand::Save => return self.change_users(SharedUsers::save),
+            AclCommand::Save => {
+                // A cluster's configured password stays out of the file, so that it can be rotated.
+                let is_saved = is_redis_server(&self.env.context) || view.has_new_node_password();
+                let passwords = is_saved.then(|| view.defaults.node_passwords.clone());
+                return self.change_users(|users, origin| users.save(origin, passwords));
+            }
             _ => self.send_answer(|call, reply| call.answer_acl_query(which, args, reply)),
         }
         true

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use piccolo_admin_api::settings::{Row, config_row, row};
 use piccolo_command::acl::DEFAULT_USER;
-use piccolo_command::{MEMBER_TOO_OLD_ERROR, glob};
+use piccolo_command::{MEMBER_TOO_OLD_ERROR, glob, secrets};
 use piccolo_resp::{Args, Reply, number};
 use piccolo_schema::features::MESSAGING;
 use piccolo_schema::limits::PACKED_ELEMENTS_MAX;
@@ -174,7 +174,7 @@ impl ServerCommandCall<'_> {
         };
         if is_begun {
             for at in (2..args.len()).step_by(2) {
-                let is_secret = args.get(at).eq_ignore_ascii_case(b"requirepass");
+                let is_secret = secrets::is_setting(args.get(at));
                 let value = if is_secret { b"(redacted)" } else { args.get(at + 1) };
                 self.audit("config-set", &[args.get(at), value].join(&b' '));
                 if let Some(redis) = &self.env.context.settings.redis {
@@ -207,9 +207,11 @@ impl ServerCommandCall<'_> {
             messaging.set_event_classes(&mut io, *connection_id, *classes);
             return true;
         }
-        let password = env.context.settings.password.as_deref();
-        let rule = password.map_or(b"nopass".to_vec(), |password| [b">", password].concat());
-        self.set_user(DEFAULT_USER, vec![b"resetpass".to_vec(), rule])
+        let rules = match env.context.settings.password.as_deref() {
+            Some(password) => vec![b"resetpass".to_vec(), [b">", password].concat()],
+            None => vec![b"nopass".to_vec()],
+        };
+        self.set_user(DEFAULT_USER, rules)
     }
 }
 
@@ -223,11 +225,11 @@ fn parse_directive(
 }
 
 /// Such a node has no admin port by default, and discards its stored settings at each start.
-fn is_redis_server(context: &Context) -> bool {
+pub(super) fn is_redis_server(context: &Context) -> bool {
     context.settings.redis.as_ref().is_some_and(|it| it.is_redis_server)
 }
 
-/// Whether a rule has given the default user passwords, which replace each node's `requirepass`.
+/// Whether a rule has set the default user's passwords, so that only a rule can replace them.
 fn has_cluster_password(context: &Context) -> bool {
     context.users.table.user(DEFAULT_USER).is_some_and(|user| !user.uses_node_passwords())
 }

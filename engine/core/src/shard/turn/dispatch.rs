@@ -2,6 +2,7 @@
 
 use std::ops::ControlFlow;
 
+use piccolo_command::acl::ignores_type;
 use piccolo_command::spec::Flags;
 use piccolo_command::{Executor, ScriptGivenBy, SessionCommand, Sweep};
 
@@ -68,6 +69,9 @@ pub(super) fn dispatch(
         // The remaining commands run at the leaders of their slots.
         _ if command.flags.contains(Flags::BLOCKING) => {
             clients.route_blocking(slots, env, call, listener_kind, database)
+        }
+        _ if ignores_type(command) => {
+            clients.route_restricted(slots, env, call, listener_kind, database)
         }
         _ => clients.route(slots, env, call, listener_kind, database),
     }

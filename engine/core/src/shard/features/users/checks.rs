@@ -5,8 +5,9 @@ use piccolo_command::acl::audit::{Actor, Refusal};
 use piccolo_command::acl::{Denial, User};
 use piccolo_command::run::execabort_error;
 use piccolo_command::spec::{Flags, Group};
-use piccolo_command::{Command, Place, SessionCommand};
+use piccolo_command::{Command, Place, SessionCommand, glob, secrets};
 use piccolo_resp::{Args, Span};
+use piccolo_schema::features::RELEASE_0_6;
 
 use crate::shard::clients::client_list::own_client_list_line;
 use crate::shard::clients::dispatch::Invocation;
@@ -14,6 +15,7 @@ use crate::shard::clients::session::{Pause, Session};
 use crate::shard::context::Context;
 use crate::shard::features::transactions::queue::WatchList;
 use crate::shard::mesh::work::DEADLINE;
+use crate::shard::protocol::encode_command;
 
 /// The state of a command that waits for the lease.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -31,13 +33,14 @@ pub(crate) enum Obstacle {
     Refused(String),
 }
 
-/// Whether a user may run a command with keys. The arguments come in parts, so that the
+/// Whether a user may run a command with keys as it is. The arguments come in parts, so that the
 /// fast path can keep its [`Args`] in registers.
 #[inline(never)]
 pub(crate) fn allows(user: &User, command: &Command, input: &[u8], spans: &[Span]) -> bool {
     #[inline(never)]
     fn allows_by_any_rule(user: &User, command: &Command, input: &[u8], spans: &[Span]) -> bool {
-        user.allows(command, &Args::new(input, spans))
+        let args = &Args::new(input, spans);
+        user.allows(command, args) && user.required_option(command, args).is_none()
     }
     let key = spans
         .get(1)
@@ -61,7 +64,7 @@ pub(crate) fn check_command(
         )));
     }
     let is_exec = matches!(command.place, Place::Session(SessionCommand::Exec));
-    let text = if !context.users.is_confirmed && needs_lease(context, session, command) {
+    let text = if !context.users.is_confirmed && needs_lease(context, session, call) {
         match hold_for_lease(context, session, !call.following_input.is_empty()) {
             Hold::Waiting => return Err(Obstacle::MustWait),
             Hold::TimedOut(text) => text.to_owned(),
@@ -121,8 +124,10 @@ fn check_queued_commands(context: &Context, session: &Session) -> Option<String>
 }
 
 /// Without the lease, a client can still manage its connection and ask for another node. Before the
-/// node enters its cluster, a client can also inspect and configure it.
-fn needs_lease(context: &Context, session: &Session, command: &Command) -> bool {
+/// node enters its cluster, a client can also inspect and configure it. But its user may have been
+/// deleted, and must not get access that outlasts the login.
+fn needs_lease(context: &Context, session: &Session, call: &Invocation<'_>) -> bool {
+    let command = call.command;
     let is_about_connection = matches!(command.group, Group::Connection | Group::Cluster)
         && !command.name.ends_with("keysinslot")
         && !command.flags.contains(Flags::ADMIN)
@@ -136,11 +141,42 @@ fn needs_lease(context: &Context, session: &Session, command: &Command) -> bool 
     } else if command.flags.contains(Flags::LOADING) {
         let is_about_node =
             command.keys.first == 0 && command.acl().is_none() && command.messaging().is_none();
-        context.users.has_members || !is_about_node
+        context.users.has_members
+            || !is_about_node
+            || gives_access(context, call) && !session.login.knows_node_password(&context.users)
     } else {
         // Such a node refuses the command with LOADING.
         !context.is_loading_from_disk()
     }
+}
+
+/// Whether a command reveals the node's password, or changes which clients the node admits.
+fn gives_access(context: &Context, call: &Invocation<'_>) -> bool {
+    let mut words = call.args.iter().skip(2).map(<[u8]>::to_ascii_lowercase);
+    match call.command.name {
+        "config|get" if context.settings.password.is_some() => {
+            words.any(|pattern| glob::matches(&pattern, b"requirepass"))
+        }
+        "config|set" => {
+            words.step_by(2).any(|name| secrets::is_setting(&name) || name == b"protected-mode")
+        }
+        _ => false,
+    }
+}
+
+/// The command with the option that its user's permissions require, if they require one.
+#[inline]
+pub(crate) fn restricted_command(
+    context: &Context,
+    session: &Session,
+    call: &Invocation<'_>,
+) -> Option<Vec<u8>> {
+    let option = session.login.user.as_ref()?.required_option(call.command, &call.args)?;
+    // An older leader would refuse the option, even for a document.
+    context
+        .members
+        .supports(RELEASE_0_6)
+        .then(|| encode_command(&call.args.iter().chain([option.as_bytes()]).collect::<Vec<_>>()))
 }
 
 /// Pauses a client until the node has the lease, unless the client has waited too long. The

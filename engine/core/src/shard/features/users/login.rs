@@ -63,6 +63,17 @@ impl Login {
         self.provisional.is_some() && (view.has_members || self.certificate_user.is_some())
     }
 
+    /// Whether an unconfirmed login rests on the node's own password, or on the lack of any.
+    pub(super) fn knows_node_password(&self, view: &UserView) -> bool {
+        let passwords = &view.defaults.node_passwords;
+        self.user_name() == DEFAULT_USER
+            && match self.provisional.as_deref() {
+                _ if passwords.accept(None) => view.is_default_user_nopass(),
+                Some(Credentials::Password { hash, .. }) => passwords.accept(Some(*hash)),
+                _ => false,
+            }
+    }
+
     pub(super) fn set_user(&mut self, view: &UserView, user: &Arc<User>) {
         self.user = (user.name() != DEFAULT_USER || !user.is_unrestricted()).then(|| user.clone());
         self.incarnation = view.table.incarnation_of(user.name()).unwrap_or_default();
