@@ -356,12 +356,12 @@ const BASIC: &[Row] = commands! {
         subcommands: containers::OBJECT, help: help::OBJECT;
     "wait" 3 [] (0 0 0) Generic "3.0.0" Session(Wait),
         "Wait for the synchronous replication of all writes of the connection",
-        tips: &[tip::ALL_SHARDS, tip::AGG_MIN], categories: "@connection @slow",
+        tips: &[tip::ALL_SHARDS, tip::AGG_MIN], categories: "@connection @slow @blocking",
         note: "Returns immediately: 1 with three replicas, because a majority has every \
             acknowledged write.";
     "waitaof" 4 [] (0 0 0) Generic "7.2.0" Session(WaitAof),
         "Wait for all writes of the connection to be on disk",
-        tips: &[tip::ALL_SHARDS, tip::AGG_MIN], categories: "@connection @slow",
+        tips: &[tip::ALL_SHARDS, tip::AGG_MIN], categories: "@connection @slow @blocking",
         note: "Returns immediately. Without `--sync always`, counts above 0 are refused.";
     "type" 2 [READONLY FAST] (1 1 1) Generic "1.0.0" Slot(object::kind),
         "Determine the type stored at key",

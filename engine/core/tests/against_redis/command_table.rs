@@ -19,9 +19,6 @@ const ABSENT_ON_DATA: &[&str] = &[
     "lolwut",
 ];
 
-/// The commands that are not in `@blocking`, as in Redis 7.0: here they never wait.
-const NEVER_BLOCKING: [&str; 2] = ["wait", "waitaof"];
-
 /// What clients route by and permissions depend on, from COMMAND INFO.
 #[derive(PartialEq, Eq, Debug)]
 struct Details {
@@ -126,10 +123,7 @@ fn arity_keys_and_categories_are_those_of_valkey_or_of_redis() {
     // The servers have SENTINEL only in Sentinel mode, and are built without modules.
     let only_ours = ["sentinel", "piccolo.", "json.", "bf."];
     let is_shared = |name: &str| !only_ours.iter().any(|prefix| name.starts_with(prefix));
-    for (name, mut details) in ours.into_iter().filter(|(it, _)| is_shared(it)) {
-        if NEVER_BLOCKING.contains(&name.as_str()) {
-            assert!(details.categories.insert("@blocking".into()), "{name} is no exception");
-        }
+    for (name, details) in ours.into_iter().filter(|(it, _)| is_shared(it)) {
         let expected = [valkey.get(&name), redis.get(&name)];
         if !expected.contains(&Some(&details)) {
             differences.push(format!("{name}: {details:?}\n  is not in {expected:?}"));

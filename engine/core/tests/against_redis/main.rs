@@ -343,7 +343,12 @@ fn command_info_is_that_of_redis() {
             let fields = if command.name == "msetnx" { 7 } else { 8 };
             let mut expected = details(&theirs, fields);
             expected[2].retain(|flag| !lacks_flag(command, flag));
-            assert_eq!(details(&ours, fields), expected, "{}", command.name);
+            let mut found = details(&ours, fields);
+            // Redis 7.0 lacks WAIT in `@blocking`; later versions have it.
+            for info in [&mut found, &mut expected] {
+                info[6].retain(|it| command.name != "wait" || !it.contains("@blocking"));
+            }
+            assert_eq!(found, expected, "{}", command.name);
             assert_eq!(key_specs(&ours), key_specs(&theirs), "{}", command.name);
         }
     }

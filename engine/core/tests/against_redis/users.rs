@@ -68,6 +68,8 @@ fn categories_have_the_same_commands_as_in_redis() {
     for category in categories {
         let [ours, theirs] = lists(&format!("ACL CAT {category}")).map(|mut names| {
             names.retain(|name| commands.iter().all(|known| known.contains(name)));
+            // Redis 7.0 lacks WAIT in this category; later versions have it.
+            names.retain(|name| category != "blocking" || name != "wait");
             names
         });
         assert_eq!(ours, theirs, "{category}");
