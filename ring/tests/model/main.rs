@@ -14,6 +14,7 @@ mod grants;
 mod interned;
 mod invariants;
 mod liveness;
+mod locks_and_permits;
 mod parallel_commit;
 mod read_leases;
 mod read_permits;
