@@ -9,7 +9,7 @@ use piccolo_schema::time::Moment;
 
 use crate::cluster::{PEER_PORT, host_at};
 use crate::history::Kind;
-use crate::local_reads::CallId;
+use crate::local_reads::{AuctionStep, CallId};
 use crate::network::End;
 use crate::reply::{self, Value};
 use crate::timeline::Event;
@@ -53,6 +53,8 @@ pub enum Expected {
     Shared(usize, usize),
     /// The reply to a command of [`crate::local_reads`], with one call for each register.
     Calls(Vec<CallId>),
+    /// The reply to a command in the auction with this number.
+    Auction(usize, AuctionStep),
     /// DBSIZE.
     Size,
     /// SCAN.
@@ -359,7 +361,8 @@ impl World {
         if *expected == Expected::Recorded {
             return self.clients[index].replies.push(value);
         }
-        let shared = matches!(expected, Expected::Shared(..) | Expected::Calls(_));
+        let shared =
+            matches!(expected, Expected::Shared(..) | Expected::Calls(_) | Expected::Auction(..));
         if let Value::Error(text) = &value
             && !shared
         {
@@ -410,6 +413,9 @@ impl World {
                 violation.or_else(|| self.check_replicas((*key, *call)))
             }
             (Expected::Calls(calls), value) => self.on_calls_answered(calls, &value),
+            (Expected::Auction(number, step), value) => {
+                self.on_auction_reply(index, (*number, *step), &value)
+            }
             (Expected::Size, Value::Integer(size)) => {
                 self.clients[index].sizes.push(size);
                 None

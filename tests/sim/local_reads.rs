@@ -3,11 +3,14 @@
 //! A few keys are read at all nodes, and written rarely enough to have permits. As soon as a client
 //! learns of a write, from its reply or from a read, the key is read at every node.
 
+mod auctions;
 mod counts;
 mod registers;
 
 use std::ops::RangeInclusive;
 
+pub use auctions::AuctionStep;
+use auctions::Auctions;
 pub use counts::ReadCounts;
 use piccolo_admin_api::settings::row;
 use piccolo_core::shard::StartupSettings;
@@ -23,6 +26,7 @@ use crate::world::World;
 /// Several writes must fall into the one lease that follows a fault.
 const THINK_MICROS: RangeInclusive<u64> = 1000..=120_000;
 const WRITE_CHANCE: f64 = 0.25;
+const AUCTION_CHANCE: f64 = 0.1;
 
 /// The reads that race with each write, and the time between them.
 const RACING_READS: usize = 3;
@@ -43,6 +47,7 @@ pub(crate) struct Load {
     pub(crate) registers: Registers,
     /// The counters of the processes that have ended.
     pub(crate) past_counts: ReadCounts,
+    auctions: Auctions,
     is_active: bool,
     /// The clients at each host.
     clients: Vec<Vec<usize>>,
@@ -109,6 +114,22 @@ impl World {
             return;
         }
         self.switch_local_reads();
+        // Auctions leave their keys behind, and cannot tell an eviction from a stale read.
+        let may_bid = self.hosts[0].memory.0 == 0 && self.local_reads.racing_reads.is_empty();
+        if let Some(number) = self.local_reads.auctions.to_close.take() {
+            self.close_auction(number);
+        } else if may_bid && self.time.chance(AUCTION_CHANCE) {
+            self.start_auction();
+        } else {
+            self.use_register();
+        }
+        let Load { racing_reads, auctions, .. } = &self.local_reads;
+        let is_racing = !racing_reads.is_empty() || auctions.to_close.is_some();
+        let pause = self.time.random_micros(if is_racing { RACING_MICROS } else { THINK_MICROS });
+        self.time.schedule_in(pause, Event::LocalReads);
+    }
+
+    fn use_register(&mut self) {
         let host = self.time.random_below(self.hosts.len());
         let racing = self.local_reads.racing_reads.pop();
         if let Some(client) = self.idle_client(host, RANDOM_CONNECTIONS_MAX) {
@@ -124,9 +145,6 @@ impl World {
             };
             self.send_pipeline_now(client, commands);
         }
-        let is_racing = !self.local_reads.racing_reads.is_empty();
-        let pause = self.time.random_micros(if is_racing { RACING_MICROS } else { THINK_MICROS });
-        self.time.schedule_in(pause, Event::LocalReads);
     }
 
     /// A client that waits for no reply, among the first `limit` at a host that accepts clients.

@@ -55,6 +55,8 @@ pub(crate) struct Registers {
     current: [Option<usize>; REGISTER_COUNT],
     /// Histories with a lower number may have lost writes, so later replies are ignored.
     retired: usize,
+    /// The faults so far that may have lost writes.
+    pub(super) loss_count: usize,
 }
 
 impl Registers {
@@ -75,6 +77,12 @@ impl Registers {
         self.slots().into_iter().take(2 * PAIR_COUNT)
     }
 
+    /// The two hashtags of a random pair, in a random order.
+    pub(super) fn tags_of_pair(&self, time: &mut Timeline) -> [&str; 2] {
+        let (tags, first) = (&self.tags[time.random_below(PAIR_COUNT)], time.random_below(2));
+        [&tags[first], &tags[1 - first]]
+    }
+
     /// All keys so far.
     pub(crate) fn keys(&self) -> impl Iterator<Item = &String> {
         self.histories.iter().flat_map(|it| &it.keys)
@@ -83,6 +91,7 @@ impl Registers {
     /// Ends all histories, before a fault that may lose writes.
     pub(crate) fn retire(&mut self) {
         (self.current, self.retired) = ([None; REGISTER_COUNT], self.histories.len());
+        self.loss_count += 1;
     }
 
     /// Describes the first history that the checker does not find linearizable.
