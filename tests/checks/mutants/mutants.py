@@ -775,6 +775,39 @@ READ_PERMITS = [
            permit_rule("deposed_issuer")),
 ]
 
+COORDINATION = SHARD + "features/transactions/coordinator/"
+WORKER_SEEDS = simulator(16, "messaging")
+VALUE_SEEDS = simulator(16, "transactions --kinds values")
+
+# Code for many slots, large values or older members, which random seeds must reach and check.
+SPECIAL_PATHS = [
+    Mutant("a round reverses the priority of keys", SHARD + "features/blocking/rounds.rs",
+           "keys: call.runs.iter()", "keys: call.runs.iter().rev()",
+           WORKER_SEEDS),
+    Mutant("a round leaks its hold", SHARD + "features/blocking/leader/rounds.rs",
+           "held.release_slots(&slots);", "_ = (held, slots);",
+           WORKER_SEEDS),
+    Mutant("a difference ignores its smaller sources", COORDINATION + "commands/sets.rs",
+           "self.union(read).await?", "self.union(&read[..0]).await?",
+           VALUE_SEEDS),
+    Mutant("a collection ends after its first page", COORDINATION + "values/reads.rs",
+           "(page.part.next, ", "(None, ",
+           VALUE_SEEDS),
+    Mutant("a key that is deleted on its copy stays", COORDINATION + "on_copies.rs",
+           "!before.is_empty()", "before.is_empty()",
+           VALUE_SEEDS),
+    Mutant("a script's last deferred calls are not sent", COORDINATION + "commands.rs",
+           "deferred.send(self.attempt).await?;", "",
+           VALUE_SEEDS),
+    Mutant("a transfer drops the type of a document or filter",
+           "engine/command/src/cross_slot/transfer.rs",
+           "?, collection.collection_type());", "?, collection.layout().into());",
+           VALUE_SEEDS),
+    Mutant("with an older member, all sources get one value", COORDINATION + "values/reads.rs",
+           "dumps.get(&key[..])", "dumps.values().next()",
+           VALUE_SEEDS),
+]
+
 # The tour's other exercises use mutants from above: see tests/tour/exercises.py.
 TOUR = [
     Mutant("a reply overtakes a pending one", SHARD + "clients/fast_path.rs",
@@ -799,5 +832,5 @@ TOUR = [
 
 MUTANTS = [
     *CONSENSUS, *DURABLE_VOTERS, *DURABILITY, *ORDERING, *COLLECTIONS, *TRANSACTIONS, *BACKUPS,
-    *DIFFS, *BATCHES, *PARALLEL_COMMIT, *READ_PERMITS, *TOUR,
+    *DIFFS, *BATCHES, *PARALLEL_COMMIT, *READ_PERMITS, *SPECIAL_PATHS, *TOUR,
 ]

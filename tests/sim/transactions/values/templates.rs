@@ -70,6 +70,7 @@ pub(super) const STRINGS: Family = Family {
         "COPY @b0 @b1 REPLACE",
         "LCS @b0 @b1",
         "PFMERGE @p0 @p1 @p2",
+        "BITOP XOR @b0 @b0 @b1; RENAME @b1 @b2; COPY @b2 @b0;",
         "BITOP NOT @b1 @b0; APPEND @b1 %; RENAME @b1 @b0;",
         "RENAME @b0 @b1; SETRANGE @b1 % x; COPY @b1 @b2 REPLACE; BITOP OR @b0 @b1 @b2;",
         "EVAL for\ti=0,%\tdo\tredis.call('SET',KEYS[1],i)end;redis.call('DEL',KEYS[2]);\
