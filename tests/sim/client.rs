@@ -137,6 +137,11 @@ impl Client {
         self.sent.len()
     }
 
+    /// Whether it is connected, and waits for no reply.
+    pub(crate) fn is_idle(&self) -> bool {
+        self.connection.is_some() && self.sent.is_empty()
+    }
+
     /// The oldest command in flight, and when it was sent.
     pub fn oldest(&self) -> Option<(&Expected, Moment)> {
         self.sent.front().map(|(expected, at)| (expected, *at))
@@ -410,6 +415,7 @@ impl World {
                     self.checkers.replicas.forget((*key, *call));
                 }
                 let violation = self.shared_keys.record_reply(*key, *call, &value, self.time.now.0);
+                self.read_if_unknown(*key, *call);
                 violation.or_else(|| self.check_replicas((*key, *call)))
             }
             (Expected::Calls(calls), value) => self.on_calls_answered(calls, &value),

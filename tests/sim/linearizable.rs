@@ -65,6 +65,9 @@ pub struct Call {
     /// The time and value of the response. A call without a response may be executed at any time
     /// after its invocation, or never.
     pub answered: Option<(u64, Answer)>,
+    /// When the call got `UNKNOWN` instead of a response. It is then executed before every call
+    /// that is invoked later, or never.
+    pub unknown_at: Option<u64>,
     /// How far the time of the executing node may be off. It affects TTLs, not the order of calls.
     pub clock_error_millis: u64,
 }
@@ -81,6 +84,11 @@ pub struct Entry {
 type KeyState = Option<Entry>;
 
 impl Call {
+    /// When the call got its response or `UNKNOWN`.
+    pub(crate) fn ended(&self) -> Option<u64> {
+        self.answered.map(|(at, _)| at).or(self.unknown_at)
+    }
+
     /// Whether the response shows that the call changed nothing.
     fn changed_nothing(&self) -> bool {
         let Some((_, answer)) = self.answered else { return false };
@@ -169,7 +177,7 @@ pub fn check(calls: &[Call]) -> Result<(), CheckError> {
     for (index, call) in calls.iter().enumerate() {
         if call.answered.is_some() || !call.action.is_read_only() {
             events.push((call.invoked, false, index));
-            events.extend(call.answered.map(|(at, _)| (at, true, index)));
+            events.extend(call.ended().map(|at| (at, true, index)));
         }
     }
     // At equal times, invocations sort before responses, so such calls overlap.
@@ -257,6 +265,7 @@ impl Search<'_> {
     }
 
     /// Handles a call's response: keeps only the orders in which that call has been executed.
+    /// After `UNKNOWN`, the orders without the call remain too, but none can execute it any more.
     fn answer(&mut self, index: usize) -> Result<(), CheckError> {
         let bit_index = self.pending.iter().position(|pending| *pending == Some(index));
         let bit = bit_index.map_or(0, |bit_index| 1 << bit_index);
@@ -266,6 +275,11 @@ impl Search<'_> {
         let orders = self.orders.all();
         let mut stack: Vec<(u64, KeyState)> =
             orders.map(|(executed, state)| (self.execute_reads(executed, state), state)).collect();
+        if unanswered & bit != 0 {
+            for (executed, state) in &stack {
+                next.add(executed & !bit, unanswered, *state);
+            }
+        }
         while let Some((executed, state)) = stack.pop() {
             if executed & bit != 0 {
                 next.add(executed & !bit, unanswered, state);
@@ -313,11 +327,13 @@ impl Search<'_> {
             })
         };
         for (bit_index, index, call) in unexecuted() {
-            // Of equal calls without a response, only the earliest needs to be tried.
+            // Of equal calls without a response, only one that begins and ends first is tried.
+            let end = |call: &Call| call.unknown_at.unwrap_or(u64::MAX);
             let is_redundant = call.answered.is_none()
                 && unexecuted().any(|(_, other, earlier)| {
                     earlier.answered.is_none()
                         && earlier.action == call.action
+                        && end(earlier) <= end(call)
                         && (earlier.invoked, other) < (call.invoked, index)
                 });
             if !is_redundant && self.is_unblocked(executed, index) {
@@ -346,17 +362,20 @@ impl Search<'_> {
 pub fn format_history(calls: &[Call], error: &CheckError) -> String {
     const LINES_MAX: usize = 40;
     let (CheckError::NoOrder(failed, _) | CheckError::TooConcurrent(failed)) = *error;
-    let until = calls[failed].answered.map_or(u64::MAX, |(at, _)| at);
+    let until = calls[failed].ended().unwrap_or(u64::MAX);
     let mut shown: Vec<&Call> = calls.iter().filter(|call| call.invoked <= until).collect();
-    shown.sort_by_key(|call| call.answered.map_or(call.invoked, |(at, _)| at));
+    shown.sort_by_key(|call| call.ended().unwrap_or(call.invoked));
     let shown = &shown[shown.len().saturating_sub(LINES_MAX)..];
     let line = |call: &&Call| {
         let by = call.connection.map_or_else(String::new, |line| format!("client {line} "));
-        match call.answered {
-            Some((at, answer)) => {
+        match (call.answered, call.unknown_at) {
+            (Some((at, answer)), _) => {
                 format!("{:>10} to {at:>10}: {by}{:?} {answer:?}", call.invoked, call.action)
             }
-            None => format!("{:>10} to          ?: {by}{:?}", call.invoked, call.action),
+            (_, Some(at)) => {
+                format!("{:>10} to {at:>10}: {by}{:?} UNKNOWN", call.invoked, call.action)
+            }
+            _ => format!("{:>10} to          ?: {by}{:?}", call.invoked, call.action),
         }
     };
     shown.iter().map(line).collect::<Vec<String>>().join("\n")
@@ -374,8 +393,11 @@ mod tests {
 
     /// A call whose times are given in milliseconds.
     fn call(action: Action, invoked: u64, answered: u64, answer: Answer) -> Call {
-        let answered = Some((answered * 1000, answer));
-        Call { connection: None, action, invoked: invoked * 1000, answered, clock_error_millis: 0 }
+        Call { answered: Some((answered * 1000, answer)), ..unanswered(action, invoked) }
+    }
+
+    fn unknown(action: Action, invoked: u64, unknown_at: u64) -> Call {
+        Call { unknown_at: Some(unknown_at * 1000), ..unanswered(action, invoked) }
     }
 
     fn unanswered(action: Action, invoked: u64) -> Call {
@@ -384,6 +406,7 @@ mod tests {
             action,
             invoked: invoked * 1000,
             answered: None,
+            unknown_at: None,
             clock_error_millis: 0,
         }
     }
@@ -418,7 +441,24 @@ mod tests {
     }
 
     #[test]
-    fn a_write_with_an_unknown_outcome_takes_effect_at_most_once() {
+    fn a_write_that_got_unknown_precedes_all_later_calls_or_never_happens() {
+        let begin = [set(1, 0, 1), unknown(Action::Set(2, None), 2, 5)];
+        let then = |calls: &[Call]| check(&[&begin[..], calls].concat());
+        assert_eq!(then(&[read(1, 6, 7), read(1, 8, 9)]), Ok(()));
+        assert_eq!(then(&[read(1, 4, 7), read(2, 8, 9)]), Ok(()));
+        assert!(then(&[read(1, 6, 7), read(2, 8, 9)]).is_err(), "it followed a read");
+        assert!(then(&[set(3, 6, 7), read(2, 8, 9)]).is_err(), "it followed a write");
+    }
+
+    #[test]
+    fn of_two_equal_writes_the_one_without_a_reply_may_be_late() {
+        let (open, ended) = (unanswered(Action::Increment, 0), unknown(Action::Increment, 1, 2));
+        assert_eq!(check(&[open, ended, read(1, 3, 4), read(2, 5, 6)]), Ok(()));
+        assert!(check(&[ended, ended, read(1, 3, 4), read(2, 5, 6)]).is_err());
+    }
+
+    #[test]
+    fn a_write_without_a_reply_takes_effect_at_most_once() {
         let begin = [set(1, 0, 1), unanswered(Action::Set(2, None), 2)];
         let then = |calls: &[Call]| check(&[&begin[..], calls].concat());
         assert_eq!(then(&[read(1, 3, 4), read(1, 50, 51)]), Ok(()));
@@ -512,6 +552,7 @@ mod tests {
         open.filter(is_next).any(|next| {
             let mut others = rest.to_vec();
             let call = others.remove(next);
+            others.retain(|other| other.unknown_at.is_none_or(|at| at >= call.invoked));
             call.outcomes(state).any(|state| some_order_fits(&others, state))
         })
     }
@@ -532,8 +573,9 @@ mod tests {
         };
         let from = rng.random_range(0..12);
         let answer = answers[rng.random_range(0..2)];
-        match rng.random_range(0..5) {
+        match rng.random_range(0..6) {
             0 => unanswered(action, from),
+            1 => unknown(action, from, from + rng.random_range(0..4)),
             _ => call(action, from, from + rng.random_range(0..8), answer),
         }
     }

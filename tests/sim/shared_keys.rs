@@ -13,13 +13,16 @@ use self::kind::HistoryKind;
 use self::queue::QueueCall;
 use crate::client::Expected;
 use crate::linearizable::{self, Action, Call, CheckError};
-use crate::reply::Value;
+use crate::reply::{Value, line};
 use crate::timeline::Timeline;
 use crate::world::World;
 
-/// A key is replaced after this many writes with an unknown outcome. Each may still take effect at
-/// any time, which makes the checker's search more expensive.
+/// A key is replaced after this many writes with an unknown outcome. One without a reply may still
+/// take effect at any time, which makes the checker's search more expensive.
 const UNKNOWN_MAX: usize = 6;
+
+/// The most clients that read a key as soon as a write to it gets `UNKNOWN`.
+const READERS_MAX: usize = 3;
 
 /// The gap between written values, so large that INCR never gets from one to the next.
 const VALUE_GAP: i64 = 10_000;
@@ -157,7 +160,8 @@ impl SharedKeys {
                 history.recent_value,
             )
         };
-        self.record_call(key, connection, action, time.now.0)
+        let (words, expected) = self.record_call(key, connection, action, time.now.0);
+        (line(&words), expected)
     }
 
     /// Records the invocation of a call on a client's connection, and encodes it.
@@ -167,13 +171,14 @@ impl SharedKeys {
         connection: usize,
         action: Action,
         now: u64,
-    ) -> (Vec<u8>, Expected) {
+    ) -> (String, Expected) {
         let KeyHistory { kind, calls, .. } = &mut self.keys[key];
         calls.push(Some(Call {
             connection: Some(connection as u64),
             action,
             invoked: now,
             answered: None,
+            unknown_at: None,
             clock_error_millis: self.clock_error_millis,
         }));
         (kind.encode(key, action), Expected::Shared(key, calls.len() - 1))
@@ -198,6 +203,9 @@ impl SharedKeys {
         let recorded = match value {
             Value::Error(text) if text.starts_with("UNKNOWN ") => {
                 self.record_unknown(key, call);
+                if !self.allows_late_writes && key >= self.retired {
+                    self.keys[key].calls[call].as_mut()?.unknown_at = Some(now);
+                }
                 return None;
             }
             Value::Error(text) if is_refusal(text) => {
@@ -290,6 +298,22 @@ impl World {
         }
     }
 
+    /// If a call has just got `UNKNOWN`, makes idle clients read its key, each through its node.
+    pub(crate) fn read_if_unknown(&mut self, key: usize, call: usize) {
+        let Some(Call { unknown_at: Some(at), .. }) = self.shared_keys.keys[key].calls[call] else {
+            return;
+        };
+        let idle = (0..self.clients.len()).filter(|index| {
+            let client = &self.clients[*index];
+            client.shared_key_count > 0 && client.workload.is_active && client.is_idle()
+        });
+        for reader in idle.take(READERS_MAX).collect::<Vec<_>>() {
+            // Calls at equal times would overlap.
+            let read = self.shared_keys.record_call(key, reader, Action::Get, at + 1);
+            self.send_pipeline_now(reader, vec![read]);
+        }
+    }
+
     /// Reads every shared key that is not retired at every running host. Each read must succeed.
     /// The workload must be stopped.
     pub fn read_shared_keys(&mut self) {
@@ -297,8 +321,9 @@ impl World {
         for host in self.running() {
             let reader = self.add_scripted_client(host);
             for key in self.shared_keys.retired..self.shared_keys.keys() {
-                let read = self.shared_keys.record_call(key, reader, Action::Get, self.time.now.0);
-                self.clients[reader].script.push_back(read);
+                let (words, expected) =
+                    self.shared_keys.record_call(key, reader, Action::Get, self.time.now.0);
+                self.clients[reader].script.push_back((line(&words), expected));
             }
             self.schedule_client(reader, 0);
         }
@@ -333,6 +358,24 @@ mod tests {
         assert_eq!(run(&Value::Status("OK".into())), Ok(0));
         assert_eq!(run(&error("UNKNOWN this write")), Ok(0));
         assert!(run(&error("CLUSTERDOWN no leader. Nothing was changed; try again.")).is_err());
+    }
+
+    #[test]
+    fn a_write_may_follow_its_unknown_only_with_an_older_member() {
+        for allows_late_writes in [false, true] {
+            let mut shared_keys = SharedKeys { allows_late_writes, ..SharedKeys::default() };
+            let key = shared_keys.active_key(0);
+            let calls = [
+                (Action::Increment, error("UNKNOWN this write")),
+                (Action::Get, Value::Bulk(None)),
+                (Action::Increment, Value::Integer(2)),
+            ];
+            for (call, (action, reply)) in calls.iter().enumerate() {
+                shared_keys.record_call(key, call, *action, call as u64);
+                assert_eq!(shared_keys.record_reply(key, call, reply, call as u64), None);
+            }
+            assert_eq!(shared_keys.check().is_ok(), allows_late_writes);
+        }
     }
 
     #[test]

@@ -154,12 +154,14 @@ impl Registers {
         commands
     }
 
-    /// Returns the registers of which the reply shows a new value, or `None` if it is invalid.
+    /// Returns the registers of which the reply shows a new value or a write's `UNKNOWN`. Returns
+    /// `None` if the reply is invalid.
     pub(super) fn record_reply(
         &mut self,
         calls: &[CallId],
         reply: &Value,
         now: Moment,
+        allows_late_writes: bool,
     ) -> Option<Vec<usize>> {
         let mut changed = Vec::new();
         for (at, &(number, index)) in calls.iter().enumerate() {
@@ -170,7 +172,13 @@ impl Registers {
             let call = history.calls[index].as_mut()?;
             let item = if let Value::Array(Some(items)) = reply { items.get(at)? } else { reply };
             let (answer, value) = match (call.action, item) {
-                (_, Value::Error(text)) if text.starts_with("UNKNOWN ") => continue,
+                (_, Value::Error(text)) if text.starts_with("UNKNOWN ") => {
+                    if !allows_late_writes && !call.action.is_read_only() {
+                        call.unknown_at = Some(now.0);
+                        changed.push(history.register);
+                    }
+                    continue;
+                }
                 (_, Value::Error(text)) if is_refusal(text) || text.starts_with("EXECABORT ") => {
                     history.open_writes -= usize::from(!call.action.is_read_only());
                     history.calls[index] = None;
@@ -212,6 +220,7 @@ impl Registers {
             // It must not overlap the reply that has caused it. No node gets it sooner.
             invoked: now.0 + 1,
             answered: None,
+            unknown_at: None,
             clock_error_millis: self.clock_error_millis,
         }));
         (number, calls.len() - 1)

@@ -1,7 +1,7 @@
 //! Maps the calls of a history to commands and replies, for a string or an element of a collection.
 
 use crate::linearizable::{Action, Answer};
-use crate::reply::{Value, line};
+use crate::reply::Value;
 use crate::timeline::Timeline;
 
 /// This many consecutive histories keep their elements in the same collections, which makes those
@@ -68,7 +68,7 @@ impl HistoryKind {
     }
 
     /// Encodes an action of history `number` as a command.
-    pub(super) fn encode(self, number: usize, action: Action) -> Vec<u8> {
+    pub(super) fn encode(self, number: usize, action: Action) -> String {
         let key = self.key(number);
         let command = match (self, action) {
             (Self::String, Action::Get) => format!("GET {key}"),
@@ -101,9 +101,9 @@ impl HistoryKind {
             _ => unreachable!("{action:?} is not drawn for a {self:?}"),
         };
         if self != Self::String && action == Action::Delete {
-            return line(&format!("{AFTER_RENAMES} {key} {{{key}}}renamed {command}"));
+            return format!("{AFTER_RENAMES} {key} {{{key}}}renamed {command}");
         }
-        line(&command)
+        command
     }
 
     /// Converts a reply to the answer that the same call on a string would give. Returns `None` if

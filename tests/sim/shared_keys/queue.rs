@@ -26,15 +26,14 @@ impl QueueCall {
         self.call.action == Action::Delete
     }
 
-    /// Whether this call was certainly executed before `other`.
+    /// Whether this call was certainly executed before `other`, if both were executed.
     fn precedes(&self, other: &Self) -> bool {
         let is_earlier_on_connection = self.call.connection.is_some()
             && self.call.connection == other.call.connection
             && self.number < other.number
+            && self.call.answered.is_some()
             && other.call.answered.is_some();
-        self.call
-            .answered
-            .is_some_and(|(at, _)| is_earlier_on_connection || at < other.call.invoked)
+        is_earlier_on_connection || self.call.ended().is_some_and(|at| at < other.call.invoked)
     }
 }
 
@@ -45,7 +44,7 @@ struct Queue<'a> {
     pops: BTreeMap<i64, &'a QueueCall>,
     /// The pops and reads that got a response.
     observations: Vec<&'a QueueCall>,
-    /// Pops with an unknown outcome, in the order sent. Each may have removed one value.
+    /// Pops with an unknown outcome. Each may have removed one value.
     unknown_pops: Vec<&'a QueueCall>,
 }
 
@@ -97,11 +96,19 @@ impl Queue<'_> {
         }
     }
 
+    /// The pops and reads that returned a value.
+    fn observations_of(&self, value: i64) -> impl Iterator<Item = &QueueCall> {
+        self.observations.iter().copied().filter(move |it| it.values.contains(&value))
+    }
+
     /// Checks that each missing value has a pop that could have removed it by then.
     fn check_missing(&self) -> Result<(), String> {
         let answered = |observation: &QueueCall| observation.call.answered.map(|(at, _)| at);
         let mut unclaimed = Vec::new();
-        for value in self.pushes.keys() {
+        for (value, push) in &self.pushes {
+            if push.call.answered.is_none() && self.observations_of(*value).next().is_none() {
+                continue;
+            }
             let mut missing =
                 self.observations.iter().filter(|observation| self.misses(observation, *value));
             let Some(pop) = self.pops.get(value) else {
@@ -115,10 +122,19 @@ impl Queue<'_> {
             }
         }
         unclaimed.sort_by_key(|(observation, _)| answered(observation));
-        for (index, (observation, value)) in unclaimed.into_iter().enumerate() {
-            if self.unknown_pops.get(index).is_none_or(|pop| observation.precedes(pop)) {
-                return Err(format!("{value} is lost:\n{:?}\n{observation:?}", self.pushes[value]));
-            }
+        // Each value takes the pop that ends first, since the others can explain more values.
+        let mut pops = self.unknown_pops.clone();
+        pops.sort_by_key(|pop| pop.call.unknown_at.unwrap_or(u64::MAX));
+        for (observation, value) in unclaimed {
+            let push = self.pushes[value];
+            let fits = |pop: &&QueueCall| {
+                !observation.precedes(pop)
+                    && !self.observations_of(*value).chain([push]).any(|it| pop.precedes(it))
+            };
+            let Some(index) = pops.iter().position(fits) else {
+                return Err(format!("{value} is lost:\n{push:?}\n{observation:?}"));
+            };
+            pops.remove(index);
         }
         Ok(())
     }
@@ -128,8 +144,8 @@ impl Queue<'_> {
 mod tests {
     use super::*;
 
-    /// Checks sequential calls: `+1` pushes, `-1` pops, `=12` reads two values, and a `?` suffix
-    /// means no response. Returns the violation, or an empty string.
+    /// Checks sequential calls: `+1` pushes, `-1` pops, `=12` reads two values. The suffix `?`
+    /// means no reply, and `!` means `UNKNOWN`. Returns the violation, or an empty string.
     fn verdict(script: &str) -> String {
         let queue_call = |(number, word): (usize, &str)| {
             let values: Vec<i64> =
@@ -140,10 +156,18 @@ mod tests {
                 _ => Action::Get,
             };
             let invoked = number as u64;
-            let answered = (!word.ends_with('?')).then_some((invoked, Answer::Done));
+            let answered = (!word.ends_with(['?', '!'])).then_some((invoked, Answer::Done));
+            let unknown_at = word.ends_with('!').then_some(invoked);
             QueueCall {
                 number,
-                call: Call { connection: None, action, invoked, answered, clock_error_millis: 0 },
+                call: Call {
+                    connection: None,
+                    action,
+                    invoked,
+                    answered,
+                    unknown_at,
+                    clock_error_millis: 0,
+                },
                 values,
             }
         };
@@ -155,6 +179,16 @@ mod tests {
     fn valid_queue_histories_pass() {
         for script in ["- +1 +2 =12 -1 -2 =", "+1? +2 =2 =21", "+1 +2 -? =12 -2"] {
             assert_eq!(verdict(script), "", "{script}");
+        }
+    }
+
+    #[test]
+    fn a_call_that_got_unknown_precedes_all_later_calls_or_never_happens() {
+        for script in ["+1! = -", "+1! =1 -1", "+1 -! =", "+1 -! =1", "+1 +2 -? -! =2 ="] {
+            assert_eq!(verdict(script), "", "{script}");
+        }
+        for script in ["+1! = =1", "+1! - -1", "+1! +2 =21", "+1 -! =1 =", "-! +1 ="] {
+            assert_ne!(verdict(script), "", "{script}");
         }
     }
 

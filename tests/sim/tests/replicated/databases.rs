@@ -80,6 +80,7 @@ impl TransactionClient {
             action,
             invoked: world.time.now.0,
             answered: None,
+            unknown_at: None,
             clock_error_millis: 0,
         };
         Self { client, call, replies: send(world, client, &lines) }
@@ -104,7 +105,9 @@ impl TransactionClient {
             if answer.is_some()
                 || matches!(heard.last(), Some(Value::Error(text)) if text.starts_with("UNKNOWN"))
             {
-                calls.push(Call { answered: answer.map(|it| (world.time.now.0, it)), ..self.call });
+                let answered = answer.map(|it| (world.time.now.0, it));
+                let unknown_at = answer.is_none().then_some(world.time.now.0);
+                calls.push(Call { answered, unknown_at, ..self.call });
             }
             let action = match (self.call.action, answer) {
                 (Action::Get, Some(Answer::Number(old))) if world.time.chance(0.8) => {
