@@ -248,11 +248,9 @@ DURABILITY = [
            "group.as_ref()?;", "group.as_ref().filter(|_| dirty)?;",
            unit("core", "with_sync_always_no_client_sees")),
     Mutant("a deposed leader acknowledges its writes", SHARD + "replicas/effects.rs",
-           "while let Some(requester) = self.pending_replies.discard_oldest(queue) {\n"
-           "            env.answer(requester, Answer::Unknown);",
-           "let all = Version { term: piccolo_schema::ids::Term::MAX, seq: u64::MAX }; "
-           "while let Some((requester, reply)) = self.pending_replies.pop_committed(queue, all) { "
-           "env.reply(requester, &reply);",
+           "self.pending_replies.discard_oldest(queue)",
+           "{ let all = Version { term: piccolo_schema::ids::Term::MAX, seq: u64::MAX }; "
+           "self.pending_replies.send_replies_up_to_version(env, queue, all); None }",
            unit("core", "a_deposed_leader_does_not_acknowledge")),
     Mutant("a write does not wait for an absent second voter", SHARD + "replicas/second_voter.rs",
            "let waits = self.replication_safeguards.needs_two_voters", "let waits = false",
@@ -306,7 +304,7 @@ ORDERING = [
            "                return self.redirect(env, slot_index, work, requester);\n"
            "            }\n"
            "            let local_slot = &self.local_slots[slot_index];",
-           "let local_slot = &super::local_slot::LocalSlot::default();",
+           "let local_slot = &crate::shard::replicas::local_slot::LocalSlot::default();",
            ordering("a_full_queue_is_executed_before_the_request_that_does_not_fit")),
     Mutant("retry in the order of the redirects", SHARD + "runtime/forwarding/requests.rs",
            "partition_point(|(other, _)| *other < seq)", "len()",

@@ -69,15 +69,19 @@ class Runner:
     def build(self, program: Program) -> tuple[str, Path]:
         """Returns the executable, and the folder of its package, in which it runs."""
         if program not in self.built:
-            flags = ["--locked", "--quiet", "--message-format=json-render-diagnostics"]
+            flags = ["--locked", "--quiet", "--message-format=json"]
             with self.start(["cargo", *program.build.split(), *flags], self.sandbox.tree) as cargo:
                 lines = cargo.communicate()[0].splitlines(keepends=True)
+            messages = [json.loads(line) for line in lines if line.startswith("{")]
             if cargo.returncode != 0:
-                errors = "".join(line for line in lines if not line.startswith("{"))
+                # Mutants cause many warnings, which would hide the errors.
+                diagnostics = [it["message"] for it in messages if "message" in it]
+                errors = "".join(it["rendered"] for it in diagnostics if it["level"] == "error")
+                errors += "".join(line for line in lines if not line.startswith("{"))
                 raise BuildError(f"{errors}{program.name} does not compile with the mutants")
             self.built[program] = next(
                 (message["executable"], Path(message["manifest_path"]).parent)
-                for message in (json.loads(line) for line in lines if line.startswith("{"))
+                for message in messages
                 if message.get("executable") and message["target"]["name"] == program.name
             )
         return self.built[program]
