@@ -142,7 +142,8 @@ def upgrade(nodes: Sequence[Node], args: argparse.Namespace, checks: Checks) -> 
             before = count_reads(nodes[:upgraded])
             run_loads(nodes, args.seconds, title, checks)
             reads = count_reads(nodes[:upgraded]) - before
-            is_expected = args.local_reads and not (is_mixed and is_before_0_5)
+            # An upgraded follower takes read permits only from an upgraded leader.
+            is_expected = args.local_reads and upgraded > 1 and not (is_mixed and is_before_0_5)
             checks.holds(f"{title}: {reads}", (reads.at_followers > 0) == is_expected)
 
 
