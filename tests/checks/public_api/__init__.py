@@ -1,1 +1,1 @@
-"""Compares the public items of the library crates with those of the latest release."""
+"""Compares the public items of the library crates with those of the releases."""

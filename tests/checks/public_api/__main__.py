@@ -1,17 +1,19 @@
-"""Fails if a public item of the latest release is gone or has changed incompatibly."""
+"""Fails if a released item has changed incompatibly, or a new internal item is not hidden."""
 
 import argparse
-import gzip
 import json
 import os
 import subprocess
 from pathlib import Path
 
 from tests.checks.public_api.exports import Json
-from tests.checks.public_api.properties import describe, incompatibilities
+from tests.checks.public_api.snapshots import (
+    read_snapshots,
+    take_snapshot,
+    violations,
+    write_snapshot,
+)
 from tests.harness.project import ROOT, TARGET
-
-SNAPSHOT = ROOT / "tests/data/public-api-0.4.0.json.gz"
 
 
 def document_libraries() -> list[Json]:
@@ -40,16 +42,14 @@ def main() -> None:
     args = parser.parse_args()
     crates = document_libraries()
     if args.record:
-        text = json.dumps(describe(crates, {}), indent=1)
-        args.record.write_bytes(gzip.compress(text.encode(), mtime=0))
+        write_snapshot(args.record, take_snapshot(crates))
         return
-    released = json.loads(gzip.decompress(SNAPSHOT.read_bytes()))
-    if found := list(incompatibilities(released, describe(crates, released))):
+    snapshots = read_snapshots()
+    if found := sorted(set(violations(snapshots, crates))):
         print(*found, sep="\n", flush=True)
-        raise SystemExit(
-            f'{len(found)} incompatible changes: see "Released items" in CONTRIBUTING.md'
-        )
-    print(f"all {len(released)} released paths of {len(crates)} crates are compatible")
+        raise SystemExit(f'{len(found)} violations: see "Released items" in CONTRIBUTING.md')
+    counts = ", ".join(str(len(it)) for it in snapshots)
+    print(f"{len(crates)} crates are compatible with snapshots of {counts} paths")
 
 
 if __name__ == "__main__":

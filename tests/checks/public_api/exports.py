@@ -3,7 +3,7 @@
 import dataclasses
 from collections import defaultdict
 from collections.abc import Collection, Iterator, Sequence
-from typing import Any, TypeAlias
+from typing import Any, NamedTuple, TypeAlias
 
 Json: TypeAlias = Any
 
@@ -39,10 +39,22 @@ class Item:
     def name(self) -> str:
         return str(self.json["name"]) + SUFFIXES.get(self.kind, "")
 
+    @property
+    def is_hidden(self) -> bool:
+        return {"other": "#[doc(hidden)]"} in self.json["attrs"]
+
     def rank(self, path: str) -> tuple[bool, bool, int, str]:
         """Sorts deprecated aliases and the re-exports of other crates last."""
         parts = path.split("::")
         return parts[0] != self.crate, parts[-1] != self.name, len(parts), path
+
+
+class _Child(NamedTuple):
+    """A name in a module. A re-export can be hidden although its item is not."""
+
+    name: str
+    item: Item | str
+    is_hidden: bool
 
 
 class Exports:
@@ -58,24 +70,33 @@ class Exports:
         }
         # The first path is the name. An item of a dependency is only a string.
         self.paths: dict[Item | str, list[str]] = defaultdict(list)
+        # The paths that lead through a hidden module or re-export, or to a hidden item.
+        self.hidden_paths: set[str] = set()
+        # The items whose names have been asked for.
+        self.mentioned: set[Item | str] = set()
         for name, crate in self._crates.items():
             self._walk(self.item(name, crate["root"]), name, ())
         for item, paths in self.paths.items():
             if isinstance(item, Item):
                 paths.sort(key=item.rank)
-                paths.sort(key=lambda path: path not in preferred)
+                paths.sort(key=lambda path: (path not in preferred, path in self.hidden_paths))
 
     def item(self, crate: str, number: int) -> Item:
         return Item(crate, number, self._crates[crate]["index"][str(number)])
 
     def name(self, crate: str, number: int) -> str:
         """Also adds a type to `paths` that only a signature exposes."""
-        item = self._resolve(crate, number)
+        item = self.resolve(crate, number)
         if isinstance(item, str):
             return item
+        self.mentioned.add(item)
         return self.paths.setdefault(item, [f"{item.crate}{UNNAMEABLE}{item.name}"])[0]
 
-    def _resolve(self, crate: str, number: int) -> Item | str:
+    def is_hidden(self, item: Item | str) -> bool:
+        """Whether it has paths, and all of them are hidden."""
+        return item in self.paths and self.hidden_paths.issuperset(self.paths[item])
+
+    def resolve(self, crate: str, number: int) -> Item | str:
         summary = self._crates[crate]["paths"].get(str(number))
         if not summary:
             is_known = str(number) in self._crates[crate]["index"]
@@ -88,15 +109,20 @@ class Exports:
             # The modules in between are often private, and change with a dependency's version.
             return f"{path[1] if path[0] in STANDARD_CRATES else path[0]}::{path[-1]}"
         renamed = _renamed_type(item)
-        return item if renamed is None else self._resolve(item.crate, renamed)
+        return item if renamed is None else self.resolve(item.crate, renamed)
 
     def _walk(self, item: Item | str, path: str, parents: tuple[Item, ...]) -> None:
         self.paths[item].append(path)
+        if isinstance(item, Item) and item.is_hidden:
+            self.hidden_paths.add(path)
         if isinstance(item, Item) and item.kind == "module" and item not in parents:
-            for name, child in dict(self._children(item)).items():
+            children = {it.name: it for it in self._children(item)}
+            for name, child, is_hidden in children.values():
+                if is_hidden or path in self.hidden_paths:
+                    self.hidden_paths.add(f"{path}::{name}")
                 self._walk(child, f"{path}::{name}", (*parents, item))
 
-    def _children(self, parent: Item) -> Iterator[tuple[str, Item | str]]:
+    def _children(self, parent: Item) -> Iterator[_Child]:
         """The items of glob imports come first, because the others shadow them."""
         numbers = parent.inner["variants" if parent.kind == "enum" else "items"]
         children = [self.item(parent.crate, number) for number in numbers]
@@ -104,13 +130,15 @@ class Exports:
             children, key=lambda it: not (it.kind == "use" and it.inner["is_glob"])
         ):
             if child.kind != "use":
-                yield child.name, self._resolve(child.crate, child.id)
-            elif isinstance(target := self._resolve(child.crate, child.inner["id"]), str):
-                yield child.inner["name"], target
+                yield _Child(child.name, self.resolve(child.crate, child.id), child.is_hidden)
+            elif isinstance(target := self.resolve(child.crate, child.inner["id"]), str):
+                yield _Child(child.inner["name"], target, child.is_hidden)
             elif child.inner["is_glob"]:
-                yield from self._children(target)
+                for it in self._children(target):
+                    yield it._replace(is_hidden=it.is_hidden or child.is_hidden)
             else:
-                yield child.inner["name"] + SUFFIXES.get(target.kind, ""), target
+                name = child.inner["name"] + SUFFIXES.get(target.kind, "")
+                yield _Child(name, target, child.is_hidden)
 
 
 def _renamed_type(item: Item) -> int | None:

@@ -23,22 +23,27 @@ AUTO_TRAITS = ("Send", "Sync", "Unpin", "UnwindSafe", "RefUnwindSafe")
 UNSTABLE_TRAITS = ("StructuralPartialEq", "TrivialClone")
 
 
-def describe(crates: Sequence[Json], released: Api) -> Api:
-    """The API of the crates, with the names that `released` uses."""
+def describe(crates: Sequence[Json], released: Api, *, with_hidden: bool) -> Api:
+    """The API of the crates, with the names that `released` uses.
+
+    A hidden type is always included if the signature of an included item mentions it.
+    """
     names = {path for path, properties in released.items() if not properties[0].startswith(ALIAS)}
     exports = Exports(crates, names)
     api: dict[str, set[str]] = defaultdict(set)
     done: set[Item | str] = set()
-    while pending := exports.paths.keys() - done:
+    roots = {it for it in exports.paths if with_hidden or not exports.is_hidden(it)}
+    while pending := (roots | exports.mentioned) - done:
         done |= pending
         for item in pending:
             name, *aliases = (
                 [item, *exports.paths[item]] if isinstance(item, str) else exports.paths[item]
             )
             for alias in aliases:
-                api[alias].add(ALIAS + name)
+                if with_hidden or alias not in exports.hidden_paths:
+                    api[alias].add(ALIAS + name)
             if isinstance(item, Item):
-                for path, text in _Describer(exports, item.crate).item(item, name):
+                for path, text in _Describer(exports, item.crate, with_hidden).item(item, name):
                     api[path].add(text)
     return {path: sorted(api[path]) for path in sorted(api)}
 
@@ -55,6 +60,12 @@ def incompatibilities(released: Api, current: Api) -> Iterator[str]:
             yield "\n".join([f"{path} has changed", *lines])
 
 
+def additions(released: Api, current: Api) -> list[str]:
+    """The new paths, without those inside a new module or type."""
+    new = current.keys() - released.keys()
+    return sorted(path for path in new if path.rpartition("::")[0] not in new)
+
+
 def _holds(released: str, current: list[str]) -> bool:
     if released.startswith(REQUIRES):
         return any(
@@ -66,8 +77,10 @@ def _holds(released: str, current: list[str]) -> bool:
 class _Describer:
     """Describes items of one crate."""
 
-    def __init__(self, exports: Exports, crate: str, own_type: Json = None) -> None:
-        self._exports, self._crate = exports, crate
+    def __init__(
+        self, exports: Exports, crate: str, with_hidden: bool, own_type: Json = None
+    ) -> None:
+        self._exports, self._crate, self._with_hidden = exports, crate, with_hidden
         self._print = Printer(functools.partial(exports.name, crate), own_type)
 
     def item(self, item: Item, path: str) -> Properties:
@@ -82,8 +95,7 @@ class _Describer:
             case "trait":
                 yield from self._trait(item, path)
         if item.kind in ("struct", "enum"):
-            for block in self._items(item.inner["impls"]):
-                yield from self._impl(block.inner, path)
+            yield from self._impls(item.inner["impls"], path)
 
     def _declaration(self, item: Item) -> str:
         it, show = item.inner, self._print
@@ -126,7 +138,8 @@ class _Describer:
             for it in variants:
                 explicit = it.inner["discriminant"]
                 number = int(explicit["value"]) if explicit else number + 1
-                yield f"{path}::{it.name}", f"casts to {number}"
+                if self._includes(it):
+                    yield f"{path}::{it.name}", f"casts to {number}"
 
     def _trait(self, item: Item, path: str) -> Properties:
         members = self._items(item.inner["items"])
@@ -135,20 +148,38 @@ class _Describer:
         yield path, REQUIRES + _names([it for it in members if not it.inner[default[it.kind]]])
         if item.inner["is_dyn_compatible"]:
             yield path, "dyn compatible"
-        for block in self._items(item.inner["implementations"]):
-            yield from self._impl(block.inner, path)
+        yield from self._impls(item.inner["implementations"], path)
+
+    def _impls(self, numbers: list[int | None], path: str) -> Properties:
+        for block in filter(self._includes, self._items(numbers)):
+            if block.inner["blanket_impl"] or block.inner["is_negative"]:
+                continue
+            if self._with_hidden or not self._mentions_hidden(block.inner):
+                yield from self._impl(block.inner, path)
+
+    def _mentions_hidden(self, block: Json) -> bool:
+        """Whether the block is like `impl Hidden for A` or `impl From<Hidden> for A`."""
+        found = []
+
+        def note(number: int) -> str:
+            found.append(self._exports.resolve(self._crate, number))
+            return ""
+
+        if block["trait"]:
+            Printer(note).path(block["trait"])
+            Printer(note).type(block["for"])
+        return any(map(self._exports.is_hidden, found))
 
     def _impl(self, block: Json, path: str) -> Properties:
-        if block["blanket_impl"] or block["is_negative"]:
-            return
         show, members = self._print, self._items(block["items"])
         head, own_type = f"impl{show.generics(block['generics'])}", show.type(block["for"])
         if not block["trait"]:
-            inside = _Describer(self._exports, self._crate, block["for"])
+            inside = _Describer(self._exports, self._crate, self._with_hidden, block["for"])
             yield from inside._members(members, path)
             # A block may name a lifetime or elide it, but its types restrict the callers.
             if own_type != path and not _has_only_lifetimes(block["for"]):
-                yield from ((f"{path}::{it.name}", f"in {head} {own_type}") for it in members)
+                for it in filter(self._includes, members):
+                    yield f"{path}::{it.name}", f"in {head} {own_type}"
             return
         trait = show.path(block["trait"])
         if block["is_synthetic"]:
@@ -163,8 +194,11 @@ class _Describer:
             yield path, f"{head} {trait} for {own_type}{''.join(sorted(types))}"
 
     def _members(self, members: list[Item], path: str) -> Properties:
-        for member in members:
+        for member in filter(self._includes, members):
             yield from self.item(member, f"{path}::{member.name}")
+
+    def _includes(self, item: Item) -> bool:
+        return self._with_hidden or not item.is_hidden
 
     def _items(self, numbers: list[int | None]) -> list[Item]:
         return [self._exports.item(self._crate, it) for it in numbers if it is not None]

@@ -89,8 +89,8 @@ def document(folder: Path, version: int) -> list[Json]:
 
 @pytest.fixture(scope="module")
 def found(tmp_path_factory: pytest.TempPathFactory) -> list[str]:
-    released = describe(document(tmp_path_factory.mktemp("released"), 1), {})
-    current = describe(document(tmp_path_factory.mktemp("current"), 2), released)
+    released = describe(document(tmp_path_factory.mktemp("released"), 1), {}, with_hidden=True)
+    current = describe(document(tmp_path_factory.mktemp("current"), 2), released, with_hidden=True)
     return list(incompatibilities(released, current))
 
 
