@@ -18,6 +18,8 @@ pub(crate) fn today() -> BTreeSet<String> {
         peer_capnp::frame::Owned::introspect(),
         peer_capnp::comparison::Owned::introspect(),
         peer_capnp::merge_request::Owned::introspect(),
+        peer_capnp::recorder_report::Owned::introspect(),
+        peer_capnp::shard_message::Owned::introspect(),
     ] {
         name(root, &mut lines);
     }
