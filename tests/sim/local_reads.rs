@@ -26,7 +26,7 @@ use crate::world::World;
 /// Several writes must fall into the one lease that follows a fault.
 const THINK_MICROS: RangeInclusive<u64> = 1000..=120_000;
 const WRITE_CHANCE: f64 = 0.25;
-const AUCTION_CHANCE: f64 = 0.1;
+const AUCTION_CHANCE: f64 = 0.2;
 
 /// The reads that race with each write, and the time between them.
 const RACING_READS: usize = 3;

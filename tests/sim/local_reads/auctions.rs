@@ -48,10 +48,11 @@ pub(super) struct Auctions {
 }
 
 impl World {
-    /// Uses new keys in the slots of a pair, whose readers keep the permits coming.
+    /// Uses new keys. The count is in the slot of a register, whose readers keep the permits coming.
     pub(super) fn start_auction(&mut self) {
         let load = &mut self.local_reads;
-        let (number, tags) = (load.auctions.all.len(), load.registers.tags_of_pair(&mut self.time));
+        let (number, tags) =
+            (load.auctions.all.len(), load.registers.tags_of_auction(&mut self.time));
         let state = format!("{{{}}}state{number}", tags[0]);
         let count = format!("{{{}}}bids{number}", tags[1]);
         load.auctions.all.push(Auction {
@@ -77,13 +78,13 @@ impl World {
                 transaction(number, [format!("GET {state}"), format!("GET {count}")])
             }
         };
-        self.send_to_random_host(RANDOM_CONNECTIONS_MAX, commands);
+        self.send_to_random_host(RANDOM_CONNECTIONS_MAX + 1, commands);
     }
 
     pub(super) fn close_auction(&mut self, number: usize) {
         let words = format!("SET {} closed", self.local_reads.auctions.all[number].state_key);
         let close = (words, Expected::Auction(number, AuctionStep::Close));
-        self.send_to_random_host(RANDOM_CONNECTIONS_MAX + 1, vec![close]);
+        self.send_to_random_host(RANDOM_CONNECTIONS_MAX + 2, vec![close]);
     }
 
     /// Reacts to the reply to an [`Expected::Auction`]. Returns a message for an anomaly.

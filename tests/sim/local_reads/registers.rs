@@ -50,6 +50,9 @@ pub(crate) struct Registers {
     may_evict: bool,
     /// The hashtags of each register's keys.
     tags: Vec<Vec<String>>,
+    /// The hashtag of the auctions' states. No register uses it, so an auction can close while a
+    /// follower delays the writes to the registers' slots.
+    state_tag: String,
     histories: Vec<History>,
     /// The history that each register uses now.
     current: [Option<usize>; REGISTER_COUNT],
@@ -65,22 +68,32 @@ impl Registers {
             let keys = 0..=usize::from(register < PAIR_COUNT);
             keys.map(|_| time.random_below(10_000).to_string()).collect()
         });
-        Self { may_evict, tags: tags.collect(), ..Self::default() }
+        let tags = tags.collect();
+        Self {
+            may_evict,
+            tags,
+            state_tag: time.random_below(10_000).to_string(),
+            ..Self::default()
+        }
     }
 
     pub(crate) fn slots(&self) -> Vec<Slot> {
-        self.tags.iter().flatten().map(|tag| slot_of(tag.as_bytes())).collect()
+        let state_tag = Some(&self.state_tag).filter(|tag| !tag.is_empty());
+        state_tag
+            .into_iter()
+            .chain(self.tags.iter().flatten())
+            .map(|tag| slot_of(tag.as_bytes()))
+            .collect()
     }
 
     /// The slots that transactions lock.
     pub(crate) fn locked_slots(&self) -> impl Iterator<Item = Slot> {
-        self.slots().into_iter().take(2 * PAIR_COUNT)
+        self.slots().into_iter().take(1 + 2 * PAIR_COUNT)
     }
 
-    /// The two hashtags of a random pair, in a random order.
-    pub(super) fn tags_of_pair(&self, time: &mut Timeline) -> [&str; 2] {
-        let (tags, first) = (&self.tags[time.random_below(PAIR_COUNT)], time.random_below(2));
-        [&tags[first], &tags[1 - first]]
+    /// The hashtags for an auction's state and count. The latter is that of a pair's key.
+    pub(super) fn tags_of_auction(&self, time: &mut Timeline) -> [&str; 2] {
+        [&self.state_tag, &self.tags[time.random_below(PAIR_COUNT)][time.random_below(2)]]
     }
 
     /// All keys so far.
