@@ -87,6 +87,10 @@ pub(super) struct Links {
     pub(super) udp_down_peers: ShortIds,
     /// A shard does not run, so it neither serves nor updates its links and counts.
     pub(super) has_stalled_shard: bool,
+    /// The slots that belong to stalled shards, whichever node leads them.
+    pub(super) stalled_slots: u64,
+    /// Those that the shards led and served at their last count.
+    pub(super) stalled_slots_led: u64,
     /// A shard has lagged a moment ago.
     pub(super) has_lagging_shard: bool,
     lag_reported_until: Moment,
@@ -171,6 +175,14 @@ impl Links {
         }
         self.has_lagging_shard = now < self.lag_reported_until;
         self.has_stalled_shard = lag >= SHARD_STALL_TIMEOUT;
+        (self.stalled_slots, self.stalled_slots_led) = (0, 0);
+        for shard in shards.iter() {
+            if shard.ticked_at.is_some_and(|at| now.since(at) >= SHARD_STALL_TIMEOUT) {
+                let led = shard.census.led_slots_with_quorum;
+                self.stalled_slots += shard.service.slots_by_leader.values().sum::<u64>();
+                self.stalled_slots_led += led.saturating_sub(shard.service.unreadable_here);
+            }
+        }
     }
 
     /// The running `peers` whose link has been down for a while, in either direction.

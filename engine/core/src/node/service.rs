@@ -100,6 +100,8 @@ impl Service {
         let reports: BTreeMap<NodeId, &NodeReport> =
             reachable_reports(state, links).map(|(member, report)| (member.id, report)).collect();
         self.slots = SlotCounts::of(shards, &reports);
+        // A stalled shard does not forward commands either.
+        self.slots.unreadable = self.slots.unreadable.max(links.stalled_slots);
         let replicas = state.target.placement.replicas();
         self.moves.observe(now, reports.values().copied(), replicas, state.is_rebalancing_paused());
         let peer_serves_more = self.slots.unreached > 0 && reports.values().any(|it| it.serves_all);
@@ -151,12 +153,18 @@ impl SlotCounts {
         for (leader, report) in reports {
             // A leader may not know yet that it was replaced.
             let reached = reached_by_leader.remove(leader).unwrap_or(0);
-            counts.unreadable += reached.min(report.unreadable.into());
+            let stalled = stalled_slots(report);
+            let unreadable = if report.stalled {
+                // The links to a stalled shard time out, which must not count its slots twice.
+                let unreached = shards.iter().map(|it| &it.service.unreached_by_leader);
+                u64::from(stalled).saturating_sub(unreached.filter_map(|it| it.get(leader)).sum())
+            } else {
+                report.unreadable.into()
+            };
+            counts.unreadable += reached.min(unreadable);
             counts.lacking_disks += reached.min(report.lacking_disks.into());
             counts.read_only += u64::from(report.read_only);
-            if !report.stalled {
-                counts.serving += u64::from(report.led.saturating_sub(report.read_only));
-            }
+            counts.serving += u64::from(report.led.saturating_sub(report.read_only.max(stalled)));
         }
         // A relay of an older release passes on requests, but no reports.
         let relayed = shards.iter().flat_map(|it| &it.links).filter(|link| link.is_relayed);
@@ -164,6 +172,16 @@ impl SlotCounts {
         let unserved = counts.unreadable.max(shards.sum(|it| it.unrouted_slots));
         counts.serving = counts.serving.min(u64::from(Slot::COUNT).saturating_sub(unserved));
         counts
+    }
+}
+
+/// The slots that a node with a stalled shard leads but does not serve.
+fn stalled_slots(report: &NodeReport) -> u16 {
+    match (report.stalled, report.unreadable) {
+        (false, _) => 0,
+        // Releases up to 0.5.0 do not count them.
+        (true, 0) => report.led,
+        (true, count) => count,
     }
 }
 

@@ -135,6 +135,7 @@ impl Node {
         report.is_lagging = self.links.has_lagging_shard;
         report.serves_all = self.serves_all_slots();
         report.stalled = self.links.has_stalled_shard;
+        report.unreadable = report.unreadable.saturating_add(self.links.stalled_slots_led as u16);
         if let Some(settings) = &self.settings {
             (report.version, report.settings) = (own_version(), settings.shared.settings.codes());
         }

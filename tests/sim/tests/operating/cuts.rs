@@ -113,11 +113,41 @@ fn a_node_that_stalls_for_15_seconds_keeps_its_leases() {
                 let (grade, text) = status_at(&mut world, 1);
                 assert!(grade != Grade::Ok && text.contains("a shard of node-0"), "{text}");
                 let is_outage = text.contains("slots fail: check the stalled shard of node-0");
-                assert!(second < 8 || grade == Grade::Down && is_outage, "{text}");
+                assert!(second < 4 || grade == Grade::Down && is_outage, "{text}");
             }
             assert_eq!(leased_by(&mut world, &[0]), before, "{}", world.describe());
         }
         assert_eq!(world.warnings, []);
         settle_and_assert_ok(&mut world);
     });
+}
+
+#[test]
+#[ignore = "needs minutes, or the few-slots feature"]
+fn the_slots_of_a_stalled_shard_count_as_unreadable_at_every_node() {
+    for shards in [1, 4] {
+        let mut world = World::with_replicas(0, &[shards; 3], 3);
+        world.allow_gathering();
+        start_all(&mut world, 3);
+        world.settle(60 * SECOND);
+        world.gather_leaders(0);
+        world.run(2 * SECOND);
+        world.stall_shard(0, 0, 12 * SECOND);
+        world.run(2 * SECOND);
+        for second in 3..12 {
+            world.run(SECOND);
+            for host in 0..3 {
+                let (grade, text) = status_at(&mut world, host);
+                let instance = world.instance(host);
+                let count = instance.cluster_reply().slots_unreadable();
+                let context = format!("{shards} shards, second {second}, host {host}: {text}");
+                assert_eq!(grade, Grade::Down, "{context}");
+                assert_eq!(count, u32::from(Slot::COUNT / shards), "{context}");
+                // `/servez` tolerates a minority of the slots, and any number for 2 s.
+                let serves = instance.node.unavailable_because().is_none();
+                assert!(second < 6 || serves == (host > 0 && shards > 1), "{context}");
+            }
+        }
+        settle_and_assert_ok(&mut world);
+    }
 }
