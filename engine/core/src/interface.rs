@@ -56,6 +56,9 @@ pub(crate) struct Conditions {
     pub(crate) has_short_slots: bool,
     /// Most slots take no writes through this node.
     pub(crate) are_most_slots_unwritable: bool,
+    /// While a member lacks the features of 0.6.0: the nodes that run at least that release, even
+    /// with `--compatible-with`.
+    pub(crate) upgraded_nodes: Vec<NodeId>,
 }
 
 impl ClusterView {

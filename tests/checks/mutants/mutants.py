@@ -21,6 +21,7 @@ class Mutant:
 GROUP = "ring/src/group/"
 MODEL = "ring/tests/model/"
 SHARD = "engine/core/src/shard/"
+DELAYED_ANSWERS = SHARD + "features/transactions/leader/delayed_answers.rs"
 STORE = "engine/store/src/"
 
 GROUP_TESTS = unit("ring", "group::")
@@ -45,6 +46,10 @@ def safety_rule(test: str) -> Check:
 
 def permit_rule(test: str) -> Check:
     return model(f"read_permits::{test}")
+
+
+def permit_test(test: str) -> Check:
+    return unit("core", f"shard::tests::read_permits::{test}")
 
 
 CONSENSUS = [
@@ -771,6 +776,21 @@ READ_PERMITS = [
     Mutant("a permit that blocks a vote is not revoked", GROUP + "permits.rs",
            "!self.serves()", "false",
            permit_rule("deposed_issuer")),
+    Mutant("a step that writes awaits no permit", DELAYED_ANSWERS,
+           "has_written || has_read &&", "(has_written || has_read) &&",
+           permit_test("a_read_key_stays_locked_while_a_follower_serves")),
+    Mutant("a step that reads an uncommitted value awaits no permit", DELAYED_ANSWERS,
+           "uncommitted.is_some()", "false",
+           permit_test("a_read_key_stays_locked_while_a_follower_lacks")),
+    Mutant("a delayed answer reports the clock of its step", DELAYED_ANSWERS,
+           "report.clock.max(env.context.now.wall)", "report.clock",
+           permit_test("a_read_key_must_not_expire")),
+    Mutant("a locked slot issues permits", SHARD + "replicas/read_permits/issuer.rs",
+           "self.local_slots[slot_index].has_nothing_pending()", "true",
+           permit_test("a_slot_issues_no_permit")),
+    Mutant("a follower takes permits from release 0.5.0", SHARD + "replicas/read_permits/holder.rs",
+           "is_safe.then_some(issuer)?", "(is_safe || true).then_some(issuer)?",
+           permit_test("a_follower_takes_no_permit")),
 ]
 
 COORDINATION = SHARD + "features/transactions/coordinator/"

@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use piccolo_admin_api::differences::{COMPATIBLE_WITH, Difference, VERSION};
 use piccolo_gossip::{Member, NodeReport};
+use piccolo_schema::features::RELEASE_0_6;
 use piccolo_schema::features::STORED_SETTINGS;
+use piccolo_schema::ids::NodeId;
 use piccolo_schema::release::Release;
 use piccolo_schema::time::Moment;
 
@@ -79,8 +81,23 @@ pub(super) fn differences(state: &NodeState) -> Vec<Difference> {
 
 /// A member's `--compatible-with`.
 fn kept_release(member: &Member, report: &NodeReport) -> Option<Release> {
-    let version = ((report.version >> 48) as u16, (report.version >> 32) as u16);
-    Release::kept_by(version, member.features)
+    Release::kept_by(major_and_minor(report), member.features)
+}
+
+/// The nodes that run release 0.6.0 or later, unless the members' features show that all do.
+pub(super) fn upgraded_nodes(state: &NodeState) -> Vec<NodeId> {
+    if state.members.supports(RELEASE_0_6) {
+        return Vec::new();
+    }
+    let is_upgraded = |member: &&Member| {
+        member.features & RELEASE_0_6 != 0
+            || state.reports.peer_report(member.id).is_some_and(|it| major_and_minor(it) >= (0, 6))
+    };
+    state.members().filter(is_upgraded).map(|member| member.id).collect()
+}
+
+fn major_and_minor(report: &NodeReport) -> (u16, u16) {
+    ((report.version >> 48) as u16, (report.version >> 32) as u16)
 }
 
 /// Omits the members whose shards have yet to publish their settings.

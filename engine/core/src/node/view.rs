@@ -16,7 +16,7 @@ use piccolo_schema::time::Moment;
 
 use super::pacing::QUIET_INTERVAL;
 use super::roster::{has_kept_wal, has_replaced_absent_roster_members};
-use super::{Node, NodeAction, Persistence, advice};
+use super::{Node, NodeAction, Persistence, advice, differences};
 use crate::interface::Conditions;
 use crate::lease_grants::PeerLeases;
 use crate::shard::{
@@ -96,6 +96,7 @@ impl Node {
             awaits_peer_time: self.clock.awaits_peer_time(&self.state, now),
             has_short_slots: self.state.node_reports().any(|(_, report)| report.short > 0),
             are_most_slots_unwritable: self.service.are_most_slots_unwritable(),
+            upgraded_nodes: differences::upgraded_nodes(&self.state),
         });
     }
 

@@ -84,10 +84,13 @@ impl Slots {
         }
     }
 
-    /// Sends the held answers to transaction steps whose changes are now committed and durable.
+    /// Sends the held answers to transaction steps whose commit, fsync or revocation is done.
     #[inline]
     pub(crate) fn send_durable_votes(&mut self, env: &mut ShardEnv) {
         self.participants.votes.send_durable(&mut self.replicas, env);
+        if !self.participants.delayed_answers.is_empty() {
+            self.participants.delayed_answers.send_due(&self.replicas, env);
+        }
     }
 
     /// Releases abandoned locks, and returns the intents and decisions that need resolving.

@@ -365,3 +365,23 @@ fn five_replicas_get_no_permit() {
     let mut it = Scenario::start(hosts(0, 5));
     assert_eq!(it.requests(|it| it.assert_permits(false)).0, 0);
 }
+
+#[test]
+#[ignore = "needs minutes, or the few-slots feature"]
+fn a_long_script_does_not_await_a_revocation_in_every_slot() {
+    const SCRIPT: &str = "for\ti=1,3000\tdo\tassert(redis.call('INCR',i..'n'))end";
+    let mut world = hosts(1, 3);
+    world.allow_gathering();
+    start_all(&mut world, 3);
+    world.settle(60 * SECOND);
+    world.gather_leaders(LEADER);
+    let network = &mut world.network.conditions;
+    (network.delay_micros, network.loss) = ((4000, 4000), 0.0);
+    let keys: Vec<_> = (1..=3000).map(|number| format!("{number}n")).collect();
+    request(&mut world, HOLDER, &[format!("EXISTS {}", keys.join(" "))]);
+    world.run(SECOND / 10);
+    let started_at = world.time.now;
+    request(&mut world, LEADER, &[format!("EVAL {SCRIPT} 0")]);
+    let round_trips = world.time.now.since(started_at).as_millis() / 8;
+    assert!((128..200).contains(&round_trips), "{round_trips}");
+}

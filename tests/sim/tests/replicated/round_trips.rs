@@ -49,6 +49,17 @@ const OPERATIONS: [(&str, u32); 19] = [
     ("PUBLISH unused$run x", 2),
 ];
 
+/// Transactions, and the round trips that they take longer if followers hold read permits.
+const PERMIT_COSTS: [(&str, f64); 7] = [
+    ("MULTI; INCR $a; INCR $a; EXEC", 0.0),
+    ("MULTI; GET $a; GET $b; EXEC", 0.0),
+    ("MULTI; GET $a; INCR $b; EXEC", 1.0),
+    ("MULTI; INCR $a; INCR $b; EXEC", 1.0),
+    ("MULTI; $increments_in_100_slots; EXEC", 1.0),
+    ("WATCH $a | MULTI; INCR $a; INCR $b; EXEC", 1.0),
+    ("EVAL $two_increments 2 $a $b", 2.0),
+];
+
 /// What a client of host 2 waits with, what a client of host 0 then sends, and the round trips
 /// until the first client hears of it, without one [`FETCH`].
 const DELIVERIES: [(&str, &str, f64); 2] = [
@@ -188,4 +199,23 @@ fn no_kind_of_operation_takes_more_round_trips_than_listed() {
         rows.retain(|(_, taken, expected)| taken > expected);
         assert!(rows.is_empty(), "operations with their actual and expected round trips: {rows:?}");
     });
+}
+
+#[test]
+#[ignore = "needs minutes, or the few-slots feature"]
+fn read_permits_cost_a_transaction_one_round_trip_for_each_round_of_writes() {
+    let mut cluster = Cluster::new(0);
+    let without = PERMIT_COSTS.map(|(operation, _)| cluster.time_operation(operation));
+    let readers = [0, 1, 2].map(|host| cluster.connect(host));
+    for reader in readers {
+        cluster.call(reader, "CONFIG SET local-reads yes");
+    }
+    let reads = cluster.variables[4].1.replace("INCR", "GET") + "; GET $a; GET $b";
+    for ((operation, cost), without) in PERMIT_COSTS.into_iter().zip(without) {
+        for reader in readers {
+            cluster.call(reader, &reads);
+        }
+        let with = cluster.time_operation(operation);
+        assert!((with - without - cost).abs() < 0.5, "{operation}: {with} instead of {without}");
+    }
 }

@@ -62,6 +62,14 @@ impl ReadPermits {
         self.deadline = self.deadline.min(self.last_sent_at + SEND_INTERVAL_MIN);
     }
 
+    /// Ends all grants, and refuses new ones for a moment.
+    pub(crate) fn pause_grants(&mut self, now: Moment) {
+        if self.are_in_use() {
+            self.grants.pause(now);
+            self.deadline = now;
+        }
+    }
+
     /// Call after a replica has changed, while permits [are in use](Self::are_in_use).
     #[inline(never)]
     pub(super) fn on_replica_change(&mut self, group: &Group) {
@@ -84,6 +92,16 @@ impl<O: Observer> Replicas<O> {
             permits.last_sent_at = env.context.now.moment;
         }
         outgoing
+    }
+
+    /// Call after an unlock. No commit follows an abort, or an attempt that has only read.
+    #[inline]
+    pub(crate) fn reissue_permits(&mut self, slot_index: usize) {
+        if self.read_permits.are_in_use()
+            && let Some(group) = &self.local_slots[slot_index].group
+        {
+            self.read_permits.on_replica_change(group);
+        }
     }
 
     /// The slot's last change, while the holder of a permit may still read an earlier version. No

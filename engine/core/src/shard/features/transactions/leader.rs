@@ -5,6 +5,7 @@
 //! |---|---|
 //! | [`admission`] | decides whether a request waits for a lock |
 //! | [`blocked_clients`] | serves blocked clients between the members of a batch |
+//! | [`delayed_answers`] | answers that wait until read permits have ended |
 //! | [`execution`] | locks keys, and runs commands without changing the slot |
 //! | [`key_counts`] | what intents add to the key counts of INFO |
 //! | [`locks`], [`pending_writes`] | an attempt's locks and uncommitted writes in a slot |
@@ -15,6 +16,7 @@
 
 mod admission;
 mod blocked_clients;
+mod delayed_answers;
 pub(super) mod execution;
 pub(crate) mod key_counts;
 pub(crate) mod locks;
@@ -43,11 +45,12 @@ use crate::shard::mesh::error::ClusterError;
 use crate::shard::mesh::work::{Requester, SlotRequestHeader};
 use crate::shard::protocol::error_reply;
 use crate::shard::protocol::step::StepAnswer::{self, Done, Lost, Running};
-use crate::shard::protocol::step::{AttemptId, RunMode, Step};
+use crate::shard::protocol::step::{AttemptId, Step};
 use crate::shard::replicas::local_slot::LocalSlot;
 use crate::shard::replicas::locks::SlotLocks;
 use crate::shard::replicas::scratch::RETAINED_REPLY_BYTES_MAX;
 use crate::simulation::Path;
+use delayed_answers::DelayedAnswers;
 use execution::HotKeyWarning;
 use locks::{Decision, EmptyIntent, LockHolder, Locks, Release, locks_mut, unlock};
 use votes::{Durability, PendingVotes};
@@ -63,6 +66,7 @@ const RESOLUTION_INTERVAL: Duration = Duration::from_millis(500);
 pub(crate) struct Participants {
     /// Answers to steps that wait for a commit or an fsync.
     pub(crate) votes: PendingVotes,
+    pub(crate) delayed_answers: DelayedAnswers,
     /// The bytes of all attempts' records at the last tick, and of those added since.
     record_bytes: usize,
     /// Finds the key that causes most lock conflicts, and logs a warning about it.
@@ -98,14 +102,11 @@ impl Participant<'_> {
         };
         let answer = match (step, fault) {
             (Step::Run(run), _) => {
-                let answer = self.run_step(head.database, &run, requester);
+                let mut answer = self.run_step(head.database, &run, requester);
                 self.local_slot().free_idle_transition();
-                // No later step of the attempt waits for this slot's commit.
-                if run.mode == RunMode::Unlocked
-                    && let Some(version) = self.replicas.change_awaiting_holder(self.slot)
-                {
-                    let Self { replicas, slot_index, .. } = self;
-                    return replicas.reply_when_committed(*slot_index, version, requester, &answer);
+                if self.replicas.read_permits.are_in_use() {
+                    let Some(due) = self.delay_for_permits(&run, requester, answer) else { return };
+                    answer = due;
                 }
                 if answer.len() > RETAINED_REPLY_BYTES_MAX {
                     return self.env.reply_long(requester, answer);

@@ -29,6 +29,9 @@ const STALL_AFTER: Duration = Duration::from_millis(10);
 /// A grant is not renewed once a slot has waited this long, because a message may be lost.
 const CLOSE_AFTER: Duration = Duration::from_millis(200);
 
+/// Outlasts the time between two renewals of a long attempt's locks, each of which pauses grants.
+const PAUSE_TIME: Duration = Duration::from_millis(300);
+
 /// A request for one permit covers a range of slots. One for all slots would cost a rare reader too
 /// much, and one for each would take thousands of forwarded reads.
 const SLOTS_PER_RANGE: u16 = Slot::COUNT / u64::BITS as u16;
@@ -38,6 +41,7 @@ const SLOTS_PER_RANGE: u16 = Slot::COUNT / u64::BITS as u16;
 pub(super) struct Grants {
     by_holder: BTreeMap<ShardAddress, Grant>,
     stalls: BTreeMap<NodeId, Stalls>,
+    paused_until: Moment,
     /// The slots that may be able to issue a permit, or wait for one.
     pub(super) slots_to_check: SlotSet,
 }
@@ -53,13 +57,15 @@ struct Grant {
     is_closed: bool,
     /// A bit for each range of slots that gets permits.
     ranges: u64,
-    /// Since when each of these permits has delayed a commit, oldest first.
+    /// Since when each of these permits has delayed a commit or a transaction, roughly in order.
     waits: VecDeque<(Moment, Permit)>,
     /// How many of the `waits` have lasted long enough to be revoked.
     stalled_count: usize,
     /// When each of these permits was revoked without a wait, as before a transfer. The round trip
     /// is no stall, or a rebalancing would suspend every distant holder.
     awaited_returns: VecDeque<(Moment, Permit)>,
+    /// The shortest time that such a return has taken.
+    round_trip_min: Option<Duration>,
     unsent: PermitGrant,
 }
 
@@ -87,8 +93,25 @@ impl<O: Observer> Replicas<O> {
         if let Some(requested_at) = request.renewal {
             grants.renew(&env.context, from, request.epoch, requested_at);
         }
-        if grants.by_holder.get(&from).is_some_and(|it| it.epoch == request.epoch) {
+        if let Some(grant) = grants.by_holder.get_mut(&from).filter(|it| it.epoch == request.epoch)
+        {
+            grant.measure_round_trip(&request.returned, env.context.now.moment);
             request.wanted.iter().for_each(|slot| self.on_permit_wanted(&env.context, from, *slot));
+        }
+    }
+
+    /// Revokes a slot's permits at once, for a client that waits until they have ended.
+    pub(crate) fn revoke_permits(&mut self, now: Moment, slot_index: usize) {
+        let Some(group) = &mut self.local_slots[slot_index].group else { return };
+        for grant in self.read_permits.grants.by_holder.values_mut() {
+            if grant.covers(group.slot())
+                && let Some(permit) = group.revoke_permit(grant.holder)
+            {
+                grant.unsent.revoked.push(permit);
+                grant.awaited_returns.push_back((now, permit));
+                grant.waits.extend(grant.round_trip_min.map(|time| (now + time, permit)));
+                self.read_permits.deadline = now;
+            }
         }
     }
 
@@ -174,7 +197,7 @@ impl<O: Observer> Replicas<O> {
     }
 
     /// Whether this leader would answer a read of any key without waiting. In particular, the slot
-    /// has no intent of a transaction that may have been acknowledged.
+    /// has no lock or intent of a transaction.
     fn is_readable_at_once(&mut self, context: &Context, slot_index: usize) -> bool {
         self.local_slots[slot_index].has_nothing_pending()
             && self.may_serve(context, slot_index)
@@ -183,6 +206,11 @@ impl<O: Observer> Replicas<O> {
 }
 
 impl Grants {
+    pub(super) fn pause(&mut self, now: Moment) {
+        self.paused_until = now + PAUSE_TIME;
+        self.by_holder.values_mut().for_each(Grant::close);
+    }
+
     /// Begins or renews a grant, or refuses that.
     fn renew(&mut self, context: &Context, from: ShardAddress, epoch: u64, requested_at: Moment) {
         let Some(node) = context.members.node(from.node).filter(|it| from.shard < it.shards) else {
@@ -198,7 +226,7 @@ impl Grants {
         let is_suspended = self.stalls.get(&node.id).is_some_and(|it| it.is_suspended(now));
         // With `--acks leader`, replies do not wait for commits.
         let is_allowed = allows_leases(context) && context.settings.acks == Acks::Majority;
-        if grant.is_closed || is_suspended || !is_allowed {
+        if grant.is_closed || is_suspended || !is_allowed || now < self.paused_until {
             grant.close();
         } else {
             grant.expires_at = expires_at;
@@ -247,6 +275,14 @@ impl Grant {
 
     fn close(&mut self) {
         (self.is_closed, self.unsent.ends) = (true, true);
+    }
+
+    fn measure_round_trip(&mut self, returned: &[Permit], now: Moment) {
+        if let Some((since, _)) = self.awaited_returns.front().filter(|it| returned.contains(&it.1))
+        {
+            let time = now.since(*since);
+            self.round_trip_min = Some(self.round_trip_min.map_or(time, |min| min.min(time)));
+        }
     }
 
     /// Forgets the waits that are over, and acts on those that last too long.

@@ -247,13 +247,17 @@ pub(crate) fn locks_mut(replicas: &mut Replicas, slot_index: usize) -> &mut Lock
 /// Keeps an attempt's locks in all slots from timing out, and leaves its intents and its decision
 /// to its coordinator.
 pub(crate) fn renew_all(replicas: &mut Replicas, id: AttemptId, now: Moment) {
-    let Replicas { locked_slots, local_slots, partition, .. } = replicas;
+    let Replicas { locked_slots, local_slots, partition, read_permits, .. } = replicas;
     for slot in locked_slots.iter() {
         let transition = &mut local_slots[partition.slot_index(slot)].transition_state;
         let Some(locks) = Locks::of_mut(transition) else { continue };
         // Other attempts wait for a staged intent until its first resolution.
         if let Some(holder) = locks.holder(id).filter(|it| it.intent_version.is_none()) {
             holder.active_at = now;
+            // A long script would otherwise wait for a revocation in each of thousands of slots.
+            if holder.decision_slot.is_none() && !holder.writes.records.is_empty() {
+                read_permits.pause_grants(now);
+            }
         }
         locks.decisions.iter_mut().filter(|it| it.id == id).for_each(|it| it.active_at = now);
     }
@@ -272,5 +276,6 @@ pub(crate) fn unlock(
     debug_assert!(holder.has_locked_its_writes(), "an attempt writes only keys that it has locked");
     holder.writes.drop_copies();
     replicas.on_unlocked(slot_index);
+    replicas.reissue_permits(slot_index);
     Some(holder)
 }
