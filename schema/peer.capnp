@@ -11,6 +11,8 @@ struct Frame {
     batch @3 :Batch;      # all frames after the handshake
     challenge @4 :Challenge; # precedes the welcome if the cluster has a key
     proof @5 :Id;         # the reply to a challenge: a MAC over hello and challenge
+    clock @6 :UInt64;     # the accepting node's monotonic clock in microseconds: before the
+                          # welcome, and later between replies (feature bit 57)
   }
 }
 
@@ -70,6 +72,8 @@ struct Request {
   fence @5 :UInt32;        # the requester's redirect round for this slot, which preserves order
   patienceMs @6 :UInt16;   # the requester's remaining timeout; do not execute after it
   database @7 :UInt8;      # the initially selected database
+  term @8 :UInt32;         # unless 0: do not execute in a later term of the slot (feature bit 57)
+  deadline @9 :UInt64;     # with `term`: do not execute once the receiver's `clock` has reached it
 
   enum Kind {
     command @0;            # one client command
@@ -105,6 +109,7 @@ struct ShardMessage {
     permitRequest @17 :PermitRequest; # unanswered (feature bit 56)
     permitGrant @18 :PermitGrant;     # unanswered (feature bit 56)
     keysUsed @19 :KeysUsed;  # from a follower; it has no answer (feature bit 56)
+    cancelRequest @20 :UInt64; # the id of a write whose link has broken (feature bit 57)
   }
 }
 

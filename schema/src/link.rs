@@ -4,6 +4,8 @@
 //! and only the replies to its requests come back. [`Batch`] collects the messages of one turn of a
 //! shard, and [`read()`] decodes a frame without copying bodies.
 
+#[doc(hidden)]
+pub mod clock;
 mod merge;
 mod packed;
 mod read;
@@ -16,8 +18,9 @@ pub use write::{
 };
 
 use crate::database::Database;
-use crate::ids::{ClusterId, NodeId, Slot};
+use crate::ids::{ClusterId, NodeId, Slot, Term};
 use crate::slot_message::{DiskInfo, Route, SlotMessage};
+use crate::time::Moment;
 
 /// The number of ranges into which the slots are divided when two nodes compare their routes, with
 /// one digest per range.
@@ -99,6 +102,16 @@ pub struct Request<'a> {
     pub body: &'a [u8],
 }
 
+/// When the receiver of a [`Request`] may still start it, however late it arrives.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+#[doc(hidden)]
+pub struct Validity {
+    /// The last term of the slot in which it may start. Term 0 means that neither limit applies.
+    pub term: Term,
+    /// The time by the receiver's clock from which it must not start.
+    pub deadline: Moment,
+}
+
 /// The outcome of a request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Outcome<'a> {
@@ -135,6 +148,9 @@ pub struct Additions {
     pub relay_to: NodeId,
     /// Of an [`Item::Request`]: its command is for a follower with a read permit.
     pub is_follower_read: bool,
+    /// Of an [`Item::Request`].
+    #[doc(hidden)]
+    pub validity: Validity,
 }
 
 /// Sent instead of a long reply, which stays on the replying node until it is fetched.

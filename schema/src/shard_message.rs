@@ -10,7 +10,7 @@ use capnp::message::{Builder, HeapAllocator, Reader, ReaderOptions};
 use capnp::serialize::{self, BufferSegments};
 
 use crate::database::Database;
-use crate::features::{PARALLEL_COMMIT, RELEASE_0_5};
+use crate::features::{PARALLEL_COMMIT, RELEASE_0_5, RELEASE_0_6};
 use crate::ids::Slot;
 use crate::peer_capnp::shard_message as wire;
 pub use blocked_clients::BlockedClients;
@@ -73,6 +73,9 @@ pub enum ShardMessage {
     PermitRequest(PermitRequest),
     /// Issues or revokes read permits. It has no answer.
     PermitGrant(PermitGrant),
+    /// The sender's write with this id must not start any more. The answer is the error `UNKNOWN`.
+    #[doc(hidden)]
+    CancelRequest(u64),
 }
 
 impl ShardMessage {
@@ -98,6 +101,7 @@ impl ShardMessage {
             | Self::RenewLocks(_)
             | Self::LocksRenewed => RELEASE_0_5,
             Self::CommitStep(..) => PARALLEL_COMMIT,
+            Self::CancelRequest(_) => RELEASE_0_6,
         }
     }
 
@@ -120,6 +124,7 @@ impl ShardMessage {
             | Self::PermitRequest(_)
             | Self::PermitGrant(_)
             | Self::RenewLocks(_)
+            | Self::CancelRequest(_)
             | Self::LocksRenewed => false,
             Self::Transfer(transfer) => matches!(transfer, Transfer::Write { .. }),
             Self::CommitStep(_, step) => matches!(step, CommitStep::Stage { .. }),
@@ -149,6 +154,7 @@ impl ShardMessage {
             Self::LocksRenewed => root.set_locks_renewed(()),
             Self::RenewRequest(id) => root.set_renew_request(*id),
             Self::RequestRenewed(is_renewed) => root.set_request_renewed(*is_renewed),
+            Self::CancelRequest(id) => root.set_cancel_request(*id),
             Self::KillScripts { functions } => root.set_kill_scripts(*functions),
             Self::ScriptsKilled(has_killed) => root.set_scripts_killed(*has_killed),
             Self::QuerySlots(query) => query.write(root.init_query_slots()),
@@ -187,6 +193,7 @@ impl ShardMessage {
             wire::LocksRenewed(()) => Self::LocksRenewed,
             wire::RenewRequest(id) => Self::RenewRequest(id),
             wire::RequestRenewed(is_renewed) => Self::RequestRenewed(is_renewed),
+            wire::CancelRequest(id) => Self::CancelRequest(id),
             wire::KillScripts(functions) => Self::KillScripts { functions },
             wire::ScriptsKilled(has_killed) => Self::ScriptsKilled(has_killed),
             wire::QuerySlots(it) => Self::QuerySlots(SlotQuery::read(it.ok()?)?),
@@ -263,6 +270,7 @@ mod tests {
             ShardMessage::SlotsNotLed(Slot::all().take(3).collect()),
             ShardMessage::RenewRequest(u64::MAX),
             ShardMessage::RequestRenewed(true),
+            ShardMessage::CancelRequest(u64::MAX),
             ShardMessage::KillScripts { functions: true },
             ShardMessage::ScriptsKilled(true),
             ShardMessage::CheckBlockedClients(Slot::new(7).unwrap(), [9; 26]),

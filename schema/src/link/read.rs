@@ -3,7 +3,7 @@
 use super::merge::MERGED_CHANGES_MAX;
 use super::{
     Additions, Challenge, Fetch, Hello, Item, Offer, Outcome, ROUTE_RANGES, ReplySource, Request,
-    RequestKind, Welcome, packed,
+    RequestKind, Validity, Welcome, packed,
 };
 use crate::arena::Arena;
 use crate::database::Database;
@@ -14,6 +14,7 @@ use crate::peer_capnp as wire;
 use crate::slot_message::{
     Body, Change, ChangeKind, Changes, Config, DiskInfo, Route, SlotMessage,
 };
+use crate::time::Moment;
 
 /// A violation of the link protocol. It is always the sender's fault, and closes the link.
 #[derive(Debug, thiserror::Error)]
@@ -92,6 +93,7 @@ pub fn read_with_additions(
         wire::frame::Proof(mac) => take(Item::Proof(read_id(mac?))),
         wire::frame::Welcome(welcome) => take(Item::Welcome(read_welcome(welcome?)?)),
         wire::frame::Refuse(why) => take(Item::Refuse(why?.to_str()?)),
+        wire::frame::Clock(_) => {}
         wire::frame::Batch(batch) => {
             let unpacked;
             let mut batch = batch?;
@@ -156,6 +158,8 @@ fn read_batch(
     }
     for request in requests {
         let Ok(kind) = request.get_kind() else { continue };
+        let validity =
+            Validity { term: Term(request.get_term()), deadline: Moment(request.get_deadline()) };
         let request = Request {
             id: request.get_id(),
             slot: read_slot(request.get_slot())?,
@@ -174,7 +178,10 @@ fn read_batch(
             body: request.get_body()?,
         };
         let is_follower_read = kind == wire::request::Kind::FollowerRead;
-        take_with_additions(Item::Request(request), Additions { is_follower_read, ..none });
+        take_with_additions(
+            Item::Request(request),
+            Additions { is_follower_read, validity, ..none },
+        );
     }
     for reply in batch.get_replies()? {
         let (outcome, reply_source) = read_reply(reply)?;

@@ -9,7 +9,7 @@ use capnp::message::{Builder, ScratchSpaceHeapAllocator};
 use super::merge::merge_append;
 use super::{
     Challenge, Fetch, Hello, Offer, Outcome, ROUTE_RANGES, ReplySource, Request, RequestKind,
-    Welcome, packed,
+    Validity, Welcome, packed,
 };
 use crate::database::Database;
 use crate::framing;
@@ -68,6 +68,7 @@ struct BufferedRequest {
     fence: u32,
     /// The requester's remaining timeout.
     patience_ms: u16,
+    validity: Validity,
     body: Range<usize>,
 }
 
@@ -163,21 +164,32 @@ impl Batch {
 
     /// Adds a request; its body is copied.
     pub fn push_request(&mut self, request: &Request<'_>) {
+        self.push_limited_request(request, Validity::default());
+    }
+
+    /// As [`Self::push_request`], for a request with a [`Validity`].
+    #[doc(hidden)]
+    pub fn push_limited_request(&mut self, request: &Request<'_>, validity: Validity) {
         let kind = match request.kind {
             RequestKind::Command => wire::request::Kind::Command,
             RequestKind::Unit => wire::request::Kind::Unit,
             RequestKind::Sweep => wire::request::Kind::Sweep,
         };
-        self.push_request_as(kind, request);
+        self.push_request_as(kind, request, validity);
     }
 
     /// Adds a request whose command is for a follower with a read permit.
     pub fn push_follower_read(&mut self, request: &Request<'_>) {
-        self.push_request_as(wire::request::Kind::FollowerRead, request);
+        self.push_request_as(wire::request::Kind::FollowerRead, request, Validity::default());
     }
 
     #[inline]
-    fn push_request_as(&mut self, kind: wire::request::Kind, request: &Request<'_>) {
+    fn push_request_as(
+        &mut self,
+        kind: wire::request::Kind,
+        request: &Request<'_>,
+        validity: Validity,
+    ) {
         let body = self.copy_body(request.body);
         let Request { id, slot, database, kind: _, resp3, fence, patience_ms, body: _ } = *request;
         self.requests.push(BufferedRequest {
@@ -188,6 +200,7 @@ impl Batch {
             resp3,
             fence,
             patience_ms,
+            validity,
             body,
         });
     }
@@ -378,6 +391,8 @@ impl Batch {
             request.set_resp3(head.resp3);
             request.set_fence(head.fence);
             request.set_patience_ms(head.patience_ms);
+            request.set_term(head.validity.term.0);
+            request.set_deadline(head.validity.deadline.0);
             request.set_body(&self.body_buffer[head.body.clone()]);
         }
     }

@@ -10,7 +10,7 @@ use capnp::message::{Builder, HeapAllocator};
 
 use super::{Batch, write_slot_message};
 use crate::limits::LONG_VALUE_BYTES_MIN;
-use crate::link::Request;
+use crate::link::{Request, Validity};
 use crate::peer_capnp as wire;
 use crate::slot_message::{Body, Change, ChangeKind, DiskInfo, SlotMessage};
 
@@ -51,8 +51,18 @@ impl Batch {
     /// Appends a frame with only this request, but leaves its body out. Returns the offset in
     /// `buffer` at which the body must be sent.
     pub fn write_request_without_body(request: &Request<'_>, buffer: &mut Vec<u8>) -> usize {
+        Self::write_limited_request_without_body(request, Validity::default(), buffer)
+    }
+
+    /// As [`Self::write_request_without_body`], for a request with a [`Validity`].
+    #[doc(hidden)]
+    pub fn write_limited_request_without_body(
+        request: &Request<'_>,
+        validity: Validity,
+        buffer: &mut Vec<u8>,
+    ) -> usize {
         let (mut alone, mut frame) = (Self::default(), Builder::new_default());
-        alone.push_request(&Request { body: b"", ..*request });
+        alone.push_limited_request(&Request { body: b"", ..*request }, validity);
         let mut batch = frame.init_root::<wire::frame::Builder<'_>>().init_batch();
         alone.write_requests(&alone.requests, &mut batch);
         let written = batch.get_requests().expect("the list was just written").get(0);
