@@ -32,7 +32,9 @@ macro_rules! paths {
 
 paths! {
     /// The paths that `sim slots` must reach.
-    FORWARDING: DeferredCommand, HeldRequest, Redirect, RedirectByFence, ReadAtFollower;
+    FORWARDING:
+        DeferredCommand, HeldRequest, Redirect, RedirectByFence, ReadAtFollower, CanceledWrite,
+        LateWrite;
     /// The paths that `sim messaging` must reach.
     BLOCKING:
         PopByPriority, PopBehindClaim, RoundOfPops, RoundWithHold, RoundUndoesPop, RoundGivesUp,
@@ -42,6 +44,7 @@ paths! {
         ExecOfLibraries, ExecAtOnce, ExecWithCoordinator, ExecPerSlot, PipelineMemberAlone,
         PipelineBatch, PipelineSequence, HotSlotBatch, ScriptBatch,
         AttemptInOneSlot, AttemptAtLeader, AttemptOnCopies, AttemptInSlots, ForwardedAttempt,
+        ForwardedToBatch, CanceledSubmission,
         SerialCommit, ParallelCommit, CanceledCommit, LockRenewal, AbandonedLocks, RestoredLocks,
         ResolvedIntent, ResolvedStagedIntent, ResolvedDecision,
         DeferredCalls, SkippedEmptyKeys, BlockingMove, JsonMultiSet, ModuleTypeTransfer,

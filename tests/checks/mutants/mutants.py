@@ -253,8 +253,9 @@ DURABILITY = [
            "group.as_ref()?;", "group.as_ref().filter(|_| dirty)?;",
            unit("core", "with_sync_always_no_client_sees")),
     Mutant("a deposed leader acknowledges its writes", SHARD + "replicas/effects.rs",
-           "self.pending_replies.discard_oldest(queue)",
+           "self.pending_replies.discard_oldest(&mut self.local_slots[slot_index].pending_replies)",
            "{ let all = Version { term: piccolo_schema::ids::Term::MAX, seq: u64::MAX }; "
+           "let queue = &mut self.local_slots[slot_index].pending_replies; "
            "self.pending_replies.send_replies_up_to_version(env, queue, all); None }",
            unit("core", "a_deposed_leader_does_not_acknowledge")),
     Mutant("a write does not wait for an absent second voter", SHARD + "replicas/second_voter.rs",
@@ -288,7 +289,7 @@ ORDERING = [
            " && self.fences.is_empty()", "",
            ordering("the_fence_redirects_a_request_sent_behind_a_redirected_one")),
     Mutant("a fence expires before the requests behind it", SHARD + "replicas/local_slot/fences.rs",
-           "< 4 * DEADLINE", "< 3 * DEADLINE",
+           "< REQUEST_LIFETIME_MAX", "< REQUEST_LIFETIME_MAX * 3 / 4",
            ordering("the_fence_outlives_every_request")),
     Mutant("any node lifts a fence", SHARD + "replicas/local_slot/fences.rs",
            "position(|fence| fence.source == source)", "position(|_| true)",
@@ -492,7 +493,7 @@ COORDINATOR = SHARD + "features/transactions/coordinator"
 
 BATCHES = [
     Mutant("a lost Submit is repeated", COORDINATOR + "/submit.rs",
-           "SlotRequest { is_write, ..step", "SlotRequest { is_write: is_write && false, ..step",
+           "SlotRequest { is_write, ..Step", "SlotRequest { is_write: is_write && false, ..Step",
            unit("core", "a_submission_whose_answer_is_lost")),
     Mutant("a sender keeps its locks", COORDINATOR + ".rs",
            "extend(slots);\n                    attempt.abort().await;", "extend(slots);",
@@ -797,6 +798,39 @@ COORDINATION = SHARD + "features/transactions/coordinator/"
 WORKER_SEEDS = simulator(16, "messaging")
 VALUE_SEEDS = simulator(16, "transactions --kinds values")
 
+LATE_WRITES = SHARD + "replicas/late_writes.rs"
+
+# Each lets a write take effect after its client has got UNKNOWN and has read the old value.
+UNKNOWN_OUTCOMES = [
+    Mutant("a timeout counts from the arrival", SHARD + "mesh/work.rs",
+           "self.deadline.min(deadline)", "self.deadline.max(deadline)",
+           unit("core", "a_write_that_arrives_after_its_timeout")),
+    Mutant("a deadline ignores clock drift", SHARD + "peers/clock.rs",
+           "age.div_ceil(9)", "age.min(0)",
+           unit("core", "a_slow_clock_reaches")),
+    Mutant("a canceled write starts", LATE_WRITES,
+           "|| self.canceled_writes.contains(write)", "",
+           unit("core", "a_write_that_arrives_on_a_broken_link")),
+    Mutant("a write starts in a later term", LATE_WRITES,
+           "|it| it.term() > write.term", "|_| false",
+           unit("core", "a_write_that_another_leader_has_canceled")),
+    Mutant("a canceled transaction commits", COORDINATOR + ".rs",
+           "confirm_awaited(deadlines.origin.as_slice())?;", "",
+           unit("core", "a_forwarded_transaction_does_not_commit_after_its_link")),
+    Mutant("a canceled member of a batch commits", COORDINATOR + "/batch.rs",
+           "confirm_awaited(&batch.origins)?;", "",
+           unit("core", "a_forwarded_transaction_does_not_commit_after_its_link")),
+    Mutant("a cancellation ignores permits", LATE_WRITES,
+           "self.change_awaiting_holder(work.head.slot)", "None",
+           unit("core", "a_cancellation_waits_for_the_holder")),
+    Mutant("a deposed leader ignores permits", SHARD + "replicas/effects.rs",
+           "!requester.address.times_out()", "true",
+           unit("core", "a_deposed_leader_reports_no_unknown_outcome")),
+    Mutant("a permit outlasts the timeout of a write", LATE_WRITES,
+           " + PERMIT_LIFETIME_MAX", "",
+           unit("core", "a_write_with_a_short_timeout")),
+]
+
 # Code for many slots, large values or older members, which random seeds must reach and check.
 SPECIAL_PATHS = [
     Mutant("a round reverses the priority of keys", SHARD + "features/blocking/rounds.rs",
@@ -850,5 +884,5 @@ TOUR = [
 
 MUTANTS = [
     *CONSENSUS, *DURABLE_VOTERS, *DURABILITY, *ORDERING, *COLLECTIONS, *TRANSACTIONS, *BACKUPS,
-    *DIFFS, *BATCHES, *PARALLEL_COMMIT, *READ_PERMITS, *SPECIAL_PATHS, *TOUR,
+    *DIFFS, *BATCHES, *PARALLEL_COMMIT, *READ_PERMITS, *UNKNOWN_OUTCOMES, *SPECIAL_PATHS, *TOUR,
 ]

@@ -3,6 +3,7 @@
 use piccolo_ring::group::{Lane, Presence};
 use piccolo_schema::ids::NodeId;
 use piccolo_schema::lender::Lender;
+use piccolo_schema::link::Validity;
 
 use crate::shard::context::Context;
 use crate::shard::mesh::SiblingShardMesh;
@@ -45,6 +46,7 @@ impl ShardEnv {
         lane: Lane,
         id: u64,
         work: &SlotWorkRequest<'_>,
+        validity: Validity,
     ) -> bool {
         if self.peers.cannot_read(node, work.head.kind, work.body) {
             let own = Requester { shard: self.context.index, address: ReturnAddress::Own(id) };
@@ -53,11 +55,12 @@ impl ShardEnv {
         }
         let request = work.request(id, self.context.now.moment);
         if let Some(body) = self.shared_command_buffers.lend(work.body)
-            && self.peers.send_long_request(&self.context, (node, lane), &request, body)
+            && self.peers.send_long_request(&self.context, (node, lane), &request, validity, body)
         {
             return true;
         }
-        self.peers.request_batch(node, lane).map(|link| link.push_request(&request)).is_some()
+        let batch = self.peers.request_batch(node, lane);
+        batch.map(|it| it.push_limited_request(&request, validity)).is_some()
     }
 
     /// Sends an answer to its requester: directly on a link of this shard, or through the mesh.

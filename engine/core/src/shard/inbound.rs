@@ -51,7 +51,7 @@ impl InboundHandler<'_> {
         let ShardEnv { peers, context, .. } = self.env;
         let Some(mut inbox) = peers.on_received(context, connection_id, bytes) else { return };
         match self.read_frames(connection_id, &mut inbox) {
-            Ok(()) => self.env.peers.restore_inbox(connection_id, inbox),
+            Ok(()) => self.env.peers.end_read(connection_id, inbox, self.env.context.now.moment),
             Err(why) => self.env.peers.close_on_fault(&mut self.env.context, connection_id, &why),
         }
     }
@@ -94,6 +94,10 @@ impl InboundHandler<'_> {
     /// Handles a frame's items in order, up to the first error. Consecutive replication messages
     /// are delivered together.
     fn read_frame(&mut self, connection_id: ConnectionId, frame: &[u8]) -> Result<(), String> {
+        if let Some(reading) = link::clock::read(frame) {
+            self.env.peers.on_clock(connection_id, reading, self.env.context.now.moment);
+            return Ok(());
+        }
         let (mut records, mut result) =
             (std::mem::take(&mut self.buffers.change_record_arena), Ok(()));
         let read = link::read_with_additions(frame, &mut records, |item, additions| {
@@ -117,7 +121,7 @@ impl InboundHandler<'_> {
         &mut self,
         connection_id: ConnectionId,
         item: Item<'_>,
-        Additions { disk: info, reply_source, relay_to, is_follower_read, .. }: Additions,
+        Additions { disk: info, reply_source, relay_to, is_follower_read, validity, .. }: Additions,
     ) -> Result<(), String> {
         let Self { clients: Clients { forwarder, connections, .. }, slots, env, .. } = self;
         let Some(remote) = env.peers.link_remote_end(connection_id) else { return Ok(()) };
@@ -131,6 +135,7 @@ impl InboundHandler<'_> {
                 slots.finish_prefetch();
                 let mut work =
                     SlotWorkRequest::from_request(&request, source, env.context.now.moment);
+                work.head.limit_to(validity);
                 if is_follower_read {
                     work.head.kind = Kind::FollowerRead;
                 }

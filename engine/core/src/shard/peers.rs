@@ -5,6 +5,7 @@
 //! at its first use.
 
 pub(crate) mod affinity;
+mod clock;
 mod handshake;
 mod lifecycle;
 pub(crate) mod link;

@@ -60,6 +60,8 @@ pub(crate) enum Kind {
     Take,
     /// A question about all slots that the receiving shard leads.
     ShardQuery,
+    /// A [`ShardMessage`] that cancels a write whose link has broken.
+    Cancellation,
     /// Any other [`ShardMessage`] for the leader of a slot.
     Message,
     /// Any other [`Internal`] request. A row of the command table executes it.

@@ -27,6 +27,7 @@ mod groups;
 mod held_requests;
 mod large_changes;
 mod late_voters;
+mod late_writes;
 mod lazy_free;
 pub(crate) mod local_slot;
 pub(crate) mod locks;
@@ -65,6 +66,7 @@ use groups::DroppedReplicas;
 use held_requests::HeldRequests;
 use large_changes::LargeChanges;
 use late_voters::LateVoters;
+use late_writes::CanceledWrites;
 use lazy_free::LazyFree;
 use local_slot::LocalSlot;
 use observer::Observer;
@@ -101,6 +103,7 @@ pub(crate) struct Replicas<O> {
     pending_replies: PendingReplies,
     pub(crate) late_voters: LateVoters,
     pub(crate) read_permits: ReadPermits,
+    pub(crate) canceled_writes: CanceledWrites,
     /// Which slots resume their waiting requests next. The requests are queued in the slots.
     pub(crate) held_requests: HeldRequests,
     /// The era and term of the replicas that this shard has dropped.

@@ -17,7 +17,7 @@ use crate::shard::context::control::{Control, ShardConfig};
 use crate::shard::context::settings::Setting;
 use crate::shard::mesh::shard_request::ShardRequest;
 use crate::shard::mesh::work::{
-    Requester, RequestingShard, ReturnAddress, SlotRequestHeader, SlotWorkRequest,
+    ANY_TERM, Requester, RequestingShard, ReturnAddress, SlotRequestHeader, SlotWorkRequest,
 };
 use crate::shard::protocol::Kind;
 use crate::shard::slots::siblings::{Sibling, Siblings};
@@ -196,6 +196,7 @@ pub(super) fn work<'a>(key: &[u8], kind: RequestKind, body: &'a [u8]) -> SlotWor
             kind: Kind::of(kind, body),
             resp3: false,
             redirect_round: 0,
+            term: ANY_TERM,
             source,
             deadline: Moment::NEVER,
         },

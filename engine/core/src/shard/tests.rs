@@ -11,6 +11,7 @@ mod functions;
 mod keyspace;
 mod large_changes;
 mod large_values;
+mod late_writes;
 mod leader_change;
 mod locator;
 mod long_partitions;

@@ -38,7 +38,8 @@ impl RouteDigestSender {
         Self { last_sent: now, peer_index: 0, round: 0, last_digest: 0 }
     }
 
-    /// If it is time, sends the digests to the next peer and removes expired fences.
+    /// If it is time, sends the digests to the next peer, and removes expired fences and
+    /// cancellations.
     pub(super) fn send_if_due(&mut self, slots: &mut Replicas, env: &mut ShardEnv) {
         let now = env.context.now.moment;
         if now.since(self.last_sent) < SEND_INTERVAL {
@@ -46,6 +47,7 @@ impl RouteDigestSender {
         }
         self.last_sent = now;
         self.round += 1;
+        slots.canceled_writes.remove_expired(now);
         let digest = slots.routes.digests().iter().fold(0, |all, range| all ^ range);
         let has_changed = std::mem::replace(&mut self.last_digest, digest) != digest;
         if !env.peers.are_many() || self.round.is_multiple_of(ROUNDS_PER_FULL_ROUND) {

@@ -5,20 +5,28 @@ use std::time::Duration;
 use piccolo_command::Command;
 use piccolo_command::run::any_command;
 use piccolo_schema::database::Database;
-use piccolo_schema::ids::{NodeId, Slot};
-use piccolo_schema::link::Request;
+use piccolo_schema::ids::{NodeId, Slot, Term};
+use piccolo_schema::link::{Request, Validity};
 use piccolo_schema::shard_message::ShardMessage;
 use piccolo_schema::time::Moment;
 
 use crate::shard::protocol::Kind;
+use crate::shard::protocol::direct::DIRECT_REQUEST_BIT;
+use crate::shard::protocol::step::Step;
 use crate::shard::transport::ConnectionId;
 
 /// Default time that a client waits for an answer. Longer than a failover or slot migration takes.
 pub const DEADLINE: Duration = Duration::from_secs(5);
 
-/// Upper bound of the configurable leader wait. Every node keeps a fence for four times
-/// [`DEADLINE`], and no request may outlive a fence, although the largest request gets 8 s extra.
+/// No request waits longer: the largest one gets [`LEADER_WAIT_MAX`] and 8 s extra.
+pub(crate) const REQUEST_LIFETIME_MAX: Duration = Duration::from_secs(20);
+
+/// Upper bound of the configurable leader wait. Every node keeps fences and cancellations for a
+/// fixed time, which no request may outlive.
 pub const LEADER_WAIT_MAX: Duration = Duration::from_secs(10);
+
+/// Stands for no limit, since no leader has this term.
+pub(crate) const ANY_TERM: Term = Term(0);
 
 /// A request for the shard that holds a slot.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -42,8 +50,39 @@ pub(crate) struct SlotRequestHeader {
     pub(crate) redirect_round: u32,
     /// The requesting shard.
     pub(crate) source: RequestingShard,
-    /// When the requester times out, by this node's clock. Executing the work later is useless.
+    /// When the requester times out, by this node's clock. The work must not start later.
     pub(crate) deadline: Moment,
+    /// The last term in which a [`PeerWrite`] may start; [`ANY_TERM`] for other work.
+    pub(crate) term: Term,
+}
+
+/// A write of another node, which stops waiting for it once any leader of the slot has canceled it.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct PeerWrite {
+    pub(crate) source: RequestingShard,
+    pub(crate) id: u64,
+    pub(crate) slot: Slot,
+    pub(crate) term: Term,
+}
+
+impl SlotRequestHeader {
+    #[inline]
+    pub(crate) fn limit_to(&mut self, Validity { term, deadline }: Validity) {
+        if term != ANY_TERM {
+            (self.term, self.deadline) = (term, self.deadline.min(deadline));
+        }
+    }
+
+    #[inline]
+    pub(crate) fn peer_write(&self, requester: Requester) -> Option<PeerWrite> {
+        let Self { source, slot, term, .. } = *self;
+        (term != ANY_TERM).then(|| PeerWrite {
+            source,
+            id: requester.address.request_id(),
+            slot,
+            term,
+        })
+    }
 }
 
 impl<'a> SlotWorkRequest<'a> {
@@ -74,6 +113,7 @@ impl<'a> SlotWorkRequest<'a> {
                 redirect_round,
                 source,
                 deadline,
+                term: ANY_TERM,
             },
             body,
         }
@@ -91,6 +131,17 @@ impl<'a> SlotWorkRequest<'a> {
             || self.is_writing_message()
     }
 
+    /// Whether it uses keys that clients can read meanwhile. The other steps of a transaction, such
+    /// as its commit, run under locks.
+    pub(crate) fn uses_unlocked_keys(&self) -> bool {
+        match self.head.kind {
+            Kind::Command | Kind::Transaction | Kind::Take => true,
+            Kind::Internal => self.head.database != Database::SYSTEM,
+            Kind::Step => matches!(Step::decode(self.body), Some(Step::Try(_) | Step::Submit(_))),
+            _ => false,
+        }
+    }
+
     fn is_writing_message(&self) -> bool {
         matches!(self.head.kind, Kind::Message | Kind::CommitStep)
             && ShardMessage::decode(self.body).is_some_and(|it| it.writes())
@@ -100,7 +151,7 @@ impl<'a> SlotWorkRequest<'a> {
     /// `now`, because nodes share no clock.
     #[inline]
     pub(crate) fn request(&self, id: u64, now: Moment) -> Request<'a> {
-        let SlotRequestHeader { slot, database, kind, resp3, redirect_round, source: _, deadline } =
+        let SlotRequestHeader { slot, database, kind, resp3, redirect_round, deadline, .. } =
             self.head;
         let patience_ms = deadline.since(now).as_millis().min(u16::MAX.into()) as u16;
         Request {
@@ -139,6 +190,11 @@ pub(crate) enum ReturnAddress {
 }
 
 impl ReturnAddress {
+    /// Whether the requester gives up by itself if it gets no answer.
+    pub(crate) fn times_out(self) -> bool {
+        matches!(self, Self::Own(id) | Self::Link(_, id) if id & DIRECT_REQUEST_BIT == 0)
+    }
+
     /// The requester's id for the request; 0 if it has none.
     #[inline]
     pub(crate) fn request_id(self) -> u64 {

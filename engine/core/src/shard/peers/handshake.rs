@@ -91,7 +91,7 @@ impl Handshake {
             }
             (Direction::In(link), Item::Proof(mac)) if link.source.is_none() => {
                 let hello = self.verify_proof(link, *mac)?;
-                self.welcome(link, &hello, out)
+                self.welcome(context, link, &hello, out)
             }
             (Direction::Out(link), Item::Challenge(challenge))
                 if !link.is_authenticated && !link.is_welcomed =>
@@ -136,7 +136,7 @@ impl Handshake {
             return Err(format!("node {}{GONE_NODE_REFUSAL_SUFFIX}", hello.from));
         }
         let nonce = self.nonce(context.me, context.index);
-        let Some(keys) = &self.keys else { return self.welcome(link, hello, out) };
+        let Some(keys) = &self.keys else { return self.welcome(context, link, hello, out) };
         let mac = u128::from_le_bytes(keys.mac(CHALLENGE_MAC_TAG, &transcript(hello, nonce)));
         link::write_challenge(&Challenge { nonce, mac }, out);
         link.pending_challenge = Some(Box::new((*hello, nonce)));
@@ -180,6 +180,7 @@ impl Handshake {
     /// Accepts an inbound link and sends the welcome.
     fn welcome(
         &self,
+        context: &Context,
         link: &mut InboundLink,
         hello: &Hello,
         out: &mut Vec<u8>,
@@ -187,6 +188,9 @@ impl Handshake {
         let protocol = self.negotiate_version(hello.protocol)?;
         let features = self.features & !self.hidden_features.unwrap_or(0);
         write_padding(out);
+        if features::has(features & hello.features, features::RELEASE_0_6) {
+            link.write_clock(context.now.moment, out);
+        }
         link::write_welcome(&Welcome { from: hello.to, protocol, features }, out);
         link.source = Some(RequestingShard { node: hello.from, shard: hello.shard });
         Ok(())

@@ -109,6 +109,8 @@ pub(crate) struct InboundLink {
     pub(crate) pending_challenge: Option<Box<(Hello, u128)>>,
     /// The node to which the peer's hello asks to be relayed, or `NodeId::NONE`.
     pub(super) relay_to: NodeId,
+    /// When the peer gets this node's clock again; `None` if it gets none.
+    pub(super) next_clock_at: Option<Moment>,
     /// The replies of this turn, not yet encoded into the outbox.
     pub(crate) batch: Batch,
     /// The long replies that were offered to the peer, until they are sent in chunks or declined.

@@ -8,6 +8,7 @@ use piccolo_schema::ids::NodeId;
 use piccolo_schema::link::Batch;
 use piccolo_schema::time::Moment;
 
+use super::clock::PeerClock;
 use crate::shard::transport::ConnectionId;
 
 /// The two links to every peer: one for ordinary traffic, and one for snapshots and long requests.
@@ -22,6 +23,7 @@ pub(crate) struct Peer {
     pub(crate) bulk_link: OutboundLinkState,
     /// The feature bits in its welcome.
     pub(super) features: u64,
+    pub(super) clock: Option<PeerClock>,
     /// When its route digests last arrived.
     pub(super) route_digests_received_at: Moment,
     /// Its batches may have grown in this turn.
@@ -36,6 +38,7 @@ impl Peer {
             ordinary_link: OutboundLinkState::default(),
             bulk_link: OutboundLinkState { is_lazy: is_bulk_lazy, ..OutboundLinkState::default() },
             features: 0,
+            clock: None,
             route_digests_received_at: Moment(0),
             is_written: false,
         }

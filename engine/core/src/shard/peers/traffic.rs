@@ -3,7 +3,8 @@
 use bytes::Bytes;
 use piccolo_ring::group::Lane;
 use piccolo_schema::ids::NodeId;
-use piccolo_schema::link::{Fetch, Outcome, ReplySource, Request};
+use piccolo_schema::link::{Fetch, Outcome, ReplySource, Request, Validity};
+use piccolo_schema::time::Moment;
 
 use super::Peers;
 use super::link::{Direction, InboundLink, Link, LinkRemoteEnd, STUCK_LINK_REASON};
@@ -33,7 +34,7 @@ impl Peers {
     }
 
     /// Appends received bytes and takes the link's inbox, unless the link is closing. Return the
-    /// inbox with [`Self::restore_inbox`] once nothing borrows from it.
+    /// inbox with [`Self::end_read`] once nothing borrows from it.
     pub(crate) fn on_received(
         &mut self,
         context: &mut Context,
@@ -52,10 +53,15 @@ impl Peers {
         })
     }
 
-    /// Puts back the inbox that `on_received` took from a link.
-    pub(crate) fn restore_inbox(&mut self, connection_id: ConnectionId, inbox: Inbox) {
-        if let Some(link) = self.links.get_mut(connection_id) {
-            link.inbox = inbox;
+    /// Puts back the inbox that `on_received` took from a link. Sends this node's clock if it is due.
+    pub(crate) fn end_read(&mut self, connection_id: ConnectionId, inbox: Inbox, now: Moment) {
+        let Some(link) = self.links.get_mut(connection_id) else { return };
+        link.inbox = inbox;
+        if let Direction::In(inbound) = &mut link.direction
+            && inbound.is_clock_due(now)
+        {
+            inbound.write_clock(now, &mut link.outbox.bytes);
+            self.links.mark_dirty(connection_id);
         }
     }
 
@@ -67,6 +73,7 @@ impl Peers {
         context: &Context,
         (node, lane): (NodeId, Lane),
         request: &Request<'_>,
+        validity: Validity,
         body: Bytes,
     ) -> bool {
         if !self.is_relayed(node)
@@ -75,7 +82,7 @@ impl Peers {
             && let Some(link) = self.links.mark_dirty(connection_id)
             && !link.encode_batch_and_check_stuck(Some(&mut end.batch), context.now.moment)
         {
-            link.outbox.push_long_request(request, body);
+            link.outbox.push_long_request(request, validity, body);
             return true;
         }
         false

@@ -18,6 +18,7 @@ pub(crate) fn to(message: &ShardMessage, slot: Slot) -> SlotRequest<'static> {
 pub(super) fn kind_of(body: &[u8]) -> Kind {
     match ShardMessage::decode(body) {
         Some(ShardMessage::CommitStep(..)) => Kind::CommitStep,
+        Some(ShardMessage::CancelRequest(_)) => Kind::Cancellation,
         _ => Kind::Message,
     }
 }

@@ -17,6 +17,7 @@ use super::pending_checks::ReplicaEvent;
 use super::system_keys::require_format_for_tables;
 use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
+use crate::shard::mesh::work::Requester;
 use crate::shard::protocol::answer::Answer;
 
 /// How long a slot refuses snapshots after one that could not be decoded.
@@ -333,8 +334,17 @@ impl<O: Observer> Replicas<O> {
 
     /// Answers the requests with pending replies: their outcome will never be known here.
     fn abandon_pending_replies(&mut self, env: &mut ShardEnv, slot_index: usize) {
-        let queue = &mut self.local_slots[slot_index].pending_replies;
-        while let Some(requester) = self.pending_replies.discard_oldest(queue) {
+        while let Some(requester) =
+            self.pending_replies.discard_oldest(&mut self.local_slots[slot_index].pending_replies)
+        {
+            self.answer_unknown(env, self.slot_at(slot_index), requester);
+        }
+    }
+
+    /// Answers a request whose change another leader may still commit. While a follower can read the
+    /// old value under its permit, the request times out instead, which takes longer than the permit.
+    pub(crate) fn answer_unknown(&self, env: &mut ShardEnv, slot: Slot, requester: Requester) {
+        if self.change_awaiting_holder(slot).is_none() || !requester.address.times_out() {
             env.answer(requester, Answer::Unknown);
         }
     }

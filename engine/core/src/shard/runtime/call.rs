@@ -11,6 +11,7 @@ use super::task::{Event, with_mailbox};
 use super::task_runner::with_shard;
 use super::{task, wait};
 use crate::shard::mesh::error::ClusterError;
+use crate::shard::mesh::work::Requester;
 use crate::shard::protocol::SlotRequest;
 use crate::shard::protocol::failure::{Cause, ReplyResult};
 
@@ -76,7 +77,12 @@ pub(crate) fn set_deadline(deadline: Option<Moment>) {
 
 /// Whether a deadline of the task has passed, even with its extension.
 pub(crate) fn has_passed(deadline: Moment) -> bool {
-    task::now().moment >= deadline + with_mailbox(|mailbox| mailbox.deadline_extension)
+    task::now().moment >= extended(deadline)
+}
+
+/// A deadline of the task, with its extension so far.
+pub(crate) fn extended(deadline: Moment) -> Moment {
+    deadline + with_mailbox(|mailbox| mailbox.deadline_extension)
 }
 
 /// Sends a direct request without waiting, and returns its id. Each answer has `tag`, and wakes the
@@ -101,21 +107,19 @@ pub(crate) async fn shards(
     deadline: Moment,
     mut on_answer: impl FnMut(ShardAddress, ReplyResult),
 ) {
-    let lost = || Err(ClusterError::OutcomeUnknown.into());
     let send = |to: &ShardAddress| (send_direct(0, Target::Once(*to), body), *to);
     let mut open: BTreeMap<_, _> = shards.iter().map(send).collect();
     while !open.is_empty() {
         // Only a shard that uses messaging reports the requests to a silent node as lost.
         wait::until_woken(wait::retry_time(task::now().moment)).await;
         for answer in take_direct_answers(|request| open.contains_key(&request)) {
-            let result =
-                answer.reply.map_or_else(lost, |it| Cause::decode(&it).result(it.into_vec()));
-            open.remove(&answer.request).inspect(|to| on_answer(*to, result));
+            open.remove(&answer.request)
+                .inspect(|to| on_answer(*to, result_of(answer.reply.as_deref())));
         }
         let is_over = |node| with_shard(|shard| shard.now() >= deadline || !shard.can_reach(node));
         for (request, to) in open.extract_if(.., |_, to| is_over(to.node)) {
             with_shard(|shard| shard.forwarder.direct.forget(request));
-            on_answer(to, lost());
+            on_answer(to, result_of(None));
         }
     }
 }
@@ -125,4 +129,25 @@ pub(crate) async fn shard(shard: ShardAddress, body: &[u8]) -> ReplyResult {
     let mut answer = Ok(Vec::new());
     shards(&[shard], body, Moment::NEVER, |_, it| answer = it).await;
     answer
+}
+
+/// Lets `pass_on` give a request to another part of this shard, which must answer it.
+pub(crate) async fn own_shard(pass_on: impl FnOnce(Requester)) -> ReplyResult {
+    let requester = with_shard(|shard| {
+        let recipient = Recipient::Task(shard.tasks().running);
+        shard.forwarder.direct.open_here(&shard.env.context, recipient)
+    });
+    pass_on(requester);
+    loop {
+        wait::until_woken(Moment::NEVER).await;
+        if let Some(answer) = take_direct_answers(|id| id == requester.address.request_id()).pop() {
+            return result_of(answer.reply.as_deref());
+        }
+    }
+}
+
+/// A direct request without a reply is lost.
+fn result_of(reply: Option<&[u8]>) -> ReplyResult {
+    let reply = reply.ok_or(ClusterError::OutcomeUnknown)?;
+    Cause::decode(reply).result(reply.to_vec())
 }

@@ -4,6 +4,7 @@
 pub(crate) mod direct;
 mod follower_reads;
 mod long_replies;
+mod lost_writes;
 mod mixed_versions;
 mod pipeline;
 pub(super) mod requests;
@@ -33,9 +34,8 @@ use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
 use crate::shard::mesh::answers::AnswerBuffer;
 use crate::shard::mesh::error::ClusterError;
-use crate::shard::mesh::shard_request::TaskId;
 use crate::shard::mesh::work::{
-    DEADLINE, Requester, ReturnAddress, SlotRequestHeader, SlotWorkRequest,
+    ANY_TERM, DEADLINE, Requester, ReturnAddress, SlotRequestHeader, SlotWorkRequest,
 };
 use crate::shard::protocol::answer::Answer;
 use crate::shard::protocol::direct::DIRECT_REQUEST_BIT;
@@ -104,20 +104,16 @@ impl Forwarder {
         self.requests.shrink();
     }
 
-    /// The task that waits for `node` to answer a request.
-    pub(crate) fn task_waiting_for(&self, node: NodeId, id: u64) -> Option<TaskId> {
-        let request = self.requests.get(id)?;
-        let ReplyTo { connection_id, reply_seq, .. } = request.reply_to;
-        (request.sent_on_link()?.0 == node).then_some((connection_id, reply_seq))
-    }
-
-    /// Restarts the timeout of a request that its destination is executing.
-    pub(crate) fn renew(&mut self, id: u64, now: Moment) {
+    /// Restarts the timeout of a request that `node` is executing. Returns false if it has ended.
+    pub(crate) fn renew(&mut self, node: NodeId, id: u64, now: Moment) -> bool {
         let timeout = self.requests.request_timeout;
-        if let Some(PendingRequest { head, body, is_running, .. }) = self.requests.get_mut(id) {
-            head.deadline = head.deadline.max(timeout.deadline(now, body.len()));
-            *is_running = true;
-        }
+        let is_at_node =
+            |it: &&mut PendingRequest| it.sent_on_link().is_some_and(|to| to.0 == node);
+        let Some(request) = self.requests.get_mut(id).filter(is_at_node) else { return false };
+        request.head.deadline =
+            request.head.deadline.max(timeout.deadline(now, request.body.len()));
+        request.is_running = true;
+        true
     }
 
     /// Declines the long replies that peers hold for a client that has disconnected.
@@ -202,8 +198,8 @@ impl Forwarder {
         }
     }
 
-    /// A link is gone: the outcome of its writes is unknown, and its reads are retried. A read
-    /// fails instead if its client sent a write on the slot behind it: a retry might see that.
+    /// A link is gone: its writes are canceled, and its reads are retried. A read fails instead if
+    /// its client sent a write on the slot behind it: a retry might see that.
     pub(crate) fn on_link_lost(
         &mut self,
         connections: &mut Connections,
@@ -219,7 +215,7 @@ impl Forwarder {
         for id in self.requests.ids(|request| request.destination == lost_link) {
             if last_reads.contains(&id) && !self.is_read_retry_unsafe(connections, id) {
                 self.retry_read(connections, env, id);
-            } else {
+            } else if !self.cancel_lost_write(&env.context, id) {
                 self.fail_lost_request(connections, &mut env.context, id);
             }
         }
@@ -293,7 +289,9 @@ impl Forwarder {
     fn time_out_overdue(&mut self, connections: &mut Connections, env: &mut ShardEnv) {
         for id in self.requests.scan_for_overdue_ids(env.context.now.moment) {
             let Some(request) = self.cancel_request(env, id) else { continue };
-            let error = if request.destination.is_some() && request.write {
+            let error = if request.is_cancellation() {
+                ClusterError::OutcomeUnknown
+            } else if request.destination.is_some() && request.write {
                 ClusterError::WriteTimeout
             } else {
                 ClusterError::NotServed(request.head.slot)
@@ -383,6 +381,7 @@ impl ShardIo<'_> {
             redirect_round: 0,
             source: env.request_source(),
             deadline,
+            term: ANY_TERM,
         };
         let id = forwarder.requests.insert(PendingRequest::new(head, is_write, body, reply_to));
         // A transaction applies its writes by internal commands.
@@ -494,6 +493,8 @@ impl ShardIo<'_> {
                     );
                 }
             }
+            Answer::Failure(_) | Answer::Unknown
+                if forwarder.retry_if_cancellation(&env.context, id) => {}
             Answer::Failure(error) => {
                 let Some(request) = forwarder.requests.remove(id) else { return };
                 connections.deliver(&mut env.context, request.reply_to, error);
@@ -562,7 +563,8 @@ fn on_script_left_slot(
 
 /// Passes a request to its destination. A local slot answers by request id like any other, so that
 /// a redirect finds the request again.
-fn transmit(slots: &mut Slots, env: &mut ShardEnv, id: u64, request: &PendingRequest) {
+fn transmit(slots: &mut Slots, env: &mut ShardEnv, id: u64, request: &mut PendingRequest) {
+    let validity = request.limit_start(&slots.routes, env).unwrap_or_default();
     let (work, address) =
         (SlotWorkRequest { head: request.head, body: &request.body }, ReturnAddress::Own(id));
     let long = (request.body.len() >= LONG_VALUE_BYTES_MIN).then(|| request.body.clone());
@@ -581,7 +583,7 @@ fn transmit(slots: &mut Slots, env: &mut ShardEnv, id: u64, request: &PendingReq
             None => env.mesh.batch_for(shard).push_slot_request(address, &work),
         },
         Some(Destination::Peer(node, lane)) => {
-            env.send_request(node, lane, id, &work);
+            env.send_request(node, lane, id, &work, validity);
             // A sweep over all slots is one command, not thousands.
             env.context.counters.forwarded_commands += u64::from(work.head.kind.is_from_client());
         }

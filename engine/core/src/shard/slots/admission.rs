@@ -30,7 +30,9 @@ impl Slots {
                 _ => Queueing::MayOvertake,
             },
             Kind::Backup if is_merge(work.body) => Queueing::InOrder,
-            Kind::CommitStep | Kind::Backup | Kind::Take => Queueing::MayOvertake,
+            Kind::CommitStep | Kind::Cancellation | Kind::Backup | Kind::Take => {
+                Queueing::MayOvertake
+            }
             _ if self.overtakes_for_messaging(slot_index, work) => Queueing::MayOvertake,
             _ => Queueing::InOrder,
         };

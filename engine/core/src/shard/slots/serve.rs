@@ -32,6 +32,7 @@ use crate::shard::protocol::slot_request::is_error;
 use crate::shard::protocol::step::StepAnswer;
 use crate::shard::replicas::locks::Admission;
 use crate::shard::replicas::scratch::RETAINED_REPLY_BYTES_MAX;
+use crate::simulation::Path;
 
 impl Slots {
     /// Executes, holds or redirects a request. The outcome goes to `requester`. Refuses it if its
@@ -64,6 +65,7 @@ impl Slots {
             Admission::Overtakes => true,
             Admission::Blocked => {
                 if work.head.kind == Kind::Take
+                    && !self.is_late(&env.context, slot_index, work, requester)
                     && self.backups_with_leader(env, work.head.slot).1.take_in_batch(work)
                 {
                     return env.reply(requester, StepAnswer::Running.encode());
@@ -114,6 +116,10 @@ impl Slots {
         work: &SlotWorkRequest<'_>,
         requester: Requester,
     ) {
+        if self.is_late(&env.context, slot_index, work, requester) {
+            Path::LateWrite.count();
+            return self.redirect_with_held_requests(env, slot_index, work, requester);
+        }
         self.execute_part(env, slot_index, work, work, requester);
     }
 
@@ -129,12 +135,20 @@ impl Slots {
     ) -> bool {
         let SlotRequestHeader { database, kind, resp3, source, .. } = work.head;
         self.set_writer(Some((source.node, source.shard, requester.address.request_id())));
-        if matches!(kind, Kind::Step | Kind::CommitStep | Kind::Backup | Kind::Take | Kind::Message)
-            && (kind != Kind::Take || defer_take(self, work, requester))
+        if matches!(
+            kind,
+            Kind::Step
+                | Kind::CommitStep
+                | Kind::Backup
+                | Kind::Take
+                | Kind::Cancellation
+                | Kind::Message
+        ) && (kind != Kind::Take || defer_take(self, work, requester))
         {
             match kind {
                 Kind::Step => self.execute_step(env, slot_index, work, requester),
                 Kind::CommitStep => self.execute_commit_step(env, work, requester),
+                Kind::Cancellation => self.cancel_write(env, work, requester),
                 Kind::Message => self.serve_message(env, work, requester),
                 Kind::Backup => self.execute_backup_request(env, slot_index, work, requester),
                 _ => {}
@@ -227,8 +241,19 @@ impl Slots {
             return env.reply(requester, StepAnswer::NeedsOtherSlots.encode());
         }
         env.context.start_using_functions();
+        self.redirect_with_held_requests(env, slot_index, work, requester);
+    }
+
+    /// Redirects a request that was about to run. Those behind it have already passed the fence.
+    #[cold]
+    fn redirect_with_held_requests(
+        &mut self,
+        env: &mut ShardEnv,
+        slot_index: usize,
+        work: &SlotWorkRequest<'_>,
+        requester: Requester,
+    ) {
         self.redirect(env, slot_index, work, requester);
-        // Held requests have already passed the fence.
         while let Some(held) = self.local_slots[slot_index].take_held_request() {
             self.redirect(env, slot_index, &held.as_slot_work_request(), held.requester);
         }

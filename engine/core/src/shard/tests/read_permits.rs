@@ -18,7 +18,7 @@ const BID: &str =
     "EVAL return(redis.call('GET',KEYS[1])and(redis.call('INCR',KEYS[2]))) 2 state {k}n";
 
 /// `B` holds a permit for the slot, in which `k` exists.
-fn cluster() -> Cluster {
+pub(super) fn cluster() -> Cluster {
     let mut cluster = Cluster::new();
     for node in [A, B, C] {
         cluster.set_states(node, [Alive; 3]);
@@ -60,7 +60,7 @@ fn gets_permit(cluster: &mut Cluster) -> bool {
     })
 }
 
-fn has_permit(cluster: &mut Cluster) -> bool {
+pub(super) fn has_permit(cluster: &mut Cluster) -> bool {
     let shard = cluster.shard(B);
     let (context, slot_index) = (&shard.env.context, shard.slots.slot_index(slot()));
     shard.slots.has_read_permit(context, slot_index, context.now.moment)

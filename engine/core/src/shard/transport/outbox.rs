@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use piccolo_resp::{Reply, ValueChunk};
-use piccolo_schema::link::{Batch, Request};
+use piccolo_schema::link::{Batch, Request, Validity};
 
 /// Bytes of replies that a client may leave unread before its commands stop executing
 /// (backpressure). Large, because common clients write a whole pipeline before they read.
@@ -55,8 +55,13 @@ impl Outbox {
     }
 
     /// Appends the frame of a request, and shares its `body`.
-    pub(crate) fn push_long_request(&mut self, request: &Request<'_>, body: Bytes) {
-        let at = Batch::write_request_without_body(request, &mut self.bytes);
+    pub(crate) fn push_long_request(
+        &mut self,
+        request: &Request<'_>,
+        validity: Validity,
+        body: Bytes,
+    ) {
+        let at = Batch::write_limited_request_without_body(request, validity, &mut self.bytes);
         self.shared_values.push(ValueChunk { at, value: body.into() });
     }
 

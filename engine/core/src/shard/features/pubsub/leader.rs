@@ -193,7 +193,7 @@ pub(crate) fn on_publication_outcome(
         return replicas.observers.publications.committed.push_back(publication);
     }
     if let ReplyTarget::Requester(to) | ReplyTarget::RefusedRequester(to) = publication.target {
-        env.answer(to, it);
+        replicas.answer_unknown(env, publication.slot, to);
     }
     on_publication_finished(replicas, env, publication.slot);
 }

@@ -60,6 +60,7 @@ use super::queue::{QueuedCommand, WatchedKey, exec_task};
 use crate::shard::features::keyspace::sweep::SweepSettings;
 use crate::shard::features::messaging::with_messaging;
 use crate::shard::features::scripts::libraries::with_libraries;
+use crate::shard::mesh::work::PeerWrite;
 use crate::shard::protocol::SlotRequest;
 use crate::shard::protocol::failure::{Cause, Failure, Reason, ReplyResult, into_reply};
 use crate::shard::protocol::step::{AttemptIds, ReplyFormat, RunMode, Step, StepAnswer};
@@ -411,6 +412,7 @@ impl Coordinator {
             if executed.reply_bytes > batch::BATCH_REPLY_BYTES_MAX {
                 return Err(AttemptError::MustRunAlone);
             }
+            confirm_awaited(deadlines.origin.as_slice())?;
             attempt.commit_deadline = Some(deadlines.commit);
             call::set_deadline(attempt.commit_deadline);
         }
@@ -523,6 +525,14 @@ impl Coordinator {
             _ => call.run().await,
         }
     }
+}
+
+/// Fails if the client of a submitted transaction may have got `UNKNOWN`. Call it with all locks: a
+/// client that gets the error later cannot read the old values.
+fn confirm_awaited(origins: &[PeerWrite]) -> Result<(), AttemptError> {
+    let are_awaited =
+        with_shard(|shard| origins.iter().all(|it| shard.slots.is_awaited(&shard.env.context, it)));
+    if are_awaited { Ok(()) } else { Err(AttemptError::MustRunAlone) }
 }
 
 fn all_support(feature: u64) -> bool {

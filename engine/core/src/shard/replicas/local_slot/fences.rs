@@ -4,7 +4,7 @@
 use piccolo_schema::limits::ORDINARY_BYTES_MAX;
 use piccolo_schema::time::Moment;
 
-use crate::shard::mesh::work::{DEADLINE, RequestingShard, SlotWorkRequest};
+use crate::shard::mesh::work::{REQUEST_LIFETIME_MAX, RequestingShard, SlotWorkRequest};
 use crate::simulation::Path;
 
 /// The fences of one slot: at most one for each requesting shard.
@@ -74,7 +74,7 @@ impl Fences {
 
     /// Removes fences so old that every request sent before them has timed out.
     pub(super) fn remove_expired(&mut self, now: Moment) {
-        self.0.retain(|fence| now.since(fence.raised_at) < 4 * DEADLINE);
+        self.0.retain(|fence| now.since(fence.raised_at) < REQUEST_LIFETIME_MAX);
     }
 }
 

@@ -11,12 +11,15 @@ use piccolo_command::pubsub::directory::ShardAddress;
 use piccolo_ring::group::Lane;
 use piccolo_schema::database::Database;
 use piccolo_schema::ids::{NodeId, Slot};
+use piccolo_schema::link::Validity;
 use piccolo_schema::time::Moment;
 
 use super::table::PendingTable;
 use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
-use crate::shard::mesh::work::{Requester, ReturnAddress, SlotRequestHeader, SlotWorkRequest};
+use crate::shard::mesh::work::{
+    ANY_TERM, Requester, ReturnAddress, SlotRequestHeader, SlotWorkRequest,
+};
 use crate::shard::protocol::Kind;
 use crate::shard::protocol::answer::Answer;
 use crate::shard::protocol::direct::{DIRECT_REQUEST_BIT, Direct};
@@ -101,6 +104,18 @@ impl DirectRequests {
             self.lose(tasks, id);
         }
         id
+    }
+
+    /// Opens a request that the caller passes to another part of its own shard.
+    pub(in crate::shard::runtime) fn open_here(
+        &mut self,
+        context: &Context,
+        recipient: Recipient,
+    ) -> Requester {
+        let (node, shard) = (context.me, context.index);
+        let target = Target::Once(ShardAddress { node, shard });
+        let id = self.open.insert(DirectRequest { recipient, tag: 0, node, target });
+        Requester { shard, address: ReturnAddress::Own(id) }
     }
 
     /// Forgets a request that its shard has dropped, or will drop by itself.
@@ -246,10 +261,11 @@ fn transmit(
         redirect_round: 0,
         source: env.request_source(),
         deadline: Moment::NEVER,
+        term: ANY_TERM,
     };
     let (work, address) = (SlotWorkRequest { head, body }, ReturnAddress::Own(id));
     if node != env.context.me {
-        return env.send_request(node, Lane::Ordinary, id, &work);
+        return env.send_request(node, Lane::Ordinary, id, &work, Validity::default());
     }
     match slots.partition.sibling_shard_of(slot) {
         Some(sibling) => env.mesh.batch_for(sibling).push_slot_request(address, &work),

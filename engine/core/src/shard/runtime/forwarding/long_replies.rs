@@ -92,7 +92,7 @@ impl Forwarder {
         request.head.deadline = env.context.now.moment + DEADLINE;
         if request.write {
             // Fetch a write's reply at once: it may hold the only copy of the old value.
-            self.requests.forget_body(offer.id);
+            self.requests.replace_body(offer.id, Bytes::new());
         } else if !connections.task_queue.is_orphan(request.reply_to) {
             let ReplyTo { connection_id, reply_seq, .. } = request.reply_to;
             let Some(session) = connections.session(connection_id) else {

@@ -23,6 +23,9 @@ impl PendingRequest {
     /// The failure for an `error` that a leader has sent as the command's reply.
     #[cold]
     pub(super) fn failure_in(&self, context: &Context, error: &[u8]) -> Failure {
+        if self.is_cancellation() {
+            return ClusterError::OutcomeUnknown.into();
+        }
         let cause = match Cause::decode(error) {
             Cause::Refused(Reason::Malformed)
                 if let Some(it) = self.missing_feature_error(context) =>

@@ -50,6 +50,8 @@ pub(super) struct PendingRequest {
     pub(super) incoming_reply: Option<Box<IncomingReply>>,
     /// Its destination has reported that it is executing the request.
     pub(super) is_running: bool,
+    /// How long after its deadline a peer with a slow clock may still start it.
+    pub(super) drift_micros: u32,
 }
 
 impl PendingRequest {
@@ -70,6 +72,7 @@ impl PendingRequest {
             destination: None,
             incoming_reply: None,
             is_running: false,
+            drift_micros: 0,
         }
     }
 
@@ -276,11 +279,11 @@ impl Requests {
         paths
     }
 
-    /// Frees a request's body, which is only needed for a retry.
-    pub(super) fn forget_body(&mut self, id: u64) {
-        if let Some(request) = self.get_mut(id) {
-            let bytes = std::mem::take(&mut request.body).len();
-            self.bytes -= bytes;
+    /// Sets what a retry of the request sends.
+    pub(super) fn replace_body(&mut self, id: u64, body: Bytes) {
+        if let Some(request) = self.table.get_mut(id) {
+            self.bytes = self.bytes + body.len() - request.body.len();
+            request.body = body;
         }
     }
 
@@ -349,7 +352,8 @@ impl Requests {
                 matches!(request.destination, Some(Destination::Here | Destination::Sibling(_)));
             let grace =
                 if is_local && request.write { OVERDUE_SCAN_INTERVAL } else { Duration::ZERO };
-            request.head.deadline <= now && now.since(request.head.deadline) >= grace
+            let drift = Duration::from_micros(request.drift_micros.into());
+            request.head.deadline <= now && now.since(request.head.deadline) >= grace + drift
         })
     }
 

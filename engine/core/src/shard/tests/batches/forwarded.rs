@@ -108,6 +108,28 @@ fn a_long_script_does_not_commit_after_its_sender_has_timed_out() {
 }
 
 #[test]
+fn a_forwarded_transaction_does_not_commit_after_its_link_has_broken() {
+    for is_hot in [false, true] {
+        let mut cluster = cluster();
+        if is_hot {
+            let (shard, slot) = (cluster.shard(C), slot_of(b"b"));
+            shard.clients.hot_slots.update(slot, &[slot], shard.env.context.now.moment);
+        }
+        cluster.pause(replies(A, C));
+        let script = "EVAL return(redis.call('INCRBY','a',redis.call('INCR','k'))) 2 a b";
+        let client = begin(&mut cluster, B, script);
+        settle(&mut cluster);
+        assert_eq!(gauges(&mut cluster, C).hot_slots.get(), u64::from(is_hot));
+        cluster.break_link(B, C);
+        assert!(results(&mut cluster, client).starts_with("-UNKNOWN"));
+        assert_eq!(run(&mut cluster, A, "GET a"), "$-1");
+        cluster.resume(replies(A, C));
+        wait_millis(&mut cluster, 200);
+        assert_eq!(run(&mut cluster, A, "MGET a k"), "*2 $-1 $-1");
+    }
+}
+
+#[test]
 fn a_node_that_is_about_to_stop_sends_a_long_script_back() {
     let (mut cluster, client) = begin_long_script();
     cluster.shard(C).slots.scripts.timer.time_limit.max = Duration::from_millis(400);

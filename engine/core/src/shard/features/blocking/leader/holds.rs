@@ -155,7 +155,11 @@ pub(crate) fn footprint_of<'a>(work: &SlotWorkRequest<'a>) -> Option<Footprint<'
         },
         Kind::Backup => is_merge(work.body).then_some(Footprint::WholeSlot),
         Kind::Message => Some(Footprint::WholeSlot),
-        Kind::CommitStep | Kind::ShardQuery | Kind::Direct | Kind::FollowerRead => None,
+        Kind::CommitStep
+        | Kind::Cancellation
+        | Kind::ShardQuery
+        | Kind::Direct
+        | Kind::FollowerRead => None,
     }
 }
 

@@ -14,8 +14,9 @@ use piccolo_schema::time::Moment;
 use super::attempt::{Attempt, AttemptError};
 use super::executed::Executed;
 use super::time::TimeChoice;
-use super::{Coordinator, all_support};
+use super::{Coordinator, all_support, confirm_awaited};
 use crate::shard::features::transactions::member::Member;
+use crate::shard::mesh::work::PeerWrite;
 use crate::shard::protocol::failure::{Cause, Failure};
 use crate::shard::protocol::write_reply;
 use crate::shard::runtime::{call, task, wait};
@@ -36,6 +37,8 @@ pub(super) struct Batch<'a> {
     pub(super) contended_slots: BTreeSet<Slot>,
     /// The earliest time at which a member's client is told that the outcome is unknown.
     pub(super) deadline: Option<Moment>,
+    /// The requests of members that their senders can cancel.
+    pub(super) origins: Vec<PeerWrite>,
     /// The first attempt, if that has locked `contended_slots` already.
     pub(super) locked: Option<Attempt>,
     /// The slots in which clients were blocked. Members that write them run one by one.
@@ -137,6 +140,7 @@ impl Coordinator {
         if execution.libraries.is_some() && self.leased_libraries().ok() != execution.libraries {
             return Err(AttemptError::Lost);
         }
+        confirm_awaited(&batch.origins)?;
         attempt.commit().await?;
         Ok(executed)
     }

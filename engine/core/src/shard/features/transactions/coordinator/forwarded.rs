@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use piccolo_command::pubsub::directory::ShardAddress;
 use piccolo_command::script::gauges::ScriptOrigin;
+use piccolo_schema::database::Database;
 use piccolo_schema::ids::{NodeId, Slot};
 use piccolo_schema::shard_message::ShardMessage;
 use piccolo_schema::time::Moment;
@@ -16,14 +17,17 @@ use super::{Coordinator, Program};
 use crate::shard::clients::connection::Connections;
 use crate::shard::context::Context;
 use crate::shard::features::leader::Replicas;
+use crate::shard::features::transactions::leader::submissions::Arrival;
 use crate::shard::features::transactions::plan::EarlierAttempts;
 use crate::shard::mesh::shard_request::TaskId;
+use crate::shard::mesh::work::PeerWrite;
 use crate::shard::protocol::failure::{Cause, Failure, Reason, ReplyResult};
 use crate::shard::protocol::message::decode_answer;
-use crate::shard::runtime::forwarding::Forwarder;
+use crate::shard::protocol::step::Commands;
 use crate::shard::runtime::task::{OnDisconnect, Task};
 use crate::shard::runtime::task_runner::with_shard;
 use crate::shard::runtime::{call, task};
+use crate::simulation::Path;
 
 /// So many slots stand for the unknown keys of a script.
 const SAMPLED_SLOTS: usize = 32;
@@ -37,17 +41,22 @@ pub(crate) struct Deadlines {
     pub(super) execution: Moment,
     /// Its sender then reports an unknown outcome.
     pub(super) commit: Moment,
+    /// Its sender may report that earlier, by canceling this request.
+    pub(super) origin: Option<PeerWrite>,
 }
 
 impl Deadlines {
-    fn new(&Submission { expires_at, deadline, .. }: &Submission, program: &Program<'_>) -> Self {
+    fn new(
+        &Submission { expires_at, deadline, origin, .. }: &Submission,
+        program: &Program<'_>,
+    ) -> Self {
         let (now, mut execution) = (task::now().moment, expires_at);
         if program.script().is_some() {
             // While a script computes, its shard renews nothing.
             let cpu_time = with_shard(|shard| shard.slots.scripts.timer.time_limit.max);
             execution = execution.max(now + (cpu_time * 5 / 4).min(deadline.since(now) * 9 / 10));
         }
-        Self { execution, commit: deadline }
+        Self { execution, commit: deadline, origin }
     }
 }
 
@@ -122,23 +131,6 @@ impl Forwarded {
             }
         }
     }
-
-    /// At the sender: restarts the timeout of a request to `node`, and returns whether it has. A
-    /// transaction that this shard has only passed on must not outlast its first sender's timeout.
-    pub(super) fn on_renewal(
-        &self,
-        forwarder: &mut Forwarder,
-        node: NodeId,
-        id: u64,
-        now: Moment,
-    ) -> bool {
-        let task = forwarder.task_waiting_for(node, id);
-        let is_renewed = task.is_some_and(|task| !self.0.contains_key(&task));
-        if is_renewed {
-            forwarder.renew(id, now);
-        }
-        is_renewed
-    }
 }
 
 impl Request {
@@ -172,6 +164,27 @@ pub(super) async fn renew_own_request() {
     if let Some(request) = request {
         task::extend_deadlines(request.renew().await);
     }
+}
+
+/// Submits a forwarded transaction to this shard's queue for a hot slot, even if another shard
+/// leads that slot. Only this shard learns of the transaction's cancellation.
+pub(super) async fn queue_here(
+    &Deadlines { commit, origin, .. }: &Deadlines,
+    (slot, database): (Slot, Database),
+    Commands { kind, format, body, .. }: Commands<'_>,
+) -> ReplyResult {
+    Path::ForwardedToBatch.count();
+    let (deadline, resp3, body) = (call::extended(commit), format.resp3, body.to_vec());
+    call::own_shard(|requester| {
+        with_shard(|shard| {
+            let source = shard.env.request_source();
+            let arrival =
+                Arrival { slot, database, source, deadline, requester, origin, kind, resp3, body };
+            shard.slots.submissions.push(shard.env, arrival);
+            shard.deliver_same_shard_answers();
+        });
+    })
+    .await
 }
 
 async fn coordinate_and_answer(submission: Submission) -> ReplyResult {

@@ -13,17 +13,23 @@ use super::queues::{Queues, Submission, with_queues};
 use crate::shard::clients::connection::Connections;
 use crate::shard::env::ShardEnv;
 use crate::shard::features::transactions::member::{BATCH_BYTES_MAX, BATCH_MEMBERS_MAX};
+use crate::shard::replicas::routes::Destination;
 use crate::shard::runtime::forwarding::direct::leader_of;
-use crate::shard::runtime::task_runner::with_shard;
+use crate::shard::runtime::task_runner::{with_clients, with_shard};
 use crate::shard::runtime::{call, task, wait};
+use crate::shard::slots::Slots;
 use crate::simulation::Path;
 
 /// Starts the task that runs the batches of a slot until its queue is empty.
 #[cold]
 pub(super) fn start(connections: &mut Connections, slot: Slot) {
     connections.task_queue.spawn(move || async move {
-        let mut runner =
-            Runner { slot, members_max: BATCH_MEMBERS_MAX, awaited_slots: BTreeSet::new() };
+        let mut runner = Runner {
+            slot,
+            leads_slot: true,
+            members_max: BATCH_MEMBERS_MAX,
+            awaited_slots: BTreeSet::new(),
+        };
         while with_queues(|queues, _| queues.count(slot)) > 0 {
             runner.run_batch().await;
         }
@@ -34,6 +40,8 @@ pub(super) fn start(connections: &mut Connections, slot: Slot) {
 /// What one batch of a slot passes on to the next.
 struct Runner {
     slot: Slot,
+    /// If not, the senders are directed to the slot's leader, where other transactions may wait.
+    leads_slot: bool,
     /// Members that were rolled back form a batch of their own, so that none runs many times.
     members_max: usize,
     awaited_slots: BTreeSet<Slot>,
@@ -45,7 +53,10 @@ impl Runner {
         // The clients of the previous batch send their next transactions while it holds the lock.
         let locked = lock(&coordinator, slot).await;
         let members_max = std::mem::replace(&mut self.members_max, BATCH_MEMBERS_MAX);
-        let submissions = with_queues(|queues, env| take_batch(queues, env, slot, members_max));
+        let submissions = with_clients(|clients, slots, env| {
+            self.leads_slot = slots.destination(&env.context, slot, 0) == Destination::Here;
+            take_batch(&mut clients.submissions, (slots, env), slot, members_max)
+        });
         let Some(first) = submissions.first() else {
             return locked.into_iter().for_each(Attempt::abort_in_background);
         };
@@ -55,6 +66,7 @@ impl Runner {
             members: submissions.iter().map(|it| &it.member).collect(),
             contended_slots: [slot].into(),
             deadline: submissions.iter().map(|it| it.deadline).min(),
+            origins: submissions.iter().filter_map(|it| it.origin).collect(),
             locked: locked.ok(),
             awaited_slots: std::mem::take(&mut self.awaited_slots),
             ..Batch::default()
@@ -96,7 +108,7 @@ impl Runner {
         coordinator.gauges.hot_slot_batches.count(Path::HotSlotBatch, replies.len());
         let scripts = batch.members.iter().filter(|it| it.script().is_some());
         coordinator.gauges.script_batches.count(Path::ScriptBatch, scripts.count());
-        let has_company = submissions.len() > 1 || queues.count(self.slot) > 0;
+        let has_company = submissions.len() > 1 || queues.count(self.slot) > 0 || !self.leads_slot;
         let gives_way = coordinator.hasher.hash(&coordinator.ids.next().0).is_multiple_of(2);
         let (others, keeps_own) = hot_slots(batch, self.slot, has_company, gives_way);
         for ((submission, reply), used) in submissions.iter().zip(replies).zip(&batch.used_slots) {
@@ -162,7 +174,7 @@ fn on_failed(env: &mut ShardEnv, submissions: &[Submission], outcome: &Outcome) 
 /// others, since a connection submits one transaction at a time.
 fn take_batch(
     queues: &mut Queues,
-    env: &mut ShardEnv,
+    (slots, env): (&mut Slots, &mut ShardEnv),
     slot: Slot,
     members_max: usize,
 ) -> Vec<Submission> {
@@ -170,6 +182,10 @@ fn take_batch(
     let (mut bytes, mut written) = (0, BTreeSet::new());
     for _ in 0..members_max {
         let Some(next) = queues.take(env, slot) else { break };
+        if next.origin.is_some_and(|it| !slots.is_awaited(&env.context, &it)) {
+            next.send_back(env);
+            continue;
+        }
         let fits = taken.first().is_none_or(|first| {
             (first.database, first.resp3) == (next.database, next.resp3)
                 && bytes + next.bytes <= BATCH_BYTES_MAX

@@ -21,7 +21,7 @@ use crate::shard::features::transactions::leader::submissions::{Arrival, Submiss
 use crate::shard::features::transactions::member::{MEMBER_BYTES_MAX, Member, known_slots};
 use crate::shard::mesh::error::ClusterError;
 use crate::shard::mesh::shard_request::TaskId;
-use crate::shard::mesh::work::{Requester, RequestingShard, SlotRequestHeader};
+use crate::shard::mesh::work::{PeerWrite, Requester, RequestingShard};
 use crate::shard::protocol::answer::{Answer, MALFORMED_REQUEST};
 use crate::shard::protocol::failure::{Cause, Failure, Reason};
 use crate::shard::protocol::step::{StepAnswer, Submitted};
@@ -38,6 +38,8 @@ const QUEUED_BYTES_MAX: usize = 64 << 20;
 pub(crate) struct Submission {
     pub(super) requester: Requester,
     pub(super) source: RequestingShard,
+    /// See [`Arrival::origin`].
+    pub(super) origin: Option<PeerWrite>,
     /// The slot to which it was sent.
     pub(crate) slot: Slot,
     pub(crate) database: Database,
@@ -91,9 +93,9 @@ impl Queues {
         &mut self,
         connections: &mut Connections,
         (replicas, env): (&Replicas, &mut ShardEnv),
-        Arrival { head, requester, kind, resp3, body }: Arrival,
+        Arrival { slot, database, source, deadline, requester, origin, kind, resp3, body }: Arrival,
     ) {
-        let (SlotRequestHeader { slot, database, deadline, .. }, context) = (head, &env.context);
+        let context = &env.context;
         let Some(member) = Member::decode(&context.locator, database, kind, &body) else {
             return env.reply(requester, MALFORMED_REQUEST);
         };
@@ -105,7 +107,8 @@ impl Queues {
         let expires_at = now + deadline.since(now) / 2;
         let it = Submission {
             requester,
-            source: head.source,
+            source,
+            origin,
             slot,
             database,
             resp3,
@@ -242,7 +245,7 @@ pub(crate) fn admit_arrivals(connections: &mut Connections) {
                 match message {
                     ShardMessage::RenewRequest(id) => {
                         let now = env.context.now.moment;
-                        let is_renewed = submissions.forwarded.on_renewal(forwarder, from, id, now);
+                        let is_renewed = forwarder.renew(from, id, now);
                         env.reply(requester, &ShardMessage::RequestRenewed(is_renewed).encode());
                     }
                     ShardMessage::KillScripts { functions } => {

@@ -11,7 +11,7 @@ use piccolo_schema::key_slot::hashtag;
 use piccolo_schema::link::RequestKind;
 use piccolo_schema::time::Moment;
 
-use super::forwarded::common_leader;
+use super::forwarded::{common_leader, queue_here};
 use super::{Coordinator, Program, all_support, split_exec_reply};
 use crate::shard::clients::Clients;
 use crate::shard::features::transactions::exec::unit_request;
@@ -207,14 +207,15 @@ impl Coordinator {
             unit_request(slot, program.watched.iter(), program.commands.iter().copied());
         let kind = if program.is_exec { kind } else { RequestKind::Command };
         let format = ReplyFormat { resp3: self.resp3, is_for_script: false };
-        let step =
-            Step::Submit(Commands { kind, format, body: &body, condition: Condition::Always });
-        call::set_deadline(self.forwarded.map(|it| it.commit));
+        let commands = Commands { kind, format, body: &body, condition: Condition::Always };
         let (scripts, count) = (&self.gauges.submitted_scripts, program.script().is_some().into());
         scripts.add(count);
-        let answer = call::slot(SlotRequest { is_write, ..step.to(slot, database) }).await;
+        let answer = if let Some(deadlines) = &self.forwarded {
+            queue_here(deadlines, (slot, database), commands).await
+        } else {
+            call::slot(SlotRequest { is_write, ..Step::Submit(commands).to(slot, database) }).await
+        };
         scripts.set(scripts.get() - count);
-        call::set_deadline(None);
         let decode = |answer: Vec<u8>| {
             let Some(Submitted { hot_slots, reply }) = Submitted::decode(&answer) else {
                 return Err(Failure::of_command(answer));

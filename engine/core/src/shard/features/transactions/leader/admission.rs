@@ -20,7 +20,8 @@ impl SlotLocks for Locks {
             if self.conflicts(&footprint, own) { Admission::Blocked } else { Admission::InOrder }
         };
         // Even without locks here: the attempt's other slots stay locked until this step is done.
-        if work.head.kind == Kind::CommitStep {
+        // A cancellation must pass its write, which may wait for a lock.
+        if matches!(work.head.kind, Kind::CommitStep | Kind::Cancellation) {
             return Admission::Overtakes;
         }
         if !self.has_locked_keys() || work.head.database == Database::SYSTEM {

@@ -1,19 +1,28 @@
 //! Passes the `Submit` steps that a leader has accepted to the shard's coordinators, and also the
 //! messages about submitted transactions.
 
-use piccolo_schema::ids::NodeId;
+use piccolo_schema::database::Database;
+use piccolo_schema::ids::{NodeId, Slot};
 use piccolo_schema::link::RequestKind;
 use piccolo_schema::shard_message::ShardMessage;
+use piccolo_schema::time::Moment;
 
 use crate::shard::env::ShardEnv;
-use crate::shard::mesh::work::{Requester, ReturnAddress, SlotRequestHeader};
+use crate::shard::mesh::work::{
+    PeerWrite, Requester, RequestingShard, ReturnAddress, SlotRequestHeader,
+};
 use crate::shard::protocol::step::{Commands, StepAnswer};
 
 /// A `Submit` step whose commands are not decoded yet.
 #[derive(Debug)]
 pub(crate) struct Arrival {
-    pub(crate) head: SlotRequestHeader,
+    pub(crate) slot: Slot,
+    pub(crate) database: Database,
+    pub(crate) source: RequestingShard,
+    pub(crate) deadline: Moment,
     pub(crate) requester: Requester,
+    /// The request in which another node waits for it, if that node can cancel it.
+    pub(crate) origin: Option<PeerWrite>,
     pub(crate) kind: RequestKind,
     pub(crate) resp3: bool,
     pub(crate) body: Vec<u8>,
@@ -31,18 +40,20 @@ impl Submissions {
     pub(crate) fn add(
         &mut self,
         env: &mut ShardEnv,
-        &head: &SlotRequestHeader,
+        head: &SlotRequestHeader,
         &Commands { kind, format, body, .. }: &Commands<'_>,
         requester: Requester,
     ) {
+        let SlotRequestHeader { slot, database, source, deadline, .. } = *head;
+        let (origin, resp3, body) = (head.peer_write(requester), format.resp3, body.to_vec());
+        let arrival =
+            Arrival { slot, database, source, deadline, requester, origin, kind, resp3, body };
+        self.push(env, arrival);
+    }
+
+    pub(crate) fn push(&mut self, env: &mut ShardEnv, arrival: Arrival) {
         self.start_task_if_empty(env);
-        self.steps.push(Arrival {
-            head,
-            requester,
-            kind,
-            resp3: format.resp3,
-            body: body.to_vec(),
-        });
+        self.steps.push(arrival);
     }
 
     pub(crate) fn add_message(
