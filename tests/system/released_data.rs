@@ -5,11 +5,19 @@
 //!
 //! The fixture of 0.4.0 adds a stored setting, keys of a key group, and a recording. That starts
 //! with only the key `flushed`, and has a `FLUSHALL` and then all other keys as changes.
+//!
+//! The fixture of 0.5.0 adds documents, Bloom filters, large collections, a trimmed stream and more
+//! settings. Its recording has two gaps, and the users and settings only as changes. Each line of
+//! `replies.tsv` has a command and the release's reply.
+
+use std::fs;
+use std::path::Path;
+use std::process::Command;
 
 use crate::backup::restore;
 use crate::collections::models::call_line;
-use crate::harness::process::{run_ok, unpack_fixture};
-use crate::harness::{Node, Reply};
+use crate::harness::process::{piccolo, run_ok, unpack_fixture};
+use crate::harness::{Client, Node, Process, Reply, ports};
 use crate::outage::{started_with, wait_until_served};
 
 const RECORDING_END: &str = "2027-01-01T03:15:58.605Z";
@@ -45,15 +53,59 @@ fn the_backup_and_the_recording_of_0_4_0_are_restored_with_users_and_settings() 
         let output = run_ok(restore.args(["--users", "--settings"]).args(flags));
         assert!(output.contains("restored 2023 keys"), "{output}");
         assert_has_all_of_0_4_0(&node);
-        assert_has_users(&node);
+        assert_has_users(node.connect());
     }
 }
 
 #[test]
 #[ignore = "needs tar"]
-fn the_flush_in_the_recording_of_0_4_0_is_listed_and_undone() {
+fn the_directories_of_0_5_0_open_whole_and_stay_compatible() {
+    let fixture = unpack_fixture("release-0.5.0");
+    let cluster = started_with(&["n0", "n1", "n2"], &["--compatible-with=0.5.0"], fixture);
+    for node in &cluster.nodes {
+        assert_has_all_of_0_5_0(node, &cluster.folder);
+    }
+}
+
+#[test]
+#[ignore = "needs tar"]
+fn the_backup_and_the_recording_of_0_5_0_are_restored_whole() {
+    let fixture = unpack_fixture("release-0.5.0");
+    for (name, flags) in [("backup", &[][..]), ("recording/", &["--until", "latest"])] {
+        let node = Node::start_single("released-backup", &[]);
+        let mut restore = restore(&fixture.join(name), node.client);
+        run_ok(restore.args(["--users", "--settings"]).args(flags));
+        assert_has_all_of_0_5_0(&node, &fixture);
+    }
+}
+
+/// The release loaded `dump.rdb`, deleted one of its keys, wrote each type, and was killed.
+#[test]
+#[ignore = "needs tar"]
+fn the_directory_of_a_redis_server_of_0_5_0_opens_whole() {
+    let (fixture, port) = (unpack_fixture("release-0.5.0-redis-server"), ports::free());
+    let mut command = Command::new(piccolo());
+    command.args(["redis-server", "redis.conf", "--bind", "127.0.0.1", "--port"]);
+    command.arg(port.to_string()).current_dir(&fixture);
+    let process = Process::start("server", command, &fixture);
+    process.wait_for_output("Ready to accept connections");
+    let mut client = Client::connect(([127, 0, 0, 1], port).into());
+    assert!(call_line(&mut client, "GET string").text().contains("NOAUTH"));
+    assert_eq!(call_line(&mut client, "AUTH password"), Reply::ok());
+    assert_replies_as_released(&mut client, &fixture);
+    assert_has_users(client);
+}
+
+#[test]
+#[ignore = "needs tar"]
+fn the_flush_in_each_recording_is_listed_and_undone() {
+    assert_flush_is_undone("release-0.4.0");
+    assert_flush_is_undone("release-0.5.0");
+}
+
+fn assert_flush_is_undone(fixture: &str) {
     let node = Node::start_single("released-flush", &[]);
-    let recording = unpack_fixture("release-0.4.0").join("recording/");
+    let recording = unpack_fixture(fixture).join("recording/");
     let list = run_ok(restore(&recording, node.client).arg("--list"));
     let time = list.split_whitespace().skip_while(|it| *it != "--until").nth(1).expect(&list);
     run_ok(restore(&recording, node.client).args(["--until", time]));
@@ -65,17 +117,40 @@ fn assert_directories_open(fixture: &str, assert_has_data: fn(&Node)) {
     let cluster = started_with(&["n0", "n1", "n2"], &[], unpack_fixture(fixture));
     for node in &cluster.nodes {
         assert_has_data(node);
-        assert_has_users(node);
+        assert_has_users(node.connect());
     }
     assert_eq!(call_line(&mut cluster.nodes[0].connect(), "ACL DELUSER shop"), Reply::Integer(1));
 }
 
-fn assert_has_users(node: &Node) {
-    let mut client = node.connect();
+fn assert_has_users(mut client: Client) {
     assert!(call_line(&mut client, "AUTH deleted secret").text().contains("WRONGPASS"));
     assert_eq!(call_line(&mut client, "AUTH shop secret"), Reply::ok());
     assert_eq!(call_line(&mut client, "SET shop:1 v"), Reply::ok());
     assert!(call_line(&mut client, "GET string").text().contains("NOPERM"));
+}
+
+fn assert_has_all_of_0_5_0(node: &Node, fixture: &Path) {
+    assert_has_all_of_0_4_0(node);
+    assert_replies_as_released(&mut node.connect(), fixture);
+    assert_has_users(node.connect());
+}
+
+fn assert_replies_as_released(client: &mut Client, fixture: &Path) {
+    for line in fs::read_to_string(fixture.join("replies.tsv")).unwrap().lines() {
+        let (command, expected) = line.split_once('\t').unwrap();
+        assert_eq!(on_one_line(&call_line(client, command)), expected, "{command:.80}");
+    }
+}
+
+fn on_one_line(reply: &Reply) -> String {
+    match reply {
+        Reply::Array(parts) => {
+            format!("[{}]", parts.iter().map(on_one_line).collect::<Vec<_>>().join(" "))
+        }
+        Reply::Integer(number) => number.to_string(),
+        Reply::Null => "(nil)".to_owned(),
+        other => other.text(),
+    }
 }
 
 fn assert_has_all_of_0_4_0(node: &Node) {
