@@ -12,15 +12,19 @@ const BITS_OF_0_4: u64 = Release::OLDEST.features;
 /// The most bits for states of a node, such as `DATA_DIRECTORY`, that each later release may add.
 const STATE_BITS_PER_RELEASE_MAX: usize = 1;
 
-/// The files that define what a directory stores, and how many lines did so in release 0.4.0.
-const STORED_KINDS_OF_0_4: [(&str, usize); 10] = [
+/// The feature bit of the next release. Only this bit keeps something new from all releases.
+const UNRELEASED_BIT: &str = "RELEASE_0_6";
+/// The variants of `ShardMessage` in release 0.5.0.
+const RELEASED_SHARD_MESSAGES: usize = 19;
+/// The files that define what a directory stores, and how many lines did so in release 0.5.0.
+const RELEASED_STORED_KINDS: [(&str, usize); 10] = [
     ("engine/core/src/register/table.rs", 6),
     ("engine/core/src/users/stored_settings.rs", 2),
     ("engine/core/src/users/table.rs", 7),
     ("engine/core/src/users/vote.rs", 1),
-    ("engine/store/src/collection/operation.rs", 9),
+    ("engine/store/src/collection/operation.rs", 10),
     ("engine/store/src/records.rs", 9),
-    ("engine/wal/src/error.rs", 7),
+    ("engine/wal/src/error.rs", 9),
     ("engine/wal/src/item.rs", 11),
     ("engine/wal/src/node_file.rs", 2),
     ("engine/wal/src/segment.rs", 2),
@@ -108,10 +112,10 @@ fn only_members_and_peers_mask_feature_bits_in_a_shard() {
     });
 }
 
-/// Whether a line names a feature that `--compatible-with` can hide.
+/// Whether a line names a feature that no release has.
 fn names_later_feature(declarations: &str, line: &str) -> bool {
     constants(declarations).any(|(name, value)| {
-        (name.starts_with("RELEASE_") || value.starts_with("RELEASE_")) && line.contains(name)
+        [name, value.trim_end_matches(';')].contains(&UNRELEASED_BIT) && line.contains(name)
     })
 }
 
@@ -122,7 +126,7 @@ fn each_new_stored_tag_keyword_or_format_names_its_feature() {
         line.contains("b\"")
             || line.contains("const ") && (line.contains(": u8 =") || line.contains("FORMAT"))
     };
-    for (path, released) in STORED_KINDS_OF_0_4 {
+    for (path, released) in RELEASED_STORED_KINDS {
         let text = fs::read_to_string(root().join(path)).unwrap();
         let lines: Vec<&str> = text.lines().collect();
         let ungated = non_test_lines(&text).filter(|(number, line)| {
@@ -137,11 +141,14 @@ fn each_new_stored_tag_keyword_or_format_names_its_feature() {
 }
 
 #[test]
-fn each_shard_message_needs_a_later_feature() {
+fn each_new_shard_message_needs_a_later_feature() {
     let text = fs::read_to_string(root().join("schema/src/shard_message.rs")).unwrap();
     let body = text.split("pub fn feature(").nth(1).and_then(|it| it.split("\n    }").next());
-    let arms: Vec<&str> = body.unwrap().split("=>").skip(1).collect();
-    assert!(!arms.is_empty() && arms.iter().all(|it| names_later_feature(&declarations(), it)));
+    // Each part has the feature of one arm, and then the patterns of the next arm.
+    let parts: Vec<&str> = body.unwrap().split("=>").collect();
+    let released = parts.windows(2).filter(|it| !names_later_feature(&declarations(), it[1]));
+    let count: usize = released.map(|it| it[0].matches("Self::").count()).sum();
+    assert_eq!(count, RELEASED_SHARD_MESSAGES, "a new message needs {UNRELEASED_BIT}");
 }
 
 #[test]
@@ -149,5 +156,19 @@ fn a_node_can_stay_compatible_with_the_latest_release() {
     let stages = fs::read_to_string(root().join("tests/stages.sh")).unwrap();
     let list = stages.lines().find(|it| it.starts_with("readonly RELEASES=")).unwrap();
     let latest = list.rsplit([' ', ':']).nth(1).unwrap();
-    assert_eq!(latest.parse::<Release>().ok().as_ref(), Release::ALL.last());
+    let (major, minor) = latest.parse::<Release>().unwrap().version;
+    assert_ne!(UNRELEASED_BIT, format!("RELEASE_{major}_{minor}"), "that bit is released");
+}
+
+#[test]
+fn the_help_the_manual_and_the_chart_list_each_compatible_release() {
+    for path in [
+        "deploy/helm/piccolo/values.schema.json",
+        "docs/reference/configuration.md",
+        "engine/admin-api/src/settings/table.rs",
+    ] {
+        let text = fs::read_to_string(root().join(path)).unwrap();
+        let lists_all = |line: &str| Release::ALL.iter().all(|it| line.contains(&it.to_string()));
+        assert!(text.lines().any(lists_all), "{path} lacks a value of --compatible-with");
+    }
 }
