@@ -5,8 +5,8 @@
 # Cargo commands name no package where they can: another selection of packages enables other
 # features of the dependencies, and so rebuilds them.
 
-# CI runs one of this many parts, each of at most 15 CPU minutes on a 2.0 GHz Xeon.
-readonly PARTS=6
+# CI runs one of this many parts. Keep each near 10 CPU minutes on a 2.0 GHz Xeon.
+readonly PARTS=8
 
 # Each release that a cluster can be upgraded from, and its commit.
 readonly RELEASES=(0.1.0:fde5f6b 0.2.0:c97d17c 0.3.0:5a6d4eb1 0.4.0:4542c11f 0.5.0:c5476e6f)
@@ -172,7 +172,7 @@ stage_supply() {
   git diff --quiet -- tests/supply.txt || echo "tests/supply.txt has changed: commit it"
 }
 
-stage valgrind 2 cpu "memcheck on the store and the script interpreter"
+stage valgrind 5 cpu "memcheck on the store and the script interpreter"
 stage_valgrind() {
   need valgrind
   build_tests
@@ -198,29 +198,38 @@ stage_mutants() { python3 -m tests.checks.mutants "$target/mutants"; }
 
 group system
 
-stage system 0 nodes "the ignored tests of tests/system; with --full, all of them (root)"
-stage_system() {
+readonly DATA_TESTS=(backup:: disk:: export:: import:: migrate:: outage:: released_data:: restart::)
+
+# run_system_tests FILTER... runs the ignored Rust tests of tests/system; with --full, all of them.
+run_system_tests() {
   need redis-server redis-cli prometheus chromium node ip openssl tcpdump "$PICCOLO_PYTHON"
   need_root
   # `cargo test` has run the others, on unoptimized programs.
   local which=--ignored
   [ "$full" = no ] || which=--include-ignored
-  run_test system "$which" --skip upgrade:: --skip switches_to_tls --test-threads=4 --show-output
+  run_test system "$which" --skip upgrade:: --skip switches_to_tls --test-threads=4 --show-output \
+    "$@"
 }
 
-stage rest 2 nodes "tests/system/rest: the REST API on real nodes"
+stage system 0 nodes "the Rust tests of tests/system, except those of system-data (root)"
+stage_system() { run_system_tests "${DATA_TESTS[@]/#/--skip=}"; }
+
+stage system-data 1 nodes "the Rust tests of disks, restarts, backups, import and export (root)"
+stage_system_data() { run_system_tests "${DATA_TESTS[@]}"; }
+
+stage rest 5 nodes "tests/system/rest: the REST API on real nodes"
 stage_rest() {
   if [ "$full" = yes ]; then export PICCOLO_FULL=1 PYTEST_ADDOPTS=-s; fi
   pytest tests/system/rest
 }
 
-stage verify 2 nodes "the models of verify, and loadgen's reports in Chromium"
+stage verify 5 nodes "the models of verify, and loadgen's reports in Chromium"
 stage_verify() {
   need redis-server chromium node
   pytest tests/system/loadgen
 }
 
-stage local-reads 4 nodes "no stale read at followers during pauses, partitions and kills (root)"
+stage local-reads 3 nodes "no stale read at followers during pauses, partitions and kills (root)"
 stage_local_reads() {
   need_root
   need cc ip
@@ -228,13 +237,13 @@ stage_local_reads() {
   pytest -s tests/system/load/test_local_reads.py
 }
 
-stage guide 5 nodes "tests/system/guide: the examples of the guide (root)"
+stage guide 4 nodes "tests/system/guide: the examples of the guide (root)"
 stage_guide() {
   need_root
   pytest tests/system/guide
 }
 
-stage follow 3 nodes "tests/system/follow: import --follow and --verify from Redis and Valkey"
+stage follow 7 nodes "tests/system/follow: import --follow and --verify from Redis and Valkey"
 stage_follow() {
   need redis-server "$PICCOLO_REDIS_8" "$PICCOLO_VALKEY"
   if [ "$full" = yes ]; then
@@ -244,19 +253,19 @@ stage_follow() {
   pytest tests/system/follow
 }
 
-stage backup-storage 4 nodes "tests/system/backup_storage: backups in S3, directories and pipes"
+stage backup-storage 1 nodes "tests/system/backup_storage: backups in S3, directories and pipes"
 stage_backup_storage() {
   need curl openssl "$PICCOLO_WEED"
   pytest tests/system/backup_storage
 }
 
-stage power-cuts 4 nodes "power cuts, full and lost disks on ext4 (root)"
+stage power-cuts 3 nodes "power cuts, full and lost disks on ext4 (root)"
 stage_power_cuts() { pytest_with_mounts tests/system/power_cuts; }
 
-stage module-types 5 nodes "documents and Bloom filters against models, under faults (root)"
+stage module-types 7 nodes "documents and Bloom filters against models, under faults (root)"
 stage_module_types() { pytest_with_mounts tests/system/module_types; }
 
-stage memory-limit 5 nodes "1 GB of writes and restarts within a cgroup's 256 MiB (root)"
+stage memory-limit 1 nodes "1 GB of writes and restarts within a cgroup's 256 MiB (root)"
 stage_memory_limit() {
   need unshare
   need_root
@@ -329,7 +338,7 @@ stage_import() {
   PICCOLO_IMPORT_KEYS=1000000 run_test system --include-ignored --nocapture import::every
 }
 
-stage pods 1 nodes "--stateful-set with a stand-in for the API; scaling only with --full"
+stage pods 2 nodes "--stateful-set with a stand-in for the API; scaling only with --full"
 stage_pods() {
   need openssl
   pytest tests/system/pods/test_startup.py
@@ -404,7 +413,7 @@ stage_aarch64() {
   python3 -m tests.system.packaging.archives aarch64
 }
 
-stage chart 1 nodes "what the Helm chart renders, and the values that it rejects"
+stage chart 2 nodes "what the Helm chart renders, and the values that it rejects"
 stage_chart() {
   need "$target/tools/helm/bin/helm" promtool
   pytest tests/system/packaging/test_chart.py
@@ -441,14 +450,14 @@ run_crate_tests() {
   return "$failed"
 }
 
-stage sans-io 1 cpu "the slow tests of the core, the store and the ring, with all seeds"
+stage sans-io 2 cpu "the slow tests of the core, the store and the ring, with all seeds"
 stage_sans_io() {
   build_tests
   grep -E "$SANS_IO_TESTS" "$scratch/tests" >"$scratch/sans-io"
   run_crate_tests "$scratch/sans-io"
 }
 
-stage crates 3 nodes "the crates' other ignored tests, such as the comparisons with Redis"
+stage crates 6 nodes "the crates' other ignored tests, such as the comparisons with Redis"
 stage_crates() {
   need redis-server openssl "$PICCOLO_VALKEY" "$PICCOLO_REDIS_8"
   grep -vE "$SANS_IO_TESTS" "$scratch/tests" >"$scratch/crates"
@@ -518,13 +527,13 @@ stage_simulator() {
   "$target/debug/sim" capacity --local-reads --seeds 1 --from 2
 }
 
-stage sim-replicated 4 cargo "the simulator's suites replicated and simulated, with 256 slots"
+stage sim-replicated 3 cargo "the simulator's suites replicated and simulated, with 256 slots"
 stage_sim_replicated() { run_suites replicated simulated; }
 
-stage sim-operating 5 cargo "the simulator's suites operating and membership, with 256 slots"
+stage sim-operating 4 cargo "the simulator's suites operating and membership, with 256 slots"
 stage_sim_operating() { run_suites operating membership; }
 
-stage assertions 5 nodes "real and simulated clusters with all slots and debug assertions"
+stage assertions 7 nodes "real and simulated clusters with all slots and debug assertions"
 stage_assertions() {
   unset PICCOLO_WIDE
   PICCOLO_BIN=$target/debug/piccolo run_test system --ignored --test-threads=1 \
@@ -604,7 +613,7 @@ stage_instructions() {
   python3 -m tests.bench.instructions "$target/$profile/shard_count"
 }
 
-stage growth 3 nodes "instructions and WAL bytes of each command, at two sizes"
+stage growth 6 nodes "instructions and WAL bytes of each command, at two sizes"
 stage_growth() {
   need valgrind cc
   local options=()
