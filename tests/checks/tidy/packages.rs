@@ -1,5 +1,6 @@
 //! Checks that the installable packages in `deploy/cargo` match what the project builds and tests.
 
+use std::collections::BTreeMap;
 use std::fs;
 
 use crate::sources::{cargo_metadata, has_word, root};
@@ -9,12 +10,16 @@ const PACKAGES: [(&str, &str); 3] =
     [("piccolo", "engine"), ("cerializer", "cerializer"), ("loadgen", "loadgen")];
 
 #[test]
-fn packages_have_the_version_and_profile_of_the_project() {
+fn packages_have_the_version_of_the_project_and_its_profile_cases() {
     let (project, deployed) = (read("Cargo.toml"), read("deploy/cargo/Cargo.toml"));
-    for header in ["[workspace.package]", "[profile.release]", "[profile.release.package]"] {
+    for (header, originals) in [
+        ("[workspace.package]", &["[workspace.package]"][..]),
+        ("[profile.release]", &["[profile.release]", "[profile.cases]"]),
+        ("[profile.release.package]", &["[profile.cases.package]"]),
+    ] {
         assert_eq!(
-            table(&deployed, header),
-            table(&project, header),
+            settings(&deployed, &[header]),
+            settings(&project, originals),
             "deploy/cargo/Cargo.toml: {header}"
         );
     }
@@ -66,6 +71,12 @@ fn read(path: &str) -> String {
 fn table<'a>(manifest: &'a str, header: &str) -> Vec<&'a str> {
     let (_, rest) = manifest.split_once(header).unwrap();
     rest.lines().skip(1).take_while(|line| !line.is_empty()).collect()
+}
+
+/// The settings of these tables, of which a later one overrides an earlier one.
+fn settings<'a>(manifest: &'a str, headers: &[&str]) -> BTreeMap<&'a str, &'a str> {
+    let lines = headers.iter().flat_map(|header| table(manifest, header));
+    lines.filter_map(|line| line.split_once(" = ")).filter(|(key, _)| *key != "inherits").collect()
 }
 
 /// The dependencies of the package in `folder`, spelled as in Rust code.
