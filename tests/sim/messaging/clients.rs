@@ -11,6 +11,7 @@ use super::checks::elements::{Elements, Wait};
 use super::checks::messages::Messages;
 use super::checks::staleness::{Cached, Counters};
 use super::checks::{Fate, Findings};
+use super::workers::JOBS;
 use crate::network::End;
 use crate::reply::{self, Value};
 use crate::timeline::{Event, InstanceId, Timeline};
@@ -198,12 +199,12 @@ impl World {
             return self.connect_messaging_client(index);
         };
         // Subscribers and caches are judged only if they stay connected for a while.
-        let scale = match role {
-            Role::Waiter => 1.0,
-            Role::Worker if !connection.requests.is_empty() => 2.0,
-            _ => 0.05,
+        let chance = match role {
+            Role::Waiter => self.messaging.disconnect_chance,
+            Role::Worker if !connection.requests.is_empty() => 0.2,
+            _ => self.messaging.disconnect_chance * 0.05,
         };
-        if self.time.chance(self.messaging.disconnect_chance * scale) {
+        if self.time.chance(chance) {
             self.disconnect(index);
         } else if connection.requests.is_empty() && !connection.is_closing {
             match role {
@@ -217,6 +218,8 @@ impl World {
                 Role::RedirectTarget => self.subscribe_to_invalidations(index),
                 Role::Transactions => self.begin_transaction(index),
                 Role::Dispatcher => self.dispatch_jobs(index),
+                // During a fault, the dispatcher may wait long for its replies.
+                Role::Worker if self.time.chance(0.1) => self.start_workers(&JOBS),
                 Role::Auditor | Role::Worker | Role::Reader => {}
             }
             self.flush_commands(index);
@@ -374,7 +377,7 @@ impl World {
                     self.messaging.elements.on_pushed(element, fate);
                 }
             }
-            Request::StartWorkers => self.start_workers(),
+            Request::StartWorkers => self.start_workers(&JOBS),
             Request::Wait(wait) => self.on_wait_reply(index, &wait, fate, &reply),
             Request::Channel(request) => self.on_channel_reply(index, request, fate, &reply),
             Request::Cache(request) => self.on_cache_reply(index, request, fate, &reply),

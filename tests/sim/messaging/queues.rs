@@ -28,11 +28,16 @@ impl World {
     pub(super) fn produce(&mut self, index: usize) {
         let key = self.pick(&[&LISTS[..], &SORTED_SETS, &STREAMS].concat());
         let count = self.pick(&[1, 1, 1, 3]);
-        let (mut words, added) = self.push_command(key, count);
         if self.messaging.uses_scripts && self.time.chance(0.7) {
-            words = format!("EVAL {COUNTED} 2 pushes {key} {words}");
+            self.push_by_script(index, key, count);
+        } else {
+            self.push_elements(index, key, count);
         }
-        self.send(index, &words, Request::Push(added));
+    }
+
+    pub(super) fn push_by_script(&mut self, index: usize, key: &'static str, count: usize) {
+        let (words, added) = self.push_command(key, count);
+        self.send(index, &format!("EVAL {COUNTED} 2 pushes {key} {words}"), Request::Push(added));
     }
 
     /// Sends one command that adds up to `count` elements.

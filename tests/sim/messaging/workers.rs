@@ -5,13 +5,14 @@ use std::time::Duration;
 use super::audit::READER;
 use super::checks::elements::{Effect, Wait};
 use super::clients::{Request, Role};
+use super::queues::LISTS;
 use crate::world::World;
 
 /// By priority. Each has a slot of its own.
 pub(super) const JOBS: [&str; 4] = ["jobs0", "jobs1", "jobs2", "jobs3"];
 
 const WORKER_COUNT: usize = 5;
-const TIMEOUT: Duration = Duration::from_millis(30);
+const TIMEOUT: Duration = Duration::from_millis(100);
 
 impl World {
     /// Adds the workers, and the client that gives them jobs.
@@ -22,7 +23,9 @@ impl World {
 
     /// Pushes a job to most lists. The last reply starts the workers.
     pub(super) fn dispatch_jobs(&mut self, index: usize) {
-        if self.idle_workers().len() > WORKER_COUNT / 2 {
+        if self.messaging.uses_scripts && self.time.chance(0.25) {
+            self.push_in_batch(LISTS[2]);
+        } else if self.idle_clients(Role::Worker).len() > WORKER_COUNT / 2 {
             for key in JOBS {
                 if self.time.chance(0.8) {
                     self.push_elements(index, key, 1);
@@ -32,13 +35,22 @@ impl World {
         }
     }
 
+    /// Blocks the workers on one list, to which the scripts of all producers then push at once.
+    fn push_in_batch(&mut self, key: &'static str) {
+        self.start_workers(&[key]);
+        for index in self.idle_clients(Role::Producer).repeat(2) {
+            self.push_by_script(index, key, 1);
+            self.flush_commands(index);
+        }
+    }
+
     /// Lets each idle worker pop. It wakes once more during its pop, and may disconnect then.
-    pub(super) fn start_workers(&mut self) {
-        for index in self.idle_workers() {
+    pub(super) fn start_workers(&mut self, keys: &[&'static str]) {
+        for index in self.idle_clients(Role::Worker) {
             let (sent_at, node) = (self.time.now, self.connection(index).node);
-            let (keys, timeout) = (JOBS.to_vec(), Some(TIMEOUT));
+            let (keys, timeout) = (keys.to_vec(), Some(TIMEOUT));
+            let words = format!("BLPOP {} {}", keys.join(" "), TIMEOUT.as_secs_f64());
             let wait = Wait { keys, effect: Effect::Remove, count: 1, timeout, sent_at, node };
-            let words = format!("BLPOP {} {}", JOBS.join(" "), TIMEOUT.as_secs_f64());
             self.send(index, &words, Request::Wait(wait));
             self.flush_commands(index);
             self.wake_within(index, (0, 16 * self.network.conditions.delay_micros.1));
@@ -51,13 +63,13 @@ impl World {
             self.push_elements(READER, key, count);
         }
         self.call("PING");
-        let (before, mut pops) = (self.job_counts(), self.idle_workers().len() as i64);
+        let (before, mut pops) = (self.job_counts(), self.idle_clients(Role::Worker).len() as i64);
         let expected = before.map(|count| {
             let taken = count.min(pops);
             pops -= taken;
             count - taken
         });
-        self.start_workers();
+        self.start_workers(&JOBS);
         self.await_answers(
             "workers wait",
             |it| matches!(it.requests.front(), Some(Request::Wait(wait)) if wait.keys == JOBS),
@@ -72,10 +84,10 @@ impl World {
         JOBS.map(|key| self.call(&format!("LLEN {key}")).number().expect("a length"))
     }
 
-    fn idle_workers(&self) -> Vec<usize> {
+    fn idle_clients(&self, role: Role) -> Vec<usize> {
         let is_idle = |index: &usize| {
             let client = &self.messaging.all[*index];
-            client.role == Role::Worker
+            client.role == role
                 && client
                     .connection
                     .as_ref()

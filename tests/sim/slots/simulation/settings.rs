@@ -14,7 +14,6 @@ const RELEASE_PERIOD: u64 = 7;
 
 /// They depend only on the seed, so a change to the core does not change which seed has which.
 #[derive(Clone, Copy, Debug)]
-#[expect(clippy::struct_excessive_bools, reason = "independent settings")]
 pub(super) struct Settings {
     pub(super) has_local_reads: bool,
     /// The leaders gather on one node before the faults begin.
@@ -38,7 +37,8 @@ impl Settings {
         // The oldest release has neither local reads nor a home node.
         let release = release.filter(|it| !forces_local_reads || *it != Release::OLDEST);
         let is_recent = release != Some(Release::OLDEST);
-        let has_local_reads = one_in(3) && is_recent || forces_local_reads;
+        // Coprime periods give a few consecutive seeds the combinations that matter most.
+        let has_local_reads = seed.is_multiple_of(3) && is_recent || forces_local_reads;
         // Some clients check guarantees that the weakest values give up.
         let atomicity = match (one_in(4), one_in(4)) {
             (true, _) => Atomicity::All,
@@ -56,9 +56,9 @@ impl Settings {
             has_local_reads,
             has_home: one_in(if scenario == Scenario::Transactions { 3 } else { 6 }) && is_recent,
             has_unsynced_disks: one_in(3),
-            event_classes: ["", "", "", "Ex", "KEAnm"][rng.random_range(0..5)],
+            event_classes: ["Ex", "KEAnm", "", "", ""][(seed % 5) as usize],
             older_member: release.map(|it| (rng.random_range(0..3), it)),
-            has_low_thresholds: seed % 5 != 4,
+            has_low_thresholds: !matches!(seed % 11, 7 | 9),
             atomicity,
             pipeline_order,
         }
