@@ -21,13 +21,19 @@ impl PathCounts {
         }
     }
 
-    /// A row for each path that ran, and the `required` paths that did not.
-    pub fn report(&self, required: &[Path]) -> (Vec<Row>, Vec<Path>) {
+    /// A row for each path that ran.
+    pub fn rows(&self) -> Vec<Row> {
         let totals = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let rows = totals.iter().map(|(path, (total, seeds))| {
             row(&format!("path: {path:?}"), format!("{total} in {seeds} seeds"))
         });
+        rows.collect()
+    }
+
+    /// The `required` paths that have not run, if this build counts them.
+    pub fn missed(&self, required: &[Path]) -> Vec<Path> {
+        let totals = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let missed = required.iter().filter(|path| IS_ENABLED && !totals.contains_key(path));
-        (rows.collect(), missed.copied().collect())
+        missed.copied().collect()
     }
 }

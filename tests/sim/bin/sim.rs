@@ -3,7 +3,7 @@
 #![expect(clippy::print_stdout, clippy::print_stderr, reason = "a program of the command line")]
 
 use std::fmt::Display;
-use std::ops::RangeInclusive;
+use std::ops::{Range, RangeInclusive};
 use std::process::ExitCode;
 use std::str::FromStr;
 use std::sync::{Mutex, PoisonError};
@@ -20,7 +20,7 @@ use piccolo_sim::messaging::{self, Findings};
 use piccolo_sim::pairs::{self, Case, Condition};
 use piccolo_sim::paths::PathCounts;
 use piccolo_sim::seeds::{cores, run_seeds};
-use piccolo_sim::table::Row;
+use piccolo_sim::table::{Row, row};
 use piccolo_sim::transactions::{self, Kind};
 use piccolo_sim::{capacity, slots};
 
@@ -30,6 +30,8 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// A run that includes this many first seeds fails unless it reaches all paths of its scenario.
 const PATH_SEEDS_MIN: u64 = 16;
+/// It adds seeds up to this number before it fails.
+const PATH_SEEDS_MAX: u64 = 96;
 
 /// Plays the simulator and prints a table of what came out.
 #[derive(Parser)]
@@ -172,17 +174,26 @@ struct Slots {
 }
 
 impl Slots {
-    /// Adds the counts of paths and reads to the rows and the failures of a run.
-    fn report(
+    /// Runs the seeds, and further ones while a `required` path has not run. Any change to the core
+    /// changes which seeds reach a rare path. Returns the rows, and the number of failures.
+    fn run(
         &self,
         required: &[Path],
-        (mut rows, failures): (Vec<Row>, usize),
+        run_range: impl Fn(Range<u64>) -> (Vec<Row>, usize),
     ) -> (Vec<Row>, usize) {
         let is_complete = self.from == 0 && self.seeds >= PATH_SEEDS_MIN && !self.reads.are_local;
-        let (counts, missed) = self.paths.report(if is_complete { required } else { &[] });
-        rows.extend(counts);
+        let required = if is_complete { required } else { &[] };
+        let (mut rows, mut failures) = run_range(self.from..self.from + self.seeds);
+        let mut next = self.seeds;
+        while failures == 0 && next < PATH_SEEDS_MAX && !self.paths.missed(required).is_empty() {
+            failures += run_range(next..next + 1).1;
+            next += 1;
+        }
+        rows.push(row("further seeds to reach all paths", (next - self.seeds).to_string()));
+        rows.extend(self.paths.rows());
+        let missed = self.paths.missed(required);
         for path in &missed {
-            eprintln!("no seed has reached Path::{path:?}: extend the workload, or run more seeds");
+            eprintln!("no seed has reached Path::{path:?}: extend the workload");
         }
         self.reads.report((rows, failures + missed.len()))
     }
@@ -292,7 +303,7 @@ fn main() -> ExitCode {
 
 /// The first violation ends the program.
 fn run_slots(
-    options @ &Slots { seeds, from, jobs, ref reads, ref paths }: &Slots,
+    options @ &Slots { seeds, jobs, ref reads, ref paths, .. }: &Slots,
 ) -> (Vec<Row>, usize) {
     print_replay_on_panic(&format!("slots{}", reads.flag()));
     let run_seed = |seed| {
@@ -302,12 +313,13 @@ fn run_slots(
         outcome
     };
     let jobs = jobs.unwrap_or_else(cores);
-    let rows = slots::report::rows(from..from + seeds, jobs, run_seed, |finished| {
+    let on_progress = |finished: u64| {
         if finished.is_multiple_of(PROGRESS_INTERVAL) {
             eprintln!("{finished} of {seeds} seeds played, no violation");
         }
-    });
-    options.report(Path::FORWARDING, (rows, 0))
+    };
+    options
+        .run(Path::FORWARDING, |range| (slots::report::rows(range, jobs, run_seed, on_progress), 0))
 }
 
 /// Prints each violation after the arguments that replay its case.
@@ -362,7 +374,7 @@ fn run_transactions(Transactions { seeds, database, kinds }: Transactions) -> (V
 /// Prints the violations of each seed, and continues with the next.
 fn run_checked(
     scenario: &str,
-    options @ &Slots { seeds, from, jobs, ref reads, ref paths }: &Slots,
+    options @ &Slots { seeds, jobs, ref reads, ref paths, .. }: &Slots,
     required: &[Path],
     run_seed: impl Fn(u64, bool) -> Findings + Sync,
 ) -> (Vec<Row>, usize) {
@@ -370,7 +382,7 @@ fn run_checked(
     print_replay_on_panic(scenario);
     let run_seed = |seed| run_seed(seed, reads.are_local);
     let jobs = jobs.unwrap_or_else(cores);
-    let totals = messaging::report::rows(from..from + seeds, jobs, run_seed, |seed, findings| {
+    let on_seed = |seed: u64, findings: &Findings| {
         reads.add(findings.reads);
         paths.add_seed();
         if !findings.violations.is_empty() {
@@ -383,8 +395,8 @@ fn run_checked(
         if (seed + 1).is_multiple_of(PROGRESS_INTERVAL) {
             eprintln!("seed {seed} played");
         }
-    });
-    options.report(required, totals)
+    };
+    options.run(required, |range| messaging::report::rows(range, jobs, run_seed, on_seed))
 }
 
 fn membership(options: &Membership) -> Vec<Row> {
