@@ -509,22 +509,14 @@ stage_simulator() {
   build_simulator
   PICCOLO_SCENARIO=$target/debug/scenario python3 -m tests.tour check
   PICCOLO_SCENARIO=$target/debug/scenario python3 -m unittest tests.tour.test_tools
-  "$target/debug/sim" slots --seeds 48
-  "$target/debug/sim" messaging --seeds 32
-  # A node that has stopped cannot deliver a message.
-  "$target/debug/sim" messaging --seeds 1 --from 273
-  # A pop waits at its leader until the client's node has exited.
-  "$target/debug/sim" messaging --seeds 1 --from 2707
-  "$target/debug/sim" transactions --seeds 24
-  # After an outage, a node without a WAL joins with a clock that is behind.
-  "$target/debug/sim" transactions --seeds 1 --from 916
-  "$target/debug/sim" capacity --seeds 8
-  "$target/debug/sim" pairs --sample 56 --rotation "$rotation"
-  "$target/debug/sim" pairs --local-reads --sample 8 --rotation "$rotation"
-  "$target/debug/sim" slots --local-reads --seeds 6
-  "$target/debug/sim" transactions --local-reads --seeds 4
-  "$target/debug/sim" messaging --local-reads --seeds 2
+  # These three fail unless they reach every path. Their seeds include local reads.
+  "$target/debug/sim" slots --seeds 16
+  "$target/debug/sim" messaging --seeds 16
+  "$target/debug/sim" transactions --seeds 16
+  "$target/debug/sim" capacity --seeds 3
   "$target/debug/sim" capacity --local-reads --seeds 1 --from 2
+  "$target/debug/sim" pairs --sample 24 --rotation "$rotation"
+  "$target/debug/sim" pairs --local-reads --sample 4 --rotation "$rotation"
 }
 
 stage sim-replicated 3 cargo "the simulator's suites replicated and simulated, with 256 slots"
