@@ -36,6 +36,10 @@ def pipelines(test: str) -> Check:
     return unit("core", f"shard::tests::pipelines::{test}")
 
 
+def transactions(test: str) -> Check:
+    return unit("core", f"shard::tests::transactions::{test}")
+
+
 def commit_rule(test: str) -> Check:
     return unit("core", f"shard::tests::parallel_commit::{test}")
 
@@ -392,46 +396,45 @@ COLLECTIONS = [
 
 PARTICIPANT = SHARD + "features/transactions/leader"
 ATTEMPT = SHARD + "features/transactions/coordinator/attempt/commit.rs"
-COMMIT_TESTS = unit("core", "shard::tests::transactions::")
 TRANSACTION_SEEDS = simulator(300, "transactions")
 
 TRANSACTIONS = [
     Mutant("a plain command ignores locks", PARTICIPANT + "/admission.rs",
            "return unless_locked(Footprint::of(work.head.kind.into(), work.body), None);",
            "return Admission::InOrder;",
-           COMMIT_TESTS),
+           transactions("a_command_on_a_key_that_stays_locked")),
     Mutant("a transaction ignores locks", PARTICIPANT + "/execution.rs",
            " || locks.conflicts(footprint, Some(id)) {", " {",
-           COMMIT_TESTS),
+           transactions("a_late_copy_of_a_step")),
     Mutant("a locked key expires", SHARD + "maintenance/expiry.rs",
            "\n        || local_slot.has_locked_keys()", "",
-           COMMIT_TESTS),
+           transactions("a_locked_key_does_not_expire")),
     Mutant("a new leader ignores intents", SHARD + "replicas/effects.rs",
            "self.restore_locks(&env.context, slot_index);", "",
-           COMMIT_TESTS),
+           transactions("a_transaction_is_atomic_if_a_leader_changes")),
     Mutant("a commit ignores the votes", ATTEMPT,
            "self.collect_votes(votes, decision_slot).await?;",
            "_ = self.collect_votes(votes, decision_slot).await;",
-           COMMIT_TESTS),
+           transactions("a_transaction_is_atomic_if_a_leader_changes")),
     Mutant("a commit of unknown outcome is aborted", ATTEMPT,
            "AttemptError::Unknown(failure)", "AttemptError::Refused(failure)",
-           COMMIT_TESTS),
+           transactions("a_command_on_a_key_that_stays_locked")),
     Mutant("a running attempt is presumed aborted", PARTICIPANT + ".rs",
            "(Running, Durability::None)", "(Lost, Durability::None)",
-           COMMIT_TESTS),
+           transactions("a_transaction_is_atomic_if_its_coordinator_pauses")),
     Mutant("a decision is forgotten before it is applied",
            SHARD + "features/transactions/coordinator/resolution.rs",
            ".await.is_ok()", ".await.is_ok() || true",
            TRANSACTION_SEEDS),
     Mutant("a step that takes locks is repeated", SHARD + "protocol/step.rs",
            "=> run.mode != RunMode::Unlocked,", "=> run.mode != run.mode,",
-           COMMIT_TESTS),
+           transactions("a_late_copy_of_a_step")),
     Mutant("an aborted attempt stays in the lock queue", PARTICIPANT + ".rs",
            "self.cancel_lock_wait(id);", "",
            unit("core", "aborted_attempts_leave_the_lock_queue")),
     Mutant("abandoned locks stay", PARTICIPANT + ".rs",
            "None if idle_time >= IDLE_LOCK_TIMEOUT => abandoned.push(id),", "",
-           COMMIT_TESTS),
+           transactions("the_slots_finish_a_transaction")),
     Mutant("a vote does not wait for a majority", PARTICIPANT + "/votes.rs",
            "it.is_alone() || commit(it) >= version", "true",
            TRANSACTION_SEEDS),
