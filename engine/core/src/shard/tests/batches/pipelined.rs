@@ -258,6 +258,7 @@ fn no_release_follows_a_member_whose_answer_is_lost() {
         let client = begin(&mut cluster, C, &format!("{members}; <INCR a>; RPUSH b 1; <INCR a>"));
         settle(&mut cluster);
         cluster.break_link(C, A);
+        settle(&mut cluster);
         let replies = results(&mut cluster, client);
         assert_eq!(replies.matches("had to follow").count(), 3, "{replies}");
         send(&mut cluster, client, "<INCR a>; <RPUSH b 1>");
