@@ -243,7 +243,7 @@ DURABLE_VOTERS = [
            replicated("a_transaction_keeps_its_locks_for_a_majority_of_disks")),
     Mutant("a term's first change is durable without being logged", SHARD + "replicas/effects.rs",
            "if position_to_log.is_some()", "if false",
-           SIMULATOR),
+           unit("core", "the_first_change_of_a_term_is_logged")),
 ]
 
 DURABILITY = [
@@ -396,7 +396,6 @@ COLLECTIONS = [
 
 PARTICIPANT = SHARD + "features/transactions/leader"
 ATTEMPT = SHARD + "features/transactions/coordinator/attempt/commit.rs"
-TRANSACTION_SEEDS = simulator(300, "transactions")
 
 TRANSACTIONS = [
     Mutant("a plain command ignores locks", PARTICIPANT + "/admission.rs",
@@ -425,7 +424,7 @@ TRANSACTIONS = [
     Mutant("a decision is forgotten before it is applied",
            SHARD + "features/transactions/coordinator/resolution.rs",
            ".await.is_ok()", ".await.is_ok() || true",
-           TRANSACTION_SEEDS),
+           commit_rule("a_decision_stays")),
     Mutant("a step that takes locks is repeated", SHARD + "protocol/step.rs",
            "=> run.mode != RunMode::Unlocked,", "=> run.mode != run.mode,",
            transactions("a_late_copy_of_a_step")),
@@ -434,18 +433,18 @@ TRANSACTIONS = [
            unit("core", "aborted_attempts_leave_the_lock_queue")),
     Mutant("abandoned locks stay", PARTICIPANT + ".rs",
            "None if idle_time >= IDLE_LOCK_TIMEOUT => abandoned.push(id),", "",
-           transactions("the_slots_finish_a_transaction")),
+           transactions("a_late_copy_of_a_step")),
     Mutant("a vote does not wait for a majority", PARTICIPANT + "/votes.rs",
            "it.is_alone() || commit(it) >= version", "true",
-           TRANSACTION_SEEDS),
+           commit_rule("the_reply_waits_until_every_intent")),
     Mutant("a vote does not wait for an fsync", PARTICIPANT + ".rs",
            "if is_prepared { (Done, Durability::Synced) }",
            "if is_prepared { (Done, Durability::Committed) }",
-           TRANSACTION_SEEDS),
+           commit_rule("a_commit_is_serial_while")),
     Mutant("a decision does not wait for an fsync", PARTICIPANT + ".rs",
            "active_at });\n        Durability::Synced",
            "active_at });\n        Durability::Committed",
-           TRANSACTION_SEEDS),
+           commit_rule("a_commit_is_serial_while")),
 ]
 
 CUT = SHARD + "features/backup/leader/cut.rs"

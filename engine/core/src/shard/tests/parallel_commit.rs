@@ -353,6 +353,17 @@ fn a_commit_is_serial_while_a_member_lacks_the_feature() {
     assert_eq!(outcome(cluster), BOTH_ONCE);
 }
 
+/// A power cut would restore the intent, which counts as aborted if there is no decision.
+#[test]
+fn a_decision_stays_until_the_applied_intents_are_durable() {
+    let cluster = &mut everysec();
+    cluster.disable_feature(PARALLEL_COMMIT);
+    assert_eq!(commit_serially(cluster, INCREMENTS), COMMITTED);
+    wait(cluster, UNTIL_REQUESTS_TIME_OUT, &[C]);
+    assert_eq!(stored(cluster, C), "decision");
+    assert_eq!(outcome(cluster), BOTH_ONCE);
+}
+
 #[test]
 fn a_commit_is_serial_if_the_decision_slot_declines_a_large_intent() {
     let cluster = &mut everysec();
