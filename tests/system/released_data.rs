@@ -72,7 +72,7 @@ fn the_directories_of_0_5_0_open_whole_and_stay_compatible() {
 fn the_backup_and_the_recording_of_0_5_0_are_restored_whole() {
     let fixture = unpack_fixture("release-0.5.0");
     for (name, flags) in [("backup", &[][..]), ("recording/", &["--until", "latest"])] {
-        // A backup omits this setting.
+        // A restore never changes this setting.
         let node = Node::start_single("released-backup", &["--clients-max=500"]);
         let mut restore = restore(&fixture.join(name), node.client);
         run_ok(restore.args(["--users", "--settings"]).args(flags));
