@@ -127,7 +127,11 @@ fn entries(mut records: &[u8]) -> String {
 }
 
 pub(super) fn request(body: &[u8]) -> (Topic, String) {
-    if let Some(ShardMessage::CommitStep(_, step)) = ShardMessage::decode(body) {
+    let message = ShardMessage::decode(body);
+    if let Some(ShardMessage::CancelRequest(_)) = message {
+        return (Topic::Forwarding, "CancelRequest".into());
+    }
+    if let Some(ShardMessage::CommitStep(_, step)) = message {
         let name = format!("{step:?}").to_lowercase();
         return (Topic::Transactions, name.chars().take_while(char::is_ascii_alphabetic).collect());
     }

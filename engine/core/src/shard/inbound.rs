@@ -136,6 +136,9 @@ impl InboundHandler<'_> {
                 let mut work =
                     SlotWorkRequest::from_request(&request, source, env.context.now.moment);
                 work.head.limit_to(validity);
+                if work.head.is_overdue_peer_write(env.context.now.moment) {
+                    env.peers.resend_clock(connection_id);
+                }
                 if is_follower_read {
                     work.head.kind = Kind::FollowerRead;
                 }

@@ -73,6 +73,12 @@ impl SlotRequestHeader {
         }
     }
 
+    /// Its sender may still wait for it, because the deadline is only an estimate.
+    #[inline]
+    pub(crate) fn is_overdue_peer_write(&self, now: Moment) -> bool {
+        self.deadline <= now && self.term != ANY_TERM
+    }
+
     #[inline]
     pub(crate) fn peer_write(&self, requester: Requester) -> Option<PeerWrite> {
         let Self { source, slot, term, .. } = *self;
@@ -135,7 +141,7 @@ impl<'a> SlotWorkRequest<'a> {
     /// as its commit, run under locks.
     pub(crate) fn uses_unlocked_keys(&self) -> bool {
         match self.head.kind {
-            Kind::Command | Kind::Transaction | Kind::Take => true,
+            Kind::Command | Kind::Transaction | Kind::Take | Kind::Backup => true,
             Kind::Internal => self.head.database != Database::SYSTEM,
             Kind::Step => matches!(Step::decode(self.body), Some(Step::Try(_) | Step::Submit(_))),
             _ => false,

@@ -13,7 +13,7 @@ use super::Peers;
 use super::link::{Direction, InboundLink, Link, Path};
 use crate::shard::transport::ConnectionId;
 
-/// The least time between two readings on a link. An idle link gets one for its route digests.
+/// The time between two readings on a busy link. An idle link gets one for its route digests.
 const SEND_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A reading of a peer's clock. As for leases, that clock may be 10 % slower than this node's.
@@ -33,11 +33,6 @@ impl PeerClock {
         let converted = self.reading.0.saturating_add(age + timeout / 10 * 9);
         (Moment(converted), age.div_ceil(9).try_into().unwrap_or(u32::MAX))
     }
-
-    /// Whether a newer reading was delayed for so long that this one says more.
-    fn is_ahead_of(self, newer: Self) -> bool {
-        self.reading + newer.received_at.since(self.received_at) * 9 / 10 > newer.reading
-    }
 }
 
 impl Peers {
@@ -50,14 +45,22 @@ impl Peers {
     /// Takes a reading, unless it is a relay's or its sender has not proved that it is a member.
     #[cold]
     pub(crate) fn on_clock(&mut self, connection_id: ConnectionId, reading: Moment, now: Moment) {
-        let newer = PeerClock { reading, received_at: now };
         if let Some(Link { direction: Direction::Out(link), .. }) = self.links.get(connection_id)
             && link.path != Path::ToRelay
             && (link.is_welcomed || link.is_authenticated || self.handshake.keys.is_none())
             && let Some(peer) = self.nodes.find_mut(link.node)
-            && !peer.clock.is_some_and(|it| it.is_ahead_of(newer))
         {
-            peer.clock = Some(newer);
+            peer.clock = Some(PeerClock { reading, received_at: now });
+        }
+    }
+
+    /// Sends the next reading at once. A write has arrived after its deadline, perhaps because its
+    /// sender's reading was old or delayed.
+    #[cold]
+    pub(crate) fn resend_clock(&mut self, connection_id: ConnectionId) {
+        if let Some(Link { direction: Direction::In(link), .. }) = self.links.get_mut(connection_id)
+        {
+            link.next_clock_at = Some(Moment(0));
         }
     }
 }
@@ -92,15 +95,5 @@ mod tests {
             assert!(converted.0 <= CLOCK.reading.0 + passed * 9 / 10, "{age}, {timeout}");
             assert!(converted.0 >= CLOCK.reading.0 + age + timeout * 4 / 5, "{age}, {timeout}");
         }
-    }
-
-    #[test]
-    fn a_delayed_reading_replaces_no_better_one() {
-        let reading = CLOCK.reading + Duration::from_secs(1);
-        let is_ignored = |millis| {
-            let received_at = CLOCK.received_at + Duration::from_millis(millis);
-            CLOCK.is_ahead_of(PeerClock { reading, received_at })
-        };
-        assert_eq!([1010, 9000].map(is_ignored), [false, true]);
     }
 }

@@ -83,15 +83,12 @@ impl<O: Observer> Replicas<O> {
     /// waits for it sends it again.
     #[inline]
     pub(crate) fn is_late(
-        &mut self,
-        context: &Context,
+        &self,
         slot_index: usize,
         work: &SlotWorkRequest<'_>,
         requester: Requester,
     ) -> bool {
         work.head.peer_write(requester).is_some_and(|it| self.may_be_canceled(slot_index, &it))
-            || self.read_permits.are_in_use()
-                && self.revoke_permits_outlasting(context, slot_index, work)
     }
 
     /// Whether no leader has canceled a submitted transaction so far.
@@ -110,21 +107,26 @@ impl<O: Observer> Replicas<O> {
             || self.canceled_writes.contains(write)
     }
 
-    /// Revokes the permits under which a follower could read the old value after the timeout of a
-    /// write, and returns whether there are any.
-    #[inline(never)]
-    fn revoke_permits_outlasting(
-        &mut self,
-        context: &Context,
-        slot_index: usize,
-        work: &SlotWorkRequest<'_>,
-    ) -> bool {
-        let may_outlast = work.head.deadline < context.now.moment + PERMIT_LIFETIME_MAX
+    /// Whether a write must wait, because a follower could read the old value after its timeout.
+    #[inline]
+    pub(crate) fn permits_may_outlast(&self, now: Moment, work: &SlotWorkRequest<'_>) -> bool {
+        self.read_permits.are_in_use()
+            && work.head.deadline < now + PERMIT_LIFETIME_MAX
             && self.group(work.head.slot).is_some_and(Group::has_issued_permits)
             && work.uses_unlocked_keys()
-            && work.writes();
+            && work.writes()
+    }
+
+    /// As [`Self::permits_may_outlast`], and revokes those permits.
+    #[inline]
+    pub(crate) fn revoke_permits_outlasting(
+        &mut self,
+        context: &Context,
+        work: &SlotWorkRequest<'_>,
+    ) -> bool {
+        let may_outlast = self.permits_may_outlast(context.now.moment, work);
         if may_outlast {
-            self.revoke_permits(context.now.moment, slot_index);
+            self.revoke_permits(context.now.moment, self.slot_index(work.head.slot));
         }
         may_outlast
     }

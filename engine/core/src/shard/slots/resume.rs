@@ -113,8 +113,8 @@ impl Slots {
         true
     }
 
-    /// Whether the oldest held request of a slot must keep waiting, for a lock, messaging, the disk
-    /// or a second voter. In the last case it also requests that voter.
+    /// Whether the oldest held request of a slot must keep waiting, for a lock, messaging, the disk,
+    /// the end of read permits or a second voter. It also requests the last two.
     fn must_oldest_wait(&mut self, env: &ShardEnv, slot_index: usize) -> bool {
         wake_waiters(self, env);
         let (local_slot, now) = (&self.local_slots[slot_index], env.context.now.moment);
@@ -122,6 +122,10 @@ impl Slots {
         else {
             return false;
         };
+        if self.permits_may_outlast(now, &work) {
+            self.revoke_permits(now, slot_index);
+            return true;
+        }
         let admission = local_slot.admission(&work);
         admission == Admission::Blocked
             || self.subscriber_lookups.is_unfinished(work.head.slot)
@@ -169,6 +173,7 @@ impl Slots {
                     admission => admission == Admission::Overtakes,
                 }
                 && !self.feed.must_wait_for_disk(&work)
+                && !self.permits_may_outlast(env.context.now.moment, &work)
                 && !local_slot.needs_second_voter_for(&work);
             overtakes.then_some(position)
         });

@@ -50,7 +50,12 @@ impl Slots {
             };
         }
         if work.head.deadline <= env.context.now.moment {
-            // Past its deadline, and the client already got UNKNOWN: do not execute.
+            // The client may already have got UNKNOWN: do not execute.
+            if work.head.is_overdue_peer_write(env.context.now.moment) {
+                Path::LateWrite.count();
+                let slot_index = self.slot_index(work.head.slot);
+                return self.redirect(env, slot_index, work, requester);
+            }
             return env.refuse(requester, ClusterError::NotServed(work.head.slot));
         }
         let slot_index = self.slot_index(work.head.slot);
@@ -65,7 +70,7 @@ impl Slots {
             Admission::Overtakes => true,
             Admission::Blocked => {
                 if work.head.kind == Kind::Take
-                    && !self.is_late(&env.context, slot_index, work, requester)
+                    && !self.is_late(slot_index, work, requester)
                     && self.backups_with_leader(env, work.head.slot).1.take_in_batch(work)
                 {
                     return env.reply(requester, StepAnswer::Running.encode());
@@ -82,8 +87,10 @@ impl Slots {
             && !self.replicas.feed.must_wait_for_disk(work);
 
         let serves = self.may_serve(&env.context, slot_index);
-        let awaits_voter = serves && needs_voter && self.request_second_voter(env, slot_index);
-        if serves && can_run_now && !awaits_voter {
+        let awaits_follower = serves
+            && (needs_voter && self.request_second_voter(env, slot_index)
+                || self.revoke_permits_outlasting(&env.context, work));
+        if serves && can_run_now && !awaits_follower {
             self.execute(env, slot_index, work, requester);
         } else if self.accepts_requests(env, slot_index) {
             self.held_requests.schedule_resume(work.head.slot);
@@ -97,7 +104,7 @@ impl Slots {
             }
             let local_slot = &self.local_slots[slot_index];
             let is_blocked = local_slot.admission(work) == Admission::Blocked;
-            if !serves || awaits_voter || is_blocked || local_slot.has_held_requests() {
+            if !serves || awaits_follower || is_blocked || local_slot.has_held_requests() {
                 return env.refuse(requester, ClusterError::Busy);
             }
             self.execute(env, slot_index, work, requester);
@@ -116,7 +123,7 @@ impl Slots {
         work: &SlotWorkRequest<'_>,
         requester: Requester,
     ) {
-        if self.is_late(&env.context, slot_index, work, requester) {
+        if self.is_late(slot_index, work, requester) {
             Path::LateWrite.count();
             return self.redirect_with_held_requests(env, slot_index, work, requester);
         }

@@ -52,6 +52,20 @@ fn a_write_that_arrives_late_but_in_time_is_executed() {
 }
 
 #[test]
+fn a_delayed_reading_of_the_clock_fails_no_write() {
+    let mut cluster = Cluster::new();
+    cluster.shard(C).clients.forwarder.set_leader_wait(Duration::from_millis(200));
+    cluster.pause(replies(A, C));
+    cluster.wait(Duration::from_secs(1));
+    call_at(&mut cluster, C, "GET k");
+    cluster.wait(Duration::from_millis(300));
+    cluster.resume(replies(A, C));
+    let client = cluster.client(C);
+    assert_eq!(call(&mut cluster, client, "INCR k"), "");
+    assert_eq!(cluster.finish(client), b":1\r\n");
+}
+
+#[test]
 fn a_write_that_arrives_on_a_broken_link_is_not_executed() {
     let mut cluster = Cluster::new();
     let client = send_delayed_write(&mut cluster);

@@ -18,9 +18,11 @@ impl PendingRequest {
     /// The term and the time within which the peer that gets this write may start it.
     #[inline]
     pub(super) fn limit_start(&mut self, routes: &Routes, env: &ShardEnv) -> Option<Validity> {
-        let (node, _) = self.sent_on_link().filter(|_| self.write && !self.is_cancellation())?;
-        let (deadline, drift_micros) =
-            env.peers.clock_of(node)?.convert(env.context.now.moment, self.head.deadline);
+        let now = env.context.now.moment;
+        // A request without any time left is refused whenever it arrives.
+        let may_start = self.write && !self.is_cancellation() && now < self.head.deadline;
+        let (node, _) = self.sent_on_link().filter(|_| may_start)?;
+        let (deadline, drift_micros) = env.peers.clock_of(node)?.convert(now, self.head.deadline);
         self.drift_micros = drift_micros;
         Some(Validity { term: routes.get(self.head.slot).term, deadline })
     }
