@@ -52,3 +52,16 @@ def test_a_forbidden_command_omits_only_its_comparison(source, target, follow) -
     follower.exits(0, WITH_WARNINGS)
     output = follower.log.read_text()
     assert "users were not compared" in output and "allkeys-lru" in output
+
+
+@pytest.mark.parametrize("rule", ["on", "-lolwut"])
+def test_no_advice_removes_the_password_of_the_target(rule, source, target, follow) -> None:
+    send(source, f"ACL SETUSER default {rule}")
+    send(target, "CONFIG SET requirepass secret")
+    words = command(source, target)
+    words[3] = f"--to=redis://:secret@127.0.0.1:{target.port}"
+    follower = follow(words)
+    follower.interrupt()
+    follower.exits(0, "the cut-over is safe")
+    output = follower.log.read_text()
+    assert ('"default"' in output) == ("except `nopass`" in output) == (rule != "on")

@@ -72,15 +72,25 @@ fn compare_users(
 ) -> Result<Vec<String>, ImportError> {
     let (source, target) = (rules_by_user(source)?, rules_by_user(target)?);
     let differences = source.iter().filter_map(|(name, rules)| {
+        // `nopass` would remove the target's `--requirepass`.
+        let is_open = name == "default" && rules.iter().any(|rule| rule == "nopass");
+        let counts = |rule: &&String| !(is_open && is_password_rule(rule));
+        let is_same = |it: &[String]| it.iter().filter(counts).eq(rules.iter().filter(counts));
         let problem = match target.get(name) {
             None => "is missing",
-            Some(other) if other != rules => "has other rules or passwords",
-            Some(_) => return None,
+            Some(other) if is_same(other) => return None,
+            Some(_) if is_open => "has other rules",
+            Some(_) => "has other rules or passwords",
         };
-        let advice = "pass its rules from the source's ACL LIST to ACL SETUSER";
+        let except = if is_open { ", except `nopass`, which would open the target" } else { "" };
+        let advice = format!("pass its rules from the source's ACL LIST to ACL SETUSER{except}");
         Some(format!("the user {name:?} {problem} at the target: {advice}"))
     });
     Ok(differences.collect())
+}
+
+fn is_password_rule(rule: &str) -> bool {
+    rule == "nopass" || rule.starts_with('#')
 }
 
 fn compare_settings(
