@@ -16,9 +16,7 @@ const PROGRAM: &str = "cerializer";
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
-    if let Err(error) = hide_secrets() {
-        return fail(PROGRAM, &error.to_string(), 1);
-    }
+    hide_secrets();
     let (command_line, log_format) = match LogFormat::parse_with::<CommandLine>() {
         Ok(parsed) => parsed,
         Err(help) if !help.use_stderr() => return print(PROGRAM, help.to_string()),
@@ -45,12 +43,12 @@ fn main() -> ExitCode {
 }
 
 /// Hides the value of each flag whose help calls it a token or a password.
-fn hide_secrets() -> Result<(), process_list::HideError> {
+fn hide_secrets() {
     let command = CommandLine::command();
     let is_secret = |name: &str| {
         let flag = command.get_arguments().find(|it| it.get_long() == Some(name));
         let values = flag.and_then(clap::Arg::get_value_names).unwrap_or_default();
         values.iter().any(|it| matches!(it.as_str(), "TOKEN" | "PASSWORD"))
     };
-    process_list::show(&process_list::redact(&process_list::arguments(), is_secret))
+    process_list::show(&process_list::redact(&process_list::arguments(), is_secret));
 }

@@ -49,9 +49,7 @@ use html::{ReportFile, Subject};
 /// 2 a usage error, 3 requests failed or the rate was missed, 4 `verify` found a violation.
 pub fn run() -> ExitCode {
     let words = process_list::arguments();
-    if let Err(error) = process_list::show(&process_list::redact(&words, |_| false)) {
-        return fail("loadgen", &error.to_string(), 1);
-    }
+    process_list::show(&process_list::redact(&words, |_| false));
     let cli = match Cli::try_parse_from(redis_benchmark::normalize_args(words)) {
         Ok(cli) => cli,
         Err(help) if !help.use_stderr() => {

@@ -4,18 +4,16 @@
 //! instead, and pass the arguments in their environment, which other users cannot read.
 
 use std::ffi::OsString;
+use std::os::unix::ffi::OsStringExt;
 use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
 use std::process::{self, Command};
-use std::{env, io, iter};
+use std::{env, fs, io, iter};
+
+use crate::exit::print_stderr;
 
 /// What is shown in place of a secret.
 pub const REDACTED: &str = "REDACTED";
-
-/// The program could not replace itself.
-#[derive(Debug, thiserror::Error)]
-#[error("cannot hide a password from the process list: {0}: keep it out of the command line")]
-pub struct HideError(io::Error);
 
 /// The command line as it was given, with the program's name and any hidden secrets.
 pub fn arguments() -> Vec<OsString> {
@@ -25,18 +23,27 @@ pub fn arguments() -> Vec<OsString> {
 
 /// Makes the process list show `words`, the first of which is the program's name. Unless it does
 /// already, the program starts over in this process, so call this first.
-///
-/// # Errors
-///
-/// The program's file cannot be executed.
-pub fn show(words: &[OsString]) -> Result<(), HideError> {
+/// If it cannot, it prints a warning and continues.
+pub fn show(words: &[OsString]) {
     if env::var_os(variable(0)).is_some() || words == arguments() {
-        return Ok(());
+        return;
     }
-    // A program in a chroot without /proc cannot find its file, and must still start.
-    let Ok(mut command) = this_program() else { return Ok(()) };
-    command.envs(env::args_os().enumerate().map(|(index, word)| (variable(index), word)));
-    Err(HideError(command.args(words.iter().skip(1)).exec()))
+    let error = match this_program() {
+        Ok(_) if is_run_by_loader() => io::Error::other("a loader or emulator runs this program"),
+        Ok(mut command) => {
+            command.envs(env::args_os().enumerate().map(|(index, word)| (variable(index), word)));
+            command.args(words.iter().skip(1)).exec()
+        }
+        Err(error) => error,
+    };
+    print_stderr(&format!("warning: cannot hide a password from the process list: {error}\n"));
+}
+
+/// Whether the kernel has started another program, such as `ld.so`, QEMU or Valgrind. The last two
+/// emulate `/proc/self/cmdline`, so this reads the thread's file.
+fn is_run_by_loader() -> bool {
+    let own = env::args_os().flat_map(|word| word.into_vec().into_iter().chain([0]));
+    fs::read("/proc/thread-self/cmdline").is_ok_and(|started| own.ne(started))
 }
 
 /// A command line without the logins in its URLs, a client's password, and the values of the long

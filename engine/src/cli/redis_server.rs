@@ -99,7 +99,7 @@ fn read_arguments(words: &[OsString]) -> Result<syntax::Arguments, Box<dyn Error
             shown.push(format!("--{}", option.name).into());
             shown.extend(option.values.iter().map(OsString::from));
         }
-        process_list::show(&shown)?;
+        process_list::show(&shown);
     }
     Ok(arguments)
 }

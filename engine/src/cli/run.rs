@@ -38,7 +38,7 @@ fn dispatch(out: &mut Stdout) -> Result<ExitCode, Failure> {
         return Ok(redis_server::run(arguments));
     }
     let shown = process_list::redact(&words, |flag| secrets::is_setting(flag.as_bytes()));
-    process_list::show(&shown).map_err(|error| Failure::Error(error.to_string(), 1))?;
+    process_list::show(&shown);
     let program = words.first().and_then(|path| Path::new(path).file_name());
     if program.is_some_and(|name| name == "redis-cli" || name == "valkey-cli") {
         return Ok(piccolo_cli::call::run_as_redis_cli(words.into_iter().skip(1)));

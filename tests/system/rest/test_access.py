@@ -31,6 +31,14 @@ def test_without_a_token_no_foreign_page_writes(node):
         assert posted(rest, Origin=APP) == posted(rest, Origin=rest.url) == {200}
 
 
+def test_a_program_with_a_token_starts_through_the_loader():
+    libraries = subprocess.check_output(["ldd", CERIALIZER], text=True).split()
+    loader = next(word for word in libraries if "/ld-" in word)
+    words = [loader, CERIALIZER, "--token=hunter1", "--help"]
+    done = subprocess.run(words, capture_output=True, text=True, check=True)
+    assert "cannot hide a password" in done.stderr
+
+
 def test_the_process_list_shows_no_token(node):
     with Gateway(node, "--read-token", "hunter1", token="hunter2") as rest:
         line = subprocess.check_output(["ps", "-ww", "-o", "args=", "-p", str(rest.process.pid)])
