@@ -125,10 +125,7 @@ impl CommandRules {
 
     /// Whether a rule denies the Redis command `equivalent`, and none grants `own` by name.
     pub(super) fn withholds(&self, own: &str, equivalent: &str) -> bool {
-        let is_denied = match find(equivalent.as_bytes()) {
-            Some(command) => self.denied.contains(command),
-            None => self.has_rule(b'-', equivalent),
-        };
+        let is_denied = find(equivalent.as_bytes()).is_some_and(|it| self.denied.contains(it));
         is_denied && !self.has_rule(b'+', own)
     }
 

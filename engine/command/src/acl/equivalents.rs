@@ -6,9 +6,10 @@ use piccolo_resp::Args;
 use crate::arguments::is_keyword;
 use crate::spec::{Command, Flags};
 
-/// Each of Piccolo's commands, and the Redis commands with its effect.
+/// Each of Piccolo's commands, and the Redis commands with its effect. SYNC and PSYNC do not count,
+/// because a server that disables replication still needs backups.
 pub(super) const EQUIVALENTS: [(&str, &[&str]); 8] = [
-    ("piccolo.backup", &["dump", "psync", "sync"]),
+    ("piccolo.backup", &["dump"]),
     ("piccolo.dump", &["dump"]),
     ("piccolo.json.del", &["json.del"]),
     ("piccolo.json.get", &["json.get"]),
