@@ -75,6 +75,10 @@ impl Error {
     ///
     /// It is false if a node has answered `UNKNOWN`. A read of the key then shows the write, or the
     /// write never happens. That needs release 0.6.0 on all nodes, without `--compatible-with`.
+    ///
+    /// A read is not enough if the value does not identify the write, a failure loses writes, or a
+    /// virtual machine is paused. Nor is it enough after a blocking pop, or a change of users,
+    /// settings or function libraries. See `docs/applications/retries.md`.
     pub fn may_execute_later(&self) -> bool {
         // The released variant cannot gain a field, but a node's reply keeps its error code.
         let Self::Unknown { detail } = self else { return false };

@@ -48,7 +48,8 @@ pub(super) struct Auctions {
 }
 
 impl World {
-    /// Uses new keys. The count is in the slot of a register, whose readers keep the permits coming.
+    /// Uses new keys. The count is in the slot of a register, whose readers keep the permits
+    /// coming.
     pub(super) fn start_auction(&mut self) {
         let load = &mut self.local_reads;
         let (number, tags) =

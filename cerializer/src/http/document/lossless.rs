@@ -11,7 +11,7 @@ pub(crate) fn is_lossless(text: &str) -> bool {
     // The hashed names of all open objects, and where those of each object start.
     let (mut names, mut starts) = (Vec::new(), Vec::new());
     let (mut rest, mut string) = (text, "");
-    while let Some(token) = first_token(rest) {
+    while let Some(token) = next_json_token(rest) {
         rest = &rest[token.len()..];
         match token.as_bytes()[0] {
             b'"' => string = token,
@@ -33,7 +33,7 @@ pub(crate) fn is_lossless(text: &str) -> bool {
 }
 
 /// A string with its quotes, a number, or else one byte.
-fn first_token(text: &str) -> Option<&str> {
+fn next_json_token(text: &str) -> Option<&str> {
     let bytes = text.as_bytes();
     match bytes.first()? {
         b'"' => {

@@ -53,7 +53,8 @@ impl Peers {
         })
     }
 
-    /// Puts back the inbox that `on_received` took from a link. Sends this node's clock if it is due.
+    /// Puts back the inbox that `on_received` took from a link. Sends this node's clock if it is
+    /// due.
     pub(crate) fn end_read(&mut self, connection_id: ConnectionId, inbox: Inbox, now: Moment) {
         let Some(link) = self.links.get_mut(connection_id) else { return };
         link.inbox = inbox;

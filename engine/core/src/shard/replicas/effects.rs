@@ -341,8 +341,9 @@ impl<O: Observer> Replicas<O> {
         }
     }
 
-    /// Answers a request whose change another leader may still commit. While a follower can read the
-    /// old value under its permit, the request times out instead, which takes longer than the permit.
+    /// Answers a request whose change another leader may still commit. While a follower can read
+    /// the old value under its permit, the request times out instead, which takes longer than the
+    /// permit.
     pub(crate) fn answer_unknown(&self, env: &mut ShardEnv, slot: Slot, requester: Requester) {
         if self.change_awaiting_holder(slot).is_none() || !requester.address.times_out() {
             env.answer(requester, Answer::Unknown);

@@ -113,8 +113,8 @@ impl Slots {
         true
     }
 
-    /// Whether the oldest held request of a slot must keep waiting, for a lock, messaging, the disk,
-    /// the end of read permits or a second voter. It also requests the last two.
+    /// Whether the oldest held request of a slot must keep waiting, for a lock, messaging, the
+    /// disk, the end of read permits or a second voter. It also requests the last two.
     fn must_oldest_wait(&mut self, env: &ShardEnv, slot_index: usize) -> bool {
         wake_waiters(self, env);
         let (local_slot, now) = (&self.local_slots[slot_index], env.context.now.moment);
