@@ -255,6 +255,11 @@ impl StepAnswer {
         Ok((answer, bytes))
     }
 
+    /// Whether `bytes` are this answer, with or without a reply after it.
+    pub(crate) fn is_prefix_of(self, bytes: &[u8]) -> bool {
+        bytes.starts_with(self.encode())
+    }
+
     /// Whether `result` is this answer, with nothing after it.
     pub(crate) fn is(self, result: &ReplyResult) -> bool {
         result.as_deref().is_ok_and(|it| it == self.encode())

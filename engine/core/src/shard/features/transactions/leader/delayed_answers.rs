@@ -45,8 +45,8 @@ impl Participant<'_> {
             replicas.reply_when_committed(slot_index, version, requester, &answer);
             return None;
         }
-        let has_written = answer.starts_with(StepAnswer::Wrote.encode());
-        let has_read = answer.starts_with(StepAnswer::Read.encode());
+        let has_written = StepAnswer::Wrote.is_prefix_of(&answer);
+        let has_read = StepAnswer::Read.is_prefix_of(&answer);
         let is_ahead = has_written || has_read && uncommitted.is_some();
         if !(is_ahead && awaits_permits(replicas, slot, id)) {
             return Some(answer);
