@@ -498,7 +498,12 @@ impl Clients {
         tick_standing_requests(slots, env, silent);
         send_overdue_transfers(slots, env);
         for node in silent {
-            self.forwarder.direct.lose_all_at(&mut self.connections.task_queue, *node);
+            self.forwarder.direct.cancel_all_at(
+                slots,
+                env,
+                &mut self.connections.task_queue,
+                *node,
+            );
         }
         for connection_id in overdue_readers(&self.connections, &env.context) {
             self.disconnect(env, connection_id);

@@ -42,6 +42,18 @@ fn a_reader_gets_all_streams_to_which_a_transaction_has_added() {
 }
 
 #[test]
+fn a_leader_keeps_no_waiter_of_a_node_that_has_found_it_silent() {
+    let mut cluster = cluster();
+    call_at(&mut cluster, C, "BLPOP k 0");
+    assert!(cluster.shard(A).probe().transient_state().contains(&"a waiter"));
+    let (leader, shard) = (cluster.shard(A).env.context.me, cluster.shard(C));
+    shard.clients.tick_messaging(&mut shard.slots, &mut shard.env, &[leader]);
+    // No time passes, so the client's node sends no new WAIT yet.
+    call_at(&mut cluster, C, "LLEN k");
+    assert!(!cluster.shard(A).probe().transient_state().contains(&"a waiter"));
+}
+
+#[test]
 fn a_waiter_is_served_before_the_next_command() {
     for (wait, lines, last_reply, element) in [
         ("BLPOP # 0", "RPUSH # x; LPOP #", "$-1", "x"),

@@ -144,12 +144,28 @@ impl DirectRequests {
         }
     }
 
-    /// Reports all requests to `node` as lost: the link has closed, or the node has become silent.
+    /// Reports all requests to `node` as lost. The node drops them when it sees the link close.
     pub(crate) fn lose_all_at(&mut self, tasks: &mut TaskQueue, node: NodeId) {
         for id in self.ids(|request| request.node == node) {
             self.lose(tasks, id);
         }
         self.peers.remove(&node);
+    }
+
+    /// As [`Self::lose_all_at`], for a node that has become silent. Its link may stay open, so its
+    /// standing requests must be canceled.
+    pub(crate) fn cancel_all_at(
+        &mut self,
+        slots: &mut Slots,
+        env: &mut ShardEnv,
+        tasks: &mut TaskQueue,
+        node: NodeId,
+    ) {
+        for id in self.standing_ids_at(node) {
+            self.open.get(id).inspect(|request| request.answer(tasks, id, None));
+            self.cancel(slots, env, id);
+        }
+        self.lose_all_at(tasks, node);
     }
 
     /// Pings the peers at which requests stand. Cancels and loses the requests at a peer that does
@@ -169,9 +185,7 @@ impl DirectRequests {
             let PingedPeer { last_ping_at, last_ping, .. } = self.peers[&node];
             let is_unanswered = self.open.get(last_ping).is_some();
             if is_unanswered && now.since(last_ping_at) >= PING_TIMEOUT {
-                lost.extend(
-                    self.ids(|it| it.node == node && !matches!(it.target, Target::Once(_))),
-                );
+                lost.extend(self.standing_ids_at(node));
             } else if !is_unanswered && now.since(last_ping_at) >= PING_INTERVAL {
                 let (to, body) =
                     (Target::Once(ShardAddress { node, shard: 0 }), Direct::Ping.encode());
@@ -200,6 +214,10 @@ impl DirectRequests {
     /// Removes a request, and tells its sender that no answer will come.
     fn lose(&mut self, tasks: &mut TaskQueue, id: u64) {
         self.remove(id).inspect(|request| request.answer(tasks, id, None));
+    }
+
+    fn standing_ids_at(&self, node: NodeId) -> Vec<u64> {
+        self.ids(|it| it.node == node && !matches!(it.target, Target::Once(_)))
     }
 
     /// The ids of the matching requests, oldest first.
