@@ -171,7 +171,10 @@ pub(super) async fn end_forwarded(
 fn set_pops_in(call: &BlockingCall, slot: Option<Slot>) {
     with_messaging(|messaging, _| {
         let earlier = std::mem::replace(&mut messaging.blocked.waiters[call.index].pops_in, slot);
-        debug_assert!(earlier.and(slot).is_none(), "a client has at most one pop in flight");
+        debug_assert!(
+            earlier.and(slot).is_none() || earlier == slot,
+            "a client pops in one slot at a time"
+        );
     });
 }
 
