@@ -85,7 +85,7 @@ impl Checker {
         RequestKind::Read(ReadLowerBounds {
             newest_executed: self.registers[key].newest_executed(),
             newest_seen_by_reader: newest_write_seen,
-            newest_strict_unknown: self.registers[key].newest_strict_unknown(),
+            last_strict_unknown: self.registers[key].last_strict_unknown(),
         })
     }
 

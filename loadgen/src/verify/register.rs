@@ -43,7 +43,7 @@ pub(crate) struct ReadLowerBounds {
     /// The key's newest write number that this reader had seen. A read of an older one is stale.
     pub(crate) newest_seen_by_reader: u64,
     /// The key's newest write that had got a strict `UNKNOWN`, or 0. The read cannot precede it.
-    pub(crate) newest_strict_unknown: u64,
+    pub(crate) last_strict_unknown: u64,
 }
 
 impl KeyRegisterModel {
@@ -87,8 +87,8 @@ impl KeyRegisterModel {
         self.strict_unknown_writes.push(self.last_attempted_write);
     }
 
-    /// The [`ReadLowerBounds::newest_strict_unknown`] of a read that is sent now.
-    pub(crate) fn newest_strict_unknown(&self) -> u64 {
+    /// The [`ReadLowerBounds::last_strict_unknown`] of a read that is sent now.
+    pub(crate) fn last_strict_unknown(&self) -> u64 {
         self.strict_unknown_writes.last().copied().unwrap_or(0)
     }
 
@@ -139,7 +139,7 @@ impl KeyRegisterModel {
         }
         // A write without a reply may have been late, and have overwritten the missing ones.
         if unknown.is_err() && number == self.newest_executed {
-            let ended = |write: &mut u64| *write <= bounds.newest_strict_unknown;
+            let ended = |write: &mut u64| *write <= bounds.last_strict_unknown;
             let missed = self.strict_unknown_writes.extract_if(.., ended).filter(|it| *it > number);
             self.refused_write_ranges.extend(missed.map(|write| (write, write)));
         }
@@ -174,7 +174,7 @@ mod tests {
     }
 
     fn bounds(newest_executed: u64, newest_seen_by_reader: u64) -> ReadLowerBounds {
-        ReadLowerBounds { newest_executed, newest_seen_by_reader, newest_strict_unknown: 0 }
+        ReadLowerBounds { newest_executed, newest_seen_by_reader, last_strict_unknown: 0 }
     }
 
     #[test]
@@ -321,7 +321,7 @@ mod tests {
                     let bounds = ReadLowerBounds {
                         newest_executed: register.newest_executed(),
                         newest_seen_by_reader,
-                        newest_strict_unknown: register.newest_strict_unknown(),
+                        last_strict_unknown: register.last_strict_unknown(),
                     };
                     verdicts.push(register.check_read(bounds, store));
                     newest_seen_by_reader = newest_seen_by_reader.max(store);

@@ -104,7 +104,7 @@ impl World {
             }
             // The connection's next transaction must not depend on this auction.
             (AuctionStep::ReadState, _) => {
-                self.send_pipeline_now(client, vec![unchecked("UNWATCH".to_owned())])
+                self.send_pipeline_now(client, vec![unchecked("UNWATCH".to_owned())]);
             }
             (AuctionStep::Transaction, Value::Integer(count)) => auction.count_while_open = *count,
             (AuctionStep::Transaction, Value::Array(Some(items))) => {
