@@ -8,6 +8,7 @@
 use std::time::Duration;
 
 use piccolo_ring::group::{Lane, Step};
+use piccolo_schema::features::RELEASE_0_6;
 use piccolo_schema::framing::frame_bytes;
 use piccolo_schema::key_slot::slot_of;
 use piccolo_schema::kv::{self, Answer, GetKind, Hello, Item, Op, PREFACE, PROTOCOL, Request};
@@ -36,10 +37,22 @@ fn assert_replies(cluster: &mut Cluster, client: Connection, expected: &[&str]) 
     assert_eq!(received.lines().collect::<Vec<_>>(), expected);
 }
 
+/// The writes from `C` to `A` name no term, like reads and like the writes of release 0.5.0.
+/// Otherwise `A` would redirect them after any election, whatever the mechanism under test does.
+fn cluster_with_writes_for_any_term() -> Cluster {
+    let pipes = [requests(C, A), requests(C, A).bulk()];
+    let mut cluster = Cluster::with_paused(&pipes);
+    cluster.shard(A).env.peers.handshake.hidden_features = Some(RELEASE_0_6);
+    for pipe in pipes {
+        cluster.resume(pipe);
+    }
+    cluster
+}
+
 /// A client of `C` has sent two `INCR`s to `A`. `A` has redirected the first while `B` led, and
 /// leads again. The redirect and the second `INCR` are in flight.
 fn first_of_two_redirected() -> (Cluster, Connection) {
-    let mut cluster = Cluster::new();
+    let mut cluster = cluster_with_writes_for_any_term();
     let client = cluster.client(C);
     cluster.pause(requests(C, A));
     cluster.pause(replies(A, C));
@@ -276,7 +289,7 @@ fn a_command_waits_for_an_earlier_one_that_was_parked_and_rerouted() {
 /// No route changes at `C`: a deposed leader knows no other leader, and then wins the election.
 #[test]
 fn a_command_waits_for_an_earlier_one_of_an_earlier_round() {
-    let mut cluster = Cluster::new();
+    let mut cluster = cluster_with_writes_for_any_term();
     let (other, client) = (cluster.client(C), cluster.client(C));
     let route = cluster.group(A).route();
     let (era, term) = (route.era, route.term.next());
