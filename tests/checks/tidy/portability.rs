@@ -11,10 +11,11 @@ const LINUX_NAMES: &str = "os::linux Advice::Linux mremap memfd_ timerfd eventfd
     tcp_cork abstract_name socket_peercred sendmmsg pipe_with";
 
 /// They read `/proc` directly, and work without it.
-const PROC_READERS: [&str; 3] = [
+const PROC_READERS: [&str; 4] = [
     "engine/src/admin/metrics/process.rs",
     "engine/src/config/resolve.rs",
     "engine/src/io/cgroup.rs",
+    "program/src/process_list.rs",
 ];
 
 #[test]
