@@ -289,7 +289,8 @@ fn an_expired_member_is_returned_to_its_sender() {
         wait_millis(&mut cluster, 2600);
         assert_eq!(cluster.shard(A).clients.submissions.count(slot_of(b"k")), 0);
         cluster.resume(requests(A, C));
-        settle(&mut cluster);
+        // The late `Stage` is redirected, and so are the steps behind it.
+        wait_millis(&mut cluster, 50);
         let mut replies = [first, second, client].map(|it| results(&mut cluster, it));
         assert!(replies[2].ends_with(" :1"), "{replies:?}");
         if lacking == 0 {
