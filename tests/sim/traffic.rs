@@ -216,13 +216,15 @@ impl World {
         }
     }
 
-    /// Reads through `host` until it leads all slots that it holds. This needs
+    /// Sends commands to `host` until it leads all slots that it holds. This needs
     /// [`Self::allow_gathering`], and no other load.
     pub fn gather_leaders(&mut self, host: usize) {
         let (client, limit) = (self.add_scripted_client(host), Duration::from_secs(30));
         self.run_until("all nodes know the home node", limit, |world| {
-            let read = (command(&[b"GET", b"absent"]), Expected::Any);
-            world.clients[client].script.extend(std::iter::repeat_n(read, 4));
+            // Local reads attract no leaders.
+            let name = if world.hosts[host].has_local_reads { b"DEL" } else { b"GET" };
+            let request = (command(&[name, b"absent"]), Expected::Any);
+            world.clients[client].script.extend(std::iter::repeat_n(request, 4));
             world.schedule_client(client, 0);
             world.running().into_iter().all(|it| world.instance(it).node.home_node().is_some())
         });
