@@ -380,8 +380,11 @@ fn kill_during_pops(
     for key in &keys[1..] {
         cluster.call(&format!("RPUSH {key} a b"));
     }
+    // All workers must join one round. A smaller one would empty the first queue without a hold.
+    let stall = Duration::from_millis(1);
+    cluster.world.stall_shards(host, stall);
     cluster.send(&workers, &format!("BLPOP {} 0", keys.join(" ")));
-    cluster.world.run(delay);
+    cluster.world.run(stall + delay);
     cluster.world.network.capture = Some(BTreeMap::new());
     cluster.world.kill(2);
     cluster.world.run(PAUSE);
