@@ -4,6 +4,7 @@
 
 use std::net::SocketAddr;
 
+use piccolo_schema::features::SUPPORTED;
 use piccolo_schema::ids::NodeId;
 use piccolo_schema::time::Moment;
 use rand::RngExt;
@@ -92,7 +93,11 @@ impl Gossip {
         let members = self.table.iter().filter(|m| !self.is_own_name(&m.name)).cloned().collect();
         // The newcomer must enter with its new generation, or the name's last holder outranks it.
         let raised = self.table.with_id(to.1).filter(|it| it.takeovers() > 0 || it.stores_votes());
-        let first = std::iter::once(self.me()).chain(raised).cloned().collect();
+        // The newcomer acts on this datagram alone, so it must show whether a member is older.
+        let lacked = |it: &&Member| (self.me().features & SUPPORTED & !it.features).count_ones();
+        let others = self.table.iter().filter(|it| it.id != to.1 && it.state != State::Left);
+        let oldest = others.max_by_key(lacked).filter(|it| lacked(it) > 0);
+        let first = std::iter::once(self.me()).chain(raised).chain(oldest).cloned().collect();
         self.send(to.0, to.1, body.clone(), first);
         self.send_members(to, body, members);
     }
