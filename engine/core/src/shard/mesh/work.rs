@@ -15,6 +15,9 @@ use crate::shard::protocol::direct::DIRECT_REQUEST_BIT;
 use crate::shard::protocol::step::Step;
 use crate::shard::transport::ConnectionId;
 
+/// Identifies a request in the whole cluster: its requester's node and shard, and its id there.
+pub(crate) type RequestKey = (NodeId, u16, u64);
+
 /// Default time that a client waits for an answer. Longer than a failover or slot migration takes.
 pub const DEADLINE: Duration = Duration::from_secs(5);
 

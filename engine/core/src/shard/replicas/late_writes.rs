@@ -5,7 +5,6 @@ use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
 use piccolo_ring::group::Group;
-use piccolo_schema::ids::NodeId;
 use piccolo_schema::shard_message::ShardMessage;
 use piccolo_schema::time::Moment;
 
@@ -14,7 +13,9 @@ use super::observer::Observer;
 use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
 use crate::shard::mesh::error::ClusterError;
-use crate::shard::mesh::work::{PeerWrite, REQUEST_LIFETIME_MAX, Requester, SlotWorkRequest};
+use crate::shard::mesh::work::{
+    PeerWrite, REQUEST_LIFETIME_MAX, RequestKey, Requester, SlotWorkRequest,
+};
 use crate::shard::protocol::answer::MALFORMED_REQUEST;
 use crate::simulation::Path;
 
@@ -24,9 +25,6 @@ const CANCELED_WRITES_MAX: usize = 1 << 18;
 /// How long the holder of a read permit can miss a change: two rounds of retransmissions until the
 /// permit is revoked, 0.2 s until its lease is not renewed, that lease, and a margin.
 const PERMIT_LIFETIME_MAX: Duration = Duration::from_secs(2);
-
-/// The node and the shard that have sent a write, and their id for it.
-type RequestKey = (NodeId, u16, u64);
 
 /// The writes that must not start, until they would have timed out.
 #[derive(Debug, Default)]

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use piccolo_command::pubsub::directory::ShardAddress;
 use piccolo_schema::time::Moment;
+use smallvec::SmallVec;
 
 use super::forwarding::direct::Target;
 use super::inbox::{DirectAnswer, Recipient};
@@ -114,7 +115,7 @@ pub(crate) async fn shards(
         wait::until_woken(wait::retry_time(task::now().moment)).await;
         for answer in take_direct_answers(|request| open.contains_key(&request)) {
             open.remove(&answer.request)
-                .inspect(|to| on_answer(*to, result_of(answer.reply.as_deref())));
+                .inspect(|to| on_answer(*to, result_of(answer.reply.map(SmallVec::into_vec))));
         }
         let is_over = |node| with_shard(|shard| shard.now() >= deadline || !shard.can_reach(node));
         for (request, to) in open.extract_if(.., |_, to| is_over(to.node)) {
@@ -141,13 +142,13 @@ pub(crate) async fn own_shard(pass_on: impl FnOnce(Requester)) -> ReplyResult {
     loop {
         wait::until_woken(Moment::NEVER).await;
         if let Some(answer) = take_direct_answers(|id| id == requester.address.request_id()).pop() {
-            return result_of(answer.reply.as_deref());
+            return result_of(answer.reply.map(SmallVec::into_vec));
         }
     }
 }
 
 /// A direct request without a reply is lost.
-fn result_of(reply: Option<&[u8]>) -> ReplyResult {
+fn result_of(reply: Option<Vec<u8>>) -> ReplyResult {
     let reply = reply.ok_or(ClusterError::OutcomeUnknown)?;
-    Cause::decode(reply).result(reply.to_vec())
+    Cause::decode(&reply).result(reply)
 }

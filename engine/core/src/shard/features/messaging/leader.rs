@@ -38,9 +38,7 @@ use crate::shard::transport::ConnectionId;
 use delayed_notices::{DelayedNotices, PrefixNotice, confirm_prefix, release_all_notices};
 
 pub(super) use crate::shard::features::blocking::leader::waiters::Waiters;
-
-/// Identifies a request in the whole cluster: its requester's node and shard, and its id there.
-pub(crate) type RequestKey = (NodeId, u16, u64);
+pub(crate) use crate::shard::mesh::work::RequestKey;
 
 /// A key by its slot, database and hash. Keys with the same hash cause a needless answer at most.
 pub(crate) type KeyId = (Slot, Database, u64);
