@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use piccolo_command::pubsub::directory::ShardAddress;
-use piccolo_schema::features::RELEASE_0_5;
 use piccolo_schema::ids::Slot;
 use piccolo_schema::shard_message::{BlockedClients, ShardMessage};
 
@@ -27,9 +26,8 @@ pub(super) async fn ask(id: AttemptId, slots: Vec<Slot>) -> BTreeMap<Slot, Block
             is_here.then(|| it.slots.idle_blocked_clients(it.env, slot, id))?
         });
         answers.insert(slot, local.unwrap_or(BlockedClients::Servable));
-        let node = with_shard(|it| leader_of(it.slots, &it.env.context, slot));
-        // An older member may have returned since the batch was submitted.
-        if local.is_none() && !with_shard(|it| it.env.peers.lacks(node, RELEASE_0_5)) {
+        if local.is_none() {
+            let node = with_shard(|it| leader_of(it.slots, &it.env.context, slot));
             let leader = Target::Once(ShardAddress { node, shard: slot.number() });
             let question = ShardMessage::CheckBlockedClients(slot, id.0);
             open.insert(call::send_direct(0, leader, &question.encode()), slot);
