@@ -6,7 +6,7 @@ use std::process::Command;
 use super::{assert_error, call_ok, connect_as};
 use crate::collections::models::call_line;
 use crate::harness::process::{folder, run_ok};
-use crate::harness::{Client, HANG_TIMEOUT, Node, ports, until};
+use crate::harness::{Client, Cluster, HANG_TIMEOUT, Node, ports, until};
 
 /// The flags of a node with the password `secret`, a directory, and an ACL file with `users`.
 fn flags(test: &str, users: &str) -> [String; 3] {
@@ -74,6 +74,20 @@ fn before_a_node_has_joined_only_its_own_password_gives_access_to_that_password(
         assert_error(&call_line(&mut former, line), "CLUSTERDOWN");
         assert_eq!(call_line(&mut operator, line).error(), None, "{line}");
     }
+}
+
+#[test]
+#[ignore = "needs an optimized build"]
+fn removing_the_password_of_the_cluster_brings_back_no_earlier_one() {
+    let cluster = Cluster::start("password-former", 2, &["--replicas=1"]);
+    let [mut first, mut second] = [0, 1].map(|at| cluster.nodes[at].connect());
+    call_ok(&mut second, "SET k 1");
+    call_ok(&mut first, "ACL SETUSER default >initial");
+    call_ok(&mut first, "CONFIG SET requirepass former");
+    call_ok(&mut second, "CONFIG SET requirepass latest");
+    assert_needs(&cluster.nodes[0], "latest");
+    assert_eq!(second.call_retrying(&["CONFIG", "SET", "requirepass", ""]).error(), None);
+    call_ok(&mut cluster.nodes[0].connect(), "SET k 2");
 }
 
 #[test]

@@ -206,7 +206,9 @@ impl Context {
             Setting::Policy(policy) => self.memory.policy = *policy,
             Setting::ClientsMax(count) => self.set_clients_max(*count),
             Setting::Password(password) => {
-                self.settings.password.clone_from(password);
+                let before = std::mem::replace(&mut self.settings.password, password.clone());
+                let own = self.users.own_password.take().unwrap_or(Setting::Password(before));
+                self.users.own_password = self.users.has_cluster_password().then_some(own);
                 self.update_node_password();
             }
             Setting::ProtectedMode(mode) => {

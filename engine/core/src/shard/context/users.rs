@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use piccolo_command::acl::{DEFAULT_USER, Passwords, RuleDefaults};
 
+use super::settings::Setting;
 use crate::register::Table;
 use crate::users::{SharedUsers, Users};
 
@@ -26,6 +27,8 @@ pub(crate) struct UserView {
     pub(crate) defaults: RuleDefaults,
     /// The first `defaults.node_passwords`, to which a restart returns.
     startup_passwords: Option<Passwords>,
+    /// The node's own `requirepass`, while a password for the whole cluster stands in its place.
+    pub(crate) own_password: Option<Setting>,
     /// The source of ACL GENPASS.
     pub(crate) secure_random: Option<fn() -> u128>,
 }
@@ -42,6 +45,7 @@ impl UserView {
             wait_max: None,
             defaults: RuleDefaults::default(),
             startup_passwords: None,
+            own_password: None,
             secure_random: None,
         }
     }
@@ -55,6 +59,11 @@ impl UserView {
     pub(crate) fn is_default_user_nopass(&self) -> bool {
         let user = self.table.user(DEFAULT_USER);
         user.is_some_and(|user| user.needs_no_password(&self.defaults.node_passwords))
+    }
+
+    /// Whether a rule has set the default user's passwords, so that only a rule can replace them.
+    pub(crate) fn has_cluster_password(&self) -> bool {
+        self.table.user(DEFAULT_USER).is_some_and(|user| !user.uses_node_passwords())
     }
 
     /// Whether CONFIG SET has given the node a password that a restart would lose.

@@ -191,7 +191,7 @@ impl ServerCommandCall<'_> {
     fn apply_to_all_shards(&mut self, request: &ShardRequest) -> bool {
         let settings = if let ShardRequest::ChangeSettings(all) = request { &all[..] } else { &[] };
         let Some(of_cluster) = settings.iter().find(|setting| match setting {
-            Setting::Password(_) => has_cluster_password(&self.env.context),
+            Setting::Password(_) => self.env.context.users.has_cluster_password(),
             _ => matches!(setting, Setting::EventClasses(_)),
         }) else {
             return self.broadcast(request, AnswerMergeFormat::Ok);
@@ -227,11 +227,6 @@ fn parse_directive(
 /// Such a node has no admin port by default, and discards its stored settings at each start.
 pub(super) fn is_redis_server(context: &Context) -> bool {
     context.settings.redis.as_ref().is_some_and(|it| it.is_redis_server)
-}
-
-/// Whether a rule has set the default user's passwords, so that only a rule can replace them.
-fn has_cluster_password(context: &Context) -> bool {
-    context.users.table.user(DEFAULT_USER).is_some_and(|user| !user.uses_node_passwords())
 }
 
 /// Whether the CONFIG SET with `args` changes the cluster's value of `name`, and not this node's.
@@ -318,7 +313,7 @@ fn settings(
 fn check_password(context: &Context, value: &[u8], is_alone: bool) -> Result<(), &'static str> {
     if context.settings.listeners.open && value.is_empty() {
         Err("this node is reachable from other machines, so it needs a password")
-    } else if !is_alone && has_cluster_password(context) {
+    } else if !is_alone && context.users.has_cluster_password() {
         Err("it changes the default user of the whole cluster, so set it alone")
     } else {
         Ok(())

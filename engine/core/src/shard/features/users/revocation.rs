@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use piccolo_command::acl::{DEFAULT_USER, Sha256};
+use piccolo_command::acl::{DEFAULT_USER, Passwords, Sha256, User};
 use piccolo_command::pubsub::TopicKind;
 
 use crate::shard::clients::Clients;
@@ -54,6 +54,10 @@ impl Clients {
             self.messaging.pushes_held_until = Some(env.context.now.moment + PUSH_HOLD_MAX);
         }
         (view.generation, view.is_confirmed, view.is_active) = (generation, is_confirmed, true);
+        if was_password_unused {
+            forget_former_cluster_password(&mut env.context);
+        }
+        let view = &env.context.users;
         let mut revoked: Vec<ConnectionId> = self.connections.iter().map(|it| it.id).collect();
         revoked.retain(|id| self.connections.session(*id).is_some_and(|it| !update(it, view)));
         env.context.update_skips_checks();
@@ -122,6 +126,21 @@ fn update(session: &mut Session, view: &UserView) -> bool {
     session.login.set_user(view, user);
     let mut topics = session.pushes.iter().flat_map(|it| it.topics.iter().zip(TopicKind::ALL));
     topics.all(|(names, kind)| names.iter().all(|name| user.allows_topic(kind, name)))
+}
+
+/// Keeps `nopass` from bringing back a password that the cluster has replaced since this node's
+/// CONFIG SET gave it.
+fn forget_former_cluster_password(context: &mut Context) {
+    let users = &mut context.users;
+    let is_nopass = |user: &Arc<User>| user.needs_no_password(&Passwords::Any);
+    if users.has_cluster_password()
+        && users.table.user(DEFAULT_USER).is_some_and(is_nopass)
+        && !users.is_default_user_nopass()
+        && let Some(own) = users.own_password.take()
+    {
+        context.change_setting(&own);
+        context.users.own_password = None;
+    }
 }
 
 /// Whether the node has a `requirepass` that the enabled default user does not require.
