@@ -213,6 +213,7 @@ impl Shard {
     pub fn set_database_count(&mut self, count: Option<std::num::NonZeroU8>) {
         let locator = &mut self.env.context.locator;
         *locator = locator.clone().with_database_count(count);
+        self.env.context.update_command_settings();
     }
 
     /// Makes the commands about settings and files answer for the Redis that this node replaces.

@@ -12,7 +12,8 @@ use piccolo_schema::lender::Lender;
 use piccolo_schema::locator::Locator;
 use piccolo_schema::time::UnixMillis;
 use piccolo_script::{Code, Host, Input, Machine, MemoryLimit, Registration, ResumableRun};
-use piccolo_store::keyspace::Keyspace;
+use piccolo_store::keyspace::SizeLimits;
+use piccolo_store::keyspace::settings::CommandSettings;
 use piccolo_store::{KeyHasher, Tables};
 
 use super::caller::Caller;
@@ -78,15 +79,21 @@ pub struct CrossSlotScripts {
     /// Seeds `math.random` and commands such as SRANDMEMBER.
     seed: u64,
     hasher: KeyHasher,
-    locator: Locator,
-    value_bytes_max: usize,
+    commands: CommandSettings,
 }
 
 impl CrossSlotScripts {
     /// Sets the cluster's locator. The default is the plain one.
     #[must_use]
     pub fn with_locator(self, locator: Locator) -> Self {
-        Self { locator, ..self }
+        Self { commands: CommandSettings { locator, ..self.commands }, ..self }
+    }
+
+    /// Replaces the locator, the size limits and all other settings that commands read.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_settings(self, commands: CommandSettings) -> Self {
+        Self { commands, ..self }
     }
 
     /// Runs the top level of a library, and returns what it registers.
@@ -120,6 +127,8 @@ impl ScriptingState {
         value_bytes_max: usize,
     ) -> CrossSlotScripts {
         self.next_random_seed = self.next_random_seed.wrapping_add(1);
+        let commands = CommandSettings::default();
+        commands.size_limits.set(SizeLimits::new(value_bytes_max, 0));
         CrossSlotScripts {
             libraries: self.libraries.clone(),
             origin: ScriptOrigin::OwnClient,
@@ -135,8 +144,7 @@ impl ScriptingState {
             durability: self.durability,
             seed: hasher.hash(&self.next_random_seed.to_le_bytes()),
             hasher,
-            locator: Locator::default(),
-            value_bytes_max,
+            commands,
         }
     }
 }
@@ -261,9 +269,8 @@ impl CrossSlotScript {
         let Self { settings, run, limits, tables, timer, time, published, buffers, .. } = self;
         // Scripts that run in one turn must not get the same TIME.
         let now = time.clock.map_or(now, |clock| UnixMillis(clock().as_millis() as u64));
-        let keyspace = &mut Keyspace::new(tables, settings.hasher, now, Version::ZERO, None)
-            .with_locator(&settings.locator)
-            .with_value_bytes_max(settings.value_bytes_max);
+        let keyspace =
+            &mut settings.commands.open(tables, settings.hasher, now, Version::ZERO, None);
         let function_call = self.function_call.as_ref().map(OwnedArgs::args);
         let mut script_run = ScriptRun {
             keyspace,

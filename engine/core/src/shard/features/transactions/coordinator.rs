@@ -50,6 +50,7 @@ use piccolo_schema::lender::Lender;
 use piccolo_schema::locator::Locator;
 use piccolo_store::KeyHasher;
 use piccolo_store::keyspace::EventClasses;
+use piccolo_store::keyspace::settings::CommandSettings;
 
 use super::dispatch::{coordinator, coordinator_as};
 use super::exec::{QueueIndexAndReply, unit_request};
@@ -101,7 +102,7 @@ pub(crate) struct Coordinator {
     pub(crate) locator: Locator,
     /// The limit for the reply to one command.
     pub(crate) reply_bytes_max: usize,
-    pub(crate) value_bytes_max: usize,
+    pub(crate) command_settings: CommandSettings,
     /// The keyspace events that are on.
     pub(crate) event_classes: EventClasses,
     pub(crate) resp3: bool,
@@ -519,9 +520,7 @@ impl Coordinator {
             Call { coordinator: self, attempt, command, args: args.args(), database, format };
         match command.place {
             Place::Script(_) => call.run_script(executed).await,
-            _ if !program.is_exec && queued.slot.is_none() && call.is_gathered_first() => {
-                call.combine_in_pages().await
-            }
+            _ if !program.is_exec => call.run_as(call.plan(true)).await,
             _ => call.run().await,
         }
     }

@@ -9,13 +9,11 @@ use piccolo_command::run::{Execution, any_command};
 use piccolo_command::script::ScriptingState;
 use piccolo_resp::Span;
 use piccolo_schema::database::Database;
-use piccolo_schema::features::SUPPORTED;
 use piccolo_schema::ids::{Slot, Version};
 use piccolo_schema::limits::BODY_BYTES_MAX;
-use piccolo_schema::locator::Locator;
 use piccolo_schema::time::{Moment, UnixMillis};
-use piccolo_store::bloom_defaults::BloomDefaults;
 use piccolo_store::hot_keys::HotKeys;
+use piccolo_store::keyspace::settings::CommandSettings;
 use piccolo_store::keyspace::{Changes, Keyspace, Lookups, TentativeChange, UndoLog};
 use piccolo_store::{KeyHasher, Tables};
 use piccolo_text::log_limiter::LogLimiter;
@@ -278,8 +276,7 @@ impl Participant<'_> {
         let script_bytes_max = self.script_bytes_max(run);
         let LocalSlot { table, group, transition_state, .. } =
             &mut self.replicas.local_slots[self.slot_index];
-        let Context { hasher, locator, memory, counters, now, members, settings, .. } =
-            &mut self.env.context;
+        let Context { hasher, command_settings, counters, now, .. } = &mut self.env.context;
         let holder = Locks::of_mut(transition_state).and_then(|locks| locks.holder(run.id));
         let mut no_writes = PendingWrites::default();
         let (writes, wall, lookups) = match holder {
@@ -290,14 +287,11 @@ impl Participant<'_> {
         let hot_keys = &counters.key_sampler.hot_keys;
         let view = KeyspaceSettings {
             hasher: *hasher,
-            locator,
+            commands: command_settings,
             wall: run.time.unwrap_or(wall),
             version,
             database,
-            memory,
-            bloom_defaults: &settings.bloom_defaults,
             hot_keys,
-            lacking_features: members.lacking(SUPPORTED),
         };
         let spans = &mut self.replicas.scratch.argument_spans;
         let mut execution = execution(slot, body, spans, self.scripts);
@@ -416,14 +410,11 @@ fn check_shard_limit(
 /// What a step's commands need to open a keyspace on some tables.
 struct KeyspaceSettings<'a> {
     hasher: KeyHasher,
-    locator: &'a Locator,
+    commands: &'a CommandSettings,
     wall: UnixMillis,
     version: Version,
     database: Database,
-    memory: &'a MemoryLimit,
-    bloom_defaults: &'a BloomDefaults,
     hot_keys: &'a HotKeys,
-    lacking_features: u64,
 }
 
 impl KeyspaceSettings<'_> {
@@ -435,14 +426,10 @@ impl KeyspaceSettings<'_> {
         lookups: &'k mut Lookups,
     ) -> Keyspace<'k> {
         tables.select(self.database);
-        Keyspace::new(tables, self.hasher, self.wall, self.version, Some(changes))
-            .with_locator(self.locator)
-            .with_size_limits(self.memory.size_limits.get())
-            .with_bloom_defaults(self.bloom_defaults)
-            .with_policy(self.memory.policy)
+        self.commands
+            .open(tables, self.hasher, self.wall, self.version, Some(changes))
             .with_lookups(Some(lookups))
             .with_hot_keys(self.hot_keys)
-            .with_lacking_features(self.lacking_features)
     }
 }
 
