@@ -110,6 +110,20 @@ struct ShardMessage {
     permitGrant @18 :PermitGrant;     # unanswered (feature bit 56)
     keysUsed @19 :KeysUsed;  # from a follower; it has no answer (feature bit 56)
     cancelRequest @20 :UInt64; # the id of a write whose link has broken (feature bit 57)
+    watchedKeys @21 :WatchedKeys; # unanswered (feature bit 57)
+  }
+}
+
+# A slot's WATCH records, from a leader that resigns to its successor.
+struct WatchedKeys {
+  era @0 :UInt64;
+  last @1 :UInt64;         # the packed version of the last change in the sender's term
+  records @2 :List(Record);
+
+  struct Record {
+    database @0 :UInt8;
+    hash @1 :UInt64;       # of the key
+    token @2 :UInt64;
   }
 }
 

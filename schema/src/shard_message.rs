@@ -5,6 +5,7 @@ mod commit_step;
 mod permits;
 mod slot_query;
 mod transfer;
+mod watched_keys;
 
 use capnp::message::{Builder, HeapAllocator, Reader, ReaderOptions};
 use capnp::serialize::{self, BufferSegments};
@@ -19,6 +20,8 @@ pub use permits::{Permit, PermitGrant, PermitRequest};
 pub use slot_query::{Question, SlotAnswers, SlotQuery};
 use slot_query::{read_slots, write_slots};
 pub use transfer::{Selection, Transfer, ValuePart, ValueRead};
+#[doc(hidden)]
+pub use watched_keys::WatchedKeys;
 
 /// Enough for most messages. The default would clear 8 KiB for each.
 const FIRST_SEGMENT_WORDS: u32 = 32;
@@ -76,6 +79,9 @@ pub enum ShardMessage {
     /// The sender's write with this id must not start any more. The answer is the error `UNKNOWN`.
     #[doc(hidden)]
     CancelRequest(u64),
+    /// The WATCH records of the request's slot, for its next leader. It has no answer.
+    #[doc(hidden)]
+    WatchedKeys(WatchedKeys),
 }
 
 impl ShardMessage {
@@ -101,7 +107,7 @@ impl ShardMessage {
             | Self::RenewLocks(_)
             | Self::LocksRenewed => RELEASE_0_5,
             Self::CommitStep(..) => PARALLEL_COMMIT,
-            Self::CancelRequest(_) => RELEASE_0_6,
+            Self::CancelRequest(_) | Self::WatchedKeys(_) => RELEASE_0_6,
         }
     }
 
@@ -125,6 +131,7 @@ impl ShardMessage {
             | Self::PermitGrant(_)
             | Self::RenewLocks(_)
             | Self::CancelRequest(_)
+            | Self::WatchedKeys(_)
             | Self::LocksRenewed => false,
             Self::Transfer(transfer) => matches!(transfer, Transfer::Write { .. }),
             Self::CommitStep(_, step) => matches!(step, CommitStep::Stage { .. }),
@@ -155,6 +162,7 @@ impl ShardMessage {
             Self::RenewRequest(id) => root.set_renew_request(*id),
             Self::RequestRenewed(is_renewed) => root.set_request_renewed(*is_renewed),
             Self::CancelRequest(id) => root.set_cancel_request(*id),
+            Self::WatchedKeys(keys) => keys.write(root.init_watched_keys()),
             Self::KillScripts { functions } => root.set_kill_scripts(*functions),
             Self::ScriptsKilled(has_killed) => root.set_scripts_killed(*has_killed),
             Self::QuerySlots(query) => query.write(root.init_query_slots()),
@@ -194,6 +202,7 @@ impl ShardMessage {
             wire::RenewRequest(id) => Self::RenewRequest(id),
             wire::RequestRenewed(is_renewed) => Self::RequestRenewed(is_renewed),
             wire::CancelRequest(id) => Self::CancelRequest(id),
+            wire::WatchedKeys(it) => Self::WatchedKeys(WatchedKeys::read(it.ok()?)?),
             wire::KillScripts(functions) => Self::KillScripts { functions },
             wire::ScriptsKilled(has_killed) => Self::ScriptsKilled(has_killed),
             wire::QuerySlots(it) => Self::QuerySlots(SlotQuery::read(it.ok()?)?),
@@ -229,7 +238,7 @@ fn open(bytes: &[u8]) -> Option<Reader<BufferSegments<&[u8]>>> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::ids::{Term, Version};
+    use crate::ids::{Era, Term, Version};
     use crate::time::Moment;
 
     #[test]
@@ -271,6 +280,11 @@ mod tests {
             ShardMessage::RenewRequest(u64::MAX),
             ShardMessage::RequestRenewed(true),
             ShardMessage::CancelRequest(u64::MAX),
+            ShardMessage::WatchedKeys(WatchedKeys {
+                era: Era(2),
+                last: permit.version,
+                records: vec![((Database::FIRST, 6), u64::MAX)],
+            }),
             ShardMessage::KillScripts { functions: true },
             ShardMessage::ScriptsKilled(true),
             ShardMessage::CheckBlockedClients(Slot::new(7).unwrap(), [9; 26]),
