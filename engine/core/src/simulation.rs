@@ -14,6 +14,7 @@ pub const IS_ENABLED: bool = Slot::COUNT < 16384;
 thread_local! {
     static COUNTS: RefCell<BTreeMap<Path, u64>> = const { RefCell::new(BTreeMap::new()) };
     static HAS_LOW_THRESHOLDS: Cell<bool> = const { Cell::new(false) };
+    static HAS_NO_OFFERS: Cell<bool> = const { Cell::new(false) };
 }
 
 macro_rules! paths {
@@ -103,5 +104,28 @@ impl LowThresholds {
 impl Drop for LowThresholds {
     fn drop(&mut self) {
         HAS_LOW_THRESHOLDS.set(false);
+    }
+}
+
+/// Sends long replies without an offer until it is dropped. With `few-slots`, nearly every reply is
+/// long, so requests would take twice the round trips that they take between real nodes.
+#[derive(Debug)]
+pub struct NoOffers(());
+
+impl NoOffers {
+    pub fn enable() -> Self {
+        HAS_NO_OFFERS.set(true);
+        Self(())
+    }
+
+    #[inline]
+    pub(crate) fn is_enabled() -> bool {
+        IS_ENABLED && HAS_NO_OFFERS.get()
+    }
+}
+
+impl Drop for NoOffers {
+    fn drop(&mut self) {
+        HAS_NO_OFFERS.set(false);
     }
 }
