@@ -47,6 +47,7 @@ pub(crate) mod substitutes;
 pub(crate) mod successor;
 pub(crate) mod system_keys;
 pub(crate) mod wal;
+mod watch_records;
 
 use std::collections::BTreeMap;
 
