@@ -125,6 +125,9 @@ impl Simulation {
         let mut rng = Xoshiro256PlusPlus::seed_from_u64(!seed);
         let nodes = rng.random_range(3..=5);
         let replicas = [if has_local_reads { 3 } else { 1 }, 2, 3, 3, 3, 3][rng.random_range(0..6)];
+        let has_home = settings.has_home && replicas > 1;
+        // Leaders gather only where every node holds every slot.
+        let (nodes, replicas) = if has_home { (3, 3) } else { (nodes, replicas) };
         // One more host for a node that joins later.
         let shards: Vec<u16> = (0..=nodes).map(|_| rng.random_range(1..=3)).collect();
         let mut world = World::with_replicas(seed, &shards, replicas);
@@ -140,7 +143,6 @@ impl Simulation {
         if let Some(sync) = sync.or(never) {
             (0..=nodes).for_each(|host| world.give_drive(host, Persistence::Keys, sync));
         }
-        let has_home = settings.has_home && replicas > 1;
         if has_home {
             world.allow_gathering();
         }
