@@ -13,6 +13,7 @@ pub const IS_ENABLED: bool = Slot::COUNT < 16384;
 
 thread_local! {
     static COUNTS: RefCell<BTreeMap<Path, u64>> = const { RefCell::new(BTreeMap::new()) };
+    static HAS_WRONG_GUESSES: Cell<bool> = const { Cell::new(false) };
     static HAS_LOW_THRESHOLDS: Cell<bool> = const { Cell::new(false) };
     static HAS_NO_OFFERS: Cell<bool> = const { Cell::new(false) };
 }
@@ -45,7 +46,8 @@ paths! {
         ExecOfLibraries, ExecAtOnce, ExecWithCoordinator, ExecPerSlot, PipelineMemberAlone,
         PipelineBatch, PipelineSequence, HotSlotBatch, ScriptBatch,
         AttemptInOneSlot, AttemptAtLeader, AttemptOnCopies, AttemptInSlots, ForwardedAttempt,
-        ForwardedToBatch, CanceledSubmission,
+        ForwardedToBatch, CanceledSubmission, PipelineAtLeader, BatchWithoutPasses,
+        GuessedReply, UndoneCalls, ReleasedSlot, InterruptedRun, LastRound, StepsAfterCalls,
         SerialCommit, ParallelCommit, CanceledCommit, LockRenewal, AbandonedLocks, RestoredLocks,
         ResolvedIntent, ResolvedStagedIntent, ResolvedDecision,
         DeferredCalls, SkippedEmptyKeys, BlockingMove, JsonMultiSet, ModuleTypeTransfer,
@@ -127,5 +129,28 @@ impl NoOffers {
 impl Drop for NoOffers {
     fn drop(&mut self) {
         HAS_NO_OFFERS.set(false);
+    }
+}
+
+/// Replaces this thread's guesses of replies with wrong ones until it is dropped.
+#[derive(Debug)]
+pub struct WrongGuesses(());
+
+impl WrongGuesses {
+    pub fn enable() -> Self {
+        HAS_WRONG_GUESSES.set(true);
+        Self(())
+    }
+
+    /// The wrong guess with this number, if they are enabled.
+    pub(crate) fn get(number: usize) -> Option<&'static [u8]> {
+        const REPLIES: [&[u8]; 3] = [b":-77\r\n", b"$5\r\nwrong\r\n", b"-ERR wrong\r\n"];
+        (IS_ENABLED && HAS_WRONG_GUESSES.get()).then(|| REPLIES[number % REPLIES.len()])
+    }
+}
+
+impl Drop for WrongGuesses {
+    fn drop(&mut self) {
+        HAS_WRONG_GUESSES.set(false);
     }
 }

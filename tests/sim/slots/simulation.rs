@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use piccolo_core::node::Persistence;
-use piccolo_core::simulation::LowThresholds;
+use piccolo_core::simulation::{LowThresholds, WrongGuesses};
 use piccolo_schema::ids::Slot;
 use piccolo_wal::SyncPolicy;
 use rand::rngs::Xoshiro256PlusPlus;
@@ -86,6 +86,7 @@ struct Simulation {
     has_local_reads: bool,
     world: World,
     _thresholds: Option<LowThresholds>,
+    _guesses: Option<WrongGuesses>,
     /// Draws the clock jumps, so that they take no numbers from the other faults.
     clock_rng: Xoshiro256PlusPlus,
     replicas: usize,
@@ -172,6 +173,7 @@ impl Simulation {
             has_local_reads,
             world,
             _thresholds: settings.has_low_thresholds.then(LowThresholds::enable),
+            _guesses: settings.has_wrong_guesses.then(WrongGuesses::enable),
             clock_rng: rng,
             replicas,
             sync,

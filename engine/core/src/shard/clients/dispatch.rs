@@ -12,7 +12,7 @@ use piccolo_command::spec::Flags;
 use piccolo_command::{Command, Merge, Pipelining, Place, Sweep};
 use piccolo_resp::Args;
 use piccolo_schema::database::Database;
-use piccolo_schema::features::{EMPTY_SLOTS, SUPPORTED};
+use piccolo_schema::features::SUPPORTED;
 use piccolo_schema::ids::Slot;
 use piccolo_schema::locator::Locator;
 
@@ -424,8 +424,7 @@ impl Clients {
             TaskPlan::Sweep(sweep) => sweep_settings(context).kind(sweep, args).map(|kind| {
                 let swept = swept_slots(slots, context, listener_kind, &kind);
                 let sweep = sweep::Sweep::new(kind, &context.locator, database, swept)
-                    .counted_in(&context.running_flushes)
-                    .skipping_empty_slots(context.members.supports(EMPTY_SLOTS));
+                    .counted_in(&context.running_flushes);
                 begin_task(connections, context, connection_id, || sweep.into_task())
             }),
             TaskPlan::Split(merge) => {

@@ -17,6 +17,7 @@ use piccolo_command::combine::gathering;
 use piccolo_command::combine::packed::TransferSize;
 use piccolo_command::cross_slot::{self, Copies, MultiSet};
 use piccolo_command::databases::CROSS_SLOT_ERROR;
+use piccolo_command::script::repetition::Certainty;
 use piccolo_command::script::{CrossSlotScript, ScriptCall, ScriptProgress};
 use piccolo_command::spec::Flags;
 use piccolo_command::{Command, MEMBER_TOO_OLD_ERROR, Merge, Place};
@@ -27,6 +28,8 @@ use piccolo_schema::ids::Slot;
 use piccolo_schema::lender::Lender;
 use piccolo_store::collection::{Kind, OwnedCollection};
 
+use super::attempt::guesses::ScriptKeys;
+use super::attempt::pass::{Mode, Pass};
 use super::attempt::{Attempt, AttemptError};
 use super::executed::Executed;
 use super::values::{Lookup, MESSAGE_BYTES, NEW_KEY, Pages, Value, Values};
@@ -57,6 +60,10 @@ const SCRIPT_DURATION_ERROR: &str = "LIMIT Script aborted: with keys in several 
 /// SCRIPT KILL spares younger scripts, of which any number may be suspended.
 const KILLABLE_AFTER: Duration = Duration::from_secs(1);
 
+/// The most CPU time of a run that may be repeated, and what each call adds to that.
+const REPEATED_TIME_MAX: Duration = Duration::from_millis(100);
+const REPEATED_TIME_PER_CALL: Duration = Duration::from_micros(50);
+
 /// After this many calls, it is worth finding out which replies a script ignores.
 const CALLS_BEFORE_DEFERRING: Threshold = Threshold { normal: 16, low: 1 };
 
@@ -86,7 +93,10 @@ impl Call<'_> {
                 Ok(script) => script,
                 Err(text) => return Ok(error_reply(&text)),
             };
+        let keys = ScriptKeys::new(coordinator.hasher, coordinator.scripts.user_name(), args);
+        self.attempt.pass.set_script(Some(keys), args.len());
         let outcome = self.continue_script(&mut script, executed).await;
+        self.attempt.pass.set_script(None, 0);
         script.recycle();
         self.attempt.ignores_memory = false;
         outcome
@@ -104,7 +114,7 @@ impl Call<'_> {
         let (mut deferred, mut call_count, mut sweep_count) = (DeferredCalls::default(), 0, 0);
         loop {
             let ScriptCall { command, args, database, resp3, ignores_memory } =
-                match script.resume(reply.as_deref(), task::now().wall) {
+                match resume(&mut self.attempt.pass, script, reply.as_deref(), call_count)? {
                     ScriptProgress::Called(call) => call,
                     ScriptProgress::Aborted(error) => return Err(Failure::of_command(error).into()),
                     ScriptProgress::Finished(reply, published) => {
@@ -119,6 +129,7 @@ impl Call<'_> {
                 _ => {}
             }
             if command.messaging().is_some() {
+                self.attempt.switch_to_steps().await?;
                 self.attempt.begin_round().await?;
                 if !count_subscribers(script.subscribers_to_look_up()).await {
                     let cause = Cause::Refused(Reason::Unreachable);
@@ -135,6 +146,7 @@ impl Call<'_> {
             let attempt = &mut *self.attempt;
             call_count += 1;
             if call_count > CALLS_BEFORE_DEFERRING.get()
+                && attempt.pass.mode() != Mode::Guesses
                 && ignores_memory
                 && deferred::cannot_fail(command, &args)
                 && script.ignores_replies_of(command, &self.args)
@@ -150,12 +162,26 @@ impl Call<'_> {
             let mut call = Call { coordinator, attempt, command, args, database, format };
             reply = Some(if let Place::Sweep(sweep) = command.place {
                 sweep_count += 1;
-                call.sweep(sweep, sweep_count).await?
+                call.sweep_once(sweep, sweep_count).await?
             } else {
                 call.run().await?
             });
         }
         Err(Cause::Command.with(SCRIPT_DURATION_ERROR).into())
+    }
+
+    /// Runs a command on all slots, unless the member's last run has done so at the same point.
+    async fn sweep_once(&mut self, sweep: piccolo_command::Sweep, number: usize) -> Outcome {
+        let mut command = encode_command(&self.args.iter().collect::<Vec<_>>());
+        command.extend([self.database.number(), self.format.resp3.into()]);
+        let reply = if let Some(reply) = self.attempt.pass.recall_listing(&command) {
+            reply
+        } else {
+            self.attempt.make_exact().await?;
+            self.sweep(sweep, number).await?
+        };
+        self.attempt.pass.add_listing(command, &reply);
+        Ok(reply)
     }
 
     /// Runs any other command.
@@ -182,7 +208,7 @@ impl Call<'_> {
                 let request = self.request(slot, encode_command(&words));
                 Ok(self.run_all(vec![request]).await?.swap_remove(0))
             }
-            CallPlan::Task(TaskPlan::Sweep(sweep)) => self.sweep(sweep, 0).await,
+            CallPlan::Task(TaskPlan::Sweep(sweep)) => self.sweep_once(sweep, 0).await,
             CallPlan::Task(TaskPlan::Split(merge)) => self.run_split(command, merge).await,
             CallPlan::Task(TaskPlan::Gather) => self.gather().await,
             CallPlan::Task(TaskPlan::KeyByKey) => {
@@ -582,6 +608,27 @@ impl Call<'_> {
     fn request(&self, slot: Slot, body: Vec<u8>) -> SlotRequest<'static> {
         SlotRequest::command(slot, self.database, false, body.into())
     }
+}
+
+/// Continues a script after `call_count` calls. One that is too slow to repeat, or does what cannot
+/// be repeated, gets no more guesses.
+fn resume(
+    pass: &mut Pass,
+    script: &mut CrossSlotScript,
+    reply: Option<&[u8]>,
+    call_count: usize,
+) -> Result<ScriptProgress, AttemptError> {
+    let (certainty, member) = (pass.certainty(), pass.member());
+    let progress = script.resume_as(certainty, &mut member.repetition, reply, task::now().wall);
+    let time_max = REPEATED_TIME_MAX + REPEATED_TIME_PER_CALL * call_count as u32;
+    let is_slow = member.repetition.duration > time_max
+        && matches!(progress, Some(ScriptProgress::Called(_)));
+    if certainty == Certainty::Exact && (is_slow || progress.is_none()) {
+        member.mode = Mode::Waits;
+    }
+    progress
+        .filter(|_| !is_slow || certainty != Certainty::Guessed)
+        .ok_or(AttemptError::Interrupted)
 }
 
 fn count_reply(count: usize) -> Vec<u8> {

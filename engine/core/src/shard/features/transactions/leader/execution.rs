@@ -27,7 +27,6 @@ use crate::shard::features::blocking::leader::holds::is_held;
 use crate::shard::features::messaging::leader::wake_waiters;
 use crate::shard::mesh::error::ClusterError;
 use crate::shard::mesh::too_long;
-use crate::shard::mesh::work::Requester;
 use crate::shard::protocol::Kind;
 use crate::shard::protocol::step::{AttemptId, Commands, Run, RunMode, StepAnswer, TimeReport};
 use crate::shard::replicas::local_slot::LocalSlot;
@@ -44,6 +43,9 @@ const SHARD_FULL_FOR_SCRIPT_ERROR: &[u8] = b"-LIMIT scripts across slots have to
     uncommitted writes in this shard. Nothing was changed; retry, or raise script-memory-max.\r\n";
 const SHARD_FULL_ERROR: &[u8] = b"-LIMIT the uncommitted writes of transactions across slots \
     exceed both maxmemory and 512 MiB. Nothing was changed.\r\n";
+
+/// The number of a `Run` that the coordinator has not sent as a step of its own.
+pub(super) const UNCOUNTED_STEP: u32 = u32::MAX;
 
 /// This many conflicts over one key within a second are logged.
 const HOT_KEY_CONFLICTS: usize = 100;
@@ -105,12 +107,6 @@ impl Participant<'_> {
         // New locks must not keep a request waiting that needs the whole slot, as a take does.
         let jumps_queue = has_waiters && !locks.holders.is_empty() && locks.holder(id).is_none();
         if jumps_queue || takes_element || locks.conflicts(footprint, Some(id)) {
-            if let Footprint::Keys(keys) = footprint
-                && let Some(key) =
-                    keys.iter().find(|key| locks.conflicts(&Footprint::Keys(vec![key]), Some(id)))
-            {
-                self.participants.hot_key_warning.count_conflict(&mut self.env.context, key);
-            }
             return Err(StepAnswer::Conflict);
         }
         let now = self.env.context.now;
@@ -131,18 +127,36 @@ impl Participant<'_> {
         Ok(())
     }
 
+    /// Shows commands that depend on no guess to the slow log, and their conflict to the warning.
+    pub(super) fn report_step(&mut self, Run { id, commands, .. }: &Run<'_>, answer: &[u8]) {
+        if id.node() != self.env.context.me {
+            self.env.context.slowlog.served(commands.body);
+        }
+        if StepAnswer::Conflict.is_prefix_of(answer)
+            && let Footprint::Keys(keys) = commands.footprint()
+            && let locks = self.locks()
+            && let Some(key) =
+                keys.iter().find(|key| locks.conflicts(&Footprint::Keys(vec![key]), Some(*id)))
+        {
+            self.participants.hot_key_warning.count_conflict(&mut self.env.context, key);
+        }
+    }
+
+    /// Executes a `Run` that has the number [`UNCOUNTED_STEP`].
+    pub(super) fn run_uncounted_step(&mut self, database: Database, run: &Run<'_>) -> Vec<u8> {
+        let answer = self.run_step(database, run, false);
+        self.locks().holder(run.id).map(|it| it.steps.remove(&UNCOUNTED_STEP));
+        answer
+    }
+
     /// Executes a `Run` step, and returns its answer.
     pub(super) fn run_step(
         &mut self,
         database: Database,
         run @ &Run { id, number, mode, ignores_memory, time, commands }: &Run<'_>,
-        requester: Requester,
+        is_remote: bool,
     ) -> Vec<u8> {
         let Commands { kind, format, body, .. } = commands;
-        self.env.context.sample_request(database, Kind::of(kind, body), body);
-        if id.node() != self.env.context.me {
-            self.env.context.slowlog.served(body);
-        }
         if let Some(text) =
             self.replicas.oom_error_for_slot(self.env, self.slot_index, database, body.len())
             && !ignores_memory
@@ -176,7 +190,7 @@ impl Participant<'_> {
         let is_aborted = self.scripts.end_tentative_execution();
         // A long reply travels in chunks, so it may have any length that a script can read.
         let script_bytes_max = self.script_bytes_max(run).unwrap_or(0);
-        if reply.len() > BODY_BYTES_MAX.max(script_bytes_max) && requester.is_remote() {
+        if reply.len() > BODY_BYTES_MAX.max(script_bytes_max) && is_remote {
             reply = too_long::fit_into_frame(Kind::of(kind, body), &reply, format.resp3);
         }
         let prefix = match change {
